@@ -52,8 +52,8 @@
 // second round trip between the replicas. The same is true for a write and a range that contains the key. Reads do
 // not delay each other, and neither do additions (Client.Add).
 //
-// A key can have up to 4 KiB and a value up to 256 KiB. A transaction can have up to 128 conditions, and up to 128
-// operations in each branch. One operation returns at most 960 KiB. Longer ranges are returned in pages.
+// A key can have up to 4 KiB and a value up to 1 MiB. A transaction can have up to 4 MiB, 128 conditions, and 128
+// operations in each branch. One operation returns at most 1,280 KiB. Longer ranges are returned in pages.
 //
 // If the cluster uses a different state machine, use Do, Query, Submit and Start, which accept any payload.
 //

@@ -21,8 +21,8 @@ type Result struct {
 	// Value is the value after the operation for Get and Increment, and for a compare-and-set that did not write
 	// anything. For Swap and Take, it is the value before the operation.
 	Value []byte
-	// Omitted is set if the operation was executed, but the values that the transaction should return exceed 512 KiB, or
-	// 960 KiB if it only reads. The key should then be read separately.
+	// Omitted is set if the operation was executed, but the values that the transaction should return exceed 1,088 KiB,
+	// or 1,280 KiB if it only reads. The key should then be read separately.
 	Omitted bool
 	// Version is the version of the key after the operation. Each change increments it, including deletes. A key that is
 	// created, or created again after a delete, can start at any version that it has never had. Version is 0 if the key
@@ -56,7 +56,7 @@ func (c *Client) Get(ctx context.Context, key string, options ...ReadOption) (Re
 	return c.apply(ctx, wire.Op{Kind: wire.OpGet, Key: []byte(key)}, options...)
 }
 
-// Put sets the value of a key, up to 256 KiB. When it returns without an error, the value is on disk at a majority of
+// Put sets the value of a key, up to 1 MiB. When it returns without an error, the value is on disk at a majority of
 // the replicas. The key is detached from its lease, unless WithLease is used. Like every write except Add, it
 // interferes with all other operations on the key.
 func (c *Client) Put(ctx context.Context, key string, value []byte, options ...PutOption) (Result, error) {
@@ -183,10 +183,10 @@ func decodeResult(reply *Reply) (wire.Result, error) {
 	return result, nil
 }
 
-// ErrLimit means that nothing was written because a limit would have been exceeded: a value of 256 KiB, 256 KiB of
-// appended values in one request, the number of keys that one condition can count, or the keys of a lease.
-var ErrLimit = errors.New("a value would exceed 256 KiB, a condition would have to count too many keys, or a lease " +
-	"already has 512 keys or 64 KiB of key names")
+// ErrLimit means that nothing was written because a limit would have been exceeded: 256 KiB for the values that one
+// request appends to, the number of keys that one condition can count, or the keys of a lease.
+var ErrLimit = errors.New("an append would exceed 256 KiB, a condition would have to count too many keys, or a " +
+	"lease already has 512 keys or 64 KiB of key names")
 
 // readsOnly reports whether an operation doesn't change anything, so that the client can repeat it.
 func readsOnly(op *wire.Op) bool { return op.Kind == wire.OpGet || op.Kind == wire.OpRange }

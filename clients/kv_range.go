@@ -73,7 +73,7 @@ func rangeOp(kind wire.OpKind, span Span, request *Request, options []RangeOptio
 }
 
 // Range reads the keys of a span in ascending order. The page is linearizable: it shows the range at one moment
-// between the call and its return. A page ends after the given Limit, after 960 KiB of keys and values, or after
+// between the call and its return. A page ends after the given Limit, after 1,280 KiB of keys and values, or after
 // 16,384 keys. Page.Next then contains the key to continue with.
 //
 // A range interferes with all writes in the whole span, even beyond the limit. Thus, you should use narrow spans if

@@ -183,7 +183,7 @@ func TestLimitsAreNamed(t *testing.T) {
 			do   func() error
 		}{
 			{"4096", func() error { _, err := c.Get(ctx, long); return err }},
-			{"262144", func() error { _, err := c.Put(ctx, "k", append(large, 'x')); return err }},
+			{"1048576", func() error { _, err := c.Put(ctx, "k", append(large, 'x')); return err }},
 			{"4096", func() error { _, err := c.Range(ctx, clients.Prefix(long)); return err }},
 			{"128", func() error { _, err := txn.Commit(); return err }},
 		} {

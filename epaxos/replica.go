@@ -46,7 +46,7 @@ type Timing struct {
 // DefaultLimits returns limits that are suitable for the default storage options.
 func DefaultLimits() Limits {
 	return Limits{
-		InFlight: 1024, InFlightBytes: 256 << 10, InFlightPerKey: 16, Queue: 16384, Gather: 64, Pack: 32, Homes: 4096,
+		InFlight: 1024, InFlightBytes: 2 << 20, InFlightPerKey: 16, Queue: 16384, Gather: 64, Pack: 32, Homes: 4096,
 	}
 }
 

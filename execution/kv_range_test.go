@@ -101,7 +101,7 @@ func TestRangesInTransactions(t *testing.T) {
 // If a range is read in several pages, each key should be returned once, and each page should fit into a frame.
 func TestRangeAnswersAreBounded(t *testing.T) {
 	b := newKV(t)
-	value := strings.Repeat("x", wire.ValueMax)
+	value := strings.Repeat("x", wire.ResultMax/2)
 	for i := range 5 {
 		b.do(put(fmt.Sprintf("k%d", i), value))
 	}
@@ -128,8 +128,8 @@ func TestRangeAnswersAreBounded(t *testing.T) {
 	// There should be a single limit for all operations of a transaction.
 	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{get("k0"), readRange("k", "l"), get("k1"), put("m", "")}})
 	first, pairs, last := got.Results[0], got.Results[1], got.Results[2]
-	if len(first.Value) != wire.ValueMax || len(pairs.Pairs) != 0 || string(pairs.Next) != "k0" ||
-		len(last.Value) != wire.ValueMax {
+	if len(first.Value) != len(value) || len(pairs.Pairs) != 0 || string(pairs.Next) != "k0" ||
+		len(last.Value) != len(value) {
 		t.Errorf("%d bytes, then %d pairs and next %s, then %d bytes",
 			len(first.Value), len(pairs.Pairs), pairs.Next, len(last.Value))
 	}
@@ -185,7 +185,7 @@ func TestDeletedKeysAreNotInTheWay(t *testing.T) {
 // A short request must not be able to write more than fits into a batch of the store.
 func TestGrowthIsBounded(t *testing.T) {
 	b := newKV(t)
-	half := strings.Repeat("x", wire.ValueMax/2)
+	half := strings.Repeat("x", wire.GrowthMax/2)
 	b.do(put("a", half))
 	b.do(put("b", half))
 	if got, want := short(b.do(appendTo("a", half+"x"))), `limited v1 ""`; got != want {

@@ -421,7 +421,7 @@ func BenchmarkPut(b *testing.B) {
 // so. The effects must be the same.
 func TestTransactionResultIsBounded(t *testing.T) {
 	kv := newKV(t)
-	value := strings.Repeat("x", wire.ValueMax)
+	value := strings.Repeat("x", wire.ResultMax/2)
 	var ops []wire.Op
 	for _, key := range []string{"a", "b", "c", "d"} {
 		kv.do(put(key, value))

@@ -10,6 +10,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
+// usersBytesMax limits the size of all users and their rights.
+const usersBytesMax = 512 << 10
+
 // The rights of users (section U of docs/protocol.md) are part of the applied state. This ensures that all replicas
 // deny the same requests.
 
@@ -75,7 +78,7 @@ func (s *State) SetUser(u *wire.User) (refused string, err error) {
 		return "there would be no administrator left", nil
 	case len(others) >= wire.UsersMax-1:
 		return "there are too many users", nil
-	case !u.None() && len(wire.AppendUsersResult(nil, &wire.UsersResult{Users: append(others, *u)})) > wire.ResultMax:
+	case !u.None() && len(wire.AppendUsersResult(nil, &wire.UsersResult{Users: append(others, *u)})) > usersBytesMax:
 		return "all users together have too many prefixes", nil // nobody could list them
 	case u.None() && u.Name != wire.FirstUser:
 		s.Delete(epaxos.SpaceControl, wire.UserPrefix+u.Name)

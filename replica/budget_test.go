@@ -78,7 +78,7 @@ func TestTurnsAreBounded(t *testing.T) {
 	const many = 400
 	for _, stale := range []bool{false, true} {
 		c := newTestCluster(t, 1)
-		c.put(0, "k", string(make([]byte, wire.ValueMax)))
+		c.put(0, "k", string(make([]byte, 256<<10)))
 		c.settle(time.Second)
 		for range many {
 			c.ask(0, wire.Op{Kind: wire.OpGet, Key: []byte("k")}, stale)

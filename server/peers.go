@@ -8,9 +8,6 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// frameBytes is the size at which the messages for a peer should be split into several frames.
-const frameBytes = 256 << 10
-
 // outbox is used to encode the messages of a turn into one frame per peer and lane.
 type outbox struct {
 	s      *Server
@@ -47,7 +44,7 @@ func (o *outbox) send(messages []epaxos.Envelope) {
 			*buffer = wire.AppendFrameHeader(*buffer, header)
 		}
 		*buffer = wire.AppendMessage(*buffer, e.Message)
-		if len(*buffer) >= frameBytes {
+		if len(*buffer) >= wire.FrameFull {
 			o.flush(e.To, lane)
 		}
 	}

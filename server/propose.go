@@ -13,7 +13,7 @@ import (
 )
 
 // PayloadBytesMax is the largest payload of a request.
-const PayloadBytesMax = 320 << 10
+const PayloadBytesMax = 4 << 20
 
 // Outcome specifies whether a request took effect.
 type Outcome = clients.Outcome

@@ -72,13 +72,11 @@ func (s *Server) submitPart(r *gateway.Request, done func(Reply, error)) {
 	})
 }
 
-// partBytes is the size of the keys and values in one part, unless a single one is larger.
+// partBytes is the size of the keys and values in one part, unless a single one is larger. Each entry of the store
+// fits into a frame.
 const partBytes = 384 << 10
 
-var (
-	errPartFull     = errors.New("the part is full")
-	errPartTooLarge = errors.New("an entry of the state is too large for a part")
-)
+var errPartFull = errors.New("the part is full")
 
 // part returns the encoded part of a state that follows a key. The first part also contains information about the
 // cluster.
@@ -96,10 +94,7 @@ func (s *Server) part(state execution.Reader, after []byte) ([]byte, error) {
 	}
 	err := state.Scan(from, nil, func(key, value []byte) error {
 		size := len(key) + len(value)
-		switch {
-		case size > wire.ResultMax:
-			return errPartTooLarge
-		case bytes > 0 && bytes+size > partBytes:
+		if bytes > 0 && bytes+size > partBytes {
 			part.Last = false
 			return errPartFull
 		}

@@ -16,9 +16,10 @@ type budget struct {
 	max  int64
 }
 
-// reserve reserves n bytes. It returns false if this would exceed the budget.
+// reserve reserves n bytes. It returns false if this would exceed the budget. A frame that needs more than half of the
+// budget only counts as half here. Otherwise, it might never be sent.
 func (b *budget) reserve(n int) bool {
-	if b.used.Add(int64(n)) > b.max {
+	if before := b.used.Add(int64(n)) - int64(n); before+min(int64(n), b.max/2) > b.max {
 		b.used.Add(-int64(n))
 		return false
 	}

@@ -79,7 +79,7 @@ type Config struct {
 	OpenPerUserMax int // the same per user, without watches; default 49152
 	WatchesMax     int // watches that the proposer can have; one user can have three quarters; default 16384
 	// OutboxMax limits the bytes of responses that a client has not read. If a quarter of it is exceeded, requests of
-	// this client are rejected. If all of it is exceeded, the client is disconnected. The default is 16 MiB.
+	// this client are rejected. If all of it is exceeded, the client is disconnected. The default is 64 MiB.
 	OutboxMax int
 	// UnsentMax limits the unread bytes of all clients together. If half of it is exceeded, requests of clients with
 	// unread responses are rejected earlier. If all of it is exceeded, the clients with the most unread bytes are
@@ -97,7 +97,7 @@ func (c Config) withDefaults() Config {
 	def(&c.OpenPerConnMax, 1<<13)
 	def(&c.OpenPerUserMax, 3<<14)
 	def(&c.WatchesMax, 1<<14)
-	def(&c.OutboxMax, 16<<20)
+	def(&c.OutboxMax, 64<<20)
 	def(&c.UnsentMax, 128<<20)
 	def(&c.RequestsMax, 128<<20)
 	def(&c.HelloTimeout, 5*time.Second)

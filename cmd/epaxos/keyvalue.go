@@ -93,7 +93,7 @@ func putCommand(sh *shell) *cobra.Command {
 		Short: "Write a key",
 		Long: "Writes a key. Without VALUE, it reads the value from standard input. To write a value\n" +
 			"that begins with a dash, put -- before it: epaxos put offset -- -5\n\n" +
-			"A key can have up to 4096 bytes, and a value up to 262144 (256 KiB).\n\n" +
+			"A key can have up to 4096 bytes, and a value up to 1048576 (1 MiB).\n\n" +
 			"With --if-absent, an existing key stays unchanged, and the exit code is 1.",
 		Example: "  epaxos put colour blue\n" +
 			"  epaxos put logo < logo.png\n" +

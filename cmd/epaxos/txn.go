@@ -15,7 +15,7 @@ import (
 )
 
 // scriptBytesMax is larger than any transaction that a replica would accept.
-const scriptBytesMax = 1 << 20
+const scriptBytesMax = 8 << 20
 
 const txnHelp = `Runs several operations atomically. If all conditions hold, it runs the operations
 after "then", otherwise those after "else". It reads the transaction from FILE or from

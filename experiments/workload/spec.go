@@ -1,6 +1,10 @@
 package workload
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
 
 // Spec defines the requests. Writes, Adds and Txns are percentages of all requests. The rest are gets.
 //
@@ -25,7 +29,7 @@ const (
 
 	keysMax  = 10_000_000
 	zipfMax  = 5
-	valueMax = 64 << 10
+	valueMax = wire.ValueMax
 )
 
 // Validate returns an error if the Spec is invalid.

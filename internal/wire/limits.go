@@ -9,24 +9,26 @@ import (
 
 // These are the limits of the encodings. Decoders reject larger values.
 const (
-	PeerFrameMax   = 1 << 20 // body of a frame between replicas, in bytes
-	ClientFrameMax = 1 << 20 // body of a frame between a client and a replica, in bytes
+	PeerFrameMax   = 5 << 20 // body of a frame between replicas, in bytes
+	ClientFrameMax = 5 << 20 // body of a frame between a client and a replica, in bytes
 
 	// InitialPacketBytes is the size of the first packets of a connection. All networks have to support it (RFC 9000).
 	// After that, QUIC will try a larger size.
 	InitialPacketBytes = 1200
 
-	// CommandMax is the maximum Command.Size. The rest of a frame is required for the lengths of RequestsMax requests
-	// and FootprintMax accesses, and for two dependency vectors.
-	CommandMax   = PeerFrameMax - 128<<10
+	// FrameFull is the size from which a replica must not add another message to a frame.
+	FrameFull = 256 << 10
+	// CommandMax is the maximum Command.Size. The rest of a frame is required for earlier messages, for the lengths of
+	// RequestsMax requests and FootprintMax accesses, and for two dependency vectors.
+	CommandMax   = PeerFrameMax - FrameFull - 128<<10
 	RequestsMax  = 1024 // requests in one command
 	FootprintMax = 4096 // accesses of one command
 
-	KeyMax    = 4096      // bytes of a key
-	ValueMax  = 256 << 10 // bytes of a value
-	ResultMax = 512 << 10 // bytes of all values in the result of a transaction
-	ReadMax   = 960 << 10 // the same for requests that only read, whose results are not saved
-	OpsMax    = 128       // comparisons, and operations in each branch, of a transaction
+	KeyMax    = 4096       // bytes of a key
+	ValueMax  = 1 << 20    // bytes of a value
+	ResultMax = 1088 << 10 // bytes of all values in the result of a transaction
+	ReadMax   = 1280 << 10 // the same for requests that only read, whose results are not saved
+	OpsMax    = 128        // comparisons, and operations in each branch, of a transaction
 
 	NameMax     = 64   // bytes of the name of a client or a member
 	HolderMax   = 128  // bytes of the description of a session's owner

@@ -21,6 +21,9 @@ func AppendFrameLength(dst []byte, length int) []byte {
 // frameStep is how much the buffer can grow at once, before the data has arrived.
 const frameStep = 16 << 10
 
+// frameKept is the largest buffer that a connection keeps while it waits for the next frame.
+const frameKept = ReadMax + 64<<10
+
 // FrameReader reads frames from a stream. It is not safe for concurrent use.
 type FrameReader struct {
 	r      io.Reader
@@ -40,6 +43,9 @@ func NewFrameReader(r io.Reader, max int) *FrameReader {
 // io.EOF is returned if the stream ends between two frames. The error wraps io.ErrUnexpectedEOF if the stream ends
 // within a frame, and ErrFrame if a frame is too long. All errors are final.
 func (f *FrameReader) Next() ([]byte, error) {
+	if cap(f.buf) > frameKept {
+		f.buf = nil
+	}
 	if _, err := io.ReadFull(f.r, f.length[:]); err != nil {
 		if errors.Is(err, io.EOF) {
 			return nil, io.EOF
