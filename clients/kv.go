@@ -31,6 +31,10 @@ type Result struct {
 	// Lease is the lease that the key is attached to. It is set for Get, and for a compare-and-set or PutIfAbsent that
 	// did not write anything. It is zero if the key has no lease.
 	Lease LeaseID
+	// Expires is when the TTL of the key ends, by the clock of the client that set it, or zero if there is no TTL. It is
+	// only an estimate, see WithTTL. It is set in the same cases as Lease. For Swap, Take, Expire, ExpireAt and Persist,
+	// it is the expiry before the operation.
+	Expires time.Time
 	// LeaseGone is set if an operation in a transaction did not write anything because its lease does not exist.
 	LeaseGone bool
 	// Page is the result of OpRange and OpDeleteRange in transactions.
@@ -57,7 +61,7 @@ func (c *Client) Get(ctx context.Context, key string, options ...ReadOption) (Re
 }
 
 // Put sets the value of a key, up to 1 MiB. When it returns without an error, the value is on disk at a majority of
-// the replicas. The key is detached from its lease, unless WithLease is used. Like every write except Add, it
+// the replicas. The options replace the lease and the TTL of the key. Like every write except Add, it
 // interferes with all other operations on the key.
 func (c *Client) Put(ctx context.Context, key string, value []byte, options ...PutOption) (Result, error) {
 	return c.apply(ctx, OpPut(key, value, options...).op)
@@ -195,7 +199,7 @@ func publicResult(r *wire.Result, reply Reply) Result {
 	return Result{
 		Succeeded: r.Status == wire.OpOK || r.Status == wire.OpTooLarge, Omitted: r.Status == wire.OpTooLarge,
 		Found: r.Found, Value: r.Value, Version: r.Version, Page: publicPage(r, reply),
-		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone,
+		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone, Expires: expiresAt(r.Expires),
 		Replica: reply.Replica, Fast: reply.Fast, Age: reply.Age,
 	}
 }

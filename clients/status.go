@@ -51,7 +51,8 @@ type Status struct {
 	InFlight   int      `json:"in_flight"`
 	Queued     int      `json:"queued"`
 	Watches    int      `json:"watches"`
-	Sessions   int      `json:"sessions"` // open sessions without leases
+	Sessions   int      `json:"sessions"`      // open sessions without leases
+	Expiring   int      `json:"expiring_keys"` // keys with a TTL; 0 on a learner
 	Leases     int      `json:"leases"`
 	Journal    int      `json:"journal_bytes"`
 	Malformed  uint64   `json:"malformed"`

@@ -28,6 +28,8 @@ const (
 	SpaceEpoch
 	// SpaceRemains holds the versions of deleted keys. It should only be used in footprints by the service itself.
 	SpaceRemains
+	// SpaceTimers holds the remaining time of keys that expire. In a footprint, it marks the commands that delete them.
+	SpaceTimers
 )
 
 // Access is one entry of a footprint: the single key Key or, if Range is set, all keys in [Key, End). An empty End
@@ -49,7 +51,7 @@ type Footprint []Access
 func (f Footprint) EndsEpoch() bool { return len(f) == 1 && f[0].Space == SpaceEpoch }
 
 // Controls reports whether the service should execute the command, and not the state machine.
-func (f Footprint) Controls() bool { return len(f) == 1 && f[0].Space >= SpaceControl }
+func (f Footprint) Controls() bool { return len(f) > 0 && f[0].Space >= SpaceControl }
 
 // ReadsOnly reports whether the command only reads keys of the state machine. Only the command leader needs to
 // execute such a command.

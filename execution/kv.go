@@ -16,6 +16,7 @@ var (
 	_ StateMachine = KV{}
 	_ Merger       = KV{}
 	_ Leaser       = KV{}
+	_ Expirer      = KV{}
 	_ Watched      = KV{}
 )
 
@@ -74,6 +75,8 @@ func (r *kvRun) apply(op *wire.Op) wire.Result {
 		return r.increment(op)
 	case wire.OpAdd:
 		return r.add(op)
+	case wire.OpExpire:
+		return r.expire(op)
 	case wire.OpRange, wire.OpDeleteRange:
 		return r.ranged(op)
 	case wire.OpTxn:
@@ -96,15 +99,14 @@ func (r *kvRun) get(key []byte) record {
 	return now
 }
 
-// put writes the next version of a key, which stays attached to its lease.
+// put writes the next version of a key, which keeps its lease and its expiry.
 func (r *kvRun) put(key []byte, before record, value []byte) wire.Result {
-	after := record{found: true, version: before.version + 1, value: value, lease: before.lease}
+	after := record{found: true, version: before.version + 1, value: value, lease: before.lease, expiry: before.expiry}
 	r.view.Put(string(key), after.saved())
 	return wire.Result{Status: wire.OpOK, Found: true, Version: after.version}
 }
 
-// set changes the value of a key. The key is also attached to the lease of the operation, or detached if there is
-// none.
+// set changes the value of a key. It also replaces the lease and the expiry with those of the operation.
 func (r *kvRun) set(op *wire.Op, before record) wire.Result {
 	if before.lease = op.Lease; !op.Lease.IsZero() {
 		switch r.view.Attach(op.Lease, string(op.Key)) {
@@ -115,6 +117,7 @@ func (r *kvRun) set(op *wire.Op, before record) wire.Result {
 		case Attached:
 		}
 	}
+	before.expiry.set(&op.Expiry, before.version+1)
 	return r.put(op.Key, before, op.Value)
 }
 
@@ -134,7 +137,7 @@ func (r *kvRun) replace(op *wire.Op) wire.Result {
 		r.view.Bury(string(op.Key), deletedRecord(result.Version))
 	}
 	if op.Kind != wire.OpDelete {
-		result.Value = before.value
+		result.Value, result.Expires = before.value, before.expiry.at
 	}
 	return result
 }
@@ -171,7 +174,7 @@ func (r *kvRun) increment(op *wire.Op) wire.Result {
 
 // add must only return the part of the result that does not depend on the order of concurrent additions.
 func (r *kvRun) add(op *wire.Op) wire.Result {
-	if !r.view.Merge(string(op.Key), addOperand(op.Delta)) {
+	if !r.view.Merge(string(op.Key), addOperand(op)) {
 		return wire.Result{Status: wire.OpWrongType, Found: true}
 	}
 	return wire.Result{Status: wire.OpOK, Found: true}

@@ -23,6 +23,7 @@ type modelValue struct {
 	value   string
 	version uint64
 	deleted bool
+	expires bool
 }
 
 func (m modelKV) do(op *wire.Op) (text string) {
@@ -38,7 +39,8 @@ func (m modelKV) do(op *wire.Op) (text string) {
 		shown, suffix = 0, " none"
 	}
 	set := func(value, answer, suffix string) string {
-		m[key] = modelValue{value: value, version: now.version + 1}
+		keeps := op.Expiry.Keep || op.Kind == wire.OpAdd || !op.Kind.Expirable()
+		m[key] = modelValue{value: value, version: now.version + 1, expires: op.Expiry.TTL > 0 || keeps && now.expires}
 		return fmt.Sprintf("ok v%d %q%s", now.version+1, answer, suffix)
 	}
 	number, err := strconv.ParseInt(now.value, 10, 64)
@@ -48,6 +50,11 @@ func (m modelKV) do(op *wire.Op) (text string) {
 		return fmt.Sprintf("ok v%d %q%s", shown, now.value, suffix)
 	case wire.OpPut:
 		return set(string(op.Value), "", "")
+	case wire.OpExpire:
+		if !found || op.Expiry.TTL == 0 && !now.expires {
+			return fmt.Sprintf("ok v%d %q%s", shown, "", suffix)
+		}
+		return set(now.value, "", "")
 	case wire.OpAppend:
 		return set(now.value+string(op.Value), "", "")
 	case wire.OpSwap:
@@ -130,7 +137,26 @@ func drawOp(t *rapid.T) wire.Op {
 		}
 		return op
 	default:
-		return wire.Op{Kind: kind, Key: []byte(key), Value: []byte(value), Delta: rapid.Int64().Draw(t, "delta")}
+		return drawExpiry(t, wire.Op{Kind: kind, Key: []byte(key), Value: []byte(value), Delta: rapid.Int64().Draw(t, "delta")})
+	}
+}
+
+// drawExpiry sometimes adds an expiry to an operation.
+func drawExpiry(t *rapid.T, op wire.Op) wire.Op {
+	if op.Kind.Expirable() {
+		op.Expiry = rapid.SampledFrom([]wire.Expiry{
+			{}, {TTL: 1, At: 5}, {TTL: 1, At: 6}, {TTL: 2, At: 5}, {Keep: op.Kind.Leasable()},
+		}).Draw(t, "expiry")
+	}
+	return op
+}
+
+// checkTimers checks that exactly the keys that expire have a timer.
+func (m modelKV) checkTimers(t *rapid.T, s *State) {
+	for key, want := range m {
+		if _, found, err := s.Get(epaxos.SpaceTimers, key); err != nil || found != want.expires {
+			t.Fatalf("key %q has a timer: %v, %v; want %v", key, found, err, want.expires)
+		}
 	}
 }
 
@@ -145,7 +171,7 @@ func drawPeaceful(t *rapid.T) wire.Op {
 	case 2:
 		return drawOp(t)
 	default:
-		return add(key, rapid.Int64().Draw(t, "delta"))
+		return drawExpiry(t, add(key, rapid.Int64().Draw(t, "delta")))
 	}
 }
 
@@ -183,6 +209,7 @@ func TestKVAgreesWithAModel(t *testing.T) {
 					t.Fatalf("operation %d of %+v: got %s, want %s", i, ops, got, want)
 				}
 			}
+			model.checkTimers(t, b.state)
 			switch rapid.IntRange(0, 5).Draw(t, "turn") {
 			case 0:
 				store.save(b.state.Take())

@@ -15,12 +15,13 @@ import (
 // A saved value consists of the version (8 bytes, big endian) and the value of the key. When a key is deleted, its
 // version remains, with deletedBit set (View.Bury). If versions started again, a client that compares them might
 // mistake a new key for the one that it has read. If the key is attached to a lease, leasedBit is set and the lease
-// ID is stored between the version and the value.
+// ID is stored between the version and the value. If expiryBit is set, an expiry comes right before the value.
 
 const (
 	versionBytes = 8
 	deletedBit   = 1 << 63
 	leasedBit    = 1 << 62
+	expiryBit    = 1 << 61
 	leaseBytes   = 16
 )
 
@@ -33,6 +34,7 @@ type record struct {
 	version uint64 // 0 if the key never existed
 	value   []byte
 	lease   epaxos.SessionID // zero if there is none
+	expiry  expiry
 }
 
 // parseRecord decodes a saved value. The result shares its memory.
@@ -41,33 +43,40 @@ func parseRecord(saved []byte) (record, error) {
 		return record{}, errValue
 	}
 	version, rest := binary.BigEndian.Uint64(saved), saved[versionBytes:]
-	switch version & (deletedBit | leasedBit) {
-	case 0:
-		return record{found: true, version: version, value: rest}, nil
-	case leasedBit:
+	now := record{found: version&deletedBit == 0, version: version &^ (deletedBit | leasedBit | expiryBit)}
+	if !now.found {
+		if len(rest) > 0 || version&(leasedBit|expiryBit) != 0 {
+			return record{}, errValue
+		}
+		return now, nil
+	}
+	if version&leasedBit != 0 {
 		if len(rest) < leaseBytes {
 			return record{}, errValue
 		}
-		lease, _ := epaxos.ParseSessionKey(string(rest[:leaseBytes]))
-		return record{found: true, version: version &^ leasedBit, value: rest[leaseBytes:], lease: lease}, nil
-	case deletedBit:
-		if len(rest) == 0 {
-			return record{version: version &^ deletedBit}, nil
+		now.lease, rest = epaxos.SessionID(rest[:leaseBytes]), rest[leaseBytes:]
+	}
+	if version&expiryBit != 0 {
+		var ok bool
+		if now.expiry, rest, ok = parseExpiry(rest); !ok {
+			return record{}, errValue
 		}
 	}
-	return record{}, errValue
+	now.value = rest
+	return now, nil
 }
 
 // saved encodes a key that exists.
 func (now *record) saved() []byte {
-	if now.lease.IsZero() {
-		saved := make([]byte, versionBytes, versionBytes+len(now.value))
-		binary.BigEndian.PutUint64(saved, now.version)
-		return append(saved, now.value...)
+	version, head := now.version, make([]byte, versionBytes, versionBytes+leaseBytes+expiryBytes)
+	if !now.lease.IsZero() {
+		version, head = version|leasedBit, append(head, now.lease[:]...)
 	}
-	saved := make([]byte, versionBytes, versionBytes+leaseBytes+len(now.value))
-	binary.BigEndian.PutUint64(saved, now.version|leasedBit)
-	return append(append(saved, now.lease.Key()...), now.value...)
+	if now.expiry.stamp != 0 {
+		version, head = version|expiryBit, now.expiry.append(head)
+	}
+	binary.BigEndian.PutUint64(head, version)
+	return append(append(make([]byte, 0, len(head)+len(now.value)), head...), now.value...)
 }
 
 // Ended implements Leaser. When a lease ends, its keys should be deleted in the same way as by a normal delete.
@@ -115,7 +124,10 @@ func (now *record) shown() uint64 {
 
 // seen returns a result with the state of the key.
 func (now record) seen(status wire.OpStatus) wire.Result {
-	return wire.Result{Status: status, Found: now.found, Value: now.value, Version: now.shown(), Lease: now.lease}
+	return wire.Result{
+		Status: status, Found: now.found, Value: now.value, Version: now.shown(), Lease: now.lease,
+		Expires: now.expiry.at,
+	}
 }
 
 // holds reports whether a comparison is true. If the key does not exist, its version and its number are 0, and its
@@ -165,8 +177,9 @@ func (now *record) number() (number int64, ok bool) {
 // Merge adds to a counter. Two additions commute, because the sum will be the same and the version will be
 // incremented by two. If the key does not contain a number, both are rejected and the key isn't changed.
 func (KV) Merge(value []byte, found bool, operand []byte) (merged []byte, ok bool, err error) {
-	if len(operand) != versionBytes {
-		return nil, false, fmt.Errorf("kv: operand of %d bytes: must have %d", len(operand), versionBytes)
+	wanted, _, valid := parseExpiry(operand[min(len(operand), deltaBytes):])
+	if !valid {
+		return nil, false, fmt.Errorf("kv: invalid operand %x", operand)
 	}
 	var now record
 	if found {
@@ -178,10 +191,15 @@ func (KV) Merge(value []byte, found bool, operand []byte) (merged []byte, ok boo
 	if !ok {
 		return nil, false, nil
 	}
-	after := record{found: true, version: now.version + 1, value: sum, lease: now.lease}
+	after := record{found: true, version: now.version + 1, value: sum, lease: now.lease, expiry: now.expiry}
+	after.expiry.merge(&wanted, after.version)
 	return after.saved(), true, nil
 }
 
-func addOperand(delta int64) []byte {
-	return binary.BigEndian.AppendUint64(nil, uint64(delta))
+const deltaBytes = 8
+
+// addOperand encodes the delta and the expiry of an addition.
+func addOperand(op *wire.Op) []byte {
+	wanted := expiry{ttl: op.Expiry.TTL, at: op.Expiry.At}
+	return wanted.append(binary.BigEndian.AppendUint64(make([]byte, 0, 3*deltaBytes), uint64(op.Delta)))
 }

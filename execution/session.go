@@ -130,7 +130,7 @@ func (s *State) once(m StateMachine, footprint epaxos.Footprint, request *epaxos
 		return Result{}, err
 	case found && !record.Executed:
 		return Result{Verdict: NeverApplied}, nil
-	case found && record.Sum != wire.PayloadSum(request.Payload):
+	case found && record.Sum != sumOf(m, request.Payload):
 		return Result{Verdict: NameUsed}, nil
 	case found:
 		return Result{Value: record.Result}, nil
@@ -143,9 +143,20 @@ func (s *State) once(m StateMachine, footprint epaxos.Footprint, request *epaxos
 	// failure.
 	record = wire.SessionRecord{}
 	if result.Verdict == Executed {
-		record = wire.SessionRecord{Executed: true, Sum: wire.PayloadSum(request.Payload), Result: result.Value}
+		record = wire.SessionRecord{Executed: true, Sum: sumOf(m, request.Payload), Result: result.Value}
 	}
 	return result, s.putRecord(request, record)
+}
+
+// summer is a state machine for which copies of a request can differ in some bytes.
+type summer interface{ sum(payload []byte) uint32 }
+
+// sumOf returns a checksum that is the same for all copies of a request.
+func sumOf(m StateMachine, payload []byte) uint32 {
+	if s, ok := m.(summer); ok {
+		return s.sum(payload)
+	}
+	return wire.PayloadSum(payload)
 }
 
 // changeSession executes an operation on a session. If the session belongs to an earlier history, it can only be

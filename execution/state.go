@@ -61,7 +61,8 @@ type State struct {
 	cleanMax   int
 
 	recording bool
-	changes   []Change // since the last TakeChanges
+	changes   []Change         // since the last TakeChanges
+	retimed   func(wire.Timer) // see OnTimer
 
 	work   uint64
 	buried uint64

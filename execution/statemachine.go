@@ -1,6 +1,10 @@
 package execution
 
-import "github.com/epaxos/epaxos/epaxos"
+import (
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
 
 // StateMachine is the replicated service. All replicas execute the same requests. If requests interfere, they are
 // executed in the same order.
@@ -44,6 +48,20 @@ type Leaser interface {
 	// the key is no longer attached to this lease, it must return false, to ensure that the key isn't deleted. It must
 	// be pure. If an error is returned, the replica will be stopped.
 	Ended(value []byte, lease epaxos.SessionID) (remains []byte, attached bool, err error)
+}
+
+// Expirer is a StateMachine with keys that are deleted after some time. The value of such a key contains its time to
+// live (TTL). All methods must be pure.
+type Expirer interface {
+	StateMachine
+	// Expiry returns the TTL in a value, or 0 if it does not expire. The time starts again whenever a write changes the
+	// TTL or the stamp. A key must never return to a TTL and stamp that it had before, even after a delete.
+	Expiry(value []byte) (ttl time.Duration, stamp uint64)
+	// Expired is called when the TTL of a value has passed. It returns what should remain of the key, see View.Bury.
+	Expired(value []byte) (remains []byte)
+	// SetsTTL reports whether a request can write a value with a TTL. A replica rejects such requests if too many keys
+	// have one.
+	SetsTTL(payload []byte) bool
 }
 
 // Attachment is the result of View.Attach.

@@ -18,6 +18,7 @@ var ErrFootprint = errors.New("execution: access outside the footprint; fix the 
 type view struct {
 	state     *State
 	machine   StateMachine
+	expirer   Expirer // machine, if its keys can expire
 	footprint epaxos.Footprint
 	points    []epaxos.Access // a large footprint, sorted by key
 	fault     error           // the first error; all later accesses are ignored
@@ -30,6 +31,7 @@ const scanMax = 16
 
 func (v *view) open(m StateMachine, footprint epaxos.Footprint) {
 	v.machine = m
+	v.expirer, _ = m.(Expirer)
 	// The requests of a command have the same footprint, so it should be sorted only once.
 	same := len(v.footprint) == len(footprint) && len(footprint) > 0 && &v.footprint[0] == &footprint[0]
 	v.footprint, v.fault = footprint, nil
@@ -71,13 +73,13 @@ func (v *view) Get(key string) (value []byte, found bool) {
 func (v *view) Put(key string, value []byte) {
 	if v.allow(key, writing) {
 		v.state.note(key, ChangePut, value)
-		v.fault = v.state.set(key, value)
+		v.fault = cmp.Or(v.retime(key, value), v.state.set(key, value))
 	}
 }
 
 func (v *view) Delete(key string) {
 	if v.allow(key, writing) {
-		v.fault = v.state.dig(key)
+		v.fault = cmp.Or(v.retime(key, nil), v.state.dig(key))
 		v.state.Delete(epaxos.SpaceState, key)
 	}
 }
@@ -85,7 +87,7 @@ func (v *view) Delete(key string) {
 func (v *view) Bury(key string, remains []byte) {
 	if v.allow(key, writing) {
 		v.state.note(key, ChangePut, remains)
-		v.fault = v.state.bury(key, remains)
+		v.fault = cmp.Or(v.retime(key, nil), v.state.bury(key, remains))
 	}
 }
 
@@ -112,7 +114,7 @@ func (v *view) Merge(key string, operand []byte) (ok bool) {
 		if v.state.recording {
 			v.state.note(key, ChangeMerge, slices.Clone(operand))
 		}
-		v.fault = v.state.set(key, merged)
+		v.fault = cmp.Or(v.retime(key, merged), v.state.set(key, merged))
 	}
 	return ok
 }

@@ -39,7 +39,7 @@ func (n *Node) collect() error {
 	c := &n.collector
 	if c.next == "" {
 		c.due = c.due || n.state.Buried()-c.buried >= uint64(n.config.RemainsMax)
-		if !c.due || n.now < c.begins || !n.collects() {
+		if !c.due || n.now < c.begins || n.rank() > 0 {
 			return nil
 		}
 		c.due, c.buried, c.count, c.most = false, n.state.Buried(), 0, nil
@@ -72,36 +72,21 @@ func (n *Node) collect() error {
 	}
 	if covered {
 		c.due = true // until a round finds nothing to collect
-		n.proposeControl(&wire.Control{Kind: wire.ControlCollect, Floor: floor, From: []byte(from), End: []byte(c.next)})
+		n.proposeCleanup(&wire.Control{Kind: wire.ControlCollect, Floor: floor, From: []byte(from), End: []byte(c.next)})
 	}
 	if c.next == "" {
 		c.begins = n.now + collectRest
 		if c.count >= n.config.RemainsMax {
 			c.due = true
-			n.proposeControl(&wire.Control{Kind: wire.ControlRaise, Floor: c.most})
+			n.proposeCleanup(&wire.Control{Kind: wire.ControlRaise, Floor: c.most})
 		}
 	}
 	return nil
 }
 
-// collects reports whether this replica is responsible for collecting.
-func (n *Node) collects() bool {
-	for _, id := range n.membership.Voters {
-		if id == n.config.ID {
-			return true
-		}
-		if p := n.peers.find(id); p != nil && !p.suspected {
-			return false
-		}
-	}
-	return false
-}
-
-// proposeControl proposes a control request without waiting for its result. If it is rejected or lost, it will be
-// proposed again in the next round.
-func (n *Node) proposeControl(c *wire.Control) {
-	id, request := n.nextOwn(), epaxos.Request{Payload: wire.AppendControl(nil, c)}
-	if n.Propose(n.now, id, request, c.Footprint()) == nil {
+// proposeCleanup proposes a step of a round. If it is rejected or lost, it will be proposed again in the next round.
+func (n *Node) proposeCleanup(c *wire.Control) {
+	if id, ok := n.proposeControl(c); ok {
 		n.collector.proposed = append(n.collector.proposed, id)
 	}
 }

@@ -28,6 +28,7 @@ type Config struct {
 	Transfer   Transfer      // zero values are defaults
 	Snapshots  Snapshots     // zero values are defaults
 	Watching   Watching      // zero values are defaults
+	Expiry     Expiry        // zero values are defaults
 	FormatMax  uint32        // the highest format level that this replica supports; 0 is wire.Format
 	RemainsMax int           // deleted keys whose versions we keep before we collect them; 0 is RemainsMax
 	TurnWork   uint64        // limits the work of a turn, in units of execution.State.Work; 0 is TurnWork

@@ -157,6 +157,7 @@ func (n *Node) begin(members wire.Members) error {
 	// The history is changed at the same command by all replicas, because a Reconfigure is totally ordered.
 	n.state.Continue(members.History)
 	n.compactor.restart(e.membership)
+	n.timers.abort()
 	n.sessions.history, n.sessions.voters = members.History, e.membership.N()
 	n.sessions.column, _ = e.membership.Column(n.config.ID)
 	n.peers.begin(&n.members, &n.membership)
@@ -190,6 +191,8 @@ func (n *Node) control(v *execution.Vertex, request *epaxos.Request) execution.R
 		}
 	case c.Kind == wire.ControlUser:
 		return execution.Result{Value: n.changeUser(c.User)}
+	case c.Kind == wire.ControlExpire:
+		n.fault = cmp.Or(n.fault, n.expire(v, c.Timers))
 	case c.Kind == wire.ControlRaise:
 		n.fault = cmp.Or(n.fault, n.state.RaiseFloor(c.Floor))
 	case c.Kind == wire.ControlCollect:

@@ -185,6 +185,7 @@ func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers [
 	delete(n.led, v.ID)
 	for i, proposal := range led.Proposals {
 		if proposal&ownProposal != 0 {
+			n.timers.executed(proposal)
 			continue
 		}
 		answer := Answer{Proposal: proposal, Led: led, Delay: v.Delay}

@@ -51,6 +51,7 @@ type Node struct {
 	noRoom     error             // why it accepts no work at the moment
 
 	collector collector
+	timers    timers
 	sender    sender
 	receiver  receiver
 
@@ -81,6 +82,10 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 		if err := n.snapshots.admit(request.User); err != nil {
 			return err
 		}
+	default:
+		if err := n.timers.admit(n.config.Machine, request.Payload, f); err != nil {
+			return err
+		}
 	}
 	return n.core.Propose(n.now, id, request, f)
 }
@@ -98,6 +103,26 @@ func (n *Node) nextOwn() epaxos.ProposalID {
 func (n *Node) operate(id epaxos.SessionID, op wire.SessionOp) bool {
 	request := epaxos.Request{Session: id, Payload: wire.AppendSessionOp(nil, &op)}
 	return n.Propose(n.now, n.nextOwn(), request, nil) == nil
+}
+
+// proposeControl proposes a control request without waiting for its result.
+func (n *Node) proposeControl(c *wire.Control) (id epaxos.ProposalID, ok bool) {
+	id, request := n.nextOwn(), epaxos.Request{Payload: wire.AppendControl(nil, c)}
+	return id, n.Propose(n.now, id, request, c.Footprint()) == nil
+}
+
+// rank returns the number of live voters before this one. Voters use it to take turns at work that only one of them
+// has to do.
+func (n *Node) rank() (rank int) {
+	for _, id := range n.membership.Voters {
+		if id == n.config.ID {
+			break
+		}
+		if p := n.peers.find(id); p != nil && !p.suspected {
+			rank++
+		}
+	}
+	return rank
 }
 
 // takesWork returns nil if requests are being accepted, or the reason why they are not.
@@ -198,6 +223,9 @@ func (n *Node) Tick(now time.Duration) {
 		if err := n.collect(); err != nil {
 			n.fault = fmt.Errorf("collect what is left of deleted keys: %w", err)
 		}
+		if err := n.proposeExpiry(); err != nil {
+			n.fault = fmt.Errorf("read the timers of keys: %w", err)
+		}
 	}
 	if n.fault == nil {
 		n.fault = n.compactor.consider(&n.epoch)
@@ -250,7 +278,8 @@ func (n *Node) Queued() int {
 
 // Quiet reports whether there is nothing to do until the next input. Ticks can then be less frequent.
 func (n *Node) Quiet() bool {
-	return (n.core == nil || n.core.Quiet()) && !n.unsaved.dirty && n.unsaved.batch == nil && n.noRoom == nil &&
+	return (n.core == nil || n.core.Quiet() && n.timers.quiet(n.now)) &&
+		!n.unsaved.dirty && n.unsaved.batch == nil && n.noRoom == nil &&
 		n.compactor.plan == nil && !n.transferring() && !n.watches.Due() && n.collector.next == ""
 }
 

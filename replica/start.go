@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"fmt"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -15,6 +16,7 @@ func New(config Config) (*Node, error) {
 	n.peers.self, n.sessions.machine = config.ID, config.Machine
 	n.config.RemainsMax = cmp.Or(config.RemainsMax, RemainsMax)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
+	n.config.Expiry = Expiry{cmp.Or(config.Expiry.Bytes, ExpiryBytes), cmp.Or(config.Expiry.Checkpoint, time.Hour)}
 	n.collector.due = true
 	n.initWatches()
 	n.openState()

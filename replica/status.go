@@ -28,6 +28,7 @@ type Status struct {
 	Journal     int // bytes of recent changes kept for watches
 	Sessions    int // open sessions, not including leases
 	Leases      int
+	Expiring    int        // keys with a TTL
 	Held        epaxos.Lag // the replica that keeps all others from deleting history; zero if there is none
 }
 
@@ -38,7 +39,7 @@ func (n *Node) Status() Status {
 		Executed: n.executedPrefix(), Transfer: n.transferStatus(),
 		Snapshots: n.snapshots.status(n.now),
 		Watches:   n.watches.Waiting(), Journal: n.watches.Bytes(),
-		Sessions: len(n.sessions.open) - n.sessions.leases, Leases: n.sessions.leases,
+		Sessions: len(n.sessions.open) - n.sessions.leases, Leases: n.sessions.leases, Expiring: len(n.timers.byKey),
 	}
 	if n.core != nil {
 		s.Tops, s.Stats, s.Watermarks = n.core.Tops(), n.core.Stats(), n.epaxos.Watermarks()

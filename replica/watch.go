@@ -52,6 +52,8 @@ func (n *Node) openState() {
 	n.state = execution.NewState(n.config.Store)
 	n.state.Continue(n.members.History)
 	n.sessions.state = n.state
+	n.timers = timers{Expiry: n.config.Expiry}
+	n.state.OnTimer(func(t wire.Timer) { n.timers.update(n.now, t) })
 	n.fault = cmp.Or(n.fault, n.state.SeekRemains())
 	if n.watched != nil {
 		n.state.RecordChanges()

@@ -37,6 +37,7 @@ type Config struct {
 	ClientRequests  int // requests in flight per client connection
 	PeerQueueBytes  int // queued messages per member
 	Watches         int // maximum number of open watch requests; 0 means 16384
+	ExpiryBytes     int // memory for the timers of keys with a TTL; 0 means 512 MiB
 	JournalBytes    int // memory for recent changes that watches may still need; 0 means 64 MiB
 	TransferRate    int // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
 	PeerConnections int // QUIC connections per member; several help on lossy paths
@@ -96,7 +97,7 @@ func fromSettings(s config.Config) Config {
 		Limits: limits, ClientRequests: s.Limits.ClientRequests,
 		PeerQueueBytes: int(s.Limits.PeerQueueBytes), PeerConnections: s.PeerConnections,
 		Watches: s.Limits.Watches, JournalBytes: int(s.Watch.JournalBytes),
-		TransferRate: int(s.Limits.TransferRate),
+		TransferRate: int(s.Limits.TransferRate), ExpiryBytes: int(s.Limits.ExpiryBytes),
 		Timing: Timing{
 			Tick: s.Timing.Tick, Heartbeat: s.Timing.Heartbeat, Suspect: s.Timing.Suspect,
 			WriteBack: writeBack, Core: core,

@@ -106,6 +106,7 @@ var codes = []struct {
 	{epaxos.ErrOverloaded, wire.CodeOverloaded, true},
 	{replica.ErrReads, wire.CodeOverloaded, true},
 	{replica.ErrSessions, wire.CodeOverloaded, true},
+	{replica.ErrTimers, wire.CodeOverloaded, true},
 	{replica.ErrLeases, wire.CodeOverloaded, true},
 	{replica.ErrPolls, wire.CodeOverloaded, true},
 	{replica.ErrSnapshots, wire.CodeOverloaded, true},

@@ -139,6 +139,7 @@ var metrics = []metric{
 		one(func(s *Status) int { return s.Journal })),
 	gauge("sessions", "Open sessions of clients, without leases.", one(func(s *Status) int { return s.Sessions })),
 	gauge("leases", "Leases.", one(func(s *Status) int { return s.Leases })),
+	gauge("expiring_keys", "Keys with a TTL.", one(func(s *Status) int { return s.Expiring })),
 	gauge("snapshots", "Snapshots that clients can read.", one(func(s *Status) int { return len(s.Snapshots) })),
 
 	gauge("disk_used_bytes", "Size of the data directory.", one(func(s *Status) uint64 { return s.DiskBytes })),

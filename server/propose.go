@@ -129,8 +129,8 @@ func (s *Server) submitControl(c *call) {
 	control, err := wire.DecodeControl(c.request.Payload)
 	switch {
 	case err != nil:
-	case control.Kind == wire.ControlRaise || control.Kind == wire.ControlCollect:
-		err = errors.New("only replicas may clean up deleted keys")
+	case control.Kind == wire.ControlRaise || control.Kind == wire.ControlCollect || control.Kind == wire.ControlExpire:
+		err = errors.New("only replicas may clean up deleted or expired keys")
 	case control.Members != nil:
 		err = s.checkMembers(control.Members)
 	}

@@ -145,6 +145,7 @@ func (s *Server) nodeConfig(store *storage.Badger) replica.Config {
 		Store: store, Machine: s.machine, WriteBack: s.config.Timing.WriteBack, Trace: s.config.Trace,
 		FormatMax: s.config.formatMax(), Transfer: replica.Transfer{BytesPerSecond: s.config.TransferRate},
 		Awaited:  s.calls.awaited,
+		Expiry:   replica.Expiry{Bytes: s.config.ExpiryBytes},
 		Watching: replica.Watching{JournalBytes: s.config.JournalBytes, PollsMax: s.config.Watches},
 	}
 	if s.config.adapt != nil {

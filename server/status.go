@@ -79,7 +79,7 @@ func (s *Server) publishStatus() {
 		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(),
 		Pending: n.Pending, Led: n.Stats.Led, Fast: n.Stats.Fast, Slow: n.Stats.Slow, Forwarded: n.Stats.Forwarded,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: n.Stats.Queued,
-		Watches: n.Watches, Journal: n.Journal, Sessions: n.Sessions, Leases: n.Leases,
+		Watches: n.Watches, Journal: n.Journal, Sessions: n.Sessions, Leases: n.Leases, Expiring: n.Expiring,
 		Malformed: n.Stats.Malformed, Groups: n.Group, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 	}
 	status.GroupFirst, status.LogBytes, status.Collectable = n.GroupFirst, uint64(n.LogBytes), n.Collectable

@@ -104,7 +104,7 @@ func TestUnsafeKeysAreNotOffered(t *testing.T) {
 // This ensures that new commands are not forgotten.
 func TestCompletionIsComplete(t *testing.T) {
 	free := []string{"SNAPSHOT", "FILE...", "LEASE", "VALUE", "NAME", "NUMBER", "SESSION", "SESSION/NUMBER",
-		"bash|zsh|fish|powershell"}
+		"bash|zsh|fish|powershell", "TTL|never"}
 	var walk func(cmd *cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		for _, sub := range cmd.Commands() {

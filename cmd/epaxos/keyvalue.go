@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -87,7 +88,7 @@ func (o *operation) raw(key string, result clients.Result) error {
 
 func putCommand(sh *shell) *cobra.Command {
 	var absent, previous bool
-	var lease leaseFlag
+	var how putFlags
 	o := newOperation(sh, &cobra.Command{
 		Use:   "put KEY [VALUE]",
 		Short: "Write a key",
@@ -100,13 +101,13 @@ func putCommand(sh *shell) *cobra.Command {
 			"  epaxos put owner ann --if-absent",
 		Args: cobra.RangeArgs(1, 2),
 	})
-	lease.add(o.cmd)
+	how.add(o.cmd)
 	o.cmd.Flags().BoolVar(&absent, "if-absent", false, "write only if the key does not exist")
 	o.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
 	o.cmd.MarkFlagsMutuallyExclusive("if-absent", "previous")
 	value := o.takesValue()
 	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
-		options, err := lease.options()
+		options, err := how.options()
 		if err != nil {
 			return err
 		}
@@ -198,7 +199,14 @@ func addCommand(sh *shell) *cobra.Command {
 		Example: "  epaxos add visits\n  epaxos add stock --by -3",
 		Args:    cobra.ExactArgs(1),
 	})
-	return o.count("add", (*clients.Client).Add)
+	var ttl ttlFlag
+	o.cmd.Flags().Var(&ttl, "ttl", "delete the key after this time, unless it already has a TTL")
+	return o.count("add", func(c *clients.Client, ctx context.Context, key string, by int64) (clients.Result, error) {
+		if ttl > 0 {
+			return c.AddWithTTL(ctx, key, by, time.Duration(ttl))
+		}
+		return c.Add(ctx, key, by)
+	})
 }
 
 // counting is Increment or Add.
@@ -221,7 +229,7 @@ func compareAndSetCommand(sh *shell) *cobra.Command {
 	var expect string
 	var version uint64
 	var absent bool
-	var lease leaseFlag
+	var how putFlags
 	o := newOperation(sh, &cobra.Command{
 		Use:   "cas KEY [VALUE] --expect OLD | --version N | --absent",
 		Short: "Write a key if it has an expected value or version",
@@ -234,7 +242,7 @@ func compareAndSetCommand(sh *shell) *cobra.Command {
 			"  epaxos cas colour green --version 7",
 		Args: cobra.RangeArgs(1, 2),
 	})
-	lease.add(o.cmd)
+	how.add(o.cmd)
 	flags := o.cmd.Flags()
 	flags.StringVar(&expect, "expect", "", "expected `value`")
 	flags.Uint64Var(&version, "version", 0, "expected version")
@@ -246,7 +254,7 @@ func compareAndSetCommand(sh *shell) *cobra.Command {
 		if flags.Changed("absent") && !absent {
 			return usage("--absent=false is not allowed: use --expect or --version")
 		}
-		options, err := lease.options()
+		options, err := how.options()
 		if err != nil {
 			return err
 		}

@@ -264,24 +264,6 @@ func leaseRevoke(sh *shell) *cobra.Command {
 	})
 }
 
-// leaseFlag is --lease of the commands that put keys.
-type leaseFlag string
-
-func (l *leaseFlag) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar((*string)(l), "lease", "", "attach the key to this `lease`; see epaxos lease")
-}
-
-func (l leaseFlag) options() ([]clients.PutOption, error) {
-	if l == "" {
-		return nil, nil
-	}
-	id, err := clients.ParseLeaseID(string(l))
-	if err != nil {
-		return nil, usage("--lease: %v", err)
-	}
-	return []clients.PutOption{clients.WithLease(id)}, nil
-}
-
 var errNoLease = errors.New("must be 32 hexadecimal digits, or - for none")
 
 // parseLease reads a lease in a transaction.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"text/tabwriter"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -78,6 +79,7 @@ type shown struct {
 	Omitted bool             `json:"omitted,omitempty"` // the value did not fit into the response
 	Version uint64           `json:"version"`
 	Lease   string           `json:"lease,omitempty"` // to which the key is attached
+	Expires time.Time        `json:"expires,omitzero"`
 	Pairs   []shownPair      `json:"pairs,omitempty"` // of a range
 	Count   *int             `json:"count,omitempty"`
 	Next    keyText          `json:"next,omitempty"` // first key of the next page
@@ -115,6 +117,9 @@ func shownOf(op, key string, r clients.Result) shown {
 	}
 	if !r.Lease.IsZero() {
 		s.Lease = r.Lease.String()
+	}
+	if op == "get" {
+		s.Expires = r.Expires.UTC()
 	}
 	s.leaseGone = r.LeaseGone
 	if stepKinds[op].ranged {
@@ -154,7 +159,7 @@ func (t *text) printable() string {
 }
 
 // missing contains the operations that have no effect if the key does not exist.
-var missing = map[string]bool{"get": true, "del": true, "take": true}
+var missing = map[string]bool{"get": true, "del": true, "take": true, "expire": true}
 
 // outcome returns the table cell for the result.
 func (s *shown) outcome() string {
@@ -165,6 +170,8 @@ func (s *shown) outcome() string {
 		return "not as expected"
 	case missing[s.Op] && !s.Found:
 		return "not found"
+	case !s.Expires.IsZero():
+		return "expires in " + max(time.Until(s.Expires), 0).Round(time.Second).String()
 	}
 	return "ok"
 }

@@ -36,7 +36,7 @@ to the same key is in progress.
 		slowCommand(sh), explainCommand(sh),
 		checkCommand(sh), memberCommand(sh), accessCommand(sh), certificateCommand(sh), snapshotCommand(sh),
 		getCommand(sh), rangeCommand(sh), putCommand(sh), appendCommand(sh), deleteCommand(sh), incrementCommand(sh),
-		addCommand(sh), compareAndSetCommand(sh), txnCommand(sh), sessionCommand(sh),
+		addCommand(sh), expireCommand(sh), compareAndSetCommand(sh), txnCommand(sh), sessionCommand(sh),
 		watchCommand(sh), leaseCommand(sh), lockCommand(sh), electCommand(sh),
 		shellCommand(sh), completionCommand(sh), versionCommand(sh),
 	)

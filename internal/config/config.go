@@ -75,6 +75,7 @@ type Limits struct {
 	TransferRate   Bytes `mapstructure:"transfer_rate"`     // bytes of state per second
 	Homes          int   `mapstructure:"homes"`             // contended keys with a home; 0 disables homes
 	Watches        int   `mapstructure:"watches"`           // watches at this replica
+	ExpiryBytes    Bytes `mapstructure:"expiry_bytes"`      // timers of the keys with a TTL
 	Memory         Bytes `mapstructure:"memory"`            // of the process; 0 is three quarters of the available memory
 }
 

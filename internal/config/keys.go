@@ -109,6 +109,8 @@ var keys = []Key{
 	{Name: "limits.memory", kind: kindBytes, Default: "0",
 		Help: "memory of the process; close to this limit, it uses more CPU time to free memory; 0 is three quarters of " +
 			"the memory of the machine or container"},
+	{Name: "limits.expiry_bytes", kind: kindBytes, Default: "512MiB",
+		Help: "memory for the keys with a TTL, 144 bytes and the name for each; further ones are rejected"},
 	{Name: "watch.journal_bytes", kind: kindBytes, Default: "64MiB",
 		Help: "memory for recent changes; a watch that is further behind gets a resync"},
 	{Name: "timing.tick", kind: kindDuration, Default: "10ms",

@@ -167,6 +167,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"limits.homes":             {[]string{"1048577"}, "between 0 and 1048576"},
 		"limits.watches":           {[]string{"0", "1048577"}, "between 1 and 1048576"},
 		"limits.memory":            {[]string{"64MiB"}, "at least 128MiB"},
+		"limits.expiry_bytes":      {[]string{"1KiB", "65GiB"}, "between 1MiB and 64GiB"},
 		"watch.journal_bytes":      {[]string{"63KiB", "17GiB"}, "between 64KiB and 16GiB"},
 		"limits.transfer_rate":     {[]string{"1KiB", "5GiB"}, "between 64KiB and 4GiB"},
 		"timing.tick":              {[]string{"0s", "1001ms", "-1s"}, "between 1ms and 1s"},

@@ -160,6 +160,7 @@ func (c Config) checkLimits(ch *checker) {
 	ch.between("limits.watches", c.Limits.Watches, 1, 1<<20)
 	ch.that(c.Limits.Memory == 0 || c.Limits.Memory >= memoryMin, "limits.memory",
 		"%v is too small: must be 0 or at least %v", c.Limits.Memory, memoryMin)
+	ch.bytes("limits.expiry_bytes", c.Limits.ExpiryBytes, MiB, 64*GiB)
 	ch.bytes("watch.journal_bytes", c.Watch.JournalBytes, journalBytesMin, 16*GiB)
 	ch.bytes("limits.transfer_rate", c.Limits.TransferRate, transferRateMin, 4*GiB)
 	ch.that(c.Storage.ReserveBytes >= reserveBytesMin, "storage.reserve_bytes",

@@ -20,6 +20,9 @@ const (
 	ControlCollect
 	// ControlUser changes the rights of a user, and returns all users.
 	ControlUser
+	// ControlExpire stores the remaining time of keys, and deletes those that have none left. Only replicas should
+	// propose it.
+	ControlExpire
 )
 
 // SnapshotTTLMax is the longest time to keep a snapshot, in milliseconds: one hour.
@@ -34,14 +37,15 @@ type Control struct {
 	From    []byte   // for ControlCollect
 	End     []byte   // for ControlCollect; no upper bound if empty
 	User    *User    // for ControlUser; nil changes nothing
+	Timers  []Timer  // for ControlExpire
 }
 
 // FloorMax is the maximum length of a floor.
 const FloorMax = 1 << 10
 
 // Footprint returns the footprint of the request. It interferes with all commands, to ensure that the request has the
-// same place in the execution order everywhere. The only exception is ControlCollect, which just interferes with
-// other collections, because it has no visible effect.
+// same place in the execution order everywhere. There are two exceptions. ControlCollect just interferes with
+// other collections, because it has no visible effect. ControlExpire writes its keys.
 func (c *Control) Footprint() epaxos.Footprint {
 	space := epaxos.SpaceControl
 	switch c.Kind {
@@ -51,13 +55,19 @@ func (c *Control) Footprint() epaxos.Footprint {
 		return epaxos.Footprint{{
 			Mode: epaxos.Write, Space: epaxos.SpaceRemains, Range: true, Key: string(c.From), End: string(c.End),
 		}}
+	case ControlExpire:
+		footprint := epaxos.Footprint{{Mode: epaxos.Read, Space: epaxos.SpaceTimers}}
+		for i := range c.Timers {
+			footprint = append(footprint, epaxos.Access{Mode: epaxos.Write, Key: c.Timers[i].Key})
+		}
+		return footprint
 	default:
 	}
 	return epaxos.Footprint{{Mode: epaxos.Everything, Space: space}}
 }
 
-// AppendControl appends [kind, members or nil], or for a snapshot [kind, ttl], for a raise [kind, floor], and for a
-// collection [kind, [floor, from, end]], and for a user [kind, user or nil].
+// AppendControl appends [kind, members or nil], or for a snapshot [kind, ttl], for a raise [kind, floor], for a
+// collection [kind, [floor, from, end]], for a user [kind, user or nil], and for an expiry [kind, [timer...]].
 func AppendControl(dst []byte, c *Control) []byte {
 	e := appendTo(dst)
 	e.array(2)
@@ -72,6 +82,11 @@ func AppendControl(dst []byte, c *Control) []byte {
 		e.bytes(c.End)
 	case c.Kind == ControlSnapshot:
 		e.uint(c.TTL)
+	case c.Kind == ControlExpire:
+		e.array(len(c.Timers))
+		for i := range c.Timers {
+			e.timer(&c.Timers[i])
+		}
 	case c.User != nil:
 		e.user(c.User)
 	case c.Members == nil:
@@ -87,7 +102,7 @@ func DecodeControl(body []byte) (Control, error) { return decode("Control", body
 
 func (d *decoder) control() Control {
 	d.exactly("array", 2)
-	c := Control{Kind: ControlKind(d.uint("kind", uint64(ControlReconfigure), uint64(ControlUser)))}
+	c := Control{Kind: ControlKind(d.uint("kind", uint64(ControlReconfigure), uint64(ControlExpire)))}
 	switch c.Kind {
 	case ControlSnapshot:
 		c.TTL = d.uint("ttl", 1, SnapshotTTLMax)
@@ -98,6 +113,9 @@ func (d *decoder) control() Control {
 	case ControlCollect:
 		d.exactly("collection", 3)
 		c.Floor, c.From, c.End = d.bytes("floor", FloorMax), d.bytes("from", KeyMax+1), d.bytes("end", KeyMax+1)
+		return c
+	case ControlExpire:
+		c.Timers = d.timers()
 		return c
 	case ControlUser:
 		if !d.nil("user") {

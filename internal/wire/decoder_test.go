@@ -51,7 +51,7 @@ func TestRefused(t *testing.T) {
 		{"command with a third field", accept("\xc0", "\x92\x02\x93\x90\x90\x90"), "3 fields instead of 2"},
 		{"mode 0", accept("\xc0", "\x92\x02\x92\x90\x91\x94\x00\x00\xc4\x00\xc0"), "value"},
 		{"mode 5", accept("\xc0", "\x92\x02\x92\x90\x91\x94\x05\x00\xc4\x00\xc0"), "5 is not between 1 and 4"},
-		{"space 5", accept("\xc0", "\x92\x02\x92\x90\x91\x94\x01\x05\xc4\x00\xc0"), "5 is not between 0 and 4"},
+		{"space 6", accept("\xc0", "\x92\x02\x92\x90\x91\x94\x01\x06\xc4\x00\xc0"), "6 is not between 0 and 5"},
 		{"key nil", accept("\xc0", "\x92\x02\x92\x90\x91\x94\x01\x00\xc0\xc0"), "nil instead of a string"},
 		{"payload of a number", accept("\xc0", "\x92\x02\x92\x91\x94\xc0\x00\x07\x90\x90"), "byte string"},
 		{"count -1", waiting("\xff"), "count"},

@@ -18,8 +18,9 @@ const (
 	OpTake          // deletes the key and returns its value
 	OpRange         // reads up to Limit keys of [Key, End) in ascending order; see Options
 	OpDeleteRange   // deletes up to Limit keys of [Key, End) in ascending order
+	OpExpire        // sets or removes the expiry of an existing key
 
-	OpLast = OpDeleteRange // the newest kind; tests use all kinds up to this one
+	OpLast = OpExpire // the newest kind; tests use all kinds up to this one
 )
 
 // RangeOptions determines what OpRange should return. At most one bit can be set.
@@ -43,6 +44,7 @@ type Op struct {
 	Limit    uint64 // for ranges; 0 is unlimited
 	Options  RangeOptions
 	Lease    epaxos.SessionID // for put, compare-and-set and swap: attach the key to this lease; zero if none
+	Expiry   Expiry           // for the same kinds, OpAdd and OpExpire
 }
 
 // ReadsOnly reports whether the operation never changes the state.
@@ -62,6 +64,9 @@ func (op *Op) ReadsOnly() bool {
 
 // Leasable reports whether operations of this kind can attach a key to a lease.
 func (k OpKind) Leasable() bool { return k == OpPut || k == OpCompareAndSet || k == OpSwap }
+
+// Expirable reports whether operations of this kind can set the expiry of a key.
+func (k OpKind) Expirable() bool { return k.Leasable() || k == OpAdd || k == OpExpire }
 
 // Ranged reports whether operations of this kind refer to the range [Key, End).
 func (k OpKind) Ranged() bool { return k == OpRange || k == OpDeleteRange }
@@ -161,6 +166,9 @@ type Result struct {
 	Count     uint64           // number of keys that a range operation read, counted or deleted
 	Next      []byte           // where to continue if a limit was reached, or nil
 	Lease     epaxos.SessionID // lease of the key, after a get or a failed comparison; zero if there is none
+	// Expires is Expiry.At of the key for a get or a failed comparison, and the previous one for swap, take and
+	// OpExpire. It is 0 if there is none.
+	Expires uint64
 }
 
 // Pair is a key in the result of a range read.

@@ -30,27 +30,28 @@ func DecodeOp(payload []byte) (Op, error) {
 func (e *encoder) op(op *Op) {
 	switch op.Kind {
 	case OpPut, OpAppend, OpSwap:
-		e.array(3 + op.leases())
+		e.array(3 + op.optional())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
 		e.bytes(op.Value)
-		e.lease(op)
+		e.optional(op)
 	case OpRange, OpDeleteRange:
 		e.rangeOp(op)
 	case OpCompareAndSet:
-		e.array(3 + 3*len(op.Compares) + op.leases())
+		e.array(3 + 3*len(op.Compares) + op.optional())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
 		e.bytes(op.Value)
 		for i := range op.Compares {
 			e.condition(&op.Compares[i])
 		}
-		e.lease(op)
+		e.optional(op)
 	case OpIncrement, OpAdd:
-		e.array(3)
+		e.array(3 + op.optional())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
 		e.int(op.Delta)
+		e.optional(op)
 	case OpTxn:
 		e.array(4)
 		e.uint(uint64(op.Kind))
@@ -61,23 +62,32 @@ func (e *encoder) op(op *Op) {
 		e.ops(op.Then)
 		e.ops(op.Else)
 	default:
-		e.array(2)
+		e.array(2 + op.optional())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
+		e.optional(op)
 	}
 }
 
-// leases returns how many fields the lease needs.
-func (op *Op) leases() int {
-	if op.Lease.IsZero() {
+// optional returns the number of optional fields: none, a lease, or a lease that may be zero and an expiry.
+func (op *Op) optional() int {
+	switch {
+	case op.Expiry != Expiry{}:
+		return 2
+	case !op.Lease.IsZero():
+		return 1
+	default:
 		return 0
 	}
-	return 1
 }
 
-func (e *encoder) lease(op *Op) {
-	if !op.Lease.IsZero() {
+func (e *encoder) optional(op *Op) {
+	fields := op.optional()
+	if fields > 0 {
 		e.sessionID(&op.Lease)
+	}
+	if fields > 1 {
+		e.expiry(&op.Expiry)
 	}
 }
 
@@ -138,7 +148,8 @@ func (d *decoder) op(txn bool) Op {
 		return Op{}
 	}
 	leased := op.Kind.Leasable() && fields == opFields[op.Kind]+1
-	if known := opFields[op.Kind]; fields != known && !leased {
+	expires := op.Kind.Expirable() && fields == opFields[op.Kind]+2
+	if known := opFields[op.Kind]; fields != known && !leased && !expires {
 		d.fail("op", "%d fields, want %d for kind %d", fields, known, op.Kind)
 		return Op{}
 	}
@@ -168,14 +179,19 @@ func (d *decoder) op(txn bool) Op {
 	if leased {
 		op.Lease = d.sessionID("lease")
 	}
+	if expires {
+		op.Lease, op.Expiry = d.sessionIDOrNone("lease"), d.expiry()
+		if !op.Lease.IsZero() && !op.Kind.Leasable() {
+			d.fail("lease", "kind %d cannot have one", op.Kind)
+		}
+	}
 	return op
 }
 
-// opFields is the number of fields of each kind, including the kind. Some kinds can have a lease as an additional
-// field.
+// opFields is the number of fields of each kind, including the kind. Some kinds have optional fields as well.
 var opFields = [OpLast + 1]int{
 	OpGet: 2, OpPut: 3, OpDelete: 2, OpCompareAndSet: 6, OpIncrement: 3, OpTxn: 4,
-	OpAppend: 3, OpAdd: 3, OpSwap: 3, OpTake: 2, OpRange: 5, OpDeleteRange: 4,
+	OpAppend: 3, OpAdd: 3, OpSwap: 3, OpTake: 2, OpRange: 5, OpDeleteRange: 4, OpExpire: 2,
 }
 
 func (d *decoder) ops(field string) []Op {

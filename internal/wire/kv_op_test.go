@@ -29,6 +29,9 @@ var opCodec = codec[Op]{
 			},
 			Then: []Op{{Kind: OpPut, Key: []byte("x"), Value: []byte("v"), Lease: session(2)}},
 		}},
+		{"put with ttl", Op{Kind: OpPut, Key: []byte("x"), Value: []byte("v"), Expiry: Expiry{TTL: 300, At: 1 << 40}}},
+		{"expire", Op{Kind: OpExpire, Key: []byte("x"), Expiry: Expiry{TTL: TTLMax, At: 1}}},
+		{"persist", Op{Kind: OpExpire, Key: []byte("x")}},
 		{"put nothing", Op{Kind: OpPut, Key: []byte{}, Value: []byte{}}},
 		{"delete", Op{Kind: OpDelete, Key: []byte("x")}},
 		{"compare and set", Op{
@@ -105,6 +108,9 @@ func drawOp(t *rapid.T, txn bool) Op {
 	}
 	if op.Kind.Leasable() {
 		op.Lease = drawSession(t)
+	}
+	if op.Kind.Expirable() && rapid.Bool().Draw(t, "expires") {
+		op.Expiry = Expiry{drawNumber(t, 0, TTLMax), drawNumber(t, 0, math.MaxInt64), rapid.Bool().Draw(t, "keep")}
 	}
 	return op
 }

@@ -1,17 +1,20 @@
 package wire
 
-import "bytes"
+import (
+	"bytes"
+	"math"
+)
 
 const (
 	resultFields = 6
 	resultMin    = 1 + resultFields
 	rangedFields = resultFields + 3 // with pairs, count and next
-	leasedFields = rangedFields + 1 // with a lease
+	leasedFields = rangedFields + 2 // with a lease and an expiry
 	pairFields   = 3
 	pairMin      = 1 + pairFields
 )
 
-// AppendResult appends the result of an operation. Fields for ranges and leases are omitted if they are not needed.
+// AppendResult appends the result of an operation. The last fields are omitted if they are not needed.
 func AppendResult(dst []byte, r *Result) []byte {
 	e := appendTo(dst)
 	e.result(r)
@@ -26,7 +29,7 @@ func DecodeResult(b []byte) (Result, error) {
 func (e *encoder) result(r *Result) {
 	ranged := len(r.Pairs) > 0 || r.Count > 0 || r.Next != nil
 	switch {
-	case !r.Lease.IsZero():
+	case !r.Lease.IsZero() || r.Expires != 0:
 		ranged = true
 		e.array(leasedFields)
 	case ranged:
@@ -55,8 +58,9 @@ func (e *encoder) result(r *Result) {
 	}
 	e.uint(r.Count)
 	e.bytes(r.Next)
-	if !r.Lease.IsZero() {
+	if !r.Lease.IsZero() || r.Expires != 0 {
 		e.sessionID(&r.Lease)
+		e.uint(r.Expires)
 	}
 }
 
@@ -86,6 +90,10 @@ func (d *decoder) result(txn bool) Result {
 		if extra > 0 {
 			extra--
 			r.Lease = d.sessionIDOrNone("lease")
+		}
+		if extra > 0 {
+			extra--
+			r.Expires = d.uint("expires", 0, math.MaxInt64)
 		}
 	}
 	d.skip(extra)

@@ -47,11 +47,14 @@ var controlCodec = codec[Control]{
 		{"snapshot", Control{Kind: ControlSnapshot, TTL: SnapshotTTLMax}},
 		{"raise", Control{Kind: ControlRaise, Floor: []byte{1, 2, 3}}},
 		{"user", Control{Kind: ControlUser, User: &User{Name: "shop", Write: []string{"shop/"}}}},
+		{"expire", Control{Kind: ControlExpire, Timers: []Timer{{Key: "a", Stamp: 7, TTL: 300}}}},
 		{"users", Control{Kind: ControlUser}},
 		{"collect", Control{Kind: ControlCollect, Floor: []byte{1}, From: []byte("a"), End: []byte("b")}},
 	},
 	generate: func(t *rapid.T) Control {
-		switch ControlKind(drawNumber(t, uint64(ControlReconfigure), uint64(ControlUser))) {
+		switch ControlKind(drawNumber(t, uint64(ControlReconfigure), uint64(ControlExpire))) {
+		case ControlExpire:
+			return Control{Kind: ControlExpire, Timers: drawList(t, 4, drawTimer)}
 		case ControlUser:
 			u := drawUser(t)
 			return Control{Kind: ControlUser, User: &u}

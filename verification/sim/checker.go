@@ -337,6 +337,7 @@ type checkedOrder struct {
 	next     []expectedRequest
 	snapshot epaxos.InstanceID // the snapshot in the last component, if any
 	skipped  [][]byte          // payloads of this component that must not be applied
+	due      []dueTimer        // of this component
 }
 
 // expectedRequest is a request that the state machine must apply next.
@@ -367,7 +368,7 @@ func (o *checkedOrder) Next() []execution.Vertex {
 	for i := range component {
 		o.sim.check.bounds.executed(o.host, component[i].ID)
 	}
-	o.skipped = o.skipped[:0]
+	o.skipped, o.due = o.skipped[:0], o.due[:0]
 	standing := o.sim.check.executed(o.host, o.epoch, component)
 	for _, v := range component[:standing] {
 		if v.Command.Footprint.Controls() {
@@ -378,6 +379,7 @@ func (o *checkedOrder) Next() []execution.Vertex {
 			if err == nil && c.Kind == wire.ControlRaise && o.host == 0 {
 				o.sim.report.Raised++
 			}
+			o.expect(v.ID, c.Timers)
 			continue
 		}
 		if v.Command.Footprint.ReadsOnly() {

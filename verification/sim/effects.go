@@ -196,7 +196,7 @@ func (h *hostEffects) enter(m mark) []pointKey {
 // at returns the set of marked accesses that may have written a key.
 func (h *hostEffects) at(key pointKey) digest {
 	sum := h.keys[key]
-	if key.space == epaxos.SpaceRemains { // a deleted key leaves a record of its last version
+	if key.space == epaxos.SpaceRemains || key.space == epaxos.SpaceTimers { // both change together with their key
 		sum.add(h.at(pointKey{epaxos.SpaceState, key.key}))
 	}
 	if session, is := sessionOf(key); is { // a change of a session may delete its records

@@ -32,6 +32,9 @@ func (sim *simulator) unfinished() string {
 		if !s.Admitted || s.Pending > 0 || !s.Executed.Equal(s.Tops) {
 			return fmt.Sprintf("r%d admitted %v, executed %v of %v, %d wait", id, s.Admitted, s.Executed, s.Tops, s.Pending)
 		}
+		if s.Expiring > 0 {
+			return fmt.Sprintf("%d keys have not expired at r%d", s.Expiring, id)
+		}
 		all := fmt.Appendf(nil, "%v", s.Tops)
 		if first == nil {
 			first = all
@@ -93,6 +96,9 @@ func (sim *simulator) checkEnd() {
 		}
 		if h.disk.LastGroup() != saved {
 			sim.violated("durability", "r%d was idle, but still had something to save", replicaOf(i))
+		}
+		if key := h.expiringKey(); key != "" {
+			sim.violated("progress", "r%d does not measure the TTL of key %q", replicaOf(i), key)
 		}
 		state := dump(h.disk)
 		if first == nil {

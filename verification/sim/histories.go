@@ -33,6 +33,9 @@ func (sim *simulator) checkHistories() {
 			operations = append(operations, o.recorded())
 		}
 	}
+	for _, o := range sim.expired {
+		all, operations = append(all, o), append(operations, o.recorded())
+	}
 	check := history.CheckOrder
 	if sim.setup.remains > 0 {
 		check = history.CheckOrderOfCollected

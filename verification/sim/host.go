@@ -135,7 +135,7 @@ func (sim *simulator) start(i int) {
 			h.core = core
 			return sim.newCheckedCore(i, core, graph), order, nil
 		},
-		RemainsMax: sim.setup.remains, TurnWork: sim.setup.turnWork,
+		RemainsMax: sim.setup.remains, TurnWork: sim.setup.turnWork, Expiry: replica.Expiry{Checkpoint: checkpointEvery},
 		Store: h.disk, Machine: &checkedMachine{order: order}, WriteBack: sim.setup.writeBack, Trace: sim.tracer(),
 		Compaction: sim.setup.compaction, Transfer: sim.setup.transfer, Watching: sim.setup.watching,
 	})

@@ -57,15 +57,12 @@ type recordingView struct {
 	id   epaxos.InstanceID
 }
 
-const (
-	versionBytes = 8
-	deletedMark  = 1 << 63
-)
+const deletedMark = 1 << 63
 
 func (v *recordingView) Put(key string, saved []byte) {
 	v.View.Put(key, saved)
-	version := binary.BigEndian.Uint64(saved)
-	v.keys.add(key, keyWrite{id: v.id, kind: puts, value: string(saved[versionBytes:]), version: version})
+	e, _, _ := execution.KV{}.Event(&execution.Change{Kind: execution.ChangePut, Value: saved})
+	v.keys.add(key, keyWrite{id: v.id, kind: puts, value: string(e.Value), version: e.Version})
 }
 
 func (v *recordingView) Bury(key string, remains []byte) {

@@ -120,7 +120,7 @@ func (c *client) draw() wire.Op {
 	at := c.rand.IntN(total)
 	for a, weight := range c.sim.mix.weights {
 		if at -= weight; at < 0 {
-			return c.make(action(a))
+			return c.withExpiry(c.make(action(a)))
 		}
 	}
 	return wire.Op{}

@@ -39,6 +39,7 @@ type Report struct {
 	Voided       int             // requests that an epoch has left unfinished
 	Departed     int             // removed replicas that have stopped
 	Superseded   int             // refused Reconfigures
+	Expired      int             // keys
 	Raised       int             // collections of deleted keys, counted on one replica
 	Dropped      int             // deleted groups of logs
 	Faults       [faultKinds]int // by kind; only those that had an effect
@@ -88,6 +89,7 @@ func (r *Report) Add(o Report) {
 	r.Crashes += o.Crashes
 	r.Lost += o.Lost
 	r.LostFrames += o.LostFrames
+	r.Expired += o.Expired
 	r.Raised += o.Raised
 	r.Dropped += o.Dropped
 	r.Epochs += o.Epochs

@@ -61,6 +61,7 @@ type setup struct {
 	epochs   bool // the membership changes
 	watching replica.Watching
 	remains  int    // number of deleted keys that triggers a collection; 0 disables it
+	expiry   bool   // some keys have a TTL
 	turnWork uint64 // work of one turn; 0 is unlimited
 	machines int    // voters of epoch 1 and spare machines
 	transfer replica.Transfer
@@ -126,6 +127,7 @@ func (o *Options) draw() setup {
 	if o.Seed%4 == 1 && o.protocol == nil { // the baselines never truncate their logs and would collect forever
 		s.remains = 1 + int(o.Seed/4%8)
 	}
+	s.expiry = o.Seed%5 == 3 && o.protocol == nil
 	if o.Seed%8 == 2 {
 		s.turnWork = 1 // one component
 	}

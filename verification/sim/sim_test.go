@@ -63,6 +63,9 @@ func TestSeeds(t *testing.T) {
 		t.Errorf("only %d of %d runs are meaningful: the simulator has too few requests or faults", s.total.Meaningful,
 			s.total.Seeds)
 	}
+	if s.total.Expired == 0 && s.total.Seeds >= 200 {
+		t.Error("no key has expired")
+	}
 	if s.total.Raised == 0 && s.total.Seeds >= 200 {
 		t.Errorf("no run of %d collects deleted keys", s.total.Seeds)
 	}

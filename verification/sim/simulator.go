@@ -52,6 +52,7 @@ type simulator struct {
 	transitionFaults []*activeFault // current faults that wait for a change to a new epoch
 	healed           time.Duration
 	check            checker
+	expired          []*operation // a delete for each key that has expired
 	clients          []*client
 	mix              mix
 	watchers         []*watcher
