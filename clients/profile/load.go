@@ -16,6 +16,7 @@ import (
 // Profile contains the settings that are required to connect to a cluster. The fields can be passed to clients.Dial,
 // clients.WithTLS, clients.WithCluster and clients.WithHistory.
 type Profile struct {
+	User      string // the name in the certificate
 	Cluster   [16]byte
 	History   clients.History
 	Endpoints []string
@@ -40,7 +41,7 @@ func Load(file string) (Profile, error) {
 	}
 	return Profile{
 		Cluster: p.Cluster, History: p.History, Endpoints: p.Endpoints, TLS: credential.ClientConfig(),
-		Warnings: credential.Warnings(time.Now()),
+		User: name.Client, Warnings: credential.Warnings(time.Now()),
 	}, nil
 }
 

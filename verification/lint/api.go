@@ -13,9 +13,10 @@ var apiPackages = []struct {
 	names  []string
 }{
 	{"clients", nil}, {"clients/profile", nil}, {"clients/recipes", nil},
+	{"agent", nil},
 	{"server", nil}, {"server/admin", nil}, {"server/servertest", nil},
 	{"execution", []string{
-		"Attachment", "Change", "Event", "KV", "Leaser", "Merger", "StateMachine", "View", "Watched",
+		"Attachment", "Change", "Event", "Expirer", "KV", "Leaser", "Merger", "StateMachine", "View", "Watched",
 	}},
 }
 

@@ -48,6 +48,7 @@ var packageRules = []packageRule{
 	}, whyClients},
 	{"clients/profile", []string{"clients", "internal/config", "internal/identity"}, whyClients},
 	{"clients/recipes", []string{"clients"}, whyClients},
+	{"agent", []string{"clients", "clients/profile"}, whyClients},
 	{"clients/internal/protocol", []string{"epaxos", "internal/wire"}, whyLeaf},
 	{"internal/identity", []string{"epaxos"}, whyLeaf},
 	{"experiments/wan", nil, whyLeaf},

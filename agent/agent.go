@@ -1,0 +1,109 @@
+// Package agent connects the users of `epaxos agent` to a cluster. The agent runs next to an application and speaks
+// protocols that the application already knows: see packages consul and redis, and docs/agent.md.
+//
+// An agent keeps no data and checks no rights. It has a certificate for each of its users, and the cluster decides what
+// they may do.
+package agent
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/profile"
+)
+
+// secretMin is the length of the shortest secret. A local program can try many secrets per second.
+const secretMin = 16
+
+// Account lets programs that know a secret act as the user of a client profile.
+type Account struct {
+	Secret  string // a Redis password or Consul token of at least 16 bytes
+	Profile string // path of the client profile
+}
+
+// User is a user of the cluster.
+type User struct {
+	Name   string          // in the certificate
+	Client *clients.Client // shared by all programs that act as this user
+
+	profile string
+	options []clients.Option
+}
+
+// Dial returns another client for this user, with its own limit of operations in flight. The caller must close it.
+func (u *User) Dial(ctx context.Context) (*clients.Client, error) {
+	client, err := profile.Dial(ctx, u.profile, u.options...)
+	if err != nil {
+		return nil, fmt.Errorf("connect to the cluster as user %q: %w", u.Name, err)
+	}
+	return client, nil
+}
+
+// Users contains the users of an agent. It is safe for concurrent use.
+type Users struct {
+	all []*User // the agent's own user is the first
+	// Secrets are hashed, so that the duration of a lookup reveals nothing about them.
+	bySecret map[[sha256.Size]byte]*User
+}
+
+// Connect connects to the cluster with the agent's own profile and with that of each account. The options apply to
+// all clients. The context only applies to this call.
+func Connect(ctx context.Context, ownProfile string, accounts []Account, options ...clients.Option) (*Users, error) {
+	us := &Users{bySecret: map[[sha256.Size]byte]*User{}}
+	if _, err := us.add(ownProfile); err != nil {
+		return nil, err
+	}
+	for _, a := range accounts {
+		if len(a.Secret) < secretMin {
+			return nil, fmt.Errorf("the secret for %s is too short: use at least %d characters", a.Profile, secretMin)
+		}
+		if other, taken := us.Login(a.Secret); taken {
+			return nil, fmt.Errorf("%s and %s have the same secret: change one of them", other.profile, a.Profile)
+		}
+		u, err := us.add(a.Profile)
+		if err != nil {
+			return nil, err
+		}
+		us.bySecret[sha256.Sum256([]byte(a.Secret))] = u
+	}
+	for _, u := range us.all {
+		u.options = append([]clients.Option{clients.WithName("epaxos agent")}, options...)
+		var err error
+		if u.Client, err = u.Dial(ctx); err != nil {
+			return nil, errors.Join(err, us.Close())
+		}
+	}
+	return us, nil
+}
+
+func (us *Users) add(file string) (*User, error) {
+	p, err := profile.Load(file)
+	if err != nil {
+		return nil, err
+	}
+	u := &User{Name: p.User, profile: file}
+	us.all = append(us.all, u)
+	return u, nil
+}
+
+// Default returns the agent's own user. It applies to programs that present no secret.
+func (us *Users) Default() *User { return us.all[0] }
+
+// Login returns the user that a secret selects.
+func (us *Users) Login(secret string) (*User, bool) {
+	u, ok := us.bySecret[sha256.Sum256([]byte(secret))]
+	return u, ok
+}
+
+// Close closes the clients of all users.
+func (us *Users) Close() (err error) {
+	for _, u := range us.all {
+		if u.Client != nil {
+			err = errors.Join(err, u.Client.Close())
+		}
+	}
+	return err
+}
