@@ -11,6 +11,7 @@ license: Apache-2.0
 contents:
   - {src: bin/epaxos, dst: /usr/bin/epaxos}
   - {src: deploy/systemd/epaxos.service, dst: /usr/lib/systemd/system/epaxos.service}
+  - {src: deploy/systemd/epaxos-agent.service, dst: /usr/lib/systemd/system/epaxos-agent.service}
   - {src: deploy/systemd/epaxos.conf, dst: /usr/lib/sysctl.d/epaxos.conf}
   - {src: bin/completion.bash, dst: /usr/share/bash-completion/completions/epaxos}
   - {src: bin/completion.fish, dst: /usr/share/fish/vendor_completions.d/epaxos.fish}

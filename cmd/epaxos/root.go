@@ -33,7 +33,7 @@ to the same key is in progress.
 	)
 	root.AddCommand(
 		demoCommand(sh), experimentCommand(sh), benchCommand(sh), initCommand(sh), serveCommand(sh), statusCommand(sh),
-		slowCommand(sh), explainCommand(sh),
+		slowCommand(sh), explainCommand(sh), agentCommand(sh),
 		checkCommand(sh), memberCommand(sh), accessCommand(sh), certificateCommand(sh), snapshotCommand(sh),
 		getCommand(sh), rangeCommand(sh), putCommand(sh), appendCommand(sh), deleteCommand(sh), incrementCommand(sh),
 		addCommand(sh), expireCommand(sh), compareAndSetCommand(sh), txnCommand(sh), sessionCommand(sh),

@@ -49,6 +49,7 @@ var packageRules = []packageRule{
 	{"clients/profile", []string{"clients", "internal/config", "internal/identity"}, whyClients},
 	{"clients/recipes", []string{"clients"}, whyClients},
 	{"agent", []string{"clients", "clients/profile"}, whyClients},
+	{"agent/consul", []string{"agent", "clients"}, whyClients},
 	{"clients/internal/protocol", []string{"epaxos", "internal/wire"}, whyLeaf},
 	{"internal/identity", []string{"epaxos"}, whyLeaf},
 	{"experiments/wan", nil, whyLeaf},
@@ -107,7 +108,7 @@ var packageRules = []packageRule{
 		"internal/backup", "internal/bootstrap", "internal/config", "internal/hooks",
 		"internal/identity", "experiments/wan", "verification/history", "internal/wire", "experiments/demo",
 		"experiments", "experiments/live", "internal/prompt", "internal/version", "transport",
-		"experiments/bench", "experiments/workload",
+		"experiments/bench", "experiments/workload", "agent", "agent/consul",
 	}, whyCommand},
 }
 
@@ -143,6 +144,7 @@ var libraries = []library{
 	{"golang.org/x/sys",
 		[]string{"storage", "storage/segment", "transport", "experiments/wan", "cmd/epaxos"}, []string{"internal/prompt"},
 		"system calls are only allowed at the edge"},
+	{"golang.org/x/net", []string{"cmd/epaxos"}, nil, "only commands open TCP listeners"},
 	{"golang.org/x/term", []string{"internal/prompt"}, nil,
 		"use internal/prompt, which also works without a terminal"},
 	{"github.com/cockroachdb/datadriven", nil, []string{"epaxos", "execution"},

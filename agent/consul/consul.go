@@ -1,0 +1,281 @@
+// Package consul serves the key-value, session and transaction parts of Consul's HTTP API
+// (https://developer.hashicorp.com/consul/api-docs) from an epaxos cluster.
+//
+// A key of Consul is the key of the same name in the cluster, and its ModifyIndex is the version. A session is a lease.
+// All state is in the cluster, so a program can continue at any other agent. docs/agent.md lists the differences from
+// Consul, and docs/decisions/0038-consul.md explains how locks are stored.
+package consul
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/clients"
+)
+
+const (
+	// valueMax is Consul's limit for a value, and for the body of a transaction.
+	valueMax = 512 << 10
+	// transferTime limits how long a program may take to send a body or to read a response.
+	transferTime = 30 * time.Second
+)
+
+const supported = `This is an epaxos agent. It supports the following parts of Consul's API:
+GET, PUT, DELETE /v1/kv/KEY
+PUT /v1/txn, with KV operations
+PUT /v1/session/create, /v1/session/renew/ID, /v1/session/destroy/ID
+GET /v1/session/info/ID, /v1/session/list, /v1/session/node/NODE
+GET /v1/agent/self, /v1/status/leader
+`
+
+// Handler is an http.Handler for Consul's API. It is safe for concurrent use.
+type Handler struct {
+	users   *agent.Users
+	node    string
+	feeds   *feeds
+	indexes *indexes
+	large   chan struct{} // limits the responses that need more than one page
+}
+
+// NewHandler returns a handler for the given users. A token selects a user, see agent.Users.Login. The handler should
+// not be wrapped in an http.ServeMux, which redirects keys that contain "//" or "..".
+func NewHandler(users *agent.Users) *Handler {
+	node, _ := os.Hostname()
+	return &Handler{
+		users: users, node: cmp.Or(node, "epaxos"),
+		feeds: newFeeds(), indexes: newIndexes(), large: make(chan struct{}, largeReads),
+	}
+}
+
+// Close ends all blocking queries and their watches. Other requests are not affected.
+func (h *Handler) Close() { h.feeds.close() }
+
+// request is one HTTP request of a known user.
+type request struct {
+	*Handler
+	ctx   context.Context
+	w     http.ResponseWriter
+	query url.Values
+	body  []byte
+	user  *agent.User
+
+	holdsLarge bool // it has a place in Handler.large
+}
+
+// ServeHTTP implements http.Handler.
+func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	r := &request{Handler: h, ctx: req.Context(), w: w}
+	defer r.releaseLarge()
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("X-Consul-KnownLeader", "true")
+	w.Header().Set("X-Consul-LastContact", "0")
+	err := r.accept(req)
+	if err == nil {
+		err = r.route(req.Method, req.URL.Path)
+	}
+	if err != nil {
+		e := statusOf(err)
+		r.send(e.code, "text/plain; charset=utf-8", []byte(e.text))
+	}
+}
+
+// accept determines the user and reads the body.
+func (r *request) accept(req *http.Request) (err error) {
+	if req.ContentLength != 0 { // net/http clears the deadline at the end of the body
+		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTime)) // optional
+	}
+	if rebound(req) {
+		return errorf(http.StatusForbidden, "Host %q is not allowed on loopback: use localhost or an IP address", req.Host)
+	}
+	if r.query, err = url.ParseQuery(req.URL.RawQuery); err != nil {
+		return errorf(http.StatusBadRequest, "Invalid query: %v", err)
+	}
+	for _, name := range []string{"ns", "partition", "filter"} {
+		if value := r.query.Get(name); value != "" && value != "default" {
+			return errorf(http.StatusBadRequest, "Invalid query parameter: %q is not supported", name)
+		}
+	}
+	r.user = r.users.Default()
+	token := cmp.Or(r.query.Get("token"), req.Header.Get("X-Consul-Token"))
+	if scheme, bearer, _ := strings.Cut(req.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
+		token = cmp.Or(token, bearer)
+	}
+	if token != "" {
+		var known bool
+		if r.user, known = r.users.Login(token); !known {
+			return errorf(http.StatusForbidden, "ACL not found")
+		}
+	}
+	r.body, err = io.ReadAll(http.MaxBytesReader(r.w, req.Body, valueMax))
+	if _, large := errors.AsType[*http.MaxBytesError](err); large {
+		return errorf(http.StatusRequestEntityTooLarge, "Request body too large, max size: %d bytes", valueMax)
+	} else if err != nil {
+		return errorf(http.StatusBadRequest, "Failed to read the body: %v", err)
+	}
+	return nil
+}
+
+// rebound reports whether a request reached loopback under a foreign name. A web page can do this with DNS rebinding.
+func rebound(req *http.Request) bool {
+	local, ok := req.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	host := (&url.URL{Host: req.Host}).Hostname()
+	return ok && local.IP.IsLoopback() && host != "" && !strings.EqualFold(host, "localhost") && net.ParseIP(host) == nil
+}
+
+// routes lists the endpoints. If a path ends with a slash, the rest of the URL's path is passed to serve.
+var routes = []struct {
+	method, path string
+	serve        func(r *request, rest string) error
+}{
+	{http.MethodGet, "/v1/kv/", (*request).getKV},
+	{http.MethodPut, "/v1/kv/", (*request).putKV},
+	{http.MethodDelete, "/v1/kv/", (*request).deleteKV},
+	{http.MethodPut, "/v1/txn", (*request).txn},
+	{http.MethodPut, "/v1/session/create", (*request).createSession},
+	{http.MethodPut, "/v1/session/renew/", (*request).renewSession},
+	{http.MethodPut, "/v1/session/destroy/", (*request).destroySession},
+	{http.MethodGet, "/v1/session/info/", (*request).sessionInfo},
+	{http.MethodGet, "/v1/session/list", (*request).listSessions},
+	{http.MethodGet, "/v1/session/node/", (*request).listSessions},
+	{http.MethodGet, "/v1/agent/self", (*request).self},
+	{http.MethodGet, "/v1/status/leader", (*request).leader},
+}
+
+func (r *request) route(method, path string) error {
+	var allowed []string
+	for _, route := range routes {
+		rest, found := strings.CutPrefix(path, route.path)
+		if !found || rest != "" && !strings.HasSuffix(route.path, "/") {
+			continue
+		}
+		if route.method == method {
+			return route.serve(r, rest)
+		}
+		allowed = append(allowed, route.method)
+	}
+	if allowed == nil {
+		return errorf(http.StatusNotImplemented, supported)
+	}
+	r.w.Header().Set("Allow", strings.Join(allowed, ","))
+	return errorf(http.StatusMethodNotAllowed, "method %s not allowed", method)
+}
+
+// self describes the agent. Clients look at the version to find out which parameters they may use.
+func (r *request) self(string) error {
+	type object = map[string]any
+	return r.reply(object{
+		"Config":      object{"Datacenter": "dc1", "NodeName": r.node, "Server": false, "Version": "1.16.0"},
+		"DebugConfig": object{"SessionTTLMin": sessionTTLMin.String()},
+		"Member":      object{"Name": r.node, "Addr": "127.0.0.1", "Status": 1},
+		"Meta":        object{"implementation": "epaxos"},
+	})
+}
+
+// leader returns the address of a replica that can reach a quorum. Programs use this as a health check, and expect an
+// empty string if writes are impossible.
+func (r *request) leader(string) error {
+	ctx, cancel := context.WithTimeout(r.ctx, 3*time.Second)
+	defer cancel()
+	result, err := r.user.Client.Get(ctx, r.sessionPrefix())
+	if denied, ok := errors.AsType[*clients.Error](err); ok && denied.Code == clients.CodeForbidden {
+		result.Replica = denied.Replica // this also takes a quorum
+	}
+	for _, replica := range r.user.Client.Replicas() {
+		if replica.Replica == result.Replica {
+			return r.reply(cmp.Or(replica.Endpoint, replica.Via))
+		}
+	}
+	return r.reply("")
+}
+
+// number returns a query parameter, or 0 if it is missing.
+func (r *request) number(name string) (uint64, error) {
+	if !r.query.Has(name) {
+		return 0, nil
+	}
+	n, err := strconv.ParseUint(r.query.Get(name), 10, 64)
+	if err != nil {
+		return 0, errorf(http.StatusBadRequest, "Invalid %s: must be an unsigned 64-bit number", name)
+	}
+	return n, nil
+}
+
+// exclusive returns an error if more than one of the query parameters is set.
+func (r *request) exclusive(names ...string) error {
+	var set []string
+	for _, name := range names {
+		if r.query.Has(name) {
+			set = append(set, name)
+		}
+	}
+	if len(set) > 1 {
+		return errorf(http.StatusBadRequest, "Conflicting flags: %s", strings.Join(set, ", "))
+	}
+	return nil
+}
+
+func (r *request) reply(value any) error { return r.replyWith(http.StatusOK, value) }
+
+func (r *request) replyWith(code int, value any) (err error) {
+	var body []byte
+	if r.query.Has("pretty") {
+		body, err = json.MarshalIndent(value, "", "    ")
+	} else {
+		body, err = json.Marshal(value)
+	}
+	if err == nil {
+		r.send(code, "application/json", body)
+	}
+	return err
+}
+
+func (r *request) send(code int, contentType string, body []byte) {
+	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTime)) // optional
+	r.w.Header().Set("Content-Type", contentType)
+	r.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	r.w.WriteHeader(code)
+	_, _ = r.w.Write(body) // the program has gone away
+}
+
+// statusError is an error with an HTTP status. Some clients match Consul's texts, so we keep their spelling.
+type statusError struct {
+	code int
+	text string
+}
+
+func (e *statusError) Error() string { return e.text }
+
+func errorf(code int, format string, args ...any) error {
+	return &statusError{code, fmt.Sprintf(format, args...)}
+}
+
+func statusOf(err error) statusError {
+	if e, ok := errors.AsType[*statusError](err); ok {
+		return *e
+	}
+	switch {
+	case errors.Is(err, clients.ErrOutcomeUnknown):
+		return statusError{http.StatusInternalServerError, "The write may or may not take effect. Read the key, or pass " +
+			"the request ID to \"epaxos session settle\": " + err.Error()}
+	case errors.Is(err, clients.ErrForbidden):
+		return statusError{http.StatusForbidden, "Permission denied: " + err.Error()}
+	case errors.Is(err, clients.ErrOverloaded):
+		return statusError{http.StatusTooManyRequests, err.Error()}
+	case errors.Is(err, clients.ErrInvalid):
+		return statusError{http.StatusBadRequest, err.Error()}
+	default: // Consul also uses this status when it has no quorum, and clients retry it
+		return statusError{http.StatusInternalServerError, err.Error()}
+	}
+}

@@ -1,0 +1,155 @@
+package consul
+
+import (
+	"bytes"
+	"encoding/binary"
+	"net/http"
+	"strings"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+// A locked key can have two markers. These are keys right after it, so they are covered by the same rights, ranges and
+// watches. Both contain the ID of the session, and disappear with a lease.
+const (
+	// lockMarker exists as long as a session with the behavior "release" holds the key. With "delete", the key itself
+	// is attached to the lease instead.
+	lockMarker = "\x00lock"
+	// delayMarker exists until the lock delay of the holder has passed.
+	delayMarker = "\x00delay"
+)
+
+// reserved is the prefix of the keys that describe sessions. The API does not show them.
+const reserved = ".consul/"
+
+// keyMax leaves room for the markers in a key of the cluster.
+const keyMax = 4000
+
+// magic comes before the header of a value. It is not valid UTF-8, and sorts after nearly all other values.
+const magic = "\xff\xffconsul"
+
+// everLocked sorts before all values with a LockIndex, and after all other values with a header.
+var everLocked = binary.BigEndian.AppendUint64([]byte(magic), 1)
+
+// header is what Consul stores besides the value. We omit it if it is zero, so that other clients of the cluster can
+// share ordinary keys.
+type header struct {
+	LockIndex uint64 // must be the first field, see everLocked
+	Flags     uint64
+	Holder    clients.LeaseID
+	Ephemeral bool // the key is attached to the lease of Holder
+}
+
+// entry is a key as Consul's clients see it.
+type entry struct {
+	header
+	key   string
+	value []byte
+	index uint64 // ModifyIndex; 0 if the key does not exist
+	// lapsed is set if the holder has ended since the key was written. This counts as a change, so index is one more
+	// than the version. The next write has to skip that version.
+	lapsed bool
+}
+
+func parseEntry(key string, stored []byte, version uint64) entry {
+	e := entry{key: key, value: stored, index: version}
+	if rest, ok := bytes.CutPrefix(stored, []byte(magic)); ok {
+		if n, err := binary.Decode(rest, binary.BigEndian, &e.header); err == nil {
+			e.value = rest[n:]
+		}
+	}
+	return e
+}
+
+func (e *entry) stored() []byte {
+	if e.header == (header{}) && !bytes.HasPrefix(e.value, []byte(magic)) {
+		return e.value
+	}
+	head, _ := binary.Append([]byte(magic), binary.BigEndian, e.header) // it has a fixed size
+	return append(head, e.value...)
+}
+
+// marked reports whether only the lock marker can tell if the holder is still alive.
+func (e *entry) marked() bool { return !e.Holder.IsZero() && !e.Ephemeral }
+
+// checkMarker releases the key if its holder has ended. The marker must have been read at the same moment as the key.
+func (e *entry) checkMarker(marker []byte) {
+	if e.marked() && !bytes.Equal(marker, e.Holder[:]) {
+		e.Holder, e.lapsed = clients.LeaseID{}, true
+		e.index++
+	}
+}
+
+// entriesOf converts the keys of a range, without those that the API does not show.
+func entriesOf(pairs []clients.Pair) (entries []entry) {
+	markers := map[string][]byte{}
+	for _, p := range pairs {
+		if key, ok := strings.CutSuffix(p.Key, lockMarker); ok {
+			markers[key] = p.Value
+		}
+	}
+	for _, p := range pairs {
+		if !hidden(p.Key) {
+			e := parseEntry(p.Key, p.Value, p.Version)
+			e.checkMarker(markers[p.Key])
+			entries = append(entries, e)
+		}
+	}
+	return entries
+}
+
+// kvPair is an entry in JSON.
+type kvPair struct {
+	LockIndex   uint64
+	Key         string
+	Flags       uint64
+	Value       []byte
+	Session     string `json:",omitempty"`
+	CreateIndex uint64
+	ModifyIndex uint64
+}
+
+func (e *entry) pair() kvPair {
+	p := kvPair{LockIndex: e.LockIndex, Key: e.key, Flags: e.Flags, CreateIndex: 1, ModifyIndex: e.index}
+	if len(e.value) > 0 {
+		p.Value = e.value
+	}
+	if !e.Holder.IsZero() {
+		p.Session = formatSessionID(e.Holder)
+	}
+	return p
+}
+
+func hidden(key string) bool {
+	return strings.Contains(key, "\x00") || strings.HasPrefix(key, reserved)
+}
+
+// checkKey validates a key, or a prefix.
+func checkKey(key string, prefix bool) error {
+	switch {
+	case key == "" && !prefix:
+		return errorf(http.StatusBadRequest, "Missing key name")
+	case len(key) > keyMax:
+		return errorf(http.StatusBadRequest, "Key too long, max size: %d bytes", keyMax)
+	case hidden(key):
+		return errorf(http.StatusBadRequest, "Invalid key: must not contain a zero byte or begin with %q", reserved)
+	}
+	return nil
+}
+
+// withMarkers returns the span of a key and its markers.
+func withMarkers(key string) clients.Span { return clients.Span{From: key, End: key + "\x01"} }
+
+// treeSpans returns the spans of all keys with a prefix, except for the reserved ones.
+func treeSpans(prefix string) []clients.Span {
+	tree, gap := clients.Prefix(prefix), clients.Prefix(reserved)
+	if !strings.HasPrefix(reserved, prefix) {
+		return []clients.Span{tree}
+	}
+	return []clients.Span{{From: tree.From, End: gap.From}, {From: gap.End, End: tree.End}}
+}
+
+// deleteOps deletes a key and its markers.
+func deleteOps(key string) []clients.Op {
+	return []clients.Op{clients.OpDelete(key), clients.OpDelete(key + lockMarker), clients.OpDelete(key + delayMarker)}
+}

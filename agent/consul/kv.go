@@ -1,0 +1,180 @@
+package consul
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+func (r *request) getKV(key string) error {
+	tree := r.query.Has("recurse") || r.query.Has("keys")
+	if err := checkKey(key, tree); err != nil {
+		return err
+	}
+	span, read := withMarkers(key), r.readKey
+	if tree {
+		span, read = clients.Prefix(key), r.readTree
+	}
+	entries, err := block(r, span, read)
+	switch {
+	case err != nil:
+		return err
+	case r.query.Has("keys") && (len(entries) > 0 || key == ""):
+		return r.reply(keyNames(entries, key, r.query.Get("separator")))
+	case len(entries) == 0:
+		return &statusError{code: http.StatusNotFound}
+	case r.query.Has("raw") && !tree:
+		r.w.Header().Set("Content-Security-Policy", "sandbox")
+		r.send(http.StatusOK, "text/plain", entries[0].value)
+		return nil
+	}
+	pairs := make([]kvPair, len(entries))
+	for i := range entries {
+		pairs[i] = entries[i].pair()
+	}
+	return r.reply(pairs)
+}
+
+// readKey reads the first key of a span. It only reads the markers if necessary, because a range costs a command.
+func (r *request) readKey(client *clients.Client, span clients.Span) (entries []entry, index uint64, err error) {
+	result, err := client.Get(r.ctx, span.From, r.consistency())
+	if err != nil {
+		return nil, 0, err
+	}
+	r.setAge(result.Age)
+	if e := parseEntry(span.From, result.Value, result.Version); e.marked() {
+		pairs, err := r.readRange(client, span)
+		if err != nil {
+			return nil, 0, err
+		}
+		entries = entriesOf(pairs)
+	} else if result.Found {
+		entries = []entry{e}
+	}
+	if len(entries) == 0 {
+		return nil, r.indexes.of(span, nil), nil
+	}
+	return entries, entries[0].index, nil
+}
+
+func (r *request) readTree(client *clients.Client, span clients.Span) (entries []entry, index uint64, err error) {
+	var options []clients.RangeOption
+	if r.query.Has("keys") {
+		options = append(options, clients.KeysOnly())
+	}
+	pairs, err := r.readRange(client, span, options...)
+	if err != nil {
+		return nil, 0, err
+	}
+	pairs = slices.DeleteFunc(pairs, func(p clients.Pair) bool { // these should not end a blocking query
+		return hidden(p.Key) && !strings.HasSuffix(p.Key, lockMarker)
+	})
+	return entriesOf(pairs), r.indexes.of(span, pairs), nil
+}
+
+// keyNames returns the keys of the entries, each up to the first separator after the prefix.
+func keyNames(entries []entry, prefix, separator string) []string {
+	names := make([]string, len(entries))
+	for i, e := range entries {
+		names[i] = e.key
+		if folder, _, found := strings.Cut(e.key[len(prefix):], separator); found && separator != "" {
+			names[i] = prefix + folder + separator
+		}
+	}
+	return slices.Compact(names)
+}
+
+func (r *request) putKV(key string) error {
+	flags, badFlags := r.number("flags")
+	index, badIndex := r.number("cas")
+	if err := cmp.Or(checkKey(key, false), r.exclusive("cas", "acquire", "release"), badFlags, badIndex); err != nil {
+		return err
+	}
+	op := kvOp{Verb: "set", Key: key, Value: r.body, Flags: flags, Index: index}
+	switch {
+	case r.query.Has("cas"):
+		op.Verb = "cas"
+	case r.query.Has("acquire"):
+		op.Verb, op.Session = "lock", r.query.Get("acquire")
+	case r.query.Has("release"):
+		op.Verb, op.Session = "unlock", r.query.Get("release")
+	}
+	switch written, err := r.putBlind(&op); {
+	case err != nil:
+		return err
+	case written:
+		return r.reply(true)
+	}
+	return r.single(op)
+}
+
+// putBlind tries to execute a set or cas in one round trip. This is possible if the key has never been locked, because
+// the new value then does not depend on the old one.
+func (r *request) putBlind(op *kvOp) (written bool, err error) {
+	e := entry{header: header{Flags: op.Flags}, value: op.Value}
+	txn, put := r.user.Client.Txn(r.ctx), clients.OpPut(op.Key, e.stored())
+	switch {
+	case op.Verb == "set": // negated, because no comparison holds for a missing key
+		result, err := txn.If(clients.CompareValue(op.Key, clients.GreaterOrEqual, everLocked)).Else(put).Commit()
+		return !result.Succeeded, err
+	case op.Verb != "cas":
+		return false, nil
+	case op.Index > 0:
+		txn.If(clients.CompareValue(op.Key, clients.Less, everLocked))
+	}
+	result, err := txn.If(clients.CompareVersion(op.Key, clients.Equal, op.Index)).Then(put).Commit()
+	return result.Succeeded, err
+}
+
+// single executes one operation, and replies whether it has succeeded.
+func (r *request) single(op kvOp) error {
+	t, err := r.transact([]kvOp{op})
+	switch {
+	case err != nil:
+		return err
+	case len(t.failures) > 0 && errors.Is(t.failures[0].err, errInvalidSession):
+		return t.failures[0].err
+	}
+	return r.reply(len(t.failures) == 0)
+}
+
+func (r *request) deleteKV(key string) error {
+	index, err := r.number("cas")
+	switch err = cmp.Or(checkKey(key, r.query.Has("recurse")), r.exclusive("cas", "recurse"), err); {
+	case err != nil:
+	case r.query.Has("cas"):
+		return r.single(kvOp{Verb: "delete-cas", Key: key, Index: index})
+	case r.query.Has("recurse"):
+		err = r.deleteTree(key)
+	default:
+		_, err = r.user.Client.Txn(r.ctx).Then(deleteOps(key)...).Commit()
+	}
+	if err != nil {
+		return err
+	}
+	return r.reply(true)
+}
+
+// deleteTree deletes all keys with a prefix. A large tree takes several commands.
+func (r *request) deleteTree(prefix string) error {
+	deleted := false
+	for _, span := range treeSpans(prefix) {
+		for more := true; more; {
+			page, err := r.user.Client.DeleteRange(r.ctx, span)
+			if err != nil && deleted {
+				return fmt.Errorf("only the keys before %q were deleted, please repeat the request: %w", span.From, err)
+			} else if err != nil {
+				return err
+			}
+			// If the page ended at a marker, go back to its key. Somebody may have locked that again.
+			span.From, more, deleted = strings.TrimSuffix(page.Next, lockMarker), page.More(), true
+			span.From = strings.TrimSuffix(span.From, delayMarker)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,175 @@
+package consul
+
+import (
+	"cmp"
+	"context"
+	"hash/maphash"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+const (
+	waitDefault = 5 * time.Minute
+	waitMax     = 10 * time.Minute
+
+	largeReads   = 4        // at a time; each one needs a snapshot
+	largeBytes   = 64 << 20 // of one
+	pairOverhead = 256      // counted towards these bytes for each key
+	indexesMax   = 1 << 16
+)
+
+// reader returns the content of a span, and its index.
+type reader[T any] func(*clients.Client, clients.Span) (content []T, index uint64, err error)
+
+// block executes a query. If the program already has the current index, it first waits for a change of the span.
+func block[T any](r *request, span clients.Span, read reader[T]) ([]T, error) {
+	known, wait, err := r.blocking()
+	if err != nil {
+		return nil, err
+	}
+	var f *feed
+	if known != 0 {
+		if f, err = r.feeds.join(r.user, span); err != nil {
+			return nil, err
+		}
+		defer r.feeds.leave(f)
+	}
+	waiting, cancel := context.WithTimeout(r.ctx, wait)
+	defer cancel()
+	for {
+		var watch feedState
+		if f != nil {
+			watch = *f.state.Load() // before the read, so that we miss no change after it
+		}
+		// A stale read should use the replica of the watch. Others may not have the change yet.
+		content, index, err := read(cmp.Or(watch.client, r.user.Client), span)
+		switch {
+		case err != nil:
+			return nil, err
+		case index != known || waiting.Err() != nil:
+			r.w.Header().Set("X-Consul-Index", strconv.FormatUint(index, 10))
+			return content, nil
+		case watch.err != nil:
+			return nil, watch.err
+		}
+		r.releaseLarge()
+		select {
+		case <-watch.changed:
+		case <-waiting.Done():
+		}
+	}
+}
+
+// blocking parses the parameters of a query.
+func (r *request) blocking() (index uint64, wait time.Duration, err error) {
+	if text := r.query.Get("wait"); text != "" {
+		if wait, err = time.ParseDuration(text); err != nil || wait < 0 {
+			return 0, 0, errorf(http.StatusBadRequest, "Invalid wait time: must be a duration such as 30s")
+		}
+	}
+	if r.query.Get("index") != "" {
+		index, err = r.number("index")
+	}
+	return index, min(cmp.Or(wait, waitDefault), waitMax), cmp.Or(err, r.exclusive("stale", "consistent"))
+}
+
+func (r *request) consistency() clients.Consistency {
+	if r.query.Has("stale") {
+		return clients.Stale
+	}
+	return clients.Linearizable
+}
+
+// setAge tells the program how old a stale result can be. It has to be a number, so an unknown age is a day.
+func (r *request) setAge(age time.Duration) {
+	if age < 0 {
+		age = 24 * time.Hour
+	}
+	r.w.Header().Set("X-Consul-LastContact", strconv.FormatInt(age.Milliseconds(), 10))
+}
+
+// readRange reads all keys of a span at one moment. If they don't fit into a page, it uses a snapshot.
+func (r *request) readRange(
+	client *clients.Client, span clients.Span, options ...clients.RangeOption,
+) (pairs []clients.Pair, err error) {
+	page, err := client.Range(r.ctx, span, append(options, r.consistency())...)
+	if err != nil || !page.More() {
+		r.setAge(page.Age)
+		return page.Pairs, err
+	}
+	select {
+	case r.large <- struct{}{}:
+		r.holdsLarge = true
+	case <-r.ctx.Done():
+		return nil, r.ctx.Err()
+	}
+	detached := context.WithoutCancel(r.ctx) // a cluster has few snapshots, so we must not leak one
+	snapshot, err := client.CreateSnapshot(detached, time.Minute)
+	if err != nil {
+		return nil, err
+	}
+	defer snapshot.Release(detached) //nolint:errcheck // otherwise it expires
+	size := 0
+	for pair, err := range snapshot.Scan(r.ctx, span, options...) {
+		if err != nil {
+			return nil, err
+		}
+		if size += sizeOf(pair); size > largeBytes {
+			return nil, errorf(http.StatusRequestEntityTooLarge,
+				"Result too large, max size: %d bytes: use a longer prefix", largeBytes)
+		}
+		pairs = append(pairs, pair)
+	}
+	return pairs, nil
+}
+
+func sizeOf(p clients.Pair) int { return len(p.Key) + len(p.Value) + pairOverhead }
+
+// releaseLarge must be called when the result of readRange is no longer needed.
+func (r *request) releaseLarge() {
+	if r.holdsLarge {
+		r.holdsLarge = false
+		<-r.large
+	}
+}
+
+// indexes issues the indexes of prefixes and missing keys, for which the cluster has no version. A span gets a higher
+// index whenever we see a different content. Indexes follow the clock, so they also grow across restarts, and two
+// agents are unlikely to use the same one.
+type indexes struct {
+	seed maphash.Seed
+
+	mu    sync.Mutex
+	last  uint64
+	spans map[uint64]spanIndex // by the hash of the span
+}
+
+type spanIndex struct{ content, index uint64 }
+
+func newIndexes() *indexes { return &indexes{seed: maphash.MakeSeed(), spans: map[uint64]spanIndex{}} }
+
+func (x *indexes) of(span clients.Span, pairs []clients.Pair) uint64 {
+	var content maphash.Hash
+	content.SetSeed(x.seed)
+	for _, p := range pairs {
+		maphash.WriteComparable(&content, p.Key)
+		maphash.WriteComparable(&content, p.Version)
+	}
+	name := maphash.Comparable(x.seed, span)
+
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if known, ok := x.spans[name]; ok && known.content == content.Sum64() {
+		return known.index
+	}
+	if len(x.spans) >= indexesMax {
+		clear(x.spans) // each blocking query returns once without a change, which Consul allows
+	}
+	x.last = max(x.last+1, uint64(time.Now().UnixMicro()))
+	x.spans[name] = spanIndex{content.Sum64(), x.last}
+	return x.last
+}

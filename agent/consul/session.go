@@ -1,0 +1,273 @@
+package consul
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+const (
+	sessionTTLMin = time.Second
+	// agentTTL is how long a session without a TTL survives its agent. This replaces Consul's health check of the node.
+	agentTTL = 30 * time.Second
+
+	lockDelayDefault = 15 * time.Second
+	lockDelayMax     = time.Minute
+	// lockDelayMin is the shortest delay that we enforce. Clients turn the delay off by asking for 1 ms.
+	lockDelayMin = 10 * time.Millisecond
+
+	sessionBytesMax = 4 << 10
+	nodeCheck       = "serfHealth"
+)
+
+var errInvalidSession = errors.New("invalid session")
+
+// session is a session in JSON. Its ID is that of a lease.
+type session struct {
+	ID            string
+	Name          string
+	Node          string
+	LockDelay     lockDelay
+	Behavior      string
+	TTL           string
+	NodeChecks    []string
+	ServiceChecks []json.RawMessage
+	CreateIndex   uint64
+	ModifyIndex   uint64
+}
+
+// storedSession is the value of the key that describes a session. The key is attached to the lease of the session.
+type storedSession struct {
+	session
+	// DelayLease ends one lock delay after the session. The delay markers are attached to it.
+	DelayLease clients.LeaseID `json:",omitzero"`
+}
+
+// lockDelay is a duration. In a request it is a string, a number of seconds below 1000, or a number of nanoseconds.
+type lockDelay time.Duration
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (d *lockDelay) UnmarshalJSON(data []byte) error {
+	var text string
+	if string(data) != "null" && json.Unmarshal(data, &text) == nil {
+		parsed, err := time.ParseDuration(text)
+		*d = lockDelay(parsed.Truncate(time.Microsecond)) // we would read less than that back as seconds
+		return err
+	}
+	err := json.Unmarshal(data, (*int64)(d))
+	if 0 < *d && *d < 1000 {
+		*d *= lockDelay(time.Second)
+	}
+	return err
+}
+
+func formatSessionID(id clients.LeaseID) string {
+	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+}
+
+// parseSessionID returns zero for a malformed ID. No session has this ID.
+func parseSessionID(text string) clients.LeaseID {
+	id, _ := clients.ParseLeaseID(strings.ReplaceAll(text, "-", ""))
+	return id
+}
+
+func (r *request) sessionPrefix() string { return reserved + r.user.Name + "/" }
+
+func (r *request) sessionKey(id clients.LeaseID) string { return r.sessionPrefix() + id.String() }
+
+// explainRights adds which rights are missing if an access to the description of a session was denied.
+func (r *request) explainRights(err error) error {
+	if errors.Is(err, clients.ErrForbidden) {
+		return fmt.Errorf("to use sessions, user %q needs --write %s: %w", r.user.Name, r.sessionPrefix(), err)
+	}
+	return err
+}
+
+// storedSessionOf decodes the description of a session. It returns nil if there is none.
+func storedSessionOf(value []byte, version uint64) *storedSession {
+	var s storedSession
+	if json.Unmarshal(value, &s) != nil {
+		return nil
+	}
+	s.CreateIndex, s.ModifyIndex = version, version
+	return &s
+}
+
+// findSession returns nil if the session does not exist.
+func (r *request) findSession(id clients.LeaseID) (*storedSession, error) {
+	result, err := r.user.Client.Get(r.ctx, r.sessionKey(id))
+	return storedSessionOf(result.Value, result.Version), r.explainRights(err)
+}
+
+// parseSession decodes the request for a new session.
+func (r *request) parseSession() (s session, ttl time.Duration, err error) {
+	wanted := struct {
+		session
+		Checks []string
+	}{session: session{LockDelay: lockDelay(lockDelayDefault)}}
+	if len(r.body) > sessionBytesMax {
+		return s, 0, errorf(http.StatusRequestEntityTooLarge, "Session too large, max size: %d bytes", sessionBytesMax)
+	}
+	if err := json.Unmarshal(r.body, &wanted); err != nil && len(r.body) > 0 {
+		return s, 0, errorf(http.StatusBadRequest, "Request decode failed: %v", err)
+	}
+	s = wanted.session
+	s.Node, s.Behavior = cmp.Or(s.Node, r.node), cmp.Or(s.Behavior, "release")
+	s.LockDelay = min(max(s.LockDelay, 0), lockDelay(lockDelayMax))
+	unknown := func(check string) bool { return check != nodeCheck }
+	switch ttl, err = time.ParseDuration(cmp.Or(s.TTL, "0s")); {
+	case err != nil || ttl != 0 && (ttl < sessionTTLMin || ttl > clients.LeaseTTLMax):
+		err = errorf(http.StatusInternalServerError,
+			"Invalid Session TTL '%s', must be between [%v=%v]", s.TTL, sessionTTLMin, clients.LeaseTTLMax)
+	case s.Behavior != "release" && s.Behavior != "delete":
+		err = errorf(http.StatusInternalServerError, "Invalid Behavior setting '%s'", s.Behavior)
+	case len(s.ServiceChecks) > 0 || slices.ContainsFunc(append(wanted.Checks, s.NodeChecks...), unknown):
+		err = errorf(http.StatusNotImplemented, "Health checks are not supported: use a session with a TTL")
+	}
+	if s.NodeChecks = []string{}; ttl == 0 {
+		s.NodeChecks = []string{nodeCheck}
+	}
+	return s, ttl, err
+}
+
+func (r *request) createSession(string) (err error) {
+	wanted, ttl, err := r.parseSession()
+	if err != nil {
+		return err
+	}
+	s, client, delay := storedSession{session: wanted}, r.user.Client, time.Duration(wanted.LockDelay)
+	life := cmp.Or(max(ttl, min(2*ttl, clients.LeaseTTLMax-delay)), agentTTL) // Consul also doubles the TTL
+	var leases []*clients.Lease
+	defer func() {
+		for _, l := range leases {
+			if err != nil {
+				_ = l.Revoke(r.ctx) // otherwise it expires
+			} else if ttl > 0 {
+				l.Close() // the program renews it from now on
+			}
+		}
+	}()
+	lease, err := client.Grant(r.ctx, life)
+	if err != nil {
+		return err
+	}
+	s.ID, leases = formatSessionID(lease.ID()), append(leases, lease)
+	if delay >= lockDelayMin {
+		longer, err := client.Grant(r.ctx, min(life+delay, clients.LeaseTTLMax))
+		if err != nil {
+			return err
+		}
+		s.DelayLease, leases = longer.ID(), append(leases, longer)
+		go func() {
+			<-lease.Done()
+			longer.Close()
+		}()
+	}
+	value, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	if _, err := client.Put(r.ctx, r.sessionKey(lease.ID()), value, clients.WithLease(lease.ID())); err != nil {
+		return r.explainRights(err)
+	}
+	return r.reply(struct{ ID string }{s.ID})
+}
+
+func (r *request) renewSession(text string) error {
+	id := parseSessionID(text)
+	s, err := r.findSession(id)
+	if s != nil {
+		_, err = r.user.Client.KeepAliveOnce(r.ctx, id)
+	}
+	switch {
+	case s == nil && err == nil, errors.Is(err, clients.ErrLeaseGone):
+		return errorf(http.StatusNotFound, "Session id '%s' not found", text)
+	case err != nil:
+		return err
+	case !s.DelayLease.IsZero():
+		if _, err := r.user.Client.KeepAliveOnce(r.ctx, s.DelayLease); err != nil && !errors.Is(err, clients.ErrLeaseGone) {
+			return err
+		}
+	}
+	return r.reply([]session{s.session})
+}
+
+func (r *request) destroySession(text string) error {
+	id := parseSessionID(text)
+	s, err := r.findSession(id)
+	if err != nil {
+		return err
+	}
+	if s != nil {
+		// The session ends last, so that the program can repeat this request after an error.
+		if err := r.startDelay(id, s); err != nil && !errors.Is(err, clients.ErrLeaseGone) {
+			return err
+		}
+		if err := r.user.Client.RevokeLease(r.ctx, id); err != nil {
+			return err
+		}
+	}
+	return r.reply(true)
+}
+
+// startDelay lets the delay markers of a session expire one lock delay from now.
+func (r *request) startDelay(id clients.LeaseID, s *storedSession) error {
+	if s.DelayLease.IsZero() {
+		return nil
+	}
+	client, ttl := r.user.Client, clients.WithTTL(time.Duration(s.LockDelay))
+	info, err := client.LeaseInfo(r.ctx, s.DelayLease)
+	if err != nil {
+		return err
+	}
+	errs := make(chan error, len(info.Keys))
+	for _, marker := range info.Keys {
+		go func() {
+			_, err := client.CompareAndSet(r.ctx, marker, id[:], id[:], ttl)
+			errs <- err
+		}()
+	}
+	for range info.Keys {
+		err = cmp.Or(err, <-errs)
+	}
+	if err != nil {
+		return err
+	}
+	return client.RevokeLease(r.ctx, s.DelayLease)
+}
+
+func (r *request) sessionInfo(text string) error {
+	return r.replySessions(clients.Point(r.sessionKey(parseSessionID(text))), "")
+}
+
+func (r *request) listSessions(node string) error {
+	return r.replySessions(clients.Prefix(r.sessionPrefix()), node)
+}
+
+// replySessions returns the sessions in a span. If node is not empty, it only returns those of that node.
+func (r *request) replySessions(span clients.Span, node string) error {
+	pairs, err := block(r, span, func(client *clients.Client, span clients.Span) ([]clients.Pair, uint64, error) {
+		pairs, err := r.readRange(client, span)
+		if err != nil {
+			return nil, 0, err
+		}
+		return pairs, r.indexes.of(span, pairs), nil
+	})
+	if err != nil {
+		return r.explainRights(err)
+	}
+	sessions := []session{}
+	for _, p := range pairs {
+		if s := storedSessionOf(p.Value, p.Version); s != nil && (node == "" || node == s.Node) {
+			sessions = append(sessions, s.session)
+		}
+	}
+	return r.reply(sessions)
+}

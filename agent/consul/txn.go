@@ -1,0 +1,236 @@
+package consul
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+// Transactions and locks are optimistic. We read the keys, execute the operations on copies, and commit the writes if
+// everything that we have used still has the same version. Otherwise, we start again.
+
+const (
+	txnOpsMax = 64
+	// commitOpsMax is the limit of clients.Txn for conditions and for operations.
+	commitOpsMax = 128
+	// These limits for all trees of a transaction ensure that one command can read or delete them.
+	treeReadBytes   = 768 << 10
+	treeDeleteBytes = 120 << 10
+	// retryTime is how long we repeat a transaction that loses against other writes.
+	retryTime = 10 * time.Second
+)
+
+// kvOp is an operation of a transaction in JSON.
+type kvOp struct {
+	Verb    string
+	Key     string
+	Value   []byte
+	Flags   uint64
+	Index   uint64
+	Session string
+}
+
+func (op *kvOp) tree() bool { return strings.HasSuffix(op.Verb, "-tree") }
+
+type txnResult struct{ KV kvPair }
+
+type txnFailure struct {
+	OpIndex int
+	What    string
+	err     error
+}
+
+func (r *request) txn(string) error {
+	ops, err := parseTxn(r.body)
+	if err != nil {
+		return err
+	}
+	t, err := r.transact(ops)
+	if err != nil {
+		return err
+	}
+	code := http.StatusOK
+	if len(t.failures) > 0 {
+		code = http.StatusConflict
+	}
+	return r.replyWith(code, map[string]any{"Results": t.results, "Errors": t.failures})
+}
+
+// parseTxn decodes one operation at a time, so that we never allocate more than txnOpsMax of them.
+func parseTxn(body []byte) (ops []kvOp, err error) {
+	decoder := json.NewDecoder(bytes.NewReader(body))
+	if first, _ := decoder.Token(); first != json.Delim('[') || !json.Valid(body) {
+		return nil, errorf(http.StatusBadRequest, "Failed to parse body: must be a JSON array of operations")
+	}
+	for decoder.More() {
+		var op struct{ KV *kvOp }
+		switch err := decoder.Decode(&op); {
+		case err != nil:
+			return nil, errorf(http.StatusBadRequest, "Failed to parse body: %v", err)
+		case op.KV == nil:
+			return nil, errorf(http.StatusNotImplemented, supported)
+		case len(ops) == txnOpsMax:
+			return nil, errorf(http.StatusRequestEntityTooLarge, "Transaction contains too many operations (> %d)", txnOpsMax)
+		}
+		if err := checkKey(op.KV.Key, op.KV.tree()); err != nil {
+			return nil, err
+		}
+		ops = append(ops, *op.KV)
+	}
+	return ops, nil
+}
+
+// transaction is one attempt to execute some operations.
+type transaction struct {
+	*request
+	read    map[string]clients.Result // not all at the same moment
+	used    map[string]bool           // the keys of read that the outcome depends on
+	counts  []clients.Compare         // the sizes of the trees to delete
+	drafts  map[string]*draft
+	cleared []string // prefixes that have been deleted
+	writes  []clients.Op
+	outputs []output
+
+	results  []txnResult
+	failures []txnFailure // if there are any, nothing was written
+}
+
+// output creates the results of one operation from those of the writes.
+type output func([]clients.Result) []entry
+
+// transact executes operations atomically.
+func (r *request) transact(ops []kvOp) (*transaction, error) {
+	for first := time.Now(); time.Since(first) < retryTime; {
+		t := &transaction{
+			request: r, read: map[string]clients.Result{}, used: map[string]bool{}, drafts: map[string]*draft{},
+		}
+		began := time.Now()
+		if err := t.prepare(ops); err != nil {
+			return nil, err
+		}
+		if done, err := t.commit(); done || err != nil {
+			return t, err
+		}
+		select {
+		case <-time.After(rand.N(time.Since(began) + 1)):
+		case <-r.ctx.Done():
+			return nil, r.ctx.Err()
+		}
+	}
+	return nil, errors.New("nothing was written, because other programs kept changing the same keys: try again")
+}
+
+// prepare reads what the operations need, and executes them on drafts.
+func (t *transaction) prepare(ops []kvOp) error {
+	var keys []string
+	for _, op := range ops {
+		if !op.tree() {
+			keys = append(keys, op.Key, op.Key+lockMarker, op.Key+delayMarker)
+		}
+		if op.Verb == "lock" {
+			keys = append(keys, t.sessionKey(parseSessionID(op.Session)))
+		}
+	}
+	slices.Sort(keys)
+	keys = slices.Compact(keys)
+	batch := t.user.Client.Batch(t.ctx)
+	for _, key := range keys {
+		batch.Add(clients.OpGet(key))
+	}
+	results, err := batch.Do()
+	if err != nil {
+		return err
+	}
+	for i, key := range keys {
+		t.read[key] = results[i].Result
+	}
+	for i := range ops {
+		if err := t.apply(&ops[i]); err != nil {
+			t.failures = append(t.failures, txnFailure{i, err.Error(), err})
+		}
+	}
+	if len(t.failures) > 0 {
+		t.writes, t.outputs = nil, nil
+		return nil
+	}
+	return t.measure(ops)
+}
+
+// measure returns an error if the operations read or delete more than one command can.
+func (t *transaction) measure(ops []kvOp) error {
+	readable, deletable := treeReadBytes, treeDeleteBytes
+	for _, op := range ops {
+		if op.Verb == "get" || op.Verb == "get-or-empty" {
+			readable -= len(t.read[op.Key].Value)
+		}
+		if !op.tree() {
+			continue
+		}
+		for _, span := range treeSpans(op.Key) {
+			room, options := &readable, []clients.RangeOption(nil)
+			if op.Verb == "delete-tree" {
+				room, options = &deletable, append(options, clients.KeysOnly())
+			}
+			page, err := t.user.Client.Range(t.ctx, span, options...)
+			if err != nil {
+				return err
+			}
+			for _, p := range page.Pairs {
+				*room -= sizeOf(p)
+			}
+			if page.More() || *room < 0 {
+				return errTxnSize
+			}
+			if op.Verb == "delete-tree" {
+				t.counts = append(t.counts, clients.CompareCount(span, clients.LessOrEqual, uint64(page.Count)))
+			}
+		}
+	}
+	if readable < 0 {
+		return errTxnSize
+	}
+	return nil
+}
+
+var errTxnSize = errorf(http.StatusRequestEntityTooLarge,
+	"Transaction too large: it reads, deletes or locks too many keys; split it")
+
+// commit returns false if the transaction has to be repeated. It also checks the versions after a failed operation,
+// because the failure may be due to reads from different moments.
+func (t *transaction) commit() (done bool, err error) {
+	guards := t.counts
+	for _, key := range slices.Sorted(maps.Keys(t.used)) {
+		guards = append(guards, clients.CompareVersion(key, clients.Equal, t.read[key].Version))
+	}
+	var committed clients.TxnResult
+	switch {
+	case max(len(guards), len(t.writes)) > commitOpsMax:
+		return false, errTxnSize
+	case len(guards) > 1 || len(t.writes) > 0:
+		if committed, err = t.user.Client.Txn(t.ctx).If(guards...).Then(t.writes...).Commit(); !committed.Succeeded {
+			return false, err
+		}
+	}
+	for _, result := range committed.Results {
+		switch {
+		case result.Page.More():
+			return false, errors.New("the transaction was applied, but a tree had grown too large to read or delete all of it")
+		case !result.Succeeded && !result.LeaseGone: // only a DelayLease can be gone
+			return false, errors.New("the writes were applied, but a key was not locked: the session holds too many keys")
+		}
+	}
+	for _, output := range t.outputs {
+		for _, e := range output(committed.Results) {
+			t.results = append(t.results, txnResult{e.pair()})
+		}
+	}
+	return true, nil
+}

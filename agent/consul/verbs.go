@@ -1,0 +1,192 @@
+package consul
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+// draft is an entry with the changes that a transaction has made so far.
+type draft struct {
+	entry
+	put int // if index is uncommitted: the position of its put in transaction.writes
+}
+
+// uncommitted is the index of a draft that has been written. The cluster chooses the real one.
+const uncommitted = math.MaxUint64
+
+// use returns a key that prepare has read, and makes the commit depend on it.
+func (t *transaction) use(key string) clients.Result {
+	t.used[key] = true
+	return t.read[key]
+}
+
+func (t *transaction) draftOf(key string) *draft {
+	d := t.drafts[key]
+	if d != nil {
+		return d
+	}
+	d = &draft{entry: entry{key: key}}
+	if !slices.ContainsFunc(t.cleared, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
+		result := t.use(key)
+		if d.entry = parseEntry(key, result.Value, result.Version); d.marked() {
+			d.checkMarker(t.use(key + lockMarker).Value)
+		}
+	}
+	t.drafts[key] = d
+	return d
+}
+
+// apply executes one operation on the drafts. The error is what Consul reports if the operation fails.
+func (t *transaction) apply(op *kvOp) error {
+	if op.Verb == "get-tree" || op.Verb == "delete-tree" {
+		t.applyTree(op)
+		return nil
+	}
+	d := t.draftOf(op.Key)
+	if err := d.check(op); err != nil {
+		return err
+	}
+	switch op.Verb {
+	case "set", "cas":
+		t.put(d, op)
+	case "lock":
+		if err := t.lock(d, op); err != nil {
+			return err
+		}
+	case "unlock":
+		d.Holder, d.Ephemeral = clients.LeaseID{}, false
+		t.writes = append(t.writes, clients.OpDelete(op.Key+lockMarker), clients.OpDelete(op.Key+delayMarker))
+		t.put(d, op)
+	case "delete", "delete-cas":
+		if d.Holder.IsZero() {
+			t.writes = append(t.writes, clients.OpDelete(op.Key))
+		} else {
+			t.writes = append(t.writes, deleteOps(op.Key)...)
+		}
+		d.entry = entry{key: op.Key}
+		return nil
+	case "check-not-exists":
+		return nil
+	case "get", "get-or-empty", "check-index", "check-session":
+	default:
+		return fmt.Errorf("unknown KV verb %q", op.Verb)
+	}
+	t.report(*d, strings.HasPrefix(op.Verb, "get"))
+	return nil
+}
+
+// check returns an error if the condition of an operation does not hold.
+func (e *entry) check(op *kvOp) error {
+	exists, holder := e.index != 0, e.pair().Session
+	holds := strings.EqualFold(holder, op.Session)
+	switch verb := op.Verb; {
+	case verb == "cas" && e.index != op.Index:
+		return fmt.Errorf("failed to set key %q, index is stale", e.key)
+	case verb == "delete-cas" && exists && e.index != op.Index:
+		return fmt.Errorf("failed to delete key %q, index is stale", e.key)
+	case verb == "unlock" && (holder == "" || e.Holder != parseSessionID(op.Session)):
+		return fmt.Errorf("failed to unlock key %q, lock isn't held, or is held by another session", e.key)
+	case verb == "get" && !exists:
+		return fmt.Errorf("key %q doesn't exist", e.key)
+	case verb == "check-not-exists" && exists:
+		return fmt.Errorf("key %q exists", e.key)
+	case (verb == "check-index" || verb == "check-session") && !exists:
+		return fmt.Errorf("failed to check %s, key %q doesn't exist", strings.TrimPrefix(verb, "check-"), e.key)
+	case verb == "check-index" && e.index != op.Index:
+		return fmt.Errorf("failed index check for key %q, current modify index %d != %d", e.key, e.index, op.Index)
+	case verb == "check-session" && !holds:
+		return fmt.Errorf("failed session check for key %q, current session %q != %q", e.key, holder, op.Session)
+	}
+	return nil
+}
+
+// put writes the value and the flags of an operation. The key keeps its holder.
+func (t *transaction) put(d *draft, op *kvOp) {
+	d.value, d.Flags = op.Value, op.Flags
+	var options []clients.PutOption
+	if d.Ephemeral {
+		options = append(options, clients.WithLease(d.Holder))
+	}
+	if d.lapsed {
+		t.writes = append(t.writes, clients.OpPut(d.key, d.stored(), options...))
+	}
+	d.index, d.lapsed, d.put = uncommitted, false, len(t.writes)
+	t.writes = append(t.writes, clients.OpPut(d.key, d.stored(), options...))
+}
+
+func (t *transaction) lock(d *draft, op *kvOp) error {
+	id := parseSessionID(op.Session)
+	described := t.use(t.sessionKey(id))
+	s := storedSessionOf(described.Value, described.Version)
+	switch {
+	case s == nil || id.IsZero() || described.Lease != id:
+		return fmt.Errorf("%w %q", errInvalidSession, op.Session)
+	case d.Holder == id:
+		t.put(d, op)
+		return nil
+	case !d.Holder.IsZero():
+		return fmt.Errorf("failed to lock key %q, lock is already held", d.key)
+	case t.delayed(d.key):
+		return fmt.Errorf("failed to lock key %q due to lock delay", d.key)
+	}
+	d.LockIndex++
+	if d.Holder, d.Ephemeral = id, s.Behavior == "delete"; !d.Ephemeral {
+		t.writes = append(t.writes, clients.OpPut(d.key+lockMarker, id[:], clients.WithLease(id)))
+	}
+	if !s.DelayLease.IsZero() {
+		t.writes = append(t.writes, clients.OpPut(d.key+delayMarker, id[:], clients.WithLease(s.DelayLease)))
+	}
+	t.put(d, op)
+	return nil
+}
+
+// delayed reports whether a key was in its lock delay before this transaction: it had a delay marker, but the session
+// in the marker no longer held it.
+func (t *transaction) delayed(key string) bool {
+	marker := t.use(key + delayMarker)
+	if !marker.Found {
+		return false
+	}
+	before := parseEntry(key, t.use(key).Value, 0)
+	before.checkMarker(t.use(key + lockMarker).Value)
+	return !bytes.Equal(marker.Value, before.Holder[:])
+}
+
+// report adds the current state of a draft to the results.
+func (t *transaction) report(d draft, withValue bool) {
+	if !withValue {
+		d.value = nil
+	}
+	t.outputs = append(t.outputs, func(results []clients.Result) []entry {
+		if d.index == uncommitted {
+			d.index = results[d.put].Version
+		}
+		return []entry{d.entry}
+	})
+}
+
+// applyTree leaves an operation on a tree to the cluster, which executes it after the earlier writes.
+func (t *transaction) applyTree(op *kvOp) {
+	if op.Verb == "get-tree" {
+		for _, span := range treeSpans(op.Key) {
+			at := len(t.writes)
+			t.writes = append(t.writes, clients.OpRange(span))
+			t.outputs = append(t.outputs, func(results []clients.Result) []entry { return entriesOf(results[at].Page.Pairs) })
+		}
+		return
+	}
+	for _, span := range treeSpans(op.Key) {
+		t.writes = append(t.writes, clients.OpDeleteRange(span))
+	}
+	t.cleared = append(t.cleared, op.Key)
+	for key := range t.drafts {
+		if strings.HasPrefix(key, op.Key) {
+			delete(t.drafts, key)
+		}
+	}
+}

@@ -1,0 +1,179 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/net/netutil"
+
+	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/consul"
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/config"
+)
+
+// httpConnectionsMax limits the connections to Consul's API. Further ones have to wait.
+const httpConnectionsMax = 16 << 10
+
+// agentFlags are the flags of "epaxos agent".
+type agentFlags struct {
+	profile     string
+	users       []string
+	http        string
+	allowRemote bool
+	timeout     time.Duration
+	logFormat   string
+}
+
+func agentCommand(sh *shell) *cobra.Command {
+	var f agentFlags
+	cmd := &cobra.Command{
+		Use:   "agent",
+		Short: "Serve programs that speak to Consul or Redis",
+		Long: `Runs next to an application, and lets it use the cluster with a Consul or Redis client.
+The agent finds the nearest replica, fails over to others, and makes each write take effect
+once. It keeps no data, so all agents show the same. See docs/agent.md.
+
+Programs act as the user of --profile, which should only have the rights that they need
+("epaxos access"). To act as another user, a program sends the secret of a --user as its
+Consul token or Redis password.`,
+		Example: "  epaxos agent --profile cluster/app.yaml --http 127.0.0.1:8500\n" +
+			"  epaxos agent --http 127.0.0.1:8500 --user cluster/shop.yaml=shop.secret",
+		Args: cobra.NoArgs, GroupID: groupCluster,
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.profile, "profile", "", "client profile, a `file` that init or access created (default $"+
+		profileEnv+")")
+	flags.StringArrayVar(&f.users, "user", nil,
+		"another user: `profile=file`, where the file contains a secret; can be repeated")
+	flags.StringVar(&f.http, "http", "", "serve Consul's HTTP API at this `host:port`")
+	flags.BoolVar(&f.allowRemote, "allow-remote", false, "allow addresses other than loopback, although there is no TLS")
+	flags.DurationVar(&f.timeout, "timeout", timeoutDefault, "time limit for each request to the cluster")
+	flags.StringVar(&f.logFormat, "log-format", "text", "`format` of the log: text or json")
+	cmd.MarkFlagsOneRequired("http")
+	cmd.RunE = does(func(ctx context.Context, _ []string) error { return logged(sh, cmd, f.logFormat, f.run(ctx, sh)) })
+	return cmd
+}
+
+// agentProtocol is a protocol that the agent can serve.
+type agentProtocol struct {
+	name, address string
+	// start serves a listener in the background, and reports when this ends. stop lets open requests finish.
+	start func(l net.Listener, users *agent.Users, ended chan<- error) (stop func(context.Context))
+}
+
+func (f *agentFlags) run(ctx context.Context, sh *shell) error {
+	ctx, restore := interruptible(ctx)
+	defer restore()
+	if f.logFormat != "text" && f.logFormat != logJSON {
+		return usage("--log-format %q: must be text or json", f.logFormat)
+	}
+	log := logger(sh, config.Log{Format: f.logFormat})
+	users, err := f.connect(ctx, sh, log)
+	if err != nil {
+		return err
+	}
+	defer users.Close()
+	protocols := []agentProtocol{{"Consul's HTTP API", f.http, startConsul}}
+	ended := make(chan error, len(protocols))
+	for _, p := range protocols {
+		if p.address == "" {
+			continue
+		}
+		listener, err := f.listen(p.address)
+		if err != nil {
+			return err
+		}
+		stop := p.start(listener, users, ended)
+		defer func() {
+			drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTime)
+			defer cancel()
+			stop(drain)
+		}()
+		fmt.Fprintf(sh.out, "serving %s at %s as user %q\n", p.name, listener.Addr(), users.Default().Name)
+	}
+	select {
+	case err := <-ended:
+		return err
+	case <-ctx.Done():
+		log.Info("stopping", "reason", context.Cause(ctx), "drain", drainTime)
+		return nil
+	}
+}
+
+func (f *agentFlags) connect(ctx context.Context, sh *shell, log *slog.Logger) (*agent.Users, error) {
+	c := connection{sh: sh, profile: f.profile, timeout: f.timeout, output: formTable, forms: []string{formTable}}
+	if _, err := c.check(); err != nil {
+		return nil, err
+	}
+	accounts := make([]agent.Account, len(f.users))
+	for i, user := range f.users {
+		profile, file, ok := strings.Cut(user, "=")
+		if !ok {
+			return nil, usage("--user %q: must be the path of a profile, \"=\", and the path of a file with a secret", user)
+		}
+		secret, err := readSecret(file)
+		if err != nil {
+			return nil, fmt.Errorf("read the secret for %s: %w", profile, err)
+		}
+		accounts[i] = agent.Account{Secret: secret, Profile: profile}
+	}
+	ctx, cancel := context.WithTimeout(ctx, f.timeout)
+	defer cancel()
+	users, err := agent.Connect(ctx, c.profile, accounts, clients.WithTimeout(f.timeout), clients.WithLogger(log))
+	if err != nil {
+		return nil, err
+	}
+	if _, err := users.Default().Client.Range(ctx, clients.Span{}, clients.Limit(1), clients.Stale); err == nil {
+		log.Warn("every program that can connect has access to all keys: use a profile of \"epaxos access add\"",
+			"user", users.Default().Name)
+	}
+	return users, nil
+}
+
+func readSecret(name string) (string, error) {
+	const secretMax = 1 << 10
+	file, err := os.Open(name)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	secret, err := io.ReadAll(io.LimitReader(file, secretMax+1))
+	if len(secret) > secretMax {
+		return "", fmt.Errorf("%s is longer than %d bytes", name, secretMax)
+	}
+	return strings.TrimSpace(string(secret)), err
+}
+
+func (f *agentFlags) listen(address string) (net.Listener, error) {
+	addr, err := net.ResolveTCPAddr("tcp", address)
+	switch {
+	case err != nil:
+		return nil, usage("cannot listen at %q: %v", address, err)
+	case !addr.IP.IsLoopback() && !f.allowRemote:
+		return nil, usage("other machines could connect to %s without TLS: use 127.0.0.1, or set --allow-remote", address)
+	}
+	return net.Listen("tcp", addr.String())
+}
+
+func startConsul(l net.Listener, users *agent.Users, ended chan<- error) (stop func(context.Context)) {
+	handler := consul.NewHandler(users)
+	web := &http.Server{
+		Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: 32 << 10,
+	}
+	go func() { ended <- web.Serve(netutil.LimitListener(l, httpConnectionsMax)) }()
+	return func(drain context.Context) {
+		handler.Close()
+		if web.Shutdown(drain) != nil {
+			_ = web.Close() // the remaining programs see a broken connection
+		}
+	}
+}
