@@ -159,7 +159,6 @@ func (n *Node) begin(members wire.Members) error {
 	n.compactor.restart(e.membership)
 	n.timers.abort()
 	n.sessions.history, n.sessions.voters = members.History, e.membership.N()
-	n.sessions.column, _ = e.membership.Column(n.config.ID)
 	n.peers.begin(&n.members, &n.membership)
 	if n.admitted {
 		n.forwardSuspicions()

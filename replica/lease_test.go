@@ -123,3 +123,17 @@ func TestLeaseExpiresDespiteCrashes(t *testing.T) {
 		t.Error("violation of agreement: a key that is gone elsewhere")
 	}
 }
+
+// A lease should end on time, also if the voter that usually proposes this is down. It may have held a lock for a
+// program in the same region.
+func TestLeaseEndsOnTime(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.settle(1500 * time.Millisecond)
+	granted := c.now
+	c.carry(1, putUnder("k", c.grant(1, 20*time.Second)))
+	c.nodes[0] = nil
+	for _, n := range c.nodes[1:] {
+		n.Suspect(c.now, 1, true)
+	}
+	c.expiresIn("k", granted+20*time.Second-c.now)
+}

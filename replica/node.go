@@ -219,7 +219,7 @@ func (n *Node) Tick(now time.Duration) {
 			n.epaxos.Blocked(n.now, blocked)
 		}
 		n.core.Tick(n.now)
-		n.sessions.expire(n.now, n.operate)
+		n.sessions.expire(n.now, n.rank(), n.operate)
 		if err := n.collect(); err != nil {
 			n.fault = fmt.Errorf("collect what is left of deleted keys: %w", err)
 		}
@@ -278,7 +278,7 @@ func (n *Node) Queued() int {
 
 // Quiet reports whether there is nothing to do until the next input. Ticks can then be less frequent.
 func (n *Node) Quiet() bool {
-	return (n.core == nil || n.core.Quiet() && n.timers.quiet(n.now)) &&
+	return (n.core == nil || n.core.Quiet() && n.timers.quiet(n.now) && !n.sessions.ending) &&
 		!n.unsaved.dirty && n.unsaved.batch == nil && n.noRoom == nil &&
 		n.compactor.plan == nil && !n.transferring() && !n.watches.Due() && n.collector.next == ""
 }

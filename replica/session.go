@@ -29,8 +29,10 @@ var (
 )
 
 const (
-	// sessionInterval is the interval at which we look for silent sessions.
-	sessionInterval = time.Second
+	// sessionInterval is the interval at which we look for silent sessions. If one is about to end, we look again after
+	// sessionIntervalMin.
+	sessionInterval    = time.Second
+	sessionIntervalMin = 100 * time.Millisecond
 	// strandedTTL is how long a session of an earlier history will exist after a start. It cannot be kept alive by a
 	// client (rule O8).
 	strandedTTL = time.Second
@@ -52,12 +54,12 @@ type sessions struct {
 	machine execution.StateMachine
 	history epaxos.History // of the epoch
 	voters  int            // in the epoch
-	column  int            // of this replica; replicas propose the end of a session one after the other
 
 	open    map[epaxos.SessionID]*patience
 	held    map[holding]int    // how many of open each user has
 	leases  int                // how many of open are leases
 	looked  time.Duration      // when we last looked for silent sessions; 0 after a start
+	ending  bool               // we found one that is about to end
 	crowded []epaxos.SessionID // leases whose lists of keys we should examine
 }
 
@@ -73,7 +75,7 @@ type patience struct {
 	ttl     time.Duration
 	version uint64
 	heard   time.Duration
-	next    time.Duration // when we propose to end the session, unless it is active before
+	next    time.Duration // we do not propose to end the session again before this time
 
 	attached int // keys that we have attached since we last examined the list
 }
@@ -196,15 +198,15 @@ func (s *sessions) count(p *patience, more int) {
 	}
 }
 
-// renew postpones the end of a session. To avoid that several replicas propose it at the same time, the time depends
-// on the replica.
+// renew postpones the end of a session.
 func (s *sessions) renew(now time.Duration, p *patience) {
-	p.heard, p.next = now, now+p.ttl+p.ttl/4*time.Duration(s.column)
+	p.heard, p.next = now, now
 }
 
-// expire proposes to end the sessions that have been silent for too long.
-func (s *sessions) expire(now time.Duration, propose propose) {
-	if s.looked > 0 && now-s.looked < sessionInterval {
+// expire proposes to end the sessions that have been silent for too long. Replicas do this in the order of their
+// rank, so that usually only one of them has to.
+func (s *sessions) expire(now time.Duration, rank int, propose propose) {
+	if since := now - s.looked; s.looked > 0 && (since < sessionIntervalMin || since < sessionInterval && !s.ending) {
 		return
 	}
 	if s.looked == 0 {
@@ -213,12 +215,15 @@ func (s *sessions) expire(now time.Duration, propose propose) {
 			s.renew(now, p)
 		}
 	}
-	s.looked = now
+	s.looked, s.ending = now, false
 	var silent []epaxos.SessionID
 	//lint:ordered they are sorted below
 	for id, p := range s.open {
-		if now > p.next && now-p.heard > p.ttl {
+		ends := max(p.next, p.heard+p.ttl+time.Duration(rank)*min(p.ttl/4, takeOverAfter))
+		if now > ends {
 			silent = append(silent, id)
+		} else if ends-now < 2*sessionInterval {
+			s.ending = true
 		}
 	}
 	slices.SortFunc(silent, epaxos.SessionID.Compare)
