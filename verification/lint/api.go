@@ -13,7 +13,7 @@ var apiPackages = []struct {
 	names  []string
 }{
 	{"clients", nil}, {"clients/profile", nil}, {"clients/recipes", nil},
-	{"agent", nil}, {"agent/consul", nil},
+	{"agent", nil}, {"agent/consul", nil}, {"agent/redis", nil},
 	{"server", nil}, {"server/admin", nil}, {"server/servertest", nil},
 	{"execution", []string{
 		"Attachment", "Change", "Event", "Expirer", "KV", "Leaser", "Merger", "StateMachine", "View", "Watched",

@@ -1,0 +1,58 @@
+package redis
+
+import "sync"
+
+const (
+	cacheBytesMax = 8 << 20
+	cacheOverhead = 128 // bytes that we count for each entry
+)
+
+// cache is a map that forgets its oldest entries. The zero value is empty, and safe for concurrent use.
+type cache[V any] struct {
+	mu     sync.Mutex
+	values map[string]V
+	order  []cached
+	bytes  int
+}
+
+type cached struct {
+	key   string
+	bytes int
+}
+
+func (c *cache[V]) get(key string) (V, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	value, ok := c.values[key]
+	return value, ok
+}
+
+// add has no effect if the key exists.
+func (c *cache[V]) add(key string, value V, bytes int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, ok := c.values[key]; ok {
+		return
+	}
+	if c.values == nil {
+		c.values = map[string]V{}
+	}
+	c.values[key] = value
+	c.order = append(c.order, cached{key, bytes + cacheOverhead})
+	for c.bytes += bytes + cacheOverhead; c.bytes > cacheBytesMax; c.order = c.order[1:] {
+		delete(c.values, c.order[0].key)
+		c.bytes -= c.order[0].bytes
+	}
+}
+
+func (c *cache[V]) len() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.values)
+}
+
+func (c *cache[V]) clear() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.values, c.order, c.bytes = nil, nil, 0
+}

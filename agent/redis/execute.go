@@ -1,0 +1,255 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+const (
+	errKeys      = failure("ERR a transaction or script can use at most 128 keys; nothing was written")
+	errContended = failure("TRYAGAIN other clients kept changing the keys; nothing was written")
+	errOmitted   = failure("ERR the command was executed, but its reply was too large: read fewer values together " +
+		"with writes")
+)
+
+// explain converts an error to a reply. Clients repeat commands after TRYAGAIN, so this code is only used if the
+// command has had no effect.
+func explain(err error) failure {
+	if f, ok := errors.AsType[failure](err); ok {
+		return f
+	}
+	switch outcome := clients.OutcomeOf(err); {
+	case outcome == clients.Unknown:
+		return failuref("UNKNOWN the command may or may not take effect: %v", err)
+	case errors.Is(err, clients.ErrForbidden):
+		return failuref("NOPERM %v", err)
+	case outcome == clients.Applied, errors.Is(err, clients.ErrInvalid):
+		return failuref("ERR %v", err)
+	default:
+		return failuref("TRYAGAIN %v", err)
+	}
+}
+
+// context limits the time for one command.
+func (c *conn) context() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(c.server.ctx, c.server.options.Timeout)
+}
+
+// executeAll executes independent steps in order, and returns a reply for each.
+func (c *conn) executeAll(steps []step) []reply {
+	all, err := c.execute(sequence(steps), nil)
+	if err == nil {
+		return all.([]reply)
+	}
+	// If one step is forbidden or exceeds a limit, the others must not fail with it.
+	_, ours := errors.AsType[failure](err)
+	refused := ours && !errors.Is(err, errContended) || clients.OutcomeOf(err) == clients.NotApplied &&
+		(errors.Is(err, clients.ErrForbidden) || errors.Is(err, clients.ErrInvalid))
+	if half := len(steps) / 2; refused && half > 0 {
+		return append(c.executeAll(steps[:half]), c.executeAll(steps[half:])...)
+	}
+	replies := make([]reply, len(steps))
+	for i, s := range steps {
+		if replies[i] = explain(err); s.run == nil && len(s.ops) == 0 {
+			replies[i] = s.reply(nil)
+		}
+	}
+	return replies
+}
+
+// execute executes a step atomically. If a watched key has another version, it has no effect and the reply is
+// nullArray. If the error is a failure, nothing was written.
+func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
+	if s.run == nil && len(s.ops)+len(watched) == 0 {
+		return s.reply(nil), nil
+	}
+	keys := slices.AppendSeq(slices.Clone(s.keys), maps.Keys(watched))
+	slices.Sort(keys)
+	if keys = slices.Compact(keys); len(keys) > keysMax {
+		return nil, errKeys
+	}
+	ctx, cancel := c.context()
+	defer cancel()
+	v := &view{ctx: ctx, client: c.user.Client}
+	var p plan
+	for key, version := range watched {
+		p.conditions = append(p.conditions, clients.CompareVersion(key, clients.Equal, version))
+	}
+	if !p.extend(s) {
+		v.read(keys)
+		return c.executeOnView(v, s, watched)
+	}
+	result, err := p.commit(ctx, v.client, keys)
+	if err != nil {
+		return nil, err
+	}
+	if !result.Succeeded {
+		v.load(keys, result.Results)
+		return c.executeOnView(v, s, watched)
+	}
+	results := result.Results
+	incomplete, wrote := !p.complete(ctx, v.client, results), false
+	for i, o := range p.ops {
+		incomplete = incomplete || o.kind == opExpire && !results[i].Succeeded
+		wrote = wrote || o.writes() && results[i].Succeeded
+	}
+	if incomplete && !wrote {
+		v.read(keys)
+		return c.executeOnView(v, s, watched)
+	}
+	if incomplete {
+		c.expireLarge(p.ops, results)
+	}
+	return s.reply(results), nil
+}
+
+// expireLarge completes a transaction in which the cluster has refused to change some expiries, because it would have
+// had to copy too much. We write these values again, unless they have changed since.
+func (c *conn) expireLarge(ops []op, results []clients.Result) {
+	var writes sync.WaitGroup
+	for i, o := range ops {
+		if o.kind == opExpire && !results[i].Succeeded {
+			writes.Go(func() {
+				again := computed(func(v *view) reply { return v.apply(o) }, o.key)
+				r, err := c.execute(again, map[string]uint64{o.key: results[i].Version})
+				if result, ok := r.(clients.Result); ok && err == nil {
+					results[i] = result
+				}
+			})
+		}
+	}
+	writes.Wait()
+}
+
+func (o op) writes() bool { return o.kind != opGet }
+
+// commit sends the plan. If a condition is false, the results describe the given keys.
+func (p *plan) commit(ctx context.Context, client *clients.Client, keys []string) (clients.TxnResult, error) {
+	if len(p.conditions) == 0 && len(p.ops) == 1 && !p.ops[0].writes() {
+		results, err := readKeys(ctx, client, keys)
+		return clients.TxnResult{Succeeded: true, Results: results}, err
+	}
+	txn := client.Txn(ctx)
+	for _, o := range p.ops {
+		txn.Then(o.native())
+	}
+	if len(p.conditions) > 0 {
+		txn.If(p.conditions...).Else(gets(keys)...)
+	}
+	return txn.Commit()
+}
+
+// complete reads the values that did not fit into the results. It returns false if some have changed since.
+func (p *plan) complete(ctx context.Context, client *clients.Client, results []clients.Result) bool {
+	var reads sync.WaitGroup
+	for i, o := range p.ops {
+		r := &results[i]
+		if r.Omitted && o.kind == opPutIfAbsent {
+			r.Succeeded = false // it only returns a value if the key exists
+		}
+		switch {
+		case !r.Omitted:
+		case o.kind == opIncrement, o.kind == opGet && o.fetch:
+			reads.Go(func() {
+				if again, err := client.Get(ctx, o.key); err == nil && again.Version == r.Version {
+					*r = again
+				}
+			})
+		case !o.fetch:
+			r.Omitted = false
+		}
+	}
+	reads.Wait()
+	return !slices.ContainsFunc(results, func(r clients.Result) bool { return r.Omitted })
+}
+
+// executeOnView repeats a step until it has run on the current versions of its keys.
+//
+// The writers of this agent take turns, so they only compete with one writer of each other agent. There is no
+// backoff. A failed commit returns the new values, so the loser needs one round trip and the winner's successor two.
+func (c *conn) executeOnView(v *view, s step, watched map[string]uint64) (reply, error) {
+	locked := false
+	for v.err == nil {
+		for key, version := range watched {
+			if v.entries[key].version != version {
+				return nullArray{}, nil
+			}
+		}
+		r := v.run(s)
+		changed := v.changed()
+		if v.err != nil || len(changed) == 0 && v.reads <= 1 {
+			return r, v.err
+		}
+		if !locked && len(changed) > 0 {
+			held := c.server.locks.lock(v.ctx, changed)
+			defer c.server.locks.unlock(held)
+			if locked = true; len(held) < len(changed) {
+				return nil, errContended
+			}
+		}
+		if v.ctx.Err() != nil {
+			return nil, errContended
+		}
+		// The commit has its own deadline. Otherwise, contention would usually end with an unknown outcome.
+		ctx, cancel := c.context()
+		committed := v.commit(ctx)
+		cancel()
+		if committed {
+			return r, nil
+		}
+	}
+	return nil, v.err
+}
+
+// keyLocks contains a first-come, first-served lock for each key. The locks only avoid conflicts: correctness does
+// not depend on them.
+type keyLocks struct {
+	mu     sync.Mutex
+	queues map[string][]chan struct{} // the first in each queue has the lock, and its channel is closed
+}
+
+// lock locks sorted keys until the context ends, and returns those that it has locked.
+func (l *keyLocks) lock(ctx context.Context, keys []string) []string {
+	for i, key := range keys {
+		turn := make(chan struct{})
+		l.mu.Lock()
+		if l.queues == nil {
+			l.queues = map[string][]chan struct{}{}
+		}
+		if l.queues[key] = append(l.queues[key], turn); len(l.queues[key]) == 1 {
+			close(turn)
+		}
+		l.mu.Unlock()
+		select {
+		case <-turn:
+		case <-ctx.Done():
+			l.mu.Lock()
+			l.leave(key, slices.Index(l.queues[key], turn))
+			l.mu.Unlock()
+			return keys[:i]
+		}
+	}
+	return keys
+}
+
+func (l *keyLocks) unlock(keys []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, key := range keys {
+		l.leave(key, 0)
+	}
+}
+
+func (l *keyLocks) leave(key string, position int) {
+	queue := slices.Delete(l.queues[key], position, position+1)
+	if l.queues[key] = queue; len(queue) == 0 {
+		delete(l.queues, key)
+	} else if position == 0 {
+		close(queue[0])
+	}
+}

@@ -1,0 +1,103 @@
+package redis
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// redisVersion is the version whose commands we follow. Clients use it to choose between commands.
+const redisVersion = "7.0.15"
+
+func info(r request) reply {
+	s := r.conn.server
+	s.mu.Lock()
+	connected, accepted := len(s.conns), s.lastID
+	s.mu.Unlock()
+	var sections []string
+	section := func(title, fields string, values ...any) {
+		selects := func(arg string) bool {
+			return slices.Contains([]string{strings.ToLower(title), "all", "default", "everything"}, strings.ToLower(arg))
+		}
+		if len(r.args) == 1 || slices.ContainsFunc(r.args[1:], selects) {
+			lines := strings.ReplaceAll(fmt.Sprintf(fields, values...), " ", "\r\n")
+			sections = append(sections, "# "+title+"\r\n"+lines+"\r\n")
+		}
+	}
+	section("Server", "redis_version:%s server_name:epaxos redis_mode:standalone arch_bits:%d uptime_in_seconds:%d",
+		redisVersion, strconv.IntSize, int(time.Since(s.started).Seconds()))
+	section("Clients", "connected_clients:%d maxclients:%d blocked_clients:0", connected, s.options.MaxConnections)
+	section("Memory", "mem_clients_normal:%d number_of_cached_scripts:%d maxmemory:0 maxmemory_policy:noeviction",
+		s.buffered.Load(), s.scripts.len())
+	section("Persistence", "loading:0")
+	section("Stats", "total_connections_received:%d", accepted)
+	section("Replication", "role:master connected_slaves:0")
+	section("Cluster", "cluster_enabled:0")
+	return strings.Join(sections, "\r\n")
+}
+
+// config reports the settings with which Redis would behave most like the agent.
+func config(r request) reply {
+	if r.word(1) != "get" || len(r.args) < 3 {
+		return r.errSubcommand()
+	}
+	var found pairs
+	for _, setting := range [][2]string{
+		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "no"},
+		{"databases", strconv.Itoa(databases)}, {"maxclients", strconv.Itoa(r.conn.server.options.MaxConnections)},
+		{"maxmemory", "0"}, {"maxmemory-policy", "noeviction"}, {"notify-keyspace-events", ""},
+		{"proto-max-bulk-len", strconv.Itoa(valueBytesMax)}, {"save", ""}, {"timeout", "0"},
+	} {
+		if slices.ContainsFunc(r.args[2:], func(p string) bool { return match(strings.ToLower(p), setting[0]) }) {
+			found = append(found, setting[0], setting[1])
+		}
+	}
+	return found
+}
+
+// describeCommands does not know COMMAND DOCS. redis-cli then uses its own help texts.
+func describeCommands(r request) reply {
+	all := r.conn.server.commands
+	names := slices.Sorted(maps.Keys(all))
+	var list []reply
+	switch {
+	case len(r.args) == 1 || r.word(1) == "info":
+		if len(r.args) > 2 {
+			names = r.args[2:]
+		}
+		for _, name := range names {
+			list = append(list, all[strings.ToLower(name)].describe())
+		}
+	case len(r.args) == 2 && r.word(1) == "list":
+		for _, name := range names {
+			list = append(list, name)
+		}
+	case len(r.args) == 2 && r.word(1) == "count":
+		return int64(len(all))
+	default:
+		return r.errSubcommand()
+	}
+	return list
+}
+
+func (c *command) describe() reply {
+	if c == nil {
+		return nil
+	}
+	var names, none []reply
+	if c.flags&reads != 0 {
+		names = append(names, status("readonly"))
+	}
+	if c.flags&writes != 0 {
+		names = append(names, status("write"))
+	}
+	if !c.scriptable() {
+		names = append(names, status("noscript"))
+	}
+	return []reply{c.name, int64(c.arity), names, c.keys.first, c.keys.last, c.keys.stride, none, none, none, none}
+}
+
+func (c *command) scriptable() bool { return c.flags&(alone|unqueued|noScript) == 0 }

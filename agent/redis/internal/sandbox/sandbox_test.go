@@ -1,0 +1,113 @@
+package sandbox
+
+import (
+	"context"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+const budget = 4 << 20
+
+func run(ctx context.Context, source string) (result string, ok bool) {
+	program, err := Compile("test", source)
+	if err != nil {
+		return err.Error(), false
+	}
+	spent := 0
+	box := New(ctx, func(bytes int) bool {
+		spent += bytes
+		return spent <= budget
+	})
+	defer box.Close()
+	value, ok := box.Run(program)
+	return value.String(), ok && spent <= budget
+}
+
+// These programs use the parts of Lua that we rewrite or replace.
+var programs = [][2]string{
+	{`local a, b = 1, 2; a, b = b, a; return a .. b`, "21"},
+	{`local t, i = {}, 1; i, t[i] = 2, 'x'; return t[1] .. i`, "x2"},
+	{`local t = {}; t.a, t.b, t.c = unpack({1, 2}); return t.a .. t.b .. tostring(t.c)`, "12nil"},
+	{`local t = {}; t.f = function() return 1, 2 end; return #{t.f(), t.f()} .. #{(t.f())} .. t.f()`, "311"},
+	{`local t = {1, 2, a = {3}, [4] = 'x' .. 'y'}; return t[2] .. t.a[1] .. t[4]`, "23xy"},
+	{`local t = {1, a = {}}; return #t`, "1"},
+	{`local t = {` + strings.Repeat("7,", 599) + `8}; return #t .. t[600]`, "6008"},
+	{`local t = {n = 1}; function t:f(a) return self.n + a end; return t:f(2)`, "3"},
+	{`local t = {` + strings.Repeat("7,", 50) + `8}; return #t .. t[1] .. t[51]`, "5178"},
+	{`local function f(...) return #{...} end; return f() .. f(1, 2)`, "02"},
+	{`local u = {}; local t = setmetatable({}, {__newindex = u}); t.a = 1; return u.a`, "1"},
+	{`local t = setmetatable({}, {__newindex = function(t, k, v) rawset(t, k, v+1) end}); t.a = 1; return t.a`, "2"},
+	{`return 'a' .. setmetatable({}, {__concat = function(a) return a end})`, "a"},
+	{`local n = 0; local function f() n = n+1; error() end; pcall(f); pcall(f); return n`, "2"},
+	{`return select(4, pcall(pcall, function(a) return a, a+1 end, 1))`, "2"},
+	{`return select(2, xpcall(function() error({7}) end, function(e) return e[1] end))`, "7"},
+	{`return 0.1 + 0.2 .. ' ' .. tonumber('1e3') .. ' ' .. tonumber('010') .. ' ' .. tonumber('ff', 16)`, "0.3 1000 10 255"},
+	{`return string.format('%d %5.2f %s %% %02x %g', '7', 1.5, 3, 10, 1/3)`, "7  1.50 3 % 0a 0.333333"},
+	{`return (('a=1 b=2'):gsub('(%a)=(%d)', '%2%%%1'))`, "1%a 2%b"},
+	{`return (('abc'):gsub('.', {a = 1}):gsub('c', string.upper))`, "1bC"},
+	{`return ('a.b'):find('.', 1, true) .. ('a.b'):find('b') .. ('abc'):sub('2')`, "23bc"},
+	{`local t = {3, 1, 2}; table.sort(t); table.insert(t, 1, 0); return table.concat(t, ',')`, "0,1,2,3"},
+	{`return cjson.encode(cjson.decode('{"a":[1,null,"\\n/"],"b":{}}'))`, `{"a":[1,null,"\n\/"],"b":{}}`},
+	{`return bit.tohex(bit.bor(bit.lshift(1, 31), 15))`, "8000000f"},
+}
+
+func TestPrograms(t *testing.T) {
+	for _, p := range programs {
+		if got, ok := run(t.Context(), p[0]); !ok || got != p[1] {
+			t.Errorf("%s\nreturned %q, want %q", p[0], got, p[1])
+		}
+	}
+}
+
+func TestNoAccessToTheMachine(t *testing.T) {
+	for name := range strings.FieldsSeq(`os io debug package require module dofile loadfile load loadstring print
+		_printregs getfenv setfenv collectgarbage coroutine channel newproxy`) {
+		if got, _ := run(t.Context(), "return "+name); !strings.Contains(got, "nonexistent global") {
+			t.Errorf("%s is %s", name, got)
+		}
+	}
+}
+
+func TestHostilePrograms(t *testing.T) {
+	const prelude = `local s, t = ('x'):rep(20000), {} `
+	forever := func(expression string) string { return "for i = 1, 1e9 do t[i] = " + expression + " end" }
+	for _, source := range []string{
+		`while true do end`,
+		`while true do pcall(function() while true do end end) end`,
+		`while true do s = s .. s end`,
+		`while true do local u = t; t = function() return u end end`,
+		`local function f() return 1 + f() end f()`,
+		`local function f() pcall(f) pcall(f) end f()`,
+		`t[6e7] = 1`, `t = {[6e7] = 1}`, `rawset(t, 6e7, 1)`, `table.insert(t, 6e7, 1)`,
+		`setmetatable({}, {__newindex = t})[6e7] = 1`,
+		`s:rep(1e15)`, `s:gsub('.', s)`, `s:gsub('.', {x = s})`, `('%999999s'):format('')`,
+		`s:find('.*.*.*y')`, `s:find('.*.*.*y', 1, false, true)`, `s:gfind('.-.-.-y')`, `s:match(('x?'):rep(50) .. 'y')`,
+		`for i = 1, 9999 do t[i] = s end table.concat(t)`,
+		`for i = 1, 60 do t = {t, t} end cjson.encode(t)`,
+		`t[1] = t cjson.encode(t)`,
+		`unpack(t, 1, 1e9)`,
+		`rawset(_G, '(key)', type)`, `getmetatable(_G).__index = nil`, `setmetatable('', {})`,
+		`local g, m = _G, getmetatable(_G) function m.__index() return function(x) return x end end t = {[6e7] = 1}`,
+		`local m = getmetatable(_G) function m:__index() return function(x) return x end end t = {[6e7] = 1}`,
+		forever(`{}`), forever(`s:upper()`), forever(`{s:byte(1, 7000)}`), forever(`{unpack({}, 1, 7000)}`),
+		forever(`select(2, pcall(error, s))`), forever(`s:gmatch('')`), forever(`('%s'):format(s)`),
+		"return " + strings.Repeat("{", 9000) + strings.Repeat("}", 9000),
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, ok := run(t.Context(), prelude+source)
+		runtime.ReadMemStats(&after)
+		if allocated := after.TotalAlloc - before.TotalAlloc; ok || allocated > 16*budget {
+			t.Errorf("%.120s\nsucceeded: %t, allocated %d MiB", source, ok, allocated>>20)
+		}
+	}
+}
+
+func TestContextStopsAProgram(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, ok := run(ctx, `return 1`); ok {
+		t.Error("the program ran")
+	}
+}

@@ -1,0 +1,233 @@
+package redis
+
+import (
+	"math/rand/v2"
+	"strconv"
+	"strings"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+const (
+	databases       = 16
+	patternBytesMax = 1024
+	errPattern      = failure("ERR a pattern can have at most 1024 bytes")
+	// scanCount is the default of COUNT. Redis uses 10, but each of our pages costs a round trip.
+	scanCount = 100
+)
+
+// countFound applies an operation to all keys, and replies with the number of those that existed.
+func countFound(kind opKind) func(request) step {
+	return func(r request) step {
+		ops := make([]op, len(r.args)-1)
+		for i := range ops {
+			ops[i] = op{kind: kind, key: r.key(i + 1)}
+		}
+		return direct(ops, func(results []clients.Result) reply {
+			var found int64
+			for _, result := range results {
+				found += flag(result.Found)
+			}
+			return found
+		})
+	}
+}
+
+func typeOf(r request) step {
+	return single(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
+		if result.Found {
+			return status("string")
+		}
+		return status("none")
+	})
+}
+
+func rename(r request) step {
+	from, to, replace := r.key(1), r.key(2), r.name == "rename"
+	return computed(func(v *view) reply {
+		e := v.get(from)
+		if !e.found {
+			return failure("ERR no such key")
+		}
+		moves := from != to && (replace || !v.get(to).found)
+		if moves {
+			v.put(to, e.value, expiry{at: e.expiry.at, ttl: e.expiry.ttl})
+			v.delete(from)
+		}
+		if replace {
+			return statusOK
+		}
+		return flag(moves)
+	}, from, to)
+}
+
+// page reads up to limit keys, or as many as possible for 0, and returns those that match. It starts at the key from,
+// and next is empty after the last page. Both include the prefix.
+func (r request) page(pattern, from string, limit int) (names []reply, next string, err error) {
+	if len(pattern) > patternBytesMax {
+		return nil, "", errPattern
+	}
+	// A narrow range is cheaper, and the user may not be allowed to read more.
+	prefix := r.prefix(*r.db)
+	span := clients.Prefix(prefix + pattern[:strings.IndexAny(pattern+"*", `*?[\`)])
+	if span.From = max(span.From, from); span.From >= span.End {
+		return nil, "", nil
+	}
+	ctx, cancel := r.conn.context()
+	defer cancel()
+	page, err := r.conn.user.Client.Range(ctx, span, clients.KeysOnly(), clients.Limit(limit))
+	for _, pair := range page.Pairs {
+		if name := strings.TrimPrefix(pair.Key, prefix); match(pattern, name) {
+			names = append(names, name)
+		}
+	}
+	return names, page.Next, err
+}
+
+// scan keeps its positions in the agent, because clients expect a cursor to be a number. The numbers are random, so
+// that the cursors of other agents are rejected. They have 52 bits for the sake of JavaScript.
+func scan(r request) reply {
+	cursors := &r.conn.server.cursors
+	from, ok := cursors.get(r.args[1])
+	if !ok && r.args[1] != "0" {
+		return failure("ERR invalid cursor")
+	}
+	pattern, count, kind := "*", int64(scanCount), "string"
+	for i := 2; i < len(r.args); i += 2 {
+		switch word := r.word(i); {
+		case i+1 == len(r.args):
+			return errSyntax
+		case word == "match":
+			pattern = r.args[i+1]
+		case word == "type":
+			kind = r.word(i + 1)
+		case word == "count":
+			if count, ok = parseInt(r.args[i+1]); !ok {
+				return errInteger
+			}
+		default:
+			return errSyntax
+		}
+	}
+	if count < 1 {
+		return errSyntax
+	}
+	if kind != "string" {
+		return []reply{"0", []reply{}}
+	}
+	names, next, err := r.page(pattern, from, int(min(count, 1<<20)))
+	if err != nil {
+		return explain(err)
+	}
+	cursor := "0"
+	if next != "" {
+		cursor = strconv.FormatInt(1+rand.Int64N(1<<52), 10)
+		cursors.add(cursor, next, len(next))
+	}
+	return []reply{cursor, names}
+}
+
+func listKeys(r request) reply {
+	var all []reply
+	for from, bytes := "", 0; bytes < budgetBytes; {
+		names, next, err := r.page(r.args[1], from, 0)
+		if err != nil {
+			return explain(err)
+		}
+		if all, from = append(all, names...), next; next == "" {
+			return all
+		}
+		for _, name := range names {
+			bytes += len(name.(string)) + argumentBytes
+		}
+	}
+	return failure("ERR too many keys match: use SCAN")
+}
+
+// sweep applies an operation to all pages of a database, and returns the number of keys.
+func (r request) sweep(db int, operation func(clients.Span) clients.Op) (count int64, err error) {
+	for span := clients.Prefix(r.prefix(db)); span.From != ""; {
+		ctx, cancel := r.conn.context()
+		result, err := r.conn.user.Client.Begin(ctx, operation(span)).Wait()
+		cancel()
+		if err != nil {
+			return count, err
+		}
+		count, span.From = count+int64(result.Page.Count), result.Page.Next
+	}
+	return count, nil
+}
+
+func dbSize(r request) reply {
+	count, err := r.sweep(*r.db, func(span clients.Span) clients.Op { return clients.OpRange(span, clients.CountOnly()) })
+	if err != nil {
+		return explain(err)
+	}
+	return count
+}
+
+// flushMode reports whether the arguments from i on are valid for a command that flushes.
+func (r request) flushMode(i int) bool {
+	return len(r.args) == i || len(r.args) == i+1 && (r.word(i) == "sync" || r.word(i) == "async")
+}
+
+// flushKeys deletes one database at a time, because other keys may share the prefix.
+func flushKeys(r request) reply {
+	if !r.flushMode(1) {
+		return errSyntax
+	}
+	var deleted int64
+	for db := range databases {
+		if db == *r.db || r.name == "flushall" {
+			count, err := r.sweep(db, clients.OpDeleteRange)
+			if deleted += count; err != nil {
+				return explainPartial(err, deleted)
+			}
+		}
+	}
+	return statusOK
+}
+
+// match reports whether a glob pattern matches a name. Unlike path.Match, it compares bytes, and slashes are not
+// special. It only backtracks to the last star, so its time is at most quadratic.
+func match(pattern, name string) bool {
+	starred, afterStar, skipped := false, "", ""
+	for name != "" {
+		if strings.HasPrefix(pattern, "*") {
+			pattern = pattern[1:]
+			starred, afterStar, skipped = true, pattern, name
+		} else if rest, ok := matchByte(pattern, name[0]); ok {
+			pattern, name = rest, name[1:]
+		} else if starred {
+			skipped = skipped[1:]
+			pattern, name = afterStar, skipped
+		} else {
+			return false
+		}
+	}
+	return strings.Trim(pattern, "*") == ""
+}
+
+// matchByte compares a byte with the first element of a pattern.
+func matchByte(pattern string, b byte) (rest string, ok bool) {
+	switch {
+	case pattern == "":
+		return "", false
+	case pattern[0] == '\\' && len(pattern) > 1:
+		return pattern[2:], pattern[1] == b
+	case pattern[0] != '[':
+		return pattern[1:], pattern[0] == b || pattern[0] == '?'
+	}
+	rest, negated := strings.CutPrefix(pattern[1:], "^")
+	for rest != "" && rest[0] != ']' {
+		switch {
+		case rest[0] == '\\' && len(rest) > 1:
+			ok, rest = ok || rest[1] == b, rest[2:]
+		case len(rest) > 2 && rest[1] == '-':
+			ok, rest = ok || min(rest[0], rest[2]) <= b && b <= max(rest[0], rest[2]), rest[3:]
+		default:
+			ok, rest = ok || rest[0] == b, rest[1:]
+		}
+	}
+	return strings.TrimPrefix(rest, "]"), ok != negated
+}

@@ -1,0 +1,84 @@
+package redis
+
+import (
+	"net"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	unsentBytesMax   = 32 << 20  // replies of one connection; then it waits for its client
+	bufferedBytesMax = 256 << 20 // commands and replies of all connections; then each can only use smallBytes
+	smallBytes       = 16 << 10
+)
+
+// outbox sends replies in the background. Many clients send a whole pipeline before they read. If we stopped reading
+// as soon as the socket is full, both sides would wait for each other.
+type outbox struct {
+	server *Server
+	socket net.Conn
+
+	mu     sync.Mutex
+	sent   sync.Cond // unsent has decreased
+	queue  []byte
+	unsent int // bytes in the queue or being written; send runs as long as there are any
+	err    error
+}
+
+func (o *outbox) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for o.unsent > unsentBytesMax || o.unsent > smallBytes && o.server.buffered.Load() > bufferedBytesMax {
+		o.sent.Wait()
+	}
+	if o.err != nil || len(p) == 0 {
+		return 0, o.err
+	}
+	if o.unsent == 0 {
+		go o.send()
+	}
+	o.queue = append(o.queue, p...)
+	o.unsent += len(p)
+	o.server.buffered.Add(int64(len(p)))
+	return len(p), nil
+}
+
+func (o *outbox) send() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for o.unsent > 0 {
+		data := o.queue
+		o.queue = nil
+		o.mu.Unlock()
+		err := o.transmit(data)
+		o.mu.Lock()
+		o.err = err
+		o.unsent -= len(data)
+		o.server.buffered.Add(-int64(len(data)))
+		o.sent.Signal()
+	}
+}
+
+func (o *outbox) transmit(data []byte) error {
+	for part := range slices.Chunk(data, 64<<10) {
+		o.extend()
+		if _, err := o.socket.Write(part); err != nil {
+			o.socket.Close()
+			return err
+		}
+	}
+	return nil
+}
+
+// extend gives the client more time to accept replies.
+func (o *outbox) extend() { _ = o.socket.SetWriteDeadline(time.Now().Add(o.server.options.Timeout)) }
+
+// wait returns when all replies have been sent, or the connection has failed.
+func (o *outbox) wait() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for o.unsent > 0 {
+		o.sent.Wait()
+	}
+}

@@ -1,0 +1,229 @@
+package redis
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+const (
+	commandBytesMax = 4 << 20  // of one command, and of the commands between MULTI and EXEC
+	argumentsMax    = 64 << 10 // of one command
+	argumentBytes   = 32       // what we count for an argument, in addition to its length
+	lineBytesMax    = 64 << 10 // of an inline command
+)
+
+// A reply is nil, an int64, a string or []byte (both are bulk strings), a []reply, or one of the following types.
+type reply = any
+
+type (
+	status    string
+	failure   string  // starts with a code, such as ERR
+	pairs     []reply // a map, as alternating keys and values
+	nullArray struct{}
+)
+
+const (
+	statusOK = status("OK")
+
+	errSyntax  = failure("ERR syntax error")
+	errInteger = failure("ERR value is not an integer or out of range")
+)
+
+func (f failure) Error() string { return string(f) }
+
+func failuref(format string, args ...any) failure { return failure(fmt.Sprintf(format, args...)) }
+
+// flag converts a condition to the integer 0 or 1.
+func flag(condition bool) int64 {
+	if condition {
+		return 1
+	}
+	return 0
+}
+
+// parseInt is as strict as Redis: it rejects plus signs and leading zeros.
+func parseInt(text string) (int64, bool) {
+	n, err := strconv.ParseInt(text, 10, 64)
+	return n, err == nil && (text == "0" || strings.TrimPrefix(text, "-")[0] > '0')
+}
+
+// readCommand returns the arguments of the next command. There are none if the client sent an empty line. Memory is
+// allocated as the bytes arrive, whatever lengths the client has announced. Invalid input returns a failure.
+func readCommand(r *bufio.Reader) ([]string, error) {
+	line, err := readLine(r)
+	if err != nil {
+		return nil, err
+	}
+	if !strings.HasPrefix(line, "*") {
+		return splitInline(line)
+	}
+	count, ok := parseInt(line[1:])
+	if !ok || count > argumentsMax {
+		return nil, failure("ERR Protocol error: invalid multibulk length")
+	}
+	args := make([]string, 0, min(max(count, 0), 8))
+	room := commandBytesMax
+	for range count {
+		arg, err := readBulk(r, room)
+		if err != nil {
+			return nil, err
+		}
+		room -= len(arg)
+		args = append(args, arg)
+	}
+	return args, nil
+}
+
+func readLine(r *bufio.Reader) (string, error) {
+	var line strings.Builder
+	for {
+		part, err := r.ReadSlice('\n')
+		if line.Len()+len(part) > lineBytesMax {
+			return "", failure("ERR Protocol error: too big inline request")
+		}
+		line.Write(part)
+		if !errors.Is(err, bufio.ErrBufferFull) {
+			return strings.TrimSuffix(strings.TrimSuffix(line.String(), "\n"), "\r"), err
+		}
+	}
+}
+
+func readBulk(r *bufio.Reader, room int) (string, error) {
+	line, err := readLine(r)
+	if err != nil {
+		return "", err
+	}
+	if !strings.HasPrefix(line, "$") {
+		return "", failuref("ERR Protocol error: expected '$', got '%.1s'", line)
+	}
+	length, ok := parseInt(line[1:])
+	if !ok || length < 0 {
+		return "", failure("ERR Protocol error: invalid bulk length")
+	}
+	if length > int64(room) {
+		return "", failuref("ERR Protocol error: invalid bulk length: a command can have %d MiB", commandBytesMax>>20)
+	}
+	var bulk strings.Builder
+	for bulk.Len() < int(length) {
+		part, err := r.Peek(min(int(length)-bulk.Len(), r.Size()))
+		if err != nil {
+			return "", err
+		}
+		bulk.Grow(len(part))
+		bulk.Write(part)
+		_, _ = r.Discard(len(part))
+	}
+	if line, err = readLine(r); err == nil && line != "" {
+		err = failure("ERR Protocol error: a bulk string is longer than announced")
+	}
+	return bulk.String(), err
+}
+
+// splitInline splits a command that was typed by hand. Arguments can be quoted.
+func splitInline(line string) ([]string, error) {
+	var args []string
+	for {
+		if line = strings.TrimLeft(line, " \t"); line == "" {
+			return args, nil
+		}
+		end := strings.IndexAny(line, " \t\"'")
+		if end < 0 {
+			return append(args, line), nil
+		}
+		arg := line[:end]
+		if line = line[end:]; line[0] == '"' || line[0] == '\'' {
+			quoted, rest, ok := unquote(line)
+			if !ok || rest != "" && rest[0] != ' ' && rest[0] != '\t' {
+				return nil, failure("ERR Protocol error: unbalanced quotes in request")
+			}
+			arg, line = arg+quoted, rest
+		}
+		args = append(args, arg)
+	}
+}
+
+func unquote(text string) (quoted, rest string, ok bool) {
+	var out []byte
+	quote, rest := text[0], text[1:]
+	for rest != "" && rest[0] != quote {
+		if len(rest) > 1 && rest[0] == '\\' && (quote == '"' || rest[1] == quote) {
+			if c, _, tail, err := strconv.UnquoteChar(rest, quote); err == nil && strings.Contains("xnrtba", rest[1:2]) {
+				out, rest = append(out, byte(c)), tail
+				continue
+			}
+			rest = rest[1:]
+		}
+		out, rest = append(out, rest[0]), rest[1:]
+	}
+	rest, ok = strings.CutPrefix(rest, text[:1])
+	return string(out), rest, ok
+}
+
+// encoder writes replies. Flush returns the first error.
+type encoder struct {
+	*bufio.Writer
+	resp3 bool
+}
+
+// oneLine prevents a text from ending its reply early, and so from forging the next one.
+var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
+
+func (e encoder) encode(r reply) {
+	switch r := r.(type) {
+	case nil:
+		e.null('$')
+	case nullArray:
+		e.null('*')
+	case status:
+		e.line("+", oneLine.Replace(string(r)))
+	case failure:
+		e.line("-", oneLine.Replace(string(r)))
+	case int64:
+		e.number(':', r)
+	case string:
+		e.number('$', int64(len(r)))
+		e.line("", r)
+	case []byte:
+		e.number('$', int64(len(r)))
+		e.Write(r)
+		e.WriteString("\r\n")
+	case []reply:
+		e.aggregate('*', len(r), r)
+	case pairs:
+		if e.resp3 {
+			e.aggregate('%', len(r)/2, r)
+		} else {
+			e.aggregate('*', len(r), r)
+		}
+	default:
+		e.encode(failuref("ERR internal error: a reply has the type %T", r))
+	}
+}
+
+func (e encoder) aggregate(kind byte, length int, elements []reply) {
+	e.number(kind, int64(length))
+	for _, element := range elements {
+		e.encode(element)
+	}
+}
+
+func (e encoder) null(kind byte) {
+	if e.resp3 {
+		e.line("_", "")
+	} else {
+		e.number(kind, -1)
+	}
+}
+
+func (e encoder) number(kind byte, n int64) {
+	e.Write(append(strconv.AppendInt(append(e.AvailableBuffer(), kind), n, 10), '\r', '\n'))
+}
+
+func (e encoder) line(kind, text string) {
+	e.WriteString(kind)
+	e.WriteString(text)
+	e.WriteString("\r\n")
+}

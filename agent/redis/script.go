@@ -1,0 +1,304 @@
+package redis
+
+import (
+	"crypto/sha1"
+	"encoding/hex"
+	"strconv"
+	"strings"
+
+	lua "github.com/yuin/gopher-lua"
+
+	"github.com/epaxos/epaxos/agent/redis/internal/sandbox"
+)
+
+const (
+	interpretersMax = 16 // scripts that run at the same time
+	replyDepthMax   = 100
+	errScriptTime   = failure("ERR the script did not finish in time; nothing was written")
+)
+
+type script struct {
+	digest   string
+	program  *sandbox.Program
+	readOnly bool
+}
+
+func digestOf(text string) string {
+	sum := sha1.Sum([]byte(text))
+	return hex.EncodeToString(sum[:])
+}
+
+// compile returns a script, and keeps it for EVALSHA.
+func (s *Server) compile(source string) (*script, error) {
+	digest := digestOf(source)
+	if known, ok := s.scripts.get(digest); ok {
+		return known, nil
+	}
+	compiled := &script{digest: digest}
+	if strings.HasPrefix(source, "#!") {
+		line, _, _ := strings.Cut(source, "\n")
+		if err := compiled.parseShebang(strings.Fields(line)); err != nil {
+			return nil, err
+		}
+		source = source[len(line):]
+	}
+	var err error
+	if compiled.program, err = sandbox.Compile("user_script", source); err != nil {
+		return nil, failuref("ERR Error compiling script (new function): %v", err)
+	}
+	s.scripts.add(digest, compiled, compiled.program.Bytes)
+	return compiled, nil
+}
+
+func (s *script) parseShebang(words []string) error {
+	if words[0] != "#!lua" {
+		return failuref("ERR Unexpected engine in script shebang: %.128s", words[0])
+	}
+	for _, word := range words[1:] {
+		names, ok := strings.CutPrefix(word, "flags=")
+		if !ok {
+			return failuref("ERR Unknown lua shebang option: %.128s", word)
+		}
+		for name := range strings.SplitSeq(names, ",") {
+			switch name {
+			case "no-writes":
+				s.readOnly = true
+			case "", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys":
+			default:
+				return failuref("ERR Unexpected flag in script shebang: %.128s", name)
+			}
+		}
+	}
+	return nil
+}
+
+func manageScripts(r request) reply {
+	s := r.conn.server
+	switch word := r.word(1); {
+	case word == "load" && len(r.args) == 3:
+		compiled, err := s.compile(r.args[2])
+		if err != nil {
+			return explain(err)
+		}
+		return compiled.digest
+	case word == "exists" && len(r.args) > 2:
+		var known []reply
+		for i := 2; i < len(r.args); i++ {
+			_, ok := s.scripts.get(r.word(i))
+			known = append(known, flag(ok))
+		}
+		return known
+	case word == "flush" && r.flushMode(2):
+		s.scripts.clear()
+		return statusOK
+	default:
+		return r.errSubcommand()
+	}
+}
+
+func (r request) script() (*script, error) {
+	if !strings.HasPrefix(r.name, "evalsha") {
+		return r.conn.server.compile(r.args[1])
+	}
+	if known, ok := r.conn.server.scripts.get(r.word(1)); ok {
+		return known, nil
+	}
+	return nil, failure("NOSCRIPT No matching script. Please use EVAL.")
+}
+
+func eval(r request) step {
+	count, ok := parseInt(r.args[2])
+	switch {
+	case !ok:
+		return fail(errInteger)
+	case count < 0:
+		return fail(failure("ERR Number of keys can't be negative"))
+	case count > int64(len(r.args)-3):
+		return fail(failure("ERR Number of keys can't be greater than number of args"))
+	}
+	compiled, err := r.script()
+	if err != nil {
+		return fail(err)
+	}
+	keys := make([]string, count)
+	for i := range keys {
+		keys[i] = r.key(3 + i)
+	}
+	db, readOnly := *r.db, compiled.readOnly || strings.HasSuffix(r.name, "_ro")
+	return computed(func(v *view) reply {
+		e := evaluation{conn: r.conn, view: v, db: db, readOnly: readOnly}
+		return e.run(compiled, r.args[3:3+count], r.args[3+count:])
+	}, keys...)
+}
+
+// evaluation is one attempt to run a script.
+type evaluation struct {
+	conn     *conn
+	view     *view
+	db       int
+	readOnly bool
+}
+
+// run keeps the writes of a script that raises an error, as Redis does. It discards them if a limit is reached.
+func (e *evaluation) run(s *script, keys, args []string) reply {
+	v := e.view
+	select {
+	case e.conn.server.interpreters <- struct{}{}:
+		defer func() { <-e.conn.server.interpreters }()
+	case <-v.ctx.Done():
+		v.err = errScriptTime
+		return nil
+	}
+	box := sandbox.New(v.ctx, v.spend)
+	defer box.Close()
+	box.SetStrings("KEYS", keys)
+	box.SetStrings("ARGV", args)
+	e.install(box)
+	result, ok := box.Run(s.program)
+	if v.err == nil && v.ctx.Err() != nil {
+		v.err = errScriptTime
+	}
+	if ok {
+		return e.fromLua(result, 0)
+	}
+	message, coded := e.fromLua(result, 0).(failure)
+	if !coded {
+		message = failure("ERR " + result.String())
+	}
+	return failuref("%.4096s script: %s", message, s.digest)
+}
+
+// install defines the library "redis".
+func (e *evaluation) install(box *sandbox.Box) {
+	library := box.Library("redis", map[string]sandbox.Function{
+		"call": func(l *lua.LState) lua.LValue {
+			result := e.call(l)
+			if _, failed := result.(failure); failed {
+				l.Error(e.toLua(l, result), 0)
+			}
+			return e.toLua(l, result)
+		},
+		"pcall":        func(l *lua.LState) lua.LValue { return e.toLua(l, e.call(l)) },
+		"status_reply": func(l *lua.LState) lua.LValue { return e.toLua(l, status(l.CheckString(1))) },
+		"error_reply": func(l *lua.LState) lua.LValue {
+			text := strings.TrimPrefix(l.CheckString(1), "-")
+			if !strings.Contains(text, " ") {
+				text = "ERR " + text
+			}
+			return e.toLua(l, failure(text))
+		},
+		"sha1hex": func(l *lua.LState) lua.LValue {
+			if l.GetTop() != 1 {
+				l.RaiseError("wrong number of arguments")
+			}
+			return lua.LString(digestOf(l.ToString(1)))
+		},
+		"replicate_commands": func(*lua.LState) lua.LValue { return lua.LTrue },
+		"log": func(l *lua.LState) lua.LValue {
+			e.conn.server.options.Logger.Debug("message of a Redis script", "text", l.ToString(2))
+			return lua.LNil
+		},
+	})
+	for level, name := range []string{"LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"} {
+		library.RawSetString(name, lua.LNumber(level))
+	}
+	library.RawSetString("REDIS_VERSION", lua.LString(redisVersion))
+}
+
+func (e *evaluation) call(l *lua.LState) reply {
+	if l.GetTop() == 0 {
+		return failure("ERR Please specify at least one argument for this redis lib call")
+	}
+	args := make([]string, l.GetTop())
+	for i := range args {
+		switch arg := l.Get(i + 1).(type) {
+		case lua.LString:
+			args[i] = string(arg)
+		case lua.LNumber:
+			args[i] = strconv.FormatFloat(float64(arg), 'g', 17, 64)
+		default:
+			return failure("ERR Lua redis lib command arguments must be strings or integers")
+		}
+	}
+	if !e.view.spend(sizeOf(args)) {
+		return nil
+	}
+	switch cmd, err := e.conn.server.lookup(args); {
+	case cmd == nil:
+		return failure("ERR Unknown Redis command called from script")
+	case err != nil:
+		return failure("ERR Wrong number of args calling Redis command from script")
+	case !cmd.scriptable():
+		return failure("ERR This Redis command is not allowed from script")
+	case e.readOnly && cmd.flags&writes != 0:
+		return failure("ERR Write commands are not allowed from read-only scripts.")
+	default:
+		return e.view.run(cmd.parse(request{conn: e.conn, name: cmd.name, args: args, db: &e.db}))
+	}
+}
+
+func (e *evaluation) toLua(l *lua.LState, r reply) lua.LValue {
+	field := func(name, text string) lua.LValue {
+		e.view.spend(sandbox.TableBytes)
+		table := l.CreateTable(0, 1)
+		table.RawSetString(name, e.toLua(l, text))
+		return table
+	}
+	if e.view.err != nil {
+		return lua.LFalse
+	}
+	switch r := r.(type) {
+	case int64:
+		return lua.LNumber(r)
+	case string:
+		e.view.spend(len(r))
+		return lua.LString(r)
+	case []byte:
+		return e.toLua(l, string(r))
+	case status:
+		return field("ok", string(r))
+	case failure:
+		return field("err", string(r))
+	case pairs:
+		return e.toLua(l, []reply(r))
+	case []reply:
+		e.view.spend(sandbox.TableBytes)
+		table := l.CreateTable(len(r), 0)
+		for _, element := range r {
+			table.Append(e.toLua(l, element))
+		}
+		return table
+	default:
+		return lua.LFalse
+	}
+}
+
+func (e *evaluation) fromLua(value lua.LValue, depth int) reply {
+	switch value := value.(type) {
+	case lua.LNumber:
+		return int64(value)
+	case lua.LString:
+		e.view.spend(len(value))
+		return string(value)
+	case lua.LBool:
+		if value {
+			return int64(1)
+		}
+	case *lua.LTable:
+		if text, ok := value.RawGetString("err").(lua.LString); ok && e.view.spend(len(text)) {
+			return failure(text)
+		}
+		if text, ok := value.RawGetString("ok").(lua.LString); ok && e.view.spend(len(text)) {
+			return status(text)
+		}
+		if depth == replyDepthMax {
+			return failure("ERR reached lua stack limit")
+		}
+		var elements []reply
+		for i := 1; value.RawGetInt(i) != lua.LNil && e.view.spend(argumentBytes); i++ {
+			elements = append(elements, e.fromLua(value.RawGetInt(i), depth+1))
+		}
+		return elements
+	}
+	return nil
+}

@@ -1,0 +1,146 @@
+// Package redis serves a cluster to Redis clients. It speaks RESP2 and RESP3, and appears as a single node.
+//
+//	server := redis.NewServer(users, redis.Options{})
+//	defer server.Close()
+//	err := server.Serve(listener)
+//
+// The server keeps no data. It only replies to a write after the cluster has committed it, so all servers of a
+// cluster show the same keys. docs/agent.md lists the commands and the differences from Redis.
+//
+// # Implementation
+//
+// Each command is parsed into a step (step.go). Most steps are a fixed list of operations, which the cluster executes
+// in one round trip. The others, such as scripts, run on a view: a local copy of their keys, whose changes are
+// committed if no version has changed (view.go). A view can execute operations too, so each command is defined once.
+package redis
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/epaxos/epaxos/agent"
+)
+
+// DefaultPrefix is the default of Options.Prefix.
+const DefaultPrefix = "redis/"
+
+// ErrServerClosed is returned by Serve after a call to Close.
+var ErrServerClosed = errors.New("redis: server closed")
+
+// Options configures a Server. The zero value selects the defaults.
+type Options struct {
+	// Prefix is the start of all keys in the cluster. The key K of database 0 is stored as Prefix + "0/K".
+	Prefix string
+	// Timeout limits how long a command waits for the cluster. It also limits how long a client can take to send the
+	// rest of a command, or to accept more of a reply. Idle connections stay open. The default is 10 s.
+	Timeout time.Duration
+	// MaxConnections limits the open connections. The default is 16,384.
+	MaxConnections int
+	// Logger receives warnings. If it is nil, they are discarded.
+	Logger *slog.Logger
+}
+
+// Server serves the Redis protocol. Its methods are safe for concurrent use.
+type Server struct {
+	users    *agent.Users
+	options  Options
+	commands map[string]*command
+	started  time.Time
+	ctx      context.Context // ends with Close
+	cancel   context.CancelFunc
+	serving  sync.WaitGroup
+
+	buffered     atomic.Int64 // bytes of commands and replies in all connections
+	locks        keyLocks
+	cursors      cache[string] // the key at which each SCAN continues
+	scripts      cache[*script]
+	interpreters chan struct{} // has an element for each running script
+
+	mu     sync.Mutex
+	conns  map[int64]*conn
+	lastID int64
+}
+
+// NewServer returns a server that executes commands with the clients of users. It never closes them.
+func NewServer(users *agent.Users, options Options) *Server {
+	options.Prefix = cmp.Or(options.Prefix, DefaultPrefix)
+	options.Timeout = cmp.Or(options.Timeout, 10*time.Second)
+	options.MaxConnections = cmp.Or(options.MaxConnections, 16384)
+	options.Logger = cmp.Or(options.Logger, slog.New(slog.DiscardHandler))
+	s := &Server{
+		users: users, options: options, commands: commandsByName(), started: time.Now(),
+		interpreters: make(chan struct{}, interpretersMax), conns: map[int64]*conn{},
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s
+}
+
+// Serve accepts connections until the listener fails or the server is closed. It closes the listener, and always
+// returns an error.
+func (s *Server) Serve(listener net.Listener) error {
+	defer listener.Close()
+	defer context.AfterFunc(s.ctx, func() { listener.Close() })()
+	for {
+		socket, err := listener.Accept()
+		switch {
+		case err == nil:
+			s.start(socket)
+		case s.ctx.Err() != nil:
+			return ErrServerClosed
+		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
+			s.options.Logger.Warn("cannot accept Redis connections: raise the limit of open files", "error", err)
+			select {
+			case <-time.After(time.Second):
+			case <-s.ctx.Done():
+			}
+		default:
+			return fmt.Errorf("redis: %w", err)
+		}
+	}
+}
+
+func (s *Server) start(socket net.Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ctx.Err() != nil {
+		socket.Close()
+		return
+	}
+	if len(s.conns) >= s.options.MaxConnections {
+		s.serving.Go(func() {
+			defer socket.Close()
+			_ = socket.SetDeadline(time.Now().Add(time.Second))
+			_, _ = socket.Write([]byte("-ERR max number of clients reached\r\n"))
+		})
+		return
+	}
+	s.lastID++
+	c := newConn(s, socket, s.lastID)
+	s.conns[c.id] = c
+	s.serving.Go(func() {
+		defer socket.Close()
+		defer context.AfterFunc(s.ctx, func() { socket.Close() })()
+		c.serve()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.conns, c.id)
+	})
+}
+
+// Close closes all listeners and connections, and waits for the connections' goroutines. Writes without a reply may
+// or may not take effect.
+func (s *Server) Close() error {
+	s.mu.Lock()
+	s.cancel()
+	s.mu.Unlock()
+	s.serving.Wait()
+	return nil
+}

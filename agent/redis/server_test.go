@@ -1,0 +1,316 @@
+package redis
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/ramdisk"
+)
+
+// The tests in verification/compat compare the commands with a real Redis server.
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	goleak.VerifyTestMain(m)
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+type fixture struct {
+	*Server
+	t        *testing.T
+	addr     string
+	requests atomic.Int64 // reads and commands sent to the cluster
+}
+
+func start(t *testing.T) *fixture {
+	return serve(t, servertest.StartCluster(t, 1), Options{Timeout: time.Minute})
+}
+
+func serve(t *testing.T, profile string, options Options, accounts ...agent.Account) *fixture {
+	f := &fixture{t: t}
+	users, err := agent.Connect(t.Context(), profile, accounts,
+		clients.WithObserver(func(_ context.Context, kind clients.Kind) func(clients.Report) {
+			f.requests.Add(flag(kind == clients.KindCommand || kind == clients.KindRead))
+			return func(clients.Report) {}
+		}))
+	check(t, err)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	f.Server, f.addr = NewServer(users, options), listener.Addr().String()
+	served := make(chan error)
+	go func() { served <- f.Serve(listener) }()
+	t.Cleanup(func() {
+		f.Close()
+		users.Close()
+		if err := <-served; !errors.Is(err, ErrServerClosed) {
+			t.Error(err)
+		}
+		if f.buffered.Load() != 0 || len(f.locks.queues) != 0 {
+			t.Errorf("%d bytes and %d locks were not released", f.buffered.Load(), len(f.locks.queues))
+		}
+	})
+	return f
+}
+
+type client struct {
+	net.Conn
+	t  *testing.T
+	in *bufio.Reader
+}
+
+func (f *fixture) dial() *client {
+	socket, err := net.Dial("tcp", f.addr)
+	check(f.t, err)
+	f.t.Cleanup(func() { socket.Close() })
+	return &client{socket, f.t, bufio.NewReader(socket)}
+}
+
+// read returns the next reply as text. Errors are reduced to their code.
+func (c *client) read() string {
+	line, err := readLine(c.in)
+	if err != nil {
+		return "closed"
+	}
+	switch n, _ := strconv.Atoi(line[1:]); {
+	case line == "$-1", line == "*-1":
+		return "nil"
+	case line[0] == '$':
+		bulk := make([]byte, n+2)
+		io.ReadFull(c.in, bulk)
+		return string(bulk[:n])
+	case line[0] == '*':
+		return "[" + c.readAll(n) + "]"
+	default:
+		code, _, _ := strings.Cut(line[1:], " ")
+		return code
+	}
+}
+
+func (c *client) readAll(n int) string {
+	replies := make([]string, n)
+	for i := range replies {
+		replies[i] = c.read()
+	}
+	return strings.Join(replies, " ")
+}
+
+// do sends a pipeline of commands, which are separated by semicolons.
+func (c *client) do(pipeline string) string {
+	var text strings.Builder
+	for line := range strings.SplitSeq(pipeline, ";") {
+		args, _ := splitInline(line)
+		text.WriteString(encodeCommand(args))
+	}
+	io.WriteString(c, text.String())
+	return c.readAll(strings.Count(pipeline, ";") + 1)
+}
+
+func (c *client) expect(pipeline, want string) {
+	c.t.Helper()
+	if got := c.do(pipeline); got != want {
+		c.t.Errorf("%.200s\n got %.200s\nwant %.200s", pipeline, got, want)
+	}
+}
+
+// numbered repeats a text, and replaces # by the numbers from 0 to n-1.
+func numbered(text string, n int) (all string) {
+	for i := range n {
+		all += strings.ReplaceAll(text, "#", strconv.Itoa(i))
+	}
+	return all
+}
+
+func TestRoundTrips(t *testing.T) {
+	f := start(t)
+	c := f.dial()
+	for _, test := range []struct {
+		pipeline, want string
+		requests       int64
+	}{
+		{"ping; select 1; get; hset h f v", "PONG OK ERR ERR", 0},
+		{"set a 1 xx", "nil", 1},
+		{"set a 1 nx px 900000", "OK", 1},
+		{"set a 2 nx", "nil", 1},
+		{"set a 3 xx get", "1", 1},
+		{"incr a; incrby a 2; expire a 900", "4 6 1", 1},
+		{"getex a persist", "6", 1},
+		{"mset a x b y; del b c; mget a b", "OK 1 [x nil]", 1},
+		{"incr a", "ERR", 1},
+		{"multi; set n 0 nx ex 900; incr n; persist n; ttl n; exec; get n", "OK QUEUED QUEUED QUEUED QUEUED [OK 1 1 -1] 1", 1},
+		{"epaxos.add n 1 ex 900; epaxos.add n 1; epaxos.add a 1", "OK OK ERR", 1},
+		{"epaxos.add n 1; get n", "OK 4", 2},
+		{"epaxos.peek n", "4", 1},
+		{"append a y; append a z", "2 3", 2},
+		{`eval "return redis.call('get', KEYS[1])" 1 a`, "xyz", 1},
+		{`eval "return redis.call('del', KEYS[1])" 1 a`, "1", 2},
+		{`eval "return redis.call('mget', 'a', 'n')" 0`, "[nil 4]", 3},
+		{"watch n; multi; incr n; exec", "OK OK QUEUED [5]", 2},
+		{"set n 9223372036854775807; incr n; get n", "OK ERR 9223372036854775807", 2},
+	} {
+		f.requests.Store(0)
+		if c.expect(test.pipeline, test.want); f.requests.Load() != test.requests {
+			t.Errorf("%s: %d requests, want %d", test.pipeline, f.requests.Load(), test.requests)
+		}
+	}
+}
+
+func TestContention(t *testing.T) {
+	profile := servertest.StartCluster(t, 3)
+	const rounds = 10
+	var workers sync.WaitGroup
+	var f *fixture
+	for range 3 {
+		f = serve(t, profile, Options{Timeout: time.Minute})
+		for _, work := range []func(*client){
+			func(c *client) { c.do("multi; incr a; decr b; exec") },
+			func(c *client) { c.do("multi; incrbyfloat b -1; incr a; exec") },
+			func(c *client) { c.do(`eval "redis.call('incr', 'a') redis.call('decr', 'b')" 1 a`) },
+			func(c *client) {
+				for result := "nil"; strings.HasSuffix(result, "nil"); {
+					n, _ := strconv.Atoi(strings.TrimPrefix(c.do("watch a; get a"), "OK "))
+					result = c.do(fmt.Sprintf("multi; set a %d; decr b; exec", n+1))
+				}
+			},
+			func(c *client) {
+				c.expect(`eval "return (redis.call('get', 'a') or 0) + (redis.call('get', 'b') or 0)" 0`, "0")
+			},
+		} {
+			c := f.dial()
+			workers.Go(func() {
+				for range rounds {
+					work(c)
+				}
+			})
+		}
+	}
+	workers.Wait()
+	f.dial().expect("mget a b", fmt.Sprintf("[%d -%[1]d]", 3*4*rounds))
+}
+
+func TestLargeValues(t *testing.T) {
+	c := start(t).dial()
+	large := strings.Repeat("x", valueBytesMax)
+	c.expect(numbered("set k# "+large+";", 3)+"set k0 x"+large, "OK OK OK ERR")
+	c.expect("mget k0 k1 k2", fmt.Sprint([]string{large, large, large}))
+	c.expect("set a 1; strlen k0; strlen k1; setnx k2 x", "OK 1048576 1048576 0")
+	c.expect("append k0 x; expireat k0 4000000000", "ERR 1")
+	c.expect("set a 2; expireat k1 4000000000; persist k0; ttl k0; expiretime k1", "OK 1 1 -1 4000000000")
+	c.expect("multi; getdel k0; getset k1 y; exec; mget k0 k1", "OK QUEUED QUEUED ["+large+" "+large+"] [nil y]")
+	// The client sends more than the sockets can hold before it reads.
+	c.expect(strings.Repeat("echo "+large+";", 20)+"ping", strings.Repeat(large+" ", 20)+"PONG")
+}
+
+func TestManyKeys(t *testing.T) {
+	f := start(t)
+	c, store := f.dial(), f.users.Default().Client
+	_, err := store.Put(t.Context(), "redis/other", nil)
+	check(t, err)
+	c.expect("mset"+numbered(" k# v", keysMax+1)+"; dbsize", "ERR 0")
+	c.expect(numbered("set k# #;", 2000)+"dbsize; keys k1?99x*; keys k[12]99", strings.Repeat("OK ", 2000)+"2000 [] [k199 k299]")
+	c.expect("mget none"+numbered(" k#", 300)+"; del"+numbered(" k#", 300), "[nil"+numbered(" #", 300)+"] 300")
+	found := 0
+	for cursor, first := "0", true; first || cursor != "0"; first = false {
+		page := c.do("scan " + cursor + " match k1*")
+		cursor, found = strings.Fields(page[1:])[0], found+strings.Count(page, "k")
+	}
+	if found != 1000 {
+		t.Errorf("SCAN returned %d keys, want 1000", found)
+	}
+	c.expect("scan 17; select 1; flushdb; set k v; select 0; dbsize; flushall", "ERR OK OK OK OK 1700 OK")
+	if page, err := store.Range(t.Context(), clients.Span{}); err != nil || page.Count != 1 {
+		t.Errorf("FLUSHALL left %d keys, want 1: %v", page.Count, err)
+	}
+}
+
+func TestFailedTransactionsWriteNothing(t *testing.T) {
+	c := start(t).dial()
+	c.expect(`eval "redis.call('set', 'a', 1) pcall(string.rep, 'x', 1e9)" 0; append b x; get a`, "ERR 1 nil")
+	c.expect(`eval "for i = 0, 128 do redis.pcall('set', i, 1) end" 0; get 0`, "ERR nil")
+	c.expect("watch"+numbered(" k#", keysMax+1)+"; multi; set a 1; exec; get a", "ERR OK QUEUED EXECABORT nil")
+	c.expect("watch b; set b y; multi; select 1; exec; get b", "OK OK OK QUEUED nil y")
+}
+
+func TestUsers(t *testing.T) {
+	const secret = "0123456789abcdef"
+	admin := servertest.StartCluster(t, 1)
+	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
+	check(t, err)
+	owner := serve(t, admin, Options{}).users.Default()
+	check(t, owner.Client.SetUser(t.Context(), clients.User{Name: "shop", Write: []string{"r/0/shop:"}}))
+	c := serve(t, shop, Options{Prefix: "r/"}, agent.Account{Secret: secret, Profile: admin}).dial()
+	c.expect("incr shop:a; incr b; incr shop:a; keys shop:*; keys *; flushall", "1 NOPERM 2 [shop:a] NOPERM NOPERM")
+	c.expect(`eval "return redis.pcall('get', 'b')" 0`, "NOPERM")
+	c.expect("auth wrong; auth shop "+secret+"; hello 2 auth default x; get b", "WRONGPASS WRONGPASS WRONGPASS NOPERM")
+	c.expect("incr b; auth "+secret+"; incr b; reset; incr b", "NOPERM OK 1 RESET NOPERM")
+	c.expect("auth "+owner.Name+" "+secret+"; get b", "OK 1")
+}
+
+func TestWithoutQuorum(t *testing.T) {
+	cluster, err := loopback.New(loopback.Options{Replicas: 1})
+	check(t, err)
+	c := serve(t, cluster.Layout.Profile, Options{Timeout: 50 * time.Millisecond}).dial()
+	check(t, cluster.Close())
+	c.expect("get a; ping; append a x", "TRYAGAIN PONG TRYAGAIN")
+	lost := explain(&clients.Error{Code: clients.CodeTimeout, Outcome: clients.Unknown})
+	if !strings.HasPrefix(string(lost), "UNKNOWN ") {
+		t.Errorf("an unknown outcome is reported as %q", lost)
+	}
+}
+
+func TestBadInput(t *testing.T) {
+	profile := servertest.StartCluster(t, 1)
+	f := serve(t, profile, Options{Timeout: 50 * time.Millisecond})
+	for input, want := range map[string]string{
+		"*99999999\r\n":                             "ERR closed",
+		"*1\r\n$9999999999\r\n":                     "ERR closed",
+		"*1\r\n$-1\r\n":                             "ERR closed",
+		"*1\r\n\r\n":                                "ERR closed",
+		"*1\r\n$1\r\nxx\r\n":                        "ERR closed",
+		"echo \"x\r\n":                              "ERR closed",
+		"ping\r\n*1\r\n$4\r\nPI":                    "PONG ERR closed",
+		"\r\n*0\r\necho \"\\x41\"\nquit\nping\n":    "A OK closed",
+		"POST / HTTP/1.1\r\n\r\nping\r\n":           "closed",
+		"PUT / HTTP/1.1\r\nHost: x\r\n\r\nping\r\n": "closed",
+	} {
+		c := f.dial()
+		io.WriteString(c, input)
+		if got := c.readAll(len(strings.Fields(want))); got != want {
+			t.Errorf("%q: got %s, want %s", input, got, want)
+		}
+	}
+	f = serve(t, profile, Options{MaxConnections: 1})
+	c := f.dial()
+	c.expect("ping", "PONG")
+	if got := f.dial().readAll(2); got != "ERR closed" {
+		t.Errorf("a connection above the limit received %s", got)
+	}
+	f.buffered.Add(bufferedBytesMax)
+	defer f.buffered.Add(-bufferedBytesMax)
+	c.expect("ping", "PONG")
+	if got := c.do("echo " + strings.Repeat("x", 2*smallBytes)); got != "OOM" && got != "closed" {
+		t.Errorf("with full buffers, a large command received %.20s", got)
+	}
+}

@@ -1,0 +1,196 @@
+package redis
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+const (
+	// budgetBytes limits what a step can allocate on a view, including the work of its scripts.
+	budgetBytes = 64 << 20
+	errBudget   = failure("ERR the script or transaction needs too much memory or too many instructions; " +
+		"nothing was written")
+)
+
+// view is a local copy of some keys. It reads other keys when they are first used.
+type view struct {
+	ctx     context.Context
+	client  *clients.Client
+	entries map[string]*entry
+	reads   int   // after more than one, the entries may be from different moments
+	spent   int   // of budgetBytes
+	err     error // if it is set, replies are meaningless and nothing is committed
+}
+
+// entry is a key in a view. Values are shared with replies, and must not be changed in place.
+type entry struct {
+	version uint64 // in the cluster
+	found   bool
+	value   []byte
+	expiry  expiry // keep is set until it is changed
+	written bool
+}
+
+func gets(keys []string) []clients.Op {
+	ops := make([]clients.Op, len(keys))
+	for i, key := range keys {
+		ops[i] = clients.OpGet(key)
+	}
+	return ops
+}
+
+// readKeys reads keys atomically. A single key needs no transaction, and so no write to a disk.
+func readKeys(ctx context.Context, client *clients.Client, keys []string) ([]clients.Result, error) {
+	if len(keys) == 1 {
+		result, err := client.Get(ctx, keys[0])
+		return []clients.Result{result}, err
+	}
+	result, err := client.Txn(ctx).Then(gets(keys)...).Commit()
+	return result.Results, err
+}
+
+func (v *view) read(keys []string) {
+	if v.err != nil || len(keys) == 0 {
+		return
+	}
+	if len(v.entries)+len(keys) > keysMax {
+		v.err = errKeys
+		return
+	}
+	var results []clients.Result
+	if results, v.err = readKeys(v.ctx, v.client, keys); v.err == nil {
+		v.load(keys, results)
+	}
+}
+
+func (v *view) load(keys []string, results []clients.Result) {
+	if v.reads++; v.entries == nil {
+		v.entries = map[string]*entry{}
+	}
+	var omitted []string
+	for i, r := range results {
+		if r.Omitted {
+			omitted = append(omitted, keys[i])
+			continue
+		}
+		v.entries[keys[i]] = &entry{
+			version: r.Version, found: r.Found, value: r.Value, expiry: expiry{at: r.Expires, keep: true},
+		}
+	}
+	v.read(omitted)
+}
+
+func (v *view) get(key string) *entry {
+	if v.entries[key] == nil {
+		v.read([]string{key})
+	}
+	if v.err != nil {
+		return &entry{}
+	}
+	return v.entries[key]
+}
+
+func (v *view) put(key string, value []byte, x expiry) {
+	v.spend(len(value))
+	e := v.get(key)
+	if e.found, e.value, e.written = true, value, true; !x.keep {
+		e.expiry = x
+	}
+}
+
+func (v *view) delete(key string) {
+	if e := v.get(key); e.found {
+		*e = entry{version: e.version, written: true}
+	}
+}
+
+// spend uses a part of the budget, and reports whether the step can continue.
+func (v *view) spend(bytes int) bool {
+	if v.err == nil {
+		if v.spent += bytes; v.spent > budgetBytes {
+			v.err = errBudget
+		}
+	}
+	return v.err == nil
+}
+
+func (v *view) run(s step) reply {
+	if v.err != nil {
+		return nil
+	}
+	if s.run != nil {
+		return s.run(v)
+	}
+	results := make([]clients.Result, len(s.ops))
+	for i, o := range s.ops {
+		results[i] = v.apply(o)
+	}
+	return s.reply(results)
+}
+
+// apply executes an operation as the cluster would.
+func (v *view) apply(o op) clients.Result {
+	e := v.get(o.key)
+	result := clients.Result{Succeeded: true, Found: e.found, Value: e.value, Expires: e.expiry.at}
+	switch o.kind {
+	case opGet:
+	case opPut, opPutIfAbsent, opPutIfPresent:
+		if result.Succeeded = o.kind == opPut || e.found == (o.kind == opPutIfPresent); result.Succeeded {
+			v.put(o.key, o.value, o.expiry)
+		}
+	case opDelete:
+		v.delete(o.key)
+	case opExpire:
+		if e.found && !(o.expiry.at.IsZero() && e.expiry.at.IsZero()) {
+			e.expiry, e.written = o.expiry, true
+		}
+	case opIncrement, opAdd:
+		n, err := result.Int()
+		if overflows := (n+o.delta < n) != (o.delta < 0); err != nil || overflows && o.kind == opIncrement {
+			result.Succeeded = false
+			break
+		}
+		result.Value = strconv.AppendInt(nil, n+o.delta, 10)
+		if v.put(o.key, result.Value, keepExpiry); e.expiry.at.IsZero() {
+			e.expiry = o.expiry
+		}
+	}
+	return result
+}
+
+// changed returns the sorted keys that commit would write.
+func (v *view) changed() (keys []string) {
+	for key, e := range v.entries {
+		if e.written {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+// commit writes the changes if all keys still have their versions. Otherwise, it returns false, and the view contains
+// the current state or an error.
+func (v *view) commit(ctx context.Context) bool {
+	keys := slices.Sorted(maps.Keys(v.entries))
+	txn := v.client.Txn(ctx).Else(gets(keys)...)
+	for _, key := range keys {
+		e := v.entries[key]
+		txn.If(clients.CompareVersion(key, clients.Equal, e.version))
+		switch {
+		case e.written && e.found:
+			txn.Then(clients.OpPut(key, e.value, e.expiry.options()...))
+		case e.written:
+			txn.Then(clients.OpDelete(key))
+		}
+	}
+	result, err := txn.Commit()
+	if *v = (view{ctx: v.ctx, client: v.client, err: err}); err == nil && !result.Succeeded {
+		v.load(keys, result.Results)
+	}
+	return result.Succeeded
+}
