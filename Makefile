@@ -9,7 +9,7 @@ PACKAGES ?= ./...
 MUTANTS  ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore fuzz process robustness life bench demo compare experiments experiments-real cluster soak endurance once counting watching locks packages clean
+.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore fuzz process robustness life bench demo compare experiments experiments-real cluster soak endurance once counting watching locks redis packages clean
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -104,6 +104,11 @@ endurance: ## run COMMANDS= writes, and print memory and disk usage every half m
 locks: ## test locks and other recipes with many faults: SEED= runs one seed, RUNS= that many
 	$(GO) test -count=1 -timeout 0 -v -run 'TestLocks$$' ./clients/recipes -args \
 		$(if $(SEED),-locks-seed=$(SEED)) $(if $(RUNS),-locks-runs=$(RUNS))
+
+redis: ## test and measure the agent with Redis clients: SOURCE= of Redis 7.0 (apt-get source redis) adds its test suite
+	npm --prefix verification/compat/testdata/node ci --silent --ignore-scripts
+	$(GO) -C verification/compat test -count=1 -timeout 30m -v -run 'Redis|Redsync' . -args -long -redis-pipelines=10000 \
+		$(if $(SOURCE),-redis-source=$(abspath $(SOURCE)))
 
 once: ## check that increments take effect once while replicas are killed: LENGTH= of the run
 	ONCE=$(or $(LENGTH),30s) $(GO) test -count=1 -timeout 0 -v -run TestIncrementsTakeEffectOnce ./server
