@@ -3,7 +3,7 @@ package redis
 import "sync"
 
 const (
-	cacheBytesMax = 8 << 20
+	cacheBytesMax = 32 << 20
 	cacheOverhead = 128 // bytes that we count for each entry
 )
 

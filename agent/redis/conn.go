@@ -107,6 +107,9 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 		return 0, failure("OOM the agent is buffering too many large commands and replies: try again later")
 	}
 	_ = c.socket.SetReadDeadline(deadline) // if the socket is closed, Read reports it
+	if c.server.open.Err() != nil {
+		return 0, ErrServerClosed // we may have replaced the deadline of Shutdown
+	}
 	n, err := c.socket.Read(p)
 	c.readBytes += n
 	if c.more = n == len(p); c.more {

@@ -12,13 +12,13 @@ import (
 
 const (
 	errKeys      = failure("ERR a transaction or script can use at most 128 keys; nothing was written")
-	errContended = failure("TRYAGAIN other clients kept changing the keys; nothing was written")
+	errContended = failure("NOTAPPLIED other clients kept changing the keys; nothing was written")
 	errOmitted   = failure("ERR the command was executed, but its reply was too large: read fewer values together " +
 		"with writes")
 )
 
-// explain converts an error to a reply. Clients repeat commands after TRYAGAIN, so this code is only used if the
-// command has had no effect.
+// explain converts an error to a reply. We avoid the code TRYAGAIN of Redis: if the first command of a pipeline fails
+// with it, go-redis repeats the whole pipeline, including the commands that have succeeded.
 func explain(err error) failure {
 	if f, ok := errors.AsType[failure](err); ok {
 		return f
@@ -31,7 +31,7 @@ func explain(err error) failure {
 	case outcome == clients.Applied, errors.Is(err, clients.ErrInvalid):
 		return failuref("ERR %v", err)
 	default:
-		return failuref("TRYAGAIN %v", err)
+		return failuref("NOTAPPLIED %v", err)
 	}
 }
 

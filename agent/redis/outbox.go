@@ -11,6 +11,8 @@ const (
 	unsentBytesMax   = 32 << 20  // replies of one connection; then it waits for its client
 	bufferedBytesMax = 256 << 20 // commands and replies of all connections; then each can only use smallBytes
 	smallBytes       = 16 << 10
+
+	sendTimeout = 30 * time.Second // for a client that has stopped reading
 )
 
 // outbox sends replies in the background. Many clients send a whole pipeline before they read. If we stopped reading
@@ -72,7 +74,7 @@ func (o *outbox) transmit(data []byte) error {
 }
 
 // extend gives the client more time to accept replies.
-func (o *outbox) extend() { _ = o.socket.SetWriteDeadline(time.Now().Add(o.server.options.Timeout)) }
+func (o *outbox) extend() { _ = o.socket.SetWriteDeadline(time.Now().Add(sendTimeout)) }
 
 // wait returns when all replies have been sent, or the connection has failed.
 func (o *outbox) wait() {

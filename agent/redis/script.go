@@ -18,6 +18,7 @@ const (
 )
 
 type script struct {
+	source   string
 	digest   string
 	program  *sandbox.Program
 	readOnly bool
@@ -34,7 +35,15 @@ func (s *Server) compile(source string) (*script, error) {
 	if known, ok := s.scripts.get(digest); ok {
 		return known, nil
 	}
-	compiled := &script{digest: digest}
+	compiled, err := newScript(source, digest)
+	if err == nil {
+		s.scripts.add(digest, compiled, compiled.program.Bytes)
+	}
+	return compiled, err
+}
+
+func newScript(source, digest string) (*script, error) {
+	compiled := &script{source: source, digest: digest}
 	if strings.HasPrefix(source, "#!") {
 		line, _, _ := strings.Cut(source, "\n")
 		if err := compiled.parseShebang(strings.Fields(line)); err != nil {
@@ -46,7 +55,6 @@ func (s *Server) compile(source string) (*script, error) {
 	if compiled.program, err = sandbox.Compile("user_script", source); err != nil {
 		return nil, failuref("ERR Error compiling script (new function): %v", err)
 	}
-	s.scripts.add(digest, compiled, compiled.program.Bytes)
 	return compiled, nil
 }
 
@@ -125,7 +133,13 @@ func eval(r request) step {
 		keys[i] = r.key(3 + i)
 	}
 	db, readOnly := *r.db, compiled.readOnly || strings.HasSuffix(r.name, "_ro")
+	// A program can be much larger than its source, so a long transaction must not keep it.
+	source, digest := compiled.source, compiled.digest
 	return computed(func(v *view) reply {
+		compiled, ok := r.conn.server.scripts.get(digest)
+		if !ok {
+			compiled, _ = newScript(source, digest) // it has been compiled before
+		}
 		e := evaluation{conn: r.conn, view: v, db: db, readOnly: readOnly}
 		return e.run(compiled, r.args[3:3+count], r.args[3+count:])
 	}, keys...)

@@ -32,7 +32,7 @@ import (
 // DefaultPrefix is the default of Options.Prefix.
 const DefaultPrefix = "redis/"
 
-// ErrServerClosed is returned by Serve after a call to Close.
+// ErrServerClosed is returned by Serve after a call to Shutdown or Close.
 var ErrServerClosed = errors.New("redis: server closed")
 
 // Options configures a Server. The zero value selects the defaults.
@@ -40,7 +40,7 @@ type Options struct {
 	// Prefix is the start of all keys in the cluster. The key K of database 0 is stored as Prefix + "0/K".
 	Prefix string
 	// Timeout limits how long a command waits for the cluster. It also limits how long a client can take to send the
-	// rest of a command, or to accept more of a reply. Idle connections stay open. The default is 10 s.
+	// rest of a command. Idle connections stay open. The default is 10 s.
 	Timeout time.Duration
 	// MaxConnections limits the open connections. The default is 16,384.
 	MaxConnections int
@@ -56,6 +56,8 @@ type Server struct {
 	started  time.Time
 	ctx      context.Context // ends with Close
 	cancel   context.CancelFunc
+	open     context.Context // ends with Shutdown or Close
+	drain    context.CancelFunc
 	serving  sync.WaitGroup
 
 	buffered     atomic.Int64 // bytes of commands and replies in all connections
@@ -80,6 +82,7 @@ func NewServer(users *agent.Users, options Options) *Server {
 		interpreters: make(chan struct{}, interpretersMax), conns: map[int64]*conn{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.open, s.drain = context.WithCancel(s.ctx)
 	return s
 }
 
@@ -87,19 +90,19 @@ func NewServer(users *agent.Users, options Options) *Server {
 // returns an error.
 func (s *Server) Serve(listener net.Listener) error {
 	defer listener.Close()
-	defer context.AfterFunc(s.ctx, func() { listener.Close() })()
+	defer context.AfterFunc(s.open, func() { listener.Close() })()
 	for {
 		socket, err := listener.Accept()
 		switch {
 		case err == nil:
 			s.start(socket)
-		case s.ctx.Err() != nil:
+		case s.open.Err() != nil:
 			return ErrServerClosed
 		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
 			s.options.Logger.Warn("cannot accept Redis connections: raise the limit of open files", "error", err)
 			select {
 			case <-time.After(time.Second):
-			case <-s.ctx.Done():
+			case <-s.open.Done():
 			}
 		default:
 			return fmt.Errorf("redis: %w", err)
@@ -110,7 +113,7 @@ func (s *Server) Serve(listener net.Listener) error {
 func (s *Server) start(socket net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ctx.Err() != nil {
+	if s.open.Err() != nil {
 		socket.Close()
 		return
 	}
@@ -128,6 +131,7 @@ func (s *Server) start(socket net.Conn) {
 	s.serving.Go(func() {
 		defer socket.Close()
 		defer context.AfterFunc(s.ctx, func() { socket.Close() })()
+		defer context.AfterFunc(s.open, func() { _ = socket.SetReadDeadline(time.Now()) })()
 		c.serve()
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -135,12 +139,20 @@ func (s *Server) start(socket net.Conn) {
 	})
 }
 
+// Shutdown stops reading commands, and closes each connection after its last reply. If the context ends first, it acts
+// like Close and returns the context's error.
+func (s *Server) Shutdown(ctx context.Context) error {
+	defer context.AfterFunc(ctx, s.cancel)()
+	s.mu.Lock()
+	s.drain()
+	s.mu.Unlock()
+	s.serving.Wait()
+	return ctx.Err()
+}
+
 // Close closes all listeners and connections, and waits for the connections' goroutines. Writes without a reply may
 // or may not take effect.
 func (s *Server) Close() error {
-	s.mu.Lock()
 	s.cancel()
-	s.mu.Unlock()
-	s.serving.Wait()
-	return nil
+	return s.Shutdown(context.Background())
 }

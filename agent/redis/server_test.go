@@ -253,6 +253,28 @@ func TestFailedTransactionsWriteNothing(t *testing.T) {
 	c.expect("watch b; set b y; multi; select 1; exec; get b", "OK OK OK QUEUED nil y")
 }
 
+func TestScriptCache(t *testing.T) {
+	c, digest := start(t).dial(), digestOf("return 1")
+	c.expect(`eval "return 1" 0; evalsha `+digest+" 0; script flush; evalsha "+digest+" 0", "1 1 OK NOSCRIPT")
+	c.expect(`eval "return redis.error_reply('MINE x')" 0; eval "return redis.status_reply('FINE')" 0`, "MINE FINE")
+}
+
+func TestShutdownWaitsForReplies(t *testing.T) {
+	f := start(t)
+	idle, busy := f.dial(), f.dial()
+	held := f.locks.lock(t.Context(), []string{"redis/0/a"})
+	io.WriteString(busy, "append a x\n")
+	check(t, loopback.Poll(t.Context(), "no request", func() (bool, error) { return f.requests.Load() > 0, nil }))
+	stopped := make(chan error)
+	go func() { stopped <- f.Shutdown(t.Context()) }()
+	got := idle.read()
+	f.locks.unlock(held)
+	if got += " " + busy.readAll(2); got != "closed 1 closed" {
+		t.Errorf("the clients received %s", got)
+	}
+	check(t, <-stopped)
+}
+
 func TestUsers(t *testing.T) {
 	const secret = "0123456789abcdef"
 	admin := servertest.StartCluster(t, 1)
@@ -273,7 +295,7 @@ func TestWithoutQuorum(t *testing.T) {
 	check(t, err)
 	c := serve(t, cluster.Layout.Profile, Options{Timeout: 50 * time.Millisecond}).dial()
 	check(t, cluster.Close())
-	c.expect("get a; ping; append a x", "TRYAGAIN PONG TRYAGAIN")
+	c.expect("get a; ping; append a x", "NOTAPPLIED PONG NOTAPPLIED")
 	lost := explain(&clients.Error{Code: clients.CodeTimeout, Outcome: clients.Unknown})
 	if !strings.HasPrefix(string(lost), "UNKNOWN ") {
 		t.Errorf("an unknown outcome is reported as %q", lost)

@@ -81,7 +81,7 @@ func TestRedisRegions(t *testing.T) {
 	limit("script", 8, func(c *goredis.Client) *goredis.Cmd {
 		for {
 			result := c.Eval(ctx, "return redis.call('incr', KEYS[1])", []string{"script"})
-			if !goredis.HasErrorPrefix(result.Err(), "TRYAGAIN") {
+			if !goredis.HasErrorPrefix(result.Err(), "NOTAPPLIED") {
 				return result
 			}
 		}
