@@ -16,6 +16,7 @@ import (
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/consul"
+	"github.com/epaxos/epaxos/agent/redis"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/config"
 )
@@ -28,6 +29,8 @@ type agentFlags struct {
 	profile     string
 	users       []string
 	http        string
+	redis       string
+	redisPrefix string
 	allowRemote bool
 	timeout     time.Duration
 	logFormat   string
@@ -46,7 +49,7 @@ Programs act as the user of --profile, which should only have the rights that th
 ("epaxos access"). To act as another user, a program sends the secret of a --user as its
 Consul token or Redis password.`,
 		Example: "  epaxos agent --profile cluster/app.yaml --http 127.0.0.1:8500\n" +
-			"  epaxos agent --http 127.0.0.1:8500 --user cluster/shop.yaml=shop.secret",
+			"  epaxos agent --redis 127.0.0.1:6379 --user cluster/shop.yaml=shop.secret",
 		Args: cobra.NoArgs, GroupID: groupCluster,
 	}
 	flags := cmd.Flags()
@@ -55,10 +58,13 @@ Consul token or Redis password.`,
 	flags.StringArrayVar(&f.users, "user", nil,
 		"another user: `profile=file`, where the file contains a secret; can be repeated")
 	flags.StringVar(&f.http, "http", "", "serve Consul's HTTP API at this `host:port`")
+	flags.StringVar(&f.redis, "redis", "", "serve the Redis protocol at this `host:port`")
+	flags.StringVar(&f.redisPrefix, "redis-prefix", redis.DefaultPrefix,
+		"store the keys of Redis clients under this `prefix` and the database number")
 	flags.BoolVar(&f.allowRemote, "allow-remote", false, "allow addresses other than loopback, although there is no TLS")
 	flags.DurationVar(&f.timeout, "timeout", timeoutDefault, "time limit for each request to the cluster")
 	flags.StringVar(&f.logFormat, "log-format", "text", "`format` of the log: text or json")
-	cmd.MarkFlagsOneRequired("http")
+	cmd.MarkFlagsOneRequired("http", "redis")
 	cmd.RunE = does(func(ctx context.Context, _ []string) error { return logged(sh, cmd, f.logFormat, f.run(ctx, sh)) })
 	return cmd
 }
@@ -76,13 +82,19 @@ func (f *agentFlags) run(ctx context.Context, sh *shell) error {
 	if f.logFormat != "text" && f.logFormat != logJSON {
 		return usage("--log-format %q: must be text or json", f.logFormat)
 	}
+	if f.redisPrefix == "" {
+		return usage("--redis-prefix must not be empty: it protects other keys from FLUSHALL")
+	}
 	log := logger(sh, config.Log{Format: f.logFormat})
 	users, err := f.connect(ctx, sh, log)
 	if err != nil {
 		return err
 	}
 	defer users.Close()
-	protocols := []agentProtocol{{"Consul's HTTP API", f.http, startConsul}}
+	protocols := []agentProtocol{
+		{"Consul's HTTP API", f.http, startConsul},
+		{"the Redis protocol", f.redis, f.startRedis(log)},
+	}
 	ended := make(chan error, len(protocols))
 	for _, p := range protocols {
 		if p.address == "" {
@@ -175,5 +187,13 @@ func startConsul(l net.Listener, users *agent.Users, ended chan<- error) (stop f
 		if web.Shutdown(drain) != nil {
 			_ = web.Close() // the remaining programs see a broken connection
 		}
+	}
+}
+
+func (f *agentFlags) startRedis(log *slog.Logger) func(net.Listener, *agent.Users, chan<- error) func(context.Context) {
+	return func(l net.Listener, users *agent.Users, ended chan<- error) (stop func(context.Context)) {
+		server := redis.NewServer(users, redis.Options{Prefix: f.redisPrefix, Timeout: f.timeout, Logger: log})
+		go func() { ended <- server.Serve(l) }()
+		return func(drain context.Context) { _ = server.Shutdown(drain) }
 	}
 }

@@ -110,7 +110,7 @@ var packageRules = []packageRule{
 		"internal/backup", "internal/bootstrap", "internal/config", "internal/hooks",
 		"internal/identity", "experiments/wan", "verification/history", "internal/wire", "experiments/demo",
 		"experiments", "experiments/live", "internal/prompt", "internal/version", "transport",
-		"experiments/bench", "experiments/workload", "agent", "agent/consul",
+		"experiments/bench", "experiments/workload", "agent", "agent/consul", "agent/redis",
 	}, whyCommand},
 }
 
