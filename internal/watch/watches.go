@@ -48,10 +48,9 @@ type Watches struct {
 	openMax int
 
 	open    map[epaxos.ProposalID]*poll
-	points  map[string][]*poll // wait for a change of a single key
-	ranges  []*poll            // wait for a change in a range
-	ripe    []*poll            // should be checked again, because there may be changes
-	stalled []*poll            // wait until other commands are executed
+	waiting index   // wait for a change
+	ripe    []*poll // should be checked again, because there may be changes
+	stalled []*poll // wait until other commands are executed
 }
 
 // poll is an open poll.
@@ -70,8 +69,7 @@ type place uint8
 
 const (
 	placeStalled place = iota
-	placePoint
-	placeRange
+	placeWaiting
 	placeRipe
 )
 
@@ -79,7 +77,7 @@ const (
 func New(bytesMax, openMax int) *Watches {
 	return &Watches{
 		journal: newJournal(bytesMax), openMax: openMax,
-		open: map[epaxos.ProposalID]*poll{}, points: map[string][]*poll{},
+		open: map[epaxos.ProposalID]*poll{}, waiting: newIndex(),
 	}
 }
 
@@ -96,24 +94,22 @@ func (w *Watches) Begin(epoch epaxos.Epoch) { w.journal.begin(epoch) }
 // Executed adds an executed instance of the current epoch. The changes must not be modified afterwards. Repeated
 // calls for the same instance have no effect.
 func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) {
-	if !w.journal.add(replica, slot, changes) || len(w.points)+len(w.ranges) == 0 {
+	if !w.journal.add(replica, slot, changes) || len(w.open) == 0 {
 		return
 	}
 	id := epaxos.InstanceID{Epoch: w.journal.executed.Epoch, Replica: replica, Slot: slot}
 	for i := range changes {
-		w.ripen(w.points[changes[i].Key], changes[i].Key, id)
-		w.ripen(w.ranges, changes[i].Key, id)
+		w.ripen(changes[i].Key, id)
 	}
 }
 
 // ripen finds the polls that are waiting for a change of a key. The change is in the last step.
-func (w *Watches) ripen(waiting []*poll, key string, id epaxos.InstanceID) {
-	for i := len(waiting) - 1; i >= 0; i-- { // backwards, because remove replaces an element with the last one
-		p := waiting[i]
+func (w *Watches) ripen(key string, id epaxos.InstanceID) {
+	for p := range w.waiting.candidates(key) {
 		if !within(key, p.From, p.End) || p.Token.Told.Has(id) {
 			continue
 		}
-		w.remove(p)
+		w.waiting.remove(p)
 		p.seen, p.place = w.journal.next-1, placeRipe
 		w.ripe = append(w.ripe, p)
 	}
@@ -195,40 +191,15 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 	return answers, nil
 }
 
-// wait adds a poll to the list that is used to find it when one of its keys changes.
+// wait adds a poll to the index.
 func (w *Watches) wait(p *poll) {
 	j := &w.journal
 	p.seen = j.next
 	if j.executed.Covers(&p.Token.Told) && j.fits(&j.executed) {
 		p.Token.Told, p.lean = wire.InstanceSet{}, true // saves memory while many polls wait
 	}
-	if p.End == p.From+"\x00" {
-		p.place, p.at = placePoint, len(w.points[p.From])
-		w.points[p.From] = append(w.points[p.From], p)
-		return
-	}
-	p.place, p.at = placeRange, len(w.ranges)
-	w.ranges = append(w.ranges, p)
-}
-
-// remove removes a poll from its list.
-func (w *Watches) remove(p *poll) {
-	list := w.ranges
-	if p.place == placePoint {
-		list = w.points[p.From]
-	}
-	last := len(list) - 1
-	list[p.at] = list[last]
-	list[p.at].at = p.at
-	list[last] = nil
-	switch {
-	case p.place == placeRange:
-		w.ranges = list[:last]
-	case last == 0:
-		delete(w.points, p.From)
-	default:
-		w.points[p.From] = list[:last]
-	}
+	p.place = placeWaiting
+	w.waiting.add(p)
 }
 
 // End removes a poll after its timeout. If there were no changes, it returns an empty result with a token that covers
@@ -239,10 +210,10 @@ func (w *Watches) End(id epaxos.ProposalID) (result []byte) {
 		return nil
 	}
 	delete(w.open, id)
-	if p.place != placePoint && p.place != placeRange {
+	if p.place != placeWaiting {
 		return nil // Serve ignores it
 	}
-	w.remove(p)
+	w.waiting.remove(p)
 	token := *p.Token
 	token.Told = token.Told.Clone()
 	token.Told.Unite(&w.journal.executed)
@@ -261,8 +232,7 @@ func (w *Watches) Void() []epaxos.ProposalID {
 	}
 	slices.Sort(ids)
 	clear(w.open)
-	clear(w.points)
-	w.ranges, w.ripe, w.stalled = nil, nil, nil
+	w.waiting, w.ripe, w.stalled = newIndex(), nil, nil
 	return ids
 }
 
