@@ -9,7 +9,7 @@ PACKAGES ?= ./...
 MUTANTS  ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore fuzz process robustness life bench demo compare experiments experiments-real cluster soak endurance once counting watching locks redis packages clean
+.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore fuzz process robustness life bench demo compare experiments experiments-real cluster soak endurance compat-consul expiring once counting watching locks redis packages clean
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -109,6 +109,12 @@ redis: ## test and measure the agent with Redis clients: SOURCE= of Redis 7.0 (a
 	npm --prefix verification/compat/testdata/node ci --silent --ignore-scripts
 	$(GO) -C verification/compat test -count=1 -timeout 30m -v -run 'Redis|Redsync' . -args -long -redis-pipelines=10000 \
 		$(if $(SOURCE),-redis-source=$(abspath $(SOURCE)))
+
+compat-consul: ## run Patroni, Traefik and Consul's clients against the agent; requires patroni, postgresql and traefik
+	$(GO) -C verification/compat test -count=1 -timeout 30m -v -run Consul . -args -long
+
+expiring: ## write KEYS= keys with a TTL, and print their memory and how long it takes to delete them
+	$(GO) test -count=1 -timeout 0 -v -run TestKeysExpire ./server -args -expiring=$(or $(KEYS),1000000)
 
 once: ## check that increments take effect once while replicas are killed: LENGTH= of the run
 	ONCE=$(or $(LENGTH),30s) $(GO) test -count=1 -timeout 0 -v -run TestIncrementsTakeEffectOnce ./server

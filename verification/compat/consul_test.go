@@ -1,0 +1,235 @@
+package compat
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+	_ "github.com/kvtools/consul" // TestConsulKVTools runs its tests
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/experiments/loopback"
+)
+
+func consulAt(t *testing.T, agent process) *api.Client {
+	client, err := api.NewClient(&api.Config{Address: agent.addr})
+	check(t, err)
+	return client
+}
+
+func goClient(t *testing.T, cluster *loopback.Cluster) *clients.Client {
+	client, err := profile.Dial(t.Context(), cluster.Layout.Profile)
+	check(t, err)
+	t.Cleanup(func() { client.Close() })
+	return client
+}
+
+// atThreeAgents runs f concurrently, with a client of a different agent each time.
+func atThreeAgents(t *testing.T, cluster *loopback.Cluster, f func(*testing.T, *api.Client)) {
+	var all []*api.Client
+	for range 3 {
+		all = append(all, consulAt(t, startAgent(t, cluster, "--http")))
+	}
+	var wg sync.WaitGroup
+	for _, client := range all {
+		wg.Go(func() { t.Run("agent", func(t *testing.T) { f(t, client) }) })
+	}
+	wg.Wait()
+}
+
+// Only the lock protects the counter, which is read and written in separate requests.
+func TestConsulLock(t *testing.T) {
+	cluster := startCluster(t)
+	atThreeAgents(t, cluster, func(t *testing.T, client *api.Client) {
+		for range 5 {
+			lock, err := client.LockKey("lock")
+			check(t, err)
+			_, err = lock.Lock(t.Context().Done())
+			check(t, err)
+			pair, _, err := client.KV().Get("count", nil)
+			check(t, err)
+			if pair == nil {
+				pair = &api.KVPair{Key: "count"}
+			}
+			pair.Value = append(pair.Value, 'x')
+			_, err = client.KV().Put(pair, nil)
+			check(t, err)
+			check(t, lock.Unlock())
+		}
+	})
+	if result, err := goClient(t, cluster).Get(t.Context(), "count"); len(result.Value) != 15 {
+		t.Errorf("counted %d, %v; want 15", len(result.Value), err)
+	}
+}
+
+func TestConsulSemaphore(t *testing.T) {
+	var holders atomic.Int32
+	atThreeAgents(t, startCluster(t), func(t *testing.T, client *api.Client) {
+		for range 5 {
+			semaphore, err := client.SemaphorePrefix("slots", 2)
+			check(t, err)
+			_, err = semaphore.Acquire(t.Context().Done())
+			check(t, err)
+			if n := holders.Add(1); n > 2 {
+				t.Errorf("%d holders, want at most 2", n)
+			}
+			time.Sleep(50 * time.Millisecond) // the work
+			holders.Add(-1)
+			check(t, semaphore.Release())
+		}
+	})
+}
+
+// A killed agent should lose no acknowledged write, and its program should lose its lock to another one.
+func TestConsulAgentIsKilled(t *testing.T) {
+	cluster := startCluster(t)
+	agent := startAgent(t, cluster, "--http")
+	first, second := consulAt(t, agent), consulAt(t, startAgent(t, cluster, "--http"))
+	lock := func(client *api.Client) <-chan struct{} {
+		l, err := client.LockOpts(&api.LockOptions{Key: "lock", SessionTTL: "2s", LockDelay: time.Millisecond})
+		check(t, err)
+		lost, err := l.Lock(t.Context().Done())
+		check(t, err)
+		return lost
+	}
+	lost, acknowledged := lock(first), 0
+	for ; ; acknowledged++ {
+		if acknowledged == 50 {
+			go agent.Process.Kill()
+		}
+		if _, err := first.KV().Put(&api.KVPair{Key: fmt.Sprint("k/", acknowledged)}, nil); err != nil {
+			break
+		}
+	}
+	<-lost
+	lock(second)
+	if keys, _, err := second.KV().Keys("k/", "", nil); len(keys) < max(acknowledged, 50) {
+		t.Errorf("%d of %d keys exist, %v", len(keys), acknowledged, err)
+	}
+}
+
+func TestConsulKVTools(t *testing.T) {
+	onlyLong(t)
+	program, err := buildProgram()
+	check(t, err)
+	const addr = "127.0.0.1:8500" // the suite has no setting for it
+	startProcess(t, addr, program, "agent", "--profile", startCluster(t).Layout.Profile, "--http", addr)
+	t.Log(run(t, "go", "test", "-count=1", "github.com/kvtools/consul"))
+}
+
+// 10,000 connections wait for a different key each.
+func TestConsulManyBlockingQueries(t *testing.T) {
+	onlyLong(t)
+	const queries = 10_000
+	cluster := startCluster(t)
+	kv, client := consulAt(t, startAgent(t, cluster, "--http")).KV(), goClient(t, cluster)
+	putAll := func() {
+		batch := client.Batch(t.Context())
+		for i := range queries {
+			batch.Add(clients.OpPut(strconv.Itoa(i), nil))
+		}
+		_, err := batch.Do()
+		check(t, err)
+	}
+	putAll()
+	errs := make(chan error, queries)
+	for i := range queries {
+		go func() {
+			pair, _, err := kv.Get(strconv.Itoa(i), &api.QueryOptions{WaitIndex: 1})
+			if err == nil && pair.ModifyIndex != 2 {
+				err = fmt.Errorf("got %+v, want index 2", pair)
+			}
+			errs <- err
+		}()
+	}
+	eventually(t, "the queries do not wait", func() bool {
+		watches := 0
+		for _, replica := range cluster.Alive() {
+			watches += replica.Status().Watches
+		}
+		return watches >= queries
+	})
+	_, err := kv.Put(&api.KVPair{Key: "other"}, nil)
+	check(t, err)
+	putAll()
+	for range queries {
+		check(t, <-errs)
+	}
+}
+
+// This alternates between the Go client and the agent, and prints the medians.
+func TestConsulLatency(t *testing.T) {
+	onlyLong(t)
+	cluster := startCluster(t)
+	kv, client := consulAt(t, startAgent(t, cluster, "--http")).KV(), goClient(t, cluster)
+	value := make([]byte, 64)
+	requests := []func() error{
+		func() error { _, err := client.Put(t.Context(), "a", value); return err },
+		func() error { _, err := kv.Put(&api.KVPair{Key: "b", Value: value}, nil); return err },
+		func() error { _, err := client.Get(t.Context(), "a"); return err },
+		func() error { _, _, err := kv.Get("b", nil); return err },
+	}
+	times := make([][]time.Duration, len(requests))
+	for round := range 8000 {
+		i, began := round/100%len(requests), time.Now()
+		check(t, requests[i]())
+		times[i] = append(times[i], time.Since(began))
+	}
+	for i, name := range []string{"put, Go client", "put, agent", "get, Go client", "get, agent"} {
+		slices.Sort(times[i])
+		t.Logf("p50 of %s: %v", name, times[i][len(times[i])/2])
+	}
+}
+
+// documented writes the first YAML after a heading of docs/agent.md to a file, with pairs of old and new strings.
+func documented(t *testing.T, dir, heading string, replace ...string) (file string) {
+	doc, err := os.ReadFile("../../docs/agent.md")
+	check(t, err)
+	_, text, _ := strings.Cut(string(doc), "### "+heading)
+	_, text, _ = strings.Cut(text, "```yaml\n")
+	text, _, _ = strings.Cut(text, "```")
+	file = filepath.Join(dir, "config.yml")
+	check(t, os.WriteFile(file, []byte(strings.NewReplacer(replace...).Replace(text)), 0o644))
+	return file
+}
+
+func TestConsulTraefik(t *testing.T) {
+	onlyLong(t)
+	need(t, "traefik", "version")
+	cluster, addr := startCluster(t), freeAddr(t)
+	config := documented(t, t.TempDir(), "Traefik", "127.0.0.1:8500", startAgent(t, cluster, "--http").addr, ":80", addr,
+		"providers:", "global: {checkNewVersion: false}\nproviders:")
+	startProcess(t, addr, "traefik", "--configFile", config)
+	client := goClient(t, cluster)
+	for _, name := range []string{"blue", "green"} {
+		backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, name) }))
+		defer backend.Close()
+		for key, value := range map[string]string{
+			"services/shop/loadbalancer/servers/0/url": backend.URL,
+			"routers/shop/service":                     "shop",
+			"routers/shop/rule":                        "PathPrefix(`/shop`)",
+		} {
+			_, err := client.Put(t.Context(), "traefik/http/"+key, []byte(value))
+			check(t, err)
+		}
+		eventually(t, "Traefik does not route to "+name, func() bool {
+			response, err := http.Get("http://" + addr + "/shop")
+			check(t, err)
+			defer response.Body.Close()
+			body, _ := io.ReadAll(response.Body)
+			return string(body) == name
+		})
+	}
+}
