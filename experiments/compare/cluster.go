@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"iter"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -13,8 +14,6 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 )
-
-const members = 3
 
 // A cluster is one side of the comparison.
 type cluster struct {
@@ -29,6 +28,8 @@ type cluster struct {
 type store interface {
 	Put(ctx context.Context, key string, value []byte) error
 	Scan(ctx context.Context, from, end string) (int, error) // returns the number of keys
+	// Watch returns the values that are written to keys with a prefix from now on, until ctx ends or an error occurs.
+	Watch(ctx context.Context, prefix string) (iter.Seq[[]byte], error)
 	Close() error
 }
 
@@ -36,7 +37,7 @@ type store interface {
 func (c *cluster) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	for member := range members {
+	for member := range c.pids {
 		to, err := c.connect(ctx, member, false)
 		if err != nil {
 			return err
@@ -50,14 +51,15 @@ func (c *cluster) await(ctx context.Context) error {
 	return nil
 }
 
-func startEpaxos(ctx context.Context, servers *processes, o options) (*cluster, error) {
-	dir := filepath.Join(o.dir, "epaxos")
-	initialize := exec.CommandContext(ctx, o.epaxos, "init", "--dir", dir, "--base-port", fmt.Sprint(o.port))
+func startEpaxos(ctx context.Context, servers *processes, o options, name string) (*cluster, error) {
+	dir := filepath.Join(o.dir, name)
+	initialize := exec.CommandContext(ctx, o.epaxos, "init", "--dir", dir, "--base-port", fmt.Sprint(o.port),
+		"--replicas", fmt.Sprint(o.members))
 	if out, err := initialize.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("%w: %s", err, out)
 	}
-	c := &cluster{name: "epaxos", dir: o.dir}
-	for i := range members {
+	c := &cluster{name: name, dir: o.dir}
+	for i := range o.members {
 		pid, err := servers.start(fmt.Sprintf("%s%d.log", dir, i+1),
 			o.epaxos, "serve", "--config", filepath.Join(dir, fmt.Sprintf("n%d", i+1), "config.yaml"))
 		if err != nil {
@@ -101,15 +103,26 @@ func (s epaxosStore) Scan(ctx context.Context, from, end string) (int, error) {
 	return count, nil
 }
 
+func (s epaxosStore) Watch(ctx context.Context, prefix string) (iter.Seq[[]byte], error) {
+	watch, err := s.Client.Watch(ctx, clients.Prefix(prefix))
+	return func(yield func([]byte) bool) {
+		for event, err := range watch.Events(ctx) {
+			if err != nil || event.Type == clients.EventPut && !yield(event.Value) {
+				return
+			}
+		}
+	}, err
+}
+
 func startEtcd(ctx context.Context, servers *processes, o options) (*cluster, error) {
 	var endpoints, peers, initial []string
-	for i := range members {
-		endpoints = append(endpoints, fmt.Sprintf("http://127.0.0.1:%d", o.port+1+members+i))
-		peers = append(peers, fmt.Sprintf("http://127.0.0.1:%d", o.port+1+2*members+i))
+	for i := range o.members {
+		endpoints = append(endpoints, fmt.Sprintf("http://127.0.0.1:%d", o.port+1+o.members+i))
+		peers = append(peers, fmt.Sprintf("http://127.0.0.1:%d", o.port+1+2*o.members+i))
 		initial = append(initial, fmt.Sprintf("m%d=%s", i+1, peers[i]))
 	}
-	c := &cluster{name: "etcd", index: 1, dir: o.dir}
-	for i := range members {
+	c := &cluster{name: "etcd", dir: o.dir}
+	for i := range o.members {
 		dir := filepath.Join(o.dir, fmt.Sprintf("etcd%d", i+1))
 		pid, err := servers.start(dir+".log", o.etcd, "--name", fmt.Sprintf("m%d", i+1), "--data-dir", dir,
 			"--listen-client-urls", endpoints[i], "--advertise-client-urls", endpoints[i],
@@ -163,4 +176,18 @@ func (s etcdStore) Scan(ctx context.Context, from, end string) (int, error) {
 		return 0, err
 	}
 	return len(page.Kvs), nil
+}
+
+func (s etcdStore) Watch(ctx context.Context, prefix string) (iter.Seq[[]byte], error) {
+	responses := s.Client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	created := <-responses
+	return func(yield func([]byte) bool) {
+		for response := range responses {
+			for _, event := range response.Events {
+				if !yield(event.Kv.Value) {
+					return
+				}
+			}
+		}
+	}, created.Err()
 }

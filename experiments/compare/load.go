@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -17,15 +19,18 @@ const (
 	fill             // each key once
 	scan             // all keys of fill
 	idle
+	watch // each client receives all writes; an operation is one event
 )
 
 // A scenario is a closed loop: a client has to wait for the result before it sends the next operation.
 type scenario struct {
 	name        string
 	kind        kind
+	members     int // 0 is three
 	clients     int
 	connections int  // to one member each; 0 is one per client, but at most 100
 	value       int  // bytes
+	beside      int  // size of the values that one more client puts, ten times per second
 	keys        int  // 0 is 100,000
 	plain       bool // without sessions, so that a write may take effect twice, as with etcd
 	once        bool // not in each round
@@ -35,6 +40,7 @@ type scenario struct {
 
 // measurement is the result of one scenario on one side. CPU time and bytes are the sum over all members.
 type measurement struct {
+	members   float64
 	seconds   float64
 	latencies []time.Duration // sorted
 	failed    int64
@@ -46,7 +52,7 @@ type measurement struct {
 const opTimeout = 10 * time.Second
 
 func (s *scenario) measure(ctx context.Context, side *cluster, length time.Duration, seed int64) (measurement, error) {
-	var m measurement
+	m := measurement{members: float64(len(side.pids))}
 	connections := s.connections
 	if connections == 0 {
 		connections = min(s.clients, 100)
@@ -54,14 +60,16 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 	stores := make([]store, connections)
 	for i := range stores {
 		var err error
-		if stores[i], err = side.connect(ctx, i%members, s.plain); err != nil {
+		if stores[i], err = side.connect(ctx, i%len(side.pids), s.plain); err != nil {
 			return m, fmt.Errorf("connect: %w", err)
 		}
 		defer stores[i].Close()
 	}
 	load := load{scenario: s, stores: stores, seed: uint64(seed)}
-	if s.kind == put {
-		load.run(ctx, length/5) // warm up
+	watching, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if err := load.prepare(watching, length); err != nil {
+		return m, err
 	}
 	before, err := side.usage()
 	if err != nil {
@@ -69,12 +77,15 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 	}
 	start := time.Now()
 	load.failed.Store(0)
-	if s.kind == idle {
+	switch s.kind {
+	case idle:
 		select {
 		case <-ctx.Done():
 		case <-time.After(length):
 		}
-	} else {
+	case watch:
+		m.latencies = load.notify(ctx, cancel, length)
+	default:
 		m.latencies = load.run(ctx, length)
 	}
 	m.seconds = time.Since(start).Seconds()
@@ -94,10 +105,84 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 type load struct {
 	*scenario
 	stores  []store
+	watches []iter.Seq[[]byte]
 	seed    uint64
 	next    atomic.Int64 // the next key of fill
 	failed  atomic.Int64
 	failure atomic.Value // string
+}
+
+// check counts an operation that has failed.
+func (l *load) check(err error) {
+	if err != nil {
+		l.failed.Add(1)
+		l.failure.CompareAndSwap(nil, err.Error())
+	}
+}
+
+// prepare does the work that is not measured.
+func (l *load) prepare(ctx context.Context, length time.Duration) error {
+	switch l.kind {
+	case put:
+		l.run(ctx, length/5) // warm up
+	case watch:
+		for i := range l.clients {
+			values, err := l.stores[i%len(l.stores)].Watch(ctx, pacedPrefix)
+			if err != nil {
+				return fmt.Errorf("watch: %w", err)
+			}
+			l.watches = append(l.watches, values)
+		}
+	}
+	return nil
+}
+
+const (
+	pacedPrefix = "w"
+	besideEvery = 100 * time.Millisecond
+	notifyEvery = 5 * time.Millisecond
+)
+
+// paced starts puts at a fixed rate, and waits until all of them have ended.
+func (l *load) paced(ctx context.Context, count int, every time.Duration, value func() []byte) {
+	var puts sync.WaitGroup
+	start := time.Now()
+	for i := 0; i < count && ctx.Err() == nil; i++ {
+		time.Sleep(time.Until(start.Add(time.Duration(i) * every)))
+		puts.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, opTimeout)
+			defer cancel()
+			l.check(l.stores[i%len(l.stores)].Put(ctx, fmt.Sprint(pacedPrefix, i), value()))
+		})
+	}
+	puts.Wait()
+}
+
+// notify writes the watched keys. For each event, it returns the time since the start of its put. It calls giveUp if
+// events are missing for too long.
+func (l *load) notify(ctx context.Context, giveUp func(), length time.Duration) []time.Duration {
+	start, count := time.Now(), max(1, int(length/notifyEvery))
+	latencies := make([][]time.Duration, len(l.watches))
+	var watchers sync.WaitGroup
+	for i, values := range l.watches {
+		watchers.Go(func() {
+			for value := range values {
+				latencies[i] = append(latencies[i], time.Since(start)-time.Duration(binary.BigEndian.Uint64(value)))
+				if len(latencies[i]) == count {
+					return
+				}
+			}
+			l.check(fmt.Errorf("a watch ended after %d of %d events", len(latencies[i]), count))
+		})
+	}
+	l.paced(ctx, count, notifyEvery, func() []byte {
+		value := make([]byte, l.value)
+		binary.BigEndian.PutUint64(value, uint64(time.Since(start)))
+		return value
+	})
+	defer time.AfterFunc(opTimeout, giveUp).Stop()
+	watchers.Wait()
+	return slices.Concat(latencies...)
 }
 
 // run returns the latency of each operation that succeeded.
@@ -122,13 +207,17 @@ func (l *load) run(ctx context.Context, length time.Duration) []time.Duration {
 				case !more:
 					return
 				case err != nil:
-					l.failed.Add(1)
-					l.failure.CompareAndSwap(nil, err.Error())
+					l.check(err)
 				default:
 					latencies[i] = append(latencies[i], time.Since(start))
 				}
 			}
 		})
+	}
+	if l.beside > 0 {
+		value := make([]byte, l.beside)
+		_, _ = rand.NewChaCha8([32]byte{}).Read(value) // never fails
+		l.paced(ctx, int(length/besideEvery), besideEvery, func() []byte { return value })
 	}
 	clients.Wait()
 	return slices.Concat(latencies...)

@@ -1,6 +1,6 @@
 // Command compare measures etcd and epaxos on this machine and prints one table. To run it, use "make compare".
 //
-// Both clusters have three members on loopback with their default settings, so each write is synced to disk. They run
+// Both clusters have their members on loopback with the default settings, so each write is synced to disk. They run
 // at the same time, but only one of them has load at any moment. They take turns at being the first.
 package main
 
@@ -24,6 +24,8 @@ import (
 
 type options struct {
 	epaxos, etcd string // programs
+	baseline     string // if set, this program of ours replaces etcd
+	members      int    // of the current clusters
 	dir          string
 	port         int
 	length       time.Duration
@@ -36,8 +38,9 @@ func main() {
 	var o options
 	flag.StringVar(&o.epaxos, "epaxos", "epaxos", "our program")
 	flag.StringVar(&o.etcd, "etcd", "etcd", "etcd's program")
+	flag.StringVar(&o.baseline, "baseline", "", "another version of our program, to measure instead of etcd")
 	flag.StringVar(&o.dir, "dir", "", "new directory for all data, on the disk to measure (required)")
-	flag.IntVar(&o.port, "port", 7600, "the members use the next nine ports")
+	flag.IntVar(&o.port, "port", 7600, "the members use the next 15 ports")
 	flag.DurationVar(&o.length, "time", 5*time.Second, "time per scenario and side, in all rounds together")
 	flag.IntVar(&o.rounds, "rounds", 2, "alternating rounds; the table shows medians")
 	flag.IntVar(&o.keys, "keys", 200_000, "keys to write before memory is measured; half of them are scanned")
@@ -63,9 +66,13 @@ func scenarios(keys int) []*scenario {
 		{name: "the same without sessions", clients: 256, value: 64, plain: true},
 		{name: "put 64 B, 1,000 clients, 3 connections", clients: 1000, connections: 3, value: 64},
 		{name: "put 64 B, one key, 64 clients", clients: 64, value: 64, keys: 1},
+		{name: "1,000 watchers, 200 puts per second", kind: watch, clients: 1000, value: 64},
+		{name: "put 64 B, 16 clients", clients: 16, value: 64},
+		{name: "the same beside puts of 1 MiB", clients: 16, value: 64, beside: 1 << 20},
 		{name: "put 4 KiB, 16 clients", clients: 16, value: 4 << 10},
 		{name: "put 16 KiB, 16 clients", clients: 16, value: 16 << 10},
 		{name: "put 100 KiB, 16 clients", clients: 16, value: 100 << 10},
+		{name: "five members, 256 clients", members: 5, clients: 256, value: 64},
 	}
 }
 
@@ -77,7 +84,7 @@ func compare(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return fmt.Errorf("-run: %w", err)
 	}
-	if o.etcd, err = exec.LookPath(o.etcd); err != nil {
+	if o.etcd, err = exec.LookPath(o.etcd); err != nil && o.baseline == "" {
 		return fmt.Errorf("%w: install etcd-server, or pass the path of an etcd program (make compare ETCD=PATH)", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(o.dir), 0o755); err != nil {
@@ -90,32 +97,58 @@ func compare(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	var servers processes
-	defer func() {
-		servers.stop()
-		if err == nil {
-			err = os.RemoveAll(o.dir)
-		} else {
-			err = fmt.Errorf("%w\nthe logs of the members are in %s", err, o.dir)
+	all := scenarios(o.keys)
+	scans := slices.ContainsFunc(all, func(s *scenario) bool { return s.kind == scan && only.MatchString(s.name) })
+	chosen := slices.DeleteFunc(all, func(s *scenario) bool {
+		return !only.MatchString(s.name) && (s.kind != fill || !scans) // a scan needs the keys
+	})
+	for _, o.members = range []int{3, 5} {
+		some := slices.DeleteFunc(slices.Clone(chosen), func(s *scenario) bool { return cmp.Or(s.members, 3) != o.members })
+		if err == nil && len(some) > 0 {
+			err = startAndMeasure(ctx, o, some)
 		}
-	}()
-	ours, err := startEpaxos(ctx, &servers, o)
+	}
+	fmt.Println(machine)
+	fmt.Println()
+	printTable(os.Stdout, chosen, o.other()) // even if it is not complete
+	if err != nil {
+		return fmt.Errorf("%w\nthe logs of the members are in %s", err, o.dir)
+	}
+	return os.RemoveAll(o.dir)
+}
+
+// other returns the name of the side that we compare ourselves with.
+func (o options) other() string {
+	if o.baseline != "" {
+		return "baseline"
+	}
+	return "etcd"
+}
+
+// startAndMeasure runs scenarios on two new clusters.
+func startAndMeasure(ctx context.Context, o options, chosen []*scenario) error {
+	o.dir = filepath.Join(o.dir, fmt.Sprint(o.members))
+	if err := os.Mkdir(o.dir, 0o700); err != nil {
+		return err
+	}
+	var servers processes
+	defer servers.stop()
+	ours, err := startEpaxos(ctx, &servers, o, "epaxos")
 	if err != nil {
 		return fmt.Errorf("start epaxos: %w", err)
 	}
-	theirs, err := startEtcd(ctx, &servers, o)
-	if err != nil {
-		return fmt.Errorf("start etcd: %w", err)
+	var theirs *cluster
+	if o.baseline == "" {
+		theirs, err = startEtcd(ctx, &servers, o)
+	} else {
+		o.epaxos, o.port = o.baseline, o.port+o.members
+		theirs, err = startEpaxos(ctx, &servers, o, o.other())
 	}
-
-	chosen := slices.DeleteFunc(scenarios(o.keys), func(s *scenario) bool {
-		return s.kind != fill && !only.MatchString(s.name) // a scan needs the keys
-	})
-	err = measureAll(ctx, o, chosen, ours, theirs)
-	fmt.Println(machine)
-	fmt.Println()
-	printTable(os.Stdout, chosen) // even if it is not complete
-	return err
+	if err != nil {
+		return fmt.Errorf("start %s: %w", o.other(), err)
+	}
+	theirs.index = 1
+	return measureAll(ctx, o, chosen, ours, theirs)
 }
 
 // measureAll runs all scenarios on both sides.
@@ -144,19 +177,23 @@ func measureAll(ctx context.Context, o options, chosen []*scenario, ours, theirs
 
 // describe returns what is required to compare the table with another one.
 func describe(ctx context.Context, o options) (string, error) {
-	version, err := exec.CommandContext(ctx, o.etcd, "--version").Output()
-	if err != nil {
-		return "", fmt.Errorf("%s --version: %w", o.etcd, err)
+	other := "The baseline is " + o.baseline
+	if o.baseline == "" {
+		version, err := exec.CommandContext(ctx, o.etcd, "--version").Output()
+		if err != nil {
+			return "", fmt.Errorf("%s --version: %w", o.etcd, err)
+		}
+		etcd, _, _ := strings.Cut(strings.TrimPrefix(string(version), "etcd Version: "), "\n")
+		other = "epaxos uses mutual TLS, etcd " + etcd + " has no TLS"
 	}
-	etcd, _, _ := strings.Cut(strings.TrimPrefix(string(version), "etcd Version: "), "\n")
 	sync, err := syncTime(o.dir)
 	if err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("%s, %d cores, %s/%s. A sync of 4 KiB takes %.2f ms. Clients and members share the machine.\n"+
-		"Three members each, which sync all writes. epaxos uses mutual TLS, etcd %s has no TLS.",
+		"All members sync their writes. %s.",
 		cmp.Or(field("/proc/cpuinfo", "model name"), "unknown processor"), runtime.NumCPU(), runtime.GOOS, runtime.GOARCH,
-		milliseconds(sync), etcd), nil
+		milliseconds(sync), other), nil
 }
 
 // syncTime returns the median time of a small write with a sync.

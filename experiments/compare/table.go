@@ -18,9 +18,9 @@ var columns = []struct {
 	{"p50 ms", func(m measurement) float64 { return m.quantile(0.50) }},
 	{"p99 ms", func(m measurement) float64 { return m.quantile(0.99) }},
 	{"CPU s per 1,000", func(m measurement) float64 { return m.used.cpu / m.operations() * 1000 }},
-	{"% of a core", func(m measurement) float64 { return m.used.cpu / m.seconds / members * 100 }},
-	{"memory MiB", func(m measurement) float64 { return m.used.memory / members / (1 << 20) }},
-	{"KiB written", func(m measurement) float64 { return m.used.written / members / m.operations() / 1024 }},
+	{"% of a core", func(m measurement) float64 { return m.used.cpu / m.seconds / m.members * 100 }},
+	{"memory MiB", func(m measurement) float64 { return m.used.memory / m.members / (1 << 20) }},
+	{"KiB written", func(m measurement) float64 { return m.used.written / m.members / m.operations() / 1024 }},
 }
 
 func (m measurement) operations() float64 {
@@ -40,7 +40,7 @@ func (m measurement) quantile(q float64) float64 {
 func milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }
 
 // printTable writes three lines for each scenario, in Markdown.
-func printTable(to io.Writer, scenarios []*scenario) {
+func printTable(to io.Writer, scenarios []*scenario, other string) {
 	rows := [][]string{{"scenario", ""}, {"---", "---"}}
 	for _, column := range columns {
 		rows[0] = append(rows[0], column.name)
@@ -48,7 +48,7 @@ func printTable(to io.Writer, scenarios []*scenario) {
 	}
 	var failures []string
 	for _, s := range scenarios {
-		lines := [][]string{{s.name, "epaxos"}, {"", "etcd"}, {"", "ratio"}}
+		lines := [][]string{{s.name, "epaxos"}, {"", other}, {"", "ratio"}}
 		for _, column := range columns {
 			ours, theirs := median(s.results[0], column.of), median(s.results[1], column.of)
 			for i, value := range []float64{ours, theirs, ours / theirs} {
