@@ -122,9 +122,11 @@ func (l *load) check(err error) {
 
 // prepare does the work that is not measured.
 func (l *load) prepare(ctx context.Context, length time.Duration) error {
+	// New connections are busy with handshakes and probes for a while.
+	warmUp := max(length/5, time.Duration(len(l.stores))*10*time.Millisecond)
 	switch l.kind {
 	case put:
-		l.run(ctx, length/5) // warm up
+		l.run(ctx, warmUp)
 	case watch:
 		for i := range l.clients {
 			values, err := l.stores[i%len(l.stores)].Watch(ctx, pacedPrefix)
@@ -133,6 +135,7 @@ func (l *load) prepare(ctx context.Context, length time.Duration) error {
 			}
 			l.watches = append(l.watches, values)
 		}
+		time.Sleep(warmUp)
 	}
 	return nil
 }

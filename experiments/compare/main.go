@@ -18,6 +18,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -31,6 +32,7 @@ type options struct {
 	length       time.Duration
 	rounds       int
 	keys         int
+	together     bool
 	only         string
 }
 
@@ -45,6 +47,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 2, "alternating rounds; the table shows medians")
 	flag.IntVar(&o.keys, "keys", 200_000, "keys to write before memory is measured; half of them are scanned")
 	flag.StringVar(&o.only, "run", "", "only scenarios that match this regular expression")
+	flag.BoolVar(&o.together, "together", false, "load both sides at once, to compare CPU times on a noisy machine")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := compare(ctx, o)
@@ -162,13 +165,25 @@ func measureAll(ctx context.Context, o options, chosen []*scenario, ours, theirs
 			if (round+i)%2 == 1 {
 				slices.Reverse(sides)
 			}
+			var running sync.WaitGroup
+			var errs [2]error
 			for _, side := range sides {
 				fmt.Fprintf(os.Stderr, "round %d of %d: %s, %s\n", round+1, o.rounds, s.name, side.name)
-				m, err := s.measure(ctx, side, o.length/time.Duration(o.rounds), int64(round))
-				if err != nil {
-					return fmt.Errorf("%s, %s: %w", side.name, s.name, err)
+				running.Go(func() {
+					m, err := s.measure(ctx, side, o.length/time.Duration(o.rounds), int64(round))
+					if err != nil {
+						errs[side.index] = fmt.Errorf("%s, %s: %w", side.name, s.name, err)
+						return
+					}
+					s.results[side.index] = append(s.results[side.index], m)
+				})
+				if !o.together {
+					running.Wait()
 				}
-				s.results[side.index] = append(s.results[side.index], m)
+			}
+			running.Wait()
+			if err := errors.Join(errs[:]...); err != nil {
+				return err
 			}
 		}
 	}
