@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -122,7 +123,20 @@ type pacedStream struct {
 	pacer  *pacer
 }
 
-func (s *pacedStream) Write(piece []byte) (int, error) {
+// pacedBytes is how much we write between two pauses.
+const pacedBytes = 10 << 10
+
+func (s *pacedStream) Write(all []byte) (written int, err error) {
+	for piece := range slices.Chunk(all, pacedBytes) {
+		n, err := s.write(piece)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+func (s *pacedStream) write(piece []byte) (int, error) {
 	n, err := s.stream.Write(piece)
 	if err != nil {
 		return n, err

@@ -23,10 +23,9 @@ const (
 	// steadyAfter is the time after which a connection is considered successful. Otherwise, we would redial in a tight
 	// loop if a peer accepts connections and closes them at once.
 	steadyAfter = time.Second
-	// writePieceBytes is the size of a write to QUIC. With smaller writes, we would lose the benefit of batched system
-	// calls. There is no need for larger ones, because they are spread over milliseconds by the pacer on a wide-area
-	// path.
-	writePieceBytes = 10 << 10
+	// writePieceBytes is the size of a write to QUIC. Each write ends with a short packet and a system call, so with
+	// 10 KiB, large values took a quarter more CPU time.
+	writePieceBytes = 256 << 10
 	dialTimeout     = 10 * time.Second
 	// staleAfter is the age at which a dial should be cancelled and started again if the peer has shown that it is
 	// alive. A younger dial is about to succeed, and two replicas that are started together must not cancel each other's

@@ -146,7 +146,7 @@ var libraries = []library{
 	{"golang.org/x/sys",
 		[]string{"storage", "storage/segment", "transport", "experiments/wan", "cmd/epaxos"}, []string{"internal/prompt"},
 		"system calls are only allowed at the edge"},
-	{"golang.org/x/net", []string{"cmd/epaxos"}, nil, "only commands open TCP listeners"},
+	{"golang.org/x/net", []string{"cmd/epaxos", "transport"}, nil, "only commands and the transport use sockets"},
 	{"github.com/yuin/gopher-lua", []string{"agent/redis", "agent/redis/internal/sandbox"}, nil,
 		"it has no limits of its own: only run the scripts of Redis clients with it, in the sandbox"},
 	{"golang.org/x/term", []string{"internal/prompt"}, nil,

@@ -1,0 +1,83 @@
+package transport
+
+import (
+	"encoding/binary"
+	"net"
+
+	"golang.org/x/net/ipv4"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	datagramsMax  = 8 // for one system call, as in quic-go
+	datagramBytes = 64 << 10
+	controlBytes  = 128 // as in quic-go: enough for ECN, the local address and the size of the packets
+)
+
+// splitter splits the datagrams that the kernel has combined.
+type splitter struct {
+	*net.UDPConn
+	batches *ipv4.PacketConn // also works for IPv6
+	buffers []ipv4.Message
+	unread  []ipv4.Message // a part of buffers
+	offset  int            // of the next packet in unread[0]
+}
+
+// offload enables generic receive offload (GRO) if possible, so that many packets of a sender pass the kernel as one
+// datagram. quic-go only does this for sending. After that, only a quic.Transport may read, and only from the result.
+func offload(conn net.PacketConn) net.PacketConn {
+	socket, ok := conn.(*net.UDPConn)
+	if !ok {
+		return conn
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return socket
+	}
+	enable := func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_GRO, 1) }
+	if closed := raw.Control(enable); closed != nil || err != nil {
+		return socket
+	}
+	s := &splitter{UDPConn: socket, batches: ipv4.NewPacketConn(socket), buffers: make([]ipv4.Message, datagramsMax)}
+	for i := range s.buffers {
+		s.buffers[i] = ipv4.Message{Buffers: [][]byte{make([]byte, datagramBytes)}, OOB: make([]byte, controlBytes)}
+	}
+	return s
+}
+
+// ReadBatch stores one packet in the first buffer of each message, and returns their number. It truncates packets
+// that are too long. quic-go reads with this method if a connection has it. It is not safe for concurrent use.
+func (s *splitter) ReadBatch(packets []ipv4.Message, flags int) (n int, err error) {
+	if len(s.unread) == 0 {
+		count, err := s.batches.ReadBatch(s.buffers, flags)
+		if err != nil {
+			return 0, err
+		}
+		s.unread = s.buffers[:count]
+	}
+	for ; n < len(packets) && len(s.unread) > 0; n++ {
+		from, to := &s.unread[0], &packets[n]
+		control := from.OOB[:from.NN]
+		end := min(s.offset+packetBytes(control), from.N)
+		to.N, to.NN, to.Addr = copy(to.Buffers[0], from.Buffers[0][s.offset:end]), copy(to.OOB, control), from.Addr
+		if s.offset = end; end == from.N {
+			s.unread, s.offset = s.unread[1:], 0
+		}
+	}
+	return n, nil
+}
+
+// packetBytes returns the size of the packets in a datagram. The last one may be shorter.
+func packetBytes(control []byte) int {
+	for len(control) >= unix.SizeofCmsghdr {
+		header, body, rest, err := unix.ParseOneSocketControlMessage(control)
+		if err != nil {
+			break
+		}
+		if header.Level == unix.IPPROTO_UDP && header.Type == unix.UDP_GRO && len(body) == 4 {
+			return int(binary.NativeEndian.Uint32(body))
+		}
+		control = rest
+	}
+	return datagramBytes
+}
