@@ -149,7 +149,7 @@ func checkPage(t *testing.T, page string) {
 }
 
 // TestLatencyMeetsTheLimit checks that latencies are equal to the theoretical minimum if there are no conflicts. For
-// EPaxos, this is the round trip to the nearest fast quorum and three syncs. For Multi-Paxos, it is the round trips
+// EPaxos, this is the round trip to the nearest fast quorum and two syncs. For Multi-Paxos, it is the round trips
 // to the leader and to its quorum, and two syncs.
 func TestLatencyMeetsTheLimit(t *testing.T) {
 	o, err := Defaults("family")
@@ -174,7 +174,7 @@ func TestLatencyMeetsTheLimit(t *testing.T) {
 		q := protocols[0].Quorums(5)
 		toVA := base.Profile.RTT[2][1]
 		want := map[string]float64{
-			"epaxos":        base.Profile.NearestQuorumRTT(2, q.Fast) + 3,
+			"epaxos":        base.Profile.NearestQuorumRTT(2, q.Fast) + 2,
 			"multipaxos@VA": toVA + base.Profile.NearestQuorumRTT(1, q.Accept) + 2,
 			"basicpaxos":    2*base.Profile.NearestQuorumRTT(2, q.Accept) + 4,
 			"fastpaxos":     base.Profile.NearestQuorumRTT(2, q.Fast) + 2,
@@ -182,7 +182,7 @@ func TestLatencyMeetsTheLimit(t *testing.T) {
 		// Only the slower of the leader's two syncs counts, because its own vote is saved while the other replicas are
 		// voting.
 		got := m.Summary().Execution.P50
-		if got < want-2.01 || got > want+2.01 {
+		if got < want-2.01 || got > want+0.5 {
 			t.Errorf("%s: median %.1f ms, want about %.1f", name, got, want)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // interference predicts the latency of EPaxos* commands in milliseconds if some of them use a shared key. It only uses
 // round trips and request rates. It does not simulate messages, turns or windows.
 //
-// A command takes the round trip to the nearest fast quorum, and the syncs of the leader, of the voters, and of the
+// A command takes the round trip to the nearest fast quorum, and the syncs of the voters and of the
 // leader's commit. It conflicts with a command of another region if that one reaches a member of the quorum first but
 // reaches the command's leader too late. The command then also needs the round trip to the nearest slow quorum. In both
 // cases, it waits for the commits of its direct dependencies. We ignore indirect dependencies.
@@ -33,7 +33,7 @@ func newInterference(p *Point) *interference {
 	q, sync := p.Protocol.Quorums(n), millis(p.Emulation.Sync)
 	stretch := 1 + p.Emulation.Jitter/200
 	for i := range n {
-		fast := stretch*p.Profile.NearestQuorumRTT(i, q.Fast) + 3*sync
+		fast := stretch*p.Profile.NearestQuorumRTT(i, q.Fast) + 2*sync
 		m.fast = append(m.fast, fast)
 		m.slow = append(m.slow, fast+stretch*p.Profile.NearestQuorumRTT(i, q.Accept)+sync)
 		ways := make([]float64, n)

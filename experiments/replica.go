@@ -39,6 +39,7 @@ type envelope struct {
 	to         int
 	message    any
 	bytes      int
+	early      bool // leaves before the sync (rule S9)
 	background bool // also sent when there is no work
 }
 
@@ -156,9 +157,11 @@ func (e *egalitarian) ready() turn {
 		m := &e.pending.Messages[i]
 		to, _ := e.members.Column(m.To)
 		_, gossip := m.Message.(epaxos.Gossip)
+		asked, asks := m.Message.(epaxos.PreAccept)
+		early := asks && asked.ID.Slot == e.pending.Early
 		e.scratch = wire.AppendMessage(e.scratch[:0], m.Message)
 		out.messages = append(out.messages, envelope{
-			to: to, message: m.Message, bytes: len(e.scratch), background: gossip,
+			to: to, message: m.Message, bytes: len(e.scratch), early: early, background: gossip,
 		})
 	}
 	if e.pending.MustSync || e.now-e.saved >= writeBack {

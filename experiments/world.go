@@ -223,6 +223,9 @@ func (w *world) flush(h *host, inputs int) {
 	if w.point.Fault.Slow == h.column+1 && inputs+len(out.messages) > 0 {
 		cost += w.point.Fault.SlowBy
 	}
+	if out.sync && e.Sync > 0 {
+		out.messages = w.sendEarly(h, out.messages, cost-e.Sync)
+	}
 	if cost == 0 {
 		w.finish(h, out)
 		return
@@ -232,6 +235,27 @@ func (w *world) flush(h *host, inputs int) {
 			w.finish(h, out)
 		}
 	})
+}
+
+// sendEarly sends the messages that do not have to wait for the sync after a delay, and returns the others.
+func (w *world) sendEarly(h *host, messages []envelope, delay time.Duration) (rest []envelope) {
+	var early []envelope
+	rest = messages[:0]
+	for _, m := range messages {
+		if m.early {
+			early = append(early, m)
+		} else {
+			rest = append(rest, m)
+		}
+	}
+	if len(early) > 0 {
+		w.events.Add(w.now+delay, func() {
+			if h.replica != nil {
+				w.send(h.column, early)
+			}
+		})
+	}
+	return rest
 }
 
 // finish sends and executes after the delay.
