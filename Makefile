@@ -9,7 +9,7 @@ PACKAGES ?= ./...
 MUTANTS  ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore fuzz process robustness life bench demo compare experiments experiments-real cluster soak endurance compat-consul expiring once counting watching locks redis packages clean
+.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore flips fuzz process robustness life bench demo compare experiments experiments-real cluster soak endurance compat-consul expiring once counting watching locks redis packages clean
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -54,6 +54,10 @@ mutants: ## check that the tests find each planted bug: MUTANTS= is a regular ex
 explore: ## try all schedules of small clusters: WHAT=quick,r1,r2,three,five, MEMORY= in GiB, TIME= for each
 	$(GO) test -count=1 -timeout 0 -v -run 'TestExplore' ./epaxos -args \
 		-explore=$(WHAT) $(if $(MEMORY),-explore-memory=$(MEMORY)) $(if $(TIME),-explore-time=$(TIME))
+
+flips: ## flip RUNS= random bits in each kind of file of a data directory, default 200
+	LONG=1 $(GO) test -count=1 -timeout 0 -v -run TestFlipped ./storage -args \
+		-storage.flips=$(or $(RUNS),200) $(if $(SEED),-storage.flipseed=$(SEED))
 
 fuzz: ## run all fuzz targets, with INPUTS= inputs each
 	FUZZ_RUNS=$(INPUTS) .ci/run fuzz

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -17,7 +18,7 @@ import (
 )
 
 var (
-	flips    = flag.Int("storage.flips", 20, "how many bits TestFlippedBits flips, each in a copy of its own")
+	flips    = flag.Int("storage.flips", 3, "how many bits we flip in each kind of file")
 	flipSeed = flag.Uint64("storage.flipseed", 1, "where TestFlippedBits flips them")
 )
 
@@ -59,35 +60,22 @@ type flippableFile struct {
 	size, data int64
 }
 
-// randomFlip chooses a random byte of all files, or one that is not among the zeros at the end. Sometimes the file is
-// chosen first, because small ones would rarely be found otherwise.
-func randomFlip(r *rand.Rand, files []flippableFile) flip {
-	flipped := func(name string, size int64) flip {
-		return flip{file: name, offset: r.Int64N(size), bit: r.IntN(8)}
-	}
-	how := r.IntN(4)
-	if how == 0 {
-		f := files[r.IntN(len(files))]
-		return flipped(f.name, f.data)
-	}
-	var total int64
+// randomFlips chooses the same number of bits for each kind of file. Most of them are not among the zeros at the end.
+func randomFlips(r *rand.Rand, files []flippableFile) (all []flip) {
+	kinds := map[string][]flippableFile{}
 	for _, f := range files {
-		if total += f.data; how == 1 {
-			total += f.size - f.data
+		kinds[kind(f.name)] = append(kinds[kind(f.name)], f)
+	}
+	for _, name := range slices.Sorted(maps.Keys(kinds)) {
+		for range *flips {
+			f := kinds[name][r.IntN(len(kinds[name]))]
+			if r.IntN(4) == 0 {
+				f.data = f.size
+			}
+			all = append(all, flip{file: f.name, offset: r.Int64N(f.data), bit: r.IntN(8)})
 		}
 	}
-	at := r.Int64N(total)
-	for _, f := range files {
-		size := f.data
-		if how == 1 {
-			size = f.size
-		}
-		if at < size {
-			return flipped(f.name, size)
-		}
-		at -= size
-	}
-	panic("unreachable")
+	return all
 }
 
 func (f *flip) apply(dir string) error {
@@ -145,8 +133,7 @@ func TestFlippedBits(t *testing.T) {
 			files := flippable(t, d.dir)
 			r := rand.New(rand.NewPCG(*flipSeed, 5))
 			table := map[string]int{}
-			for range *flips {
-				f := randomFlip(r, files)
+			for _, f := range randomFlips(r, files) {
 				spoilt := copyDir(t, d.dir)
 				if err := f.apply(spoilt); err != nil {
 					t.Fatal(err)
@@ -175,7 +162,7 @@ func TestFlippedBits(t *testing.T) {
 
 func kind(file string) string {
 	if ext := filepath.Ext(file); ext != "" {
-		return ext
+		return filepath.Join(filepath.Dir(file), "*"+ext)
 	}
 	return file
 }
@@ -315,8 +302,7 @@ func TestFlippedWhileRunning(t *testing.T) {
 		t.Fatal(err)
 	}
 	table := map[string]int{}
-	for range *flips {
-		f := randomFlip(r, files)
+	for _, f := range randomFlips(r, files) {
 		if err := f.apply(dir); err != nil {
 			t.Fatal(err)
 		}
