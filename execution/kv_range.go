@@ -3,6 +3,7 @@ package execution
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -87,6 +88,9 @@ func (r *kvRun) take(result *wire.Result, options wire.RangeOptions, key string,
 	pair := wire.Pair{Key: both[:len(key):len(key)], Version: now.version}
 	if value != nil {
 		pair.Value = both[len(key):]
+	}
+	if n := len(result.Pairs); n == cap(result.Pairs) {
+		result.Pairs = slices.Grow(result.Pairs, min(3*n, r.scans+1)) // append would copy a long page five times
 	}
 	result.Pairs = append(result.Pairs, pair)
 	return true

@@ -20,7 +20,7 @@ type view struct {
 	machine   StateMachine
 	expirer   Expirer // machine, if its keys can expire
 	footprint epaxos.Footprint
-	points    []epaxos.Access // a large footprint, sorted by key
+	points    []epaxos.Access // the keys of the state machine in a large footprint, sorted
 	fault     error           // the first error; all later accesses are ignored
 }
 
@@ -40,7 +40,7 @@ func (v *view) open(m StateMachine, footprint epaxos.Footprint) {
 	}
 	v.points = v.points[:0]
 	for i := range footprint {
-		if footprint[i].Mode != epaxos.Everything && !footprint[i].Range {
+		if a := &footprint[i]; a.Space == epaxos.SpaceState && a.Mode != epaxos.Everything && !a.Range {
 			v.points = append(v.points, footprint[i])
 		}
 	}
@@ -183,7 +183,7 @@ func (v *view) allow(key string, a act) bool {
 }
 
 func (v *view) permits(space epaxos.Space, key string, by act) bool {
-	if len(v.footprint) <= scanMax {
+	if len(v.footprint) <= scanMax || space != epaxos.SpaceState {
 		for i := range v.footprint {
 			if a := &v.footprint[i]; covers(a, space, key) && by.within(a.Mode) {
 				return true

@@ -161,6 +161,7 @@ func (w *window) learnPack(first uint64, pack []byte) error {
 		if !w.apart.has(number) {
 			w.never.put(number, found && end > at && pack[at]&packExecuted == 0)
 		}
+		pack = pack[end:]
 	}
 	return nil
 }

@@ -160,6 +160,7 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 		return nil, nil
 	}
 	var answers []Answer
+	var events []wire.WatchEvent // of the previous answer, to be used again
 	bytes, scanned := 0, 0
 	due := slices.Concat(w.ripe, w.stalled)
 	w.ripe, w.stalled = w.ripe[:0], w.stalled[:0]
@@ -171,7 +172,7 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 			w.ripe = append(w.ripe, due[i:]...)
 			break
 		}
-		t := telling{journal: &w.journal, site: site, poll: p}
+		t := telling{journal: &w.journal, site: site, poll: p, result: wire.WatchResult{Events: events[:0]}}
 		verdict := t.run()
 		scanned += t.scanned
 		switch {
@@ -184,7 +185,9 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 			w.stalled = append(w.stalled, p)
 		default:
 			delete(w.open, p.ID)
-			answers = append(answers, Answer{ID: p.ID, Result: wire.AppendWatchResult(nil, &t.result)})
+			result := make([]byte, 0, t.bytes+len(t.result.Token)+8*(1+len(t.result.Events)))
+			answers = append(answers, Answer{ID: p.ID, Result: wire.AppendWatchResult(result, &t.result)})
+			events = t.result.Events
 			bytes += len(answers[len(answers)-1].Result)
 		}
 	}
