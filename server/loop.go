@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"time"
 )
 
@@ -20,7 +21,11 @@ func (s *Server) run() {
 			return
 		case <-timer.C:
 			ticked = true
+		case <-s.out.timer.C:
+			s.out.release()
+			continue
 		case <-s.inbox.signal:
+			runtime.Gosched() // goroutines that are about to add inputs can share the sync of this turn
 		}
 		taken = s.inbox.take(taken)
 		if err := s.turn(taken, ticked); err != nil {
@@ -56,6 +61,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	for i := range in.frames {
 		f := &in.frames[i]
 		s.node.Deliver(now, f.from, f.header, f.messages)
+		s.out.holding.received(now, f.from, f.messages)
 	}
 	for _, f := range in.asks {
 		f()
@@ -76,7 +82,10 @@ func (s *Server) turn(in inputs, ticked bool) error {
 			return err
 		}
 	}
-	s.out.send(s.node.BeforeSave(now))
+	if early := s.node.BeforeSave(now); len(early) > 0 {
+		s.out.send(early)
+		runtime.Gosched() // otherwise the writers of the transport might wait for this thread, which is about to sync
+	}
 	messages, err := s.node.Save(now)
 	if err != nil {
 		return err
@@ -134,6 +143,7 @@ func (s *Server) suspect(now time.Duration) {
 // finish ends the event loop. After an error, nothing must be written to the disk.
 func (s *Server) finish(fault error, mode stopMode) {
 	if mode == stopClean {
+		s.out.release()
 		if err := s.node.Flush(); err != nil {
 			fault = fmt.Errorf("save before stopping: %w", err)
 		}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"slices"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -16,16 +17,55 @@ type outbox struct {
 	frames map[epaxos.ReplicaID][][]byte // one buffer per lane, which is reused
 	filled []epaxos.ReplicaID            // peers that have messages in this turn
 	bulk   []byte
+
+	holding holding
+	held    []epaxos.Envelope // wait for the next message that cannot wait
+	timer   *time.Timer       // runs while messages are held; the event loop then has to call release
 }
 
 func (o *outbox) init(s *Server) {
 	o.s, o.lanes = s, max(1, s.config.PeerConnections)
 	o.frames = map[epaxos.ReplicaID][][]byte{}
+	o.timer = time.NewTimer(holdMax)
+	o.timer.Stop()
 }
 
-// send queues messages to be sent. It doesn't matter if the host drops some of them, because the protocol has to
-// tolerate a lossy network anyway.
+// send sends the messages of a turn, at the latest after holdMax.
 func (o *outbox) send(messages []epaxos.Envelope) {
+	if len(messages) > 0 {
+		o.write(o.due(o.s.now(), messages))
+	}
+}
+
+// release sends the messages that are held.
+func (o *outbox) release() {
+	o.write(o.held)
+	o.held = nil
+}
+
+// due holds messages if all of them can wait. Otherwise, it returns them after those that were held.
+func (o *outbox) due(now time.Duration, messages []epaxos.Envelope) []epaxos.Envelope {
+	wait := true
+	for i := range messages {
+		wait = o.holding.waits(now, &messages[i]) && wait
+	}
+	switch {
+	case wait:
+		if len(o.held) == 0 {
+			o.timer.Reset(holdMax)
+		}
+		o.held = append(o.held, messages...)
+		return nil
+	case len(o.held) > 0:
+		o.timer.Stop()
+		messages, o.held = append(o.held, messages...), nil
+	}
+	return messages
+}
+
+// write queues messages to be sent. It doesn't matter if the host drops some of them, because the protocol has to
+// tolerate a lossy network anyway.
+func (o *outbox) write(messages []epaxos.Envelope) {
 	if len(messages) == 0 || o.host == nil {
 		return
 	}
