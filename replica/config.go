@@ -29,6 +29,7 @@ type Config struct {
 	Snapshots  Snapshots     // zero values are defaults
 	Watching   Watching      // zero values are defaults
 	Expiry     Expiry        // zero values are defaults
+	CacheBytes int           // for saved keys; 0 is execution.CacheBytesDefault
 	FormatMax  uint32        // the highest format level that this replica supports; 0 is wire.Format
 	RemainsMax int           // deleted keys whose versions we keep before we collect them; 0 is RemainsMax
 	TurnWork   uint64        // limits the work of a turn, in units of execution.State.Work; 0 is TurnWork

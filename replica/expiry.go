@@ -24,7 +24,8 @@ type Expiry struct {
 const ExpiryBytes = 512 << 20
 
 // ErrTimers means that this replica cannot keep track of more keys with a TTL.
-var ErrTimers = errors.New("too many keys have a TTL; wait until some expire, or raise limits.expiry_bytes")
+var ErrTimers = errors.New("too many keys have a TTL; wait until some expire, or raise " +
+	"limits.expiry_bytes and limits.memory")
 
 const (
 	timerBytes     = 144     // memory for a timer, without its key

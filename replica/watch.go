@@ -16,14 +16,14 @@ import (
 
 // Watching limits the resources for watches.
 type Watching struct {
-	JournalBytes int // recent changes kept in memory, for watches that reconnect; 0 is 64 MiB
+	JournalBytes int // recent changes kept in memory, for watches that reconnect; 0 is 16 MiB
 	PollsMax     int // number of waiting polls; 0 is 16384
 }
 
-const (
-	journalBytesDefault = 64 << 20
-	pollsMaxDefault     = 1 << 14
-)
+// JournalBytes is enough for about 90,000 small changes.
+const JournalBytes = 16 << 20
+
+const pollsMaxDefault = 1 << 14
 
 var (
 	// ErrWatch means that no replica can serve this watch.
@@ -43,13 +43,14 @@ type Poll struct {
 // initWatches creates the journal. It will stay empty if the state machine does not report changes.
 func (n *Node) initWatches() {
 	w := n.config.Watching
-	n.watches = watch.New(cmp.Or(w.JournalBytes, journalBytesDefault), cmp.Or(w.PollsMax, pollsMaxDefault))
+	n.watches = watch.New(cmp.Or(w.JournalBytes, JournalBytes), cmp.Or(w.PollsMax, pollsMaxDefault))
 	n.watched, _ = n.config.Machine.(execution.Watched)
 }
 
 // openState opens the applied state in the store.
 func (n *Node) openState() {
 	n.state = execution.NewState(n.config.Store)
+	n.state.LimitCache(cmp.Or(n.config.CacheBytes, execution.CacheBytesDefault))
 	n.state.Continue(n.members.History)
 	n.sessions.state = n.state
 	n.timers = timers{Expiry: n.config.Expiry}

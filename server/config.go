@@ -34,13 +34,14 @@ type Config struct {
 	CAFile, CertFile, KeyFile string // PEM files
 
 	Limits          epaxos.Limits
-	ClientRequests  int // requests in flight per client connection
-	PeerQueueBytes  int // queued messages per member
-	Watches         int // maximum number of open watch requests; 0 means 16384
-	ExpiryBytes     int // memory for the timers of keys with a TTL; 0 means 512 MiB
-	JournalBytes    int // memory for recent changes that watches may still need; 0 means 64 MiB
-	TransferRate    int // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
-	PeerConnections int // QUIC connections per member; several help on lossy paths
+	MemoryBytes     int64 // caches and buffers only use their shares of it; 0 means no limit
+	ClientRequests  int   // requests in flight per client connection
+	PeerQueueBytes  int   // queued messages per member
+	Watches         int   // maximum number of open watch requests; 0 means 16384
+	ExpiryBytes     int   // memory for the timers of keys with a TTL; 0 means 512 MiB
+	JournalBytes    int   // memory for recent changes that watches may still need; 0 means 16 MiB
+	TransferRate    int   // bytes per second for all state transfers to other replicas together; 0 means 32 MiB
+	PeerConnections int   // QUIC connections per member; several help on lossy paths
 	Timing          Timing
 
 	Eviction Eviction // when to remove voters that are behind; zero means never
@@ -94,7 +95,7 @@ func fromSettings(s config.Config) Config {
 		Cluster: s.Cluster, Replica: s.Replica, Incarnation: s.Incarnation, Dir: s.Dir, Listen: s.Listen,
 		FormatMax: uint32(s.FormatMax),
 		CAFile:    s.TLS.CA, CertFile: s.TLS.Cert, KeyFile: s.TLS.Key,
-		Limits: limits, ClientRequests: s.Limits.ClientRequests,
+		Limits: limits, MemoryBytes: int64(s.Limits.Memory), ClientRequests: s.Limits.ClientRequests,
 		PeerQueueBytes: int(s.Limits.PeerQueueBytes), PeerConnections: s.PeerConnections,
 		Watches: s.Limits.Watches, JournalBytes: int(s.Watch.JournalBytes),
 		TransferRate: int(s.Limits.TransferRate), ExpiryBytes: int(s.Limits.ExpiryBytes),

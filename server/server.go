@@ -139,14 +139,15 @@ func (s *Server) openNode() error {
 }
 
 func (s *Server) nodeConfig(store *storage.Badger) replica.Config {
+	memory := s.config.memory()
 	c := replica.Config{
 		ID: s.config.Replica, Incarnation: s.config.Incarnation, Key: s.logKey, Cluster: s.config.Cluster,
 		Members: s.config.first, NewCore: s.newCore,
 		Store: store, Machine: s.machine, WriteBack: s.config.Timing.WriteBack, Trace: s.config.Trace,
 		FormatMax: s.config.formatMax(), Transfer: replica.Transfer{BytesPerSecond: s.config.TransferRate},
-		Awaited:  s.calls.awaited,
-		Expiry:   replica.Expiry{Bytes: s.config.ExpiryBytes},
-		Watching: replica.Watching{JournalBytes: s.config.JournalBytes, PollsMax: s.config.Watches},
+		Awaited: s.calls.awaited,
+		Expiry:  replica.Expiry{Bytes: memory.timers}, CacheBytes: memory.cache,
+		Watching: replica.Watching{JournalBytes: memory.journal, PollsMax: s.config.Watches},
 	}
 	if s.config.adapt != nil {
 		s.config.adapt(&c)
@@ -196,6 +197,7 @@ func (s *Server) openNetwork() error {
 		Status:  s.statusJSON, Log: s.log, OpenPerConnMax: s.config.ClientRequests,
 		OpenPerUserMax: s.config.Limits.Queue * 3 / 4, WatchesMax: s.config.Watches,
 		Congested: s.congested.Load, Refused: s.countFailure,
+		RequestsMax: s.config.memory().clients, UnsentMax: s.config.memory().clients,
 	})
 	s.inbox.do(func() {
 		s.out.host = s.host

@@ -11,17 +11,15 @@ import (
 )
 
 // limitMemory makes Go collect garbage more often if the process comes close to the limit. By default, we use three
-// quarters of the available memory. GOMEMLIMIT takes precedence.
-func limitMemory(limit config.Bytes, env func(string) (string, bool)) {
-	if value, set := env("GOMEMLIMIT"); set && value != "" {
-		return
-	}
+// quarters of the available memory. For the collector, GOMEMLIMIT takes precedence. It returns the limit.
+func limitMemory(limit config.Bytes, env func(string) (string, bool)) config.Bytes {
 	if limit == 0 {
 		limit = config.Bytes(machineMemory(os.ReadFile) / 4 * 3)
 	}
-	if limit > 0 {
+	if value, _ := env("GOMEMLIMIT"); value == "" && limit > 0 {
 		debug.SetMemoryLimit(int64(limit))
 	}
+	return limit
 }
 
 // machineMemory returns the memory in bytes that this process can use on Linux. This is the memory of the machine or

@@ -64,7 +64,7 @@ replica must never be started again. The error message says what to do.`,
 		case err != nil:
 			err = fmt.Errorf("invalid configuration:\n%w", err)
 		default:
-			limitMemory(settings.Limits.Memory, sh.env)
+			settings.Limits.Memory = limitMemory(settings.Limits.Memory, sh.env)
 			err = serve(ctx, sh, settings)
 		}
 		return logged(sh, cmd, settings.Log.Format, err)

@@ -98,7 +98,7 @@ log: {level: warn, format: json}
 		Format: 1, F: 1, E: 0,
 		TLS:             TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
 		Limits:          Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 4096, ExpiryBytes: 512 * MiB, Watches: 16384},
-		Watch:           Watch{JournalBytes: 64 * MiB},
+		Watch:           Watch{JournalBytes: 16 * MiB},
 		Timing:          Timing{2 * time.Millisecond, 20 * time.Millisecond, 1500 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond},
 		Storage:         Storage{ReserveBytes: GiB, ScrubPeriod: 24 * time.Hour},
 		PeerConnections: 4,

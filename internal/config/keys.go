@@ -107,12 +107,13 @@ var keys = []Key{
 	{Name: "limits.watches", kind: kindCount, Default: "16384",
 		Help: "watches at this replica; further ones must use another replica"},
 	{Name: "limits.memory", kind: kindBytes, Default: "0",
-		Help: "memory of the process; close to this limit, it uses more CPU time to free memory; 0 is three quarters of " +
-			"the memory of the machine or container"},
+		Help: "memory of the process, which limits its caches and buffers; close to it, garbage is collected more often; " +
+			"0 is three quarters of the memory of the machine or container"},
 	{Name: "limits.expiry_bytes", kind: kindBytes, Default: "512MiB",
-		Help: "memory for the keys with a TTL, 144 bytes and the name for each; further ones are rejected"},
-	{Name: "watch.journal_bytes", kind: kindBytes, Default: "64MiB",
-		Help: "memory for recent changes; a watch that is further behind gets a resync"},
+		Help: "memory for the keys with a TTL, 144 bytes and the name for each, at most a quarter of limits.memory; " +
+			"further ones are rejected"},
+	{Name: "watch.journal_bytes", kind: kindBytes, Default: "16MiB",
+		Help: "memory for recent changes, at most 1/16 of limits.memory; a watch that is further behind gets a resync"},
 	{Name: "timing.tick", kind: kindDuration, Default: "10ms",
 		Help: "how often timers are checked; at most as long as the times below"},
 	{Name: "timing.heartbeat", kind: kindDuration, Default: "300ms",

@@ -1,0 +1,32 @@
+package server
+
+import (
+	"cmp"
+
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// memory contains the limits of caches and buffers, in bytes. Together they take at most five eighths of
+// Config.MemoryBytes. The rest is for Badger, connections, recent commands and garbage (docs/performance.md).
+type memory struct {
+	cache, journal, timers int
+	clients                int // once for open requests, and once for unread responses
+}
+
+const clientBytesMax = 128 << 20
+
+func (c *Config) memory() memory {
+	share := func(wanted int, parts int64) int {
+		if c.MemoryBytes <= 0 {
+			return wanted
+		}
+		return int(min(int64(wanted), c.MemoryBytes/parts))
+	}
+	return memory{
+		cache:   share(execution.CacheBytesDefault, 16),
+		journal: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
+		timers:  share(cmp.Or(c.ExpiryBytes, replica.ExpiryBytes), 4),
+		clients: max(share(clientBytesMax, 8), 2*PayloadBytesMax),
+	}
+}
