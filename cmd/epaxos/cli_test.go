@@ -162,7 +162,7 @@ func TestCommands(t *testing.T) {
 		{"", "explain none", 0, "No write to none is in flight.", ""},
 		{"", "explain none -o json", 0, `"replica": 3, "reachable": true, "commands": []`, ""},
 		{"", "put " + strings.Repeat("k", 5000) + " v", 1, "", "invalid request"},
-		{strings.Repeat("v", 300_000), "put big", 1, "", "longer than"},
+		{strings.Repeat("v", 1<<20+1), "put big", 1, "", "longer than"},
 	} {
 		got := invoke(t.Context(), c.in, env, strings.Fields(c.args)...)
 		if got.code != c.code || !strings.Contains(squeeze(got.out), squeeze(c.says)) ||
