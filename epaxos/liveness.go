@@ -1,6 +1,9 @@
 package epaxos
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // This file ensures that replicas make progress (docs/protocol.md, L). Requests are sent again, missed decisions are
 // fetched, and instances are recovered if they stay undecided or unknown. This has to include instances that no
@@ -26,7 +29,7 @@ type watchEntry struct {
 
 func (f *fifo) push(at time.Duration, in *instance) {
 	if f.head > len(f.entries)/2 && f.head > 1024 {
-		f.entries = append(f.entries[:0], f.entries[f.head:]...)
+		f.entries = slices.Delete(f.entries, 0, f.head) // clears the end, which would keep commands in memory
 		f.head = 0
 	}
 	f.entries = append(f.entries, watchEntry{at, in})
