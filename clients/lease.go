@@ -365,7 +365,8 @@ func (l withLease) put(op *wire.Op) { op.Lease = SessionID(l) }
 //
 // If the lease does not exist, nothing is written and ErrLeaseGone is returned. In a transaction, only this operation
 // has no effect, and LeaseGone is set in its result. A lease can have up to LeaseKeysMax keys, whose names must not
-// exceed LeaseBytesMax bytes in total. Otherwise, ErrLimit is returned.
+// exceed LeaseBytesMax bytes in total. Otherwise, ErrLimit is returned. If this is caused by an OpPut or OpSwap, the
+// whole transaction has no effect.
 func WithLease(id LeaseID) PutOption { return withLease(id) }
 
 func putOp(op wire.Op, options []PutOption) wire.Op {

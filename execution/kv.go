@@ -195,6 +195,9 @@ func (r *kvRun) transaction(op *wire.Op) wire.Result {
 	if !result.Succeeded {
 		branch = op.Else
 	}
+	if !r.reserve(branch) {
+		return wire.Result{Status: wire.OpLimited}
+	}
 	for i := range branch {
 		if branch[i].Kind == wire.OpTxn {
 			r.fail(errors.New("kv: a transaction inside a transaction was admitted"))
@@ -209,6 +212,19 @@ func (r *kvRun) transaction(op *wire.Op) wire.Result {
 		result.Results = append(result.Results, one)
 	}
 	return result
+}
+
+// reserve adds the keys of all unconditional puts to the lists of their leases. It returns false if a lease is full. A
+// transaction cannot check this with a condition, and might otherwise write without the lock that it wants to take.
+// Additional keys in a list are harmless (rule T2).
+func (r *kvRun) reserve(ops []wire.Op) bool {
+	for i := range ops {
+		op := &ops[i]
+		if !op.Lease.IsZero() && op.Kind != wire.OpCompareAndSet && r.view.Attach(op.Lease, string(op.Key)) == LeaseFull {
+			return false
+		}
+	}
+	return true
 }
 
 // holds reports whether a condition is true. known is false if it could not be determined within the limits.
