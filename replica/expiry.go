@@ -28,10 +28,10 @@ var ErrTimers = errors.New("too many keys have a TTL; wait until some expire, or
 	"limits.expiry_bytes and limits.memory")
 
 const (
-	timerBytes     = 144     // memory for a timer, without its key
-	timersPerTick  = 4096    // read from the state after a start
-	expireBytes    = 8 << 10 // of the keys in one command
-	expireInFlight = 8       // commands
+	timerBytes     = 144      // memory for a timer, without its key
+	timersPerTick  = 4096     // read from the state after a start
+	expireBytes    = 32 << 10 // of the keys in one command
+	expireInFlight = 8        // commands
 	// takeOverAfter is how long a voter leaves an overdue key or session to each live voter before it.
 	takeOverAfter = time.Second
 )

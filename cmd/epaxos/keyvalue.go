@@ -200,7 +200,7 @@ func addCommand(sh *shell) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	})
 	var ttl ttlFlag
-	o.cmd.Flags().Var(&ttl, "ttl", "delete the key after this time, unless it already has a TTL")
+	o.cmd.Flags().Var(&ttl, "ttl", "delete the key after this time; further adds with the same TTL do not postpone it")
 	return o.count("add", func(c *clients.Client, ctx context.Context, key string, by int64) (clients.Result, error) {
 		if ttl > 0 {
 			return c.AddWithTTL(ctx, key, by, time.Duration(ttl))
