@@ -28,6 +28,7 @@ type Account struct {
 type User struct {
 	Name   string          // in the certificate
 	Client *clients.Client // shared by all programs that act as this user
+	Spare  *clients.Client // for small requests that must succeed even if Client is overloaded
 
 	profile string
 	options []clients.Option
@@ -72,7 +73,10 @@ func Connect(ctx context.Context, ownProfile string, accounts []Account, options
 	for _, u := range us.all {
 		u.options = append([]clients.Option{clients.WithName("epaxos agent")}, options...)
 		var err error
-		if u.Client, err = u.Dial(ctx); err != nil {
+		if u.Client, err = u.Dial(ctx); err == nil {
+			u.Spare, err = u.Dial(ctx)
+		}
+		if err != nil {
 			return nil, errors.Join(err, us.Close())
 		}
 	}
@@ -101,8 +105,10 @@ func (us *Users) Login(secret string) (*User, bool) {
 // Close closes the clients of all users.
 func (us *Users) Close() (err error) {
 	for _, u := range us.all {
-		if u.Client != nil {
-			err = errors.Join(err, u.Client.Close())
+		for _, client := range []*clients.Client{u.Client, u.Spare} {
+			if client != nil {
+				err = errors.Join(err, client.Close())
+			}
 		}
 	}
 	return err

@@ -19,6 +19,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/agent"
@@ -46,17 +47,14 @@ type Handler struct {
 	node    string
 	feeds   *feeds
 	indexes *indexes
-	large   chan struct{} // limits the responses that need more than one page
+	large   sync.Map // a semaphore for each user, which limits the responses that need more than one page
 }
 
 // NewHandler returns a handler for the given users. A token selects a user, see agent.Users.Login. The handler should
 // not be wrapped in an http.ServeMux, which redirects keys that contain "//" or "..".
 func NewHandler(users *agent.Users) *Handler {
 	node, _ := os.Hostname()
-	return &Handler{
-		users: users, node: cmp.Or(node, "epaxos"),
-		feeds: newFeeds(), indexes: newIndexes(), large: make(chan struct{}, largeReads),
-	}
+	return &Handler{users: users, node: cmp.Or(node, "epaxos"), feeds: newFeeds(), indexes: newIndexes()}
 }
 
 // Close ends all blocking queries and their watches. Other requests are not affected.
@@ -71,7 +69,7 @@ type request struct {
 	body  []byte
 	user  *agent.User
 
-	holdsLarge bool // it has a place in Handler.large
+	held chan struct{} // a semaphore of Handler.large, or nil
 }
 
 // ServeHTTP implements http.Handler.
@@ -143,9 +141,9 @@ var routes = []struct {
 	{http.MethodPut, "/v1/kv/", (*request).putKV},
 	{http.MethodDelete, "/v1/kv/", (*request).deleteKV},
 	{http.MethodPut, "/v1/txn", (*request).txn},
-	{http.MethodPut, "/v1/session/create", (*request).createSession},
-	{http.MethodPut, "/v1/session/renew/", (*request).renewSession},
-	{http.MethodPut, "/v1/session/destroy/", (*request).destroySession},
+	{http.MethodPut, "/v1/session/create", withSpare((*request).createSession)},
+	{http.MethodPut, "/v1/session/renew/", withSpare((*request).renewSession)},
+	{http.MethodPut, "/v1/session/destroy/", withSpare((*request).destroySession)},
 	{http.MethodGet, "/v1/session/info/", (*request).sessionInfo},
 	{http.MethodGet, "/v1/session/list", (*request).listSessions},
 	{http.MethodGet, "/v1/session/node/", (*request).listSessions},

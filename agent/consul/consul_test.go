@@ -189,6 +189,8 @@ func TestLikeConsulLockDelay(t *testing.T) {
 		a.want(txn(`unlock `+first+` ,"Session":"`+second+`"`, `lock `+first+` ,"Session":"`+first+`"`), "200 ")
 		b.want("PUT session/destroy/"+first, "200 true")
 		a.want(key+"?acquire="+second, "200 false")
+		a.want("DELETE kv/"+first, "200 true")
+		a.want(key+"?acquire="+second, "200 false")
 	}
 }
 
@@ -266,6 +268,46 @@ func TestSessionsLeaveNothing(t *testing.T) {
 	t.Fatal(err)
 }
 
+// The names of 16 such keys fill a lease.
+func TestFullSession(t *testing.T) {
+	a, _ := start(t)
+	session := a.session("")
+	key := func(i int) string { return fmt.Sprintf("%04000d", i) }
+	for i := range 16 {
+		a.want("PUT kv/"+key(i)+"?acquire="+session, "200 true")
+	}
+	guarded := txn("lock "+key(16)+` ,"Session":"`+session+`"`, "set guarded")
+	a.want(guarded, "413 Session holds too many keys")
+	a.want("GET kv/guarded", "404 ")
+	a.want("PUT kv/"+key(0)+"?release="+session, "200 true")
+	a.want(guarded, "200 ")
+}
+
+// The main client is unusable, and the user is no longer allowed to shorten the lock delay.
+func TestSessionsNeedLittle(t *testing.T) {
+	profile := servertest.StartCluster(t, 1)
+	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	admin, a := startAgent(t, profile), startAgent(t, shop)
+	admin.allow("shop", ".consul/shop/", "k")
+	session := a.session(`{"TTL": "1h"}`)
+	a.want("PUT kv/k?acquire="+session, "200 true")
+	admin.allow("shop", ".consul/shop/")
+	a.client.Close()
+	a.want("PUT session/renew/"+session, "200 ")
+	a.want("PUT session/destroy/"+session, "200 true")
+	admin.want("GET kv/k", `"Value":null,"Create`)
+	admin.want("PUT kv/k?acquire="+admin.session(""), "200 false")
+}
+
+func (a api) allow(user string, prefixes ...string) {
+	if err := a.client.SetUser(a.Context(), clients.User{Name: user, Write: prefixes}); err != nil {
+		a.Fatal(err)
+	}
+}
+
 func TestLargeTrees(t *testing.T) {
 	a, _ := start(t)
 	session, batch := a.session(noDelay), a.client.Batch(t.Context())
@@ -293,9 +335,7 @@ func TestUsers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := startAgent(t, profile).client.SetUser(t.Context(), clients.User{Name: "shop", Write: []string{"shop/"}}); err != nil {
-		t.Fatal(err)
-	}
+	startAgent(t, profile).allow("shop", "shop/")
 	a := startAgent(t, shop, agent.Account{Secret: secret, Profile: profile})
 	a.want("PUT kv/shop/a", "200 true")
 	a.want("PUT kv/a", "403 Permission denied")
@@ -314,6 +354,7 @@ func TestRefusals(t *testing.T) {
 	a.want("GET catalog/services", "501 ", "/v1/kv/KEY")
 	a.want(`PUT txn [{"Node":{}}]`, "501 ")
 	a.want(`PUT session/create {"Checks":["db"]}`, "501 ")
+	a.want("PUT session/destroy/", "400 Missing session")
 	a.want("PUT kv/a%00lock", "400 Invalid key")
 	a.want("DELETE kv/.consul/?recurse", "400 Invalid key")
 	a.want("PUT kv/a?acquire=nonsense", "500 invalid session")

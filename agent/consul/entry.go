@@ -148,8 +148,3 @@ func treeSpans(prefix string) []clients.Span {
 	}
 	return []clients.Span{{From: tree.From, End: gap.From}, {From: gap.End, End: tree.End}}
 }
-
-// deleteOps deletes a key and its markers.
-func deleteOps(key string) []clients.Op {
-	return []clients.Op{clients.OpDelete(key), clients.OpDelete(key + lockMarker), clients.OpDelete(key + delayMarker)}
-}

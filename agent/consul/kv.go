@@ -104,35 +104,30 @@ func (r *request) putKV(key string) error {
 	case r.query.Has("release"):
 		op.Verb, op.Session = "unlock", r.query.Get("release")
 	}
-	switch written, err := r.putBlind(&op); {
-	case err != nil:
-		return err
-	case written:
-		return r.reply(true)
-	}
 	return r.single(op)
 }
 
-// putBlind tries to execute a set or cas in one round trip. This is possible if the key has never been locked, because
-// the new value then does not depend on the old one.
-func (r *request) putBlind(op *kvOp) (written bool, err error) {
-	e := entry{header: header{Flags: op.Flags}, value: op.Value}
-	txn, put := r.user.Client.Txn(r.ctx), clients.OpPut(op.Key, e.stored())
-	switch {
-	case op.Verb == "set": // negated, because no comparison holds for a missing key
-		result, err := txn.If(clients.CompareValue(op.Key, clients.GreaterOrEqual, everLocked)).Else(put).Commit()
-		return !result.Succeeded, err
-	case op.Verb != "cas":
-		return false, nil
-	case op.Index > 0:
-		txn.If(clients.CompareValue(op.Key, clients.Less, everLocked))
+func (r *request) deleteKV(key string) error {
+	index, err := r.number("cas")
+	switch err = cmp.Or(checkKey(key, r.query.Has("recurse")), r.exclusive("cas", "recurse"), err); {
+	case err != nil:
+		return err
+	case r.query.Has("recurse"):
+		return r.deleteTree(key)
+	case r.query.Has("cas"):
+		return r.single(kvOp{Verb: "delete-cas", Key: key, Index: index})
+	default:
+		return r.single(kvOp{Verb: "delete", Key: key})
 	}
-	result, err := txn.If(clients.CompareVersion(op.Key, clients.Equal, op.Index)).Then(put).Commit()
-	return result.Succeeded, err
 }
 
 // single executes one operation, and replies whether it has succeeded.
 func (r *request) single(op kvOp) error {
+	if done, err := r.writeBlind(&op); err != nil {
+		return err
+	} else if done {
+		return r.reply(true)
+	}
 	t, err := r.transact([]kvOp{op})
 	switch {
 	case err != nil:
@@ -143,21 +138,27 @@ func (r *request) single(op kvOp) error {
 	return r.reply(len(t.failures) == 0)
 }
 
-func (r *request) deleteKV(key string) error {
-	index, err := r.number("cas")
-	switch err = cmp.Or(checkKey(key, r.query.Has("recurse")), r.exclusive("cas", "recurse"), err); {
-	case err != nil:
-	case r.query.Has("cas"):
-		return r.single(kvOp{Verb: "delete-cas", Key: key, Index: index})
-	case r.query.Has("recurse"):
-		err = r.deleteTree(key)
+// writeBlind tries to execute an operation in one round trip. This is possible if the key has never been locked,
+// because the write then does not depend on the old value.
+func (r *request) writeBlind(op *kvOp) (done bool, err error) {
+	e := entry{header: header{Flags: op.Flags}, value: op.Value}
+	txn, write := r.user.Client.Txn(r.ctx), clients.OpPut(op.Key, e.stored())
+	if strings.HasPrefix(op.Verb, "delete") {
+		write = clients.OpDelete(op.Key)
+	}
+	switch op.Verb {
+	case "set", "delete": // negated, because no comparison holds for a missing key
+		result, err := txn.If(clients.CompareValue(op.Key, clients.GreaterOrEqual, everLocked)).Else(write).Commit()
+		return !result.Succeeded, err
+	case "cas", "delete-cas":
+		if op.Index > 0 {
+			txn.If(clients.CompareValue(op.Key, clients.Less, everLocked))
+		}
+		result, err := txn.If(clients.CompareVersion(op.Key, clients.Equal, op.Index)).Then(write).Commit()
+		return result.Succeeded, err
 	default:
-		_, err = r.user.Client.Txn(r.ctx).Then(deleteOps(key)...).Commit()
+		return false, nil
 	}
-	if err != nil {
-		return err
-	}
-	return r.reply(true)
 }
 
 // deleteTree deletes all keys with a prefix. A large tree takes several commands.
@@ -176,5 +177,5 @@ func (r *request) deleteTree(prefix string) error {
 			span.From = strings.TrimSuffix(span.From, delayMarker)
 		}
 	}
-	return nil
+	return r.reply(true)
 }

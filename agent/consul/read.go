@@ -16,7 +16,7 @@ const (
 	waitDefault = 5 * time.Minute
 	waitMax     = 10 * time.Minute
 
-	largeReads   = 4        // at a time; each one needs a snapshot
+	largeReads   = 4        // of one user at a time; each one needs a snapshot
 	largeBytes   = 64 << 20 // of one
 	pairOverhead = 256      // counted towards these bytes for each key
 	indexesMax   = 1 << 16
@@ -101,11 +101,8 @@ func (r *request) readRange(
 		r.setAge(page.Age)
 		return page.Pairs, err
 	}
-	select {
-	case r.large <- struct{}{}:
-		r.holdsLarge = true
-	case <-r.ctx.Done():
-		return nil, r.ctx.Err()
+	if err := r.acquireLarge(); err != nil {
+		return nil, err
 	}
 	detached := context.WithoutCancel(r.ctx) // a cluster has few snapshots, so we must not leak one
 	snapshot, err := client.CreateSnapshot(detached, time.Minute)
@@ -129,11 +126,25 @@ func (r *request) readRange(
 
 func sizeOf(p clients.Pair) int { return len(p.Key) + len(p.Value) + pairOverhead }
 
+func (r *request) acquireLarge() error {
+	value, _ := r.large.LoadOrStore(r.user, make(chan struct{}, largeReads))
+	semaphore := value.(chan struct{})
+	ctx, cancel := context.WithTimeout(r.ctx, retryTime)
+	defer cancel()
+	select {
+	case semaphore <- struct{}{}:
+		r.held = semaphore
+		return nil
+	case <-ctx.Done():
+		return errorf(http.StatusTooManyRequests, "Too many reads of large trees: try again later, or use a longer prefix")
+	}
+}
+
 // releaseLarge must be called when the result of readRange is no longer needed.
 func (r *request) releaseLarge() {
-	if r.holdsLarge {
-		r.holdsLarge = false
-		<-r.large
+	if r.held != nil {
+		<-r.held
+		r.held = nil
 	}
 }
 

@@ -2,6 +2,7 @@ package consul
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -101,9 +102,9 @@ func storedSessionOf(value []byte, version uint64) *storedSession {
 }
 
 // findSession returns nil if the session does not exist.
-func (r *request) findSession(id clients.LeaseID) (*storedSession, error) {
-	result, err := r.user.Client.Get(r.ctx, r.sessionKey(id))
-	return storedSessionOf(result.Value, result.Version), r.explainRights(err)
+func (r *request) findSession(client *clients.Client, id clients.LeaseID) (*storedSession, error) {
+	result, err := client.Get(r.ctx, r.sessionKey(id))
+	return storedSessionOf(result.Value, result.Version), err
 }
 
 // parseSession decodes the request for a new session.
@@ -137,12 +138,12 @@ func (r *request) parseSession() (s session, ttl time.Duration, err error) {
 	return s, ttl, err
 }
 
-func (r *request) createSession(string) (err error) {
+func (r *request) createSession(client *clients.Client, _ string) (err error) {
 	wanted, ttl, err := r.parseSession()
 	if err != nil {
 		return err
 	}
-	s, client, delay := storedSession{session: wanted}, r.user.Client, time.Duration(wanted.LockDelay)
+	s, delay := storedSession{session: wanted}, time.Duration(wanted.LockDelay)
 	life := cmp.Or(max(ttl, min(2*ttl, clients.LeaseTTLMax-delay)), agentTTL) // Consul also doubles the TTL
 	var leases []*clients.Lease
 	defer func() {
@@ -175,16 +176,28 @@ func (r *request) createSession(string) (err error) {
 		return err
 	}
 	if _, err := client.Put(r.ctx, r.sessionKey(lease.ID()), value, clients.WithLease(lease.ID())); err != nil {
-		return r.explainRights(err)
+		return err
 	}
 	return r.reply(struct{ ID string }{s.ID})
 }
 
-func (r *request) renewSession(text string) error {
+// withSpare runs a change of a session with the user's spare client, so that a flood of other requests cannot cost a
+// lock.
+func withSpare(serve func(*request, *clients.Client, string) error) func(*request, string) error {
+	return func(r *request, id string) error {
+		err := serve(r, r.user.Spare, id)
+		if errors.Is(err, clients.ErrOutcomeUnknown) {
+			return errorf(http.StatusInternalServerError, "The request may or may not take effect, please repeat it: %v", err)
+		}
+		return r.explainRights(err)
+	}
+}
+
+func (r *request) renewSession(client *clients.Client, text string) error {
 	id := parseSessionID(text)
-	s, err := r.findSession(id)
+	s, err := r.findSession(client, id)
 	if s != nil {
-		_, err = r.user.Client.KeepAliveOnce(r.ctx, id)
+		_, err = client.KeepAliveOnce(r.ctx, id)
 	}
 	switch {
 	case s == nil && err == nil, errors.Is(err, clients.ErrLeaseGone):
@@ -192,37 +205,35 @@ func (r *request) renewSession(text string) error {
 	case err != nil:
 		return err
 	case !s.DelayLease.IsZero():
-		if _, err := r.user.Client.KeepAliveOnce(r.ctx, s.DelayLease); err != nil && !errors.Is(err, clients.ErrLeaseGone) {
+		if _, err := client.KeepAliveOnce(r.ctx, s.DelayLease); err != nil && !errors.Is(err, clients.ErrLeaseGone) {
 			return err
 		}
 	}
 	return r.reply([]session{s.session})
 }
 
-func (r *request) destroySession(text string) error {
+func (r *request) destroySession(client *clients.Client, text string) error {
 	id := parseSessionID(text)
-	s, err := r.findSession(id)
+	if id.IsZero() {
+		return errorf(http.StatusBadRequest, "Missing session: %q is not an ID", text)
+	}
+	r.ctx = context.WithoutCancel(r.ctx) // the program may exit without waiting for the response
+	s, err := r.findSession(client, id)
+	if s != nil {
+		err = client.RevokeLease(r.ctx, id)
+	}
 	if err != nil {
 		return err
 	}
-	if s != nil {
-		// The session ends last, so that the program can repeat this request after an error.
-		if err := r.startDelay(id, s); err != nil && !errors.Is(err, clients.ErrLeaseGone) {
-			return err
-		}
-		if err := r.user.Client.RevokeLease(r.ctx, id); err != nil {
-			return err
-		}
+	if s != nil && !s.DelayLease.IsZero() {
+		_ = r.startDelay(client, id, s) // otherwise the delay lasts as long as if the session had expired
 	}
 	return r.reply(true)
 }
 
 // startDelay lets the delay markers of a session expire one lock delay from now.
-func (r *request) startDelay(id clients.LeaseID, s *storedSession) error {
-	if s.DelayLease.IsZero() {
-		return nil
-	}
-	client, ttl := r.user.Client, clients.WithTTL(time.Duration(s.LockDelay))
+func (r *request) startDelay(client *clients.Client, id clients.LeaseID, s *storedSession) error {
+	ttl := clients.WithTTL(time.Duration(s.LockDelay))
 	info, err := client.LeaseInfo(r.ctx, s.DelayLease)
 	if err != nil {
 		return err

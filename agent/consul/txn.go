@@ -95,7 +95,8 @@ type transaction struct {
 	used    map[string]bool           // the keys of read that the outcome depends on
 	counts  []clients.Compare         // the sizes of the trees to delete
 	drafts  map[string]*draft
-	cleared []string // prefixes that have been deleted
+	cleared []string                 // prefixes that have been deleted
+	leases  map[clients.LeaseID]bool // that get more keys
 	writes  []clients.Op
 	outputs []output
 
@@ -108,15 +109,25 @@ type output func([]clients.Result) []entry
 
 // transact executes operations atomically.
 func (r *request) transact(ops []kvOp) (*transaction, error) {
+	pruned := false
 	for first := time.Now(); time.Since(first) < retryTime; {
 		t := &transaction{
 			request: r, read: map[string]clients.Result{}, used: map[string]bool{}, drafts: map[string]*draft{},
+			leases: map[clients.LeaseID]bool{},
 		}
 		began := time.Now()
 		if err := t.prepare(ops); err != nil {
 			return nil, err
 		}
-		if done, err := t.commit(); done || err != nil {
+		switch done, err := t.commit(); {
+		case errors.Is(err, clients.ErrLimit) && pruned:
+			return nil, errorf(http.StatusRequestEntityTooLarge, "Session holds too many keys: release some, or use another")
+		case errors.Is(err, clients.ErrLimit): // released keys count until the lease is inspected
+			pruned = true
+			for id := range t.leases {
+				_, _ = r.user.Client.LeaseInfo(r.ctx, id) // the next attempt reports any problem
+			}
+		case done || err != nil:
 			return t, err
 		}
 		select {
@@ -220,11 +231,8 @@ func (t *transaction) commit() (done bool, err error) {
 		}
 	}
 	for _, result := range committed.Results {
-		switch {
-		case result.Page.More():
+		if result.Page.More() {
 			return false, errors.New("the transaction was applied, but a tree had grown too large to read or delete all of it")
-		case !result.Succeeded && !result.LeaseGone: // only a DelayLease can be gone
-			return false, errors.New("the writes were applied, but a key was not locked: the session holds too many keys")
 		}
 	}
 	for _, output := range t.outputs {

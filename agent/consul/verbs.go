@@ -59,15 +59,11 @@ func (t *transaction) apply(op *kvOp) error {
 			return err
 		}
 	case "unlock":
-		d.Holder, d.Ephemeral = clients.LeaseID{}, false
-		t.writes = append(t.writes, clients.OpDelete(op.Key+lockMarker), clients.OpDelete(op.Key+delayMarker))
+		t.unlock(d)
 		t.put(d, op)
 	case "delete", "delete-cas":
-		if d.Holder.IsZero() {
-			t.writes = append(t.writes, clients.OpDelete(op.Key))
-		} else {
-			t.writes = append(t.writes, deleteOps(op.Key)...)
-		}
+		t.unlock(d)
+		t.writes = append(t.writes, clients.OpDelete(op.Key))
 		d.entry = entry{key: op.Key}
 		return nil
 	case "check-not-exists":
@@ -135,14 +131,24 @@ func (t *transaction) lock(d *draft, op *kvOp) error {
 		return fmt.Errorf("failed to lock key %q due to lock delay", d.key)
 	}
 	d.LockIndex++
+	t.leases[id] = true
 	if d.Holder, d.Ephemeral = id, s.Behavior == "delete"; !d.Ephemeral {
 		t.writes = append(t.writes, clients.OpPut(d.key+lockMarker, id[:], clients.WithLease(id)))
 	}
 	if !s.DelayLease.IsZero() {
+		t.leases[s.DelayLease] = true
 		t.writes = append(t.writes, clients.OpPut(d.key+delayMarker, id[:], clients.WithLease(s.DelayLease)))
 	}
 	t.put(d, op)
 	return nil
+}
+
+// unlock removes the holder of a key and its markers. If the holder has already ended, its lock delay continues.
+func (t *transaction) unlock(d *draft) {
+	if !d.Holder.IsZero() {
+		d.Holder, d.Ephemeral = clients.LeaseID{}, false
+		t.writes = append(t.writes, clients.OpDelete(d.key+lockMarker), clients.OpDelete(d.key+delayMarker))
+	}
 }
 
 // delayed reports whether a key was in its lock delay before this transaction: it had a delay marker, but the session
