@@ -213,3 +213,14 @@ func TestResultsForOtherOperations(t *testing.T) {
 		}
 	})
 }
+
+func TestOmittedValueDoesNotHideAFailedPut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := keyValue(t)
+		must(c.Put(t.Context(), "k", make([]byte, wire.ValueMax)))
+		txn := must(c.Txn(t.Context()).Then(clients.OpGet("k"), clients.OpPutIfAbsent("k", nil)).Commit())
+		if put := txn.Results[1]; put.Succeeded || !put.Omitted {
+			t.Errorf("put-if-absent of an existing key: %+v", put)
+		}
+	})
+}

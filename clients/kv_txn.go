@@ -194,6 +194,9 @@ func (t *Txn) Commit() (TxnResult, error) {
 	}
 	for i := range result.Results {
 		txn.Results[i] = publicResult(&result.Results[i], reply)
+		if txn.Results[i].Omitted && branch[i].Kind == wire.OpCompareAndSet {
+			txn.Results[i].Succeeded = false // it only has a value to omit if its condition was false
+		}
 	}
 	return txn, nil
 }

@@ -149,9 +149,6 @@ func (p *plan) complete(ctx context.Context, client *clients.Client, results []c
 	var reads sync.WaitGroup
 	for i, o := range p.ops {
 		r := &results[i]
-		if r.Omitted && o.kind == opPutIfAbsent {
-			r.Succeeded = false // it only returns a value if the key exists
-		}
 		switch {
 		case !r.Omitted:
 		case o.kind == opIncrement, o.kind == opGet && o.fetch:
