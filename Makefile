@@ -33,9 +33,9 @@ golden: ## update golden files, test scripts and docs/configuration.md; review t
 	UPDATE_GOLDEN=1 $(GO) test -count=1 -skip 'TestRandomSchedules|TestExplore' $$(grep -rl UPDATE_GOLDEN --include='*_test.go' . | xargs -n1 dirname | sort -u)
 
 # The flags follow -args, because go test also has a -trace flag.
-sim: ## simulate clusters: SEED= runs one seed with its trace, RUNS= that many seeds
+sim: ## simulate clusters: SEED= runs one seed with its trace, RUNS= that many seeds, CONTENDED=1 uses shared keys
 	$(GO) test -count=1 -timeout 0 -v -run 'TestSeeds$$' ./verification/sim -args \
-		$(if $(SEED),-seed=$(SEED) -trace) $(if $(RUNS)$(SEED),-runs=$(or $(RUNS),1))
+		$(if $(CONTENDED),-contended) $(if $(SEED),-seed=$(SEED) -trace) $(if $(RUNS)$(SEED),-runs=$(or $(RUNS),1))
 
 baselines: ## simulate clusters with the other protocols: SEED= or RUNS= for each protocol
 	$(GO) test -count=1 -timeout 0 -v -run 'TestBaselines$$' ./verification/sim -args \
@@ -125,7 +125,7 @@ once: ## check that increments take effect once while replicas are killed: LENGT
 
 counting: ## check the same on simulated clusters, with many faults: INCREMENTS=
 	$(GO) test -count=1 -timeout 0 -v -run TestCounting ./verification/sim -args \
-		-increments=$(or $(INCREMENTS),2000000) $(if $(SEED),-seed=$(SEED))
+		$(if $(CONTENDED),-contended) -increments=$(or $(INCREMENTS),2000000) $(if $(SEED),-seed=$(SEED))
 
 watching: ## check that watches miss no change on simulated clusters, with many faults: RECONNECTS=
 	$(GO) test -count=1 -timeout 0 -v -run TestWatching ./verification/sim -args \

@@ -24,7 +24,7 @@ const heldMax = 400
 
 func (g *stage) hold(e epaxos.Envelope) {
 	switch e.Message.(type) {
-	case epaxos.Gossip, epaxos.Fetch, epaxos.TryRecover:
+	case epaxos.Gossip, epaxos.Probe, epaxos.Fetch, epaxos.TryRecover:
 		return
 	}
 	if len(g.held) >= heldMax {

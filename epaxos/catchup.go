@@ -80,7 +80,7 @@ func (r *Replica) gossip() {
 	r.gossipedAt = r.now
 	r.gossiped = Gossip{
 		Epoch: r.members.Epoch, Executed: r.executed.Clone(), Tops: r.tops.Clone(), Stable: r.stable.Clone(),
-		Trips: slices.Clone(r.homes.trips[r.column]),
+		Trips: slices.Clone(r.homes.trips[r.column]), Stall: r.peers[r.column].stall,
 	}
 	r.broadcast(0, r.gossiped)
 }
@@ -107,6 +107,7 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
 	copy(r.homes.trips[from], m.Trips)
+	p.stall = m.Stall
 	copy(p.tops, m.Tops)
 	r.learnSlots(m.Tops)
 	r.raiseWatermarks()

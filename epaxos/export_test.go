@@ -271,6 +271,7 @@ var IgnoredFields = map[string]string{
 	"Replica.timing": asConfigured,
 	"Replica.index":  asDerived, "Replica.decided": asDerived, "Replica.impatient": asDerived, "instance.column": asDerived,
 	"Replica.rand": "only jitter of delays reads it", "Replica.stats": asReported,
+	"Replica.tickedAt": asTime, "Replica.probedTops": asTime, "Replica.stalls": asTime,
 	"Replica.now": asTime, "Replica.watch": asTime, "Replica.gossipedAt": asTime,
 	"Replica.turn": asTurn, "Replica.ready": asTurn, "Replica.spare": asTurn, "Replica.scratch": asTurn,
 	"Replica.asks": asTurn, "Replica.nominate": asTurn, "Replica.restored": asTurn,
@@ -293,3 +294,6 @@ var IgnoredFields = map[string]string{
 	"admission.limits": asConfigured, "admission.inFlightBytes": asAdmission, "admission.keys": asAdmission,
 	"admission.queue": asAdmission, "admission.batch": asTurn, "admission.byProposal": asAdmission,
 }
+
+// Isolated reports whether this replica suspects so many voters that the rest are not a quorum.
+func (r *Replica) Isolated() bool { return r.outstanding(0) < r.members.SlowQuorum() }

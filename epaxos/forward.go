@@ -76,7 +76,7 @@ func (r *Replica) homeOf(request *Request, f Footprint) int {
 		if !a.leads() {
 			continue
 		}
-		switch of := r.homes.of(r.now, a.Key, r.alive); {
+		switch of := r.homes.of(r.now, a.Key, r.fit); {
 		case of < 0:
 		case home >= 0 && home != of:
 			return r.column
@@ -91,6 +91,11 @@ func (r *Replica) homeOf(request *Request, f Footprint) int {
 }
 
 func (r *Replica) alive(column int) bool { return column == r.column || !r.peers[column].suspected }
+
+// fit reports whether a column can be a home, or a member of its quorum.
+func (r *Replica) fit(column int) bool {
+	return r.alive(column) && r.Slowness(r.members.Voters[column]) == 0
+}
 
 // forward sends a request to its home. It returns false if a copy of the request was already forwarded.
 func (r *Replica) forward(home int, id ProposalID, command *Command) bool {

@@ -14,11 +14,24 @@ const (
 	// homeMemory determines how fast earlier commands lose their influence: after this time, one counts only 1/e.
 	homeMemory = 3 * time.Second
 	// homeConflicts and homeRivals are the limits for the recent conflicts and for the recent requests from replicas
-	// other than the busiest one. A key becomes contended above both limits, and remains so above the second one.
+	// other than the busiest one. A key becomes contended above both limits. It remains so until these requests fall
+	// below homeLeave.
 	homeConflicts = 0.5
 	homeRivals    = 1.5
-	// homeMargin ensures that the home only moves if another replica is clearly better.
-	homeMargin = 0.95
+	homeLeave     = 0.1
+	// homePrior is the number of typical requests that we add to those of a key. Most contended keys have only a few
+	// recent requests, which say little about the region of the next one. We add none if one replica has received
+	// homeLocal times as many as all others.
+	homePrior = 20
+	homeLocal = 4
+	// homeStart is the number of requests of each replica that we assume when contention begins.
+	homeStart = 100
+	// homeMargin and commonMargin ensure that the home only moves if another replica is clearly better. They favor the
+	// replica that leads most commands on the key, and the one that is best for all contended keys together.
+	homeMargin   = 0.96
+	commonMargin = 0.93
+	// homeNoise is added to all response times, so that the margins exceed the noise of round trips within a site.
+	homeNoise = 20 * time.Millisecond
 	// homeInterval is how long a choice is valid.
 	homeInterval = 100 * time.Millisecond
 	// homePatience limits the time that we wait for a home that still works, as a multiple of Timing.Resend.
@@ -29,6 +42,7 @@ const (
 // commands and share their round-trip times.
 type homes struct {
 	keys   map[string]*busyKey
+	all    *busyKey          // the sum of these keys
 	most   int               // limit for the number of keys
 	trips  [][]time.Duration // round-trip times, by column; 0 if unknown
 	quorum int               // size of a fast quorum
@@ -44,6 +58,10 @@ type busyKey struct {
 	contended bool
 	home      int // column, or -1
 	chosen    time.Duration
+}
+
+func newBusyKey(n int) *busyKey {
+	return &busyKey{requests: make([]float64, n), led: make([]float64, n), home: -1}
 }
 
 func newHomes(m Membership, most int) homes {
@@ -73,22 +91,39 @@ func (h *homes) saw(now time.Duration, f Footprint, leader int, senders []int, c
 			if !conflict || len(h.keys) >= h.most {
 				continue
 			}
-			k = &busyKey{
-				at: now, requests: make([]float64, len(h.trips)), led: make([]float64, len(h.trips)), home: -1,
+			if len(h.keys) == 0 {
+				h.assumeEqualDemand(now)
 			}
+			k = newBusyKey(len(h.trips))
 			h.keys[a.Key] = k
 		}
-		k.decay(now)
-		k.led[leader]++
+		k.count(now, leader, senders)
+		h.all.count(now, leader, senders)
 		if conflict {
 			k.conflicts++
 		}
-		if senders == nil {
-			k.requests[leader]++
-		}
-		for _, column := range senders {
-			k.requests[column]++
-		}
+		k.contended = k.contended || k.rivals() >= homeRivals && k.conflicts >= homeConflicts
+	}
+}
+
+// assumeEqualDemand should be called when contention begins. If the first few requests determined the home, it would
+// soon have to move, and each move causes conflicts. The assumption fades like real requests.
+func (h *homes) assumeEqualDemand(now time.Duration) {
+	h.all = newBusyKey(len(h.trips))
+	h.all.at = now
+	for column := range h.all.requests {
+		h.all.requests[column] = homeStart
+	}
+}
+
+func (k *busyKey) count(now time.Duration, leader int, senders []int) {
+	k.decay(now)
+	k.led[leader]++
+	if senders == nil {
+		k.requests[leader]++
+	}
+	for _, column := range senders {
+		k.requests[column]++
 	}
 }
 
@@ -114,34 +149,37 @@ func sum(values []float64) float64 {
 }
 
 // of returns the column of the home of a key, or -1 if it doesn't have one.
-func (h *homes) of(now time.Duration, key string, alive func(column int) bool) int {
+func (h *homes) of(now time.Duration, key string, fit func(column int) bool) int {
 	k := h.keys[key]
 	if k == nil {
 		return -1
 	}
-	if k.chosen > 0 && now-k.chosen < homeInterval && (k.home < 0 || alive(k.home)) {
+	if k.chosen > 0 && now-k.chosen < homeInterval && (k.home < 0 || fit(k.home)) {
 		return k.home
 	}
 	k.decay(now)
 	k.chosen, k.home = now, -1
-	k.contended = k.rivals() >= homeRivals && (k.contended || k.conflicts >= homeConflicts)
+	k.contended = k.contended && k.rivals() >= homeLeave
 	if k.contended {
-		k.home = h.choose(k, alive)
+		k.home = h.choose(k, h.choose(h.all, -1, fit), fit)
 	}
 	return k.home
 }
 
-// choose returns the column with the lowest mean response time for the recent requests. If one replica already leads
-// most commands, it is preferred, so that all replicas agree.
-func (h *homes) choose(k *busyKey, alive func(column int) bool) int {
+// choose returns the column with the lowest mean response time for the recent requests. To ensure that all replicas
+// agree, it prefers the common home, and a replica that already leads most commands.
+func (h *homes) choose(k *busyKey, common int, fit func(column int) bool) int {
 	total := sum(k.led)
 	best, least := -1, math.Inf(1)
 	for column := range h.trips {
-		time := h.responseTime(k, column)
+		time := h.responseTime(k, column, fit) + float64(homeNoise)
 		if 2*k.led[column] > total {
 			time *= homeMargin
 		}
-		if alive(column) && time < least {
+		if column == common {
+			time *= commonMargin
+		}
+		if fit(column) && time < least {
 			best, least = column, time
 		}
 	}
@@ -150,11 +188,14 @@ func (h *homes) choose(k *busyKey, alive func(column int) bool) int {
 
 // responseTime returns the mean response time of the recent requests if this column led all of them: the round trip to
 // the home, and one from there to its nearest fast quorum. It is infinite if they are not known.
-func (h *homes) responseTime(k *busyKey, home int) float64 {
-	mean, total := 0.0, sum(k.requests)
+func (h *homes) responseTime(k *busyKey, home int, fit func(column int) bool) float64 {
+	mean, total, prior := 0.0, sum(k.requests), 0.0
+	if slices.Max(k.requests) < homeLocal*(k.rivals()+1) {
+		total, prior = total+homePrior, homePrior/sum(h.all.requests)
+	}
 	trips := make([]time.Duration, 0, len(h.trips))
 	for column, requests := range k.requests {
-		if column == home {
+		if column == home || !fit(column) {
 			continue
 		}
 		trip := h.trip(column, home)
@@ -163,16 +204,14 @@ func (h *homes) responseTime(k *busyKey, home int) float64 {
 		} else if requests > 0 {
 			return math.Inf(1)
 		}
-		mean += requests / total * float64(trip)
+		mean += (requests + prior*h.all.requests[column]) / total * float64(trip)
 	}
-	if len(trips) < h.quorum-1 {
+	if len(trips) == 0 {
 		return math.Inf(1)
 	}
+	// Without a fast quorum, commands take the slow path. A home still prevents that they wait for each other.
 	slices.Sort(trips)
-	if h.quorum > 1 {
-		mean += float64(trips[h.quorum-2])
-	}
-	return mean
+	return mean + float64(trips[max(min(h.quorum-1, len(trips))-1, 0)])
 }
 
 // trip returns the round-trip time between two columns, or 0 if neither of them has measured it.
@@ -183,15 +222,6 @@ func (h *homes) trip(a, b int) time.Duration {
 	return h.trips[b][a]
 }
 
-// measured adds a measurement of a round-trip time.
-func (h *homes) measured(from, to int, took time.Duration) {
-	t := &h.trips[from][to]
-	if *t == 0 {
-		*t = took
-	}
-	*t = max(*t+(took-*t)/8, 1)
-}
-
 // sweep deletes the keys that are no longer contended.
 func (h *homes) sweep(now time.Duration) {
 	if now-h.swept < homeMemory {
@@ -200,7 +230,7 @@ func (h *homes) sweep(now time.Duration) {
 	h.swept = now
 	//lint:ordered each for itself
 	for name, k := range h.keys {
-		if k.decay(now); k.rivals() < homeRivals && k.conflicts < homeConflicts {
+		if k.decay(now); k.rivals() < homeLeave && k.conflicts < homeLeave {
 			delete(h.keys, name)
 		}
 	}

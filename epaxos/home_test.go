@@ -143,9 +143,13 @@ func TestHomeFollowsTheRequests(t *testing.T) {
 		t.Errorf("the replicas have led %v commands, but replica 4 should be the home", w.led)
 	}
 	w.run(time.Second)
+	w.checkAnswers()
+}
+
+func (w *wan) checkAnswers() {
 	for id := range epaxos.ProposalID(w.next) {
 		if n := w.answers[id+1]; n != 1 {
-			t.Errorf("request %d has %d responses", id+1, n)
+			w.t.Errorf("request %d has %d responses", id+1, n)
 		}
 	}
 }
@@ -229,5 +233,14 @@ func TestHomesAreOnlyForRequestsOfSessions(t *testing.T) {
 	w.run(time.Second)
 	if w.led[0] != 2 {
 		t.Errorf("replica 1 has led %d commands, want 2", w.led[0])
+	}
+}
+
+func TestRequestsAreForwardedOnce(t *testing.T) {
+	w := contended(t)
+	command := &epaxos.Command{Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: 1}}, Footprint: write("x")}
+	w.replicas[1].Step(w.now, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})
+	if len(w.replicas[1].Ready().Proposed) != 1 {
+		t.Error("violation of progress: replica 2 does not lead a request that was forwarded to it")
 	}
 }

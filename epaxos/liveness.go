@@ -191,11 +191,21 @@ func (r *Replica) backOff() time.Duration {
 func (r *Replica) Suspect(now time.Duration, id ReplicaID, suspected bool) {
 	r.advance(now)
 	column, votes := r.members.Column(id)
-	if !votes || column == r.column || r.peers[column].suspected == suspected {
+	if !votes || column == r.column {
 		return
 	}
+	r.peers[column].down = suspected
+	r.updateSuspicion(column)
+}
+
+// updateSuspicion suspects a peer while it is down or silent, and recovers its instances.
+func (r *Replica) updateSuspicion(column int) {
 	p := &r.peers[column]
-	p.suspected, p.suspectedSince = suspected, now
+	suspected := p.down || p.probing.silent
+	if p.suspected == suspected {
+		return
+	}
+	p.suspected, p.suspectedSince = suspected, r.now
 	if !suspected {
 		return
 	}

@@ -151,6 +151,14 @@ type Gossip struct {
 	Tops     Dependencies    // the highest known slot of each column
 	Stable   Dependencies    // S: every voter has executed all slots up to here and saved the effects
 	Trips    []time.Duration // the round-trip time to each voter; 0 if unknown
+	Stall    time.Duration   // how long the sender usually stalls (rule L12); 0 if unknown
+}
+
+// Probe checks that a voter processes messages. The receiver returns it with Reply set.
+type Probe struct {
+	Epoch Epoch
+	Sent  time.Duration // on the clock of the replica that asks
+	Reply bool
 }
 
 // Truncated reports that the sender has deleted the instance, because it was executed and saved by every voter.
@@ -192,6 +200,7 @@ func (Waiting) message()        {}
 func (Refusal) message()        {}
 func (TryRecover) message()     {}
 func (Fetch) message()          {}
+func (Probe) message()          {}
 func (Gossip) message()         {}
 func (Truncated) message()      {}
 func (ReadQuery) message()      {}

@@ -177,6 +177,10 @@ func numbers(c *epaxos.Command) string {
 func (p *player) send(messages []epaxos.Envelope) {
 	for i := 0; i < len(messages); {
 		e := messages[i]
+		if _, probe := e.Message.(epaxos.Probe); probe {
+			i++ // probes are lost, so that only the script decides who is suspected
+			continue
+		}
 		text, to := p.members.FormatMessage(e.Message), ""
 		for ; i < len(messages) && p.members.FormatMessage(messages[i].Message) == text; i++ {
 			p.must(p.at(e.From).disk.forbids(messages[i].Message))

@@ -78,9 +78,6 @@ func (r *Replica) onPreAcceptReply(from int, m PreAcceptReply) bool {
 	if in == nil || !r.validVector(m.Deps) {
 		return r.validVector(m.Deps) && r.lostOwn(m.ID)
 	}
-	if took := r.now - in.known; in.led && in.promised.IsZero() && took < r.timing.Resend {
-		r.homes.measured(r.column, from, took)
-	}
 	r.noteLost(in, from, m.Deps)
 	round := in.round
 	if round == nil || round.stage != preAccepting || round.votes.has(from) {

@@ -36,6 +36,7 @@ type Timing struct {
 	Recover      time.Duration // until we recover an instance whose leader seems to work
 	Stagger      time.Duration // additional delay before the next replica in line starts a recovery
 	Gossip       time.Duration // between two Gossip messages to the same peer
+	Silence      time.Duration // until we suspect a peer that we are waiting for, in addition to its round trip
 	FastPathWait time.Duration // the longest time that a slow quorum waits for a fast one
 	// DisputedWait limits this time if one of the replies differs. By default, we don't wait. In our measurements
 	// (docs/experiments.md), only 1 to 2 % more commands could be committed on the fast path by waiting, whereas the
@@ -58,6 +59,7 @@ func DefaultTiming() Timing {
 		Recover:      4 * time.Second,
 		Stagger:      700 * time.Millisecond,
 		Gossip:       250 * time.Millisecond,
+		Silence:      200 * time.Millisecond,
 		FastPathWait: 100 * time.Millisecond,
 	}
 }
@@ -91,6 +93,7 @@ type Replica struct {
 	admission admission
 	homes     homes
 	forwards  forwards
+	stalls    stalls
 
 	forgotten  InstanceID // an instance that a peer knows and this replica should know; see Forgotten
 	accusers   columns    // peers that have deleted an instance which this replica has not executed
@@ -105,12 +108,17 @@ type Replica struct {
 	nominate   [][]InstanceID             // IDs for the next TryRecover, by column
 	gossiped   Gossip                     // the last one sent
 	gossipedAt time.Duration
+	probedTops Dependencies // tops at the last tick
+	tickedAt   time.Duration
 	stats      Stats
 }
 
 // peer contains the state of another voter, as far as it has been reported to this replica.
 type peer struct {
-	suspected      bool
+	probing        probing
+	stall          time.Duration // how long it usually stalls; 0 if unknown
+	down           bool          // according to Suspect
+	suspected      bool          // it is down or silent
 	suspectedSince time.Duration
 	executed       Dependencies // its highest reported E
 	stable         Dependencies // its highest reported S
@@ -155,7 +163,7 @@ func New(config Config) (*Replica, error) {
 		return nil, fmt.Errorf("limits %+v: an instance holds at most %d requests", l, gatherMax)
 	}
 	t := config.Timing
-	if min(t.Resend, t.Fetch, t.Recover, t.Stagger, t.Gossip, t.FastPathWait) <= 0 {
+	if min(t.Resend, t.Fetch, t.Recover, t.Stagger, t.Gossip, t.Silence, t.FastPathWait) <= 0 {
 		return nil, fmt.Errorf("timing %+v: all must be positive", t)
 	}
 	if t.DisputedWait < 0 {
@@ -167,7 +175,7 @@ func New(config Config) (*Replica, error) {
 		timing: config.Timing, turn: 1, nextSlot: 1,
 		instances: newTable(n), waiters: map[InstanceID][]*instance{},
 		tops: make(Dependencies, n), decided: make(Dependencies, n), executed: make(Dependencies, n),
-		passed: make(Dependencies, n), scratch: make(Dependencies, n),
+		passed: make(Dependencies, n), scratch: make(Dependencies, n), probedTops: make(Dependencies, n),
 		peers: make([]peer, n), asks: make([][]InstanceID, n), nominate: make([][]InstanceID, n),
 		admission: newAdmission(config.Limits), watermarks: newWatermarks(n),
 		homes: newHomes(config.Membership, config.Limits.Homes), forwards: newForwards(n),
@@ -240,6 +248,7 @@ func (r *Replica) Step(now time.Duration, e Envelope) {
 		r.stats.Malformed++
 		return
 	}
+	r.heardFrom(from)
 	if r.isForgotten(InstanceOf(e.Message)) {
 		r.refuseForgotten(from, e.Message)
 		return
@@ -284,6 +293,8 @@ func (r *Replica) dispatch(from int, message Message) bool {
 		return r.onGossip(from, m)
 	case Truncated:
 		return r.onTruncated(from, m)
+	case Probe:
+		return r.onProbe(from, m)
 	case Forward:
 		return r.onForward(from, m)
 	case ReadQuery:
@@ -298,6 +309,7 @@ func (r *Replica) dispatch(from int, message Message) bool {
 // Tick should be called regularly, so that the replica can send requests again, and fetch or recover instances.
 func (r *Replica) Tick(now time.Duration) {
 	r.advance(now)
+	r.probePeers()
 	r.settleImpatient()
 	r.recoverLost()
 	r.lookAtWatched()

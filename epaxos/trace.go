@@ -62,6 +62,8 @@ func (m Membership) FormatMessage(message Message) string {
 			m.FormatDeps(v.Executed), m.FormatDeps(v.Tops), m.FormatDeps(v.Stable))
 	case Truncated:
 		return fmt.Sprintf("Truncated %v", v.ID)
+	case Probe:
+		return fmt.Sprintf("Probe %v reply=%t", v.Sent, v.Reply)
 	case Forward:
 		return fmt.Sprintf("Forward %v", v.Command)
 	case ReadQuery:

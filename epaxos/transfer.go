@@ -55,6 +55,8 @@ func EpochOf(message Message) Epoch {
 		return m.Epoch
 	case Truncated:
 		return m.ID.Epoch
+	case Probe:
+		return m.Epoch
 	case Forward:
 		return m.Epoch
 	case ReadQuery:

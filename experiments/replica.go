@@ -157,11 +157,12 @@ func (e *egalitarian) ready() turn {
 		m := &e.pending.Messages[i]
 		to, _ := e.members.Column(m.To)
 		_, gossip := m.Message.(epaxos.Gossip)
+		_, probe := m.Message.(epaxos.Probe)
 		asked, asks := m.Message.(epaxos.PreAccept)
 		early := asks && asked.ID.Slot == e.pending.Early
 		e.scratch = wire.AppendMessage(e.scratch[:0], m.Message)
 		out.messages = append(out.messages, envelope{
-			to: to, message: m.Message, bytes: len(e.scratch), early: early, background: gossip,
+			to: to, message: m.Message, bytes: len(e.scratch), early: early, background: gossip || probe,
 		})
 	}
 	if e.pending.MustSync || e.now-e.saved >= writeBack {

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"time"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -64,3 +66,20 @@ func (n *Node) Status() Status {
 
 // State returns the applied state, including writes that have not been saved yet.
 func (n *Node) State() *execution.State { return n.state }
+
+// Stalled should be called after each sync. See epaxos.Replica.Stalled.
+func (n *Node) Stalled(now, d time.Duration) {
+	n.advance(now)
+	if n.core != nil {
+		n.epaxos.Stalled(n.now, d)
+	}
+}
+
+// Slowness estimates how much longer a write takes at a voter that is much slower than the others. It is 0 for all
+// other replicas.
+func (n *Node) Slowness(id epaxos.ReplicaID) time.Duration {
+	if n.core == nil {
+		return 0
+	}
+	return n.epaxos.Slowness(id)
+}

@@ -91,6 +91,7 @@ func fromSettings(s config.Config) Config {
 	limits.Homes = s.Limits.Homes
 	core := epaxos.DefaultTiming()
 	core.Resend, core.Stagger = s.Timing.Resend, s.Timing.RecoverStagger
+	core.Silence = max(core.Silence, s.Timing.Suspect/5)
 	c := Config{
 		Cluster: s.Cluster, Replica: s.Replica, Incarnation: s.Incarnation, Dir: s.Dir, Listen: s.Listen,
 		FormatMax: uint32(s.FormatMax),

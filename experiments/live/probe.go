@@ -94,7 +94,8 @@ func (c *probedCore) Ready() epaxos.Ready {
 
 // sent counts a message, unless it would also be sent if there were no work.
 func (p *probe) sent(e *epaxos.Envelope) {
-	if _, gossip := e.Message.(epaxos.Gossip); gossip || paxos.Background(e.Message) {
+	_, probe := e.Message.(epaxos.Probe)
+	if _, gossip := e.Message.(epaxos.Gossip); gossip || probe || paxos.Background(e.Message) {
 		return
 	}
 	if to, votes := p.members.Column(e.To); votes {

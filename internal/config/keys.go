@@ -119,7 +119,8 @@ var keys = []Key{
 	{Name: "timing.heartbeat", kind: kindDuration, Default: "300ms",
 		Help: "interval between heartbeats"},
 	{Name: "timing.suspect", kind: kindDuration, Default: "1s",
-		Help: "time without a heartbeat after which a peer counts as down; longer than pauses of processes and disks"},
+		Help: "time without a heartbeat after which a peer counts as down; a fifth of it, but at least 200ms, " +
+			"if writes are waiting for the peer"},
 	{Name: "timing.resend", kind: kindDuration, Default: "700ms",
 		Help: "time after which unanswered messages are sent again; longer than the longest round trip"},
 	{Name: "timing.recover_stagger", kind: kindDuration, Default: "700ms",

@@ -12,12 +12,13 @@ func (d *decoder) fetch() epaxos.Message {
 }
 
 func (e *encoder) gossip(m *epaxos.Gossip) {
-	e.message(TypeGossip, 5)
+	e.message(TypeGossip, 6)
 	e.uint(uint64(m.Epoch))
 	e.dependencies(m.Executed)
 	e.dependencies(m.Tops)
 	e.dependencies(m.Stable)
 	e.trips(m.Trips)
+	e.delay(m.Stall)
 }
 
 func (d *decoder) gossip() epaxos.Message {
@@ -27,6 +28,7 @@ func (d *decoder) gossip() epaxos.Message {
 		Tops:     d.dependencies("tops"),
 		Stable:   d.dependencies("stable"),
 		Trips:    d.trips("trips"),
+		Stall:    d.delay("stall"),
 	}
 }
 

@@ -47,7 +47,7 @@ func (e *encoder) trips(trips []time.Duration) {
 	}
 	e.array(len(trips))
 	for _, t := range trips {
-		e.uint(uint64(t.Microseconds()))
+		e.delay(t)
 	}
 }
 
@@ -57,7 +57,7 @@ func (d *decoder) trips(field string) []time.Duration {
 	}
 	var trips []time.Duration
 	for range d.array(field, 1, epaxos.VotersMax) {
-		trips = append(trips, time.Duration(d.uint(field, 0, uint64(time.Hour/time.Microsecond)))*time.Microsecond)
+		trips = append(trips, d.delay(field))
 	}
 	return trips
 }

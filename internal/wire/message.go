@@ -35,6 +35,7 @@ const (
 	TypeReadQuery
 	TypeReadReply
 	TypeForward
+	TypeProbe
 )
 
 // Messages between a client and a replica.
@@ -94,6 +95,8 @@ func (e *encoder) protocol(m epaxos.Message) {
 		e.readQuery(&m)
 	case epaxos.ReadReply:
 		e.readReply(&m)
+	case epaxos.Probe:
+		e.probe(&m)
 	case epaxos.Forward:
 		e.forward(&m)
 	default:
@@ -143,7 +146,7 @@ var protocol = [...]struct {
 	TypeRefusal:        {"Refusal", 2, (*decoder).refusal},
 	TypeTryRecover:     {"TryRecover", 1, (*decoder).tryRecover},
 	TypeFetch:          {"Fetch", 1, (*decoder).fetch},
-	TypeGossip:         {"Gossip", 5, (*decoder).gossip},
+	TypeGossip:         {"Gossip", 6, (*decoder).gossip},
 	TypeTruncated:      {"Truncated", 1, (*decoder).truncated},
 	TypeEnded:          {"Ended", 2, (*decoder).ended},
 	TypeStateRequest:   {"StateRequest", 5, (*decoder).stateRequest},
@@ -151,4 +154,5 @@ var protocol = [...]struct {
 	TypeReadQuery:      {"ReadQuery", 3, (*decoder).readQuery},
 	TypeReadReply:      {"ReadReply", 3, (*decoder).readReply},
 	TypeForward:        {"Forward", 2, (*decoder).forward},
+	TypeProbe:          {"Probe", 3, (*decoder).probe},
 }

@@ -41,6 +41,7 @@ func TestCounting(t *testing.T) {
 // prolong runs clusters until enough returns true, and prints a summary every minute.
 func prolong(t *testing.T, total *sim.Report, options sim.Options, enough func() bool, summary func() string) {
 	options.Replicas, options.Commands, options.Keep, options.Epochs = *replicas, *commands, kept(t), epochsOf(*epochs)
+	options.Contended = *contended
 	printed := time.Now()
 	for options.Seed = *seed; !enough(); options.Seed++ {
 		report, err := sim.Run(options)

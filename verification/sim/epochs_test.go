@@ -297,7 +297,8 @@ func TestRemovedTellsTheEnd(t *testing.T) {
 func TestReadMeetsTheEnd(t *testing.T) {
 	s := newMembershipScenario(t, 3)
 	end := s.members.ID(0, 1)
-	s.drops = anyOf(messageFilter{id: end, kind: typeCommit}, messageFilter{kind: typeEnded})
+	s.drops = anyOf(messageFilter{id: end, kind: typeCommit}, messageFilter{id: end, kind: typeRecover},
+		messageFilter{kind: typeEnded})
 	s.reconfigure(t, 0, func(m *wire.Members) {
 		without(2)(m)
 		s.addMachine(m, &m.Voters)

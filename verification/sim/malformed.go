@@ -96,6 +96,8 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 				Trips: make([]time.Duration, g.members.N()+1),
 			},
 		}
+	case epaxos.Probe:
+		return []epaxos.Message{epaxos.Probe{Epoch: m.Epoch + 2}}
 	case epaxos.Forward:
 		next, unnamed := m, *m.Command
 		next.Epoch += 2

@@ -99,6 +99,9 @@ func (o *Options) draw() setup {
 	if o.Counting {
 		replicas, commands, faults = 5, countingRequests, countingFaults
 	}
+	if o.Contended {
+		replicas = max(replicas, 3)
+	}
 	if o.Replicas == 0 {
 		o.Replicas = replicas
 	}
@@ -118,7 +121,7 @@ func (o *Options) draw() setup {
 	}
 	s.drawTiming(r)
 	s.drawLimits(r)
-	if o.Seed%2 == 0 { // we also need the conflicts that homes avoid
+	if o.Seed%2 == 0 && !o.Contended { // we also need the conflicts that homes avoid
 		s.limits.Homes = 0
 	}
 	s.drawCompaction(o, stream(o.Seed, streamCompaction, 0))
@@ -134,10 +137,18 @@ func (o *Options) draw() setup {
 	s.reads = []float64{0.1, 0.3, 0.8}[stream(o.Seed, streamReads, 0).IntN(3)]
 	s.staleReads = true
 	s.sessions = []float64{0, 0.4, 0.8}[stream(o.Seed, streamSessions, 0).IntN(3)]
+	s.drawClients(o, r)
+	return s
+}
+
+func (s *setup) drawClients(o *Options, r *rand.Rand) {
 	s.clients = 2 + r.IntN(8)
 	s.sharedKeys = []float64{0, 0.1, 0.5, 0.5, 1}[r.IntN(5)]
 	if s.profile == recovery {
 		s.sharedKeys = max(s.sharedKeys, 0.5)
+	}
+	if o.Contended {
+		s.clients, s.sharedKeys, s.sessions = max(s.clients, 6), 1, 0.9
 	}
 	if o.Counting {
 		s.clients, s.sessions = countingClients, 1
@@ -146,7 +157,6 @@ func (o *Options) draw() setup {
 	// Requests should be sent during the whole time of the faults. Since the faults delay them, about half of them would
 	// be too late if we did nothing else.
 	s.think = o.Faults * time.Duration(s.clients) / time.Duration(o.Commands)
-	return s
 }
 
 // drawMembers draws any valid f and e, since smaller values have quorums and recovery rules of their own.
@@ -188,6 +198,7 @@ func (s *setup) drawTiming(r *rand.Rand) {
 		s.timing.Stagger = between(r, trip/2, trip+200*time.Millisecond)
 		s.suspectAfter = between(r, trip+100*time.Millisecond, trip+600*time.Millisecond)
 	}
+	s.timing.Silence = s.suspectAfter / 4
 	if s.timing.FastPathWait%2 == 0 {
 		s.timing.DisputedWait = s.timing.FastPathWait // a valid setting that we do not ship
 	}

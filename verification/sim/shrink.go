@@ -129,6 +129,9 @@ func (o Options) Replay() string {
 	if o.Commands > 0 {
 		command += fmt.Sprintf(" -commands=%d", o.Commands)
 	}
+	if o.Contended {
+		command += " -contended"
+	}
 	switch o.Epochs {
 	case EpochsMany:
 		command += " -epochs=many"

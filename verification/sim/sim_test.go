@@ -19,14 +19,15 @@ import (
 )
 
 var (
-	runs     = flag.Int("runs", 0, "simulations to run; 0 is 100, or 40 with -short")
-	seed     = flag.Uint64("seed", 1, "the first seed")
-	jobs     = flag.Int("jobs", 0, "simulations at a time; 0 is one for each processor")
-	all      = flag.Bool("trace", false, "with one run: print its whole trace")
-	replicas = flag.Int("replicas", 0, "voters; 0 draws them from the seed")
-	commands = flag.Int("commands", 0, "requests to answer; 0 draws them from the seed")
-	epochs   = flag.String("epochs", "", "whether the membership changes: many or one; drawn from the seed by default")
-	keep     = flag.String("keep", "", "indices of the faults of the plan to keep, as 3,7 or none; all by default")
+	runs      = flag.Int("runs", 0, "simulations to run; 0 is 100, or 40 with -short")
+	seed      = flag.Uint64("seed", 1, "the first seed")
+	jobs      = flag.Int("jobs", 0, "simulations at a time; 0 is one for each processor")
+	all       = flag.Bool("trace", false, "with one run: print its whole trace")
+	replicas  = flag.Int("replicas", 0, "voters; 0 draws them from the seed")
+	commands  = flag.Int("commands", 0, "requests to answer; 0 draws them from the seed")
+	epochs    = flag.String("epochs", "", "whether the membership changes: many or one; drawn from the seed by default")
+	contended = flag.Bool("contended", false, "use only shared keys, so that many requests are forwarded to a home")
+	keep      = flag.String("keep", "", "indices of the faults of the plan to keep, as 3,7 or none; all by default")
 )
 
 //go:embed testdata/seeds.txt
@@ -80,6 +81,7 @@ func TestSeeds(t *testing.T) {
 func one(t *testing.T) {
 	options := sim.Options{
 		Seed: *seed, Replicas: *replicas, Commands: *commands, Keep: kept(t), Epochs: epochsOf(*epochs), Log: *all,
+		Contended: *contended,
 	}
 	report, err := sim.Run(options)
 	if err != nil {
@@ -178,7 +180,7 @@ func (s *soak) work() {
 			s.mu.Unlock()
 			return
 		}
-		options := sim.Options{Seed: s.first + uint64(s.next), Epochs: epochsOf(*epochs)}
+		options := sim.Options{Seed: s.first + uint64(s.next), Epochs: epochsOf(*epochs), Contended: *contended}
 		s.next++
 		s.mu.Unlock()
 		report, err := sim.Run(options)

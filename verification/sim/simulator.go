@@ -10,15 +10,16 @@ import (
 
 // Options select a run. Fields that are zero are drawn from Seed.
 type Options struct {
-	Seed     uint64
-	Replicas int           // number of voters
-	Commands int           // number of requests
-	Faults   time.Duration // how long faults may happen, in simulated time
-	Keep     []int         // indices of the faults to keep; nil keeps all
-	Epochs   Epochs
-	Watching bool // many watchers that often change their replica
-	Counting bool // clients in five regions that only increment counters
-	Log      bool // record a trace; this does not change the run
+	Seed      uint64
+	Replicas  int           // number of voters
+	Commands  int           // number of requests
+	Faults    time.Duration // how long faults may happen, in simulated time
+	Keep      []int         // indices of the faults to keep; nil keeps all
+	Epochs    Epochs
+	Watching  bool // many watchers that often change their replica
+	Counting  bool // clients in five regions that only increment counters
+	Contended bool // only shared keys, with homes, and most clients have a session
+	Log       bool // record a trace; this does not change the run
 
 	protocol *protocol                                 // replaces EPaxos*; may be nil
 	inject   func(*Report) string                      // called after each fault; may return a planted violation

@@ -72,6 +72,9 @@ func (sim *simulator) runTurn(i int) {
 		sim.delayTurn(i, messages)
 		return
 	}
+	if h.disk.saves > saves {
+		h.node.Stalled(sim.localTime(i), 0)
+	}
 	sim.finishTurn(i, messages)
 }
 
@@ -96,11 +99,13 @@ func (sim *simulator) delayTurn(i int, messages []epaxos.Envelope) {
 	sim.triggered(h.slowSync)
 	h.syncing = true
 	boot := h.boot
-	sim.after(time.Duration((0.02+h.slowSync.Level)*float64(500*time.Millisecond)), func() {
+	took := time.Duration((0.02 + h.slowSync.Level) * float64(500*time.Millisecond))
+	sim.after(took, func() {
 		if h.node == nil || h.boot != boot {
 			return
 		}
 		h.syncing = false
+		h.node.Stalled(sim.localTime(i), took)
 		sim.finishTurn(i, messages)
 		backlog := h.backlog
 		h.backlog = nil

@@ -1,0 +1,60 @@
+package epaxos
+
+import "time"
+
+// Each replica measures how long it stalls, and shares the result in gossip (rule L12).
+
+const (
+	// stallPeriod is the time from which we take the longest stall as one sample.
+	stallPeriod = 250 * time.Millisecond
+	// A voter is slow if it stalls for at least slowStall, and slowFactor times as long as a quorum of other voters.
+	slowStall  = 20 * time.Millisecond
+	slowFactor = 5
+	// stallsPerWrite is how many stalls a write meets at its leader. It needs two turns, and each of them first waits for
+	// half of the previous one.
+	stallsPerWrite = 3
+)
+
+// stalls contains the recent stalls of this replica.
+type stalls struct {
+	periods samples
+	began   time.Duration // of the current period
+	longest time.Duration // in the current period
+}
+
+// Stalled should be called after each sync. d is the longest time since the previous call in which the replica could
+// not process inputs, because it was waiting for the disk or the processor.
+func (r *Replica) Stalled(now, d time.Duration) {
+	r.advance(now)
+	s := &r.stalls
+	s.longest = max(s.longest, min(d, time.Minute), time.Microsecond)
+	if r.now-s.began < stallPeriod {
+		return
+	}
+	s.periods.add(s.longest)
+	s.began, s.longest = r.now, 0
+	if s.periods.count >= len(s.periods.last) {
+		// The result only changes if all samples agree, so a single long or short stall has no effect.
+		usual := &r.peers[r.column].stall
+		*usual = min(max(*usual, s.periods.shortest()), s.periods.longest())
+	}
+}
+
+// Slowness estimates how much longer a write takes at a voter because the voter is slow. It is 0 unless a quorum of
+// other voters is much faster. In particular, it is 0 if all of them are equally busy.
+func (r *Replica) Slowness(id ReplicaID) time.Duration {
+	column, votes := r.members.Column(id)
+	if !votes || r.peers[column].stall < slowStall {
+		return 0
+	}
+	stall, faster := r.peers[column].stall, 0
+	for i := range r.peers {
+		if p := &r.peers[i]; !p.suspected && p.stall > 0 && p.stall <= stall/slowFactor {
+			faster++
+		}
+	}
+	if faster < r.members.SlowQuorum() {
+		return 0
+	}
+	return stallsPerWrite * stall
+}
