@@ -55,6 +55,7 @@ type Client struct {
 	changed atomic.Uint64 // the last epoch that ChangeMembers has begun
 
 	throttle throttle
+	hedging  hedging
 
 	seenMu sync.Mutex
 	seen   Token // covers all responses so far
@@ -348,9 +349,10 @@ func (c *Client) answered(f *Future, response *wire.ClientResponse) {
 		c.throttle.answered(time.Now(), response.Code == wire.CodeOverloaded)
 	}
 	if response.Code == wire.CodeOK {
-		f.finish(stateSent, Reply{
-			Result: response.Result, Replica: response.Replica, Fast: response.Fast, Age: ageOf(response.Age),
-		}, nil)
+		f.succeed(Reply{
+			Result: response.Result, Replica: response.Replica, Fast: response.Fast, Home: response.Home,
+			Age: ageOf(response.Age),
+		})
 		return
 	}
 	err := &Error{

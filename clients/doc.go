@@ -48,8 +48,8 @@
 // is never used twice, CompareVersionAndSet can be used to ensure that nothing is written if the key has been changed
 // in the meantime.
 //
-// If the same key is written from several regions at the same time, the writes have to wait for each other and need a
-// second round trip between the replicas. The same is true for a write and a range that contains the key. Reads do
+// If the same key is written from several regions at the same time, one replica leads these writes (Result.Home),
+// which adds a round trip to it. A write and a range that contains the key have to wait for each other. Reads do
 // not delay each other, and neither do additions (Client.Add).
 //
 // A key can have up to 4 KiB and a value up to 1 MiB. A transaction can have up to 4 MiB, 128 conditions, and 128
@@ -147,6 +147,10 @@
 // moves immediately if its replica closes the connection, is shutting down, does not respond to probes, or is unable
 // to execute operations, for example because it cannot reach a majority. If it is safe, operations in flight are
 // moved as well.
+//
+// If operations take much longer than usual, the client uses another replica until the first one responds, and sends
+// copies of the open ones there (Policy.HedgeAfter). Thus, a crash usually causes a short delay and no error. A replica
+// with a slow disk or processor counts as farther away.
 //
 // When the members of the cluster change, the client connects to the new ones and disconnects from the removed ones.
 // No operation will fail because of that, provided that the removed replica is still running.

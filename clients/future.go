@@ -39,8 +39,9 @@ type Request struct {
 // Reply is the response of the state machine.
 type Reply struct {
 	Result  []byte    // owned by the caller
-	Replica ReplicaID // the command leader, or the replica that served the read
+	Replica ReplicaID // the replica that responded
 	Fast    bool      // the command was committed on the fast path
+	Home    ReplicaID // the replica that led the command for Replica because its key is contended; usually 0
 	// Age is set for stale reads. The result includes every write that was acknowledged before that time ago. It is
 	// negative if the replica cannot determine it.
 	Age time.Duration
@@ -64,6 +65,7 @@ type Future struct {
 	ctx      context.Context
 	request  Request
 	kind     wire.RequestKind
+	routine  bool // a keep-alive or a checkpoint
 	deadline time.Time
 	id       atomic.Pointer[RequestID] // the request ID; nil if there is none
 
@@ -281,6 +283,13 @@ func (f *Future) finish(from uint32, reply Reply, err *Error) bool {
 	}
 	f.deliver()
 	return true
+}
+
+// succeed delivers a result. If the operation was hedged, its other copy can be in any state.
+func (f *Future) succeed(reply Reply) {
+	for state := f.state.Load(); state != stateFinished; state = f.state.Load() {
+		f.finish(state, reply, nil)
+	}
 }
 
 // fail finishes the operation with an error of the client itself. If the operation was never sent, or only reads, the

@@ -28,7 +28,7 @@ func newFuzzedSession(stream []byte) (*session, []*Future) {
 	c.log = slog.New(slog.DiscardHandler)
 	s := &session{
 		client: c, frames: newFrames(bytes.NewReader(stream)), hello: wire.ServerHello{Replica: 1, Format: 1},
-		wake: make(chan struct{}, 1), done: make(chan struct{}), open: map[uint64]*Future{},
+		wake: make(chan struct{}, 1), done: make(chan struct{}), open: map[uint64]flight{},
 		probe: probe{state: probeSent, id: 9, since: time.Now()},
 	}
 	c.sessions = []*session{s}
@@ -41,7 +41,7 @@ func newFuzzedSession(stream []byte) (*session, []*Future) {
 		}
 		future.state.Store(stateSent)
 		c.slots <- struct{}{}
-		s.open[id+1] = future
+		s.open[id+1] = flight{Future: future}
 		all = append(all, future)
 	}
 	return s, all

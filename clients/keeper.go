@@ -24,6 +24,7 @@ type watch struct {
 	probes     int
 	seen       load
 	stillSince time.Time // operations have been in flight without a response since then
+	doubted    bool      // an operation will soon be late, so all replicas were probed
 	silent     bool      // a probe is overdue, and the operations were moved to other replicas
 }
 
@@ -100,6 +101,7 @@ func (c *Client) tick(watches map[*session]*watch, now time.Time, full bool) {
 			s.startProbe()
 		}
 		c.inspect(s, w, s.sweep(now, full), now)
+		c.checkLate(s, w, now)
 	}
 	c.finishLeaving(now, full)
 	c.mu.Lock()
@@ -190,7 +192,7 @@ func (c *Client) serveWaiting(now time.Time) {
 func (c *Client) reselect(now time.Time) {
 	was := c.selector.current
 	choice := c.selector.choose(now)
-	s := c.session(choice)
+	s := c.session(c.selector.unlessLate(choice, now))
 	if c.closed || s == c.current.Load() {
 		return
 	}
@@ -227,6 +229,7 @@ func (c *Client) attach(l *link, s *session) (other *session, err error) {
 		c.selector.observe(replica, s.helloIn)
 		c.selector.drain(replica, s.hello.Draining)
 		c.selector.isolate(replica, s.hello.Isolated)
+		c.selector.slow(replica, s.hello.Slowness)
 	}
 	c.reselect(now)
 	c.mu.Unlock()
@@ -276,6 +279,7 @@ func (c *Client) greeted(s *session, hello *wire.ServerHello) {
 	var former []*session
 	if c.session(replica) == s {
 		c.selector.drain(replica, hello.Draining)
+		c.selector.slow(replica, hello.Slowness)
 		evacuate = c.selector.isolate(replica, hello.Isolated) && c.selector.alternative(replica, now) != 0
 		former = c.learn(hello)
 	}

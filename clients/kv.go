@@ -42,6 +42,7 @@ type Result struct {
 
 	Replica ReplicaID     // the command leader, or the replica that served the read
 	Fast    bool          // the command was committed on the fast path; false for reads that need no command
+	Home    ReplicaID     // see Reply.Home
 	Age     time.Duration // for stale reads, see Reply
 }
 
@@ -200,6 +201,6 @@ func publicResult(r *wire.Result, reply Reply) Result {
 		Succeeded: r.Status == wire.OpOK || r.Status == wire.OpTooLarge, Omitted: r.Status == wire.OpTooLarge,
 		Found: r.Found, Value: r.Value, Version: r.Version, Page: publicPage(r, reply),
 		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone, Expires: expiresAt(r.Expires),
-		Replica: reply.Replica, Fast: reply.Fast, Age: reply.Age,
+		Replica: reply.Replica, Fast: reply.Fast, Home: reply.Home, Age: reply.Age,
 	}
 }

@@ -165,6 +165,7 @@ type TxnResult struct {
 	Results   []Result // of the executed operations, in their order
 	Replica   ReplicaID
 	Fast      bool
+	Home      ReplicaID // see Reply.Home
 }
 
 // Commit sends the transaction and waits for its result.
@@ -190,7 +191,7 @@ func (t *Txn) Commit() (TxnResult, error) {
 	}
 	txn := TxnResult{
 		Succeeded: result.Succeeded, Results: make([]Result, len(result.Results)),
-		Replica: reply.Replica, Fast: reply.Fast,
+		Replica: reply.Replica, Fast: reply.Fast, Home: reply.Home,
 	}
 	for i := range result.Results {
 		txn.Results[i] = publicResult(&result.Results[i], reply)

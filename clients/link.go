@@ -226,7 +226,8 @@ func (l *link) greet(conn *quic.Conn) (*session, error) {
 	}
 	return &session{
 		client: c, conn: conn, stream: stream, frames: frames, via: l.endpoint, hello: hello, helloIn: rtt,
-		wake: make(chan struct{}, 1), done: make(chan struct{}), open: make(map[uint64]*Future),
+		wake: make(chan struct{}, 1), done: make(chan struct{}),
+		open: make(map[uint64]flight), hedged: make(map[uint64]flight),
 	}, nil
 }
 

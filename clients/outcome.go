@@ -107,6 +107,7 @@ func (l *ledger) settled(id RequestID) {
 func (c *Client) operate(ctx context.Context, id SessionID, op *wire.SessionOp) (*Future, wire.SessionResult, error) {
 	f := &Future{
 		client: c, ctx: ctx, request: Request{Payload: wire.AppendSessionOp(nil, op)}, kind: wire.RequestSession,
+		routine: op.Kind == wire.SessionKeep || op.Kind == wire.SessionCheckpoint,
 	}
 	f.id.Store(&RequestID{Session: id})
 	f.start()

@@ -24,6 +24,10 @@ type Policy struct {
 	// each time, up to 16 times HoldFor. The defaults are 3 s and 2 s.
 	StallAfter time.Duration
 	HoldFor    time.Duration
+	// HedgeAfter is the shortest time without progress after which the client uses another replica until the first one
+	// responds. It waits at least three times as long as a typical operation takes. It also sends the open reads and
+	// writes of a session there, but in the long run no more than one in ten operations. The default is 200 ms.
+	HedgeAfter time.Duration
 }
 
 func (p Policy) withDefaults() Policy {
@@ -33,6 +37,7 @@ func (p Policy) withDefaults() Policy {
 	p.SuspectAfter = cmp.Or(p.SuspectAfter, 1500*time.Millisecond)
 	p.StallAfter = cmp.Or(p.StallAfter, 3*time.Second)
 	p.HoldFor = cmp.Or(p.HoldFor, 2*time.Second)
+	p.HedgeAfter = cmp.Or(p.HedgeAfter, 200*time.Millisecond)
 	return p
 }
 
@@ -54,6 +59,8 @@ type standing struct {
 	replica   ReplicaID
 	rtt       time.Duration // smoothed; 0 before the first measurement
 	waiting   time.Duration // age of the unanswered probe
+	slowness  time.Duration // how much longer writes take there, according to the replica
+	late      bool          // an operation takes much longer than usual
 	draining  bool
 	isolated  bool      // does not reach a quorum
 	learner   bool      // never chosen
@@ -108,6 +115,20 @@ func (s *selector) isolate(replica ReplicaID, isolated bool) (lost bool) {
 	}
 	lost, st.isolated = isolated && !st.isolated, isolated
 	return lost
+}
+
+// slow records how much longer writes take because the replica is slow.
+func (s *selector) slow(replica ReplicaID, slowness time.Duration) {
+	if st := s.at(replica); st != nil {
+		st.slowness = slowness
+	}
+}
+
+// delay records whether the replica is late.
+func (s *selector) delay(replica ReplicaID, late bool) {
+	if st := s.at(replica); st != nil {
+		st.late = late
+	}
 }
 
 // serves records whether the replica is a voter.
@@ -188,8 +209,9 @@ func (s *selector) clearlyNearer(st, current *standing) bool {
 	return st.distance() < limit && distance-st.distance() >= s.policy.Margin
 }
 
-// distance returns the smoothed round trip, or the age of the unanswered probe if that is longer.
-func (st *standing) distance() time.Duration { return max(st.rtt, st.waiting) }
+// distance returns the smoothed round trip, or the age of the unanswered probe if that is longer. A slow replica
+// counts as farther away.
+func (st *standing) distance() time.Duration { return max(st.rtt, st.waiting) + st.slowness }
 
 // choose returns the replica that should be used now, or 0 if no voter is connected.
 //
@@ -238,12 +260,39 @@ func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
 	return best.replica
 }
 
+// unlessLate returns a replica, or its stand-in while it is late. Since current does not change, the client returns as
+// soon as the replica responds.
+func (s *selector) unlessLate(replica ReplicaID, now time.Time) ReplicaID {
+	if st := s.at(replica); st != nil && st.late {
+		return cmp.Or(s.standIn(now), replica)
+	}
+	return replica
+}
+
+// standIn returns the best healthy voter that responds to operations and probes in time, or 0.
+func (s *selector) standIn(now time.Time) ReplicaID {
+	var best *standing
+	for i := range s.standings {
+		st := &s.standings[i]
+		if st.learner || st.late || st.waiting > st.rtt+st.rtt/4+2*tickBusy || s.badness(st, now) > 0 {
+			continue
+		}
+		if best == nil || s.less(st, best, now) {
+			best = st
+		}
+	}
+	if best == nil {
+		return 0
+	}
+	return best.replica
+}
+
 // nearest returns the nearest healthy replica other than avoid, including learners, or 0.
 func (s *selector) nearest(avoid ReplicaID, now time.Time) ReplicaID {
 	var best *standing
 	for i := range s.standings {
 		st := &s.standings[i]
-		if st.replica == avoid || s.badness(st, now) > 0 {
+		if st.replica == avoid || st.late || s.badness(st, now) > 0 {
 			continue
 		}
 		if best == nil || s.less(st, best, now) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"sync"
 	"time"
 
@@ -52,13 +53,21 @@ type session struct {
 	mu       sync.Mutex
 	dead     bool
 	queue    []*Future
-	open     map[uint64]*Future
-	polls    int // number of watches in open; they normally stay open for long
+	open     map[uint64]flight
+	hedged   map[uint64]flight // sent here, but another session is now responsible for them
+	progress time.Time         // of the last result that needed a quorum
+	polls    int               // number of watches in open; they normally stay open for long
 	lastID   uint64
 	probe    probe
 	earliest time.Time // no operation of this session has an earlier deadline; zero if there is none
 	answered uint64    // number of operations that the replica executed or rejected, without those in failed
 	failed   uint64    // number of operations that timed out or that the replica could not serve
+}
+
+// flight is a copy of an operation that has no response yet.
+type flight struct {
+	*Future
+	sent time.Time
 }
 
 // probe is the state of the current ping.
@@ -166,7 +175,7 @@ func (s *session) take(batch []sending) ([]sending, bool) {
 		s.probe = probe{state: probeSent, id: s.lastID, since: time.Now()}
 		batch = append(batch, sending{id: s.lastID})
 	}
-	bytes, taken := 0, 0
+	bytes, taken, now := 0, 0, time.Now()
 	for _, f := range s.queue {
 		if bytes >= flushBytes {
 			break
@@ -178,7 +187,7 @@ func (s *session) take(batch []sending) ([]sending, bool) {
 		}
 		f.copies.Add(1)
 		s.lastID++
-		s.open[s.lastID] = f
+		s.open[s.lastID] = flight{f, now}
 		if f.polls() {
 			s.polls++
 		}
@@ -288,21 +297,29 @@ func (s *session) settle(response *wire.ClientResponse) {
 		s.client.measured(s, rtt)
 		return
 	}
-	f := s.open[response.ID]
-	if f != nil {
-		s.drop(response.ID, f)
+	f, open := s.open[response.ID]
+	if open {
+		s.drop(response.ID, f.Future)
+	} else {
+		f = s.hedged[response.ID]
+		delete(s.hedged, response.ID)
+	}
+	now, succeeded := time.Now(), f.Future != nil && response.Code == wire.CodeOK
+	if succeeded && f.needsQuorum() {
+		s.progress = now
 	}
 	switch response.Code {
 	case wire.CodeTimeout, wire.CodeUnavailable, wire.CodeInternal:
-		if f == nil || !f.polls() {
+		if !open || !f.polls() {
 			s.failed++
 		}
 	default:
 		s.answered++
 	}
 	s.mu.Unlock()
-	if f != nil {
-		s.client.answered(f, response)
+	if open || succeeded { // an error of a hedged operation says nothing about its other copy
+		s.client.hedging.answered(f.Future, response.Code, now.Sub(f.sent))
+		s.client.answered(f.Future, response)
 	}
 }
 
@@ -330,7 +347,7 @@ func (s *session) sweep(now time.Time, full bool) load {
 	if full || !s.earliest.IsZero() && !now.Before(s.earliest) {
 		ended = s.collectEnded(now)
 	}
-	l := load{open: len(s.open) - s.polls, answered: s.answered, failed: s.failed}
+	l := load{open: len(s.open) + len(s.hedged) - s.polls, answered: s.answered, failed: s.failed}
 	if s.probe.state != probeIdle {
 		l.probing = now.Sub(s.probe.since)
 	}
@@ -373,13 +390,14 @@ func (s *session) collectEnded(now time.Time) []ending {
 	clear(s.queue[len(kept):])
 	s.queue = kept
 	for id, f := range s.open {
-		if !stays(f) {
-			s.drop(id, f)
+		if !stays(f.Future) {
+			s.drop(id, f.Future)
 			if !f.polls() {
 				s.failed++
 			}
 		}
 	}
+	maps.DeleteFunc(s.hedged, func(_ uint64, f flight) bool { return !now.Before(f.deadline) })
 	return ended
 }
 
@@ -391,10 +409,11 @@ func (s *session) evacuate() []*Future {
 	free := append([]*Future(nil), s.queue...)
 	clear(s.queue)
 	s.queue = s.queue[:0]
+	clear(s.hedged)
 	for id, f := range s.open {
 		if f.takeBack() {
-			s.drop(id, f)
-			free = append(free, f)
+			s.drop(id, f.Future)
+			free = append(free, f.Future)
 		}
 	}
 	return free
@@ -424,7 +443,7 @@ func (s *session) end(reason error) {
 	}
 	s.dead = true
 	queue, open := s.queue, s.open
-	s.queue, s.open = nil, nil
+	s.queue, s.open, s.hedged = nil, nil, nil
 	s.mu.Unlock()
 	close(s.done)
 	protocol.Close(s.conn, closeCode(reason), reason.Error())
@@ -434,7 +453,7 @@ func (s *session) end(reason error) {
 	}
 	for _, f := range open {
 		if f.takeBack() {
-			s.client.rescue(f, s.hello.Replica)
+			s.client.rescue(f.Future, s.hello.Replica)
 			continue
 		}
 		f.fail(CodeUnavailable, "the connection was lost before a response arrived: "+reason.Error(), reason)

@@ -36,6 +36,7 @@ type Status struct {
 	Admitted   bool      `json:"admitted"`          // has reached a quorum since the start
 	NoRoom     string    `json:"no_room,omitempty"` // why the replica rejects writes
 	UptimeMS   int64     `json:"uptime_ms"`
+	SlownessMS int64     `json:"slowness_ms"` // added to each write if it is much slower than the others, or 0
 	FastQuorum int       `json:"fast_quorum"`
 	SlowQuorum int       `json:"slow_quorum"`
 	// Counters of the current epoch. Lists have one entry per voter, in the order of Members.Voters.

@@ -74,6 +74,9 @@ func (s *Server) answer(answers []replica.Answer) {
 		}
 		outcome, err := c.outcome(a)
 		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome}
+		if leader := a.Led.ID.Replica; leader != s.config.Replica {
+			reply.home = leader
+		}
 		if a.Token.Epoch != 0 {
 			if token == nil {
 				token = wire.AppendToken(nil, &a.Token)

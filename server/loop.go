@@ -19,8 +19,11 @@ func (s *Server) run() {
 		case mode := <-s.stop:
 			s.finish(nil, mode)
 			return
-		case <-timer.C:
+		case due := <-timer.C:
 			ticked = true
+			if !resting {
+				s.pace.late = max(s.pace.late, time.Since(due))
+			}
 		case <-s.out.timer.C:
 			s.out.release()
 			continue
@@ -77,7 +80,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 		s.node.Tick(now)
 		s.calls.expire(time.Now(), s.takeBack)
 		s.refreshStatus(now)
-		s.tellIsolation()
+		s.tellHealth()
 		if err := s.checkRemoved(now); err != nil {
 			return err
 		}
@@ -92,6 +95,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	}
 	saved := s.now()
 	s.noteStall(now, saved, 0)
+	s.notePace(now, saved)
 	s.out.send(messages)
 	s.begun(now, saved)
 	answers, err := s.node.Execute(saved)

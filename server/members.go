@@ -88,8 +88,8 @@ func (s *Server) drains() bool {
 	return role == replica.Joining || role == replica.Removed || s.draining.Load()
 }
 
-// tellIsolation notifies the clients whether this replica is able to reach a quorum.
-func (s *Server) tellIsolation() {
+// tellHealth notifies the clients whether this replica is able to reach a quorum, and whether it is slow.
+func (s *Server) tellHealth() {
 	f := &s.followed
 	if s.out.host == nil || f.role != replica.Voter {
 		return
@@ -102,6 +102,7 @@ func (s *Server) tellIsolation() {
 	}
 	membership := f.members.Membership()
 	s.gateway.SetIsolated(reached < membership.SlowQuorum())
+	s.gateway.SetSlowness(s.node.Slowness(s.config.Replica))
 }
 
 // identities returns the replicas that this one communicates with. If a removed replica has the same address or key

@@ -119,6 +119,8 @@ var metrics = []metric{
 	counter("requests_forwarded_total",
 		"Requests that this replica has sent to the home of a contended key (limits.homes).",
 		one(func(s *Status) uint64 { return s.Forwarded })),
+	gauge("slowness_seconds", "Additional time of a write here if this replica is much slower than the others, or 0.",
+		func(s *Status, emit emit) { emit(float64(s.SlownessMS) / 1000) }),
 	gauge("commands_in_flight", "Commands that this replica leads and has not executed.",
 		one(func(s *Status) int { return s.InFlight })),
 	gauge("requests_queued", "Requests that wait because of limits.in_flight or limits.in_flight_per_key.",

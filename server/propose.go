@@ -31,8 +31,9 @@ type Reply struct {
 	Fast    bool    // the command was committed on the fast path
 	Outcome Outcome // also valid if there is an error
 
-	token []byte // covers everything that the result may show
-	age   uint64 // of a stale read
+	token []byte           // covers everything that the result may show
+	home  epaxos.ReplicaID // the leader, if it is another replica
+	age   uint64           // of a stale read
 }
 
 var (

@@ -59,7 +59,8 @@ type Server struct {
 	slowest  slowest       // owned by the event loop
 	busiest  busiest       // owned by the event loop
 	rests    time.Duration // end of the last turn; owned by the event loop
-	stalled  stall         // the last one; owned by the event loop
+	pace     pace
+	stalled  stall // the last one; owned by the event loop
 	failures *prometheus.CounterVec
 	cancel   context.CancelFunc
 	tasks    sync.WaitGroup // goroutines that serve clients or scrub

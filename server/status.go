@@ -107,6 +107,9 @@ func (s *Server) publishStatus() {
 		status.NoRoom = cmp.Or(n.NoRoom, full)
 		status.Warnings = append(status.Warnings, full)
 	}
+	if status.SlownessMS = s.reportedSlowness().Milliseconds(); status.SlownessMS > 0 {
+		status.Warnings = append(status.Warnings, slowWarning)
+	}
 	status.CertificateExpiry = s.credential.Expiry()
 	status.Warnings = append(status.Warnings, s.credential.Warnings(time.Now())...)
 	if before := s.status.Swap(status); before != nil {

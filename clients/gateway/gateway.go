@@ -38,14 +38,15 @@ type Request struct {
 
 // Answer is the result of a request.
 type Answer struct {
-	Code    wire.Code    // 0 means CodeInternal
-	Outcome wire.Outcome // 0 means OutcomeUnknown
-	Retry   bool         // the client can safely repeat the request, here or at another replica
-	Fast    bool         // committed on the fast path
-	Result  []byte       // from the state machine; must not be modified any more
-	Detail  string       // an explanation for people; empty for CodeOK
-	Token   []byte       // covers everything that the result may show; must not be modified any more
-	Age     uint64       // for stale reads, see wire.ClientResponse
+	Code    wire.Code        // 0 means CodeInternal
+	Outcome wire.Outcome     // 0 means OutcomeUnknown
+	Retry   bool             // the client can safely repeat the request, here or at another replica
+	Fast    bool             // committed on the fast path
+	Home    epaxos.ReplicaID // the leader of a forwarded request, or 0
+	Result  []byte           // from the state machine; must not be modified any more
+	Detail  string           // an explanation for people; empty for CodeOK
+	Token   []byte           // covers everything that the result may show; must not be modified any more
+	Age     uint64           // for stale reads, see wire.ClientResponse
 }
 
 // Proposer executes requests. It is implemented by package server.
@@ -129,6 +130,7 @@ type Gateway struct {
 
 	draining  atomic.Bool
 	isolated  atomic.Bool
+	slowness  atomic.Int64 // as last announced
 	open      atomic.Int64 // requests that the proposer has
 	requested atomic.Int64 // their bytes
 	unsent    atomic.Int64 // bytes of responses that clients have not read
@@ -244,6 +246,15 @@ func (g *Gateway) SetIsolated(isolated bool) {
 	}
 }
 
+// SetSlowness informs all clients how much longer a write takes because this replica is slow, so that they can choose
+// another one. Changes by less than a factor of two are ignored.
+func (g *Gateway) SetSlowness(d time.Duration) {
+	if told := time.Duration(g.slowness.Load()); d > 2*told || told > 2*d {
+		g.slowness.Store(int64(d))
+		g.greetAll()
+	}
+}
+
 // Open returns the number of requests that the proposer is processing.
 func (g *Gateway) Open() int { return int(g.open.Load()) }
 
@@ -339,7 +350,7 @@ func (g *Gateway) hello(format uint32) wire.ServerHello {
 	return wire.ServerHello{
 		Cluster: g.config.Cluster, Format: format, Replica: g.config.Replica,
 		Draining: g.draining.Load(), Members: g.members, Epoch: g.epoch,
-		History: g.config.History, Isolated: g.isolated.Load(),
+		History: g.config.History, Isolated: g.isolated.Load(), Slowness: time.Duration(g.slowness.Load()),
 	}
 }
 

@@ -418,9 +418,9 @@ func TestStatusTable(t *testing.T) {
 	}
 	for _, line := range []string{
 		"cluster c0ffee: 2 of 3 replicas respond",
-		"1 paris a:1 disk full 1h0m0s [10 4 0] 3 12 75.0% 7 5.0MiB 100GiB",
+		"1 paris a:1 disk full 1h0m0s [10 4 0] 3 12 75.0% 0 7 5.0MiB 100GiB",
 		"2 - b:1 unreachable - - - - - - - -",
-		"3 - c:1 waiting for a quorum 0s [] 0 0 - 0 0B 0B",
+		"3 - c:1 waiting for a quorum 0s [] 0 0 - 0 0 0B 0B",
 		"from 1 - 70.5ms suspected",
 		"from 3 down ? -",
 		"replica 1: the certificate expired",

@@ -85,6 +85,7 @@ type shown struct {
 	Next    keyText          `json:"next,omitempty"` // first key of the next page
 	Replica epaxos.ReplicaID `json:"replica,omitempty"`
 	Fast    bool             `json:"fast"`
+	Home    epaxos.ReplicaID `json:"home,omitempty"`
 	AgeMS   *float64         `json:"age_ms,omitempty"` // maximum age of a stale read, if known
 	Token   string           `json:"token,omitempty"`  // read token, for later session reads
 
@@ -113,7 +114,7 @@ func shownPairs(pairs []clients.Pair) []shownPair {
 func shownOf(op, key string, r clients.Result) shown {
 	s := shown{
 		Op: op, Key: keyText(key), Succeeded: r.Succeeded, Found: r.Found, Omitted: r.Omitted, Version: r.Version,
-		Replica: r.Replica, Fast: r.Fast,
+		Replica: r.Replica, Fast: r.Fast, Home: r.Home,
 	}
 	if !r.Lease.IsZero() {
 		s.Lease = r.Lease.String()
@@ -185,6 +186,9 @@ func (c *connection) show(s shown) error {
 		return printJSON(c.sh.out, s)
 	case formRaw:
 		return c.showRaw(s.bytes())
+	}
+	if s.Home != 0 {
+		s.path = fmt.Sprintf("home %d", s.Home)
 	}
 	t := newTable(c.sh.out, "KEY", "RESULT", "VALUE", "VERSION", "REPLICA", "PATH")
 	t.row(printable([]byte(s.Key)), s.outcome(), s.value(), s.Version, s.Replica, cmp.Or(s.path, path(s.Fast)))

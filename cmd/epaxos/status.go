@@ -28,11 +28,12 @@ func statusCommand(sh *shell) *cobra.Command {
 		Short: "Show the state of every replica",
 		Long: `Shows the state of every replica and the round-trip times between them.
 
-  EXECUTED  commands executed, one number for each replica that led them
-  BEHIND    commands that the replica knows but has not executed yet
-  LED       commands that this replica has led
-  FAST      how many of them committed after one round trip
-  WAITING   commands and requests that are not finished
+  EXECUTED   commands executed, one number for each replica that led them
+  BEHIND     commands that the replica knows but has not executed yet
+  LED        commands that this replica has led
+  FAST       how many of them committed after one round trip
+  FORWARDED  requests that it has sent to the home of a key that several replicas write
+  WAITING    commands and requests that are not finished
 
 The exit code is 4 if no replica can serve writes.` +
 			clientHelp,
@@ -129,16 +130,16 @@ func showStatus(sh *shell, all []replicaStatus) error {
 	fmt.Fprintf(sh.out, "cluster %s: %d of %d replicas respond; quorums: %d slow, %d fast\n\n",
 		told(some.Cluster), up, len(all), some.SlowQuorum, some.FastQuorum)
 	t := newTable(sh.out, "REPLICA", "NAME", "ADDRESS", "STATE", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST",
-		"WAITING", "DISK", "FREE")
+		"FORWARDED", "WAITING", "DISK", "FREE")
 	for _, one := range all {
 		name, addr := told(one.Name), told(one.Addr)
 		if !one.Reachable {
-			t.row(one.Replica, name, addr, "unreachable", "-", "-", "-", "-", "-", "-", "-", "-")
+			t.row(one.Replica, name, addr, "unreachable", "-", "-", "-", "-", "-", "-", "-", "-", "-")
 			continue
 		}
 		s := one.Status
 		t.row(one.Replica, name, addr, state(s), uptime(s), fmt.Sprint(s.Executed), s.Behind(), s.Led, fastShare(s),
-			s.Pending+s.InFlight+s.Queued, amount(s.DiskBytes), amount(s.DiskFree))
+			s.Forwarded, s.Pending+s.InFlight+s.Queued, amount(s.DiskBytes), amount(s.DiskFree))
 	}
 	if err := t.flush(); err != nil {
 		return err
@@ -249,7 +250,9 @@ func pathTo(from *server.Status, to epaxos.ReplicaID) string {
 }
 
 // state returns the value of the STATE column.
-func state(s *server.Status) string { return cmp.Or(s.NotReady(), "ok") }
+func state(s *server.Status) string {
+	return cmp.Or(s.NotReady(), keyword(s.SlownessMS > 0, "slow", "ok"))
+}
 
 // serves reports whether a replica is able to serve writes.
 func serves(one replicaStatus) bool {

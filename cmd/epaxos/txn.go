@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -187,11 +188,14 @@ type shownTxn struct {
 	Succeeded bool             `json:"succeeded"`
 	Replica   epaxos.ReplicaID `json:"replica"`
 	Fast      bool             `json:"fast"`
+	Home      epaxos.ReplicaID `json:"home,omitempty"`
 	Results   []shown          `json:"results"`
 }
 
 func (c *connection) showTxn(steps []step, result clients.TxnResult) error {
-	s := shownTxn{Succeeded: result.Succeeded, Replica: result.Replica, Fast: result.Fast, Results: []shown{}}
+	s := shownTxn{
+		Succeeded: result.Succeeded, Replica: result.Replica, Fast: result.Fast, Home: result.Home, Results: []shown{},
+	}
 	for i, r := range result.Results {
 		s.Results = append(s.Results, shownOf(steps[i].Op, steps[i].name(), r))
 	}
@@ -199,7 +203,8 @@ func (c *connection) showTxn(steps []step, result clients.TxnResult) error {
 		return printJSON(c.sh.out, s)
 	}
 	fmt.Fprintf(c.sh.out, "%s, led by replica %d on the %s path\n",
-		keyword(s.Succeeded, "then: all conditions held", "else: a condition did not hold"), s.Replica, path(s.Fast))
+		keyword(s.Succeeded, "then: all conditions held", "else: a condition did not hold"),
+		cmp.Or(s.Home, s.Replica), path(s.Fast))
 	if len(s.Results) == 0 {
 		return nil
 	}

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"math"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -24,6 +25,8 @@ type ServerHello struct {
 	Epoch    epaxos.Epoch // of Members; 0 if unknown
 	History  epaxos.History
 	Isolated bool // the replica does not reach a quorum, so it can only serve stale reads
+	// Slowness is how much longer a write takes because the replica is much slower than the others. It is usually 0.
+	Slowness time.Duration
 }
 
 // ClientRequest is a request of a client. No other open request of the same connection may use the same ID.
@@ -77,7 +80,8 @@ type ClientResponse struct {
 	Outcome Outcome
 	Retry   bool // the client can safely send the same request again, to any replica
 	Replica epaxos.ReplicaID
-	Fast    bool // the instance was committed on the fast path
+	Fast    bool             // the instance was committed on the fast path
+	Home    epaxos.ReplicaID // the leader of a forwarded request, or 0
 	Result  []byte
 	Detail  string // an explanation for humans; empty with CodeOK
 	Token   []byte // covers everything that the result may include (see AppendToken); may be empty

@@ -36,7 +36,7 @@ func (d *decoder) clientHello() ClientHello {
 // AppendServerHello appends a replica's response to the hello of a client.
 func AppendServerHello(dst []byte, h *ServerHello) []byte {
 	e := appendTo(dst)
-	e.message(TypeServerHello, 8)
+	e.message(TypeServerHello, 9)
 	e.bytes(h.Cluster[:])
 	e.uint(uint64(h.Format))
 	e.uint(uint64(h.Replica))
@@ -45,6 +45,7 @@ func AppendServerHello(dst []byte, h *ServerHello) []byte {
 	e.uint(uint64(h.Epoch))
 	e.history(h.History)
 	e.bool(h.Isolated)
+	e.delay(h.Slowness)
 	return e.done()
 }
 
@@ -54,7 +55,7 @@ func DecodeServerHello(body []byte) (ServerHello, error) {
 }
 
 func (d *decoder) serverHello() ServerHello {
-	extra := d.message(TypeServerHello, 8)
+	extra := d.message(TypeServerHello, 9)
 	h := ServerHello{
 		Cluster:  d.cluster(),
 		Format:   uint32(d.uint("format", 1, math.MaxUint32)),
@@ -64,6 +65,7 @@ func (d *decoder) serverHello() ServerHello {
 	h.Members = d.memberInfos()
 	h.Epoch, h.History = d.epochOrNone("epoch"), d.history()
 	h.Isolated = d.bool("isolated")
+	h.Slowness = d.delay("slowness")
 	d.skip(extra)
 	return h
 }

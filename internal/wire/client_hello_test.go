@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 
@@ -48,6 +49,7 @@ var serverHelloCodec = codec[ServerHello]{
 		return ServerHello{
 			Cluster: drawCluster(t), Format: uint32(drawNumber(t, 1, math.MaxUint32)), Replica: drawReplica(t),
 			Draining: rapid.Bool().Draw(t, "draining"),
+			Slowness: time.Duration(drawNumber(t, 0, 1e9)) * time.Microsecond,
 			Members: drawList(t, 8, func(t *rapid.T) MemberInfo {
 				return MemberInfo{
 					Replica: drawReplica(t), Endpoint: drawString(t), Name: drawString(t),

@@ -1,11 +1,15 @@
 package wire
 
-import "math"
+import (
+	"math"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
 
 // AppendClientResponse appends a response. Its detail must not exceed DetailMax bytes.
 func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 	e := appendTo(dst)
-	e.message(TypeClientResponse, 10)
+	e.message(TypeClientResponse, 11)
 	e.uint(r.ID)
 	e.uint(uint64(r.Code))
 	e.uint(uint64(r.Outcome))
@@ -16,6 +20,7 @@ func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 	e.text(r.Detail)
 	e.bytes(r.Token)
 	e.uint(r.Age)
+	e.uint(uint64(r.Home))
 	return e.done()
 }
 
@@ -41,6 +46,10 @@ func (d *decoder) clientResponse() ClientResponse {
 		r.Token = d.bytes("token", TokenMax)
 		r.Age = d.uint64("age")
 		extra -= 2
+		if extra > 0 {
+			r.Home = epaxos.ReplicaID(d.uint("home", 0, math.MaxUint32))
+			extra--
+		}
 	}
 	d.skip(extra)
 	return r

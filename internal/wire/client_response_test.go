@@ -31,6 +31,7 @@ var clientResponseCodec = codec[ClientResponse]{
 			ID: drawNumber(t, 0, math.MaxUint64), Code: Code(drawNumber(t, 1, math.MaxUint8)),
 			Outcome: Outcome(drawNumber(t, uint64(OutcomeApplied), uint64(OutcomeUnknown))),
 			Retry:   rapid.Bool().Draw(t, "retry"), Replica: drawReplica(t), Fast: rapid.Bool().Draw(t, "fast"),
+			Home:   drawReplica(t),
 			Result: drawBytes(t), Detail: drawString(t), Token: drawBytes(t), Age: drawNumber(t, 0, math.MaxUint64),
 		}
 	},

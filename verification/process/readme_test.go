@@ -219,7 +219,7 @@ func freePorts(t *testing.T, n int) int {
 
 // volatile contains the table columns that differ from run to run.
 var volatile = []string{
-	"PATH", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST", "WAITING", "DISK", "FREE", "LAG", "SILENT", "AGE", "TTL",
+	"PATH", "FORWARDED", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST", "WAITING", "DISK", "FREE", "LAG", "SILENT", "AGE", "TTL",
 	"TOKEN", "LEASE", "SNAPSHOT",
 }
 

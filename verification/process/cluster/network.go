@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/epaxos/epaxos/experiments/wan"
@@ -33,6 +34,7 @@ type Network struct {
 	addrs  []netip.AddrPort
 	conns  []*wan.Conn
 	relays sync.WaitGroup
+	alone  atomic.Pointer[netip.AddrPort] // the replica whose datagrams the relays drop, or nil
 }
 
 // datagramMax is larger than any datagram that QUIC will send.
@@ -95,17 +97,17 @@ func (n *Network) join(i, j int) (addr string, err error) {
 		ends[k].SetReadBuffer(4 << 20) //nolint:errcheck // the system may limit the size
 		n.conns = append(n.conns, ends[k])
 	}
-	n.relays.Go(func() { relay(ends[0], ends[1], n.addrs[i], n.addrs[j]) })
-	n.relays.Go(func() { relay(ends[1], ends[0], n.addrs[j], n.addrs[i]) })
+	n.relays.Go(func() { n.relay(ends[0], ends[1], n.addrs[i], n.addrs[j]) })
+	n.relays.Go(func() { n.relay(ends[1], ends[0], n.addrs[j], n.addrs[i]) })
 	return ends[0].LocalAddr().String(), nil
 }
 
 // relay forwards the datagrams of one sender until from is closed.
-func relay(from, to *wan.Conn, sender, receiver netip.AddrPort) {
+func (n *Network) relay(from, to *wan.Conn, sender, receiver netip.AddrPort) {
 	buffer := make([]byte, datagramMax)
 	destination := net.UDPAddrFromAddrPort(receiver)
 	for {
-		n, source, err := from.ReadFrom(buffer)
+		size, source, err := from.ReadFrom(buffer)
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -113,7 +115,10 @@ func relay(from, to *wan.Conn, sender, receiver netip.AddrPort) {
 		if err != nil || !ok || udp.AddrPort().Port() != sender.Port() {
 			continue // an ICMP error, or a client that has received this address
 		}
-		to.WriteTo(buffer[:n], destination) //nolint:errcheck // lost datagrams are normal
+		if alone := n.alone.Load(); alone != nil && (*alone == sender || *alone == receiver) {
+			continue
+		}
+		to.WriteTo(buffer[:size], destination) //nolint:errcheck // lost datagrams are normal
 	}
 }
 
@@ -162,8 +167,12 @@ func (n *Network) Isolate(site int, cut bool) error {
 	return errors.Join(errs...)
 }
 
+// Detach disconnects the replica of a site from its peers until Heal. Clients can still reach all replicas.
+func (n *Network) Detach(site int) { n.alone.Store(&n.addrs[site]) }
+
 // Heal repairs the network.
 func (n *Network) Heal() error {
+	n.alone.Store(nil)
 	errs := []error{n.SetLinks(wan.Link{})}
 	for site := range n.addrs {
 		errs = append(errs, n.Isolate(site, false), n.SetDown(site, false))

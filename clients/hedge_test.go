@@ -1,0 +1,142 @@
+package clients_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// All times in these tests are virtual.
+
+func delayed(by time.Duration) func(gateway.Request, func(gateway.Answer)) {
+	return func(r gateway.Request, done func(gateway.Answer)) { time.AfterFunc(by, func() { echo(r, done) }) }
+}
+
+func TestFailoverIsShort(t *testing.T) {
+	for name, fail := range map[string]func(*world, *machine){
+		"crash":        func(w *world, _ *machine) { w.replicas[1].packets.plug(false) },
+		"hanging disk": func(w *world, _ *machine) { w.replicas[1].proposer.set(never) },
+		"lost responses": func(w *world, m *machine) {
+			w.replicas[1].proposer.set(func(r gateway.Request, _ func(gateway.Answer)) { m.do(&r) })
+		},
+		"the next replica has crashed": func(w *world, _ *machine) {
+			w.replicas[1].proposer.set(never)
+			w.replicas[2].packets.plug(false)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, c := settled(t, session)
+				m := newMachine()
+				w.sharing(m)
+				for i := range int64(400) {
+					if i == 10 {
+						fail(w, m)
+					}
+					began := time.Now()
+					r, err := c.Increment(t.Context(), "n", 1)
+					if n, _ := r.Int(); err != nil || n != i+1 || time.Since(began) > 300*ms {
+						t.Fatalf("increment %d returns %d, %v after %v", i+1, n, err, time.Since(began))
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestLateReplicaCanStillRespond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := settled(t)
+		wantServer(t, c, 1)
+		w.replicas[1].proposer.set(delayed(700 * ms))
+		w.replicas[2].proposer.set(never)
+		if reply, err := c.Query(t.Context(), nil); err != nil || reply.Replica != 1 {
+			t.Fatalf("read: %+v, %v", reply, err)
+		}
+		if copies := w.replicas[2].proposer.count() + w.replicas[3].proposer.count(); copies != 1 {
+			t.Errorf("the client sent %d copies, want 1", copies)
+		}
+		time.Sleep(20 * ms)
+		wantServer(t, c, 1) // the client has returned, and does not copy a write without a session
+	})
+}
+
+// If the first replica rejects a write after the client has sent a copy, the write can still take effect.
+func TestLateRefusalIsIgnored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := settled(t)
+		wantServer(t, c, 1)
+		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+			time.AfterFunc(300*ms, func() { refusing(wire.CodeTimeout, wire.OutcomeNotApplied, false)(r, done) })
+		})
+		w.replicas[2].proposer.set(delayed(500 * ms))
+		id := clients.RequestID{Session: clients.SessionID{1}, Number: 1}
+		if reply, err := c.Start(t.Context(), clients.Request{ID: id}).Wait(); err != nil || reply.Replica != 2 {
+			t.Fatalf("violation of once: %+v, %v", reply, err)
+		}
+	})
+}
+
+func TestLocalReadsDoNotHideALostQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := settled(t)
+		wantServer(t, c, 1)
+		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+			if r.Consistency == wire.Stale {
+				echo(r, done)
+			}
+		})
+		read := c.Start(t.Context(), clients.Request{ReadOnly: true})
+		for began := time.Now(); time.Since(began) < 300*ms; {
+			if _, err := c.Query(t.Context(), nil, clients.Stale); err != nil {
+				t.Fatal(err)
+			}
+		}
+		select {
+		case <-read.Done():
+		default:
+			t.Error("the linearizable read is still waiting")
+		}
+	})
+}
+
+func TestCopiesAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := settled(t)
+		const rounds, batch = 20, 50
+		for round := range rounds {
+			for _, r := range w.replicas {
+				r.proposer.set(delayed(time.Duration(round%2) * time.Second))
+			}
+			for range batch {
+				c.Start(t.Context(), clients.Request{ReadOnly: true})
+			}
+			time.Sleep(2 * time.Second)
+		}
+		copies := -rounds * batch
+		for _, r := range w.replicas {
+			copies += r.proposer.count()
+		}
+		if copies == 0 || copies > 32+rounds*batch/10 {
+			t.Errorf("the client sent %d copies of %d reads", copies, rounds*batch)
+		}
+	})
+}
+
+func TestLeavesASlowReplicaIfThatIsFaster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := settled(t)
+		for _, step := range []struct {
+			slowness time.Duration
+			want     clients.ReplicaID
+		}{{15 * ms, 1}, {300 * ms, 2}, {0, 1}} {
+			w.replicas[1].gate.SetSlowness(step.slowness)
+			time.Sleep(2 * time.Second)
+			wantServer(t, c, step.want)
+		}
+	})
+}
