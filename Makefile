@@ -9,7 +9,7 @@ PACKAGES ?= ./...
 MUTANTS  ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore flips fuzz process robustness life bench demo compare experiments experiments-real cluster soak endurance compat-consul expiring once counting watching locks redis packages clean
+.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore flips fuzz process robustness life bench demo compare experiments experiments-real failover cluster soak endurance compat-consul expiring once counting watching locks redis packages clean
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -70,6 +70,9 @@ robustness: ## test real processes in all scenarios: SCENARIO= is a part of thei
 	$(GO) test -count=1 -v -timeout 60m -run TestScenarios ./verification/process -args \
 		$(if $(SCENARIO),-scenario=$(SCENARIO),-robustness) -seed=$(or $(SEED),$$(date +%s))
 
+failover: ## measure what clients notice when a real process is killed, paused, isolated or slow: four minutes
+	LONG=1 $(GO) test -count=1 -v -run TestHomeFails ./verification/process -args -failover=5s
+
 life: ## grow a cluster of real processes to 7 replicas and back under load: OPERATIONS= between changes
 	$(GO) test -count=1 -v -timeout 0 -run 'TestLife|TestCatchUp' ./verification/process -args -life=$(or $(OPERATIONS),5000)
 
@@ -90,6 +93,12 @@ experiments: build ## compare EPaxos with other protocols in virtual time: OUT= 
 	for name in family conflict-rate; do for file in results.csv results.json report.html; do \
 		cmp $(or $(OUT),bin/experiments)/first/$$name/$$file \
 			$(or $(OUT),bin/experiments)/second/$$name/$$file || exit 1; done; done
+	for rtt in sosp13 nsdi21; do bin/epaxos experiment conflict-rate --rtt $$rtt --protocols epaxos,multipaxos --warmup 2s \
+		--conflicts 0,2,10,25,50,100 --zipf 0.5,0.7,0.9,0.99,1.2 --out $(or $(OUT),bin/experiments)/homes/$$rtt || exit 1; done
+	bin/epaxos experiment moving-key --out $(or $(OUT),bin/experiments)/moving-key
+	bin/epaxos experiment failover --conflicts 2,50,100 --out $(or $(OUT),bin/experiments)/failover
+	for rate in 0 25; do bin/epaxos experiment slow-replica --protocols epaxos,multipaxos --conflicts $$rate \
+		--out $(or $(OUT),bin/experiments)/slow-replica/$$rate || exit 1; done
 
 experiments-real: build ## compare them on real replicas, too, in about 20 minutes: OUT= as above
 	for run in "conflict-rate --replicas 3 --conflicts 0,2,10,25,50,100" "conflict-rate --replicas 5 --conflicts 0,2,10,25,50,100" \

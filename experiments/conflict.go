@@ -64,7 +64,8 @@ func sweep(o *Options, groups []group, head, parameter string, value metric) []S
 	sections := []Section{
 		{Title: "All numbers, " + head, Note: "Milliseconds. " + note, Table: tableOf(groups, []string{"protocol",
 			parameter}, name, []columnOf{
-			{"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"}, {"answered p50", execP50, "%.1f"},
+			{"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"}, {"answered mean", execMean, "%.1f"},
+			{"p50", execP50, "%.1f"},
 			{"p90", execP90, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"}, {"fast %", fastShare, "%.1f"},
 			{"answers/s", throughput, "%.0f"}, {"msgs/cmd", messages, "%.1f"}, {"bytes/cmd", bytesSent, "%.0f"},
 		})},

@@ -122,6 +122,11 @@ var experiments = []experiment{
 		points:   hotPoints, show: showHot,
 	},
 	{
+		name: "moving-key", short: "The demand for a hot key moves to another region every 30 s",
+		defaults: Options{Protocols: "epaxos,multipaxos", Replicas: []int{5}, Duration: 6 * movePeriod},
+		points:   movingPoints, show: showMoving,
+	},
+	{
 		name: "failover", short: "Response times while a site fails, the leader's if there is one",
 		defaults: Options{
 			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{5}, Conflicts: []float64{2, 50},

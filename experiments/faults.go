@@ -1,6 +1,7 @@
 package experiments
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -143,7 +144,7 @@ func slowPoints(o *Options) ([]Point, error) {
 }
 
 func showSlow(o *Options, results []Result) Report {
-	return plainReport(o, results, plain{
+	report := plainReport(o, results, plain{
 		title: "One slow replica", name: "slow",
 		intro: "Each turn of one replica takes longer. This is either the best leader or the worst one.",
 		value: func(r *Result) string {
@@ -153,6 +154,22 @@ func showSlow(o *Options, results []Result) Report {
 			return r.Fault
 		},
 	})
+	for _, n := range o.Replicas {
+		mine := where(grouped(results), withReplicas(n))
+		if len(mine) == 0 {
+			continue
+		}
+		var columns []columnOf
+		for _, site := range strings.Fields(mine[0][0].Sites) {
+			columns = append(columns, columnOf{site, ofRegion(site, func(x *Region) float64 { return x.Execution.P99 }), "%.0f"})
+		}
+		naming := func(r *Result) []string { return []string{r.Protocol, cmp.Or(r.Fault, "none")} }
+		report.Sections = append(report.Sections, Section{
+			Title: fmt.Sprintf("99th percentile by region, %d replicas", n), Note: "Milliseconds.",
+			Table: tableOf(mine, []string{"protocol", "slow"}, naming, columns),
+		})
+	}
+	return report
 }
 
 func lossPoints(o *Options) ([]Point, error) {

@@ -92,6 +92,7 @@ func worstGap(r *Result) float64 {
 var (
 	commitP50  = metric(func(r *Result) float64 { return r.Commit.P50 })
 	commitP99  = metric(func(r *Result) float64 { return r.Commit.P99 })
+	execMean   = metric(func(r *Result) float64 { return r.Execution.Mean })
 	execP50    = metric(func(r *Result) float64 { return r.Execution.P50 })
 	execP90    = metric(func(r *Result) float64 { return r.Execution.P90 })
 	execP99    = metric(func(r *Result) float64 { return r.Execution.P99 })

@@ -21,10 +21,11 @@ type load struct {
 
 // region contains the clients of one site.
 type region struct {
-	column  int
-	source  *workload.Source
-	stopped bool
-	begun   int
+	column   int
+	source   *workload.Source
+	stopped  bool
+	arrivals int
+	begun    int
 }
 
 // call is a request in progress.
@@ -32,6 +33,7 @@ type call struct {
 	Call
 	region *region
 	client int
+	host   int // column of the replica that it was sent to
 	chosen bool
 }
 
@@ -64,7 +66,9 @@ func (l *load) begin() {
 // arrive schedules the next request of an open loop.
 func (l *load) arrive(r *region) {
 	l.w.events.Add(l.w.now+r.source.Wait(), func() {
-		l.request(r, r.begun)
+		if r.arrivals++; l.w.point.Sends(l.w.now, r.column, r.arrivals) {
+			l.request(r, r.begun)
+		}
 		if !r.stopped && l.w.now < l.end() {
 			l.arrive(r)
 		}
@@ -75,13 +79,13 @@ func (l *load) end() time.Duration { return l.w.point.Warmup + l.w.point.Duratio
 
 // request sends a request, unless the run is already over.
 func (l *load) request(r *region, client int) {
-	h := l.w.hosts[r.column]
+	h := l.nearest(r.column)
 	if r.stopped || l.w.now >= l.end() || h.replica == nil {
 		return
 	}
 	l.next++
 	r.begun++
-	c := &call{Call: l.w.meter.Begin(l.w.now, r.column), region: r, client: client}
+	c := &call{Call: l.w.meter.Begin(l.w.now, r.column), region: r, client: client, host: h.column}
 	l.calls[l.next] = c
 	if c.Measured {
 		l.open++
@@ -95,13 +99,40 @@ func (l *load) request(r *region, client int) {
 	}
 	// Clients use sessions by default. We omit their records, because they have no effect on latency.
 	request := epaxos.Request{Session: epaxos.SessionID{1}, Number: uint64(l.next), Payload: payload}
-	l.w.propose(h, l.next, request, footprint)
+	id := l.next
+	l.travel(r.column, h.column, func() { l.w.propose(h, id, request, footprint) })
+}
+
+// nearest returns the replica that the clients of a region use. Like real clients, they leave a replica that reports to
+// be slow if another one is clearly nearer.
+func (l *load) nearest(region int) *host {
+	best := l.w.hosts[region]
+	e, reports := best.replica.(*egalitarian)
+	if !reports {
+		return best
+	}
+	least := e.core.Slowness(e.members.Voters[region]) * 7 / 10
+	for _, h := range l.w.hosts {
+		if trip := 2 * l.w.links[region][h.column].way; h.column != region && trip < least {
+			best, least = h, trip
+		}
+	}
+	return best
+}
+
+// travel calls arrive when a request or a response has reached its site.
+func (l *load) travel(from, to int, arrive func()) {
+	if from == to {
+		arrive()
+		return
+	}
+	l.w.events.Add(l.w.now+l.w.links[from][to].way, arrive)
 }
 
 // answered processes a result of the replica.
 func (l *load) answered(column int, a *answer) {
 	c := l.calls[a.proposal]
-	if c == nil || c.region.column != column {
+	if c == nil || c.host != column {
 		return
 	}
 	if !c.chosen {
@@ -112,6 +143,10 @@ func (l *load) answered(column int, a *answer) {
 		return
 	}
 	delete(l.calls, a.proposal)
+	l.travel(column, c.region.column, func() { l.finish(c) })
+}
+
+func (l *load) finish(c *call) {
 	l.w.meter.Executed(l.w.now, &c.Call)
 	if c.Measured {
 		l.open--

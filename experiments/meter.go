@@ -70,7 +70,7 @@ func NewMeter(p *Point) *Meter {
 		point: p, from: p.Warmup, to: p.Warmup + p.Duration, crashAt: p.Warmup + p.Duration/3, crashed: -1,
 		regions: make([]regionMeter, p.Replicas), handled: make([]int, p.Replicas),
 	}
-	if p.Fault.Crash != 0 {
+	if p.Fault.Crash != 0 || p.Moving {
 		m.buckets = make([][]bucket, p.Replicas)
 		for i := range m.buckets {
 			m.buckets[i] = make([]bucket, (p.Duration+bucketWidth-1)/bucketWidth)

@@ -41,6 +41,7 @@ type Point struct {
 	Profile    wan.Profile // one site for each replica
 	Workload   workload.Spec
 	Active     []int // regions with clients, counted from 0; nil means all
+	Moving     bool  // one region after the other has most of the load
 	Emulation  Emulation
 	Tuning     Tuning
 	Fault      Fault

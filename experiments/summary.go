@@ -40,8 +40,8 @@ func (m *Meter) Summary() Result {
 	if m.crashed >= 0 {
 		r.Fault = fmt.Sprintf("site %s stops", p.Profile.Sites[m.crashed])
 		r.CrashS = (m.crashAt - m.from).Seconds()
-		r.TimeLine = m.timeLine()
 	}
+	r.TimeLine = m.timeLine()
 	return r
 }
 

@@ -226,6 +226,9 @@ func (w *world) flush(h *host, inputs int) {
 	if out.sync && e.Sync > 0 {
 		out.messages = w.sendEarly(h, out.messages, cost-e.Sync)
 	}
+	if e, measures := h.replica.(*egalitarian); measures && out.sync {
+		e.core.Stalled(w.now, cost)
+	}
 	if cost == 0 {
 		w.finish(h, out)
 		return

@@ -288,7 +288,8 @@ func (b *benchmark) connect(ctx context.Context, access profile.Profile, index i
 	if r.addr != "" {
 		// The client should stay at this replica, so that its writes and the commands of its session have the same leader.
 		// Otherwise, they would interfere with each other.
-		access.Endpoints, stay = []string{r.addr}, []clients.Option{clients.WithPolicy(clients.Policy{Margin: time.Hour})}
+		access.Endpoints = []string{r.addr}
+		stay = []clients.Option{clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour})}
 	}
 	place := bench.Place{Replica: r.replica, Consistency: consistencies[b.consistency]}
 	for range min(b.connections, inFlight) {

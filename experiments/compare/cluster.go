@@ -74,7 +74,7 @@ func startEpaxos(ctx context.Context, servers *processes, o options, name string
 	c.connect = func(ctx context.Context, member int, plain bool) (store, error) {
 		options := []clients.Option{
 			clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.History),
-			clients.WithPolicy(clients.Policy{Margin: time.Hour}), // stay at this member
+			clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour}), // stay at this member
 		}
 		if plain {
 			options = append(options, clients.WithoutSession())

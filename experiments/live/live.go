@@ -92,13 +92,19 @@ func (r *run) start(ctx context.Context) error {
 	if err := r.disturb(); err != nil {
 		return err
 	}
-	// Clients should never switch to another replica, because we want to measure replicas, and not failover in clients.
-	r.clients, err = r.cluster.DialAll(ctx, p.Regions(),
-		clients.WithInFlight(openMax), clients.WithoutSession(),
-		clients.WithTimeout(p.Warmup+p.Duration+2*experiments.DrainMax),
-		clients.WithPolicy(clients.Policy{
-			Margin: time.Hour, SuspectAfter: time.Hour, StallAfter: time.Hour,
+	dial := []clients.Option{
+		clients.WithInFlight(openMax), clients.WithTimeout(p.Warmup + p.Duration + 2*experiments.DrainMax),
+	}
+	if p.Protocol.Family != "epaxos" { // only homes need sessions
+		dial = append(dial, clients.WithoutSession())
+	}
+	if p.Protocol.Family != "epaxos" || p.Fault.Slow == 0 {
+		// Clients should not switch to another replica, because we want to measure replicas, and not failover in clients.
+		dial = append(dial, clients.WithPolicy(clients.Policy{
+			Margin: time.Hour, SuspectAfter: time.Hour, StallAfter: time.Hour, HedgeAfter: time.Hour,
 		}))
+	}
+	r.clients, err = r.cluster.DialAll(ctx, p.Regions(), dial...)
 	return err
 }
 
@@ -123,6 +129,9 @@ func (r *run) prepare(c *server.Config) {
 	}
 	if t.Gather > 0 {
 		c.Limits.Gather = t.Gather
+	}
+	if t.NoHomes {
+		c.Limits.Homes = 0
 	}
 	c.Timing.Core.DisputedWait += t.DisputedWait
 	c.ClientRequests = openMax

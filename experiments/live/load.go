@@ -27,6 +27,7 @@ type call struct {
 	experiments.Call
 	payload  []byte
 	proposal epaxos.ProposalID // 0 until the replica has received the request
+	chosen   bool
 	ended    bool
 }
 
@@ -62,7 +63,10 @@ func (r *run) load(ctx context.Context) (loads *sync.WaitGroup, stop func()) {
 
 // arrivals is an open loop. Latency is measured from the scheduled time of a request, even if it is sent later.
 func (r *run) arrivals(ctx context.Context, g *region, client *clients.Client) {
-	for at := g.source.Wait(); ; at += g.source.Wait() {
+	for at, number := g.source.Wait(), 1; ; at, number = at+g.source.Wait(), number+1 {
+		if !r.point.Sends(at, g.column, number) {
+			continue
+		}
 		if !r.pause(ctx, at) {
 			return
 		}
@@ -71,7 +75,7 @@ func (r *run) arrivals(ctx context.Context, g *region, client *clients.Client) {
 			return
 		}
 		client.Start(context.Background(), clients.Request{
-			Payload: c.payload, Done: func(_ clients.Reply, err error) { r.end(g, c, err) },
+			Payload: c.payload, Done: func(reply clients.Reply, err error) { r.end(g, c, reply, err) },
 		})
 	}
 }
@@ -83,8 +87,8 @@ func (r *run) loop(ctx context.Context, g *region, client *clients.Client, delay
 		if c == nil {
 			return
 		}
-		_, err := client.Start(context.Background(), clients.Request{Payload: c.payload}).Wait()
-		r.end(g, c, err)
+		reply, err := client.Start(context.Background(), clients.Request{Payload: c.payload}).Wait()
+		r.end(g, c, reply, err)
 		if err != nil && !r.pause(ctx, r.now()+errorPause) {
 			return
 		}
@@ -122,7 +126,7 @@ func (r *run) begin(g *region, at time.Duration) *call {
 }
 
 // end records the result of a request.
-func (r *run) end(g *region, c *call, err error) {
+func (r *run) end(g *region, c *call, reply clients.Reply, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
@@ -140,6 +144,9 @@ func (r *run) end(g *region, c *call, err error) {
 	}
 	switch {
 	case err == nil:
+		if !c.chosen { // another replica has led it
+			r.meter.Chosen(now, &c.Call, experiments.Choice{Fast: reply.Fast})
+		}
 		r.meter.Executed(now, &c.Call)
 	case errors.Is(err, clients.ErrOverloaded):
 		r.meter.Refuse(&c.Call)
@@ -193,6 +200,7 @@ func (r *run) chosen(column int, ids []epaxos.ProposalID, how experiments.Choice
 	now := r.now()
 	for _, id := range ids {
 		if c := g.calls[id]; c != nil {
+			c.chosen = true
 			r.meter.Chosen(now, &c.Call, how)
 		}
 	}

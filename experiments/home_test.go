@@ -1,0 +1,56 @@
+package experiments
+
+import (
+	"testing"
+	"time"
+)
+
+// resultsOf runs an experiment with five replicas in virtual time.
+func resultsOf(t *testing.T, name string, change func(*Options)) []Result {
+	t.Helper()
+	if raceDetector {
+		t.Skip("virtual time has no concurrency")
+	}
+	o, err := Defaults(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.Protocols, o.Replicas = "epaxos", []int{5}
+	change(&o)
+	points, err := o.plan()
+	if err != nil {
+		t.Fatal(err)
+	}
+	results, err := o.runAll(t.Context(), points)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return results
+}
+
+func TestSkewedKeysAreNotSlowerThanALeader(t *testing.T) {
+	results := resultsOf(t, "conflict-rate", func(o *Options) {
+		o.Protocols, o.Conflicts, o.Zipf, o.Warmup = "epaxos,multipaxos", nil, []float64{0.99}, 2*time.Second
+	})
+	if ours, theirs := results[0].Execution, results[1].Execution; ours.P99 > 1.03*theirs.P99 || ours.Mean > theirs.Mean {
+		t.Errorf("EPaxos %+v, Multi-Paxos %+v", ours, theirs)
+	}
+}
+
+func TestHomeMovesWithinSeconds(t *testing.T) {
+	results := resultsOf(t, "moving-key", func(o *Options) { o.Duration = 2 * movePeriod })
+	if m := movesOf(&results[0])[0]; m.site != "VA" || m.median > 76 || m.settled > 5 {
+		t.Errorf("%+v, want the round trip to the quorum of VA within 5 s", m)
+	}
+}
+
+func TestSlowReplicaSlowsNobodyElse(t *testing.T) {
+	results := resultsOf(t, "slow-replica", func(o *Options) {
+		o.RTT, o.Conflicts, o.Warmup, o.Duration = "uniform:80", []float64{25}, 5*time.Second, 5*time.Second
+	})
+	for _, slow := range results[1:] {
+		if healthy := results[0].Execution.P99; slow.Execution.P99 > 1.1*healthy {
+			t.Errorf("%s: p99 is %v ms instead of %v", slow.Fault, slow.Execution.P99, healthy)
+		}
+	}
+}

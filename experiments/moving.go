@@ -1,0 +1,72 @@
+package experiments
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	// movePeriod is how long the demand stays in one region.
+	movePeriod = 30 * time.Second
+	// moveRest is the factor by which the other regions send fewer requests.
+	moveRest = 40
+)
+
+// Sends reports whether a region should send a request of an open loop. number counts its arrivals.
+func (p *Point) Sends(at time.Duration, region, number int) bool {
+	return !p.Moving || number%moveRest == 0 || int(max(at-p.Warmup, 0)/movePeriod)%p.Replicas == region
+}
+
+func movingPoints(o *Options) ([]Point, error) {
+	var points []Point
+	err := o.each(func(p Point) {
+		p.Workload.Conflict, p.Moving = 100, true
+		points = append(points, p)
+	})
+	if len(points) > 0 && points[0].Workload.Load.Clients > 0 {
+		return nil, fmt.Errorf("load %s: this experiment needs an open loop, such as open:50", o.Load)
+	}
+	return points, err
+}
+
+// move describes the response times of a region while it has the demand.
+type move struct {
+	site    string
+	median  float64 // milliseconds
+	settled float64 // seconds until the medians of the time line stay within 10 % of that
+}
+
+func movesOf(r *Result) []move {
+	const steps = int(movePeriod / bucketWidth)
+	var moves []move
+	for i := 1; len(r.TimeLine) == r.Replicas && (i+1)*steps <= len(r.TimeLine[0].P50); i++ {
+		line := r.TimeLine[i%r.Replicas]
+		times := line.P50[i*steps : (i+1)*steps]
+		m := move{site: line.Site, median: slices.Sorted(slices.Values(times))[steps/2]}
+		for step, took := range times {
+			if took > 1.1*m.median {
+				m.settled = float64(step+1) * TimeLineStep
+			}
+		}
+		moves = append(moves, m)
+	}
+	return moves
+}
+
+func showMoving(o *Options, results []Result) Report {
+	t := Table{Header: []string{"protocol", "replicas", "demand moves to", "its p50 ms", "reached after s"}}
+	for _, g := range grouped(results) {
+		for _, m := range movesOf(&g[0]) {
+			t.Rows = append(t.Rows, []string{
+				g[0].Protocol, fmt.Sprint(g[0].Replicas), m.site, fmt.Sprintf("%.1f", m.median), short(m.settled),
+			})
+		}
+	}
+	return Report{
+		Title: "A hot key whose demand moves",
+		Intro: []string{fmt.Sprintf("All requests use one key. One region has the full load, and each of the others "+
+			"1/%d of it. Every %v, the load moves to the next region.", moveRest, movePeriod)},
+		Sections: []Section{{Title: "After each move", Note: parametersText(o, "first repetition"), Table: t}},
+	}
+}
