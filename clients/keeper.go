@@ -16,6 +16,9 @@ const (
 	// The first probes of a connection, settling of them, are sent ten times as often as later ones. This allows a
 	// client to find its nearest replica within a second.
 	settling = 5
+	// A replica that the client does not need only gets one in standbyProbes probes. An isolated probe costs about as
+	// much CPU time as a write.
+	standbyProbes = 4
 )
 
 // watch is the keeper's state for one session. Only the keeper's goroutine should use it.
@@ -98,7 +101,9 @@ func (c *Client) tick(watches map[*session]*watch, now time.Time, full bool) {
 		}
 		if !now.Before(w.nextProbe) {
 			c.schedule(w, now)
-			s.startProbe()
+			if w.probes <= settling || w.probes%standbyProbes == 0 || !c.standby(s) {
+				s.startProbe()
+			}
 		}
 		c.inspect(s, w, s.sweep(now, full), now)
 		c.checkLate(s, w, now)
@@ -108,6 +113,18 @@ func (c *Client) tick(watches map[*session]*watch, now time.Time, full bool) {
 	c.reselect(now)
 	c.mu.Unlock()
 	c.serveWaiting(now)
+}
+
+// standby reports whether the client neither uses a connection nor is about to move to it.
+func (c *Client) standby(s *session) bool {
+	s.mu.Lock()
+	used := len(s.open) > 0
+	s.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	st, current := c.selector.at(s.hello.Replica), c.selector.at(c.selector.current)
+	return !used && st != nil && current != nil && st != current &&
+		current.distance()-min(st.rtt, st.last) < c.policy.Margin
 }
 
 func (c *Client) schedule(w *watch, now time.Time) {

@@ -160,7 +160,7 @@ func (l *link) connect() (*session, error) {
 		InitialPacketSize:     wire.InitialPacketBytes,
 		HandshakeIdleTimeout:  helloTimeout,
 		MaxIdleTimeout:        5 * time.Second,
-		KeepAlivePeriod:       time.Second,
+		KeepAlivePeriod:       2500 * time.Millisecond, // usually, a probe comes first
 		MaxIncomingStreams:    -1,
 		MaxIncomingUniStreams: -1,
 	})

@@ -55,7 +55,7 @@ func WithPacketConn(open func() (net.PacketConn, error)) Option {
 }
 
 // WithProbeInterval sets how often the round trip to each replica should be measured. The default is 500 ms, the
-// minimum 10 ms.
+// minimum 10 ms. For replicas that are not in use and not nearer, the interval is four times as long.
 func WithProbeInterval(every time.Duration) Option { return func(o *options) { o.probeEvery = every } }
 
 // WithName sets the client's name that will be used in the logs of replicas, up to 64 bytes.

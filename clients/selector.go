@@ -57,6 +57,7 @@ type selector struct {
 // standing is the selector's state for one connected replica.
 type standing struct {
 	replica   ReplicaID
+	last      time.Duration // round trip of the last probe
 	rtt       time.Duration // smoothed; 0 before the first measurement
 	waiting   time.Duration // age of the unanswered probe
 	slowness  time.Duration // how much longer writes take there, according to the replica
@@ -178,7 +179,7 @@ func (s *selector) observe(replica ReplicaID, rtt time.Duration) {
 	} else {
 		st.rtt += (rtt - st.rtt) / 4
 	}
-	st.waiting = 0
+	st.last, st.waiting = rtt, 0
 	s.count(st)
 }
 

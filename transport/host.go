@@ -19,7 +19,7 @@ import (
 const (
 	handshakeIdle = 5 * time.Second
 	idleTimeout   = 5 * time.Second
-	keepAlive     = time.Second
+	keepAlive     = idleTimeout / 2 // usually, a heartbeat or a probe comes first
 	streamsMax    = 8
 	streamWindow  = 8 << 20
 	connWindow    = 12 << 20
