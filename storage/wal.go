@@ -39,6 +39,7 @@ func (w *wal) sync() error {
 			return errors.Join(fmt.Errorf("storage: close a log of the database: %w", err), file.Close())
 		}
 		w.number, w.file = next, file
+		useSmallPages(file)
 		if err := syncDir(w.dir); err != nil { // a log without a name would be lost
 			return err
 		}
