@@ -66,9 +66,11 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 		defer stores[i].Close()
 	}
 	load := load{scenario: s, stores: stores, seed: uint64(seed)}
+	// Our clients connect to all members, and new connections are busy with handshakes and probes for a while.
+	warmUp := max(length/5, time.Duration(connections*len(side.pids))*4*time.Millisecond)
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if err := load.prepare(watching, length); err != nil {
+	if err := load.prepare(watching, warmUp); err != nil {
 		return m, err
 	}
 	before, err := side.usage()
@@ -121,9 +123,7 @@ func (l *load) check(err error) {
 }
 
 // prepare does the work that is not measured.
-func (l *load) prepare(ctx context.Context, length time.Duration) error {
-	// New connections are busy with handshakes and probes for a while.
-	warmUp := max(length/5, time.Duration(len(l.stores))*10*time.Millisecond)
+func (l *load) prepare(ctx context.Context, warmUp time.Duration) error {
 	switch l.kind {
 	case put:
 		l.run(ctx, warmUp)

@@ -110,6 +110,8 @@ func format(value float64) string {
 		return fmt.Sprintf("%.0f", value)
 	case value >= 10:
 		return fmt.Sprintf("%.1f", value)
+	case value > 0 && value < 0.1:
+		return fmt.Sprintf("%.4f", value)
 	default:
 		return fmt.Sprintf("%.2f", value)
 	}
