@@ -32,6 +32,9 @@ race: ## run the tests with the race detector
 golden: ## update golden files, test scripts and docs/configuration.md; review the diff
 	UPDATE_GOLDEN=1 $(GO) test -count=1 -skip 'TestRandomSchedules|TestExplore' $$(grep -rl UPDATE_GOLDEN --include='*_test.go' . | xargs -n1 dirname | sort -u)
 
+# Without LONG, these targets would skip their tests.
+process robustness life once: export LONG = 1
+
 # The flags follow -args, because go test also has a -trace flag.
 sim: ## simulate clusters: SEED= runs one seed with its trace, RUNS= that many seeds, CONTENDED=1 uses shared keys
 	$(GO) test -count=1 -timeout 0 -v -run 'TestSeeds$$' ./verification/sim -args \

@@ -216,26 +216,24 @@ func damaged(name string, damage func(e *Env, path string) error) func(context.C
 
 // drawFile returns a random file that is not empty. In half of the cases, we use the largest one, which is the log.
 func (e *Env) drawFile(dir string) (string, error) {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return "", err
-	}
 	var files []string
 	most, largest := 0, ""
-	for _, entry := range entries {
-		path := filepath.Join(dir, entry.Name())
-		content, err := os.ReadFile(path)
-		if err != nil {
-			return "", err
+	err := filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
 		}
+		content, err := os.ReadFile(path)
 		if n := used(content); n > 0 {
 			files = append(files, path)
 			if n > most {
 				most, largest = n, path
 			}
 		}
-	}
+		return err
+	})
 	switch {
+	case err != nil:
+		return "", err
 	case len(files) == 0:
 		return "", fmt.Errorf("all files in %s are empty", dir)
 	case e.Random.IntN(2) == 0:
