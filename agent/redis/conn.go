@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/epaxos/epaxos/agent"
@@ -38,6 +39,7 @@ type conn struct {
 	waited       time.Duration // for the rest of that command
 	more         bool          // the last read filled the buffer
 	reserved     int           // our part of Server.buffered, without replies
+	fetched      atomic.Int64  // another part: large values for replies that are not yet encoded
 
 	mu     sync.Mutex // CLIENT LIST reads the labels of other connections
 	labels labels
@@ -54,7 +56,10 @@ func newConn(s *Server, socket net.Conn, id int64) *conn {
 func (c *conn) serve() {
 	in := bufio.NewReader(c)
 	for !c.closing {
-		c.reading, c.readBytes, c.waited = false, 0, 0
+		// A large transaction holds a part of Server.buffered, so it has to arrive in time, like a single command.
+		if c.reading, c.readBytes = c.multi != nil && c.multi.bytes > smallBytes, 0; !c.reading {
+			c.waited = 0
+		}
 		var args []string
 		_, err := in.Peek(1)
 		if err == nil {
@@ -92,7 +97,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.receive(p, began.Add(c.server.options.Timeout-c.waited))
 	c.waited += time.Since(began)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		err = failure("ERR Protocol error: the rest of the command did not arrive in time")
+		err = failure("ERR Protocol error: the rest of the command or transaction did not arrive in time")
 	}
 	return n, err
 }
@@ -104,7 +109,7 @@ func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 	}
 	total := c.server.buffered.Add(int64(held - c.reserved))
 	if c.reserved = held; held-c.pendingBytes > smallBytes && total > bufferedBytesMax {
-		return 0, failure("OOM the agent is buffering too many large commands and replies: try again later")
+		return 0, errBuffers
 	}
 	_ = c.socket.SetReadDeadline(deadline) // if the socket is closed, Read reports it
 	if c.server.open.Err() != nil {
@@ -127,7 +132,7 @@ func (c *conn) handle(args []string) {
 	}
 	next := c.dispatch(args)
 	c.pending = append(c.pending, next)
-	if c.pendingBytes += sizeOf(args); c.pendingBytes >= pendingBytesMax {
+	if c.pendingBytes += sizeOf(args); c.pendingBytes >= pendingBytesMax || c.fetched.Load() > 0 {
 		c.flush()
 	}
 }
@@ -158,6 +163,7 @@ func (c *conn) flush() {
 		for _, r := range c.executeAll(steps[:n]) {
 			c.out.encode(r)
 		}
+		c.server.buffered.Add(-c.fetched.Swap(0))
 		if c.out.Flush() != nil {
 			c.closing = true
 			break

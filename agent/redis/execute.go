@@ -10,7 +10,12 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
+// rereadsMax limits the concurrent reads of large values. More would overload the client that connections share.
+const rereadsMax = 4
+
 const (
+	errBuffers   = failure("OOM the agent is buffering too many large commands and replies: try again later")
+	errSplit     = failure("NOTAPPLIED the pipeline has to be split") // only executeAll sees it
 	errKeys      = failure("ERR a transaction or script can use at most 128 keys; nothing was written")
 	errContended = failure("NOTAPPLIED other clients kept changing the keys; nothing was written")
 	errOmitted   = failure("ERR the command was executed, but its reply was too large: read fewer values together " +
@@ -42,9 +47,11 @@ func (c *conn) context() (context.Context, context.CancelFunc) {
 
 // executeAll executes independent steps in order, and returns a reply for each.
 func (c *conn) executeAll(steps []step) []reply {
-	all, err := c.execute(sequence(steps), nil)
+	whole := sequence(steps)
+	whole.pipeline = len(steps) > 1 && whole.run == nil
+	all, err := c.execute(whole, nil)
 	if err == nil {
-		return all.([]reply)
+		return c.repeatReads(steps, all.([]reply))
 	}
 	// If one step is forbidden or exceeds a limit, the others must not fail with it.
 	_, ours := errors.AsType[failure](err)
@@ -60,6 +67,23 @@ func (c *conn) executeAll(steps []step) []reply {
 		}
 	}
 	return replies
+}
+
+// repeatReads executes the steps after the last write again, if one of their values was omitted.
+func (c *conn) repeatReads(steps []step, replies []reply) []reply {
+	i := len(steps)
+	for i > 0 && steps[i-1].run == nil && !slices.ContainsFunc(steps[i-1].ops, op.writes) {
+		i--
+	}
+	if i > 0 && omitted(replies[i:]) {
+		copy(replies[i:], c.executeAll(steps[i:]))
+	}
+	return replies
+}
+
+func omitted(r reply) bool {
+	elements, _ := r.([]reply)
+	return r == errOmitted || slices.ContainsFunc(elements, omitted)
 }
 
 // execute executes a step atomically. If a watched key has another version, it has no effect and the reply is
@@ -93,12 +117,15 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 		return c.executeOnView(v, s, watched)
 	}
 	results := result.Results
-	incomplete, wrote := !p.complete(ctx, v.client, results), false
+	incomplete, wrote := !c.complete(ctx, p.ops, results), false
 	for i, o := range p.ops {
 		incomplete = incomplete || o.kind == opExpire && !results[i].Succeeded
 		wrote = wrote || o.writes() && results[i].Succeeded
 	}
 	if incomplete && !wrote {
+		if c.server.buffered.Load() > bufferedBytesMax {
+			return nil, errBuffers
+		}
 		v.read(keys)
 		return c.executeOnView(v, s, watched)
 	}
@@ -144,22 +171,36 @@ func (p *plan) commit(ctx context.Context, client *clients.Client, keys []string
 	return txn.Commit()
 }
 
-// complete reads the values that did not fit into the results. It returns false if some have changed since.
-func (p *plan) complete(ctx context.Context, client *clients.Client, results []clients.Result) bool {
-	var reads sync.WaitGroup
-	for i, o := range p.ops {
-		r := &results[i]
+// complete reads the values that did not fit into the results. It returns false if some have changed since, or if the
+// buffers are full.
+func (c *conn) complete(ctx context.Context, ops []op, results []clients.Result) bool {
+	missing := map[string][]int{}
+	for i, o := range ops {
 		switch {
-		case !r.Omitted:
+		case !results[i].Omitted:
 		case o.kind == opIncrement, o.kind == opGet && o.fetch:
-			reads.Go(func() {
-				if again, err := client.Get(ctx, o.key); err == nil && again.Version == r.Version {
-					*r = again
-				}
-			})
+			missing[o.key] = append(missing[o.key], i)
 		case !o.fetch:
-			r.Omitted = false
+			results[i].Omitted = false
 		}
+	}
+	var reads sync.WaitGroup
+	for key, indexes := range missing {
+		full := ops[indexes[0]].fetch && c.server.buffered.Load() > bufferedBytesMax
+		if full || !c.server.rereads.acquire(ctx) {
+			continue
+		}
+		reads.Go(func() {
+			defer c.server.rereads.release()
+			again, err := c.user.Client.Get(ctx, key)
+			c.fetched.Add(int64(len(again.Value)))
+			c.server.buffered.Add(int64(len(again.Value)))
+			for _, i := range indexes {
+				if err == nil && again.Version == results[i].Version {
+					results[i] = again
+				}
+			}
+		})
 	}
 	reads.Wait()
 	return !slices.ContainsFunc(results, func(r clients.Result) bool { return r.Omitted })
@@ -198,6 +239,9 @@ func (c *conn) executeOnView(v *view, s step, watched map[string]uint64) (reply,
 		cancel()
 		if committed {
 			return r, nil
+		}
+		if s.pipeline && v.err == nil {
+			return nil, errSplit // on their own, most of its steps cannot conflict
 		}
 	}
 	return nil, v.err

@@ -10,7 +10,7 @@ import (
 )
 
 // redisVersion is the version whose commands we follow. Clients use it to choose between commands.
-const redisVersion = "7.0.15"
+const redisVersion, redisVersionNumber = "7.0.15", 0x07_00_0f
 
 func info(r request) reply {
 	s := r.conn.server

@@ -1,5 +1,7 @@
 package redis
 
+import "strings"
+
 // multi contains the commands between MULTI and EXEC.
 type multi struct {
 	queue  []queued
@@ -16,7 +18,7 @@ type queued struct {
 func (m *multi) enqueue(cmd *command, args []string, err error) reply {
 	switch {
 	case err != nil:
-	case cmd.flags&alone != 0:
+	case cmd.flags&alone != 0, cmd.name == "script" && strings.EqualFold(args[1], "flush"):
 		err = failure("ERR Command not allowed inside a transaction")
 	case m.bytes+sizeOf(args) > commandBytesMax:
 		err = failuref("ERR the commands of a transaction can have at most %d MiB", commandBytesMax>>20)

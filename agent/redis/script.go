@@ -1,9 +1,9 @@
 package redis
 
 import (
+	"context"
 	"crypto/sha1"
 	"encoding/hex"
-	"strconv"
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	interpretersMax = 16 // scripts that run at the same time
+	interpretersMax = 16 // scripts that are compiled or run at the same time
 	replyDepthMax   = 100
 	errScriptTime   = failure("ERR the script did not finish in time; nothing was written")
 )
@@ -35,6 +35,12 @@ func (s *Server) compile(source string) (*script, error) {
 	if known, ok := s.scripts.get(digest); ok {
 		return known, nil
 	}
+	ctx, cancel := context.WithTimeout(s.ctx, s.options.Timeout)
+	defer cancel()
+	if !s.interpreters.acquire(ctx) {
+		return nil, errScriptTime
+	}
+	defer s.interpreters.release()
 	compiled, err := newScript(source, digest)
 	if err == nil {
 		s.scripts.add(digest, compiled, compiled.program.Bytes)
@@ -136,6 +142,11 @@ func eval(r request) step {
 	// A program can be much larger than its source, so a long transaction must not keep it.
 	source, digest := compiled.source, compiled.digest
 	return computed(func(v *view) reply {
+		if !r.conn.server.interpreters.acquire(v.ctx) {
+			v.err = errScriptTime
+			return nil
+		}
+		defer r.conn.server.interpreters.release()
 		compiled, ok := r.conn.server.scripts.get(digest)
 		if !ok {
 			compiled, _ = newScript(source, digest) // it has been compiled before
@@ -156,13 +167,6 @@ type evaluation struct {
 // run keeps the writes of a script that raises an error, as Redis does. It discards them if a limit is reached.
 func (e *evaluation) run(s *script, keys, args []string) reply {
 	v := e.view
-	select {
-	case e.conn.server.interpreters <- struct{}{}:
-		defer func() { <-e.conn.server.interpreters }()
-	case <-v.ctx.Done():
-		v.err = errScriptTime
-		return nil
-	}
 	box := sandbox.New(v.ctx, v.spend)
 	defer box.Close()
 	box.SetStrings("KEYS", keys)
@@ -171,6 +175,9 @@ func (e *evaluation) run(s *script, keys, args []string) reply {
 	result, ok := box.Run(s.program)
 	if v.err == nil && v.ctx.Err() != nil {
 		v.err = errScriptTime
+	}
+	if v.err == nil && box.Err() != nil {
+		v.err = failuref("ERR the script was aborted: %v; nothing was written", box.Err())
 	}
 	if ok {
 		return e.fromLua(result, 0)
@@ -205,6 +212,9 @@ func (e *evaluation) install(box *sandbox.Box) {
 			if l.GetTop() != 1 {
 				l.RaiseError("wrong number of arguments")
 			}
+			if l.Get(1).Type() == lua.LTNumber {
+				return lua.LString(digestOf(sandbox.Text(l.Get(1))))
+			}
 			return lua.LString(digestOf(l.ToString(1)))
 		},
 		"replicate_commands": func(*lua.LState) lua.LValue { return lua.LTrue },
@@ -217,6 +227,8 @@ func (e *evaluation) install(box *sandbox.Box) {
 		library.RawSetString(name, lua.LNumber(level))
 	}
 	library.RawSetString("REDIS_VERSION", lua.LString(redisVersion))
+	library.RawSetString("REDIS_VERSION_NUM", lua.LNumber(redisVersionNumber))
+	box.Unsupported(library, "setresp set_repl acl_check_cmd breakpoint debug")
 }
 
 func (e *evaluation) call(l *lua.LState) reply {
@@ -229,7 +241,7 @@ func (e *evaluation) call(l *lua.LState) reply {
 		case lua.LString:
 			args[i] = string(arg)
 		case lua.LNumber:
-			args[i] = strconv.FormatFloat(float64(arg), 'g', 17, 64)
+			args[i] = sandbox.FormatNumber(arg, 17)
 		default:
 			return failure("ERR Lua redis lib command arguments must be strings or integers")
 		}
@@ -305,7 +317,15 @@ func (e *evaluation) fromLua(value lua.LValue, depth int) reply {
 		if text, ok := value.RawGetString("ok").(lua.LString); ok && e.view.spend(len(text)) {
 			return status(text)
 		}
+		for _, kind := range []string{"double", "map", "set", "big_number", "verbatim_string"} {
+			if value.RawGetString(kind) != lua.LNil && e.view.err == nil {
+				e.view.err = failuref("ERR a script cannot return the type %s; nothing was written", kind)
+			}
+		}
 		if depth == replyDepthMax {
+			if e.view.err == nil && len(e.view.changed()) > 0 {
+				e.view.err = failure("ERR the reply of the script is nested too deeply; nothing was written")
+			}
 			return failure("ERR reached lua stack limit")
 		}
 		var elements []reply

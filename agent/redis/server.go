@@ -40,7 +40,7 @@ type Options struct {
 	// Prefix is the start of all keys in the cluster. The key K of database 0 is stored as Prefix + "0/K".
 	Prefix string
 	// Timeout limits how long a command waits for the cluster. It also limits how long a client can take to send the
-	// rest of a command. Idle connections stay open. The default is 10 s.
+	// rest of a command or of a large transaction. Idle connections stay open. The default is 10 s.
 	Timeout time.Duration
 	// MaxConnections limits the open connections. The default is 16,384.
 	MaxConnections int
@@ -64,7 +64,8 @@ type Server struct {
 	locks        keyLocks
 	cursors      cache[string] // the key at which each SCAN continues
 	scripts      cache[*script]
-	interpreters chan struct{} // has an element for each running script
+	interpreters semaphore
+	rereads      semaphore
 
 	mu     sync.Mutex
 	conns  map[int64]*conn
@@ -79,7 +80,8 @@ func NewServer(users *agent.Users, options Options) *Server {
 	options.Logger = cmp.Or(options.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{
 		users: users, options: options, commands: commandsByName(), started: time.Now(),
-		interpreters: make(chan struct{}, interpretersMax), conns: map[int64]*conn{},
+		interpreters: make(semaphore, interpretersMax), rereads: make(semaphore, rereadsMax),
+		conns: map[int64]*conn{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.open, s.drain = context.WithCancel(s.ctx)
@@ -156,3 +158,17 @@ func (s *Server) Close() error {
 	s.cancel()
 	return s.Shutdown(context.Background())
 }
+
+type semaphore chan struct{}
+
+// acquire returns false if the context ends first.
+func (s semaphore) acquire(ctx context.Context) bool {
+	select {
+	case s <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (s semaphore) release() { <-s }

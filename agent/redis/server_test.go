@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server/servertest"
@@ -42,8 +44,26 @@ type fixture struct {
 	*Server
 	t        *testing.T
 	addr     string
-	requests atomic.Int64 // reads and commands sent to the cluster
+	requests atomic.Int64           // reads and commands sent to the cluster
+	before   atomic.Pointer[func()] // is called before each of them
+	deaf     atomic.Bool            // packets from the cluster are lost
 }
+
+type lossyConn struct {
+	net.PacketConn
+	deaf *atomic.Bool
+}
+
+func (c lossyConn) ReadFrom(p []byte) (int, net.Addr, error) {
+	for {
+		if n, from, err := c.PacketConn.ReadFrom(p); err != nil || !c.deaf.Load() {
+			return n, from, err
+		}
+	}
+}
+
+func (c lossyConn) SetReadBuffer(n int) error  { return c.PacketConn.(*net.UDPConn).SetReadBuffer(n) }
+func (c lossyConn) SetWriteBuffer(n int) error { return c.PacketConn.(*net.UDPConn).SetWriteBuffer(n) }
 
 func start(t *testing.T) *fixture {
 	return serve(t, servertest.StartCluster(t, 1), Options{Timeout: time.Minute})
@@ -52,8 +72,17 @@ func start(t *testing.T) *fixture {
 func serve(t *testing.T, profile string, options Options, accounts ...agent.Account) *fixture {
 	f := &fixture{t: t}
 	users, err := agent.Connect(t.Context(), profile, accounts,
+		clients.WithPacketConn(func() (net.PacketConn, error) {
+			socket, err := net.ListenPacket("udp", "127.0.0.1:0")
+			return lossyConn{socket, &f.deaf}, err
+		}),
 		clients.WithObserver(func(_ context.Context, kind clients.Kind) func(clients.Report) {
-			f.requests.Add(flag(kind == clients.KindCommand || kind == clients.KindRead))
+			if kind == clients.KindCommand || kind == clients.KindRead {
+				f.requests.Add(1)
+				if before := f.before.Load(); before != nil {
+					(*before)()
+				}
+			}
 			return func(clients.Report) {}
 		}))
 	check(t, err)
@@ -296,10 +325,6 @@ func TestWithoutQuorum(t *testing.T) {
 	c := serve(t, cluster.Layout.Profile, Options{Timeout: 50 * time.Millisecond}).dial()
 	check(t, cluster.Close())
 	c.expect("get a; ping; append a x", "NOTAPPLIED PONG NOTAPPLIED")
-	lost := explain(&clients.Error{Code: clients.CodeTimeout, Outcome: clients.Unknown})
-	if !strings.HasPrefix(string(lost), "UNKNOWN ") {
-		t.Errorf("an unknown outcome is reported as %q", lost)
-	}
 }
 
 func TestBadInput(t *testing.T) {
@@ -334,5 +359,131 @@ func TestBadInput(t *testing.T) {
 	c.expect("ping", "PONG")
 	if got := c.do("echo " + strings.Repeat("x", 2*smallBytes)); got != "OOM" && got != "closed" {
 		t.Errorf("with full buffers, a large command received %.20s", got)
+	}
+}
+
+func TestLimitsAbortScripts(t *testing.T) {
+	c := start(t).dial()
+	for _, body := range []string{
+		"local function f() return 1 + f() end f()",
+		"local function f() pcall(f) end f()",
+		"string.rep('x', 50000):byte(1, -1)",
+		"string.match('', ('x'):rep(2000))",
+		"local t = {} t[1] = t return t",
+		"local t = {} t[3] = 1 return #t",
+		"local t = {1, 2, 3} t[2] = nil table.insert(t, 4)",
+		"cmsgpack.pack(1)", "redis.setresp(3)", "cjson.encode_max_depth(1)", "return {double = 1}",
+	} {
+		for _, code := range []string{body, "return {pcall(function() " + body + " end)}"} {
+			c.expect(`eval "redis.call('set', 'a', 1) `+code+`" 0; del a`, "ERR 0")
+		}
+	}
+}
+
+func TestCompilationNeedsAnInterpreter(t *testing.T) {
+	f := serve(t, servertest.StartCluster(t, 1), Options{Timeout: 50 * time.Millisecond})
+	for range interpretersMax {
+		f.interpreters.acquire(t.Context())
+	}
+	f.dial().expect("script load return", "ERR")
+}
+
+func TestRereadsAreLimited(t *testing.T) {
+	f := start(t)
+	c, large := f.dial(), strings.Repeat("x", 600<<10)
+	c.do(numbered("set k# "+large+";", 12) + "ping")
+	f.requests.Store(0)
+	if c.do("mget" + strings.Repeat(" k0", 12)); f.requests.Load() != 2 {
+		t.Errorf("%d requests for one key, want 2", f.requests.Load())
+	}
+	// There is room for one value, and some more reads can start before it arrives.
+	const others = bufferedBytesMax - valueBytesMax
+	f.buffered.Add(others)
+	defer f.buffered.Add(-others)
+	c.expect("mget"+numbered(" k#", 12), "OOM")
+}
+
+func TestPipelinesWithBusyKeys(t *testing.T) {
+	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
+	f, rival := serve(t, profile, options), serve(t, profile, options).dial()
+	c, large := f.dial(), strings.Repeat("x", 600<<10)
+	rival.expect("set a "+large, "OK")
+	f.before.Store(new(func() {
+		if f.requests.Load() <= 2 {
+			rival.expect("set b "+large, "OK")
+		}
+		rival.expect("set hot 1", "OK")
+	}))
+	c.expect("incr n; strlen a; strlen b; get n", "1 614400 614400 1")
+	c.expect("incr n; set missing 1 xx; incr hot", "2 nil 2")
+}
+
+func TestIdleTransaction(t *testing.T) {
+	f := serve(t, servertest.StartCluster(t, 1), Options{Timeout: 200 * time.Millisecond})
+	small, large := f.dial(), f.dial()
+	small.expect("multi; ping", "OK QUEUED")
+	large.do("multi; echo " + strings.Repeat("x", smallBytes))
+	check(t, large.SetReadDeadline(time.Now().Add(time.Minute)))
+	if _, err := io.ReadAll(large.in); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error("the connection stays open")
+	}
+	small.expect("exec", "[PONG]")
+}
+
+func TestSetWithPastExpiry(t *testing.T) {
+	c := start(t).dial()
+	c.expect("set p v pxat 1; get p; set p w nx", "OK nil OK")
+	c.expect("set p v nx pxat 1; set p v get exat 1; exists p", "nil w 0")
+}
+
+func TestAbortedTransactionKeepsScripts(t *testing.T) {
+	c := start(t).dial()
+	digest := c.do("script load return")
+	c.expect("watch a; incr a; multi; script flush; exec; script exists "+digest, "OK 1 OK ERR EXECABORT [1]")
+}
+
+// TestUnknownOutcome loses the reply to a write that takes effect.
+func TestUnknownOutcome(t *testing.T) {
+	f := serve(t, servertest.StartCluster(t, 1), Options{Timeout: time.Second})
+	c := f.dial()
+	await := func(command, want string) {
+		check(t, loopback.Poll(t.Context(), command, func() (bool, error) { return c.do(command) == want, nil }))
+	}
+	await("incrby n 0", "0") // opens the session
+	f.deaf.Store(true)
+	c.expect("incr n; ping", "UNKNOWN PONG")
+	f.deaf.Store(false)
+	await("get n", "1")
+}
+
+// TestReplicaKilled kills each replica in one of three clusters, because we don't know which one an agent chooses.
+func TestReplicaKilled(t *testing.T) {
+	const writers, rounds = 8, 30
+	for victim := range epaxos.ReplicaID(3) {
+		t.Run(fmt.Sprint(victim+1), func(t *testing.T) {
+			cluster, err := loopback.New(loopback.Options{Replicas: 3})
+			check(t, err)
+			t.Cleanup(func() { check(t, cluster.Close()) })
+			_, err = cluster.DialAll(t.Context(), nil) // waits for the replicas
+			check(t, err)
+			f := serve(t, cluster.Layout.Profile, Options{Timeout: time.Minute})
+			var workers sync.WaitGroup
+			for range writers {
+				c := f.dial()
+				workers.Go(func() {
+					for range rounds {
+						n, err := strconv.Atoi(c.do("incr n"))
+						if n == writers*rounds/3 {
+							err = cluster.Kill(victim + 1)
+						}
+						if err != nil {
+							t.Error(err)
+						}
+					}
+				})
+			}
+			workers.Wait()
+			f.dial().expect("get n", strconv.Itoa(writers*rounds))
+		})
 	}
 }

@@ -18,6 +18,8 @@ type step struct {
 	reply func([]clients.Result) reply // receives a result for each operation
 
 	run func(*view) reply
+
+	pipeline bool // it consists of independent steps that need no view
 }
 
 // direct returns a step whose operations do not depend on what they read.

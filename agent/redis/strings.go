@@ -69,7 +69,7 @@ func set(r request) step {
 			return fail(err)
 		}
 	}
-	return single(o, func(result clients.Result) reply {
+	answer := func(result clients.Result) reply {
 		created := o.kind == opPutIfAbsent && result.Succeeded
 		switch {
 		case o.fetch && !created:
@@ -79,7 +79,17 @@ func set(r request) step {
 		default:
 			return nil
 		}
-	})
+	}
+	if o.expiry.change(o.key).kind != opDelete {
+		return single(o, answer)
+	}
+	return computed(func(v *view) reply { // the expiry is in the past
+		result := v.apply(o)
+		if result.Succeeded {
+			v.delete(o.key)
+		}
+		return answer(result)
+	}, o.key)
 }
 
 func setNX(r request) step {

@@ -77,6 +77,7 @@ func (v *view) load(keys []string, results []clients.Result) {
 			omitted = append(omitted, keys[i])
 			continue
 		}
+		v.spend(len(r.Value))
 		v.entries[keys[i]] = &entry{
 			version: r.Version, found: r.Found, value: r.Value, expiry: expiry{at: r.Expires, keep: true},
 		}

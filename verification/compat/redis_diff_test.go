@@ -43,11 +43,17 @@ func randomRedisCommand(random *rand.Rand) (args []any) {
 	return args
 }
 
+func startRedis(t *testing.T) string {
+	need(t, "sh", "-c", "redis-server --version | grep -F v=7.0.") // other versions have other error messages
+	addr := freeAddr(t)
+	t.Setenv("LC_ALL", "C") // Lua compares strings in the locale
+	startProcess(t, addr, "redis-server", "--bind", "127.0.0.1", "--port", portOf(addr), "--save", "", "--dir", t.TempDir())
+	return addr
+}
+
 // TestRedisDifferential sends the same pipelines, transactions and scripts to the agent and to Redis.
 func TestRedisDifferential(t *testing.T) {
-	need(t, "sh", "-c", "redis-server --version | grep -F v=7.0.") // other versions have other error messages
-	theirs := freeAddr(t)
-	startProcess(t, theirs, "redis-server", "--bind", "127.0.0.1", "--port", portOf(theirs), "--save", "", "--dir", t.TempDir())
+	theirs := startRedis(t)
 	ours, _ := serveRedis(t, startCluster(t))
 	pairs := [][2]*goredis.Client{{dialRedis(t, ours, 2), dialRedis(t, theirs, 2)}, {dialRedis(t, ours, 3), dialRedis(t, theirs, 3)}}
 	random := rand.New(rand.NewPCG(1, 1))

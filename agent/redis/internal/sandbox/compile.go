@@ -16,14 +16,19 @@ const (
 	sourceBytesMax = 128 << 10
 	syntaxDepthMax = 500
 	functionsMax   = 256
+	searchesMax    = 20e6 // the compiler cannot be stopped, and may search all constants for each node
 )
 
 // Rewritten programs call these global functions. Scripts cannot shadow them, because they are not identifiers.
 const (
-	hookConcat = "(concat)"
-	hookStore  = "(store)"
-	hookTable  = "(table)"
-	hookKey    = "(key)"
+	hookConcat  = "(concat)"
+	hookStore   = "(store)"
+	hookTable   = "(table)"
+	hookKey     = "(key)"
+	hookClosure = "(closure)"
+	hookNumber  = "(number)"
+	hookModulo  = "(modulo)"
+	hookLength  = "(length)"
 )
 
 // Program is a compiled script. Several boxes can run it at the same time.
@@ -46,30 +51,40 @@ func Compile(name, source string) (program *Program, err error) {
 	if err != nil {
 		return nil, err
 	}
-	var w rewriter
-	if w.walk(reflect.ValueOf(chunk), 0); w.tooDeep || w.functions > functionsMax {
+	w := rewriter{constants: map[string]bool{}}
+	if w.walk(reflect.ValueOf(&chunk), 0); w.tooDeep || w.functions > functionsMax {
 		return nil, errors.New("the script is nested too deeply, or has too many functions")
+	}
+	if float64(w.nodes)*float64(len(w.constants)+w.longest) > searchesMax {
+		return nil, errors.New("the script has too many constants: pass them as arguments")
 	}
 	proto, err := lua.Compile(chunk, name)
 	if err != nil {
 		return nil, err
 	}
-	removeArg(proto)
+	if removeArg(proto) && w.constants["arg"] {
+		return nil, errors.New("the implicit table arg is not supported: use {...}")
+	}
 	return &Program{Bytes: 16*len(source) + (w.functions+1)*(16<<10), proto: proto}, nil
 }
 
 // removeArg removes the table "arg" of Lua 5.0, which each call would allocate without paying for it.
-func removeArg(proto *lua.FunctionProto) {
+func removeArg(proto *lua.FunctionProto) (removed bool) {
+	removed = proto.IsVarArg&lua.VarArgNeedsArg != 0
 	proto.IsVarArg &^= lua.VarArgNeedsArg
 	for _, inner := range proto.FunctionPrototypes {
-		removeArg(inner)
+		removed = removeArg(inner) || removed
 	}
+	return removed
 }
 
-// rewriter replaces the syntax that can allocate a lot of memory by calls of hooks.
+// rewriter replaces the syntax that can allocate a lot of memory, or that gopher-lua gets wrong, by calls of hooks.
 type rewriter struct {
 	functions int
 	tooDeep   bool
+	nodes     int
+	constants map[string]bool // and names
+	longest   int             // list; each index in a table becomes a constant
 }
 
 // walk rewrites a tree from the leaves up. Package ast has no visitor, and reflection cannot miss a type of node.
@@ -77,7 +92,13 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 	switch v.Kind() {
 	case reflect.Pointer:
 		w.walk(v.Elem(), depth)
+	case reflect.String:
+		w.constants[v.String()] = true
 	case reflect.Slice:
+		if block, ok := v.Interface().([]ast.Stmt); ok {
+			v.Set(reflect.ValueOf(declareFunctions(block)))
+		}
+		w.longest = max(w.longest, v.Len())
 		for i := range v.Len() {
 			w.walk(v.Index(i), depth)
 		}
@@ -90,14 +111,70 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 		}
 	case reflect.Interface:
 		if w.tooDeep = w.tooDeep || depth > syntaxDepthMax; !w.tooDeep && !v.IsNil() {
-			w.walk(v.Elem(), depth+1)
+			w.nodes++
+			functions := w.functions
+			if w.walk(v.Elem(), depth+1); w.functions > functions {
+				w.closeOnBreak(v)
+			}
 			v.Set(reflect.ValueOf(rewrite(v.Interface())))
 		}
 	}
 }
 
+// declareFunctions splits "local function f" into a declaration and an assignment. The parser returns the same node
+// for "local f = function", in which f is not yet visible, but without a last line.
+func declareFunctions(block []ast.Stmt) (split []ast.Stmt) {
+	for _, statement := range block {
+		split = append(split, statement)
+		if n, ok := statement.(*ast.LocalAssignStmt); ok && n.LastLine() != 0 {
+			name := at(n, &ast.IdentExpr{Value: n.Names[0]})
+			split = append(split, at(n, &ast.AssignStmt{Lhs: []ast.Expr{name}, Rhs: n.Exprs}))
+			n.Exprs = nil
+		}
+	}
+	return split
+}
+
+// closeOnBreak makes a loop capture a variable. Otherwise, "break" would not detach the variables of inner blocks from
+// the stack, and their closures would see other values.
+func (w *rewriter) closeOnBreak(node reflect.Value) {
+	switch node.Interface().(type) {
+	case *ast.WhileStmt, *ast.RepeatStmt, *ast.NumberForStmt, *ast.GenericForStmt:
+		const name = "(loop)"
+		var capturing ast.Stmt = &ast.LocalAssignStmt{Names: []string{name}, Exprs: []ast.Expr{&ast.FunctionExpr{
+			ParList: &ast.ParList{}, Stmts: []ast.Stmt{&ast.ReturnStmt{Exprs: []ast.Expr{&ast.IdentExpr{Value: name}}}},
+		}}}
+		body := node.Elem().Elem().FieldByName("Stmts")
+		body.Set(reflect.AppendSlice(reflect.ValueOf([]ast.Stmt{capturing}), body))
+		w.functions++
+	}
+}
+
 func rewrite(node any) any {
 	switch n := node.(type) {
+	case *ast.NumberExpr:
+		value, _ := number(lua.LString(n.Value))
+		n.Value = FormatNumber(value, 17)
+	case *ast.NumberForStmt:
+		n.Init, n.Limit = call(n, hookNumber, n.Init), call(n, hookNumber, n.Limit)
+		if n.Step != nil {
+			n.Step = call(n, hookNumber, n.Step)
+		}
+	case *ast.GenericForStmt: // the compiler does not set missing values to nil
+		values := at(n, &ast.LocalAssignStmt{Names: []string{"(next)", "(state)", "(first)"}, Exprs: n.Exprs})
+		n.Exprs = nil
+		for _, name := range values.Names {
+			n.Exprs = append(n.Exprs, at(n, &ast.IdentExpr{Value: name}))
+		}
+		return at(n, &ast.DoBlockStmt{Stmts: []ast.Stmt{values, n}})
+	case *ast.ArithmeticOpExpr:
+		if n.Operator == "%" {
+			return call(n, hookModulo, n.Lhs, n.Rhs)
+		}
+	case *ast.UnaryLenOpExpr:
+		return call(n, hookLength, n.Expr)
+	case *ast.FunctionExpr:
+		return call(n, hookClosure, n)
 	case *ast.StringConcatOpExpr:
 		return call(n, hookConcat, n.Lhs, n.Rhs)
 	case *ast.TableExpr:
@@ -110,10 +187,10 @@ func rewrite(node any) any {
 			target = at(n, &ast.AttrGetExpr{Object: n.Name.Receiver, Key: at(n, &ast.StringExpr{Value: n.Name.Method})})
 			n.Func.ParList.Names = slices.Insert(n.Func.ParList.Names, 0, "self")
 		}
-		return rewriteAssignment(at(n, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{n.Func}}))
-	default:
-		return node
+		closure := call(n, hookClosure, n.Func)
+		return rewriteAssignment(at(n, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{closure}}))
 	}
+	return node
 }
 
 // rewriteTable gives each field a key. If the last one has none, it can have any number of values, which the hook
@@ -136,12 +213,9 @@ func rewriteTable(n *ast.TableExpr) ast.Expr {
 	return call(n, hookTable, append([]ast.Expr{n, number()}, rest...)...)
 }
 
-// rewriteAssignment evaluates all operands into local variables, and then assigns one at a time. This also avoids a
-// bug of the compiler, for which "a, b = b, a" sets both variables to b.
+// rewriteAssignment evaluates all operands into local variables, and then assigns one at a time. This also avoids
+// bugs of the compiler, which gets "a, b = b, a", "a = not b and c" and "parameter = f(parameter)" wrong.
 func rewriteAssignment(n *ast.AssignStmt) ast.Stmt {
-	if _, plain := n.Lhs[0].(*ast.IdentExpr); plain && len(n.Lhs) == 1 {
-		return n
-	}
 	operands, values := at(n, &ast.LocalAssignStmt{}), at(n, &ast.LocalAssignStmt{Exprs: n.Rhs})
 	declare := func(in *ast.LocalAssignStmt) ast.Expr {
 		name := fmt.Sprintf("(%d)", len(operands.Names)+len(values.Names))

@@ -3,9 +3,7 @@ package sandbox
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
-	"math"
-	"slices"
+	"regexp"
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
@@ -16,7 +14,7 @@ const jsonDepthMax = 1000
 // openJSON defines the functions of lua-cjson, with its default settings.
 func (b *Box) openJSON() {
 	null := b.state.NewUserData()
-	b.Library("cjson", map[string]Function{
+	library := b.Library("cjson", map[string]Function{
 		"encode": func(l *lua.LState) lua.LValue {
 			out := b.builder(l)
 			out.addJSON(l.CheckAny(1), 0)
@@ -24,39 +22,93 @@ func (b *Box) openJSON() {
 		},
 		"decode": func(l *lua.LState) lua.LValue {
 			b.pay(l, elementBytes*len(l.CheckString(1)))
-			var value any
-			if err := json.Unmarshal([]byte(l.CheckString(1)), &value); err != nil {
-				l.RaiseError("%v", err)
-			}
-			return b.fromJSON(l, value, null)
+			d := decoder{box: b, state: l, null: null, rest: l.CheckString(1)}
+			value := d.value(0)
+			d.require(d.skip("") && untilZero(d.rest) == "")
+			return value
 		},
-	}).RawSetString("null", null)
+	})
+	library.RawSetString("null", null)
+	b.Unsupported(library, `new encode_sparse_array encode_max_depth decode_max_depth encode_number_precision
+encode_keep_buffer encode_invalid_numbers decode_invalid_numbers`)
 }
 
-func (b *Box) fromJSON(l *lua.LState, value any, null lua.LValue) lua.LValue {
-	switch value := value.(type) {
-	case bool:
-		return lua.LBool(value)
-	case float64:
-		return lua.LNumber(value)
-	case string:
-		return lua.LString(value)
-	case []any:
-		b.pay(l, TableBytes)
-		table := l.CreateTable(len(value), 0)
-		for _, element := range value {
-			table.Append(b.fromJSON(l, element, null))
+// decoder accepts what lua-cjson accepts, unlike package json: any bytes in strings, and the numbers of C.
+type decoder struct {
+	box   *Box
+	state *lua.LState
+	null  lua.LValue
+	rest  string
+}
+
+// jsonEscape matches an escape other than half of a surrogate pair.
+var jsonEscape = regexp.MustCompile(`(?i)^\\(ud[89ab]..\\ud[c-f]..|ud[0-7]..|u[^d]...|[^u])`)
+
+func (d *decoder) require(valid bool) {
+	if !valid {
+		d.state.RaiseError("invalid JSON before %.20q", d.rest)
+	}
+}
+
+func (d *decoder) skip(token string) (found bool) {
+	d.rest, found = strings.CutPrefix(strings.TrimLeft(d.rest, " \t\r\n"), token)
+	return found
+}
+
+func (d *decoder) value(depth int) lua.LValue {
+	switch {
+	case d.skip("null"):
+		return d.null
+	case d.skip("true"):
+		return lua.LTrue
+	case d.skip("false"):
+		return lua.LFalse
+	case d.skip(`"`):
+		return d.quoted()
+	case d.skip("["):
+		return d.table("]", depth+1)
+	case d.skip("{"):
+		return d.table("}", depth+1)
+	}
+	end := strings.IndexAny(d.rest, ",]}")
+	if end < 0 {
+		end = len(d.rest)
+	}
+	n, ok := number(lua.LString(d.rest[:end]))
+	d.require(ok && d.rest[0] != '.')
+	d.rest = d.rest[end:]
+	return n
+}
+
+func (d *decoder) table(end string, depth int) lua.LValue {
+	d.require(depth <= jsonDepthMax)
+	d.box.pay(d.state, TableBytes)
+	table := d.state.CreateTable(0, 1)
+	for i := 1; !d.skip(end); i++ {
+		d.require(i == 1 || d.skip(","))
+		var key lua.LValue = lua.LNumber(i)
+		if end == "}" {
+			d.require(d.skip(`"`))
+			key = d.quoted()
+			d.require(d.skip(":"))
 		}
-		return table
-	case map[string]any:
-		b.pay(l, TableBytes)
-		table := l.CreateTable(0, len(value))
-		for _, key := range slices.Sorted(maps.Keys(value)) {
-			table.RawSetString(key, b.fromJSON(l, value[key], null))
+		table.RawSet(key, d.value(depth))
+	}
+	return table
+}
+
+func (d *decoder) quoted() lua.LValue {
+	for out := d.box.builder(d.state); ; {
+		i := strings.IndexAny(d.rest, "\"\\\x00")
+		d.require(i >= 0)
+		out.add(d.rest[:i])
+		if d.rest = d.rest[i:]; d.skip(`"`) {
+			return out.value()
 		}
-		return table
-	default:
-		return null
+		escape, character := jsonEscape.FindString(d.rest[:min(len(d.rest), 12)]), ""
+		d.require(escape != "" && json.Unmarshal([]byte(`"`+escape+`"`), &character) == nil)
+		out.add(character)
+		d.rest = d.rest[len(escape):]
 	}
 }
 
@@ -68,10 +120,10 @@ func (s *builder) addJSON(value lua.LValue, depth int) {
 	case lua.LBool:
 		s.add(value.String())
 	case lua.LNumber:
-		if math.IsNaN(float64(value)) || math.IsInf(float64(value), 0) {
+		if !finite(value) {
 			s.state.RaiseError("Cannot serialise number: must not be NaN or Inf")
 		}
-		s.add(text(value))
+		s.add(Text(value))
 	case lua.LString:
 		s.addQuoted(string(value))
 	case *lua.LTable:
@@ -100,14 +152,16 @@ func (s *builder) addQuoted(value string) {
 }
 
 func (s *builder) addTable(table *lua.LTable, depth int) {
-	length := table.Len()
-	array := length > 0
+	length, count, array := 0, 0, true
 	table.ForEach(func(key, _ lua.LValue) {
 		n, _ := key.(lua.LNumber)
-		array = array && n >= 1 && n <= lua.LNumber(length) && n == lua.LNumber(int(n))
+		length, count, array = max(length, int(n)), count+1, array && n >= 1 && n == lua.LNumber(int(n))
 	})
 	separator := ""
-	if array {
+	if array && count > 0 {
+		if length > max(10, 2*count) {
+			s.state.RaiseError("Cannot serialise table: excessively sparse array")
+		}
 		s.add("[")
 		for i := range length {
 			s.add(separator)
@@ -123,7 +177,7 @@ func (s *builder) addTable(table *lua.LTable, depth int) {
 			s.state.RaiseError("Cannot serialise %s: table key must be a number or string", key.Type())
 		}
 		s.add(separator)
-		s.addQuoted(text(key))
+		s.addQuoted(Text(key))
 		s.add(":")
 		s.addJSON(value, depth)
 		separator = ","

@@ -5,11 +5,39 @@ import (
 	"math"
 	"math/bits"
 	"math/rand/v2"
-	"strconv"
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
 )
+
+// missingGlobals exist in Redis.
+var missingGlobals = strings.Fields("cmsgpack struct coroutine load loadstring collectgarbage gcinfo getfenv setfenv")
+
+// parameters says which arguments of a library function are converted to a number (n) or a string (s). The last
+// letter also applies to further arguments.
+var parameters = map[string]string{
+	"byte": "sn", "char": "n", "find": "ssn.", "format": "s.", "gfind": "s", "gmatch": "s", "gsub": "sssn", "len": "s",
+	"lower": "s", "match": "ssn", "rep": "sn", "reverse": "s", "sub": "sn", "upper": "s", "concat": ".sn",
+	"remove": ".n", "unpack": ".n", "tonumber": ".n", "decode": "s",
+}
+
+// convert makes a function convert its arguments as the original Lua does.
+func convert(library *lua.LTable, name, kinds string) {
+	before(library, name, func(l *lua.LState) {
+		for i := 1; i <= l.GetTop(); i++ {
+			switch kind, given := kinds[min(i, len(kinds))-1], l.Get(i).Type(); {
+			case kind == 'n' && given == lua.LTString:
+				if n, ok := number(l.Get(i)); ok {
+					l.Replace(i, n)
+				} else {
+					l.Replace(i, lua.LFalse) // an error if the function uses it
+				}
+			case kind == 's' && given == lua.LTNumber:
+				l.Replace(i, lua.LString(Text(l.Get(i))))
+			}
+		}
+	})
+}
 
 // openLibraries copies the safe parts of the standard library. Scripts cannot reach the interpreter's own globals.
 func (b *Box) openLibraries() {
@@ -19,16 +47,18 @@ func (b *Box) openLibraries() {
 	}
 	for _, name := range []string{
 		"_VERSION", "assert", "error", "getmetatable", "ipairs", "next", "pairs", "rawequal", "rawget", "select",
-		"setmetatable", "type", "unpack",
+		"setmetatable", "type",
 	} {
 		b.globals.RawSetString(name, l.GetGlobal(name))
 	}
-	l.SetFuncs(b.globals, map[string]lua.LGFunction{"pcall": b.protect, "xpcall": b.protectWithHandler})
+	l.SetFuncs(b.globals, map[string]lua.LGFunction{
+		"pcall": b.protect, "xpcall": b.protectWithHandler, "unpack": b.unpack,
+	})
 	b.define(b.globals, map[string]Function{"rawset": b.rawSet, "tonumber": toNumber, "tostring": toString})
 	before(b.globals, "setmetatable", func(l *lua.LState) { b.writable(l) })
-	before(b.globals, "unpack", func(l *lua.LState) {
-		if l.OptNumber(3, lua.LNumber(l.CheckTable(1).Len()))-l.OptNumber(2, 1) >= valuesMax {
-			l.RaiseError("too many results to unpack")
+	before(b.globals, "select", func(l *lua.LState) {
+		if n, ok := number(l.Get(1)); ok {
+			l.Replace(1, n)
 		}
 	})
 	adopt := func(name string) *lua.LTable {
@@ -39,9 +69,22 @@ func (b *Box) openLibraries() {
 	}
 	b.limitStrings(adopt("string"))
 	b.limitTables(adopt("table"))
-	b.isolateRandom(adopt("math"))
+	b.correctMath(adopt("math"))
 	b.openBit()
 	b.openJSON()
+	b.Unsupported(adopt("string"), "dump")
+	b.Unsupported(adopt("table"), "foreach foreachi")
+	libraries := []*lua.LTable{b.globals}
+	for _, name := range []string{"string", "table", "cjson"} {
+		libraries = append(libraries, b.globals.RawGetString(name).(*lua.LTable))
+	}
+	for name, kinds := range parameters {
+		for _, library := range libraries {
+			if library.RawGetString(name) != lua.LNil {
+				convert(library, name, kinds)
+			}
+		}
+	}
 }
 
 // before makes a library function call check first.
@@ -54,93 +97,61 @@ func before(library *lua.LTable, name string, check func(*lua.LState)) {
 	}
 }
 
-// toNumber also accepts "1e3" and large integers, unlike the interpreter's function.
-func toNumber(l *lua.LState) lua.LValue {
-	base := l.OptInt(2, 10)
-	if n, ok := l.CheckAny(1).(lua.LNumber); ok && base == 10 {
-		return n
-	}
-	digits := strings.ToLower(strings.TrimSpace(l.ToString(1)))
-	if rest, ok := strings.CutPrefix(digits, "0x"); ok && (base == 10 || base == 16) {
-		digits, base = rest, 16
-	}
-	if n, err := strconv.ParseInt(digits, base, 64); err == nil {
-		return lua.LNumber(n)
-	}
-	if n, err := strconv.ParseFloat(digits, 64); err == nil && base == 10 && !strings.Contains(digits, "_") {
-		return lua.LNumber(n)
-	}
-	return lua.LNil
-}
-
 func toString(l *lua.LState) lua.LValue {
 	if l.CheckAny(1).Type() == lua.LTNumber {
-		return lua.LString(text(l.Get(1)))
+		return lua.LString(Text(l.Get(1)))
 	}
 	return l.ToStringMeta(l.Get(1))
 }
 
-func (b *Box) limitTables(library *lua.LTable) {
-	before(library, "insert", func(l *lua.LState) {
-		if table := b.writable(l); l.GetTop() > 2 {
-			b.payForKey(l, table.Len(), lua.LNumber(l.CheckInt(2)))
-		}
-		b.pay(l, elementBytes)
-	})
-	before(library, "sort", func(l *lua.LState) {
-		less := l.OptFunction(2, nil)
-		l.SetTop(1)
-		l.Push(l.NewFunction(func(l *lua.LState) int {
-			if b.pay(l, instructionBytes); less == nil {
-				l.Push(lua.LBool(l.LessThan(l.Get(1), l.Get(2))))
-			} else {
-				l.Push(invoke(l, less, l.Get(1), l.Get(2)))
-			}
-			return 1
-		}))
-	})
-	b.define(library, map[string]Function{"concat": func(l *lua.LState) lua.LValue {
-		table, separator, out := l.CheckTable(1), l.ToString(2), b.builder(l)
-		for i, last := l.OptInt(3, 1), l.OptInt(4, table.Len()); i <= last; i++ {
-			element := table.RawGet(lua.LNumber(i))
-			if !lua.LVCanConvToString(element) {
-				l.RaiseError("invalid value (%s) at index %d in table for 'concat'", element.Type(), i)
-			}
-			if out.add(text(element)); i < last {
-				out.add(separator)
-			}
-		}
-		return out.value()
-	}})
-}
-
-// isolateRandom gives the script its own generator. The interpreter would use that of the process.
-func (b *Box) isolateRandom(library *lua.LTable) {
-	source := rand.NewPCG(rand.Uint64(), 0)
+// correctMath also gives the script its own random numbers. The generator is lrand48, as in Redis.
+func (b *Box) correctMath(library *lua.LTable) {
+	const degree = math.Pi / 180
+	seed := rand.Uint64()
 	b.define(library, map[string]Function{
+		"deg": func(l *lua.LState) lua.LValue { return checkNumber(l, 1) / degree },
+		"rad": func(l *lua.LState) lua.LValue { return checkNumber(l, 1) * degree },
+		"log10": func(l *lua.LState) lua.LValue {
+			x := float64(checkNumber(l, 1))
+			if n := math.Round(math.Log10(x)); math.Pow10(int(n)) == x {
+				return lua.LNumber(n) // Log10 is not exact for all powers of ten
+			}
+			return lua.LNumber(math.Log10(x))
+		},
 		"randomseed": func(l *lua.LState) lua.LValue {
-			source.Seed(math.Float64bits(float64(l.CheckNumber(1))), 0)
+			seed = uint64(l.CheckInt64(1))<<16 | 0x330e
 			return lua.LNil
 		},
 		"random": func(l *lua.LState) lua.LValue {
+			seed = (seed*0x5deece66d + 11) % (1 << 48)
+			fraction := float64(seed>>17%math.MaxInt32) / math.MaxInt32
 			if l.GetTop() == 0 {
-				return lua.LNumber(rand.New(source).Float64())
+				return lua.LNumber(fraction)
 			}
 			if l.GetTop() == 1 {
 				l.Insert(lua.LNumber(1), 1)
 			}
-			low, high := int64(l.CheckNumber(1)), int64(l.CheckNumber(2))
-			if high-low+1 <= 0 {
+			low, high := int32(l.CheckInt64(1)), int32(l.CheckInt64(2))
+			if low > high {
 				l.ArgError(1, "interval is empty")
 			}
-			return lua.LNumber(low + rand.New(source).Int64N(high-low+1))
+			return lua.LNumber(math.Floor(fraction*float64(high-low+1)) + float64(low))
 		},
 	})
+	library.ForEach(func(name, value lua.LValue) {
+		if value.Type() == lua.LTFunction {
+			convert(library, name.String(), "n")
+		}
+	})
+	library.RawSetString("mod", library.RawGetString("fmod"))
+	library.RawSetString("huge", lua.LNumber(math.Inf(1)))
 }
 
 // openBit defines the functions of LuaBitOp.
 func (b *Box) openBit() {
-	word := func(l *lua.LState, i int) uint32 { return uint32(int64(math.RoundToEven(float64(l.CheckNumber(i))))) }
+	word := func(l *lua.LState, i int) uint32 {
+		return uint32(math.Float64bits(float64(checkNumber(l, i)) + (1<<52 + 1<<51))) // rounds as LuaBitOp does
+	}
 	unary := func(f func(uint32) uint32) Function {
 		return func(l *lua.LState) lua.LValue { return lua.LNumber(int32(f(word(l, 1)))) }
 	}
@@ -166,7 +177,10 @@ func (b *Box) openBit() {
 		"rol":     fold(func(x, n uint32) uint32 { return bits.RotateLeft32(x, int(n%32)) }),
 		"ror":     fold(func(x, n uint32) uint32 { return bits.RotateLeft32(x, -int(n%32)) }),
 		"tohex": func(l *lua.LState) lua.LValue {
-			digits, count := fmt.Sprintf("%08x", word(l, 1)), min(max(l.OptInt(2, 8), -8), 8)
+			digits, count := fmt.Sprintf("%08x", word(l, 1)), int32(8)
+			if l.GetTop() > 1 {
+				count = min(max(int32(word(l, 2)), -8), 8)
+			}
 			if count < 0 {
 				digits, count = strings.ToUpper(digits), -count
 			}

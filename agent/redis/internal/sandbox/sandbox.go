@@ -3,11 +3,16 @@
 // The interpreter, gopher-lua, has no limit on memory. So a script pays from a budget for each instruction, and for
 // all strings and tables that it creates. Compile turns concatenations and changes of tables into calls, and we wrap
 // or replace the library functions that allocate. The prices are estimates, and nothing is refunded.
+//
+// We also replace the parts of gopher-lua that compute other results than the Lua of Redis. TestRedisLua in
+// verification/compat compares the two.
 package sandbox
 
 import (
 	"context"
-	"strconv"
+	"errors"
+	"slices"
+	"strings"
 
 	lua "github.com/yuin/gopher-lua"
 )
@@ -31,6 +36,8 @@ type Box struct {
 	readOnly map[*lua.LTable]bool
 	threads  []*lua.LState // for each level of pcall
 	level    int
+	sparse   map[*lua.LTable]bool // their arrays may contain nil
+	err      error
 }
 
 // meter is the context of the interpreter, which calls Done before each instruction.
@@ -55,24 +62,67 @@ func New(ctx context.Context, spend func(bytes int) bool) *Box {
 	})
 	b := &Box{state: l, meter: &meter{spend: spend}, globals: l.NewTable(), readOnly: map[*lua.LTable]bool{}}
 	b.meter.Context, b.meter.cancel = context.WithCancel(ctx)
+	b.sparse = map[*lua.LTable]bool{}
 	b.openLibraries()
+	b.defineHooks()
+	l.SetContext(b.meter)
+	return b
+}
+
+func (b *Box) defineHooks() {
+	b.globals.RawSetString(hookModulo, b.state.GetMetaField(lua.LString(""), "__mod"))
 	b.define(b.globals, map[string]Function{
 		hookConcat: b.concat, hookStore: b.store,
+		hookNumber: func(l *lua.LState) lua.LValue { return checkNumber(l, 1) },
 		hookTable: func(l *lua.LState) lua.LValue {
 			table, length := b.writable(l), min(max(l.CheckInt(2), 0), sourceBytesMax)
 			b.pay(l, TableBytes+elementBytes*(2*length+l.GetTop()))
 			for i := 3; i <= l.GetTop(); i++ {
 				table.RawSetInt(length+i-2, l.Get(i))
 			}
+			b.sparse[table] = true
 			return table
 		},
 		hookKey: func(l *lua.LState) lua.LValue {
 			b.payForKey(l, 0, l.Get(1))
 			return l.Get(1)
 		},
+		hookClosure: func(l *lua.LState) lua.LValue {
+			b.pay(l, fieldBytes*(1+len(l.CheckFunction(1).Upvalues)))
+			return l.Get(1)
+		},
+		hookLength: func(l *lua.LState) lua.LValue {
+			if s, ok := l.Get(1).(lua.LString); ok {
+				return lua.LNumber(len(s))
+			}
+			return lua.LNumber(b.length(l, l.CheckTable(1)))
+		},
 	})
-	l.SetContext(b.meter)
-	return b
+}
+
+// Abort stops a script that Redis might have completed. It does not return, and the script cannot catch the error.
+func (b *Box) Abort(l *lua.LState, reason string) {
+	b.stop(reason)
+	l.RaiseError("%s", reason)
+}
+
+func (b *Box) stop(reason string) {
+	if b.meter.cancel(); b.err == nil {
+		b.err = errors.New(reason)
+	}
+}
+
+// Err returns why the script was aborted, or nil. The caller must discard the effects of an aborted script.
+func (b *Box) Err() error { return b.err }
+
+// Unsupported adds functions that abort the script to a library. The names are separated by spaces.
+func (b *Box) Unsupported(library *lua.LTable, names string) {
+	for name := range strings.FieldsSeq(names) {
+		library.RawSetString(name, b.state.NewFunction(func(l *lua.LState) int {
+			b.Abort(l, name+" is not supported")
+			return 0
+		}))
+	}
 }
 
 // Close releases the interpreter.
@@ -125,22 +175,33 @@ func (b *Box) Run(p *Program) (result lua.LValue, ok bool) {
 		"__index": func(l *lua.LState) lua.LValue {
 			value := b.globals.RawGet(l.Get(2))
 			if value == lua.LNil {
+				if slices.Contains(missingGlobals, l.ToString(2)) {
+					b.stop(l.ToString(2) + " is not supported")
+				}
 				l.RaiseError("Script attempted to access nonexistent global variable '%.128s'", l.ToString(2))
 			}
 			return value
 		},
 	})
 	if err := b.state.CallByParam(lua.P{Fn: main, NRet: 1, Protect: true}); err != nil {
-		return raised(err), false
+		return b.raised(err), false
 	}
 	return b.state.Get(-1), true
 }
 
-func raised(err error) lua.LValue {
-	if api, ok := err.(*lua.ApiError); ok {
-		return api.Object
+// raised returns the value of an error. It aborts the script if the interpreter has panicked or run out of stack.
+func (b *Box) raised(err error) lua.LValue {
+	api, ok := errors.AsType[*lua.ApiError](err)
+	if !ok {
+		api = &lua.ApiError{Type: lua.ApiErrorPanic, Object: lua.LString(err.Error())}
 	}
-	return lua.LString(err.Error())
+	message := lua.LVAsString(api.Object)
+	if strings.HasSuffix(message, "stack overflow") || strings.HasSuffix(message, "registry overflow") {
+		b.stop("stack overflow")
+	} else if api.Type == lua.ApiErrorPanic {
+		b.stop(message)
+	}
+	return api.Object
 }
 
 // pay raises an error if the script has to stop.
@@ -169,12 +230,20 @@ func (b *Box) writable(l *lua.LState) *lua.LTable {
 }
 
 func (b *Box) rawSet(l *lua.LState) lua.LValue {
-	table, key := b.writable(l), l.Get(2)
+	b.set(l, b.writable(l), l.Get(2), l.Get(3))
+	return l.Get(1)
+}
+
+func (b *Box) set(l *lua.LState, table *lua.LTable, key, value lua.LValue) {
 	if table.RawGet(key) == lua.LNil {
 		b.payForKey(l, table.Len(), key)
 	}
-	l.RawSet(table, key, l.Get(3))
-	return table
+	l.RawSet(table, key, value)
+	if n, ok := key.(lua.LNumber); ok && n >= 1 {
+		if n > 1 && table.RawGet(n-1) == lua.LNil || value == lua.LNil && table.RawGet(n+1) != lua.LNil {
+			b.sparse[table] = true
+		}
+	}
 }
 
 // store implements "object[key] = value".
@@ -201,7 +270,7 @@ func (b *Box) store(l *lua.LState) lua.LValue {
 func (b *Box) concat(l *lua.LState) lua.LValue {
 	left, right := l.Get(1), l.Get(2)
 	if lua.LVCanConvToString(left) && lua.LVCanConvToString(right) {
-		start, end := text(left), text(right)
+		start, end := Text(left), Text(right)
 		b.pay(l, len(start)+len(end))
 		return lua.LString(start + end)
 	}
@@ -214,19 +283,24 @@ func (b *Box) concat(l *lua.LState) lua.LValue {
 	return nil
 }
 
-// text formats numbers as the original Lua does.
-func text(value lua.LValue) string {
+// Text converts a value to a string. It formats numbers as the original Lua does.
+func Text(value lua.LValue) string {
 	if n, ok := value.(lua.LNumber); ok {
-		return strconv.FormatFloat(float64(n), 'g', 14, 64)
+		return FormatNumber(n, 14)
 	}
 	return value.String()
 }
 
+func push(l *lua.LState, values ...lua.LValue) int {
+	for _, value := range values {
+		l.Push(value)
+	}
+	return len(values)
+}
+
 func invoke(l *lua.LState, function lua.LValue, args ...lua.LValue) lua.LValue {
 	l.Push(function)
-	for _, arg := range args {
-		l.Push(arg)
-	}
+	push(l, args...)
 	l.Call(len(args), 1)
 	defer l.Pop(1)
 	return l.Get(-1)
@@ -254,7 +328,7 @@ func (b *Box) protect(l *lua.LState) int {
 		thread.XMoveTo(l, thread.GetTop())
 		return l.GetTop()
 	}
-	cause := raised(err)
+	cause := b.raised(err)
 	if table, ok := cause.(*lua.LTable); ok && table.RawGetString("err").Type() == lua.LTString {
 		cause = table.RawGetString("err") // as in Redis
 	}

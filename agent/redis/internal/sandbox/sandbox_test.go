@@ -71,18 +71,23 @@ func TestNoAccessToTheMachine(t *testing.T) {
 
 func TestHostilePrograms(t *testing.T) {
 	const prelude = `local s, t = ('x'):rep(20000), {} `
+	const variables = ", a, b, c, d, e, g, h, j, k, l, m, n, o, p, q, r, v, w, x, y, z"
 	forever := func(expression string) string { return "for i = 1, 1e9 do t[i] = " + expression + " end" }
 	for _, source := range []string{
 		`while true do end`,
 		`while true do pcall(function() while true do end end) end`,
 		`while true do s = s .. s end`,
 		`while true do local u = t; t = function() return u end end`,
+		"for i = 1, 2000 do local u" + variables + " = t; t = function() return u" + variables + " end end",
+		"for i = 1, 2000 do local u" + variables + " = t; local function f() return u" + variables + " end t = f end",
+		"for i = 1, 2000 do local u" + variables + " = t; function t() return u" + variables + " end end",
+		`s:find('x*y')`, "t = {" + strings.Repeat("1,", 20000) + "}",
 		`local function f() return 1 + f() end f()`,
 		`local function f() pcall(f) pcall(f) end f()`,
 		`t[6e7] = 1`, `t = {[6e7] = 1}`, `rawset(t, 6e7, 1)`, `table.insert(t, 6e7, 1)`,
 		`setmetatable({}, {__newindex = t})[6e7] = 1`,
 		`s:rep(1e15)`, `s:gsub('.', s)`, `s:gsub('.', {x = s})`, `('%999999s'):format('')`,
-		`s:find('.*.*.*y')`, `s:find('.*.*.*y', 1, false, true)`, `s:gfind('.-.-.-y')`, `s:match(('x?'):rep(50) .. 'y')`,
+		`s:find('.*.*.*y')`, `s:find('.*.*.*y', 1, false, true)`, `s:gfind('.-.-.-y')()`, `s:match(('x?'):rep(50) .. 'y')`,
 		`for i = 1, 9999 do t[i] = s end table.concat(t)`,
 		`for i = 1, 60 do t = {t, t} end cjson.encode(t)`,
 		`t[1] = t cjson.encode(t)`,

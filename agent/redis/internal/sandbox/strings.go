@@ -1,19 +1,15 @@
 package sandbox
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
-	"github.com/yuin/gopher-lua/pm"
 )
 
-const (
-	patternBytesMax = 1024
-	matchStepsMax   = 1e9 // a few seconds
-	matchBytes      = 128 // for each byte of the subject: the matcher is recursive, and collects all matches
-)
+const caseBit = 'a' - 'A'
 
 // builder pays for a string while it grows.
 type builder struct {
@@ -32,130 +28,153 @@ func (s *builder) add(part string) {
 func (s *builder) value() lua.LValue { return lua.LString(s.text.String()) }
 
 func (b *Box) limitStrings(library *lua.LTable) {
-	b.define(library, map[string]Function{"format": b.format})
-	b.state.SetFuncs(library, map[string]lua.LGFunction{"gsub": b.substitute})
-	for _, name := range []string{"lower", "upper", "reverse"} {
-		before(library, name, func(l *lua.LState) { b.pay(l, 3*len(l.CheckString(1))) })
-	}
-	before(library, "char", func(l *lua.LState) { b.pay(l, l.GetTop()) })
-	before(library, "sub", func(l *lua.LState) { numeric(l, 2, 3) })
-	before(library, "rep", func(l *lua.LState) {
-		numeric(l, 2)
-		b.pay(l, int(min(float64(len(l.CheckString(1)))*float64(max(l.CheckInt(2), 0)), 1<<30)))
+	b.define(library, map[string]Function{
+		"format": b.format, "lower": b.flipCase('u'), "upper": b.flipCase('l'), "gmatch": b.matchAll, "gfind": b.matchAll,
+		"sub": func(l *lua.LState) lua.LValue {
+			return lua.LString(substring(l.CheckString(1), l.CheckInt(2), l.OptInt(3, -1)))
+		},
 	})
-	for _, name := range []string{"match", "gmatch", "gsub"} { // gfind is the same function as gmatch
-		before(library, name, b.checkPattern)
-	}
-	before(library, "find", func(l *lua.LState) {
-		if l.SetTop(4); !l.ToBool(4) {
-			b.checkPattern(l)
-		}
+	b.state.SetFuncs(library, map[string]lua.LGFunction{
+		"gsub": b.substitute, "find": b.find, "match": b.match,
+		"byte": func(l *lua.LState) int {
+			part := substring(l.CheckString(1), l.OptInt(2, 1), l.OptInt(3, l.OptInt(2, 1)))
+			for i := range len(part) {
+				l.Push(lua.LNumber(part[i]))
+			}
+			return len(part)
+		},
 	})
-}
-
-// numeric converts arguments from strings to numbers, which the interpreter does not do for integer parameters.
-func numeric(l *lua.LState, positions ...int) {
-	for _, i := range positions {
-		if l.Get(i).Type() == lua.LTString {
-			l.Replace(i, l.CheckNumber(i))
-		}
-	}
-}
-
-// patternItem matches an escape, a set or a single character in a Lua pattern.
-var patternItem = regexp.MustCompile(`(?s)%b..|%.|\[[^\]%]+\]|.`)
-
-// checkPattern rejects a match that could take too long, because the matcher cannot be interrupted. In the worst case,
-// it tries all ways to divide the subject between the repetitions of the pattern.
-func (b *Box) checkPattern(l *lua.LState) {
-	subject, pattern := l.CheckString(1), l.CheckString(2)
-	if len(pattern) > patternBytesMax {
-		l.RaiseError("a pattern can have at most %d bytes", patternBytesMax)
-	}
-	b.pay(l, len(subject)*(matchBytes+16*strings.Count(pattern, "(")))
-	steps, repetitions := float64(len(pattern)/8+1), 0
-	if !strings.HasPrefix(pattern, "^") {
-		repetitions++
-	}
-	for _, item := range patternItem.FindAllString(pattern, -1) {
-		switch {
-		case item == "?":
-			steps *= 2
-		case strings.Contains("*+-", item), len(item) > 1 && item[0] == '%' && strings.Contains("b123456789", item[1:2]):
-			repetitions++
-		}
-	}
-	for k := 1; k <= repetitions; k++ {
-		steps *= float64(len(subject)+k) / float64(k)
-	}
-	if steps > matchStepsMax {
-		l.RaiseError("the pattern has too many repetitions for a string of %d bytes", len(subject))
-	}
-}
-
-// substitute implements string.gsub. The interpreter's function copies the whole string for each match.
-func (b *Box) substitute(l *lua.LState) int {
-	subject, limit := l.CheckString(1), l.OptInt(4, -1)
-	matches, err := pm.Find(l.CheckString(2), []byte(subject), 0, limit)
-	if err != nil {
-		l.RaiseError("%v", err)
-	}
-	if limit == 0 {
-		matches = nil
-	}
-	out, end := b.builder(l), 0
-	for _, m := range matches {
-		var captures []lua.LValue // the whole match comes first
-		for i := 0; i < m.CaptureLength(); i += 2 {
-			if m.IsPosCapture(i) {
-				captures = append(captures, lua.LNumber(m.Capture(i)))
-			} else {
-				captures = append(captures, lua.LString(subject[m.Capture(i):m.Capture(i+1)]))
+	before(library, "reverse", func(l *lua.LState) { b.pay(l, 3*len(l.CheckString(1))) })
+	before(library, "char", func(l *lua.LState) {
+		for i := 1; i <= l.GetTop(); i++ {
+			if b.pay(l, 1); uint(l.CheckInt(i)) > 255 {
+				l.ArgError(i, "invalid value")
 			}
 		}
-		if len(captures) == 1 {
-			captures = append(captures, captures[0])
-		}
-		out.add(subject[end:m.Capture(0)])
-		replacement := b.replacement(l, captures)
-		if lua.LVIsFalse(replacement) {
-			replacement = captures[0]
-		}
-		out.add(text(replacement))
-		end = m.Capture(1)
-	}
-	out.add(subject[end:])
-	l.Push(out.value())
-	l.Push(lua.LNumber(len(matches)))
-	return 2
+	})
+	before(library, "rep", func(l *lua.LState) {
+		b.pay(l, int(min(float64(len(l.CheckString(1)))*float64(max(l.CheckInt(2), 0)), 1<<30)))
+	})
+	methods := b.constantTable(arithmetic())
+	methods.RawSetString("__index", library)
+	b.state.SetMetatable(lua.LString(""), methods)
 }
 
-func (b *Box) replacement(l *lua.LState, captures []lua.LValue) lua.LValue {
+// untilZero returns the part of a string that a C function sees.
+func untilZero(s string) string {
+	s, _, _ = strings.Cut(s, "\x00")
+	return s
+}
+
+// absolute converts a position that may count from the end.
+func absolute(s string, i int) int {
+	if i < 0 {
+		return max(i+len(s)+1, 0)
+	}
+	return i
+}
+
+func offset(s string, first int) int { return min(max(absolute(s, first)-1, 0), len(s)) }
+
+func substring(s string, first, last int) string {
+	end := min(absolute(s, last), len(s))
+	return s[min(offset(s, first), end):end]
+}
+
+func (b *Box) flipCase(class byte) Function {
+	return func(l *lua.LState) lua.LValue {
+		b.pay(l, 2*len(l.CheckString(1)))
+		s := []byte(l.CheckString(1))
+		for i, c := range s {
+			if inClass(class, c) {
+				s[i] ^= caseBit
+			}
+		}
+		return lua.LString(s)
+	}
+}
+
+func (b *Box) find(l *lua.LState) int {
+	subject, pattern := l.CheckString(1), l.CheckString(2)
+	start := offset(subject, l.OptInt(3, 1))
+	if !l.ToBool(4) && strings.ContainsAny(untilZero(pattern), "^$*+?.([%-") {
+		m := b.matcher(l)
+		if m.next = start; m.search() {
+			return push(l, lua.LNumber(m.start+1), lua.LNumber(m.end)) + push(l, m.values()[:len(m.captures)]...)
+		}
+	} else if i := strings.Index(subject[start:], pattern); i >= 0 {
+		return push(l, lua.LNumber(start+i+1), lua.LNumber(start+i+len(pattern)))
+	}
+	return push(l, lua.LNil)
+}
+
+func (b *Box) match(l *lua.LState) int {
+	m := b.matcher(l)
+	if m.next = offset(m.subject, l.OptInt(3, 1)); m.search() {
+		return push(l, m.values()...)
+	}
+	return push(l, lua.LNil)
+}
+
+// matchAll implements string.gmatch, in which "^" is an ordinary character.
+func (b *Box) matchAll(l *lua.LState) lua.LValue {
+	b.pay(l, TableBytes)
+	m := b.matcher(l)
+	m.pattern, m.anchored = untilZero(l.CheckString(2)), false
+	return l.NewFunction(func(l *lua.LState) int {
+		if m.state = l; m.search() {
+			return push(l, m.values()...)
+		}
+		return 0
+	})
+}
+
+// substitute implements string.gsub.
+func (b *Box) substitute(l *lua.LState) int {
+	l.CheckTypes(3, lua.LTString, lua.LTTable, lua.LTFunction)
+	m, out := b.matcher(l), b.builder(l)
+	count, end := 0, 0
+	for limit := l.OptInt(4, len(m.subject)+1); count < limit && m.search(); count++ {
+		replacement := b.replacement(l, m)
+		if lua.LVIsFalse(replacement) {
+			replacement = m.whole()
+		}
+		m.require(lua.LVCanConvToString(replacement), "invalid replacement value")
+		out.add(m.subject[end:m.start])
+		out.add(Text(replacement))
+		end = m.end
+	}
+	out.add(m.subject[end:])
+	return push(l, out.value(), lua.LNumber(count))
+}
+
+func (b *Box) replacement(l *lua.LState, m *matcher) lua.LValue {
 	switch source := l.Get(3).(type) {
 	case *lua.LTable:
-		return l.GetTable(source, captures[1])
+		return l.GetTable(source, m.values()[0])
 	case *lua.LFunction:
-		return invoke(l, source, captures[1:]...)
+		return invoke(l, source, m.values()...)
 	}
 	out := b.builder(l)
 	for template := l.CheckString(3); ; {
-		literal, rest, _ := strings.Cut(template, "%")
+		literal, rest, found := strings.Cut(template, "%")
+		rest = cmp.Or(rest, "\x00") // Lua reads the end of the C string
 		switch out.add(literal); {
-		case rest == "":
+		case !found:
 			return out.value()
-		case rest[0] < '0' || rest[0] > '9':
+		case !inClass('d', rest[0]):
 			out.add(rest[:1])
-		case int(rest[0]-'0') < len(captures):
-			out.add(text(captures[rest[0]-'0']))
+		case rest[0] == '0', rest[0] == '1' && len(m.captures) == 0:
+			out.add(Text(m.whole()))
 		default:
-			l.RaiseError("invalid capture index")
+			out.add(Text(m.capture(int(rest[0] - '1'))))
 		}
 		template = rest[1:]
 	}
 }
 
 var (
-	directive = regexp.MustCompile(`^[-+ #0]{0,5}\d{0,2}(\.\d{0,2})?[%cdiouxXeEfgGqs]`)
+	directive = regexp.MustCompile(`^%|^[-+ #0]{0,5}\d{0,2}(\.\d{0,2})?[cdiouxXeEfgGqs]`)
 	quoter    = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`, "\x00", `\000`)
 )
 
@@ -172,25 +191,52 @@ func (b *Box) format(l *lua.LState) lua.LValue {
 			l.RaiseError("invalid option to 'format'")
 		}
 		template = rest[len(spec):]
-		switch options, verb := "%"+spec[:len(spec)-1], spec[len(spec)-1:]; verb {
-		case "%":
+		if spec == "%" {
 			out.add("%")
 			arg--
-		case "c":
-			out.add(string([]byte{byte(l.CheckNumber(arg))}))
-		case "d", "i", "u":
-			out.add(fmt.Sprintf(options+"d", int64(l.CheckNumber(arg))))
-		case "o", "x", "X":
-			out.add(fmt.Sprintf(options+verb, uint64(int64(l.CheckNumber(arg)))))
-		case "q":
-			out.add(`"` + quoter.Replace(l.CheckString(arg)) + `"`)
-		case "s":
-			out.add(fmt.Sprintf(options+verb, text(l.CheckAny(arg))))
-		default:
-			if !strings.Contains(options, ".") {
-				options += ".6"
-			}
-			out.add(fmt.Sprintf(options+verb, float64(l.CheckNumber(arg))))
+		} else {
+			out.add(b.formatArgument(l, arg, "%"+spec[:len(spec)-1], spec[len(spec)-1:]))
 		}
 	}
+}
+
+// formatArgument works around the differences between Go's verbs and those of C.
+func (b *Box) formatArgument(l *lua.LState, arg int, options, verb string) string {
+	l.CheckTypes(arg, lua.LTString, lua.LTNumber)
+	s, precise := Text(l.Get(arg)), strings.Contains(options, ".")
+	switch {
+	case verb == "q":
+		return `"` + quoter.Replace(s) + `"`
+	case verb == "s" && !precise && len(s) >= 100:
+		return s
+	case verb == "s":
+		return pad(options, untilZero(s))
+	}
+	switch n := checkNumber(l, arg); {
+	case strings.Contains(options, "#"), !finite(n), strings.Contains("ouxX", verb) && strings.ContainsAny(options, "+ "):
+		b.Abort(l, "the format "+options+verb+" is not supported for "+Text(n))
+		return ""
+	case verb == "c":
+		options, _, _ = strings.Cut(options, ".")
+		return untilZero(pad(options, string([]byte{byte(int32(n))})))
+	case verb == "d", verb == "i":
+		return fmt.Sprintf(options+"d", int64(n))
+	case strings.Contains("ouxX", verb):
+		unsigned := uint64(n)
+		if n < 0 {
+			unsigned = uint64(int64(n))
+		}
+		return fmt.Sprintf(options+strings.Replace(verb, "u", "d", 1), unsigned)
+	case precise:
+		return fmt.Sprintf(options+verb, float64(n))
+	default:
+		return fmt.Sprintf(options+".6"+verb, float64(n))
+	}
+}
+
+// pad applies a width and a precision in bytes. Package fmt counts runes, so it only formats a placeholder.
+func pad(options, s string) string {
+	shape := strings.ReplaceAll(fmt.Sprintf(options+"s", strings.Repeat("x", min(len(s), 100))), "0", " ")
+	kept := strings.TrimSpace(shape)
+	return strings.Replace(shape, kept, s[:len(kept)], 1)
 }

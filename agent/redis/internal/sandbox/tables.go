@@ -1,0 +1,146 @@
+package sandbox
+
+import lua "github.com/yuin/gopher-lua"
+
+// length aborts the script if the array has holes. In Redis, the result would depend on the layout of the table.
+func (b *Box) length(l *lua.LState, table *lua.LTable) int {
+	n := table.Len()
+	if b.sparse[table] {
+		b.pay(l, n)
+		for i := range n {
+			if table.RawGetInt(i+1) == lua.LNil {
+				b.Abort(l, "the length of an array that contains nil is undefined")
+			}
+		}
+		delete(b.sparse, table)
+	}
+	return n
+}
+
+// last returns argument i. The default is the length of the first argument.
+func (b *Box) last(l *lua.LState, i int) int {
+	if l.Get(i) == lua.LNil {
+		return b.length(l, l.CheckTable(1))
+	}
+	return l.CheckInt(i)
+}
+
+func (b *Box) unpack(l *lua.LState) int {
+	table, first, last := l.CheckTable(1), l.OptInt(2, 1), b.last(l, 3)
+	if float64(last)-float64(first) >= valuesMax {
+		l.RaiseError("too many results to unpack") // as in Redis
+	}
+	for l.SetTop(0); first <= last; first++ {
+		l.Push(table.RawGet(lua.LNumber(first)))
+	}
+	return l.GetTop()
+}
+
+func (b *Box) limitTables(library *lua.LTable) {
+	b.state.SetFuncs(library, map[string]lua.LGFunction{"insert": b.insert, "remove": b.remove, "sort": b.sort})
+	b.define(library, map[string]Function{
+		"getn": func(l *lua.LState) lua.LValue { return lua.LNumber(b.length(l, l.CheckTable(1))) },
+		"maxn": func(l *lua.LState) lua.LValue {
+			var largest lua.LNumber
+			l.CheckTable(1).ForEach(func(key, _ lua.LValue) {
+				n, _ := key.(lua.LNumber)
+				largest = max(largest, n)
+			})
+			return largest
+		},
+		"concat": func(l *lua.LState) lua.LValue {
+			table, separator, out := l.CheckTable(1), l.OptString(2, ""), b.builder(l)
+			for i, last := l.OptInt(3, 1), b.last(l, 4); i <= last; i++ {
+				element := table.RawGet(lua.LNumber(i))
+				if !lua.LVCanConvToString(element) {
+					l.RaiseError("invalid value (%s) at index %d in table for 'concat'", element.Type(), i)
+				}
+				if out.add(Text(element)); i < last {
+					out.add(separator)
+				}
+			}
+			return out.value()
+		},
+	})
+}
+
+func (b *Box) insert(l *lua.LState) int {
+	table := b.writable(l)
+	end := b.length(l, table) + 1
+	i := end
+	if l.GetTop() == 3 {
+		i = int(checkNumber(l, 2))
+	} else if l.GetTop() != 2 {
+		l.RaiseError("wrong number of arguments to 'insert'")
+	}
+	for ; end > i; end-- {
+		b.set(l, table, lua.LNumber(end), table.RawGet(lua.LNumber(end-1)))
+	}
+	b.set(l, table, lua.LNumber(i), l.Get(-1))
+	return 0
+}
+
+func (b *Box) remove(l *lua.LState) int {
+	table, i := b.writable(l), b.last(l, 2)
+	if i < 1 || i > b.length(l, table) {
+		return 0
+	}
+	n := table.Len()
+	field, _ := table.Next(lua.LNumber(n))
+	if l.Push(table.Remove(i)); field != lua.LNil {
+		table.RawSetInt(n, lua.LNil) // an iteration would skip this field if the array shrank
+	}
+	return 1
+}
+
+func (b *Box) sort(l *lua.LState) int {
+	table, less := b.writable(l), l.OptFunction(2, nil)
+	quicksort(l, table, 1, b.length(l, table), func(x, y lua.LValue) bool {
+		if b.pay(l, instructionBytes); less == nil {
+			return l.LessThan(x, y)
+		}
+		return lua.LVAsBool(invoke(l, less, x, y))
+	})
+	return 0
+}
+
+// quicksort is the algorithm of Lua 5.1, so that equal elements end up in the same order as in Redis.
+func quicksort(l *lua.LState, table *lua.LTable, low, high int, less func(x, y lua.LValue) bool) {
+	get := table.RawGetInt
+	swap := func(i, j int) {
+		x, y := get(i), get(j)
+		table.RawSetInt(i, y)
+		table.RawSetInt(j, x)
+	}
+	if low < high && less(get(high), get(low)) {
+		swap(low, high)
+	}
+	if high-low < 2 {
+		return
+	}
+	middle := (low + high) / 2
+	if less(get(middle), get(low)) {
+		swap(middle, low)
+	} else if less(get(high), get(middle)) {
+		swap(middle, high)
+	}
+	if high-low == 2 {
+		return
+	}
+	pivot, i, j := get(middle), low, high-1
+	for swap(middle, j); ; swap(i, j) {
+		for i++; i <= high+1 && less(get(i), pivot); i++ {
+		}
+		for j--; j >= low-1 && less(pivot, get(j)); j-- {
+		}
+		if i > high+1 || j < low-1 {
+			l.RaiseError("invalid order function for sorting")
+		}
+		if j < i {
+			break
+		}
+	}
+	swap(high-1, i)
+	quicksort(l, table, low, i-1, less)
+	quicksort(l, table, i+1, high, less)
+}
