@@ -9,10 +9,10 @@ PACKAGES ?= ./...
 MUTANTS  ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore flips fuzz process robustness life bench demo compare experiments experiments-real failover cluster soak endurance compat-consul expiring once counting watching locks redis packages clean
+.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore flips fuzz process robustness life bench demo compare experiments experiments-real failover cluster soak endurance compat-consul compat-redis expiring once counting watching locks packages clean
 
 help: ## print this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/epaxos
 	$(GO) build -o bin/epaxos ./cmd/epaxos
@@ -121,7 +121,7 @@ locks: ## test locks and other recipes with many faults: SEED= runs one seed, RU
 	$(GO) test -count=1 -timeout 0 -v -run 'TestLocks$$' ./clients/recipes -args \
 		$(if $(SEED),-locks-seed=$(SEED)) $(if $(RUNS),-locks-runs=$(RUNS))
 
-redis: ## test and measure the agent with Redis clients: SOURCE= of Redis 7.0 (apt-get source redis) adds its test suite
+compat-redis: ## test and measure the agent with Redis clients: SOURCE= of Redis 7.0 (apt-get source redis) adds its test suite
 	npm --prefix verification/compat/testdata/node ci --silent --ignore-scripts
 	$(GO) -C verification/compat test -count=1 -timeout 30m -v -run 'Redis|Redsync' . -args -long -redis-pipelines=10000 \
 		$(if $(SOURCE),-redis-source=$(abspath $(SOURCE)))

@@ -140,7 +140,7 @@ func TestDocumentedTargets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	target := regexp.MustCompile("(?m)(?:^|`|\\$ )make ([a-z][a-z ]*[a-z])")
+	target := regexp.MustCompile("(?m)(?:^|`|\\$ )make ([a-z][a-z -]*[a-z])")
 	test := regexp.MustCompile(`go test (\./\S+) .*-run '?(Test\w+)`)
 	found := 0
 	for _, page := range pages(t) {
