@@ -41,3 +41,4 @@ return cjson.decode('"\\ud83d\\ude00\\u00e9\\u0000\\/\n"'), cjson.decode(' { "a"
 return cjson.decode('"\\ud83d"')
 return cjson.decode('[1,]')
 return redis.REDIS_VERSION_NUM >= 0x070000, redis.sha1hex(0.1 + 0.2), redis.call('echo', 1/0)
+return string.gsub('ab', '(a)(', {a = 1})

@@ -151,6 +151,7 @@ func (b *Box) substitute(l *lua.LState) int {
 func (b *Box) replacement(l *lua.LState, m *matcher) lua.LValue {
 	switch source := l.Get(3).(type) {
 	case *lua.LTable:
+		m.captures = m.captures[:min(len(m.captures), 1)] // the others may be unclosed
 		return l.GetTable(source, m.values()[0])
 	case *lua.LFunction:
 		return invoke(l, source, m.values()...)
