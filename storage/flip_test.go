@@ -302,7 +302,8 @@ func TestFlippedWhileRunning(t *testing.T) {
 		t.Fatal(err)
 	}
 	table := map[string]int{}
-	for _, f := range randomFlips(r, files) {
+	format := flip{file: "identity", offset: int64(len("epaxos-storage "))} // looks like another version
+	for _, f := range append(randomFlips(r, files), format) {
 		if err := f.apply(dir); err != nil {
 			t.Fatal(err)
 		}

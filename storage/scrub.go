@@ -103,6 +103,9 @@ func (s *scrub) lasting(check func() error) error {
 
 func (s *scrub) identity() error {
 	id, ran, err := readIdentity(s.b.opts.Dir)
+	if errors.Is(err, ErrFormat) { // it was correct at the start
+		return fmt.Errorf("%w: the format in file %s has changed", ErrDamaged, identityName)
+	}
 	if err == nil && (id != s.b.opts.Identity || !bool(ran)) {
 		err = fmt.Errorf("%w: file %s is of %v", ErrDamaged, identityName, id)
 	}
