@@ -23,6 +23,8 @@ const (
 
 // watch is the keeper's state for one session. Only the keeper's goroutine should use it.
 type watch struct {
+	packets    uint64    // received so far
+	heard      time.Time // when packets last changed
 	nextProbe  time.Time
 	probes     int
 	seen       load
@@ -145,12 +147,18 @@ func (c *Client) inspect(s *session, w *watch, l load, now time.Time) {
 	switch {
 	case answered || !busy:
 		w.stillSince, w.seen.failed = now, l.failed
-	case now.Sub(w.stillSince) >= c.policy.StallAfter:
+	case now.Sub(w.stillSince) >= c.policy.StallAfter && !s.transferring(now):
 		stalled = true
 		w.stillSince, w.seen.failed = now, l.failed
 	}
 	w.seen.answered, w.seen.probing = l.answered, l.probing
 
+	if packets := s.conn.ConnectionStats().PacketsReceived; packets != w.packets {
+		w.packets, w.heard = packets, now
+	}
+	if l.probing >= c.policy.SuspectAfter && s.transferring(now) { // the probe may be stuck behind the request
+		l.probing = min(l.probing, now.Sub(w.heard))
+	}
 	silent := l.probing >= c.policy.SuspectAfter
 	replica := s.hello.Replica
 	c.mu.Lock()
@@ -303,7 +311,7 @@ func (c *Client) greeted(s *session, hello *wire.ServerHello) {
 	c.reselect(now)
 	c.mu.Unlock()
 	c.relieve(former)
-	if evacuate {
+	if evacuate && !s.transferring(now) {
 		c.moveOperations(s)
 	}
 }

@@ -42,6 +42,7 @@ func (r *Replica) hold() {
 // this replica that have not been executed, because they can no longer be executed in this epoch (rule M3). They are
 // ordered by slot, and those without an instance by proposal. After End, only Step with a Fetch may be called.
 func (r *Replica) End(now time.Duration, executed []InstanceID) []Unfinished {
+	r.ended = true
 	r.advance(now)
 	for _, id := range executed {
 		if in := r.known(id); in != nil {

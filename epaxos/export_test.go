@@ -272,7 +272,7 @@ var IgnoredFields = map[string]string{
 	"Replica.index":  asDerived, "Replica.decided": asDerived, "Replica.impatient": asDerived, "instance.column": asDerived,
 	"Replica.rand": "only jitter of delays reads it", "Replica.stats": asReported,
 	"Replica.tickedAt": asTime, "Replica.probedTops": asTime, "Replica.stalls": asTime,
-	"Replica.now": asTime, "Replica.watch": asTime, "Replica.gossipedAt": asTime,
+	"Replica.now": asTime, "Replica.watch": asTime, "Replica.gossipedAt": asTime, "Replica.ended": asTime,
 	"Replica.turn": asTurn, "Replica.ready": asTurn, "Replica.spare": asTurn, "Replica.scratch": asTurn,
 	"Replica.asks": asTurn, "Replica.nominate": asTurn, "Replica.restored": asTurn,
 	"Replica.tops": asGossip, "Replica.peers": asGossip, "Replica.gossiped": asGossip, "Replica.forgotten": asGossip,
@@ -297,3 +297,5 @@ var IgnoredFields = map[string]string{
 
 // Isolated reports whether this replica suspects so many voters that the rest are not a quorum.
 func (r *Replica) Isolated() bool { return r.outstanding(0) < r.members.SlowQuorum() }
+
+var ParcelOf = parcelOf

@@ -18,6 +18,7 @@ type wan struct {
 	replicas []*epaxos.Replica
 	trip     [][]int // milliseconds
 	drops    func(epaxos.Envelope) bool
+	queued   func(epaxos.Envelope) time.Duration // an additional delay
 	next     uint64
 	answers  map[epaxos.ProposalID]int
 	led      []int // commands since the last reset, by column
@@ -26,6 +27,7 @@ type wan struct {
 func newWAN(t *testing.T, trip [][]int) *wan {
 	w := &wan{
 		t: t, trip: trip, drops: func(epaxos.Envelope) bool { return false },
+		queued:  func(epaxos.Envelope) time.Duration { return 0 },
 		answers: map[epaxos.ProposalID]int{}, led: make([]int, len(trip)),
 	}
 	var ids []epaxos.ReplicaID
@@ -61,7 +63,7 @@ func (w *wan) turn(i int) {
 				continue
 			}
 			to := int(e.To) - 1
-			w.events.Add(w.now+time.Duration(w.trip[i][to])*time.Millisecond/2, func() {
+			w.events.Add(w.now+w.queued(e)+time.Duration(w.trip[i][to])*time.Millisecond/2, func() {
 				w.replicas[to].Step(w.now, e)
 				w.turn(to)
 			})

@@ -104,7 +104,7 @@ func (r *Replica) resend(in *instance) {
 	case validating:
 		// All members of the quorum must respond. If one of them has crashed, we need to start again with a different
 		// quorum.
-		if r.now-round.began >= 4*r.timing.Resend {
+		if r.now-round.began >= 4*r.timing.Resend+transit(round.value.Command) {
 			r.recover(in)
 			return
 		}
@@ -140,8 +140,10 @@ func (r *Replica) considerRecovery(in *instance) {
 	since, delay := in.since, time.Duration(rank)*r.timing.Stagger
 	switch {
 	case !in.promised.IsZero() && in.promised.Replica != r.id:
-		delay += 2 * r.timing.Stagger // another replica already recovers it
+		delay += 2*r.timing.Stagger + transit(in.command) // another replica already recovers it
 	case in.column == r.column: // no delay: this replica must not continue at ballot 0 (rule S4)
+	case !leader.down && transit(in.command) > 0: // it may still be sending the command to others
+		delay += r.timing.Recover + transit(in.command)
 	case leader.suspected && rank == 0:
 		since = 0
 	case leader.suspected:

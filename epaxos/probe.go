@@ -95,6 +95,7 @@ func (r *Replica) onProbe(from int, m Probe) bool {
 		m.Reply = true
 		r.send(from, m)
 	case m.Sent <= r.now: // otherwise we sent it before a restart
+		r.peers[from].arrived(m.Sent)
 		p.trips.add(min(max(r.now-m.Sent, time.Microsecond), r.timing.Recover))
 		r.homes.trips[r.column][from] = p.trips.shortest()
 	}

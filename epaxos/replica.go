@@ -75,6 +75,7 @@ type Replica struct {
 	rand    *rand.Rand
 	timing  Timing
 	now     time.Duration
+	ended   bool // End was called
 	turn    uint64
 	ready   Ready
 	spare   Ready // buffers of the previous turn
@@ -116,6 +117,7 @@ type Replica struct {
 // peer contains the state of another voter, as far as it has been reported to this replica.
 type peer struct {
 	probing        probing
+	parcels        []sentParcel
 	stall          time.Duration // how long it usually stalls; 0 if unknown
 	down           bool          // according to Suspect
 	suspected      bool          // it is down or silent
@@ -468,6 +470,9 @@ func (in *instance) check() {
 }
 
 func (r *Replica) send(to int, m Message) {
+	if r.underWay(to, m) {
+		m = Probe{Epoch: r.members.Epoch, Sent: r.now} // the reply will allow another copy
+	}
 	r.ready.Messages = append(r.ready.Messages, Envelope{From: r.id, To: r.members.Voters[to], Message: m})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"time"
 
@@ -165,7 +166,22 @@ func (p *peer) receive(conn *quic.Conn) error {
 	}
 	p.bulk.nudge()
 	g.frames.bodyMax = max(config.FrameBytesMax, heartbeatBytes)
+	g.frames.r = hearing{g.frames.r, p}
 	return p.serveFrames(g.frames, stream)
+}
+
+// hearing counts every byte as a sign of life, because heartbeats can be stuck behind a large frame.
+type hearing struct {
+	io.Reader
+	peer *peer
+}
+
+func (h hearing) Read(b []byte) (int, error) {
+	n, err := h.Reader.Read(b)
+	if n > 0 {
+		h.peer.hear()
+	}
+	return n, err
 }
 
 func (p *peer) serveFrames(frames *frameReader, stream *quic.Stream) error {
@@ -177,7 +193,6 @@ func (p *peer) serveFrames(frames *frameReader, stream *quic.Stream) error {
 		if p.ctx.Err() != nil {
 			return context.Cause(p.ctx) // drop what a member sent before it was removed
 		}
-		p.hear()
 		switch kind {
 		case frameData:
 			p.counters.framesReceived.Add(1)

@@ -1,0 +1,70 @@
+package epaxos_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+func (w *wan) writeLarge(i int) epaxos.ProposalID {
+	w.next++
+	id := epaxos.ProposalID(w.next)
+	if err := w.replicas[i].Propose(w.now, id, epaxos.Request{Payload: make([]byte, 1<<20)}, write("large")); err != nil {
+		w.t.Fatal(err)
+	}
+	w.turn(i)
+	return id
+}
+
+var triangle = [][]int{{0, 100, 100}, {100, 0, 100}, {100, 100, 0}}
+
+// slowLinks returns a cluster in which a large command needs 3, 6 or 9 s to a replica. Later messages wait for it.
+func slowLinks(t *testing.T) (w *wan, copies *int) {
+	w, copies = newWAN(t, triangle), new(0)
+	var free [4][4]time.Duration
+	w.queued = func(e epaxos.Envelope) time.Duration {
+		link := &free[e.From][e.To]
+		*link = max(*link, w.now)
+		if _, c := epaxos.ParcelOf(e.Message); c != nil && c.Size() > 1<<20 {
+			*copies++
+			*link += time.Duration(e.To) * 3 * time.Second
+		}
+		return *link - w.now
+	}
+	w.load(time.Second, 0)
+	return w, copies
+}
+
+// Rule L13.
+func TestLargeCommandOnSlowLinks(t *testing.T) {
+	w, copies := slowLinks(t)
+	large := w.writeLarge(0)
+	w.run(10 * time.Second)
+	small := w.write(0)
+	w.run(time.Second)
+	if w.answers[large] != 1 || w.answers[small] != 1 || *copies > 4 { // replica 3 also tries to fetch it
+		t.Errorf("violation of progress: %d and %d responses after %d copies", w.answers[large], w.answers[small], *copies)
+	}
+}
+
+func TestLostLargeCommandIsRepeatedSoon(t *testing.T) {
+	w := newWAN(t, triangle)
+	w.drops = func(epaxos.Envelope) bool { return w.now == 0 }
+	id := w.writeLarge(0)
+	if w.run(2 * time.Second); w.answers[id] != 1 {
+		t.Errorf("violation of progress: the request has %d responses", w.answers[id])
+	}
+}
+
+// All replicas write the same key, so some commands take the slow path.
+func TestLargeCommandsConflict(t *testing.T) {
+	w, _ := slowLinks(t)
+	for i := range w.replicas {
+		w.writeLarge(i)
+	}
+	w.run(15 * time.Second)
+	w.write(0)
+	w.run(10 * time.Second)
+	w.checkAnswers()
+}
