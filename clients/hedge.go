@@ -25,8 +25,6 @@ const (
 	hedgeSaved = inFlightDefault
 	// hedgeBytesMax excludes large requests, whose response time mainly depends on the bandwidth.
 	hedgeBytesMax = 64 << 10
-	// slowLink is the lowest bandwidth that we expect for such requests, in bytes per second.
-	slowLink = 64 << 10
 )
 
 // hedging decides when a client sends copies, and how many. It is safe for concurrent use.
@@ -112,14 +110,13 @@ func (s *session) lateness(now time.Time, least time.Duration) time.Duration {
 	return min(oldest, still)
 }
 
-// transferring reports whether a large request may still be on its way to the replica or its peers. The replica then
-// seems to be stalled or isolated, but a copy of the request would only block the links of another one.
-func (s *session) transferring(now time.Time) bool {
+// transferring reports whether a large request is in flight. On a slow link, the replica then seems to be stalled or
+// isolated, but a copy of the request would only block the links of another one.
+func (s *session) transferring() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, f := range s.open {
-		size := len(f.request.Payload)
-		if size > hedgeBytesMax && now.Sub(f.sent) < time.Duration(size)*time.Second/slowLink {
+		if len(f.request.Payload) > hedgeBytesMax {
 			return true
 		}
 	}

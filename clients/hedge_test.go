@@ -140,3 +140,19 @@ func TestLeavesASlowReplicaIfThatIsFaster(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeRequestOnlyLeavesAnUnreachableReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := settled(t)
+		wantServer(t, c, 1)
+		w.replicas[1].proposer.set(delayed(7 * time.Second))
+		large := make([]byte, 100<<10)
+		if reply, err := c.Query(t.Context(), large); err != nil || reply.Replica != 1 {
+			t.Fatalf("slow replica: got a reply of replica %d, %v", reply.Replica, err)
+		}
+		w.replicas[1].packets.plug(false)
+		if reply, err := c.Query(t.Context(), large); err != nil || reply.Replica == 1 {
+			t.Fatalf("crashed replica: got a reply of replica %d, %v", reply.Replica, err)
+		}
+	})
+}

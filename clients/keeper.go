@@ -147,7 +147,7 @@ func (c *Client) inspect(s *session, w *watch, l load, now time.Time) {
 	switch {
 	case answered || !busy:
 		w.stillSince, w.seen.failed = now, l.failed
-	case now.Sub(w.stillSince) >= c.policy.StallAfter && !s.transferring(now):
+	case now.Sub(w.stillSince) >= c.policy.StallAfter && !s.transferring():
 		stalled = true
 		w.stillSince, w.seen.failed = now, l.failed
 	}
@@ -156,7 +156,7 @@ func (c *Client) inspect(s *session, w *watch, l load, now time.Time) {
 	if packets := s.conn.ConnectionStats().PacketsReceived; packets != w.packets {
 		w.packets, w.heard = packets, now
 	}
-	if l.probing >= c.policy.SuspectAfter && s.transferring(now) { // the probe may be stuck behind the request
+	if l.probing >= c.policy.SuspectAfter && s.transferring() { // the probe may be stuck behind the request
 		l.probing = min(l.probing, now.Sub(w.heard))
 	}
 	silent := l.probing >= c.policy.SuspectAfter
@@ -311,7 +311,7 @@ func (c *Client) greeted(s *session, hello *wire.ServerHello) {
 	c.reselect(now)
 	c.mu.Unlock()
 	c.relieve(former)
-	if evacuate && !s.transferring(now) {
+	if evacuate && !s.transferring() {
 		c.moveOperations(s)
 	}
 }

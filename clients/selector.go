@@ -27,6 +27,8 @@ type Policy struct {
 	// HedgeAfter is the shortest time without progress after which the client uses another replica until the first one
 	// responds. It waits at least three times as long as a typical operation takes. It also sends the open reads and
 	// writes of a session there, but in the long run no more than one in ten operations. The default is 200 ms.
+	//
+	// A request of more than 64 KiB is only sent to another replica if the first one rejects it or is unreachable.
 	HedgeAfter time.Duration
 }
 
