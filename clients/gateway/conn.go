@@ -131,7 +131,7 @@ func (c *conn) serve() error {
 }
 
 // greet waits for the client's stream and hello, checks the hello and responds with ours.
-func (c *conn) greet() (*wire.FrameReader, error) {
+func (c *conn) greet() (*requestReader, error) {
 	deadline := time.Now().Add(c.gateway.config.HelloTimeout)
 	ctx, cancel := context.WithDeadline(c.quic.Context(), deadline)
 	defer cancel()
@@ -142,8 +142,8 @@ func (c *conn) greet() (*wire.FrameReader, error) {
 	if err := stream.SetReadDeadline(deadline); err != nil {
 		return nil, fmt.Errorf("wait for the client's hello: %w", err)
 	}
-	frames := wire.NewFrameReader(bufio.NewReaderSize(stream, readBytes), wire.ClientFrameMax)
-	body, err := frames.Next()
+	input := bufio.NewReaderSize(stream, readBytes)
+	body, err := wire.NewFrameReader(input, hugeBytes).Next()
 	if err != nil {
 		return nil, fmt.Errorf("wait for the client's hello: %w", malformedFrame(err))
 	}
@@ -161,7 +161,7 @@ func (c *conn) greet() (*wire.FrameReader, error) {
 	host, _, _ := net.SplitHostPort(c.quic.RemoteAddr().String())
 	c.caller = strings.TrimSpace(hello.Name + " " + host)
 	c.begin()
-	return frames, nil
+	return &requestReader{c, input, wire.NewFrameReader(input, wire.ClientFrameMax)}, nil
 }
 
 // check returns an error if a client with this hello cannot be served.
@@ -203,7 +203,7 @@ func (c *conn) greetAgain() {
 }
 
 // read handles requests until the stream ends, and returns the reason.
-func (c *conn) read(frames *wire.FrameReader) error {
+func (c *conn) read(frames interface{ Next() ([]byte, error) }) error {
 	for {
 		body, err := frames.Next()
 		if err != nil {

@@ -98,8 +98,8 @@ func (c Config) withDefaults() Config {
 	def(&c.OpenPerConnMax, 1<<13)
 	def(&c.OpenPerUserMax, 3<<14)
 	def(&c.WatchesMax, 1<<14)
-	def(&c.OutboxMax, 64<<20)
 	def(&c.UnsentMax, 128<<20)
+	def(&c.OutboxMax, min(64<<20, c.UnsentMax)) // we must slow a client down before we have to disconnect it
 	def(&c.RequestsMax, 128<<20)
 	def(&c.HelloTimeout, 5*time.Second)
 	def(&c.WriteTimeout, 30*time.Second)
@@ -124,6 +124,7 @@ func def[T int | time.Duration](field *T, value T) {
 
 // Gateway serves the clients of one replica. It is safe for concurrent use.
 type Gateway struct {
+	huge   chan struct{} // a semaphore for the huge requests that are being received
 	config Config
 	stop   chan struct{}
 	wg     sync.WaitGroup
@@ -150,7 +151,7 @@ func New(config Config) *Gateway {
 	g := &Gateway{
 		config: config.withDefaults(), members: slices.Clone(config.Members), epoch: config.Epoch,
 		stop: make(chan struct{}), busy: make(chan struct{}, 1), conns: make(map[*conn]struct{}),
-		users: make(map[string]*user),
+		users: make(map[string]*user), huge: make(chan struct{}, hugeMax),
 	}
 	g.wg.Add(1)
 	go g.keepTime()
