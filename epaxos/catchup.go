@@ -28,10 +28,10 @@ func (r *Replica) onFetch(from int, m Fetch) bool {
 		if in.command != nil && !in.noOp {
 			bytes += in.command.Size()
 		}
-		if bytes > fetchBytesMax {
+		r.sendDecision(from, in)
+		if bytes >= fetchBytesMax { // a single command can be larger
 			break
 		}
-		r.sendDecision(from, in)
 	}
 	return true
 }

@@ -68,3 +68,15 @@ func TestLargeCommandsConflict(t *testing.T) {
 	w.run(10 * time.Second)
 	w.checkAnswers()
 }
+
+func TestFetchReturnsTheLargestCommands(t *testing.T) {
+	w := newWAN(t, triangle)
+	w.drops = func(e epaxos.Envelope) bool { return e.To == 3 && w.now == 0 }
+	if err := w.replicas[0].Propose(0, 1, epaxos.Request{Payload: make([]byte, 4<<20)}, write("large")); err != nil {
+		t.Fatal(err)
+	}
+	w.turn(0)
+	if w.run(3 * time.Second); w.replicas[2].Decided()[0] != 1 {
+		t.Error("violation of progress: replica 3 has not fetched the command")
+	}
+}

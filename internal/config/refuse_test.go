@@ -169,7 +169,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"limits.memory":            {[]string{"64MiB"}, "at least 128MiB"},
 		"limits.expiry_bytes":      {[]string{"1KiB", "65GiB"}, "between 1MiB and 64GiB"},
 		"watch.journal_bytes":      {[]string{"63KiB", "17GiB"}, "between 64KiB and 16GiB"},
-		"limits.transfer_rate":     {[]string{"1KiB", "5GiB"}, "between 64KiB and 4GiB"},
+		"limits.transfer_rate":     {[]string{"1KiB", "5GiB"}, "between 1MiB and 4GiB"},
 		"timing.tick":              {[]string{"0s", "1001ms", "-1s"}, "between 1ms and 1s"},
 		"timing.heartbeat":         {[]string{"9ms", "61m"}, "between one tick (10ms) and 1h0m0s"},
 		"timing.suspect":           {[]string{"899ms", "61m"}, "at least three heartbeats|between one tick"},

@@ -13,7 +13,7 @@ const (
 	nameBytesMax       = 64
 	pathBytesMax       = 4096
 	peerQueueBytesMin  = 1 * MiB // one frame between replicas
-	transferRateMin    = 64 * KiB
+	transferRateMin    = MiB     // the largest value must arrive before the receiver gives up
 	journalBytesMin    = 64 * KiB
 	memoryMin          = 128 * MiB
 	reserveBytesMin    = 64 * MiB
