@@ -346,7 +346,8 @@ const (
 func (c *Client) answered(f *Future, response *wire.ClientResponse) {
 	c.saw(response.Token)
 	if f.throttled() {
-		c.throttle.answered(time.Now(), response.Code == wire.CodeOverloaded)
+		rejected := response.Code == wire.CodeOverloaded && response.Outcome == wire.OutcomeNotApplied // not rule O9
+		c.throttle.answered(time.Now(), rejected)
 	}
 	if response.Code == wire.CodeOK {
 		f.succeed(Reply{
@@ -393,7 +394,7 @@ func (c *Client) judge(f *Future, err *Error) {
 		err.Outcome, err.Retryable = NotApplied, f.once() // this copy had no effect
 	}
 	switch {
-	case err.Outcome == Unknown && err.Code == CodeInternal:
+	case err.Outcome == Unknown && (err.Code == CodeInternal || err.Code == CodeOverloaded):
 		f.uncertain.Store(true)
 		err.Retryable = true // at another replica
 	case err.Outcome == NotApplied && f.uncertain.Load():

@@ -35,7 +35,13 @@ const (
 	NameUsed
 	// Forbidden means that the user is not allowed to do this. The request was not executed and never will be.
 	Forbidden
+	// Deferred means that this copy was skipped, because earlier requests of its command had large results (rule O9).
+	// Another copy might have been executed.
+	Deferred
 )
+
+// recordedMax is the size of the results from which a command executes no further requests of sessions.
+const recordedMax = 4 << 20
 
 var verdicts = [...]string{
 	Executed:    "the request was executed",
@@ -46,6 +52,7 @@ var verdicts = [...]string{
 	NeverApplied: "a client asked for the outcome before the request was executed, so it never will be",
 	NameUsed: "another request was executed with the same request ID, so this one had no effect: use a new number for " +
 		"each request of a session",
+	Deferred:  "too many writes with large results arrived at once: send the request again",
 	Forbidden: "permission denied: an administrator can change this with \"epaxos access\"",
 }
 
@@ -79,6 +86,7 @@ func recordKey(session epaxos.SessionID, number uint64) string {
 // stopped.
 func (s *State) Perform(m StateMachine, v *Vertex) ([]Result, error) {
 	results := make([]Result, len(v.Command.Requests))
+	recorded := 0
 	for i := range v.Command.Requests {
 		request := &v.Command.Requests[i]
 		var err error
@@ -87,8 +95,11 @@ func (s *State) Perform(m StateMachine, v *Vertex) ([]Result, error) {
 			results[i], err = s.permitted(m, v.Command.Footprint, request)
 		case request.Number == 0:
 			results[i], err = s.changeSession(m, v.Command.Footprint, request)
+		case recorded >= recordedMax:
+			results[i].Verdict = Deferred
 		default:
 			results[i], err = s.once(m, v.Command.Footprint, request)
+			recorded += len(results[i].Value)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("apply request %d of %d: %w", i+1, len(results), err)

@@ -136,7 +136,7 @@ func (s *sessions) executed(now time.Duration, command *epaxos.Command, results 
 		switch {
 		case err != nil:
 			return err
-		case request.Session.IsZero():
+		case request.Session.IsZero() || verdict == execution.Deferred:
 		case user.None() || verdict == execution.Forbidden || verdict == execution.SessionGone: // see rule U6
 		case request.Number == 0:
 			op, _ := wire.DecodeSessionOp(request.Payload)

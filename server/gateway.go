@@ -103,6 +103,7 @@ var codes = []struct {
 	{ErrInvalid, wire.CodeInvalid, false},
 	{replica.ErrWatch, wire.CodeInvalid, false},
 	{replica.ErrSnapshotGone, wire.CodeSnapshotGone, false},
+	{execution.Deferred, wire.CodeOverloaded, true},
 	{epaxos.ErrOverloaded, wire.CodeOverloaded, true},
 	{replica.ErrReads, wire.CodeOverloaded, true},
 	{replica.ErrSessions, wire.CodeOverloaded, true},
