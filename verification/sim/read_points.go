@@ -21,12 +21,14 @@ type checkedCore struct {
 	blockedAt time.Duration
 	unsent    bool // messages have waited for the next turn since the last tick
 	suspected map[epaxos.ReplicaID]bool
+	heard     map[epaxos.ReplicaID]time.Duration // time of the last message
 }
 
 func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *execution.Graph) *checkedCore {
 	return &checkedCore{
 		Replica: core, graph: graph, sim: sim, host: host, readsStarted: map[epaxos.ProposalID]int{},
 		idle: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},
+		heard: map[epaxos.ReplicaID]time.Duration{},
 	}
 }
 
@@ -34,6 +36,11 @@ func (c *checkedCore) Suspect(now time.Duration, id epaxos.ReplicaID, suspected 
 	c.checkActive()
 	c.suspected[id] = suspected
 	c.Replica.Suspect(now, id, suspected)
+}
+
+func (c *checkedCore) Step(now time.Duration, e epaxos.Envelope) {
+	c.heard[e.From] = now
+	c.Replica.Step(now, e)
 }
 
 func (c *checkedCore) Tick(now time.Duration) {
@@ -57,7 +64,8 @@ func (c *checkedCore) checkActive() {
 func (c *checkedCore) checkRequests(now time.Duration, ids []epaxos.InstanceID) {
 	alone := true
 	for _, id := range c.Membership().Voters {
-		alone = alone && (id == replicaOf(c.host) || c.suspected[id])
+		silent := now-c.heard[id] >= c.sim.setup.timing.Silence // the core may suspect it by itself (rule L11)
+		alone = alone && (id == replicaOf(c.host) || c.suspected[id] || silent)
 	}
 	t, tick := &c.sim.setup.timing, c.sim.setup.tick
 	passed := min(now-c.blockedAt, 2*tick) // the clock may jump
