@@ -99,6 +99,9 @@ func (r *Replica) fit(column int) bool {
 
 // forward sends a request to its home. It returns false if a copy of the request was already forwarded.
 func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
+	if transit(command) > 0 { // it would always seem to be late
+		return false
+	}
 	name := nameOf(&command.Requests[0])
 	if r.forwards.open[name] != nil {
 		return false

@@ -80,3 +80,16 @@ func TestFetchReturnsTheLargestCommands(t *testing.T) {
 		t.Error("violation of progress: replica 3 has not fetched the command")
 	}
 }
+
+func TestLargeCommandsAreNotForwarded(t *testing.T) {
+	w := contended(t)
+	request := epaxos.Request{Session: epaxos.SessionID{2}, Number: 1, Payload: make([]byte, 1<<20)}
+	if err := w.replicas[0].Propose(w.now, 1<<20, request, write("x")); err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range w.replicas[0].Ready().Messages {
+		if _, is := e.Message.(epaxos.Forward); is {
+			t.Error("the command was forwarded")
+		}
+	}
+}
