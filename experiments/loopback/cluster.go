@@ -173,11 +173,7 @@ func (c *Cluster) DialAll(ctx context.Context, regions []int, options ...clients
 	all, errs := make([]*clients.Client, len(c.Replicas)), make([]error, len(c.Replicas))
 	var wg sync.WaitGroup
 	for _, i := range regions {
-		wg.Go(func() {
-			if all[i], errs[i] = c.dial(ctx, i, options...); errs[i] == nil {
-				errs[i] = c.settle(ctx, i, all[i])
-			}
-		})
+		wg.Go(func() { all[i], errs[i] = c.settle(ctx, i, options) })
 	}
 	wg.Wait()
 	return all, errors.Join(errs...)
@@ -216,20 +212,26 @@ func (c *Cluster) meet(ctx context.Context) error {
 	})
 }
 
-// settle waits until the clients of region i are connected to all replicas and use the one in their region.
-func (c *Cluster) settle(ctx context.Context, i int, client *clients.Client) error {
-	return Poll(ctx, fmt.Sprintf("the clients of %s did not connect to their replica", c.Region(i)), func() (bool, error) {
+// settle returns a client of region i that is connected to all replicas and uses the one in its region.
+func (c *Cluster) settle(ctx context.Context, i int, options []clients.Option) (client *clients.Client, err error) {
+	failure := fmt.Sprintf("the clients of %s did not connect to their replica", c.Region(i))
+	err = Poll(ctx, failure, func() (done bool, err error) {
+		if client == nil {
+			client, err = c.dial(ctx, i, options...)
+			return false, err
+		}
 		infos := client.Replicas()
 		if len(infos) < len(c.Replicas) {
 			return false, nil
 		}
-		for _, info := range infos {
-			if info.Current {
-				return int(info.Replica) == i+1, nil
-			}
+		// A replica that has just started may still tell clients that it has no quorum. Without distances, they have no
+		// reason to come back.
+		if !infos[i].Current && c.Emulator == nil {
+			err, client = client.Close(), nil
 		}
-		return false, nil
+		return infos[i].Current, err
 	})
+	return client, err
 }
 
 // Poll calls check until it returns true or an error, or until the context ends.
