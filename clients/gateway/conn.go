@@ -46,6 +46,9 @@ type conn struct {
 	format  uint32 // the highest that both sides support
 	wake    chan struct{}
 
+	// greeting protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
+	greeting sync.Mutex
+
 	mu       sync.Mutex
 	state    connState
 	open     map[uint64]*request
@@ -157,10 +160,10 @@ func (c *conn) greet() (*requestReader, error) {
 	if err := stream.SetReadDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("wait for requests: %w", err)
 	}
-	c.stream, c.name, c.format = stream, hello.Name, min(hello.FormatMax, wire.Format)
+	c.stream, c.name = stream, hello.Name
 	host, _, _ := net.SplitHostPort(c.quic.RemoteAddr().String())
 	c.caller = strings.TrimSpace(hello.Name + " " + host)
-	c.begin()
+	c.begin(min(hello.FormatMax, wire.Format))
 	return &requestReader{c, input, wire.NewFrameReader(input, wire.ClientFrameMax)}, nil
 }
 
@@ -180,7 +183,10 @@ func (c *conn) check(hello *wire.ClientHello) error {
 }
 
 // begin sends our first hello.
-func (c *conn) begin() {
+func (c *conn) begin(format uint32) {
+	c.greeting.Lock()
+	defer c.greeting.Unlock()
+	c.format = format
 	hello := c.gateway.hello(c.format)
 	c.mu.Lock()
 	if c.state == connGreeting {
@@ -193,6 +199,8 @@ func (c *conn) begin() {
 
 // greetAgain sends our hello again after it has changed.
 func (c *conn) greetAgain() {
+	c.greeting.Lock()
+	defer c.greeting.Unlock()
 	hello := c.gateway.hello(c.format)
 	c.mu.Lock()
 	if c.state == connOpen {
