@@ -108,7 +108,7 @@ const (
 // No change is lost or repeated if connections or replicas fail, or if the members change.
 //
 // A Watch doesn't use any resources between two calls to Next, neither a goroutine nor memory on a replica. A slow
-// consumer is thus harmless. The replicas keep the most recent changes, 64 MiB by default. If the consumer is farther
+// consumer is thus harmless. The replicas keep the most recent changes, 16 MiB by default. If the consumer is farther
 // behind, EventResync is returned.
 type Watch struct {
 	client    *Client

@@ -63,7 +63,8 @@ func expireCommand(sh *shell) *cobra.Command {
 		Use:   "expire KEY TTL|never",
 		Short: "Delete a key after some time",
 		Long: "Sets the time to live of a key, or removes it. The cluster deletes the key when the time has\n" +
-			"passed. \"epaxos get\" shows how much is left. Exits with 1 if the key does not exist.",
+			"passed. \"epaxos get\" shows how much is left. Exits with 1 if the key does not exist.\n\n" +
+			"For a value of more than 256 KiB, use \"epaxos put --ttl\" instead.",
 		Example: "  epaxos expire cart/7 30m\n  epaxos expire cart/7 never",
 		Args:    cobra.ExactArgs(2),
 	})
