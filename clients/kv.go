@@ -189,10 +189,9 @@ func decodeResult(reply *Reply) (wire.Result, error) {
 }
 
 // ErrLimit means that nothing was written because a limit would have been exceeded: 256 KiB for the values that one
-// request appends to, the number of keys that one condition can count, or the keys of a lease.
+// request appends to or sets the TTL of, the number of keys that one condition can count, or the keys of a lease.
 var ErrLimit = errors.New("an append or a change of the TTL would write more than 256 KiB, " +
-	"a condition would have to count too many keys, or a " +
-	"lease already has 512 keys or 64 KiB of key names")
+	"a condition would have to count too many keys, or a lease already has 512 keys or 64 KiB of key names")
 
 // readsOnly reports whether an operation doesn't change anything, so that the client can repeat it.
 func readsOnly(op *wire.Op) bool { return op.Kind == wire.OpGet || op.Kind == wire.OpRange }
