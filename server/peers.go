@@ -165,7 +165,10 @@ func (s *Server) receive(from epaxos.ReplicaID, body []byte) {
 	s.inbox.frame(frame{from: from, header: header, messages: messages, bytes: len(body)})
 }
 
-func (s *Server) peerUp(peer epaxos.ReplicaID, _ []byte) { s.log.Info("peer is up", "peer", peer) }
+func (s *Server) peerUp(peer epaxos.ReplicaID, _ []byte) {
+	s.log.Info("peer is up", "peer", peer)
+	s.inbox.do(s.tellHealth) // an idle replica would turn its clients away until the next tick
+}
 
 func (s *Server) peerDown(peer epaxos.ReplicaID, err error) {
 	s.log.Warn("peer is down", "peer", peer, "error", err)

@@ -224,9 +224,9 @@ func (c *Cluster) settle(ctx context.Context, i int, options []clients.Option) (
 		if len(infos) < len(c.Replicas) {
 			return false, nil
 		}
-		// A replica that has just started may still tell clients that it has no quorum. Without distances, they have no
-		// reason to come back.
-		if !infos[i].Current && c.Emulator == nil {
+		// A replica that has just started may still tell clients that it has no quorum. With a large margin, they have
+		// no reason to come back.
+		if !infos[i].Current {
 			err, client = client.Close(), nil
 		}
 		return infos[i].Current, err
