@@ -430,6 +430,9 @@ func (c *Client) retry(f *Future, refusal *Error) {
 	}
 	pause := min(retryMin<<min(f.attempts-1, 16), retryMax)
 	f.notBefore = time.Now().Add(pause/2 + rand.N(pause/2))
+	if f.deadline.Sub(f.notBefore) < pause/8 { // the response would be too late, and the outcome unknown
+		f.notBefore = f.deadline.Add(pause)
+	}
 	c.putAside(f)
 }
 
