@@ -15,9 +15,9 @@ func (e withExpiry) put(op *wire.Op) { op.Expiry = e() }
 // key. A later put without this option or KeepTTL removes the expiry. Append, Increment and Add do not change it.
 //
 // The TTL is rounded up to milliseconds, and is at least 1 ms and at most 100 years. Replicas measure it with their
-// monotonic clocks, starting when they execute the write. So the key is never deleted early, and usually one or two
-// round trips late. It stays visible until then, and watches report a normal delete. If all replicas restart, the key
-// can live longer by their downtime plus its TTL or an hour, whichever is less.
+// monotonic clocks, starting when they execute the write. The key is usually deleted one or two round trips late, and
+// only early if such a clock runs too fast. It stays visible until then, and watches report a normal delete. If all
+// replicas restart, the key can live longer by their downtime plus its TTL or an hour, whichever is less.
 func WithTTL(ttl time.Duration) PutOption {
 	return withExpiry(func() wire.Expiry { return expiryAfter(ttl) })
 }
