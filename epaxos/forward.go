@@ -97,7 +97,7 @@ func (r *Replica) fit(column int) bool {
 	return r.alive(column) && r.Slowness(r.members.Voters[column]) == 0
 }
 
-// forward sends a request to its home. It returns false if a copy of the request was already forwarded.
+// forward sends a request to its home. It returns false if the request is large, or if a copy was already forwarded.
 func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	if transit(command) > 0 { // it would always seem to be late
 		return false

@@ -32,7 +32,7 @@ const (
 	timersPerTick  = 4096     // read from the state after a start
 	expireBytes    = 32 << 10 // of the keys in one command
 	expireInFlight = 8        // commands
-	// takeOverAfter is how long a voter leaves an overdue key or session to each live voter before it.
+	// takeOverAfter is the delay per rank before a voter proposes to expire a key or session, see Node.rank.
 	takeOverAfter = time.Second
 )
 

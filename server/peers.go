@@ -43,7 +43,7 @@ func (o *outbox) release() {
 	o.held = nil
 }
 
-// due holds messages if all of them can wait. Otherwise, it returns them after those that were held.
+// due returns the messages to send now, starting with any held ones. If all messages can wait, it holds them instead.
 func (o *outbox) due(now time.Duration, messages []epaxos.Envelope) []epaxos.Envelope {
 	wait := true
 	for i := range messages {

@@ -2,7 +2,7 @@ package server
 
 import "time"
 
-// pace is what the event loop needs to find out whether this replica is slower than the others (rule L12).
+// pace measures stalls of the event loop, in order to detect that this replica is slow (rule L12).
 type pace struct {
 	group uint64        // the last saved one
 	late  time.Duration // the longest delay of a tick since then
