@@ -45,6 +45,7 @@ var packageRules = []packageRule{
 	}, whyClients},
 	{"clients/gateway", []string{
 		"epaxos", "internal/wire", "internal/identity", "experiments/wan", "clients", "clients/internal/protocol",
+		"internal/share",
 	}, whyClients},
 	{"clients/profile", []string{"clients", "internal/config", "internal/identity"}, whyClients},
 	{"agent/redis", []string{"agent", "agent/redis/internal/sandbox", "clients"}, whyClients},
@@ -61,9 +62,10 @@ var packageRules = []packageRule{
 		"clients", "epaxos", "storage", "internal/backup", "internal/config", "internal/identity", "internal/wire",
 	}, whyLeaf},
 	{"verification/history", []string{"epaxos", "execution", "internal/wire"}, whyLeaf},
-	{"internal/watch", []string{"epaxos", "execution", "internal/wire"}, whyPure},
+	{"internal/share", nil, whyPure},
+	{"internal/watch", []string{"epaxos", "execution", "internal/share", "internal/wire"}, whyPure},
 	{"replica", []string{
-		"epaxos", "deps", "execution", "storage", "internal/wire", "internal/watch",
+		"epaxos", "deps", "execution", "storage", "internal/share", "internal/wire", "internal/watch",
 	}, whyNode},
 	{"verification/sim", []string{
 		"epaxos", "deps", "execution", "storage", "internal/events", "internal/wire", "replica", "verification/history",

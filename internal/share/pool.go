@@ -1,0 +1,71 @@
+// Package share divides the resources of a replica between its users (rule U7 of docs/protocol.md).
+//
+// A Pool divides what users hold, such as connections or bytes of memory. A Queue and a Budget divide time.
+// docs/limits.md lists the resources. The types are deterministic, and not safe for concurrent use.
+package share
+
+// Pool counts how much of one resource each user holds.
+//
+// A user may hold three quarters of what the other users have left, so there is room for the next user without knowing
+// how many there are. These are the dynamic thresholds of Choudhury and Hahne (IEEE/ACM Transactions on Networking,
+// 1998). The last sixteenth is reserved for administrators. The empty name stands for the service itself, which may use
+// all that is left.
+type Pool struct {
+	capacity int
+	held     map[string]int
+	total    int
+	excess   int // what users hold beyond the largest share
+}
+
+// NewPool returns an empty pool. The capacity has the unit of the resource.
+func NewPool(capacity int) *Pool { return &Pool{capacity: capacity, held: map[string]int{}} }
+
+// Room returns how much more a user may take. It is negative if the user holds more than the current share.
+func (p *Pool) Room(user string, admin bool) int {
+	held := p.held[user]
+	free := p.capacity - p.total + p.excess - p.excessOf(user, held)
+	if user == "" {
+		return free
+	}
+	keep := max(free+held, 0) / 4
+	if !admin {
+		keep = max(keep, p.capacity/16)
+	}
+	return free - keep
+}
+
+// Take adds n to what a user holds if there is room for it, and reports whether there was.
+func (p *Pool) Take(user string, admin bool, n int) bool {
+	if p.Room(user, admin) < n {
+		return false
+	}
+	p.Add(user, n)
+	return true
+}
+
+// Add adds n to what a user holds, even if there is no room. A negative n releases the resource.
+func (p *Pool) Add(user string, n int) {
+	before := p.held[user]
+	p.total += n
+	p.excess += p.excessOf(user, before+n) - p.excessOf(user, before)
+	if before+n == 0 {
+		delete(p.held, user)
+	} else {
+		p.held[user] = before + n
+	}
+}
+
+// excessOf returns the part of a holding that does not reduce the room of other users. Some resources are checked when
+// a request is proposed and added when it executes. A burst can thus exceed the capacity, and must not lock others out.
+func (p *Pool) excessOf(user string, held int) int {
+	if user == "" {
+		return 0
+	}
+	return max(held-(p.capacity-p.capacity/4), 0)
+}
+
+// Held returns what a user holds.
+func (p *Pool) Held(user string) int { return p.held[user] }
+
+// Total returns what all users hold.
+func (p *Pool) Total() int { return p.total }

@@ -1,0 +1,60 @@
+package share
+
+import "slices"
+
+// Queue holds one FIFO queue for each user, and serves them round-robin. The zero value is empty.
+type Queue[T any] struct {
+	byUser map[string]*fifo[T]
+	order  []*fifo[T] // none of them is empty
+	next   int        // index in order
+}
+
+type fifo[T any] struct {
+	user  string
+	items []T
+}
+
+// Push appends an item to the queue of a user.
+func (q *Queue[T]) Push(user string, item T) {
+	f := q.byUser[user]
+	if f == nil {
+		if q.byUser == nil {
+			q.byUser = map[string]*fifo[T]{}
+		}
+		f = &fifo[T]{user: user}
+		q.byUser[user], q.order = f, append(q.order, f)
+	}
+	f.items = append(f.items, item)
+}
+
+// Pop removes the oldest item of the next user. It skips the users whose oldest item is not ready.
+func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
+	for range q.order {
+		at := q.next % len(q.order)
+		f := q.order[at]
+		if q.next = at + 1; !ready(f.items[0]) {
+			continue
+		}
+		item = f.items[0]
+		clear(f.items[:1])
+		if f.items = f.items[1:]; len(f.items) == 0 {
+			delete(q.byUser, f.user)
+			q.order, q.next = slices.Delete(q.order, at, at+1), at
+		}
+		return item, true
+	}
+	return item, false
+}
+
+// DeleteFunc removes the items for which del returns true. del must not use the queue.
+func (q *Queue[T]) DeleteFunc(del func(T) bool) {
+	q.order = slices.DeleteFunc(q.order, func(f *fifo[T]) bool {
+		if f.items = slices.DeleteFunc(f.items, del); len(f.items) == 0 {
+			delete(q.byUser, f.user)
+		}
+		return len(f.items) == 0
+	})
+}
+
+// Empty reports whether there is no item.
+func (q *Queue[T]) Empty() bool { return len(q.order) == 0 }
