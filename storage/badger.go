@@ -42,6 +42,9 @@ type Badger struct {
 	values  values
 	last    atomic.Uint64
 
+	checksums checksums // of the newest group
+	summaries summaryCache
+
 	committed atomic.Uint64 // the version of the newest durable transaction
 	first     atomic.Uint64 // meta.first, for any goroutine
 	dead      error         // why nothing more is saved or read; only the goroutine that saves touches it
@@ -51,6 +54,7 @@ type Badger struct {
 
 	free    func() (uint64, error) // a test makes a disk run full
 	buffer  []byte                 // keys and values of one Save
+	record  []byte                 // likewise, the record of the log
 	entries []badger.Entry         // likewise
 
 	usage usageCache
@@ -66,7 +70,7 @@ var _ Store = (*Badger)(nil)
 //
 // Open returns ErrEmpty if no replica has been created in the directory, and ErrForeign if it belongs to a different
 // one. It might also return ErrFormat, ErrDamaged, ErrCondemned, ErrNoSpace, or an error of the operating system.
-// Since every table has to be read once, the required time is proportional to the size of the database.
+// It reads every table and every key, so it takes time in proportion to the size of the database.
 func Open(o Options) (*Badger, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -88,6 +92,7 @@ func Open(o Options) (*Badger, error) {
 	}
 	b := &Badger{opts: o, lock: lock, messages: newBadgerLog(o.Logger), wal: wal{dir: o.Dir}, patience: scrubPatience}
 	b.free = func() (uint64, error) { return freeBytes(o.Dir) }
+	b.summaries = newSummaryCache(o.MemTableBytes / 64) // about as many keys as a memory table holds
 	if err := b.start(); err != nil {
 		err = fmt.Errorf("open %s: %w", o.Dir, err)
 		if b.db != nil {
@@ -122,12 +127,18 @@ func (b *Badger) start() error {
 	if err := b.loadMeta(); err != nil {
 		return err
 	}
-	for _, step := range []func() error{b.openLog, b.loadStaged, b.undoLarge, b.openValues, b.findGarbage} {
+	for _, step := range []func() error{b.openLog, b.undoLarge, b.loadStaged, b.openValues, b.findGarbage} {
 		if err := step(); err != nil {
 			return err
 		}
 	}
 	b.holds.restore(b.last.Load(), b.meta.held, b.meta.generation)
+	if err := b.verifyChecksums(); err != nil {
+		return err
+	}
+	if err := upgradeIdentity(b.opts.Dir, b.opts.Identity); err != nil {
+		return err
+	}
 	b.gaps.newest, b.gaps.since = b.last.Load(), b.last.Load()
 	b.discard(b.holds.floor)          // before this, compaction discards nothing
 	return b.mark.move(b.last.Load()) // a crash may have come between the group and the mark

@@ -29,7 +29,7 @@ func (b *Badger) collect(number uint64, written int) error {
 		}
 		v.passed = v.passed[1:]
 	}
-	live := b.meta.values.live + v.staged
+	live := b.meta.values.live + b.staged.total.largeBytes
 	if uint64(v.log.BytesFrom(v.next)) <= 2*live+uint64(8*b.opts.MemTableBytes) {
 		return nil
 	}
@@ -70,7 +70,7 @@ func (b *Badger) collect(number uint64, written int) error {
 
 // move saves values again, at the end of the value log.
 func (b *Badger) move(number uint64, generation byte, writes []Write) error {
-	rest, _, err := b.saveValues(generation, writes)
+	rest, err := b.saveValues(generation, writes)
 	for len(rest) > 0 && err == nil {
 		part := rest[:fitting(rest, b.BatchBytesMax()/2)]
 		rest = rest[len(part):]

@@ -12,7 +12,7 @@
 // The state is stored in a Badger database, because it changes only a few times per second. Its large values are
 // stored in a second log, the value log, and Badger just has pointers to them. The data directory contains:
 //
-//	log/       the groups
+//	log/       the groups, each with the checksum of the state after it; see checksum.go
 //	values/    the value log; see values.go and collect.go
 //	*.sst, *.mem, *.vlog, MANIFEST, KEYREGISTRY, DISCARD
 //	           the Badger database
@@ -57,6 +57,7 @@
 //     transactions, which it does silently at the first record that does not fit its checksum.
 //   - We verify each table and the manifest before Badger opens them, because Badger ignores damaged tables.
 //   - Reading a value of the state verifies its checksum. The meta record contains the end of the value log.
+//   - Open compares all keys with the checksum in the log. This detects keys that are missing or have an old value.
 //   - Scrub finds damage while the store is running.
 //
 // This cannot detect that the directory was erased or replaced with an older copy, because its mark would match. Only

@@ -7,8 +7,13 @@ import (
 )
 
 // formatVersion is the format of the files that this package writes. It must be increased with each change that an
-// older program would misread.
-const formatVersion = 1
+// older program would misread. Format 2 adds checksums to the records of the log.
+const formatVersion = 2
+
+const (
+	formatVersionMin = 1 // the oldest format that this package reads
+	metaVersion      = 1 // the format in which the meta record last changed
+)
 
 const (
 	prefixMeta   = 'm'
@@ -85,7 +90,7 @@ func newMeta(id Identity) meta {
 
 func (m meta) encode() []byte {
 	b := make([]byte, 0, metaBytes)
-	b = append(b, formatVersion, m.generation)
+	b = append(b, metaVersion, m.generation)
 	for _, n := range [...]uint64{m.first, m.applied, m.held, m.values.first, m.values.last, m.values.live} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
@@ -96,8 +101,8 @@ func (m meta) encode() []byte {
 }
 
 func parseMeta(b []byte) (m meta, err error) {
-	if len(b) > 0 && b[0] != formatVersion {
-		return m, fmt.Errorf("%w: the database has format %d, this program reads %d", ErrFormat, b[0], formatVersion)
+	if len(b) > 0 && b[0] != metaVersion {
+		return m, fmt.Errorf("%w: the database has format %d, this program reads %d", ErrFormat, b[0], metaVersion)
 	}
 	if len(b) != metaBytes || binary.BigEndian.Uint32(b[metaBytes-4:]) != crc32.Checksum(b[:metaBytes-4], crcState) {
 		return m, fmt.Errorf("%w: the meta record does not fit its checksum", ErrDamaged)

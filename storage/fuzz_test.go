@@ -28,7 +28,7 @@ func wantDamageOrNil(t *testing.T, err error) {
 // FuzzIdentity checks that an identity is only accepted if it is encoded exactly as we would write it.
 func FuzzIdentity(f *testing.F) {
 	for _, ran := range []started{false, true} {
-		whole := encodeIdentity(goldenIdentity, ran)
+		whole := encodeIdentity(goldenIdentity, ran, 1)
 		f.Add(whole, false)
 		f.Add(whole[:bytes.LastIndex(whole, []byte("checksum"))], true)
 	}
@@ -41,7 +41,7 @@ func FuzzIdentity(f *testing.F) {
 		hostile.Cheap(t, hostile.Factor, len(b), func() { _, _, _ = parseIdentity(b) })
 		id, ran, err := parseIdentity(b)
 		wantDamageOrNil(t, err)
-		if err == nil && !bytes.Equal(encodeIdentity(id, ran), b) {
+		if err == nil && !bytes.Equal(encodeIdentity(id, ran, 1), b) && !bytes.Equal(encodeIdentity(id, ran, 2), b) {
 			t.Errorf("violation of integrity: %q was read as %v, started %v", b, id, ran)
 		}
 		if err != nil && id != (Identity{}) && errors.Is(err, ErrDamaged) {

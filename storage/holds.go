@@ -11,11 +11,12 @@ import (
 // can still be read. A compaction might already have deleted values that were replaced before the floor. Thus, the
 // floor never decreases, and only states above it can be held or pinned.
 type holds struct {
-	mu      sync.Mutex
-	last    uint64 // the newest group
-	held    uint64 // the group whose state is held durably, or 0
-	bytes   uint64 // saved since then
-	adopted uint64 // the group that has replaced the whole state; earlier states are no longer available
+	mu       sync.Mutex
+	last     uint64 // the newest group
+	checksum uint64 // of its state
+	held     uint64 // the group whose state is held durably, or 0
+	bytes    uint64 // saved since then
+	adopted  uint64 // the group that has replaced the whole state; earlier states are no longer available
 	// generation is the current generation of the state keys. Goroutines that do not save also use it.
 	generation byte
 	floor      uint64
@@ -34,10 +35,10 @@ func (h *holds) restore(last, held uint64, generation byte) {
 }
 
 // publish makes a group the newest one, and returns the new floor. The group must already be durable.
-func (h *holds) publish(number uint64, batch Batch, generation byte) (floor uint64) {
+func (h *holds) publish(number uint64, batch Batch, generation byte, checksum uint64) (floor uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.last, h.generation = number, generation
+	h.last, h.generation, h.checksum = number, generation, checksum
 	h.held = batch.Hold.apply(h.held, number, batch.Adopt)
 	h.bytes += uint64(batch.Bytes())
 	if h.held == 0 || h.held == number {
@@ -84,13 +85,18 @@ func (h *holds) reached(group uint64) bool {
 }
 
 func (h *holds) pin() (group uint64) {
+	group, _ = h.pinWithChecksum()
+	return group
+}
+
+func (h *holds) pinWithChecksum() (group, checksum uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if n := len(h.pins); n == 0 || h.pins[n-1].group != h.last {
 		h.pins = append(h.pins, pin{group: h.last})
 	}
 	h.pins[len(h.pins)-1].count++
-	return h.last
+	return h.last, h.checksum
 }
 
 // pinAt pins the state of an earlier group, provided that it can still be read.

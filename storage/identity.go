@@ -51,13 +51,13 @@ func ReadIdentity(dir string) (Identity, error) {
 	return id, err
 }
 
-func encodeIdentity(id Identity, ran started) []byte {
+func encodeIdentity(id Identity, ran started, format uint32) []byte {
 	state := "created"
 	if ran {
 		state = "started"
 	}
 	b := fmt.Appendf(nil, "%s %d\ncluster %s\nreplica %d\nincarnation %d\nstate %s\n", identityMagic,
-		formatVersion, hex.EncodeToString(id.Cluster[:]), id.Replica, id.Incarnation, state)
+		format, hex.EncodeToString(id.Cluster[:]), id.Replica, id.Incarnation, state)
 	return fmt.Appendf(b, "checksum %08x\n", crc32.Checksum(b, crcState))
 }
 
@@ -65,18 +65,19 @@ func parseIdentity(b []byte) (id Identity, ran started, err error) {
 	var format, sum uint32
 	var cluster []byte
 	var state string
-	if n, _ := fmt.Sscanf(string(b), identityMagic+" %d\n", &format); n == 1 && format != formatVersion {
-		return id, false, fmt.Errorf("%w: it has format %d, this program reads %d",
-			ErrFormat, format, formatVersion)
+	n, _ := fmt.Sscanf(string(b), identityMagic+" %d\n", &format)
+	if n == 1 && (format < formatVersionMin || format > formatVersion) {
+		return id, false, fmt.Errorf("%w: it has format %d, this program reads %d to %d",
+			ErrFormat, format, formatVersionMin, formatVersion)
 	}
-	n, _ := fmt.Sscanf(string(b), identityMagic+" %d\ncluster %x\nreplica %d\nincarnation %d\nstate %s\nchecksum %x\n",
+	n, _ = fmt.Sscanf(string(b), identityMagic+" %d\ncluster %x\nreplica %d\nincarnation %d\nstate %s\nchecksum %x\n",
 		&format, &cluster, &id.Replica, &id.Incarnation, &state, &sum)
 	ran = state == "started"
 	if n == 6 && len(cluster) == len(id.Cluster) {
 		copy(id.Cluster[:], cluster)
 	}
 	// To ensure that every change is noticed, we only accept exactly the bytes that we would write.
-	if n != 6 || !bytes.Equal(b, encodeIdentity(id, ran)) {
+	if n != 6 || !bytes.Equal(b, encodeIdentity(id, ran, format)) {
 		return Identity{}, false, fmt.Errorf("%w: file %s does not fit its checksum", ErrDamaged, identityName)
 	}
 	return id, ran, nil
@@ -111,8 +112,20 @@ func missingIdentity(dir string) error {
 }
 
 func writeIdentity(dir string, id Identity, ran started) error {
-	if err := writeFileDurably(dir, identityName, encodeIdentity(id, ran)); err != nil {
+	if err := writeFileDurably(dir, identityName, encodeIdentity(id, ran, formatVersion)); err != nil {
 		return fmt.Errorf("storage: write the identity of %s: %w", dir, err)
 	}
 	return nil
+}
+
+// upgradeIdentity raises the format of a directory, so that an older program refuses it instead of finding it damaged.
+func upgradeIdentity(dir string, id Identity) error {
+	b, err := os.ReadFile(filepath.Join(dir, identityName))
+	if err != nil {
+		return fmt.Errorf("storage: read the identity of %s: %w", dir, err)
+	}
+	if bytes.Equal(b, encodeIdentity(id, true, formatVersion)) {
+		return nil
+	}
+	return writeIdentity(dir, id, true)
 }

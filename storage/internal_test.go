@@ -32,7 +32,7 @@ func TestGoldenBytes(t *testing.T) {
 		"attempt":    {fmt.Sprintf("%x", attempt{258, 3, true}.encode()), "000000000000010200030177cb8531"},
 		"staged key": {fmt.Sprintf("%x", golden.key()), "6e0000000000000102"},
 		"staged":     {fmt.Sprintf("%x", golden.encode()), "ecb344f301026e6f7465"},
-		"identity": {string(encodeIdentity(goldenIdentity, true)), "epaxos-storage 1\n" +
+		"identity": {string(encodeIdentity(goldenIdentity, true, 1)), "epaxos-storage 1\n" +
 			"cluster 000102030405060708090a0b0c0d0e0f\nreplica 3\nincarnation 7\nstate started\nchecksum e891801f\n"},
 	} {
 		if test.got != test.want {
@@ -51,7 +51,7 @@ func TestMetaAndIdentityAreReadAsWritten(t *testing.T) {
 		t.Errorf("attempt: got %+v, %v, want %+v", got, err, a)
 	}
 	for _, ran := range []started{false, true} {
-		id, gotRan, err := parseIdentity(encodeIdentity(goldenIdentity, ran))
+		id, gotRan, err := parseIdentity(encodeIdentity(goldenIdentity, ran, 1))
 		if err != nil || id != goldenIdentity || gotRan != ran {
 			t.Errorf("identity: got %v, %v, %v", id, gotRan, err)
 		}
@@ -74,7 +74,7 @@ func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
 			_, err := parseStaged(stagedNote.key(), b)
 			return err
 		}},
-		"identity": {encodeIdentity(goldenIdentity, true), func(b []byte) error {
+		"identity": {encodeIdentity(goldenIdentity, true, 1), func(b []byte) error {
 			_, _, err := parseIdentity(b)
 			return err
 		}},

@@ -136,7 +136,7 @@ func (m *Memory) syncBegun() {
 		for _, w := range batch.Writes {
 			m.write(number, w)
 		}
-		m.forget(m.holds.publish(number, batch, 0))
+		m.forget(m.holds.publish(number, batch, 0, 0))
 	}
 	m.begun = nil
 }
@@ -181,6 +181,14 @@ func (m *Memory) Scan(from, to []byte, visit func(key, value []byte) error) erro
 		}
 	}
 	return nil
+}
+
+// Checksum implements Store. It reads the whole state.
+func (m *Memory) Checksum() (checksum uint64) {
+	for _, key := range m.keys {
+		checksum += entryHash([]byte(key), m.state[key])
+	}
+	return checksum
 }
 
 // Groups implements Store.

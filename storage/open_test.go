@@ -115,7 +115,7 @@ func TestOtherFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newer := bytes.Replace(content, []byte("epaxos-storage 1\n"), []byte("epaxos-storage 9\n"), 1)
+	newer := bytes.Replace(content, []byte("epaxos-storage 2\n"), []byte("epaxos-storage 9\n"), 1)
 	if bytes.Equal(newer, content) {
 		t.Fatalf("the identity no longer begins with its format:\n%s", content)
 	}

@@ -36,7 +36,7 @@ func (b *Badger) Get(key []byte) (value []byte, found bool, err error) {
 		return nil, false, err
 	}
 	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), b.meta.generation, key)
-	stored, found, err := b.read(storedKey)
+	stored, found, err := b.load(storedKey)
 	if err != nil || !found {
 		return nil, false, err
 	}
@@ -125,5 +125,11 @@ func (b *Badger) Groups(visit func(number uint64, group []byte) error) error {
 	if err := b.alive(); err != nil {
 		return err
 	}
-	return logError(b.log.Read(b.meta.first, visit))
+	return logError(b.log.ReadTagged(b.meta.first, func(number, tag uint64, body []byte) error {
+		group, _, err := parseRecord(tag, body)
+		if err != nil {
+			return err
+		}
+		return visit(number, group)
+	}))
 }

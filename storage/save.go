@@ -33,13 +33,13 @@ func (b *Badger) Save(batch Batch) error {
 	if err := cmp.Or(b.messages.err(), b.step()); err != nil {
 		return b.fail(err)
 	}
-	changes, c := batch.changesState(), change{}
-	err := b.log.Reserve(int64(len(batch.Group)))
+	changes, c := batch.changesState(), change{checksums: b.checksums}
+	err := b.log.Reserve(int64(len(batch.Group) + checksumsBytes))
 	if err == nil && changes {
 		c, err = b.prepare(&batch)
 	}
 	if err == nil {
-		_, err = b.log.Append(logTag{b.meta.applied, changes}.encode(), batch.Group)
+		err = b.appendGroup(logTag{b.meta.applied, changes}, batch.Group, c.checksums)
 	}
 	if err = logError(err); errors.Is(err, ErrNoSpace) {
 		return err
@@ -67,8 +67,22 @@ func (b *Badger) Save(batch Batch) error {
 			return b.fail(fmt.Errorf("storage: delete old groups: %w", err))
 		}
 	}
-	b.discard(b.holds.publish(number, batch, b.meta.generation))
+	b.discard(b.holds.publish(number, batch, b.meta.generation, b.checksums.state))
 	return nil
+}
+
+// copyBytesMax is the size up to which copying a group is cheaper than another system call.
+const copyBytesMax = 64 << 10
+
+// appendGroup makes a group and its checksums durable.
+func (b *Badger) appendGroup(tag logTag, group []byte, c checksums) (err error) {
+	if len(group) > copyBytesMax {
+		_, err = b.log.Append(tag.encode(), group, c.append(nil))
+		return err
+	}
+	b.record = c.append(append(b.record[:0], group...))
+	_, err = b.log.Append(tag.encode(), b.record)
+	return err
 }
 
 // change contains the changes to be made in Badger for a batch.
@@ -76,25 +90,25 @@ type change struct {
 	generation byte
 	writes     []storedWrite
 	values     valuesMeta
+	checksums  checksums
 }
 
-// prepare saves the large values of a batch.
+// prepare saves the large values of a batch, and computes the checksums.
 func (b *Badger) prepare(batch *Batch) (c change, err error) {
-	c.generation, c.values = b.meta.generation, b.meta.values
+	c.generation, c.values, c.checksums = b.meta.generation, b.meta.values, b.checksums
+	total := summary{c.checksums.state, c.values.live}
 	if batch.Adopt {
-		c.generation, c.values.live = b.staged.record.generation, b.values.staged
+		c.generation, total = b.staged.record.generation, b.staged.total
+		clear(b.summaries.slots) // the numbers of generations are reused
 	}
-	writes := lastWrites(batch.Writes)
-	if c.values.live > 0 {
-		replaced, err := b.replaced(c.generation, writes)
-		if err != nil {
-			return c, err
-		}
-		c.values.live -= replaced
+	if c.writes, err = b.saveValues(c.generation, lastWrites(batch.Writes)); err != nil {
+		return c, err
 	}
-	var size uint64
-	c.writes, size, err = b.saveValues(c.generation, writes)
-	c.values.live += size
+	total, err = b.account(total, c.generation, c.writes)
+	c.checksums.state, c.values.live = total.checksum, total.largeBytes
+	if batch.Hold == HoldThis {
+		c.checksums.held = total.checksum
+	}
 	c.values.last = b.values.log.Last()
 	for _, p := range b.values.passed {
 		if !b.holds.reached(p.group) {
@@ -112,14 +126,17 @@ type logTag struct {
 	changes bool
 }
 
+// tagChecksums is set in the tag of a record that ends with checksums.
+const tagChecksums = 1 << 63
+
 func (t logTag) encode() uint64 {
 	if t.changes {
-		return t.applied<<1 | 1
+		return tagChecksums | t.applied<<1 | 1
 	}
-	return t.applied << 1
+	return tagChecksums | t.applied<<1
 }
 
-func parseLogTag(tag uint64) logTag { return logTag{tag >> 1, tag&1 == 1} }
+func parseLogTag(tag uint64) logTag { return logTag{(tag &^ tagChecksums) >> 1, tag&1 == 1} }
 
 // changesState reports whether the batch contains more than its group.
 func (b *Batch) changesState() bool {
@@ -192,9 +209,9 @@ func (b *Badger) apply(number uint64, batch *Batch, c change) error {
 	if batch.Adopt {
 		b.garbage.add(b.meta.generation)
 		b.staged.set(staged)
-		b.values.staged = 0
 	}
 	b.meta, b.attempt = after, attempt{}
+	b.checksums = c.checksums
 	b.first.Store(after.first)
 	return nil
 }

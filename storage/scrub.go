@@ -22,7 +22,6 @@ type ScrubPosition struct {
 	group uint64           // in a Memory
 	table uint64           // tables up to this one are done
 	log   segment.Position // records before it are done
-	key   []byte           // stored keys up to this one are done; nil at first
 }
 
 type scrubStage byte
@@ -32,7 +31,7 @@ const (
 	scrubTables                   // every block of every table
 	scrubGroups                   // the log
 	scrubValues                   // the value log
-	scrubState                    // checksums of all values in Badger, including staged ones
+	scrubState                    // the checksum of the state
 	scrubDone
 )
 
@@ -43,9 +42,9 @@ func (b *Badger) Scrub(from ScrubPosition, budget int) (next ScrubPosition, done
 		return from, false, err
 	}
 	defer b.gate.leave()
-	pinned := b.Pin() // otherwise compaction could remove what we are reading
+	pinned, checksum := b.holds.pinWithChecksum() // otherwise compaction could remove what we are reading
 	defer b.Unpin(pinned)
-	s := scrub{b: b, at: from, last: pinned, budget: max(1, budget)}
+	s := scrub{b: b, at: from, last: pinned, checksum: checksum, budget: max(1, budget)}
 	for s.budget > 0 && s.at.stage < scrubDone && err == nil {
 		switch s.at.stage {
 		case scrubFiles:
@@ -69,10 +68,11 @@ func (b *Badger) Scrub(from ScrubPosition, budget int) (next ScrubPosition, done
 
 // scrub is one call of Scrub.
 type scrub struct {
-	b      *Badger
-	at     ScrubPosition
-	last   uint64 // the newest group, which is pinned
-	budget int    // bytes still to be read
+	b        *Badger
+	at       ScrubPosition
+	last     uint64 // the newest group, which is pinned
+	checksum uint64 // of its state
+	budget   int    // bytes still to be read
 }
 
 func (s *scrub) files() error {
@@ -224,38 +224,19 @@ func (s *scrub) log(log *segment.Log) error {
 	return nil
 }
 
-// state verifies the next keys of the state and of the staged one.
+// state compares the state with its checksum. It takes a single step, because the state must stay pinned, and a pin
+// that lasts for hours could fill the disk.
 func (s *scrub) state() error {
-	txn := s.b.db.NewTransactionAt(lastVersion(s.last), false)
-	defer txn.Discard()
-	prefix := []byte{prefixState}
-	it, err := newIterator(txn, badger.IteratorOptions{Prefix: prefix})
-	if err != nil {
+	found, err := s.b.computeChecksum(s.last)
+	switch {
+	case errors.Is(err, ErrGone): // another state was adopted, which the next step verifies
+		s.budget = 0
+		return nil
+	case err != nil:
 		return err
+	case found != s.checksum:
+		return checksumError(s.last, found, s.checksum)
 	}
-	defer it.Close()
-	first := prefix
-	if s.at.key != nil {
-		first = append(bytes.Clone(s.at.key), 0)
-	}
-	var last []byte
-	err = walk(it, first, func(item *badger.Item, stored []byte) error {
-		if s.budget <= 0 {
-			return errStop
-		}
-		if len(item.Key()) < len(prefix)+1 {
-			return fmt.Errorf("%w: malformed key %x", ErrDamaged, item.Key())
-		}
-		last = append(last[:0], item.Key()...)
-		s.budget -= len(item.Key()) + len(stored)
-		_, _, err := parseStateValue(item.Key(), stored)
-		return err
-	})
-	if last != nil {
-		s.at.key = last
-	}
-	if err == nil && s.budget > 0 {
-		s.at = ScrubPosition{stage: scrubDone}
-	}
-	return err
+	s.at = ScrubPosition{stage: scrubDone}
+	return nil
 }

@@ -65,12 +65,27 @@ func parseStaged(key, value []byte) (r stagedRecord, err error) {
 type staged struct {
 	mu     sync.Mutex
 	record stagedRecord
+
+	// Only the goroutine that saves uses these.
+	total   summary // of the staged keys
+	highest []byte  // the greatest of their stored keys
+}
+
+// add accounts for a new staged key.
+func (s *staged) add(storedKey []byte, one summary) {
+	s.total = s.total.plus(one)
+	if bytes.Compare(storedKey, s.highest) > 0 {
+		s.highest = append(s.highest[:0], storedKey...)
+	}
 }
 
 func (s *staged) set(r stagedRecord) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.record = r
+	if !r.active {
+		s.total, s.highest = summary{}, nil
+	}
 }
 
 func (s *staged) get() stagedRecord {
@@ -79,7 +94,7 @@ func (s *staged) get() stagedRecord {
 	return s.record
 }
 
-// loadStaged reads the newest record.
+// loadStaged reads the newest record and the staged keys.
 func (b *Badger) loadStaged() error {
 	r := stagedRecord{generation: b.meta.generation}
 	err := b.iterate([]byte{prefixStaged}, []byte{prefixStaged}, func(key, value []byte) (err error) {
@@ -90,7 +105,15 @@ func (b *Badger) loadStaged() error {
 		return err
 	}
 	b.staged.set(r)
-	return nil
+	if !r.active {
+		return nil
+	}
+	prefix := appendStateKey(nil, r.generation, nil)
+	return b.iterate(prefix, prefix, func(key, stored []byte) error {
+		one, err := summarizeStored(key, stored)
+		b.staged.add(key, one)
+		return err
+	})
 }
 
 // Stage implements Staging. If several transactions are required, the last one writes the note.
@@ -125,7 +148,7 @@ func (b *Badger) stage(writes []Write, note []byte) error {
 		r.active, r.generation = true, generation
 	}
 	r.note = append([]byte{}, note...)
-	rest, size, err := b.stageValues(r.generation, writes)
+	rest, err := b.stageValues(r.generation, writes)
 	if err != nil {
 		return err
 	}
@@ -145,32 +168,34 @@ func (b *Badger) stage(writes []Write, note []byte) error {
 		}
 		if rest = rest[n:]; last {
 			b.staged.set(r)
-			b.values.staged += size
 			return nil
 		}
 	}
 }
 
-// stageValues saves the large values, except for those that have already been staged. A key must not be written twice
-// in the same version with different pointers.
-func (b *Badger) stageValues(generation byte, writes []Write) (all []storedWrite, size uint64, err error) {
-	if b.values.staged > 0 {
-		var fresh []Write
-		for i := range writes {
-			if len(writes[i].Value) >= largeBytesMin {
-				_, found, err := b.pointerOf(appendStateKey(nil, generation, writes[i].Key))
-				if err != nil {
-					return nil, 0, err
-				}
-				if found {
-					continue
-				}
+// stageValues saves the large values, and returns the writes whose keys are not staged yet. A key must neither count
+// twice in the checksum, nor be written twice in the same version with different pointers.
+func (b *Badger) stageValues(generation byte, writes []Write) ([]storedWrite, error) {
+	var key []byte
+	fresh := make([]Write, 0, len(writes))
+	for _, w := range lastWrites(writes) {
+		if key = appendStateKey(key[:0], generation, w.Key); bytes.Compare(key, b.staged.highest) <= 0 {
+			_, found, err := b.read(key)
+			if err != nil {
+				return nil, err
 			}
-			fresh = append(fresh, writes[i])
+			if found {
+				continue
+			}
 		}
-		writes = fresh
+		fresh = append(fresh, w)
 	}
-	return b.saveValues(generation, lastWrites(writes))
+	all, err := b.saveValues(generation, fresh)
+	for i := range all {
+		key = appendStateKey(key[:0], generation, all[i].Key)
+		b.staged.add(key, summarize(key, all[i].Value, all[i].pointer))
+	}
+	return all, err
 }
 
 // noteStaged replaces the record.
@@ -251,6 +276,5 @@ func (b *Badger) DropStaged() error {
 	}
 	b.staged.set(old.ended())
 	b.garbage.add(old.generation)
-	b.values.staged = 0
 	return nil
 }

@@ -14,6 +14,9 @@ type Store interface {
 	// Scan calls visit for each key of the state in [from, to), in ascending order. If to is nil, there is no upper
 	// bound. Key and value are only valid during the call. Scan returns the error of visit.
 	Scan(from, to []byte, visit func(key, value []byte) error) error
+	// Checksum returns the checksum of the saved state. It depends only on the keys and values, and not on the store or
+	// on the order of the writes. It detects accidents, not forgery.
+	Checksum() uint64
 	// Groups calls visit for each group of the log, beginning with the oldest. The group is only valid during the call.
 	// ErrDamaged is returned if a group is missing or has been changed.
 	Groups(visit func(number uint64, group []byte) error) error
@@ -26,6 +29,8 @@ type Store interface {
 	// Scrub verifies the next part of the store, about budget bytes. The zero position is the beginning, and done is
 	// returned when the end has been reached. If ErrDamaged is returned, the replica must be stopped. Scrub can be
 	// called from any goroutine, but not concurrently with itself.
+	//
+	// The last step of a pass compares all keys with Checksum, whatever the budget is.
 	Scrub(from ScrubPosition, budget int) (next ScrubPosition, done bool, err error)
 	// Usage returns the disk usage. It can be called from any goroutine.
 	Usage() Usage

@@ -9,8 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	badger "github.com/dgraph-io/badger/v4"
-
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
@@ -26,8 +24,6 @@ const largeBytesMin = 2 << 10
 type values struct {
 	log         *segment.Log
 	recordBytes int // a record does not grow beyond this size, unless a single value is larger
-
-	staged uint64 // bytes of the values in the staged state, like valuesMeta.live
 
 	next   segment.Position // where collect continues
 	passed []passed         // ascending; their segments are not deleted yet
@@ -70,62 +66,23 @@ func (b *Badger) openValues() (err error) {
 			return logError(err)
 		}
 	}
-	if r := b.staged.record; r.active {
-		prefix := appendStateKey(nil, r.generation, nil)
-		return b.iterate(prefix, prefix, func(key, stored []byte) error {
-			v.staged += largeBytes(key, stored)
-			return nil
-		})
-	}
 	return nil
 }
 
 // entryBytes is how much space a value takes in the value log.
 func entryBytes(storedKey []byte, length int) int { return entryHeaderBytes + len(storedKey) + length }
 
-// largeBytes returns the space that a key uses in the value log. stored is its value in Badger.
-func largeBytes(storedKey, stored []byte) uint64 {
-	if len(stored) != stateHeaderBytes+pointerBytes || stored[4] != kindPointer {
-		return 0
-	}
-	return uint64(entryBytes(storedKey, int(parsePointer(stored[stateHeaderBytes:]).length)))
-}
-
 // pointerOf returns the pointer that is stored in Badger for a key of the state, if there is one.
 func (b *Badger) pointerOf(storedKey []byte) (p pointer, found bool, err error) {
-	err = guard("read", func() error {
-		item, err := b.reader.Get(storedKey)
-		if err != nil || item.ValueSize() != stateHeaderBytes+pointerBytes {
-			return err
-		}
-		return item.Value(func(stored []byte) error {
-			var value []byte
-			if value, found, err = parseStateValue(storedKey, stored); found {
-				p = parsePointer(value)
-			}
-			return err
-		})
-	})
-	if errors.Is(err, badger.ErrKeyNotFound) {
-		return p, false, nil
+	stored, found, err := b.read(storedKey)
+	if !found {
+		return p, false, err
+	}
+	value, found, err := parseStateValue(storedKey, stored)
+	if found {
+		p = parsePointer(value)
 	}
 	return p, found, err
-}
-
-// replaced returns the space that is used in the value log by the current values of these keys.
-func (b *Badger) replaced(generation byte, writes []Write) (total uint64, err error) {
-	var key []byte
-	for i := range writes {
-		key = appendStateKey(key[:0], generation, writes[i].Key)
-		p, found, err := b.pointerOf(key)
-		if err != nil {
-			return 0, err
-		}
-		if found {
-			total += uint64(entryBytes(key, int(p.length)))
-		}
-	}
-	return total, nil
 }
 
 // A record of the value log begins with a header: its size (4 bytes), and for each value the lengths of key (2 bytes)
@@ -149,9 +106,9 @@ func sizeOf(writes []storedWrite) (bytes int) {
 	return bytes
 }
 
-// saveValues makes the large values durable. It returns the writes with pointers instead of these values, and the
-// space that they take. If the disk is full, nothing has been changed.
-func (b *Badger) saveValues(generation byte, writes []Write) (all []storedWrite, bytes uint64, err error) {
+// saveValues makes the large values durable. It returns the writes with pointers instead of these values. If the
+// disk is full, nothing has been changed.
+func (b *Badger) saveValues(generation byte, writes []Write) (all []storedWrite, err error) {
 	var large []*storedWrite
 	all = make([]storedWrite, len(writes))
 	for i := range writes {
@@ -161,19 +118,19 @@ func (b *Badger) saveValues(generation byte, writes []Write) (all []storedWrite,
 	}
 	for len(large) > 0 {
 		if err := b.step(); err != nil {
-			return nil, 0, err
+			return nil, err
 		}
-		n, size, err := b.values.append(generation, large)
+		n, err := b.values.append(generation, large)
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
-		large, bytes = large[n:], bytes+size
+		large = large[n:]
 	}
-	return all, bytes, nil
+	return all, nil
 }
 
 // append saves the first n of some values in one record, and replaces them with pointers.
-func (v *values) append(generation byte, large []*storedWrite) (n int, bytes uint64, err error) {
+func (v *values) append(generation byte, large []*storedWrite) (n int, err error) {
 	header := make([]byte, recordHeaderBytes)
 	parts := [][]byte{nil} // the header, and the values
 	pointers := make([]pointer, 0, len(large))
@@ -188,12 +145,11 @@ func (v *values) append(generation byte, large []*storedWrite) (n int, bytes uin
 		header = appendStateKey(header, generation, w.Key)
 		parts = append(parts, w.Value)
 		pointers = append(pointers, pointer{length: uint32(len(w.Value)), sum: stateChecksum(header[start:], w.Value)})
-		bytes += uint64(entryBytes(header[start:], len(w.Value)))
 	}
 	binary.BigEndian.PutUint32(header, uint32(len(header)))
 	parts[0] = header
 	if _, err := v.log.Append(0, parts...); err != nil {
-		return 0, 0, logError(err)
+		return 0, logError(err)
 	}
 	place := v.log.Place()
 	place.Offset += int64(len(header))
@@ -202,7 +158,7 @@ func (v *values) append(generation byte, large []*storedWrite) (n int, bytes uin
 		place.Offset += int64(len(w.Value))
 		w.Value, w.pointer = pointers[i].encode(), true
 	}
-	return n, bytes, nil
+	return n, nil
 }
 
 // eachValue visits the values of a record. The place is the beginning of its body.

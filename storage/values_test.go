@@ -13,13 +13,14 @@ import (
 func checkLive(b *Badger) error {
 	live := map[byte]uint64{}
 	err := b.iterate([]byte{prefixState}, []byte{prefixState}, func(key, stored []byte) error {
-		live[key[1]] += largeBytes(key, stored)
-		return nil
+		s, err := summarizeStored(key, stored)
+		live[key[1]] += s.largeBytes
+		return err
 	})
 	if got, want := b.meta.values.live, live[b.meta.generation]; err == nil && got != want {
 		err = fmt.Errorf("the values of the state take %d bytes, want %d", got, want)
 	}
-	if got, want := b.values.staged, live[b.staged.record.generation]; err == nil && b.staged.record.active && got != want {
+	if got, want := b.staged.total.largeBytes, live[b.staged.record.generation]; err == nil && b.staged.record.active && got != want {
 		err = fmt.Errorf("the staged values take %d bytes, want %d", got, want)
 	}
 	return err
@@ -52,7 +53,7 @@ func TestValueLogStaysSmall(t *testing.T) {
 		if err := m.check(b); err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
-		live := int64(b.meta.values.live + b.values.staged)
+		live := int64(b.meta.values.live + b.staged.total.largeBytes)
 		if size, most := b.values.log.Bytes(), 2*live+12*o.MemTableBytes; m.held == 0 && size > most {
 			t.Errorf("round %d: the value log has %d bytes, want at most %d", round, size, most)
 		}

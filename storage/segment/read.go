@@ -21,7 +21,12 @@ type Position struct {
 //
 // Records can be appended and dropped during the call. If a record is dropped before it has been read, it will be
 // skipped.
-func (l *Log) Read(from uint64, visit func(number uint64, body []byte) error) (err error) {
+func (l *Log) Read(from uint64, visit func(number uint64, body []byte) error) error {
+	return l.ReadTagged(from, func(number, _ uint64, body []byte) error { return visit(number, body) })
+}
+
+// ReadTagged is like Read, but also passes the tag of each record.
+func (l *Log) ReadTagged(from uint64, visit func(number, tag uint64, body []byte) error) (err error) {
 	if first := l.First(); from != 0 && from < first {
 		return fmt.Errorf("segment: record %d was dropped, and the log begins with %d", from, first)
 	}
@@ -31,7 +36,7 @@ func (l *Log) Read(from uint64, visit func(number uint64, body []byte) error) (e
 			if r.number < from {
 				return nil
 			}
-			return visit(r.number, r.body)
+			return visit(r.number, r.tag, r.body)
 		})
 	}
 	return err

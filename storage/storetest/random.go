@@ -74,6 +74,13 @@ func (m *versionsModel) check(t *testing.T, s storage.Store) {
 	if s.Held() != m.held {
 		t.Fatalf(wrong+"group %d is held, want %d", s.Held(), m.held)
 	}
+	fresh := storage.NewMemory(storage.MemoryOptions{})
+	for key, value := range m.states[m.last()] {
+		save(t, fresh, "", set(key, value))
+	}
+	if s.Checksum() != fresh.Checksum() {
+		t.Fatalf(wrong+"the checksum is %x, want %x", s.Checksum(), fresh.Checksum())
+	}
 	for _, at := range m.readable() {
 		wantStrings(t, fmt.Sprint(wrong, "as of ", at), changes(t, s, 0, at), sorted(m.states[at])...)
 		for _, since := range m.readable() {
