@@ -8,16 +8,14 @@
 //
 //	graph.Learn(id, command)         // for each element of Ready.Learned
 //	graph.Commit(id, command, deps)  // for each element of Ready.Committed
-//	for component := graph.Next(); component != nil; component = graph.Next() {
-//		for i := range component {
-//			results, err := state.Perform(machine, &component[i])
-//			...
-//		}
+//	for v := graph.Pop(); v != nil; v = graph.Pop() {
+//		results, err := state.Perform(machine, v)
+//		...
 //	}
-//	batch.Writes = state.Take()      // save them together with graph.TakeExecuted()
+//	batch.Writes = state.Take()      // save them together with graph.TakeExecuted() and graph.Rest()
 //
-// The caller can pause between two components, for example to limit the work per turn. A component is marked as
-// executed when Next returns it, which ensures that the marks and the writes always match.
+// The caller may pause and save between any two commands, even within a component. A command is marked as executed
+// when Pop returns it, so the marks and the writes always match.
 //
 // # Execution order
 //
@@ -52,7 +50,7 @@
 //
 //	I1  All replicas execute two interfering commands in the same order. It depends only on their decisions, and
 //	    not on the order in which commands and decisions arrive (section X of docs/protocol.md).
-//	I2  When Next returns nil, it has returned the largest set of committed commands that contains all its
+//	I2  When Pop returns nil, it has returned the largest set of committed commands that contains all its
 //	    dependencies, and each command only once.
 //	I3  As long as a committed command is pending, Blocked returns at least one instance that it waits for.
 //	I4  Waiting vertices form trees. The root is missing, or is about to be tried again.

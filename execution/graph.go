@@ -1,6 +1,7 @@
 package execution
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -29,8 +30,9 @@ type Graph struct {
 	blockers []*vertex // undecided vertices that others wait for; may also contain committed ones
 	pending  int
 
-	ready []Vertex // ordered, but not returned by Next yet
-	sizes []int    // size of each component in ready, starting with the next one
+	rest  []Vertex // what is left of the component that is being executed
+	ready []Vertex // the ordered components after it
+	sizes []int    // size of each component in ready, starting at index next
 	next  int
 	taken []epaxos.InstanceID
 
@@ -72,7 +74,7 @@ const (
 	queued                     // committed, and in Graph.queue
 	visiting                   // on the stack of the current search
 	waiting                    // committed, but a dependency is missing
-	ordered                    // in Graph.ready
+	ordered                    // in Graph.ready or Graph.rest
 	done                       // executed, or a no-op
 )
 
@@ -150,35 +152,82 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 	g.queue.push(v)
 }
 
-// Next returns the next component to be executed, in execution order and without no-ops. Its instances are marked as
-// executed. If no command can be executed now, nil is returned. The caller owns the slice.
+// Pop returns the next command to execute and marks it as executed. It returns nil if no command can be executed now.
+// No-ops are never returned.
+func (g *Graph) Pop() *Vertex {
+	if !g.beginComponent() {
+		return nil
+	}
+	v := &g.rest[0]
+	if g.rest = g.rest[1:]; len(g.rest) == 0 {
+		g.rest = nil // an empty slice would keep the commands in memory
+	}
+	column, _ := g.place(v.ID)
+	c := &g.columns[column]
+	c.set(v.ID.Slot, executed)
+	c.last = max(c.last, v.ID.Slot)
+	g.advance(c)
+	g.pending--
+	g.taken = append(g.taken, v.ID)
+	return v
+}
+
+// Next pops all commands up to the end of a component. The caller owns the slice.
 func (g *Graph) Next() []Vertex {
+	g.beginComponent()
+	component := g.rest
+	for range component {
+		g.Pop()
+	}
+	return component
+}
+
+// beginComponent moves the next component to rest, unless one is being executed. It returns false if there is none.
+func (g *Graph) beginComponent() bool {
+	if len(g.rest) > 0 {
+		return true
+	}
 	for g.next == len(g.sizes) {
 		v := g.queue.pop()
 		if v == nil {
-			return nil
+			return false
 		}
 		if v.state == queued {
 			g.search(v)
 		}
 	}
 	n := g.sizes[g.next]
-	component := g.ready[:n:n]
-	g.ready, g.next = g.ready[n:], g.next+1
+	g.rest, g.ready, g.next = g.ready[:n:n], g.ready[n:], g.next+1
 	if g.next == len(g.sizes) {
 		g.ready, g.sizes, g.next = nil, g.sizes[:0], 0
 	}
-	g.pending -= n
-	for i := range component {
-		id := component[i].ID
-		column, _ := g.place(id)
-		c := &g.columns[column]
-		c.set(id.Slot, executed)
-		c.last = max(c.last, id.Slot)
-		g.advance(c)
-		g.taken = append(g.taken, id)
+	return true
+}
+
+// Rest returns the commands that Pop has not yet returned of the component that it has begun. The caller must save
+// their IDs with the executed marks, and pass them to Resume after a restart (rule X10). It must not modify the slice.
+func (g *Graph) Rest() []Vertex { return g.rest }
+
+// Resume continues a component that was partly executed before a restart: those of the given instances that are not
+// executed come first, in their old order. The caller must call it after Commit for these instances, and before Pop.
+func (g *Graph) Resume(rest []epaxos.InstanceID) error {
+	for _, id := range rest {
+		column, ok := g.place(id)
+		if !ok || g.IsExecuted(id) {
+			continue
+		}
+		v := g.columns[column].at(id.Slot)
+		if v == nil || v.state != queued {
+			return fmt.Errorf("instance %v belongs to a partly executed component, but is not committed", id)
+		}
+		v.state = visiting
+		g.stack = append(g.stack, v)
 	}
-	return component
+	if len(g.stack) > 0 {
+		g.order(0)
+		g.beginComponent()
+	}
+	return nil
 }
 
 // TakeExecuted returns the instances that were executed since the last call, including no-ops, in execution order.

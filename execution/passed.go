@@ -3,7 +3,7 @@ package execution
 import "github.com/epaxos/epaxos/epaxos"
 
 // Passed reports whether all instances up to a vector that interfere with a footprint are known and have been
-// executed. For single keys, it might return false as long as Next has more components to return. The cost depends on
+// executed. For single keys, it may return false as long as Pop has more commands to return. The cost depends on
 // the size of the footprint and the number of pending commands that access ranges or everything, but not on the
 // number of other commands.
 func (g *Graph) Passed(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
@@ -29,7 +29,7 @@ func (g *Graph) Passed(footprint epaxos.Footprint, upTo epaxos.Dependencies) boo
 	if isWide(footprint) {
 		return g.passedWide(footprint, upTo)
 	}
-	if len(g.sizes) > 0 { // commands that Next has not returned yet are no longer in the lists of their keys
+	if len(g.sizes)+len(g.rest) > 0 { // ordered commands are no longer in the lists of their keys
 		return false
 	}
 	for i := range footprint {

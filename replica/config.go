@@ -33,6 +33,7 @@ type Config struct {
 	FormatMax  uint32        // the highest format level that this replica supports; 0 is wire.Format
 	RemainsMax int           // deleted keys whose versions we keep before we collect them; 0 is RemainsMax
 	TurnWork   uint64        // limits the work of a turn, in units of execution.State.Work; 0 is TurnWork
+	SaveBytes  int           // unsaved writes at which execution stops for a save; 0 is SaveBytes
 	// Awaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
 	// skipped. If Awaited is nil, no read is skipped.
 	Awaited func(epaxos.ProposalID) bool
@@ -65,5 +66,5 @@ type Core interface {
 // Config.Replace returns something else.
 type Order interface {
 	Commit(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies)
-	Next() []execution.Vertex
+	Pop() *execution.Vertex
 }

@@ -3,7 +3,6 @@ package replica
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -55,7 +54,6 @@ type epoch struct {
 
 	next  *wire.Members       // set by an executed Reconfigure until the change is saved
 	ended []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
-	void  []execution.Vertex  // the rest of its component, which the graph considers executed
 	since time.Duration       // when this replica began the epoch, or started
 }
 
@@ -74,12 +72,18 @@ func (e *epoch) executedPrefix() epaxos.Dependencies {
 	if e.graph == nil {
 		return nil
 	}
-	prefix := e.graph.Executed()
-	for _, v := range e.void {
-		column, _ := e.membership.Column(v.ID.Replica)
-		prefix[column] = min(prefix[column], v.ID.Slot-1)
+	return e.graph.Executed()
+}
+
+// restOfComponent returns what is left of a partly executed component.
+func (e *epoch) restOfComponent() (rest []epaxos.InstanceID) {
+	if e.graph == nil {
+		return nil
 	}
-	return prefix
+	for _, v := range e.graph.Rest() {
+		rest = append(rest, v.ID)
+	}
+	return rest
 }
 
 func (e *epoch) executedAbove() []epaxos.InstanceID {
@@ -209,13 +213,9 @@ func (n *Node) control(v *execution.Vertex, request *epaxos.Request) execution.R
 	return execution.Result{Value: wire.AppendControlResult(nil, &result)}
 }
 
-// cutOff handles the component of an executed Reconfigure. The commands up to the Reconfigure are marked as executed.
-// The rest is aborted.
-func (n *Node) cutOff(void []execution.Vertex) {
-	n.ended = slices.DeleteFunc(n.graph.TakeExecuted(), func(id epaxos.InstanceID) bool {
-		return slices.ContainsFunc(void, func(v execution.Vertex) bool { return v.ID == id })
-	})
-	n.void = void
+// markEnd is mark for a Reconfigure that ends the epoch. The rest of its component is never executed (rule M3).
+func (n *Node) markEnd() {
+	n.ended = n.graph.TakeExecuted()
 	n.noteExecuted(n.ended)
 	n.unsaved.executed = append(n.unsaved.executed, n.ended...)
 	n.unsaved.hold = storage.HoldThis // keep the state that we save with this (rule M9)
@@ -232,7 +232,6 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 		return answers, n.handleSaveError(err)
 	}
 	n.sender.pinBoundary(n.next.Epoch)
-	n.snapshots.pin(n.now) // for the snapshots before the Reconfigure in its component
 	n.receiver.position = nil
 	old, marks := n.epaxos, n.epaxos.Watermarks()
 	left := old.End(n.now, n.ended)

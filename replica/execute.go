@@ -54,27 +54,14 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 		}
 		return n.finishTurn(answers)
 	}
-	var answers []Answer
 	n.submitDecisions()
-	n.graph.SetTime(n.now)
-	for b := n.newBudget(); n.next == nil; {
-		if n.more = b.spent(); n.more {
-			break
-		}
-		component := n.order.Next()
-		if component == nil {
-			break
-		}
-		first := len(answers)
-		var err error
-		if answers, err = n.execute(component, answers); err != nil {
-			return answers, err
-		}
-		b.charge(answers[first:])
-		if n.noRoom != nil {
-			n.stamp(answers)
-			return answers, nil
-		}
+	answers, err := n.executeCommitted()
+	if err != nil {
+		return answers, err
+	}
+	if n.noRoom != nil {
+		n.stamp(answers)
+		return answers, nil
 	}
 	if n.next != nil {
 		if !n.admitted { // on probation we only write a complete state that we received (rules S8 and M10)
@@ -87,7 +74,7 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 		n.fault = err
 		return answers, err
 	}
-	answers, err := n.serveReads(answers)
+	answers, err = n.serveReads(answers)
 	if err == nil {
 		answers, err = n.serveWatches(answers)
 	}
@@ -98,44 +85,74 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 	return n.finishTurn(answers)
 }
 
-// execute applies the commands of one component, but stops after an accepted Reconfigure.
-func (n *Node) execute(component []execution.Vertex, answers []Answer) ([]Answer, error) {
-	for i, vertex := range component {
-		results, err := n.apply(&component[i])
-		if err != nil {
-			n.fault = fmt.Errorf("execute %v: %w", vertex.ID, err)
-			return nil, n.fault
+// executeCommitted executes commands until there is none left, the turn has used up its budget, the epoch ends, or the
+// writes cannot be saved. It may stop within a component (rule X10).
+func (n *Node) executeCommitted() (answers []Answer, err error) {
+	n.graph.SetTime(n.now)
+	for b := n.newBudget(); n.next == nil && n.noRoom == nil; {
+		if n.state.PendingBytes() >= n.config.SaveBytes {
+			if !n.admitted { // nothing may be saved on probation (rule S8)
+				break
+			}
+			n.mark() // the no-ops of this turn
+			if err := n.flush(true); err != nil {
+				return answers, n.handleSaveError(err)
+			}
 		}
-		n.watches.Executed(vertex.ID.Replica, vertex.ID.Slot, n.state.TakeChanges())
-		n.reads.executed(vertex.Command.Footprint)
-		_, led := n.led[vertex.ID]
-		if err := n.sessions.executed(n.now, vertex.Command, results, led); err != nil {
-			n.fault = err
-			return nil, err
+		if n.more = b.spent(); n.more {
+			break
 		}
-		if answers, err = n.answer(&component[i], results, answers); err != nil {
+		v := n.order.Pop()
+		if v == nil {
+			break
+		}
+		first := len(answers)
+		if answers, err = n.execute(v, answers); err != nil {
 			return answers, err
 		}
-		if n.next != nil {
-			n.cutOff(component[i+1:])
-			return answers, nil
-		}
-	}
-	n.mark()
-	if !n.admitted {
-		n.snapshots.refuseOwed(errSnapshotStart) // we cannot save on probation
-		return answers, nil
-	}
-	snapshot := len(n.snapshots.owed) > 0
-	if snapshot || n.state.PendingBytes() >= writeBackBytes {
-		if err := n.flush(true); err != nil {
-			return answers, n.handleSaveError(err)
-		}
-	}
-	if snapshot {
-		n.snapshots.pin(n.now)
+		b.charge(answers[first:])
 	}
 	return answers, nil
+}
+
+// execute applies one command.
+func (n *Node) execute(v *execution.Vertex, answers []Answer) ([]Answer, error) {
+	results, err := n.apply(v)
+	if err != nil {
+		n.fault = fmt.Errorf("execute %v: %w", v.ID, err)
+		return nil, n.fault
+	}
+	n.watches.Executed(v.ID.Replica, v.ID.Slot, n.state.TakeChanges())
+	n.reads.executed(v.Command.Footprint)
+	_, led := n.led[v.ID]
+	if err := n.sessions.executed(n.now, v.Command, results, led); err != nil {
+		n.fault = err
+		return nil, err
+	}
+	if answers, err = n.answer(v, results, answers); err != nil {
+		return answers, err
+	}
+	if n.next != nil {
+		n.markEnd()
+		return answers, nil
+	}
+	n.mark()
+	return answers, n.pinSnapshot()
+}
+
+// pinSnapshot saves and pins the state if the last command was a snapshot (rule Q6).
+func (n *Node) pinSnapshot() error {
+	switch {
+	case len(n.snapshots.owed) == 0:
+	case !n.admitted:
+		n.snapshots.refuseOwed(errSnapshotStart) // we cannot save on probation
+	default:
+		if err := n.flush(true); err != nil {
+			return n.handleSaveError(err)
+		}
+		n.snapshots.pin(n.now)
+	}
+	return nil
 }
 
 // apply executes the requests of one command. It returns nil for a command that only reads. Only the leader needs its

@@ -34,6 +34,7 @@ var ErrNoSurvivor = errors.New("the cluster cannot continue from this directory"
 
 // OpenSurvivor replays the store of a stopped replica, without writing to it.
 func OpenSurvivor(config Config) (*Survivor, error) {
+	config.SaveBytes = storage.SaveBytesMax / 2 // Force saves everything at once
 	n, err := New(config)
 	if err != nil {
 		return nil, err

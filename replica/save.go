@@ -11,8 +11,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// writeBackBytes is the amount of applied state that can be kept in memory before it has to be saved.
-const writeBackBytes = 4 << 20
+// SaveBytes is the size of unsaved writes at which execution stops for a save. The writes of one batch exceed it by at
+// most those of one command.
+const SaveBytes = 4 << 20
 
 // unsaved contains the records and changes that have not been saved yet.
 type unsaved struct {
@@ -179,7 +180,7 @@ func (n *Node) flush(state bool) error {
 			return err
 		}
 	}
-	state = state || n.state.PendingBytes() >= writeBackBytes/2
+	state = state || n.state.PendingBytes() >= n.config.SaveBytes/2
 	state = state && (len(u.executed) > 0 || n.compactor.plan != nil || u.hold != storage.HoldKeep)
 	if u.count > 0 || state {
 		n.seal(state)
@@ -207,7 +208,7 @@ func (n *Node) seal(state bool) {
 		if n.compactor.plan != nil {
 			rest, u.batch.DropGroups = n.truncate()
 		}
-		u.prefix = n.executedPrefix()
+		u.prefix, rest.Rest = n.executedPrefix(), n.restOfComponent()
 	}
 	u.batch.Group = wire.AppendGroupRecords(u.buffer[:0], u.records, u.count, &rest)
 	u.records, u.count = u.records[:0], 0

@@ -67,7 +67,7 @@ type snapshots struct {
 	config Snapshots
 	store  storage.Versions
 	kept   []snapshot
-	owed   []snapshot // executed in the current component, whose state is not saved yet
+	owed   []snapshot // executed by the last command, whose state is not saved yet
 	gone   []goneSnapshot
 	saved  uint64 // total bytes saved since the start
 }
@@ -191,8 +191,8 @@ func asksSnapshot(request *epaxos.Request, f epaxos.Footprint) bool {
 	return err == nil && c.Kind == wire.ControlSnapshot
 }
 
-// pin keeps the state after a component that was just saved, for the snapshots in that component. This is the same
-// state on all replicas, because every other command is ordered before or after the whole component.
+// pin keeps the state that was just saved, for the snapshot that was executed last. It is the same state on all
+// replicas, because a snapshot interferes with every other command.
 func (c *snapshots) pin(now time.Duration) {
 	for _, one := range c.owed {
 		if c.admit(one.user) != nil { // many might have been proposed at the same time

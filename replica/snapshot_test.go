@@ -200,8 +200,7 @@ func (c *testCluster) atOnce(one, other int) {
 	}
 }
 
-// If snapshots are ordered before a Reconfigure in the same component, they should keep the state at the end of the
-// epoch.
+// A snapshot before a Reconfigure in the same component shows the state without the new members.
 func TestSnapshotBeforeTheEndOfAnEpoch(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for range 5 { // the lowest slots of a component are executed first
@@ -230,15 +229,12 @@ func TestSnapshotBeforeTheEndOfAnEpoch(t *testing.T) {
 	}
 	c.put(0, "a", "after")
 	c.settle(time.Second)
-	want, err := c.shownAt(0, first)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(want, "members") {
-		t.Fatal("the end of the epoch is in another component: the test shows nothing")
-	}
-	for i := range c.nodes {
-		for _, snapshot := range []epaxos.InstanceID{first, second} {
+	for _, snapshot := range []epaxos.InstanceID{first, second} {
+		want, err := c.shownAt(0, snapshot)
+		if err != nil || strings.Contains(want, "members") != (snapshot == second) || strings.Contains(want, "after") {
+			t.Fatalf("snapshot %v shows %s, %v", snapshot, want, err)
+		}
+		for i := range c.nodes {
 			if shown, err := c.shownAt(i, snapshot); err != nil || shown != want {
 				t.Errorf("violation of agreement: at %v replica %d shows %s, %v, want %s", snapshot, i+1, shown, err, want)
 			}

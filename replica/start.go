@@ -15,6 +15,7 @@ func New(config Config) (*Node, error) {
 	n := &Node{config: config, reads: reads{cancelled: map[epaxos.ProposalID]struct{}{}}}
 	n.peers.self, n.sessions.machine = config.ID, config.Machine
 	n.config.RemainsMax = cmp.Or(config.RemainsMax, RemainsMax)
+	n.config.SaveBytes = cmp.Or(config.SaveBytes, SaveBytes)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
 	n.config.Expiry = Expiry{cmp.Or(config.Expiry.Bytes, ExpiryBytes), cmp.Or(config.Expiry.Checkpoint, time.Hour)}
 	n.collector.due = true
@@ -50,7 +51,11 @@ func (n *Node) replay() error {
 		return n.replayHistory()
 	}
 	floor := make(epaxos.Dependencies, n.membership.N())
+	var rest []epaxos.InstanceID
 	err := n.groups(func(_ uint64, g *wire.Group) error {
+		if len(g.Rest) > 0 {
+			rest = g.Rest
+		}
 		for _, id := range g.Executed {
 			n.graph.Restore(id) // ignores other epochs
 		}
@@ -80,7 +85,11 @@ func (n *Node) replay() error {
 	n.epaxos.ExecutedDurably(n.graph.Executed())
 	n.epaxos.Executed(0, n.graph.ExecutedAbove())
 	n.takeReady()
-	for n.more = true; n.more && err == nil; { // execute everything, because a Survivor has no further turns
+	n.submitDecisions()
+	if err := n.graph.Resume(rest); err != nil {
+		return fmt.Errorf("%w: %w", storage.ErrDamaged, err)
+	}
+	for n.more = true; n.more && err == nil; { // a Survivor has no further turns
 		_, err = n.Execute(0)
 	}
 	return err

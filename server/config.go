@@ -162,18 +162,6 @@ func (c *Config) storeOptions() storage.Options {
 	}
 }
 
-// checkBudget returns an error if a strongly connected component could exceed what the store saves in one transaction.
-// A component contains at most what all members have in flight, and each member may have one command beyond its limit.
-func (c *Config) checkBudget(voters, saveBytesMax int) error {
-	worst := voters * (c.Limits.InFlightBytes + PayloadBytesMax)
-	if worst > saveBytesMax {
-		return fmt.Errorf("%d members with %d bytes in flight each and requests up to %d bytes can fill a component of "+
-			"%d bytes, but at most %d can be saved at once: use fewer members or lower limits",
-			voters, c.Limits.InFlightBytes, PayloadBytesMax, worst, saveBytesMax)
-	}
-	return nil
-}
-
 // credential loads the replica's certificate and key.
 func (c *Config) credential() (*identity.Credential, error) {
 	credential, err := identity.LoadFiles(identity.Files{CA: c.CAFile, Cert: c.CertFile, Key: c.KeyFile})

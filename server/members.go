@@ -184,7 +184,7 @@ func (s *Server) checkMembers(m *wire.Members) error {
 		return fmt.Errorf("this replica does not support format level %d, only %d to %d: upgrade it first",
 			m.Format, wire.FormatMin, s.config.formatMax())
 	}
-	return s.config.checkBudget(len(m.Voters), s.store.SaveBytesMax())
+	return nil
 }
 
 var (

@@ -132,9 +132,6 @@ func (s *Server) openNode() error {
 	if role == replica.Removed && store.Held() == 0 { // otherwise a member may still need its state to enter the epoch
 		return errors.Join(fmt.Errorf("%w: it is not a member in epoch %d", ErrRemoved, members.Epoch), store.Close())
 	}
-	if err := s.config.checkBudget(len(members.Voters), store.SaveBytesMax()); err != nil {
-		return errors.Join(err, store.Close())
-	}
 	s.adopt(0, members, role)
 	return nil
 }

@@ -273,9 +273,6 @@ func (b *Badger) LastGroup() uint64 { return b.last.Load() }
 // transaction.
 func (b *Badger) BatchBytesMax() int { return BatchBytesMax(b.opts.MemTableBytes) }
 
-// SaveBytesMax returns the maximum of Batch.Bytes that Save will accept.
-func (b *Badger) SaveBytesMax() int { return b.opts.SaveBytesMax }
-
 // Close implements Store. It waits for readers in other goroutines, whose next step will fail. Badger's memory tables
 // are flushed and the mark is moved to the last group, to ensure that a lost group will be noticed even if the store
 // was closed. If the store has failed before, nothing may be written any more. We just release it, and its memory is

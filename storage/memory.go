@@ -57,9 +57,6 @@ func NewMemory(o MemoryOptions) *Memory {
 // BatchBytesMax returns the size up to which a store on disk would save a batch in one transaction.
 func (m *Memory) BatchBytesMax() int { return m.opts.BatchBytesMax }
 
-// SaveBytesMax returns the size of the largest batch that Save will accept.
-func (m *Memory) SaveBytesMax() int { return m.opts.SaveBytesMax }
-
 // Save implements Store.
 func (m *Memory) Save(batch Batch) error {
 	if err := m.Begin(batch); err != nil {

@@ -130,16 +130,17 @@ func (g *probedGraph) waits(id epaxos.InstanceID, command *epaxos.Command, deps 
 	return waits
 }
 
-// Next records how many instances are executed together. For other protocols, it also records the decisions, which
+// Pop records how many instances are executed together. For other protocols, it also records the decisions, which
 // have already been saved if this is required.
-func (g *probedGraph) Next() []execution.Vertex {
-	component, p := g.Graph.Next(), g.probe
-	if p.seat == nil && len(component) > 0 {
-		p.run.component(p.column, len(component))
+func (g *probedGraph) Pop() *execution.Vertex {
+	begins := len(g.Rest()) == 0
+	v, p := g.Graph.Pop(), g.probe
+	if p.seat == nil && begins && v != nil {
+		p.run.component(p.column, 1+len(g.Rest()))
 	}
 	for _, c := range p.chosen {
 		p.run.chosen(p.column, c.Proposals, experiments.Choice{Fast: c.Fast, Deps: -1})
 	}
 	p.chosen = p.chosen[:0]
-	return component
+	return v
 }

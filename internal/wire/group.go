@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	groupFields  = 7
+	groupFields  = 8
 	groupLeast   = 5 // early versions have a single epoch and no state transfer
 	originFields = 4
 	heardFields  = 2 + positionFields
@@ -15,7 +15,7 @@ const (
 )
 
 // AppendGroup appends the log group of a turn: [[record...], [instance...], [heard...], truncated or nil, prefix or
-// nil, epoch, origin or nil]. An origin is [replica, incarnation, group, on probation].
+// nil, epoch, origin or nil, [instance of the rest...]]. An origin is [replica, incarnation, group, on probation].
 func AppendGroup(dst []byte, g *Group) []byte {
 	e := appendTo(dst)
 	e.array(groupFields)
@@ -56,6 +56,7 @@ func (e *encoder) marks(g *Group) {
 	} else {
 		e.origin(g.Origin)
 	}
+	e.instances(g.Rest)
 }
 
 func (e *encoder) origin(o *Origin) {
@@ -95,6 +96,10 @@ func (d *decoder) group() Group {
 			o := d.origin()
 			g.Origin = &o
 		}
+		extra--
+	}
+	if extra > 0 {
+		g.Rest = d.instances("rest")
 		extra--
 	}
 	d.skip(extra)

@@ -36,6 +36,7 @@ var groupCodec = codec[Group]{
 			Executed:  []epaxos.InstanceID{id(3, 44)},
 			Truncated: epaxos.Dependencies{290, 0, 40}, Prefix: epaxos.Dependencies{300, 9, 42}, Epoch: 2,
 		}},
+		{"a part of a component", Group{Executed: []epaxos.InstanceID{id(1, 7)}, Rest: []epaxos.InstanceID{id(2, 7)}}},
 		{"a state taken over", Group{
 			Heard: []Heard{{Replica: 1, Incarnation: 5, Position: Position{Group: 17}}}, Epoch: 2,
 			Origin: &Origin{Replica: 1, Incarnation: 5, Group: 16, Probation: true},
@@ -48,7 +49,7 @@ var groupCodec = codec[Group]{
 			origin = &o
 		}
 		return Group{
-			Records: drawList(t, 4, drawRecord), Executed: drawInstances(t),
+			Records: drawList(t, 4, drawRecord), Executed: drawInstances(t), Rest: drawInstances(t),
 			Heard: drawList(t, 4, func(t *rapid.T) Heard {
 				return Heard{
 					Replica: drawReplica(t), Incarnation: drawNumber(t, 0, math.MaxUint64),
@@ -90,4 +91,10 @@ func TestGroupRecords(t *testing.T) {
 			t.Fatalf("got %x, want %x", got, want)
 		}
 	})
+}
+
+func TestGroupWithoutRestDecodes(t *testing.T) {
+	if _, err := DecodeGroup([]byte("\x97\x90\x90\x90\xc0\xc0\x00\xc0")); err != nil {
+		t.Fatal(err)
+	}
 }

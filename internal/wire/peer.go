@@ -46,6 +46,7 @@ type FrameHeader Position
 type Group struct {
 	Records  []epaxos.Record
 	Executed []epaxos.InstanceID // executed since the last group; their writes are in the same transaction
+	Rest     []epaxos.InstanceID // not executed yet, but in one component with an instance that is (rule X10)
 	Heard    []Heard             // the newest log positions of peers, if they have changed
 
 	// These are set if older groups were deleted with this one. In this case, the group has to contain all executed

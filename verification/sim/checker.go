@@ -326,7 +326,7 @@ func (c *checker) checkTurn(host int) {
 }
 
 // checkedOrder reports each decision to the checker when it is passed to the executor, which happens after the save,
-// and each component before it is executed. It also determines which requests should be applied next. If a replica
+// and each command before it is executed. It also determines which requests should be applied next. If a replica
 // crashes before it has executed or sent a decision, we ignore the decision, since it may be different after the
 // restart.
 type checkedOrder struct {
@@ -335,9 +335,9 @@ type checkedOrder struct {
 	host     int
 	epoch    epaxos.Epoch
 	next     []expectedRequest
-	snapshot epaxos.InstanceID // the snapshot in the last component, if any
-	skipped  [][]byte          // payloads of this component that must not be applied
-	due      []dueTimer        // of this component
+	snapshot epaxos.InstanceID // the last command, if it was a snapshot
+	skipped  [][]byte          // payloads of this command that must not be applied
+	due      []dueTimer        // of this command
 }
 
 // expectedRequest is a request that the state machine must apply next.
@@ -354,46 +354,49 @@ func (o *checkedOrder) Commit(id epaxos.InstanceID, command *epaxos.Command, dep
 	}
 }
 
-func (o *checkedOrder) Next() []execution.Vertex {
+func (o *checkedOrder) Pop() *execution.Vertex {
 	if len(o.next) > 0 {
 		at := o.next[0].place
 		o.sim.violated("once", "r%d skips request %d of %v, which must take effect", replicaOf(o.host), at.request, at.id)
 	}
 	o.sim.check.checkSnapshot(o.host, o.snapshot)
 	o.snapshot = epaxos.InstanceID{}
-	component := o.Graph.Next()
-	if component == nil {
+	v := o.Graph.Pop()
+	if v == nil {
 		return nil
 	}
-	for i := range component {
-		o.sim.check.bounds.executed(o.host, component[i].ID)
-	}
+	o.sim.check.bounds.executed(o.host, v.ID)
+	o.sim.failOn(o.sim.check.bounds.component(1 + len(o.Rest())))
 	o.skipped, o.due = o.skipped[:0], o.due[:0]
-	standing := o.sim.check.executed(o.host, o.epoch, component)
-	for _, v := range component[:standing] {
-		if v.Command.Footprint.Controls() {
-			if f := v.Command.Footprint; !f.EndsEpoch() && f[0].Mode == epaxos.Everything {
-				o.snapshot = v.ID
-			}
-			c, err := wire.DecodeControl(v.Command.Requests[0].Payload)
-			if err == nil && c.Kind == wire.ControlRaise && o.host == 0 {
-				o.sim.report.Raised++
-			}
-			o.expect(v.ID, c.Timers)
+	if o.sim.check.executed(o.host, o.epoch, v); o.sim.err == nil {
+		o.expectRequests(v)
+	}
+	return v
+}
+
+// expectRequests determines what a command must do.
+func (o *checkedOrder) expectRequests(v *execution.Vertex) {
+	if v.Command.Footprint.Controls() {
+		if f := v.Command.Footprint; !f.EndsEpoch() && f[0].Mode == epaxos.Everything {
+			o.snapshot = v.ID
+		}
+		c, err := wire.DecodeControl(v.Command.Requests[0].Payload)
+		if err == nil && c.Kind == wire.ControlRaise && o.host == 0 {
+			o.sim.report.Raised++
+		}
+		o.expect(v.ID, c.Timers)
+		return
+	}
+	if v.Command.Footprint.ReadsOnly() {
+		return // only the leader executes it, and the history of the client shows if the result is right
+	}
+	for i := range v.Command.Requests {
+		if !o.sim.check.sessions.applies(v, i) {
+			o.skipped = append(o.skipped, v.Command.Requests[i].Payload)
 			continue
 		}
-		if v.Command.Footprint.ReadsOnly() {
-			continue // only the leader executes it, and the history of the client shows if the result is right
-		}
-		for i := range v.Command.Requests {
-			if !o.sim.check.sessions.applies(&v, i) {
-				o.skipped = append(o.skipped, v.Command.Requests[i].Payload)
-				continue
-			}
-			o.next = append(o.next, expectedRequest{place{v.ID, i}, v.Command.Requests[i].Payload})
-		}
+		o.next = append(o.next, expectedRequest{place{v.ID, i}, v.Command.Requests[i].Payload})
 	}
-	return component
 }
 
 // checkedMachine is the key-value machine of production. It reports every result to the checker.

@@ -104,31 +104,25 @@ func (c *checker) format(e epaxos.Envelope) string {
 	return c.members(epaxos.EpochOf(e.Message)).FormatEnvelope(e)
 }
 
-// executed checks a component before it is applied. It returns the number of commands that should take effect: if the
-// epoch ends within this component, the commands after the Reconfigure should be ignored (rules M1 to M3).
-func (c *checker) executed(host int, e epaxos.Epoch, component []execution.Vertex) (standing int) {
-	c.sim.failOn(c.bounds.component(len(component)))
+// executed checks a command that a replica is about to execute.
+func (c *checker) executed(host int, e epaxos.Epoch, v *execution.Vertex) {
 	epoch := c.epoch(e)
 	h := epoch.orders.at(host)
-	for i, v := range component {
-		switch {
-		case v.ID.Epoch != e || c.diskEpoch[host] != e:
-			c.sim.violated("order", "r%d executes %v of epoch %d in its epoch %d, but its disk is in epoch %d",
-				c.id(host), v.ID, v.ID.Epoch, e, c.diskEpoch[host])
-		case h.ended != epaxos.InstanceID{}:
-			c.sim.violated("order", "r%d executes %v after %v, which ended the epoch", c.id(host), v.ID, h.ended)
-		}
-		if c.sim.err != nil {
-			return i
-		}
-		c.sim.failOn(epoch.orders.executed(host, v.ID, v.Command))
-		if next := epoch.nextMembers(v.Command); next != nil {
-			h.ended = v.ID
-			c.reconfigured(host, epoch, next)
-			return i + 1
-		}
+	switch {
+	case v.ID.Epoch != e || c.diskEpoch[host] != e:
+		c.sim.violated("order", "r%d executes %v of epoch %d in its epoch %d, but its disk is in epoch %d",
+			c.id(host), v.ID, v.ID.Epoch, e, c.diskEpoch[host])
+	case h.ended != epaxos.InstanceID{}:
+		c.sim.violated("order", "r%d executes %v after %v, which ended the epoch", c.id(host), v.ID, h.ended)
 	}
-	return len(component)
+	if c.sim.err != nil {
+		return
+	}
+	c.sim.failOn(epoch.orders.executed(host, v.ID, v.Command))
+	if next := epoch.nextMembers(v.Command); next != nil {
+		h.ended = v.ID
+		c.reconfigured(host, epoch, next)
+	}
 }
 
 // nextMembers returns the members of the next epoch if a command ends this one, and nil otherwise.
@@ -301,7 +295,6 @@ func (c *checker) checkProbation(host int) {
 func (c *checker) epochExecuted(host int, epoch *epochState, state []byte) {
 	h := c.effects.at(host)
 	epoch.final[host] = h.prefix.Clone()
-	c.recordEpochEnd(host)
 	if epoch.end != nil {
 		return
 	}

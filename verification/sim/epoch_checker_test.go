@@ -33,22 +33,21 @@ func withFourthMember(sim *simulator) wire.Members {
 	return next
 }
 
-// reconfigureComponent returns a component with one Reconfigure.
-func reconfigureComponent(id epaxos.InstanceID, next wire.Members) []execution.Vertex {
+// reconfigureVertex returns a component with one Reconfigure.
+func reconfigureVertex(id epaxos.InstanceID, next wire.Members) *execution.Vertex {
 	control := wire.Control{Kind: wire.ControlReconfigure, Members: &next}
 	command := &epaxos.Command{
 		Requests: []epaxos.Request{{Payload: wire.AppendControl(nil, &control)}}, Footprint: control.Footprint(),
 	}
-	return []execution.Vertex{{ID: id, Command: command}}
+	return &execution.Vertex{ID: id, Command: command}
 }
 
 // execute executes and saves a Reconfigure on some hosts.
-func (sim *simulator) execute(component []execution.Vertex, hosts ...int) {
-	v := component[0]
+func (sim *simulator) execute(v *execution.Vertex, hosts ...int) {
 	sim.check.decisions[v.ID] = &epaxos.Decision{ID: v.ID, Command: v.Command, Deps: epaxos.Dependencies{0, 0, 0}}
 	control, _ := wire.DecodeControl(v.Command.Requests[0].Payload) //nolint:errcheck // it was encoded here
 	for _, host := range hosts {
-		sim.check.executed(host, 1, component)
+		sim.check.executed(host, 1, v)
 		batch := storage.Batch{
 			Group:  wire.AppendGroup(nil, &wire.Group{Executed: []epaxos.InstanceID{v.ID}}),
 			Writes: []storage.Write{{Key: membersKey, Value: wire.AppendMembers(nil, control.Members)}},
@@ -67,28 +66,28 @@ func TestEpochsPlanted(t *testing.T) {
 		play   func(sim *simulator)
 		broken string
 	}{
-		"an epoch ends": {func(sim *simulator) { sim.execute(reconfigureComponent(first, withFourthMember(sim)), 0, 1, 2) },
+		"an epoch ends": {func(sim *simulator) { sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0, 1, 2) },
 			""},
 		"by another": {func(sim *simulator) {
-			sim.execute(reconfigureComponent(first, withFourthMember(sim)), 0)
-			sim.execute(reconfigureComponent(second, withFourthMember(sim)), 1)
+			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
+			sim.execute(reconfigureVertex(second, withFourthMember(sim)), 1)
 		}, "agreement"},
 		"executed behind the end": {func(sim *simulator) {
-			sim.check.executed(0, 1, reconfigureComponent(first, withFourthMember(sim)))
-			sim.check.executed(0, 1, []execution.Vertex{{ID: second, Command: write("k")}})
+			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
+			sim.check.executed(0, 1, &execution.Vertex{ID: second, Command: write("k")})
 		}, "order"},
 		"executed in the next too soon": {func(sim *simulator) {
-			sim.check.executed(0, 1, reconfigureComponent(first, withFourthMember(sim)))
+			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
 			next := epaxos.InstanceID{Epoch: 2, Replica: 1, Slot: 1}
-			sim.check.executed(0, 2, []execution.Vertex{{ID: next, Command: write("k")}})
+			sim.check.executed(0, 2, &execution.Vertex{ID: next, Command: write("k")})
 		}, "order"},
 		"another order before the end": {func(sim *simulator) {
-			sim.check.executed(0, 1, []execution.Vertex{{ID: second, Command: write("k")}})
-			sim.check.executed(0, 1, reconfigureComponent(first, withFourthMember(sim)))
-			sim.check.executed(1, 1, reconfigureComponent(first, withFourthMember(sim)))
+			sim.check.executed(0, 1, &execution.Vertex{ID: second, Command: write("k")})
+			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
+			sim.check.executed(1, 1, reconfigureVertex(first, withFourthMember(sim)))
 		}, "order"},
 		"begun without its end": {func(sim *simulator) {
-			sim.execute(reconfigureComponent(first, withFourthMember(sim)), 0)
+			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
 			sim.check.epochs[0].orders.at(1).ended = epaxos.InstanceID{}
 			next := withFourthMember(sim)
 			sim.hosts[1].disk.Save(storage.Batch{ //nolint:errcheck // it goes to memory
@@ -96,29 +95,29 @@ func TestEpochsPlanted(t *testing.T) {
 			})
 		}, "durability"},
 		"a core for members that are not saved": {func(sim *simulator) {
-			sim.check.executed(0, 1, reconfigureComponent(first, withFourthMember(sim)))
+			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
 			next := withFourthMember(sim)
 			sim.check.epochStarted(0, next.Membership())
 		}, "order"},
 		"a core for other members": {func(sim *simulator) {
-			sim.execute(reconfigureComponent(first, withFourthMember(sim)), 0)
+			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
 			sim.check.epochStarted(0, epaxos.NewMembership(2, 1, 2))
 		}, "agreement"},
 		"marks without the members": {func(sim *simulator) {
-			sim.execute(reconfigureComponent(first, withFourthMember(sim)), 0)
-			sim.check.executed(1, 1, reconfigureComponent(first, withFourthMember(sim)))
+			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
+			sim.check.executed(1, 1, reconfigureVertex(first, withFourthMember(sim)))
 			sim.check.synced(1, storage.Batch{Group: group(wire.Group{Executed: []epaxos.InstanceID{first}})})
 		}, "durability"},
 		"released too early": {func(sim *simulator) {
-			sim.execute(reconfigureComponent(first, withFourthMember(sim)), 0, 1)
+			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0, 1)
 			sim.check.synced(0, storage.Batch{Group: group(wire.Group{}), Hold: storage.HoldNone})
 		}, "durability"},
 		"an answer that was not executed": {func(sim *simulator) {
 			sim.check.mustSurvive(second)
-			sim.execute(reconfigureComponent(first, withFourthMember(sim)), 0)
+			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
 		}, "durability"},
 		"an answer too late": {func(sim *simulator) {
-			sim.execute(reconfigureComponent(first, withFourthMember(sim)), 0)
+			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
 			sim.check.mustSurvive(second)
 		}, "durability"},
 		"a state that no voter had": {func(sim *simulator) {
@@ -173,7 +172,7 @@ func TestUntimelyPlanted(t *testing.T) {
 			shrunk := sim.firstMembers()
 			shrunk.Epoch, shrunk.F, shrunk.E, shrunk.NextReplica = 2, 0, 0, 5
 			shrunk.Learners = []wire.Member{{Replica: 4, Incarnation: incarnation(3)}}
-			sim.execute(reconfigureComponent(old, shrunk), 0)
+			sim.execute(reconfigureVertex(old, shrunk), 0)
 			sim.check.diskEpoch[3] = 2
 			wantNone(t, sim.err)
 			v := sim.check.checkMessageEpoch(test.host, test.message)

@@ -138,6 +138,7 @@ func (sim *simulator) start(i int) {
 		RemainsMax: sim.setup.remains, TurnWork: sim.setup.turnWork, Expiry: replica.Expiry{Checkpoint: checkpointEvery},
 		Store: h.disk, Machine: &checkedMachine{order: order}, WriteBack: sim.setup.writeBack, Trace: sim.tracer(),
 		Compaction: sim.setup.compaction, Transfer: sim.setup.transfer, Watching: sim.setup.watching,
+		SaveBytes: sim.setup.saveBytes,
 	})
 	if sim.startFailed(i, err) {
 		return

@@ -58,13 +58,14 @@ type setup struct {
 	jitter    time.Duration
 	ordered   bool // frames do not overtake each other, except by a fault
 
-	epochs   bool // the membership changes
-	watching replica.Watching
-	remains  int    // number of deleted keys that triggers a collection; 0 disables it
-	expiry   bool   // some keys have a TTL
-	turnWork uint64 // work of one turn; 0 is unlimited
-	machines int    // voters of epoch 1 and spare machines
-	transfer replica.Transfer
+	epochs    bool // the membership changes
+	watching  replica.Watching
+	remains   int    // number of deleted keys that triggers a collection; 0 disables it
+	expiry    bool   // some keys have a TTL
+	turnWork  uint64 // work of one turn; 0 is unlimited
+	saveBytes int    // unsaved writes at which a replica saves, even within a component; 0 is the default
+	machines  int    // voters of epoch 1 and spare machines
+	transfer  replica.Transfer
 
 	clients    int
 	sharedKeys float64       // share of requests for shared keys
@@ -131,8 +132,11 @@ func (o *Options) draw() setup {
 		s.remains = 1 + int(o.Seed/4%8)
 	}
 	s.expiry = o.Seed%5 == 3 && o.protocol == nil
-	if o.Seed%8 == 2 {
-		s.turnWork = 1 // one component
+	if o.Seed%8 == 2 || o.Seed%7 == 0 {
+		s.turnWork = 1 // one command
+	}
+	if o.Seed%7 < 2 {
+		s.saveBytes = 1 + int(o.Seed%7)*100
 	}
 	s.reads = []float64{0.1, 0.3, 0.8}[stream(o.Seed, streamReads, 0).IntN(3)]
 	s.staleReads = true

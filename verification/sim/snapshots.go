@@ -53,9 +53,9 @@ func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 		return // the replica has installed another state in the same turn
 	}
 	kept := machineState(a.Past)
-	sim.check.checkSnapshot(i, h.order.snapshot) // the turn may have ended after this component
+	sim.check.checkSnapshot(i, h.order.snapshot) // the turn may have ended after the snapshot
 	if !sim.check.statesAtSnapshots[kept] {
-		sim.violated("order", "r%d shows another state at a snapshot than the one after its component", replicaOf(i))
+		sim.violated("order", "r%d shows another state at a snapshot than the one after its command", replicaOf(i))
 	}
 }
 
@@ -70,17 +70,8 @@ func machineState(saved execution.Reader) (state fingerprint) {
 	return state
 }
 
-// recordEpochEnd records the state at the end of an epoch if a snapshot was in its last component. We compare this
-// state with those of other replicas in epochChanged.
-func (c *checker) recordEpochEnd(host int) {
-	h := c.sim.hosts[host]
-	if h.order != nil && !h.order.snapshot.IsZero() { // some tests have no order
-		c.statesAtSnapshots[machineState(h.disk.Memory)] = true
-	}
-}
-
-// checkSnapshot compares the states of all replicas after a component with a snapshot. It has to be called before the
-// next component is executed.
+// checkSnapshot compares the states of all replicas after a snapshot. It must be called before the next command is
+// executed.
 func (c *checker) checkSnapshot(host int, at epaxos.InstanceID) {
 	h := c.sim.hosts[host]
 	if at.IsZero() || h.node == nil {

@@ -145,6 +145,17 @@ func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 		return
 	}
 	sim.check.checkTurn(i)
+	sim.crashWithinComponent(i)
+}
+
+// crashWithinComponent sometimes crashes a replica that has saved a part of a component (rule X10). The planned faults
+// rarely hit this moment.
+func (sim *simulator) crashWithinComponent(i int) {
+	h := sim.hosts[i]
+	if sim.setup.saveBytes == 1 && sim.faultsActive && h.votes() && h.crashFault == nil && len(h.order.Rest()) > 1 &&
+		h.rand.IntN(8) == 0 {
+		sim.crash(i, death{back: between(h.rand, 0, helloInterval)})
+	}
 }
 
 // crashesAfterSave reports whether a host crashes between its save and the execution, and how many messages it sends
