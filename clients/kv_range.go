@@ -13,14 +13,7 @@ import (
 type Span struct{ From, End string }
 
 // Prefix returns the span of all keys with a prefix.
-func Prefix(prefix string) Span {
-	for i := len(prefix) - 1; i >= 0; i-- {
-		if prefix[i] < 0xff {
-			return Span{From: prefix, End: prefix[:i] + string([]byte{prefix[i] + 1})}
-		}
-	}
-	return Span{From: prefix} // no key sorts after all keys with this prefix
-}
+func Prefix(prefix string) Span { return Span{From: prefix, End: wire.PrefixEnd(prefix)} }
 
 // Pair is a key and its value.
 type Pair struct {

@@ -60,7 +60,7 @@ func (s *State) attach(id epaxos.SessionID, key string) (Attachment, error) {
 // AttachedKeys returns the keys in the list of a lease in ascending order. Some of them might no longer be attached.
 func (s *State) AttachedKeys(id epaxos.SessionID) (keys []string, err error) {
 	prefix := id.Key() + attachedMark
-	err = s.Scan(epaxos.SpaceSession, prefix, id.Key()+"\xff", func(key string, _ []byte) bool {
+	err = s.Scan(epaxos.SpaceSession, prefix, wire.PrefixEnd(prefix), func(key string, _ []byte) bool {
 		keys = append(keys, key[len(prefix):])
 		return true
 	})

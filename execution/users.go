@@ -45,7 +45,8 @@ func (s *State) User(name string) (*wire.User, error) {
 // Users returns all users, sorted by name.
 func (s *State) Users() (all []wire.User, err error) {
 	first := wire.User{Name: wire.FirstUser, Admin: true}
-	fault := s.Scan(epaxos.SpaceControl, wire.UserPrefix, wire.UserPrefix+"\xff", func(_ string, body []byte) bool {
+	end := wire.PrefixEnd(wire.UserPrefix)
+	fault := s.Scan(epaxos.SpaceControl, wire.UserPrefix, end, func(_ string, body []byte) bool {
 		var u wire.User
 		if u, err = wire.DecodeUser(body); u.Name == wire.FirstUser {
 			first = u
@@ -149,16 +150,6 @@ func within(a *epaxos.Access, prefix string) bool {
 	case a.Mode == epaxos.Everything || !strings.HasPrefix(a.Key, prefix):
 		return false
 	default:
-		return !a.Range || strings.HasPrefix(a.End, prefix) || a.End == after(prefix)
+		return !a.Range || strings.HasPrefix(a.End, prefix) || a.End == wire.PrefixEnd(prefix)
 	}
-}
-
-// after returns the first key after all keys with a prefix, or an empty string if there is none.
-func after(prefix string) string {
-	prefix = strings.TrimRight(prefix, "\xff")
-	if prefix == "" {
-		return ""
-	}
-	last := len(prefix) - 1
-	return prefix[:last] + string([]byte{prefix[last] + 1})
 }

@@ -113,3 +113,14 @@ func TestUsers(t *testing.T) {
 		t.Errorf("users are %+v, %v", all, err)
 	}
 }
+
+func TestBinaryPrefix(t *testing.T) {
+	for prefix, own := range map[string]string{"t/\x80": "t/\x81", "t/\x80\xff": "t/\x81", "t/\ufffd": "t/\xef\xbf\xbe"} {
+		for _, end := range []string{own, own + "\x00", "t0", ""} {
+			f := epaxos.Footprint{{Mode: epaxos.Write, Range: true, Key: prefix, End: end}}
+			if got := permits(&wire.User{Write: []string{prefix}}, f); got != (end == own) {
+				t.Errorf("prefix %q permits the range up to %q: %v", prefix, end, got)
+			}
+		}
+	}
+}
