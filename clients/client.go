@@ -48,6 +48,7 @@ type Client struct {
 	history  epaxos.History // the newest we know of; we do not use replicas of earlier ones
 	selector selector
 	waiting  []*Future // queued operations without a session
+	denied   *Error    // why a replica has rejected the user; nil if one has accepted the user since
 
 	ledger    *ledger      // the client's session
 	operating atomic.Int32 // session operations in flight; they take no slots
@@ -78,8 +79,9 @@ func (g gate) open() { g.once.Do(func() { close(g.opened) }) }
 // connected. Connections to the other replicas are created in the background, including those that the first one
 // announced.
 //
-// Dial fails when ctx ends, after 10 s if ctx has no deadline, or when every endpoint has rejected the client. ctx is
-// no longer used after Dial has returned.
+// Dial fails when ctx ends, after 10 s if ctx has no deadline, or when every endpoint has rejected the client. The
+// error matches ErrForbidden if the user does not exist or the certificate is revoked. ctx is no longer used after Dial
+// has returned.
 func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, error) {
 	o, err := newOptions(opts)
 	if err != nil {
@@ -290,6 +292,11 @@ func (c *Client) place(f *Future) {
 	if s == nil && f.hopeless {
 		c.mu.Unlock()
 		c.endSnapshotRead(f)
+		return
+	}
+	if denied := c.denied; denied != nil && len(c.sessions) == 0 {
+		c.mu.Unlock()
+		f.fail(CodeForbidden, denied.Detail)
 		return
 	}
 	waits := false

@@ -317,7 +317,8 @@ func (f *Future) failure(state uint32, code Code, detail string, causes []error)
 			err.causes = append(err.causes, failed)
 		}
 	}
-	err.Retryable = err.Outcome == NotApplied && code != CodeInvalid && code != CodeClosed && code != CodeSnapshotGone
+	err.Retryable = err.Outcome == NotApplied && code != CodeInvalid && code != CodeClosed && code != CodeSnapshotGone &&
+		code != CodeForbidden
 	if refusal := f.refusal.Load(); refusal != nil {
 		err.Detail += fmt.Sprintf(" (replica %d rejected an earlier attempt: %s: %s)",
 			refusal.Replica, refusal.Code, refusal.Detail)

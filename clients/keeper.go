@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -248,7 +249,7 @@ func (c *Client) attach(l *link, s *session) (other *session, err error) {
 	case s.hello.History != c.history, !c.isMember(replica):
 		err = errLeft
 	case other == nil:
-		c.sessions = append(c.sessions, s)
+		c.sessions, c.denied = append(c.sessions, s), nil
 		c.selector.up(replica)
 		c.selector.serves(replica, c.votes(replica))
 		c.selector.observe(replica, s.helloIn)
@@ -337,6 +338,9 @@ func (c *Client) linkFailed(l *link, err error, refused bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l.lastErr, l.refused = err, refused
+	if denied, ok := errors.AsType[*Error](err); ok && denied.Code == CodeForbidden {
+		c.denied = denied
+	}
 	if !slices.ContainsFunc(c.links, func(l *link) bool { return !l.refused }) {
 		c.hopeless.open()
 	}

@@ -240,8 +240,12 @@ func helloFrame(c *Client) []byte {
 	})
 }
 
-// explain adds advice to TLS errors, because with TLS, the rejected side does not learn the reason.
+// explain adds advice to TLS errors, because with TLS, the rejected side does not learn the reason. It turns the
+// rejection of a user into an *Error.
 func explain(err error) error {
+	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.ErrorCode == protocol.CloseForbidden {
+		return &Error{Code: CodeForbidden, Outcome: NotApplied, Detail: closed.ErrorMessage, causes: []error{err}}
+	}
 	failed, ok := errors.AsType[*quic.TransportError](err)
 	switch {
 	case !ok || !failed.ErrorCode.IsCryptoError():

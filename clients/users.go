@@ -3,6 +3,7 @@ package clients
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -14,6 +15,10 @@ type User struct {
 	Admin bool     `json:"admin"`           // everything, also changes of members and users, and backups
 	Read  []string `json:"read,omitempty"`  // prefixes of keys; an empty string means all keys
 	Write []string `json:"write,omitempty"` // the same
+
+	// NotBefore is the time when a user of this name was last removed, or zero. Certificates that became valid earlier
+	// are revoked. SetUser ignores it.
+	NotBefore time.Time `json:"not_before,omitzero"`
 }
 
 // ErrForbidden means that this is not allowed for the user in the client's certificate. An administrator can change
@@ -26,6 +31,10 @@ func (c *Client) Users(ctx context.Context) ([]User, error) { return c.changeUse
 // SetUser sets the rights of a user. A user without any rights is removed. When SetUser has returned, the new rights
 // apply to all linearizable reads and all writes. Stale reads, session reads and watches will use them as soon as
 // their replica has executed the change.
+//
+// If the user loses any right, all sessions, leases and snapshots of this user end. The keys of the leases are deleted
+// after about ten seconds. A removal also disconnects the user and revokes all its certificates for good: if the name
+// is added again, it needs a new one.
 func (c *Client) SetUser(ctx context.Context, u User) error {
 	_, err := c.changeUser(ctx, &wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write})
 	return err
@@ -50,7 +59,10 @@ func (c *Client) changeUser(ctx context.Context, u *wire.User) ([]User, error) {
 	}
 	users := make([]User, len(result.Users))
 	for i, u := range result.Users {
-		users[i] = User(u)
+		users[i] = User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write}
+		if u.NotBefore != 0 {
+			users[i].NotBefore = time.Unix(int64(u.NotBefore), 0).UTC()
+		}
 	}
 	return users, nil
 }

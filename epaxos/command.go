@@ -74,6 +74,7 @@ type Request struct {
 	Number  uint64
 	Payload []byte
 	User    string // in the certificate of the client; empty for requests of the service itself, which may do everything
+	Issued  uint64 // when this certificate became valid, in seconds since 1970; 0 if there is none
 }
 
 // Command is the value of an instance. It contains requests to be executed one after the other, and the union of

@@ -54,7 +54,7 @@ type forwarded struct {
 // only the first of the two takes effect (rule O2).
 func (f *forwarded) sameAs(other *Request) bool {
 	own := &f.command.Requests[0]
-	return own.User == other.User && bytes.Equal(own.Payload, other.Payload)
+	return own.User == other.User && own.Issued == other.Issued && bytes.Equal(own.Payload, other.Payload)
 }
 
 func newForwards(n int) forwards {

@@ -39,8 +39,8 @@ func (v *view) Attach(lease epaxos.SessionID, key string) Attachment {
 }
 
 func (s *State) attach(id epaxos.SessionID, key string) (Attachment, error) {
-	lease, found, err := s.Session(id)
-	if err != nil || !found || !lease.Lease || !id.Of(s.history) {
+	lease, found, err := s.usableSession(id)
+	if err != nil || !found || !lease.Lease {
 		return LeaseGone, err
 	}
 	_, listed, err := s.Get(epaxos.SpaceSession, attachedKey(id, key))

@@ -89,8 +89,11 @@ func (s *State) Perform(m StateMachine, v *Vertex) ([]Result, error) {
 	recorded := 0
 	for i := range v.Command.Requests {
 		request := &v.Command.Requests[i]
-		var err error
+		u, err := s.Sender(request)
 		switch {
+		case err != nil:
+		case u.None():
+			results[i].Verdict = Forbidden
 		case request.Session.IsZero():
 			results[i], err = s.permitted(m, v.Command.Footprint, request)
 		case request.Number == 0:
@@ -123,12 +126,12 @@ func (s *State) once(m StateMachine, footprint epaxos.Footprint, request *epaxos
 	if err != nil {
 		return Result{}, err
 	}
-	session, found, err := s.Session(request.Session)
+	session, found, err := s.usableSession(request.Session)
 	if err != nil {
 		return Result{}, err
 	}
 	switch {
-	case !found || !request.Session.Of(s.history) || !owns(u, &session):
+	case !found || !owns(u, &session):
 		return Result{Verdict: SessionGone}, nil
 	case request.Number < session.Floor:
 		return Result{Verdict: BelowFloor}, nil
@@ -170,16 +173,20 @@ func sumOf(m StateMachine, payload []byte) uint32 {
 	return wire.PayloadSum(payload)
 }
 
-// changeSession executes an operation on a session. If the session belongs to an earlier history, it can only be
-// inspected and ended (rule O8).
+// changeSession executes an operation on a session. A session that is not usable can only be ended, and
+// inspected by those who may still see its keys (rules O8 and U13).
 func (s *State) changeSession(m StateMachine, footprint epaxos.Footprint, request *epaxos.Request) (Result, error) {
 	u, err := s.User(request.User)
-	if err != nil || u.None() {
-		return Result{Verdict: Forbidden}, err
+	if err != nil {
+		return Result{}, err
 	}
 	session, found, err := s.Session(request.Session)
 	if err != nil || found && !owns(u, &session) {
 		return Result{Verdict: Forbidden}, err
+	}
+	usable, err := s.Usable(request.Session, &session)
+	if err != nil {
+		return Result{}, err
 	}
 	op, malformed := wire.DecodeSessionOp(request.Payload)
 	result := wire.SessionResult{Gone: true}
@@ -188,9 +195,11 @@ func (s *State) changeSession(m StateMachine, footprint epaxos.Footprint, reques
 	case op.Kind.Opens() && !found && request.Session.Of(s.history):
 		result = wire.SessionResult{ID: request.Session, Session: wire.Session{
 			Floor: 1, TTL: op.TTL, Holder: op.Holder, User: request.User, Lease: op.Kind == wire.SessionGrant,
+			Generation: u.Generation,
 		}}
 		s.putSession(request.Session, &result.Session)
-	case op.Kind.Opens() || !found || !outlives(op.Kind) && !request.Session.Of(s.history):
+	case op.Kind.Opens() || !found || !outlives(op.Kind) && !usable:
+	case op.Kind == wire.SessionInspect && !u.Admin && session.Generation != u.Generation:
 	default:
 		change := operation{State: s, machine: m, footprint: footprint, id: request.Session, session: &session}
 		if result, err = change.perform(&op); err != nil {
@@ -225,7 +234,7 @@ func (o *operation) perform(op *wire.SessionOp) (r wire.SessionResult, err error
 	return r, err
 }
 
-// outlives reports whether an operation is allowed for a session of an earlier history.
+// outlives reports whether an operation is allowed for a session that is not usable.
 func outlives(kind wire.SessionKind) bool {
 	return kind == wire.SessionExpire || kind == wire.SessionClose || kind == wire.SessionInspect
 }

@@ -50,7 +50,7 @@ func (s *State) Users() (all []wire.User, err error) {
 		var u wire.User
 		if u, err = wire.DecodeUser(body); u.Name == wire.FirstUser {
 			first = u
-		} else {
+		} else if !u.None() {
 			all = append(all, u)
 		}
 		return err == nil
@@ -65,29 +65,81 @@ func (s *State) Users() (all []wire.User, err error) {
 	return all, nil
 }
 
-// SetUser changes the rights of a user. If nothing was changed, the reason is returned.
+// SetUser changes the rights of a user. If nothing was changed, the reason is returned. u.NotBefore only counts for a
+// removal, and u.Generation is ignored.
 func (s *State) SetUser(u *wire.User) (refused string, err error) {
 	all, err := s.Users()
 	if err != nil {
 		return "", err
 	}
+	old, err := s.User(u.Name)
+	if err != nil {
+		return "", err
+	}
+	u = changedUser(old, *u)
 	others := slices.DeleteFunc(all, func(other wire.User) bool { return other.Name == u.Name })
 	switch {
 	case u.Name == "":
 		return "a user needs a name", nil
 	case !u.Admin && !slices.ContainsFunc(others, func(other wire.User) bool { return other.Admin }):
 		return "there would be no administrator left", nil
-	case len(others) >= wire.UsersMax-1:
+	case !u.None() && len(others) >= wire.UsersMax-1:
 		return "there are too many users", nil
 	case !u.None() && len(wire.AppendUsersResult(nil, &wire.UsersResult{Users: append(others, *u)})) > usersBytesMax:
 		return "all users together have too many prefixes", nil // nobody could list them
-	case u.None() && u.Name != wire.FirstUser:
-		s.Delete(epaxos.SpaceControl, wire.UserPrefix+u.Name)
-	default:
-		s.Put(epaxos.SpaceControl, wire.UserPrefix+u.Name, wire.AppendUser(nil, u))
 	}
+	s.Put(epaxos.SpaceControl, wire.UserPrefix+u.Name, wire.AppendUser(nil, u))
 	clear(s.users)
 	return "", nil
+}
+
+// changedUser returns the record that replaces old if the user gets the rights of u (rules U11 and U13).
+func changedUser(old *wire.User, u wire.User) *wire.User {
+	switch {
+	case !u.None():
+		u.NotBefore = old.NotBefore
+	case old.None():
+		u.NotBefore = max(u.NotBefore, old.NotBefore)
+	default: // even if the clock has not advanced since the last removal
+		u.NotBefore = max(u.NotBefore, old.NotBefore+1)
+	}
+	u.Generation = old.Generation
+	if !u.Admin && (old.Admin || !permitsAll(&u, epaxos.Read, old.Read) || !permitsAll(&u, epaxos.Write, old.Write)) {
+		u.Generation++
+	}
+	return &u
+}
+
+// permitsAll reports whether a user may access all keys with any of the prefixes.
+func permitsAll(u *wire.User, mode epaxos.Mode, prefixes []string) bool {
+	return !slices.ContainsFunc(prefixes, func(prefix string) bool {
+		return !permits(u, epaxos.Footprint{{Mode: mode, Range: true, Key: prefix, End: wire.PrefixEnd(prefix)}})
+	})
+}
+
+// Sender returns the rights with which a request executes: those of its user, or none if its certificate is revoked
+// (rule U11). They must not be modified.
+func (s *State) Sender(request *epaxos.Request) (*wire.User, error) {
+	u, err := s.User(request.User)
+	if err == nil && u.Revoked(request.Issued) {
+		u = &wire.User{Name: u.Name}
+	}
+	return u, err
+}
+
+// Usable reports whether an existing session can execute requests, take keys and be kept alive. It cannot if it belongs
+// to an earlier history (rule O8), or if its user has lost a right since it was opened (rule U13).
+func (s *State) Usable(id epaxos.SessionID, session *wire.Session) (bool, error) {
+	u, err := s.User(session.User)
+	return err == nil && id.Of(s.history) && session.Generation == u.Generation && !u.None(), err
+}
+
+// usableSession is like Session, but only finds a session that is usable.
+func (s *State) usableSession(id epaxos.SessionID) (session wire.Session, found bool, err error) {
+	if session, found, err = s.Session(id); found {
+		found, err = s.Usable(id, &session)
+	}
+	return session, found, err
 }
 
 // Denies reports whether a user is not allowed to execute a request of the state machine.

@@ -176,7 +176,7 @@ func (n *Node) Members() (members wire.Members, role Role) { return n.members, n
 // control executes a control request. All replicas reject an invalid request.
 func (n *Node) control(v *execution.Vertex, request *epaxos.Request) execution.Result {
 	result := wire.ControlResult{Members: n.members}
-	user, fault := n.state.User(request.User)
+	user, fault := n.state.Sender(request)
 	if fault != nil {
 		n.fault = fault
 		return execution.Result{}

@@ -47,6 +47,7 @@ type Node struct {
 	watches    *watch.Watches
 	watched    execution.Watched // the state machine, or nil if it does not report changes
 	endWatches bool              // the rights of a user have changed
+	newUsers   bool              // see TakeUsers
 	fault      error             // why this replica must stop
 	noRoom     error             // why it accepts no work at the moment
 

@@ -36,6 +36,9 @@ const (
 	// strandedTTL is how long a session of an earlier history will exist after a start. It cannot be kept alive by a
 	// client (rule O8).
 	strandedTTL = time.Second
+	// revokedTTL limits the TTL of a session whose user has lost a right (rule U13). It is the default TTL of locks, so
+	// their holders stop before anybody else can take them (rule T6).
+	revokedTTL = 10 * time.Second
 	// againAfter is the time after which the end of a session should be proposed again, because the first proposal might
 	// have been lost.
 	againAfter = 5 * time.Second
@@ -132,12 +135,9 @@ func (s *sessions) executed(now time.Duration, command *epaxos.Command, results 
 	}
 	for i := range command.Requests {
 		request, verdict := &command.Requests[i], results[i].Verdict
-		user, err := s.state.User(request.User)
 		switch {
-		case err != nil:
-			return err
 		case request.Session.IsZero() || verdict == execution.Deferred:
-		case user.None() || verdict == execution.Forbidden || verdict == execution.SessionGone: // see rule U6
+		case verdict == execution.Forbidden || verdict == execution.SessionGone: // see rule U6
 		case request.Number == 0:
 			op, _ := wire.DecodeSessionOp(request.Payload)
 			if err := s.update(now, request.Session, op.Kind); err != nil {
@@ -178,15 +178,33 @@ func (s *sessions) update(now time.Duration, id epaxos.SessionID, kind wire.Sess
 	if !id.Of(s.history) {
 		p.ttl = min(p.ttl, strandedTTL)
 	}
+	usable, err := s.state.Usable(id, &session)
+	if err != nil {
+		return err
+	}
+	if !usable {
+		p.ttl = min(p.ttl, revokedTTL)
+	}
 	p.version = session.Version
 	switch {
 	case kind == wire.SessionExpire && known:
 		p.next = min(p.next, now) // we proposed to end it too early, or without one of its keys
 	case kind == wire.SessionInspect && known: // anyone can inspect a session, so this is not a sign of life
+	case !usable && known:
 	default:
 		s.renew(now, p)
 	}
 	return nil
+}
+
+// revoke lets all sessions of a user expire soon (rule U13).
+func (s *sessions) revoke(user string) {
+	//lint:ordered each for itself
+	for _, p := range s.open {
+		if p.user == user {
+			p.ttl = min(p.ttl, revokedTTL)
+		}
+	}
 }
 
 func (s *sessions) count(p *patience, more int) {

@@ -53,6 +53,7 @@ var (
 	errSnapshotUnknown  = fmt.Errorf("%w: it does not exist, or the replica has restarted since", ErrSnapshotGone)
 	errSnapshotOver     = fmt.Errorf("%w: it has expired", ErrSnapshotGone)
 	errSnapshotReleased = fmt.Errorf("%w: it was released", ErrSnapshotGone)
+	errSnapshotRevoked  = fmt.Errorf("%w: the user who created it has lost a right", ErrSnapshotGone)
 	errSnapshotNoRoom   = fmt.Errorf("%w: the disk is too full to keep it", ErrSnapshotGone)
 	errSnapshotWritten  = fmt.Errorf("%w: too much has been written since", ErrSnapshotGone)
 	errSnapshotAdopted  = fmt.Errorf("%w: the replica has received a new state since", ErrSnapshotGone)
@@ -159,6 +160,12 @@ func (c *snapshots) drop(why error, meets func(*snapshot) bool) {
 func (c *snapshots) dropAll(why error) {
 	c.refuseOwed(why)
 	c.drop(why, func(*snapshot) bool { return true })
+}
+
+// revoke drops the snapshots of a user (rule U13).
+func (c *snapshots) revoke(user string) {
+	c.owed = slices.DeleteFunc(c.owed, func(one snapshot) bool { return one.user == user })
+	c.drop(errSnapshotRevoked, func(one *snapshot) bool { return one.user == user })
 }
 
 // expire drops the snapshots whose time or space is used up.

@@ -66,12 +66,39 @@ func (n *Node) changeUser(u *wire.User) []byte {
 	var result wire.UsersResult
 	var err error
 	if u != nil {
-		n.endWatches = true
-		result.Refused, err = n.state.SetUser(u)
+		n.endWatches, n.newUsers = true, true
+		result.Refused, err = n.setUser(u)
 	}
 	if err == nil {
 		result.Users, err = n.state.Users()
 	}
 	n.fault = cmp.Or(n.fault, err)
 	return wire.AppendUsersResult(nil, &result)
+}
+
+// setUser changes the rights of a user. If the user loses one, it ends what the user holds (rule U13).
+func (n *Node) setUser(u *wire.User) (refused string, err error) {
+	before, err := n.state.User(u.Name)
+	if err != nil {
+		return "", err
+	}
+	if refused, err = n.state.SetUser(u); err != nil {
+		return "", err
+	}
+	after, err := n.state.User(u.Name)
+	if err == nil && after.Generation != before.Generation {
+		n.sessions.revoke(u.Name)
+		n.snapshots.revoke(u.Name)
+	}
+	return refused, err
+}
+
+// TakeUsers returns all users, sorted by name, as far as this replica has executed. It returns nil if they cannot have
+// changed since the last call. An error is final.
+func (n *Node) TakeUsers() ([]wire.User, error) {
+	if !n.newUsers {
+		return nil, nil
+	}
+	n.newUsers = false
+	return n.state.Users()
 }

@@ -114,3 +114,71 @@ func TestSnapshotsOfUsers(t *testing.T) {
 		t.Errorf("the snapshot of an administrator: %v", err)
 	}
 }
+
+// TestLostRight checks rule U13. Giving the right back must not revive anything.
+func TestLostRight(t *testing.T) {
+	full := wire.User{Name: "shop", Read: []string{"config/"}, Write: []string{"locks/"}}
+	for name, tc := range map[string]struct {
+		user wire.User
+		lost bool
+	}{
+		"removed":   {wire.User{}, true},
+		"narrower":  {wire.User{Read: []string{"config/a"}, Write: full.Write}, true},
+		"read only": {wire.User{Read: []string{""}}, true},
+		"wider":     {wire.User{Write: []string{"c", "l"}}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newTestCluster(t, 3)
+			c.setUser(full)
+			lease := sessionOf(1)
+			grant := wire.SessionOp{Kind: wire.SessionGrant, TTL: wire.LeaseTTLMax}
+			c.propose(1, epaxos.Request{Session: lease, Payload: wire.AppendSessionOp(nil, &grant), User: "shop"}, nil)
+			snapshot := wire.Control{Kind: wire.ControlSnapshot, TTL: 60_000}
+			c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &snapshot), User: "shop"}, snapshot.Footprint())
+			c.settle(0)
+			c.putAs("shop", "locks/a", lease, lease)
+
+			tc.user.Name = "shop"
+			c.setUser(tc.user)
+			c.setUser(wire.User{Name: "shop", Write: []string{""}})
+			if kept := len(c.nodes[0].Status().Snapshots); (kept == 0) != tc.lost {
+				t.Errorf("%d snapshots are kept", kept)
+			}
+			if v := c.putAs("shop", "locks/a", lease, lease); (v == execution.SessionGone) != tc.lost {
+				t.Errorf("a copy of a recorded request has verdict %d", v)
+			}
+			if c.putAs("shop", "locks/b", epaxos.SessionID{}, lease); c.find(0, "locks/b") == tc.lost {
+				t.Errorf("the lease takes another key: %v", tc.lost)
+			}
+			for range 5 {
+				if name != "removed" { // a silent lease must end, too
+					c.operateAs("shop", lease, wire.SessionKeep)
+				}
+				c.settle(3 * time.Second)
+			}
+			if c.find(0, "locks/a") == tc.lost {
+				t.Errorf("the lock is held: %v", tc.lost)
+			}
+		})
+	}
+}
+
+// TestRevokedCertificate checks rule U11 for requests that a replica has accepted because it was behind.
+func TestRevokedCertificate(t *testing.T) {
+	c := newTestCluster(t, 1)
+	for range 2 { // within one second
+		c.setUser(wire.User{Name: "shop", NotBefore: 100})
+		c.setUser(wire.User{Name: "shop", Admin: true})
+	}
+	list, put := wire.Control{Kind: wire.ControlUser}, wire.Op{Kind: wire.OpPut, Key: []byte("k")}
+	for issued, want := range map[uint64]execution.Verdict{100: execution.Forbidden, 101: execution.Executed} {
+		control := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &list), User: "shop", Issued: issued},
+			list.Footprint())
+		write := c.propose(0, epaxos.Request{Payload: wire.AppendOp(nil, &put), User: "shop", Issued: issued},
+			epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}})
+		c.settle(0)
+		if a, b := c.want(control).Verdict, c.want(write).Verdict; a != want || b != want {
+			t.Errorf("certificate of second %d: verdicts %d and %d, want %d", issued, a, b, want)
+		}
+	}
+}

@@ -52,7 +52,7 @@ func (n *Node) openState() {
 	n.state = execution.NewState(n.config.Store)
 	n.state.LimitCache(cmp.Or(n.config.CacheBytes, execution.CacheBytesDefault))
 	n.state.Continue(n.members.History)
-	n.sessions.state = n.state
+	n.sessions.state, n.newUsers = n.state, true
 	n.timers = timers{Expiry: n.config.Expiry}
 	n.state.OnTimer(func(t wire.Timer) { n.timers.update(n.now, t) })
 	n.fault = cmp.Or(n.fault, n.state.SeekRemains())

@@ -20,11 +20,13 @@ func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	answered := func(reply Reply, err error) { done(answerOf(reply, err)) }
 	r := epaxos.Request{
 		Session: request.Session, Number: request.Number, Payload: request.Payload, User: request.User,
+		Issued: request.Issued,
 	}
 	switch request.Kind {
 	case wire.RequestControl:
 		p.s.submitControl(&call{
-			request: epaxos.Request{Payload: r.Payload, User: r.User}, deadline: request.Deadline, done: answered,
+			request:  epaxos.Request{Payload: r.Payload, User: r.User, Issued: r.Issued},
+			deadline: request.Deadline, done: answered,
 		})
 	case wire.RequestCopy:
 		p.s.submitPart(&request, answered)

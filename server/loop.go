@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -99,6 +100,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	s.out.send(messages)
 	s.begun(now, saved)
 	answers, err := s.node.Execute(saved)
+	err = cmp.Or(err, s.publishUsers())
 	s.congested.Store(s.node.Queued() > 0 || s.now()-now > longTurn)
 	s.answer(answers)
 	if err != nil {

@@ -132,6 +132,8 @@ func (s *Server) submitControl(c *call) {
 	case err != nil:
 	case control.Kind == wire.ControlRaise || control.Kind == wire.ControlCollect || control.Kind == wire.ControlExpire:
 		err = errors.New("only replicas may clean up deleted or expired keys")
+	case control.User != nil && control.User.None():
+		c.request.Payload = stampRemoval(&control, time.Now())
 	case control.Members != nil:
 		err = s.checkMembers(control.Members)
 	}

@@ -54,6 +54,7 @@ type Server struct {
 	unreadable atomic.Uint64 // malformed frames from peers
 
 	status   atomic.Pointer[Status]
+	users    atomic.Pointer[userTable]
 	latency  latency
 	phases   phases
 	slowest  slowest       // owned by the event loop
@@ -132,6 +133,9 @@ func (s *Server) openNode() error {
 	if role == replica.Removed && store.Held() == 0 { // otherwise a member may still need its state to enter the epoch
 		return errors.Join(fmt.Errorf("%w: it is not a member in epoch %d", ErrRemoved, members.Epoch), store.Close())
 	}
+	if err := s.publishUsers(); err != nil {
+		return s.condemn(errors.Join(err, store.Close()))
+	}
 	s.adopt(0, members, role)
 	return nil
 }
@@ -190,7 +194,7 @@ func (s *Server) openNetwork() error {
 		return err
 	}
 	s.gateway = gateway.New(gateway.Config{
-		Proposer: proposer{s}, Cluster: s.config.Cluster, Replica: s.config.Replica,
+		Proposer: proposer{s}, Authorize: s.authorize, Cluster: s.config.Cluster, Replica: s.config.Replica,
 		History: s.status.Load().Members.History,
 		Status:  s.statusJSON, Log: s.log, OpenPerConnMax: s.config.ClientRequests,
 		OpenPerUserMax: s.config.Limits.Queue * 3 / 4, WatchesMax: s.config.Watches,

@@ -24,6 +24,12 @@ func TestUsers(t *testing.T) {
 	if err != nil || !made {
 		t.Fatal(made, err)
 	}
+	if _, err := profile.Dial(ctx, file); !errors.Is(err, clients.ErrForbidden) {
+		t.Fatalf("an unknown user connects: %v", err)
+	}
+	if err := admin.SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Read: []string{"config/"}}); err != nil {
+		t.Fatal(err)
+	}
 	shop, err := profile.Dial(ctx, file)
 	if err != nil {
 		t.Fatal(err)
@@ -113,10 +119,6 @@ func TestUsers(t *testing.T) {
 			}
 		}
 	}
-	check("unknown user", shop, func(int) bool { return false })
-	if err := admin.SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Read: []string{"config/"}}); err != nil {
-		t.Fatal(err)
-	}
 	check("user", shop, func(i int) bool { return requests[i].allowed })
 	before := c.executed(ctx)
 	for range 50 {
@@ -131,7 +133,23 @@ func TestUsers(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("administrator", shop, func(int) bool { return true })
-	c.settle(ctx)
+
+	if err := admin.SetUser(ctx, clients.User{Name: "shop"}); err != nil {
+		t.Fatal(err)
+	}
+	for len(shop.Replicas()) > 0 {
+		if ctx.Err() != nil {
+			t.Fatal("a removed user stays connected")
+		}
+		time.Sleep(time.Millisecond)
+	}
+	check("removed user", shop, func(int) bool { return false })
+	if err := admin.SetUser(ctx, clients.User{Name: "shop", Admin: true}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := profile.Dial(ctx, file); !errors.Is(err, clients.ErrForbidden) {
+		t.Errorf("a revoked certificate connects: %v", err)
+	}
 }
 
 // executed returns the number of commands that the cluster has executed.
@@ -156,4 +174,26 @@ func each[T any](all iter.Seq2[T, error]) error {
 		}
 	}
 	return nil
+}
+
+// TestNewUserAtReplicaThatIsBehind checks that a replica does not turn away a user whose addition it has missed.
+func TestNewUserAtReplicaThatIsBehind(t *testing.T) {
+	ctx := testContext(t)
+	c := startCluster(t, 3)
+	c.startAll()
+	c.servers[2].Abort()
+	file, _, err := bootstrap.NewUser(filepath.Dir(c.layout.Profile), "shop")
+	if err = errors.Join(err, c.dial(ctx).SetUser(ctx, clients.User{Name: "shop", Read: []string{""}})); err != nil {
+		t.Fatal(err)
+	}
+	access, err := profile.Load(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.start(2)
+	shop, err := clients.Dial(ctx, access.Endpoints[2:], clients.WithTLS(access.TLS))
+	if err != nil {
+		t.Fatal(err)
+	}
+	shop.Close() //nolint:errcheck // nothing is in flight
 }

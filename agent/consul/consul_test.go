@@ -283,18 +283,18 @@ func TestFullSession(t *testing.T) {
 	a.want(guarded, "200 ")
 }
 
-// The main client is unusable, and the user is no longer allowed to shorten the lock delay.
+// The main client is unusable.
 func TestSessionsNeedLittle(t *testing.T) {
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
 	if err != nil {
 		t.Fatal(err)
 	}
-	admin, a := startAgent(t, profile), startAgent(t, shop)
+	admin := startAgent(t, profile)
 	admin.allow("shop", ".consul/shop/", "k")
+	a := startAgent(t, shop)
 	session := a.session(`{"TTL": "1h"}`)
 	a.want("PUT kv/k?acquire="+session, "200 true")
-	admin.allow("shop", ".consul/shop/")
 	a.client.Close()
 	a.want("PUT session/renew/"+session, "200 ")
 	a.want("PUT session/destroy/"+session, "200 true")

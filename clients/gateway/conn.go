@@ -43,6 +43,7 @@ type conn struct {
 	name    string // of the client
 	caller  string // name and host of the client
 	user    *user
+	issued  uint64 // see Request.Issued
 	format  uint32 // the highest that both sides support
 	wake    chan struct{}
 
@@ -136,6 +137,9 @@ func (c *conn) serve() error {
 // greet waits for the client's stream and hello, checks the hello and responds with ours.
 func (c *conn) greet() (*requestReader, error) {
 	deadline := time.Now().Add(c.gateway.config.HelloTimeout)
+	if err := c.authorize(deadline); err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithDeadline(c.quic.Context(), deadline)
 	defer cancel()
 	stream, err := c.quic.AcceptStream(ctx)
@@ -294,7 +298,7 @@ func (c *conn) command(r *wire.ClientRequest) error {
 	g.config.Proposer.Propose(Request{
 		Kind: r.Kind, Session: r.Session, Number: r.Number, Payload: r.Payload,
 		Consistency: r.Consistency, Token: r.Token, Client: c.caller, User: c.user.name, Deadline: opened.deadline,
-		Unread: c.unread,
+		Unread: c.unread, Issued: c.issued,
 	}, opened.done)
 	return nil
 }

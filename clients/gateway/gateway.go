@@ -27,6 +27,7 @@ type Request struct {
 	Token       []byte           // for RequestRead and RequestWatch; not validated
 	Client      string           // name and address of the client, for logs
 	User        string           // in the certificate of the client
+	Issued      uint64           // when this certificate became valid, in seconds since 1970
 	// Deadline is the time when the client stops waiting. If the request has not been proposed by then, the proposer
 	// should drop it and return CodeTimeout with OutcomeNotApplied, because only the proposer knows that the request had
 	// no effect.
@@ -65,6 +66,9 @@ type Config struct {
 	Replica  epaxos.ReplicaID
 	Members  []wire.MemberInfo
 	Epoch    epaxos.Epoch // of Members; if 0, clients never forget a replica
+	// Authorize decides whether a client may connect, before anything is read from it. See Request for user and issued.
+	// It may block until the deadline. The client tries again soon, unless the error wraps ErrForbidden. Nil admits all.
+	Authorize func(user string, issued uint64, deadline time.Time) error
 	// Status returns the status of the replica as JSON. It must be fast, because the goroutine that reads a client's
 	// requests calls it. If it is nil, status requests are rejected.
 	Status func() []byte
@@ -162,6 +166,7 @@ func New(config Config) *Gateway {
 // connection was closed normally by the client. The connection must be authenticated.
 func (g *Gateway) Serve(qc *quic.Conn) error {
 	c := newConn(g, qc)
+	c.issued = issuedAt(qc)
 	if code, err := g.admit(c); err != nil {
 		protocol.Close(qc, code, err.Error())
 		return err

@@ -2,9 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -32,7 +35,8 @@ func accessAddCommand(sh *shell) *cobra.Command {
 		Use:   "add NAME",
 		Short: "Add a user, or change the permissions of a user",
 		Long: `Adds a user, and creates a certificate and a profile. If the user exists, this replaces
-the rights and keeps the certificate.
+the rights and keeps the certificate. If the user loses a right, its sessions, leases and
+snapshots end. A user who was removed before gets a new key and certificate.
 
 Users may read the keys with a prefix of --read or --write, and write those with one of
 --write. An empty prefix means all keys. A range must be within a single prefix.
@@ -64,13 +68,34 @@ The authority signs the certificate, so run this where "epaxos init" created the
 			if err := client.SetUser(ctx, user); err != nil {
 				return err
 			}
+			replaced, err := replaceRevoked(ctx, client, clusterDir, user.Name)
+			if err != nil {
+				return fmt.Errorf("user %q has the rights, but may need a new certificate: %w", user.Name, err)
+			}
 			if made {
 				fmt.Fprintf(sh.out, "created %s and %s\n", file, filepath.Join(clusterDir, user.Name))
+			} else if replaced {
+				fmt.Fprintf(sh.out, "replaced the revoked key and certificate in %s\n", filepath.Join(clusterDir, user.Name))
 			}
 			return nil
 		})
 	})
 	return cmd
+}
+
+// replaceRevoked gives a user a new key and certificate if a removal has revoked those in clusterDir.
+func replaceRevoked(ctx context.Context, client *clients.Client, clusterDir, name string) (replaced bool, err error) {
+	users, err := client.Users(ctx)
+	if errors.Is(err, clients.ErrForbidden) { // the caller has changed its own rights, so its certificate is valid
+		return false, nil
+	}
+	at := slices.IndexFunc(users, func(u clients.User) bool { return u.Name == name })
+	if at < 0 || users[at].NotBefore.IsZero() {
+		return false, err
+	}
+	// Certificates count in seconds, so the new one is not valid in the second of the removal.
+	time.Sleep(min(time.Until(users[at].NotBefore), time.Second))
+	return bootstrap.ReplaceRevoked(clusterDir, name, users[at].NotBefore)
 }
 
 func accessListCommand(sh *shell) *cobra.Command {
@@ -124,9 +149,10 @@ func accessRemoveCommand(sh *shell) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "remove NAME",
 		Short: "Remove a user",
-		Long: `Removes a user. From then on, the cluster rejects all requests with the certificate of
-this user. Stale reads, session reads and watches end as soon as their replica has
-executed the change.` + clientHelp,
+		Long: `Removes a user, and revokes all certificates that were issued for it so far. They stay
+revoked if the name is added again. Each replica disconnects the user as soon as it has
+executed the change. The user's sessions, leases and snapshots end, and its locks are
+free after about ten seconds.` + clientHelp,
 		Args: cobra.ExactArgs(1),
 	}
 	c.addFlags(cmd, timeoutDefault)

@@ -270,6 +270,30 @@ func NewUser(dir, user string) (file string, made bool, err error) {
 	return file, err == nil, err
 }
 
+// ReplaceRevoked replaces the key and the certificate that NewUser has created, if the certificate became valid before
+// notBefore. The new one becomes valid at notBefore.
+func ReplaceRevoked(dir, user string, notBefore time.Time) (replaced bool, err error) {
+	home := filepath.Join(dir, user)
+	old, err := identity.LoadCredential(home)
+	if err != nil || !old.Certificate.NotBefore.Before(notBefore) {
+		return false, err
+	}
+	authority, err := identity.LoadAuthority(filepath.Join(dir, authorityDir))
+	if err != nil {
+		return false, err
+	}
+	credential, err := authority.IssueClientFrom(user, notBefore)
+	if err != nil {
+		return false, err
+	}
+	for _, name := range []string{identity.KeyFile, identity.CertificateFile, identity.AuthorityCertificateFile} {
+		if err := os.Remove(filepath.Join(home, name)); err != nil {
+			return false, err
+		}
+	}
+	return true, credential.WriteFiles(home)
+}
+
 func layout(dir string, cluster *identity.Cluster) Layout {
 	l := Layout{
 		Dir: dir, Cluster: cluster.ID,

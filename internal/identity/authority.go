@@ -94,6 +94,12 @@ func (a *Authority) IssueClient(client string, now time.Time) (*Credential, erro
 	return a.issue(name, template, now)
 }
 
+// IssueClientFrom is like IssueClient, but the certificate becomes valid exactly at notBefore, without an allowance for
+// clocks that are behind.
+func (a *Authority) IssueClientFrom(client string, notBefore time.Time) (*Credential, error) {
+	return a.IssueClient(client, notBefore.Add(clockSkew))
+}
+
 func (a *Authority) issue(name Name, template *x509.Certificate, now time.Time) (*Credential, error) {
 	if err := name.validate(); err != nil {
 		return nil, fmt.Errorf("issue a certificate: %w", err)
@@ -106,6 +112,7 @@ func (a *Authority) issue(name Name, template *x509.Certificate, now time.Time) 
 	if err != nil {
 		return nil, fmt.Errorf("generate the key of %s: %w", name, err)
 	}
+	template.NotBefore = now.Add(-clockSkew)
 	template.URIs = []*url.URL{uri}
 	cert, err := a.signLeaf(template, &key.PublicKey, now)
 	if err != nil {
@@ -114,9 +121,8 @@ func (a *Authority) issue(name Name, template *x509.Certificate, now time.Time) 
 	return &Credential{Name: name, Certificate: cert, authority: a.Certificate, key: key}, nil
 }
 
-// signLeaf creates the certificate of a replica or client, based on a template with its name.
+// signLeaf creates the certificate of a replica or client, based on a template with its name and NotBefore.
 func (a *Authority) signLeaf(template *x509.Certificate, key any, now time.Time) (*x509.Certificate, error) {
-	template.NotBefore = now.Add(-clockSkew)
 	template.NotAfter = now.Add(leafValidity)
 	template.KeyUsage = x509.KeyUsageDigitalSignature
 	template.BasicConstraintsValid = true

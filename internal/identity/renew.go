@@ -23,6 +23,7 @@ func (a *Authority) Renew(file string, now time.Time) (*x509.Certificate, error)
 	}
 	renewed, err := a.signLeaf(&x509.Certificate{
 		Subject: old.Subject, DNSNames: old.DNSNames, URIs: old.URIs, ExtKeyUsage: old.ExtKeyUsage,
+		NotBefore: old.NotBefore, // a revoked certificate stays revoked (rule U11)
 	}, old.PublicKey, now)
 	if err != nil {
 		return nil, fmt.Errorf("renew %s: %w", file, err)

@@ -65,13 +65,14 @@ func (d *decoder) commandOrNone(field string) *epaxos.Command {
 	return d.command(field)
 }
 
-// request encodes [session, number, payload, user].
+// request encodes [session, number, payload, user]. Issued follows unless it is 0.
 func (e *encoder) request(r *epaxos.Request) {
-	e.array(4)
+	e.array(4 + present(r.Issued))
 	e.sessionID(&r.Session)
 	e.uint(r.Number)
 	e.bytes(r.Payload)
 	e.text(r.User)
+	e.trailing(r.Issued)
 }
 
 // requests decodes the requests of a command. Their payloads can share one allocation, because they have the same
@@ -79,13 +80,14 @@ func (e *encoder) request(r *epaxos.Request) {
 func (d *decoder) requests(field string, requests []epaxos.Request) {
 	size := 0
 	for i := 0; i < len(requests) && d.ok(); i++ {
-		d.exactly(field, 4)
+		extra := d.fields(field, 4)
 		requests[i] = epaxos.Request{
 			Session: d.sessionIDOrNone(field),
 			Number:  d.uint64(field),
 			Payload: d.view(field, PeerFrameMax),
 			User:    d.userName(field),
 		}
+		d.trailing(field, extra, &requests[i].Issued)
 		size += len(requests[i].Payload)
 	}
 	if !d.ok() {

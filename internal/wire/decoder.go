@@ -156,6 +156,17 @@ func (d *decoder) fields(field string, n int) (extra int) {
 	return got - n
 }
 
+// trailing reads the last n fields of an array, which encoder.trailing has written.
+func (d *decoder) trailing(field string, n int, values ...*uint64) {
+	if n > len(values) {
+		d.fail(field, "%d unknown fields", n-len(values))
+		return
+	}
+	for _, v := range values[:n] {
+		*v = d.uint64(field)
+	}
+}
+
 // exactly reads the header of an array with exactly n fields.
 func (d *decoder) exactly(field string, n int) {
 	if got := d.array(field, 1, math.MaxInt); got != n {

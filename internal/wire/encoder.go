@@ -69,3 +69,19 @@ func (e *encoder) message(t MessageType, n int) {
 	e.array(1 + n)
 	e.uint(uint64(t))
 }
+
+// trailing encodes the numbers at the end of an array, without trailing zeros.
+func (e *encoder) trailing(values ...uint64) {
+	for _, v := range values[:present(values...)] {
+		e.uint(v)
+	}
+}
+
+// present returns how many of the numbers trailing encodes.
+func present(values ...uint64) int {
+	n := len(values)
+	for n > 0 && values[n-1] == 0 {
+		n--
+	}
+	return n
+}

@@ -92,7 +92,8 @@ func drawCommand(t *rapid.T) *epaxos.Command {
 		Requests: drawList(t, 4, func(t *rapid.T) epaxos.Request {
 			return epaxos.Request{
 				Session: drawSession(t), Number: drawNumber(t, 0, math.MaxUint64), Payload: drawBytes(t),
-				User: rapid.SampledFrom([]string{"", FirstUser, "shop"}).Draw(t, "user"),
+				User:   rapid.SampledFrom([]string{"", FirstUser, "shop"}).Draw(t, "user"),
+				Issued: drawNumber(t, 0, math.MaxUint64),
 			}
 		}),
 		Footprint: drawList(t, 4, func(t *rapid.T) epaxos.Access {

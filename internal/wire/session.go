@@ -54,6 +54,8 @@ type Session struct {
 	// For a lease: the number of attached keys, and the total length of their names.
 	Keys     uint64
 	KeyBytes uint64
+
+	Generation uint64 // of the user when the session was opened
 }
 
 // SessionResult is the result of an operation on a session.
@@ -91,10 +93,11 @@ func DecodeSessionOp(body []byte) (SessionOp, error) {
 	})
 }
 
-// AppendSession appends [floor, version, ttl, holder, lease, keys, key bytes].
+// AppendSession appends [floor, version, ttl, holder, lease, keys, key bytes, user]. The generation follows unless it
+// is 0.
 func AppendSession(dst []byte, s *Session) []byte {
 	e := appendTo(dst)
-	e.array(8)
+	e.array(8 + present(s.Generation))
 	e.uint(s.Floor)
 	e.uint(s.Version)
 	e.uint(s.TTL)
@@ -103,6 +106,7 @@ func AppendSession(dst []byte, s *Session) []byte {
 	e.uint(s.Keys)
 	e.uint(s.KeyBytes)
 	e.text(s.User)
+	e.trailing(s.Generation)
 	return e.done()
 }
 
@@ -114,13 +118,15 @@ const (
 // DecodeSession decodes the output of AppendSession.
 func DecodeSession(body []byte) (Session, error) {
 	return decode("Session", body, func(d *decoder) Session {
-		d.exactly("session", 8)
-		return Session{
+		extra := d.fields("session", 8)
+		s := Session{
 			Floor: d.uint64("floor"), Version: d.uint64("version"), TTL: d.uint64("ttl"),
 			Holder: d.text("holder", HolderMax), Lease: d.bool("lease"),
 			Keys: d.uint("keys", 0, LeaseKeysMax), KeyBytes: d.uint("key bytes", 0, LeaseBytesMax),
 			User: d.userName("user"),
 		}
+		d.trailing("session", extra, &s.Generation)
+		return s
 	})
 }
 

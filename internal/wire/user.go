@@ -22,18 +22,27 @@ type User struct {
 	Admin bool     // may do everything, also change members and users
 	Read  []string // prefixes of the keys that the user may read
 	Write []string // prefixes of the keys that the user may read and write
+
+	// The cluster maintains these fields. They never decrease, and outlive the removal of the user.
+	NotBefore  uint64 // certificates that became valid earlier are revoked, in seconds since 1970 (rule U11)
+	Generation uint64 // how often the user has lost a right (rule U13)
 }
 
 // None reports whether the user has no right.
 func (u *User) None() bool { return !u.Admin && len(u.Read) == 0 && len(u.Write) == 0 }
 
-// user encodes [name, admin, [prefix...], [prefix...]].
+// Revoked reports whether a certificate of the user is revoked. See epaxos.Request for issued.
+func (u *User) Revoked(issued uint64) bool { return issued != 0 && issued < u.NotBefore }
+
+// user encodes [name, admin, [prefix...], [prefix...], not before, generation], without trailing zeros.
 func (e *encoder) user(u *User) {
-	e.array(4)
+	numbers := []uint64{u.NotBefore, u.Generation}
+	e.array(4 + present(numbers...))
 	e.text(u.Name)
 	e.bool(u.Admin)
 	e.prefixes(u.Read)
 	e.prefixes(u.Write)
+	e.trailing(numbers...)
 }
 
 func (e *encoder) prefixes(all []string) {
@@ -44,10 +53,12 @@ func (e *encoder) prefixes(all []string) {
 }
 
 func (d *decoder) user() User {
-	d.exactly("user", 4)
-	return User{
+	extra := d.fields("user", 4)
+	u := User{
 		Name: d.text("name", NameMax), Admin: d.bool("admin"), Read: d.prefixes("read"), Write: d.prefixes("write"),
 	}
+	d.trailing("user", extra, &u.NotBefore, &u.Generation)
+	return u
 }
 
 func (d *decoder) prefixes(field string) (all []string) {

@@ -10,6 +10,7 @@ func drawUser(t *rapid.T) User {
 	return User{
 		Name: rapid.SampledFrom([]string{FirstUser, "shop"}).Draw(t, "name"), Admin: rapid.Bool().Draw(t, "admin"),
 		Read: drawList(t, 3, drawString), Write: drawList(t, 3, drawString),
+		NotBefore: rapid.Uint64().Draw(t, "not before"), Generation: rapid.Uint64().Draw(t, "generation"),
 	}
 }
 

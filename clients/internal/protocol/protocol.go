@@ -22,12 +22,14 @@ const (
 	CloseTooSlow      quic.ApplicationErrorCode = 0x104 // the client does not read its responses
 	CloseStopping     quic.ApplicationErrorCode = 0x105 // the replica is stopping
 	CloseCrowded      quic.ApplicationErrorCode = 0x106 // the replica has too many client connections
+	CloseForbidden    quic.ApplicationErrorCode = 0x107 // the user does not exist, or the certificate is revoked
+	CloseUnconfirmed  quic.ApplicationErrorCode = 0x108 // the same, as far as this replica knows; it may be behind
 )
 
 // Permanent reports whether the same hello would be rejected again by the replica, which means that there is no point
 // in redialing soon.
 func Permanent(code quic.ApplicationErrorCode) bool {
-	return code == CloseWrongCluster || code == CloseNoFormat || code == CloseMalformed
+	return code == CloseWrongCluster || code == CloseNoFormat || code == CloseMalformed || code == CloseForbidden
 }
 
 const reasonBytesMax = 512

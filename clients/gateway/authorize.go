@@ -1,0 +1,55 @@
+package gateway
+
+import (
+	"errors"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/epaxos/epaxos/clients/internal/protocol"
+)
+
+// ErrForbidden means that the cluster does not accept the certificate of a client, see Config.Authorize.
+var ErrForbidden = errors.New("the certificate gives no access")
+
+// issuedAt returns the value of Request.Issued for a connection.
+func issuedAt(qc *quic.Conn) uint64 {
+	certificates := qc.ConnectionState().TLS.PeerCertificates
+	if len(certificates) == 0 {
+		return 0
+	}
+	return uint64(max(certificates[0].NotBefore.Unix(), 1))
+}
+
+// authorize returns an error if the client must not be served. The connection must already be in Gateway.conns, so
+// that Disconnect finds it if the rights change after this check.
+func (c *conn) authorize(deadline time.Time) error {
+	if c.gateway.config.Authorize == nil {
+		return nil
+	}
+	switch err := c.gateway.config.Authorize(c.user.name, c.issued, deadline); {
+	case err == nil:
+		return nil
+	case errors.Is(err, ErrForbidden):
+		return closing{protocol.CloseForbidden, err}
+	default:
+		return closing{protocol.CloseUnconfirmed, err}
+	}
+}
+
+// Disconnect ends the connections for whose certificates check returns an error. They receive no response that the
+// proposer gives afterwards. Their clients connect again, and Config.Authorize decides. Disconnect does not block.
+func (g *Gateway) Disconnect(check func(user string, issued uint64) error) {
+	g.mu.Lock()
+	conns := g.snapshot()
+	g.mu.Unlock()
+	for _, c := range conns {
+		if err := check(c.user.name, c.issued); err != nil {
+			c.mu.Lock()
+			c.doomed = closing{protocol.CloseUnconfirmed, err}
+			c.drop()
+			c.mu.Unlock()
+			g.wakeTimer()
+		}
+	}
+}
