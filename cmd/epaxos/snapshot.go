@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/backup"
 	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 func snapshotCommand(sh *shell) *cobra.Command {
@@ -144,7 +145,9 @@ their certificates. If addresses change, update the endpoints in their profiles.
 
 The restored cluster begins a new history. It rejects everything that clients remember of
 the old one: sessions, request IDs, leases, snapshots and tokens. Watches start again with
-"resync". Leases of the old cluster end soon after the start, and their keys are deleted.`,
+"resync". Leases of the old cluster end soon after the start, and their keys are deleted.
+
+Users get the rights that they had at the time of the backup. The command lists them.`,
 		Example: "  epaxos snapshot restore backup.snapshot --cluster-dir cluster --out restored \\\n" +
 			"      --addr a.example:7400 --addr b.example:7400 --addr c.example:7400",
 		Args: cobra.ExactArgs(1),
@@ -187,9 +190,19 @@ the old one: sessions, request IDs, leases, snapshots and tokens. Watches start 
 		}
 		fmt.Fprintf(sh.out, "restored %d keys, %s, of cluster %x\n", info.Keys, amount(info.Bytes), info.Cluster)
 		introduce(sh, o.Dir, layout)
-		return nil
+		return showRestoredUsers(sh, layout.Users)
 	})
 	return cmd
+}
+
+func showRestoredUsers(sh *shell, users []wire.User) error {
+	fmt.Fprint(sh.out, "\nThese users have access. The backup knows nothing of later removals and revoked keys:\n"+
+		"repeat them with \"epaxos access\" before you let clients reach the cluster.\n")
+	t := newTable(sh.out, "USER", "ADMIN", "READ", "WRITE")
+	for _, u := range users {
+		t.row(u.Name, yes(u.Admin), prefixes(u.Read), prefixes(u.Write))
+	}
+	return t.flush()
 }
 
 // shownSnapshot is a snapshot as JSON.

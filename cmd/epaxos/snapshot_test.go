@@ -89,7 +89,7 @@ func TestSnapshot(t *testing.T) {
 	}
 
 	restored := filepath.Join(dir, "restored")
-	do(0, "restored", "snapshot", "restore", file, "--out", restored, "--addr", freeAddr(t)+","+freeAddr(t)+","+freeAddr(t))
+	do(0, `client yes - - shop - - "shop/"`, "snapshot", "restore", file, "--out", restored, "--addr", freeAddr(t)+","+freeAddr(t)+","+freeAddr(t))
 	for id := 1; id <= 3; id++ {
 		config, err := server.Load(filepath.Join(restored, fmt.Sprintf("n%d", id), "config.yaml"))
 		if err != nil {

@@ -63,8 +63,9 @@ type Layout struct {
 	Cluster   identity.ClusterID
 	Authority string // directory of the authority
 	Addrs     []string
-	Configs   []string // configuration files
-	Profile   string   // client profile
+	Configs   []string    // configuration files
+	Profile   string      // client profile
+	Users     []wire.User // who has access after Restore, sorted by name
 }
 
 // Init creates a cluster in Options.Dir. When it returns, all files have been synced to disk. If an error is

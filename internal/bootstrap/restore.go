@@ -3,8 +3,12 @@ package bootstrap
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/backup"
@@ -24,7 +28,7 @@ var ErrAuthority = errors.New("restore needs the authority of the cluster")
 // verified first. Users are restored, but members are not. Sessions and leases will expire soon after the start (rule
 // O8 in docs/protocol.md). If an error is returned, nothing has been created.
 func Restore(o Options, snapshot string) (Layout, backup.Info, error) {
-	info, err := backup.Read(snapshot, nil)
+	info, users, err := o.readUsers(snapshot)
 	if err != nil {
 		return Layout{}, info, err
 	}
@@ -45,7 +49,38 @@ func Restore(o Options, snapshot string) (Layout, backup.Info, error) {
 		o.Overrides = func(c *config.Config) { c.Format = max(c.Format, int(info.Members.Format)) }
 	}
 	layout, err := Init(o)
-	return layout, info, err
+	if err != nil {
+		return Layout{}, info, err
+	}
+	notBefore := time.Unix(int64(users[wire.FirstUser].NotBefore), 0)
+	if _, err := ReplaceRevoked(layout.Dir, wire.FirstUser, notBefore); err != nil {
+		return Layout{}, info, errors.Join(err, os.RemoveAll(layout.Dir))
+	}
+	for _, name := range slices.Sorted(maps.Keys(users)) {
+		if u := users[name]; !u.None() {
+			layout.Users = append(layout.Users, u)
+		}
+	}
+	return layout, info, nil
+}
+
+// readUsers verifies a snapshot, and returns the records of users that the restored cluster has, by name.
+func (o *Options) readUsers(snapshot string) (backup.Info, map[string]wire.User, error) {
+	users := map[string]wire.User{wire.FirstUser: {Name: wire.FirstUser, Admin: true}}
+	info, err := backup.Read(snapshot, func(p *wire.SnapshotPart) error {
+		for _, e := range p.Entries {
+			if epaxos.Space(e.Key[0]) != epaxos.SpaceControl || !o.restores(string(e.Key[1:])) {
+				continue
+			}
+			u, err := wire.DecodeUser(e.Value)
+			if err != nil {
+				return fmt.Errorf("key %q of the snapshot: %w", e.Key[1:], err)
+			}
+			users[u.Name] = u
+		}
+		return nil
+	})
+	return info, users, err
 }
 
 // restores reports whether an entry of epaxos.SpaceControl should be restored. This is only true for the rights of
