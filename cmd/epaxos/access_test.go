@@ -9,7 +9,6 @@ import (
 
 // TestNameIsUsedAgain checks that a stolen key stays useless when its user is added again, even after a renewal.
 func TestNameIsUsedAgain(t *testing.T) {
-	t.Parallel()
 	env := map[string]string{profileEnv: startReplicas(t, 1)}
 	cluster, thief := filepath.Dir(env[profileEnv]), t.TempDir()
 	do := func(succeeds bool, says string, args ...string) {

@@ -46,8 +46,10 @@ var sessionCodec = codec[Session]{
 	samples: []sample[Session]{
 		{"some", Session{Floor: 70, Version: 3, TTL: 30000}},
 		{"lease", Session{Floor: 1, Version: 3, TTL: 30000, Holder: "workers 10.0.0.7", User: "shop", Lease: true, Keys: 2, KeyBytes: 300}},
+		{"generation", Session{Floor: 1, User: "shop", Generation: 2}},
 	},
-	encode: func(dst []byte, s Session) []byte { return AppendSession(dst, &s) }, decode: DecodeSession,
+	optional: func(s Session) bool { return s.Generation == 0 },
+	encode:   func(dst []byte, s Session) []byte { return AppendSession(dst, &s) }, decode: DecodeSession,
 }
 
 var sessionResultCodec = codec[SessionResult]{

@@ -29,7 +29,11 @@ func FuzzDecodeUsersResult(f *testing.F) { usersCodec.fuzz(f) }
 
 var userCodec = codec[User]{
 	name: "user", fixed: true,
-	samples:  []sample[User]{{"some", User{Name: "shop", Read: []string{"config/"}, Write: []string{"shop/", "tmp/"}}}},
+	samples: []sample[User]{
+		{"some", User{Name: "shop", Read: []string{"config/"}, Write: []string{"shop/", "tmp/"}}},
+		{"removed", User{Name: "shop", NotBefore: 1800000000, Generation: 2}},
+	},
+	optional: func(u User) bool { return u.Generation == 0 },
 	generate: drawUser,
 	encode:   func(dst []byte, u User) []byte { return AppendUser(dst, &u) }, decode: DecodeUser,
 }
