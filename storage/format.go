@@ -55,7 +55,7 @@ func parseStateValue(storedKey, stored []byte) (value []byte, isPointer bool, er
 		return nil, false, fmt.Errorf("%w: the value of key %q does not fit its checksum", ErrDamaged, storedKey[2:])
 	}
 	value = stored[stateHeaderBytes:]
-	if isPointer = stored[4] == kindPointer; isPointer && len(value) != pointerBytes || stored[4] > kindPointer {
+	if isPointer = stored[4] == kindPointer; isPointer && len(value) < pointerBytes || stored[4] > kindPointer {
 		return nil, false, fmt.Errorf("%w: the value of key %q is malformed", ErrDamaged, storedKey[2:])
 	}
 	return value, isPointer, nil

@@ -158,7 +158,7 @@ type scan struct {
 }
 
 // run visits the keys in [from, to), ascending.
-func (s *scan) run(from, to []byte, visit func(key, value []byte) error) error {
+func (s *scan) run(from, to []byte, visit HeadVisitor) error {
 	s.place, s.start = slices.Clone(from), time.Now()
 	for {
 		next, ended := skip(s.known, s.place)
@@ -174,9 +174,11 @@ func (s *scan) run(from, to []byte, visit func(key, value []byte) error) error {
 }
 
 // on visits the keys up to the next known gap, and reports whether there is one.
-func (s *scan) on(to []byte, visit func(key, value []byte) error) (jumps bool, err error) {
+func (s *scan) on(to []byte, visit HeadVisitor) (jumps bool, err error) {
 	s.last = time.Since(s.start)
 	ended := true
+	var storedKey, storedValue []byte
+	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
 	err = walk(s.it, slices.Concat(s.prefix, s.place), func(item *badger.Item, stored []byte) error {
 		key := item.Key()[len(s.prefix):]
 		s.note(key)
@@ -184,9 +186,10 @@ func (s *scan) on(to []byte, visit func(key, value []byte) error) (jumps bool, e
 			ended = false
 			return errStop
 		}
-		value, err := s.values.value(item.Key(), stored)
+		storedKey, storedValue = item.Key(), stored
+		head, size, err := s.values.prefix(storedKey, stored, HeadBytes)
 		if err == nil {
-			err = visit(key, value)
+			err = visit(key, head, size, load)
 		}
 		if err != nil {
 			ended = false

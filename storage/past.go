@@ -39,9 +39,17 @@ func (b *Badger) At(group uint64) (Past, error) {
 
 // Get implements Past.
 func (p *past) Get(key []byte) (value []byte, found bool, err error) {
+	value, _, found, err = p.getPrefix(key, ValueBytesMax)
+	return value, found, err
+}
+
+// Head implements Heads.
+func (p *past) Head(key []byte) ([]byte, int, bool, error) { return p.getPrefix(key, HeadBytes) }
+
+func (p *past) getPrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
 	b := p.store
 	if err := b.gate.enter(); err != nil {
-		return nil, false, err
+		return nil, 0, false, err
 	}
 	defer b.gate.leave()
 	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), p.generation, key)
@@ -49,17 +57,22 @@ func (p *past) Get(key []byte) (value []byte, found bool, err error) {
 	if err == nil && found {
 		reader := valueReader{log: b.values.log}
 		defer reader.close()
-		value, err = reader.value(storedKey, stored)
+		value, size, err = reader.prefix(storedKey, stored, n)
 	}
 	// This has to be checked after the read, because versions and values might be discarded while we are reading.
 	if err = cmp.Or(b.holds.kept(p.group), err); err != nil || !found {
-		return nil, false, err
+		return nil, 0, false, err
 	}
-	return value, true, nil
+	return value, size, true, nil
 }
 
 // Scan implements Past.
 func (p *past) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	return p.ScanHeads(from, to, loadValues(visit))
+}
+
+// ScanHeads implements Heads.
+func (p *past) ScanHeads(from, to []byte, visit HeadVisitor) error {
 	b := p.store
 	if err := b.gate.enter(); err != nil {
 		return err
@@ -72,11 +85,11 @@ func (p *past) Scan(from, to []byte, visit func(key, value []byte) error) error 
 	defer it.Close()
 	s := scan{it: it, prefix: prefix, known: p.gaps, values: valueReader{log: b.values.log}}
 	defer s.values.close()
-	err = s.run(from, to, func(key, value []byte) error {
+	err = s.run(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
 		if err := b.gate.err(); err != nil {
 			return err
 		}
-		return visit(key, value)
+		return visit(key, head, size, load)
 	})
 	b.gaps.learn(p.group, s.found)
 	if errors.Is(err, ErrDamaged) {

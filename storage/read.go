@@ -32,22 +32,35 @@ func readKey(txn *badger.Txn, key []byte) (value []byte, found bool, err error) 
 
 // Get implements Store.
 func (b *Badger) Get(key []byte) (value []byte, found bool, err error) {
+	value, _, found, err = b.getPrefix(key, ValueBytesMax)
+	return value, found, err
+}
+
+// Head implements Heads.
+func (b *Badger) Head(key []byte) ([]byte, int, bool, error) { return b.getPrefix(key, HeadBytes) }
+
+func (b *Badger) getPrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
 	if err := b.alive(); err != nil {
-		return nil, false, err
+		return nil, 0, false, err
 	}
 	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), b.meta.generation, key)
 	stored, found, err := b.load(storedKey)
 	if err != nil || !found {
-		return nil, false, err
+		return nil, 0, false, err
 	}
 	reader := valueReader{log: b.values.log}
 	defer reader.close()
-	value, err = reader.value(storedKey, stored)
-	return value, err == nil, err
+	value, size, err = reader.prefix(storedKey, stored, n)
+	return value, size, err == nil, err
 }
 
 // Scan implements Store.
 func (b *Badger) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	return b.ScanHeads(from, to, loadValues(visit))
+}
+
+// ScanHeads implements Heads.
+func (b *Badger) ScanHeads(from, to []byte, visit HeadVisitor) error {
 	if err := b.alive(); err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ type Store interface {
 	// LastGroup returns the number of the newest group, or 0 if there is none. It can be called from any goroutine.
 	LastGroup() uint64
 
+	Heads
 	Versions
 	Staging
 
@@ -65,6 +66,7 @@ type Versions interface {
 type Past interface {
 	Get(key []byte) (value []byte, found bool, err error)
 	Scan(from, to []byte, visit func(key, value []byte) error) error
+	Heads
 	// Close must be called exactly once.
 	Close()
 }

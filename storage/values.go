@@ -38,10 +38,12 @@ type pointer struct {
 
 const pointerBytes = 8 + 8 + 4 + 4
 
-func (p pointer) encode() []byte {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, pointerBytes), p.place.Segment)
+// encode returns the pointer, followed by the head of its value. Format 1 has no head.
+func (p pointer) encode(value []byte) []byte {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, pointerBytes+HeadBytes), p.place.Segment)
 	b = binary.BigEndian.AppendUint64(b, uint64(p.place.Offset))
-	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, p.length), p.sum)
+	b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, p.length), p.sum)
+	return append(b, value[:HeadBytes]...)
 }
 
 // parsePointer decodes a pointer that parseStateValue returned.
@@ -156,7 +158,7 @@ func (v *values) append(generation byte, large []*storedWrite) (n int, err error
 	for i, w := range large[:n] {
 		pointers[i].place = place
 		place.Offset += int64(len(w.Value))
-		w.Value, w.pointer = pointers[i].encode(), true
+		w.Value, w.pointer = pointers[i].encode(w.Value), true
 	}
 	return n, nil
 }
@@ -221,16 +223,30 @@ func (r *valueReader) read(from segment.Place) (err error) {
 
 // value returns the value of a key, given what is stored for it in Badger.
 func (r *valueReader) value(storedKey, stored []byte) ([]byte, error) {
+	value, _, err := r.prefix(storedKey, stored, ValueBytesMax)
+	return value, err
+}
+
+// prefix returns at least the first n bytes of a value, or all of it, and its size.
+func (r *valueReader) prefix(storedKey, stored []byte, n int) (value []byte, size int, err error) {
 	value, isPointer, err := parseStateValue(storedKey, stored)
 	if err != nil || !isPointer {
-		return value, err
+		return value, len(value), err
 	}
 	p := parsePointer(value)
+	if value = value[pointerBytes:]; len(value) < n {
+		value, err = r.follow(storedKey, p)
+	}
+	return value, int(p.length), err
+}
+
+// follow reads and verifies the value that a pointer refers to.
+func (r *valueReader) follow(storedKey []byte, p pointer) ([]byte, error) {
 	if p.length > ValueBytesMax {
 		return nil, fmt.Errorf("%w: the value of key %q has %d bytes", ErrDamaged, storedKey[2:], p.length)
 	}
 	r.buffer = slices.Grow(r.buffer[:0], int(p.length))[:p.length]
-	err = r.read(p.place)
+	err := r.read(p.place)
 	switch {
 	case errors.Is(err, os.ErrNotExist), errors.Is(err, io.EOF):
 		return nil, fmt.Errorf("%w: the value of key %q is missing: %w", ErrDamaged, storedKey[2:], err)

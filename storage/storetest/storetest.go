@@ -36,6 +36,7 @@ func Run(t *testing.T, newFactory func(t *testing.T) Factory) {
 		{"a batch is applied in order", testOrderInBatch},
 		{"a delete hides a key until it is set again", testDelete},
 		{"a scan is ascending and bounded", testScan},
+		{"the head of a large value is read without the rest", testHeads},
 		{"an error of visit ends the reading", testVisitError},
 		{"a group may be empty, and of any size within the budget", testGroupSizes},
 		{"a value may be empty, and of any size within the limit", testValueSizes},
