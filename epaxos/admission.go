@@ -37,7 +37,7 @@ func (f Footprint) wide() bool {
 // contended is a key that instances in flight are using.
 type contended struct {
 	inFlight [Everything]int // by mode
-	queue    waitingLine
+	queue    sharedLine
 }
 
 // against returns the number of instances in flight that do not commute with the mode.
@@ -55,8 +55,8 @@ func (c *contended) against(mode Mode) int {
 // Otherwise, the queue would grow without limit if the replica is unable to commit commands while clients time out
 // and retry.
 type waitingLine struct {
-	shared    bool   // part of a sharedLine
-	user      string // of a part
+	limit     Limit // what its entries wait for
+	user      string
 	entries   []*pending
 	cancelled int
 }
@@ -98,12 +98,12 @@ type sharedLine struct {
 	users []*waitingLine // in the order of their turns
 }
 
-func (s *sharedLine) push(p *pending) {
+func (s *sharedLine) push(p *pending, limit Limit) {
 	user := p.command.Requests[0].User
 	at := slices.IndexFunc(s.users, func(l *waitingLine) bool { return l.user == user })
 	if at < 0 {
 		at = len(s.users)
-		s.users = append(s.users, &waitingLine{shared: true, user: user})
+		s.users = append(s.users, &waitingLine{limit: limit, user: user})
 	}
 	s.users[at].push(p)
 }
@@ -151,14 +151,10 @@ const (
 
 // limitOf returns the last limit that has delayed a command, or 0.
 func limitOf(p *pending) Limit {
-	switch {
-	case p.line == nil:
+	if p.line == nil {
 		return 0
-	case p.line.shared:
-		return LimitInFlight
-	default:
-		return LimitPerKey
 	}
+	return p.line.limit
 }
 
 func newAdmission(limits Limits) admission {

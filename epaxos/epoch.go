@@ -68,7 +68,9 @@ func (a *admission) drain() []Unfinished {
 	}
 	//lint:ordered they are sorted below
 	for _, key := range a.keys {
-		waiting = append(waiting, key.queue.entries...)
+		for _, user := range key.queue.users {
+			waiting = append(waiting, user.entries...)
+		}
 	}
 	*a = newAdmission(a.limits)
 	a.held = true

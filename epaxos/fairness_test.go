@@ -158,3 +158,19 @@ func TestL5UsersTakeTurns(t *testing.T) {
 		t.Errorf("%d commands were led, want %d", len(b.led), b.last-1)
 	}
 }
+
+// Rules L5 and L10: users also take turns at a key, and at the window that all wide commands share.
+func TestL5UsersTakeTurnsAtAWindow(t *testing.T) {
+	for _, access := range []epaxos.Access{{Mode: epaxos.Write, Key: "k"}, {Mode: epaxos.Write, Range: true}} {
+		b := newBusy(t)
+		for range 100 {
+			b.proposeAs("greedy", access)
+		}
+		one := b.proposeAs("modest", access)
+		b.execute()
+		b.execute()
+		if !b.led[one] {
+			t.Errorf("violation of progress: %+v waits for the backlog of another user", access)
+		}
+	}
+}

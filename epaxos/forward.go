@@ -114,13 +114,14 @@ func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	return true
 }
 
-// onForward leads a command for another replica. If the queue is full, it is dropped, and the sender will lead it.
+// onForward leads a command for another replica. If the queue is half full, it is dropped, and the sender will lead it.
+// The other half is for the clients of this replica.
 func (r *Replica) onForward(from int, m Forward) bool {
 	if m.Epoch != r.members.Epoch || m.Command == nil || len(m.Command.Requests) != 1 ||
 		!m.Command.Requests[0].named() || m.Command.Footprint.Controls() {
 		return false
 	}
-	if r.admission.queued < r.admission.limits.Queue {
+	if 2*r.admission.queued < r.admission.limits.Queue {
 		r.leadFor(from, m.Command)
 	}
 	return true

@@ -76,12 +76,12 @@ func (r *Replica) admit(p *pending) {
 	a := &r.admission
 	if !a.room() {
 		a.enqueue(p)
-		a.queue.push(p)
+		a.queue.push(p, LimitInFlight)
 		return
 	}
 	if key := a.acquire(p); key != nil {
 		a.enqueue(p)
-		key.queue.push(p)
+		key.queue.push(p, LimitPerKey)
 		return
 	}
 	a.take(p)
