@@ -87,7 +87,7 @@ func (n *Node) Watch(now time.Duration, p Poll) error {
 func (n *Node) poll(p *Poll) (watch.Poll, error) {
 	r := &p.Request
 	poll := watch.Poll{
-		ID: p.Proposal, From: string(r.From), End: string(r.End), State: r.State,
+		ID: p.Proposal, User: p.User, From: string(r.From), End: string(r.End), State: r.State,
 		BytesMax: int(min(r.BytesMax, wire.WatchBytesMax)),
 		History:  n.members.History,
 	}

@@ -40,6 +40,7 @@ type telling struct {
 	end     string // end of the range whose changes we return
 	bytes   int
 	scanned int                 // number of keys read
+	steps   int                 // number of steps and changes of the journal that were visited
 	whole   []epaxos.InstanceID // instances of which the response contains all changes
 }
 
@@ -131,6 +132,7 @@ func (t *telling) changes(to uint64) verdict {
 	}
 	stopped, index := to, 0
 	j.visit(p.seen, to, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
+		t.steps += 1 + len(changes)
 		if told.Has(id) {
 			return true
 		}
@@ -164,6 +166,7 @@ func (t *telling) part(told *wire.InstanceSet, part *wire.WatchPart) (v verdict,
 	next, full := 0, false
 	t.journal.visit(t.poll.seen, t.journal.next,
 		func(_ uint64, at epaxos.InstanceID, changes []execution.Change) bool {
+			t.steps++
 			if found = at == id; found {
 				next, full = t.tell(id, changes, int(part.Index))
 			}

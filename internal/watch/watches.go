@@ -6,6 +6,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -19,6 +20,7 @@ var (
 // Poll is a client's request for the changes in [From, End) that its token does not cover.
 type Poll struct {
 	ID       epaxos.ProposalID
+	User     string
 	From     string
 	End      string           // if empty, there is no upper bound
 	History  epaxos.History   // of the cluster
@@ -58,11 +60,12 @@ type Watches struct {
 // Invariant: if seen is not 0, the client does not need any changes from the steps before it.
 type poll struct {
 	Poll
-	seen  uint64
-	lost  bool // the token belongs to another history
-	lean  bool // Token.Told is omitted, because it is everything that was executed before seen
-	place place
-	at    int // index in its list, unless it is in ripe or stalled
+	seen   uint64
+	lost   bool // the token belongs to another history
+	lean   bool // Token.Told is omitted, because it is everything that was executed before seen
+	place  place
+	missed int // changes that it was a candidate for since it began to wait
+	at     int // index in its list, unless it is in ripe or stalled
 }
 
 type place uint8
@@ -103,10 +106,14 @@ func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes [
 	}
 }
 
+// missedMax limits how often we compare a waiting poll with changes that it does not need. After that, it has to search
+// the journal itself, which counts as work of its user. Otherwise, thousands of polls could slow down every write.
+const missedMax = 256
+
 // ripen finds the polls that are waiting for a change of a key. The change is in the last step.
 func (w *Watches) ripen(key string, id epaxos.InstanceID) {
 	for p := range w.waiting.candidates(key) {
-		if !within(key, p.From, p.End) || p.Token.Told.Has(id) {
+		if p.missed++; p.missed < missedMax && (!within(key, p.From, p.End) || p.Token.Told.Has(id)) {
 			continue
 		}
 		w.waiting.remove(p)
@@ -151,6 +158,7 @@ const (
 	serveMax      = 1024
 	serveBytesMax = 8 << 20
 	serveScanMax  = 4 * scanMax
+	serveStepsMax = 1 << 18 // steps and changes of the journal
 )
 
 // Serve returns the responses to the polls for which there are changes. If Due returns true after that, it should be
@@ -161,20 +169,20 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 	}
 	var answers []Answer
 	var events []wire.WatchEvent // of the previous answer, to be used again
-	bytes, scanned := 0, 0
+	var budget share.Budget
 	due := slices.Concat(w.ripe, w.stalled)
 	w.ripe, w.stalled = w.ripe[:0], w.stalled[:0]
-	for i, p := range due {
+	for _, p := range due {
 		if w.open[p.ID] != p {
 			continue
 		}
-		if len(answers) >= serveMax || bytes >= serveBytesMax || scanned >= serveScanMax {
-			w.ripe = append(w.ripe, due[i:]...)
-			break
+		if !budget.Allows(p.User) {
+			w.ripe = append(w.ripe, p)
+			continue
 		}
 		t := telling{journal: &w.journal, site: site, poll: p, result: wire.WatchResult{Events: events[:0]}}
 		verdict := t.run()
-		scanned += t.scanned
+		work := float64(t.scanned)/serveScanMax + float64(t.steps)/serveStepsMax
 		switch {
 		case t.err != nil:
 			return answers, t.err
@@ -188,8 +196,9 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 			result := make([]byte, 0, t.bytes+len(t.result.Token)+8*(1+len(t.result.Events)))
 			answers = append(answers, Answer{ID: p.ID, Result: wire.AppendWatchResult(result, &t.result)})
 			events = t.result.Events
-			bytes += len(answers[len(answers)-1].Result)
+			work = max(work, 1./serveMax, float64(len(answers[len(answers)-1].Result))/serveBytesMax)
 		}
+		budget.Spend(p.User, work)
 	}
 	return answers, nil
 }
@@ -197,7 +206,7 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 // wait adds a poll to the index.
 func (w *Watches) wait(p *poll) {
 	j := &w.journal
-	p.seen = j.next
+	p.seen, p.missed = j.next, 0
 	if j.executed.Covers(&p.Token.Told) && j.fits(&j.executed) {
 		p.Token.Told, p.lean = wire.InstanceSet{}, true // saves memory while many polls wait
 	}

@@ -146,3 +146,39 @@ func TestTheJournalIsBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestPollsOfOneUserDoNotDelayOthers(t *testing.T) {
+	const last = 3 * serveMax
+	w := fresh(last + 1)
+	w.Executed(1, 1, putOf("k", 1))
+	for id := range epaxos.ProposalID(last + 1) {
+		p := pollOf(id, "k", "")
+		if id < last {
+			p.User = "greedy"
+		}
+		if err := w.Open(p); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if answers := serve(t, w); len(answers) != serveMax+1 || answers[serveMax].ID != last {
+		t.Errorf("violation of progress: %d answers, want %d for one user and one for the other", len(answers), serveMax)
+	}
+}
+
+// A poll that shares its stem with a busy key must not add to the cost of every write, and must not lose its place.
+func TestPollsDoNotSlowDownWrites(t *testing.T) {
+	w := fresh(1)
+	if err := w.Open(pollOf(1, "ka", "kc")); err != nil {
+		t.Fatal(err)
+	}
+	serve(t, w)
+	for slot := range epaxos.Slot(missedMax) {
+		w.Executed(1, slot+1, putOf("kz", 1))
+	}
+	if len(w.waiting.byStem) > 0 || len(serve(t, w)) > 0 {
+		t.Fatal("the poll must leave the index without an answer")
+	}
+	if w.Executed(1, missedMax+1, putOf("kb", 1)); len(serve(t, w)) != 1 {
+		t.Error("the poll misses its change")
+	}
+}
