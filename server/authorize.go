@@ -77,3 +77,9 @@ func stampRemoval(control *wire.Control, now time.Time) []byte {
 	control.User.NotBefore = uint64(now.Unix()) + 1
 	return wire.AppendControl(nil, control)
 }
+
+// isAdmin reports whether a user is an administrator, as far as this replica has executed. Any goroutine may call it.
+func (s *Server) isAdmin(user string) bool {
+	u := (*s.users.Load())[user]
+	return u != nil && u.Admin
+}

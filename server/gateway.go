@@ -106,6 +106,7 @@ var codes = []struct {
 	{replica.ErrWatch, wire.CodeInvalid, false},
 	{replica.ErrSnapshotGone, wire.CodeSnapshotGone, false},
 	{execution.Deferred, wire.CodeOverloaded, true},
+	{gateway.ErrShare, wire.CodeOverloaded, true},
 	{epaxos.ErrOverloaded, wire.CodeOverloaded, true},
 	{replica.ErrReads, wire.CodeOverloaded, true},
 	{replica.ErrSessions, wire.CodeOverloaded, true},

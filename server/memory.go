@@ -3,15 +3,18 @@ package server
 import (
 	"cmp"
 
+	"github.com/epaxos/epaxos/clients/gateway"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/transport"
 )
 
-// memory contains the limits of caches and buffers, in bytes. Together they take at most five eighths of
-// Config.MemoryBytes. The rest is for Badger, connections, recent commands and garbage (docs/performance.md).
+// memory contains the limits of caches and buffers, in bytes. Together they take about three quarters of
+// Config.MemoryBytes at most. The rest is for Badger, sessions and garbage (docs/performance.md).
 type memory struct {
 	cache, journal, timers int
 	clients                int // once for open requests, and once for unread responses
+	connections, windows   int // of clients
 }
 
 const clientBytesMax = 128 << 20
@@ -26,7 +29,10 @@ func (c *Config) memory() memory {
 	return memory{
 		cache:   share(execution.CacheBytesDefault, 16),
 		journal: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
-		timers:  share(cmp.Or(c.ExpiryBytes, replica.ExpiryBytes), 4),
+		timers:  share(cmp.Or(c.ExpiryBytes, replica.ExpiryBytes), 8),
 		clients: max(share(clientBytesMax, 8), 2*PayloadBytesMax),
+
+		connections: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
+		windows:     share(2*clientBytesMax, 32),
 	}
 }

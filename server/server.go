@@ -159,10 +159,12 @@ func (s *Server) nodeConfig(store *storage.Badger) replica.Config {
 
 // newCore creates the protocol state of an epoch.
 func (s *Server) newCore(m epaxos.Membership) (*epaxos.Replica, error) {
+	limits := s.config.Limits
+	limits.Queue *= 2 // the gateway divides one half between users, and forwarded requests may take the other
 	return epaxos.New(epaxos.Config{
 		ID: s.config.Replica, Membership: m, Index: deps.New(m.N()),
 		Rand:   rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
-		Limits: s.config.Limits, Timing: s.config.Timing.Core,
+		Limits: limits, Timing: s.config.Timing.Core,
 	})
 }
 
@@ -181,26 +183,29 @@ func (s *Server) openNetwork() error {
 	}
 	s.out.init(s)
 	s.publishStatus()
+	memory := s.config.memory()
+	s.gateway = gateway.New(gateway.Config{
+		Proposer: proposer{s}, Authorize: s.authorize, Cluster: s.config.Cluster, Replica: s.config.Replica,
+		History: s.status.Load().Members.History,
+		Status:  s.statusJSON, Log: s.log, OpenPerConnMax: s.config.ClientRequests,
+		Admin: s.isAdmin, OpenMax: s.config.Limits.Queue, WatchesMax: s.config.Watches,
+		Congested: s.congested.Load, Refused: s.countFailure,
+		RequestsMax: memory.clients, UnsentMax: memory.clients,
+		ConnsMax: memory.connections / gateway.ConnBytes, WindowsMax: memory.windows,
+	})
 	go s.run()
 	s.host, err = transport.NewHost(transport.Config{
 		Self: s.config.Replica, Conn: conn, Credential: s.credential, Members: members, ResetKey: resetKey,
 		Hello: s.hello, CheckHello: s.checkHello, Receive: s.receive,
-		PeerUp: s.peerUp, PeerDown: s.peerDown, Disowned: s.disown,
+		PeerUp: s.peerUp, PeerDown: s.peerDown, Disowned: s.disown, AllowWindowIncrease: s.gateway.AllowWindowIncrease,
 		Lanes: s.config.PeerConnections, QueueBytes: s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
 		HeartbeatInterval: s.config.Timing.Heartbeat, SuspectAfter: s.config.Timing.Suspect, Logger: s.log,
 	})
 	if err != nil {
 		s.stopRun(stopAbrupt)
+		s.gateway.Close()
 		return err
 	}
-	s.gateway = gateway.New(gateway.Config{
-		Proposer: proposer{s}, Authorize: s.authorize, Cluster: s.config.Cluster, Replica: s.config.Replica,
-		History: s.status.Load().Members.History,
-		Status:  s.statusJSON, Log: s.log, OpenPerConnMax: s.config.ClientRequests,
-		OpenPerUserMax: s.config.Limits.Queue * 3 / 4, WatchesMax: s.config.Watches,
-		Congested: s.congested.Load, Refused: s.countFailure,
-		RequestsMax: s.config.memory().clients, UnsentMax: s.config.memory().clients,
-	})
 	s.inbox.do(func() {
 		s.out.host = s.host
 		s.tellNetwork()

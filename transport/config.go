@@ -9,6 +9,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/quic-go/quic-go"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/identity"
 )
@@ -64,6 +66,9 @@ type Config struct {
 	// is called after each attempt. CloseNotMember might be temporary, because that member might not have learned yet
 	// that this replica was added. CloseRemoved is final, because replica IDs are never reused.
 	Disowned func(by epaxos.ReplicaID, why *PeerError)
+	// AllowWindowIncrease, if set, decides whether the receive window of an incoming connection grows by a number of
+	// bytes. It must not use the connection.
+	AllowWindowIncrease func(conn *quic.Conn, bytes uint64) bool
 
 	Lanes          int // connections per peer; 0 means 1
 	QueueBytes     int // limit for the queue of one peer; 0 means DefaultQueueBytes

@@ -20,10 +20,12 @@ const (
 	handshakeIdle = 5 * time.Second
 	idleTimeout   = 5 * time.Second
 	keepAlive     = idleTimeout / 2 // usually, a heartbeat or a probe comes first
-	streamsMax    = 8
 	streamWindow  = 8 << 20
 	connWindow    = 12 << 20
 	helloTimeout  = 5 * time.Second
+	// firstWindow is what a caller can make us buffer before Config.AllowWindowIncrease is asked. It is above the first
+	// congestion window, and grows at least as fast.
+	firstWindow = 64 << 10
 )
 
 // Host is the network endpoint of a replica. It connects to all other members and accepts connections from members
@@ -73,7 +75,7 @@ func NewHost(config Config) (*Host, error) {
 		ConnContext:         h.admission.admit,
 		VerifySourceAddress: h.admission.mustVerifySource,
 	}
-	h.listener, err = h.quic.Listen(config.Credential.ServerConfig(h.callerRefused), acceptConfig())
+	h.listener, err = h.quic.Listen(config.Credential.ServerConfig(h.callerRefused), h.acceptConfig())
 	if err != nil {
 		h.cancel(errClosed)
 		return nil, errors.Join(fmt.Errorf("transport: listen on %s: %w", config.Conn.LocalAddr(), err),
@@ -94,9 +96,11 @@ func closeSocket(conn net.PacketConn) error {
 }
 
 // acceptConfig returns the configuration for incoming connections of members and clients.
-func acceptConfig() *quic.Config {
+func (h *Host) acceptConfig() *quic.Config {
 	config := dialConfig()
-	config.MaxIncomingStreams = streamsMax
+	config.MaxIncomingStreams = 1
+	config.InitialConnectionReceiveWindow = firstWindow
+	config.AllowConnectionWindowIncrease = h.config.AllowWindowIncrease
 	return config
 }
 

@@ -19,8 +19,6 @@ import (
 )
 
 const (
-	// readBytes is the size of the read buffer.
-	readBytes = 32 << 10
 	// linger is how long a closing connection should wait until the client has read all responses.
 	linger = 500 * time.Millisecond
 	// writeBytes limits one write to the stream, unless a single response is larger.
@@ -33,9 +31,8 @@ const (
 
 // conn is the connection to one client. The goroutine that called Serve reads it, and another one writes to it.
 //
-// Invariants, under mu: open contains the requests that have not been responded to, by ID. held counts the requests
-// that the proposer is still processing. There might be more of these, because the gateway responds by itself when a
-// deadline has passed.
+// Invariants, under mu: open contains the requests that have not been responded to, by ID. The proposer may have more,
+// because the gateway responds by itself when a deadline has passed.
 type conn struct {
 	gateway *Gateway
 	quic    *quic.Conn
@@ -45,6 +42,7 @@ type conn struct {
 	user    *user
 	issued  uint64 // see Request.Issued
 	format  uint32 // the highest that both sides support
+	grown   int    // see windowBytes; under Gateway.mu
 	wake    chan struct{}
 
 	// greeting protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
@@ -53,7 +51,6 @@ type conn struct {
 	mu       sync.Mutex
 	state    connState
 	open     map[uint64]*request
-	held     int
 	earliest time.Time  // no open request has an earlier deadline; zero if there is none
 	outbox   []outgoing // not yet taken by the writer
 	writing  time.Time  // start of the write in progress; zero if there is none
@@ -73,16 +70,18 @@ const (
 	connClosed                     // we neither send nor wait for anything
 )
 
-// request is a request that the proposer is processing.
+// request is a request that the proposer is processing. It may outlive its connection, and must not keep it in memory.
 type request struct {
-	conn     *conn
+	gateway  *Gateway
+	user     *user
+	conn     atomic.Pointer[conn] // set while the request is in conn.open
 	id       uint64
-	kind     wire.RequestKind
+	resource resource // requests or watches
 	began    time.Time
 	deadline time.Time
-	bytes    int
-	ahead    int  // requests of the same user that were open when it arrived
-	answered bool // under conn.mu
+	bytes    int // of requestBytes
+	ahead    int // requests of the same user that were open when it arrived
+	answered atomic.Bool
 }
 
 func newConn(g *Gateway, qc *quic.Conn) *conn {
@@ -114,7 +113,7 @@ func malformed(err error) error { return closing{protocol.CloseMalformed, err} }
 
 // serve handles requests until the connection ends.
 func (c *conn) serve() error {
-	frames, err := c.greet()
+	input, err := c.greet()
 	if err != nil {
 		c.close(err)
 		return err
@@ -124,7 +123,7 @@ func (c *conn) serve() error {
 		defer close(written)
 		c.write()
 	}()
-	err = c.read(frames)
+	err = c.read(input)
 	c.close(err)
 	<-written
 	c.stopTimer()
@@ -135,7 +134,7 @@ func (c *conn) serve() error {
 }
 
 // greet waits for the client's stream and hello, checks the hello and responds with ours.
-func (c *conn) greet() (*requestReader, error) {
+func (c *conn) greet() (*bufio.Reader, error) {
 	deadline := time.Now().Add(c.gateway.config.HelloTimeout)
 	if err := c.authorize(deadline); err != nil {
 		return nil, err
@@ -150,7 +149,7 @@ func (c *conn) greet() (*requestReader, error) {
 		return nil, fmt.Errorf("wait for the client's hello: %w", err)
 	}
 	input := bufio.NewReaderSize(stream, readBytes)
-	body, err := wire.NewFrameReader(input, hugeBytes).Next()
+	body, err := wire.NewFrameReader(input, readBytes).Next()
 	if err != nil {
 		return nil, fmt.Errorf("wait for the client's hello: %w", malformedFrame(err))
 	}
@@ -168,7 +167,7 @@ func (c *conn) greet() (*requestReader, error) {
 	host, _, _ := net.SplitHostPort(c.quic.RemoteAddr().String())
 	c.caller = strings.TrimSpace(hello.Name + " " + host)
 	c.begin(min(hello.FormatMax, wire.Format))
-	return &requestReader{c, input, wire.NewFrameReader(input, wire.ClientFrameMax)}, nil
+	return input, nil
 }
 
 // check returns an error if a client with this hello cannot be served.
@@ -214,30 +213,6 @@ func (c *conn) greetAgain() {
 	c.flush()
 }
 
-// read handles requests until the stream ends, and returns the reason.
-func (c *conn) read(frames interface{ Next() ([]byte, error) }) error {
-	for {
-		body, err := frames.Next()
-		if err != nil {
-			return fmt.Errorf("read requests: %w", malformedFrame(err))
-		}
-		kind, err := wire.ClientMessageType(body)
-		if err != nil {
-			return malformed(fmt.Errorf("read requests: %w", err))
-		}
-		if kind != wire.TypeClientRequest {
-			return malformed(fmt.Errorf("read requests: message of type %d from a client", kind))
-		}
-		r, err := wire.DecodeClientRequest(body)
-		if err != nil {
-			return malformed(fmt.Errorf("read requests: %w", err))
-		}
-		if err := c.handle(&r); err != nil {
-			return err
-		}
-	}
-}
-
 func (c *conn) handle(r *wire.ClientRequest) error {
 	switch r.Kind {
 	case wire.RequestCommand, wire.RequestControl, wire.RequestCopy, wire.RequestSession, wire.RequestRead,
@@ -273,23 +248,25 @@ func (c *conn) command(r *wire.ClientRequest) error {
 		timeout = time.Duration(r.Timeout) * time.Microsecond
 	}
 	opened := &request{
-		conn: c, id: r.ID, kind: r.Kind, began: now, deadline: now.Add(timeout), bytes: len(r.Payload) + len(r.Token),
+		gateway: g, user: c.user, id: r.ID, resource: requests, began: now, deadline: now.Add(timeout),
+		bytes: requestOverhead + len(r.Payload) + len(r.Token),
+	}
+	if r.Kind == wire.RequestWatch {
+		opened.resource = watches
 	}
 
 	c.mu.Lock()
 	if _, twice := c.open[r.ID]; twice {
 		c.mu.Unlock()
-		return malformed(fmt.Errorf("read requests: request ID %d is already in use", r.ID))
+		return malformed(fmt.Errorf("request ID %d is already in use", r.ID))
 	}
-	if refused, ok := c.refuse(opened); ok {
-		c.push(r.ID, &refused)
+	if err := c.admit(opened); err != nil {
 		c.mu.Unlock()
-		c.flush()
-		g.config.Refused(refused.Code)
+		c.refuse(r.ID, err)
 		return nil
 	}
 	c.open[r.ID] = opened
-	c.held++
+	opened.conn.Store(c)
 	if c.earliest.IsZero() || opened.deadline.Before(c.earliest) {
 		c.earliest = opened.deadline
 	}
@@ -298,82 +275,104 @@ func (c *conn) command(r *wire.ClientRequest) error {
 	g.config.Proposer.Propose(Request{
 		Kind: r.Kind, Session: r.Session, Number: r.Number, Payload: r.Payload,
 		Consistency: r.Consistency, Token: r.Token, Client: c.caller, User: c.user.name, Deadline: opened.deadline,
-		Unread: c.unread, Issued: c.issued,
+		Unread: opened.unread, Reserve: opened.reserve, Issued: c.issued,
 	}, opened.done)
 	return nil
 }
 
 // unread reports whether the client is not going to read a response soon. Any goroutine can call it.
 func (c *conn) unread() bool {
-	return c.left.Load() || c.unsent.Load() > int64(c.gateway.config.OutboxMax/4)
+	unsent, config := int(c.unsent.Load()), &c.gateway.config
+	return c.left.Load() || unsent > config.OutboxMax/4 ||
+		unsent > config.OutboxMax/64 && int(c.user.unsent.Load()) > config.UnsentMax/2
 }
 
-// refuse returns a rejection if the request exceeds a limit. Otherwise, the request is counted and refuse returns
-// false. mu must be held.
-func (c *conn) refuse(r *request) (Answer, bool) {
-	g := c.gateway
-	unsent := c.unsent.Load()
-	refused := Answer{Code: wire.CodeOverloaded, Outcome: wire.OutcomeNotApplied, Retry: true}
+// unread implements Request.Unread.
+func (r *request) unread() bool {
+	c := r.conn.Load()
+	return c == nil || c.unread()
+}
+
+// reserve implements Request.Reserve.
+func (r *request) reserve(bytes int) error {
+	err := r.gateway.shares.take(r.user.name, requestBytes, bytes)
+	if err == nil {
+		r.bytes += bytes
+	}
+	return err
+}
+
+var errDraining = errors.New("the replica is shutting down: use another one")
+
+// admit counts a request, or returns the reason to refuse it. mu must be held.
+func (c *conn) admit(r *request) error {
+	g, user := c.gateway, c.user.name
 	switch {
 	case c.state != connOpen || g.draining.Load():
-		refused.Code = wire.CodeUnavailable
-		refused.Detail = "the replica is shutting down: use another one"
-	case c.held >= g.config.OpenPerConnMax:
-		refused.Detail = fmt.Sprintf("this connection already has %d requests in flight", c.held)
-	case c.unread(), unsent > int64(g.config.OutboxMax/64) && g.unsent.Load() > int64(g.config.UnsentMax/2):
-		refused.Detail = fmt.Sprintf("the client has not read %d bytes of responses", unsent)
-	case g.requested.Load()+int64(r.bytes) > int64(g.config.RequestsMax):
-		refused.Detail = fmt.Sprintf("this replica already has %d bytes of requests in flight", g.requested.Load())
-	case g.open.Add(1) > int64(g.config.OpenMax):
-		g.open.Add(-1)
-		refused.Detail = fmt.Sprintf("this replica already has %d requests in flight", g.config.OpenMax)
-	default:
-		if r.kind == wire.RequestWatch {
-			refused.Detail = c.user.watch(&g.config)
-		} else {
-			r.ahead, refused.Detail = c.user.admit(&g.config, r.bytes, r.deadline.Sub(r.began))
+		return errDraining
+	case len(c.open) >= g.config.OpenPerConnMax:
+		return fmt.Errorf("this connection already has %d requests in flight", len(c.open))
+	case c.unread():
+		return fmt.Errorf("the client has not read %d bytes of responses", c.unsent.Load())
+	case r.resource == requests:
+		r.ahead = g.shares.held(user, requests)
+		if err := c.user.checkPace(r.ahead, r.deadline.Sub(r.began)); err != nil {
+			return err
 		}
-		if refused.Detail != "" {
-			g.open.Add(-1)
-			break
-		}
-		g.requested.Add(int64(r.bytes))
-		g.wakeTimer()
-		return Answer{}, false
 	}
-	return refused, true
+	if err := g.shares.take(user, r.resource, 1); err != nil {
+		return err
+	}
+	if err := g.shares.take(user, requestBytes, r.bytes); err != nil {
+		g.shares.release(user, r.resource, 1)
+		return err
+	}
+	g.open.Add(1)
+	g.wakeTimer()
+	return nil
+}
+
+// refuse responds to a request that the proposer does not get.
+func (c *conn) refuse(id uint64, reason error) {
+	code := wire.CodeOverloaded
+	if errors.Is(reason, errDraining) {
+		code = wire.CodeUnavailable
+	}
+	c.reply(id, Answer{Code: code, Outcome: wire.OutcomeNotApplied, Retry: true, Detail: reason.Error()})
+	c.gateway.config.Refused(code)
 }
 
 // done receives the proposer's response. Only the first call has an effect. If the deadline has passed, the client
-// has already received a response, and we just need to release the request's share of the limits.
+// has already received a response, and we only release what the request holds.
 func (r *request) done(answer Answer) {
-	c := r.conn
-	c.mu.Lock()
-	if r.answered {
-		c.mu.Unlock()
+	if r.answered.Swap(true) {
 		return
 	}
-	r.answered = true
-	c.held--
-	waited := c.open[r.id] == r
-	if waited {
-		delete(c.open, r.id)
+	g := r.gateway
+	g.shares.release(r.user.name, r.resource, 1)
+	g.shares.release(r.user.name, requestBytes, r.bytes)
+	if r.resource == requests && (answer.Code == wire.CodeOK || answer.Code == wire.CodeTimeout) {
+		r.user.learn(r.ahead, time.Since(r.began), r.deadline.Sub(r.began), g.config.Congested())
+	}
+	c := r.conn.Load()
+	if c == nil {
+		g.open.Add(-1)
+		return
+	}
+	c.mu.Lock()
+	if c.open[r.id] == r {
+		c.detach(r)
 		c.push(r.id, &answer)
 	}
+	g.open.Add(-1) // only now, so that the response is not lost after Drain
 	c.mu.Unlock()
-	c.gateway.open.Add(-1)
-	c.gateway.requested.Add(-int64(r.bytes))
-	if r.kind == wire.RequestWatch {
-		c.user.unwatch()
-	} else {
-		c.user.release(r.bytes)
-		if answer.Code == wire.CodeOK || answer.Code == wire.CodeTimeout {
-			c.user.learn(r.ahead, time.Since(r.began), r.deadline.Sub(r.began), c.gateway.config.Congested())
-		}
-	}
-	if waited {
-		c.flush()
-	}
+	c.flush()
+}
+
+// detach removes an open request. mu must be held.
+func (c *conn) detach(r *request) {
+	delete(c.open, r.id)
+	r.conn.Store(nil)
 }
 
 func (c *conn) reply(id uint64, answer Answer) {
@@ -417,7 +416,7 @@ func (c *conn) timeOut(now time.Time) bool {
 	for id, r := range c.open {
 		switch {
 		case !now.Before(r.deadline.Add(grace)):
-			delete(c.open, id)
+			c.detach(r)
 			c.push(id, &answer)
 			some = true
 		case c.earliest.IsZero() || r.deadline.Before(c.earliest):

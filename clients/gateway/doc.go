@@ -16,8 +16,10 @@
 //   - The requests that the proposer has are limited per connection and in total. The gateway rejects further ones as
 //     "overloaded, not applied, retry". A request counts until the proposer has answered it, even if its deadline has
 //     passed or the client has disconnected, because it uses memory for that long.
-//   - One user can have at most three quarters of them. If requests arrive faster than the replica can execute them,
-//     the gateway also rejects those whose responses would probably be late.
+//   - Users share connections, receive windows, requests, watches and the memory for them (docs/limits.md). A share
+//     belongs to the user, so it does not help to connect again.
+//   - If requests arrive faster than the replica can execute them, the gateway rejects those whose responses would
+//     probably be late.
 //   - Responses that a client does not read are limited in size and time. Beyond that, the gateway disconnects the
 //     client.
 //

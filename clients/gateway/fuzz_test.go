@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bufio"
 	"bytes"
 	"errors"
 	"testing"
@@ -39,10 +40,11 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		proposer := &holder{}
 		config := Config{Proposer: proposer, Replica: 3, OpenPerConnMax: 4, OpenMax: 6, OutboxMax: 4096}
-		g := &Gateway{config: config.withDefaults(), busy: make(chan struct{}, 1), conns: map[*conn]struct{}{}}
+		g := &Gateway{config: config.withDefaults(), busy: make(chan struct{}, 1)}
+		g.shares = newShares(&g.config)
 		c := newConn(g, nil)
-		c.state, c.user = connOpen, &user{}
-		err := c.read(wire.NewFrameReader(bytes.NewReader(stream), wire.ClientFrameMax))
+		c.state, c.user = connOpen, newUser("")
+		err := c.read(bufio.NewReaderSize(bytes.NewReader(stream), readBytes))
 		why, closes := errors.AsType[closing](err)
 		if errors.Is(err, wire.ErrMalformed) && (!closes || why.code != protocol.CloseMalformed) {
 			t.Fatalf("violation of integrity: the client does not receive the error %v", err)
@@ -51,8 +53,8 @@ func FuzzRead(f *testing.F) {
 			done(Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied})
 			done(Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}) // only the first answer counts
 		}
-		if c.held != 0 || len(c.open) != 0 || g.Open() != 0 {
-			t.Fatalf("violation of once: after all answers, %d requests are held, and %d and %d open", c.held, len(c.open), g.Open())
+		if held := g.shares.held("", requestBytes); held != 0 || len(c.open) != 0 || g.Open() != 0 {
+			t.Fatalf("violation of once: after all answers, %d bytes are held, and %d and %d open", held, len(c.open), g.Open())
 		}
 		var sent []byte
 		for i := range c.outbox {

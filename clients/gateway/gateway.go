@@ -35,6 +35,9 @@ type Request struct {
 	// Unread reports whether the client is not going to read the response soon, because it has disconnected or has many
 	// other responses to read. In this case, the proposer should reject requests that only read.
 	Unread func() bool
+	// Reserve counts bytes of memory that the proposer needs for the request besides its payload, until it responds. The
+	// error wraps ErrShare. It must only be called within Propose, before done.
+	Reserve func(bytes int) error
 }
 
 // Answer is the result of a request.
@@ -72,25 +75,29 @@ type Config struct {
 	// Status returns the status of the replica as JSON. It must be fast, because the goroutine that reads a client's
 	// requests calls it. If it is nil, status requests are rejected.
 	Status func() []byte
+	// Admin reports whether a user may use the reserve for administrators. It must not block. Nil means nobody.
+	Admin func(user string) bool
 	// Congested reports whether requests wait for this replica, and not only for others. Nil means never.
 	Congested func() bool
 	// Refused is called for each request that the proposer does not get. It may be nil.
 	Refused func(wire.Code)
 	Log     *slog.Logger
 
-	ConnsMax       int // client connections; default 4096
-	OpenMax        int // requests that the proposer has, in total; default 65536
-	OpenPerConnMax int // the same per connection; default 8192
-	OpenPerUserMax int // the same per user, without watches; default 49152
-	WatchesMax     int // watches that the proposer can have; one user can have three quarters; default 16384
+	// Users share these capacities (rule U7).
+	ConnsMax    int // client connections; default 4096
+	WindowsMax  int // bytes by which their receive windows grow, see AllowWindowIncrease; default 256 MiB
+	OpenMax     int // requests that the proposer has, without watches; default 65536
+	WatchesMax  int // watches that the proposer has; default 16384
+	RequestsMax int // bytes of memory for requests and watches, including incomplete ones; default 128 MiB
+
+	OpenPerConnMax int // requests and watches of one connection without a response; default 8192
 	// OutboxMax limits the bytes of responses that a client has not read. If a quarter of it is exceeded, requests of
 	// this client are rejected. If all of it is exceeded, the client is disconnected. The default is 64 MiB.
 	OutboxMax int
-	// UnsentMax limits the unread bytes of all clients together. If half of it is exceeded, requests of clients with
-	// unread responses are rejected earlier. If all of it is exceeded, the clients with the most unread bytes are
-	// disconnected. The default is 128 MiB.
+	// UnsentMax limits the unread bytes of all clients together. If one user has half of it, requests of this user's
+	// clients with unread responses are rejected earlier. If all of it is exceeded, clients of the user with the most
+	// unread bytes are disconnected. The default is 128 MiB.
 	UnsentMax      int
-	RequestsMax    int           // total bytes of the requests that the proposer has; default 128 MiB
 	HelloTimeout   time.Duration // from the connection to the hello; default 5 s
 	WriteTimeout   time.Duration // a client that reads nothing for this long is disconnected; default 30 s
 	RequestTimeout time.Duration // maximum, and for requests without a deadline; default 60 s
@@ -100,7 +107,7 @@ func (c Config) withDefaults() Config {
 	def(&c.ConnsMax, 4096)
 	def(&c.OpenMax, 1<<16)
 	def(&c.OpenPerConnMax, 1<<13)
-	def(&c.OpenPerUserMax, 3<<14)
+	def(&c.WindowsMax, 256<<20)
 	def(&c.WatchesMax, 1<<14)
 	def(&c.UnsentMax, 128<<20)
 	def(&c.OutboxMax, min(64<<20, c.UnsentMax)) // we must slow a client down before we have to disconnect it
@@ -108,6 +115,9 @@ func (c Config) withDefaults() Config {
 	def(&c.HelloTimeout, 5*time.Second)
 	def(&c.WriteTimeout, 30*time.Second)
 	def(&c.RequestTimeout, time.Minute)
+	if c.Admin == nil {
+		c.Admin = func(string) bool { return false }
+	}
 	if c.Congested == nil {
 		c.Congested = func() bool { return false }
 	}
@@ -128,35 +138,35 @@ func def[T int | time.Duration](field *T, value T) {
 
 // Gateway serves the clients of one replica. It is safe for concurrent use.
 type Gateway struct {
-	huge   chan struct{} // a semaphore for the huge requests that are being received
 	config Config
+	shares *shares
 	stop   chan struct{}
 	wg     sync.WaitGroup
 
-	draining  atomic.Bool
-	isolated  atomic.Bool
-	slowness  atomic.Int64 // as last announced
-	open      atomic.Int64 // requests that the proposer has
-	requested atomic.Int64 // their bytes
-	unsent    atomic.Int64 // bytes of responses that clients have not read
-	resting   atomic.Bool  // keepTime sleeps until busy
-	busy      chan struct{}
+	draining atomic.Bool
+	isolated atomic.Bool
+	slowness atomic.Int64 // as last announced
+	open     atomic.Int64 // requests that the proposer has
+	unsent   atomic.Int64 // bytes of responses that clients have not read
+	resting  atomic.Bool  // keepTime sleeps until busy
+	busy     chan struct{}
 
 	mu      sync.Mutex
 	closed  bool
 	members []wire.MemberInfo
 	epoch   epaxos.Epoch // of members
-	conns   map[*conn]struct{}
-	users   map[string]*user // those with connections
+	conns   map[*quic.Conn]*conn
+	users   map[string]*user // by name; only the certificate authority can create names
 }
 
 // New returns a gateway and starts its timer goroutine. Close must be called to stop it.
 func New(config Config) *Gateway {
 	g := &Gateway{
 		config: config.withDefaults(), members: slices.Clone(config.Members), epoch: config.Epoch,
-		stop: make(chan struct{}), busy: make(chan struct{}, 1), conns: make(map[*conn]struct{}),
-		users: make(map[string]*user), huge: make(chan struct{}, hugeMax),
+		stop: make(chan struct{}), busy: make(chan struct{}, 1), conns: make(map[*quic.Conn]*conn),
+		users: make(map[string]*user),
 	}
+	g.shares = newShares(&g.config)
 	g.wg.Add(1)
 	go g.keepTime()
 	return g
@@ -174,10 +184,9 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 	defer g.wg.Done()
 	err := c.serve()
 	g.mu.Lock()
-	delete(g.conns, c)
-	if c.user.conns--; c.user.conns == 0 {
-		delete(g.users, c.user.name)
-	}
+	delete(g.conns, qc)
+	g.shares.release(c.user.name, connections, 1)
+	g.shares.release(c.user.name, windowBytes, c.grown)
 	g.mu.Unlock()
 	if err != nil {
 		g.config.Log.Info("client connection ended", "client", c.name, "address", qc.RemoteAddr(), "reason", err)
@@ -195,30 +204,15 @@ func (g *Gateway) admit(c *conn) (quic.ApplicationErrorCode, error) {
 	if g.closed {
 		return errStopping.code, errStopping
 	}
-	if len(g.conns) >= g.config.ConnsMax {
-		return protocol.CloseCrowded, fmt.Errorf("the replica has %d client connections: use another one", len(g.conns))
-	}
-	if c.user, err = g.join(name); err != nil {
+	if err := g.shares.take(name, connections, 1); err != nil {
 		return protocol.CloseCrowded, err
 	}
-	g.conns[c] = struct{}{}
+	if g.users[name] == nil {
+		g.users[name] = newUser(name)
+	}
+	c.user, g.conns[c.quic] = g.users[name], c
 	g.wg.Add(1)
 	return 0, nil
-}
-
-// join counts a connection of a user, or returns an error if the user has too many. mu must be held.
-func (g *Gateway) join(name string) (*user, error) {
-	u := g.users[name]
-	if u == nil {
-		u = &user{name: name}
-	}
-	if name != "" && u.conns >= share(g.config.ConnsMax) {
-		return nil, fmt.Errorf("user %q has %d connections to this replica, the most for one user: use one client for "+
-			"each process, or another replica", name, u.conns)
-	}
-	u.conns++
-	g.users[name] = u
-	return u, nil
 }
 
 // SetMembers announces the members of an epoch to all current and future clients. They will connect to new members
@@ -344,7 +338,7 @@ func (g *Gateway) Close() {
 // snapshot returns the connections. mu must be held.
 func (g *Gateway) snapshot() []*conn {
 	conns := make([]*conn, 0, len(g.conns))
-	for c := range g.conns {
+	for _, c := range g.conns {
 		conns = append(conns, c)
 	}
 	return conns

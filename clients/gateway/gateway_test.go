@@ -23,6 +23,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients/gateway"
 	"github.com/epaxos/epaxos/clients/internal/protocol"
+	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -86,7 +87,8 @@ type rig struct {
 	gate    *gateway.Gateway
 	address *net.UDPAddr
 	sockets []net.PacketConn
-	served  chan error // results of Serve
+	user    func(*tls.CertificateRequestInfo) (*tls.Certificate, error) // of the next connections
+	served  chan error                                                  // results of Serve
 }
 
 func newRig(t *testing.T, config gateway.Config) *rig {
@@ -102,7 +104,7 @@ func newRig(t *testing.T, config gateway.Config) *rig {
 	r.gate = gateway.New(config)
 	transport := &quic.Transport{Conn: server}
 	listener, err := transport.Listen(&tls.Config{
-		Certificates: []tls.Certificate{certificate}, NextProtos: []string{protocol.ALPN},
+		Certificates: []tls.Certificate{certificate}, NextProtos: []string{protocol.ALPN}, ClientAuth: tls.RequestClientCert,
 	}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -128,6 +130,21 @@ func newRig(t *testing.T, config gateway.Config) *rig {
 	return r
 }
 
+// as makes the next connections belong to a user.
+func (r *rig) as(user string) *rig {
+	r.t.Helper()
+	authority, err := identity.NewAuthority(cluster, time.Now())
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	credential, err := authority.IssueClient(user, time.Now())
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.user = credential.ClientConfig().GetClientCertificate
+	return r
+}
+
 // peer is a client that sends raw bytes, which allows it to misbehave.
 type peer struct {
 	t      *testing.T
@@ -144,7 +161,7 @@ func (r *rig) connect() *peer {
 	transport := &quic.Transport{Conn: socket}
 	r.t.Cleanup(func() { transport.Close(); socket.Close() })
 	conn, err := transport.Dial(context.Background(), r.address, &tls.Config{
-		InsecureSkipVerify: true, NextProtos: []string{protocol.ALPN},
+		GetClientCertificate: r.user, InsecureSkipVerify: true, NextProtos: []string{protocol.ALPN},
 	}, nil)
 	if err != nil {
 		r.t.Fatal(err)
@@ -219,6 +236,7 @@ func (p *peer) wantResponse(id uint64, code wire.Code, outcome wire.Outcome, ret
 	p.t.Helper()
 	r := p.response()
 	if r.ID != id || r.Code != code || r.Outcome != outcome || r.Retry != retry || r.Replica != 7 {
+		r.Result = nil // it may be large
 		p.t.Errorf("response %+v, want id %d, code %d, outcome %d, retry %v", r, id, code, outcome, retry)
 	}
 }

@@ -42,11 +42,13 @@ func TestReadsOfSlowClientsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var requests []gateway.Request
 		r := newRig(t, gateway.Config{OutboxMax: 1 << 20, Proposer: answering(func(q gateway.Request, done func(gateway.Answer)) {
-			requests = append(requests, q)
+			if requests = append(requests, q); len(requests) == 1 {
+				return // it stays open
+			}
 			done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, 900<<10)})
 		})})
 		p := r.greet()
-		p.request(command(1))
+		p.request(command(1), command(2))
 		synctest.Wait()
 		if !requests[0].Unread() {
 			t.Error("violation of boundedness: the client still counts as a reader")
@@ -63,7 +65,7 @@ func TestReadsOfSlowClientsAreRejected(t *testing.T) {
 func TestRequestsAreLimitedByTheirBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &holding{}
-		r := newRig(t, gateway.Config{Proposer: h, RequestsMax: 4 << 20 / 3}) // three quarters for one user
+		r := newRig(t, gateway.Config{Proposer: h, RequestsMax: 1 << 20})
 		p := r.greet()
 		long := wire.ClientRequest{Kind: wire.RequestCommand, Payload: make([]byte, 300<<10)}
 		for range 2 {

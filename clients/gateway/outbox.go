@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/clients/internal/protocol"
@@ -69,6 +70,7 @@ func (c *conn) put(o outgoing) {
 // owe counts bytes that the client has not read. mu must be held.
 func (c *conn) owe(bytes int) {
 	c.unsent.Add(int64(bytes))
+	c.user.unsent.Add(int64(bytes))
 	c.gateway.unsent.Add(int64(bytes))
 }
 
@@ -78,6 +80,7 @@ func (c *conn) doom(why error) {
 	if c.state != connClosed && c.doomed == nil {
 		c.doomed = closing{protocol.CloseTooSlow, why}
 		c.drop()
+		c.gateway.wakeTimer()
 	}
 }
 
@@ -94,7 +97,8 @@ func (c *conn) flush() {
 	c.gateway.relieve()
 }
 
-// relieve disconnects the clients with the most unread responses until the remaining ones no longer exceed the limit.
+// relieve disconnects clients while there are too many unread responses. We cannot refuse a response whose size we
+// only learn afterwards, so we choose the user with the most, and the worst client of this user.
 func (g *Gateway) relieve() {
 	for g.unsent.Load() > int64(g.config.UnsentMax) {
 		g.mu.Lock()
@@ -103,11 +107,13 @@ func (g *Gateway) relieve() {
 		if len(conns) == 0 {
 			return
 		}
-		worst := slices.MaxFunc(conns, func(a, b *conn) int { return cmp.Compare(a.unsent.Load(), b.unsent.Load()) })
+		worst := slices.MaxFunc(conns, func(a, b *conn) int {
+			return cmp.Or(cmp.Compare(a.user.unsent.Load(), b.user.unsent.Load()), cmp.Compare(a.unsent.Load(), b.unsent.Load()))
+		})
 		worst.mu.Lock()
 		unsent := worst.unsent.Load()
-		worst.doom(fmt.Errorf("the client has not read %d bytes of responses, more than any other client, and all "+
-			"clients together have not read %d", unsent, g.unsent.Load()))
+		worst.doom(fmt.Errorf("the client has not read %d bytes of responses, more than any other client of its user, "+
+			"and all clients together have not read %d", unsent, g.unsent.Load()))
 		worst.mu.Unlock()
 		if unsent == 0 {
 			return // the rest is already being sent
@@ -126,38 +132,52 @@ func (c *conn) signal() {
 // write sends the outbox until the connection ends. Responses that are added during a write will be sent with the
 // next one. This makes batches grow under load, without causing a delay when there is no load.
 func (c *conn) write() {
-	var batch []outgoing
-	var buf []byte
 	for {
 		select {
 		case <-c.wake:
 		case <-c.quic.Context().Done():
 			return
 		}
-		for {
-			var state connState
-			if batch, state = c.take(batch); len(batch) == 0 {
-				if state == connFinishing {
-					c.farewell()
-					return
-				}
-				break
-			}
-			buf = buf[:0]
-			bytes := 0
-			for i := range batch {
-				bytes += batch[i].size()
-				buf = batch[i].append(buf)
-			}
-			clear(batch)
-			_, err := c.stream.Write(buf)
-			c.wrote(bytes)
-			if err != nil {
-				return // the reader gets the same error
-			}
-			if cap(buf) > spareMax {
-				buf = nil
-			}
+		switch state, err := c.writeOutbox(); {
+		case err != nil:
+			return // the reader gets the same error
+		case state == connFinishing:
+			c.farewell()
+			return
+		}
+	}
+}
+
+// writeBuffer is the memory for one write. Idle connections do not have one.
+type writeBuffer struct {
+	batch []outgoing
+	bytes []byte
+}
+
+var writeBuffers = sync.Pool{New: func() any { return &writeBuffer{} }}
+
+// writeOutbox writes until the outbox is empty, and returns the state at that time.
+func (c *conn) writeOutbox() (state connState, err error) {
+	w := writeBuffers.Get().(*writeBuffer)
+	for {
+		if w.batch, state = c.take(w.batch); len(w.batch) == 0 {
+			writeBuffers.Put(w)
+			return state, nil
+		}
+		w.bytes = w.bytes[:0]
+		size := 0
+		for i := range w.batch {
+			size += w.batch[i].size()
+			w.bytes = w.batch[i].append(w.bytes)
+		}
+		clear(w.batch)
+		_, err = c.stream.Write(w.bytes)
+		c.wrote(size)
+		if err != nil {
+			return state, err
+		}
+		if cap(w.bytes) > spareMax {
+			w.bytes = nil
 		}
 	}
 }
@@ -173,7 +193,9 @@ func (c *conn) take(batch []outgoing) ([]outgoing, connState) {
 	batch = append(batch[:0], c.outbox[:next]...)
 	left := copy(c.outbox, c.outbox[next:])
 	clear(c.outbox[left:])
-	c.outbox = c.outbox[:left]
+	if c.outbox = c.outbox[:left]; cap(c.outbox) > 4*left+writeBytes/outgoingBytes {
+		c.outbox = append([]outgoing(nil), c.outbox...) // the memory of a past burst no longer counts as unsent
+	}
 	if next > 0 {
 		c.writing = time.Now()
 	}
@@ -230,7 +252,9 @@ func (c *conn) close(reason error) {
 	c.mu.Lock()
 	c.state = connClosed
 	c.drop()
-	clear(c.open)
+	for _, r := range c.open {
+		c.detach(r)
+	}
 	c.mu.Unlock()
 	code, detail := protocol.CloseDone, ""
 	if why, ok := errors.AsType[closing](reason); ok {

@@ -3,6 +3,8 @@ package gateway
 import (
 	"testing"
 	"time"
+
+	"github.com/quic-go/quic-go"
 )
 
 const ms = time.Millisecond
@@ -10,7 +12,6 @@ const ms = time.Millisecond
 // queue is a replica that executes one request at a time, in simulated time.
 type queue struct {
 	user    user
-	config  Config
 	now     time.Duration
 	waiting []waiting
 	refused int
@@ -23,12 +24,12 @@ type waiting struct {
 }
 
 func newQueue() *queue {
-	return &queue{config: Config{}.withDefaults()}
+	return &queue{}
 }
 
 func (q *queue) request(allowed time.Duration) {
-	ahead, refused := q.user.admit(&q.config, 1, allowed)
-	if refused != "" {
+	ahead := len(q.waiting)
+	if q.user.checkPace(ahead, allowed) != nil {
 		q.refused++
 		return
 	}
@@ -41,7 +42,6 @@ func (q *queue) serve(allowed time.Duration) {
 	}
 	first := q.waiting[0]
 	q.waiting = q.waiting[1:]
-	q.user.release(1)
 	took := q.now - first.since
 	q.user.learn(first.ahead, took, allowed, len(q.waiting) > 0)
 	if took <= allowed {
@@ -103,7 +103,7 @@ func TestDistanceIsNotAnOverload(t *testing.T) {
 			q.request(100 * ms)
 		}
 		for range 100 {
-			q.user.release(1)
+			q.waiting = q.waiting[1:]
 			q.user.learn(99, 90*ms, 100*ms, false)
 		}
 	}
@@ -112,30 +112,21 @@ func TestDistanceIsNotAnOverload(t *testing.T) {
 	}
 }
 
-func TestOneUserCannotTakeEverything(t *testing.T) {
-	config := Config{OpenPerUserMax: 3, RequestsMax: 400, WatchesMax: 4}.withDefaults()
-	for _, test := range []struct{ bytes, admitted int }{{1, 3}, {150, 2}} {
-		u := &user{}
-		admitted := 0
-		for range 10 {
-			if _, refused := u.admit(&config, test.bytes, time.Second); refused == "" {
-				admitted++
-			}
+func TestReceiveWindowsAreShared(t *testing.T) {
+	g := New(Config{WindowsMax: 16})
+	g.Close()
+	for _, test := range []struct {
+		user string
+		want int
+	}{{"greedy", 12}, {"greedy", 0}, {"modest", 3}} {
+		qc, c := &quic.Conn{}, &conn{user: newUser(test.user)}
+		for g.conns[qc] = c; g.AllowWindowIncrease(qc, 1); {
 		}
-		if admitted != test.admitted {
-			t.Errorf("%d requests of %d bytes were admitted, want %d", admitted, test.bytes, test.admitted)
-		}
-	}
-	u := &user{}
-	for i := range 4 {
-		if refused := u.watch(&config); (refused != "") != (i == 3) {
-			t.Errorf("watch %d: %q", i, refused)
+		if c.grown != test.want {
+			t.Errorf("a window of %s grew by %d, want %d", test.user, c.grown, test.want)
 		}
 	}
-	g := &Gateway{config: Config{ConnsMax: 4}, users: map[string]*user{}}
-	for i, name := range []string{"greedy", "greedy", "greedy", "greedy", "modest"} {
-		if _, err := g.join(name); (err != nil) != (i == 3) {
-			t.Errorf("connection %d of %s: %v", i, name, err)
-		}
+	if !g.AllowWindowIncrease(&quic.Conn{}, 1<<20) {
+		t.Error("the window of a peer does not grow")
 	}
 }

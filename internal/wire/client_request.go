@@ -12,6 +12,16 @@ func ClientMessageType(body []byte) (MessageType, error) {
 	})
 }
 
+// ClientRequestID returns the ID of a request from the beginning of its encoding.
+func ClientRequestID(start []byte) (uint64, error) {
+	return decode("ClientRequest", start, func(d *decoder) uint64 {
+		d.message(TypeClientRequest, 1)
+		id := d.uint64("id")
+		d.in.at = len(d.in.body)
+		return id
+	})
+}
+
 // AppendClientRequest appends one request of a client.
 func AppendClientRequest(dst []byte, r *ClientRequest) []byte {
 	e := appendTo(dst)

@@ -1,0 +1,85 @@
+package gateway
+
+import (
+	"bufio"
+	"encoding/binary"
+	"fmt"
+	"io"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// readBytes is the size of the read buffer. Only frames that do not fit into it need memory of their own.
+const readBytes = 32 << 10
+
+// read handles requests until the stream ends, and returns the reason. input must have a size of readBytes.
+func (c *conn) read(input *bufio.Reader) error {
+	for {
+		if err := c.readFrame(input); err != nil {
+			return fmt.Errorf("read requests: %w", malformedFrame(err))
+		}
+	}
+}
+
+// readFrame handles the next request.
+func (c *conn) readFrame(input *bufio.Reader) error {
+	header, err := input.Peek(wire.FrameLengthBytes)
+	if err != nil {
+		return err
+	}
+	announced := binary.BigEndian.Uint32(header)
+	if announced > wire.ClientFrameMax {
+		return fmt.Errorf("%w: its header announces %d bytes, but the limit is %d", wire.ErrFrame, announced,
+			wire.ClientFrameMax)
+	}
+	size := wire.FrameLengthBytes + int(announced)
+	frame, err := input.Peek(min(size, readBytes))
+	if err != nil {
+		return err
+	}
+	// If there is no room for the frame, we skip it. Waiting would also delay the keep-alives behind it.
+	if size <= readBytes {
+		err = c.decode(frame[wire.FrameLengthBytes:], 0)
+	} else if full := c.gateway.shares.take(c.user.name, requestBytes, size); full != nil {
+		err = c.refuseFrame(frame[wire.FrameLengthBytes:], full)
+	} else {
+		return c.readLarge(input, size)
+	}
+	if err == nil {
+		_, err = input.Discard(size)
+	}
+	return err
+}
+
+// readLarge handles a frame for which the user has taken size of requestBytes.
+func (c *conn) readLarge(input io.Reader, size int) error {
+	frame := make([]byte, size)
+	if _, err := io.ReadFull(input, frame); err != nil {
+		c.gateway.shares.release(c.user.name, requestBytes, size)
+		return err
+	}
+	return c.decode(frame[wire.FrameLengthBytes:], size)
+}
+
+// refuseFrame rejects a request of which we only have the beginning.
+func (c *conn) refuseFrame(start []byte, reason error) error {
+	id, err := wire.ClientRequestID(start)
+	if err == nil {
+		c.refuse(id, reason)
+	}
+	return err
+}
+
+// decode handles the request in the body of a frame, and releases the requestBytes that were taken for the frame.
+func (c *conn) decode(body []byte, taken int) error {
+	c.user.decoding <- struct{}{}
+	defer func() { <-c.user.decoding }()
+	r, err := wire.DecodeClientRequest(body)
+	if taken > 0 {
+		c.gateway.shares.release(c.user.name, requestBytes, taken)
+	}
+	if err != nil {
+		return err
+	}
+	return c.handle(&r)
+}

@@ -1,0 +1,98 @@
+package gateway
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/epaxos/epaxos/internal/share"
+)
+
+// ErrShare means that a user holds as much of a resource as the other users leave room for (rule U7).
+var ErrShare = errors.New("the share of the user is used up")
+
+// resource is something that users hold at a gateway.
+type resource int
+
+const (
+	connections resource = iota
+	windowBytes          // by which QUIC has enlarged receive windows
+	requests             // that the proposer has, without watches
+	watches
+	requestBytes // memory for requests and watches, from their first byte until the proposer responds
+	resourceCount
+)
+
+var resourceNames = [resourceCount]string{
+	"connections", "bytes of receive windows", "open requests", "watches", "bytes of open requests",
+}
+
+const (
+	// ConnBytes is the approximate memory for a connection with a full receive window that has not grown.
+	ConnBytes = 192 << 10
+	// requestOverhead is the approximate memory for an open request without its payload.
+	requestOverhead = 1 << 10
+	// windowGrowthMax keeps the first busy connection of a user from taking the whole share of windowBytes.
+	windowGrowthMax = 4 << 20
+)
+
+// shares counts what users hold. It is safe for concurrent use.
+type shares struct {
+	admin func(user string) bool
+
+	mu    sync.Mutex
+	pools [resourceCount]*share.Pool
+}
+
+func newShares(c *Config) *shares {
+	return &shares{admin: c.Admin, pools: [...]*share.Pool{
+		connections:  share.NewPool(c.ConnsMax),
+		windowBytes:  share.NewPool(c.WindowsMax),
+		requests:     share.NewPool(c.OpenMax),
+		watches:      share.NewPool(c.WatchesMax),
+		requestBytes: share.NewPool(c.RequestsMax),
+	}}
+}
+
+// take adds n to what a user holds of a resource, or returns an error that wraps ErrShare.
+func (s *shares) take(user string, r resource, n int) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.pools[r]
+	if p.Take(user, false, n) || s.admin(user) && p.Take(user, true, n) {
+		return nil
+	}
+	return fmt.Errorf("%w: user %q has %d %s at this replica, and all users have %d: use another replica, or try "+
+		"again later", ErrShare, user, p.Held(user), resourceNames[r], p.Total())
+}
+
+func (s *shares) release(user string, r resource, n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pools[r].Add(user, -n)
+}
+
+func (s *shares) held(user string, r resource) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.pools[r].Held(user)
+}
+
+// AllowWindowIncrease implements quic.Config.AllowConnectionWindowIncrease. A client can fill its receive window with
+// data that we cannot read yet, so the increase counts for its user until the connection ends. Connections that the
+// gateway does not serve are not limited.
+func (g *Gateway) AllowWindowIncrease(qc *quic.Conn, bytes uint64) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	c := g.conns[qc]
+	if c == nil {
+		return true
+	}
+	if c.grown+int(bytes) > windowGrowthMax || g.shares.take(c.user.name, windowBytes, int(bytes)) != nil {
+		return false
+	}
+	c.grown += int(bytes)
+	return true
+}

@@ -1,0 +1,103 @@
+package gateway_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/epaxos/epaxos/clients/gateway"
+	"github.com/epaxos/epaxos/clients/internal/protocol"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+func TestSharesSurviveReconnects(t *testing.T) {
+	for name, test := range map[string]struct {
+		config  gateway.Config
+		request wire.ClientRequest
+	}{
+		"requests": {gateway.Config{OpenMax: 16}, wire.ClientRequest{Kind: wire.RequestRead}},
+		"watches":  {gateway.Config{WatchesMax: 16}, wire.ClientRequest{Kind: wire.RequestWatch}},
+		"bytes":    {gateway.Config{RequestsMax: 40_000}, wire.ClientRequest{Kind: wire.RequestRead, Payload: make([]byte, 1400)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := &holding{}
+				test.config.Proposer, test.config.Admin = h, func(user string) bool { return user == "admin" }
+				r := newRig(t, test.config)
+				flood := func(user string, want int) {
+					t.Helper()
+					p, before := r.as(user).greet(), r.gate.Open()
+					for test.request.ID = range uint64(20) {
+						p.request(test.request)
+					}
+					synctest.Wait()
+					p.conn.CloseWithError(0, "")
+					<-r.served
+					if got := r.gate.Open() - before; got != want {
+						t.Errorf("%s got %d, want %d", user, got, want)
+					}
+				}
+				flood("greedy", 12)
+				flood("greedy", 0)
+				flood("second", 3)
+				flood("admin", 1)
+				h.answerAll(ok)
+				flood("greedy", 12)
+			})
+		})
+	}
+}
+
+func TestConnectionsAreShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, gateway.Config{Proposer: answering(echo), ConnsMax: 4}).as("greedy")
+		for range 3 {
+			r.greet()
+		}
+		r.connect().wantClosed(protocol.CloseCrowded, `user "greedy" has 3 connections`)
+		r.as("modest").greet()
+	})
+}
+
+func TestIncompleteRequestsCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, gateway.Config{Proposer: answering(echo), RequestsMax: 400 << 10}).as("greedy")
+		stuck, same, other := r.greet(), r.greet(), r.as("modest").greet()
+		stuck.send(append(wire.AppendFrameLength(nil, 280<<10), make([]byte, 40<<10)...))
+		synctest.Wait()
+		large := wire.ClientRequest{ID: 1, Kind: wire.RequestCommand, Payload: make([]byte, 50<<10)}
+		same.request(large, command(2))
+		same.wantResponse(1, wire.CodeOverloaded, wire.OutcomeNotApplied, true)
+		same.wantResponse(2, wire.CodeOK, wire.OutcomeApplied, false)
+		other.request(large)
+		other.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
+
+		stuck.conn.CloseWithError(0, "")
+		<-r.served
+		same.request(large)
+		same.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
+	})
+}
+
+// A user must not get the clients of others disconnected by spreading unread responses over many connections.
+func TestUnreadResponsesCountForTheirUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &holding{}
+		r := newRig(t, gateway.Config{Proposer: h, UnsentMax: 4 << 20}).as("greedy")
+		for range 4 {
+			r.greet().request(command(1))
+		}
+		synctest.Wait()
+		answer := ok
+		answer.Result = make([]byte, 900<<10)
+		h.answerAll(answer)
+		modest := r.as("modest").greet()
+		modest.request(command(1))
+		synctest.Wait()
+		answer.Result = make([]byte, 1<<20)
+		h.answerAll(answer)
+		modest.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
+		if err := <-r.served; err == nil {
+			t.Error("no client was disconnected")
+		}
+	})
+}
