@@ -103,7 +103,7 @@ func (s *State) OperationFootprint(request *epaxos.Request) (epaxos.Footprint, e
 	}
 	session, found, err := s.Session(request.Session)
 	var keys []string
-	if err == nil && found && session.Keys > 0 {
+	if err == nil && found && session.Keys > 0 && outlives(op.Kind) { // no other operation uses the keys
 		keys, err = s.AttachedKeys(request.Session)
 	}
 	return SessionFootprint(request, keysFootprint(op.Kind, keys)), err

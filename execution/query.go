@@ -22,6 +22,17 @@ func (s *State) Unsaved() Unsaved {
 	return s.frozen
 }
 
+// Same reports whether u and other share their memory.
+func (u Unsaved) Same(other Unsaved) bool { return len(u) > 0 && len(other) > 0 && &u[0] == &other[0] }
+
+// Bytes returns the approximate memory that u keeps alive.
+func (u Unsaved) Bytes() (bytes int) {
+	for i := range u {
+		bytes += u[i].size()
+	}
+	return bytes
+}
+
 // Query executes a read request on an immutable saved state, such as a storage.Past, together with later writes. The
 // footprint must be the one that the state machine returned for this payload. Other goroutines might use the state
 // machine at the same time, see StateMachine.
@@ -29,6 +40,7 @@ func Query(
 	saved Reader, unsaved Unsaved, m StateMachine, footprint epaxos.Footprint, payload []byte,
 ) (result []byte, err error) {
 	s := NewState(saved)
+	s.LimitCache(0) // several queries run at a time
 	for i := range unsaved {
 		c := unsaved[i]
 		if named(footprint, epaxos.Space(c.key[0]), c.key[1:]) {

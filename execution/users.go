@@ -149,14 +149,28 @@ func (s *State) Denies(m StateMachine, user string, payload []byte) (bool, error
 		return false, err
 	}
 	footprint, err := m.Footprint(payload)
-	if err != nil || u.None() || !permits(u, footprint) {
+	if err != nil {
+		return true, nil
+	}
+	return s.Forbids(u, footprint)
+}
+
+// Forbids reports whether a footprint contains a key, a lease or a session that a user may not access.
+func (s *State) Forbids(u *wire.User, footprint epaxos.Footprint) (bool, error) {
+	if u.Admin {
+		return false, nil
+	}
+	if u.None() || !permits(u, footprint) {
 		return true, nil
 	}
 	for i := range footprint {
 		if footprint[i].Space != epaxos.SpaceSession {
 			continue
 		}
-		lease, _ := epaxos.ParseSessionKey(footprint[i].Key)
+		lease, ok := epaxos.ParseSessionKey(footprint[i].Key)
+		if !ok { // the record of a request
+			continue
+		}
 		session, found, err := s.Session(lease)
 		if err != nil || found && !owns(u, &session) {
 			return true, err
@@ -184,7 +198,7 @@ func permits(u *wire.User, footprint epaxos.Footprint) bool {
 		a := &footprint[i]
 		includes := func(prefix string) bool { return within(a, prefix) }
 		switch {
-		case a.Space != epaxos.SpaceState: // a lease, see Denies
+		case a.Space != epaxos.SpaceState: // a lease, see Forbids
 		case slices.ContainsFunc(u.Write, includes):
 		case a.Mode == epaxos.Read && slices.ContainsFunc(u.Read, includes):
 		default:

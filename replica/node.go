@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -236,6 +237,13 @@ func (n *Node) Tick(now time.Duration) {
 // Sessions returns one page of the sessions or leases that are known to this replica.
 func (n *Node) Sessions(r *wire.SessionsRequest) (wire.SessionsPage, error) {
 	return n.sessions.page(n.now, r)
+}
+
+// LeaseSize returns the number of keys in the list of a lease, and the bytes of their names.
+func (n *Node) LeaseSize(id epaxos.SessionID) (keys, bytes int) {
+	session, _, err := n.state.Session(id)
+	n.fault = cmp.Or(n.fault, err)
+	return int(session.Keys), int(session.KeyBytes)
 }
 
 // Known returns the replicas that this one communicates with.

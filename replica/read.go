@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -32,9 +33,6 @@ type Read struct {
 	Snapshot    epaxos.InstanceID // for SnapshotConsistency
 	Admin       bool              // only check that the user is an administrator
 }
-
-// readsWaiting limits the number of reads that can be waiting.
-const readsWaiting = 1 << 14
 
 // inlineKeys limits the reads that will be executed within the turn. Another goroutine should execute Larger ones.
 const inlineKeys = 64
@@ -67,7 +65,8 @@ type reading struct {
 }
 
 // Read submits a read. Execute will return its answer, perhaps many turns later. If this replica is no longer able to
-// serve the read, the answer is Void, and the client can send the read to another replica.
+// serve the read, the answer is Void, and the client can send the read to another replica. The caller must limit
+// the number of reads without an answer.
 func (n *Node) Read(now time.Duration, r Read) error {
 	n.advance(now)
 	if r.Consistency != wire.SnapshotConsistency && !r.Footprint.ReadsOnly() {
@@ -79,8 +78,6 @@ func (n *Node) Read(now time.Duration, r Read) error {
 	switch {
 	case r.Consistency == wire.SessionConsistency && n.foreign(&r.Token):
 		return fmt.Errorf("the token of the read: %w", ErrHistory)
-	case len(n.reads.waiting) >= readsWaiting:
-		return ErrReads
 	case n.role == Joining:
 		return ErrNotVoter
 	case r.Consistency == wire.SnapshotConsistency && n.noRoom != nil:
@@ -170,13 +167,12 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 	n.reads.dropCancelled()
 	n.reads.markOvertaken()
 	waiting := n.reads.waiting[:0]
-	budget := n.newBudget()
-	for i := range n.reads.waiting {
-		if budget.spent() {
-			n.more, waiting = true, append(waiting, n.reads.waiting[i:]...)
-			break
+	var budget share.Budget
+	for _, r := range n.reads.waiting {
+		if !budget.Allows(r.User) {
+			n.more, waiting = true, append(waiting, r)
+			continue
 		}
-		r := n.reads.waiting[i]
 		answer, ready := n.readable(&r)
 		if !ready {
 			waiting = append(waiting, r)
@@ -195,11 +191,13 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 		if r.Consistency == wire.Stale {
 			answer.AsOf = n.reads.asOf
 		}
+		before := n.state.Work()
 		if err := n.read(&r.Read, &answer); err != nil {
 			return answers, err
 		}
 		answers = append(answers, answer)
-		budget.charge(answers[len(answers)-1:])
+		work := float64(n.state.Work()-before) / float64(n.config.TurnWork)
+		budget.Spend(r.User, max(work, float64(len(answer.Result))/turnBytes))
 	}
 	clear(n.reads.waiting[len(waiting):])
 	n.reads.waiting = waiting

@@ -24,6 +24,24 @@ func (n *Node) CheckAdmin(user string) error {
 	return nil
 }
 
+// Forbids reports whether a request would be denied with the rights that this replica has executed. They may be
+// outdated (rule U2). The arguments are those of Propose.
+func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
+	u, err := n.state.Sender(request)
+	switch {
+	case err != nil || u.Admin:
+		n.fault = cmp.Or(n.fault, err)
+		return false
+	case f.Controls():
+		return u.None() || !asksSnapshot(request, f)
+	case request.Number == 0 && !request.Session.IsZero():
+		f = execution.SessionFootprint(request, nil)
+	}
+	forbids, err := n.state.Forbids(u, f)
+	n.fault = cmp.Or(n.fault, err)
+	return forbids
+}
+
 // MayRead reports whether a user may read what an access contains, as far as this replica has executed.
 func (n *Node) MayRead(user string, a *epaxos.Access) bool {
 	end := a.End

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -18,14 +19,35 @@ type call struct {
 	id        epaxos.ProposalID // set by enqueue
 	request   epaxos.Request
 	footprint epaxos.Footprint
-	read      *replica.Read // if set, replaces request and footprint
-	poll      *replica.Poll // if set, replaces request and footprint
-	deadline  time.Time     // zero if there is none
-	unread    func() bool   // whether the client will not read a response soon; may be nil
+	read      *replica.Read          // if set, replaces request and footprint
+	poll      *replica.Poll          // if set, replaces request and footprint
+	inspect   func() ([]byte, error) // if set, replaces request and footprint
+	reserve   func(bytes int) error  // see gateway.Request; may be nil
+	deadline  time.Time              // zero if there is none
+	unread    func() bool            // whether the client will not read a response soon; may be nil
 	done      func(Reply, error)
 	part      bool   // read contains the key before a part of a snapshot
 	client    string // name and address of the client, if known
 	progress  progress
+	confirmed bool // see confirmRights
+
+	// These fields belong to the scheduler.
+	class  class
+	cost   cost
+	window *window
+	load   int // what the call holds of window; 0 until it has started
+}
+
+// user returns the user for whom the call counts.
+func (c *call) user() string {
+	switch {
+	case c.poll != nil:
+		return c.poll.User
+	case c.read != nil && c.read.User != "":
+		return c.read.User
+	default:
+		return c.request.User
+	}
 }
 
 // refuse responds to a request that has no effect.
@@ -64,8 +86,7 @@ func (s *Server) answer(answers []replica.Answer) {
 	executed := s.now()
 	for i := range answers {
 		a := &answers[i]
-		c := s.calls.open[a.Proposal]
-		delete(s.calls.open, a.Proposal)
+		c := s.calls.remove(a.Proposal)
 		if c == nil {
 			if a.Past != nil {
 				a.Past.Close()
@@ -95,8 +116,10 @@ func (s *Server) answer(answers []replica.Answer) {
 	}
 }
 
-// writes reports whether a call is a write, and not a read or a poll.
-func (c *call) writes() bool { return c.read == nil && c.poll == nil && !c.footprint.ReadsOnly() }
+// writes reports whether a call is a write, and not a read, a poll or an inspection.
+func (c *call) writes() bool {
+	return c.read == nil && c.poll == nil && c.inspect == nil && !c.footprint.ReadsOnly()
+}
 
 // outcome returns whether a request took effect, and the error if it was not executed.
 func (c *call) outcome(a *replica.Answer) (Outcome, error) {
@@ -129,30 +152,50 @@ func (c *calls) awaited(id epaxos.ProposalID) bool {
 	return one != nil && !one.givenUp()
 }
 
-// refuse fails a request that was never proposed.
-func (c *calls) refuse(id epaxos.ProposalID, err error) {
+// remove removes a call and frees its place in the window of its user. It returns nil if the call is not open.
+func (c *calls) remove(id epaxos.ProposalID) *call {
 	one := c.open[id]
-	delete(c.open, id)
-	one.refuse(err)
+	if one != nil {
+		delete(c.open, id)
+		one.window.load -= one.load
+		one.load = 0
+	}
+	return one
 }
 
-// expire fails the overdue requests that can be cancelled. All other requests have to be kept until they are
-// executed, because we don't know their outcome before that.
-func (c *calls) expire(now time.Time, cancel func(*call) bool) {
-	if now.Sub(c.expired) < expiryInterval {
+// refuse fails a request that was never proposed.
+func (c *calls) refuse(id epaxos.ProposalID, err error) { c.remove(id).refuse(err) }
+
+// expire fails the requests that can be cancelled, if they are overdue or only read for a client that has left. All
+// other requests have to be kept until they are executed, because we don't know their outcome before that.
+func (s *Server) expire(now time.Time) {
+	if now.Sub(s.calls.expired) < expiryInterval {
 		return
 	}
-	c.expired = now
-	var late []*call
-	for _, one := range c.open {
-		if !one.deadline.IsZero() && now.After(one.deadline) {
-			late = append(late, one)
+	s.calls.expired = now
+	late := map[*call]bool{} // decided once, because clients leave concurrently
+	for _, c := range s.calls.open {
+		if !c.deadline.IsZero() && now.After(c.deadline) || !c.writes() && c.unread != nil && c.unread() {
+			late[c] = true
 		}
 	}
-	slices.SortFunc(late, func(a, b *call) int { return cmp.Compare(a.id, b.id) })
-	for _, one := range late {
-		if cancel(one) {
-			c.refuse(one.id, ErrDeadline)
+	if len(late) == 0 {
+		return
+	}
+	refuse := func(c *call) {
+		if c.overdue() {
+			s.calls.refuse(c.id, ErrDeadline)
+		} else {
+			s.calls.refuse(c.id, errUnread)
+		}
+	}
+	for _, c := range s.scheduler.remove(func(c *call) bool { return late[c] }) {
+		delete(late, c)
+		refuse(c)
+	}
+	for _, c := range slices.SortedFunc(maps.Keys(late), func(a, b *call) int { return cmp.Compare(a.id, b.id) }) {
+		if s.takeBack(c) {
+			refuse(c)
 		}
 	}
 }

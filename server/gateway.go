@@ -45,6 +45,7 @@ func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	default:
 		p.s.submit(&call{
 			request: r, deadline: request.Deadline, unread: request.Unread, client: request.Client, done: answered,
+			reserve: request.Reserve,
 		})
 	}
 }

@@ -37,7 +37,7 @@ func (s *Server) run() {
 			s.finish(err, stopAbrupt)
 			return
 		}
-		quiet := s.node.Quiet()
+		quiet := s.node.Quiet() && s.scheduler.queued == 0
 		switch {
 		case ticked && quiet:
 			timer.Reset(restTicks * s.config.Timing.Tick)
@@ -73,13 +73,11 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	if s.fault != nil {
 		return s.fault
 	}
-	for _, c := range in.calls {
-		s.propose(now, c)
-	}
+	s.dispatch(now, in.calls)
 	if ticked {
 		s.suspect(now)
 		s.node.Tick(now)
-		s.calls.expire(time.Now(), s.takeBack)
+		s.expire(time.Now())
 		s.refreshStatus(now)
 		s.tellHealth()
 		if err := s.checkRemoved(now); err != nil {
@@ -101,13 +99,13 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	s.begun(now, saved)
 	answers, err := s.node.Execute(saved)
 	err = cmp.Or(err, s.publishUsers())
-	s.congested.Store(s.node.Queued() > 0 || s.now()-now > longTurn)
+	s.congested.Store(s.node.Queued()+s.scheduler.queued > 0 || s.now()-now > longTurn)
 	s.answer(answers)
 	if err != nil {
 		return err
 	}
 	s.follow(now)
-	if s.node.Busy() && s.node.NoRoom() == nil {
+	if s.node.Busy() && s.node.NoRoom() == nil || len(answers) > 0 && s.scheduler.queued > 0 {
 		s.inbox.wake()
 	}
 	s.rests = s.now()
@@ -116,23 +114,6 @@ func (s *Server) turn(in inputs, ticked bool) error {
 
 // now returns the time for the node: monotonic, since the start of the replica.
 func (s *Server) now() time.Duration { return time.Since(s.started) }
-
-func (s *Server) propose(now time.Duration, c *call) {
-	s.calls.open[c.id] = c
-	err := error(nil)
-	switch {
-	case c.read != nil:
-		c.read.Proposal = c.id
-		err = s.node.Read(now, *c.read)
-	case c.poll != nil:
-		s.watch(now, c)
-	default:
-		err = s.node.Propose(now, c.id, c.request, c.footprint)
-	}
-	if err != nil {
-		s.calls.refuse(c.id, err)
-	}
-}
 
 // suspect passes the suspicions of the transport to the node. A new peer is given some time to connect first.
 func (s *Server) suspect(now time.Duration) {
@@ -164,6 +145,9 @@ func (s *Server) finish(fault error, mode stopMode) {
 	}
 	for _, c := range s.inbox.close().calls {
 		c.refuse(stopped)
+	}
+	for _, c := range s.scheduler.remove(func(*call) bool { return true }) {
+		s.calls.refuse(c.id, stopped)
 	}
 	s.calls.abandon(stopped)
 	close(s.done)

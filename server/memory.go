@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"math"
 
 	"github.com/epaxos/epaxos/clients/gateway"
 	"github.com/epaxos/epaxos/execution"
@@ -13,7 +14,8 @@ import (
 // Config.MemoryBytes at most. The rest is for Badger, sessions and garbage (docs/performance.md).
 type memory struct {
 	cache, journal, timers int
-	clients                int // once for open requests, and once for unread responses
+	clients                int // once each for open requests, unread responses and the states of long reads
+	commands               int // see retention
 	connections, windows   int // of clients
 }
 
@@ -33,6 +35,7 @@ func (c *Config) memory() memory {
 		clients: max(share(clientBytesMax, 8), 2*PayloadBytesMax),
 
 		connections: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),
+		commands:    share(math.MaxInt32, 8),
 		windows:     share(2*clientBytesMax, 32),
 	}
 }

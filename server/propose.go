@@ -10,7 +10,6 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
 )
 
 // PayloadBytesMax is the largest payload of a request.
@@ -148,22 +147,8 @@ func (s *Server) submitControl(c *call) {
 		return
 	}
 	// Only administrators can send these requests. They interfere with all commands, and nothing is proposed while there
-	// is a Reconfigure. To ensure that other users cannot delay the whole cluster, the rights have to be checked first,
-	// using a linearizable read. It can read any key, because a change of rights interferes with all of them.
-	s.enqueue(&call{
-		read: &replica.Read{
-			User: c.request.User, Admin: true, Consistency: wire.Linearizable,
-			Footprint: epaxos.Footprint{{Mode: epaxos.Read}},
-		},
-		deadline: c.deadline,
-		done: func(reply Reply, err error) {
-			if err != nil {
-				c.done(reply, err)
-				return
-			}
-			s.enqueueCommand(c)
-		},
-	})
+	// is a Reconfigure, so we do not even rely on rights that the user seems to have.
+	s.confirmRights(c)
 }
 
 // enqueueCommand passes a validated request to the event loop. It is rejected if it is too large for a command.
@@ -176,8 +161,22 @@ func (s *Server) enqueueCommand(c *call) {
 	s.enqueue(c)
 }
 
-// enqueue passes a command, a read or a poll to the event loop.
+// enqueue passes a call to the event loop.
 func (s *Server) enqueue(c *call) {
+	footprint := c.footprint
+	switch {
+	case c.read != nil:
+		c.class, footprint = classRead, c.read.Footprint
+	case c.poll != nil || c.inspect != nil:
+		c.class = classLocal
+	}
+	if reserve := c.reserve; reserve != nil { // a footprint can be much larger than its payload
+		c.reserve = nil
+		if err := reserve(costOf(nil, footprint).bytes); err != nil {
+			c.refuse(err)
+			return
+		}
+	}
 	c.id, c.progress = epaxos.ProposalID(s.calls.last.Add(1)), progress{arrived: s.now()}
 	if !s.inbox.call(c) {
 		c.refuse(ErrStopped)

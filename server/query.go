@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"sync"
 
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -24,28 +26,82 @@ var (
 	errAdopted = errors.New("the replica installed another state during the read: try again")
 )
 
+// queries runs long reads. Users take turns, and share the goroutines and the memory. It is safe for concurrent use.
+type queries struct {
+	stateBytes int // what a pinned state counts for without its unsaved writes
+
+	mu      sync.Mutex
+	waiting share.Queue[queuedQuery]
+	running *share.Pool
+	memory  *share.Pool
+	newest  execution.Unsaved // of the last read; nil if none is open
+}
+
+type queuedQuery struct {
+	user  string
+	bytes int
+	run   func()
+}
+
+func newQueries(bytes int) *queries {
+	return &queries{stateBytes: bytes / queriesMax, running: share.NewPool(queriesRunning), memory: share.NewPool(bytes)}
+}
+
+// add calls run in another goroutine when it is the turn of the user. It returns false if the user has no room.
+func (q *queries) add(user string, admin bool, unsaved execution.Unsaved, run func()) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	bytes := q.stateBytes
+	if q.memory.Held(user) > 0 && !unsaved.Same(q.newest) { // the first read must fit however much is unsaved
+		bytes += unsaved.Bytes()
+	}
+	if !q.memory.Take(user, admin, bytes) {
+		return false
+	}
+	q.newest = unsaved
+	q.waiting.Push(user, queuedQuery{user, bytes, run})
+	q.start()
+	return true
+}
+
+// start starts the reads that may run. mu must be held.
+func (q *queries) start() {
+	for {
+		next, ok := q.waiting.Pop(func(next queuedQuery) bool { return q.running.Room(next.user, false) > 0 })
+		if !ok {
+			return
+		}
+		q.running.Add(next.user, 1)
+		go func() {
+			next.run()
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			q.running.Add(next.user, -1)
+			if q.memory.Add(next.user, -next.bytes); q.memory.Total() == 0 {
+				q.newest = nil
+			}
+			q.start()
+		}()
+	}
+}
+
 // query executes a read on the state of its answer.
 func (s *Server) query(c *call, a *replica.Answer, reply Reply) {
-	if s.queries.Add(1) > queriesMax {
-		s.queries.Add(-1)
-		a.Past.Close()
-		c.done(Reply{Outcome: NotApplied}, replica.ErrReads)
-		return
-	}
 	past, unsaved := a.Past, a.Unsaved
-	go func() {
-		defer s.queries.Add(-1)
-		s.querying <- struct{}{}
+	run := func() {
 		result, err := s.readFrom(&patient{past, c, 0}, unsaved, c)
 		past.Close()
-		<-s.querying
 		if err != nil {
 			c.done(Reply{Outcome: NotApplied}, queryError(err, c))
 			return
 		}
 		reply.Result = result
 		c.done(reply, nil)
-	}()
+	}
+	if !s.queries.add(c.user(), s.isAdmin(c.user()), unsaved, run) {
+		past.Close()
+		c.refuse(replica.ErrReads)
+	}
 }
 
 func (s *Server) readFrom(state execution.Reader, unsaved execution.Unsaved, c *call) ([]byte, error) {

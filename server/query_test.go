@@ -34,7 +34,8 @@ func (s *slowState) Close() { s.open.Add(-1) }
 func TestQueriesEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 1))
-		s := &Server{machine: execution.KV{}, querying: make(chan struct{}, queriesRunning)}
+		s := &Server{machine: execution.KV{}, queries: newQueries(queriesMax)}
+		s.users.Store(&userTable{})
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange})
 		footprint, err := s.machine.Footprint(payload)
 		if err != nil {
@@ -60,9 +61,22 @@ func TestQueriesEnd(t *testing.T) {
 				t.Fatalf("violation of progress: read %d has %d answers", i, n)
 			}
 		}
-		if len(s.querying) > 0 || s.queries.Load() > 0 || states.Load() > 0 {
-			t.Errorf("violation of boundedness: %d reads run, %d are open, and %d states", len(s.querying), s.queries.Load(),
-				states.Load())
+		if running, open := s.queries.running.Total(), s.queries.memory.Total(); running+open > 0 || states.Load() > 0 {
+			t.Errorf("violation of boundedness: %d reads run, %d are open, and %d states", running, open, states.Load())
+		}
+	})
+}
+
+func TestQueriesAreShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, end := newQueries(queriesMax), make(chan struct{})
+		defer close(end)
+		for q.add("greedy", false, nil, func() { <-end }) {
+		}
+		var ran atomic.Bool
+		q.add("modest", false, nil, func() { ran.Store(true) })
+		if synctest.Wait(); !ran.Load() {
+			t.Error("violation of progress: a read waits for the reads of another user")
 		}
 	})
 }

@@ -20,7 +20,7 @@ func (s *Server) submitRead(r *gateway.Request, done func(Reply, error)) {
 		done(Reply{Outcome: NotApplied}, invalid(err))
 		return
 	}
-	c := &call{deadline: r.Deadline, unread: r.Unread, done: done}
+	c := &call{deadline: r.Deadline, unread: r.Unread, reserve: r.Reserve, done: done}
 	if read.Consistency == wire.Linearizable && !read.Footprint.Point() {
 		c.request, c.footprint = epaxos.Request{Payload: r.Payload, User: r.User}, read.Footprint
 		s.enqueueCommand(c)

@@ -40,11 +40,11 @@ type Server struct {
 	out     outbox
 
 	credential *identity.Credential
-	congested  atomic.Bool   // whether requests wait for this replica
-	queries    atomic.Int64  // open queries
-	querying   chan struct{} // limits the running queries
-	followed   followed      // owned by the event loop
-	draining   atomic.Bool   // set by Drain
+	congested  atomic.Bool // whether requests wait for this replica
+	queries    *queries
+	scheduler  scheduler   // owned by the event loop
+	followed   followed    // owned by the event loop
+	draining   atomic.Bool // set by Drain
 
 	fault    error                         // an error of another goroutine; owned by the event loop
 	lagging  map[epaxos.ReplicaID]*lagging // owned by the event loop
@@ -96,7 +96,7 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 		config: config, machine: machine,
 		log: slog.New(limitLog(config.Logger.Handler())).With("replica", config.Replica), started: time.Now(),
 		latency: newLatency(), phases: newPhases(), failures: newFailures(),
-		inbox: newInbox(), querying: make(chan struct{}, queriesRunning),
+		inbox: newInbox(), queries: newQueries(config.memory().clients),
 		stop: make(chan stopMode, 1), done: make(chan struct{}),
 	}
 	var err error
@@ -106,6 +106,7 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	if s.logKey, err = s.credential.Secret("log positions"); err != nil {
 		return nil, err
 	}
+	s.scheduler = newScheduler(config.memory().commands, s.measure)
 	s.calls.open = map[epaxos.ProposalID]*call{}
 	if s.config.Trace == nil && s.log.Enabled(context.Background(), slog.LevelDebug) {
 		s.config.Trace = func(line string) { s.log.Debug(line) }

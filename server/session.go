@@ -41,15 +41,18 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 		done(Reply{Outcome: NotApplied}, invalid(err))
 		return
 	}
-	c := &call{request: request, deadline: deadline, done: done}
+	c := &call{request: request, deadline: deadline, done: done, class: classSession}
 	switch op.Kind {
 	case wire.SessionOpen, wire.SessionGrant:
 		op.Holder = holder
-		c.request.Session, c.request.Payload = s.newSession(), wire.AppendSessionOp(nil, &op)
+		c.request.Session = s.newSession()
 	case wire.SessionClose:
-		c.done = s.closing(c, done)
+		c.done, c.class = s.closing(c, done), classCommand
+	case wire.SessionInspect:
+		c.class = classCommand
 	default:
 	}
+	c.request.Payload = wire.AppendSessionOp(nil, &op) // without fields that we do not know, which could have any size
 	s.enqueueCommand(c)
 }
 
@@ -60,22 +63,13 @@ func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
 		done(Reply{Outcome: NotApplied}, invalid(err))
 		return
 	}
-	go func() { // the caller may be the goroutine that reads the client's requests
-		var page wire.SessionsPage
-		list := func() {
-			if err = s.node.CheckAdmin(r.User); err == nil {
-				page, err = s.node.Sessions(&request)
-			}
+	s.submitInspection(r, done, func() ([]byte, error) {
+		if err := s.node.CheckAdmin(r.User); err != nil {
+			return nil, err
 		}
-		if !s.inbox.do(list) {
-			err = ErrStopped
-		}
-		if err != nil {
-			done(Reply{Outcome: NotApplied}, err)
-			return
-		}
-		done(Reply{Outcome: Applied, Result: wire.AppendSessionsPage(nil, &page)}, nil)
-	}()
+		page, err := s.node.Sessions(&request)
+		return wire.AppendSessionsPage(nil, &page), err
+	})
 }
 
 // closeAttempts limits the number of attempts to close a session while keys are being attached to it.

@@ -90,17 +90,13 @@ func (s *Server) listCommands(r *gateway.Request, done func(Reply, error)) {
 		}
 		return s.inFlight(v, key), nil
 	}
-	go func() { // the caller may be the goroutine that reads the client's requests
-		var all []clients.CommandInfo
-		err := ErrStopped
-		s.inbox.do(func() { all, err = list() })
+	s.submitInspection(r, done, func() ([]byte, error) {
+		all, err := list()
 		if err != nil {
-			done(Reply{Outcome: NotApplied}, err)
-			return
+			return nil, err
 		}
-		body, err := json.Marshal(all)
-		done(Reply{Outcome: Applied, Result: body}, err)
-	}()
+		return json.Marshal(all)
+	})
 }
 
 // slowWrites returns the slowest writes of this replica, including those in flight. Only the event loop can call it.

@@ -39,23 +39,12 @@ func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
 		done(Reply{Outcome: NotApplied}, invalid(err))
 		return
 	}
-	go func() { // the caller may be the goroutine that reads the client's requests
-		var failed error
-		id, ttl := x.Snapshot.Instance, time.Duration(x.TTL)*time.Millisecond
-		extend := func() {
-			if failed = s.node.CheckSnapshot(r.User, id); failed == nil {
-				failed = s.node.ExtendSnapshot(s.now(), id, ttl)
-			}
+	s.submitInspection(r, done, func() ([]byte, error) {
+		if err := s.node.CheckSnapshot(r.User, x.Snapshot.Instance); err != nil {
+			return nil, err
 		}
-		switch {
-		case !s.inbox.do(extend):
-			done(Reply{Outcome: NotApplied}, ErrStopped)
-		case failed != nil:
-			done(Reply{Outcome: NotApplied}, failed)
-		default:
-			done(Reply{Outcome: Applied}, nil)
-		}
-	}()
+		return nil, s.node.ExtendSnapshot(s.now(), x.Snapshot.Instance, time.Duration(x.TTL)*time.Millisecond)
+	})
 }
 
 // submitPart reads the part of a snapshot that follows the key in the payload. Since the parts are the same on all

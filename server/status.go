@@ -84,6 +84,7 @@ func (s *Server) publishStatus() {
 	}
 	status.GroupFirst, status.LogBytes, status.Collectable = n.GroupFirst, uint64(n.LogBytes), n.Collectable
 	status.HeldBy, status.Held, status.HeldMS = n.Held.Replica, n.Held.Instances, n.Held.For.Milliseconds()
+	status.Queued += s.scheduler.queued
 	status.Name = nameOf(&status.Members, s.config.Replica)
 	status.Executed, status.Tops = slots(n.Executed), slots(n.Tops)
 	status.Stable, status.Truncated = slots(n.Watermarks.Stable), slots(n.Watermarks.Truncated)

@@ -120,15 +120,7 @@ func TestUsers(t *testing.T) {
 		}
 	}
 	check("user", shop, func(i int) bool { return requests[i].allowed })
-	before := c.executed(ctx)
-	for range 50 {
-		if _, err := shop.Users(ctx); !errors.Is(err, clients.ErrForbidden) {
-			t.Fatal(err)
-		}
-	}
-	if n := c.executed(ctx) - before; n > 25 { // sessions may be kept alive meanwhile
-		t.Errorf("50 denied requests that interfere with everything cause %d commands", n)
-	}
+	c.checkEarlyRefusal(ctx, shop)
 	if err := admin.SetUser(ctx, clients.User{Name: "shop", Admin: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -149,6 +141,26 @@ func TestUsers(t *testing.T) {
 	}
 	if _, err := profile.Dial(ctx, file); !errors.Is(err, clients.ErrForbidden) {
 		t.Errorf("a revoked certificate connects: %v", err)
+	}
+}
+
+// checkEarlyRefusal checks that forbidden requests are not replicated (rule U2).
+func (c *cluster) checkEarlyRefusal(ctx context.Context, shop *clients.Client) {
+	t := c.tb
+	before := c.executed(ctx)
+	for range 50 {
+		if _, err := shop.Put(ctx, "config/a", nil); !errors.Is(err, clients.ErrForbidden) {
+			t.Fatal(err)
+		}
+		if err := each(shop.Scan(ctx, clients.Prefix(""))); !errors.Is(err, clients.ErrForbidden) {
+			t.Fatal(err)
+		}
+		if _, err := shop.Users(ctx); !errors.Is(err, clients.ErrForbidden) {
+			t.Fatal(err)
+		}
+	}
+	if n := c.executed(ctx) - before; n > 25 { // sessions may be kept alive meanwhile
+		t.Errorf("150 denied requests cause %d commands", n)
 	}
 }
 

@@ -15,6 +15,8 @@ import (
 const (
 	watchWait    = 10 * time.Second // default
 	watchWaitMax = 30 * time.Second
+	// pollGrowth is how much larger a poll can be in memory than in its request.
+	pollGrowth = 10
 )
 
 var (
@@ -33,6 +35,10 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 		done(Reply{Outcome: NotApplied}, invalid(err))
 		return
 	}
+	if err := r.Reserve(pollGrowth * len(r.Payload)); err != nil {
+		done(Reply{Outcome: NotApplied}, err)
+		return
+	}
 	wait := watchWait
 	if request.Wait > 0 {
 		most := uint64(watchWaitMax.Milliseconds())
@@ -42,7 +48,7 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 	if r.Deadline.Before(deadline) {
 		deadline = r.Deadline
 	}
-	s.enqueue(&call{poll: poll, deadline: deadline, done: done})
+	s.enqueue(&call{poll: poll, deadline: deadline, unread: r.Unread, done: done})
 }
 
 // watch passes a poll to the node.

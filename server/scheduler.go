@@ -1,0 +1,148 @@
+package server
+
+import (
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/share"
+)
+
+// class separates the calls of one user that must not wait for each other.
+type class uint8
+
+const (
+	classCommand class = iota
+	classSession       // operations that keep sessions and leases alive, and others without keys
+	classRead
+	classLocal // polls and inspections, which cause no messages
+	classCount
+)
+
+const (
+	// windowLoad limits the load of the calls that one user has in flight in one class. A unit is one key, or
+	// bytesPerLoad bytes. Further calls wait, so they fill neither the queues to peers nor those inside the node.
+	windowLoad   = 8192
+	bytesPerLoad = 512
+	// retention is about the time for which all replicas keep a command in memory (rules K).
+	retention = time.Second
+	// accessBytes is the approximate memory for one access of a footprint, without its key.
+	accessBytes = 128
+)
+
+// cost is the size of a call.
+type cost struct{ keys, bytes int }
+
+// costOf returns the cost of a payload and its footprint.
+func costOf(payload []byte, f epaxos.Footprint) cost {
+	c := cost{bytes: len(payload)}
+	for i := range f {
+		if f[i].Space != epaxos.SpaceSession {
+			c.keys++
+			c.bytes += accessBytes + len(f[i].Key) + len(f[i].End)
+		}
+	}
+	return c
+}
+
+// window counts the calls that one user has in flight in one class.
+type window struct {
+	load int
+}
+
+// loadOf returns the part of the window that a call needs.
+func (w *window) loadOf(c cost) int { return max(1, c.keys, c.bytes/bytesPerLoad) }
+
+// scheduler decides when the node gets a call (rule U8). Users take turns. A call waits while the window of its user is
+// full, and a command also while the recent commands of its user fill their share of the memory. Only the event loop
+// uses it.
+type scheduler struct {
+	measure func(*call) cost // the result may change while the call waits
+	waiting [classCount]share.Queue[*call]
+	queued  int
+	class   class // the one that was served last
+	windows map[string]*[classCount]window
+
+	recent  *share.Pool // bytes of the commands within retention
+	charges []charge    // what recent holds, oldest first
+}
+
+type charge struct {
+	user  string
+	bytes int
+	at    time.Duration
+}
+
+func newScheduler(recentBytes int, measure func(*call) cost) scheduler {
+	return scheduler{measure: measure, windows: map[string]*[classCount]window{}, recent: share.NewPool(recentBytes)}
+}
+
+// push adds a call.
+func (s *scheduler) push(c *call) {
+	windows := s.windows[c.user()]
+	if windows == nil {
+		windows = new([classCount]window)
+		s.windows[c.user()] = windows
+	}
+	c.window = &windows[c.class]
+	s.waiting[c.class].Push(c.user(), c)
+	s.queued++
+}
+
+// pop returns the next call that may start, or nil. A command counts once for each voter, because a replica also keeps
+// the commands that the user sends to the others.
+func (s *scheduler) pop(now time.Duration, voters int) *call {
+	for ; len(s.charges) > 0 && now-s.charges[0].at >= retention; s.charges = s.charges[1:] {
+		s.recent.Add(s.charges[0].user, -s.charges[0].bytes)
+	}
+	// The first call of a user always fits, however large it is.
+	fits := func(c *call) bool {
+		c.cost = s.measure(c)
+		if w := c.window; w.load > 0 && w.load+w.loadOf(c.cost) > windowLoad {
+			return false
+		}
+		return c.class != classCommand || s.recent.Room(c.user(), false) >= voters*c.cost.bytes ||
+			s.recent.Held(c.user()) == 0
+	}
+	for range classCount {
+		s.class = (s.class + 1) % classCount
+		if c, ok := s.waiting[s.class].Pop(fits); ok {
+			s.queued--
+			return c
+		}
+	}
+	return nil
+}
+
+// start counts a call that pop has returned and that the node has accepted.
+func (s *scheduler) start(now time.Duration, voters int, c *call) {
+	if c.class == classLocal {
+		return
+	}
+	c.load = c.window.loadOf(c.cost)
+	c.window.load += c.load
+	if c.class != classCommand {
+		return
+	}
+	next := charge{c.user(), voters * c.cost.bytes, now}
+	s.recent.Add(next.user, next.bytes)
+	if n := len(s.charges); n > 0 && s.charges[n-1].user == next.user && s.charges[n-1].at == now {
+		s.charges[n-1].bytes += next.bytes
+	} else {
+		s.charges = append(s.charges, next)
+	}
+}
+
+// remove removes and returns the waiting calls that match.
+func (s *scheduler) remove(matches func(*call) bool) (removed []*call) {
+	for i := range s.waiting {
+		s.waiting[i].DeleteFunc(func(c *call) bool {
+			if !matches(c) {
+				return false
+			}
+			removed = append(removed, c)
+			return true
+		})
+	}
+	s.queued -= len(removed)
+	return removed
+}

@@ -1,0 +1,66 @@
+package server
+
+import (
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// schedulerTest is a scheduler whose calls are given their costs.
+type schedulerTest struct {
+	scheduler
+	t *testing.T
+}
+
+func newSchedulerTest(t *testing.T, recentBytes int) *schedulerTest {
+	return &schedulerTest{newScheduler(recentBytes, func(c *call) cost { return c.cost }), t}
+}
+
+func (s *schedulerTest) send(n int, user string, class class, size cost) {
+	for range n {
+		s.push(&call{request: epaxos.Request{User: user}, class: class, cost: size})
+	}
+}
+
+// wantStarts starts all calls that may start in a cluster of three, and compares their numbers by user.
+func (s *schedulerTest) wantStarts(now time.Duration, want map[string]int) (started []*call) {
+	s.t.Helper()
+	got := map[string]int{}
+	for c := s.pop(now, 3); c != nil; c = s.pop(now, 3) {
+		s.start(now, 3, c)
+		got[c.user()]++
+		started = append(started, c)
+	}
+	if !maps.Equal(got, want) {
+		s.t.Fatalf("%v have started, want %v", got, want)
+	}
+	return started
+}
+
+func TestEachUserHasAWindow(t *testing.T) {
+	for _, quarter := range []cost{{keys: windowLoad / 4}, {bytes: windowLoad * bytesPerLoad / 4}} {
+		s := newSchedulerTest(t, 1<<30)
+		s.send(10, "greedy", classCommand, quarter)
+		s.send(2, "modest", classCommand, cost{keys: 2 * windowLoad})
+		started := s.wantStarts(0, map[string]int{"greedy": 4, "modest": 1})
+		if started[1].user() != "modest" {
+			t.Error("the users do not take turns")
+		}
+		s.send(1, "greedy", classSession, cost{})
+		s.wantStarts(0, map[string]int{"greedy": 1})
+		open := calls{open: map[epaxos.ProposalID]*call{1: started[0]}}
+		open.remove(1)
+		s.wantStarts(0, map[string]int{"greedy": 1})
+	}
+}
+
+func TestRecentCommandsAreShared(t *testing.T) {
+	s := newSchedulerTest(t, 16*3000)
+	s.send(20, "greedy", classCommand, cost{bytes: 1000})
+	s.wantStarts(0, map[string]int{"greedy": 12})
+	s.send(2, "modest", classCommand, cost{bytes: 1000})
+	s.wantStarts(retention/2, map[string]int{"modest": 2})
+	s.wantStarts(retention, map[string]int{"greedy": 8})
+}
