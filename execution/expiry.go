@@ -42,7 +42,7 @@ func timerOf(m Expirer, key string, value []byte) wire.Timer {
 // putTimer stores a timer, or deletes it if it has no TTL.
 func (s *State) putTimer(t wire.Timer) {
 	if s.retimed != nil {
-		s.retimed(t)
+		s.retimed(s.sender, t)
 	}
 	if t.TTL == 0 {
 		s.Delete(epaxos.SpaceTimers, t.Key)
@@ -52,8 +52,8 @@ func (s *State) putTimer(t wire.Timer) {
 }
 
 // OnTimer sets a function that is called whenever a timer changes. A deleted timer has no TTL. The function must not
-// use the state.
-func (s *State) OnTimer(changed func(wire.Timer)) { s.retimed = changed }
+// use the state. user has sent the request that was performed last.
+func (s *State) OnTimer(changed func(user string, t wire.Timer)) { s.retimed = changed }
 
 // Timers visits the timers of all keys starting at from, in ascending order, until visit returns false.
 func (s *State) Timers(from string, visit func(wire.Timer) bool) (err error) {

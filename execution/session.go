@@ -89,6 +89,7 @@ func (s *State) Perform(m StateMachine, v *Vertex) ([]Result, error) {
 	recorded := 0
 	for i := range v.Command.Requests {
 		request := &v.Command.Requests[i]
+		s.sender = request.User
 		u, err := s.Sender(request)
 		switch {
 		case err != nil:

@@ -61,8 +61,9 @@ type State struct {
 	cleanMax   int
 
 	recording bool
-	changes   []Change         // since the last TakeChanges
-	retimed   func(wire.Timer) // see OnTimer
+	changes   []Change                        // since the last TakeChanges
+	retimed   func(user string, t wire.Timer) // see OnTimer
+	sender    string                          // see OnTimer
 
 	work   uint64
 	buried uint64

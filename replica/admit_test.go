@@ -1,9 +1,13 @@
 package replica_test
 
 import (
+	"errors"
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -22,4 +26,71 @@ func TestReadsOfOneUserDoNotDelayOthers(t *testing.T) {
 	}
 	c.turn(0)
 	c.want(read.Proposal)
+}
+
+// try executes an operation of a user at the first replica, or returns why it was not proposed.
+func (c *testCluster) try(user string, op wire.Op) error {
+	request := epaxos.Request{Payload: wire.AppendOp(nil, &op), User: user}
+	footprint, err := execution.KV{}.Footprint(request.Payload)
+	if c.last++; err == nil {
+		err = c.nodes[0].Propose(c.now, c.last, request, footprint)
+	}
+	c.settle(0)
+	return err
+}
+
+func TestTimersAreShared(t *testing.T) {
+	c := newExpiryCluster(t, replica.Expiry{Bytes: 2000})
+	for _, user := range []string{"greedy", "modest"} {
+		c.setUser(wire.User{Name: user, Write: []string{user}})
+		var err error
+		accepted := -1
+		for ; err == nil && accepted < 100; accepted++ {
+			err = c.try(user, withTTL(wire.OpPut, fmt.Sprint(user, accepted), time.Hour))
+		}
+		if accepted == 0 || !errors.Is(err, replica.ErrTimers) {
+			t.Errorf("user %s has %d timers: %v", user, accepted, err)
+		}
+	}
+}
+
+func TestExpiringLeasesDoNotDelayOthers(t *testing.T) {
+	c := newTestCluster(t, 1)
+	grant := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionGrant, TTL: 1000})
+	const many = 600
+	c.setUser(wire.User{Name: "greedy", Read: []string{""}})
+	other := sessionOf(many + 1)
+	c.propose(0, epaxos.Request{Session: other, Payload: grant, User: wire.FirstUser}, nil)
+	for i := range epaxos.ProposalID(many) {
+		c.propose(0, epaxos.Request{Session: sessionOf(i + 1), Payload: grant, User: "greedy"}, nil)
+	}
+	for c.settle(0); c.nodes[0].Status().Leases > many; {
+		c.settle(10 * time.Millisecond)
+	}
+	for c.nodes[0].Busy() {
+		c.turn(0)
+	}
+	if _, found, _ := c.nodes[0].State().Session(other); found || c.nodes[0].Status().Leases == 0 {
+		t.Errorf("%d leases are left after the first step; that of the other user: %v", c.nodes[0].Status().Leases, found)
+	}
+	if c.settle(time.Second); c.nodes[0].Status().Leases > 0 {
+		t.Error("violation of progress: leases are left")
+	}
+}
+
+func TestUsersCannotPinUnlimitedData(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.configs[0].Snapshots.Bytes = 100 << 10
+	c.crash(0)
+	c.setUser(wire.User{Name: "reader", Read: []string{"r"}})
+	control := wire.Control{Kind: wire.ControlSnapshot, TTL: 60_000}
+	id := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &control), User: "reader"}, control.Footprint())
+	for range 20 {
+		c.put(0, "k", string(make([]byte, 10<<10)))
+		c.settle(200 * time.Millisecond)
+		if errors.Is(c.nodes[0].ExtendSnapshot(c.now, c.snapshotID(id), time.Minute), replica.ErrSnapshotGone) {
+			return
+		}
+	}
+	t.Error("violation of boundedness: the snapshot is still kept")
 }

@@ -188,7 +188,7 @@ func (n *Node) control(v *execution.Vertex, request *epaxos.Request) execution.R
 	case !user.Admin && (c.Kind != wire.ControlSnapshot || user.None()):
 		return execution.Result{Verdict: execution.Forbidden}
 	case c.Kind == wire.ControlSnapshot:
-		n.snapshots.owe(v.ID, request.User, c.TTL)
+		n.snapshots.owe(v.ID, user, c.TTL)
 		return execution.Result{
 			Value: wire.AppendSnapshotID(nil, wire.SnapshotID{History: n.members.History, Instance: v.ID}),
 		}

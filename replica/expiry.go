@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -28,7 +29,7 @@ var ErrTimers = errors.New("too many keys have a TTL; wait until some expire, or
 	"limits.expiry_bytes and limits.memory")
 
 const (
-	timerBytes     = 144      // memory for a timer, without its key
+	timerBytes     = 160      // memory for a timer, without its key
 	timersPerTick  = 4096     // read from the state after a start
 	expireBytes    = 32 << 10 // of the keys in one command
 	expireInFlight = 8        // commands
@@ -39,6 +40,7 @@ const (
 // timer measures the TTL of one key.
 type timer struct {
 	wire.Timer
+	user  string // who first gave the key a TTL; empty if that was before our start
 	ends  time.Duration
 	due   time.Duration // ends, or the next checkpoint if that is earlier
 	index int           // in the queue, or -1
@@ -52,7 +54,7 @@ type timers struct {
 	byKey    map[string]*timer // nil before the first tick
 	queue    timerQueue
 	proposed []expiring
-	bytes    int
+	bytes    *share.Pool
 
 	next   string        // where load continues
 	loaded bool          // we have read all timers of the state
@@ -81,13 +83,13 @@ func (ts *timers) load(now time.Duration, state *execution.State) error {
 			ts.next, ts.loaded = t.Key, false
 			return false
 		}
-		ts.update(now, t)
+		ts.update(now, "", t)
 		return true
 	})
 }
 
 // update starts, changes or stops a timer.
-func (ts *timers) update(now time.Duration, to wire.Timer) {
+func (ts *timers) update(now time.Duration, user string, to wire.Timer) {
 	if ts.byKey == nil {
 		return // load will find it
 	}
@@ -100,13 +102,14 @@ func (ts *timers) update(now time.Duration, to wire.Timer) {
 			heap.Remove(&ts.queue, old.index)
 		}
 		delete(ts.byKey, to.Key)
-		ts.bytes -= timerBytes + len(to.Key)
+		user = old.user
+		ts.bytes.Add(user, -timerBytes-len(to.Key))
 	}
 	if to.TTL > 0 {
-		t := &timer{Timer: to, ends: ends, due: min(ends, now+ts.Checkpoint)}
+		t := &timer{Timer: to, user: user, ends: ends, due: min(ends, now+ts.Checkpoint)}
 		heap.Push(&ts.queue, t)
 		ts.byKey[to.Key] = t
-		ts.bytes += timerBytes + len(to.Key)
+		ts.bytes.Add(user, timerBytes+len(to.Key))
 	}
 }
 
@@ -153,9 +156,9 @@ func (ts *timers) abort() {
 // quiet reports whether the timers can do without frequent ticks.
 func (ts *timers) quiet(now time.Duration) bool { return ts.loaded && !ts.dueBy(now+time.Second) }
 
-// admit returns ErrTimers if a request could start a timer for which we have no memory.
-func (ts *timers) admit(m execution.StateMachine, payload []byte, f epaxos.Footprint) error {
-	if ts.bytes < ts.Bytes {
+// admit returns ErrTimers if a request could start a timer for which its user has no memory.
+func (ts *timers) admit(u *wire.User, m execution.StateMachine, payload []byte, f epaxos.Footprint) error {
+	if ts.bytes.Room(u.Name, u.Admin) > 0 {
 		return nil
 	}
 	untimed := func(a epaxos.Access) bool {

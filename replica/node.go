@@ -70,22 +70,13 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 	if err := n.takesWork(); err != nil {
 		return err
 	}
-	switch {
-	case request.Number == 0 && !request.Session.IsZero():
-		if err := n.sessions.admit(&request); err != nil {
-			return err
-		}
+	if err := n.admit(&request, f); err != nil {
+		return err
+	}
+	if request.Number == 0 && !request.Session.IsZero() {
 		var err error
 		if f, err = n.state.OperationFootprint(&request); err != nil {
 			n.fault = err
-			return err
-		}
-	case asksSnapshot(&request, f):
-		if err := n.snapshots.admit(request.User); err != nil {
-			return err
-		}
-	default:
-		if err := n.timers.admit(n.config.Machine, request.Payload, f); err != nil {
 			return err
 		}
 	}

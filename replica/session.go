@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -42,6 +43,9 @@ const (
 	// againAfter is the time after which the end of a session should be proposed again, because the first proposal might
 	// have been lost.
 	againAfter = 5 * time.Second
+	// endingMax limits the sessions of one user whose end we have proposed. If thousands expire at once, they must
+	// neither fill the queue nor delay the end of other users' leases.
+	endingMax = 256
 	// keysHalf and keysStale determine when the list of keys that are attached to a lease should be cleaned up. It must
 	// be half full and contain at least keysStale keys that are no longer attached.
 	keysHalf  = wire.LeaseKeysMax / 2
@@ -58,23 +62,18 @@ type sessions struct {
 	history epaxos.History // of the epoch
 	voters  int            // in the epoch
 
-	open    map[epaxos.SessionID]*patience
-	held    map[holding]int    // how many of open each user has
-	leases  int                // how many of open are leases
-	looked  time.Duration      // when we last looked for silent sessions; 0 after a start
-	ending  bool               // we found one that is about to end
-	crowded []epaxos.SessionID // leases whose lists of keys we should examine
-}
-
-// holding identifies the sessions or the leases of a user.
-type holding struct {
-	user  string
-	lease bool
+	open     map[epaxos.SessionID]*patience
+	sessions *share.Pool // those of open that are not leases
+	leases   *share.Pool
+	looked   time.Duration      // when we last looked for silent sessions; 0 after a start
+	ending   bool               // we found one that is about to end
+	crowded  []epaxos.SessionID // leases whose lists of keys we should examine
 }
 
 // patience contains the time when a session was last active, using the clock of this replica.
 type patience struct {
-	holding
+	user    string
+	lease   bool
 	ttl     time.Duration
 	version uint64
 	heard   time.Duration
@@ -88,8 +87,8 @@ type propose func(id epaxos.SessionID, op wire.SessionOp) bool
 
 // load reads all sessions from the store. Their timeouts will start again with the next tick (rule T6).
 func (s *sessions) load(store storage.Store) error {
-	s.open, s.leases, s.looked = map[epaxos.SessionID]*patience{}, 0, 0
-	s.held = map[holding]int{}
+	s.open, s.looked = map[epaxos.SessionID]*patience{}, 0
+	s.sessions, s.leases = share.NewPool(SessionsMax), share.NewPool(LeasesMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
 	return store.Scan(from, to, func(key, _ []byte) error {
 		if id, is := epaxos.ParseSessionKey(string(key[1:])); is {
@@ -100,31 +99,18 @@ func (s *sessions) load(store storage.Store) error {
 }
 
 // admit returns an error if an operation on a session should not be proposed.
-func (s *sessions) admit(request *epaxos.Request) error {
+func (s *sessions) admit(u *wire.User, request *epaxos.Request) error {
 	op, err := wire.DecodeSessionOp(request.Payload)
 	switch {
 	case err != nil:
 		return fmt.Errorf("operation on session %v: %w", request.Session, err)
-	case op.Kind == wire.SessionOpen && len(s.open)-s.leases >= SessionsMax:
-		return ErrSessions
-	case op.Kind == wire.SessionGrant && s.leases >= LeasesMax:
-		return ErrLeases
 	case op.Kind == wire.SessionOpen:
-		return checkShare(request.User, s.held[holding{request.User, false}], SessionsMax, ErrSessions)
+		return checkShare(s.sessions, u, ErrSessions)
 	case op.Kind == wire.SessionGrant:
-		return checkShare(request.User, s.held[holding{request.User, true}], LeasesMax, ErrLeases)
+		return checkShare(s.leases, u, ErrLeases)
 	default:
 		return nil
 	}
-}
-
-// checkShare returns an error that wraps crowded if a user already has three quarters of what all users can have.
-// This leaves something for the others if one of them never releases anything.
-func checkShare(user string, has, most int, crowded error) error {
-	if user == "" || has < most*3/4 {
-		return nil
-	}
-	return fmt.Errorf("user %q has %d of at most %d: %w", user, has, most, crowded)
 }
 
 // executed updates the sessions that the requests of a command use. If this replica proposed the command, the keys
@@ -170,7 +156,7 @@ func (s *sessions) update(now time.Duration, id epaxos.SessionID, kind wire.Sess
 	case !found:
 		return nil
 	case !known:
-		p = &patience{holding: holding{session.User, session.Lease}}
+		p = &patience{user: session.User, lease: session.Lease}
 		s.count(p, 1)
 		s.open[id] = p
 	}
@@ -209,10 +195,9 @@ func (s *sessions) revoke(user string) {
 
 func (s *sessions) count(p *patience, more int) {
 	if p.lease {
-		s.leases += more
-	}
-	if s.held[p.holding] += more; s.held[p.holding] == 0 {
-		delete(s.held, p.holding)
+		s.leases.Add(p.user, more)
+	} else {
+		s.sessions.Add(p.user, more)
 	}
 }
 
@@ -235,8 +220,12 @@ func (s *sessions) expire(now time.Duration, rank int, propose propose) {
 	}
 	s.looked, s.ending = now, false
 	var silent []epaxos.SessionID
+	proposed := map[string]int{}
 	//lint:ordered they are sorted below
 	for id, p := range s.open {
+		if p.next > now {
+			proposed[p.user]++
+		}
 		ends := max(p.next, p.heard+p.ttl+time.Duration(rank)*min(p.ttl/4, takeOverAfter))
 		if now > ends {
 			silent = append(silent, id)
@@ -247,6 +236,10 @@ func (s *sessions) expire(now time.Duration, rank int, propose propose) {
 	slices.SortFunc(silent, epaxos.SessionID.Compare)
 	for _, id := range silent {
 		p := s.open[id]
+		if proposed[p.user]++; proposed[p.user] > endingMax {
+			s.ending = true
+			continue
+		}
 		if !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: p.version}) {
 			return // we try again in the next interval
 		}

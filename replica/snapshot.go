@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -18,9 +19,9 @@ import (
 // Snapshots limits the states that can be kept for reads by a replica. Zero values mean the defaults.
 type Snapshots struct {
 	Max int // number of snapshots; default SnapshotsMax
-	// Bytes limits how much can be saved after a snapshot was created or extended. If it is exceeded, the snapshot will
-	// be dropped. While a snapshot exists, the store cannot free the space of any data written since, even if it was
-	// overwritten. The default is SnapshotBytesMax.
+	// Bytes limits how much can be saved after a snapshot was created, or after that of an administrator was extended.
+	// If it is exceeded, the snapshot is dropped. While a snapshot exists, the store cannot free the space of any data
+	// written since, even if it was overwritten. The default is SnapshotBytesMax.
 	Bytes uint64
 }
 
@@ -75,7 +76,7 @@ type snapshots struct {
 
 type snapshot struct {
 	id    epaxos.InstanceID
-	user  string // who created it
+	user  *wire.User // who created it, with the rights at that time
 	group uint64
 	ttl   time.Duration
 	until time.Duration
@@ -109,25 +110,17 @@ func (c *snapshots) remember(id epaxos.InstanceID, why error) {
 	c.gone = append(c.gone, goneSnapshot{id, why})
 }
 
-// full reports whether no further snapshots can be kept.
-func (c *snapshots) full() bool { return len(c.kept) >= c.config.Max }
-
 // admit returns an error if a user may not create another snapshot now.
-func (c *snapshots) admit(user string) error {
-	if c.full() {
-		return ErrSnapshots
-	}
-	has := 0
+func (c *snapshots) admit(u *wire.User) error {
+	pool := share.NewPool(c.config.Max)
 	for i := range c.kept {
-		if c.kept[i].user == user {
-			has++
-		}
+		pool.Add(c.kept[i].user.Name, 1)
 	}
-	return checkShare(user, has, c.config.Max, ErrSnapshots)
+	return checkShare(pool, u, ErrSnapshots)
 }
 
 // owe is called when a snapshot was executed. Its state will be pinned after it has been saved.
-func (c *snapshots) owe(id epaxos.InstanceID, user string, ttl uint64) {
+func (c *snapshots) owe(id epaxos.InstanceID, user *wire.User, ttl uint64) {
 	one := snapshot{id: id, user: user}
 	one.ttl = time.Duration(min(ttl, wire.SnapshotTTLMax)) * time.Millisecond
 	if n := len(c.owed); n > 0 && c.owed[n-1].id == id { // several in one command
@@ -164,8 +157,8 @@ func (c *snapshots) dropAll(why error) {
 
 // revoke drops the snapshots of a user (rule U13).
 func (c *snapshots) revoke(user string) {
-	c.owed = slices.DeleteFunc(c.owed, func(one snapshot) bool { return one.user == user })
-	c.drop(errSnapshotRevoked, func(one *snapshot) bool { return one.user == user })
+	c.owed = slices.DeleteFunc(c.owed, func(one snapshot) bool { return one.user.Name == user })
+	c.drop(errSnapshotRevoked, func(one *snapshot) bool { return one.user.Name == user })
 }
 
 // expire drops the snapshots whose time or space is used up.
@@ -185,7 +178,10 @@ func (c *snapshots) extend(now time.Duration, id epaxos.InstanceID, ttl time.Dur
 		return c.why(id)
 	}
 	one := &c.kept[i]
-	one.until, one.limit = max(one.until, now+ttl), c.saved+c.config.Bytes
+	one.until = max(one.until, now+ttl)
+	if one.user.Admin { // any reader could otherwise fill the disk with what others overwrite
+		one.limit = c.saved + c.config.Bytes
+	}
 	return nil
 }
 

@@ -41,7 +41,7 @@ func (n *Node) Status() Status {
 		Executed: n.executedPrefix(), Transfer: n.transferStatus(),
 		Snapshots: n.snapshots.status(n.now),
 		Watches:   n.watches.Waiting(), Journal: n.watches.Bytes(),
-		Sessions: len(n.sessions.open) - n.sessions.leases, Leases: n.sessions.leases, Expiring: len(n.timers.byKey),
+		Sessions: n.sessions.sessions.Total(), Leases: n.sessions.leases.Total(), Expiring: len(n.timers.byKey),
 	}
 	if n.core != nil {
 		s.Tops, s.Stats, s.Watermarks = n.core.Tops(), n.core.Stats(), n.epaxos.Watermarks()

@@ -62,7 +62,7 @@ func (n *Node) CheckSnapshot(user string, id epaxos.InstanceID) error {
 		return err
 	}
 	at := n.snapshots.find(id)
-	if !u.Admin && (u.None() || at >= 0 && n.snapshots.kept[at].user != user) {
+	if !u.Admin && (u.None() || at >= 0 && n.snapshots.kept[at].user.Name != user) {
 		return execution.Forbidden
 	}
 	return nil

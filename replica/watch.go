@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/watch"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -53,8 +54,8 @@ func (n *Node) openState() {
 	n.state.LimitCache(cmp.Or(n.config.CacheBytes, execution.CacheBytesDefault))
 	n.state.Continue(n.members.History)
 	n.sessions.state, n.newUsers = n.state, true
-	n.timers = timers{Expiry: n.config.Expiry}
-	n.state.OnTimer(func(t wire.Timer) { n.timers.update(n.now, t) })
+	n.timers = timers{Expiry: n.config.Expiry, bytes: share.NewPool(n.config.Expiry.Bytes)}
+	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.update(n.now, user, t) })
 	n.fault = cmp.Or(n.fault, n.state.SeekRemains())
 	if n.watched != nil {
 		n.state.RecordChanges()

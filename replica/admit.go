@@ -1,0 +1,32 @@
+package replica
+
+import (
+	"fmt"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/share"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// admit returns an error if the user of a request has no room for what the request would add to the state (rule U7).
+func (n *Node) admit(request *epaxos.Request, f epaxos.Footprint) error {
+	u, err := n.state.User(request.User)
+	switch {
+	case err != nil:
+		n.fault = err
+		return err
+	case request.Number == 0 && !request.Session.IsZero():
+		return n.sessions.admit(u, request)
+	case asksSnapshot(request, f):
+		return n.snapshots.admit(u)
+	}
+	return n.timers.admit(u, n.config.Machine, request.Payload, f)
+}
+
+// checkShare returns an error that wraps full if a user has no room in a pool.
+func checkShare(p *share.Pool, u *wire.User, full error) error {
+	if p.Room(u.Name, u.Admin) > 0 {
+		return nil
+	}
+	return fmt.Errorf("user %q has %d, and all users have %d: %w", u.Name, p.Held(u.Name), p.Total(), full)
+}
