@@ -353,8 +353,7 @@ const (
 func (c *Client) answered(f *Future, response *wire.ClientResponse) {
 	c.saw(response.Token)
 	if f.throttled() {
-		rejected := response.Code == wire.CodeOverloaded && response.Outcome == wire.OutcomeNotApplied // not rule O9
-		c.throttle.answered(time.Now(), rejected)
+		c.throttle.answered(time.Now(), response.Code == wire.CodeOverloaded)
 	}
 	if response.Code == wire.CodeOK {
 		f.succeed(Reply{
@@ -374,7 +373,7 @@ func (c *Client) answered(f *Future, response *wire.ClientResponse) {
 	switch {
 	case f.request.ReadOnly, f.kind == wire.RequestSession: // watches are ReadOnly
 		err.Outcome = NotApplied
-		err.Retryable = err.Code != CodeInvalid && err.Code != CodeHistory && err.Code != CodeForbidden
+		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeHistory && err.Code != CodeForbidden
 	case f.id.Load() != nil:
 		c.judge(f, err)
 	}
@@ -392,7 +391,7 @@ func (c *Client) answered(f *Future, response *wire.ClientResponse) {
 // judge determines the outcome of the request from the outcome of one copy, and decides whether another copy should
 // be sent.
 func (c *Client) judge(f *Future, err *Error) {
-	if err.Code == CodeSettled || err.Code == CodeNameUsed || err.Outcome == Applied {
+	if err.Code == CodeSettled || err.Code == CodeNameUsed || err.Code == CodeOverBudget || err.Outcome == Applied {
 		return
 	}
 	gone := err.Code == CodeSessionGone

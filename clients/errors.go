@@ -34,6 +34,8 @@ const (
 
 	CodeForbidden = Code(wire.CodeForbidden) // the user may not do this
 
+	CodeOverBudget = Code(wire.CodeOverBudget) // the request would read, write and return more than 8 MiB
+
 	CodeCanceled Code = 128 // the caller's context was cancelled
 	CodeClosed   Code = 129 // the client was closed
 	CodeProtocol Code = 130 // the response is malformed
@@ -68,6 +70,8 @@ func (c Code) String() string {
 		return "snapshot gone"
 	case CodeForbidden:
 		return "forbidden"
+	case CodeOverBudget:
+		return "over budget"
 	case CodeCanceled:
 		return "cancelled"
 	case CodeClosed:
@@ -133,6 +137,9 @@ var (
 	ErrUnavailable = errors.New("unavailable")
 	// ErrInvalid means that the request itself is wrong. It doesn't help to repeat it.
 	ErrInvalid = errors.New("invalid request")
+	// ErrOverBudget means that the request had no effect, because it would read, write and return more than 8 MiB of
+	// keys and values. Split it. Such an error also matches ErrInvalid.
+	ErrOverBudget = errors.New("over budget")
 	// ErrClosed means that the client was closed.
 	ErrClosed = errors.New("client closed")
 	// ErrSessionExpired means that the session ended before the operation did.
@@ -182,7 +189,9 @@ func (e *Error) Is(target error) bool {
 	case ErrUnavailable:
 		return e.Code == CodeUnavailable
 	case ErrInvalid:
-		return e.Code == CodeInvalid
+		return e.Code == CodeInvalid || e.Code == CodeOverBudget
+	case ErrOverBudget:
+		return e.Code == CodeOverBudget
 	case ErrClosed:
 		return e.Code == CodeClosed
 	case ErrSessionExpired:

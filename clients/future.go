@@ -279,7 +279,7 @@ func (f *Future) finish(from uint32, reply Reply, err *Error) bool {
 		<-f.client.slots
 	}
 	if id := f.id.Load(); id != nil && f.once() {
-		f.client.ledger.end(*id, err != nil && err.Outcome == Unknown)
+		f.client.ledger.end(*id, err != nil && err.Outcome == Unknown, len(reply.Result))
 	}
 	f.deliver()
 	return true

@@ -21,6 +21,13 @@ const (
 	// windowTight is the number of remembered requests at which checkpoints should also cover those with an unknown
 	// outcome.
 	windowTight = wire.SessionWindow * 3 / 4
+	// The cluster records results until a checkpoint covers them, and limits their size (rule O10). A checkpoint is due
+	// when they reach checkpointBytes, or checkpointAge after they have reached checkpointBytesMin. From tightBytes on,
+	// it also covers requests with an unknown outcome.
+	checkpointBytes    = 256 << 10
+	checkpointBytesMin = 1 << 10
+	checkpointAge      = 5 * time.Second
+	tightBytes         = 8 << 20
 	// farewellMax limits how long Close will wait until the session has been closed. If that fails, the session will
 	// expire.
 	farewellMax = time.Second
@@ -38,20 +45,23 @@ type ledger struct {
 	wake   chan struct{}
 	failed atomic.Pointer[Error] // why the last attempt to open a session failed
 
-	mu        sync.Mutex
-	closing   bool
-	wanted    bool // requests are waiting for a session
-	session   SessionID
-	floor     uint64
-	low       uint64
-	next      uint64
-	states    [wire.SessionWindow]numberState
-	lost      int           // how many numbers are in numberLost
-	unheard   bool          // a checkpoint failed that may have been executed
-	keepAt    time.Time     // time of the next keep-alive
-	moved     chan struct{} // closed and replaced after each checkpoint, and when the session is gone
-	resolved  map[RequestID]Outcome
-	forgotten []RequestID // the keys of resolved, oldest first
+	mu           sync.Mutex
+	closing      bool
+	wanted       bool // requests are waiting for a session
+	session      SessionID
+	floor        uint64
+	low          uint64
+	next         uint64
+	states       [wire.SessionWindow]numberState
+	sizes        [wire.SessionWindow]int32 // of the results, like states
+	recorded     int                       // sum of sizes
+	checkpointAt time.Time                 // when the results are too old; zero if they are small
+	lost         int                       // how many numbers are in numberLost
+	unheard      bool                      // a checkpoint failed that may have been executed
+	keepAt       time.Time                 // time of the next keep-alive
+	moved        chan struct{}             // closed and replaced after each checkpoint, and when the session is gone
+	resolved     map[RequestID]Outcome
+	forgotten    []RequestID // the keys of resolved, oldest first
 }
 
 type numberState uint8
@@ -99,13 +109,13 @@ func (l *ledger) number(f *Future) bool {
 		l.signal()
 	}
 	if f.finished() { // the operation ended before it had a number to release
-		l.end(*id, false)
+		l.end(*id, false, 0)
 	}
 	return true
 }
 
 // end records that a request is no longer in flight. It can be called more than once.
-func (l *ledger) end(id RequestID, unknown bool) {
+func (l *ledger) end(id RequestID, unknown bool, resultBytes int) {
 	l.mu.Lock()
 	if id.Session != l.session || id.Number < l.floor || *l.state(id.Number) != numberOpen {
 		l.mu.Unlock()
@@ -117,7 +127,12 @@ func (l *ledger) end(id RequestID, unknown bool) {
 		l.lost++
 	}
 	l.advance()
+	l.sizes[id.Number%wire.SessionWindow] = int32(resultBytes)
+	l.recorded += resultBytes
 	_, due := l.checkpointTo()
+	if l.recorded >= checkpointBytesMin && l.checkpointAt.IsZero() {
+		l.checkpointAt, due = time.Now().Add(checkpointAge), true // tend must set its timer
+	}
 	l.mu.Unlock()
 	if due {
 		l.signal()
@@ -134,16 +149,14 @@ func (l *ledger) advance() {
 // created now. As long as there is space, requests with an unknown outcome are kept, to be able to look it up.
 func (l *ledger) checkpointTo() (to uint64, due bool) {
 	used := l.next - l.floor
-	if used < windowHalf {
-		return 0, false
-	}
 	to = l.low
-	if used >= windowTight && l.lost > 0 {
+	if (used >= windowTight || l.recorded >= tightBytes) && l.lost > 0 {
 		for to < l.next && *l.state(to) != numberOpen {
 			to++
 		}
 	}
-	return to, to-l.floor >= checkpointLeast || used >= wire.SessionWindow && to > l.floor
+	full := used >= wire.SessionWindow || l.recorded >= checkpointBytes
+	return to, used >= windowHalf && to-l.floor >= checkpointLeast || full && to > l.floor
 }
 
 // tend opens the session, keeps it alive and creates checkpoints until the client is closed.
@@ -181,7 +194,11 @@ func (l *ledger) rest(now time.Time, failures int) time.Duration {
 	if l.session.IsZero() {
 		return l.ttl
 	}
-	return max(l.keepAt.Sub(now), time.Millisecond)
+	next := l.keepAt
+	if !l.checkpointAt.IsZero() && l.checkpointAt.Before(next) {
+		next = l.checkpointAt
+	}
+	return max(next.Sub(now), time.Millisecond)
 }
 
 // duty returns the most urgent operation that is required for the session, if there is one.
@@ -189,6 +206,9 @@ func (l *ledger) duty(now time.Time) (op wire.SessionOp, id SessionID, due bool)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	to, covered := l.checkpointTo()
+	if !l.checkpointAt.IsZero() && !now.Before(l.checkpointAt) {
+		l.checkpointAt, covered = now.Add(checkpointAge), to > l.floor
+	}
 	switch {
 	case l.closing:
 		return op, id, false
@@ -285,6 +305,11 @@ func (l *ledger) cover(floor uint64, missing []uint64, complete bool) {
 			}
 		}
 		*l.state(l.floor) = numberFree
+		size := &l.sizes[l.floor%wire.SessionWindow]
+		l.recorded, *size = l.recorded-int(*size), 0
+	}
+	if l.recorded < checkpointBytesMin {
+		l.checkpointAt = time.Time{}
 	}
 	l.low = max(l.low, l.floor)
 	l.advance()
@@ -320,6 +345,8 @@ func (l *ledger) goneLocked(id SessionID) {
 	}
 	l.session, l.lost, l.unheard = SessionID{}, 0, false
 	l.floor, l.low, l.next = 0, 0, 0
+	l.recorded, l.checkpointAt = 0, time.Time{}
+	clear(l.sizes[:])
 	clear(l.states[:])
 	l.move()
 	l.client.log.Warn("the session has expired", "session", id)

@@ -488,3 +488,22 @@ func TestParseRequestID(t *testing.T) {
 		t.Errorf("token %q became %v, %v", token, got, err)
 	}
 }
+
+// Rule O10: large results are covered at once, and smaller ones when they are old.
+func TestCheckpointsBySizeAndAge(t *testing.T) {
+	for size, after := range map[int]time.Duration{300 << 10: time.Second, 2 << 10: 6 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 10*ms)
+			w.sharing(newMachine())
+			c := w.dial(session)
+			for range 2 {
+				must(c.Swap(t.Context(), "k", make([]byte, size)))
+			}
+			time.Sleep(after)
+			_, err := c.Outcome(t.Context(), clients.RequestID{Session: c.Session(), Number: 2})
+			if !errors.Is(err, clients.ErrOutcomeForgotten) {
+				t.Errorf("violation of boundedness: a result of %d bytes after %v: %v", size, after, err)
+			}
+		})
+	}
+}

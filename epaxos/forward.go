@@ -64,7 +64,7 @@ func newForwards(n int) forwards {
 // homeOf returns the column that should lead a command with this request. It is another replica only if the request has
 // a name, and if all contended keys that it writes have the same home (rule N2).
 func (r *Replica) homeOf(request *Request, f Footprint) int {
-	if len(r.homes.keys) == 0 || !request.named() {
+	if len(r.homes.keys) == 0 || !request.named() || request.Budget > 0 {
 		return r.column
 	}
 	home := -1
@@ -165,8 +165,9 @@ type Attended struct {
 }
 
 // Attend should be called for each command when it was executed. It returns the requests in it that this replica has
-// forwarded. Each of them is returned only once, even if several copies are executed (rule N3).
-func (r *Replica) Attend(id InstanceID, command *Command) []Attended {
+// forwarded. Each of them is returned only once, even if several copies are executed (rule N3). deferred reports
+// whether the i-th request was deferred, in which case we keep waiting for it.
+func (r *Replica) Attend(id InstanceID, command *Command, deferred func(i int) bool) []Attended {
 	w := &r.forwards
 	if len(w.open) == 0 {
 		return nil
@@ -175,7 +176,7 @@ func (r *Replica) Attend(id InstanceID, command *Command) []Attended {
 	for i := range command.Requests {
 		name := nameOf(&command.Requests[i])
 		f := w.open[name]
-		if f == nil || !f.sameAs(&command.Requests[i]) {
+		if f == nil || !f.sameAs(&command.Requests[i]) || deferred(i) {
 			continue
 		}
 		delete(w.open, name)

@@ -78,7 +78,7 @@ func (w *wan) turn(i int) {
 		}
 		for _, d := range ready.Committed {
 			if d.Command != nil {
-				for _, a := range r.Attend(d.ID, d.Command) {
+				for _, a := range r.Attend(d.ID, d.Command, func(int) bool { return false }) {
 					w.answers[a.Proposal]++
 				}
 			}
@@ -210,7 +210,7 @@ func TestForwardedRequestWithTheNameOfAnother(t *testing.T) {
 		{Session: name.Session, Number: name.Number, Payload: []byte("other")},
 		{Session: name.Session, Number: name.Number, User: "other"},
 	} {
-		if a := w.replicas[0].Attend(epaxos.InstanceID{}, &epaxos.Command{Requests: []epaxos.Request{other}}); len(a) > 0 {
+		if a := w.replicas[0].Attend(epaxos.InstanceID{}, &epaxos.Command{Requests: []epaxos.Request{other}}, func(int) bool { return false }); len(a) > 0 {
 			t.Errorf("violation of once: %+v counts as the request of proposal %d", other, a[0].Proposal)
 		}
 	}

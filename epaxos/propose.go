@@ -210,7 +210,7 @@ func (g *group) union() (*Command, []ProposalID) {
 }
 
 // onePoint reports whether a command accesses only one key besides its session, and can thus share an instance with
-// other commands.
+// other commands. A deferred request never does, because a command is executed and saved at once.
 func (c *Command) onePoint() bool {
 	for i := range c.Footprint {
 		a := &c.Footprint[i]
@@ -218,7 +218,7 @@ func (c *Command) onePoint() bool {
 			return false
 		}
 	}
-	return len(c.Footprint) > 0
+	return len(c.Footprint) > 0 && c.Requests[0].Budget == 0
 }
 
 // key returns the key of a command. It should only be called if onePoint is true. In the footprint, this key comes

@@ -31,7 +31,7 @@ func (v *view) retime(key string, value []byte) error {
 // timerOf returns a new timer for a value. If the value does not expire, only the key is set.
 func timerOf(m Expirer, key string, value []byte) wire.Timer {
 	if len(value) > 0 {
-		if ttl, stamp := m.Expiry(value); ttl > 0 {
+		if ttl, stamp := m.Expiry(headOf(value)); ttl > 0 {
 			ms := min(uint64((ttl-1)/time.Millisecond+1), wire.TTLMax)
 			return wire.Timer{Key: key, Stamp: stamp, TTL: ms, Left: ms}
 		}
@@ -41,7 +41,11 @@ func timerOf(m Expirer, key string, value []byte) wire.Timer {
 
 // putTimer stores a timer, or deletes it if it has no TTL.
 func (s *State) putTimer(t wire.Timer) {
-	if s.retimed != nil {
+	switch {
+	case s.retimed == nil:
+	case s.undo.active:
+		s.undo.timers = append(s.undo.timers, t)
+	default:
 		s.retimed(s.sender, t)
 	}
 	if t.TTL == 0 {
@@ -85,11 +89,13 @@ func (v *view) expire(t *wire.Timer) error {
 	if t.Left > 0 {
 		return v.state.shorten(t)
 	}
-	value, _, err := v.state.Get(epaxos.SpaceState, t.Key)
-	if now := timerOf(v.expirer, t.Key, value); err != nil || !now.Same(t) {
+	c, err := v.state.load(epaxos.SpaceState, t.Key)
+	if err != nil {
 		return err
 	}
-	v.Bury(t.Key, v.expirer.Expired(value))
+	if now := timerOf(v.expirer, t.Key, c.value); now.Same(t) {
+		v.Bury(t.Key, v.expirer.Expired(headOf(c.value)))
+	}
 	return nil
 }
 

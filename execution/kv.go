@@ -15,6 +15,7 @@ type KV struct{}
 var (
 	_ StateMachine = KV{}
 	_ Merger       = KV{}
+	_ mergeLimiter = KV{}
 	_ Leaser       = KV{}
 	_ Expirer      = KV{}
 	_ Watched      = KV{}
@@ -62,9 +63,12 @@ func (r *kvRun) fail(err error) {
 func (r *kvRun) apply(op *wire.Op) wire.Result {
 	switch op.Kind {
 	case wire.OpGet:
-		return r.get(op.Key).seen(wire.OpOK)
+		if r.answered+wire.ValueMax <= r.room { // it fits for sure
+			return r.get(op.Key).seen(wire.OpOK)
+		}
+		return r.withValue(op.Key, r.head(op.Key), wire.OpOK)
 	case wire.OpPut:
-		return r.set(op, r.get(op.Key))
+		return r.set(op, r.head(op.Key))
 	case wire.OpAppend:
 		return r.append(op)
 	case wire.OpDelete, wire.OpSwap, wire.OpTake:
@@ -99,6 +103,40 @@ func (r *kvRun) get(key []byte) record {
 	return now
 }
 
+// head is like get, but leaves out the value.
+func (r *kvRun) head(key []byte) record {
+	head, size, exists := r.view.Head(string(key))
+	if !exists {
+		return record{}
+	}
+	now, err := parseRecord(head)
+	if err != nil {
+		r.fail(fmt.Errorf("key %q: %w", key, err))
+	}
+	now.value, now.size = nil, size-len(head)+len(now.value)
+	return now
+}
+
+// withValue returns a result with the state of a key, given its head. The value is only read if it fits.
+func (r *kvRun) withValue(key []byte, now record, status wire.OpStatus) wire.Result {
+	switch {
+	case !now.found:
+		return now.seen(status)
+	case r.answered+now.size > r.room:
+		return now.seen(wire.OpTooLarge)
+	default:
+		return r.get(key).seen(status)
+	}
+}
+
+// compared returns as much of a key as a comparison needs.
+func (r *kvRun) compared(key []byte, c *wire.Compare) record {
+	if c.Target == wire.CompareValue || c.Target == wire.CompareNumber {
+		return r.get(key)
+	}
+	return r.head(key)
+}
+
 // put writes the next version of a key, which keeps its lease and its expiry.
 func (r *kvRun) put(key []byte, before record, value []byte) wire.Result {
 	after := record{found: true, version: before.version + 1, value: value, lease: before.lease, expiry: before.expiry}
@@ -123,8 +161,12 @@ func (r *kvRun) set(op *wire.Op, before record) wire.Result {
 
 // replace executes the operations with a result that depends on the previous value: delete, swap and take.
 func (r *kvRun) replace(op *wire.Op) wire.Result {
-	before := r.get(op.Key)
+	before := r.head(op.Key)
 	result := wire.Result{Status: wire.OpOK, Found: before.found}
+	if op.Kind != wire.OpDelete {
+		old := r.withValue(op.Key, before, wire.OpOK)
+		result.Status, result.Value, result.Expires = old.Status, old.Value, old.Expires
+	}
 	switch {
 	case op.Kind == wire.OpSwap:
 		after := r.set(op, before)
@@ -136,29 +178,26 @@ func (r *kvRun) replace(op *wire.Op) wire.Result {
 		result.Version = before.version + 1
 		r.view.Bury(string(op.Key), deletedRecord(result.Version))
 	}
-	if op.Kind != wire.OpDelete {
-		result.Value, result.Expires = before.value, before.expiry.at
-	}
 	return result
 }
 
 func (r *kvRun) append(op *wire.Op) wire.Result {
-	now := r.get(op.Key)
-	length := len(now.value) + len(op.Value)
+	now := r.head(op.Key)
+	length := now.size + len(op.Value)
 	if length > wire.ValueMax || r.grown+length > wire.GrowthMax {
 		return wire.Result{Status: wire.OpLimited, Found: now.found, Version: now.shown()}
 	}
 	r.grown += length
-	value := append(make([]byte, 0, length), now.value...)
+	value := append(make([]byte, 0, length), r.get(op.Key).value...)
 	return r.put(op.Key, now, append(value, op.Value...))
 }
 
 func (r *kvRun) compareAndSet(op *wire.Op) wire.Result {
-	now := r.get(op.Key)
-	if len(op.Compares) != 1 || !now.holds(&op.Compares[0]) {
-		return now.seen(wire.OpCompareFailed)
+	c := &op.Compares[0] // DecodeOp returns exactly one
+	if now := r.compared(op.Key, c); now.holds(c) {
+		return r.set(op, now)
 	}
-	return r.set(op, now)
+	return r.withValue(op.Key, r.head(op.Key), wire.OpCompareFailed)
 }
 
 func (r *kvRun) increment(op *wire.Op) wire.Result {
@@ -235,6 +274,6 @@ func (r *kvRun) holds(c *wire.Compare) (holds, known bool) {
 		*r = here
 		return holds, known
 	}
-	now := r.get(c.Key)
+	now := r.compared(c.Key, c)
 	return now.holds(c), true
 }

@@ -68,16 +68,16 @@ func (e *expiry) merge(with *expiry, version uint64) {
 
 // expire sets or removes the expiry of an existing key. The result contains the previous one.
 func (r *kvRun) expire(op *wire.Op) wire.Result {
-	now := r.get(op.Key)
+	now := r.head(op.Key)
 	result := wire.Result{Status: wire.OpOK, Found: now.found, Version: now.shown(), Expires: now.expiry.at}
 	switch {
 	case !now.found || op.Expiry.TTL == 0 && now.expiry.ttl == 0:
-	case r.grown+len(now.value) > wire.GrowthMax: // the value is written again
+	case r.grown+now.size > wire.GrowthMax: // the value is written again
 		result.Status = wire.OpLimited
 	default:
-		r.grown += len(now.value)
+		r.grown += now.size
 		now.expiry.set(&op.Expiry, now.version+1)
-		result.Version = r.put(op.Key, now, now.value).Version
+		result.Version = r.put(op.Key, now, r.get(op.Key).value).Version
 	}
 	return result
 }

@@ -12,18 +12,26 @@ import (
 // covers the version that remains and the overhead of two writes.
 const deleteBytes = versionBytes + 2*128
 
+// scanKeyBytes is the length for which a key counts once more towards wire.ScanMax. A page of long keys thus ends
+// before it exceeds the budget.
+const scanKeyBytes = 256
+
 // copiesBytes is how much memory we allocate at once for copies of keys and values.
 const copiesBytes = 32 << 10
 
 // scan visits the keys in [from, end) in ascending order, until visit returns false. If the request has read too many
-// keys, the next key is returned. Otherwise, scan returns nil.
-func (r *kvRun) scan(from, end []byte, visit func(key string, now record) bool) (next []byte) {
-	r.view.Scan(string(from), string(end), func(key string, saved []byte) bool {
+// keys, the next key is returned. Otherwise, scan returns nil. The values are incomplete unless values is set.
+func (r *kvRun) scan(from, end []byte, values bool, visit func(key string, now record) bool) (next []byte) {
+	scan := r.view.ScanHeads
+	if values {
+		scan = r.view.Scan
+	}
+	scan(string(from), string(end), func(key string, saved []byte) bool {
 		if r.scans == 0 {
 			next = []byte(key)
 			return false
 		}
-		r.scans--
+		r.scans = max(0, r.scans-1-len(key)/scanKeyBytes)
 		now, err := parseRecord(saved)
 		if err != nil {
 			r.fail(fmt.Errorf("key %q: %w", key, err))
@@ -51,7 +59,7 @@ func (r *kvRun) ranged(op *wire.Op) (result wire.Result) {
 func (r *kvRun) readRange(op *wire.Op) wire.Result {
 	result := wire.Result{Status: wire.OpOK}
 	var full []byte
-	next := r.scan(op.Key, op.End, func(key string, now record) bool {
+	next := r.scan(op.Key, op.End, op.Options == 0, func(key string, now record) bool {
 		if op.Limit > 0 && result.Count == op.Limit || !r.take(&result, op.Options, key, &now) {
 			full = []byte(key)
 			return false
@@ -104,7 +112,7 @@ func (r *kvRun) deleteRange(op *wire.Op) wire.Result {
 	}
 	var victims []victim
 	var full []byte
-	next := r.scan(op.Key, op.End, func(key string, now record) bool {
+	next := r.scan(op.Key, op.End, false, func(key string, now record) bool {
 		size := 2*len(key) + deleteBytes
 		if op.Limit > 0 && uint64(len(victims)) == op.Limit || r.grown+size > wire.GrowthMax {
 			full = []byte(key)
@@ -126,7 +134,7 @@ func (r *kvRun) deleteRange(op *wire.Op) wire.Result {
 // countHolds compares the number of keys in a range. It stops as soon as the result is certain.
 func (r *kvRun) countHolds(c *wire.Compare) (holds, known bool) {
 	var count uint64
-	next := r.scan(c.Key, c.End, func(string, record) bool {
+	next := r.scan(c.Key, c.End, false, func(string, record) bool {
 		count++
 		return count <= c.Version
 	})

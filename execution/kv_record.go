@@ -33,6 +33,7 @@ type record struct {
 	found   bool
 	version uint64 // 0 if the key never existed
 	value   []byte
+	size    int              // of the value; only set by kvRun.head
 	lease   epaxos.SessionID // zero if there is none
 	expiry  expiry
 }
@@ -170,9 +171,18 @@ func (now *record) number() (number int64, ok bool) {
 	if !now.found {
 		return 0, true
 	}
+	if len(now.value) > numberBytesMax {
+		return 0, false
+	}
 	number, err := strconv.ParseInt(string(now.value), 10, 64)
 	return number, err == nil
 }
+
+// numberBytesMax limits the length of a number, with its leading zeros.
+const numberBytesMax = 64
+
+// mergeBytesMax implements mergeLimiter.
+func (KV) mergeBytesMax() int { return HeadBytes + numberBytesMax }
 
 // Merge adds to a counter. Two additions commute, because the sum will be the same and the version will be
 // incremented by two. If the key does not contain a number, both are rejected and the key isn't changed.

@@ -78,10 +78,10 @@ func (s *State) Detached(m StateMachine, id epaxos.SessionID) (detached int, err
 	}
 	leaser, able := m.(Leaser)
 	for _, key := range keys {
-		value, found, err := s.Get(epaxos.SpaceState, key)
+		c, err := s.load(epaxos.SpaceState, key)
 		attached := false
-		if err == nil && found && able {
-			_, attached, err = leaser.Ended(value, id)
+		if err == nil && c.found && able {
+			_, attached, err = leaser.Ended(headOf(c.value), id)
 		}
 		if err != nil {
 			return 0, fmt.Errorf("key %q of lease %v: %w", key, id, err)
@@ -211,11 +211,11 @@ func (o *operation) attached(key string) (after []byte, is bool, err error) {
 	if !able {
 		return nil, false, fmt.Errorf("session %v: %w", o.id, errLeaser)
 	}
-	value, found := o.view.Get(key)
+	head, _, found := o.view.Head(key)
 	if !found {
 		return nil, false, nil
 	}
-	if after, is, err = m.Ended(value, o.id); err != nil {
+	if after, is, err = m.Ended(head, o.id); err != nil {
 		return nil, false, fmt.Errorf("end lease %v of key %q: %w", o.id, key, err)
 	}
 	return after, is, nil

@@ -90,20 +90,24 @@ func (s *State) pack(id epaxos.SessionID, number uint64, record wire.SessionReco
 		head[0] |= packExecuted
 	}
 	binary.BigEndian.PutUint32(head[2:], record.Sum)
+	s.recorded += packHead + len(record.Result) - (end - at)
 	// The pack has to be copied, because the slice might belong to the store or to a reader of an earlier state.
 	s.Put(epaxos.SpaceSession, key, slices.Concat(pack[:at], head[:], record.Result, pack[end:]))
 	return nil
 }
 
 // dropPacks deletes the packs that are entirely below the new floor.
-func (s *State) dropPacks(id epaxos.SessionID, w *window, before, floor uint64) {
+func (s *State) dropPacks(id epaxos.SessionID, w *window, before, floor uint64) error {
 	for first := before / packNumbers * packNumbers; first+packNumbers <= floor; first += packNumbers {
 		kept := first < before // an earlier checkpoint may have deleted some of the records
 		for number := first; number < first+packNumbers && !kept; number++ {
 			kept = w.packed.has(number)
 		}
 		if kept {
-			s.Delete(epaxos.SpaceSession, packKey(id, first))
+			if err := s.dropRecords(packKey(id, first)); err != nil {
+				return err
+			}
 		}
 	}
+	return nil
 }

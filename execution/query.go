@@ -11,11 +11,11 @@ func (s *State) Unsaved() Unsaved {
 	if s.frozen == nil {
 		s.frozen = make(Unsaved, 0, len(s.dirty)+len(s.taken))
 		for _, c := range s.dirty {
-			s.frozen = append(s.frozen, cell{key: c.key, value: c.value, found: c.found})
+			s.frozen = append(s.frozen, cell{key: c.key, value: c.value, length: c.length, found: c.found})
 		}
 		for _, c := range s.taken {
 			if !c.dirty {
-				s.frozen = append(s.frozen, cell{key: c.key, value: c.value, found: c.found})
+				s.frozen = append(s.frozen, cell{key: c.key, value: c.value, length: c.length, found: c.found})
 			}
 		}
 	}
@@ -35,7 +35,7 @@ func (u Unsaved) Bytes() (bytes int) {
 
 // Query executes a read request on an immutable saved state, such as a storage.Past, together with later writes. The
 // footprint must be the one that the state machine returned for this payload. Other goroutines might use the state
-// machine at the same time, see StateMachine.
+// machine at the same time, see StateMachine. The error is OverBudget if the request exceeds RequestBytesMax.
 func Query(
 	saved Reader, unsaved Unsaved, m StateMachine, footprint epaxos.Footprint, payload []byte,
 ) (result []byte, err error) {

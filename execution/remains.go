@@ -16,12 +16,8 @@ import (
 // empty.
 const floorKey = ""
 
-// show returns what a request can see: the value of a key, or what remains of it.
-func (s *State) show(key string) (value []byte, found bool, err error) {
-	value, found, err = s.Get(epaxos.SpaceState, key)
-	if found || err != nil {
-		return value, found, err
-	}
+// absentValue returns what a request sees of a key without a value: what remains of it, or the floor.
+func (s *State) absentValue(key string) (value []byte, found bool, err error) {
 	remains, left, err := s.left(key)
 	if err != nil {
 		return nil, false, err

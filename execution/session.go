@@ -2,6 +2,7 @@ package execution
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 
@@ -35,13 +36,12 @@ const (
 	NameUsed
 	// Forbidden means that the user is not allowed to do this. The request was not executed and never will be.
 	Forbidden
-	// Deferred means that this copy was skipped, because earlier requests of its command had large results (rule O9).
-	// Another copy might have been executed.
+	// Deferred means that this copy had no effect, because it needs a larger budget. Its leader proposes it again (rule
+	// X12), so no client sees this.
 	Deferred
+	// OverBudget means that the request exceeds the largest budget (rule X11). It had no effect and never will.
+	OverBudget
 )
-
-// recordedMax is the size of the results from which a command executes no further requests of sessions.
-const recordedMax = 4 << 20
 
 var verdicts = [...]string{
 	Executed:    "the request was executed",
@@ -52,16 +52,28 @@ var verdicts = [...]string{
 	NeverApplied: "a client asked for the outcome before the request was executed, so it never will be",
 	NameUsed: "another request was executed with the same request ID, so this one had no effect: use a new number for " +
 		"each request of a session",
-	Deferred:  "too many writes with large results arrived at once: send the request again",
+	Deferred: "the request needs a larger budget",
+	OverBudget: fmt.Sprintf("the request would read, write and return more than %d MiB, or write or return a value of "+
+		"about 2 MiB or more: split it into smaller requests", RequestBytesMax>>20),
 	Forbidden: "permission denied: an administrator can change this with \"epaxos access\"",
 }
 
 // Error returns an explanation, which allows a verdict to be used as an error.
 func (v Verdict) Error() string { return verdicts[v] }
 
+// Result is the result of one request.
 type Result struct {
-	Value   []byte
-	Verdict Verdict
+	Value      []byte
+	Verdict    Verdict
+	NextBudget int // for Deferred: the budget of the next attempt, in bytes
+	Recorded   int // by how many bytes the records of the session have grown; negative for a checkpoint
+}
+
+// attempt is one execution of a request.
+type attempt struct {
+	*epaxos.Request
+	footprint epaxos.Footprint // of its command
+	budget    int
 }
 
 // SessionFootprint returns the footprint of a request of a session, including the footprint of its payload. For an
@@ -86,43 +98,44 @@ func recordKey(session epaxos.SessionID, number uint64) string {
 // stopped.
 func (s *State) Perform(m StateMachine, v *Vertex) ([]Result, error) {
 	results := make([]Result, len(v.Command.Requests))
-	recorded := 0
 	for i := range v.Command.Requests {
 		request := &v.Command.Requests[i]
 		s.sender = request.User
+		a := attempt{request, v.Command.Footprint, s.budgets.Of(v.Command, i)}
 		u, err := s.Sender(request)
 		switch {
 		case err != nil:
 		case u.None():
 			results[i].Verdict = Forbidden
 		case request.Session.IsZero():
-			results[i], err = s.permitted(m, v.Command.Footprint, request)
+			results[i], err = s.permitted(m, a)
 		case request.Number == 0:
-			results[i], err = s.changeSession(m, v.Command.Footprint, request)
-		case recorded >= recordedMax:
-			results[i].Verdict = Deferred
+			results[i], err = s.changeSession(m, a)
 		default:
-			results[i], err = s.once(m, v.Command.Footprint, request)
-			recorded += len(results[i].Value)
+			results[i], err = s.once(m, a)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("apply request %d of %d: %w", i+1, len(results), err)
 		}
+		results[i].Recorded, s.recorded = s.recorded, 0
 	}
 	return results, nil
 }
 
 // permitted executes a request if the user is allowed to do this.
-func (s *State) permitted(m StateMachine, footprint epaxos.Footprint, request *epaxos.Request) (r Result, err error) {
+func (s *State) permitted(m StateMachine, request attempt) (r Result, err error) {
 	if denied, err := s.Denies(m, request.User, request.Payload); err != nil || denied {
 		return Result{Verdict: Forbidden}, err
 	}
-	r.Value, err = s.Run(m, footprint, request.Payload)
+	r.Value, err = s.RunWithin(m, request.footprint, request.Payload, request.budget)
+	if errors.Is(err, OverBudget) {
+		return s.budgets.exceeded(request.Request, s.view.used), nil
+	}
 	return r, err
 }
 
 // once executes a request, unless it is possible that another copy has already been executed (rule O2).
-func (s *State) once(m StateMachine, footprint epaxos.Footprint, request *epaxos.Request) (Result, error) {
+func (s *State) once(m StateMachine, request attempt) (Result, error) {
 	u, err := s.User(request.User)
 	if err != nil {
 		return Result{}, err
@@ -139,10 +152,15 @@ func (s *State) once(m StateMachine, footprint epaxos.Footprint, request *epaxos
 	case request.Number-session.Floor >= SessionWindow:
 		return Result{Verdict: BeyondWindow}, nil
 	}
+	if r, err := s.affordRecord(request, request.Number); err != nil || r.Verdict == Deferred {
+		return r, err
+	}
 	record, found, err := s.record(request.Session, request.Number)
 	switch {
 	case err != nil:
 		return Result{}, err
+	case found && !record.Executed && string(record.Result) == overBudgetMark:
+		return Result{Verdict: OverBudget}, nil
 	case found && !record.Executed:
 		return Result{Verdict: NeverApplied}, nil
 	case found && record.Sum != sumOf(m, request.Payload):
@@ -150,17 +168,49 @@ func (s *State) once(m StateMachine, footprint epaxos.Footprint, request *epaxos
 	case found:
 		return Result{Value: record.Result}, nil
 	}
-	result, err := s.permitted(m, footprint, request)
-	if err != nil {
-		return Result{}, err
+	result, err := s.permitted(m, request)
+	if err != nil || result.Verdict == Deferred {
+		return result, err
 	}
 	// Failures have to be recorded as well. Otherwise, a later copy might succeed after the client has received the
 	// failure.
 	record = wire.SessionRecord{}
-	if result.Verdict == Executed {
+	switch result.Verdict {
+	case OverBudget:
+		record.Result = []byte(overBudgetMark)
+	case Executed:
 		record = wire.SessionRecord{Executed: true, Sum: sumOf(m, request.Payload), Result: result.Value}
 	}
-	return result, s.putRecord(request, record)
+	return result, s.putRecord(request.Request, record)
+}
+
+// overBudgetMark is the recorded result of a request that has exceeded the largest budget.
+const overBudgetMark = "B"
+
+// affordRecord returns Deferred if an attempt needs a larger budget to return a recorded result.
+func (s *State) affordRecord(request attempt, number uint64) (Result, error) {
+	w, err := s.window(request.Session)
+	if err != nil || w == nil || !w.covers(number) || !w.apart.has(number) {
+		return Result{}, err
+	}
+	c, err := s.load(epaxos.SpaceSession, recordKey(request.Session, number))
+	if err != nil {
+		return Result{}, err
+	}
+	if needs := min(c.length, s.budgets.Max); needs > request.budget {
+		return s.budgets.exceeded(request.Request, needs), nil
+	}
+	return Result{}, nil
+}
+
+// dropRecords deletes a key that holds a record or a pack.
+func (s *State) dropRecords(key string) error {
+	c, err := s.load(epaxos.SpaceSession, key)
+	if err == nil {
+		s.recorded -= c.length
+		s.Delete(epaxos.SpaceSession, key)
+	}
+	return err
 }
 
 // summer is a state machine for which copies of a request can differ in some bytes.
@@ -176,7 +226,7 @@ func sumOf(m StateMachine, payload []byte) uint32 {
 
 // changeSession executes an operation on a session. A session that is not usable can only be ended, and
 // inspected by those who may still see its keys (rules O8 and U13).
-func (s *State) changeSession(m StateMachine, footprint epaxos.Footprint, request *epaxos.Request) (Result, error) {
+func (s *State) changeSession(m StateMachine, request attempt) (Result, error) {
 	u, err := s.User(request.User)
 	if err != nil {
 		return Result{}, err
@@ -202,7 +252,12 @@ func (s *State) changeSession(m StateMachine, footprint epaxos.Footprint, reques
 	case op.Kind.Opens() || !found || !outlives(op.Kind) && !usable:
 	case op.Kind == wire.SessionInspect && !u.Admin && session.Generation != u.Generation:
 	default:
-		change := operation{State: s, machine: m, footprint: footprint, id: request.Session, session: &session}
+		if op.Kind == wire.SessionSettle {
+			if r, err := s.affordRecord(request, op.Number); err != nil || r.Verdict == Deferred {
+				return r, err
+			}
+		}
+		change := operation{State: s, machine: m, footprint: request.footprint, id: request.Session, session: &session}
 		if result, err = change.perform(&op); err != nil {
 			return Result{}, err
 		}
@@ -255,11 +310,12 @@ func (s *State) checkpoint(id epaxos.SessionID, session *wire.Session, floor uin
 			missing = append(missing, session.Floor)
 		}
 		if w.apart.has(session.Floor) {
-			s.Delete(epaxos.SpaceSession, recordKey(id, session.Floor))
+			if err := s.dropRecords(recordKey(id, session.Floor)); err != nil {
+				return nil, err
+			}
 		}
 	}
-	s.dropPacks(id, w, before, session.Floor)
-	return missing, nil
+	return missing, s.dropPacks(id, w, before, session.Floor)
 }
 
 // settle returns whether a request was executed. If it wasn't, settle ensures that it never will be (rule O5).
@@ -286,8 +342,8 @@ func (s *State) settle(id epaxos.SessionID, session *wire.Session, number uint64
 func (s *State) dropSession(id epaxos.SessionID) error {
 	var keys []string
 	behind := recordKey(id, math.MaxUint64) + "\x00"
-	err := s.Scan(epaxos.SpaceSession, id.Key(), behind, func(key string, _ []byte) bool {
-		keys = append(keys, key)
+	err := s.scanHeads(epaxos.SpaceSession, id.Key(), behind, func(e scanEntry) bool {
+		keys = append(keys, e.key)
 		return true
 	})
 	for _, key := range keys {
@@ -352,6 +408,8 @@ func (s *State) putRecord(request *epaxos.Request, record wire.SessionRecord) er
 	if len(record.Result) <= packedResultMax {
 		return s.pack(request.Session, request.Number, record)
 	}
-	s.Put(epaxos.SpaceSession, recordKey(request.Session, request.Number), wire.AppendSessionRecord(nil, &record))
+	body := wire.AppendSessionRecord(nil, &record)
+	s.recorded += len(body)
+	s.Put(epaxos.SpaceSession, recordKey(request.Session, request.Number), body)
 	return nil
 }

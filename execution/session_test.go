@@ -311,25 +311,3 @@ func TestSessionsHoldNoKeys(t *testing.T) {
 		t.Errorf("a put under a session: %+v", r)
 	}
 }
-
-// Rule O9.
-func TestLargeResultsAreDeferred(t *testing.T) {
-	s := newSessions(t)
-	session, key := s.open(), []byte("k")
-	s.perform(s.next(), numbered(t, session, 1, wire.Op{Kind: wire.OpPut, Key: key, Value: make([]byte, wire.ValueMax)}))
-	create := wire.Op{
-		Kind: wire.OpCompareAndSet, Key: key, Compares: []wire.Compare{{Target: wire.CompareVersion, Relation: wire.Equal}},
-	}
-	var all epaxos.Command
-	for number := range uint64(64) {
-		one := numbered(t, session, 2+number, create)
-		all.Requests, all.Footprint = append(all.Requests, one.Requests...), append(all.Footprint, one.Footprint...)
-	}
-	results, err := s.state.Perform(execution.KV{}, &execution.Vertex{ID: s.next(), Command: &all})
-	if err != nil || s.state.PendingBytes() > 6*wire.ValueMax || results[63].Verdict != execution.Deferred {
-		t.Fatalf("violation of boundedness: %d bytes to save, %v", s.state.PendingBytes(), err)
-	}
-	if again := s.perform(s.next(), numbered(t, session, 65, create)); again.Verdict != execution.Executed {
-		t.Errorf("the next copy: %v", again.Verdict)
-	}
-}

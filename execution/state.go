@@ -18,6 +18,27 @@ type Reader interface {
 	Scan(from, to []byte, visit func(key, value []byte) error) error
 }
 
+// headReader is a Reader that can read the beginning of a value without the rest, see storage.Heads.
+type headReader interface {
+	Reader
+	Head(key []byte) (head []byte, size int, found bool, err error)
+	ScanHeads(from, to []byte, visit headVisitor) error
+}
+
+type headVisitor = func(key, head []byte, size int, load func() ([]byte, error)) error
+
+// wholeValues is a headReader whose heads are the whole values.
+type wholeValues struct{ Reader }
+
+func (r wholeValues) Head(key []byte) ([]byte, int, bool, error) {
+	value, found, err := r.Get(key)
+	return value, len(value), found, err
+}
+
+func (r wholeValues) ScanHeads(from, to []byte, visit headVisitor) error {
+	return r.Scan(from, to, func(key, value []byte) error { return visit(key, value, len(value), nil) })
+}
+
 // Write sets or deletes one key of the saved state.
 type Write struct {
 	Key    []byte
@@ -42,10 +63,12 @@ const CacheBytesDefault = 16 << 20
 // Between Take and Saved, the writes are still visible to reads. A State is not safe for concurrent use. If any
 // method returns an error, the state is undefined and the replica has to be stopped.
 type State struct {
-	reader Reader
-	view   view
-	cells  map[string]*cell // by storage key
-	key    []byte           // buffer
+	reader  headReader
+	budgets Budgets
+	undo    undoLog
+	view    view
+	cells   map[string]*cell // by storage key
+	key     []byte           // buffer
 
 	windows map[epaxos.SessionID]*window // of the sessions that we have used
 	history epaxos.History               // see Continue
@@ -65,9 +88,10 @@ type State struct {
 	retimed   func(user string, t wire.Timer) // see OnTimer
 	sender    string                          // see OnTimer
 
-	work   uint64
-	buried uint64
-	intact bool // no key has remains, see SeekRemains
+	recorded int // by how many bytes the current request has grown the records of its session
+	work     uint64
+	buried   uint64
+	intact   bool // no key has remains, see SeekRemains
 }
 
 // cell is a key of the state in memory.
@@ -75,7 +99,8 @@ type State struct {
 // Invariant: a cell is in dirty, in taken, or in both. Otherwise it is in the ring of clean cells.
 type cell struct {
 	key          string // including the space
-	value        []byte
+	value        []byte // in a clean cell, this may be only the head
+	length       int    // of the whole value
 	found        bool
 	dirty        bool // written since the last Take
 	taken        bool // not saved yet
@@ -89,7 +114,14 @@ func (c *cell) size() int { return cellBytes + len(c.key) + len(c.value) }
 
 // NewState returns a State that is based on a saved state.
 func NewState(reader Reader) *State {
-	s := &State{reader: reader, cells: make(map[string]*cell), users: map[string]*wire.User{}, cleanMax: CacheBytesDefault}
+	heads, ok := reader.(headReader)
+	if !ok {
+		heads = wholeValues{reader}
+	}
+	s := &State{
+		reader: heads, budgets: DefaultBudgets(), cleanMax: CacheBytesDefault,
+		cells: map[string]*cell{}, users: map[string]*wire.User{},
+	}
 	s.clean.older, s.clean.newer = &s.clean, &s.clean
 	s.view.state = s
 	return s
@@ -115,25 +147,12 @@ func (s *State) Apply(m StateMachine, cmd *epaxos.Command) (results [][]byte, er
 	return results, nil
 }
 
-// Run executes a single request within a footprint.
-func (s *State) Run(m StateMachine, footprint epaxos.Footprint, payload []byte) (result []byte, err error) {
-	s.view.open(m, footprint)
-	result, err = m.Apply(&s.view, payload)
-	if fault := s.view.close(); fault != nil {
-		return nil, fault
-	}
-	if err != nil {
-		return nil, fmt.Errorf("the state machine returned an error: %w", err)
-	}
-	return result, nil
-}
-
 // Work returns how much work has been done with this state since it was created. One unit takes about half a
 // microsecond.
 func (s *State) Work() uint64 { return s.work }
 
 // worked adds the cost of reading or writing one key.
-func (s *State) worked(value []byte) { s.work += 1 + uint64(len(value))>>12 }
+func (s *State) worked(value []byte) { s.work += 1 + uint64(len(value))>>10 }
 
 // Get returns a value of the applied state. The caller must not modify it.
 func (s *State) Get(space epaxos.Space, key string) (value []byte, found bool, err error) {
@@ -141,9 +160,30 @@ func (s *State) Get(space epaxos.Space, key string) (value []byte, found bool, e
 	if err != nil {
 		return nil, false, err
 	}
-	s.worked(c.value)
-	return c.value, c.found, nil
+	value, err = s.valueOf(c)
+	return value, c.found, err
 }
+
+// valueOf returns the whole value of a cell that load has just returned.
+func (s *State) valueOf(c *cell) ([]byte, error) {
+	value := c.value
+	if len(value) < c.length {
+		var err error
+		if value, _, err = s.reader.Get([]byte(c.key)); err != nil {
+			return nil, fmt.Errorf("read key %q: %w", c.key[1:], err)
+		}
+		if c.newer != nil { // it is in the cache
+			s.cleanBytes += len(value) - len(c.value)
+			c.value = value
+			s.evict()
+		}
+	}
+	s.worked(value)
+	return value, nil
+}
+
+// headOf cuts a value to the length that is the same on all replicas, whatever they have in memory.
+func headOf(value []byte) []byte { return value[:min(len(value), HeadBytes)] }
 
 // Put sets a value. The caller must not modify the slice afterwards.
 func (s *State) Put(space epaxos.Space, key string, value []byte) {
@@ -205,7 +245,7 @@ func (s *State) storageKey(space epaxos.Space, key string) []byte {
 	return s.key
 }
 
-// load returns the cell of a key. If necessary, it is read from the store.
+// load returns the cell of a key. If necessary, the head of its value is read from the store.
 func (s *State) load(space epaxos.Space, key string) (*cell, error) {
 	name := s.storageKey(space, key)
 	if c := s.cells[string(name)]; c != nil {
@@ -216,11 +256,11 @@ func (s *State) load(space epaxos.Space, key string) (*cell, error) {
 		return c, nil
 	}
 	s.work += loadWork
-	value, found, err := s.reader.Get(name)
+	value, length, found, err := s.reader.Head(name)
 	if err != nil {
 		return nil, fmt.Errorf("read key %q: %w", key, err)
 	}
-	c := &cell{key: string(name), value: value, found: found}
+	c := &cell{key: string(name), value: value, length: length, found: found}
 	s.cells[c.key] = c
 	s.cache(c)
 	s.evict()
@@ -243,11 +283,14 @@ func (s *State) write(space epaxos.Space, key string, value []byte, found bool) 
 	case !c.taken:
 		s.uncache(c)
 	}
+	if s.undo.active {
+		s.undo.writes = append(s.undo.writes, undoRecord{c, c.value, c.found, c.dirty})
+	}
 	if !c.dirty {
 		c.dirty = true
 		s.dirty = append(s.dirty, c)
 	}
-	c.value, c.found = value, found
+	c.value, c.length, c.found = value, len(value), found
 	s.frozen = nil
 	s.pendingBytes += len(c.key) + len(c.value)
 }

@@ -15,6 +15,12 @@ import (
 // Determinism: Apply must only use the view and the payload to compute the result and the writes. It must not use
 // clocks, randomness, the order of maps, or state in memory. If a request cannot be executed, for example because a
 // comparison fails or a value has the wrong type, this is a normal result and must be the same on all replicas.
+//
+// Budget: a request may read, write and return RequestBytesMax bytes in total. Beyond that, its writes are undone and
+// its client gets an error. A write starts with a much smaller budget, and is undone and proposed again if it needs
+// more, so Apply may be called up to three times for it. A view ends such a call with a panic that this package
+// recovers. Apply must not use the view in other goroutines. Since reads count, too, all replicas must run a version of
+// Apply that makes the same calls to its view.
 type StateMachine interface {
 	// Footprint returns the keys that the request might access, and how. If it returns an error, the request is rejected
 	// before it is proposed, and the text is returned to the client. Concurrency is reduced if a footprint is larger
@@ -35,30 +41,31 @@ type Merger interface {
 	// Merge returns the value of a key after a change. It returns false if the change is impossible and the value should
 	// not be changed. It must be pure. Any two changes must commute, i.e. both orders must result in the same value and
 	// the same two values of ok. Therefore, if one change of a key is impossible, all others must be impossible as well,
-	// until the key is written. If an error is returned, the replica will be stopped.
+	// until the key is written. No budget covers the value, so Merge must keep it small: an error, or a value above
+	// ValueBytesMax, stops the replica.
 	Merge(value []byte, found bool, operand []byte) (merged []byte, ok bool, err error)
 }
 
 // Leaser is a StateMachine that is able to attach keys to leases. These keys are deleted when the lease ends. The
 // footprint of such a request should contain the lease, with mode epaxos.Write, space epaxos.SpaceSession and key
-// SessionID.Key. Apply has to call View.Attach.
+// SessionID.Key. Apply must call View.Attach, and store the lease within the first HeadBytes of the value.
 type Leaser interface {
 	StateMachine
 	// Ended is called for a key when its lease ends. It returns what should remain of the deleted key, see View.Bury. If
 	// the key is no longer attached to this lease, it must return false, to ensure that the key isn't deleted. It must
 	// be pure. If an error is returned, the replica will be stopped.
-	Ended(value []byte, lease epaxos.SessionID) (remains []byte, attached bool, err error)
+	Ended(head []byte, lease epaxos.SessionID) (remains []byte, attached bool, err error)
 }
 
 // Expirer is a StateMachine with keys that are deleted after some time. The value of such a key contains its time to
-// live (TTL). All methods must be pure.
+// live (TTL) within the first HeadBytes. All methods must be pure.
 type Expirer interface {
 	StateMachine
 	// Expiry returns the TTL in a value, or 0 if it does not expire. The time starts again whenever a write changes the
 	// TTL or the stamp. A key must never return to a TTL and stamp that it had before, even after a delete.
-	Expiry(value []byte) (ttl time.Duration, stamp uint64)
+	Expiry(head []byte) (ttl time.Duration, stamp uint64)
 	// Expired is called when the TTL of a value has passed. It returns what should remain of the key, see View.Bury.
-	Expired(value []byte) (remains []byte)
+	Expired(head []byte) (remains []byte)
 	// SetsTTL reports whether a request can write a value with a TTL. A replica rejects such requests if too many keys
 	// have one.
 	SetsTTL(payload []byte) bool
@@ -85,6 +92,9 @@ type View interface {
 	// Bury, what remains of it is returned, or a greater value that remained of another key. In byte order, this value
 	// never decreases.
 	Get(key string) (value []byte, found bool)
+	// Head is like Get, but returns at most the first HeadBytes of the value, and the size of all of it. Only the key
+	// counts towards the budget.
+	Head(key string) (head []byte, size int, found bool)
 	// Put sets the value of a key. The caller must not modify the slice afterwards.
 	Put(key string, value []byte)
 	// Delete removes a key. It has no effect if the key does not exist.
@@ -97,6 +107,10 @@ type View interface {
 	// upper bound. The footprint must contain a single range that includes all of [from, to). Values are only valid
 	// during the call to visit, which must not use the view.
 	Scan(from, to string, visit func(key string, value []byte) bool)
+	// ScanHeads is like Scan, but reads at most the first HeadBytes of each value.
+	ScanHeads(from, to string, visit func(key string, head []byte) bool)
+	// Remaining returns what is left of the budget in bytes. A long read can use it to end a page in time.
+	Remaining() int
 	// Merge changes a key using Merger.Merge. The value isn't returned, because it depends on the order of the changes,
 	// which might be different on other replicas. The caller can reuse operand.
 	Merge(key string, operand []byte) (ok bool)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -16,12 +17,13 @@ var ErrFootprint = errors.New("execution: access outside the footprint; fix the 
 
 // view implements View for one request. It ensures that only the footprint is accessed.
 type view struct {
-	state     *State
-	machine   StateMachine
-	expirer   Expirer // machine, if its keys can expire
-	footprint epaxos.Footprint
-	points    []epaxos.Access // the keys of the state machine in a large footprint, sorted
-	fault     error           // the first error; all later accesses are ignored
+	state        *State
+	machine      StateMachine
+	expirer      Expirer // machine, if its keys can expire
+	footprint    epaxos.Footprint
+	points       []epaxos.Access // the keys of the state machine in a large footprint, sorted
+	budget, used int             // bytes
+	fault        error           // the first error; all later accesses are ignored
 }
 
 var _ View = (*view)(nil)
@@ -30,7 +32,7 @@ var _ View = (*view)(nil)
 const scanMax = 16
 
 func (v *view) open(m StateMachine, footprint epaxos.Footprint) {
-	v.machine = m
+	v.machine, v.budget, v.used = m, math.MaxInt, 0
 	v.expirer, _ = m.(Expirer)
 	// The requests of a command have the same footprint, so it should be sorted only once.
 	same := len(v.footprint) == len(footprint) && len(footprint) > 0 && &v.footprint[0] == &footprint[0]
@@ -60,18 +62,49 @@ func (v *view) close() error {
 var errClosed = errors.New("execution: view used after Apply returned")
 
 func (v *view) Get(key string) (value []byte, found bool) {
-	if !v.allow(key, reading) {
+	c := v.load(key, reading)
+	if c == nil {
 		return nil, false
 	}
-	value, found, err := v.state.show(key)
-	if err != nil {
-		v.fault = err
+	v.charge(c.length)
+	return v.valueOf(key, c)
+}
+
+func (v *view) Head(key string) (head []byte, size int, found bool) {
+	switch c := v.load(key, reading); {
+	case c == nil:
+		return nil, 0, false
+	case c.found:
+		return headOf(c.value), c.length, true
+	default:
+		head, found = v.valueOf(key, c)
+		return headOf(head), len(head), found
 	}
-	return value, found
+}
+
+// load checks and charges an access to a key, and returns its cell. It returns nil after a fault.
+func (v *view) load(key string, a act) (c *cell) {
+	if v.allow(key, a) {
+		v.charge(len(key))
+		v.state.work++
+		c, v.fault = v.state.load(epaxos.SpaceState, key)
+	}
+	return c
+}
+
+// valueOf returns the value of a key, or what remains of it.
+func (v *view) valueOf(key string, c *cell) (value []byte, found bool) {
+	if !c.found {
+		value, found, v.fault = v.state.absentValue(key)
+		return value, found
+	}
+	value, v.fault = v.state.valueOf(c)
+	return value, v.fault == nil
 }
 
 func (v *view) Put(key string, value []byte) {
 	if v.allow(key, writing) {
+		v.chargeOutput(key, value)
 		v.state.note(key, ChangePut, value)
 		v.fault = cmp.Or(v.retime(key, value), v.state.set(key, value))
 	}
@@ -79,6 +112,7 @@ func (v *view) Put(key string, value []byte) {
 
 func (v *view) Delete(key string) {
 	if v.allow(key, writing) {
+		v.chargeOutput(key, nil)
 		v.fault = cmp.Or(v.retime(key, nil), v.state.dig(key))
 		v.state.Delete(epaxos.SpaceState, key)
 	}
@@ -86,13 +120,19 @@ func (v *view) Delete(key string) {
 
 func (v *view) Bury(key string, remains []byte) {
 	if v.allow(key, writing) {
+		v.chargeOutput(key, remains)
 		v.state.note(key, ChangePut, remains)
 		v.fault = cmp.Or(v.retime(key, nil), v.state.bury(key, remains))
 	}
 }
 
+// mergeLimiter is a Merger that refuses every change of a value above some size, and never returns such a value.
+type mergeLimiter interface{ mergeBytesMax() int }
+
+// Merge does not charge the value, because its size depends on the order of the changes (rule X7).
 func (v *view) Merge(key string, operand []byte) (ok bool) {
-	if !v.allow(key, merging) {
+	c := v.load(key, merging)
+	if c == nil {
 		return false
 	}
 	m, able := v.machine.(Merger)
@@ -100,9 +140,12 @@ func (v *view) Merge(key string, operand []byte) (ok bool) {
 		v.fault = fmt.Errorf("merge into key %q: the state machine has no Merge", key)
 		return false
 	}
-	value, found, err := v.state.show(key)
-	if err != nil {
-		v.fault = err
+	v.chargeOutput(key, operand)
+	if l, limits := m.(mergeLimiter); limits && c.length > l.mergeBytesMax() {
+		return false
+	}
+	value, found := v.valueOf(key, c)
+	if v.fault != nil {
 		return false
 	}
 	merged, ok, err := m.Merge(value, found, operand)
@@ -120,6 +163,21 @@ func (v *view) Merge(key string, operand []byte) (ok bool) {
 }
 
 func (v *view) Scan(from, to string, visit func(key string, value []byte) bool) {
+	v.scan(from, to, func(e scanEntry) bool {
+		if v.used += e.length; v.Remaining() < 0 {
+			return false
+		}
+		value, err := v.state.loadEntry(e)
+		v.fault = cmp.Or(v.fault, err)
+		return err == nil && visit(e.key, value)
+	})
+}
+
+func (v *view) ScanHeads(from, to string, visit func(key string, head []byte) bool) {
+	v.scan(from, to, func(e scanEntry) bool { return visit(e.key, headOf(e.head)) })
+}
+
+func (v *view) scan(from, to string, visit func(scanEntry) bool) {
 	if v.fault != nil {
 		return
 	}
@@ -127,9 +185,13 @@ func (v *view) Scan(from, to string, visit func(key string, value []byte) bool) 
 		v.fault = fmt.Errorf("scan from key %q to %q: %w", from, to, ErrFootprint)
 		return
 	}
-	if err := v.state.Scan(epaxos.SpaceState, from, to, visit); err != nil && v.fault == nil {
-		v.fault = err
-	}
+	v.charge(scanCost)
+	err := v.state.scanHeads(epaxos.SpaceState, from, to, func(e scanEntry) bool {
+		v.used += scanKeyCost + len(e.key)
+		return v.Remaining() >= 0 && visit(e)
+	})
+	v.fault = cmp.Or(v.fault, err)
+	v.charge(0) // not earlier, because a panic must not pass through the store
 }
 
 // spans reports whether the footprint contains a single entry that allows to read all of [from, to).

@@ -68,8 +68,9 @@ func (s *State) window(id epaxos.SessionID) (*window, error) {
 		malformed = w.learn(key[sessionKeyBytes:], value, true)
 		return malformed == nil
 	}
+	seeHead := func(e scanEntry) bool { return see(e.key, e.head) }
 	floor, behind := session.Floor, session.Floor+SessionWindow
-	err = s.Scan(epaxos.SpaceSession, recordKey(id, floor), recordKey(id, behind), see)
+	err = s.scanHeads(epaxos.SpaceSession, recordKey(id, floor), recordKey(id, behind), seeHead)
 	if err == nil && malformed == nil {
 		err = s.Scan(epaxos.SpaceSession, packKey(id, floor), packKey(id, behind+packNumbers-1), see)
 	}

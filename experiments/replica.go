@@ -197,7 +197,7 @@ func (e *egalitarian) execute(now time.Duration) ([]answer, error) {
 			if err != nil {
 				return nil, fmt.Errorf("execute %v: %w", v.ID, err)
 			}
-			for _, a := range e.core.Attend(v.ID, v.Command) {
+			for _, a := range e.core.Attend(v.ID, v.Command, func(int) bool { return false }) {
 				answers = append(answers, answer{proposal: a.Proposal, executed: true, fast: a.Fast})
 			}
 			l, here := e.led[v.ID]

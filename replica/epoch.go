@@ -255,9 +255,11 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 			if proposal&ownProposal != 0 {
 				continue
 			}
+			n.deferred.remove(proposal)
 			answers = append(answers, Answer{Proposal: proposal, Void: true})
 		}
 	}
+	answers = n.deferred.beginEpoch(n.core != nil, answers)
 	answers = append(answers, n.moveReads()...)
 	answers = n.continueWatches(answers)
 	for _, p := range n.peers.all {

@@ -70,6 +70,7 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 		return n.endEpoch(answers)
 	}
 	n.mark()
+	n.proposeDeferred()
 	if err := n.sessions.cleanUp(n.operate); err != nil {
 		n.fault = err
 		return answers, err
@@ -188,7 +189,8 @@ func (n *Node) submitDecisions() {
 
 func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers []Answer) ([]Answer, error) {
 	if results != nil {
-		for _, a := range n.epaxos.Attend(v.ID, v.Command) {
+		deferred := func(i int) bool { return results[i].Verdict == execution.Deferred }
+		for _, a := range n.epaxos.Attend(v.ID, v.Command, deferred) {
 			answers = append(answers, Answer{
 				Proposal: a.Proposal, Led: epaxos.Led{ID: v.ID, Fast: a.Fast}, Delay: v.Delay,
 				Result: results[a.Request].Value, Verdict: results[a.Request].Verdict,
@@ -201,6 +203,13 @@ func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers [
 	}
 	delete(n.led, v.ID)
 	for i, proposal := range led.Proposals {
+		if v.Command.Requests[i].Budget > 0 {
+			n.deferred.remove(proposal)
+		}
+		if results != nil && results[i].Verdict == execution.Deferred {
+			n.deferRequest(proposal, v.Command, i, results[i].NextBudget)
+			continue
+		}
 		if proposal&ownProposal != 0 {
 			n.timers.executed(proposal)
 			continue
@@ -209,6 +218,7 @@ func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers [
 		if results == nil {
 			request := &v.Command.Requests[i]
 			read := Read{Payload: request.Payload, User: request.User, Footprint: v.Command.Footprint}
+			read.budget = n.config.Budgets.Of(v.Command, i)
 			if err := n.read(&read, &answer); err != nil {
 				return answers, err
 			}

@@ -74,7 +74,7 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 	}
 	c.nodes = []*replica.Node{nil, nil, nil}
 	c.stores[0] = c.stores[0].Crash(false)
-	c.configs[0].Store, c.configs[0].Machine = c.stores[0], slowMachine{kind: wire.OpPut}
+	c.configs[0].Store, c.configs[0].TurnWork = c.stores[0], 1
 	s, err := replica.OpenSurvivor(c.configs[0])
 	if err != nil {
 		t.Fatal(err)

@@ -52,6 +52,7 @@ type Node struct {
 	fault      error             // why this replica must stop
 	noRoom     error             // why it accepts no work at the moment
 
+	deferred  deferredRequests
 	collector collector
 	timers    timers
 	sender    sender
@@ -79,6 +80,9 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 			n.fault = err
 			return err
 		}
+	}
+	if err := n.sessions.admitRecord(&request); err != nil {
+		return err
 	}
 	return n.core.Propose(n.now, id, request, f)
 }
@@ -135,7 +139,13 @@ func (n *Node) takesWork() error {
 }
 
 // Cancel withdraws a proposal that has no instance yet. If it returns true, the request will never take effect.
-func (n *Node) Cancel(id epaxos.ProposalID) bool { return n.core != nil && n.core.Cancel(id) }
+func (n *Node) Cancel(id epaxos.ProposalID) bool {
+	cancelled := n.deferred.waits(id) || n.core != nil && n.core.Cancel(id)
+	if cancelled {
+		n.deferred.remove(id)
+	}
+	return cancelled
+}
 
 // Deliver processes the messages of one frame from a peer. While the replica is on probation or the disk is full,
 // they are dropped. To the peer, this looks as if the frame had been lost.
@@ -212,6 +222,7 @@ func (n *Node) Tick(now time.Duration) {
 			n.epaxos.Blocked(n.now, blocked)
 		}
 		n.core.Tick(n.now)
+		n.deferred.due = true // a checkpoint or the queue may have made room
 		n.sessions.expire(n.now, n.rank(), n.operate)
 		if err := n.collect(); err != nil {
 			n.fault = fmt.Errorf("collect what is left of deleted keys: %w", err)
@@ -273,7 +284,7 @@ func (n *Node) Queued() int {
 	if n.core == nil {
 		return 0
 	}
-	return n.core.Stats().Queued
+	return n.core.Stats().Queued + len(n.deferred.waiting)
 }
 
 // Quiet reports whether there is nothing to do until the next input. Ticks can then be less frequent.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -32,10 +33,15 @@ type Read struct {
 	Token       wire.Token        // for SessionConsistency
 	Snapshot    epaxos.InstanceID // for SnapshotConsistency
 	Admin       bool              // only check that the user is an administrator
+
+	budget int // of a command: with more bytes, it leaves the turn; 0 for other reads
 }
 
-// inlineKeys limits the reads that will be executed within the turn. Another goroutine should execute Larger ones.
-const inlineKeys = 64
+// These limit the reads that are executed within the turn. Larger reads run in another goroutine.
+const (
+	inlineKeys  = 64
+	inlineBytes = 2 * wire.ReadMax // read and returned
+)
 
 // readAttempts is the number of times that a linearizable read will request a read point before it is turned into a
 // command.
@@ -277,7 +283,11 @@ func (n *Node) read(r *Read, answer *Answer) (err error) {
 	case n.config.Awaited != nil && !n.config.Awaited(answer.Proposal):
 		answer.Void = true
 	case len(r.Footprint) <= inlineKeys && !slices.ContainsFunc(r.Footprint, wide):
-		answer.Result, err = n.state.Run(n.config.Machine, r.Footprint, r.Payload)
+		answer.Result, err = n.state.RunWithin(n.config.Machine, r.Footprint, r.Payload, cmp.Or(r.budget, inlineBytes))
+		if !errors.Is(err, execution.OverBudget) {
+			break
+		}
+		fallthrough
 	default:
 		answer.Unsaved = n.state.Unsaved()
 		answer.Past, err = n.config.Store.At(n.config.Store.LastGroup())

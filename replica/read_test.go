@@ -158,26 +158,11 @@ func TestReadShowsAddsInRealTimeOrder(t *testing.T) {
 	}
 }
 
-// slowMachine is a state machine that can use up the budget of a turn with certain operations.
-type slowMachine struct {
-	execution.KV
-	kind wire.OpKind
-}
-
-func (l slowMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
-	if op, err := wire.DecodeOp(payload); err == nil && op.Kind == l.kind {
-		for range 1 << 15 {
-			view.Get(string(op.Key))
-		}
-	}
-	return l.KV.Apply(view, payload)
-}
-
 // A turn might end when only some of the ordered commands have been executed. A read should wait for the rest (rule
 // Q2).
 func TestReadWaitsForWhatATurnHasLeft(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.configs[2].Machine = slowMachine{kind: wire.OpPut}
+	c.configs[2].TurnWork = 1
 	c.crash(2)
 	c.meet()
 	var told, decided []epaxos.Message

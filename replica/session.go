@@ -62,6 +62,9 @@ type sessions struct {
 	history epaxos.History // of the epoch
 	voters  int            // in the epoch
 
+	recordBytes int            // see RecordBytes
+	recorded    map[string]int // bytes of records by user
+
 	open     map[epaxos.SessionID]*patience
 	sessions *share.Pool // those of open that are not leases
 	leases   *share.Pool
@@ -79,6 +82,7 @@ type patience struct {
 	heard   time.Duration
 	next    time.Duration // we do not propose to end the session again before this time
 
+	recorded int // bytes of its records
 	attached int // keys that we have attached since we last examined the list
 }
 
@@ -90,10 +94,15 @@ func (s *sessions) load(store storage.Store) error {
 	s.open, s.looked = map[epaxos.SessionID]*patience{}, 0
 	s.sessions, s.leases = share.NewPool(SessionsMax), share.NewPool(LeasesMax)
 	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
-	return store.Scan(from, to, func(key, _ []byte) error {
+	s.recorded = map[string]int{}
+	var last *patience // its records follow its own key
+	return store.ScanHeads(from, to, func(key, _ []byte, size int, _ func() ([]byte, error)) error {
 		if id, is := epaxos.ParseSessionKey(string(key[1:])); is {
-			return s.update(0, id, wire.SessionOpen)
+			err := s.update(0, id, wire.SessionOpen)
+			last = s.open[id]
+			return err
 		}
+		s.addRecords(last, size)
 		return nil
 	})
 }
@@ -121,6 +130,7 @@ func (s *sessions) executed(now time.Duration, command *epaxos.Command, results 
 	}
 	for i := range command.Requests {
 		request, verdict := &command.Requests[i], results[i].Verdict
+		s.addRecords(s.open[request.Session], results[i].Recorded)
 		switch {
 		case request.Session.IsZero() || verdict == execution.Deferred:
 		case verdict == execution.Forbidden || verdict == execution.SessionGone: // see rule U6
@@ -151,6 +161,7 @@ func (s *sessions) update(now time.Duration, id epaxos.SessionID, kind wire.Sess
 	switch {
 	case !found && known:
 		s.count(p, -1)
+		s.addRecords(p, -p.recorded)
 		delete(s.open, id)
 		return nil
 	case !found:

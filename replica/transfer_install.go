@@ -198,6 +198,7 @@ func (n *Node) enterEpoch(members wire.Members, votes bool, answers []Answer) ([
 	if n.core != nil {
 		for _, u := range n.epaxos.End(n.now, n.ended) {
 			for _, proposal := range u.Proposals {
+				n.deferred.remove(proposal)
 				if proposal&ownProposal == 0 {
 					answers = append(answers, Answer{Proposal: proposal, Unknown: true})
 				}
@@ -212,6 +213,7 @@ func (n *Node) enterEpoch(members wire.Members, votes bool, answers []Answer) ([
 		n.fault = fmt.Errorf("begin epoch %d: %w", members.Epoch, err)
 		return answers, n.fault
 	}
+	answers = n.deferred.beginEpoch(n.core != nil, answers)
 	if n.role != Learner {
 		n.receiver.position = nil
 	}

@@ -52,6 +52,7 @@ func (n *Node) initWatches() {
 func (n *Node) openState() {
 	n.state = execution.NewState(n.config.Store)
 	n.state.LimitCache(cmp.Or(n.config.CacheBytes, execution.CacheBytesDefault))
+	n.state.SetBudgets(n.config.Budgets)
 	n.state.Continue(n.members.History)
 	n.sessions.state, n.newUsers = n.state, true
 	n.timers = timers{Expiry: n.config.Expiry, bytes: share.NewPool(n.config.Expiry.Bytes)}

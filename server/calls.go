@@ -136,7 +136,7 @@ func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 	switch a.Verdict {
 	case execution.Executed:
 		return Applied, nil
-	case execution.NeverApplied, execution.NameUsed, execution.Forbidden:
+	case execution.NeverApplied, execution.NameUsed, execution.Forbidden, execution.OverBudget:
 		return NotApplied, a.Verdict
 	case execution.SessionGone:
 		if !c.request.Session.Of(a.Token.History) {

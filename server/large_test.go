@@ -2,8 +2,10 @@ package server_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -60,4 +62,37 @@ func TestLargestRequests(t *testing.T) {
 		t.Errorf("backup: %v", err)
 	}
 	c.settle(ctx)
+}
+
+// Rules X11 and X12, as a client sees them.
+func TestRequestOverBudget(t *testing.T) {
+	ctx := testContext(t)
+	c := startCluster(t, 1)
+	c.startAll()
+	client := c.dial(ctx)
+	must(client.Put(ctx, "large", make([]byte, wire.ValueMax)))(t)
+	compare := []clients.Compare{clients.CompareValue("large", clients.NotEqual, nil)}
+	for _, op := range []clients.Op{clients.OpAdd("count", 1), clients.OpGet("count")} {
+		must(client.Txn(ctx).If(slices.Repeat(compare, 7)...).Then(op).Commit())(t)
+		_, err := client.Txn(ctx).If(slices.Repeat(compare, 8)...).Then(op).Commit()
+		if !errors.Is(err, clients.ErrOverBudget) || clients.OutcomeOf(err) != clients.NotApplied || clients.IsRetryable(err) {
+			t.Errorf("a transaction that reads 8 MiB: %v", err)
+		}
+	}
+	if count := must(client.Get(ctx, "count"))(t); string(count.Value) != "1" {
+		t.Errorf("violation of once: the count is %s", count.Value)
+	}
+}
+
+// Rule O10: the right to read is no right to store data.
+func TestReadsAreNotRecorded(t *testing.T) {
+	ctx := testContext(t)
+	c := startCluster(t, 1)
+	c.startAll()
+	client := c.dial(ctx)
+	read := client.Start(ctx, clients.Request{Payload: client.Txn(ctx).Then(clients.OpGet("k")).Payload()})
+	must(read.Wait())(t)
+	if r := must(client.Outcome(ctx, read.RequestID()))(t); r.Result != nil {
+		t.Errorf("the read has a record: %+v", r)
+	}
 }

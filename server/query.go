@@ -137,12 +137,12 @@ func (p *patient) pause() error {
 	return nil
 }
 
-// Get implements execution.Reader.
-func (p *patient) Get(key []byte) (value []byte, found bool, err error) {
+// Head implements storage.Heads. Every read of a key begins with it.
+func (p *patient) Head(key []byte) (head []byte, size int, found bool, err error) {
 	if err := p.pause(); err != nil {
-		return nil, false, err
+		return nil, 0, false, err
 	}
-	return p.Past.Get(key)
+	return p.Past.Head(key)
 }
 
 // Scan implements execution.Reader.
@@ -155,6 +155,19 @@ func (p *patient) Scan(from, to []byte, visit func(key, value []byte) error) err
 			return err
 		}
 		return visit(key, value)
+	})
+}
+
+// ScanHeads implements storage.Heads.
+func (p *patient) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	if err := p.pause(); err != nil {
+		return err
+	}
+	return p.Past.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+		if err := p.pause(); err != nil {
+			return err
+		}
+		return visit(key, head, size, load)
 	})
 }
 

@@ -22,7 +22,7 @@ type slowState struct {
 	open  *atomic.Int64
 }
 
-func (s *slowState) Scan(_, _ []byte, _ func(key, value []byte) error) error {
+func (s *slowState) ScanHeads(_, _ []byte, _ storage.HeadVisitor) error {
 	time.Sleep(time.Second)
 	return s.fails
 }

@@ -89,7 +89,13 @@ func (p *past) ScanHeads(from, to []byte, visit HeadVisitor) error {
 		if err := b.gate.err(); err != nil {
 			return err
 		}
-		return visit(key, head, size, load)
+		if len(head) == size {
+			return visit(key, head, size, load)
+		}
+		return visit(key, head, size, func() ([]byte, error) {
+			value, err := load()
+			return value, cmp.Or(b.holds.kept(p.group), err) // see getPrefix
+		})
 	})
 	b.gaps.learn(p.group, s.found)
 	if errors.Is(err, ErrDamaged) {

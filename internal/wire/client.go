@@ -116,6 +116,8 @@ const (
 	CodeSnapshotGone // with SnapshotConsistency: this replica does not have the state at the snapshot
 
 	CodeForbidden // the user may not do this
+
+	CodeOverBudget // the request exceeds BudgetMax; no copy of it takes effect
 )
 
 // Outcome specifies whether a request has taken effect. For a request of a session, OutcomeNotApplied only refers to

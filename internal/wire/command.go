@@ -65,14 +65,14 @@ func (d *decoder) commandOrNone(field string) *epaxos.Command {
 	return d.command(field)
 }
 
-// request encodes [session, number, payload, user]. Issued follows unless it is 0.
+// request encodes [session, number, payload, user]. Issued and Budget follow unless they are 0.
 func (e *encoder) request(r *epaxos.Request) {
-	e.array(4 + present(r.Issued))
+	e.array(4 + present(r.Issued, r.Budget))
 	e.sessionID(&r.Session)
 	e.uint(r.Number)
 	e.bytes(r.Payload)
 	e.text(r.User)
-	e.trailing(r.Issued)
+	e.trailing(r.Issued, r.Budget)
 }
 
 // requests decodes the requests of a command. Their payloads can share one allocation, because they have the same
@@ -87,7 +87,7 @@ func (d *decoder) requests(field string, requests []epaxos.Request) {
 			Payload: d.view(field, PeerFrameMax),
 			User:    d.userName(field),
 		}
-		d.trailing(field, extra, &requests[i].Issued)
+		d.trailing(field, extra, &requests[i].Issued, &requests[i].Budget)
 		size += len(requests[i].Payload)
 	}
 	if !d.ok() {

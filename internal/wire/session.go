@@ -1,8 +1,11 @@
 package wire
 
 import (
+	"errors"
 	"hash/crc32"
 	"math"
+
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -225,15 +228,12 @@ func AppendSessionRecord(dst []byte, r *SessionRecord) []byte {
 	return e.done()
 }
 
-// SessionRecordExecuted only decodes whether the request was executed.
-func SessionRecordExecuted(body []byte) (bool, error) {
-	return decode("SessionRecord", body, func(d *decoder) bool {
-		d.exactly("array", 3)
-		executed := d.bool("executed")
-		d.uint("sum", 0, math.MaxUint32)
-		d.view("result", ClientFrameMax)
-		return executed
-	})
+// SessionRecordExecuted only decodes whether the request was executed. The beginning of a record is enough.
+func SessionRecordExecuted(head []byte) (bool, error) {
+	if len(head) < 2 || head[0] != msgpcode.FixedArrayLow|3 {
+		return false, errors.New("malformed SessionRecord: want an array of 3 fields")
+	}
+	return decode("SessionRecord", head[1:2], func(d *decoder) bool { return d.bool("executed") })
 }
 
 // DecodeSessionRecord decodes the output of AppendSessionRecord.

@@ -41,6 +41,14 @@ func (s store) Scan(from, to string, visit func(key string, value []byte) bool) 
 	}
 }
 
+func (s store) Head(key string) ([]byte, int, bool) {
+	value, found := s.Get(key)
+	return value, len(value), found
+}
+
+func (s store) ScanHeads(from, to string, visit func(string, []byte) bool) { s.Scan(from, to, visit) }
+func (s store) Remaining() int                                             { return execution.RequestBytesMax }
+
 func (s store) Merge(key string, operand []byte) bool {
 	value, found := s.Get(key)
 	merged, ok, err := execution.KV{}.Merge(value, found, operand)

@@ -1,0 +1,118 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/share"
+)
+
+// DeferredBudgets limits the sum of the budgets that a leader has in flight for deferred requests, as a multiple of the
+// largest budget. Users share it, but each of them may always have one request in flight.
+const DeferredBudgets = 4
+
+// deferredRequests holds the requests that need a larger budget, from their deferral until they are executed again
+// (rule X12). Their budgets bound the work that is committed and not executed, and thus how long other commands wait.
+type deferredRequests struct {
+	byProposal map[epaxos.ProposalID]*deferredRequest
+	waiting    []*deferredRequest // oldest first; some may have been removed from byProposal
+	inFlight   *share.Pool        // budgets in bytes
+	due        bool               // something has changed since we last looked at waiting
+}
+
+type deferredRequest struct {
+	proposal  epaxos.ProposalID
+	request   epaxos.Request
+	footprint epaxos.Footprint
+	proposed  bool // the core has it
+}
+
+func newDeferredRequests(b execution.Budgets) deferredRequests {
+	return deferredRequests{
+		byProposal: map[epaxos.ProposalID]*deferredRequest{}, inFlight: share.NewPool(DeferredBudgets * b.Max),
+	}
+}
+
+// waits reports whether a request is deferred and not proposed again yet.
+func (d *deferredRequests) waits(id epaxos.ProposalID) bool {
+	r := d.byProposal[id]
+	return r != nil && !r.proposed
+}
+
+// remove forgets a request that was executed, cancelled or aborted. It ignores unknown proposals.
+func (d *deferredRequests) remove(id epaxos.ProposalID) {
+	r := d.byProposal[id]
+	if r == nil {
+		return
+	}
+	delete(d.byProposal, id)
+	if d.due = true; r.proposed {
+		d.inFlight.Add(r.request.User, -int(r.request.Budget))
+	}
+}
+
+// beginEpoch drops the requests that other replicas have forwarded, because their senders propose them again (rule
+// N5). If this replica no longer votes, it aborts those that wait.
+func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {
+	//lint:ordered each for itself
+	for id := range d.byProposal {
+		if id&ownProposal != 0 {
+			d.remove(id)
+		}
+	}
+	d.waiting = slices.DeleteFunc(d.waiting, func(r *deferredRequest) bool {
+		if d.byProposal[r.proposal] == r && !votes {
+			d.remove(r.proposal)
+			answers = append(answers, Answer{Proposal: r.proposal, Void: true})
+		}
+		return d.byProposal[r.proposal] != r
+	})
+	return answers
+}
+
+// deferRequest queues the i-th request of an executed command for another attempt.
+func (n *Node) deferRequest(id epaxos.ProposalID, c *epaxos.Command, i, budget int) {
+	r := &deferredRequest{proposal: id, request: c.Requests[i], footprint: c.Footprint}
+	r.request.Budget = uint64(budget)
+	if len(c.Requests) > 1 { // it must not interfere with the keys of the other requests
+		r.footprint = n.footprintOf(&r.request)
+	}
+	d := &n.deferred
+	d.byProposal[id], d.waiting, d.due = r, append(d.waiting, r), true
+}
+
+// footprintOf returns the footprint of a deferred request.
+func (n *Node) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
+	if r.Session.IsZero() || r.Number != 0 { // otherwise it settles a request, and only uses the session
+		f, _ = n.config.Machine.Footprint(r.Payload) // it is pure, and has accepted this payload before
+	}
+	if !r.Session.IsZero() {
+		f = execution.SessionFootprint(r, f)
+	}
+	return f
+}
+
+// proposeDeferred proposes the deferred requests whose users have room for their budgets and results.
+func (n *Node) proposeDeferred() {
+	d := &n.deferred
+	if !d.due || len(d.waiting) == 0 || n.takesWork() != nil {
+		return
+	}
+	d.due = false
+	full := map[string]bool{} // smaller budgets must not overtake a larger one forever
+	d.waiting = slices.DeleteFunc(d.waiting, func(r *deferredRequest) bool {
+		user, budget := r.request.User, int(r.request.Budget)
+		switch {
+		case d.byProposal[r.proposal] != r:
+			return true
+		case full[user] || n.sessions.admitRecord(&r.request) != nil:
+		case d.inFlight.Held(user) > 0 && d.inFlight.Room(user, false) < budget:
+			full[user] = true
+		case n.core.Propose(n.now, r.proposal, r.request, r.footprint) == nil:
+			r.proposed = true
+			d.inFlight.Add(user, budget)
+		}
+		return r.proposed
+	})
+}

@@ -1,0 +1,110 @@
+package replica_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/storage"
+)
+
+const documentBytes = 8 << 10
+
+// newSmallCluster returns a cluster with the key "document", whose store accepts 16 of these in one batch.
+func newSmallCluster(t *testing.T, budgets execution.Budgets, recordBytes int) *testCluster {
+	c := newTestCluster(t, 3)
+	for i := range c.nodes {
+		c.stores[i] = storage.NewMemory(storage.MemoryOptions{SaveBytesMax: 16 * documentBytes})
+		c.configs[i].Budgets, c.configs[i].RecordBytes, c.configs[i].SaveBytes = budgets, recordBytes, documentBytes
+		c.crash(i)
+	}
+	c.meet()
+	c.put(0, "document", string(make([]byte, documentBytes)))
+	c.settle(time.Second)
+	return c
+}
+
+var smallBudgets = execution.Budgets{Command: 1 << 10, Max: 4 * documentBytes}
+
+// visit returns the document, adds to the counter of replica i, and reads that of another one.
+func (c *testCluster) visit(i int, session epaxos.SessionID, number uint64) (epaxos.ProposalID, error) {
+	request := epaxos.Request{Session: session, Number: number, Payload: wire.AppendOp(nil, &wire.Op{
+		Kind: wire.OpTxn, Then: []wire.Op{
+			{Kind: wire.OpAdd, Key: fmt.Append(nil, i), Delta: 1}, {Kind: wire.OpGet, Key: fmt.Append(nil, 1-i)},
+			{Kind: wire.OpGet, Key: []byte("document")},
+		},
+	})}
+	f, _ := execution.KV{}.Footprint(request.Payload)
+	c.last++
+	return c.last, c.nodes[i].Propose(c.now, c.last, request, execution.SessionFootprint(&request, f))
+}
+
+// Rules X10 and X12: the results of one cycle exceed what the store saves at once.
+func TestCycleLargerThanABatch(t *testing.T) {
+	const each = 40
+	for _, budgets := range []execution.Budgets{execution.DefaultBudgets(), smallBudgets} {
+		c := newSmallCluster(t, budgets, 0)
+		session := c.openSession(0, time.Hour)
+		first := c.last
+		c.lost = func(e epaxos.Envelope) bool { return e.To == 3 }
+		for n := range 2 * each {
+			if _, err := c.visit(n%2, session, uint64(n+1)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.atOnce(0, 1)
+		c.settle(3 * time.Second)
+		for id := first + 1; id <= c.last; id++ {
+			if a := c.want(id); len(a.Result) < documentBytes {
+				t.Fatalf("violation of progress: %+v", a)
+			}
+		}
+		if r := c.carry(0, wire.Op{Kind: wire.OpGet, Key: []byte("1")}); string(r.Value) != fmt.Sprint(each) {
+			t.Errorf("violation of once: the counter is %s after %d additions", r.Value, each)
+		}
+	}
+}
+
+// Rule O10.
+func TestRecordedResultsAreLimited(t *testing.T) {
+	const limit, burst = 5, 30 // documents
+	c := newSmallCluster(t, smallBudgets, limit*documentBytes)
+	session := c.openSession(0, time.Hour)
+	before := len(c.answers)
+	for n := range uint64(burst) {
+		if _, err := c.visit(0, session, n+2); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.settle(time.Second)
+	answered := len(c.answers) - before
+	if answered < limit || answered > limit+replica.DeferredBudgets {
+		t.Fatalf("violation of boundedness: %d results are recorded", answered)
+	}
+	if !c.nodes[0].Cancel(c.last) {
+		t.Error("a deferred request that waits cannot be cancelled")
+	}
+	c.crash(1)
+	c.meet()
+	for i := range 2 {
+		if _, err := c.visit(i, session, burst+2); !errors.Is(err, replica.ErrRecords) {
+			t.Errorf("violation of boundedness: replica %d: %v", i+1, err)
+		}
+	}
+	oldest, err := c.visit(0, session, 1)
+	if err != nil {
+		t.Fatalf("violation of progress: the request at the floor: %v", err)
+	}
+	c.settle(time.Second)
+	c.want(oldest)
+	c.proposeOn(0, session, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: uint64(answered) + 2})
+	before = len(c.answers)
+	if c.settle(time.Second); len(c.answers)-before <= limit {
+		t.Errorf("violation of progress: %d answers after a checkpoint", len(c.answers)-before)
+	}
+}
