@@ -299,7 +299,7 @@ func TestSessionReadWithoutAVote(t *testing.T) {
 // If a learner is unable to serve all reads in one turn, it should be idle after it has served the rest.
 func TestLearnerBecomesIdle(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.configs[2].Machine = slowMachine{kind: wire.OpGet}
+	c.configs[2].TurnWork = 1
 	c.crash(2)
 	c.meet()
 	c.put(0, "k", "v")

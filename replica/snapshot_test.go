@@ -115,7 +115,7 @@ func TestSnapshot(t *testing.T) {
 // If a read of a snapshot has to wait for another turn, it must not keep the state after the snapshot has expired.
 func TestSnapshotIsReleased(t *testing.T) {
 	c := newTestCluster(t, 1)
-	c.configs[0].Machine = slowMachine{kind: wire.OpGet}
+	c.configs[0].TurnWork = 1
 	c.crash(0)
 	asked := c.snapshot(0, time.Minute)
 	c.settle(0)
