@@ -69,8 +69,10 @@ func readMark(file io.ReaderAt) (number, moves uint64, err error) {
 	valid := false
 	for slot := range int64(2) {
 		var b [markSlotBytes]byte
-		if _, err := file.ReadAt(b[:], slot*markSlotSpacing); err != nil {
+		if _, err := file.ReadAt(b[:], slot*markSlotSpacing); errors.Is(err, io.EOF) {
 			continue // treat it like an invalid slot
+		} else if err != nil {
+			return 0, 0, fmt.Errorf("storage: read the mark: %w", err)
 		}
 		if binary.BigEndian.Uint32(b[16:]) != crc32.Checksum(b[:16], crcState) {
 			continue

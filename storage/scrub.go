@@ -116,8 +116,11 @@ func (s *scrub) identity() error {
 // time.
 func (s *scrub) mark() error {
 	file, err := os.Open(filepath.Join(s.b.opts.Dir, markName))
+	if errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("%w: file %s is missing", ErrDamaged, markName)
+	}
 	if err != nil {
-		return fmt.Errorf("%w: open the mark: %w", ErrDamaged, err)
+		return fmt.Errorf("storage: open the mark: %w", err)
 	}
 	defer file.Close()
 	number, _, err := readMark(file)
