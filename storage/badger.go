@@ -35,6 +35,8 @@ type Badger struct {
 	mark     *mark
 	reader   *badger.Txn // reads the newest version, so it serves for the life of the store
 
+	compactions *compactionGuard
+
 	meta    meta
 	attempt attempt // of the next group
 	staged  staged
@@ -92,6 +94,7 @@ func Open(o Options) (*Badger, error) {
 	}
 	b := &Badger{opts: o, lock: lock, messages: newBadgerLog(o.Logger), wal: wal{dir: o.Dir}, patience: scrubPatience}
 	b.free = func() (uint64, error) { return freeBytes(o.Dir) }
+	b.compactions = newCompactionGuard(o.Dir, b.messages)
 	b.summaries = newSummaryCache(o.MemTableBytes / 64) // about as many keys as a memory table holds
 	if err := b.start(); err != nil {
 		err = fmt.Errorf("open %s: %w", o.Dir, err)
@@ -196,9 +199,10 @@ func logError(err error) error {
 
 func (b *Badger) openBadger() error {
 	err := guard("open the database", func() error {
-		db, err := badger.OpenManaged(badgerOptions(b.opts, b.messages))
+		db, err := badger.OpenManaged(badgerOptions(b.opts, b.compactions))
 		if err == nil {
 			b.db = db // what comes with an error cannot even be closed
+			b.compactions.setDB(db)
 		}
 		return err
 	})
@@ -209,7 +213,7 @@ func (b *Badger) openBadger() error {
 	case err == nil:
 	case errors.Is(err, ErrDamaged):
 		return err
-	case isSystemError(err):
+	case isSystemError(err), strings.Contains(err.Error(), "manifest has bad magic"): // a failed read; see readManifest
 		return fmt.Errorf("storage: open the database: %w; it may be healthy, remove the cause and start again", err)
 	default:
 		return fmt.Errorf("%w: the database cannot be opened: %w", ErrDamaged, err)
@@ -298,6 +302,7 @@ func (b *Badger) Close() error {
 
 // closeBadger returns as soon as Badger reports a failure, because a failed flush would be retried forever.
 func (b *Badger) closeBadger() error {
+	b.compactions.setDB(nil)
 	closed := make(chan error, 1)
 	go func() { closed <- guard("close the database", b.db.Close) }()
 	select {

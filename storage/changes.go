@@ -68,7 +68,7 @@ func (b *Badger) changes(txn *badger.Txn, since, at uint64) (it *badger.Iterator
 		o.AllVersions = true // otherwise Badger skips deleted keys
 		o.SinceTs = lastVersion(since)
 	}
-	it, err = newIterator(txn, o)
+	it, err = b.newIterator(txn, o)
 	return it, o.Prefix, err
 }
 

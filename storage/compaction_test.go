@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
@@ -34,7 +36,7 @@ func compact(t *testing.T, b *Badger) *Badger {
 // stored counts the versions of all keys of the state, including deletions.
 func stored(t *testing.T, b *Badger) (versions, deletions int) {
 	t.Helper()
-	it, err := newIterator(b.reader, badger.IteratorOptions{Prefix: []byte{prefixState}, AllVersions: true})
+	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: []byte{prefixState}, AllVersions: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -289,4 +291,16 @@ func TestHalfStagedIsGarbage(t *testing.T) {
 	}
 	mustSave(t, b, Batch{Adopt: true})
 	wantChanges(t, b, 0, b.LastGroup(), map[string]string{"whole": "v"})
+}
+
+// A crash leaves the log of a flushed memory table behind if an iterator was using it.
+func TestFlushedLogIsNotReplayed(t *testing.T) {
+	b := testStore(t, 0)
+	o := b.opts
+	mustSave(t, b, workloadBatch(1))
+	old, err := os.ReadFile(b.wal.file.Name())
+	must(t, err, b.Save(workloadBatch(2)), b.Close()) // deletes a key of group 1
+	compactClosed(t, o)
+	must(t, os.WriteFile(filepath.Join(o.Dir, "00001.mem"), old, 0o600))
+	must(t, checkRestart(o, 2))
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -41,7 +42,14 @@ func (b *Badger) inspect(ran started) error {
 			"configured_bytes", b.opts.MemTableBytes, "bytes", need)
 		b.opts.MemTableBytes = need
 	}
-	return verifyTables(b.opts, b.messages)
+	if err := undoCompaction(b.opts, b.messages); err != nil {
+		return err
+	}
+	flushed, err := verifyTables(b.opts, b.messages)
+	if err != nil {
+		return err
+	}
+	return removeFlushedLogs(b.opts.Dir, flushed)
 }
 
 // moveAsideEmpty renames empty logs, because Badger refuses to open them. They are left behind if the process is
@@ -116,19 +124,23 @@ func eachFile(dir string, visit func(os.FileInfo) error) error {
 
 // verifyTables verifies every table in Badger's manifest. Badger ignores tables with a damaged index, and treats a
 // damaged block as the end of its table. Without this check, keys might disappear, or old values might return,
-// without an error.
-func verifyTables(o Options, log badger.Logger) error {
+// without an error. It returns the highest version in the tables.
+func verifyTables(o Options, log badger.Logger) (newest uint64, err error) {
 	manifest, err := readManifest(o, log)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	for _, id := range slices.Sorted(maps.Keys(manifest.Tables)) {
 		path := table.NewFilename(id, o.Dir)
-		if _, err := verifyTable(path); err != nil {
-			return fmt.Errorf("table %s: %w", filepath.Base(path), err)
+		data, err := verifyTable(path)
+		if err != nil {
+			return 0, fmt.Errorf("table %s: %w", filepath.Base(path), err)
 		}
+		rest, _, _ := cutTail(data)
+		_, index, _ := cutTail(rest)
+		newest = max(newest, fb.GetRootAsTableIndex(index, 0).MaxVersion())
 	}
-	return nil
+	return newest, nil
 }
 
 // readManifest reads the manifest, and returns an error if its end is damaged. Badger would just ignore an incomplete
@@ -142,7 +154,10 @@ func readManifest(o Options, log badger.Logger) (manifest badger.Manifest, err e
 		return manifest, fmt.Errorf("storage: open the manifest: %w", err)
 	}
 	defer file.Close()
-	err = guard("read the manifest", func() error {
+	replay := func() error {
+		if _, err := file.Seek(0, io.SeekStart); err != nil {
+			return err
+		}
 		var end int64
 		manifest, end, err = badger.ReplayManifestFile(file, 0, badgerOptions(o, log))
 		if err != nil {
@@ -153,23 +168,33 @@ func readManifest(o Options, log badger.Logger) (manifest badger.Manifest, err e
 			err = fmt.Errorf("only the first %d of %d bytes are readable", end, st.Size())
 		}
 		return err
-	})
-	if err != nil {
+	}
+	if guard("read the manifest", replay) == nil {
+		return manifest, nil
+	}
+	// Badger reports a failed read as a wrong header. It is only damage if the file can be read, and is still wrong.
+	if _, err = os.ReadFile(file.Name()); err != nil {
+		return manifest, fmt.Errorf("storage: read the manifest: %w", err)
+	}
+	switch err := guard("read the manifest", replay); {
+	case err != nil && isSystemError(err):
+		return manifest, fmt.Errorf("storage: read the manifest: %w", err)
+	case err != nil:
 		return manifest, fmt.Errorf("%w: the manifest cannot be read: %w", ErrDamaged, err)
 	}
 	return manifest, nil
 }
 
-// verifyTable verifies a table and returns its size.
-func verifyTable(path string) (int, error) {
+// verifyTable verifies a table and returns its content.
+func verifyTable(path string) ([]byte, error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return 0, fmt.Errorf("%w: the file is missing: %w", ErrDamaged, err)
+		return nil, fmt.Errorf("%w: the file is missing: %w", ErrDamaged, err)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("storage: verify: %w", err)
+		return nil, fmt.Errorf("storage: verify: %w", err)
 	}
-	return len(data), verifyTableData(data)
+	return data, verifyTableData(data)
 }
 
 // verifyTableData verifies the index of a table, and each block in the index. A table consists of the blocks, the

@@ -138,7 +138,7 @@ func (b *Badger) undoLarge() error {
 func (b *Badger) undo(version uint64) error {
 	before := b.db.NewTransactionAt(version-1, false)
 	defer before.Discard()
-	it, err := newIterator(b.reader, badger.IteratorOptions{
+	it, err := b.newIterator(b.reader, badger.IteratorOptions{
 		Prefix: []byte{prefixState}, AllVersions: true, SinceTs: version - 1,
 	})
 	if err != nil {
@@ -170,7 +170,7 @@ func (b *Badger) undo(version uint64) error {
 			return nil
 		}
 		key := item.KeyCopy(nil)
-		value, _, err := readKey(before, key)
+		value, _, err := b.readKey(before, key)
 		if err != nil {
 			return err
 		}

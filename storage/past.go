@@ -53,7 +53,7 @@ func (p *past) getPrefix(key []byte, n int) (value []byte, size int, found bool,
 	}
 	defer b.gate.leave()
 	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), p.generation, key)
-	stored, found, err := readKey(p.txn, storedKey)
+	stored, found, err := b.readKey(p.txn, storedKey)
 	if err == nil && found {
 		reader := valueReader{log: b.values.log}
 		defer reader.close()

@@ -9,10 +9,10 @@ import (
 
 // read returns a copy of the value of a key in Badger.
 func (b *Badger) read(key []byte) (value []byte, found bool, err error) {
-	return readKey(b.reader, key)
+	return b.readKey(b.reader, key)
 }
 
-func readKey(txn *badger.Txn, key []byte) (value []byte, found bool, err error) {
+func (b *Badger) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, err error) {
 	err = guard("read", func() error {
 		item, err := txn.Get(key)
 		if err != nil {
@@ -21,6 +21,9 @@ func readKey(txn *badger.Txn, key []byte) (value []byte, found bool, err error) 
 		value, err = item.ValueCopy(nil)
 		return err
 	})
+	if err := b.compactions.check(); err != nil {
+		return nil, false, err
+	}
 	if errors.Is(err, badger.ErrKeyNotFound) {
 		return nil, false, nil
 	}
@@ -65,7 +68,7 @@ func (b *Badger) ScanHeads(from, to []byte, visit HeadVisitor) error {
 		return err
 	}
 	prefix := appendStateKey(nil, b.meta.generation, nil)
-	it, err := newIterator(b.reader, badger.IteratorOptions{Prefix: prefix})
+	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: prefix})
 	if err != nil {
 		return err
 	}
@@ -83,7 +86,7 @@ var errStop = errors.New("stop")
 
 // iterate visits the newest keys and values with a prefix, beginning with first.
 func (b *Badger) iterate(prefix, first []byte, visit func(key, value []byte) error) error {
-	it, err := newIterator(b.reader, badger.IteratorOptions{Prefix: prefix})
+	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: prefix})
 	if err != nil {
 		return err
 	}
@@ -91,12 +94,19 @@ func (b *Badger) iterate(prefix, first []byte, visit func(key, value []byte) err
 	return walk(it, first, func(item *badger.Item, value []byte) error { return visit(item.Key(), value) })
 }
 
-func newIterator(txn *badger.Txn, o badger.IteratorOptions) (it *badger.Iterator, err error) {
+func (b *Badger) newIterator(txn *badger.Txn, o badger.IteratorOptions) (it *badger.Iterator, err error) {
 	err = guard("begin to iterate", func() error {
 		it = txn.NewIterator(o)
 		return nil
 	})
-	return it, err
+	if err != nil {
+		return nil, err
+	}
+	if err := b.compactions.check(); err != nil { // the iterator keeps the tables that it has now
+		it.Close()
+		return nil, err
+	}
+	return it, nil
 }
 
 // walk visits items with their values, beginning with first. It recovers from panics of Badger, which mean that the

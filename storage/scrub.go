@@ -202,8 +202,8 @@ func (s *scrub) tables() error {
 		if !slices.Contains(s.tableIDs(), id) {
 			return nil // compaction has replaced the table
 		}
-		size, err := verifyTable(path)
-		s.budget -= size
+		data, err := verifyTable(path)
+		s.budget -= len(data)
 		return err
 	})
 	if err != nil {

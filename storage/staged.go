@@ -234,7 +234,7 @@ func (b *Badger) ScanStaged(after []byte, visit func(key, value []byte) error) e
 	reader := valueReader{log: b.values.log}
 	defer reader.close()
 	prefix := appendStateKey(nil, r.generation, nil)
-	it, err := newIterator(txn, badger.IteratorOptions{Prefix: prefix})
+	it, err := b.newIterator(txn, badger.IteratorOptions{Prefix: prefix})
 	if err != nil {
 		return err
 	}

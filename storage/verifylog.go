@@ -47,6 +47,26 @@ func verifyLogs(dir string) (v verifiedLogs, err error) {
 	return v, nil
 }
 
+// removeFlushedLogs removes the logs that are older than the highest version in the tables. An open iterator keeps
+// the log of a memory table after its flush. After a crash, Badger would replay it, and a key could return whose
+// deletion has already been compacted away.
+func removeFlushedLogs(dir string, flushed uint64) error {
+	names, err := listLogs(dir)
+	for i := 0; i < len(names) && err == nil; i++ {
+		path := filepath.Join(dir, names[i])
+		var data []byte
+		data, err = os.ReadFile(path)
+		// Groups ascend, except that the last version of one may follow an undone attempt of the next.
+		if last := scanLog(data).last; err == nil && last > 0 && (last+1)>>stepBits < flushed>>stepBits {
+			err = os.Remove(path)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("storage: remove flushed logs: %w", err)
+	}
+	return nil
+}
+
 // readStanding reads a file. Since Badger truncates a file before deleting it, a file that has become shorter is
 // considered deleted.
 func readStanding(path string) ([]byte, error) {

@@ -133,6 +133,7 @@ var libraries = []library{
 		"its reflection allocates as much as a peer requests: write an encoder and a checked decoder in internal/wire"},
 	{"github.com/dgraph-io/badger", []string{"storage"}, nil,
 		"use storage.Store, so that it can be replaced"},
+	{"google.golang.org/protobuf", []string{"storage"}, nil, "it is only for Badger's manifest: use internal/wire"},
 	{"github.com/cespare/xxhash", []string{"storage"}, nil, "use storage.Store.Checksum"},
 	{"github.com/spf13/viper", []string{"internal/config"}, nil,
 		"use a typed value of config.Config, which is validated"},
