@@ -76,6 +76,8 @@ type Status struct {
 	ScrubbedMS  int64            `json:"scrubbed_ms"`         // time since the last one
 	DiskBytes   uint64           `json:"disk_bytes"`
 	DiskFree    uint64           `json:"disk_free"`
+	// Comparison is nil until the replica has compared its data with that of the other voters.
+	Comparison *ComparisonStatus `json:"comparison,omitempty"`
 	// CertificateExpiry is the time when the certificate of the replica or that of its authority expires, whichever is
 	// first.
 	CertificateExpiry time.Time    `json:"certificate_expiry"`
@@ -88,6 +90,16 @@ type SnapshotStatus struct {
 	ID    string `json:"id"`
 	Left  int64  `json:"left_ms"` // remaining time
 	Bytes uint64 `json:"bytes"`   // saved since the snapshot, which cannot be deleted yet
+}
+
+// ComparisonStatus is the result of the last comparison that found a majority or a difference. Voters that have not
+// reported their checksum are in neither list.
+type ComparisonStatus struct {
+	AgeMS     int64       `json:"age_ms"`
+	Checksum  string      `json:"checksum"`            // of this replica's data, in hexadecimal
+	Equal     []ReplicaID `json:"equal"`               // voters with the same checksum, including this one
+	Different []ReplicaID `json:"different,omitempty"` // voters with another checksum
+	Majority  bool        `json:"majority"`            // whether Equal is a majority of the voters
 }
 
 // LagStatus describes how far a voter is behind this replica.

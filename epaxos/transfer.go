@@ -40,6 +40,13 @@ type StateWrite struct {
 	Delete bool
 }
 
+// Checksum reports the checksum of the sender's applied state at a snapshot (rule Q9).
+type Checksum struct {
+	Snapshot InstanceID
+	Sum      uint64
+}
+
+func (Checksum) message()     {}
 func (Ended) message()        {}
 func (StateRequest) message() {}
 func (StateChunk) message()   {}

@@ -15,6 +15,7 @@ import (
 // Determinism: Apply must only use the view and the payload to compute the result and the writes. It must not use
 // clocks, randomness, the order of maps, or state in memory. If a request cannot be executed, for example because a
 // comparison fails or a value has the wrong type, this is a normal result and must be the same on all replicas.
+// Values must be equal byte for byte: replicas compare checksums, and one that differs from the majority retires.
 //
 // Budget: a request may read, write and return RequestBytesMax bytes in total. Beyond that, its writes are undone and
 // its client gets an error. A write starts with a much smaller budget, and is undone and proposed again if it needs

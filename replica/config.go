@@ -37,6 +37,8 @@ type Config struct {
 	RecordBytes int           // recorded results of one user; 0 is RecordBytes
 	// Budgets must be the same on all replicas. The zero value is execution.DefaultBudgets.
 	Budgets execution.Budgets
+	// ComparePeriod is the time between two comparisons of the voters' states. With 0, this replica takes no part.
+	ComparePeriod time.Duration
 	// Awaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
 	// skipped. If Awaited is nil, no read is skipped.
 	Awaited func(epaxos.ProposalID) bool

@@ -54,6 +54,7 @@ type Node struct {
 
 	deferred  deferredRequests
 	collector collector
+	comparer  comparer
 	timers    timers
 	sender    sender
 	receiver  receiver
@@ -168,6 +169,9 @@ func (n *Node) Deliver(now time.Duration, from epaxos.ReplicaID, header wire.Fra
 func (n *Node) step(p *peer, m epaxos.Message) {
 	e := epaxos.EpochOf(m)
 	switch m := m.(type) {
+	case epaxos.Checksum:
+		p.checksum = m
+		return
 	case epaxos.Ended:
 		n.peers.reached(p, m.Epoch)
 		p.decided = m.Decided
@@ -224,6 +228,9 @@ func (n *Node) Tick(now time.Duration) {
 		n.core.Tick(n.now)
 		n.deferred.due = true // a checkpoint or the queue may have made room
 		n.sessions.expire(n.now, n.rank(), n.operate)
+		if err := n.compare(); err != nil {
+			n.fault = err
+		}
 		if err := n.collect(); err != nil {
 			n.fault = fmt.Errorf("collect what is left of deleted keys: %w", err)
 		}

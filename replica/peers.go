@@ -26,6 +26,7 @@ type peer struct {
 	greeted   bool          // we have accepted its hello since this replica started
 
 	suspected bool
+	checksum  epaxos.Checksum // the last one that it has reported
 }
 
 // peers contains the replicas that this one communicates with, ordered by ID. These are the members including itself,

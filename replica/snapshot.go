@@ -67,11 +67,13 @@ var (
 // Invariant: the store has one pin for each element of kept.
 type snapshots struct {
 	config Snapshots
-	store  storage.Versions
+	store  storage.Store
 	kept   []snapshot
 	owed   []snapshot // executed by the last command, whose state is not saved yet
 	gone   []goneSnapshot
 	saved  uint64 // total bytes saved since the start
+
+	checksum epaxos.Checksum // at the last snapshot that the voters compare
 }
 
 type snapshot struct {
@@ -198,6 +200,9 @@ func asksSnapshot(request *epaxos.Request, f epaxos.Footprint) bool {
 // replicas, because a snapshot interferes with every other command.
 func (c *snapshots) pin(now time.Duration) {
 	for _, one := range c.owed {
+		if one.user.Admin { // otherwise any user could replace each report before it is compared
+			c.checksum = epaxos.Checksum{Snapshot: one.id, Sum: c.store.Checksum()}
+		}
 		if c.admit(one.user) != nil { // many might have been proposed at the same time
 			c.remember(one.id, errSnapshotFull)
 			continue

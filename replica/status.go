@@ -24,6 +24,7 @@ type Status struct {
 	GroupFirst  uint64 // the oldest group in the log
 	LogBytes    int    // size of the log
 	Collectable int    // groups that we can delete now
+	Comparison  Comparison
 	Transfer    TransferStatus
 	Snapshots   []SnapshotStatus
 	Watches     int // polls that wait for a change
@@ -39,8 +40,8 @@ func (n *Node) Status() Status {
 	s := Status{
 		Role: n.role, Members: n.members, Admitted: n.admitted, Group: n.config.Store.LastGroup(),
 		Executed: n.executedPrefix(), Transfer: n.transferStatus(),
-		Snapshots: n.snapshots.status(n.now),
-		Watches:   n.watches.Waiting(), Journal: n.watches.Bytes(),
+		Snapshots: n.snapshots.status(n.now), Comparison: n.comparer.result,
+		Watches: n.watches.Waiting(), Journal: n.watches.Bytes(),
 		Sessions: n.sessions.sessions.Total(), Leases: n.sessions.leases.Total(), Expiring: len(n.timers.byKey),
 	}
 	if n.core != nil {

@@ -46,6 +46,7 @@ type Config struct {
 
 	Eviction Eviction // when to remove voters that are behind; zero means never
 
+	ComparePeriod    time.Duration // the time between two comparisons of the voters' states; 0 means never
 	ScrubPeriod      time.Duration // the time within which all saved data is read and verified; 0 means never
 	FreeReserveBytes uint64        // the replica rejects writes if less disk space is free
 
@@ -108,7 +109,8 @@ func fromSettings(s config.Config) Config {
 			After: s.Eviction.EvictAfter, Instances: uint64(s.Eviction.EvictLag),
 			LogBytes: int(s.Eviction.EvictBytes),
 		},
-		ScrubPeriod: s.Storage.ScrubPeriod, FreeReserveBytes: uint64(s.Storage.ReserveBytes),
+		ComparePeriod: s.Storage.ComparePeriod,
+		ScrubPeriod:   s.Storage.ScrubPeriod, FreeReserveBytes: uint64(s.Storage.ReserveBytes),
 	}
 	c.join, c.first = s.Join, wire.Members{
 		Epoch: 1, F: membership.F, E: membership.E, History: s.History,

@@ -19,7 +19,10 @@ var (
 	ErrForgot = replica.ErrForgot
 	// ErrDamaged means that data in the directory is missing or corrupt.
 	ErrDamaged = storage.ErrDamaged
-	// ErrCondemned means that the directory was retired because of one of the two errors above.
+	// ErrDiverged means that the state differs from that of a majority of the voters. Either data was lost, or the state
+	// machine is not deterministic.
+	ErrDiverged = replica.ErrDiverged
+	// ErrCondemned means that the directory was retired because of one of the three errors above.
 	ErrCondemned = storage.ErrCondemned
 	// ErrForeign means that the directory belongs to a different replica, cluster or incarnation.
 	ErrForeign = storage.ErrForeign

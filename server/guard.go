@@ -11,7 +11,7 @@ import (
 
 // condemn retires the directory if data has been lost, to ensure that it cannot be used again. It returns the error.
 func (s *Server) condemn(fault error) error {
-	if !errors.Is(fault, ErrForgot) && !errors.Is(fault, ErrDamaged) {
+	if !errors.Is(fault, ErrForgot) && !errors.Is(fault, ErrDamaged) && !errors.Is(fault, ErrDiverged) {
 		return fault
 	}
 	return errors.Join(fault, storage.Condemn(s.config.Dir, fault.Error()))

@@ -152,6 +152,15 @@ var metrics = []metric{
 		one(func(s *Status) uint64 { return s.Groups })),
 	counter("scrubs_total", "How often all data on disk was read and verified.",
 		one(func(s *Status) uint64 { return s.Scrubs })),
+	gauge("data_mismatch", "Whether another voter had different data at the last comparison.",
+		when(func(s *Status) bool { return s.Comparison != nil && len(s.Comparison.Different) > 0 })),
+	gauge("data_comparison_age_seconds", "Time since the last comparison of the voters' data, or since the start.",
+		one(func(s *Status) int64 {
+			if s.Comparison == nil {
+				return s.UptimeMS / 1000
+			}
+			return s.Comparison.AgeMS / 1000
+		})),
 	gauge("certificate_expiry_timestamp_seconds",
 		"Unix time at which the certificate of this replica or that of its authority expires, whichever is first.",
 		one(func(s *Status) int64 { return s.CertificateExpiry.Unix() })),

@@ -148,8 +148,8 @@ func (s *Server) nodeConfig(store *storage.Badger) replica.Config {
 		Members: s.config.first, NewCore: s.newCore,
 		Store: store, Machine: s.machine, WriteBack: s.config.Timing.WriteBack, Trace: s.config.Trace,
 		FormatMax: s.config.formatMax(), Transfer: replica.Transfer{BytesPerSecond: s.config.TransferRate},
-		Awaited: s.calls.awaited,
-		Expiry:  replica.Expiry{Bytes: memory.timers}, CacheBytes: memory.cache,
+		Awaited: s.calls.awaited, ComparePeriod: s.config.ComparePeriod,
+		Expiry: replica.Expiry{Bytes: memory.timers}, CacheBytes: memory.cache,
 		Watching: replica.Watching{JournalBytes: memory.journal, PollsMax: s.config.Watches},
 	}
 	if s.config.adapt != nil {

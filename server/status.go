@@ -103,6 +103,7 @@ func (s *Server) publishStatus() {
 	if status.Scrubs = s.scrubs.Load(); status.Scrubs > 0 {
 		status.ScrubbedMS = (s.now() - time.Duration(s.scrubbed.Load())).Milliseconds()
 	}
+	s.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
 	if full := s.diskWarning(usage, n.NoRoom != ""); full != "" {
 		status.NoRoom = cmp.Or(n.NoRoom, full)

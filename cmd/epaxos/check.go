@@ -34,7 +34,7 @@ disk, socket buffers, its own address, and whether the other replicas respond. R
 before the first start, and when something seems wrong. It changes nothing.
 
 With a client profile, examines the running cluster: members, versions, failures that
-it can still survive, and warnings of its replicas.
+it can still survive, whether its replicas have the same data, and their warnings.
 
 The exit code is 1 if there is something to fix.`,
 		Example: "  epaxos check --config cluster/n1/config.yaml\n" +
@@ -132,7 +132,29 @@ func checkCluster(replicas []replicaStatus) []finding {
 		version.advice = fmt.Sprintf("all replicas support a higher format level than %d: run \"epaxos member "+
 			"raise-format\" to use new features", newest.Members.Format)
 	}
-	return append(all, version)
+	return append(all, checkData(replicas), version)
+}
+
+// checkData reports a difference that any replica has found in its last comparison, or else the newest result.
+func checkData(replicas []replicaStatus) finding {
+	f := finding{subject: "data", detail: "not compared yet (storage.compare_period)"}
+	var newest *clients.ComparisonStatus
+	for _, one := range replicas {
+		if !one.Reachable || one.Status.Comparison == nil {
+			continue
+		}
+		c := one.Status.Comparison
+		age := (time.Duration(c.AgeMS) * time.Millisecond).Round(time.Second)
+		if len(c.Different) > 0 {
+			f.detail = fmt.Sprintf("replicas %d differed from %d, %v ago", c.Different, c.Equal, age)
+			f.advice = "see \"The replicas have different data\" in docs/operations.md"
+			return f
+		}
+		if newest == nil || c.AgeMS < newest.AgeMS {
+			newest, f.detail = c, fmt.Sprintf("equal on replicas %d, %v ago", c.Equal, age)
+		}
+	}
+	return f
 }
 
 // skewMax is the largest acceptable difference between clocks. The status might be a second old.

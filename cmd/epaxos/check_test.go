@@ -80,6 +80,10 @@ func TestCheckCluster(t *testing.T) {
 			all[0].Status.Peers[1] = clients.PeerStatus{Replica: 3, LastError: "timeout"}
 		}, "it is not connected to replica 3: timeout"},
 		{"warning", func(all []replicaStatus) { all[0].Status.Warnings = []string{"renew it"} }, "renew it"},
+		{"different data", func(all []replicaStatus) {
+			all[0].Status.Comparison = &clients.ComparisonStatus{Equal: []clients.ReplicaID{1, 2}, Majority: true}
+			all[1].Status.Comparison = &clients.ComparisonStatus{AgeMS: 9, Different: []clients.ReplicaID{3}}
+		}, "different data"},
 		{"upgrade", func(all []replicaStatus) { all[0].Status.Version = "v2" }, "finish the upgrade"},
 		{"new format", func(all []replicaStatus) {
 			for i := range all {

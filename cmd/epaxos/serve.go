@@ -199,6 +199,7 @@ var advice = []struct {
 }{
 	{server.ErrForgot, "What to do: " + retire, true},
 	{server.ErrDamaged, "What to do: check the disk. " + retire, true},
+	{server.ErrDiverged, "What to do: keep the directory, and report a bug. " + retire, true},
 	{server.ErrCondemned, "What to do: " + retire, true},
 	{server.ErrForeign, "What to do: correct dir, or replica, cluster and incarnation, in the configuration. Each " +
 		"replica needs its own directory and configuration.", false},

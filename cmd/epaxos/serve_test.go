@@ -72,10 +72,10 @@ func TestServeRefuses(t *testing.T) {
 			edit(t, filepath.Join(l.Dir, "n1", "data", "identity"), "checksum ", "checksum 1")
 		}, "", []string{"damaged", "Never start this replica again"}},
 		{"older format", func(t *testing.T, l bootstrap.Layout) {
-			edit(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 1", "epaxos-storage 0")
+			edit(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 2", "epaxos-storage 0")
 		}, "", []string{"it has format 0, this program reads 1", "start the version of epaxos that wrote"}},
 		{"newer format", func(t *testing.T, l bootstrap.Layout) {
-			edit(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 1", "epaxos-storage 9")
+			edit(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 2", "epaxos-storage 9")
 		}, "", []string{"it has format 9, this program reads 1", "start the version of epaxos that wrote"}},
 		{"another incarnation", nil, "--incarnation 5", []string{"incarnation: is 0x5, but members contains"}},
 		{"address of another machine", nil, "--listen 192.0.2.1:7401",

@@ -95,6 +95,7 @@ func TestSnapshot(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		config.ComparePeriod = 500 * time.Millisecond
 		replica, err := server.Open(config, execution.KV{})
 		if err != nil {
 			t.Fatal(err)
@@ -124,6 +125,11 @@ func TestSnapshot(t *testing.T) {
 	do(1, "does not exist", "get", "late", "-o", "raw")
 	do(0, "ok 42 1000000000002", "incr", "n")
 	do(0, "ok - 1000000000001", "put", "never seen", "1")
+	for out := ""; !strings.Contains(squeeze(out), "data ok equal on replicas [1 2 3]"); {
+		if out = invoke(ctx, "", env, "check").out; ctx.Err() != nil {
+			t.Fatalf("the restored replicas do not agree: %s", out)
+		}
+	}
 	do(0, "epoch 1 of 3 voters", "member", "list")
 	do(0, `shop - - "shop/"`, "access", "list")
 }

@@ -18,6 +18,21 @@ groups:
           summary: "{{ $labels.instance }} cannot serve requests"
           description: "/readyz and \"epaxos status\" say why."
 
+      - alert: EpaxosDataMismatch
+        expr: epaxos_data_mismatch == 1
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} and another replica have different data"
+          description: "A replica that differs from a majority retires. \"epaxos check\" shows which ones differ."
+
+      - alert: EpaxosDataNotCompared
+        expr: epaxos_data_comparison_age_seconds > 3600 and on (instance) epaxos_role{role="voter"} == 1
+        for: 15m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.instance }} has not compared its data with a majority for an hour"
+          description: "Check storage.compare_period on all replicas, and whether this one is far behind."
+
       - alert: EpaxosPeerDown
         expr: epaxos_peer_up == 0
         for: 5m

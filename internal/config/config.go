@@ -95,8 +95,9 @@ type Timing struct {
 
 // Storage configures the store.
 type Storage struct {
-	ReserveBytes Bytes         `mapstructure:"reserve_bytes"` // minimum free disk space
-	ScrubPeriod  time.Duration `mapstructure:"scrub_period"`  // time to verify all data once; 0 disables it
+	ReserveBytes  Bytes         `mapstructure:"reserve_bytes"`  // minimum free disk space
+	ComparePeriod time.Duration `mapstructure:"compare_period"` // time between comparisons; 0 disables them
+	ScrubPeriod   time.Duration `mapstructure:"scrub_period"`   // time to verify all data once; 0 disables it
 }
 
 // Admin configures the HTTP server for metrics and health checks.

@@ -100,7 +100,7 @@ log: {level: warn, format: json}
 		Limits:          Limits{InFlight: 7, InFlightPerKey: 2, Queue: 9, ClientRequests: 11, PeerQueueBytes: 3 * MiB, TransferRate: 32 * MiB, Homes: 4096, ExpiryBytes: 512 * MiB, Watches: 16384},
 		Watch:           Watch{JournalBytes: 16 * MiB},
 		Timing:          Timing{2 * time.Millisecond, 20 * time.Millisecond, 1500 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond},
-		Storage:         Storage{ReserveBytes: GiB, ScrubPeriod: 24 * time.Hour},
+		Storage:         Storage{ReserveBytes: GiB, ScrubPeriod: 24 * time.Hour, ComparePeriod: 5 * time.Minute},
 		PeerConnections: 4,
 		Admin:           Admin{Listen: "auto"},
 		Log:             Log{Level: 4, Format: "json"},
@@ -211,7 +211,7 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 		"timing.recover_stagger": "300ms", "storage.reserve_bytes": "1GiB",
 		"limits.expiry_bytes": "2MiB",
 		"limits.watches":      "100", "limits.homes": "0", "limits.memory": "1GiB", "watch.journal_bytes": "1MiB",
-		"limits.transfer_rate": "1MiB", "storage.scrub_period": "1h", "membership.evict_after": "1m", "membership.evict_lag": "100000", "membership.evict_bytes": "1GiB",
+		"limits.transfer_rate": "1MiB", "storage.scrub_period": "1h", "storage.compare_period": "1h", "membership.evict_after": "1m", "membership.evict_lag": "100000", "membership.evict_bytes": "1GiB",
 		"peer_connections": "4", "admin.listen": ":7001", "admin.pprof": "true", "log.level": "warn", "log.format": "json",
 	}
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)

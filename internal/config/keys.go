@@ -129,6 +129,8 @@ var keys = []Key{
 		Help: "free disk space below which the replica stops working, because a full disk would crash it"},
 	{Name: "storage.scrub_period", kind: kindDuration, Default: "24h0m0s",
 		Help: "read and verify all data on disk once within this time; 0s disables it"},
+	{Name: "storage.compare_period", kind: kindDuration, Default: "5m0s",
+		Help: "time between comparisons of the voters' data; one that differs from the majority retires; 0s disables it"},
 	{Name: "peer_connections", kind: kindCount, Default: "1",
 		Help: "connections to each peer; use 4 if the network loses 1 % of its packets"},
 	{Name: "admin.listen", kind: kindAdmin, Default: "auto",

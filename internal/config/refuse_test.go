@@ -176,6 +176,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"timing.resend":            {[]string{"9ms", "61m"}, "between one tick (10ms) and 1h0m0s"},
 		"timing.recover_stagger":   {[]string{"9ms", "61m"}, "between one tick (10ms) and 1h0m0s"},
 		"storage.reserve_bytes":    {[]string{"63MiB", "8589934592GiB"}, "at least 64MiB|at most 8589934591"},
+		"storage.compare_period":   {[]string{"1ms", "9000h"}, "0s or between 1s and"},
 		"storage.scrub_period":     {[]string{"1ms", "9000h"}, "0s or between 1s and"},
 		"membership.evict_after":   {[]string{"9s"}, "at least 10s"},
 		"membership.evict_bytes":   {[]string{"1MiB"}, "at least 64MiB"},

@@ -192,19 +192,22 @@ func (c Config) checkTiming(ch *checker) {
 }
 
 const (
-	scrubPeriodMin = time.Second
-	scrubPeriodMax = 365 * 24 * time.Hour
-	evictAfterMin  = 10 * time.Second
-	evictLagMin    = 1000
-	evictBytesMin  = 64 * MiB // a few seconds of log must not remove a replica
-	formatMax      = 1 << 16  // above all known levels
+	upkeepPeriodMin = time.Second
+	upkeepPeriodMax = 365 * 24 * time.Hour
+	evictAfterMin   = 10 * time.Second
+	evictLagMin     = 1000
+	evictBytesMin   = 64 * MiB // a few seconds of log must not remove a replica
+	formatMax       = 1 << 16  // above all known levels
 )
 
 // checkUpkeep checks settings that can be disabled with zero.
 func (c Config) checkUpkeep(ch *checker) {
-	period := c.Storage.ScrubPeriod
-	ch.that(period == 0 || scrubPeriodMin <= period && period <= scrubPeriodMax, "storage.scrub_period",
-		"%v is invalid: must be 0s or between %v and %v", period, scrubPeriodMin, scrubPeriodMax)
+	checkPeriod := func(name string, period time.Duration) {
+		ch.that(period == 0 || upkeepPeriodMin <= period && period <= upkeepPeriodMax, name,
+			"%v is invalid: must be 0s or between %v and %v", period, upkeepPeriodMin, upkeepPeriodMax)
+	}
+	checkPeriod("storage.scrub_period", c.Storage.ScrubPeriod)
+	checkPeriod("storage.compare_period", c.Storage.ComparePeriod)
 	ch.between("format", c.Format, 1, formatMax)
 	ch.between("format_max", c.FormatMax, 0, formatMax)
 	after := c.Eviction.EvictAfter

@@ -36,6 +36,7 @@ const (
 	TypeReadReply
 	TypeForward
 	TypeProbe
+	TypeChecksum
 )
 
 // Messages between a client and a replica.
@@ -97,6 +98,8 @@ func (e *encoder) protocol(m epaxos.Message) {
 		e.readReply(&m)
 	case epaxos.Probe:
 		e.probe(&m)
+	case epaxos.Checksum:
+		e.checksum(&m)
 	case epaxos.Forward:
 		e.forward(&m)
 	default:
@@ -155,4 +158,5 @@ var protocol = [...]struct {
 	TypeReadReply:      {"ReadReply", 3, (*decoder).readReply},
 	TypeForward:        {"Forward", 2, (*decoder).forward},
 	TypeProbe:          {"Probe", 3, (*decoder).probe},
+	TypeChecksum:       {"Checksum", 2, (*decoder).checksum},
 }

@@ -60,6 +60,7 @@ var messageCodecs = []*codec[epaxos.Message]{
 	&recoverCodec, &recoverReplyCodec, &refusalCodec, &tryRecoverCodec,
 	&validateCodec, &validateReplyCodec, &waitingCodec, &fetchCodec, &gossipCodec, &truncatedCodec,
 	&endedCodec, &stateRequestCodec, &stateChunkCodec, &readQueryCodec, &readReplyCodec, &forwardCodec, &probeCodec,
+	&checksumCodec,
 }
 
 // There should be an encoding and a test for each type of a protocol message.
@@ -73,13 +74,13 @@ func TestMessageTypes(t *testing.T) {
 		}
 		seen[kind] = c.name
 	}
-	for kind := TypePreAccept; kind <= TypeProbe; kind++ {
+	for kind := TypePreAccept; kind <= TypeChecksum; kind++ {
 		if seen[kind] == "" && kind != TypeHello {
 			t.Errorf("type %d has no test", kind)
 		}
 	}
-	if len(protocol) != int(TypeProbe)+1 || protocol[TypeHello].read != nil {
-		t.Errorf("%d types can be decoded, %d exist", len(protocol)-1, TypeProbe)
+	if len(protocol) != int(TypeChecksum)+1 || protocol[TypeHello].read != nil {
+		t.Errorf("%d types can be decoded, %d exist", len(protocol)-1, TypeChecksum)
 	}
 }
 

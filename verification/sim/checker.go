@@ -30,6 +30,7 @@ type checker struct {
 	voterStates       map[uint64]bool                       // hashes of all states that a voter has had
 	sessions          *sessions
 	keys              *keyHistories
+	checksums         map[epaxos.InstanceID]uint64      // by snapshot
 	snapshotStates    map[epaxos.InstanceID]fingerprint // by snapshot
 	statesAtSnapshots map[fingerprint]bool              // the same states as a set
 	effects           *effects
@@ -47,6 +48,7 @@ func (c *checker) init(sim *simulator) {
 		sim: sim, decisions: map[epaxos.InstanceID]*epaxos.Decision{}, results: map[place][]byte{},
 		executedAt: map[string]place{}, cancelled: map[string]bool{}, effects: newEffects(sim.members), bounds: newBounds(),
 		voterStates: map[uint64]bool{0: true}, sessions: newSessions(), keys: newLineages(),
+		checksums:      map[epaxos.InstanceID]uint64{},
 		snapshotStates: map[epaxos.InstanceID]fingerprint{}, statesAtSnapshots: map[fingerprint]bool{},
 	}
 	c.epochs = []*epochState{c.newEpoch(sim.firstMembers())}

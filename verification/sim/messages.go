@@ -113,6 +113,8 @@ func (c *checker) checkMessageEpoch(host int, message epaxos.Message) *Violation
 			return found("durability", "its disk is in epoch %d", disk)
 		}
 		return nil
+	case epaxos.Checksum:
+		return c.checkChecksum(m)
 	case epaxos.StateRequest, epaxos.StateChunk:
 		return nil
 	case epaxos.Commit, epaxos.Gossip, epaxos.Truncated:

@@ -59,6 +59,16 @@ func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 	}
 }
 
+// checkChecksum checks that all replicas report the same checksum for a snapshot, whatever they have been through.
+// Otherwise a healthy replica could retire (rule Q9).
+func (c *checker) checkChecksum(m epaxos.Checksum) *Violation {
+	if first, known := c.checksums[m.Snapshot]; known && first != m.Sum {
+		return found("order", "another replica has checksum %016x at snapshot %v", first, m.Snapshot)
+	}
+	c.checksums[m.Snapshot] = m.Sum
+	return nil
+}
+
 // machineState returns the fingerprint of a saved state of the state machine.
 func machineState(saved execution.Reader) (state fingerprint) {
 	//nolint:errcheck // the visitor returns none and a memory store has none of its own

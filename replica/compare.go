@@ -1,0 +1,95 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Voters compare the checksums of their states at a snapshot (rule Q9 in docs/protocol.md).
+
+// ErrDiverged means that a majority of the voters agrees on a state, and that this replica has another one.
+var ErrDiverged = errors.New("the state of this replica differs from that of the majority; replace the replica")
+
+// Comparison is the result of comparing the state of this replica with those of the other voters.
+type Comparison struct {
+	epaxos.Checksum                    // of this replica; zero if there is no result yet
+	At              time.Duration      // when this replica reported it
+	Equal           []epaxos.ReplicaID // voters with the same checksum, including this one
+	Different       []epaxos.ReplicaID // voters with another checksum
+	Majority        bool               // Equal is a majority of the voters
+}
+
+// comparer is the progress of the comparisons.
+type comparer struct {
+	reported   epaxos.Checksum
+	reportedAt time.Duration
+	proposed   epaxos.ProposalID
+	proposedAt time.Duration
+	result     Comparison // the newest one with a majority or a difference
+}
+
+// compare reports a new checksum or evaluates the reports of the others, and proposes the next snapshot when it is due.
+func (n *Node) compare() error {
+	c, period := &n.comparer, n.config.ComparePeriod
+	if period == 0 {
+		return nil
+	}
+	if own := n.snapshots.checksum; own != c.reported {
+		c.reported, c.reportedAt = own, n.now
+		n.peers.find(n.config.ID).checksum = own
+		for _, id := range n.membership.Voters {
+			n.send(id, own)
+		}
+		return nil // the reports must leave before this replica can stop
+	}
+	// Each snapshot postpones the next one everywhere, so only the first live voter proposes as a rule.
+	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.rank())*period/4
+	if n.now >= due && n.together == n.now && n.takesWork() == nil {
+		n.core.Cancel(c.proposed)
+		c.proposed, c.proposedAt = n.nextOwn(), n.now
+		control := wire.Control{Kind: wire.ControlSnapshot, TTL: 1}
+		request := epaxos.Request{Payload: wire.AppendControl(nil, &control)}
+		// Node.Propose would refuse this while clients keep many snapshots. After an error, we wait for the next period.
+		_ = n.core.Propose(n.now, c.proposed, request, control.Footprint())
+	}
+	return c.evaluate(n.peers.all, n.membership.N())
+}
+
+// evaluate updates the result if there are new reports about the snapshot that this replica has reported.
+func (c *comparer) evaluate(peers []*peer, voters int) error {
+	counts := func(p *peer) bool { return p.votes && p.checksum.Snapshot == c.reported.Snapshot }
+	reports := 0
+	for _, p := range peers {
+		if counts(p) {
+			reports++
+		}
+	}
+	known := c.result.Checksum == c.reported && reports <= len(c.result.Equal)+len(c.result.Different)
+	if known || c.reported.Snapshot.IsZero() {
+		return nil
+	}
+	result, bySum := Comparison{Checksum: c.reported, At: c.reportedAt}, map[uint64][]epaxos.ReplicaID{}
+	for _, p := range peers {
+		if !counts(p) {
+			continue
+		}
+		sum := p.checksum.Sum
+		if bySum[sum] = append(bySum[sum], p.Replica); sum == result.Sum {
+			continue
+		}
+		if len(bySum[sum]) > voters/2 {
+			return fmt.Errorf("the checksum at snapshot %v is %016x here, and %016x at replicas %d: %w",
+				result.Snapshot, result.Sum, sum, bySum[sum], ErrDiverged)
+		}
+		result.Different = append(result.Different, p.Replica)
+	}
+	result.Equal = bySum[result.Sum]
+	if result.Majority = len(result.Equal) > voters/2; result.Majority || len(result.Different) > 0 {
+		c.result = result
+	}
+	return nil
+}

@@ -1,0 +1,85 @@
+package replica_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/replica"
+)
+
+const comparePeriod = 4 * time.Second
+
+// comparingCluster starts one replica for each letter. Replicas with the same letter have the same state.
+func comparingCluster(t *testing.T, states string) *testCluster {
+	c := newTestCluster(t, len(states))
+	for i := range states {
+		c.configs[i].ComparePeriod = comparePeriod
+		c.crash(i)
+		c.nodes[i].State().Put(epaxos.SpaceControl, "letter", []byte{states[i]})
+	}
+	c.meet()
+	return c
+}
+
+// compared lets time pass, and returns what each replica has concluded.
+func (c *testCluster) compared(d time.Duration) string {
+	verdicts := make([]string, len(c.nodes))
+	for end := c.now + d; c.now < end; c.now += 50 * time.Millisecond {
+		for i, n := range c.nodes {
+			if n == nil {
+				continue
+			}
+			n.Tick(c.now)
+			switch r := n.Status().Comparison; {
+			case errors.Is(n.Flush(), replica.ErrDiverged):
+				verdicts[i], c.nodes[i] = "retired", nil
+			case r.Majority:
+				verdicts[i] = fmt.Sprintf("%d:%d", len(r.Equal), len(r.Different))
+			case len(r.Different) > 0:
+				verdicts[i] = "alarm"
+			default:
+				verdicts[i] = "none"
+			}
+		}
+		c.settle(0)
+	}
+	return fmt.Sprint(verdicts)
+}
+
+func TestCompare(t *testing.T) {
+	for _, test := range []struct{ states, want string }{
+		{"a", "[1:0]"},
+		{"aaa", "[3:0 3:0 3:0]"},
+		{"baa", "[retired 2:1 2:1]"},
+		{"abc", "[alarm alarm alarm]"},
+		{"aabb", "[alarm alarm alarm alarm]"},
+		{"ababa", "[3:2 retired 3:2 retired 3:2]"},
+	} {
+		if got := comparingCluster(t, test.states).compared(comparePeriod); got != test.want {
+			t.Errorf("violation of agreement: states %s: got %s, want %s", test.states, got, test.want)
+		}
+	}
+}
+
+// Replica 3 misses the second reports, and must not take the first ones for them. Snapshots that clients keep must not
+// prevent a comparison.
+func TestCompareOnlyAtTheSameSnapshot(t *testing.T) {
+	c := comparingCluster(t, "aaa")
+	for range replica.SnapshotsMax {
+		c.snapshot(0, time.Hour)
+		c.settle(0)
+	}
+	c.compared(time.Second)
+	first := c.nodes[0].Status().Comparison.Sum
+	c.put(0, "key", "value")
+	c.lost = func(e epaxos.Envelope) bool { _, is := e.Message.(epaxos.Checksum); return is && e.To == 3 }
+	if got := c.compared(comparePeriod); got != "[3:0 3:0 3:0]" {
+		t.Fatalf("violation of agreement: got %s", got)
+	}
+	if c.nodes[0].Status().Comparison.Sum == first || c.nodes[2].Status().Comparison.Sum != first {
+		t.Error("want a new result at replica 1, and the old one at replica 3")
+	}
+}
