@@ -110,7 +110,7 @@ func TestLeaseExpiresDespiteCrashes(t *testing.T) {
 	}
 	c.settle(0)
 	if !c.find(1, "k") {
-		t.Error("a lease ended, though no replica has seen it silent for its time")
+		t.Error("violation of leases: a lease ended, though no replica has seen it silent for its time")
 	}
 	c.lost = func(e epaxos.Envelope) bool { return e.From == 1 || e.To == 1 }
 	c.settle(9 * time.Second) // the first replica has proposed the end, but is disconnected

@@ -84,7 +84,7 @@ type kill struct {
 
 var (
 	violated = regexp.MustCompile(`violation of (agreement|visibility|order|linearizability|promise|durability|once|` +
-		`progress|boundedness|commit-votes|integrity|watch|exclusion|fencing|leftovers): (.*)`)
+		`progress|boundedness|commit-votes|integrity|watch|exclusion|fencing|leftovers|rights|leases): (.*)`)
 	seedOf   = regexp.MustCompile(`seed (\d+)`)
 	statesOf = regexp.MustCompile(`found after (\d+) states`)
 	scriptOf = regexp.MustCompile(`(?m)^ *--- FAIL: TestScripts/(\S+)`)

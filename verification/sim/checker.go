@@ -29,6 +29,7 @@ type checker struct {
 	diskStates        []diskState                           // by host
 	voterStates       map[uint64]bool                       // hashes of all states that a voter has had
 	sessions          *sessions
+	access            *accessModel
 	keys              *keyHistories
 	checksums         map[epaxos.InstanceID]uint64      // by snapshot
 	snapshotStates    map[epaxos.InstanceID]fingerprint // by snapshot
@@ -49,6 +50,7 @@ func (c *checker) init(sim *simulator) {
 		executedAt: map[string]place{}, cancelled: map[string]bool{}, effects: newEffects(sim.members), bounds: newBounds(),
 		voterStates: map[uint64]bool{0: true}, sessions: newSessions(), keys: newLineages(),
 		checksums:      map[epaxos.InstanceID]uint64{},
+		access:         newAccessModel(sim),
 		snapshotStates: map[epaxos.InstanceID]fingerprint{}, statesAtSnapshots: map[fingerprint]bool{},
 	}
 	c.epochs = []*epochState{c.newEpoch(sim.firstMembers())}
@@ -97,7 +99,8 @@ func sameCommand(a, b *epaxos.Command) bool {
 		return false
 	}
 	for i := range a.Requests {
-		if !bytes.Equal(a.Requests[i].Payload, b.Requests[i].Payload) {
+		x, y := &a.Requests[i], &b.Requests[i]
+		if !bytes.Equal(x.Payload, y.Payload) || x.User != y.User || x.Issued != y.Issued {
 			return false
 		}
 	}
@@ -122,6 +125,7 @@ func (c *checker) applied(host int, at place, payload, result []byte) {
 		}
 		c.executedAt[string(payload)] = at
 	}
+	c.access.checkResult(host, at, result)
 	known, seen := c.results[at]
 	if !seen {
 		c.results[at] = result
@@ -386,6 +390,7 @@ func (o *checkedOrder) expectRequests(v *execution.Vertex) {
 		if err == nil && c.Kind == wire.ControlRaise && o.host == 0 {
 			o.sim.report.Raised++
 		}
+		o.sim.check.access.control(v)
 		o.expect(v.ID, c.Timers)
 		return
 	}
@@ -393,7 +398,7 @@ func (o *checkedOrder) expectRequests(v *execution.Vertex) {
 		return // only the leader executes it, and the history of the client shows if the result is right
 	}
 	for i := range v.Command.Requests {
-		if !o.sim.check.sessions.applies(v, i) {
+		if !o.sim.check.access.applies(v, i) {
 			o.skipped = append(o.skipped, v.Command.Requests[i].Payload)
 			continue
 		}

@@ -45,6 +45,8 @@
 //     of exactly the commands that it marks as executed (effects.go).
 //   - once: each request takes effect at most once, also after retries (sessions.go, counting.go).
 //   - linearizability: clients see results as if there were one copy of the data (histories.go, reads.go).
+//   - rights, leases: users can do exactly what their rights permit, and a lease deletes exactly its keys, never before
+//     its TTL (tenants.go, access_model.go).
 //   - watch: watchers receive each change exactly once (watchers.go).
 //   - boundedness: replicas observe their limits and forget what is no longer needed (bounds.go, compaction.go).
 //   - progress: everything finishes after the last fault (run.go).

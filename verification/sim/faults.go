@@ -204,6 +204,7 @@ func (sim *simulator) suspected(host, other int) bool {
 
 // changeClock changes the clock of a replica. The time is never set back, since a server uses a monotonic clock.
 func (sim *simulator) changeClock(fault *activeFault) {
+	sim.check.access.skewed = true
 	h := sim.hosts[fault.A]
 	if h.node == nil {
 		return

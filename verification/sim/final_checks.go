@@ -43,8 +43,8 @@ func (sim *simulator) unfinished() string {
 			return fmt.Sprintf("r%d knows instances up to %s, other replicas up to %s", id, all, first)
 		}
 	}
-	if sim.requestsLeft > 0 {
-		return fmt.Sprintf("%d requests have not been sent yet", sim.requestsLeft)
+	if left := sim.requestsLeft + max(sim.tenantActionsLeft, 0); left > 0 {
+		return fmt.Sprintf("%d requests have not been sent yet", left)
 	}
 	if text := sim.unfinishedNonVoters(); text != "" {
 		return text
@@ -100,6 +100,7 @@ func (sim *simulator) checkEnd() {
 		if key := h.expiringKey(); key != "" {
 			sim.violated("progress", "r%d does not measure the TTL of key %q", replicaOf(i), key)
 		}
+		sim.check.access.checkKeys(i)
 		state := dump(h.disk)
 		if first == nil {
 			first = state

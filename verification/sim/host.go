@@ -30,6 +30,7 @@ type host struct {
 	changes         map[epaxos.ProposalID]*pendingChange
 	sessionRequests map[epaxos.ProposalID]*sessionRequest
 	snapshots       map[epaxos.ProposalID]bool
+	tenantRequests  map[epaxos.ProposalID]func(*replica.Answer)
 	abandoned       map[epaxos.ProposalID]bool // requests whose clients no longer wait
 	polls           map[epaxos.ProposalID]*watcher
 	clock           clock
@@ -81,7 +82,7 @@ func (h *host) votes() bool { return h.role() == replica.Voter }
 
 // waiting returns the number of requests without a response.
 func (h *host) waiting() int {
-	return len(h.requests) + len(h.changes) + len(h.sessionRequests) + len(h.snapshots)
+	return len(h.requests) + len(h.changes) + len(h.sessionRequests) + len(h.snapshots) + len(h.tenantRequests)
 }
 
 // serves reports whether a host is up and a voter in the newest epoch.
@@ -105,6 +106,7 @@ func (sim *simulator) start(i int) {
 	h.clock = clock{since: sim.now, rate: h.clock.rate} // the clock of a process begins at 0
 	h.lastHeard = make([]time.Duration, len(sim.hosts))
 	h.snapshots = map[epaxos.ProposalID]bool{}
+	h.tenantRequests = map[epaxos.ProposalID]func(*replica.Answer){}
 	h.abandoned = map[epaxos.ProposalID]bool{}
 	h.core, h.index = nil, nil
 	sim.armTransitionFaults(i)

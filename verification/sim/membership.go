@@ -343,6 +343,9 @@ func (sim *simulator) abandonRemoved() {
 		for id := range h.sessionRequests {
 			h.abandoned[id] = true
 		}
+		for id := range h.tenantRequests {
+			h.abandoned[id] = true
+		}
 		for id := range h.snapshots {
 			h.abandoned[id] = true
 		}

@@ -216,7 +216,7 @@ func (c *client) swapOrTake() wire.Op {
 func (c *client) readRange() wire.Op {
 	prefix := []string{"", "hot", "many", "gone"}[c.rand.IntN(4)]
 	op := wire.Op{Kind: wire.OpRange, Key: []byte(prefix)}
-	if prefix != "" {
+	if prefix != "" || c.sim.setup.tenants { // the histories do not contain the keys of tenants
 		op.End = []byte(prefix + "~")
 	}
 	if c.rand.IntN(3) == 0 {

@@ -40,6 +40,8 @@ type Report struct {
 	Departed     int             // removed replicas that have stopped
 	Superseded   int             // refused Reconfigures
 	Expired      int             // keys
+	Released     int             // keys that were deleted with their leases
+	Denied       int             // requests of users
 	Raised       int             // collections of deleted keys, counted on one replica
 	Dropped      int             // deleted groups of logs
 	Faults       [faultKinds]int // by kind; only those that had an effect
@@ -90,6 +92,8 @@ func (r *Report) Add(o Report) {
 	r.Lost += o.Lost
 	r.LostFrames += o.LostFrames
 	r.Expired += o.Expired
+	r.Released += o.Released
+	r.Denied += o.Denied
 	r.Raised += o.Raised
 	r.Dropped += o.Dropped
 	r.Epochs += o.Epochs
@@ -134,14 +138,14 @@ func (r Report) String() string {
 	s := r.Stats
 	text := fmt.Sprintf("%d of %d runs are meaningful; answered %d, unknown %d, refused %d; of sessions %d, "+
 		"duplicates %d, settled %d, not applied %d, clients restarted %d, reads by token %d, stale %d; increments %d; "+
-		"snapshots %d, watches %d, reconnects %d, resyncs %d, events %d; "+
+		"snapshots %d, watches %d, reconnects %d, resyncs %d, events %d; denied %d, released %d; "+
 		"fast %d, slow %d, recovered %d, validated %d, waited %d, no-op %d, proposed again %d, fetched %d, "+
 		"forwarded %d, late %d; "+
 		"crashes %d, lost %d, frames lost %d; forgotten %d, groups deleted %d, floors raised %d; epochs ended %d, "+
 		"states installed %d, unknown peers %d, void %d, superseded %d, departed %d; faults",
 		r.Meaningful, r.Seeds, r.Answered, r.Unknown, r.Refused, r.Named, r.Duplicates, r.Settled, r.NotApplied, r.Restarts,
 		r.OfSession, r.Stale, r.Tally.Acknowledged+r.Tally.Resolved, r.Snapshots,
-		r.Watches, r.Reconnects, r.Resyncs, r.Events,
+		r.Watches, r.Reconnects, r.Resyncs, r.Events, r.Denied, r.Released,
 		s.Fast, s.Slow, s.Recoveries, s.Validations, s.Waits, s.NoOps, s.Reproposed, s.Fetched, s.Forwarded, s.Late,
 		r.Crashes, r.Lost, r.LostFrames,
 		s.Forgotten, r.Dropped, r.Raised, r.Epochs, r.Installed, r.UnknownPeers, r.Voided, r.Superseded, r.Departed)

@@ -36,6 +36,7 @@ func (sim *simulator) run() {
 	}
 	sim.startClients()
 	sim.startWatchers()
+	sim.startTenants()
 	sim.scheduleFaults()
 	sim.runUntil(sim.options.Faults)
 	sim.healAndFinish()

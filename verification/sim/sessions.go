@@ -67,7 +67,7 @@ func (s *sessions) judge(at place, request *epaxos.Request) (applied bool) {
 		op, err := wire.DecodeSessionOp(request.Payload)
 		switch {
 		case err != nil:
-		case op.Kind == wire.SessionOpen && of == nil:
+		case op.Kind.Opens() && of == nil:
 			s.known[request.Session] = &session{floor: 1, brief: op.TTL <= briefTTL, ends: map[uint64]outcome{}}
 			s.opened = append(s.opened, request.Session)
 		case of != nil && !of.gone:

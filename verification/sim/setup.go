@@ -22,6 +22,7 @@ const (
 	streamReads
 	streamSessions
 	streamWatchers
+	streamTenants
 )
 
 // stream returns a random number generator for one part of a run.
@@ -62,6 +63,7 @@ type setup struct {
 	watching  replica.Watching
 	remains   int    // number of deleted keys that triggers a collection; 0 disables it
 	expiry    bool   // some keys have a TTL
+	tenants   bool   // there are users and leases
 	turnWork  uint64 // work of one turn; 0 is unlimited
 	saveBytes int    // unsaved writes at which a replica saves, even within a component; 0 is the default
 	machines  int    // voters of epoch 1 and spare machines
@@ -132,6 +134,7 @@ func (o *Options) draw() setup {
 		s.remains = 1 + int(o.Seed/4%8)
 	}
 	s.expiry = o.Seed%5 == 3 && o.protocol == nil
+	s.tenants = o.Seed%7 < 2 && o.protocol == nil && !o.Counting && s.remains == 0 // a collection changes versions
 	if o.Seed%8 == 2 || o.Seed%7 == 0 {
 		s.turnWork = 1 // one command
 	}

@@ -67,6 +67,9 @@ func TestSeeds(t *testing.T) {
 	if s.total.Expired == 0 && s.total.Seeds >= 200 {
 		t.Error("no key has expired")
 	}
+	if (s.total.Denied == 0 || s.total.Released == 0) && s.total.Seeds >= 200 {
+		t.Error("no request was denied, or no lease has deleted a key")
+	}
 	if s.total.Raised == 0 && s.total.Seeds >= 200 {
 		t.Errorf("no run of %d collects deleted keys", s.total.Seeds)
 	}

@@ -37,34 +37,35 @@ const (
 
 // simulator is one simulated cluster.
 type simulator struct {
-	options          Options
-	setup            setup
-	now              time.Duration
-	queue            events.Queue
-	seq              int
-	members          epaxos.Membership // of epoch 1
-	hosts            []*host           // including machines that may join
-	proposedMembers  []wire.Members    // all memberships that were ever proposed
-	network          network
-	faultsActive     bool           // until heal ends all faults
-	plan             []int          // indices of the faults that are kept
-	networkFaults    []*activeFault // current faults of links
-	suspicions       []*activeFault // current wrong suspicions
-	transitionFaults []*activeFault // current faults that wait for a change to a new epoch
-	healed           time.Duration
-	check            checker
-	expired          []*operation // a delete for each key that has expired
-	clients          []*client
-	mix              mix
-	watchers         []*watcher
-	watchingDone     bool                         // watchers have stopped
-	requestsLeft     int                          // requests that no client has sent yet
-	observed         map[string][]observedVersion // by key: the versions that clients have seen
-	report           Report
-	hash             fingerprint
-	lines            []string   // the trace, with Options.Log
-	err              *Violation // the first violation
-	violation        *Violation // the smallest of several violations in one response
+	options           Options
+	setup             setup
+	now               time.Duration
+	queue             events.Queue
+	seq               int
+	members           epaxos.Membership // of epoch 1
+	hosts             []*host           // including machines that may join
+	proposedMembers   []wire.Members    // all memberships that were ever proposed
+	network           network
+	faultsActive      bool           // until heal ends all faults
+	plan              []int          // indices of the faults that are kept
+	networkFaults     []*activeFault // current faults of links
+	suspicions        []*activeFault // current wrong suspicions
+	transitionFaults  []*activeFault // current faults that wait for a change to a new epoch
+	healed            time.Duration
+	check             checker
+	expired           []*operation // a delete for each key that has expired
+	clients           []*client
+	mix               mix
+	watchers          []*watcher
+	watchingDone      bool // watchers have stopped
+	requestsLeft      int  // requests that no client has sent yet
+	tenantActionsLeft int
+	observed          map[string][]observedVersion // by key: the versions that clients have seen
+	report            Report
+	hash              fingerprint
+	lines             []string   // the trace, with Options.Log
+	err               *Violation // the first violation
+	violation         *Violation // the smallest of several violations in one response
 }
 
 func (sim *simulator) after(d time.Duration, run func()) {

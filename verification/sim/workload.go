@@ -222,27 +222,7 @@ func (c *client) forget(o *operation) {
 func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 	h := sim.hosts[i]
 	for _, a := range answers {
-		if c := h.changes[a.Proposal]; c != nil {
-			delete(h.changes, a.Proposal)
-			sim.reconfigured(i, c, &a)
-			continue
-		}
-		if h.snapshots[a.Proposal] {
-			delete(h.snapshots, a.Proposal)
-			sim.answerSnapshot(i, &a)
-			continue
-		}
-		if c := h.polls[a.Proposal]; c != nil {
-			delete(h.polls, a.Proposal)
-			c.handleAnswer(i, &a)
-			continue
-		}
-		if e := h.sessionRequests[a.Proposal]; e != nil {
-			delete(h.sessionRequests, a.Proposal)
-			sim.answerSessionRequest(i, e, &a)
-			continue
-		}
-		if h.abandoned[a.Proposal] {
+		if sim.dispatchAnswer(i, &a) {
 			continue
 		}
 		o := h.requests[a.Proposal]
@@ -289,6 +269,30 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 	}
 }
 
+// dispatchAnswer handles a response that does not belong to an operation in host.requests, and reports whether it has.
+func (sim *simulator) dispatchAnswer(i int, a *replica.Answer) bool {
+	h, id := sim.hosts[i], a.Proposal
+	if c := h.changes[id]; c != nil {
+		delete(h.changes, id)
+		sim.reconfigured(i, c, a)
+	} else if h.snapshots[id] {
+		delete(h.snapshots, id)
+		sim.answerSnapshot(i, a)
+	} else if c := h.polls[id]; c != nil {
+		delete(h.polls, id)
+		c.handleAnswer(i, a)
+	} else if e := h.sessionRequests[id]; e != nil {
+		delete(h.sessionRequests, id)
+		sim.answerSessionRequest(i, e, a)
+	} else if answered := h.tenantRequests[id]; answered != nil {
+		delete(h.tenantRequests, id)
+		answered(a)
+	} else {
+		return h.abandoned[id]
+	}
+	return true
+}
+
 // learn records the versions in a result.
 func (c *client) learn(op *wire.Op, result *wire.Result) {
 	if op.Kind != wire.OpTxn {
@@ -317,5 +321,6 @@ func (sim *simulator) failRequests(h *host) {
 	}
 	clear(h.sessionRequests)
 	clear(h.snapshots)
+	clear(h.tenantRequests)
 	h.failWatchers(sim)
 }

@@ -1,0 +1,263 @@
+package sim
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// accessModel is a model of the rules T and U, on top of that of sessions. Like that one, it judges each request when
+// the first replica executes it. It predicts all puts and deletes of the keys of tenants, so watchers check them, too.
+type accessModel struct {
+	sim      *simulator
+	rights   [][len(tenantNames)]rights // at the start, and after each change
+	changes  map[epaxos.InstanceID]int  // index in rights after the command
+	owners   map[epaxos.SessionID]*ownership
+	keys     map[string]leasedKey
+	verdicts map[place]bool   // whether the state machine gets the request
+	versions map[place]uint64 // that a put returns; 0 if its lease is gone
+	skewed   bool             // some clock has been wrong
+}
+
+// rights describes one user.
+type rights struct {
+	read, write uint // a bit for each of tenantPrefixes; read includes write
+	notBefore   uint64
+	losses      int
+}
+
+// ownership is what rules T and U add to a session.
+type ownership struct {
+	user    string
+	losses  int // of the user when the session was opened
+	ttl     time.Duration
+	renewed time.Duration // no replica has executed its newest version earlier
+	listed  []string      // keys that were put with it
+}
+
+type leasedKey struct {
+	version uint64
+	lease   epaxos.SessionID
+}
+
+func newAccessModel(sim *simulator) *accessModel {
+	return &accessModel{
+		sim: sim, rights: make([][len(tenantNames)]rights, 1), changes: map[epaxos.InstanceID]int{},
+		owners: map[epaxos.SessionID]*ownership{}, keys: map[string]leasedKey{},
+		verdicts: map[place]bool{}, versions: map[place]uint64{},
+	}
+}
+
+func (m *accessModel) current() [len(tenantNames)]rights { return m.rights[len(m.rights)-1] }
+
+// tenantOf returns the index of a user, or -1 for one without restrictions.
+func tenantOf(user string) int { return slices.Index(tenantNames[:], user) }
+
+// prefixBits returns the prefixes to which some keys belong, see rights.
+func prefixBits(keys ...string) (bits uint) {
+	for i, prefix := range tenantPrefixes {
+		if slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, prefix) }) {
+			bits |= 1 << i
+		}
+	}
+	return bits
+}
+
+// control applies the changes of rights in a command (rules U1, U11 and U13).
+func (m *accessModel) control(v *execution.Vertex) {
+	if m.changes[v.ID] != 0 {
+		return
+	}
+	for i := range v.Command.Requests {
+		c, err := wire.DecodeControl(v.Command.Requests[i].Payload)
+		if err != nil || c.User == nil {
+			continue
+		}
+		all := m.current()
+		r := &all[tenantOf(c.User.Name)]
+		old := *r
+		r.write = prefixBits(c.User.Write...)
+		if r.read = r.write | prefixBits(c.User.Read...); r.read == 0 {
+			r.notBefore = max(c.User.NotBefore, old.notBefore+uint64(min(old.read, 1)))
+		}
+		if old.read&^r.read != 0 || old.write&^r.write != 0 {
+			r.losses++
+			for id, o := range m.owners {
+				if o.user == c.User.Name {
+					o.ttl, m.sim.check.sessions.known[id].brief = min(o.ttl, 10*time.Second), true
+				}
+			}
+		}
+		m.changes[v.ID], m.rights = len(m.rights), append(m.rights, all)
+	}
+}
+
+// decide returns Executed if a request of a tenant is permitted with some rights, and otherwise its verdict. recorded
+// reports whether a denial also rules out other copies (rule U4).
+func (m *accessModel) decide(request *epaxos.Request, r rights) (verdict execution.Verdict, recorded bool) {
+	foreign := func(id epaxos.SessionID) bool {
+		return m.owners[id] != nil && m.owners[id].user != request.User && !m.sim.check.sessions.known[id].gone
+	}
+	operates := request.Number == 0 && !request.Session.IsZero()
+	switch o := m.owners[request.Session]; {
+	case r.read == 0, request.Issued != 0 && request.Issued < r.notBefore, operates && foreign(request.Session):
+		return execution.Forbidden, false
+	case operates:
+		return execution.Executed, false
+	case o != nil && (o.user != request.User || o.losses != r.losses):
+		return execution.SessionGone, false
+	}
+	op, _ := wire.DecodeOp(request.Payload) // tenants only send valid ones
+	bit := prefixBits(string(op.Key))
+	if r.read&bit == 0 || !op.ReadsOnly() && r.write&bit == 0 || foreign(op.Lease) {
+		return execution.Forbidden, request.Number != 0
+	}
+	return execution.Executed, false
+}
+
+// checkVerdict checks that a request only succeeds if the rights have permitted it at some time from the change with
+// the index since, and that a read is only denied if they have not (rules U1 and U5). Writes are checked exactly when
+// they execute.
+func (m *accessModel) checkVerdict(host int, request *epaxos.Request, since int, got execution.Verdict) {
+	if got == execution.Forbidden {
+		m.sim.report.Denied++
+	}
+	if op, err := wire.DecodeOp(request.Payload); got != execution.Executed && (err != nil || !op.ReadsOnly()) {
+		return
+	}
+	for _, all := range m.rights[since:] {
+		if want, _ := m.decide(request, all[tenantOf(request.User)]); want == got {
+			return
+		}
+	}
+	m.sim.violated("rights", "r%d answers %+v with verdict %d; the rights of %v were %+v",
+		replicaOf(host), *request, got, tenantNames, m.rights[since:])
+}
+
+// applies reports whether the state machine must get a request.
+func (m *accessModel) applies(v *execution.Vertex, i int) bool {
+	request, at := &v.Command.Requests[i], place{v.ID, i}
+	if request.User == "" && (request.Number != 0 || request.Session.IsZero()) {
+		return m.sim.check.sessions.applies(v, i)
+	}
+	if _, judged := m.verdicts[at]; !judged {
+		m.verdicts[at] = m.judge(v, i)
+	}
+	return m.verdicts[at]
+}
+
+func (m *accessModel) judge(v *execution.Vertex, i int) bool {
+	request, sessions := &v.Command.Requests[i], m.sim.check.sessions
+	if user := tenantOf(request.User); user >= 0 {
+		verdict, recorded := m.decide(request, m.current()[user])
+		if recorded {
+			sessions.known[request.Session].change(&wire.SessionOp{Kind: wire.SessionSettle, Number: request.Number})
+		}
+		if verdict != execution.Executed {
+			return false
+		}
+	}
+	if request.Number == 0 && !request.Session.IsZero() {
+		m.operate(v, i)
+		return false
+	}
+	applies := sessions.applies(v, i)
+	if op, _ := wire.DecodeOp(request.Payload); applies && op.Kind == wire.OpPut {
+		m.put(place{v.ID, i}, &op)
+	}
+	return applies
+}
+
+// losses returns how often a user has lost a right.
+func (m *accessModel) losses(user string) int {
+	if i := tenantOf(user); i >= 0 {
+		return m.current()[i].losses
+	}
+	return 0
+}
+
+// put applies a permitted put (rules T1 and T2).
+func (m *accessModel) put(at place, op *wire.Op) {
+	check, key := &m.sim.check, string(op.Key)
+	check.keys.recorded[at], m.versions[at] = true, 0
+	if o := m.owners[op.Lease]; o != nil {
+		if check.sessions.known[op.Lease].gone || o.losses != m.losses(o.user) {
+			return
+		}
+		o.listed = append(o.listed, key)
+	}
+	version := m.keys[key].version + 1
+	m.keys[key], m.versions[at] = leasedKey{version, op.Lease}, version
+	check.keys.add(key, keyWrite{id: at.id, kind: puts, value: string(op.Value), version: version})
+}
+
+// operate applies a permitted operation on a session or lease (rules T3 to T6).
+func (m *accessModel) operate(v *execution.Vertex, i int) {
+	request, sessions := &v.Command.Requests[i], m.sim.check.sessions
+	op, _ := wire.DecodeSessionOp(request.Payload) // a malformed one has no effect
+	id, o := request.Session, m.owners[request.Session]
+	unnamed := func(key string) bool {
+		return !v.Command.Footprint.Interferes(epaxos.Footprint{{Mode: epaxos.Read, Key: key}})
+	}
+	switch {
+	case o == nil && op.Kind.Opens():
+		o = &ownership{user: request.User, losses: m.losses(request.User), ttl: time.Duration(op.TTL) * time.Millisecond}
+		m.owners[id], o.renewed = o, m.sim.now
+	case o == nil, sessions.known[id].gone, op.Kind == wire.SessionKeep && o.losses != m.losses(o.user):
+		return
+	case op.Kind == wire.SessionKeep:
+		o.renewed = m.sim.now
+	case (op.Kind == wire.SessionClose || op.Kind == wire.SessionExpire) && slices.ContainsFunc(o.listed, unnamed):
+		return
+	}
+	if sessions.applies(v, i); !sessions.known[id].gone {
+		return
+	}
+	if silent := m.sim.now - o.renewed; op.Kind == wire.SessionExpire && silent < o.ttl && !m.skewed {
+		m.sim.violated("leases", "%v expires session %v after %v, but its TTL is %v", v.ID, id, silent, o.ttl)
+	}
+	for _, key := range o.listed {
+		if k := m.keys[key]; k.lease == id {
+			m.keys[key] = leasedKey{version: k.version + 1}
+			m.sim.check.keys.add(key, keyWrite{id: v.ID, kind: deletes, version: k.version + 1})
+			m.sim.report.Released++
+		}
+	}
+}
+
+// checkResult checks the result of a tenant's put. Its version shows whether leases have deleted the key as often as
+// they must.
+func (m *accessModel) checkResult(host int, at place, body []byte) {
+	want, predicted := m.versions[at]
+	if !predicted {
+		return
+	}
+	got, err := wire.DecodeResult(body)
+	if err != nil || (want == 0) != (got.Status == wire.OpLeaseGone) || want != 0 && got.Version != want {
+		m.sim.violated("leases", "request %d of %v returns %+v at r%d, want version %d (0 if its lease is gone)",
+			at.request, at.id, got, replicaOf(host), want)
+	}
+}
+
+// checkKeys compares the keys of tenants on an idle replica with the model.
+func (m *accessModel) checkKeys(host int) {
+	for _, key := range m.sim.check.keys.names {
+		want, predicted := m.keys[key]
+		if !predicted {
+			continue
+		}
+		op, f := getOf([]byte(key)), epaxos.Footprint{{Mode: epaxos.Read, Key: key}}
+		body, err := execution.Query(m.sim.hosts[host].disk.Memory, nil, execution.KV{}, f, wire.AppendOp(nil, &op))
+		got, _ := wire.DecodeResult(body)
+		writes := m.sim.check.keys.keys[key].writes
+		exists := writes[len(writes)-1].kind == puts
+		if err != nil || got.Found != exists || exists && want != (leasedKey{got.Version, got.Lease}) {
+			m.sim.violated("leases", "r%d ends with %q as %+v, %v; want %+v, found %v",
+				replicaOf(host), key, got, err, want, exists)
+		}
+	}
+}

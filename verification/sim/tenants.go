@@ -1,0 +1,224 @@
+package sim
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// In some runs, two users read and write keys with leases while an administrator changes their rights. They also use
+// each other's keys and leases, and revoked certificates. They do not retry. accessModel judges them.
+
+const (
+	tenantKeys    = "~" // all their keys begin with it, and sort after those of other clients
+	tenantActions = 60
+)
+
+var (
+	tenantNames    = [...]string{"ann", "bob"}
+	tenantPrefixes = [...]string{tenantKeys + "\x80", tenantKeys + "\x81"}
+)
+
+// tenants is the workload of the users and their administrator.
+type tenants struct {
+	sim          *simulator
+	rand         *rand.Rand
+	acknowledged int // index in accessModel.rights of the last change that the administrator knows to be done
+	serial       uint64
+	leases       [len(tenantNames)]epaxos.SessionID // the newest of each user
+	last         epaxos.Request                     // the last put with a request ID
+}
+
+func (sim *simulator) startTenants() {
+	if !sim.setup.tenants {
+		return
+	}
+	t := &tenants{sim: sim, rand: stream(sim.options.Seed, streamTenants, 0)}
+	sim.tenantActionsLeft = tenantActions
+	sim.after(0, t.run)
+}
+
+// run acts until all actions are used up. It slows down while requests are stuck, or most would meet a user without
+// rights or without a lease.
+func (t *tenants) run() {
+	sim := t.sim
+	stuck := slices.ContainsFunc(sim.hosts, func(h *host) bool { return len(h.tenantRequests) > 0 })
+	if !stuck || !sim.faultsActive || t.rand.IntN(6) == 0 {
+		t.act()
+		t.act() // so that requests overlap
+	}
+	if sim.tenantActionsLeft > 0 {
+		sim.after(between(t.rand, 0, 300*time.Millisecond), t.run)
+	}
+}
+
+// act sends one random request to a random replica.
+func (t *tenants) act() {
+	sim, model := t.sim, t.sim.check.access
+	i, user := t.rand.IntN(len(sim.hosts)), t.rand.IntN(len(tenantNames))
+	for tries := 0; !sim.acceptsRequests(i); i = (i + 1) % len(sim.hosts) {
+		if tries++; tries > len(sim.hosts) {
+			return
+		}
+	}
+	now := model.current()[user]
+	request := epaxos.Request{User: tenantNames[user], Issued: max(now.notBefore, 1)}
+	if t.rand.IntN(8) == 0 {
+		request.Issued = 1
+	}
+	lease := t.leases[user]
+	if t.rand.IntN(8) == 0 {
+		lease = t.leases[1-user]
+	}
+	t.serial++
+	sim.tenantActionsLeft--
+	switch n := t.rand.IntN(20); {
+	case n == 0, now.read == 0 && n < 14:
+		t.changeRights(i, user)
+	case n == 1, lease.IsZero(), sim.check.sessions.known[lease].gone && n < 10:
+		t.grant(i, user, request)
+	case n < 6:
+		kinds := []wire.SessionKind{wire.SessionKeep, wire.SessionKeep, wire.SessionKeep, wire.SessionClose}
+		request.Session, request.Payload = lease, wire.AppendSessionOp(nil, &wire.SessionOp{Kind: kinds[n-2]})
+		t.propose(i, request, nil, t.checkVerdict(i, request, t.acknowledged))
+	case n < 16:
+		t.put(i, request, lease)
+	default:
+		t.read(i, request)
+	}
+	sim.turn(i)
+}
+
+// submit starts a request at a replica. answered is called if the replica executes or denies it.
+func (t *tenants) submit(i int, start func(time.Duration, epaxos.ProposalID) error, answered func(*replica.Answer)) {
+	t.sim.seq++
+	if id := epaxos.ProposalID(t.sim.seq); start(t.sim.localTime(i), id) == nil {
+		t.sim.hosts[i].tenantRequests[id] = func(a *replica.Answer) {
+			if a.Past != nil {
+				a.Past.Close()
+			}
+			if !a.Void && !a.Unknown {
+				answered(a)
+			}
+		}
+	}
+}
+
+func (t *tenants) propose(i int, request epaxos.Request, f epaxos.Footprint, answered func(*replica.Answer)) {
+	t.submit(i, func(now time.Duration, id epaxos.ProposalID) error {
+		return t.sim.hosts[i].node.Propose(now, id, request, f)
+	}, answered)
+}
+
+// checkVerdict returns a function that checks the answer to a request, see accessModel.checkVerdict.
+func (t *tenants) checkVerdict(i int, request epaxos.Request, since int) func(*replica.Answer) {
+	return func(a *replica.Answer) { t.sim.check.access.checkVerdict(i, &request, since, a.Verdict) }
+}
+
+func (t *tenants) changeRights(i, user int) {
+	u := wire.User{Name: tenantNames[user], NotBefore: 1 + t.serial}
+	for _, prefix := range tenantPrefixes {
+		switch t.rand.IntN(6) {
+		case 0, 1:
+		case 2:
+			u.Read = append(u.Read, prefix)
+		default:
+			u.Write = append(u.Write, prefix)
+		}
+	}
+	control := wire.Control{Kind: wire.ControlUser, User: &u}
+	request := epaxos.Request{Payload: wire.AppendControl(nil, &control), User: wire.FirstUser}
+	t.propose(i, request, control.Footprint(), func(a *replica.Answer) {
+		t.acknowledged = max(t.acknowledged, t.sim.check.access.changes[a.Led.ID])
+	})
+}
+
+func (t *tenants) grant(i, user int, request epaxos.Request) {
+	op := wire.SessionOp{Kind: wire.SessionGrant, TTL: 300 + t.rand.Uint64N(briefTTL-300)}
+	if t.rand.IntN(12) == 0 {
+		op.TTL = wire.LeaseTTLMax
+	}
+	request.Session = epaxos.NewSessionID(0, [12]byte(binary.BigEndian.AppendUint64([]byte("user"), t.serial)))
+	request.Payload = wire.AppendSessionOp(nil, &op)
+	check := t.checkVerdict(i, request, t.acknowledged)
+	t.propose(i, request, nil, func(a *replica.Answer) {
+		if check(a); t.sim.check.sessions.known[request.Session] != nil {
+			t.leases[user] = request.Session
+		}
+	})
+}
+
+func (t *tenants) prefix() string { return tenantPrefixes[t.rand.IntN(len(tenantPrefixes))] }
+
+// put writes a key, usually with the lease. Some puts use the lease as their session, and are repeated much later.
+func (t *tenants) put(i int, request epaxos.Request, lease epaxos.SessionID) {
+	op := wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, t.prefix(), t.rand.IntN(2)), Value: fmt.Append(nil, t.serial)}
+	if t.rand.IntN(4) > 0 {
+		op.Lease = lease
+	}
+	request.Payload = wire.AppendOp(nil, &op)
+	switch n := t.rand.IntN(6); {
+	case n == 0:
+		request.Session, request.Number = lease, t.serial
+		t.last = request
+	case n == 1 && t.last.Number != 0:
+		request = t.last
+	}
+	footprint := t.footprint(request.Payload)
+	if request.Number != 0 {
+		footprint = execution.SessionFootprint(&request, footprint)
+	}
+	t.propose(i, request, footprint, t.checkVerdict(i, request, t.acknowledged))
+}
+
+func (t *tenants) footprint(payload []byte) epaxos.Footprint {
+	footprint, err := execution.KV{}.Footprint(payload)
+	if err != nil {
+		t.sim.violated("integrity", "the state machine rejects %x: %v", payload, err)
+	}
+	return footprint
+}
+
+// read reads a prefix with a command, or a counter without one.
+func (t *tenants) read(i int, request epaxos.Request) {
+	request.Issued = 0 // for reads, the server checks the certificate (rule U12)
+	prefix, kind := t.prefix(), t.rand.IntN(4)
+	op := getOf([]byte(prefix + "sum"))
+	if kind == 0 {
+		op = wire.Op{Kind: wire.OpRange, Key: []byte(prefix), End: []byte(wire.PrefixEnd(prefix))}
+	}
+	request.Payload = wire.AppendOp(nil, &op)
+	read := replica.Read{
+		Payload: request.Payload, User: request.User, Footprint: t.footprint(request.Payload), Consistency: wire.Linearizable,
+	}
+	check := t.checkVerdict(i, request, t.acknowledged)
+	switch kind {
+	case 0:
+		t.propose(i, request, read.Footprint, check)
+		return
+	case 1:
+		read.Consistency, check = wire.Stale, t.checkVerdict(i, request, 0)
+	case 2:
+		t.add(i, op.Key, 4)
+	}
+	t.submit(i, func(now time.Duration, id epaxos.ProposalID) error {
+		read.Proposal = id
+		return t.sim.hosts[i].node.Read(now, read)
+	}, check)
+}
+
+// add adds to a counter several times in a row, so that a read of it is repeated and becomes a command (rule Q2).
+func (t *tenants) add(i int, key []byte, times int) {
+	if times == 0 || !t.sim.acceptsRequests(i) {
+		return
+	}
+	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpAdd, Key: key, Delta: 1})
+	t.propose(i, epaxos.Request{Payload: payload}, t.footprint(payload), func(*replica.Answer) { t.add(i, key, times-1) })
+}
