@@ -37,15 +37,15 @@ process robustness life once: export LONG = 1
 
 # The flags follow -args, because go test also has a -trace flag.
 sim: ## simulate clusters: SEED= runs one seed with its trace, RUNS= that many seeds, CONTENDED=1 uses shared keys
-	$(GO) test -count=1 -timeout 0 -v -run 'TestSeeds$$' ./verification/sim -args \
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestSeeds$$' ./verification/sim -args \
 		$(if $(CONTENDED),-contended) $(if $(SEED),-seed=$(SEED) -trace) $(if $(RUNS)$(SEED),-runs=$(or $(RUNS),1))
 
 baselines: ## simulate clusters with the other protocols: SEED= or RUNS= for each protocol
-	$(GO) test -count=1 -timeout 0 -v -run 'TestBaselines$$' ./verification/sim -args \
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestBaselines$$' ./verification/sim -args \
 		$(if $(SEED),-baseline=$(SEED)) $(if $(RUNS),-baselines=$(RUNS))
 
 schedules: ## run random schedules of the protocol core: SEED= or RUNS= for each cluster size
-	$(GO) test -count=1 -timeout 0 -v -run TestRandomSchedules ./epaxos -args \
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestRandomSchedules ./epaxos -args \
 		$(if $(SEED),-seed=$(SEED)) $(if $(RUNS)$(SEED),-runs=$(or $(RUNS),1))
 
 coverage: ## measure how much of the core the simulator covers: RUNS= seeds, default 400
@@ -55,29 +55,29 @@ mutants: ## check that the tests find each planted bug: MUTANTS= is a regular ex
 	$(GO) run ./verification/mutants -v $(if $(MUTANTS),-run '$(MUTANTS)')
 
 explore: ## try all schedules of small clusters: WHAT=quick,r1,r2,three,five, MEMORY= in GiB, TIME= for each
-	$(GO) test -count=1 -timeout 0 -v -run 'TestExplore' ./epaxos -args \
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestExplore' ./epaxos -args \
 		-explore=$(WHAT) $(if $(MEMORY),-explore-memory=$(MEMORY)) $(if $(TIME),-explore-time=$(TIME))
 
 flips: ## flip RUNS= random bits in each kind of file of a data directory, default 200
-	LONG=1 $(GO) test -count=1 -timeout 0 -v -run TestFlipped ./storage -args \
+	LONG=1 .ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestFlipped ./storage -args \
 		-storage.flips=$(or $(RUNS),200) $(if $(SEED),-storage.flipseed=$(SEED))
 
 fuzz: ## run all fuzz targets, with INPUTS= inputs each
 	FUZZ_RUNS=$(INPUTS) .ci/run fuzz
 
 process: ## test real processes with kill -9, bad networks and bad disks: a short selection
-	$(GO) test -count=1 -v -timeout 20m ./verification/process
+	.ci/must-test $(GO) test -count=1 -v -timeout 20m ./verification/process
 
 # Each run uses a new seed by default, to find new bugs.
 robustness: ## test real processes in all scenarios: SCENARIO= is a part of their name, SEED= repeats a run
-	$(GO) test -count=1 -v -timeout 60m -run TestScenarios ./verification/process -args \
+	.ci/must-test $(GO) test -count=1 -v -timeout 60m -run TestScenarios ./verification/process -args \
 		$(if $(SCENARIO),-scenario=$(SCENARIO),-robustness) -seed=$(or $(SEED),$$(date +%s))
 
 failover: ## measure what clients notice when a real process is killed, paused, isolated or slow: four minutes
-	LONG=1 $(GO) test -count=1 -v -run TestHomeFails ./verification/process -args -failover=5s
+	LONG=1 .ci/must-test $(GO) test -count=1 -v -run TestHomeFails ./verification/process -args -failover=5s
 
 life: ## grow a cluster of real processes to 7 replicas and back under load: OPERATIONS= between changes
-	$(GO) test -count=1 -v -timeout 0 -run 'TestLife|TestCatchUp' ./verification/process -args -life=$(or $(OPERATIONS),5000)
+	.ci/must-test $(GO) test -count=1 -v -timeout 0 -run 'TestLife|TestCatchUp' ./verification/process -args -life=$(or $(OPERATIONS),5000)
 
 bench: ## run the benchmarks: PACKAGES= selects packages
 	$(GO) test -run '^$$' -bench . -benchmem $(PACKAGES)
@@ -115,32 +115,32 @@ cluster: build ## run three replicas in one process until you press Ctrl-C
 	bin/epaxos demo --replicas 3 --rtt none --duration 1s --keep
 
 endurance: ## run COMMANDS= writes, and print memory and disk usage every half million
-	$(GO) test -count=1 -timeout 0 -v -run TestEndurance ./server -args -commands=$(or $(COMMANDS),5000000)
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestEndurance ./server -args -commands=$(or $(COMMANDS),5000000)
 
 locks: ## test locks and other recipes with many faults: SEED= runs one seed, RUNS= that many
-	$(GO) test -count=1 -timeout 0 -v -run 'TestLocks$$' ./clients/recipes -args \
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestLocks$$' ./clients/recipes -args \
 		$(if $(SEED),-locks-seed=$(SEED)) $(if $(RUNS),-locks-runs=$(RUNS))
 
 compat-redis: ## test and measure the agent with Redis clients: SOURCE= of Redis 7.0 (apt-get source redis) adds its test suite
 	npm --prefix verification/compat/testdata/node ci --silent --ignore-scripts
-	$(GO) -C verification/compat test -count=1 -timeout 30m -v -run 'Redis|Redsync' . -args -long -redis-pipelines=10000 \
+	.ci/must-test $(GO) -C verification/compat test -count=1 -timeout 30m -v -run 'Redis|Redsync' . -args -long -redis-pipelines=10000 \
 		$(if $(SOURCE),-redis-source=$(abspath $(SOURCE)))
 
 compat-consul: ## run Patroni, Traefik and Consul's clients against the agent; requires patroni, postgresql and traefik
-	$(GO) -C verification/compat test -count=1 -timeout 30m -v -run Consul . -args -long
+	.ci/must-test $(GO) -C verification/compat test -count=1 -timeout 30m -v -run Consul . -args -long
 
 expiring: ## write KEYS= keys with a TTL, and print their memory and how long it takes to delete them
-	$(GO) test -count=1 -timeout 0 -v -run TestKeysExpire ./server -args -expiring=$(or $(KEYS),1000000)
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestKeysExpire ./server -args -expiring=$(or $(KEYS),1000000)
 
 once: ## check that increments take effect once while replicas are killed: LENGTH= of the run
-	ONCE=$(or $(LENGTH),30s) $(GO) test -count=1 -timeout 0 -v -run TestIncrementsTakeEffectOnce ./server
+	ONCE=$(or $(LENGTH),30s) .ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestIncrementsTakeEffectOnce ./server
 
 counting: ## check the same on simulated clusters, with many faults: INCREMENTS=
-	$(GO) test -count=1 -timeout 0 -v -run TestCounting ./verification/sim -args \
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestCounting ./verification/sim -args \
 		$(if $(CONTENDED),-contended) -increments=$(or $(INCREMENTS),2000000) $(if $(SEED),-seed=$(SEED))
 
 watching: ## check that watches miss no change on simulated clusters, with many faults: RECONNECTS=
-	$(GO) test -count=1 -timeout 0 -v -run TestWatching ./verification/sim -args \
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestWatching ./verification/sim -args \
 		-reconnects=$(or $(RECONNECTS),100000) $(if $(SEED),-seed=$(SEED))
 
 soak: ## run the longest tests: many seeds, and ten million inputs for each fuzz target
