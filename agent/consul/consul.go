@@ -24,6 +24,7 @@ import (
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/internal/httpguard"
 )
 
 const (
@@ -128,8 +129,7 @@ func (r *request) accept(req *http.Request) (err error) {
 // rebound reports whether a request reached loopback under a foreign name. A web page can do this with DNS rebinding.
 func rebound(req *http.Request) bool {
 	local, ok := req.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-	host := (&url.URL{Host: req.Host}).Hostname()
-	return ok && local.IP.IsLoopback() && host != "" && !strings.EqualFold(host, "localhost") && net.ParseIP(host) == nil
+	return ok && local.IP.IsLoopback() && httpguard.ForeignHost(req)
 }
 
 // routes lists the endpoints. If a path ends with a slash, the rest of the URL's path is passed to serve.

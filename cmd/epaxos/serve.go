@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/hooks"
+	"github.com/epaxos/epaxos/internal/httpguard"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/admin"
 )
@@ -136,14 +137,18 @@ func serve(ctx context.Context, sh *shell, settings config.Config) error {
 	return nil
 }
 
+const adminConnectionsMax = 128
+
 // serveAdmin serves metrics and health checks until stop is called.
 func serveAdmin(replica *server.Server, address string, profiles bool) (stop func(), err error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("serve metrics: %w", err)
 	}
+	local := listener.Addr().(*net.TCPAddr).IP.IsLoopback()
 	web := &http.Server{
-		Handler:           admin.Handler(replica, admin.Options{PProf: profiles}),
+		Handler:           admin.Handler(replica, admin.Options{Details: local, PProf: profiles}),
+		ConnState:         httpguard.LimitConns(adminConnectionsMax),
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
 	}
 	go web.Serve(listener)             //nolint:errcheck // it always returns an error, after stop

@@ -135,7 +135,8 @@ func (r *run) servePage() (err error) {
 	mux, urls := http.NewServeMux(), []string{}
 	for i, replica := range r.cluster.Replicas {
 		url := fmt.Sprintf("%d/", i+1)
-		mux.Handle("/"+url, http.StripPrefix("/"+strings.TrimSuffix(url, "/"), admin.Handler(replica, admin.Options{})))
+		handler := admin.Handler(replica, admin.Options{Details: true})
+		mux.Handle("/"+url, http.StripPrefix("/"+strings.TrimSuffix(url, "/"), handler))
 		urls = append(urls, url)
 	}
 	mux.Handle("/{$}", admin.Page(urls...))

@@ -3,7 +3,7 @@
 //
 //	http.Handle("/epaxos/", http.StripPrefix("/epaxos", admin.Handler(replica, admin.Options{})))
 //
-// There is no authentication, so it should not be possible to reach the address from other networks.
+// There is no authentication, so by default the handler shows no keys, users or addresses. See Options.Details.
 package admin
 
 import (
@@ -17,42 +17,44 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/epaxos/epaxos/internal/httpguard"
 	"github.com/epaxos/epaxos/server"
 )
 
 // Options configures a handler.
 type Options struct {
-	PProf bool // serve /debug/pprof/, which can slow the replica down
+	// Details adds the paths that show names of keys, users and addresses. Only set it if the server listens on loopback
+	// or authenticates its clients. The handler then refuses requests whose Host is not localhost or an IP address.
+	Details bool
+	PProf   bool // serve /debug/pprof/, which can slow the replica down
 }
 
 // Handler returns a handler for these paths:
 //
-//	/             a page that shows the replica in a browser
 //	/metrics      metrics for Prometheus, see docs/metrics.md
 //	/livez        200 while the replica works; otherwise it should be restarted
 //	/readyz       200 if the replica can serve requests; with ?verbose also the reasons
+//	/version      the version of the program
+//	/debug/pprof/ profiles, with Options.PProf
+//
+// Options.Details adds these:
+//
+//	/             a page that shows the replica in a browser
 //	/status       the status as JSON, like "epaxos status -o json"
 //	/slow         the slowest writes as JSON, like "epaxos slow -o json"
 //	/explain?key= the commands in flight on a key as JSON, like "epaxos explain"
 //	/keys         the keys that are written most often, as JSON
-//	/version      the version of the program
-//	/debug/pprof/ profiles, if they are enabled
+//
+// Metrics and details are each computed for one request at a time. The caller must limit the connections.
 func Handler(s *server.Server, o Options) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(s.Collector(), collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
-	mux.Handle("GET /{$}", Page("./"))
-	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	metrics := promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}) // gzip needs 1 MB per client
+	mux.Handle("GET /metrics", httpguard.Throttle(metrics))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, r *http.Request) { health(w, r, alive(s)) })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) { health(w, r, ready(s)) })
-	serve := func(path string, value func(*http.Request) any) {
-		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { respond(w, r, s, value) })
-	}
-	serve("/status", func(*http.Request) any { return s.Status() })
-	serve("/slow", func(*http.Request) any { return s.SlowWrites() })
-	serve("/keys", func(*http.Request) any { return s.BusyKeys() })
-	serve("/explain", func(r *http.Request) any { return s.InFlight(r.URL.Query().Get("key")) })
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, s.Status().Version) })
 	if o.PProf {
 		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
@@ -61,6 +63,34 @@ func Handler(s *server.Server, o Options) http.Handler {
 		mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 		mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	}
+	if !o.Details {
+		mux.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, "this address serves /metrics, /livez, /readyz and /version; for details, use \"epaxos status\", "+
+				"\"epaxos slow\" and \"epaxos explain\"", http.StatusNotFound)
+		})
+		return mux
+	}
+	mux.Handle("GET /", httpguard.Throttle(details(s)))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if httpguard.ForeignHost(r) {
+			http.Error(w, "this Host is not allowed: use localhost or an IP address", http.StatusForbidden)
+			return
+		}
+		mux.ServeHTTP(w, r)
+	})
+}
+
+// details returns a handler for the paths of Options.Details.
+func details(s *server.Server) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /{$}", Page("./"))
+	serve := func(path string, value func(*http.Request) any) {
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { respond(w, r, s, value) })
+	}
+	serve("/status", func(*http.Request) any { return s.Status() })
+	serve("/slow", func(*http.Request) any { return s.SlowWrites() })
+	serve("/keys", func(*http.Request) any { return s.BusyKeys() })
+	serve("/explain", func(r *http.Request) any { return s.InFlight(r.URL.Query().Get("key")) })
 	return mux
 }
 
@@ -88,8 +118,8 @@ const stalled = time.Minute
 
 func alive(s *server.Server) []check {
 	running := check{name: "running"}
-	if err := s.Err(); err != nil {
-		running.problem = err.Error()
+	if s.Err() != nil { // the error may name a key
+		running.problem = "the replica has stopped; see its log"
 	}
 	loop := check{name: "event loop"}
 	if age := s.StatusAge(); age > stalled {

@@ -52,13 +52,13 @@ func open(t *testing.T, config server.Config) *server.Server {
 
 func get(h http.Handler, path string) (code int, body string) {
 	w := httptest.NewRecorder()
-	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+path, nil))
 	return w.Code, w.Body.String()
 }
 
 func TestHandler(t *testing.T) {
 	first, second := start(t)
-	h := admin.Handler(first, admin.Options{})
+	h := admin.Handler(first, admin.Options{Details: true})
 	if code, body := get(h, "/livez"); code != http.StatusOK || body != "ok\n" {
 		t.Errorf("a running replica is not live: %d %s", code, body)
 	}
@@ -96,5 +96,23 @@ func TestHandler(t *testing.T) {
 func TestPage(t *testing.T) {
 	if _, body := get(admin.Page("1/", "2/"), "/"); !strings.Contains(body, `data-replicas="1/ 2/"`) {
 		t.Errorf("the page does not contain the URLs of the replicas: %.300s", body)
+	}
+}
+
+func TestDetailsArePrivate(t *testing.T) {
+	replica, _ := start(t)
+	public, private := admin.Handler(replica, admin.Options{}), admin.Handler(replica, admin.Options{Details: true})
+	for path, detail := range map[string]bool{
+		"/": true, "/status": true, "/slow": true, "/keys": true, "/explain?key=k": true,
+		"/metrics": false, "/livez": false, "/readyz?verbose": false, "/version": false,
+	} {
+		request, w := httptest.NewRequest(http.MethodGet, "http://other.example"+path, nil), httptest.NewRecorder()
+		if private.ServeHTTP(w, request); w.Code != http.StatusForbidden {
+			t.Errorf("%s with details and a foreign Host returns %d", path, w.Code)
+		}
+		w = httptest.NewRecorder()
+		if public.ServeHTTP(w, request); (w.Code/100 == 4) != detail || strings.Contains(w.Body.String(), "127.0.0.1") {
+			t.Errorf("%s without details returns %d: %s", path, w.Code, w.Body)
+		}
 	}
 }

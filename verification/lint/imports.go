@@ -52,7 +52,7 @@ var packageRules = []packageRule{
 	{"agent/redis/internal/sandbox", nil, whyLeaf},
 	{"clients/recipes", []string{"clients"}, whyClients},
 	{"agent", []string{"clients", "clients/profile"}, whyClients},
-	{"agent/consul", []string{"agent", "clients"}, whyClients},
+	{"agent/consul", []string{"agent", "clients", "internal/httpguard"}, whyClients},
 	{"clients/internal/protocol", []string{"epaxos", "internal/wire"}, whyLeaf},
 	{"internal/identity", []string{"epaxos"}, whyLeaf},
 	{"experiments/wan", nil, whyLeaf},
@@ -105,14 +105,15 @@ var packageRules = []packageRule{
 	{"verification/lint", nil, whyLeaf},
 	{"verification/mutants", nil, whyLeaf},
 	{"server", []string{everything}, whyShell},
-	{"server/admin", []string{"server"}, whyLeaf},
+	{"server/admin", []string{"server", "internal/httpguard"}, whyLeaf},
+	{"internal/httpguard", nil, whyLeaf},
 	{"server/servertest", []string{"clients", "clients/profile", "execution", "server"}, whyLeaf},
 	{"cmd/epaxos", []string{
 		"epaxos", "execution", "server", "server/admin", "clients", "clients/profile", "clients/recipes",
 		"internal/backup", "internal/bootstrap", "internal/config", "internal/hooks",
 		"internal/identity", "experiments/wan", "verification/history", "internal/wire", "experiments/demo",
 		"experiments", "experiments/live", "internal/prompt", "internal/version", "transport",
-		"experiments/bench", "experiments/workload", "agent", "agent/consul", "agent/redis",
+		"experiments/bench", "experiments/workload", "agent", "agent/consul", "agent/redis", "internal/httpguard",
 	}, whyCommand},
 }
 

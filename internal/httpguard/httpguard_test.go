@@ -1,0 +1,54 @@
+package httpguard
+
+import (
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+type fakeConn struct {
+	net.Conn
+	closed bool
+}
+
+func (c *fakeConn) Close() error {
+	c.closed = true
+	return nil
+}
+
+func TestLimitConns(t *testing.T) {
+	var c [4]fakeConn
+	track := LimitConns(2)
+	track(&c[0], http.StateNew)
+	track(&c[1], http.StateNew)
+	track(&c[1], http.StateClosed)
+	if track(&c[2], http.StateNew); c[0].closed {
+		t.Error("a connection that has ended still counts")
+	}
+	if track(&c[3], http.StateNew); !c[0].closed || c[2].closed || c[3].closed {
+		t.Errorf("got %v, want only the oldest closed", c)
+	}
+}
+
+func TestThrottleHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := Throttle(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			time.Sleep(time.Millisecond)
+			_, _ = w.Write(nil)
+			time.Sleep(time.Hour) // the client does not read
+		}))
+		began := time.Now()
+		var requests sync.WaitGroup
+		for range 3 {
+			requests.Go(func() { h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)) })
+		}
+		requests.Wait()
+		if got, want := time.Since(began), time.Hour+21*time.Millisecond; got != want {
+			t.Errorf("three requests took %v, want %v", got, want)
+		}
+	})
+}
