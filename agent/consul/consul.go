@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/httpguard"
 )
@@ -30,6 +31,12 @@ import (
 const (
 	// valueMax is Consul's limit for a value, and for the body of a transaction.
 	valueMax = 512 << 10
+	// copies is how often we hold what passes through the agent: as it has arrived, and converted for the other side.
+	copies = 2
+	// fieldOverhead is what we count for a header or query parameter, in addition to its length.
+	fieldOverhead = 48
+	// backgroundBytes is what we count for a goroutine that waits for the cluster.
+	backgroundBytes = 8 << 10
 	// transferTime limits how long a program may take to send a body or to read a response.
 	transferTime = 30 * time.Second
 )
@@ -46,6 +53,7 @@ GET /v1/agent/self, /v1/status/leader
 type Handler struct {
 	users   *agent.Users
 	node    string
+	pool    *memory.Pool
 	feeds   *feeds
 	indexes *indexes
 	large   sync.Map // a semaphore for each user, which limits the responses that need more than one page
@@ -55,7 +63,8 @@ type Handler struct {
 // not be wrapped in an http.ServeMux, which redirects keys that contain "//" or "..".
 func NewHandler(users *agent.Users) *Handler {
 	node, _ := os.Hostname()
-	return &Handler{users: users, node: cmp.Or(node, "epaxos"), feeds: newFeeds(), indexes: newIndexes()}
+	pool := memory.NewPool()
+	return &Handler{users: users, node: cmp.Or(node, "epaxos"), pool: pool, feeds: newFeeds(pool), indexes: newIndexes()}
 }
 
 // Close ends all blocking queries and their watches. Other requests are not affected.
@@ -70,7 +79,8 @@ type request struct {
 	body  []byte
 	user  *agent.User
 
-	held chan struct{} // a semaphore of Handler.large, or nil
+	memory *memory.Reservation // all that the request holds; nil until the user is known
+	held   chan struct{}       // a semaphore of Handler.large, or nil
 }
 
 // ServeHTTP implements http.Handler.
@@ -82,6 +92,11 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	w.Header().Set("X-Consul-LastContact", "0")
 	err := r.accept(req)
 	if err == nil {
+		r.memory = h.pool.Reserve(r.user.Name)
+		defer r.memory.Set(0)
+		err = r.readBody(req)
+	}
+	if err == nil {
 		err = r.route(req.Method, req.URL.Path)
 	}
 	if err != nil {
@@ -90,7 +105,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// accept determines the user and reads the body.
+// accept determines the user.
 func (r *request) accept(req *http.Request) (err error) {
 	if req.ContentLength != 0 { // net/http clears the deadline at the end of the body
 		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTime)) // optional
@@ -116,6 +131,36 @@ func (r *request) accept(req *http.Request) (err error) {
 		if r.user, known = r.users.Login(token); !known {
 			return errorf(http.StatusForbidden, "ACL not found")
 		}
+	}
+	return nil
+}
+
+// reserve reserves memory until the end of the request. Its error tells the program that nothing was written.
+func (r *request) reserve(bytes int) error {
+	if !r.memory.Take(bytes) {
+		return errMemory
+	}
+	return nil
+}
+
+var errMemory = errorf(http.StatusTooManyRequests,
+	"This user holds too much of the agent's memory, so nothing was written: try again later")
+
+func (r *request) readBody(req *http.Request) (err error) {
+	size := int(min(req.ContentLength, valueMax))
+	if size < 0 {
+		size = valueMax
+	}
+	size += len(req.RequestURI)
+	for _, fields := range []map[string][]string{req.Header, r.query} {
+		for name, values := range fields {
+			for _, value := range values {
+				size += len(name) + len(value) + fieldOverhead
+			}
+		}
+	}
+	if err := r.reserve(copies * size); err != nil {
+		return err
 	}
 	r.body, err = io.ReadAll(http.MaxBytesReader(r.w, req.Body, valueMax))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
@@ -234,6 +279,7 @@ func (r *request) replyWith(code int, value any) (err error) {
 		body, err = json.Marshal(value)
 	}
 	if err == nil {
+		r.memory.Set(r.memory.Held()/copies + len(body)) // JSON may be larger than we have estimated
 		r.send(code, "application/json", body)
 	}
 	return err

@@ -16,6 +16,7 @@ import (
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/consul"
+	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server/servertest"
@@ -366,4 +367,49 @@ func TestRefusals(t *testing.T) {
 	wg.Go(func() { a.want(query, "500 ") })
 	a.handler.Close()
 	wg.Wait()
+}
+
+// TestMemoryOfRequests sends each kind of request that needs much memory, or needs it for long.
+func TestMemoryOfRequests(t *testing.T) {
+	a, b := start(t)
+	large := strings.Repeat("x", 20_000)
+	b.want("PUT kv/big "+large, "200 true")
+	requests := []string{
+		"PUT kv/a " + large, "GET kv/big", "GET kv/b?recurse", "GET agent/self?" + large, txn("get big"), txn("get-tree b"),
+		"GET kv/small?index=99", "PUT session/create",
+	}
+	full := a.handler.Pool().Reserve("client")
+	full.Set(memory.Capacity)
+	session := a.session(`{"TTL": "1h"}`)
+	a.want("PUT kv/small?acquire="+session, "200 true")
+	a.want("PUT session/renew/"+session, "200 ")
+	for _, request := range requests {
+		a.want(request, "429 ")
+	}
+	b.want("GET kv/a", "404 ")
+	full.Set(0)
+	a.handler.Pool().Reserve("another").Set(memory.Capacity)
+	for _, request := range requests {
+		a.want(request, "200 ")
+	}
+}
+
+// A blocking query must end when its user loses the right to read.
+func TestBlockingQueryLosesRight(t *testing.T) {
+	profile := servertest.StartCluster(t, 1)
+	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	admin := startAgent(t, profile)
+	admin.allow("shop", "a", "b")
+	a := startAgent(t, shop)
+	for _, step := range [][]string{{"a", "b"}, {"b"}} { // the key, and the prefixes that remain
+		query := "GET kv/" + step[0] + "?index=" + a.want("GET kv/"+step[0])
+		a.want(query+"&wait=10ms", "404 ")
+		var wg sync.WaitGroup
+		wg.Go(func() { a.want(query, "403 ") })
+		admin.allow("shop", step[1:]...)
+		wg.Wait()
+	}
 }

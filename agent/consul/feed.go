@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
 )
 
@@ -76,15 +77,16 @@ type feeds struct {
 	ctx  context.Context
 	stop context.CancelFunc
 	wg   sync.WaitGroup
+	pool *memory.Pool
 
 	mu    sync.Mutex
 	byKey map[feedKey]*feed
 	links []*link
 }
 
-func newFeeds() *feeds {
+func newFeeds(pool *memory.Pool) *feeds {
 	ctx, stop := context.WithCancel(context.Background())
-	return &feeds{ctx: ctx, stop: stop, byKey: map[feedKey]*feed{}}
+	return &feeds{ctx: ctx, stop: stop, pool: pool, byKey: map[feedKey]*feed{}}
 }
 
 // join returns the feed for a span. The caller must pass it to leave.
@@ -96,12 +98,15 @@ func (fs *feeds) join(user *agent.User, span clients.Span) (*feed, error) {
 		f.queries++
 		return f, nil
 	}
+	reserved := fs.pool.Reserve(user.Name)
 	switch {
 	case fs.ctx.Err() != nil:
 		return nil, errClosed
-	case len(fs.byKey) >= feedsMax:
+	case fs.count(user) >= feedsMax:
 		return nil, errorf(http.StatusTooManyRequests,
 			"Blocking queries are waiting for %d different keys: watch a common prefix instead", feedsMax)
+	case !reserved.Take(memory.Allowance + backgroundBytes + copies*len(span.From+span.End)): // it has no connection
+		return nil, errMemory
 	}
 	ctx, stop := context.WithCancel(fs.ctx)
 	f, l := &feed{feedKey: key, stop: stop, queries: 1}, fs.linkOf(user)
@@ -115,7 +120,10 @@ func (fs *feeds) join(user *agent.User, span clients.Span) (*feed, error) {
 	f.publish(feedState{})
 	fs.byKey[key] = f
 	l.feeds++
-	fs.wg.Go(func() { fs.run(ctx, f, l) })
+	fs.wg.Go(func() {
+		defer reserved.Set(0)
+		fs.run(ctx, f, l)
+	})
 	return f, nil
 }
 
@@ -125,6 +133,16 @@ func (fs *feeds) leave(f *feed) {
 	if f.queries--; f.queries == 0 && fs.byKey[f.feedKey] == f {
 		f.unused.Reset(feedLinger)
 	}
+}
+
+// count returns the number of feeds of a user. The caller must hold mu.
+func (fs *feeds) count(user *agent.User) (n int) {
+	for _, l := range fs.links {
+		if l.user == user {
+			n += l.feeds
+		}
+	}
+	return n
 }
 
 // linkOf returns a link with room for another feed. The caller must hold mu.

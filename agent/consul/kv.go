@@ -43,7 +43,7 @@ func (r *request) getKV(key string) error {
 // readKey reads the first key of a span. It only reads the markers if necessary, because a range costs a command.
 func (r *request) readKey(client *clients.Client, span clients.Span) (entries []entry, index uint64, err error) {
 	result, err := client.Get(r.ctx, span.From, r.consistency())
-	if err != nil {
+	if err = cmp.Or(err, r.reserve(copies*len(result.Value))); err != nil {
 		return nil, 0, err
 	}
 	r.setAge(result.Age)

@@ -40,7 +40,7 @@ func block[T any](r *request, span clients.Span, read reader[T]) ([]T, error) {
 	}
 	waiting, cancel := context.WithTimeout(r.ctx, wait)
 	defer cancel()
-	for {
+	for before := r.memory.Held(); ; {
 		var watch feedState
 		if f != nil {
 			watch = *f.state.Load() // before the read, so that we miss no change after it
@@ -57,6 +57,7 @@ func block[T any](r *request, span clients.Span, read reader[T]) ([]T, error) {
 			return nil, watch.err
 		}
 		r.releaseLarge()
+		r.memory.Set(before)
 		select {
 		case <-watch.changed:
 		case <-waiting.Done():
@@ -99,7 +100,7 @@ func (r *request) readRange(
 	page, err := client.Range(r.ctx, span, append(options, r.consistency())...)
 	if err != nil || !page.More() {
 		r.setAge(page.Age)
-		return page.Pairs, err
+		return page.Pairs, cmp.Or(err, r.reservePairs(page.Pairs...))
 	}
 	if err := r.acquireLarge(); err != nil {
 		return nil, err
@@ -119,9 +120,21 @@ func (r *request) readRange(
 			return nil, errorf(http.StatusRequestEntityTooLarge,
 				"Result too large, max size: %d bytes: use a longer prefix", largeBytes)
 		}
+		if err := r.reservePairs(pair); err != nil {
+			return nil, err
+		}
 		pairs = append(pairs, pair)
 	}
 	return pairs, nil
+}
+
+// reservePairs reserves memory for keys that were read, and for their part of the response.
+func (r *request) reservePairs(pairs ...clients.Pair) error {
+	size := 0
+	for _, p := range pairs {
+		size += sizeOf(p)
+	}
+	return r.reserve(copies * size)
 }
 
 func sizeOf(p clients.Pair) int { return len(p.Key) + len(p.Value) + pairOverhead }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
 )
 
@@ -160,6 +161,11 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 		return err
 	}
 	s.ID, leases = formatSessionID(lease.ID()), append(leases, lease)
+	if ttl == 0 {
+		if err := r.reserveUntil(lease.Done()); err != nil {
+			return err
+		}
+	}
 	if delay >= lockDelayMin {
 		longer, err := client.Grant(r.ctx, min(life+delay, clients.LeaseTTLMax))
 		if err != nil {
@@ -179,6 +185,19 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 		return err
 	}
 	return r.reply(struct{ ID string }{s.ID})
+}
+
+// reserveUntil reserves memory for a session that the agent keeps alive. It has no connection, and so no allowance.
+func (r *request) reserveUntil(ended <-chan struct{}) error {
+	reserved := r.pool.Reserve(r.user.Name)
+	if !reserved.Take(memory.Allowance + 4*backgroundBytes) {
+		return errMemory
+	}
+	go func() {
+		<-ended
+		reserved.Set(0)
+	}()
+	return nil
 }
 
 // withSpare runs a change of a session with the user's spare client, so that a flood of other requests cannot cost a
@@ -236,6 +255,9 @@ func (r *request) startDelay(client *clients.Client, id clients.LeaseID, s *stor
 	ttl := clients.WithTTL(time.Duration(s.LockDelay))
 	info, err := client.LeaseInfo(r.ctx, s.DelayLease)
 	if err != nil {
+		return err
+	}
+	if err := r.reserve(max(len(info.Keys)-1, 0) * backgroundBytes); err != nil {
 		return err
 	}
 	errs := make(chan error, len(info.Keys))

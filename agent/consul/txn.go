@@ -2,6 +2,7 @@ package consul
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"maps"
@@ -9,6 +10,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
@@ -109,8 +111,9 @@ type output func([]clients.Result) []entry
 
 // transact executes operations atomically.
 func (r *request) transact(ops []kvOp) (*transaction, error) {
-	pruned := false
+	pruned, before := false, r.memory.Held()
 	for first := time.Now(); time.Since(first) < retryTime; {
+		r.memory.Set(before)
 		t := &transaction{
 			request: r, read: map[string]clients.Result{}, used: map[string]bool{}, drafts: map[string]*draft{},
 			leases: map[clients.LeaseID]bool{},
@@ -151,17 +154,8 @@ func (t *transaction) prepare(ops []kvOp) error {
 		}
 	}
 	slices.Sort(keys)
-	keys = slices.Compact(keys)
-	batch := t.user.Client.Batch(t.ctx)
-	for _, key := range keys {
-		batch.Add(clients.OpGet(key))
-	}
-	results, err := batch.Do()
-	if err != nil {
+	if err := t.readKeys(slices.Compact(keys)); err != nil {
 		return err
-	}
-	for i, key := range keys {
-		t.read[key] = results[i].Result
 	}
 	for i := range ops {
 		if err := t.apply(&ops[i]); err != nil {
@@ -175,7 +169,31 @@ func (t *transaction) prepare(ops []kvOp) error {
 	return t.measure(ops)
 }
 
-// measure returns an error if the operations read or delete more than one command can.
+// readKeys reads keys concurrently. A clients.Batch would collect all values before we could reserve the first.
+func (t *transaction) readKeys(keys []string) error {
+	const keysOfOneOp = 4 // a single lock must work without room
+	if err := t.reserve(max(len(keys)-keysOfOneOp, 0) * backgroundBytes); err != nil {
+		return err
+	}
+	results, errs := make([]clients.Result, len(keys)), make([]error, len(keys))
+	var reads sync.WaitGroup
+	for i, key := range keys {
+		reads.Go(func() {
+			result, err := t.user.Client.Get(t.ctx, key)
+			if errs[i] = cmp.Or(err, t.reserve(copies*len(result.Value))); errs[i] == nil {
+				results[i] = result
+			}
+		})
+	}
+	reads.Wait()
+	for i, key := range keys {
+		t.read[key] = results[i]
+	}
+	return cmp.Or(errs...)
+}
+
+// measure returns an error if the operations read or delete more than one command can. It reserves memory for the
+// results.
 func (t *transaction) measure(ops []kvOp) error {
 	readable, deletable := treeReadBytes, treeDeleteBytes
 	for _, op := range ops {
@@ -208,7 +226,7 @@ func (t *transaction) measure(ops []kvOp) error {
 	if readable < 0 {
 		return errTxnSize
 	}
-	return nil
+	return t.reserve(copies * (treeReadBytes - readable))
 }
 
 var errTxnSize = errorf(http.StatusRequestEntityTooLarge,

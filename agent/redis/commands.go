@@ -162,9 +162,18 @@ func (r request) errSubcommand() failure {
 	return failuref("ERR unknown subcommand or wrong number of arguments for '%.128s'", r.args[1])
 }
 
-// now defines a command that is executed when it is parsed. If it uses the cluster, it needs the flag alone.
+// now defines a command that is executed when it is parsed. If it uses the cluster, it needs the flag alone. Of what it
+// reserves, only its reply stays reserved.
 func now(run func(request) reply) func(request) step {
-	return func(r request) step { return constant(run(r)) }
+	return func(r request) step {
+		before := r.conn.work.Held()
+		result := run(r)
+		size := sizeOfReply(result)
+		if r.conn.work.Set(before); !r.conn.work.Take(size) && size > smallReplyBytes {
+			return fail(errBuffers)
+		}
+		return constant(result)
+	}
 }
 
 // inParts executes a command with more keys than one transaction can have. Each part is atomic.

@@ -7,14 +7,21 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/memory"
 )
 
 // pendingBytesMax limits the commands of a pipeline that we collect before we execute them.
 const pendingBytesMax = 128 << 10
+
+const (
+	stepBytes = 256 // what we count for a parsed command, in addition to its arguments
+	// smallReplyBytes bounds the reply of a command that only changes something, and the description of a command or
+	// a connection.
+	smallReplyBytes = 1 << 10
+)
 
 // conn is the connection of a client. One goroutine reads its commands and executes them in order.
 type conn struct {
@@ -25,7 +32,7 @@ type conn struct {
 	outbox outbox
 	out    encoder
 
-	user    *agent.User
+	user    *userState
 	db      int
 	multi   *multi            // nil outside of MULTI
 	watched map[string]uint64 // the version of each key at WATCH
@@ -38,25 +45,35 @@ type conn struct {
 	readBytes    int           // of that command
 	waited       time.Duration // for the rest of that command
 	more         bool          // the last read filled the buffer
-	reserved     int           // our part of Server.buffered, without replies
-	fetched      atomic.Int64  // another part: large values for replies that are not yet encoded
+
+	input *memory.Reservation // commands and watched keys
+	work  *memory.Reservation // all that commands have read or computed, until their replies are in the outbox
 
 	mu     sync.Mutex // CLIENT LIST reads the labels of other connections
 	labels labels
 }
 
 func newConn(s *Server, socket net.Conn, id int64) *conn {
-	c := &conn{server: s, socket: socket, id: id, opened: time.Now(), user: s.users.Default()}
-	c.outbox = outbox{server: s, socket: socket}
+	c := &conn{server: s, socket: socket, id: id, opened: time.Now(), user: s.stateOf(s.users.Default())}
+	c.input, c.work = s.memory.Reserve(c.user.Name), s.memory.Reserve(c.user.Name)
+	c.outbox = outbox{memory: s.memory.Reserve(c.user.Name), socket: socket}
 	c.outbox.sent.L = &c.outbox.mu
 	c.out.Writer = bufio.NewWriterSize(&c.outbox, 1024)
 	return c
 }
 
+// setUser changes the user. If the new one has no room for what the connection holds, the connection ends.
+func (c *conn) setUser(user *agent.User) {
+	c.user = c.server.stateOf(user)
+	if !c.input.Transfer(user.Name) || !c.work.Transfer(user.Name) || !c.outbox.memory.Transfer(user.Name) {
+		c.closing = true
+	}
+}
+
 func (c *conn) serve() {
 	in := bufio.NewReader(c)
 	for !c.closing {
-		// A large transaction holds a part of Server.buffered, so it has to arrive in time, like a single command.
+		// A large transaction holds a part of Server.memory, so it has to arrive in time, like a single command.
 		if c.reading, c.readBytes = c.multi != nil && c.multi.bytes > smallBytes, 0; !c.reading {
 			c.waited = 0
 		}
@@ -78,18 +95,20 @@ func (c *conn) serve() {
 	}
 	c.flush()
 	c.outbox.wait()
-	c.server.buffered.Add(-int64(c.reserved))
+	c.input.Set(0)
 }
 
 // Read reads from the socket. Before it waits for the client, it executes the pending commands. So the commands of a
 // pipeline are executed together, and a single command is not delayed.
 func (c *conn) Read(p []byte) (int, error) {
-	if c.more && len(c.pending) > 0 {
+	if c.more && len(c.pending) > 0 && c.reserveInput() {
 		if n, err := c.receive(p, time.Now().Add(time.Millisecond)); n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
 		}
 	}
-	c.flush()
+	if c.flush(); !c.reserveInput() {
+		return 0, errBuffers
+	}
 	if !c.reading {
 		return c.receive(p, time.Time{})
 	}
@@ -102,15 +121,19 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
-	held := c.readBytes + c.pendingBytes
+// reserveInput reserves what the connection has received and still holds, and reports whether there is room for it.
+func (c *conn) reserveInput() bool {
+	held := c.readBytes + c.pendingBytes + len(c.pending)*stepBytes
 	if c.multi != nil {
 		held += c.multi.bytes
 	}
-	total := c.server.buffered.Add(int64(held - c.reserved))
-	if c.reserved = held; held-c.pendingBytes > smallBytes && total > bufferedBytesMax {
-		return 0, errBuffers
+	for key := range c.watched {
+		held += len(key) + argumentBytes
 	}
+	return c.input.Take(held - c.input.Held())
+}
+
+func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 	_ = c.socket.SetReadDeadline(deadline) // if the socket is closed, Read reports it
 	if c.server.open.Err() != nil {
 		return 0, ErrServerClosed // we may have replaced the deadline of Shutdown
@@ -132,7 +155,7 @@ func (c *conn) handle(args []string) {
 	}
 	next := c.dispatch(args)
 	c.pending = append(c.pending, next)
-	if c.pendingBytes += sizeOf(args); c.pendingBytes >= pendingBytesMax || c.fetched.Load() > 0 {
+	if c.pendingBytes += sizeOf(args); max(c.pendingBytes, c.work.Held()) >= pendingBytesMax || !c.reserveInput() {
 		c.flush()
 	}
 }
@@ -158,12 +181,14 @@ func (c *conn) dispatch(args []string) step {
 
 // flush executes the pending commands and sends their replies.
 func (c *conn) flush() {
+	parsed := c.work.Held() // for the replies that pending contains already
+	defer c.work.Set(0)
 	for steps := c.pending; len(steps) > 0; {
 		n := together(steps)
 		for _, r := range c.executeAll(steps[:n]) {
 			c.out.encode(r)
 		}
-		c.server.buffered.Add(-c.fetched.Swap(0))
+		c.work.Set(parsed)
 		if c.out.Flush() != nil {
 			c.closing = true
 			break
@@ -176,6 +201,23 @@ func (c *conn) flush() {
 func sizeOf(args []string) (bytes int) {
 	for _, arg := range args {
 		bytes += len(arg) + argumentBytes
+	}
+	return bytes
+}
+
+func sizeOfReply(r reply) int {
+	bytes := argumentBytes
+	switch r := r.(type) {
+	case string:
+		bytes += len(r)
+	case []byte:
+		bytes += len(r)
+	case pairs:
+		bytes = sizeOfReply([]reply(r))
+	case []reply:
+		for _, element := range r {
+			bytes += sizeOfReply(element)
+		}
 	}
 	return bytes
 }

@@ -14,7 +14,7 @@ import (
 const rereadsMax = 4
 
 const (
-	errBuffers   = failure("OOM the agent is buffering too many large commands and replies: try again later")
+	errBuffers   = failure("OOM this user holds too much of the agent's memory: try again later")
 	errSplit     = failure("NOTAPPLIED the pipeline has to be split") // only executeAll sees it
 	errKeys      = failure("ERR a transaction or script can use at most 128 keys; nothing was written")
 	errContended = failure("NOTAPPLIED other clients kept changing the keys; nothing was written")
@@ -49,10 +49,12 @@ func (c *conn) context() (context.Context, context.CancelFunc) {
 func (c *conn) executeAll(steps []step) []reply {
 	whole := sequence(steps)
 	whole.pipeline = len(steps) > 1 && whole.run == nil
+	before := c.work.Held()
 	all, err := c.execute(whole, nil)
 	if err == nil {
 		return c.repeatReads(steps, all.([]reply))
 	}
+	c.work.Set(before)
 	// If one step is forbidden or exceeds a limit, the others must not fail with it.
 	_, ours := errors.AsType[failure](err)
 	refused := ours && !errors.Is(err, errContended) || clients.OutcomeOf(err) == clients.NotApplied &&
@@ -99,7 +101,7 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 	}
 	ctx, cancel := c.context()
 	defer cancel()
-	v := &view{ctx: ctx, client: c.user.Client}
+	v := &view{ctx: ctx, client: c.user.Client, memory: c.work}
 	var p plan
 	for key, version := range watched {
 		p.conditions = append(p.conditions, clients.CompareVersion(key, clients.Equal, version))
@@ -107,6 +109,9 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 	if !p.extend(s) {
 		v.read(keys)
 		return c.executeOnView(v, s, watched)
+	}
+	if slices.ContainsFunc(p.ops, func(o op) bool { return o.fetch && o.writes() }) && !c.work.Fits(valueBytesMax) {
+		return nil, errBuffers // the old value would be lost
 	}
 	result, err := p.commit(ctx, v.client, keys)
 	if err != nil {
@@ -123,7 +128,7 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 		wrote = wrote || o.writes() && results[i].Succeeded
 	}
 	if incomplete && !wrote {
-		if c.server.buffered.Load() > bufferedBytesMax {
+		if !c.work.Fits(valueBytesMax) {
 			return nil, errBuffers
 		}
 		v.read(keys)
@@ -171,12 +176,19 @@ func (p *plan) commit(ctx context.Context, client *clients.Client, keys []string
 	return txn.Commit()
 }
 
-// complete reads the values that did not fit into the results. It returns false if some have changed since, or if the
-// buffers are full.
+// reserveValue reserves memory for the value in a result, or omits the value. A number is always kept.
+func (c *conn) reserveValue(r *clients.Result) {
+	if len(r.Value) > argumentBytes && !c.work.Take(len(r.Value)) {
+		r.Value, r.Omitted = nil, true
+	}
+}
+
+// complete reserves memory for the results, and reads the values that did not fit into them. It returns false if some
+// have changed since, or if there is no room.
 func (c *conn) complete(ctx context.Context, ops []op, results []clients.Result) bool {
 	missing := map[string][]int{}
 	for i, o := range ops {
-		switch {
+		switch c.reserveValue(&results[i]); {
 		case !results[i].Omitted:
 		case o.kind == opIncrement, o.kind == opGet && o.fetch:
 			missing[o.key] = append(missing[o.key], i)
@@ -186,15 +198,14 @@ func (c *conn) complete(ctx context.Context, ops []op, results []clients.Result)
 	}
 	var reads sync.WaitGroup
 	for key, indexes := range missing {
-		full := ops[indexes[0]].fetch && c.server.buffered.Load() > bufferedBytesMax
-		if full || !c.server.rereads.acquire(ctx) {
+		full := ops[indexes[0]].fetch && !c.work.Fits(valueBytesMax)
+		if full || !c.user.rereads.acquire(ctx) {
 			continue
 		}
 		reads.Go(func() {
-			defer c.server.rereads.release()
+			defer c.user.rereads.release()
 			again, err := c.user.Client.Get(ctx, key)
-			c.fetched.Add(int64(len(again.Value)))
-			c.server.buffered.Add(int64(len(again.Value)))
+			c.reserveValue(&again)
 			for _, i := range indexes {
 				if err == nil && again.Version == results[i].Version {
 					results[i] = again
@@ -208,7 +219,7 @@ func (c *conn) complete(ctx context.Context, ops []op, results []clients.Result)
 
 // executeOnView repeats a step until it has run on the current versions of its keys.
 //
-// The writers of this agent take turns, so they only compete with one writer of each other agent. There is no
+// The writers of a user take turns, so they only compete with one writer of each other agent. There is no
 // backoff. A failed commit returns the new values, so the loser needs one round trip and the winner's successor two.
 func (c *conn) executeOnView(v *view, s step, watched map[string]uint64) (reply, error) {
 	locked := false
@@ -224,8 +235,8 @@ func (c *conn) executeOnView(v *view, s step, watched map[string]uint64) (reply,
 			return r, v.err
 		}
 		if !locked && len(changed) > 0 {
-			held := c.server.locks.lock(v.ctx, changed)
-			defer c.server.locks.unlock(held)
+			held := c.user.locks.lock(v.ctx, changed)
+			defer c.user.locks.unlock(held)
 			if locked = true; len(held) < len(changed) {
 				return nil, errContended
 			}

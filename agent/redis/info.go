@@ -31,7 +31,7 @@ func info(r request) reply {
 		redisVersion, strconv.IntSize, int(time.Since(s.started).Seconds()))
 	section("Clients", "connected_clients:%d maxclients:%d blocked_clients:0", connected, s.options.MaxConnections)
 	section("Memory", "mem_clients_normal:%d number_of_cached_scripts:%d maxmemory:0 maxmemory_policy:noeviction",
-		s.buffered.Load(), s.scripts.len())
+		s.memory.Total(), r.conn.user.scripts.len())
 	section("Persistence", "loading:0")
 	section("Stats", "total_connections_received:%d", accepted)
 	section("Replication", "role:master connected_slaves:0")
@@ -67,6 +67,9 @@ func describeCommands(r request) reply {
 	case len(r.args) == 1 || r.word(1) == "info":
 		if len(r.args) > 2 {
 			names = r.args[2:]
+		}
+		if !r.conn.work.Take(len(names) * smallReplyBytes) {
+			return errBuffers
 		}
 		for _, name := range names {
 			list = append(list, all[strings.ToLower(name)].describe())

@@ -81,13 +81,16 @@ func (r request) page(pattern, from string, limit int) (names []reply, next stri
 			names = append(names, name)
 		}
 	}
+	if !r.conn.work.Take(sizeOfReply(names)) {
+		return nil, "", errBuffers
+	}
 	return names, page.Next, err
 }
 
 // scan keeps its positions in the agent, because clients expect a cursor to be a number. The numbers are random, so
 // that the cursors of other agents are rejected. They have 52 bits for the sake of JavaScript.
 func scan(r request) reply {
-	cursors := &r.conn.server.cursors
+	cursors := &r.conn.user.cursors
 	from, ok := cursors.get(r.args[1])
 	if !ok && r.args[1] != "0" {
 		return failure("ERR invalid cursor")
@@ -137,9 +140,7 @@ func listKeys(r request) reply {
 		if all, from = append(all, names...), next; next == "" {
 			return all
 		}
-		for _, name := range names {
-			bytes += len(name.(string)) + argumentBytes
-		}
+		bytes += sizeOfReply(names)
 	}
 	return failure("ERR too many keys match: use SCAN")
 }

@@ -55,6 +55,10 @@ func exec(r request) step {
 	if discard(r); m.failed || unsure {
 		return fail(failure("EXECABORT Transaction discarded because of previous errors."))
 	}
+	parsed := 2*m.bytes + len(m.queue)*2*stepBytes
+	if !c.work.Take(parsed) {
+		return fail(errBuffers)
+	}
 	db := c.db
 	steps := make([]step, len(m.queue))
 	for i, q := range m.queue {
@@ -63,7 +67,9 @@ func exec(r request) step {
 	if len(watched) == 0 && db == c.db {
 		return sequence(steps) // it can share a round trip with the rest of the pipeline
 	}
+	parsed = c.work.Held()
 	c.flush()
+	c.work.Set(parsed)
 	result, err := c.execute(sequence(steps), watched)
 	if err != nil {
 		return fail(err)

@@ -5,12 +5,13 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/epaxos/epaxos/agent/internal/memory"
 )
 
 const (
-	unsentBytesMax   = 32 << 20  // replies of one connection; then it waits for its client
-	bufferedBytesMax = 256 << 20 // commands and replies of all connections; then each can only use smallBytes
-	smallBytes       = 16 << 10
+	unsentBytesMax = 32 << 20 // replies of one connection; then it waits for its client
+	smallBytes     = memory.Allowance
 
 	sendTimeout = 30 * time.Second // for a client that has stopped reading
 )
@@ -18,7 +19,7 @@ const (
 // outbox sends replies in the background. Many clients send a whole pipeline before they read. If we stopped reading
 // as soon as the socket is full, both sides would wait for each other.
 type outbox struct {
-	server *Server
+	memory *memory.Reservation
 	socket net.Conn
 
 	mu     sync.Mutex
@@ -31,18 +32,19 @@ type outbox struct {
 func (o *outbox) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for o.unsent > unsentBytesMax || o.unsent > smallBytes && o.server.buffered.Load() > bufferedBytesMax {
-		o.sent.Wait()
+	for part := range slices.Chunk(p, smallBytes) { // an empty outbox always has room for one
+		for o.err == nil && (o.unsent > unsentBytesMax || !o.memory.Take(len(part))) {
+			o.sent.Wait()
+		}
+		if o.err != nil {
+			return 0, o.err
+		}
+		if o.unsent == 0 {
+			go o.send()
+		}
+		o.queue = append(o.queue, part...)
+		o.unsent += len(part)
 	}
-	if o.err != nil || len(p) == 0 {
-		return 0, o.err
-	}
-	if o.unsent == 0 {
-		go o.send()
-	}
-	o.queue = append(o.queue, p...)
-	o.unsent += len(p)
-	o.server.buffered.Add(int64(len(p)))
 	return len(p), nil
 }
 
@@ -57,7 +59,7 @@ func (o *outbox) send() {
 		o.mu.Lock()
 		o.err = err
 		o.unsent -= len(data)
-		o.server.buffered.Add(-int64(len(data)))
+		o.memory.Release(len(data))
 		o.sent.Signal()
 	}
 }

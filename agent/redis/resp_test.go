@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/epaxos/epaxos/agent/internal/memory"
 )
 
 func encodeCommand(args []string) string {
@@ -41,8 +43,9 @@ func FuzzReadCommand(f *testing.F) {
 			t.Fatalf("%q became %q, %v", args, again, err)
 		}
 		if cmd, err := s.lookup(args); err == nil && cmd.flags&alone == 0 {
-			parsed := cmd.parse(request{conn: &conn{server: s}, name: cmd.name, args: args, db: new(int)})
-			v := view{ctx: t.Context(), entries: map[string]*entry{}}
+			c := &conn{server: s, user: s.stateOf(nil), work: memory.NewPool().Reserve("")}
+			parsed := cmd.parse(request{conn: c, name: cmd.name, args: args, db: new(int)})
+			v := view{ctx: t.Context(), memory: c.work, entries: map[string]*entry{}}
 			for _, key := range parsed.keys {
 				v.entries[key] = &entry{found: true, value: []byte("12345")}
 			}

@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"context"
 	"crypto/sha1"
 	"encoding/hex"
 	"strings"
@@ -12,7 +11,7 @@ import (
 )
 
 const (
-	interpretersMax = 16 // scripts that are compiled or run at the same time
+	interpretersMax = 16 // scripts of one user that are compiled or run at the same time
 	replyDepthMax   = 100
 	errScriptTime   = failure("ERR the script did not finish in time; nothing was written")
 )
@@ -30,20 +29,20 @@ func digestOf(text string) string {
 }
 
 // compile returns a script, and keeps it for EVALSHA.
-func (s *Server) compile(source string) (*script, error) {
+func (c *conn) compile(source string) (*script, error) {
 	digest := digestOf(source)
-	if known, ok := s.scripts.get(digest); ok {
+	if known, ok := c.user.scripts.get(digest); ok {
 		return known, nil
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, s.options.Timeout)
+	ctx, cancel := c.context()
 	defer cancel()
-	if !s.interpreters.acquire(ctx) {
+	if !c.user.interpreters.acquire(ctx) {
 		return nil, errScriptTime
 	}
-	defer s.interpreters.release()
+	defer c.user.interpreters.release()
 	compiled, err := newScript(source, digest)
 	if err == nil {
-		s.scripts.add(digest, compiled, compiled.program.Bytes)
+		c.user.scripts.add(digest, compiled, compiled.program.Bytes)
 	}
 	return compiled, err
 }
@@ -87,10 +86,9 @@ func (s *script) parseShebang(words []string) error {
 }
 
 func manageScripts(r request) reply {
-	s := r.conn.server
 	switch word := r.word(1); {
 	case word == "load" && len(r.args) == 3:
-		compiled, err := s.compile(r.args[2])
+		compiled, err := r.conn.compile(r.args[2])
 		if err != nil {
 			return explain(err)
 		}
@@ -98,12 +96,12 @@ func manageScripts(r request) reply {
 	case word == "exists" && len(r.args) > 2:
 		var known []reply
 		for i := 2; i < len(r.args); i++ {
-			_, ok := s.scripts.get(r.word(i))
+			_, ok := r.conn.user.scripts.get(r.word(i))
 			known = append(known, flag(ok))
 		}
 		return known
 	case word == "flush" && r.flushMode(2):
-		s.scripts.clear()
+		r.conn.user.scripts.clear()
 		return statusOK
 	default:
 		return r.errSubcommand()
@@ -112,9 +110,9 @@ func manageScripts(r request) reply {
 
 func (r request) script() (*script, error) {
 	if !strings.HasPrefix(r.name, "evalsha") {
-		return r.conn.server.compile(r.args[1])
+		return r.conn.compile(r.args[1])
 	}
-	if known, ok := r.conn.server.scripts.get(r.word(1)); ok {
+	if known, ok := r.conn.user.scripts.get(r.word(1)); ok {
 		return known, nil
 	}
 	return nil, failure("NOSCRIPT No matching script. Please use EVAL.")
@@ -141,13 +139,16 @@ func eval(r request) step {
 	db, readOnly := *r.db, compiled.readOnly || strings.HasSuffix(r.name, "_ro")
 	// A program can be much larger than its source, so a long transaction must not keep it.
 	source, digest := compiled.source, compiled.digest
+	if !r.conn.work.Take(len(source)) { // the cache may drop it
+		return fail(errBuffers)
+	}
 	return computed(func(v *view) reply {
-		if !r.conn.server.interpreters.acquire(v.ctx) {
+		if !r.conn.user.interpreters.acquire(v.ctx) {
 			v.err = errScriptTime
 			return nil
 		}
-		defer r.conn.server.interpreters.release()
-		compiled, ok := r.conn.server.scripts.get(digest)
+		defer r.conn.user.interpreters.release()
+		compiled, ok := r.conn.user.scripts.get(digest)
 		if !ok {
 			compiled, _ = newScript(source, digest) // it has been compiled before
 		}

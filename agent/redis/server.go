@@ -22,11 +22,11 @@ import (
 	"log/slog"
 	"net"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/memory"
 )
 
 // DefaultPrefix is the default of Options.Prefix.
@@ -60,16 +60,29 @@ type Server struct {
 	drain    context.CancelFunc
 	serving  sync.WaitGroup
 
-	buffered     atomic.Int64 // bytes of commands and replies in all connections
+	memory *memory.Pool
+	states sync.Map // a *userState for each *agent.User
+
+	mu     sync.Mutex
+	conns  map[int64]*conn
+	lastID int64
+}
+
+// userState is what the connections of one user share. No user can see, evict or wait for that of another one.
+type userState struct {
+	*agent.User
 	locks        keyLocks
 	cursors      cache[string] // the key at which each SCAN continues
 	scripts      cache[*script]
 	interpreters semaphore
 	rereads      semaphore
+}
 
-	mu     sync.Mutex
-	conns  map[int64]*conn
-	lastID int64
+func (s *Server) stateOf(user *agent.User) *userState {
+	state, _ := s.states.LoadOrStore(user, &userState{
+		User: user, interpreters: make(semaphore, interpretersMax), rereads: make(semaphore, rereadsMax),
+	})
+	return state.(*userState)
 }
 
 // NewServer returns a server that executes commands with the clients of users. It never closes them.
@@ -80,8 +93,7 @@ func NewServer(users *agent.Users, options Options) *Server {
 	options.Logger = cmp.Or(options.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{
 		users: users, options: options, commands: commandsByName(), started: time.Now(),
-		interpreters: make(semaphore, interpretersMax), rereads: make(semaphore, rereadsMax),
-		conns: map[int64]*conn{},
+		memory: memory.NewPool(), conns: map[int64]*conn{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.open, s.drain = context.WithCancel(s.ctx)

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/loopback"
@@ -97,8 +98,8 @@ func serve(t *testing.T, profile string, options Options, accounts ...agent.Acco
 		if err := <-served; !errors.Is(err, ErrServerClosed) {
 			t.Error(err)
 		}
-		if f.buffered.Load() != 0 || len(f.locks.queues) != 0 {
-			t.Errorf("%d bytes and %d locks were not released", f.buffered.Load(), len(f.locks.queues))
+		if locks := len(f.stateOf(users.Default()).locks.queues); f.memory.Total() != 0 || locks != 0 {
+			t.Errorf("%d bytes and %d locks were not released", f.memory.Total(), locks)
 		}
 	})
 	return f
@@ -291,13 +292,13 @@ func TestScriptCache(t *testing.T) {
 func TestShutdownWaitsForReplies(t *testing.T) {
 	f := start(t)
 	idle, busy := f.dial(), f.dial()
-	held := f.locks.lock(t.Context(), []string{"redis/0/a"})
+	held := f.stateOf(f.users.Default()).locks.lock(t.Context(), []string{"redis/0/a"})
 	io.WriteString(busy, "append a x\n")
 	check(t, loopback.Poll(t.Context(), "no request", func() (bool, error) { return f.requests.Load() > 0, nil }))
 	stopped := make(chan error)
 	go func() { stopped <- f.Shutdown(t.Context()) }()
 	got := idle.read()
-	f.locks.unlock(held)
+	f.stateOf(f.users.Default()).locks.unlock(held)
 	if got += " " + busy.readAll(2); got != "closed 1 closed" {
 		t.Errorf("the clients received %s", got)
 	}
@@ -354,10 +355,9 @@ func TestBadInput(t *testing.T) {
 	if got := f.dial().readAll(2); got != "ERR closed" {
 		t.Errorf("a connection above the limit received %s", got)
 	}
-	f.buffered.Add(bufferedBytesMax)
-	defer f.buffered.Add(-bufferedBytesMax)
+	f.leave(0)
 	c.expect("ping", "PONG")
-	if got := c.do("echo " + strings.Repeat("x", 2*smallBytes)); got != "OOM" && got != "closed" {
+	if got := c.do("echo " + strings.Repeat("x", 4*smallBytes)); got != "OOM" && got != "closed" {
 		t.Errorf("with full buffers, a large command received %.20s", got)
 	}
 }
@@ -383,7 +383,7 @@ func TestLimitsAbortScripts(t *testing.T) {
 func TestCompilationNeedsAnInterpreter(t *testing.T) {
 	f := serve(t, servertest.StartCluster(t, 1), Options{Timeout: 50 * time.Millisecond})
 	for range interpretersMax {
-		f.interpreters.acquire(t.Context())
+		f.stateOf(f.users.Default()).interpreters.acquire(t.Context())
 	}
 	f.dial().expect("script load return", "ERR")
 }
@@ -397,9 +397,7 @@ func TestRereadsAreLimited(t *testing.T) {
 		t.Errorf("%d requests for one key, want 2", f.requests.Load())
 	}
 	// There is room for one value, and some more reads can start before it arrives.
-	const others = bufferedBytesMax - valueBytesMax
-	f.buffered.Add(others)
-	defer f.buffered.Add(-others)
+	f.leave(2 * valueBytesMax)
 	c.expect("mget"+numbered(" k#", 12), "OOM")
 }
 
@@ -486,4 +484,55 @@ func TestReplicaKilled(t *testing.T) {
 			f.dial().expect("get n", strconv.Itoa(writers*rounds))
 		})
 	}
+}
+
+// leave uses up the share of the default user, except for some bytes.
+func (f *fixture) leave(bytes int) {
+	r := f.memory.Reserve(f.users.Default().Name)
+	r.Set(memory.Capacity/4*3 + memory.Allowance - bytes)
+	f.t.Cleanup(func() { r.Set(0) })
+}
+
+// TestMemoryOfUsers sends each kind of command that needs much more memory than its own size.
+func TestMemoryOfUsers(t *testing.T) {
+	const secret = "0123456789abcdef"
+	admin, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
+	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
+	check(t, err)
+	setup := serve(t, admin, options)
+	check(t, setup.users.Default().Client.SetUser(t.Context(), clients.User{Name: "shop", Write: []string{""}}))
+	setup.dial().do(numbered("set "+strings.Repeat("k", 1000)+"# 1;", 20) + "set big " + strings.Repeat("x", 50_000))
+	f := serve(t, shop, options, agent.Account{Secret: secret, Profile: admin})
+	f.leave(0)
+	c, other := f.dial(), f.dial()
+	other.expect("auth "+secret, "OK")
+	for _, command := range []string{
+		"get big", "mget big a", "epaxos.peek big", "keys *", "scan 0", "command", "setrange b 50000 x", "append big x",
+		`eval "return string.rep('x', 50000)" 0`, "multi;" + strings.Repeat("time;", 50) + "exec", "getdel big",
+	} {
+		if got := c.do(command); !strings.HasSuffix(got, "OOM") {
+			t.Errorf("%.40s without room: %.40s", command, got)
+		}
+		if strings.Contains(other.do(command), "OOM") {
+			t.Errorf("%.40s fails for another user", command)
+		}
+	}
+	c.expect("set a 1; incr a; get a", "OK 2 2")
+	digest := other.do("script load return")
+	c.expect("script exists "+digest+"; script flush", "[0] OK")
+	other.expect("script exists "+digest, "[1]")
+}
+
+func TestUnreadRepliesCount(t *testing.T) {
+	f := start(t)
+	f.leave(3 << 20)
+	client, socket := net.Pipe() // unlike TCP, it has no buffer
+	defer client.Close()
+	f.start(socket)
+	const script = `eval "return string.rep('x', 1200000)" 0`
+	_, err := io.WriteString(client, script+"\r\n")
+	check(t, err)
+	_, err = client.Read(make([]byte, 1))
+	check(t, err)
+	f.dial().expect(script, "OOM")
 }

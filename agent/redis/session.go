@@ -46,7 +46,8 @@ func quit(r request) reply {
 
 func reset(r request) reply {
 	c := r.conn
-	c.user, c.db, c.multi, c.out.resp3 = c.server.users.Default(), 0, nil, false
+	c.setUser(c.server.users.Default())
+	c.db, c.multi, c.out.resp3 = 0, nil, false
 	c.label(&c.labels.name, "")
 	unwatch(r)
 	return status("RESET")
@@ -69,7 +70,7 @@ func (c *conn) login(name, secret string) reply {
 	if !ok || name != "default" && name != user.Name {
 		return failure("WRONGPASS invalid username-password pair or user is disabled.")
 	}
-	c.user = user
+	c.setUser(user)
 	return statusOK
 }
 
@@ -154,6 +155,10 @@ func manageClient(r request) reply {
 			"obl=0 oll=0 omem=0 tot-mem=0\n", c.describe(), c.db, c.user.Name, 2+flag(c.out.resp3))
 	case word == "list" && n == 0:
 		c.server.mu.Lock()
+		if !c.work.Take(len(c.server.conns) * smallReplyBytes) {
+			c.server.mu.Unlock()
+			return errBuffers
+		}
 		conns := maps.Clone(c.server.conns)
 		c.server.mu.Unlock()
 		var list strings.Builder

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/epaxos/epaxos/agent/internal/memory"
 	"github.com/epaxos/epaxos/clients"
 )
 
@@ -20,6 +21,8 @@ const (
 type view struct {
 	ctx     context.Context
 	client  *clients.Client
+	memory  *memory.Reservation
+	paid    int // taken from memory; a further attempt uses it again
 	entries map[string]*entry
 	reads   int   // after more than one, the entries may be from different moments
 	spent   int   // of budgetBytes
@@ -111,10 +114,18 @@ func (v *view) delete(key string) {
 
 // spend uses a part of the budget, and reports whether the step can continue.
 func (v *view) spend(bytes int) bool {
-	if v.err == nil {
-		if v.spent += bytes; v.spent > budgetBytes {
-			v.err = errBudget
-		}
+	if v.err != nil {
+		return false
+	}
+	v.spent += bytes
+	switch more := v.spent - v.paid + 1024; { // a script must not lock the pool for each instruction
+	case v.spent > budgetBytes:
+		v.err = errBudget
+	case v.spent <= v.paid:
+	case v.memory.Take(more):
+		v.paid += more
+	default:
+		v.err = errBuffers
 	}
 	return v.err == nil
 }
@@ -190,7 +201,8 @@ func (v *view) commit(ctx context.Context) bool {
 		}
 	}
 	result, err := txn.Commit()
-	if *v = (view{ctx: v.ctx, client: v.client, err: err}); err == nil && !result.Succeeded {
+	*v = view{ctx: v.ctx, client: v.client, memory: v.memory, paid: v.paid, err: err}
+	if err == nil && !result.Succeeded {
 		v.load(keys, result.Results)
 	}
 	return result.Succeeded

@@ -85,6 +85,7 @@ func (f *agentFlags) run(ctx context.Context, sh *shell) error {
 	if f.redisPrefix == "" {
 		return usage("--redis-prefix must not be empty: it protects other keys from FLUSHALL")
 	}
+	limitMemory(0, sh.env)
 	log := logger(sh, config.Log{Format: f.logFormat})
 	users, err := f.connect(ctx, sh, log)
 	if err != nil {
