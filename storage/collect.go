@@ -20,8 +20,8 @@ const collectBytesMin = 256 << 10
 // collect deletes the oldest part of the value log if more than half of it is garbage. Values that are still needed
 // are copied to the end. To keep the steps small, each one only reads a small multiple of the size of the group that
 // was just saved. It has to be called before other goroutines learn of this group, because the state is changed in
-// its version.
-func (b *Badger) collect(number uint64, written int) error {
+// its version. If eager is set, a ninth of garbage is enough, and the steps are larger.
+func (b *Badger) collect(number uint64, written int, eager bool) error {
 	v := &b.values
 	for len(v.passed) > 0 && v.passed[0].first <= b.meta.values.first { // no earlier state needs the old values
 		if err := v.log.Drop(v.passed[0].first); err != nil {
@@ -30,7 +30,11 @@ func (b *Badger) collect(number uint64, written int) error {
 		v.passed = v.passed[1:]
 	}
 	live := b.meta.values.live + b.staged.total.largeBytes
-	if uint64(v.log.BytesFrom(v.next)) <= 2*live+uint64(8*b.opts.MemTableBytes) {
+	tolerated := live
+	if eager {
+		tolerated, written = live/8, max(written, int(b.opts.MemTableBytes/2))
+	}
+	if uint64(v.log.BytesFrom(v.next)) <= live+tolerated+uint64(8*b.opts.MemTableBytes) {
 		return nil
 	}
 	moves := map[byte][]Write{} // by generation

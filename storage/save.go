@@ -51,7 +51,7 @@ func (b *Badger) Save(batch Batch) error {
 	if changes {
 		err := b.apply(number, &batch, c)
 		if err == nil {
-			err = b.collect(number, batch.Bytes())
+			err = b.collect(number, batch.Bytes(), batch.Collect)
 		}
 		if err != nil {
 			return b.fail(fmt.Errorf("storage: save the changes of group %d: %w", number, err))
@@ -140,7 +140,7 @@ func parseLogTag(tag uint64) logTag { return logTag{(tag &^ tagChecksums) >> 1, 
 
 // changesState reports whether the batch contains more than its group.
 func (b *Batch) changesState() bool {
-	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.Adopt
+	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.Adopt || b.Collect
 }
 
 // spaceFor returns ErrNoSpace if there isn't enough space to write this much. The store can still be used.
@@ -165,6 +165,7 @@ func (b *Badger) checkSpace(reserve uint64, bytes int) error {
 	if err != nil {
 		return err
 	}
+	b.usage.free.Store(free)
 	if need := reserve + spaceFactor*uint64(bytes); free < need {
 		return fmt.Errorf("%w: %d MiB are free for %s, %d MiB must be; make room", ErrNoSpace,
 			free>>20, b.opts.Dir, need>>20)

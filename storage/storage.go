@@ -100,6 +100,8 @@ type Batch struct {
 	// Adopt replaces the state with the staged one before Writes are applied. Earlier states will no longer be
 	// available.
 	Adopt bool
+	// Collect asks the store to free the space of deleted values sooner than usual, at the cost of more disk writes.
+	Collect bool
 }
 
 // HoldAction changes which state is held durably. There can be at most one.

@@ -3,6 +3,7 @@ package storage
 import (
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,7 +15,7 @@ type usageCache struct {
 	mu       sync.Mutex
 	measured time.Time
 	disk     uint64
-	free     uint64
+	free     atomic.Uint64 // each Save updates it, too
 }
 
 // Usage implements Store. The disk usage and the free space might be up to a second old. If they cannot be measured,
@@ -30,10 +31,10 @@ func (b *Badger) Usage() Usage {
 			u.disk = disk
 		}
 		if free, err := b.free(); err == nil {
-			u.free = free
+			u.free.Store(free)
 		}
 	}
 	return b.holds.usage(Usage{
-		DiskBytes: u.disk, FreeBytes: u.free, GroupFirst: b.first.Load(), GroupLast: b.last.Load(),
+		DiskBytes: u.disk, FreeBytes: u.free.Load(), GroupFirst: b.first.Load(), GroupLast: b.last.Load(),
 	})
 }

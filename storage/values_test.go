@@ -215,3 +215,23 @@ func TestCrashWhileCollecting(t *testing.T) {
 		}
 	}
 }
+
+// If the disk is nearly full, deleting a part of the values must free their space without further writes.
+func TestCollectFreesDeletedValues(t *testing.T) {
+	b := testStore(t, 0)
+	var deletes Batch
+	for i := range 250 {
+		mustSave(t, b, Batch{Writes: []Write{{Key: []byte{byte(i)}, Value: make([]byte, 120_000)}}})
+		if i%2 == 0 {
+			deletes.Writes = append(deletes.Writes, Write{Key: []byte{byte(i)}, Delete: true})
+		}
+	}
+	mustSave(t, b, deletes)
+	before := b.values.log.Bytes()
+	for range 60 {
+		mustSave(t, b, Batch{Collect: true})
+	}
+	if size := b.values.log.Bytes(); size > before*9/10 {
+		t.Errorf("the value log still has %d of %d bytes", size, before)
+	}
+}
