@@ -33,6 +33,7 @@ const (
 	CodeSnapshotGone = Code(wire.CodeSnapshotGone) // no replica has the snapshot any more
 
 	CodeForbidden = Code(wire.CodeForbidden) // the user may not do this
+	CodeQuota     = Code(wire.CodeQuota)     // the user has reached the storage quota
 
 	CodeOverBudget = Code(wire.CodeOverBudget) // the request would read, write and return more than 8 MiB
 
@@ -72,6 +73,8 @@ func (c Code) String() string {
 		return "forbidden"
 	case CodeOverBudget:
 		return "over budget"
+	case CodeQuota:
+		return "quota exceeded"
 	case CodeCanceled:
 		return "cancelled"
 	case CodeClosed:
@@ -204,6 +207,8 @@ func (e *Error) Is(target error) bool {
 		return e.Code == CodeHistory
 	case ErrSnapshotGone:
 		return e.Code == CodeSnapshotGone
+	case ErrQuota:
+		return e.Code == CodeQuota
 	case ErrForbidden:
 		return e.Code == CodeForbidden
 	case context.DeadlineExceeded:

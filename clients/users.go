@@ -16,6 +16,10 @@ type User struct {
 	Read  []string `json:"read,omitempty"`  // prefixes of keys; an empty string means all keys
 	Write []string `json:"write,omitempty"` // the same
 
+	// Quota limits the bytes of all keys and values with a prefix of Write, see ErrQuota. Writes in flight may exceed it.
+	// Zero means no limit. Administrators cannot have one.
+	Quota uint64 `json:"quota,omitempty"`
+
 	// NotBefore is the time when a user of this name was last removed, or zero. Certificates that became valid earlier
 	// are revoked. SetUser ignores it.
 	NotBefore time.Time `json:"not_before,omitzero"`
@@ -24,6 +28,9 @@ type User struct {
 // ErrForbidden means that this is not allowed for the user in the client's certificate. An administrator can change
 // it, using Client.SetUser or `epaxos access`.
 var ErrForbidden = errors.New("the user may not do this")
+
+// ErrQuota means that a write was refused because the user has reached User.Quota. Reads and deletes still work.
+var ErrQuota = errors.New("storage quota exceeded")
 
 // Users returns all users and their rights. Only administrators can call it.
 func (c *Client) Users(ctx context.Context) ([]User, error) { return c.changeUser(ctx, nil) }
@@ -36,7 +43,7 @@ func (c *Client) Users(ctx context.Context) ([]User, error) { return c.changeUse
 // after about ten seconds. A removal also disconnects the user and revokes all its certificates for good: if the name
 // is added again, it needs a new one.
 func (c *Client) SetUser(ctx context.Context, u User) error {
-	_, err := c.changeUser(ctx, &wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write})
+	_, err := c.changeUser(ctx, &wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota})
 	return err
 }
 
@@ -59,7 +66,7 @@ func (c *Client) changeUser(ctx context.Context, u *wire.User) ([]User, error) {
 	}
 	users := make([]User, len(result.Users))
 	for i, u := range result.Users {
-		users[i] = User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write}
+		users[i] = User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota}
 		if u.NotBefore != 0 {
 			users[i].NotBefore = time.Unix(int64(u.NotBefore), 0).UTC()
 		}

@@ -121,6 +121,7 @@ func (v *view) chargeOutput(key string, value []byte) {
 type undoLog struct {
 	active bool
 	writes []undoRecord
+	usage  []usageChange
 	timers []wire.Timer // reported at the commit
 
 	dirty, pendingBytes, changes int // before the request
@@ -159,6 +160,9 @@ func (s *State) rollBack() {
 			delete(s.windows, id)
 		}
 	}
+	for _, c := range u.usage {
+		c.counter.bytes -= c.bytes
+	}
 	clear(s.dirty[u.dirty:])
 	clear(s.changes[u.changes:])
 	s.dirty, s.pendingBytes, s.changes = s.dirty[:u.dirty], u.pendingBytes, s.changes[:u.changes]
@@ -167,5 +171,5 @@ func (s *State) rollBack() {
 
 func (u *undoLog) reset() {
 	clear(u.writes)
-	u.active, u.writes, u.timers = false, u.writes[:0], u.timers[:0]
+	u.active, u.writes, u.usage, u.timers = false, u.writes[:0], u.usage[:0], u.timers[:0]
 }

@@ -18,6 +18,7 @@ var (
 	_ mergeLimiter = KV{}
 	_ Leaser       = KV{}
 	_ Expirer      = KV{}
+	_ Grower       = KV{}
 	_ Watched      = KV{}
 )
 

@@ -26,6 +26,23 @@ func (KV) Footprint(payload []byte) (epaxos.Footprint, error) {
 	return footprint(&op), nil
 }
 
+// Grows implements Grower. It returns false for operations that only read and delete.
+func (KV) Grows(payload []byte) bool {
+	op, err := wire.DecodeOp(payload)
+	return err != nil || grows(op)
+}
+
+func grows(op wire.Op) bool {
+	switch op.Kind {
+	case wire.OpGet, wire.OpRange, wire.OpDelete, wire.OpDeleteRange, wire.OpTake:
+		return false
+	case wire.OpTxn:
+		return slices.ContainsFunc(op.Then, grows) || slices.ContainsFunc(op.Else, grows)
+	default:
+		return true
+	}
+}
+
 // validate returns an error if an operation is invalid.
 func validate(op *wire.Op) error {
 	if op.Kind != wire.OpTxn {

@@ -73,6 +73,7 @@ type State struct {
 	windows map[epaxos.SessionID]*window // of the sessions that we have used
 	history epaxos.History               // see Continue
 	users   map[string]*wire.User        // whose rights we have read
+	usage   usage
 
 	dirty        []*cell // in the order of their first write
 	pendingBytes int
@@ -269,6 +270,9 @@ func (s *State) load(space epaxos.Space, key string) (*cell, error) {
 
 func (s *State) write(space epaxos.Space, key string, value []byte, found bool) {
 	s.worked(value)
+	if space == epaxos.SpaceState {
+		s.countWrite(key, value, found)
+	}
 	if space == epaxos.SpaceSession {
 		s.learn(key, value, found)
 	}

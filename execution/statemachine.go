@@ -72,6 +72,15 @@ type Expirer interface {
 	SetsTTL(payload []byte) bool
 }
 
+// Grower is a StateMachine that knows which requests can add data. A replica still accepts the other ones from a user
+// above the quota, and while its disk is nearly full. Without this interface, it then only accepts the writes of
+// administrators.
+type Grower interface {
+	StateMachine
+	// Grows reports whether a request can make the state larger. It must be pure.
+	Grows(payload []byte) bool
+}
+
 // Attachment is the result of View.Attach.
 type Attachment uint8
 

@@ -81,6 +81,8 @@ func (s *State) SetUser(u *wire.User) (refused string, err error) {
 	switch {
 	case u.Name == "":
 		return "a user needs a name", nil
+	case u.Admin && u.Quota > 0:
+		return "an administrator cannot have a quota", nil
 	case !u.Admin && !slices.ContainsFunc(others, func(other wire.User) bool { return other.Admin }):
 		return "there would be no administrator left", nil
 	case !u.None() && len(others) >= wire.UsersMax-1:
@@ -90,6 +92,7 @@ func (s *State) SetUser(u *wire.User) (refused string, err error) {
 	}
 	s.Put(epaxos.SpaceControl, wire.UserPrefix+u.Name, wire.AppendUser(nil, u))
 	clear(s.users)
+	s.usage.current = false
 	return "", nil
 }
 

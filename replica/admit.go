@@ -15,10 +15,15 @@ func (n *Node) admit(request *epaxos.Request, f epaxos.Footprint) error {
 	case err != nil:
 		n.fault = err
 		return err
+	case !u.Admin && (n.space == spaceCritical || n.space == spaceLow && f.Controls()):
+		return ErrDiskLow
 	case request.Number == 0 && !request.Session.IsZero():
 		return n.sessions.admit(u, request)
 	case asksSnapshot(request, f):
 		return n.snapshots.admit(u)
+	}
+	if err := n.checkStorage(u, request.Payload, f); err != nil {
+		return err
 	}
 	return n.timers.admit(u, n.config.Machine, request.Payload, f)
 }

@@ -39,6 +39,9 @@ type Config struct {
 	Budgets execution.Budgets
 	// ComparePeriod is the time between two comparisons of the voters' states. With 0, this replica takes no part.
 	ComparePeriod time.Duration
+	// ReserveBytes is the free disk space below which Store saves nothing. The node refuses new data at twice as much
+	// (rule U10). Zero disables this.
+	ReserveBytes uint64
 	// Awaited reports whether there is still a client waiting for the response to a read. If there isn't, the read is
 	// skipped. If Awaited is nil, no read is skipped.
 	Awaited func(epaxos.ProposalID) bool

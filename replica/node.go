@@ -51,6 +51,8 @@ type Node struct {
 	newUsers   bool              // see TakeUsers
 	fault      error             // why this replica must stop
 	noRoom     error             // why it accepts no work at the moment
+	space      diskSpace
+	measuring  bool // execution.State.MeasureUsage has more to do
 
 	deferred  deferredRequests
 	collector collector
@@ -221,6 +223,7 @@ func (n *Node) Tick(now time.Duration) {
 	if !n.admitted || n.next != nil {
 		return
 	}
+	n.measureStorage()
 	if n.core != nil {
 		if blocked := n.graph.Blocked(); len(blocked) > 0 {
 			n.epaxos.Blocked(n.now, blocked)
@@ -298,7 +301,7 @@ func (n *Node) Queued() int {
 func (n *Node) Quiet() bool {
 	return (n.core == nil || n.core.Quiet() && n.timers.quiet(n.now) && !n.sessions.ending) &&
 		!n.unsaved.dirty && n.unsaved.batch == nil && n.noRoom == nil &&
-		n.compactor.plan == nil && !n.transferring() && !n.watches.Due() && n.collector.next == ""
+		n.compactor.plan == nil && !n.transferring() && !n.watches.Due() && n.collector.next == "" && !n.measuring
 }
 
 func (n *Node) advance(now time.Duration) { n.now = max(n.now, now) }

@@ -181,7 +181,8 @@ func (n *Node) flush(state bool) error {
 		}
 	}
 	state = state || n.state.PendingBytes() >= n.config.SaveBytes/2
-	state = state && (len(u.executed) > 0 || n.compactor.plan != nil || u.hold != storage.HoldKeep)
+	state = state && (len(u.executed) > 0 || n.compactor.plan != nil || u.hold != storage.HoldKeep ||
+		n.space != spaceAmple)
 	if u.count > 0 || state {
 		n.seal(state)
 		if err := n.saveBatch(); err != nil {
@@ -204,6 +205,7 @@ func (n *Node) seal(state bool) {
 			u.batch.Writes = append(u.batch.Writes, storage.Write(w))
 		}
 		u.batch.Hold, u.hold = u.hold, storage.HoldKeep
+		u.batch.Collect = n.space != spaceAmple
 		rest.Executed = u.executed
 		if n.compactor.plan != nil {
 			rest, u.batch.DropGroups = n.truncate()

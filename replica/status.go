@@ -14,6 +14,7 @@ type Status struct {
 	Members  wire.Members
 	Admitted bool
 	NoRoom   string // why the replica accepts no work, or empty
+	DiskLow  bool   // see ErrDiskLow
 	Executed epaxos.Dependencies
 	Tops     epaxos.Dependencies
 	Pending  int // committed instances that wait for others
@@ -39,7 +40,7 @@ type Status struct {
 func (n *Node) Status() Status {
 	s := Status{
 		Role: n.role, Members: n.members, Admitted: n.admitted, Group: n.config.Store.LastGroup(),
-		Executed: n.executedPrefix(), Transfer: n.transferStatus(),
+		Executed: n.executedPrefix(), Transfer: n.transferStatus(), DiskLow: n.space != spaceAmple,
 		Snapshots: n.snapshots.status(n.now), Comparison: n.comparer.result,
 		Watches: n.watches.Waiting(), Journal: n.watches.Bytes(),
 		Sessions: n.sessions.sessions.Total(), Leases: n.sessions.leases.Total(), Expiring: len(n.timers.byKey),

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,7 +151,8 @@ func (s *Server) nodeConfig(store *storage.Badger) replica.Config {
 		FormatMax: s.config.formatMax(), Transfer: replica.Transfer{BytesPerSecond: s.config.TransferRate},
 		Awaited: s.calls.awaited, ComparePeriod: s.config.ComparePeriod,
 		Expiry: replica.Expiry{Bytes: memory.timers}, CacheBytes: memory.cache,
-		Watching: replica.Watching{JournalBytes: memory.journal, PollsMax: s.config.Watches},
+		Watching:     replica.Watching{JournalBytes: memory.journal, PollsMax: s.config.Watches},
+		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, storage.FreeReserveBytesDefault),
 	}
 	if s.config.adapt != nil {
 		s.config.adapt(&c)

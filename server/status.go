@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/version"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
 )
 
 // Status describes a replica and its peers. It is at most half a second old.
@@ -108,6 +109,8 @@ func (s *Server) publishStatus() {
 	if full := s.diskWarning(usage, n.NoRoom != ""); full != "" {
 		status.NoRoom = cmp.Or(n.NoRoom, full)
 		status.Warnings = append(status.Warnings, full)
+	} else if n.DiskLow {
+		status.Warnings = append(status.Warnings, replica.ErrDiskLow.Error())
 	}
 	if status.SlownessMS = s.reportedSlowness().Milliseconds(); status.SlownessMS > 0 {
 		status.Warnings = append(status.Warnings, slowWarning)

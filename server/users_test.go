@@ -209,3 +209,32 @@ func TestNewUserAtReplicaThatIsBehind(t *testing.T) {
 	}
 	shop.Close() //nolint:errcheck // nothing is in flight
 }
+
+// A refusal before replication only covers one copy of a request (rule U2).
+func TestRefusalsAreHonest(t *testing.T) {
+	ctx := testContext(t)
+	c := startCluster(t, 1)
+	c.startAll()
+	file, _, err := bootstrap.NewUser(filepath.Dir(c.layout.Profile), "shop")
+	if err = errors.Join(err, c.dial(ctx).SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Quota: 1})); err != nil {
+		t.Fatal(err)
+	}
+	shop, err := profile.Dial(ctx, file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer shop.Close() //nolint:errcheck // nothing is in flight any more
+	session, err := shop.OpenSession(ctx, time.Hour)
+	for err == nil { // until the replica has measured the usage
+		_, err = shop.Put(ctx, "shop/a", nil)
+	}
+	for key, want := range map[string]error{"shop/a": clients.ErrQuota, "other": clients.ErrForbidden} {
+		if _, err := shop.Put(ctx, key, nil); !errors.Is(err, want) || clients.OutcomeOf(err) != clients.NotApplied {
+			t.Errorf("the only copy of a put of %s: %v", key, err)
+		}
+		named := clients.NamedRequest(ctx, clients.RequestID{Session: session, Number: 1})
+		if _, err := shop.Put(named, key, nil); !errors.Is(err, want) || clients.OutcomeOf(err) != clients.Unknown {
+			t.Errorf("a put of %s that another process may have sent: %v", key, err)
+		}
+	}
+}

@@ -315,6 +315,8 @@ func statusOf(err error) statusError {
 			"the request ID to \"epaxos session settle\": " + err.Error()}
 	case errors.Is(err, clients.ErrForbidden):
 		return statusError{http.StatusForbidden, "Permission denied: " + err.Error()}
+	case errors.Is(err, clients.ErrQuota):
+		return statusError{http.StatusInsufficientStorage, err.Error()}
 	case errors.Is(err, clients.ErrOverloaded):
 		return statusError{http.StatusTooManyRequests, err.Error()}
 	case errors.Is(err, clients.ErrInvalid):

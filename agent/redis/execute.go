@@ -33,6 +33,8 @@ func explain(err error) failure {
 		return failuref("UNKNOWN the command may or may not take effect: %v", err)
 	case errors.Is(err, clients.ErrForbidden):
 		return failuref("NOPERM %v", err)
+	case errors.Is(err, clients.ErrQuota):
+		return failuref("OOM %v", err)
 	case outcome == clients.Applied, errors.Is(err, clients.ErrInvalid):
 		return failuref("ERR %v", err)
 	default:
@@ -58,7 +60,7 @@ func (c *conn) executeAll(steps []step) []reply {
 	// If one step is forbidden or exceeds a limit, the others must not fail with it.
 	_, ours := errors.AsType[failure](err)
 	refused := ours && !errors.Is(err, errContended) || clients.OutcomeOf(err) == clients.NotApplied &&
-		(errors.Is(err, clients.ErrForbidden) || errors.Is(err, clients.ErrInvalid))
+		(errors.Is(err, clients.ErrForbidden) || errors.Is(err, clients.ErrInvalid) || errors.Is(err, clients.ErrQuota))
 	if half := len(steps) / 2; refused && half > 0 {
 		return append(c.executeAll(steps[:half]), c.executeAll(steps[half:])...)
 	}

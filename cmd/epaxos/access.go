@@ -13,6 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/internal/config"
 )
 
 func accessCommand(sh *shell) *cobra.Command {
@@ -51,6 +52,12 @@ The authority signs the certificate, so run this where "epaxos init" created the
 	flags.StringArrayVar(&user.Read, "read", nil, "`prefix` of keys to read; repeat it for several")
 	flags.StringArrayVar(&user.Write, "write", nil, "`prefix` of keys to read and write; repeat it for several")
 	flags.BoolVar(&user.Admin, "admin", false, "full access, including changes of members and users, and backups")
+	flags.Func("quota", "`size` of the keys and values under the prefixes of --write, such as 10GiB (default: no limit)",
+		func(text string) error {
+			size, err := config.ParseBytes(text)
+			user.Quota = uint64(size)
+			return err
+		})
 	flags.StringVar(&clusterDir, "cluster-dir", "",
 		"`directory` that init or restore created (default: that of the profile)")
 	cmd.MarkFlagsOneRequired("read", "write", "admin")
@@ -116,9 +123,13 @@ func accessListCommand(sh *shell) *cobra.Command {
 			if c.output == formJSON {
 				return printJSON(sh.out, users)
 			}
-			t := newTable(sh.out, "USER", "ADMIN", "READ", "WRITE")
+			t := newTable(sh.out, "USER", "ADMIN", "READ", "WRITE", "QUOTA")
 			for _, u := range users {
-				t.row(u.Name, yes(u.Admin), prefixes(u.Read), prefixes(u.Write))
+				quota := "-"
+				if u.Quota > 0 {
+					quota = config.Bytes(u.Quota).String()
+				}
+				t.row(u.Name, yes(u.Admin), prefixes(u.Read), prefixes(u.Write), quota)
 			}
 			return t.flush()
 		})

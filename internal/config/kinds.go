@@ -56,7 +56,7 @@ var (
 	kindAddress  = &kind{name: "host:port", tags: textual, read: readAddress}
 	kindAdmin    = &kind{name: "host:port, auto or off", tags: textual, read: readAdmin}
 	kindDuration = &kind{name: "duration", tags: textual, read: wrap(parseDuration)}
-	kindBytes    = &kind{name: "bytes", tags: either, read: wrap(parseBytes)}
+	kindBytes    = &kind{name: "bytes", tags: either, read: wrap(ParseBytes)}
 	kindLevel    = &kind{name: "level", tags: textual, read: wrap(parseLevel),
 		text: func(v any) string { return strings.ToLower(fmt.Sprint(v)) }}
 	kindBool      = &kind{name: "true or false", tags: []string{tagBool}, read: wrap(parseBool)}
@@ -142,7 +142,8 @@ func parseDuration(text string) (time.Duration, error) {
 	return d, nil
 }
 
-func parseBytes(text string) (Bytes, error) {
+// ParseBytes parses a size such as 64MiB.
+func ParseBytes(text string) (Bytes, error) {
 	for _, unit := range byteUnits {
 		if count, ok := strings.CutSuffix(text, unit.name); ok {
 			n, err := parseWhole(count, uint64(math.MaxInt64/unit.size))

@@ -230,7 +230,7 @@ func decodeText(from, to reflect.Type, data any) (any, error) {
 	case to == reflect.TypeFor[time.Duration]():
 		return parseDuration(text)
 	case to == reflect.TypeFor[Bytes]():
-		return parseBytes(text)
+		return ParseBytes(text)
 	case to == reflect.TypeFor[[]Member]():
 		return parseMembers(text)
 	case to.Kind() == reflect.Bool:

@@ -118,6 +118,7 @@ const (
 	CodeForbidden // the user may not do this
 
 	CodeOverBudget // the request exceeds BudgetMax; no copy of it takes effect
+	CodeQuota      // the user has reached the storage quota
 )
 
 // Outcome specifies whether a request has taken effect. For a request of a session, OutcomeNotApplied only refers to

@@ -22,6 +22,7 @@ type User struct {
 	Admin bool     // may do everything, also change members and users
 	Read  []string // prefixes of the keys that the user may read
 	Write []string // prefixes of the keys that the user may read and write
+	Quota uint64   // bytes under the prefixes of Write from which the user cannot add data (rule U9); 0 is no limit
 
 	// The cluster maintains these fields. They never decrease, and outlive the removal of the user.
 	NotBefore  uint64 // certificates that became valid earlier are revoked, in seconds since 1970 (rule U11)
@@ -34,9 +35,9 @@ func (u *User) None() bool { return !u.Admin && len(u.Read) == 0 && len(u.Write)
 // Revoked reports whether a certificate of the user is revoked. See epaxos.Request for issued.
 func (u *User) Revoked(issued uint64) bool { return issued != 0 && issued < u.NotBefore }
 
-// user encodes [name, admin, [prefix...], [prefix...], not before, generation], without trailing zeros.
+// user encodes [name, admin, [prefix...], [prefix...], not before, generation, quota], without trailing zeros.
 func (e *encoder) user(u *User) {
-	numbers := []uint64{u.NotBefore, u.Generation}
+	numbers := []uint64{u.NotBefore, u.Generation, u.Quota}
 	e.array(4 + present(numbers...))
 	e.text(u.Name)
 	e.bool(u.Admin)
@@ -57,7 +58,7 @@ func (d *decoder) user() User {
 	u := User{
 		Name: d.text("name", NameMax), Admin: d.bool("admin"), Read: d.prefixes("read"), Write: d.prefixes("write"),
 	}
-	d.trailing("user", extra, &u.NotBefore, &u.Generation)
+	d.trailing("user", extra, &u.NotBefore, &u.Generation, &u.Quota)
 	return u
 }
 

@@ -11,6 +11,7 @@ func drawUser(t *rapid.T) User {
 		Name: rapid.SampledFrom([]string{FirstUser, "shop"}).Draw(t, "name"), Admin: rapid.Bool().Draw(t, "admin"),
 		Read: drawList(t, 3, drawString), Write: drawList(t, 3, drawString),
 		NotBefore: rapid.Uint64().Draw(t, "not before"), Generation: rapid.Uint64().Draw(t, "generation"),
+		Quota: rapid.Uint64().Draw(t, "quota"),
 	}
 }
 
@@ -32,8 +33,9 @@ var userCodec = codec[User]{
 	samples: []sample[User]{
 		{"some", User{Name: "shop", Read: []string{"config/"}, Write: []string{"shop/", "tmp/"}}},
 		{"removed", User{Name: "shop", NotBefore: 1800000000, Generation: 2}},
+		{"quota", User{Name: "shop", Write: []string{"shop/"}, Quota: 1 << 30}},
 	},
-	optional: func(u User) bool { return u.Generation == 0 },
+	optional: func(u User) bool { return u.Quota == 0 },
 	generate: drawUser,
 	encode:   func(dst []byte, u User) []byte { return AppendUser(dst, &u) }, decode: DecodeUser,
 }

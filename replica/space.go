@@ -1,0 +1,69 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Quotas and nearly full disks (rules U9 and U10 of docs/protocol.md).
+
+var (
+	// ErrQuota means that a request could add data, and that its user has reached the quota.
+	ErrQuota = errors.New("delete keys, or ask an administrator for a larger quota")
+	// ErrDiskLow means that the replica keeps its remaining disk space for requests that delete data.
+	ErrDiskLow = errors.New("the disk of the replica is nearly full, so it accepts no new data: delete keys as an " +
+		"administrator, or free disk space")
+)
+
+// diskSpace says how close the free disk space is to Config.ReserveBytes.
+type diskSpace uint8
+
+const (
+	spaceAmple    diskSpace = iota
+	spaceLow                // nobody may add data
+	spaceCritical           // only administrators may propose, because every command needs space in the log
+)
+
+// measureStorage updates what checkStorage relies on. While disk space is short, it frees as much as it can.
+func (n *Node) measureStorage() {
+	complete, err := n.state.MeasureUsage(n.config.TurnWork/4 + 1)
+	if err != nil {
+		n.fault = fmt.Errorf("measure the data of users: %w", err)
+	}
+	n.measuring = !complete
+	reserve := n.config.ReserveBytes
+	if reserve == 0 {
+		return
+	}
+	switch free := n.config.Store.Usage().FreeBytes; {
+	case free >= 2*reserve:
+		n.space = spaceAmple
+		return
+	case free >= reserve+reserve/2:
+		n.space = spaceLow
+	default:
+		n.space = spaceCritical
+	}
+	n.snapshots.drop(errSnapshotNoRoom, func(one *snapshot) bool { return !one.user.Admin })
+	n.unsaved.touch(n.now) // the store only collects garbage when it saves
+}
+
+// checkStorage returns an error if a request could add data for which there is no space.
+func (n *Node) checkStorage(u *wire.User, payload []byte, f epaxos.Footprint) error {
+	above := u.Quota > 0 && n.state.Usage(u.Name) >= u.Quota
+	if !above && n.space == spaceAmple || f.Controls() || f.ReadsOnly() {
+		return nil
+	}
+	switch m, knows := n.config.Machine.(execution.Grower); {
+	case knows && !m.Grows(payload), !knows && u.Admin:
+		return nil
+	case above:
+		return fmt.Errorf("user %q stores %d bytes, and may store %d: %w", u.Name, n.state.Usage(u.Name), u.Quota, ErrQuota)
+	default:
+		return ErrDiskLow
+	}
+}

@@ -1,0 +1,75 @@
+package replica_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/storage"
+)
+
+var (
+	shopPut    = wire.Op{Kind: wire.OpPut, Key: []byte("shop/b")}
+	shopDelete = wire.Op{Kind: wire.OpDelete, Key: []byte("shop/a")}
+)
+
+func TestQuota(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}, Quota: 1000})
+	c.put(1, "shop/a", string(make([]byte, 1000)))
+	c.put(1, "other", string(make([]byte, 1000)))
+	for _, op := range []wire.Op{shopPut, {Kind: wire.OpTxn, Else: []wire.Op{shopPut}}} {
+		c.settle(time.Second)
+		if err := c.try("shop", op); !errors.Is(err, replica.ErrQuota) {
+			t.Errorf("operation %d above the quota: %v", op.Kind, err)
+		}
+		c.crash(0)
+		c.meet()
+	}
+	c.settle(time.Second)
+	if err := errors.Join(c.try("shop", shopDelete), c.try("shop", shopPut)); err != nil {
+		t.Error(err)
+	}
+}
+
+// smallDisk is a store whose free space the test sets.
+type smallDisk struct {
+	storage.Store
+	free      uint64
+	collected bool
+}
+
+func (d *smallDisk) Usage() storage.Usage { return storage.Usage{FreeBytes: d.free} }
+
+func (d *smallDisk) Save(b storage.Batch) error {
+	d.collected = d.collected || b.Collect
+	return d.Store.Save(b)
+}
+
+func TestNearlyFullDisk(t *testing.T) {
+	c := newTestCluster(t, 1)
+	disk := &smallDisk{Store: c.stores[0], free: 200}
+	c.configs[0].Store, c.configs[0].ReserveBytes = disk, 100
+	c.start(0)
+	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}})
+	low := replica.ErrDiskLow
+	for _, test := range []struct {
+		free        uint64
+		put, delete error // of a user who is not an administrator
+	}{{199, low, nil}, {149, low, low}, {200, nil, nil}} {
+		c.settle(time.Second)
+		disk.free, disk.collected = test.free, false
+		if c.settle(time.Second); disk.collected != (test.put != nil) {
+			t.Errorf("%d bytes are free, and the idle store collects garbage: %v", test.free, disk.collected)
+		}
+		got := [...]error{
+			c.try("shop", shopPut), c.try("shop", shopDelete), c.try(wire.FirstUser, shopPut), c.try(wire.FirstUser, shopDelete),
+		}
+		if want := [...]error{test.put, test.delete, test.put, nil}; got != want {
+			t.Errorf("%d bytes are free: got %v, want %v", test.free, got, want)
+		}
+		c.setUser(wire.User{Name: "gone"})
+	}
+}
