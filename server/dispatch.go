@@ -40,7 +40,7 @@ func (s *Server) measure(c *call) cost {
 	size := costOf(c.request.Payload, c.footprint)
 	if c.class == classCommand && c.request.Number == 0 && !c.request.Session.IsZero() {
 		keys, bytes := s.node.LeaseSize(c.request.Session) // the node puts these keys into the footprint
-		size = cost{keys, size.bytes + keys*accessBytes + bytes}
+		size = cost{keys: keys, bytes: size.bytes + keys*accessBytes + bytes}
 	}
 	return size
 }

@@ -19,27 +19,38 @@ const (
 )
 
 const (
-	// windowLoad limits the load of the calls that one user has in flight in one class. A unit is one key, or
-	// bytesPerLoad bytes. Further calls wait, so they fill neither the queues to peers nor those inside the node.
-	windowLoad   = 8192
+	// windowLoad limits the load of the calls that one user has in flight in one class. Further calls wait, so they fill
+	// neither the queues to peers nor those inside the node. A unit of load takes each replica about 10 µs. It is one
+	// key or bytesPerLoad bytes, and a range has rangeLoad.
+	windowLoad   = 4096
 	bytesPerLoad = 512
+	rangeLoad    = 16
 	// retention is about the time for which all replicas keep a command in memory (rules K).
 	retention = time.Second
 	// accessBytes is the approximate memory for one access of a footprint, without its key.
-	accessBytes = 128
+	accessBytes = 256
 )
 
 // cost is the size of a call.
-type cost struct{ keys, bytes int }
+type cost struct{ keys, ranges, bytes int }
+
+func (c cost) load() int { return max(1, c.keys+c.ranges*rangeLoad, c.bytes/bytesPerLoad) }
 
 // costOf returns the cost of a payload and its footprint.
 func costOf(payload []byte, f epaxos.Footprint) cost {
 	c := cost{bytes: len(payload)}
 	for i := range f {
-		if f[i].Space != epaxos.SpaceSession {
+		switch a := &f[i]; {
+		case a.Space == epaxos.SpaceSession:
+			continue
+		case a.Mode == epaxos.Everything: // all later commands wait for it
+			c.keys += windowLoad / 2
+		case a.Range:
+			c.ranges++
+		default:
 			c.keys++
-			c.bytes += accessBytes + len(f[i].Key) + len(f[i].End)
 		}
+		c.bytes += accessBytes + len(f[i].Key) + len(f[i].End)
 	}
 	return c
 }
@@ -48,9 +59,6 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 type window struct {
 	load int
 }
-
-// loadOf returns the part of the window that a call needs.
-func (w *window) loadOf(c cost) int { return max(1, c.keys, c.bytes/bytesPerLoad) }
 
 // scheduler decides when the node gets a call (rule U8). Users take turns. A call waits while the window of its user is
 // full, and a command also while the recent commands of its user fill their share of the memory. Only the event loop
@@ -96,10 +104,10 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 	}
 	// The first call of a user always fits, however large it is.
 	fits := func(c *call) bool {
-		c.cost = s.measure(c)
-		if w := c.window; w.load > 0 && w.load+w.loadOf(c.cost) > windowLoad {
+		if c.window.load >= windowLoad {
 			return false
 		}
+		c.cost = s.measure(c)
 		return c.class != classCommand || s.recent.Room(c.user(), false) >= voters*c.cost.bytes ||
 			s.recent.Held(c.user()) == 0
 	}
@@ -118,7 +126,7 @@ func (s *scheduler) start(now time.Duration, voters int, c *call) {
 	if c.class == classLocal {
 		return
 	}
-	c.load = c.window.loadOf(c.cost)
+	c.load = c.cost.load()
 	c.window.load += c.load
 	if c.class != classCommand {
 		return

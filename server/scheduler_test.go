@@ -40,7 +40,7 @@ func (s *schedulerTest) wantStarts(now time.Duration, want map[string]int) (star
 }
 
 func TestEachUserHasAWindow(t *testing.T) {
-	for _, quarter := range []cost{{keys: windowLoad / 4}, {bytes: windowLoad * bytesPerLoad / 4}} {
+	for _, quarter := range []cost{{keys: windowLoad / 4}, {ranges: windowLoad / rangeLoad / 4}, {bytes: windowLoad * bytesPerLoad / 4}} {
 		s := newSchedulerTest(t, 1<<30)
 		s.send(10, "greedy", classCommand, quarter)
 		s.send(2, "modest", classCommand, cost{keys: 2 * windowLoad})
