@@ -49,6 +49,22 @@ func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
 	q.asked = append(q.asked, footprint...)
 }
 
+// CancelReads forgets reads that still wait for replies. Without a quorum, they would accumulate and be sent again and
+// again. Ready.Reads may still contain those of the current turn.
+func (r *Replica) CancelReads(ids map[ProposalID]struct{}) {
+	r.reads.open = slices.DeleteFunc(r.reads.open, func(q *query) bool {
+		q.reads = slices.DeleteFunc(q.reads, func(p ReadPoint) bool {
+			_, cancelled := ids[p.Proposal]
+			return cancelled
+		})
+		q.asked = nil // messages share the old one
+		for i := range q.reads {
+			q.asked = append(q.asked, q.reads[i].Footprint...)
+		}
+		return len(q.reads) == 0
+	})
+}
+
 // askReads sends a query for the reads of this turn.
 func (r *Replica) askReads() {
 	if len(r.reads.batch.reads) == 0 {

@@ -7,12 +7,14 @@ import "github.com/epaxos/epaxos/epaxos"
 // the size of the footprint and the number of pending commands that access ranges or everything, but not on the
 // number of other commands.
 func (g *Graph) Passed(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
+	for i := range g.columns { // first, because reads with a token from the future ask again in every turn
+		if at(upTo, i) > g.columns[i].known {
+			return false // an unknown command may interfere
+		}
+	}
 	behind := false
 	for i := range g.columns {
 		c, limit := &g.columns[i], at(upTo, i)
-		if limit > c.known {
-			return false // an unknown command may interfere
-		}
 		behind = behind || limit > c.executed
 		if !behind || g.wide == 0 {
 			continue

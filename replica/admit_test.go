@@ -94,3 +94,29 @@ func TestUsersCannotPinUnlimitedData(t *testing.T) {
 	}
 	t.Error("violation of boundedness: the snapshot is still kept")
 }
+
+func TestCancelledReadsAreNotRepeated(t *testing.T) {
+	c := newTestCluster(t, 3)
+	var asked epaxos.Footprint
+	c.lost = func(e epaxos.Envelope) bool {
+		q, is := e.Message.(epaxos.ReadQuery)
+		if is {
+			asked = q.Footprint
+		}
+		return is
+	}
+	for id := range epaxos.ProposalID(2) {
+		read := replica.Read{Proposal: id, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}}}
+		if err := c.nodes[0].Read(c.now, read); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.settle(0)
+	for id, want := range []int{1, 0} {
+		c.nodes[0].CancelRead(epaxos.ProposalID(id))
+		asked = nil
+		if c.settle(2 * time.Second); len(asked) != want {
+			t.Errorf("violation of boundedness: the replica asks for %d reads, want %d", len(asked), want)
+		}
+	}
+}

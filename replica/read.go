@@ -170,6 +170,9 @@ func (rs *reads) point(m *wire.Members, points []epaxos.ReadPoint) {
 
 // serveReads executes the reads that don't have to wait any more, within the budget of a turn.
 func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
+	if n.core != nil && len(n.reads.cancelled) > 0 {
+		n.epaxos.CancelReads(n.reads.cancelled)
+	}
 	n.reads.dropCancelled()
 	n.reads.markOvertaken()
 	waiting := n.reads.waiting[:0]
