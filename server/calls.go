@@ -35,7 +35,8 @@ type call struct {
 	class  class
 	cost   cost
 	window *window
-	load   int // what the call holds of window; 0 until it has started
+	load   int           // what the call holds of window; 0 until it has started
+	worked time.Duration // scheduler.worked at its start
 }
 
 // user returns the user for whom the call counts.
@@ -86,13 +87,15 @@ func (s *Server) answer(answers []replica.Answer) {
 	executed := s.now()
 	for i := range answers {
 		a := &answers[i]
-		c := s.calls.remove(a.Proposal)
+		c := s.calls.open[a.Proposal]
 		if c == nil {
 			if a.Past != nil {
 				a.Past.Close()
 			}
 			continue
 		}
+		c.window.adjust(c.load, s.scheduler.worked-c.worked)
+		s.calls.remove(c.id)
 		outcome, err := c.outcome(a)
 		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome}
 		if leader := a.Led.ID.Replica; leader != s.config.Replica {

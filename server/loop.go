@@ -88,6 +88,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 		s.out.send(early)
 		runtime.Gosched() // otherwise the writers of the transport might wait for this thread, which is about to sync
 	}
+	s.scheduler.worked += s.now() - now
 	messages, err := s.node.Save(now)
 	if err != nil {
 		return err
@@ -109,6 +110,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 		s.inbox.wake()
 	}
 	s.rests = s.now()
+	s.scheduler.worked += s.rests - saved
 	return nil
 }
 

@@ -19,12 +19,15 @@ const (
 )
 
 const (
-	// windowLoad limits the load of the calls that one user has in flight in one class. Further calls wait, so they fill
-	// neither the queues to peers nor those inside the node. A unit of load takes each replica about 10 µs. It is one
-	// key or bytesPerLoad bytes, and a range has rangeLoad.
-	windowLoad   = 4096
+	// These are the sizes of a window. A unit of load takes each replica about 10 µs. It is one key or bytesPerLoad
+	// bytes, and a range has rangeLoad.
+	windowMin    = 256
+	windowFirst  = 1024
+	windowMax    = 4096
 	bytesPerLoad = 512
 	rangeLoad    = 16
+	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
+	delayTarget = 100 * time.Millisecond
 	// retention is about the time for which all replicas keep a command in memory (rules K).
 	retention = time.Second
 	// accessBytes is the approximate memory for one access of a footprint, without its key.
@@ -44,7 +47,7 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 		case a.Space == epaxos.SpaceSession:
 			continue
 		case a.Mode == epaxos.Everything: // all later commands wait for it
-			c.keys += windowLoad / 2
+			c.keys += windowMin
 		case a.Range:
 			c.ranges++
 		default:
@@ -55,9 +58,23 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 	return c
 }
 
-// window counts the calls that one user has in flight in one class.
+// window limits the calls that one user has in flight in one class. Further calls wait, so they fill neither the queues
+// to peers nor those inside the nodes, where they would be ahead of other users.
 type window struct {
-	load int
+	size int
+	load int // the last call may exceed size
+}
+
+// adjust adapts the size to the speed of the machine before the load of an answered call is released. worked is the
+// time for which the event loop has computed since the call started. Waiting for peers or the disk does not count,
+// because a smaller window would not shorten it. As in TCP, the size at most doubles or halves in a round trip.
+func (w *window) adjust(load int, worked time.Duration) {
+	switch {
+	case worked > delayTarget:
+		w.size = max(w.size-(load+1)/2, windowMin)
+	case worked < delayTarget/2 && w.load > w.size/2:
+		w.size = min(w.size+load, windowMax)
+	}
 }
 
 // scheduler decides when the node gets a call (rule U8). Users take turns. A call waits while the window of its user is
@@ -67,7 +84,8 @@ type scheduler struct {
 	measure func(*call) cost // the result may change while the call waits
 	waiting [classCount]share.Queue[*call]
 	queued  int
-	class   class // the one that was served last
+	worked  time.Duration // total duration of all turns, without their saves
+	class   class         // the one that was served last
 	windows map[string]*[classCount]window
 
 	recent  *share.Pool // bytes of the commands within retention
@@ -89,6 +107,9 @@ func (s *scheduler) push(c *call) {
 	windows := s.windows[c.user()]
 	if windows == nil {
 		windows = new([classCount]window)
+		for i := range windows {
+			windows[i].size = windowFirst
+		}
 		s.windows[c.user()] = windows
 	}
 	c.window = &windows[c.class]
@@ -104,7 +125,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 	}
 	// The first call of a user always fits, however large it is.
 	fits := func(c *call) bool {
-		if c.window.load >= windowLoad {
+		if c.window.load >= c.window.size {
 			return false
 		}
 		c.cost = s.measure(c)
@@ -126,7 +147,7 @@ func (s *scheduler) start(now time.Duration, voters int, c *call) {
 	if c.class == classLocal {
 		return
 	}
-	c.load = c.cost.load()
+	c.load, c.worked = c.cost.load(), s.worked
 	c.window.load += c.load
 	if c.class != classCommand {
 		return

@@ -40,10 +40,10 @@ func (s *schedulerTest) wantStarts(now time.Duration, want map[string]int) (star
 }
 
 func TestEachUserHasAWindow(t *testing.T) {
-	for _, quarter := range []cost{{keys: windowLoad / 4}, {ranges: windowLoad / rangeLoad / 4}, {bytes: windowLoad * bytesPerLoad / 4}} {
+	for _, quarter := range []cost{{keys: windowFirst / 4}, {ranges: windowFirst / rangeLoad / 4}, {bytes: windowFirst * bytesPerLoad / 4}} {
 		s := newSchedulerTest(t, 1<<30)
 		s.send(10, "greedy", classCommand, quarter)
-		s.send(2, "modest", classCommand, cost{keys: 2 * windowLoad})
+		s.send(2, "modest", classCommand, cost{keys: 2 * windowFirst})
 		started := s.wantStarts(0, map[string]int{"greedy": 4, "modest": 1})
 		if started[1].user() != "modest" {
 			t.Error("the users do not take turns")
@@ -63,4 +63,20 @@ func TestRecentCommandsAreShared(t *testing.T) {
 	s.send(2, "modest", classCommand, cost{bytes: 1000})
 	s.wantStarts(retention/2, map[string]int{"modest": 2})
 	s.wantStarts(retention, map[string]int{"greedy": 8})
+}
+
+func TestWindowsFollowTheSpeedOfTheMachine(t *testing.T) {
+	w := window{size: windowFirst}
+	for _, test := range []struct {
+		each time.Duration // for a unit of load
+		want int
+	}{{time.Microsecond, windowMax}, {delayTarget / 500, 500}, {time.Second, windowMin}, {time.Microsecond, windowMax}} {
+		for range 2 * windowMax {
+			w.load = w.size
+			w.adjust(1, time.Duration(w.load)*test.each)
+		}
+		if w.size != test.want {
+			t.Errorf("at %v for each call, the window has %d, want %d", test.each, w.size, test.want)
+		}
+	}
 }
