@@ -10,6 +10,10 @@ import (
 	"github.com/epaxos/epaxos/internal/config"
 )
 
+// mappedBytes is the part of the limit that we leave for what Go does not count: the program and the files that Badger
+// is writing.
+const mappedBytes = 64 << 20
+
 // limitMemory makes Go collect garbage more often if the process comes close to the limit. By default, we use three
 // quarters of the available memory. For the collector, GOMEMLIMIT takes precedence. It returns the limit.
 func limitMemory(limit config.Bytes, env func(string) (string, bool)) config.Bytes {
@@ -17,7 +21,7 @@ func limitMemory(limit config.Bytes, env func(string) (string, bool)) config.Byt
 		limit = config.Bytes(machineMemory(os.ReadFile) / 4 * 3)
 	}
 	if value, _ := env("GOMEMLIMIT"); value == "" && limit > 0 {
-		debug.SetMemoryLimit(int64(limit))
+		debug.SetMemoryLimit(int64(limit - min(limit/4, mappedBytes)))
 	}
 	return limit
 }
