@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// memory contains the limits of caches and buffers, in bytes. Together they take about three quarters of
-// Config.MemoryBytes at most. The rest is for Badger, sessions and garbage (docs/performance.md).
+// memory contains the limits of caches and buffers, in bytes. One user can fill about two thirds of
+// Config.MemoryBytes with them. The rest is for Badger, sessions and garbage (docs/performance.md).
 type memory struct {
 	cache, journal, timers int
 	clients                int // once each for open requests, unread responses and the states of long reads
