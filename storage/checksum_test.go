@@ -79,11 +79,11 @@ func TestChecksumFindsChangedState(t *testing.T) {
 				return w.states(b.meta.generation, writes)
 			}))
 			if _, _, err := b.Scrub(ScrubPosition{}, 1<<30); test.group != b.Held() && !errors.Is(err, ErrDamaged) {
-				t.Errorf("Scrub returns %v, want ErrDamaged", err)
+				t.Errorf("violation of integrity: Scrub returns %v, want ErrDamaged", err)
 			}
 			must(t, b.Close())
 			if _, err := Open(b.opts); !errors.Is(err, ErrDamaged) {
-				t.Errorf("Open returns %v, want ErrDamaged", err)
+				t.Errorf("violation of integrity: Open returns %v, want ErrDamaged", err)
 			}
 		})
 	}

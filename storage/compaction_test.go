@@ -83,7 +83,7 @@ func TestCompactionKeepsWhatIsHeld(t *testing.T) {
 	const keys = 300
 	b := testStore(t, 0)
 	key := func(i int) []byte { return fmt.Appendf(nil, "key %03d", i) }
-	fill := bytes.Repeat([]byte("x"), 2500)
+	fill := bytes.Repeat([]byte("x"), 2000) // larger values would not be in Badger
 	turn := func(value string, hold HoldAction, deleted func(i int) bool) (map[string]string, uint64) {
 		state := map[string]string{}
 		var number uint64

@@ -174,7 +174,7 @@ func openStopsAnywhere(t *testing.T, interrupted string) {
 		storage.StopAfter(&o, n)
 		s, err := storage.Open(o)
 		if err != nil && !errors.Is(err, storage.ErrStopped) {
-			t.Fatal(err)
+			t.Fatalf("violation of durability: %v", err)
 		}
 		if err == nil {
 			wantLarge(t, s, 3)
