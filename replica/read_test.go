@@ -142,12 +142,12 @@ func TestReadShowsAddsInRealTimeOrder(t *testing.T) {
 		third := c.add(0, "sum", 10)
 		c.settle(0)
 		c.want(third)
-		hidden[3] = false
+		hidden[2] = false // the read point is reached, with the third add but without the second
 		for range 100 {
 			if c.settle(50 * time.Millisecond); c.answers[read].Proposal == read {
 				break
 			}
-			hidden[2] = c.now < 4*time.Second
+			hidden[3] = c.now < 4*time.Second
 			if busy { // there are always new additions, so the read becomes a command
 				c.add(0, "sum", 1000)
 			}
