@@ -49,7 +49,7 @@ type Config struct {
 	// Replace is nil in production. The simulator uses it to observe each epoch, and experiments use it to run other
 	// protocols (docs/decisions/0022). The arguments are still used for what is specific to EPaxos*: membership changes
 	// and log compaction. For other protocols, Compaction must be NoCompaction.
-	Replace func(*epaxos.Replica, *execution.Graph) (Core, Order, error)
+	Replace func(*epaxos.Replica, *execution.Graph, *execution.State) (Core, Order, error)
 }
 
 // Core decides the commands of an epoch. It is the *epaxos.Replica itself, unless Config.Replace returns something

@@ -147,7 +147,7 @@ func (n *Node) begin(members wire.Members) error {
 		graph := execution.NewGraph(e.membership)
 		e.core, e.order, e.epaxos, e.graph = core, graph, core, graph
 		if n.config.Replace != nil {
-			if e.core, e.order, err = n.config.Replace(core, graph); err != nil {
+			if e.core, e.order, err = n.config.Replace(core, graph, n.state); err != nil {
 				return err
 			}
 		}

@@ -34,14 +34,18 @@ func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.
 				ID: c.ID, Membership: m, Index: p.index, Rand: chance(), Limits: limits, Timing: timing,
 			})
 		}
-		c.Replace = func(core *epaxos.Replica, graph *execution.Graph) (replica.Core, replica.Order, error) {
+		c.Replace = func(core *epaxos.Replica, graph *execution.Graph, _ *execution.State) (
+			replica.Core, replica.Order, error,
+		) {
 			return &probedCore{Core: core, probe: p}, &probedGraph{Graph: graph, probe: p}, nil
 		}
 		if p.run.point.Protocol.Family == "epaxos" {
 			return
 		}
 		c.Compaction = replica.NoCompaction
-		c.Replace = func(_ *epaxos.Replica, graph *execution.Graph) (replica.Core, replica.Order, error) {
+		c.Replace = func(_ *epaxos.Replica, graph *execution.Graph, _ *execution.State) (
+			replica.Core, replica.Order, error,
+		) {
 			config := p.run.point.Baseline()
 			config.ID, config.Rand = c.ID, chance()
 			seat, err := paxos.NewSeat(config, p.members)

@@ -7,8 +7,9 @@ import (
 // bounds checks after each turn that a replica observes its limits (docs/protocol.md, rule L5). We compare the counters
 // of the replica with our own count of the commands that it leads.
 type bounds struct {
-	hosts   []*hostBounds
-	windows int // of all replicas since the start of the run: the largest possible component
+	hosts     []*hostBounds
+	budgetMax int // of one request
+	windows   int // of all replicas since the start of the run: the largest possible component
 }
 
 // hostBounds covers one replica from a restart or a new epoch until the next one.
@@ -51,6 +52,9 @@ func (b *bounds) led(host int, r *epaxos.Record) *Violation {
 		if mode == epaxos.Write {
 			h.writers[key]++
 		}
+	}
+	if v := b.checkBudgets(h, r); v != nil {
+		return v
 	}
 	if n := len(h.open); n > h.limits.InFlight {
 		return found("boundedness", "r%d leads %d commands that are not executed, at most %d",

@@ -30,6 +30,7 @@ type checker struct {
 	voterStates       map[uint64]bool                       // hashes of all states that a voter has had
 	sessions          *sessions
 	access            *accessModel
+	attempts          map[epaxos.InstanceID][]attemptKind // by request
 	keys              *keyHistories
 	checksums         map[epaxos.InstanceID]uint64      // by snapshot
 	snapshotStates    map[epaxos.InstanceID]fingerprint // by snapshot
@@ -53,6 +54,8 @@ func (c *checker) init(sim *simulator) {
 		access:         newAccessModel(sim),
 		snapshotStates: map[epaxos.InstanceID]fingerprint{}, statesAtSnapshots: map[fingerprint]bool{},
 	}
+	c.bounds.budgetMax = sim.setup.budgets.Max
+	c.attempts = map[epaxos.InstanceID][]attemptKind{}
 	c.epochs = []*epochState{c.newEpoch(sim.firstMembers())}
 	for host := range max(sim.setup.machines, sim.members.N()) {
 		c.durable = append(c.durable, map[epaxos.InstanceID]epaxos.Record{})
@@ -337,6 +340,7 @@ func (c *checker) checkTurn(host int) {
 // restart.
 type checkedOrder struct {
 	*execution.Graph
+	state    *execution.State
 	sim      *simulator
 	host     int
 	epoch    epaxos.Epoch
@@ -350,6 +354,7 @@ type checkedOrder struct {
 type expectedRequest struct {
 	place
 	payload []byte
+	undone  bool // it exceeds its budget
 }
 
 func (o *checkedOrder) Commit(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies) {
@@ -371,6 +376,7 @@ func (o *checkedOrder) Pop() *execution.Vertex {
 	if v == nil {
 		return nil
 	}
+	o.checkUnsaved()
 	o.sim.check.bounds.executed(o.host, v.ID)
 	o.sim.failOn(o.sim.check.bounds.component(1 + len(o.Rest())))
 	o.skipped, o.due = o.skipped[:0], o.due[:0]
@@ -397,12 +403,18 @@ func (o *checkedOrder) expectRequests(v *execution.Vertex) {
 	if v.Command.Footprint.ReadsOnly() {
 		return // only the leader executes it, and the history of the client shows if the result is right
 	}
-	for i := range v.Command.Requests {
+	for i, kind := range o.attemptsOf(v) {
+		if kind == attemptUndone {
+			o.next = append(o.next, expectedRequest{place{v.ID, i}, v.Command.Requests[i].Payload, true})
+		}
+		if kind != attemptFits {
+			continue
+		}
 		if !o.sim.check.access.applies(v, i) {
 			o.skipped = append(o.skipped, v.Command.Requests[i].Payload)
 			continue
 		}
-		o.next = append(o.next, expectedRequest{place{v.ID, i}, v.Command.Requests[i].Payload})
+		o.next = append(o.next, expectedRequest{place{v.ID, i}, v.Command.Requests[i].Payload, false})
 	}
 }
 
@@ -415,6 +427,10 @@ type checkedMachine struct {
 func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
 	o := m.order
 	due := len(o.next) > 0 && bytes.Equal(o.next[0].payload, payload)
+	if due && o.next[0].undone {
+		o.next = o.next[1:]
+		return m.KV.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
+	}
 	if op, err := wire.DecodeOp(payload); !due && err == nil && op.ReadsOnly() {
 		return m.KV.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
 	}

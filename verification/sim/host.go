@@ -127,8 +127,11 @@ func (sim *simulator) start(i int) {
 				Rand: sim.coreRand(i, m.Epoch),
 			})
 		},
-		Replace: func(core *epaxos.Replica, graph *execution.Graph) (replica.Core, replica.Order, error) {
+		Replace: func(core *epaxos.Replica, graph *execution.Graph, state *execution.State) (
+			replica.Core, replica.Order, error,
+		) {
 			m := core.Membership()
+			order.state = state
 			order.Graph, order.epoch, order.next, order.snapshot = graph, m.Epoch, nil, epaxos.InstanceID{}
 			if other := sim.options.protocol; other != nil {
 				seat, err := other.newCore(&sim.setup, id, m, sim.coreRand(i, m.Epoch))
@@ -140,7 +143,7 @@ func (sim *simulator) start(i int) {
 		RemainsMax: sim.setup.remains, TurnWork: sim.setup.turnWork, Expiry: replica.Expiry{Checkpoint: checkpointEvery},
 		Store: h.disk, Machine: &checkedMachine{order: order}, WriteBack: sim.setup.writeBack, Trace: sim.tracer(),
 		Compaction: sim.setup.compaction, Transfer: sim.setup.transfer, Watching: sim.setup.watching,
-		SaveBytes:     sim.setup.saveBytes,
+		SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
 		ComparePeriod: time.Hour, // clients create the snapshots, so that the cluster can become idle
 	})
 	if sim.startFailed(i, err) {

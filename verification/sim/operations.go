@@ -129,7 +129,7 @@ func (c *client) draw() wire.Op {
 func (c *client) make(a action) wire.Op {
 	switch a {
 	case put:
-		return c.put(c.key())
+		return c.padded(c.put(c.key()))
 	case get:
 		return getOf(c.readKey())
 	case increment:

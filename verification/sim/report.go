@@ -42,6 +42,7 @@ type Report struct {
 	Expired      int             // keys
 	Released     int             // keys that were deleted with their leases
 	Denied       int             // requests of users
+	Deferred     int             // attempts of requests that needed a larger budget
 	Raised       int             // collections of deleted keys, counted on one replica
 	Dropped      int             // deleted groups of logs
 	Faults       [faultKinds]int // by kind; only those that had an effect
@@ -94,6 +95,7 @@ func (r *Report) Add(o Report) {
 	r.Expired += o.Expired
 	r.Released += o.Released
 	r.Denied += o.Denied
+	r.Deferred += o.Deferred
 	r.Raised += o.Raised
 	r.Dropped += o.Dropped
 	r.Epochs += o.Epochs
@@ -140,14 +142,14 @@ func (r Report) String() string {
 		"duplicates %d, settled %d, not applied %d, clients restarted %d, reads by token %d, stale %d; increments %d; "+
 		"snapshots %d, watches %d, reconnects %d, resyncs %d, events %d; denied %d, released %d; "+
 		"fast %d, slow %d, recovered %d, validated %d, waited %d, no-op %d, proposed again %d, fetched %d, "+
-		"forwarded %d, late %d; "+
+		"forwarded %d, late %d, deferred %d; "+
 		"crashes %d, lost %d, frames lost %d; forgotten %d, groups deleted %d, floors raised %d; epochs ended %d, "+
 		"states installed %d, unknown peers %d, void %d, superseded %d, departed %d; faults",
 		r.Meaningful, r.Seeds, r.Answered, r.Unknown, r.Refused, r.Named, r.Duplicates, r.Settled, r.NotApplied, r.Restarts,
 		r.OfSession, r.Stale, r.Tally.Acknowledged+r.Tally.Resolved, r.Snapshots,
 		r.Watches, r.Reconnects, r.Resyncs, r.Events, r.Denied, r.Released,
 		s.Fast, s.Slow, s.Recoveries, s.Validations, s.Waits, s.NoOps, s.Reproposed, s.Fetched, s.Forwarded, s.Late,
-		r.Crashes, r.Lost, r.LostFrames,
+		r.Deferred, r.Crashes, r.Lost, r.LostFrames,
 		s.Forgotten, r.Dropped, r.Raised, r.Epochs, r.Installed, r.UnknownPeers, r.Voided, r.Superseded, r.Departed)
 	var kinds []string
 	for kind, n := range r.Faults {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/replica"
 )
 
@@ -65,8 +66,10 @@ type setup struct {
 	expiry    bool   // some keys have a TTL
 	tenants   bool   // there are users and leases
 	turnWork  uint64 // work of one turn; 0 is unlimited
-	saveBytes int    // unsaved writes at which a replica saves, even within a component; 0 is the default
-	machines  int    // voters of epoch 1 and spare machines
+	saveBytes int    // unsaved writes at which a replica saves, even within a component
+	budgets   execution.Budgets
+	padding   int // some values are longer by this many bytes
+	machines  int // voters of epoch 1 and spare machines
 	transfer  replica.Transfer
 
 	clients    int
@@ -134,18 +137,31 @@ func (o *Options) draw() setup {
 		s.remains = 1 + int(o.Seed/4%8)
 	}
 	s.expiry = o.Seed%5 == 3 && o.protocol == nil
-	s.tenants = o.Seed%7 < 2 && o.protocol == nil && !o.Counting && s.remains == 0 // a collection changes versions
-	if o.Seed%8 == 2 || o.Seed%7 == 0 {
-		s.turnWork = 1 // one command
-	}
-	if o.Seed%7 < 2 {
-		s.saveBytes = 1 + int(o.Seed%7)*100
-	}
+	s.tenants = o.Seed%13 < 4 && o.protocol == nil && !o.Counting && s.remains == 0 // a collection changes versions
+	s.drawExecution(o)
 	s.reads = []float64{0.1, 0.3, 0.8}[stream(o.Seed, streamReads, 0).IntN(3)]
 	s.staleReads = true
 	s.sessions = []float64{0, 0.4, 0.8}[stream(o.Seed, streamSessions, 0).IntN(3)]
 	s.drawClients(o, r)
 	return s
+}
+
+// drawExecution scales down the limits of execution, or makes the requests large enough for the real ones.
+func (s *setup) drawExecution(o *Options) {
+	if o.Seed%8 == 2 || o.Seed%7 == 0 {
+		s.turnWork = 1 // one command
+	}
+	s.saveBytes, s.budgets = replica.SaveBytes, execution.DefaultBudgets()
+	if o.Seed%7 < 2 {
+		s.saveBytes = 1 + int(o.Seed%7)*100
+	}
+	switch {
+	case o.protocol != nil:
+	case o.Seed%11 < 3:
+		s.budgets, s.padding = execution.Budgets{Command: 32, Max: smallBudgetMax}, 2*execution.HeadBytes
+	case o.Seed%11 == 3 && !s.epochs: // the transfers of the simulator are too slow for such values
+		s.padding = 65 << 10 // see rule L13
+	}
 }
 
 func (s *setup) drawClients(o *Options, r *rand.Rand) {

@@ -70,6 +70,9 @@ func TestSeeds(t *testing.T) {
 	if (s.total.Denied == 0 || s.total.Released == 0) && s.total.Seeds >= 200 {
 		t.Error("no request was denied, or no lease has deleted a key")
 	}
+	if s.total.Deferred == 0 && s.total.Seeds >= 200 {
+		t.Error("no request was deferred")
+	}
 	if s.total.Raised == 0 && s.total.Seeds >= 200 {
 		t.Errorf("no run of %d collects deleted keys", s.total.Seeds)
 	}

@@ -79,6 +79,7 @@ func (c *client) nextRequests() {
 		return
 	}
 	c.maybeSnapshot(i)
+	c.maybeExceedBudget(i)
 	count := 1
 	if c.rush == nil && c.rand.Float64() < sim.mix.burst {
 		count += 1 + c.rand.IntN(5)

@@ -1,0 +1,139 @@
+package sim
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// The budgets of requests and the bounds of execution (rules X10 to X12). Before any replica executes a command, a dry
+// run on a copy of its state determines which requests exceed their budgets. The models ignore these requests. So they
+// notice if one of them leaves a trace, or if a replica counts differently.
+
+// smallBudgetMax is enough for the ordinary requests of a run with scaled-down budgets.
+const smallBudgetMax = 32 << 10
+
+// attemptKind is what its budget does to a request of a command.
+type attemptKind uint8
+
+const (
+	attemptFits    attemptKind = iota
+	attemptUndone              // the state machine is called, and exceeds the budget
+	attemptSkipped             // the recorded result exceeds the budget
+)
+
+// padded sometimes makes the value of a put longer.
+func (c *client) padded(op wire.Op) wire.Op {
+	if n := c.sim.setup.padding; n > 0 && c.rand.IntN(2+n>>12) == 0 {
+		op.Value = append(op.Value, bytes.Repeat([]byte{'.'}, n)...)
+	}
+	return op
+}
+
+// maybeExceedBudget sometimes sends a burst of requests that write a shared key, and then exceed the largest budget.
+func (c *client) maybeExceedBudget(i int) {
+	sim := c.sim
+	if sim.setup.budgets.Max != smallBudgetMax || c.rand.IntN(100) > 0 {
+		return
+	}
+	scans := slices.Repeat([]wire.Op{{Kind: wire.OpRange, Key: []byte("0"), End: []byte("1")}}, 16)
+	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Then: append([]wire.Op{c.put(c.shared())}, scans...)})
+	footprint, _ := execution.KV{}.Footprint(payload)
+	sim.check.cancelled[string(payload)] = true
+	for range 2*replica.DeferredBudgets + 1 {
+		sim.seq++
+		id := epaxos.ProposalID(sim.seq)
+		sim.hosts[i].abandoned[id] = true
+		_ = sim.hosts[i].node.Propose(sim.localTime(i), id, epaxos.Request{Payload: payload}, footprint) // may be refused
+	}
+}
+
+// attemptsOf returns the kind of each request of a command that is about to be executed.
+func (o *checkedOrder) attemptsOf(v *execution.Vertex) []attemptKind {
+	if known := o.sim.check.attempts[v.ID]; known != nil {
+		return known
+	}
+	command := epaxos.Command{Requests: slices.Clone(v.Command.Requests), Footprint: v.Command.Footprint}
+	for i := range command.Requests {
+		command.Requests[i].Payload = bytes.Clone(command.Requests[i].Payload)
+	}
+	budgets, machine := o.sim.setup.budgets, &dryMachine{}
+	state := execution.NewState(stateReader{o.state})
+	state.SetBudgets(budgets)
+	results, err := state.Perform(machine, &execution.Vertex{ID: v.ID, Command: &command})
+	kinds := make([]attemptKind, len(command.Requests))
+	if err != nil {
+		return kinds // the replica reports it
+	}
+	for i, r := range results {
+		request := &command.Requests[i]
+		called := slices.Contains(machine.payloads, &request.Payload[0])
+		switch {
+		case r.Verdict == execution.Deferred || r.Verdict == execution.OverBudget:
+			o.sim.report.Deferred++
+			if kinds[i] = attemptSkipped; called {
+				kinds[i] = attemptUndone
+			}
+		case (called || request.Number > 0) && len(r.Value) > max(budgets.Of(&command, i), execution.HeadBytes):
+			o.sim.violated("boundedness", "request %d of %v returns %d bytes, above its budget", i, v.ID, len(r.Value))
+		}
+	}
+	o.sim.check.attempts[v.ID] = kinds
+	return kinds
+}
+
+// dryMachine records the addresses of the payloads that it is called with.
+type dryMachine struct {
+	execution.KV
+	payloads []*byte
+}
+
+func (m *dryMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
+	m.payloads = append(m.payloads, &payload[0])
+	return m.KV.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
+}
+
+// stateReader reads an applied state as if it were saved.
+type stateReader struct{ state *execution.State }
+
+func (r stateReader) Get(key []byte) ([]byte, bool, error) {
+	return r.state.Get(epaxos.Space(key[0]), string(key[1:]))
+}
+
+func (r stateReader) Scan(from, to []byte, visit func(key, value []byte) error) (err error) {
+	fault := r.state.Scan(epaxos.Space(from[0]), string(from[1:]), string(to[1:]), func(key string, value []byte) bool {
+		err = visit(append(from[:1:1], key...), value)
+		return err == nil
+	})
+	return cmp.Or(fault, err)
+}
+
+// checkUnsaved checks that a replica does not begin a command with too many unsaved writes.
+func (o *checkedOrder) checkUnsaved() {
+	if pending := o.state.PendingBytes(); pending >= o.sim.setup.saveBytes {
+		o.sim.violated("boundedness", "r%d executes a command with %d unsaved bytes", replicaOf(o.host), pending)
+	}
+}
+
+// checkBudgets checks the budgets that a leader has in flight for the user of a new command.
+func (b *bounds) checkBudgets(h *hostBounds, r *epaxos.Record) *Violation {
+	if len(r.Command.Requests) == 0 || r.Command.Requests[0].Budget == 0 {
+		return nil
+	}
+	sum := 0
+	for _, c := range h.open {
+		if c.Requests[0].User == r.Command.Requests[0].User {
+			sum += int(c.Requests[0].Budget)
+		}
+	}
+	// A command that has become a no-op counts twice until the executor has seen this.
+	if sum > 2*replica.DeferredBudgets*b.budgetMax {
+		return found("boundedness", "r%d has budgets of %d bytes in flight", r.ID.Replica, sum)
+	}
+	return nil
+}
