@@ -114,7 +114,7 @@ func ExampleClient_CompareVersionAndSet() {
 	next := append(now.Value, "hello"...)
 	result, err := client.CompareVersionAndSet(ctx, "greeting", now.Version, next)
 	for errors.Is(err, clients.ErrOutcomeUnknown) {
-		result, err = client.CompareVersionAndSet(ctx, "greeting", now.Version, next)
+		result, err = client.CompareVersionAndSet(ctx, "greeting", now.Version, next, clients.WithCurrentValue())
 	}
 	switch {
 	case err != nil:

@@ -12,14 +12,14 @@ import (
 // Result is the result of one key-value operation.
 type Result struct {
 	// Succeeded is false if a compare-and-set or PutIfAbsent didn't write anything because its condition was false.
-	// Value and Version then describe the existing key. In a transaction, it is also false for an Increment or Add if
+	// Found and Version then describe the existing key. In a transaction, it is also false for an Increment or Add if
 	// the value is not a number, and for an Append that would exceed a limit.
 	Succeeded bool
 	// Found reports whether the key exists after the operation. For Delete, Swap and Take, it reports whether the key
 	// existed before.
 	Found bool
-	// Value is the value after the operation for Get and Increment, and for a compare-and-set that did not write
-	// anything. For Swap and Take, it is the value before the operation.
+	// Value is the value after the operation for Get and Increment, and for a failed condition with
+	// WithCurrentValue. For Swap and Take, it is the value before the operation.
 	Value []byte
 	// Omitted is set if the operation was executed, but the values that the transaction should return exceed 1,088 KiB,
 	// or 1,280 KiB if it only reads. The key should then be read separately.
@@ -68,11 +68,19 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options ...P
 	return c.apply(ctx, OpPut(key, value, options...).op)
 }
 
-// PutIfAbsent creates a key. If the key already exists, nothing is written. Succeeded is then false, and Value,
-// Version and Lease describe the existing key.
+// PutIfAbsent creates a key. If the key already exists, nothing is written. Succeeded is then false, and Version and
+// Lease describe the existing key. WithCurrentValue also returns its value.
 func (c *Client) PutIfAbsent(ctx context.Context, key string, value []byte, options ...PutOption) (Result, error) {
 	return c.apply(ctx, OpPutIfAbsent(key, value, options...).op)
 }
+
+type withCurrentValue struct{}
+
+func (withCurrentValue) put(op *wire.Op) { op.NoValue = false }
+
+// WithCurrentValue makes PutIfAbsent and compare-and-set return the value of the key if their condition is false. This
+// is not the default, because every replica stores the result of a write until the client has confirmed it.
+func WithCurrentValue() PutOption { return withCurrentValue{} }
 
 // Append appends bytes to the value of a key. If the key does not exist, it is created. If the new value would exceed
 // 256 KiB, nothing is written and ErrLimit is returned.

@@ -36,7 +36,7 @@ func ExampleClient_PutIfAbsent() {
 	ctx := context.Background()
 
 	for _, name := range []string{"ann", "bob"} {
-		result := must(client.PutIfAbsent(ctx, "captain", []byte(name)))
+		result := must(client.PutIfAbsent(ctx, "captain", []byte(name), clients.WithCurrentValue()))
 		fmt.Printf("%s: %t, version %d\n", name, result.Succeeded, result.Version)
 	}
 	fmt.Printf("%s\n", must(client.Get(ctx, "captain")).Value)

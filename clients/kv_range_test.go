@@ -129,7 +129,8 @@ func TestConditionsAndRangesInTransactions(t *testing.T) {
 				If(clients.Empty(clients.Prefix("owner/")), clients.Absent("closed")).
 				Then(clients.OpPutIfAbsent("owner/"+name, nil), clients.OpAdd("claims", 1)).
 				Then(clients.OpAppend("log", []byte(name))).
-				Else(clients.OpRange(clients.Prefix("owner/"), clients.KeysOnly()), clients.OpPutIfAbsent("log", nil)).
+				Else(clients.OpRange(clients.Prefix("owner/"), clients.KeysOnly())).
+				Else(clients.OpPutIfAbsent("log", nil, clients.WithCurrentValue())).
 				Commit()
 			if err != nil {
 				t.Fatal(err)

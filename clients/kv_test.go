@@ -68,7 +68,7 @@ func TestKeyValue(t *testing.T) {
 			{"create", func() (clients.Result, error) { return c.CompareVersionAndSet(ctx, "k", 0, []byte("a")) },
 				clients.Result{Succeeded: true, Found: true, Version: 1}},
 			{"create again", func() (clients.Result, error) { return c.CompareVersionAndSet(ctx, "k", 0, []byte("b")) },
-				clients.Result{Found: true, Version: 1, Value: []byte("a")}},
+				clients.Result{Found: true, Version: 1}},
 			{"swap", func() (clients.Result, error) { return c.CompareAndSet(ctx, "k", []byte("a"), []byte("c")) },
 				clients.Result{Succeeded: true, Found: true, Version: 2}},
 			{"get", func() (clients.Result, error) { return c.Get(ctx, "k") },
@@ -79,7 +79,9 @@ func TestKeyValue(t *testing.T) {
 				clients.Result{Succeeded: true, Found: true, Version: 4}},
 			{"swap", func() (clients.Result, error) { return c.Swap(ctx, "k", []byte("f")) },
 				clients.Result{Succeeded: true, Found: true, Version: 5, Value: []byte("de")}},
-			{"create what exists", func() (clients.Result, error) { return c.PutIfAbsent(ctx, "k", []byte("g")) },
+			{"create what exists", func() (clients.Result, error) {
+				return c.PutIfAbsent(ctx, "k", []byte("g"), clients.WithCurrentValue())
+			},
 				clients.Result{Found: true, Version: 5, Value: []byte("f")}},
 			{"delete", func() (clients.Result, error) { return c.Delete(ctx, "k") },
 				clients.Result{Succeeded: true, Found: true, Version: 6}},
@@ -218,7 +220,9 @@ func TestOmittedValueDoesNotHideAFailedPut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := keyValue(t)
 		must(c.Put(t.Context(), "k", make([]byte, wire.ValueMax)))
-		txn := must(c.Txn(t.Context()).Then(clients.OpGet("k"), clients.OpPutIfAbsent("k", nil)).Commit())
+		txn := must(c.Txn(t.Context()).Then(
+			clients.OpGet("k"), clients.OpPutIfAbsent("k", nil, clients.WithCurrentValue()),
+		).Commit())
 		if put := txn.Results[1]; put.Succeeded || !put.Omitted {
 			t.Errorf("put-if-absent of an existing key: %+v", put)
 		}

@@ -131,6 +131,9 @@ type Txn struct {
 // Txn returns an empty transaction. Nothing is sent until Commit is called. A transaction can have up to 128
 // conditions, and up to 128 operations in each branch. It interferes with operations on all keys and ranges that are
 // used in either branch.
+//
+// A transaction may read, write and return 8 MiB in total, or it fails with ErrOverBudget. If it writes, and reads or
+// returns much more than it sends, it takes up to two more round trips. This begins at about 16 KiB.
 func (c *Client) Txn(ctx context.Context) *Txn {
 	return &Txn{client: c, ctx: ctx, op: wire.Op{Kind: wire.OpTxn}}
 }

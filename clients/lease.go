@@ -370,6 +370,7 @@ func (l withLease) put(op *wire.Op) { op.Lease = SessionID(l) }
 func WithLease(id LeaseID) PutOption { return withLease(id) }
 
 func putOp(op wire.Op, options []PutOption) wire.Op {
+	op.NoValue = op.Kind == wire.OpCompareAndSet
 	for _, option := range options {
 		option.put(&op)
 	}

@@ -198,6 +198,9 @@ func (r *kvRun) compareAndSet(op *wire.Op) wire.Result {
 	if now := r.compared(op.Key, c); now.holds(c) {
 		return r.set(op, now)
 	}
+	if op.NoValue {
+		return r.head(op.Key).seen(wire.OpCompareFailed)
+	}
 	return r.withValue(op.Key, r.head(op.Key), wire.OpCompareFailed)
 }
 

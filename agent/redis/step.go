@@ -99,6 +99,9 @@ func (o op) native() clients.Op {
 		}
 		return clients.OpPut(o.key, o.value, o.expiry.options()...)
 	case opPutIfAbsent:
+		if o.fetch {
+			return clients.OpPutIfAbsent(o.key, o.value, append(o.expiry.options(), clients.WithCurrentValue())...)
+		}
 		return clients.OpPutIfAbsent(o.key, o.value, o.expiry.options()...)
 	case opDelete:
 		if o.fetch {
@@ -177,7 +180,7 @@ func (p *plan) add(o op) bool {
 		p.conditions = append(p.conditions, clients.CompareNumber(o.key, clients.Less, safeNumber),
 			clients.CompareNumber(o.key, clients.Greater, -safeNumber))
 	}
-	p.returns = p.returns || o.fetch || o.kind == opGet || o.kind == opPutIfAbsent
+	p.returns = p.returns || o.fetch || o.kind == opGet
 	p.keys[o.key], p.ops = use, append(p.ops, o)
 	return true
 }

@@ -258,6 +258,7 @@ func compareAndSetCommand(sh *shell) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		options = append(options, clients.WithCurrentValue()) // we print it
 		var result clients.Result
 		if flags.Changed("expect") {
 			result, err = client.CompareAndSet(ctx, args[0], []byte(expect), *value, options...)

@@ -91,7 +91,7 @@ var stepKinds = map[string]stepKind{
 		return clients.OpPut(s.Key, s.bytes(), clients.WithLease(s.lease))
 	}},
 	"put-if-absent": {value: true, leased: true, make: func(s *step) clients.Op {
-		return clients.OpPutIfAbsent(s.Key, s.bytes(), clients.WithLease(s.lease))
+		return clients.OpPutIfAbsent(s.Key, s.bytes(), clients.WithLease(s.lease), clients.WithCurrentValue())
 	}},
 	"append": {value: true, make: func(s *step) clients.Op { return clients.OpAppend(s.Key, s.bytes()) }},
 	"swap": {value: true, leased: true, make: func(s *step) clients.Op {

@@ -45,6 +45,7 @@ type Op struct {
 	Options  RangeOptions
 	Lease    epaxos.SessionID // for put, compare-and-set and swap: attach the key to this lease; zero if none
 	Expiry   Expiry           // for the same kinds, OpAdd and OpExpire
+	NoValue  bool             // for compare-and-set: do not return the current value if the comparison fails
 }
 
 // ReadsOnly reports whether the operation never changes the state.

@@ -69,9 +69,11 @@ func (e *encoder) op(op *Op) {
 	}
 }
 
-// optional returns the number of optional fields: none, a lease, or a lease that may be zero and an expiry.
+// optional returns the number of optional fields: the lease, the expiry and NoValue, up to the last one that is set.
 func (op *Op) optional() int {
 	switch {
+	case op.NoValue:
+		return 3
 	case op.Expiry != Expiry{}:
 		return 2
 	case !op.Lease.IsZero():
@@ -88,6 +90,9 @@ func (e *encoder) optional(op *Op) {
 	}
 	if fields > 1 {
 		e.expiry(&op.Expiry)
+	}
+	if fields > 2 {
+		e.bool(op.NoValue)
 	}
 }
 
@@ -148,7 +153,8 @@ func (d *decoder) op(txn bool) Op {
 		return Op{}
 	}
 	leased := op.Kind.Leasable() && fields == opFields[op.Kind]+1
-	expires := op.Kind.Expirable() && fields == opFields[op.Kind]+2
+	flagged := op.Kind == OpCompareAndSet && fields == opFields[op.Kind]+3
+	expires := flagged || op.Kind.Expirable() && fields == opFields[op.Kind]+2
 	if known := opFields[op.Kind]; fields != known && !leased && !expires {
 		d.fail("op", "%d fields, want %d for kind %d", fields, known, op.Kind)
 		return Op{}
@@ -185,6 +191,7 @@ func (d *decoder) op(txn bool) Op {
 			d.fail("lease", "kind %d cannot have one", op.Kind)
 		}
 	}
+	op.NoValue = flagged && d.bool("no value")
 	return op
 }
 

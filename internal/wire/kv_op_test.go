@@ -106,6 +106,7 @@ func drawOp(t *rapid.T, txn bool) Op {
 	case OpIncrement, OpAdd:
 		op.Delta = rapid.Int64().Draw(t, "delta")
 	}
+	op.NoValue = op.Kind == OpCompareAndSet && rapid.Bool().Draw(t, "no value")
 	if op.Kind.Leasable() {
 		op.Lease = drawSession(t)
 	}
@@ -155,7 +156,7 @@ func TestOpRefused(t *testing.T) {
 		{"long key", Op{Kind: OpGet, Key: make([]byte, KeyMax+1)}, "key"},
 		{"long value", Op{Kind: OpPut, Value: make([]byte, ValueMax+1)}, "value"},
 		{"compare and set without a comparison", Op{Kind: OpCompareAndSet}, "3 fields, want 6"},
-		{"compare and set with two", Op{Kind: OpCompareAndSet, Compares: []Compare{compare, compare}}, "9 fields"},
+		{"compare and set with two", Op{Kind: OpCompareAndSet, Compares: []Compare{compare, compare}}, "lease"},
 		{"comparison of nothing", Op{Kind: OpTxn, Compares: []Compare{{Relation: Equal}}}, "compare target"},
 		{"comparison without relation", Op{Kind: OpTxn, Compares: []Compare{{Target: CompareValue}}}, "relation"},
 		{"comparison of a long key", Op{Kind: OpTxn, Compares: []Compare{{Key: make([]byte, KeyMax+1)}}}, "compare key"},
