@@ -18,6 +18,7 @@ type gaps struct {
 	known  []gap  // in the newest group, ascending and disjoint; replaced on each change, never modified
 	newest uint64 // the group that is saved, or is being saved
 	puts   []put  // the latest ones, so that we can learn gaps that were found in an earlier group
+	bytes  int    // of puts
 	since  uint64 // puts contains the keys of all later groups
 }
 
@@ -31,7 +32,9 @@ type put struct {
 
 const (
 	gapsMax = 1 << 10
-	putsMax = 1 << 14
+	// putsBytesMax limits the memory for puts, each of which takes putBytes and its key.
+	putsBytesMax = 1 << 20
+	putBytes     = 32
 )
 
 // gapAfter is how long a scan must have been searching for the next key before the gap should be remembered. It takes
@@ -57,20 +60,25 @@ func (g *gaps) save(group uint64, batch *Batch) {
 	defer g.mu.Unlock()
 	g.newest = group
 	if batch.Adopt {
-		g.known, g.puts, g.since = nil, nil, group
+		g.known, g.puts, g.bytes, g.since = nil, nil, 0, group
 		return
 	}
 	before := len(g.puts)
 	for i := range batch.Writes {
 		if w := &batch.Writes[i]; !w.Delete {
 			g.puts = append(g.puts, put{group, string(w.Key)})
+			g.bytes += putBytes + len(w.Key)
 		}
 	}
 	g.cut(g.puts[before:])
-	if drop := len(g.puts) - putsMax; drop > 0 {
-		g.since = g.puts[drop+putsMax/2-1].group
-		g.puts = slices.Clone(g.puts[drop+putsMax/2:])
+	if g.bytes <= putsBytesMax {
+		return
 	}
+	for ; g.bytes > putsBytesMax/2; g.puts = g.puts[1:] {
+		g.since = g.puts[0].group
+		g.bytes -= putBytes + len(g.puts[0].key)
+	}
+	g.puts = slices.Clone(g.puts)
 }
 
 // of returns the gaps if group is the newest one.

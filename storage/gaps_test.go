@@ -158,3 +158,14 @@ func TestScansPassOverDeletedKeys(t *testing.T) {
 		t.Errorf("violation of integrity: then a scan shows %q", got)
 	}
 }
+
+func TestGapsKeepFewLongKeys(t *testing.T) {
+	var g gaps
+	batch := Batch{Writes: []Write{{Key: make([]byte, 4096)}}}
+	for group := range uint64(1000) {
+		g.save(group+1, &batch)
+	}
+	if len(g.puts)*4096 > putsBytesMax || g.since != g.puts[0].group-1 {
+		t.Errorf("%d keys are kept since group %d", len(g.puts), g.since)
+	}
+}
