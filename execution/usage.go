@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// keyOverhead is the approximate disk space for a key without its name and value.
-const keyOverhead = 32
+// KeyOverhead is the approximate disk space for a key without its name and value.
+const KeyOverhead = 32
 
 // usage counts the bytes under the prefixes that users with a quota may write (rule U9). It is only kept in memory,
 // and no result depends on it.
@@ -39,12 +39,15 @@ func storedBytes(key string, length int, found bool) int64 {
 	if !found {
 		return 0
 	}
-	return int64(keyOverhead + len(key) + length)
+	return int64(KeyOverhead + len(key) + length)
 }
 
 // Usage returns the bytes of all keys and values that a user with a quota may write. It is too low until MeasureUsage
 // has returned true.
 func (s *State) Usage(user string) (bytes uint64) {
+	if !s.usage.current { // the user may have lost a prefix
+		return 0
+	}
 	for _, p := range s.usage.byUser[user] {
 		bytes += uint64(max(p.bytes, 0))
 	}

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -23,6 +24,7 @@ const (
 
 var (
 	tenantNames    = [...]string{"ann", "bob"}
+	tenantQuotas   = [...]uint64{0, 100, 1 << 20} // two keys reach the second one
 	tenantPrefixes = [...]string{tenantKeys + "\x80", tenantKeys + "\x81"}
 )
 
@@ -113,8 +115,37 @@ func (t *tenants) submit(i int, start func(time.Duration, epaxos.ProposalID) err
 
 func (t *tenants) propose(i int, request epaxos.Request, f epaxos.Footprint, answered func(*replica.Answer)) {
 	t.submit(i, func(now time.Duration, id epaxos.ProposalID) error {
-		return t.sim.hosts[i].node.Propose(now, id, request, f)
+		err := t.sim.hosts[i].node.Propose(now, id, request, f)
+		if len(f) > 0 && f[0].Mode == epaxos.Write && (err == nil || errors.Is(err, replica.ErrQuota)) {
+			t.checkQuota(i, request.User, err != nil)
+		}
+		return err
 	}, answered)
+}
+
+// checkQuota compares the decision of a replica about a put with the keys that it stores for the user (rule U9).
+func (t *tenants) checkQuota(i int, user string, refused bool) {
+	state := t.sim.hosts[i].node.State()
+	u, err := state.User(user)
+	if err != nil {
+		return
+	}
+	counted := state.Usage(user)
+	if refused != (u.Quota > 0 && counted >= u.Quota) {
+		t.sim.violated("boundedness", "r%d counts %d of %d bytes for %s, refused: %v", replicaOf(i), counted, u.Quota, user,
+			refused)
+	}
+	complete, err := state.MeasureUsage(0)
+	var stored uint64
+	for _, prefix := range u.Write {
+		err = errors.Join(err, state.Scan(epaxos.SpaceState, prefix, wire.PrefixEnd(prefix), func(k string, v []byte) bool {
+			stored += uint64(execution.KeyOverhead + len(k) + len(v))
+			return true
+		}))
+	}
+	if err == nil && (refused && stored < u.Quota || complete && u.Quota > 0 && state.Usage(user) != stored) {
+		t.sim.violated("boundedness", "r%d counts %d bytes for %s, but stores %d", replicaOf(i), counted, user, stored)
+	}
 }
 
 // checkVerdict returns a function that checks the answer to a request, see accessModel.checkVerdict.
@@ -123,7 +154,7 @@ func (t *tenants) checkVerdict(i int, request epaxos.Request, since int) func(*r
 }
 
 func (t *tenants) changeRights(i, user int) {
-	u := wire.User{Name: tenantNames[user], NotBefore: 1 + t.serial}
+	u := wire.User{Name: tenantNames[user], NotBefore: 1 + t.serial, Quota: tenantQuotas[t.serial%3]}
 	for _, prefix := range tenantPrefixes {
 		switch t.rand.IntN(6) {
 		case 0, 1:
