@@ -280,7 +280,7 @@ func (b *Badger) BatchBytesMax() int { return BatchBytesMax(b.opts.MemTableBytes
 // Close implements Store. It waits for readers in other goroutines, whose next step will fail. Badger's memory tables
 // are flushed and the mark is moved to the last group, to ensure that a lost group will be noticed even if the store
 // was closed. If the store has failed before, nothing may be written any more. We just release it, and its memory is
-// freed when the process ends.
+// freed when the process ends. Until then, Open may refuse the directory.
 func (b *Badger) Close() error {
 	if errors.Is(b.dead, ErrClosed) {
 		return nil

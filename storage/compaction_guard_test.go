@@ -129,3 +129,17 @@ func TestGuardAdmitsOneCompaction(t *testing.T) {
 		must(t, g.check())
 	})
 }
+
+// Badger keeps running after the Close of a failed store. If Open replaced its manifest, its next flush would be lost.
+func TestOpenLeavesRunningDatabaseAlone(t *testing.T) {
+	o := twoLevels(t)
+	b := mustOpen(t, o)
+	must(t, b.db.Flatten(1), b.Save(workloadBatch(preparedGroups+1)))
+	_ = b.fail(ErrStopped)
+	must(t, b.Close())
+	if _, err := Open(o); err == nil {
+		t.Fatal("the directory is open twice")
+	}
+	b.Abandon()
+	must(t, checkRestart(o, preparedGroups+1))
+}

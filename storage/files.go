@@ -79,6 +79,26 @@ func lockDir(dir string) (*os.File, error) {
 	return nil, errors.Join(err, file.Close())
 }
 
+// refuseRunning returns an error if Badger holds its own lock, which is on the directory itself. After the Close of a
+// failed store, Badger may still flush and compact, so we must not change its files.
+func refuseRunning(dir string) error {
+	file, err := os.Open(dir)
+	if err != nil {
+		return fmt.Errorf("storage: open the data directory: %w", err)
+	}
+	defer file.Close()
+	if err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
+		err = unix.Flock(int(file.Fd()), unix.LOCK_UN) // a child that is being started may share the descriptor
+	}
+	switch {
+	case errors.Is(err, unix.EWOULDBLOCK):
+		return errors.New("storage: the database is still in use; restart the process in which it has failed")
+	case err != nil:
+		return fmt.Errorf("storage: lock %s: %w", dir, err)
+	}
+	return nil
+}
+
 // freeBytes returns the space that is available to unprivileged processes on the file system of dir.
 func freeBytes(dir string) (uint64, error) {
 	var st unix.Statfs_t

@@ -21,6 +21,9 @@ import (
 // inspect checks the directory before Badger opens it. It finds damage that Badger would ignore, and fixes harmless
 // problems that would prevent it from starting.
 func (b *Badger) inspect(ran started) error {
+	if err := refuseRunning(b.opts.Dir); err != nil {
+		return err
+	}
 	if err := b.checkSpace(b.opts.FreeReserveBytes, 0); err != nil {
 		return err
 	}
