@@ -140,7 +140,10 @@ func eval(r request) step {
 	// A program can be much larger than its source, so a long transaction must not keep it.
 	source, digest := compiled.source, compiled.digest
 	if !r.conn.work.Take(len(source)) { // the cache may drop it
-		return fail(errBuffers)
+		return computed(func(v *view) reply {
+			v.err = errBuffers // unlike an error reply, this aborts a transaction
+			return nil
+		})
 	}
 	return computed(func(v *view) reply {
 		if !r.conn.user.interpreters.acquire(v.ctx) {

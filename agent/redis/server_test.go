@@ -536,3 +536,13 @@ func TestUnreadRepliesCount(t *testing.T) {
 	check(t, err)
 	f.dial().expect(script, "OOM")
 }
+
+// A lack of memory must not remove one command from a transaction.
+func TestTransactionWithoutRoom(t *testing.T) {
+	f := start(t)
+	c := f.dial()
+	digest := c.do(`script load "return redis.call('incr', 'b') --` + strings.Repeat("x", 20_000) + `"`)
+	f.leave(0)
+	c.expect("multi; incr a; evalsha "+digest+" 0; exec", "OK QUEUED QUEUED OOM")
+	c.expect("exists a b", "0")
+}
