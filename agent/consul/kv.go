@@ -57,7 +57,7 @@ func (r *request) readKey(client *clients.Client, span clients.Span) (entries []
 		entries = []entry{e}
 	}
 	if len(entries) == 0 {
-		return nil, r.indexes.of(span, nil), nil
+		return nil, r.indexes.of(r.user.Name, span, nil), nil
 	}
 	return entries, entries[0].index, nil
 }
@@ -74,7 +74,7 @@ func (r *request) readTree(client *clients.Client, span clients.Span) (entries [
 	pairs = slices.DeleteFunc(pairs, func(p clients.Pair) bool { // these should not end a blocking query
 		return hidden(p.Key) && !strings.HasSuffix(p.Key, lockMarker)
 	})
-	return entriesOf(pairs), r.indexes.of(span, pairs), nil
+	return entriesOf(pairs), r.indexes.of(r.user.Name, span, pairs), nil
 }
 
 // keyNames returns the keys of the entries, each up to the first separator after the prefix.

@@ -19,7 +19,7 @@ const (
 	largeReads   = 4        // of one user at a time; each one needs a snapshot
 	largeBytes   = 64 << 20 // of one
 	pairOverhead = 256      // counted towards these bytes for each key
-	indexesMax   = 1 << 16
+	indexesMax   = 1 << 16  // of one user
 )
 
 // reader returns the content of a span, and its index.
@@ -169,14 +169,16 @@ type indexes struct {
 
 	mu    sync.Mutex
 	last  uint64
-	spans map[uint64]spanIndex // by the hash of the span
+	spans map[string]map[uint64]spanIndex // by user, and by the hash of the span
 }
 
 type spanIndex struct{ content, index uint64 }
 
-func newIndexes() *indexes { return &indexes{seed: maphash.MakeSeed(), spans: map[uint64]spanIndex{}} }
+func newIndexes() *indexes {
+	return &indexes{seed: maphash.MakeSeed(), spans: map[string]map[uint64]spanIndex{}}
+}
 
-func (x *indexes) of(span clients.Span, pairs []clients.Pair) uint64 {
+func (x *indexes) of(user string, span clients.Span, pairs []clients.Pair) uint64 {
 	var content maphash.Hash
 	content.SetSeed(x.seed)
 	for _, p := range pairs {
@@ -187,13 +189,13 @@ func (x *indexes) of(span clients.Span, pairs []clients.Pair) uint64 {
 
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if known, ok := x.spans[name]; ok && known.content == content.Sum64() {
+	if known, ok := x.spans[user][name]; ok && known.content == content.Sum64() {
 		return known.index
 	}
-	if len(x.spans) >= indexesMax {
-		clear(x.spans) // each blocking query returns once without a change, which Consul allows
+	if n := len(x.spans[user]); n == 0 || n >= indexesMax {
+		x.spans[user] = map[uint64]spanIndex{} // each blocking query returns once without a change, which Consul allows
 	}
 	x.last = max(x.last+1, uint64(time.Now().UnixMicro()))
-	x.spans[name] = spanIndex{content.Sum64(), x.last}
+	x.spans[user][name] = spanIndex{content.Sum64(), x.last}
 	return x.last
 }

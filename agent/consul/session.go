@@ -291,7 +291,7 @@ func (r *request) replySessions(span clients.Span, node string) error {
 		if err != nil {
 			return nil, 0, err
 		}
-		return pairs, r.indexes.of(span, pairs), nil
+		return pairs, r.indexes.of(r.user.Name, span, pairs), nil
 	})
 	if err != nil {
 		return r.explainRights(err)
