@@ -132,7 +132,7 @@ func (r *request) accept(req *http.Request) (err error) {
 			return errorf(http.StatusForbidden, "ACL not found")
 		}
 	}
-	return nil
+	return r.countConnection()
 }
 
 // reserve reserves memory until the end of the request. Its error tells the program that nothing was written.

@@ -413,3 +413,31 @@ func TestBlockingQueryLosesRight(t *testing.T) {
 		wg.Wait()
 	}
 }
+
+func TestConnectionsOfUsers(t *testing.T) {
+	const secret = "0123456789abcdef"
+	profile := servertest.StartCluster(t, 1)
+	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	startAgent(t, profile).allow("shop", "a")
+	web := httptest.NewUnstartedServer(startAgent(t, shop, agent.Account{Secret: secret, Profile: profile}).handler)
+	consul.LimitConnections(web.Config, 4)
+	web.Start()
+	defer web.Close()
+	for i, step := range []struct {
+		token string
+		want  int
+	}{{"", 404}, {"", 404}, {"", 404}, {"", 429}, {"wrong", 403}, {secret, 404}} {
+		client := http.Client{Transport: &http.Transport{}} // with a connection of its own, which stays open
+		resp, err := client.Get(web.URL + "/v1/kv/a?token=" + step.token)
+		if err != nil {
+			t.Fatal(err)
+		}
+		io.Copy(io.Discard, resp.Body)
+		if resp.Body.Close(); resp.StatusCode != step.want {
+			t.Errorf("connection %d: got status %d, want %d", i, resp.StatusCode, step.want)
+		}
+	}
+}

@@ -33,6 +33,7 @@ type conn struct {
 	out    encoder
 
 	user    *userState
+	counted bool // for user, in Server.sockets
 	db      int
 	multi   *multi            // nil outside of MULTI
 	watched map[string]uint64 // the version of each key at WATCH
@@ -62,12 +63,18 @@ func newConn(s *Server, socket net.Conn, id int64) *conn {
 	return c
 }
 
-// setUser changes the user. If the new one has no room for what the connection holds, the connection ends.
-func (c *conn) setUser(user *agent.User) {
-	c.user = c.server.stateOf(user)
+// setUser changes the user. If the new one has no room for the connection or for what it holds, the connection ends.
+func (c *conn) setUser(user *agent.User) error {
+	if !c.server.sockets.Assign(c.socket, user.Name) {
+		c.closing = true
+		return errClients
+	}
+	c.user, c.counted = c.server.stateOf(user), true
 	if !c.input.Transfer(user.Name) || !c.work.Transfer(user.Name) || !c.outbox.memory.Transfer(user.Name) {
 		c.closing = true
+		return errBuffers
 	}
+	return nil
 }
 
 func (c *conn) serve() {
@@ -164,6 +171,9 @@ func (c *conn) dispatch(args []string) step {
 	cmd, err := c.server.lookup(args)
 	if c.multi != nil && (err != nil || cmd.flags&unqueued == 0) {
 		return constant(c.multi.enqueue(cmd, args, err))
+	}
+	if err == nil && !c.counted && cmd.name != "auth" && cmd.name != "hello" {
+		err = c.setUser(c.user.User)
 	}
 	if err != nil {
 		return fail(err)

@@ -15,6 +15,7 @@ const rereadsMax = 4
 
 const (
 	errBuffers   = failure("OOM this user holds too much of the agent's memory: try again later")
+	errClients   = failure("ERR max number of clients reached")
 	errSplit     = failure("NOTAPPLIED the pipeline has to be split") // only executeAll sees it
 	errKeys      = failure("ERR a transaction or script can use at most 128 keys; nothing was written")
 	errContended = failure("NOTAPPLIED other clients kept changing the keys; nothing was written")

@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/agent"
+	"github.com/epaxos/epaxos/agent/internal/conns"
 	"github.com/epaxos/epaxos/agent/internal/memory"
 )
 
@@ -42,7 +43,8 @@ type Options struct {
 	// Timeout limits how long a command waits for the cluster. It also limits how long a client can take to send the
 	// rest of a command or of a large transaction. Idle connections stay open. The default is 10 s.
 	Timeout time.Duration
-	// MaxConnections limits the open connections. The default is 16,384.
+	// MaxConnections limits the open connections. A user may have three quarters of what the others have left. The
+	// default is 16,384.
 	MaxConnections int
 	// Logger receives warnings. If it is nil, they are discarded.
 	Logger *slog.Logger
@@ -60,8 +62,9 @@ type Server struct {
 	drain    context.CancelFunc
 	serving  sync.WaitGroup
 
-	memory *memory.Pool
-	states sync.Map // a *userState for each *agent.User
+	memory  *memory.Pool
+	sockets *conns.Pool
+	states  sync.Map // a *userState for each *agent.User
 
 	mu     sync.Mutex
 	conns  map[int64]*conn
@@ -93,7 +96,7 @@ func NewServer(users *agent.Users, options Options) *Server {
 	options.Logger = cmp.Or(options.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{
 		users: users, options: options, commands: commandsByName(), started: time.Now(),
-		memory: memory.NewPool(), conns: map[int64]*conn{},
+		memory: memory.NewPool(), sockets: conns.NewPool(options.MaxConnections), conns: map[int64]*conn{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.open, s.drain = context.WithCancel(s.ctx)
@@ -131,11 +134,11 @@ func (s *Server) start(socket net.Conn) {
 		socket.Close()
 		return
 	}
-	if len(s.conns) >= s.options.MaxConnections {
+	if !s.sockets.Add(socket) {
 		s.serving.Go(func() {
 			defer socket.Close()
 			_ = socket.SetDeadline(time.Now().Add(time.Second))
-			_, _ = socket.Write([]byte("-ERR max number of clients reached\r\n"))
+			_, _ = socket.Write([]byte("-" + errClients + "\r\n"))
 		})
 		return
 	}
@@ -147,6 +150,7 @@ func (s *Server) start(socket net.Conn) {
 		defer context.AfterFunc(s.ctx, func() { socket.Close() })()
 		defer context.AfterFunc(s.open, func() { _ = socket.SetReadDeadline(time.Now()) })()
 		c.serve()
+		s.sockets.Remove(socket)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.conns, c.id)

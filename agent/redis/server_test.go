@@ -546,3 +546,25 @@ func TestTransactionWithoutRoom(t *testing.T) {
 	c.expect("multi; incr a; evalsha "+digest+" 0; exec", "OK QUEUED QUEUED OOM")
 	c.expect("exists a b", "0")
 }
+
+func TestConnectionsOfUsers(t *testing.T) {
+	const secret = "0123456789abcdef"
+	admin := servertest.StartCluster(t, 1)
+	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
+	check(t, err)
+	setup := serve(t, admin, Options{}).users.Default().Client
+	check(t, setup.SetUser(t.Context(), clients.User{Name: "shop", Write: []string{""}}))
+	f := serve(t, shop, Options{MaxConnections: 4}, agent.Account{Secret: secret, Profile: admin})
+	first := f.dial()
+	first.expect("ping", "PONG")
+	f.dial().expect("ping", "PONG")
+	f.dial().expect("ping", "PONG")
+	f.dial().expect("ping; ping", "ERR closed")
+	idle := f.dial()
+	f.dial().expect("auth "+secret+"; ping", "OK PONG")
+	if got := idle.read(); got != "closed" {
+		t.Errorf("the anonymous connection received %s", got)
+	}
+	first.expect("quit; ping", "OK closed")
+	f.dial().expect("ping", "PONG")
+}

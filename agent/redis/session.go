@@ -46,7 +46,9 @@ func quit(r request) reply {
 
 func reset(r request) reply {
 	c := r.conn
-	c.setUser(c.server.users.Default())
+	if err := c.setUser(c.server.users.Default()); err != nil {
+		return explain(err)
+	}
 	c.db, c.multi, c.out.resp3 = 0, nil, false
 	c.label(&c.labels.name, "")
 	unwatch(r)
@@ -70,7 +72,9 @@ func (c *conn) login(name, secret string) reply {
 	if !ok || name != "default" && name != user.Name {
 		return failure("WRONGPASS invalid username-password pair or user is disabled.")
 	}
-	c.setUser(user)
+	if err := c.setUser(user); err != nil {
+		return explain(err)
+	}
 	return statusOK
 }
 

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/net/netutil"
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/consul"
@@ -21,7 +20,7 @@ import (
 	"github.com/epaxos/epaxos/internal/config"
 )
 
-// httpConnectionsMax limits the connections to Consul's API. Further ones have to wait.
+// httpConnectionsMax limits the connections to Consul's API.
 const httpConnectionsMax = 16 << 10
 
 // agentFlags are the flags of "epaxos agent".
@@ -182,7 +181,8 @@ func startConsul(l net.Listener, users *agent.Users, ended chan<- error) (stop f
 	web := &http.Server{
 		Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: 32 << 10,
 	}
-	go func() { ended <- web.Serve(netutil.LimitListener(l, httpConnectionsMax)) }()
+	consul.LimitConnections(web, httpConnectionsMax)
+	go func() { ended <- web.Serve(l) }()
 	return func(drain context.Context) {
 		handler.Close()
 		if web.Shutdown(drain) != nil {

@@ -1,0 +1,39 @@
+package consul
+
+import (
+	"context"
+	"net"
+	"net/http"
+
+	"github.com/epaxos/epaxos/agent/internal/conns"
+)
+
+// assignKey is the key of a function in the context of a request, which counts its connection for a user.
+type assignKey struct{}
+
+// LimitConnections limits the open connections of a server for a Handler. A user may have three quarters of what the
+// others have left, and gets status 429 above that. It sets ConnContext and ConnState, and must be called before the
+// server starts.
+func LimitConnections(server *http.Server, limit int) {
+	pool := conns.NewPool(limit)
+	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		if !pool.Add(c) {
+			_ = c.Close() // the server notices this when it reads
+		}
+		return context.WithValue(ctx, assignKey{}, func(user string) bool { return pool.Assign(c, user) })
+	}
+	server.ConnState = func(c net.Conn, state http.ConnState) {
+		if state == http.StateClosed || state == http.StateHijacked {
+			pool.Remove(c)
+		}
+	}
+}
+
+// countConnection counts the connection for the user of the request, if the server has a limit.
+func (r *request) countConnection() error {
+	if assign, limited := r.ctx.Value(assignKey{}).(func(string) bool); !limited || assign(r.user.Name) {
+		return nil
+	}
+	r.w.Header().Set("Connection", "close")
+	return errorf(http.StatusTooManyRequests, "This user has too many connections, so nothing was written: close some")
+}

@@ -1,0 +1,83 @@
+// Package conns divides the connections of an agent between its users.
+//
+// A connection is anonymous until its first request shows the user. The shares of the users never fill the pool, and a
+// new connection replaces the oldest anonymous one. So neither a user nor idle connections can keep another user out.
+package conns
+
+import (
+	"container/list"
+	"net"
+	"sync"
+
+	"github.com/epaxos/epaxos/internal/share"
+)
+
+// Pool contains the connections of one server. See share.Pool for the share of a user. It is safe for concurrent use.
+type Pool struct {
+	capacity int
+
+	mu        sync.Mutex
+	shares    *share.Pool
+	entries   map[net.Conn]entry
+	anonymous list.List // of net.Conn, the oldest first
+}
+
+// entry has either a user or an element of Pool.anonymous.
+type entry struct {
+	user      string
+	anonymous *list.Element
+}
+
+// NewPool returns an empty pool for this many connections.
+func NewPool(capacity int) *Pool {
+	return &Pool{capacity: capacity, shares: share.NewPool(capacity), entries: map[net.Conn]entry{}}
+}
+
+// Add adds an anonymous connection. If the pool is full, it closes the oldest one. It returns false if there is none,
+// which requires a capacity below 16.
+func (p *Pool) Add(c net.Conn) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.entries) >= p.capacity {
+		if p.anonymous.Len() == 0 {
+			return false
+		}
+		oldest := p.anonymous.Front().Value.(net.Conn)
+		p.remove(oldest)
+		_ = oldest.Close() // it may be closed already
+	}
+	p.entries[c] = entry{anonymous: p.anonymous.PushBack(c)}
+	return true
+}
+
+// Assign counts a connection for a user. It has no effect and returns false if this user has no room, or if the
+// connection was replaced.
+func (p *Pool) Assign(c net.Conn, user string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if e, ok := p.entries[c]; !ok || e == (entry{user: user}) {
+		return ok
+	}
+	if !p.shares.Take(user, false, 1) {
+		return false
+	}
+	p.remove(c)
+	p.entries[c] = entry{user: user}
+	return true
+}
+
+// Remove must be called when a connection has ended.
+func (p *Pool) Remove(c net.Conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.remove(c)
+}
+
+func (p *Pool) remove(c net.Conn) {
+	if e, ok := p.entries[c]; e.anonymous != nil {
+		p.anonymous.Remove(e.anonymous)
+	} else if ok {
+		p.shares.Add(e.user, -1)
+	}
+	delete(p.entries, c)
+}
