@@ -43,6 +43,9 @@ const (
 	inlineBytes = 2 * wire.ReadMax // read and returned
 )
 
+// turnReadBytes limits the results of the reads in one turn. A write takes several turns, and waits for all of them.
+const turnReadBytes = 2 << 20
+
 // readAttempts is the number of times that a linearizable read will request a read point before it is turned into a
 // command.
 const readAttempts = 3
@@ -206,7 +209,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 		}
 		answers = append(answers, answer)
 		work := float64(n.state.Work()-before) / float64(n.config.TurnWork)
-		budget.Spend(r.User, max(work, float64(len(answer.Result))/turnBytes))
+		budget.Spend(r.User, max(work, float64(len(answer.Result))/turnReadBytes))
 	}
 	clear(n.reads.waiting[len(waiting):])
 	n.reads.waiting = waiting

@@ -64,9 +64,22 @@ func (s *shares) take(user string, r resource, n int) error {
 	if p.Take(user, false, n) || s.admin(user) && p.Take(user, true, n) {
 		return nil
 	}
-	return fmt.Errorf("%w: user %q has %d %s at this replica, and all users have %d: use another replica, or try "+
-		"again later", ErrShare, user, p.Held(user), resourceNames[r], p.Total())
+	return &shareError{user, r, p.Held(user), p.Total()}
 }
+
+// shareError is only formatted after all locks are released, because the replica's event loop needs them, too.
+type shareError struct {
+	user        string
+	resource    resource
+	held, total int
+}
+
+func (e *shareError) Error() string {
+	return fmt.Sprintf("%v: user %q has %d %s at this replica, and all users have %d: use another replica, or try "+
+		"again later", ErrShare, e.user, e.held, resourceNames[e.resource], e.total)
+}
+
+func (e *shareError) Unwrap() error { return ErrShare }
 
 func (s *shares) release(user string, r resource, n int) {
 	s.mu.Lock()

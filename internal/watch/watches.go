@@ -156,8 +156,8 @@ func (p *Poll) cursorWithin() bool {
 // key with thousands of watches, or if there are thousands of new watches.
 const (
 	serveMax      = 1024
-	serveBytesMax = 8 << 20
-	serveScanMax  = 4 * scanMax
+	serveBytesMax = 2 << 20
+	serveScanMax  = scanMax
 	serveStepsMax = 1 << 18 // steps and changes of the journal
 )
 

@@ -67,7 +67,7 @@ func TestOnlyWhoWatchesIsWoken(t *testing.T) {
 // If many clients watch the same key, only some of them should be served by each call to Serve. Each client should
 // receive the change once.
 func TestManyAreToldInParts(t *testing.T) {
-	for _, c := range []struct{ polls, bytes, first int }{{3000, 1, serveMax}, {100, 200 << 10, 41}} {
+	for _, c := range []struct{ polls, bytes, first int }{{3000, 1, serveMax}, {100, 200 << 10, 11}} {
 		w := fresh(1 << 20)
 		for i := range c.polls {
 			if err := w.Open(pollOf(epaxos.ProposalID(i+1), "k", "k\x00")); err != nil {
