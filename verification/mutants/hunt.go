@@ -165,12 +165,12 @@ func (w *workshop) binary(folder string) (string, error) {
 		return path, nil
 	}
 	path := filepath.Join(w.folder, strings.ReplaceAll(folder, "/", "-")+".test")
-	arguments := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", path}
+	arguments := []string{"test", "-c", "-vet=off", "-gcflags=./...=-dwarf=false", "-ldflags=-s -w", "-o", path}
 	if w.overlay != "" {
 		arguments = append(arguments, "-overlay", w.overlay)
 	}
 	command := exec.Command("go", append(arguments, "./"+folder)...)
-	command.Dir = w.root
+	command.Dir, command.Env = w.root, append(os.Environ(), "GOGC=800") // most of a campaign is spent compiling
 	if output, err := command.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the tests of %s: %w\n%s", folder, err, output)
 	}
