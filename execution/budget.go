@@ -22,6 +22,7 @@ const (
 
 	scanCost    = 2 << 10 // for starting a scan
 	scanKeyCost = 64      // for each key of a scan, besides its length
+	recordCost  = 64      // for deleting a record that has its own key
 )
 
 // Budgets determines how many bytes a request may use. It must be the same on all replicas.
@@ -55,6 +56,14 @@ func (b Budgets) exceeded(r *epaxos.Request, needs int) Result {
 	default:
 		return Result{Verdict: Deferred, NextBudget: min(4*(needs+b.Command), b.Max)}
 	}
+}
+
+// afford returns Deferred if an attempt needs more bytes than it has. The largest budget is always enough.
+func (s *State) afford(a attempt, needs int) Result {
+	if needs = min(needs, s.budgets.Max); needs > a.budget {
+		return s.budgets.exceeded(a.Request, needs)
+	}
+	return Result{}
 }
 
 // SetBudgets replaces the default budgets.

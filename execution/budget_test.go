@@ -208,3 +208,29 @@ func TestBudgetLimitsAnyStateMachine(t *testing.T) {
 		t.Error("the store keeps shorter heads than requests see")
 	}
 }
+
+// Rule X11: a few bytes can end a session with a thousand records, and thousands of these can be committed at once.
+func TestDeletedRecordsCountTowardsTheBudget(t *testing.T) {
+	swap := wire.Op{Kind: wire.OpSwap, Key: []byte("k"), Value: make([]byte, packedResultMax)}
+	for _, kind := range []wire.SessionKind{wire.SessionCheckpoint, wire.SessionClose, wire.SessionExpire} {
+		b := newBudgetTest(t)
+		for number := range uint64(SessionWindow) {
+			b.do(number, 0, swap)
+		}
+		if r := b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); r.Verdict != Executed {
+			t.Errorf("a short checkpoint: %v", r.Verdict)
+		}
+		b.restart()
+		op := wire.SessionOp{Kind: kind, Number: SessionWindow}
+		r := b.operate(budgetSession, op)
+		if r.Verdict != Deferred || b.PendingBytes() > 0 {
+			t.Fatalf("violation of boundedness: operation %d writes %d keys with its first budget", kind, len(b.Take()))
+		}
+		r = b.perform(epaxos.Request{
+			Session: budgetSession, Payload: wire.AppendSessionOp(nil, &op), Budget: uint64(r.NextBudget),
+		})
+		if r.Verdict != Executed || len(b.Take()) < SessionWindow-9 {
+			t.Errorf("violation of progress: the second attempt of operation %d: %v", kind, r.Verdict)
+		}
+	}
+}

@@ -197,10 +197,33 @@ func (s *State) affordRecord(request attempt, number uint64) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if needs := min(c.length, s.budgets.Max); needs > request.budget {
-		return s.budgets.exceeded(request.Request, needs), nil
+	return s.afford(request, c.length), nil
+}
+
+// affordOperation returns Deferred if an operation on a session needs a larger budget for the record that it returns,
+// or for those that it deletes. Packs are free, because a session has few of them.
+func (s *State) affordOperation(request attempt, op *wire.SessionOp) (Result, error) {
+	below := uint64(math.MaxUint64)
+	switch op.Kind {
+	case wire.SessionSettle:
+		return s.affordRecord(request, op.Number)
+	case wire.SessionCheckpoint:
+		below = op.Number
+	case wire.SessionClose, wire.SessionExpire:
+	default:
+		return Result{}, nil
 	}
-	return Result{}, nil
+	w, err := s.window(request.Session)
+	if err != nil || w == nil {
+		return Result{}, err
+	}
+	needs := 0
+	for number := w.session.Floor; number < below && w.covers(number); number++ {
+		if w.apart.has(number) {
+			needs += recordCost
+		}
+	}
+	return s.afford(request, needs), nil
 }
 
 // dropRecords deletes a key that holds a record or a pack.
@@ -252,10 +275,8 @@ func (s *State) changeSession(m StateMachine, request attempt) (Result, error) {
 	case op.Kind.Opens() || !found || !outlives(op.Kind) && !usable:
 	case op.Kind == wire.SessionInspect && !u.Admin && session.Generation != u.Generation:
 	default:
-		if op.Kind == wire.SessionSettle {
-			if r, err := s.affordRecord(request, op.Number); err != nil || r.Verdict == Deferred {
-				return r, err
-			}
+		if r, err := s.affordOperation(request, &op); err != nil || r.Verdict == Deferred {
+			return r, err
 		}
 		change := operation{State: s, machine: m, footprint: request.footprint, id: request.Session, session: &session}
 		if result, err = change.perform(&op); err != nil {

@@ -84,7 +84,7 @@ func (n *Node) deferRequest(id epaxos.ProposalID, c *epaxos.Command, i, budget i
 
 // footprintOf returns the footprint of a deferred request.
 func (n *Node) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
-	if r.Session.IsZero() || r.Number != 0 { // otherwise it settles a request, and only uses the session
+	if r.Session.IsZero() || r.Number != 0 { // otherwise it only uses the session, or it would not have shared a command
 		f, _ = n.config.Machine.Footprint(r.Payload) // it is pure, and has accepted this payload before
 	}
 	if !r.Session.IsZero() {

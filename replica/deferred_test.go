@@ -108,3 +108,17 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 		t.Errorf("violation of progress: %d answers after a checkpoint", len(c.answers)-before)
 	}
 }
+
+// Rule X12 also covers what a replica proposes itself.
+func TestDeferredExpiryOfASession(t *testing.T) {
+	c := newSmallCluster(t, execution.Budgets{Command: 1, Max: smallBudgets.Max}, 0)
+	session := c.openSession(0, time.Second)
+	if _, err := c.visit(0, session, 1); err != nil {
+		t.Fatal(err)
+	}
+	c.settle(3 * time.Second)
+	late := c.increment(1, session, 2)
+	if c.settle(0); c.want(late).Verdict != execution.SessionGone {
+		t.Error("violation of progress: the session has not expired")
+	}
+}
