@@ -372,6 +372,9 @@ func (c *Client) answered(f *Future, response *wire.ClientResponse) {
 	}
 	switch {
 	case f.request.ReadOnly, f.kind == wire.RequestSession: // watches are ReadOnly
+		if err.Outcome == Unknown {
+			f.uncertain.Store(true) // the result of a repeated checkpoint is incomplete, see ledger.perform
+		}
 		err.Outcome = NotApplied
 		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeHistory && err.Code != CodeForbidden
 	case f.id.Load() != nil:

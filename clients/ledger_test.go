@@ -507,3 +507,40 @@ func TestCheckpointsBySizeAndAge(t *testing.T) {
 		})
 	}
 }
+
+// loseRequest sends a request that replica 1 never executes or answers. The caller must set another proposer.
+func loseRequest(t *testing.T, w *world, c *clients.Client) clients.RequestID {
+	t.Helper()
+	must(c.Put(t.Context(), "k", nil)) // opens the session
+	w.replicas[1].proposer.set(func(gateway.Request, func(gateway.Answer)) {})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	_, err := c.Put(ctx, "k", nil)
+	return nameOf(t, err)
+}
+
+// Only the first copy of a checkpoint reports the requests that were never executed. Its replica may stop before it
+// has this result.
+func TestCheckpointWithUnknownOutcome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, m := newWorld(t, 10*ms), newMachine()
+		w.sharing(m)
+		c := w.dial(session)
+		lost := loseRequest(t, w, c)
+		var failed atomic.Bool
+		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+			answer := m.do(&r)
+			op, _ := wire.DecodeSessionOp(r.Payload)
+			if r.Kind == wire.RequestSession && op.Number > lost.Number && !failed.Swap(true) {
+				answer = gateway.Answer{Code: wire.CodeInternal, Outcome: wire.OutcomeUnknown}
+			}
+			done(answer)
+		})
+		for !failed.Load() {
+			must(c.Put(t.Context(), "k", nil))
+		}
+		if r, err := c.Outcome(t.Context(), lost); !errors.Is(err, clients.ErrOutcomeForgotten) {
+			t.Errorf("violation of once: a request that was never executed: %+v, %v", r, err)
+		}
+	})
+}
