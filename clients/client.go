@@ -397,6 +397,9 @@ func (c *Client) judge(f *Future, err *Error) {
 	if err.Code == CodeSettled || err.Code == CodeNameUsed || err.Code == CodeOverBudget || err.Outcome == Applied {
 		return
 	}
+	if err.Code == CodeRecords {
+		c.ledger.releaseRecords()
+	}
 	gone := err.Code == CodeSessionGone
 	if gone {
 		c.ledger.gone(err.Request.Session)

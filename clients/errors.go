@@ -36,6 +36,7 @@ const (
 	CodeQuota     = Code(wire.CodeQuota)     // the user has reached the storage quota
 
 	CodeOverBudget = Code(wire.CodeOverBudget) // the request would read, write and return more than 8 MiB
+	CodeRecords    = Code(wire.CodeRecords)    // the user has too many recorded results; matches ErrOverloaded
 
 	CodeCanceled Code = 128 // the caller's context was cancelled
 	CodeClosed   Code = 129 // the client was closed
@@ -73,6 +74,8 @@ func (c Code) String() string {
 		return "forbidden"
 	case CodeOverBudget:
 		return "over budget"
+	case CodeRecords:
+		return "too many records"
 	case CodeQuota:
 		return "quota exceeded"
 	case CodeCanceled:
@@ -188,7 +191,7 @@ func (e *Error) Is(target error) bool {
 	case ErrOutcomeUnknown:
 		return e.Outcome == Unknown
 	case ErrOverloaded:
-		return e.Code == CodeOverloaded
+		return e.Code == CodeOverloaded || e.Code == CodeRecords
 	case ErrUnavailable:
 		return e.Code == CodeUnavailable
 	case ErrInvalid:

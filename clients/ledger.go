@@ -57,6 +57,7 @@ type ledger struct {
 	recorded     int                       // sum of sizes
 	checkpointAt time.Time                 // when the results are too old; zero if they are small
 	lost         int                       // how many numbers are in numberLost
+	release      uint64                    // a checkpoint must reach this number, see releaseRecords
 	unheard      bool                      // a checkpoint failed that may have been executed
 	keepAt       time.Time                 // time of the next keep-alive
 	moved        chan struct{}             // closed and replaced after each checkpoint, and when the session is gone
@@ -149,14 +150,30 @@ func (l *ledger) advance() {
 // created now. As long as there is space, requests with an unknown outcome are kept, to be able to look it up.
 func (l *ledger) checkpointTo() (to uint64, due bool) {
 	used := l.next - l.floor
-	to = l.low
+	to = max(l.low, l.release)
 	if (used >= windowTight || l.recorded >= tightBytes) && l.lost > 0 {
-		for to < l.next && *l.state(to) != numberOpen {
-			to++
-		}
+		to = l.firstOpen()
 	}
-	full := used >= wire.SessionWindow || l.recorded >= checkpointBytes
+	full := used >= wire.SessionWindow || l.recorded >= checkpointBytes || l.release > l.floor
 	return to, used >= windowHalf && to-l.floor >= checkpointLeast || full && to > l.floor
+}
+
+// firstOpen returns the lowest number in flight, or next. mu must be held.
+func (l *ledger) firstOpen() uint64 {
+	number := l.low
+	for number < l.next && *l.state(number) != numberOpen {
+		number++
+	}
+	return number
+}
+
+// releaseRecords requests a checkpoint up to the oldest request in flight, because the user has too many recorded
+// results. This request is then at the floor, where replicas still accept it (rule O10).
+func (l *ledger) releaseRecords() {
+	l.mu.Lock()
+	l.release = l.firstOpen()
+	l.mu.Unlock()
+	l.signal()
 }
 
 // tend opens the session, keeps it alive and creates checkpoints until the client is closed.
@@ -344,7 +361,7 @@ func (l *ledger) goneLocked(id SessionID) {
 		return
 	}
 	l.session, l.lost, l.unheard = SessionID{}, 0, false
-	l.floor, l.low, l.next = 0, 0, 0
+	l.floor, l.low, l.next, l.release = 0, 0, 0, 0
 	l.recorded, l.checkpointAt = 0, time.Time{}
 	clear(l.sizes[:])
 	clear(l.states[:])

@@ -544,3 +544,34 @@ func TestCheckpointWithUnknownOutcome(t *testing.T) {
 		}
 	})
 }
+
+// Rule O10: a client does not know the size of results that it has not received, or those of other clients of its user.
+func TestCheckpointAtTheLimitOfRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, m := newWorld(t, 10*ms), newMachine()
+		w.sharing(m)
+		c := w.dial(session)
+		lost := loseRequest(t, w, c)
+		var floor atomic.Uint64
+		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
+			switch op, _ := wire.DecodeSessionOp(r.Payload); {
+			case r.Number > floor.Load():
+				done(gateway.Answer{Code: wire.CodeRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
+				return
+			case r.Kind == wire.RequestSession && op.Kind == wire.SessionCheckpoint:
+				floor.Store(op.Number)
+			}
+			done(m.do(&r))
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for range 2 {
+			if _, err := c.Put(ctx, "k", nil); err != nil {
+				t.Fatalf("violation of progress: %v", err)
+			}
+		}
+		if r, err := c.Outcome(ctx, lost); err != nil || r.Outcome != clients.NotApplied {
+			t.Errorf("the lost request: %+v, %v", r, err)
+		}
+	})
+}

@@ -33,7 +33,8 @@ func (r Resolution) Value() (Result, error) {
 // Outcome is as expensive as a write. If the outcome can no longer be determined, ErrSessionExpired or
 // ErrOutcomeForgotten is returned. After other errors, you can try again. For requests of other clients, the outcome
 // is available until their session expires or covers them with a checkpoint. For its own requests, this client
-// remembers an unknown outcome for at least 250 further requests, or 8 MiB of their results.
+// remembers an unknown outcome for at least 250 further requests, or 8 MiB of their results, unless its user reaches
+// the limit for recorded results (CodeRecords).
 func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) {
 	for {
 		outcome, moved := c.ledger.recall(id)

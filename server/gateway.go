@@ -108,7 +108,7 @@ var codes = []struct {
 	{replica.ErrWatch, wire.CodeInvalid, false},
 	{replica.ErrSnapshotGone, wire.CodeSnapshotGone, false},
 	{execution.OverBudget, wire.CodeOverBudget, false},
-	{replica.ErrRecords, wire.CodeOverloaded, true},
+	{replica.ErrRecords, wire.CodeRecords, true},
 	{gateway.ErrShare, wire.CodeOverloaded, true},
 	{epaxos.ErrOverloaded, wire.CodeOverloaded, true},
 	{replica.ErrReads, wire.CodeOverloaded, true},

@@ -119,6 +119,7 @@ const (
 
 	CodeOverBudget // the request exceeds BudgetMax; no copy of it takes effect
 	CodeQuota      // the user has reached the storage quota
+	CodeRecords    // the sessions of the user hold too many results; the client must make a checkpoint
 )
 
 // Outcome specifies whether a request has taken effect. For a request of a session, OutcomeNotApplied only refers to
