@@ -40,8 +40,8 @@ func (c *Client) Users(ctx context.Context) ([]User, error) { return c.changeUse
 // their replica has executed the change.
 //
 // If the user loses any right, all sessions, leases and snapshots of this user end. The keys of the leases are deleted
-// after about ten seconds. A removal also disconnects the user and revokes all its certificates for good: if the name
-// is added again, it needs a new one.
+// about ten seconds after their last renewal, which may be at once. A removal also disconnects the user and revokes all
+// its certificates for good: if the name is added again, it needs a new one.
 func (c *Client) SetUser(ctx context.Context, u User) error {
 	_, err := c.changeUser(ctx, &wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota})
 	return err
