@@ -406,7 +406,7 @@ func (c *Client) judge(f *Future, err *Error) {
 		err.Outcome, err.Retryable = NotApplied, f.once() // this copy had no effect
 	}
 	switch {
-	case err.Outcome == Unknown && (err.Code == CodeInternal || err.Code == CodeOverloaded):
+	case err.Outcome == Unknown && (err.Code == CodeInternal || err.Is(ErrOverloaded)):
 		f.uncertain.Store(true)
 		err.Retryable = true // at another replica
 	case err.Outcome == NotApplied && f.uncertain.Load():

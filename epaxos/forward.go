@@ -188,6 +188,17 @@ func (r *Replica) Attend(id InstanceID, command *Command, deferred func(i int) b
 	return attended
 }
 
+// Abandon stops waiting for a request that this replica has forwarded, and returns its proposal. Its outcome is
+// unknown, because the home may still lead it. ok is false if this replica does not wait for the request.
+func (r *Replica) Abandon(request *Request) (id ProposalID, ok bool) {
+	f := r.forwards.open[nameOf(request)]
+	if f == nil || !f.sameAs(request) {
+		return 0, false
+	}
+	delete(r.forwards.open, nameOf(request))
+	return f.proposal, true
+}
+
 // senders returns the replicas that received the requests of a command from their clients, or nil if it was always this
 // one.
 func (r *Replica) senders(proposals []ProposalID) []ReplicaID {

@@ -93,26 +93,45 @@ func (n *Node) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
 	return f
 }
 
-// proposeDeferred proposes the deferred requests whose users have room for their budgets and results.
-func (n *Node) proposeDeferred() {
+// proposeDeferred proposes the deferred requests whose users have room for their budgets. It refuses those whose
+// results must not be recorded.
+func (n *Node) proposeDeferred(answers []Answer) []Answer {
 	d := &n.deferred
 	if !d.due || len(d.waiting) == 0 || n.takesWork() != nil {
-		return
+		return answers
 	}
 	d.due = false
 	full := map[string]bool{} // smaller budgets must not overtake a larger one forever
 	d.waiting = slices.DeleteFunc(d.waiting, func(r *deferredRequest) bool {
 		user, budget := r.request.User, int(r.request.Budget)
-		switch {
-		case d.byProposal[r.proposal] != r:
+		if d.byProposal[r.proposal] != r {
 			return true
-		case full[user] || n.sessions.admitRecord(&r.request) != nil:
-		case d.inFlight.Held(user) > 0 && d.inFlight.Room(user, false) < budget:
+		}
+		if full[user] || d.inFlight.Held(user) > 0 && d.inFlight.Room(user, false) < budget {
 			full[user] = true
-		case n.core.Propose(n.now, r.proposal, r.request, r.footprint) == nil:
-			r.proposed = true
+			return false
+		}
+		if err := n.sessions.admitRecord(&r.request); err != nil {
+			answers = n.refuseDeferred(r, err, answers)
+			return true
+		}
+		if r.proposed = n.core.Propose(n.now, r.proposal, r.request, r.footprint) == nil; r.proposed {
 			d.inFlight.Add(user, budget)
 		}
 		return r.proposed
 	})
+	return answers
+}
+
+// refuseDeferred ends a deferred request. A home drops a forwarded one silently. Its sender then leads a copy (rule
+// N4), and responds when it refuses that.
+func (n *Node) refuseDeferred(r *deferredRequest, why error, answers []Answer) []Answer {
+	n.deferred.remove(r.proposal)
+	if r.proposal&ownProposal == 0 {
+		return append(answers, Answer{Proposal: r.proposal, Void: true, Cause: why})
+	}
+	if id, forwarded := n.epaxos.Abandon(&r.request); forwarded {
+		return append(answers, Answer{Proposal: id, Unknown: true, Cause: why})
+	}
+	return answers
 }

@@ -75,19 +75,20 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 	const limit, burst = 5, 30 // documents
 	c := newSmallCluster(t, smallBudgets, limit*documentBytes)
 	session := c.openSession(0, time.Hour)
-	before := len(c.answers)
 	for n := range uint64(burst) {
 		if _, err := c.visit(0, session, n+2); err != nil {
 			t.Fatal(err)
 		}
 	}
 	c.settle(time.Second)
-	answered := len(c.answers) - before
+	answered := 0
+	for id := c.last - burst + 1; id <= c.last; id++ {
+		if a := c.want(id); !a.Void || !errors.Is(a.Cause, replica.ErrRecords) {
+			answered++
+		}
+	}
 	if answered < limit || answered > limit+replica.DeferredBudgets {
 		t.Fatalf("violation of boundedness: %d results are recorded", answered)
-	}
-	if !c.nodes[0].Cancel(c.last) {
-		t.Error("a deferred request that waits cannot be cancelled")
 	}
 	c.crash(1)
 	c.meet()
@@ -103,9 +104,9 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 	c.settle(time.Second)
 	c.want(oldest)
 	c.proposeOn(0, session, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: uint64(answered) + 2})
-	before = len(c.answers)
-	if c.settle(time.Second); len(c.answers)-before <= limit {
-		t.Errorf("violation of progress: %d answers after a checkpoint", len(c.answers)-before)
+	c.settle(time.Second)
+	if _, err := c.visit(0, session, burst+2); err != nil {
+		t.Errorf("violation of progress: after a checkpoint: %v", err)
 	}
 }
 
@@ -120,5 +121,62 @@ func TestDeferredExpiryOfASession(t *testing.T) {
 	late := c.increment(1, session, 2)
 	if c.settle(0); c.want(late).Verdict != execution.SessionGone {
 		t.Error("violation of progress: the session has not expired")
+	}
+}
+
+// Rule X12: a forwarded request cannot be cancelled, so it must get an answer when its home refuses it.
+func TestForwardedRequestsAtTheRecordLimit(t *testing.T) {
+	c := newSmallCluster(t, smallBudgets, 2*documentBytes)
+	session := c.openSession(0, time.Hour)
+	c.lost = func(epaxos.Envelope) bool { return false }
+	for range 20 {
+		c.put(0, "0", "0")
+		c.put(1, "0", "0")
+		c.atOnce(0, 1)
+		c.settle(100 * time.Millisecond)
+	}
+	first := c.last + 1
+	for n := range 30 {
+		request := epaxos.Request{Session: session, Number: uint64(n + 2), Payload: wire.AppendOp(nil, &wire.Op{
+			Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpPut, Key: []byte("0")}, {Kind: wire.OpGet, Key: []byte("document")}},
+		})}
+		f, _ := execution.KV{}.Footprint(request.Payload)
+		c.propose(n%3, request, execution.SessionFootprint(&request, f))
+	}
+	c.settle(10 * time.Second)
+	unknown := 0
+	for id := first; id <= c.last; id++ {
+		if a := c.want(id); a.Unknown && errors.Is(a.Cause, replica.ErrRecords) {
+			unknown++
+		}
+	}
+	if unknown == 0 {
+		t.Error("no forwarded request was refused: the test shows nothing")
+	}
+}
+
+// A deferred request that waits can be cancelled, and is aborted if its leader stops voting.
+func TestDeferredRequestsEnd(t *testing.T) {
+	c := newSmallCluster(t, smallBudgets, 0)
+	session := c.openSession(0, time.Hour)
+	c.lost = func(e epaxos.Envelope) bool {
+		m, is := e.Message.(epaxos.PreAccept)
+		return is && m.Command.Requests[0].Budget > 0
+	}
+	for n := range uint64(10) {
+		if _, err := c.visit(0, session, n+1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	last := c.last
+	if c.settle(0); !c.nodes[0].Cancel(last) {
+		t.Error("the last request cannot be cancelled")
+	}
+	c.reconfigure(1, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[1:], 0, 0 })
+	c.settle(0)
+	c.lost = nil
+	c.settle(5 * time.Second)
+	if _, answered := c.answers[last]; answered || !c.want(last-1).Void {
+		t.Errorf("violation of once: %+v and %+v", c.answers[last], c.answers[last-1])
 	}
 }

@@ -23,6 +23,8 @@ type Answer struct {
 	// Unknown means that this replica missed the end of the epoch in which it proposed the request, and installed the
 	// state of a peer instead. The request might have taken effect.
 	Unknown bool
+	// Cause is the reason for Void or Unknown if it is not the end of an epoch.
+	Cause error
 	// Past and Unsaved are set for a read of several keys or of a snapshot. They contain the state to be read (see
 	// execution.Query), and the receiver must close Past. If the state at a snapshot is not available, Gone is set to
 	// ErrSnapshotGone or ErrSnapshotAwaited.
@@ -70,7 +72,7 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 		return n.endEpoch(answers)
 	}
 	n.mark()
-	n.proposeDeferred()
+	answers = n.proposeDeferred(answers)
 	if err := n.sessions.cleanUp(n.operate); err != nil {
 		n.fault = err
 		return answers, err

@@ -229,7 +229,7 @@ func (n *Node) Tick(now time.Duration) {
 			n.epaxos.Blocked(n.now, blocked)
 		}
 		n.core.Tick(n.now)
-		n.deferred.due = true // a checkpoint or the queue may have made room
+		n.deferred.due = true // the queue of the core may have room again
 		n.sessions.expire(n.now, n.rank(), n.operate)
 		if err := n.compare(); err != nil {
 			n.fault = err

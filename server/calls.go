@@ -130,9 +130,9 @@ func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 	case a.Void && c.poll != nil:
 		return NotApplied, errWatchVoid
 	case a.Void:
-		return NotApplied, c.whyVoid()
+		return NotApplied, cmp.Or(a.Cause, c.whyVoid())
 	case a.Unknown:
-		return Unknown, errMissed
+		return Unknown, cmp.Or(a.Cause, errMissed)
 	case a.Gone != nil:
 		return NotApplied, a.Gone
 	}

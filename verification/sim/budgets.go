@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -136,4 +137,26 @@ func (b *bounds) checkBudgets(h *hostBounds, r *epaxos.Record) *Violation {
 		return found("boundedness", "r%d has budgets of %d bytes in flight", r.ID.Replica, sum)
 	}
 	return nil
+}
+
+// checkRecordLimit compares the response to a proposal with the records in the state of the replica (rule O10).
+func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
+	refused := errors.Is(err, replica.ErrRecords)
+	if sim.setup.recordBytes == 0 || r.Number == 0 || err != nil && !refused {
+		return
+	}
+	state, recorded := sim.hosts[i].node.State(), 0
+	var owner wire.Session
+	_ = state.Scan(epaxos.SpaceSession, "", "", func(key string, value []byte) bool { // a memory store does not fail
+		if _, is := epaxos.ParseSessionKey(key); is {
+			owner, _ = wire.DecodeSession(value)
+		} else if owner.User == r.User {
+			recorded += len(value)
+		}
+		return true
+	})
+	session, found, _ := state.Session(r.Session)
+	if refused != (recorded >= sim.setup.recordBytes && found && r.Number > session.Floor) {
+		sim.violated("boundedness", "r%d has %d bytes of records, and responds to a request: %v", replicaOf(i), recorded, err)
+	}
 }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"encoding/binary"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -121,7 +122,12 @@ func (s *clientSession) send(i int, e *sessionRequest) bool {
 	own = execution.SessionFootprint(&request, own)
 	sim.seq++
 	id := epaxos.ProposalID(sim.seq)
-	if sim.hosts[i].node.Propose(sim.localTime(i), id, request, own) != nil {
+	err := sim.hosts[i].node.Propose(sim.localTime(i), id, request, own)
+	sim.checkRecordLimit(i, &request, err)
+	if errors.Is(err, replica.ErrRecords) && e.session == s.id && s.lowestOpen() > s.floor {
+		s.checkpoint(i, s.lowestOpen())
+	}
+	if err != nil {
 		sim.report.Refused++
 		return false
 	}

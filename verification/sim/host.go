@@ -143,7 +143,7 @@ func (sim *simulator) start(i int) {
 		RemainsMax: sim.setup.remains, TurnWork: sim.setup.turnWork, Expiry: replica.Expiry{Checkpoint: checkpointEvery},
 		Store: h.disk, Machine: &checkedMachine{order: order}, WriteBack: sim.setup.writeBack, Trace: sim.tracer(),
 		Compaction: sim.setup.compaction, Transfer: sim.setup.transfer, Watching: sim.setup.watching,
-		SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
+		SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets, RecordBytes: sim.setup.recordBytes,
 		ComparePeriod: time.Hour, // clients create the snapshots, so that the cluster can become idle
 	})
 	if sim.startFailed(i, err) {

@@ -60,17 +60,18 @@ type setup struct {
 	jitter    time.Duration
 	ordered   bool // frames do not overtake each other, except by a fault
 
-	epochs    bool // the membership changes
-	watching  replica.Watching
-	remains   int    // number of deleted keys that triggers a collection; 0 disables it
-	expiry    bool   // some keys have a TTL
-	tenants   bool   // there are users and leases
-	turnWork  uint64 // work of one turn; 0 is unlimited
-	saveBytes int    // unsaved writes at which a replica saves, even within a component
-	budgets   execution.Budgets
-	padding   int // some values are longer by this many bytes
-	machines  int // voters of epoch 1 and spare machines
-	transfer  replica.Transfer
+	epochs      bool // the membership changes
+	watching    replica.Watching
+	remains     int    // number of deleted keys that triggers a collection; 0 disables it
+	expiry      bool   // some keys have a TTL
+	tenants     bool   // there are users and leases
+	turnWork    uint64 // work of one turn; 0 is unlimited
+	saveBytes   int    // unsaved writes at which a replica saves, even within a component
+	recordBytes int    // recorded results of a user; 0 is the default
+	budgets     execution.Budgets
+	padding     int // some values are longer by this many bytes
+	machines    int // voters of epoch 1 and spare machines
+	transfer    replica.Transfer
 
 	clients    int
 	sharedKeys float64       // share of requests for shared keys
@@ -159,6 +160,9 @@ func (s *setup) drawExecution(o *Options) {
 	case o.protocol != nil:
 	case o.Seed%11 < 3:
 		s.budgets, s.padding = execution.Budgets{Command: 32, Max: smallBudgetMax}, 2*execution.HeadBytes
+		if o.Seed%11 == 0 && !o.Counting {
+			s.recordBytes = 1500
+		}
 	case o.Seed%11 == 3 && !s.epochs: // the transfers of the simulator are too slow for such values
 		s.padding = 65 << 10 // see rule L13
 	}
