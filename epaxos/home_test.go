@@ -246,3 +246,14 @@ func TestRequestsAreForwardedOnce(t *testing.T) {
 		t.Error("violation of progress: replica 2 does not lead a request that was forwarded to it")
 	}
 }
+
+func TestForwardedRequestsLeaveHalfOfTheQueue(t *testing.T) {
+	r, limit := contended(t).replicas[1], epaxos.DefaultLimits().Queue
+	for n := range uint64(limit) {
+		command := &epaxos.Command{Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: n + 1}}, Footprint: write("x")}
+		r.Step(0, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})
+	}
+	if queued := r.Stats().Queued; queued != limit/2 {
+		t.Errorf("%d forwarded requests wait, want %d", queued, limit/2)
+	}
+}
