@@ -392,6 +392,12 @@ func (s *State) putSession(id epaxos.SessionID, session *wire.Session) {
 	s.Put(epaxos.SpaceSession, id.Key(), wire.AppendSession(nil, session))
 }
 
+// Recorded reports whether the outcome of a request is recorded, so that no further copy takes effect (rule O2).
+func (s *State) Recorded(r *epaxos.Request) (bool, error) {
+	w, err := s.window(r.Session)
+	return w != nil && w.covers(r.Number) && (w.packed.has(r.Number) || w.apart.has(r.Number)), err
+}
+
 // record returns the record of a request within the window of a session.
 func (s *State) record(id epaxos.SessionID, number uint64) (record wire.SessionRecord, found bool, err error) {
 	w, err := s.window(id)

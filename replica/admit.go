@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -22,10 +23,16 @@ func (n *Node) admit(request *epaxos.Request, f epaxos.Footprint) error {
 	case asksSnapshot(request, f):
 		return n.snapshots.admit(u)
 	}
-	if err := n.checkStorage(u, request.Payload, f); err != nil {
+	full := cmp.Or(n.checkStorage(u, request.Payload, f), n.timers.admit(u, n.config.Machine, request.Payload, f))
+	if full == nil {
+		return nil
+	}
+	// A retry of an executed request adds nothing. If we refused it, its client would not learn the outcome.
+	if recorded, err := n.state.Recorded(request); recorded || err != nil {
+		n.fault = cmp.Or(n.fault, err)
 		return err
 	}
-	return n.timers.admit(u, n.config.Machine, request.Payload, f)
+	return full
 }
 
 // checkShare returns an error that wraps full if a user has no room in a pool.

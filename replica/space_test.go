@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -71,5 +73,31 @@ func TestNearlyFullDisk(t *testing.T) {
 			t.Errorf("%d bytes are free: got %v, want %v", test.free, got, want)
 		}
 		c.setUser(wire.User{Name: "gone"})
+	}
+}
+
+// The client may lose the response to the write that reaches the quota.
+func TestRetryAboveQuotaGetsItsResult(t *testing.T) {
+	c := newTestCluster(t, 1)
+	c.setUser(wire.User{Name: "shop", Write: []string{"shop/"}, Quota: 1})
+	open := wire.SessionOp{Kind: wire.SessionOpen, TTL: 60_000}
+	request := epaxos.Request{User: "shop", Session: sessionOf(1), Payload: wire.AppendSessionOp(nil, &open)}
+	c.propose(0, request, nil)
+	c.settle(time.Second)
+	request.Payload = wire.AppendOp(nil, &shopPut)
+	f, _ := execution.KV{}.Footprint(request.Payload)
+	for _, test := range []struct {
+		number uint64
+		want   error
+	}{{1, nil}, {1, nil}, {2, replica.ErrQuota}} {
+		c.last++
+		request.Number = test.number
+		err := c.nodes[0].Propose(c.now, c.last, request, execution.SessionFootprint(&request, f))
+		if !errors.Is(err, test.want) {
+			t.Fatalf("request %d: got %v, want %v", test.number, err, test.want)
+		}
+		if c.settle(time.Second); err == nil && len(c.want(c.last).Result) == 0 {
+			t.Errorf("request %d has no result", test.number)
+		}
 	}
 }
