@@ -114,7 +114,7 @@ func putCommand(sh *shell) *cobra.Command {
 		put, op := client.Put, "put"
 		switch {
 		case absent:
-			put = client.PutIfAbsent
+			put, options = client.PutIfAbsent, append(options, clients.WithCurrentValue())
 		case previous:
 			put, op = client.Swap, "swap"
 		}
