@@ -2,6 +2,7 @@ package epaxos
 
 import (
 	"errors"
+	"slices"
 	"time"
 )
 
@@ -48,6 +49,18 @@ func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, foo
 	r.admission.queued++
 	r.admit(newPending(command, []ProposalID{id}))
 	return nil
+}
+
+// Contended reports whether Propose would queue a request behind others that wait for the same window (rules L5 and
+// L10), or forward it to the home of a contended key (rule N2).
+func (r *Replica) Contended(request *Request, footprint Footprint) bool {
+	if r.homeOf(request, footprint) != r.column {
+		return true
+	}
+	return len(r.admission.byProposal) > 0 && slices.ContainsFunc(footprint.windows(), func(w window) bool {
+		key := r.admission.keys[w.key]
+		return key != nil && key.queue.head() != nil
+	})
 }
 
 // Cancel removes a request that has never been part of an instance, or only of instances that became no-ops. If it

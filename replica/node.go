@@ -141,6 +141,11 @@ func (n *Node) takesWork() error {
 	}
 }
 
+// Contended reports whether a request would wait for others on the same keys. The arguments are those of Propose.
+func (n *Node) Contended(request *epaxos.Request, f epaxos.Footprint) bool {
+	return n.core != nil && n.epaxos.Contended(request, f)
+}
+
 // Cancel withdraws a proposal that has no instance yet. If it returns true, the request will never take effect.
 func (n *Node) Cancel(id epaxos.ProposalID) bool {
 	cancelled := n.deferred.waits(id) || n.core != nil && n.core.Cancel(id)

@@ -25,6 +25,11 @@ func (s *Server) dispatch(now time.Duration, arrived []*call) {
 		if c == nil {
 			return
 		}
+		if c.class == classCommand && s.node.Contended(&c.request, c.footprint) {
+			c.class = classContended
+			s.scheduler.push(c)
+			continue
+		}
 		if s.propose(now, c); s.calls.open[c.id] == c {
 			s.scheduler.start(now, voters, c)
 		}

@@ -1,8 +1,12 @@
 package server
 
+import "github.com/epaxos/epaxos/clients/gateway"
+
 // Fault stops the replica as if a peer had seen data that is missing on its disk.
 func (s *Server) Fault() { s.inbox.do(func() { s.fault = ErrForgot }) }
 
 var WithoutLaggard = withoutLaggard
 
 var LimitLog = limitLog
+
+func (s *Server) Proposer() gateway.Proposer { return proposer{s} }

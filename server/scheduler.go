@@ -11,12 +11,16 @@ import (
 type class uint8
 
 const (
-	classCommand class = iota
-	classSession       // operations that keep sessions and leases alive, and others without keys
+	classCommand   class = iota
+	classContended       // commands that wait for others on the same keys, perhaps for many round trips
+	classSession         // operations that keep sessions and leases alive, and others without keys
 	classRead
 	classLocal // polls and inspections, which cause no messages
 	classCount
 )
+
+// retained reports whether the calls of a class count towards scheduler.recent.
+func (c class) retained() bool { return c == classCommand || c == classContended }
 
 const (
 	// These are the sizes of a window. A unit of load takes each replica about 10 µs. It is one key or bytesPerLoad
@@ -129,7 +133,7 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 			return false
 		}
 		c.cost = s.measure(c)
-		return c.class != classCommand || s.recent.Room(c.user(), false) >= voters*c.cost.bytes ||
+		return !c.class.retained() || s.recent.Room(c.user(), false) >= voters*c.cost.bytes ||
 			s.recent.Held(c.user()) == 0
 	}
 	for range classCount {
@@ -149,7 +153,7 @@ func (s *scheduler) start(now time.Duration, voters int, c *call) {
 	}
 	c.load, c.worked = c.cost.load(), s.worked
 	c.window.load += c.load
-	if c.class != classCommand {
+	if !c.class.retained() {
 		return
 	}
 	next := charge{c.user(), voters * c.cost.bytes, now}

@@ -1,0 +1,61 @@
+package server_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/gateway"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/server"
+)
+
+// withoutQuorum returns a replica whose peers have stopped, so that its calls stay in flight.
+func withoutQuorum(ctx context.Context, t *testing.T) *server.Server {
+	c := startCluster(t, 3)
+	c.startAll()
+	must(c.dial(ctx).Get(ctx, "k", clients.At(1)))(t)
+	for _, s := range c.servers[1:] {
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Cleanup(c.servers[0].Fault) // Close would wait for the calls
+	return c.servers[0]
+}
+
+// propose passes a request to a replica as its gateway does.
+func propose(s *server.Server, r gateway.Request, op wire.Op) <-chan gateway.Answer {
+	answer := make(chan gateway.Answer, 1)
+	r.User, r.Payload = wire.FirstUser, wire.AppendOp(nil, &op)
+	s.Proposer().Propose(r, func(a gateway.Answer) { answer <- a })
+	return answer
+}
+
+// txnOn returns a transaction that applies an operation to n keys.
+func txnOn(n int, kind wire.OpKind) wire.Op {
+	txn := wire.Op{Kind: wire.OpTxn}
+	for i := range n {
+		txn.Then = append(txn.Then, wire.Op{Kind: kind, Key: fmt.Append(nil, i)})
+	}
+	return txn
+}
+
+func TestContendedKeysDoNotDelayOtherKeys(t *testing.T) {
+	ctx := testContext(t)
+	s, command := withoutQuorum(ctx, t), gateway.Request{Kind: wire.RequestCommand}
+	for range 600 {
+		propose(s, command, txnOn(8, wire.OpPut))
+	}
+	propose(s, command, wire.Op{Kind: wire.OpPut, Key: []byte("other")})
+	for s.Status().InFlight <= epaxos.DefaultLimits().InFlightPerKey {
+		select {
+		case <-ctx.Done():
+			t.Fatal("violation of progress: the put waits behind commands on other keys")
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+}
