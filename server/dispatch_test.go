@@ -59,3 +59,19 @@ func TestContendedKeysDoNotDelayOtherKeys(t *testing.T) {
 		}
 	}
 }
+
+func TestStaleReadsDoNotWaitForOtherReads(t *testing.T) {
+	ctx := testContext(t)
+	s, get := withoutQuorum(ctx, t), wire.Op{Kind: wire.OpGet, Key: []byte("k")}
+	for range 5000 {
+		propose(s, gateway.Request{Kind: wire.RequestRead, Consistency: wire.Linearizable}, get)
+	}
+	select {
+	case a := <-propose(s, gateway.Request{Kind: wire.RequestRead, Consistency: wire.Stale}, get):
+		if a.Code != wire.CodeOK {
+			t.Error(a.Detail)
+		}
+	case <-ctx.Done():
+		t.Error("violation of progress: a stale read waits for a quorum")
+	}
+}

@@ -168,6 +168,8 @@ func (s *Server) enqueueCommand(c *call) {
 func (s *Server) enqueue(c *call) {
 	footprint := c.footprint
 	switch {
+	case c.read != nil && c.read.Consistency == wire.Stale:
+		c.class, footprint = classStale, c.read.Footprint
 	case c.read != nil:
 		c.class, footprint = classRead, c.read.Footprint
 	case c.poll != nil || c.inspect != nil:

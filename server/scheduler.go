@@ -15,6 +15,7 @@ const (
 	classContended       // commands that wait for others on the same keys, perhaps for many round trips
 	classSession         // operations that keep sessions and leases alive, and others without keys
 	classRead
+	classStale // stale reads, which must work while other reads wait for a quorum
 	classLocal // polls and inspections, which cause no messages
 	classCount
 )
