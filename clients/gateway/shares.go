@@ -34,8 +34,10 @@ const (
 	ConnBytes = 192 << 10
 	// requestOverhead is the approximate memory for an open request without its payload.
 	requestOverhead = 1 << 10
-	// windowGrowthMax keeps the first busy connection of a user from taking the whole share of windowBytes.
+	// A receive window never shrinks. To leave room for later connections, it grows by at most windowGrowthMax, and by
+	// at most one of windowParts parts of the room that its user has left.
 	windowGrowthMax = 4 << 20
+	windowParts     = 8
 )
 
 // shares counts what users hold. It is safe for concurrent use.
@@ -93,6 +95,12 @@ func (s *shares) held(user string, r resource) int {
 	return s.pools[r].Held(user)
 }
 
+func (s *shares) room(user string, r resource) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.pools[r].Room(user, s.admin(user))
+}
+
 // AllowWindowIncrease implements quic.Config.AllowConnectionWindowIncrease. A client can fill its receive window with
 // data that we cannot read yet, so the increase counts for its user until the connection ends. Connections that the
 // gateway does not serve are not limited.
@@ -103,7 +111,8 @@ func (g *Gateway) AllowWindowIncrease(qc *quic.Conn, bytes uint64) bool {
 	if c == nil {
 		return true
 	}
-	if c.grown+int(bytes) > windowGrowthMax || g.shares.take(c.user.name, windowBytes, int(bytes)) != nil {
+	limit := min(windowGrowthMax, g.shares.room(c.user.name, windowBytes)/windowParts)
+	if c.grown+int(bytes) > limit || g.shares.take(c.user.name, windowBytes, int(bytes)) != nil {
 		return false
 	}
 	c.grown += int(bytes)

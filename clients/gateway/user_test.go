@@ -113,12 +113,12 @@ func TestDistanceIsNotAnOverload(t *testing.T) {
 }
 
 func TestReceiveWindowsAreShared(t *testing.T) {
-	g := New(Config{WindowsMax: 16})
+	g := New(Config{WindowsMax: 1200})
 	g.Close()
 	for _, test := range []struct {
 		user string
 		want int
-	}{{"greedy", 12}, {"greedy", 0}, {"modest", 3}} {
+	}{{"greedy", 100}, {"greedy", 89}, {"modest", 84}} {
 		qc, c := &quic.Conn{}, &conn{user: newUser(test.user)}
 		for g.conns[qc] = c; g.AllowWindowIncrease(qc, 1); {
 		}
@@ -128,5 +128,20 @@ func TestReceiveWindowsAreShared(t *testing.T) {
 	}
 	if !g.AllowWindowIncrease(&quic.Conn{}, 1<<20) {
 		t.Error("the window of a peer does not grow")
+	}
+}
+
+// A window never shrinks, so the first connections of a user must leave room for the later ones.
+func TestLaterConnectionsGetReceiveWindows(t *testing.T) {
+	g := New(Config{WindowsMax: 32 << 20})
+	g.Close()
+	for i := range 24 {
+		qc, window := &quic.Conn{}, uint64(64<<10)
+		for g.conns[qc] = (&conn{user: newUser("shop")}); g.AllowWindowIncrease(qc, window); {
+			window *= 2
+		}
+		if window < 256<<10 || i == 0 && window < 2<<20 {
+			t.Fatalf("connection %d has a window of %d KiB", i+1, window>>10)
+		}
 	}
 }
