@@ -568,3 +568,21 @@ func TestConnectionsOfUsers(t *testing.T) {
 	first.expect("quit; ping", "OK closed")
 	f.dial().expect("ping", "PONG")
 }
+
+func TestQuota(t *testing.T) {
+	admin, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
+	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
+	check(t, err)
+	owner := serve(t, admin, options).users.Default()
+	check(t, owner.Client.SetUser(t.Context(), clients.User{Name: "shop", Write: []string{""}, Quota: 1}))
+	c := serve(t, shop, options).dial()
+	c.expect("set a 1", "OK")
+	for range 10_000 { // the replica begins to count at its next tick
+		if c.do("set a 1") != "OK" {
+			break
+		}
+	}
+	c.expect("set b 1; get a; incr a", "OOM 1 OOM")
+	c.expect("del a", "1")
+	c.expect("set b 1", "OK")
+}
