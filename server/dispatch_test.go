@@ -75,3 +75,25 @@ func TestStaleReadsDoNotWaitForOtherReads(t *testing.T) {
 		t.Error("violation of progress: a stale read waits for a quorum")
 	}
 }
+
+func TestFootprintsCountAsMemory(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1)
+	c.startAll()
+	const keys = 100
+	for _, r := range []gateway.Request{
+		{Kind: wire.RequestCommand},
+		{Kind: wire.RequestRead, Consistency: wire.Linearizable},
+		{Kind: wire.RequestRead, Consistency: wire.Stale},
+	} {
+		asked := 0
+		r.Reserve = func(bytes int) error {
+			asked += bytes
+			return gateway.ErrShare
+		}
+		a := <-propose(c.servers[0], r, txnOn(keys, wire.OpGet))
+		if asked < 100*keys || a.Code != wire.CodeOverloaded || a.Outcome != wire.OutcomeNotApplied || !a.Retry {
+			t.Errorf("kind %d, consistency %d: it asked for %d bytes, and got %+v", r.Kind, r.Consistency, asked, a)
+		}
+	}
+}

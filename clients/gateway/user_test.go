@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -144,4 +145,24 @@ func TestLaterConnectionsGetReceiveWindows(t *testing.T) {
 			t.Fatalf("connection %d has a window of %d KiB", i+1, window>>10)
 		}
 	}
+}
+
+func TestDecodingIsLimitedForEachUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		greedy := newUser("greedy")
+		for range cap(greedy.decoding) {
+			greedy.decoding <- struct{}{}
+		}
+		decoded := make(chan error, 3)
+		for _, u := range []*user{greedy, greedy, newUser("modest")} {
+			go func() { decoded <- (&conn{user: u}).decode(nil, 0) }()
+		}
+		if synctest.Wait(); len(decoded) != 1 {
+			t.Errorf("%d frames were decoded, want only that of the other user", len(decoded))
+		}
+		<-greedy.decoding
+		if synctest.Wait(); len(decoded) != 3 {
+			t.Error("a malformed frame keeps its place")
+		}
+	})
 }
