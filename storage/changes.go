@@ -20,7 +20,7 @@ func (b *Badger) Changes(since, at uint64, after []byte, visit func(Write) error
 	defer b.Unpin(at)
 	txn := b.db.NewTransactionAt(lastVersion(at), false)
 	defer txn.Discard()
-	it, prefix, err := b.changes(txn, since, at)
+	it, prefix, err := b.changes(txn, since, at, since > 0)
 	if err != nil {
 		return err
 	}
@@ -56,16 +56,16 @@ func (b *Badger) Changes(since, at uint64, after []byte, visit func(Write) error
 }
 
 // changes creates an iterator. The lock is required to ensure that the floor does not rise before the iterator
-// exists. After that, the iterator keeps the tables that it needs.
-func (b *Badger) changes(txn *badger.Txn, since, at uint64) (it *badger.Iterator, prefix []byte, err error) {
+// exists. After that, the iterator keeps the tables that it needs. Unless all is set, it skips deleted keys and old
+// versions.
+func (b *Badger) changes(txn *badger.Txn, since, at uint64, all bool) (it *badger.Iterator, prefix []byte, err error) {
 	b.holds.mu.Lock()
 	defer b.holds.mu.Unlock()
 	if err := b.holds.check(since, at); err != nil {
 		return nil, nil, err
 	}
-	o := badger.IteratorOptions{Prefix: appendStateKey(nil, b.holds.generation, nil)}
+	o := badger.IteratorOptions{Prefix: appendStateKey(nil, b.holds.generation, nil), AllVersions: all}
 	if since > 0 {
-		o.AllVersions = true // otherwise Badger skips deleted keys
 		o.SinceTs = lastVersion(since)
 	}
 	it, err = b.newIterator(txn, o)

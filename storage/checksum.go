@@ -188,7 +188,7 @@ const yieldKeys = 256
 func (b *Badger) computeChecksum(group uint64) (checksum uint64, err error) {
 	txn := b.db.NewTransactionAt(lastVersion(group), false)
 	defer txn.Discard()
-	it, prefix, err := b.changes(txn, 0, group)
+	it, prefix, err := b.changes(txn, 0, group, false)
 	if err != nil {
 		return 0, err
 	}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sort"
 	"sync"
-	"time"
 
 	badger "github.com/dgraph-io/badger/v4"
 )
@@ -37,9 +36,11 @@ const (
 	putBytes     = 32
 )
 
-// gapAfter is how long a scan must have been searching for the next key before the gap should be remembered. It takes
-// about a microsecond to find a key, unless many keys were deleted before it.
-var gapAfter = 500 * time.Microsecond
+// gapAfter is the number of deleted keys and old versions from which a scan remembers the gap that they are in.
+var gapAfter = 64
+
+// seekAfter is the number of old versions of a key from which it is faster to seek the next key.
+const seekAfter = 8
 
 // skip returns the first place at or after this one that is not in a gap. If ended is true, no key follows.
 func skip(known []gap, place []byte) (next []byte, ended bool) {
@@ -153,6 +154,9 @@ func (g *gaps) cut(puts []put) {
 }
 
 // scan visits the keys of a state.
+//
+// Its iterator must return all versions. Otherwise, Badger skips deleted keys and old versions itself, one by one. It
+// also reads two keys ahead, so it would do that within known gaps and beyond the end of the range.
 type scan struct {
 	it     *badger.Iterator
 	prefix []byte // of the state keys
@@ -160,17 +164,18 @@ type scan struct {
 	known  []gap
 	found  []gap // new ones
 
-	place []byte        // after the last key
-	start time.Time     // of the scan
-	last  time.Duration // when it reached the last key
+	place   []byte // all keys before it are done
+	gapFrom []byte // after the last key that exists
+	skipped int    // entries since gapFrom
 }
 
 // run visits the keys in [from, to), ascending.
 func (s *scan) run(from, to []byte, visit HeadVisitor) error {
-	s.place, s.start = slices.Clone(from), time.Now()
+	s.place, s.gapFrom = slices.Clone(from), slices.Clone(from)
 	for {
 		next, ended := skip(s.known, s.place)
 		if ended || to != nil && bytes.Compare(next, to) >= 0 {
+			s.note(next, ended)
 			return nil
 		}
 		s.place = slices.Clone(next)
@@ -181,48 +186,57 @@ func (s *scan) run(from, to []byte, visit HeadVisitor) error {
 	}
 }
 
-// on visits the keys up to the next known gap, and reports whether there is one.
+// on visits keys until it is faster to seek, and reports whether that is why it stopped.
 func (s *scan) on(to []byte, visit HeadVisitor) (jumps bool, err error) {
-	s.last = time.Since(s.start)
-	ended := true
+	ended, versions := true, 0
 	var storedKey, storedValue []byte
 	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
-	err = walk(s.it, slices.Concat(s.prefix, s.place), func(item *badger.Item, stored []byte) error {
+	step := func(item *badger.Item, stored []byte) error {
 		key := item.Key()[len(s.prefix):]
-		s.note(key)
-		if to != nil && bytes.Compare(key, to) >= 0 {
-			ended = false
+		switch {
+		case bytes.Compare(key, s.place) < 0: // an old version
+			s.skipped++
+			versions++
+			jumps = versions >= seekAfter
+			return nil
+		case to != nil && bytes.Compare(key, to) >= 0:
+			s.note(key, false)
 			return errStop
 		}
+		s.place, versions = append(append(s.place[:0], key...), 0), 0
+		next, none := skip(s.known, s.place)
+		jumps = none || !bytes.Equal(next, s.place)
+		if item.IsDeletedOrExpired() {
+			s.skipped++
+			return nil
+		}
+		s.note(key, false)
+		s.gapFrom, s.skipped = append(s.gapFrom[:0], s.place...), 0
 		storedKey, storedValue = item.Key(), stored
 		head, size, err := s.values.prefix(storedKey, stored, HeadBytes)
-		if err == nil {
-			err = visit(key, head, size, load)
-		}
 		if err != nil {
-			ended = false
 			return err
 		}
-		s.place = append(append(s.place[:0], key...), 0)
-		if next, none := skip(s.known, s.place); none || !bytes.Equal(next, s.place) {
-			jumps, ended = true, false
-			return errStop
+		return visit(key, head, size, load)
+	}
+	err = walk(s.it, slices.Concat(s.prefix, s.place), func(item *badger.Item, stored []byte) error {
+		err := step(item, stored)
+		if jumps = jumps && err == nil; jumps {
+			err = errStop
 		}
-		return nil
+		ended = err == nil
+		return err
 	})
 	if ended && err == nil {
-		s.note(nil)
+		s.note(nil, true)
 	}
 	return jumps, err
 }
 
-// note remembers the gap before a key if it took too long to find this key. If key is nil, the scan has reached the
-// end.
-func (s *scan) note(key []byte) {
-	now := time.Since(s.start)
+// note remembers the gap before a key, or up to the end of the state, if the scan has skipped many entries in it.
+func (s *scan) note(key []byte, ended bool) {
 	// A gap must not end with the empty key, because an empty end means that there is no upper bound.
-	if now-s.last > gapAfter && (key == nil || len(key) > 0) {
-		s.found = append(s.found, gap{string(s.place), string(key)})
+	if s.skipped >= gapAfter && (ended || len(key) > 0) {
+		s.found = append(s.found, gap{string(s.gapFrom), string(key)})
 	}
-	s.last = now
 }

@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// In the tests of this package, scans should remember every gap, as on a slow machine.
-func init() { gapAfter = -1 }
+// In the tests of this package, scans remember every gap.
+func init() { gapAfter = 0 }
 
 // TestGapsHoldNoKey checks that a gap never contains an existing key, regardless of when it was learned. It also
 // checks that gaps are not lost if they would be found again by a scan.
@@ -135,7 +135,16 @@ func TestScansPassOverDeletedKeys(t *testing.T) {
 		save(false, many...)
 		save(true, many...)
 	}
-	save(false, "b", "x")
+	for range 2 * seekAfter {
+		save(false, "b", "x")
+	}
+	// The gaps show how far a scan has looked.
+	if err := s.Scan([]byte("a"), []byte("c"), func(_, _ []byte) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	if next, _ := skip(s.gaps.known, []byte("c")); string(next) > "k00000" {
+		t.Errorf("a scan has skipped the deleted keys behind its range, up to %q", next)
+	}
 	for range 2 {
 		if got := shows(s); !slices.Equal(got, []string{"b", "x"}) {
 			t.Fatalf("violation of integrity: a scan shows %q", got)

@@ -78,7 +78,7 @@ func (p *past) ScanHeads(from, to []byte, visit HeadVisitor) error {
 		return err
 	}
 	defer b.gate.leave()
-	it, prefix, err := b.changes(p.txn, 0, p.group)
+	it, prefix, err := b.changes(p.txn, 0, p.group, true)
 	if err != nil {
 		return err
 	}

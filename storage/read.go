@@ -68,7 +68,7 @@ func (b *Badger) ScanHeads(from, to []byte, visit HeadVisitor) error {
 		return err
 	}
 	prefix := appendStateKey(nil, b.meta.generation, nil)
-	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: prefix})
+	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
 	if err != nil {
 		return err
 	}
