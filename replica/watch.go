@@ -163,6 +163,8 @@ func (s site) Scan(from, to string, visit func(key string, value []byte) bool) e
 	return s.n.state.Scan(epaxos.SpaceState, from, to, visit)
 }
 
+func (s site) Work() uint64 { return s.n.state.Work() }
+
 // noteExecuted adds executed commands without changes to the journal.
 func (n *Node) noteExecuted(ids []epaxos.InstanceID) {
 	for _, id := range ids {

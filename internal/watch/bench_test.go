@@ -16,6 +16,8 @@ func (benchSite) Event(c *execution.Change) (execution.Event, bool, error) {
 	return execution.Event{Kind: execution.EventPut, Value: c.Value}, true, nil
 }
 
+func (benchSite) Work() uint64 { return 0 }
+
 func (benchSite) Scan(_, _ string, _ func(string, []byte) bool) error { return nil }
 
 // BenchmarkExecuted measures the cost of a put, both without polls and with polls for other keys.

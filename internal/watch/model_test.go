@@ -77,6 +77,8 @@ func (r *modelReplica) Event(c *execution.Change) (execution.Event, bool, error)
 	return execution.KV{}.Event(c)
 }
 
+func (r *modelReplica) Work() uint64 { return r.state.Work() }
+
 func (r *modelReplica) Scan(from, to string, visit func(key string, value []byte) bool) error {
 	return r.state.Scan(epaxos.SpaceState, from, to, visit)
 }

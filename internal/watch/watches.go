@@ -42,6 +42,8 @@ type Site interface {
 	Event(c *execution.Change) (e execution.Event, ok bool, err error)
 	// Scan is State.Scan for the keys of the state machine.
 	Scan(from, to string, visit func(key string, value []byte) bool) error
+	// Work is State.Work.
+	Work() uint64
 }
 
 // Watches contains the journal of a replica, and the polls that are waiting for changes.
@@ -157,7 +159,7 @@ func (p *Poll) cursorWithin() bool {
 const (
 	serveMax      = 1024
 	serveBytesMax = 2 << 20
-	serveScanMax  = scanMax
+	serveScanMax  = scanMax // in units of Site.Work, because a scan takes time even if it finds no key
 	serveStepsMax = 1 << 18 // steps and changes of the journal
 )
 
@@ -181,8 +183,9 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 			continue
 		}
 		t := telling{journal: &w.journal, site: site, poll: p, result: wire.WatchResult{Events: events[:0]}}
+		before := site.Work()
 		verdict := t.run()
-		work := float64(t.scanned)/serveScanMax + float64(t.steps)/serveStepsMax
+		work := float64(site.Work()-before)/serveScanMax + float64(t.steps)/serveStepsMax
 		switch {
 		case t.err != nil:
 			return answers, t.err

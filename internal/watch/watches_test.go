@@ -182,3 +182,28 @@ func TestPollsDoNotSlowDownWrites(t *testing.T) {
 		t.Error("the poll misses its change")
 	}
 }
+
+// deletedSite has only deleted keys. Skipping them takes a whole turn.
+type deletedSite struct {
+	benchSite
+	work uint64
+}
+
+func (s *deletedSite) Work() uint64 { return s.work }
+
+func (s *deletedSite) Scan(_, _ string, _ func(string, []byte) bool) error {
+	s.work += serveScanMax
+	return nil
+}
+
+func TestScansWithoutResultsCount(t *testing.T) {
+	w := fresh(10)
+	for id := range epaxos.ProposalID(10) {
+		if err := w.Open(Poll{ID: id, From: "k", State: true}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if answers, err := w.Serve(&deletedSite{}); err != nil || len(answers) != 1 || !w.Due() {
+		t.Errorf("%d scans in one turn, want 1: %v", len(answers), err)
+	}
+}
