@@ -26,6 +26,16 @@ func (KV) Footprint(payload []byte) (epaxos.Footprint, error) {
 	return footprint(&op), nil
 }
 
+// Operations returns the largest number of comparisons and operations that a valid request executes. Its footprint does
+// not show this, because it contains each key only once.
+func (KV) Operations(payload []byte) int {
+	op, _ := wire.DecodeOp(payload) // Footprint has accepted it
+	if op.Kind != wire.OpTxn {
+		return 1
+	}
+	return len(op.Compares) + max(len(op.Then), len(op.Else))
+}
+
 // Grows implements Grower. It returns false for operations that only read and delete.
 func (KV) Grows(payload []byte) bool {
 	op, err := wire.DecodeOp(payload)

@@ -34,6 +34,7 @@ type call struct {
 	// These fields belong to the scheduler.
 	class  class
 	cost   cost
+	ops    int // see operationCounter; 0 if unknown
 	window *window
 	load   int           // what the call holds of window; 0 until it has started
 	worked time.Duration // scheduler.worked at its start

@@ -37,12 +37,16 @@ func (s *Server) dispatch(now time.Duration, arrived []*call) {
 	s.inbox.wake()
 }
 
+// operationCounter is a state machine whose requests can use the same key many times.
+type operationCounter interface{ Operations(payload []byte) int }
+
 // measure returns the cost of a call.
 func (s *Server) measure(c *call) cost {
 	if c.read != nil {
 		return costOf(c.read.Payload, c.read.Footprint)
 	}
 	size := costOf(c.request.Payload, c.footprint)
+	size.keys = max(size.keys, c.ops-size.ranges)
 	if c.class == classCommand && c.request.Number == 0 && !c.request.Session.IsZero() {
 		keys, bytes := s.node.LeaseSize(c.request.Session) // the node puts these keys into the footprint
 		size = cost{keys: keys, bytes: size.bytes + keys*accessBytes + bytes}

@@ -76,6 +76,9 @@ func (s *Server) submit(c *call) {
 		c.refuse(invalid(err))
 		return
 	}
+	if m, ok := s.machine.(operationCounter); ok {
+		c.ops = m.Operations(c.request.Payload)
+	}
 	if c.footprint.ReadsOnly() { // it may be executed any number of times, so it needs no record (rule O10)
 		c.request.Session, c.request.Number = epaxos.SessionID{}, 0
 	}

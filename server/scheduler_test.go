@@ -2,10 +2,13 @@ package server
 
 import (
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // schedulerTest is a scheduler whose calls are given their costs.
@@ -78,5 +81,20 @@ func TestWindowsFollowTheSpeedOfTheMachine(t *testing.T) {
 		if w.size != test.want {
 			t.Errorf("at %v for each call, the window has %d, want %d", test.each, w.size, test.want)
 		}
+	}
+}
+
+// commandCost returns what the scheduler charges for an operation.
+func commandCost(t *testing.T, op *wire.Op) cost {
+	s := &Server{machine: execution.KV{}, inbox: newInbox()}
+	c := &call{request: epaxos.Request{Payload: wire.AppendOp(nil, op)}, done: func(_ Reply, err error) { t.Fatal(err) }}
+	s.submit(c)
+	return s.measure(c)
+}
+
+func TestRepeatedKeysCount(t *testing.T) {
+	puts := slices.Repeat([]wire.Op{{Kind: wire.OpPut, Key: []byte("k")}}, wire.OpsMax)
+	if load := commandCost(t, &wire.Op{Kind: wire.OpTxn, Else: puts}).load(); load != len(puts) {
+		t.Errorf("%d puts of one key have a load of %d", len(puts), load)
 	}
 }
