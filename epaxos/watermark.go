@@ -16,6 +16,8 @@ const (
 	// forgetRound is the number of ticks in which the whole index should be checked, as long as there is something to
 	// delete.
 	forgetRound = 64
+	// forgetPerNew is the number of entries to be checked for each new one. Under load, ticks are too rare to keep up.
+	forgetPerNew = 4
 )
 
 // watermarks contains the progress of all replicas in each column.
@@ -27,6 +29,7 @@ type watermarks struct {
 	dropped   Dependencies // deleted from the table; reaches truncated after some ticks
 	swept     Dependencies // the floor when the current or last pass through the index began
 	sweeping  bool
+	indexed   int // entries of the index after the last tick
 }
 
 func newWatermarks(n int) watermarks {
@@ -100,14 +103,14 @@ func (r *Replica) forget() {
 			r.stats.Forgotten++
 		}
 	}
-	if !w.sweeping && w.swept.Equal(w.truncated) {
-		return
-	}
-	if !w.sweeping {
+	if !w.sweeping && !w.swept.Equal(w.truncated) {
 		w.sweeping = true
 		copy(w.swept, w.truncated)
 	}
-	w.sweeping = !r.index.Forget(w.truncated, forgetKeys+r.index.Len()/forgetRound)
+	if size := r.index.Len(); w.sweeping {
+		w.sweeping = !r.index.Forget(w.truncated, forgetKeys+max(size/forgetRound, forgetPerNew*(size-w.indexed)))
+	}
+	w.indexed = r.index.Len()
 }
 
 // rested reports whether there is nothing left to delete.

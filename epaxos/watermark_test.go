@@ -18,6 +18,7 @@ type trio struct {
 	members  epaxos.Membership
 	replicas []*epaxos.Replica
 	graphs   []*execution.Graph
+	indexes  [3]*deps.Index
 	records  [][]epaxos.Record
 	now      time.Duration
 	hold     func(epaxos.Envelope) bool
@@ -44,8 +45,9 @@ func newTrio(t *testing.T) *trio {
 func (tr *trio) boot(i int, floor epaxos.Dependencies) {
 	tr.t.Helper()
 	var err error
+	tr.indexes[i] = deps.New(3)
 	tr.replicas[i], err = epaxos.New(epaxos.Config{
-		ID: tr.members.Voters[i], Membership: tr.members, Index: deps.New(3), Limits: epaxos.DefaultLimits(),
+		ID: tr.members.Voters[i], Membership: tr.members, Index: tr.indexes[i], Limits: epaxos.DefaultLimits(),
 		Rand: seeded(uint64(i)), Timing: epaxos.DefaultTiming(),
 	})
 	if err != nil {
@@ -187,6 +189,26 @@ func TestK3ForgetsWhatAllHaveExecuted(t *testing.T) {
 		tr.deliver(e)
 	}
 	tr.wantTruncated(0, 100, 100, 0)
+}
+
+// The index must not hold the keys of forgetRound ticks, which take seconds under load.
+func TestK3ForgetsKeysAsFastAsTheyCome(t *testing.T) {
+	const keys = 2000
+	tr := newTrio(t)
+	for round := range 20 {
+		var f epaxos.Footprint
+		for i := range keys {
+			f = append(f, write(fmt.Sprint(round, "/", i))...)
+		}
+		if err := tr.replicas[0].Propose(tr.now, epaxos.ProposalID(round+1), epaxos.Request{}, f); err != nil {
+			t.Fatal(err)
+		}
+		tr.settle(0)
+		tr.pass(1)
+	}
+	if n := tr.indexes[0].Len(); n > 6*keys {
+		t.Errorf("the index holds the keys of %d ticks", n/keys)
+	}
 }
 
 // Rule K1: commands should be committed on the fast path even if only some of the replicas have deleted the history
