@@ -172,6 +172,7 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 	var answers []Answer
 	var events []wire.WatchEvent // of the previous answer, to be used again
 	var budget share.Budget
+	var t telling // one for all, because it escapes, and stalled polls come back in every turn
 	due := slices.Concat(w.ripe, w.stalled)
 	w.ripe, w.stalled = w.ripe[:0], w.stalled[:0]
 	for _, p := range due {
@@ -182,7 +183,7 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 			w.ripe = append(w.ripe, p)
 			continue
 		}
-		t := telling{journal: &w.journal, site: site, poll: p, result: wire.WatchResult{Events: events[:0]}}
+		t = telling{journal: &w.journal, site: site, poll: p, result: wire.WatchResult{Events: events[:0]}}
 		before := site.Work()
 		verdict := t.run()
 		work := float64(site.Work()-before)/serveScanMax + float64(t.steps)/serveStepsMax

@@ -207,3 +207,16 @@ func TestScansWithoutResultsCount(t *testing.T) {
 		t.Errorf("%d scans in one turn, want 1: %v", len(answers), err)
 	}
 }
+
+func TestStalledPollsMakeLittleGarbage(t *testing.T) {
+	const polls = 1000
+	w := fresh(polls)
+	for id := range epaxos.ProposalID(polls) {
+		if err := w.Open(Poll{ID: id, Ready: func() bool { return false }}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if allocs := testing.AllocsPerRun(10, func() { serve(t, w) }); allocs > polls/10 {
+		t.Errorf("%v allocations in a turn", allocs)
+	}
+}
