@@ -180,7 +180,7 @@ func (s *Server) enqueue(c *call) {
 	}
 	if reserve := c.reserve; reserve != nil { // a footprint can be much larger than its payload
 		c.reserve = nil
-		if err := reserve(costOf(nil, footprint).bytes); err != nil {
+		if err := reserve(footprintBytes(footprint)); err != nil {
 			c.refuse(err)
 			return
 		}

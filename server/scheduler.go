@@ -35,8 +35,11 @@ const (
 	delayTarget = 100 * time.Millisecond
 	// retention is about the time for which all replicas keep a command in memory (rules K).
 	retention = time.Second
-	// accessBytes is the approximate memory for one access of a footprint, without its key.
+	// accessBytes is the approximate memory for one access of a footprint with a short key.
 	accessBytes = 256
+	// keyCopies is about how often a replica holds a key besides the payload: in the footprint, the conflict index, the
+	// unsaved writes, and Badger's tables and their indexes, which large values bypass.
+	keyCopies = 6
 )
 
 // cost is the size of a call.
@@ -58,9 +61,19 @@ func costOf(payload []byte, f epaxos.Footprint) cost {
 		default:
 			c.keys++
 		}
-		c.bytes += accessBytes + len(f[i].Key) + len(f[i].End)
+		c.bytes += max(accessBytes, keyCopies*(len(f[i].Key)+len(f[i].End)))
 	}
 	return c
+}
+
+// footprintBytes returns the memory for a footprint that is not proposed yet.
+func footprintBytes(f epaxos.Footprint) (bytes int) {
+	for i := range f {
+		if a := &f[i]; a.Space != epaxos.SpaceSession {
+			bytes += accessBytes + len(a.Key) + len(a.End)
+		}
+	}
+	return bytes
 }
 
 // window limits the calls that one user has in flight in one class. Further calls wait, so they fill neither the queues

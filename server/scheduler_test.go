@@ -98,3 +98,12 @@ func TestRepeatedKeysCount(t *testing.T) {
 		t.Errorf("%d puts of one key have a load of %d", len(puts), load)
 	}
 }
+
+func TestLongKeysCostMoreThanValues(t *testing.T) {
+	long := make([]byte, wire.KeyMax)
+	key := commandCost(t, &wire.Op{Kind: wire.OpPut, Key: long})
+	value := commandCost(t, &wire.Op{Kind: wire.OpPut, Key: []byte("k"), Value: long})
+	if key.bytes < keyCopies*value.bytes {
+		t.Errorf("a key costs %d bytes, and a value of the same size %d", key.bytes, value.bytes)
+	}
+}
