@@ -33,7 +33,7 @@ const (
 	rangeLoad    = 16
 	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
 	delayTarget = 100 * time.Millisecond
-	// retention is about the time for which all replicas keep a command in memory (rules K).
+	// retention is about the time for which all replicas keep a command in memory (rules K), unless one lags.
 	retention = time.Second
 	// accessBytes is the approximate memory for one access of a footprint with a short key.
 	accessBytes = 256
@@ -108,6 +108,9 @@ type scheduler struct {
 
 	recent  *share.Pool // bytes of the commands within retention
 	charges []charge    // what recent holds, oldest first
+
+	retention time.Duration // see updateRetention
+	lag       lagMeter
 }
 
 type charge struct {
@@ -117,7 +120,10 @@ type charge struct {
 }
 
 func newScheduler(recentBytes int, measure func(*call) cost) scheduler {
-	return scheduler{measure: measure, windows: map[string]*[classCount]window{}, recent: share.NewPool(recentBytes)}
+	return scheduler{
+		measure: measure, windows: map[string]*[classCount]window{}, recent: share.NewPool(recentBytes),
+		retention: retention,
+	}
 }
 
 // push adds a call.
@@ -138,7 +144,7 @@ func (s *scheduler) push(c *call) {
 // pop returns the next call that may start, or nil. A command counts once for each voter, because a replica also keeps
 // the commands that the user sends to the others.
 func (s *scheduler) pop(now time.Duration, voters int) *call {
-	for ; len(s.charges) > 0 && now-s.charges[0].at >= retention; s.charges = s.charges[1:] {
+	for ; len(s.charges) > 0 && now-s.charges[0].at >= s.retention; s.charges = s.charges[1:] {
 		s.recent.Add(s.charges[0].user, -s.charges[0].bytes)
 	}
 	// The first call of a user always fits, however large it is.

@@ -123,6 +123,7 @@ func (s *Server) publishStatus() {
 		s.logWarnings(nil, status.Warnings)
 	}
 	s.watchLags(s.now(), &n)
+	s.updateRetention(&n.Watermarks)
 }
 
 func slots(d epaxos.Dependencies) []uint64 {
