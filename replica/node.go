@@ -44,7 +44,8 @@ type Node struct {
 	proposed   epaxos.ProposalID // number of requests that this replica has proposed itself
 	snapshots  snapshots
 	reads      reads
-	more       bool // the last turn reached its limit, so decisions or reads are left
+	more       bool   // the last turn reached its limit, so decisions or reads are left
+	turns      uint64 // multiple of TurnWork for executing commands, see Paused
 	watches    *watch.Watches
 	watched    execution.Watched // the state machine, or nil if it does not report changes
 	endWatches bool              // the rights of a user have changed

@@ -98,6 +98,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	s.notePace(now, saved)
 	s.out.send(messages)
 	s.begun(now, saved)
+	s.node.Paused(saved - s.rests)
 	answers, err := s.node.Execute(saved)
 	err = cmp.Or(err, s.publishUsers())
 	s.congested.Store(s.node.Queued()+s.scheduler.queued > 0 || s.now()-now > longTurn)

@@ -1,0 +1,23 @@
+package replica
+
+import (
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/execution"
+)
+
+func TestBacklogGetsHalfOfTheTime(t *testing.T) {
+	n := Node{config: Config{TurnWork: TurnWork}, state: execution.NewState(nil)}
+	for _, test := range []struct {
+		backlog bool
+		pause   time.Duration
+		turns   uint64
+	}{{true, time.Millisecond, 1}, {true, 50 * time.Millisecond, 5}, {true, time.Hour, 10}, {false, time.Hour, 1}} {
+		n.more = test.backlog
+		n.Paused(test.pause)
+		if work := n.newBudget().until; work != test.turns*TurnWork {
+			t.Errorf("%+v: the budget is %d", test, work)
+		}
+	}
+}
