@@ -113,6 +113,7 @@ func (b *Badger) newIterator(txn *badger.Txn, o badger.IteratorOptions) (it *bad
 // data is damaged, but not from a panic of visit.
 func walk(it *badger.Iterator, first []byte, visit func(item *badger.Item, value []byte) error) error {
 	advance := func() error { it.Seek(first); return nil }
+	next := func() error { it.Next(); return nil }
 	for {
 		if err := guard("iterate", advance); err != nil {
 			return err
@@ -138,7 +139,7 @@ func walk(it *badger.Iterator, first []byte, visit func(item *badger.Item, value
 			}
 			return err
 		}
-		advance = func() error { it.Next(); return nil }
+		advance = next
 	}
 }
 
