@@ -30,7 +30,7 @@ func openBadger(t *testing.T, o storage.Options) *storage.Badger {
 	t.Helper()
 	s, err := storage.Open(o)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("violation of durability: %v", err)
 	}
 	t.Cleanup(func() { _ = s.Close() })
 	return s
