@@ -139,7 +139,7 @@ func TestValidationsPlanted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			sim := idleSimulator(1)
 			sim.check.delivered(2, test.replies)
-			broken := sim.check.checkValidated(&epaxos.Accept{ID: id, Ballot: ballot, Deps: none,
+			broken := sim.check.checkValidated(0, &epaxos.Accept{ID: id, Ballot: ballot, Deps: none,
 				Value: epaxos.Value{Kind: epaxos.Full, Command: write("k")}})
 			if test.fine {
 				wantNone(t, broken)

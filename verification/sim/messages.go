@@ -31,7 +31,7 @@ func (c *checker) checkMessages(host int, messages []epaxos.Envelope) {
 	}
 	for _, e := range messages { // after all decisions of the turn are known
 		if m, ok := e.Message.(epaxos.Accept); ok && c.sim.options.protocol == nil && c.epoch(m.ID.Epoch) != nil {
-			c.sim.failOn(c.checkValidated(&m))
+			c.sim.failOn(c.checkValidated(host, &m))
 		}
 	}
 }
@@ -77,7 +77,7 @@ func (c *checker) delivered(from int, messages []epaxos.Message) {
 // checkValidated checks a value that a recovery proposes after validation. If the recoverer has counted a conflict
 // with another command, this command should be a no-op, depend on the instance, or have been executed by all voters
 // (rules W3 and K4).
-func (c *checker) checkValidated(m *epaxos.Accept) *Violation {
+func (c *checker) checkValidated(host int, m *epaxos.Accept) *Violation {
 	l := c.epoch(m.ID.Epoch).votes
 	if low, known := l.lowestAccepted[m.ID]; m.Value.Kind == epaxos.NoOp || known && low.Less(m.Ballot) {
 		return nil // no command, or one that was already accepted
@@ -86,6 +86,9 @@ func (c *checker) checkValidated(m *epaxos.Accept) *Violation {
 	for _, conflict := range l.ballot(m.ID, m.Ballot).conflicts {
 		d := c.decisions[conflict.ID]
 		ends := d != nil && (d.Command == nil || d.Deps.Covers(column, m.ID.Slot))
+		if r := c.durable[host][conflict.ID]; d == nil && r.Phase == epaxos.Committed { // rule L13 delays its Commit
+			ends = r.NoOp || r.Deps.Covers(column, m.ID.Slot)
+		}
 		if !ends && !c.executedByAll(conflict.ID) {
 			return found("commit-votes", "%v is proposed at %v, but %v conflicts with it", m.ID, m.Ballot, conflict.ID)
 		}
