@@ -117,21 +117,22 @@ func (t *tenants) propose(i int, request epaxos.Request, f epaxos.Footprint, ans
 	t.submit(i, func(now time.Duration, id epaxos.ProposalID) error {
 		err := t.sim.hosts[i].node.Propose(now, id, request, f)
 		if len(f) > 0 && f[0].Mode == epaxos.Write && (err == nil || errors.Is(err, replica.ErrQuota)) {
-			t.checkQuota(i, request.User, err != nil)
+			t.checkQuota(i, &request, err != nil)
 		}
 		return err
 	}, answered)
 }
 
 // checkQuota compares the decision of a replica about a put with the keys that it stores for the user (rule U9).
-func (t *tenants) checkQuota(i int, user string, refused bool) {
-	state := t.sim.hosts[i].node.State()
+func (t *tenants) checkQuota(i int, request *epaxos.Request, refused bool) {
+	state, user := t.sim.hosts[i].node.State(), request.User
 	u, err := state.User(user)
 	if err != nil {
 		return
 	}
 	counted := state.Usage(user)
-	if refused != (u.Quota > 0 && counted >= u.Quota) {
+	retry, _ := state.Recorded(request) // a memory store does not fail
+	if refused != (u.Quota > 0 && counted >= u.Quota && !retry) {
 		t.sim.violated("boundedness", "r%d counts %d of %d bytes for %s, refused: %v", replicaOf(i), counted, u.Quota, user,
 			refused)
 	}
