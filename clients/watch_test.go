@@ -79,6 +79,8 @@ func (s *stage) Scan(from, to string, visit func(key string, value []byte) bool)
 	return s.theatre.machine.state.Scan(epaxos.SpaceState, from, to, visit)
 }
 
+func (s *stage) Work() uint64 { return s.theatre.machine.state.Work() }
+
 func (s *stage) propose(request gateway.Request, done func(gateway.Answer)) {
 	th := s.theatre
 	th.mu.Lock()
