@@ -257,3 +257,23 @@ func TestForwardedRequestsLeaveHalfOfTheQueue(t *testing.T) {
 		t.Errorf("%d forwarded requests wait, want %d", queued, limit/2)
 	}
 }
+
+// Rule X12: a forwarded request keeps its place in the queue until its deferred copy executes.
+func TestDeferredRequestsPassAFullQueue(t *testing.T) {
+	limits := epaxos.DefaultLimits()
+	limits.InFlight, limits.Queue = 1, 1
+	r, err := epaxos.New(epaxos.Config{
+		ID: 1, Membership: epaxos.NewMembership(1, 1, 2, 3), Index: deps.New(3), Limits: limits,
+		Timing: epaxos.DefaultTiming(), Rand: rand.New(rand.NewPCG(1, 1)),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	id := epaxos.ProposalID(1)
+	for r.Propose(0, id, epaxos.Request{}, write("x")) == nil {
+		id++
+	}
+	if err := r.Propose(0, id, epaxos.Request{Budget: 1}, write("x")); err != nil {
+		t.Errorf("violation of progress: %v", err)
+	}
+}

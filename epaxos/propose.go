@@ -36,10 +36,10 @@ func newPending(command *Command, proposals []ProposalID) *pending {
 }
 
 // Propose proposes a request, or adds it to a queue if a limit has been reached. It returns ErrOverloaded if the
-// queue is full.
+// queue is full, unless the request was deferred: it has been admitted before, and rule X12 limits such requests.
 func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, footprint Footprint) error {
 	r.advance(now)
-	if r.admission.queued+len(r.forwards.open) >= r.admission.limits.Queue {
+	if r.admission.queued+len(r.forwards.open) >= r.admission.limits.Queue && request.Budget == 0 {
 		return ErrOverloaded
 	}
 	command := &Command{Requests: []Request{request}, Footprint: footprint}
