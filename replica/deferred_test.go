@@ -97,6 +97,9 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 			t.Errorf("violation of boundedness: replica %d: %v", i+1, err)
 		}
 	}
+	if _, err := c.visit(0, session, 2); err != nil {
+		t.Errorf("violation of progress: the retry of a recorded request: %v", err)
+	}
 	oldest, err := c.visit(0, session, 1)
 	if err != nil {
 		t.Fatalf("violation of progress: the request at the floor: %v", err)

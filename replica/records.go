@@ -36,6 +36,9 @@ func (s *sessions) admitRecord(r *epaxos.Request) error {
 	if err != nil || !found || r.Number < session.Floor { // it gets no record
 		return err
 	}
+	if retry, err := s.state.Recorded(r); err != nil || retry { // it has its record already
+		return err
+	}
 	u, err := s.state.User(r.User)
 	if err != nil || r.Number == session.Floor && (u.Admin || recorded < 2*s.recordBytes) {
 		return err

@@ -156,7 +156,17 @@ func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
 		return true
 	})
 	session, found, _ := state.Session(r.Session)
-	if refused != (recorded >= sim.setup.recordBytes && found && r.Number > session.Floor) {
+	if refused != (recorded >= sim.setup.recordBytes && found && r.Number > session.Floor && !sim.isRetry(i, r)) {
 		sim.violated("boundedness", "r%d has %d bytes of records, and responds to a request: %v", replicaOf(i), recorded, err)
 	}
+}
+
+// isRetry reports whether a replica has recorded a request. The model must agree that the request has an outcome.
+func (sim *simulator) isRetry(i int, r *epaxos.Request) bool {
+	recorded, _ := sim.hosts[i].node.State().Recorded(r) // a memory store does not fail
+	if session := sim.check.sessions.known[r.Session]; recorded && session != nil {
+		_, ended := session.ends[r.Number]
+		return ended
+	}
+	return false
 }

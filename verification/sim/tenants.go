@@ -131,8 +131,7 @@ func (t *tenants) checkQuota(i int, request *epaxos.Request, refused bool) {
 		return
 	}
 	counted := state.Usage(user)
-	retry, _ := state.Recorded(request) // a memory store does not fail
-	if refused != (u.Quota > 0 && counted >= u.Quota && !retry) {
+	if refused != (u.Quota > 0 && counted >= u.Quota && !t.sim.isRetry(i, request)) {
 		t.sim.violated("boundedness", "r%d counts %d of %d bytes for %s, refused: %v", replicaOf(i), counted, u.Quota, user,
 			refused)
 	}
