@@ -36,6 +36,7 @@ type tenants struct {
 	serial       uint64
 	leases       [len(tenantNames)]epaxos.SessionID // the newest of each user
 	last         epaxos.Request                     // the last put with a request ID
+	lastSince    int                                // acknowledged when it was first sent
 }
 
 func (sim *simulator) startTenants() {
@@ -198,7 +199,7 @@ func (t *tenants) put(i int, request epaxos.Request, lease epaxos.SessionID) {
 	switch n := t.rand.IntN(6); {
 	case n == 0:
 		request.Session, request.Number = lease, t.serial
-		t.last = request
+		t.last, t.lastSince = request, t.acknowledged
 	case n == 1 && t.last.Number != 0:
 		request = t.last
 	}
@@ -206,7 +207,13 @@ func (t *tenants) put(i int, request epaxos.Request, lease epaxos.SessionID) {
 	if request.Number != 0 {
 		footprint = execution.SessionFootprint(&request, footprint)
 	}
-	t.propose(i, request, footprint, t.checkVerdict(i, request, t.acknowledged))
+	since, first := t.acknowledged, t.lastSince
+	t.propose(i, request, footprint, func(a *replica.Answer) {
+		if request.Number != 0 && a.Led.Proposals == nil { // it was forwarded, so an earlier copy may answer (rule N3)
+			since = first
+		}
+		t.checkVerdict(i, request, since)(a)
+	})
 }
 
 func (t *tenants) footprint(payload []byte) epaxos.Footprint {
