@@ -37,7 +37,7 @@ func TestOnARealSocket(t *testing.T) {
 	c := dialOne(t, instant{})
 	for i := range 100 {
 		payload := fmt.Appendf(nil, "command %d", i)
-		reply, err := c.Do(t.Context(), payload)
+		reply, err := c.Raw().Do(t.Context(), payload)
 		if err != nil || string(reply.Result) != string(payload) {
 			t.Fatalf("%q, %v", reply.Result, err)
 		}
@@ -62,7 +62,7 @@ func BenchmarkEcho(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				slots <- struct{}{}
-				c.Start(b.Context(), clients.Request{Payload: payload, Done: done})
+				c.Raw().Start(b.Context(), clients.Request{Payload: payload, Done: done})
 			}
 			for range inFlight {
 				slots <- struct{}{}

@@ -59,7 +59,7 @@ type Client struct {
 	hedging  hedging
 
 	seenMu sync.Mutex
-	seen   Token // covers all responses so far
+	seen   ReadToken // covers all responses so far
 
 	firstUp  gate // opens when the first replica is connected
 	hopeless gate // opens when every endpoint has permanently rejected this client
@@ -189,12 +189,6 @@ func (c *Client) Close() error {
 	return errors.Join(err, ignoreClosed(c.transport.Conn.Close()))
 }
 
-// Start starts an operation and returns without waiting for the response. It only blocks if WithInFlight operations
-// are already in flight. The deadline is that of ctx, or WithTimeout if ctx has no deadline.
-func (c *Client) Start(ctx context.Context, request Request) *Future {
-	return c.start(ctx, request, wire.RequestCommand)
-}
-
 func (c *Client) start(ctx context.Context, request Request, kind wire.RequestKind) *Future {
 	f := &Future{client: c, ctx: ctx, request: request, kind: kind}
 	f.start()
@@ -203,22 +197,7 @@ func (c *Client) start(ctx context.Context, request Request, kind wire.RequestKi
 
 // Submit starts an operation that might change the state. It is short for Start with only a payload.
 func (c *Client) Submit(ctx context.Context, payload []byte) *Future {
-	return c.Start(ctx, Request{Payload: payload})
-}
-
-// Do sends a payload that might change the state and waits for the response.
-func (c *Client) Do(ctx context.Context, payload []byte) (Reply, error) {
-	return c.Start(ctx, Request{Payload: payload}).Wait()
-}
-
-// Query sends a payload that only reads, and waits for the response. If the connection fails, the read is repeated,
-// possibly at another replica. The read is linearizable unless specified otherwise by an option.
-func (c *Client) Query(ctx context.Context, payload []byte, options ...ReadOption) (Reply, error) {
-	request := Request{Payload: payload, ReadOnly: true}
-	for _, option := range options {
-		option.read(&request)
-	}
-	return c.Start(ctx, request).Wait()
+	return c.Raw().Start(ctx, Request{Payload: payload})
 }
 
 // ReplicaInfo describes a connected replica.
@@ -394,10 +373,10 @@ func (c *Client) answered(f *Future, response *wire.ClientResponse) {
 // judge determines the outcome of the request from the outcome of one copy, and decides whether another copy should
 // be sent.
 func (c *Client) judge(f *Future, err *Error) {
-	if err.Code == CodeSettled || err.Code == CodeNameUsed || err.Code == CodeOverBudget || err.Outcome == Applied {
+	if err.Code == CodeSettled || err.Code == CodeRequestIDReused || err.Code == CodeOverBudget || err.Outcome == Applied {
 		return
 	}
-	if err.Code == CodeRecords {
+	if err.Code == CodeTooManyRecords {
 		c.ledger.releaseRecords()
 	}
 	gone := err.Code == CodeSessionGone

@@ -41,7 +41,7 @@ func TestTheDeadlineTravels(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 700*ms)
 		defer cancel()
 		want := time.Now().Add(700 * ms)
-		if _, err := c.Do(ctx, nil); err != nil {
+		if _, err := c.Raw().Do(ctx, nil); err != nil {
 			t.Fatal(err)
 		}
 		got := r.proposer.handled[0].Deadline
@@ -55,7 +55,7 @@ func TestReplicaMayAnswerNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := alone(t)
 		r.proposer.set(refusing(wire.CodeTimeout, wire.OutcomeNotApplied, false))
-		_, err := c.Do(t.Context(), nil)
+		_, err := c.Raw().Do(t.Context(), nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 	})
 }
@@ -67,7 +67,7 @@ func TestTheEndOfTheContextEndsTheOperation(t *testing.T) {
 
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		_, err := c.Do(ctx, nil)
+		_, err := c.Raw().Do(ctx, nil)
 		wantError(t, err, clients.CodeCanceled, clients.NotApplied)
 		if n := r.proposer.count(); n != 0 {
 			t.Errorf("a cancelled operation was sent")
@@ -86,7 +86,7 @@ func TestTheEndOfTheContextEndsTheOperation(t *testing.T) {
 
 		ctx, cancel = context.WithTimeout(t.Context(), 50*ms)
 		defer cancel()
-		_, err = c.Query(ctx, nil)
+		_, err = c.Raw().Query(ctx, nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 		if !errors.Is(err, context.DeadlineExceeded) || !clients.IsRetryable(err) {
 			t.Errorf("error %v", err)
@@ -105,7 +105,7 @@ func TestCallbacks(t *testing.T) {
 		}
 		ends := make(chan end, 1)
 		start := func(ctx context.Context) {
-			c.Start(ctx, clients.Request{Payload: []byte("p"), Done: func(reply clients.Reply, err error) {
+			c.Raw().Start(ctx, clients.Request{Payload: []byte("p"), Done: func(reply clients.Reply, err error) {
 				ends <- end{reply, err}
 			}})
 		}
@@ -137,7 +137,7 @@ func TestOperationsInFlightAreBounded(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), 100*ms)
 		defer cancel()
-		_, err := c.Do(ctx, nil)
+		_, err := c.Raw().Do(ctx, nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 		time.Sleep(100 * ms)
 		if n := r.proposer.count(); n != 2 {
@@ -148,7 +148,7 @@ func TestOperationsInFlightAreBounded(t *testing.T) {
 			wantError(t, err, clients.CodeTimeout, clients.Unknown)
 		}
 		r.proposer.set(echo)
-		if _, err := c.Do(t.Context(), nil); err != nil {
+		if _, err := c.Raw().Do(t.Context(), nil); err != nil {
 			t.Errorf("with slots free again: %v", err)
 		}
 	})
@@ -159,7 +159,7 @@ func TestClose(t *testing.T) {
 		r, c := alone(t)
 		r.proposer.set(never)
 		write := c.Submit(t.Context(), []byte("write"))
-		read := c.Start(t.Context(), clients.Request{ReadOnly: true})
+		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(100 * ms)
 		if err := c.Close(); err != nil {
 			t.Error(err)
@@ -171,7 +171,7 @@ func TestClose(t *testing.T) {
 		}
 		_, err = read.Wait()
 		wantError(t, err, clients.CodeClosed, clients.NotApplied)
-		_, err = c.Do(t.Context(), nil)
+		_, err = c.Raw().Do(t.Context(), nil)
 		wantError(t, err, clients.CodeClosed, clients.NotApplied)
 		if err := c.Close(); err != nil {
 			t.Errorf("second: %v", err)
@@ -288,9 +288,9 @@ func TestDialWithoutReplicas(t *testing.T) {
 func TestPayloadsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, c := alone(t)
-		_, err := c.Do(t.Context(), make([]byte, clients.PayloadMax+1))
+		_, err := c.Raw().Do(t.Context(), make([]byte, clients.PayloadMax+1))
 		wantError(t, err, clients.CodeInvalid, clients.NotApplied)
-		reply, err := c.Do(t.Context(), make([]byte, clients.PayloadMax/2))
+		reply, err := c.Raw().Do(t.Context(), make([]byte, clients.PayloadMax/2))
 		if err != nil || len(reply.Result) != clients.PayloadMax/2 {
 			t.Errorf("%d bytes of result, %v", len(reply.Result), err)
 		}

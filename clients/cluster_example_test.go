@@ -116,25 +116,25 @@ func ExampleClient_Begin() {
 }
 
 // A client always sees its own writes. To see the writes of another client as well, use its token.
-func ExampleClient_Token() {
+func ExampleClient_ReadToken() {
 	writer, reader := dial3(), dial3()
 	defer writer.Close()
 	defer reader.Close()
 	ctx := context.Background()
 
 	must(writer.Put(ctx, "token/colour", []byte("blue")))
-	text := must(writer.Token().MarshalText()) // send it in a cookie or a message, or save it in a file
+	text := must(writer.ReadToken().MarshalText()) // send it in a cookie or a message, or save it in a file
 
-	var token clients.Token
+	var token clients.ReadToken
 	if err := token.UnmarshalText(text); err != nil {
 		log.Fatal(err)
 	}
 	for replica := clients.ReplicaID(1); replica <= 3; replica++ {
-		colour := must(reader.Get(ctx, "token/colour", token, clients.At(replica)))
+		colour := must(reader.Get(ctx, "token/colour", token, clients.AtReplica(replica)))
 		fmt.Printf("replica %d: %s\n", colour.Replica, colour.Value)
 	}
-	reader.Observe(token) // from now on, all session reads of this client include the write
-	fmt.Printf("%s\n", must(reader.Get(ctx, "token/colour", clients.Session)).Value)
+	reader.AdvanceReadToken(token) // from now on, all session reads of this client include the write
+	fmt.Printf("%s\n", must(reader.Get(ctx, "token/colour", clients.SessionConsistent)).Value)
 	// Output:
 	// replica 1: blue
 	// replica 2: blue
@@ -149,7 +149,7 @@ func ExampleConsistency() {
 	ctx := context.Background()
 
 	must(client.Put(ctx, "choice", []byte("made")))
-	for _, how := range []clients.ReadOption{clients.Linearizable, clients.Session} {
+	for _, how := range []clients.ReadOption{clients.Linearizable, clients.SessionConsistent} {
 		fmt.Printf("%s\n", must(client.Get(ctx, "choice", how)).Value)
 	}
 	// The last write of this client might not be included in a stale read. Every write that was acknowledged before the
@@ -157,7 +157,7 @@ func ExampleConsistency() {
 	if result := must(client.Get(ctx, "choice", clients.Stale)); result.Age > time.Minute {
 		fmt.Println("too old")
 	}
-	page := must(client.Range(ctx, clients.Prefix("choice"), clients.Session))
+	page := must(client.Range(ctx, clients.Prefix("choice"), clients.SessionConsistent))
 	fmt.Println(page.Count, "key")
 	// Output:
 	// made
@@ -166,15 +166,15 @@ func ExampleConsistency() {
 }
 
 // If a write has a request ID, it takes effect only once, even if the program crashes and repeats it.
-func ExampleNamedRequest() {
+func ExampleWithRequestID() {
 	client := dial3()
 	defer client.Close()
 	ctx := context.Background()
 
-	session := must(client.OpenSession(ctx, time.Minute)) // save the ID before the first write
+	session := must(client.Raw().OpenSession(ctx, time.Minute)) // save the ID before the first write
 	payDay := clients.RequestID{Session: session, Number: 1}
 	for range 3 { // each time the program starts
-		salary := must(client.Increment(clients.NamedRequest(ctx, payDay), "named/salary", 100))
+		salary := must(client.Increment(clients.WithRequestID(ctx, payDay), "named/salary", 100))
 		fmt.Printf("%s\n", salary.Value)
 	}
 	// Output:
@@ -190,9 +190,9 @@ func ExampleClient_Outcome() {
 	defer client.Close()
 	ctx := context.Background()
 
-	session := must(client.OpenSession(ctx, time.Minute))
+	session := must(client.Raw().OpenSession(ctx, time.Minute))
 	first, second := clients.RequestID{Session: session, Number: 1}, clients.RequestID{Session: session, Number: 2}
-	must(client.Increment(clients.NamedRequest(ctx, first), "outcome/n", 1))
+	must(client.Increment(clients.WithRequestID(ctx, first), "outcome/n", 1))
 
 	for _, id := range []clients.RequestID{first, second} {
 		resolution, err := client.Outcome(ctx, id)
@@ -201,7 +201,7 @@ func ExampleClient_Outcome() {
 		}
 		fmt.Printf("request %d: %v\n", id.Number, resolution.Outcome)
 	}
-	_, err := client.Increment(clients.NamedRequest(ctx, second), "outcome/n", 1)
+	_, err := client.Increment(clients.WithRequestID(ctx, second), "outcome/n", 1)
 	fmt.Println("sent after all:", clients.OutcomeOf(err))
 	fmt.Printf("%s\n", must(client.Get(ctx, "outcome/n")).Value)
 	// Output:

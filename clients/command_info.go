@@ -40,16 +40,16 @@ type CommandInfo struct {
 	// Phases contains the microseconds in each phase so far. Only its leader knows them.
 	Phases map[Phase]int64 `json:"phases_us,omitempty"`
 
-	Limit     string      `json:"limit,omitempty"`        // the setting that has delayed it in the queue
-	Stalled   int64       `json:"stalled_us,omitempty"`   // how long its leader did nothing: no disk, or no CPU time
-	Fast      bool        `json:"fast,omitempty"`         // it was committed on the fast path
-	Disputed  bool        `json:"disputed,omitempty"`     // another write to the same key has made it take the slow path
-	LastVote  ReplicaID   `json:"last_vote,omitempty"`    // the replica that completed the quorum
-	Silent    []ReplicaID `json:"silent,omitempty"`       // replicas that have not voted yet
-	Recovered ReplicaID   `json:"recovered_by,omitempty"` // the replica that continued it after the leader
-	WaitsFor  string      `json:"waits_for,omitempty"`    // the command in WaitedFor that it waits for now
-	WaitedFor []WaitInfo  `json:"waited_for,omitempty"`   // the dependencies that have delayed it most, longest first
-	MoreWaits int         `json:"more_waits,omitempty"`   // that are not in WaitedFor
+	Limit        string      `json:"limit,omitempty"`        // the setting that has delayed it in the queue
+	Stalled      int64       `json:"stalled_us,omitempty"`   // how long its leader did nothing: no disk, or no CPU time
+	Fast         bool        `json:"fast,omitempty"`         // it was committed on the fast path
+	Disputed     bool        `json:"disputed,omitempty"`     // another write to the same key has made it take the slow path
+	LastVote     ReplicaID   `json:"last_vote,omitempty"`    // the replica that completed the quorum
+	MissingVotes []ReplicaID `json:"silent,omitempty"`       // replicas that have not voted yet
+	Recovered    ReplicaID   `json:"recovered_by,omitempty"` // the replica that continued it after the leader
+	WaitsFor     string      `json:"waits_for,omitempty"`    // the command in WaitedFor that it waits for now
+	WaitedFor    []WaitInfo  `json:"waited_for,omitempty"`   // the dependencies that have delayed it most, longest first
+	MoreWaits    int         `json:"more_waits,omitempty"`   // that are not in WaitedFor
 }
 
 // WaitInfo describes a command that another one has waited for.
@@ -64,18 +64,18 @@ type WaitInfo struct {
 
 // SlowWrites returns the slowest writes that a replica has led in the last five to ten minutes, including those in
 // flight. If replica is 0, it asks the nearest one. Only administrators can call it.
-func (c *Client) SlowWrites(ctx context.Context, replica ReplicaID) ([]CommandInfo, error) {
-	return c.commandInfos(ctx, Request{ReadOnly: true, Replica: replica}, wire.RequestSlow)
+func (a Admin) SlowWrites(ctx context.Context, replica ReplicaID) ([]CommandInfo, error) {
+	return a.commandInfos(ctx, Request{ReadOnly: true, Replica: replica}, wire.RequestSlow)
 }
 
 // InFlight returns the commands on a key that a replica has not executed, oldest first. If replica is 0, it asks the
 // nearest one. The user must be able to read the key.
-func (c *Client) InFlight(ctx context.Context, replica ReplicaID, key string) ([]CommandInfo, error) {
-	return c.commandInfos(ctx, Request{ReadOnly: true, Replica: replica, Payload: []byte(key)}, wire.RequestInFlight)
+func (a Admin) InFlight(ctx context.Context, replica ReplicaID, key string) ([]CommandInfo, error) {
+	return a.commandInfos(ctx, Request{ReadOnly: true, Replica: replica, Payload: []byte(key)}, wire.RequestInFlight)
 }
 
-func (c *Client) commandInfos(ctx context.Context, r Request, kind wire.RequestKind) ([]CommandInfo, error) {
-	reply, err := c.start(ctx, r, kind).Wait()
+func (a Admin) commandInfos(ctx context.Context, r Request, kind wire.RequestKind) ([]CommandInfo, error) {
+	reply, err := a.client.start(ctx, r, kind).Wait()
 	if err != nil {
 		return nil, err
 	}

@@ -22,11 +22,11 @@ const (
 
 	// The following codes are used for requests that belong to a session:
 
-	CodeSessionGone    = Code(wire.CodeSessionGone)    // the session expired or was closed
-	CodeSessionCovered = Code(wire.CodeSessionCovered) // the session no longer has a record of the request
-	CodeSessionWindow  = Code(wire.CodeSessionWindow)  // the request number is too far ahead of the last checkpoint
-	CodeSettled        = Code(wire.CodeSettled)        // Client.Outcome has ruled out that the request takes effect
-	CodeNameUsed       = Code(wire.CodeNameUsed)       // the request ID already belongs to another request
+	CodeSessionGone     = Code(wire.CodeSessionGone)    // the session expired or was closed
+	CodeSessionCovered  = Code(wire.CodeSessionCovered) // the session no longer has a record of the request
+	CodeSessionWindow   = Code(wire.CodeSessionWindow)  // the request number is too far ahead of the last checkpoint
+	CodeSettled         = Code(wire.CodeSettled)        // Client.Outcome has ruled out that the request takes effect
+	CodeRequestIDReused = Code(wire.CodeNameUsed)       // the request ID already belongs to another request
 
 	CodeHistory = Code(wire.CodeHistory) // a token or snapshot belongs to another history of the cluster
 
@@ -35,8 +35,8 @@ const (
 	CodeForbidden = Code(wire.CodeForbidden) // the user may not do this
 	CodeQuota     = Code(wire.CodeQuota)     // the user has reached the storage quota
 
-	CodeOverBudget = Code(wire.CodeOverBudget) // the request would read, write and return more than 8 MiB
-	CodeRecords    = Code(wire.CodeRecords)    // the user has too many recorded results; matches ErrOverloaded
+	CodeOverBudget     = Code(wire.CodeOverBudget) // the request would read, write and return more than 8 MiB
+	CodeTooManyRecords = Code(wire.CodeRecords)    // the user has too many recorded results; matches ErrOverloaded
 
 	CodeCanceled Code = 128 // the caller's context was cancelled
 	CodeClosed   Code = 129 // the client was closed
@@ -64,7 +64,7 @@ func (c Code) String() string {
 		return "beyond the window of the session"
 	case CodeSettled:
 		return "settled as not applied"
-	case CodeNameUsed:
+	case CodeRequestIDReused:
 		return "name used by another request"
 	case CodeHistory:
 		return "of another history"
@@ -74,7 +74,7 @@ func (c Code) String() string {
 		return "forbidden"
 	case CodeOverBudget:
 		return "over budget"
-	case CodeRecords:
+	case CodeTooManyRecords:
 		return "too many records"
 	case CodeQuota:
 		return "quota exceeded"
@@ -150,8 +150,8 @@ var (
 	ErrClosed = errors.New("client closed")
 	// ErrSessionExpired means that the session ended before the operation did.
 	ErrSessionExpired = errors.New("session expired")
-	// ErrNameUsed means that the request ID has already been used for a different request. This request had no effect.
-	ErrNameUsed = errors.New("name used by another request")
+	// ErrRequestIDReused means that the request ID has already been used for a different request. This request had no effect.
+	ErrRequestIDReused = errors.New("name used by another request")
 	// ErrOutcomeForgotten means that the outcome of a request can no longer be looked up, because a checkpoint of its
 	// session covers it.
 	ErrOutcomeForgotten = errors.New("outcome forgotten")
@@ -191,7 +191,7 @@ func (e *Error) Is(target error) bool {
 	case ErrOutcomeUnknown:
 		return e.Outcome == Unknown
 	case ErrOverloaded:
-		return e.Code == CodeOverloaded || e.Code == CodeRecords
+		return e.Code == CodeOverloaded || e.Code == CodeTooManyRecords
 	case ErrUnavailable:
 		return e.Code == CodeUnavailable
 	case ErrInvalid:
@@ -202,8 +202,8 @@ func (e *Error) Is(target error) bool {
 		return e.Code == CodeClosed
 	case ErrSessionExpired:
 		return e.Code == CodeSessionGone
-	case ErrNameUsed:
-		return e.Code == CodeNameUsed
+	case ErrRequestIDReused:
+		return e.Code == CodeRequestIDReused
 	case ErrOutcomeForgotten:
 		return e.Code == CodeSessionCovered
 	case ErrHistory:

@@ -22,11 +22,11 @@ type Request struct {
 	Consistency Consistency
 	// Token is a state that has to be included in a read with Session consistency, in addition to what this client has
 	// seen.
-	Token Token
+	Token ReadToken
 	// Snapshot selects the snapshot that should be used for a read-only request. If it is set, Consistency is ignored.
 	// See Client.CreateSnapshot.
 	Snapshot SnapshotID
-	// ID identifies a write in a session that the caller manages, see Client.OpenSession. It must never be used for
+	// ID identifies a write in a session that the caller manages, see Raw.OpenSession. It must never be used for
 	// another request. If it is zero, the client's own session assigns an ID.
 	ID RequestID
 	// If Replica is not 0, the operation is only sent to this replica.

@@ -87,7 +87,7 @@ func (f *Future) timed() bool {
 func (f *Future) needsQuorum() bool {
 	r := &f.request
 	return f.kind == wire.RequestCommand ||
-		f.kind == wire.RequestRead && r.Snapshot.IsZero() && r.Consistency != Session && r.Consistency != Stale
+		f.kind == wire.RequestRead && r.Snapshot.IsZero() && r.Consistency != SessionConsistent && r.Consistency != Stale
 }
 
 // lateness returns how long the oldest operation has been waiting while the replica made no progress. It may return 0

@@ -54,7 +54,7 @@ func TestLateReplicaCanStillRespond(t *testing.T) {
 		wantServer(t, c, 1)
 		w.replicas[1].proposer.set(delayed(700 * ms))
 		w.replicas[2].proposer.set(never)
-		if reply, err := c.Query(t.Context(), nil); err != nil || reply.Replica != 1 {
+		if reply, err := c.Raw().Query(t.Context(), nil); err != nil || reply.Replica != 1 {
 			t.Fatalf("read: %+v, %v", reply, err)
 		}
 		if copies := w.replicas[2].proposer.count() + w.replicas[3].proposer.count(); copies != 1 {
@@ -75,7 +75,7 @@ func TestLateRefusalIsIgnored(t *testing.T) {
 		})
 		w.replicas[2].proposer.set(delayed(500 * ms))
 		id := clients.RequestID{Session: clients.SessionID{1}, Number: 1}
-		if reply, err := c.Start(t.Context(), clients.Request{ID: id}).Wait(); err != nil || reply.Replica != 2 {
+		if reply, err := c.Raw().Start(t.Context(), clients.Request{ID: id}).Wait(); err != nil || reply.Replica != 2 {
 			t.Fatalf("violation of once: %+v, %v", reply, err)
 		}
 	})
@@ -90,9 +90,9 @@ func TestLocalReadsDoNotHideALostQuorum(t *testing.T) {
 				echo(r, done)
 			}
 		})
-		read := c.Start(t.Context(), clients.Request{ReadOnly: true})
+		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		for began := time.Now(); time.Since(began) < 300*ms; {
-			if _, err := c.Query(t.Context(), nil, clients.Stale); err != nil {
+			if _, err := c.Raw().Query(t.Context(), nil, clients.Stale); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -113,7 +113,7 @@ func TestCopiesAreLimited(t *testing.T) {
 				r.proposer.set(delayed(time.Duration(round%2) * time.Second))
 			}
 			for range batch {
-				c.Start(t.Context(), clients.Request{ReadOnly: true})
+				c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 			}
 			time.Sleep(2 * time.Second)
 		}
@@ -147,11 +147,11 @@ func TestLargeRequestOnlyLeavesAnUnreachableReplica(t *testing.T) {
 		wantServer(t, c, 1)
 		w.replicas[1].proposer.set(delayed(7 * time.Second))
 		large := make([]byte, 100<<10)
-		if reply, err := c.Query(t.Context(), large); err != nil || reply.Replica != 1 {
+		if reply, err := c.Raw().Query(t.Context(), large); err != nil || reply.Replica != 1 {
 			t.Fatalf("slow replica: got a reply of replica %d, %v", reply.Replica, err)
 		}
 		w.replicas[1].packets.plug(false)
-		if reply, err := c.Query(t.Context(), large); err != nil || reply.Replica == 1 {
+		if reply, err := c.Raw().Query(t.Context(), large); err != nil || reply.Replica == 1 {
 			t.Fatalf("crashed replica: got a reply of replica %d, %v", reply.Replica, err)
 		}
 	})

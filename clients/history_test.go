@@ -28,7 +28,7 @@ func TestClientsFollowTheHistory(t *testing.T) {
 		if _, err := c.Put(t.Context(), "k", nil); err != nil {
 			t.Fatal(err)
 		}
-		old := c.Token()
+		old := c.ReadToken()
 		var asked []wire.Token
 		after := machineOf(2)
 		w.answering(func(r gateway.Request, done func(gateway.Answer)) {
@@ -48,7 +48,7 @@ func TestClientsFollowTheHistory(t *testing.T) {
 		})
 		time.Sleep(10 * time.Second)
 		wantConnected(t, c, 3)
-		if _, err := c.Get(t.Context(), "k", clients.Session); err != nil || asked[0].Epoch != 0 {
+		if _, err := c.Get(t.Context(), "k", clients.SessionConsistent); err != nil || asked[0].Epoch != 0 {
 			t.Errorf("a session read: %v, by token %+v", err, asked)
 		}
 		if _, err := c.Get(t.Context(), "k", old); !errors.Is(err, clients.ErrHistory) || len(asked) != 2 {

@@ -134,7 +134,7 @@ func TestStrayAnswers(t *testing.T) {
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := c.Do(ctx, nil); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := c.Raw().Do(ctx, nil); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("error %v, want the deadline", err)
 	}
 	if n := len(c.Replicas()); n != 1 {

@@ -160,7 +160,7 @@ func (c *Client) execute(
 	for _, option := range options {
 		option.read(&request)
 	}
-	reply, err := c.Start(ctx, request).Wait()
+	reply, err := c.Raw().Start(ctx, request).Wait()
 	if err != nil {
 		return wire.Result{}, Reply{}, err
 	}

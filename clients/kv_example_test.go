@@ -206,12 +206,12 @@ func ExampleEmpty() {
 }
 
 // A worker can use a leased key to register itself. The key will be deleted if the worker crashes.
-func ExampleClient_Grant() {
+func ExampleClient_GrantLease() {
 	client, stop := dialTable()
 	defer stop()
 	ctx := context.Background()
 
-	lease := must(client.Grant(ctx, 10*time.Second)) // the client keeps it alive
+	lease := must(client.GrantLease(ctx, 10*time.Second)) // the client keeps it alive
 	must(client.Put(ctx, "workers/7", []byte("here"), clients.WithLease(lease.ID())))
 	fmt.Println(must(client.LeaseInfo(ctx, lease.ID())).Keys)
 

@@ -49,8 +49,8 @@ var (
 	// ErrLeaseGone means that the lease does not exist: it expired, was revoked, or never existed. If it was used for a
 	// put, nothing was written.
 	ErrLeaseGone = errors.New("the lease is gone: it expired, was revoked, or never existed")
-	// ErrLeaseUnsure means that the lease might have expired, because no keep-alive was acknowledged in time.
-	ErrLeaseUnsure = errors.New("no keep-alive of the lease was acknowledged in time: it may have expired")
+	// ErrLeaseUnconfirmed means that the lease might have expired, because no keep-alive was acknowledged in time.
+	ErrLeaseUnconfirmed = errors.New("no keep-alive of the lease was acknowledged in time: it may have expired")
 	// ErrLeaseClosed means that the lease was closed or revoked by this process.
 	ErrLeaseClosed = errors.New("this process has closed the lease")
 )
@@ -76,10 +76,10 @@ type Lease struct {
 	err   error // the reason if done is closed
 }
 
-// Grant creates a lease with a time to live from 1 ms to LeaseTTLMax. It is kept alive in the background until it is
+// GrantLease creates a lease with a time to live from 1 ms to LeaseTTLMax. It is kept alive in the background until it is
 // closed, revoked or lost, or until the client is closed. If the outcome of Grant is unknown, there might be a lease
 // that will expire after ttl.
-func (c *Client) Grant(ctx context.Context, ttl time.Duration) (*Lease, error) {
+func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	if ttl < time.Millisecond || ttl > LeaseTTLMax {
 		return nil, &Error{
 			Code: CodeInvalid, Outcome: NotApplied,
@@ -121,7 +121,7 @@ func (c *Client) KeepAliveOnce(ctx context.Context, id LeaseID) (ttl time.Durati
 
 // RevokeLease ends a lease and atomically deletes its keys. It returns nil if the lease does not exist.
 func (c *Client) RevokeLease(ctx context.Context, id LeaseID) error {
-	return c.CloseSession(ctx, SessionID(id))
+	return c.Raw().CloseSession(ctx, SessionID(id))
 }
 
 // LeaseInfo describes a lease. Keys is not set by Client.Leases, and Holder and Silent are not set by
@@ -130,33 +130,14 @@ type LeaseInfo struct {
 	ID     LeaseID
 	Holder string // name (WithName) and address of the client that created it
 	TTL    time.Duration
-	Silent time.Duration // time since the last keep-alive that the replica knows
+	Idle   time.Duration // time since the last keep-alive that the replica knows
 	Count  int           // number of keys; for Client.Leases, it includes some that were detached recently
 	Keys   []string      // in ascending order
-}
-
-// SessionInfo describes a session, as known by one replica.
-type SessionInfo struct {
-	ID     SessionID
-	Holder string // name (WithName) and address of the client that opened it
-	TTL    time.Duration
-	Silent time.Duration // time since the last keep-alive that the replica knows
 }
 
 // Leases iterates over the leases of the cluster in the order of their IDs. It reads the current state of the nearest
 // replica, which might be slightly behind. The iteration ends after an error.
 func (c *Client) Leases(ctx context.Context) iter.Seq2[LeaseInfo, error] { return c.list(ctx, true) }
-
-// Sessions iterates over the sessions of the cluster, like Leases.
-func (c *Client) Sessions(ctx context.Context) iter.Seq2[SessionInfo, error] {
-	return func(yield func(SessionInfo, error) bool) {
-		for s, err := range c.list(ctx, false) {
-			if !yield(SessionInfo{ID: SessionID(s.ID), Holder: s.Holder, TTL: s.TTL, Silent: s.Silent}, err) {
-				return
-			}
-		}
-	}
-}
 
 // list lists leases or other sessions. On the replicas, a lease is a session that can have keys.
 func (c *Client) list(ctx context.Context, leases bool) iter.Seq2[LeaseInfo, error] {
@@ -172,7 +153,7 @@ func (c *Client) list(ctx context.Context, leases bool) iter.Seq2[LeaseInfo, err
 				s := &page.Sessions[i]
 				next.After = s.ID
 				info := LeaseInfo{
-					ID: LeaseID(s.ID), Holder: s.Holder, TTL: ttlOf(s.TTL), Silent: ttlOf(s.Silent),
+					ID: LeaseID(s.ID), Holder: s.Holder, TTL: ttlOf(s.TTL), Idle: ttlOf(s.Silent),
 					Count: int(min(s.Keys, wire.LeaseKeysMax)),
 				}
 				if !yield(info, nil) {
@@ -255,7 +236,7 @@ func (l *Lease) TTL() time.Duration { return l.ttl }
 // According to the clock of this process, this is never later than any replica could end the lease.
 func (l *Lease) Done() <-chan struct{} { return l.done }
 
-// Err returns nil until Done is closed, and then the reason: ErrLeaseGone, ErrLeaseUnsure, ErrLeaseClosed, or ErrClosed
+// Err returns nil until Done is closed, and then the reason: ErrLeaseGone, ErrLeaseUnconfirmed, ErrLeaseClosed, or ErrClosed
 // if the client was closed.
 func (l *Lease) Err() error {
 	l.mu.Lock()
@@ -263,8 +244,8 @@ func (l *Lease) Err() error {
 	return l.err
 }
 
-// Until returns the time at which Done will be closed if no further keep-alive is acknowledged.
-func (l *Lease) Until() time.Time {
+// ValidUntil returns the time at which Done will be closed if no further keep-alive is acknowledged.
+func (l *Lease) ValidUntil() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.until
@@ -294,7 +275,7 @@ func (l *Lease) check() {
 	}
 	l.mu.Unlock()
 	if left <= 0 {
-		l.end(ErrLeaseUnsure)
+		l.end(ErrLeaseUnconfirmed)
 	}
 }
 

@@ -85,7 +85,7 @@ func (w *world) answering(answer func(gateway.Request, func(gateway.Answer))) {
 
 func newLease(t *testing.T, c *clients.Client, ttl time.Duration) *clients.Lease {
 	t.Helper()
-	lease, err := c.Grant(t.Context(), ttl)
+	lease, err := c.GrantLease(t.Context(), ttl)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,8 +104,8 @@ func TestLeaseIsKeptAlive(t *testing.T) {
 		}
 		for range 100 {
 			time.Sleep(lease.TTL() / 5)
-			if lease.Err() != nil || time.Until(lease.Until()) < lease.TTL()/2 {
-				t.Fatalf("a lease that is kept alive ends in %v: %v", time.Until(lease.Until()), lease.Err())
+			if lease.Err() != nil || time.Until(lease.ValidUntil()) < lease.TTL()/2 {
+				t.Fatalf("a lease that is kept alive ends in %v: %v", time.Until(lease.ValidUntil()), lease.Err())
 			}
 		}
 		if keeps := m.count(); keeps < 40 || keeps > 70 {
@@ -146,7 +146,7 @@ func TestHolderNoticesTheEndInTime(t *testing.T) {
 				if ends := m.last().Add(ttl * 100 / 109); now.After(ends) {
 					t.Errorf("violation of linearizability: the holder notices %v after the lease may have ended", now.Sub(ends))
 				}
-				if !errors.Is(lease.Err(), clients.ErrLeaseUnsure) {
+				if !errors.Is(lease.Err(), clients.ErrLeaseUnconfirmed) {
 					t.Errorf("the reason is %v", lease.Err())
 				}
 				time.Sleep(10 * ttl) // let the packets arrive before the world ends
@@ -204,7 +204,7 @@ func TestLeaseOfAnotherProcess(t *testing.T) {
 		if <-lease.Done(); !errors.Is(lease.Err(), clients.ErrClosed) {
 			t.Errorf("a lease of a client that was closed says %v", lease.Err())
 		}
-		if _, err := first.Grant(t.Context(), time.Second); !errors.Is(err, clients.ErrClosed) {
+		if _, err := first.GrantLease(t.Context(), time.Second); !errors.Is(err, clients.ErrClosed) {
 			t.Errorf("a client that was closed is granted a lease: %v", err)
 		}
 		id, err := clients.ParseLeaseID(lease.ID().String())
@@ -236,14 +236,14 @@ func TestGrantRefused(t *testing.T) {
 		w.sharing(newMachine())
 		c := w.dial()
 		for _, ttl := range []time.Duration{0, -time.Second, time.Microsecond, clients.LeaseTTLMax + 1} {
-			if _, err := c.Grant(t.Context(), ttl); !errors.Is(err, clients.ErrInvalid) || clients.OutcomeOf(err) != clients.NotApplied {
+			if _, err := c.GrantLease(t.Context(), ttl); !errors.Is(err, clients.ErrInvalid) || clients.OutcomeOf(err) != clients.NotApplied {
 				t.Errorf("a lease of %v: %v", ttl, err)
 			}
 		}
 		w.replicas[1].proposer.set(never)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := c.Grant(ctx, time.Minute); !errors.Is(err, clients.ErrOutcomeUnknown) {
+		if _, err := c.GrantLease(ctx, time.Minute); !errors.Is(err, clients.ErrOutcomeUnknown) {
 			t.Errorf("no replica responds: %v", err)
 		}
 	})

@@ -177,7 +177,7 @@ func TestSessionWindowMoves(t *testing.T) {
 			lost = append(lost, nameOf(t, err))
 		}
 		w.replicas[1].proposer.set(m.Propose)
-		id := c.Session()
+		id := c.SessionID()
 		var futures []*clients.Future
 		for range 5000 {
 			op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
@@ -188,8 +188,8 @@ func TestSessionWindowMoves(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := counter(t, c, "n"); got != 5002 || c.Session() != id {
-			t.Errorf("violation of once: the counter is %d, want 5002, in session %v, want %v", got, c.Session(), id)
+		if got := counter(t, c, "n"); got != 5002 || c.SessionID() != id {
+			t.Errorf("violation of once: the counter is %d, want 5002, in session %v, want %v", got, c.SessionID(), id)
 		}
 		for i, want := range []clients.Outcome{clients.Applied, clients.NotApplied} {
 			if r, err := c.Outcome(t.Context(), lost[i]); err != nil || r.Outcome != want {
@@ -281,10 +281,10 @@ func TestExpiry(t *testing.T) {
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
-		first := c.Session()
+		first := c.SessionID()
 		m.expire(first)
-		if _, err := c.Increment(t.Context(), "n", 1); err != nil || c.Session() == first {
-			t.Errorf("%v in session %v: a request with one copy, which had no effect, may go on in another", err, c.Session())
+		if _, err := c.Increment(t.Context(), "n", 1); err != nil || c.SessionID() == first {
+			t.Errorf("%v in session %v: a request with one copy, which had no effect, may go on in another", err, c.SessionID())
 		}
 		at := nearest(c)
 		w.replicas[at].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
@@ -418,10 +418,10 @@ func turmoil(t *testing.T, seed uint64) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(200+random.IntN(4000))*ms)
 			defer cancel()
 			op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
-			futures = append(futures, c.Start(ctx, clients.Request{Payload: op}))
+			futures = append(futures, c.Raw().Start(ctx, clients.Request{Payload: op}))
 		}
 		if seed%2 == 1 && round%8 == 7 {
-			m.expire(c.Session())
+			m.expire(c.SessionID())
 		}
 		for _, f := range futures {
 			_, err := f.Wait()
@@ -483,8 +483,8 @@ func TestParseRequestID(t *testing.T) {
 			t.Errorf("%q was read as %v", text, id)
 		}
 	}
-	token := fmt.Sprint(clients.Token{})
-	if got, err := clients.ParseToken(token); err != nil || fmt.Sprint(got) != token {
+	token := fmt.Sprint(clients.ReadToken{})
+	if got, err := clients.ParseReadToken(token); err != nil || fmt.Sprint(got) != token {
 		t.Errorf("token %q became %v, %v", token, got, err)
 	}
 }
@@ -500,7 +500,7 @@ func TestCheckpointsBySizeAndAge(t *testing.T) {
 				must(c.Swap(t.Context(), "k", make([]byte, size)))
 			}
 			time.Sleep(after)
-			_, err := c.Outcome(t.Context(), clients.RequestID{Session: c.Session(), Number: 2})
+			_, err := c.Outcome(t.Context(), clients.RequestID{Session: c.SessionID(), Number: 2})
 			if !errors.Is(err, clients.ErrOutcomeForgotten) {
 				t.Errorf("violation of boundedness: a result of %d bytes after %v: %v", size, after, err)
 			}

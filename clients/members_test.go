@@ -107,7 +107,7 @@ func TestClientLeavesRemovedMembers(t *testing.T) {
 		var open manual
 		w.replicas[3].proposer.set(open.propose)
 		write := c.Submit(t.Context(), []byte("write"))
-		read := c.Start(t.Context(), clients.Request{Payload: []byte("read"), ReadOnly: true})
+		read := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("read"), ReadOnly: true})
 		time.Sleep(100 * ms)
 		before := w.replicas[3].proposer.count()
 
@@ -117,7 +117,7 @@ func TestClientLeavesRemovedMembers(t *testing.T) {
 			t.Errorf("what only reads went on at the former member: %+v, %v", reply, err)
 		}
 		for range 10 {
-			if reply, err := c.Do(t.Context(), []byte("later")); err != nil || reply.Replica != 2 {
+			if reply, err := c.Raw().Do(t.Context(), []byte("later")); err != nil || reply.Replica != 2 {
 				t.Errorf("%+v, %v", reply, err)
 			}
 		}
@@ -201,7 +201,7 @@ func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 			workers.Go(func() {
 				for i := 0; ctx.Err() == nil; i++ {
 					payload := fmt.Sprintf("%d.%d", k, i)
-					if _, err := c.Do(t.Context(), []byte(payload)); err != nil {
+					if _, err := c.Raw().Do(t.Context(), []byte(payload)); err != nil {
 						t.Errorf("%s: %v", payload, err)
 					}
 					operations.Add(1)
@@ -252,7 +252,7 @@ func TestLearnersGetNoWrites(t *testing.T) {
 				t.Errorf("%+v", r)
 			}
 		}
-		if _, err := c.Status(t.Context(), 3); err != nil {
+		if _, err := c.Admin().Status(t.Context(), 3); err != nil {
 			t.Errorf("a request that names a learner: %v", err)
 		}
 		w.replicas[1].packets.plug(false)
@@ -266,7 +266,7 @@ func TestLearnersGetNoWrites(t *testing.T) {
 		if reply, err := write.Wait(); clients.OutcomeOf(err) == clients.NotApplied {
 			t.Errorf("%+v, %v", reply, err)
 		}
-		if reply, err := c.Do(t.Context(), []byte("write")); err != nil || reply.Replica != 3 {
+		if reply, err := c.Raw().Do(t.Context(), []byte("write")); err != nil || reply.Replica != 3 {
 			t.Errorf("after the promotion: %+v, %v", reply, err)
 		}
 		w.tell(3, 1, 2, -3)
@@ -295,7 +295,7 @@ func TestDialedEndpointIsTheLastResort(t *testing.T) {
 		w.replicas[2].packets.plug(false)
 		w.replicas[1].gate.SetMembers(3, w.epoch(1))
 		w.replicas[1].gate.SetDraining(false)
-		if reply, err := c.Query(t.Context(), []byte("read")); err != nil || reply.Replica != 1 {
+		if reply, err := c.Raw().Query(t.Context(), []byte("read")); err != nil || reply.Replica != 1 {
 			t.Errorf("%+v, %v", reply, err)
 		}
 		wantConnected(t, c, 1)

@@ -15,7 +15,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Members are the members of the cluster in one epoch. To change them, pass a changed copy to Client.ChangeMembers.
+// Members are the members of the cluster in one epoch. To change them, pass a changed copy to Admin.ChangeMembers.
 type Members struct {
 	Epoch       uint64         `json:"epoch"`
 	F           int            `json:"f"` // tolerated crashes
@@ -61,8 +61,8 @@ func (m *Members) Remove(id ReplicaID) {
 	m.Voters, m.Learners = slices.DeleteFunc(m.Voters, is), slices.DeleteFunc(m.Learners, is)
 }
 
-// Tolerate sets F and E. If they are negative, they become the largest possible values for the number of voters.
-func (m *Members) Tolerate(f, e int) {
+// SetFaultTolerance sets F and E. If they are negative, they become the largest possible values for the number of voters.
+func (m *Members) SetFaultTolerance(f, e int) {
 	if m.F, m.E = f, e; f < 0 {
 		m.F = (len(m.Voters) - 1) / 2
 	}
@@ -106,15 +106,15 @@ func records(all []Member) ([]wire.Member, error) {
 var ErrSuperseded = errors.New("the members were not changed")
 
 // Members returns the current members of the cluster. This includes all changes that were made by this client.
-func (c *Client) Members(ctx context.Context) (Members, error) {
-	known, err := c.Status(ctx, 0)
+func (a Admin) Members(ctx context.Context) (Members, error) {
+	known, err := a.Status(ctx, 0)
 	if err != nil {
 		return Members{}, err
 	}
 	for {
 		m := &known.Members
 		newest := known
-		for _, s := range c.statuses(ctx, m.Voters, len(m.Voters)-m.F) {
+		for _, s := range a.statuses(ctx, m.Voters, len(m.Voters)-m.F) {
 			if s.Members.Epoch > newest.Members.Epoch {
 				newest = s
 			}
@@ -122,7 +122,7 @@ func (c *Client) Members(ctx context.Context) (Members, error) {
 		switch {
 		case newest != known:
 			known = newest
-		case m.Epoch >= c.changed.Load():
+		case m.Epoch >= a.client.changed.Load():
 			return *m, nil
 		case ctx.Err() != nil:
 			return *m, ctx.Err()
@@ -136,13 +136,13 @@ func (c *Client) Members(ctx context.Context) (Members, error) {
 const statusTimeout = 3 * time.Second
 
 // statuses requests the status of members until enough have responded.
-func (c *Client) statuses(ctx context.Context, members []Member, enough int) (all []*Status) {
+func (a Admin) statuses(ctx context.Context, members []Member, enough int) (all []*Status) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	responses := make(chan *Status, len(members))
 	for _, m := range members {
 		go func() {
-			status, _ := c.Status(ctx, m.Replica) // nil if it does not respond
+			status, _ := a.Status(ctx, m.Replica) // nil if it does not respond
 			responses <- status
 		}()
 	}
@@ -169,7 +169,7 @@ func Force() ChangeOption { return func(o *changeOptions) { o.force = true } }
 // ChangeMembers begins the next epoch with different members, and returns them. next should be a changed copy of the
 // result of Members. If someone else has changed the members since then, nothing happens and ErrSuperseded is
 // returned. For most programs, AddMember, PromoteMember, UpdateMember and RemoveMember are sufficient.
-func (c *Client) ChangeMembers(ctx context.Context, next Members, options ...ChangeOption) (Members, error) {
+func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...ChangeOption) (Members, error) {
 	next = next.Clone()
 	next.Epoch++
 	record, err := next.record()
@@ -184,7 +184,7 @@ func (c *Client) ChangeMembers(ctx context.Context, next Members, options ...Cha
 		option(&o)
 	}
 	if !o.force {
-		if err := c.checkMembers(ctx, &next); err != nil {
+		if err := a.checkMembers(ctx, &next); err != nil {
 			return Members{}, err
 		}
 	}
@@ -196,15 +196,15 @@ func (c *Client) ChangeMembers(ctx context.Context, next Members, options ...Cha
 	asking, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	control := wire.Control{Kind: wire.ControlReconfigure, Members: &record}
-	reply, err := c.start(asking, Request{Payload: wire.AppendControl(nil, &control)}, wire.RequestControl).Wait()
+	reply, err := a.client.start(asking, Request{Payload: wire.AppendControl(nil, &control)}, wire.RequestControl).Wait()
 	if err != nil {
 		if OutcomeOf(err) != Unknown {
 			return Members{}, err
 		}
-		if err := c.settleMembers(ctx, &record, err); err != nil {
+		if err := a.settleMembers(ctx, &record, err); err != nil {
 			return Members{}, err
 		}
-		c.changed.Store(next.Epoch)
+		a.client.changed.Store(next.Epoch)
 		return next, nil
 	}
 	result, err := wire.DecodeControlResult(reply.Result)
@@ -214,7 +214,7 @@ func (c *Client) ChangeMembers(ctx context.Context, next Members, options ...Cha
 	if result.Refused != "" {
 		return Members{}, refusedChange(result.Refused, ErrSuperseded)
 	}
-	c.changed.Store(next.Epoch)
+	a.client.changed.Store(next.Epoch)
 	return next, nil
 }
 
@@ -225,9 +225,9 @@ func refusedChange(why string, causes ...error) error {
 
 // checkMembers returns an error if the running replicas would not be able to form a quorum after the change, or if
 // only one of several voters would remain.
-func (c *Client) checkMembers(ctx context.Context, next *Members) error {
+func (a Admin) checkMembers(ctx context.Context, next *Members) error {
 	need := len(next.Voters) - next.F
-	running := c.statuses(ctx, next.Voters, need)
+	running := a.statuses(ctx, next.Voters, need)
 	if len(running) < need && !slices.ContainsFunc(running, func(s *Status) bool {
 		return s.NotReady() == "" && sameQuorums(&s.Members, next)
 	}) {
@@ -250,9 +250,9 @@ func sameQuorums(now, next *Members) bool {
 }
 
 // settleMembers determines the outcome of a change if the response was lost.
-func (c *Client) settleMembers(ctx context.Context, next *wire.Members, lost error) error {
+func (a Admin) settleMembers(ctx context.Context, next *wire.Members, lost error) error {
 	for ctx.Err() == nil {
-		members, err := c.Members(ctx)
+		members, err := a.Members(ctx)
 		if err == nil && members.Epoch >= uint64(next.Epoch) {
 			now, err := members.record()
 			switch {
@@ -279,23 +279,23 @@ func pause(ctx context.Context) {
 
 // AddMember adds a replica as a learner. Use server.Join to create its directory and to get the Member. When the
 // replica has been started, it can be made a voter with PromoteMember.
-func (c *Client) AddMember(ctx context.Context, member Member, options ...ChangeOption) (Members, error) {
-	next, err := c.Members(ctx)
+func (a Admin) AddMember(ctx context.Context, member Member, options ...ChangeOption) (Members, error) {
+	next, err := a.Members(ctx)
 	if err != nil {
 		return Members{}, err
 	}
 	next.Learners = append(next.Learners, member)
 	next.NextReplica = max(next.NextReplica, member.Replica+1)
-	return c.ChangeMembers(ctx, next, options...)
+	return a.ChangeMembers(ctx, next, options...)
 }
 
 // PromoteMember waits until a learner has caught up, makes it a voter, and waits until it is able to vote. If only
 // the last step fails, the new members are returned together with the error.
-func (c *Client) PromoteMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
-	if err := c.AwaitMember(ctx, id, RoleLearner, nil); err != nil {
+func (a Admin) PromoteMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
+	if err := a.AwaitMember(ctx, id, RoleLearner, nil); err != nil {
 		return Members{}, err
 	}
-	next, member, votes, err := c.findMember(ctx, id)
+	next, member, votes, err := a.findMember(ctx, id)
 	switch {
 	case err != nil:
 		return Members{}, err
@@ -304,24 +304,24 @@ func (c *Client) PromoteMember(ctx context.Context, id ReplicaID, options ...Cha
 	}
 	next.Remove(id)
 	next.Voters = append(next.Voters, member)
-	next.Tolerate(-1, -1)
-	next, err = c.ChangeMembers(ctx, next, options...)
+	next.SetFaultTolerance(-1, -1)
+	next, err = a.ChangeMembers(ctx, next, options...)
 	if err != nil {
 		return next, err
 	}
-	return next, c.AwaitMember(ctx, id, RoleVoter, nil)
+	return next, a.AwaitMember(ctx, id, RoleVoter, nil)
 }
 
 // UpdateMember changes the address and the name of a member. Use empty values to keep the current ones.
-func (c *Client) UpdateMember(
+func (a Admin) UpdateMember(
 	ctx context.Context, id ReplicaID, addr, name string, options ...ChangeOption,
 ) (Members, error) {
-	next, _, _, err := c.findMember(ctx, id)
+	next, _, _, err := a.findMember(ctx, id)
 	if err != nil {
 		return Members{}, err
 	}
 	next.Update(id, addr, name)
-	return c.ChangeMembers(ctx, next, options...)
+	return a.ChangeMembers(ctx, next, options...)
 }
 
 // Update changes the address and the name of a member. Use empty values to keep the current ones.
@@ -336,19 +336,19 @@ func (m *Members) Update(id ReplicaID, addr, name string) {
 }
 
 // RemoveMember removes a replica. If it is running, it will stop by itself. Its directory must never be used again.
-func (c *Client) RemoveMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
-	next, _, votes, err := c.findMember(ctx, id)
+func (a Admin) RemoveMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
+	next, _, votes, err := a.findMember(ctx, id)
 	if err != nil {
 		return Members{}, err
 	}
 	if next.Remove(id); votes {
-		next.Tolerate(-1, -1)
+		next.SetFaultTolerance(-1, -1)
 	}
-	return c.ChangeMembers(ctx, next, options...)
+	return a.ChangeMembers(ctx, next, options...)
 }
 
-func (c *Client) findMember(ctx context.Context, id ReplicaID) (all Members, member Member, votes bool, err error) {
-	all, err = c.Members(ctx)
+func (a Admin) findMember(ctx context.Context, id ReplicaID) (all Members, member Member, votes bool, err error) {
+	all, err = a.Members(ctx)
 	if err != nil {
 		return all, member, false, err
 	}
@@ -368,9 +368,9 @@ const (
 
 // AwaitMember waits until a replica has a role and has caught up. In the meantime, progress is called regularly with
 // a description of what is missing, unless it is nil.
-func (c *Client) AwaitMember(ctx context.Context, id ReplicaID, role Role, progress func(string)) error {
+func (a Admin) AwaitMember(ctx context.Context, id ReplicaID, role Role, progress func(string)) error {
 	for {
-		missing := c.missing(ctx, id, role)
+		missing := a.missing(ctx, id, role)
 		if missing == "" {
 			return nil
 		}
@@ -384,10 +384,10 @@ func (c *Client) AwaitMember(ctx context.Context, id ReplicaID, role Role, progr
 }
 
 // missing describes why a replica has not caught up yet. It returns "" if there is nothing missing.
-func (c *Client) missing(ctx context.Context, id ReplicaID, role Role) string {
+func (a Admin) missing(ctx context.Context, id ReplicaID, role Role) string {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	s, err := c.Status(ctx, id)
+	s, err := a.Status(ctx, id)
 	switch {
 	case err != nil:
 		return "is not up yet"

@@ -37,13 +37,13 @@ func TestMembersAfterALostResponse(t *testing.T) {
 			refusing(wire.CodeInternal, wire.OutcomeUnknown, false)(request, done)
 		})
 		c := w.dial()
-		if got, err := c.UpdateMember(t.Context(), 1, "", "lima", clients.Force()); err != nil || got.Epoch != 2 {
+		if got, err := c.Admin().UpdateMember(t.Context(), 1, "", "lima", clients.Force()); err != nil || got.Epoch != 2 {
 			t.Fatalf("%+v, %v", got, err)
 		}
 		report(before) // as a replica that is behind
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if got, err := c.Members(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		if got, err := c.Admin().Members(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("violation of real-time order: epoch %d, %v", got.Epoch, err)
 		}
 	})

@@ -3,7 +3,6 @@ package clients
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -34,7 +33,7 @@ func (r Resolution) Value() (Result, error) {
 // ErrOutcomeForgotten is returned. After other errors, you can try again. For requests of other clients, the outcome
 // is available until their session expires or covers them with a checkpoint. For its own requests, this client
 // remembers an unknown outcome for at least 250 further requests, or 8 MiB of their results, unless its user reaches
-// the limit for recorded results (CodeRecords).
+// the limit for recorded results (CodeTooManyRecords).
 func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) {
 	for {
 		outcome, moved := c.ledger.recall(id)
@@ -126,17 +125,6 @@ func (c *Client) operate(ctx context.Context, id SessionID, op *wire.SessionOp) 
 	return f, result, nil
 }
 
-// Programs that manage a session themselves can use the following methods, so that the session survives their
-// process. One process opens the session and saves its ID. Another one sends requests with its own numbers
-// (Request.ID) or looks up their outcomes.
-
-// OpenSession opens a session that expires if KeepSession is not called for ttl. It is not kept alive by this client.
-func (c *Client) OpenSession(ctx context.Context, ttl time.Duration) (SessionID, error) {
-	op := wire.SessionOp{Kind: wire.SessionOpen, TTL: uint64(max(ttl.Milliseconds(), 1))}
-	result, err := c.open(ctx, &op)
-	return result.ID, err
-}
-
 // open executes an operation that creates a session or a lease.
 func (c *Client) open(ctx context.Context, op *wire.SessionOp) (wire.SessionResult, error) {
 	f, result, err := c.operate(ctx, SessionID{}, op)
@@ -146,48 +134,23 @@ func (c *Client) open(ctx context.Context, op *wire.SessionOp) (wire.SessionResu
 	return result, err
 }
 
-// KeepSession keeps a session alive for another period of its TTL.
-func (c *Client) KeepSession(ctx context.Context, id SessionID) error {
-	return c.sessionOp(ctx, id, wire.SessionOp{Kind: wire.SessionKeep})
-}
-
-// CheckpointSession allows the cluster to forget the requests of a session below a number. It should be called when
-// their results are known or not needed. A session remembers at most 1024 requests and rejects further ones.
-func (c *Client) CheckpointSession(ctx context.Context, id SessionID, number uint64) error {
-	return c.sessionOp(ctx, id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: number})
-}
-
-// CloseSession closes a session. The outcomes of its requests can then no longer be determined.
-func (c *Client) CloseSession(ctx context.Context, id SessionID) error {
-	_, _, err := c.operate(ctx, id, &wire.SessionOp{Kind: wire.SessionClose})
-	return err
-}
-
-func (c *Client) sessionOp(ctx context.Context, id SessionID, op wire.SessionOp) error {
-	_, result, err := c.operate(ctx, id, &op)
-	if err == nil && result.Gone {
-		return &Error{Code: CodeSessionGone, Outcome: NotApplied, Detail: c.whyGone(id)}
-	}
-	return err
-}
-
-// Session returns the ID of the session that is used for the writes of this client. It is zero before the first
+// SessionID returns the ID of the session that is used for the writes of this client. It is zero before the first
 // write.
-func (c *Client) Session() SessionID {
+func (c *Client) SessionID() SessionID {
 	c.ledger.mu.Lock()
 	defer c.ledger.mu.Unlock()
 	return c.ledger.session
 }
 
-// Token returns a token that covers all writes and reads of this client.
-func (c *Client) Token() Token {
+// ReadToken returns a token that covers all writes and reads of this client.
+func (c *Client) ReadToken() ReadToken {
 	c.seenMu.Lock()
 	defer c.seenMu.Unlock()
 	return c.seen.clone()
 }
 
-// Observe ensures that session reads of this client include all writes that a token covers.
-func (c *Client) Observe(t Token) {
+// AdvanceReadToken ensures that session reads of this client include all writes that a token covers.
+func (c *Client) AdvanceReadToken(t ReadToken) {
 	c.seenMu.Lock()
 	c.seen.merge(t.token)
 	c.seenMu.Unlock()

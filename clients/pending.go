@@ -20,7 +20,7 @@ func (c *Client) Begin(ctx context.Context, op Op, options ...ReadOption) *Pendi
 			option.read(&request)
 		}
 	}
-	return &Pending{c.Start(ctx, request)}
+	return &Pending{c.Raw().Start(ctx, request)}
 }
 
 // Done returns a channel that is closed when the operation has ended.

@@ -68,7 +68,7 @@ func TestBackPressure(t *testing.T) {
 		if r, err := p.Wait(); err != nil || string(r.Value) != "1" {
 			t.Errorf("with room again: %+v, %v", r, err)
 		}
-		if r, err := c.Begin(t.Context(), clients.OpGet("n"), clients.Session).Wait(); err != nil || string(r.Value) != "1" {
+		if r, err := c.Begin(t.Context(), clients.OpGet("n"), clients.SessionConsistent).Wait(); err != nil || string(r.Value) != "1" {
 			t.Errorf("a read: %+v, %v", r, err)
 		}
 	})
@@ -141,12 +141,12 @@ func TestClientLogsNothingByDefault(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 10*ms, 20*ms)
 			c := w.dial(options...)
-			if _, err := c.Do(t.Context(), nil); err != nil {
+			if _, err := c.Raw().Do(t.Context(), nil); err != nil {
 				t.Error(err)
 			}
 			w.replicas[1].stop()
 			time.Sleep(5 * time.Second)
-			if _, err := c.Do(t.Context(), nil); err != nil {
+			if _, err := c.Raw().Do(t.Context(), nil); err != nil {
 				t.Error(err)
 			}
 			c.Close()

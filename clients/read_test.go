@@ -34,11 +34,11 @@ func TestTokensOfSessionReads(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		text, err := writer.Token().MarshalText()
+		text, err := writer.ReadToken().MarshalText()
 		if err != nil {
 			t.Fatal(err)
 		}
-		var token clients.Token
+		var token clients.ReadToken
 		if err := token.UnmarshalText(text); err != nil {
 			t.Fatal(err)
 		}
@@ -54,17 +54,17 @@ func TestTokensOfSessionReads(t *testing.T) {
 			}
 			return named
 		}
-		if named := read(writer, clients.Session); named.Epoch != 1 || named.Deps[0] < 3 {
+		if named := read(writer, clients.SessionConsistent); named.Epoch != 1 || named.Deps[0] < 3 {
 			t.Errorf("a session read after 3 writes names %+v", named)
 		}
-		if named := read(reader, clients.Session); named.Epoch != 0 {
+		if named := read(reader, clients.SessionConsistent); named.Epoch != 0 {
 			t.Errorf("a session read of a client that has seen nothing names %+v", named)
 		}
 		if named := read(reader, token); named.Epoch != 1 || named.Deps[0] < 3 {
 			t.Errorf("a read with the token %v names %+v", token, named)
 		}
-		reader.Observe(token)
-		if named := read(reader, clients.Session); named.Epoch != 1 || named.Deps[0] < 3 {
+		reader.AdvanceReadToken(token)
+		if named := read(reader, clients.SessionConsistent); named.Epoch != 1 || named.Deps[0] < 3 {
 			t.Errorf("a session read after Observe(%v) names %+v", token, named)
 		}
 	})
@@ -83,12 +83,12 @@ func TestReplicasForReads(t *testing.T) {
 		}
 		synctest.Wait()
 		for range 20 { // until all round trips are measured
-			if _, err := c.Status(t.Context(), 0); err != nil {
+			if _, err := c.Admin().Status(t.Context(), 0); err != nil {
 				t.Fatal(err)
 			}
 		}
 		get := func(options ...clients.ReadOption) epaxos.ReplicaID {
-			reply, err := c.Query(t.Context(), []byte("q"), options...)
+			reply, err := c.Raw().Query(t.Context(), []byte("q"), options...)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -100,12 +100,12 @@ func TestReplicasForReads(t *testing.T) {
 		if at := get(); at != 1 {
 			t.Errorf("a linearizable read went to replica %d, want 1", at)
 		}
-		if at := get(clients.Session, clients.At(2)); at != 2 {
+		if at := get(clients.SessionConsistent, clients.AtReplica(2)); at != 2 {
 			t.Errorf("a read at replica 2 went to replica %d", at)
 		}
 		w.replicas[1].proposer.set(refusing(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
 		w.replicas[3].proposer.set(refusing(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
-		if at := get(clients.Session); at != 2 {
+		if at := get(clients.SessionConsistent); at != 2 {
 			t.Errorf("replica %d served a read that replica 1 rejected, want 2", at)
 		}
 		if at := get(clients.Stale); at != 2 {

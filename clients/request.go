@@ -60,10 +60,10 @@ func ParseRequestID(text string) (RequestID, error) {
 	return RequestID{Session: id, Number: n}, nil
 }
 
-// NamedRequest returns a context that can be used for exactly one write, with the given request ID. The ID must
-// belong to a session that the caller manages, see Client.OpenSession. If the same request is sent with the same ID
+// WithRequestID returns a context that can be used for exactly one write, with the given request ID. The ID must
+// belong to a session that the caller manages, see Raw.OpenSession. If the same request is sent with the same ID
 // by several processes, it takes effect only once.
-func NamedRequest(ctx context.Context, id RequestID) context.Context {
+func WithRequestID(ctx context.Context, id RequestID) context.Context {
 	return context.WithValue(ctx, nameKey{}, &name{id: id})
 }
 
@@ -84,9 +84,9 @@ const (
 	// single key, one round trip between the replica and the nearest majority is required, without disk access. Reads of
 	// several keys or a range are as expensive as a write.
 	Linearizable = Consistency(wire.Linearizable)
-	// Session reads include all writes that this client has sent or seen, and those that a given Token covers. The
+	// SessionConsistent reads include all writes that this client has sent or seen, and those that a given Token covers. The
 	// replica can respond immediately, unless it is behind the client.
-	Session = Consistency(wire.SessionConsistency)
+	SessionConsistent = Consistency(wire.SessionConsistency)
 	// Stale reads return the current state of the nearest replica, which might be a learner. If the client moves to
 	// another replica, a later read might return an older state. Result.Age contains the maximum age of the state.
 	Stale = Consistency(wire.Stale)
@@ -100,11 +100,11 @@ type ReadOption interface {
 
 func (c Consistency) read(request *Request) { request.Consistency = c }
 
-func (t Token) read(request *Request) { request.Consistency, request.Token = Session, t }
+func (t ReadToken) read(request *Request) { request.Consistency, request.Token = SessionConsistent, t }
 
 func (c Consistency) rangeOption(_ *wire.Op, request *Request) { c.read(request) }
 
-func (t Token) rangeOption(_ *wire.Op, request *Request) { t.read(request) }
+func (t ReadToken) rangeOption(_ *wire.Op, request *Request) { t.read(request) }
 
 // ReplicaID identifies a replica. IDs are never reused.
 type ReplicaID = epaxos.ReplicaID
@@ -112,8 +112,8 @@ type ReplicaID = epaxos.ReplicaID
 // History identifies the data of a cluster. Each restore creates a new history.
 type History = epaxos.History
 
-// At selects the replica that should serve the read. It can be a learner.
-func At(replica ReplicaID) ReadOption { return place(replica) }
+// AtReplica selects the replica that should serve the read. It can be a learner.
+func AtReplica(replica ReplicaID) ReadOption { return place(replica) }
 
 type place ReplicaID
 
@@ -130,13 +130,13 @@ func (l like) read(request *Request) {
 	request.Consistency, request.Token, request.Replica, request.Snapshot = l.Consistency, l.Token, l.Replica, l.Snapshot
 }
 
-// Token identifies a state of the cluster: everything that has been written and read by a client. If it is passed to
+// ReadToken identifies a state of the cluster: everything that has been written and read by a client. If it is passed to
 // another client, even in another process, this state will be included in that client's session reads. The zero Token
 // does not cover anything. A Token is a ReadOption that implies Session.
-type Token struct{ token wire.Token }
+type ReadToken struct{ token wire.Token }
 
-// String returns a text that ParseToken can parse.
-func (t Token) String() string {
+// String returns a text that ParseReadToken can parse.
+func (t ReadToken) String() string {
 	var text strings.Builder
 	text.WriteString(t.token.History.String() + "." + strconv.FormatUint(uint64(t.token.Epoch), 10))
 	for _, slot := range t.token.Deps {
@@ -145,23 +145,23 @@ func (t Token) String() string {
 	return text.String()
 }
 
-// ParseToken parses the result of Token.String.
-func ParseToken(text string) (Token, error) {
+// ParseReadToken parses the result of Token.String.
+func ParseReadToken(text string) (ReadToken, error) {
 	parts := strings.Split(text, ".")
-	var t Token
+	var t ReadToken
 	err := t.token.History.UnmarshalText([]byte(parts[0]))
 	if err != nil || len(parts) < 2 || len(parts)-2 > epaxos.VotersMax {
-		return Token{}, fmt.Errorf("token %q: want the output of Token.String", text)
+		return ReadToken{}, fmt.Errorf("token %q: want the output of Token.String", text)
 	}
 	epoch, err := strconv.ParseUint(parts[1], 10, 32)
 	if err != nil {
-		return Token{}, fmt.Errorf("token %q: want the output of Token.String", text)
+		return ReadToken{}, fmt.Errorf("token %q: want the output of Token.String", text)
 	}
 	t.token.Epoch = epaxos.Epoch(epoch)
 	for _, part := range parts[2:] {
 		slot, err := strconv.ParseUint(part, 10, 64)
 		if err != nil {
-			return Token{}, fmt.Errorf("token %q: want the output of Token.String", text)
+			return ReadToken{}, fmt.Errorf("token %q: want the output of Token.String", text)
 		}
 		t.token.Deps = append(t.token.Deps, epaxos.Slot(slot))
 	}
@@ -169,23 +169,23 @@ func ParseToken(text string) (Token, error) {
 }
 
 // MarshalText returns String.
-func (t Token) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
+func (t ReadToken) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
-// UnmarshalText is like ParseToken.
-func (t *Token) UnmarshalText(text []byte) (err error) {
-	*t, err = ParseToken(string(text))
+// UnmarshalText is like ParseReadToken.
+func (t *ReadToken) UnmarshalText(text []byte) (err error) {
+	*t, err = ParseReadToken(string(text))
 	return err
 }
 
 // merge makes the token cover another one, too.
-func (t *Token) merge(other wire.Token) {
+func (t *ReadToken) merge(other wire.Token) {
 	other.Deps = other.Deps.Clone()
 	t.token.Raise(other)
 }
 
-func (t Token) isZero() bool { return t.token.Epoch == 0 }
+func (t ReadToken) isZero() bool { return t.token.Epoch == 0 }
 
-func (t Token) clone() Token {
+func (t ReadToken) clone() ReadToken {
 	t.token.Deps = t.token.Deps.Clone()
 	return t
 }

@@ -90,7 +90,7 @@ func TestCertificatesOfTheCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if reply, err := c.Do(t.Context(), []byte("command")); err != nil || reply.Replica != 1 {
+	if reply, err := c.Raw().Do(t.Context(), []byte("command")); err != nil || reply.Replica != 1 {
 		t.Errorf("%+v, %v", reply, err)
 	}
 	// A replica that joins later is not included in any profile. The client should trust it because of the authority.
@@ -103,7 +103,7 @@ func TestCertificatesOfTheCluster(t *testing.T) {
 	gate.SetMembers(2, []wire.MemberInfo{
 		{Replica: 1, Endpoint: secrets.Members[0].Addr}, {Replica: 9, Endpoint: packets.LocalAddr().String()},
 	})
-	reply, err := c.Start(t.Context(), clients.Request{Payload: []byte("command"), Replica: 9}).Wait()
+	reply, err := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("command"), Replica: 9}).Wait()
 	if err != nil || reply.Replica != 9 {
 		t.Errorf("%+v, %v", reply, err)
 	}

@@ -32,7 +32,7 @@ func settled(t *testing.T, opts ...clients.Option) (*world, *clients.Client) {
 // wantServer sends a command and checks which replica has responded.
 func wantServer(t *testing.T, c *clients.Client, want epaxos.ReplicaID) {
 	t.Helper()
-	reply, err := c.Do(t.Context(), []byte("command"))
+	reply, err := c.Raw().Do(t.Context(), []byte("command"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestSettlesOnTheNearest(t *testing.T) {
 		if got := len(c.Replicas()); got != 3 {
 			t.Fatalf("connected to %d replicas, want all 3", got)
 		}
-		reply, err := c.Do(t.Context(), []byte("command"))
+		reply, err := c.Raw().Do(t.Context(), []byte("command"))
 		if err != nil || reply.Replica != 2 || !reply.Fast || string(reply.Result) != "command" {
 			t.Fatalf("reply %+v, %v", reply, err)
 		}
@@ -109,7 +109,7 @@ func TestAGracefulStopFailsNothing(t *testing.T) {
 		for k := range 16 {
 			workers.Go(func() {
 				for ctx.Err() == nil {
-					if _, err := c.Do(t.Context(), []byte("write")); err != nil {
+					if _, err := c.Raw().Do(t.Context(), []byte("write")); err != nil {
 						t.Errorf("worker %d: %v", k, err)
 					}
 					time.Sleep(time.Duration(k) * ms)
@@ -159,7 +159,7 @@ func TestOnlyReadsAreRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := settled(t)
 		w.replicas[1].packets.plug(false)
-		read := c.Start(t.Context(), clients.Request{Payload: []byte("read"), ReadOnly: true})
+		read := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("read"), ReadOnly: true})
 		write := c.Submit(t.Context(), []byte("write"))
 		reply, err := read.Wait()
 		if err != nil || reply.Replica != 2 {
@@ -186,7 +186,7 @@ func TestAStalledReplicaIsLeft(t *testing.T) {
 		w, c := settled(t)
 		w.replicas[1].proposer.set(never)
 		stuck := c.Submit(t.Context(), []byte("stuck"))
-		read := c.Start(t.Context(), clients.Request{ReadOnly: true})
+		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(4 * time.Second)
 		wantServer(t, c, 2)
 		if reply, err := read.Wait(); err != nil || reply.Replica != 2 {
@@ -209,7 +209,7 @@ func TestReadsAreNotRepeatedAtTheOnlyReplica(t *testing.T) {
 		c := w.dial()
 		p := w.replicas[1].proposer
 		p.set(never)
-		_, err := c.Query(t.Context(), nil)
+		_, err := c.Raw().Query(t.Context(), nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 		if n := p.count(); n != 1 {
 			t.Errorf("the read was sent %d times", n)
@@ -224,7 +224,7 @@ func TestAnIsolatedReplicaIsLeftAtOnce(t *testing.T) {
 		w, c := settled(t)
 		first := w.replicas[1]
 		first.proposer.set(never)
-		read := c.Start(t.Context(), clients.Request{ReadOnly: true})
+		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(100 * ms)
 		first.gate.SetIsolated(true)
 		sent := time.Now()
@@ -252,7 +252,7 @@ func TestShortTimeoutsDoNotHideAStall(t *testing.T) {
 				w, c := settled(t, clients.WithTimeout(500*ms))
 				w.replicas[1].proposer.set(answer)
 				for range 10 {
-					if reply, err := c.Do(t.Context(), nil); err == nil {
+					if reply, err := c.Raw().Do(t.Context(), nil); err == nil {
 						if reply.Replica != 2 {
 							t.Fatalf("replica %d responded", reply.Replica)
 						}
@@ -298,12 +298,12 @@ func TestUnknownIsNeverRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := settled(t)
 		w.replicas[1].proposer.set(refusing(wire.CodeUnavailable, wire.OutcomeUnknown, true))
-		_, err := c.Do(t.Context(), []byte("write"))
+		_, err := c.Raw().Do(t.Context(), []byte("write"))
 		e, ok := errors.AsType[*clients.Error](err)
 		if !ok || e.Outcome != clients.Unknown || e.Retryable || e.Replica != 1 || !errors.Is(err, clients.ErrUnavailable) {
 			t.Fatalf("error %+v", err)
 		}
-		if reply, err := c.Query(t.Context(), []byte("read")); err != nil || reply.Replica != 2 {
+		if reply, err := c.Raw().Query(t.Context(), []byte("read")); err != nil || reply.Replica != 2 {
 			t.Fatalf("read: %+v, %v", reply, err)
 		}
 	})
@@ -313,16 +313,16 @@ func TestPinnedRequestsStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, c := settled(t)
 		for want := epaxos.ReplicaID(1); want <= 3; want++ {
-			reply, err := c.Start(t.Context(), clients.Request{Replica: want}).Wait()
+			reply, err := c.Raw().Start(t.Context(), clients.Request{Replica: want}).Wait()
 			if err != nil || reply.Replica != want {
 				t.Errorf("pinned to %d: %+v, %v", want, reply, err)
 			}
-			status, err := c.Status(t.Context(), want)
+			status, err := c.Admin().Status(t.Context(), want)
 			if err != nil || status.Replica != want {
 				t.Errorf("status of %d: %+v, %v", want, status, err)
 			}
 		}
-		_, err := c.Start(t.Context(), clients.Request{Replica: 9}).Wait()
+		_, err := c.Raw().Start(t.Context(), clients.Request{Replica: 9}).Wait()
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 	})
 }
@@ -333,7 +333,7 @@ func TestRefusalsOfTheOnlyReplicaAreRetriedUntilTheDeadline(t *testing.T) {
 		c := w.dial()
 		p := w.replicas[1].proposer
 		p.set(refusing(wire.CodeOverloaded, wire.OutcomeNotApplied, true))
-		_, err := c.Do(t.Context(), nil)
+		_, err := c.Raw().Do(t.Context(), nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 		if !clients.IsRetryable(err) || !errors.Is(err, clients.ErrOverloaded) {
 			t.Fatalf("error %v, want a retryable one that mentions the overload", err)

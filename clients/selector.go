@@ -20,10 +20,10 @@ type Policy struct {
 	// default is 1.5 s.
 	SuspectAfter time.Duration
 	// StallAfter is used for replicas that respond to probes but do not execute operations, for example because they are
-	// unable to reach a quorum. If there is no progress for StallAfter, the replica is avoided for HoldFor, and longer
-	// each time, up to 16 times HoldFor. The defaults are 3 s and 2 s.
+	// unable to reach a quorum. If there is no progress for StallAfter, the replica is avoided for AvoidFor, and longer
+	// each time, up to 16 times AvoidFor. The defaults are 3 s and 2 s.
 	StallAfter time.Duration
-	HoldFor    time.Duration
+	AvoidFor   time.Duration
 	// HedgeAfter is the shortest time without progress after which the client uses another replica until the first one
 	// responds. It waits at least three times as long as a typical operation takes. It also sends the open reads and
 	// writes of a session there, but in the long run no more than one in ten operations. The default is 200 ms.
@@ -38,7 +38,7 @@ func (p Policy) withDefaults() Policy {
 	p.Rounds = cmp.Or(p.Rounds, 3)
 	p.SuspectAfter = cmp.Or(p.SuspectAfter, 1500*time.Millisecond)
 	p.StallAfter = cmp.Or(p.StallAfter, 3*time.Second)
-	p.HoldFor = cmp.Or(p.HoldFor, 2*time.Second)
+	p.AvoidFor = cmp.Or(p.AvoidFor, 2*time.Second)
 	p.HedgeAfter = cmp.Or(p.HedgeAfter, 200*time.Millisecond)
 	return p
 }
@@ -151,7 +151,7 @@ func (s *selector) hold(replica ReplicaID, now time.Time) {
 	if st == nil || now.Before(st.heldUntil) {
 		return
 	}
-	st.heldUntil = now.Add(s.policy.HoldFor << min(st.holds, holdDoublingsMax))
+	st.heldUntil = now.Add(s.policy.AvoidFor << min(st.holds, holdDoublingsMax))
 	st.holds++
 }
 

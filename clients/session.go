@@ -233,11 +233,11 @@ func (f *Future) address(request *wire.ClientRequest, history epaxos.History) {
 		return
 	}
 	request.Consistency = wire.Consistency(cmp.Or(f.request.Consistency, Linearizable))
-	if f.request.Consistency == Session {
+	if f.request.Consistency == SessionConsistent {
 		token := f.request.Token.clone()
 		// It is impossible for the replica to include what the client saw in an earlier history. If the caller's token
 		// belongs to another history, the replica will reject it.
-		if seen := f.client.Token(); seen.token.History == history && (token.isZero() || token.token.History == history) {
+		if seen := f.client.ReadToken(); seen.token.History == history && (token.isZero() || token.token.History == history) {
 			token.merge(seen.token)
 		}
 		request.Token = wire.AppendToken(nil, &token.token)

@@ -130,7 +130,7 @@ func (s *Snapshot) Txn(ctx context.Context) *Txn {
 
 // Query sends a read-only payload to the state machine as it was at the snapshot.
 func (s *Snapshot) Query(ctx context.Context, payload []byte) (Reply, error) {
-	return s.client.Query(ctx, payload, s)
+	return s.client.Raw().Query(ctx, payload, s)
 }
 
 // Save writes the state of the snapshot to w as a backup, which `epaxos snapshot verify` and `restore` can read. It

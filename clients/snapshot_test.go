@@ -67,7 +67,7 @@ func TestSnapshotReadsTryAllReplicas(t *testing.T) {
 			t.Errorf("%v, and replica 3 received %d requests", err, w.replicas[3].proposer.count()-asked)
 		}
 		w.replicas[2].proposer.set(found)
-		_, err = c.Get(t.Context(), "k", snapshot, clients.At(1))
+		_, err = c.Get(t.Context(), "k", snapshot, clients.AtReplica(1))
 		wantError(t, err, clients.CodeSnapshotGone, clients.NotApplied)
 		get(2)
 	})

@@ -11,8 +11,8 @@ import (
 )
 
 // Status returns the status of a replica. If replica is 0, the nearest one is used.
-func (c *Client) Status(ctx context.Context, replica ReplicaID) (*Status, error) {
-	reply, err := c.start(ctx, Request{ReadOnly: true, Replica: replica}, wire.RequestStatus).Wait()
+func (a Admin) Status(ctx context.Context, replica ReplicaID) (*Status, error) {
+	reply, err := a.client.start(ctx, Request{ReadOnly: true, Replica: replica}, wire.RequestStatus).Wait()
 	if err != nil {
 		return nil, err
 	}
@@ -34,30 +34,30 @@ type Status struct {
 	Members    Members   `json:"members"`
 	Formats    []uint32  `json:"formats"`           // lowest and highest supported format level
 	Admitted   bool      `json:"admitted"`          // has reached a quorum since the start
-	NoRoom     string    `json:"no_room,omitempty"` // why the replica rejects writes
+	DiskFull   string    `json:"no_room,omitempty"` // why the replica rejects writes
 	UptimeMS   int64     `json:"uptime_ms"`
 	SlownessMS int64     `json:"slowness_ms"` // added to each write if it is much slower than the others, or 0
 	FastQuorum int       `json:"fast_quorum"`
 	SlowQuorum int       `json:"slow_quorum"`
 	// Counters of the current epoch. Lists have one entry per voter, in the order of Members.Voters.
-	Executed   []uint64 `json:"executed"` // contiguous executed prefix of each column
-	Tops       []uint64 `json:"tops"`     // highest known slot of each column
-	Pending    int      `json:"pending"`  // committed, but waiting for dependencies
-	Led        uint64   `json:"led"`
-	Fast       uint64   `json:"fast"`
-	Slow       uint64   `json:"slow"`
-	Forwarded  uint64   `json:"forwarded"` // requests sent to the home of a contended key
-	Recoveries uint64   `json:"recoveries"`
-	NoOps      uint64   `json:"no_ops"`
-	InFlight   int      `json:"in_flight"`
-	Queued     int      `json:"queued"`
-	Watches    int      `json:"watches"`
-	Sessions   int      `json:"sessions"`      // open sessions without leases
-	Expiring   int      `json:"expiring_keys"` // keys with a TTL; 0 on a learner
-	Leases     int      `json:"leases"`
-	Journal    int      `json:"journal_bytes"`
-	Malformed  uint64   `json:"malformed"`
-	Groups     uint64   `json:"groups"`
+	Executed     []uint64 `json:"executed"` // contiguous executed prefix of each column
+	HighestSlots []uint64 `json:"tops"`     // highest known slot of each column
+	Pending      int      `json:"pending"`  // committed, but waiting for dependencies
+	Led          uint64   `json:"led"`
+	Fast         uint64   `json:"fast"`
+	Slow         uint64   `json:"slow"`
+	Forwarded    uint64   `json:"forwarded"` // requests sent to the home of a contended key
+	Recoveries   uint64   `json:"recoveries"`
+	NoOps        uint64   `json:"no_ops"`
+	InFlight     int      `json:"in_flight"`
+	Queued       int      `json:"queued"`
+	Watches      int      `json:"watches"`
+	Sessions     int      `json:"sessions"`      // open sessions without leases
+	Expiring     int      `json:"expiring_keys"` // keys with a TTL; 0 on a learner
+	Leases       int      `json:"leases"`
+	Journal      int      `json:"journal_bytes"`
+	Malformed    uint64   `json:"malformed"`
+	Groups       uint64   `json:"groups"`
 	// What can be deleted (docs/protocol.md, section K).
 	Stable      []uint64         `json:"stable"`      // prefix of each column that every replica has executed durably
 	Truncated   []uint64         `json:"truncated"`   // prefix of each column for which every replica knows that
@@ -125,9 +125,9 @@ type PeerStatus struct {
 // Behind returns the number of instances that are known to the replica but have not been executed yet.
 func (s *Status) Behind() uint64 {
 	var sum uint64
-	for column := range min(len(s.Executed), len(s.Tops)) {
-		if s.Tops[column] > s.Executed[column] {
-			sum += s.Tops[column] - s.Executed[column]
+	for column := range min(len(s.Executed), len(s.HighestSlots)) {
+		if s.HighestSlots[column] > s.Executed[column] {
+			sum += s.HighestSlots[column] - s.Executed[column]
 		}
 	}
 	return sum
@@ -137,7 +137,7 @@ func (s *Status) Behind() uint64 {
 // ready.
 func (s *Status) NotReady() string {
 	switch {
-	case s.NoRoom != "":
+	case s.DiskFull != "":
 		return "disk full"
 	case s.Role == RoleJoining, s.Role == RoleRemoved:
 		return string(s.Role)

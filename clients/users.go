@@ -26,14 +26,14 @@ type User struct {
 }
 
 // ErrForbidden means that this is not allowed for the user in the client's certificate. An administrator can change
-// it, using Client.SetUser or `epaxos access`.
+// it, using Admin.SetUser or `epaxos access`.
 var ErrForbidden = errors.New("the user may not do this")
 
 // ErrQuota means that a write was refused because the user has reached User.Quota. Reads and deletes still work.
 var ErrQuota = errors.New("storage quota exceeded")
 
 // Users returns all users and their rights. Only administrators can call it.
-func (c *Client) Users(ctx context.Context) ([]User, error) { return c.changeUser(ctx, nil) }
+func (a Admin) Users(ctx context.Context) ([]User, error) { return a.changeUser(ctx, nil) }
 
 // SetUser sets the rights of a user. A user without any rights is removed. When SetUser has returned, the new rights
 // apply to all linearizable reads and all writes. Stale reads, session reads and watches will use them as soon as
@@ -42,18 +42,18 @@ func (c *Client) Users(ctx context.Context) ([]User, error) { return c.changeUse
 // If the user loses any right, all sessions, leases and snapshots of this user end. The keys of the leases are deleted
 // about ten seconds after their last renewal, which may be at once. A removal also disconnects the user and revokes all
 // its certificates for good: if the name is added again, it needs a new one.
-func (c *Client) SetUser(ctx context.Context, u User) error {
-	_, err := c.changeUser(ctx, &wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota})
+func (a Admin) SetUser(ctx context.Context, u User) error {
+	_, err := a.changeUser(ctx, &wire.User{Name: u.Name, Admin: u.Admin, Read: u.Read, Write: u.Write, Quota: u.Quota})
 	return err
 }
 
-func (c *Client) changeUser(ctx context.Context, u *wire.User) ([]User, error) {
+func (a Admin) changeUser(ctx context.Context, u *wire.User) ([]User, error) {
 	control := wire.Control{Kind: wire.ControlUser, User: u}
 	payload := wire.AppendControl(nil, &control)
 	if _, err := wire.DecodeControl(payload); err != nil {
 		return nil, refusedChange("too many prefixes, or a name is too long")
 	}
-	reply, err := c.start(ctx, Request{Payload: payload}, wire.RequestControl).Wait()
+	reply, err := a.client.start(ctx, Request{Payload: payload}, wire.RequestControl).Wait()
 	if err != nil {
 		return nil, err
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Point returns the span that contains only one key.
-func Point(key string) Span { return Span{From: key, End: key + "\x00"} }
+// SingleKey returns the span that contains only one key.
+func SingleKey(key string) Span { return Span{From: key, End: key + "\x00"} }
 
 // EventType is the type of an Event.
 type EventType uint8
@@ -247,7 +247,7 @@ func (w *Watch) ask(
 	if w.begun {
 		question.Token = wire.AppendWatchToken(nil, &w.token.token)
 	} else {
-		request.Consistency = Session
+		request.Consistency = SessionConsistent
 	}
 	request.Payload = wire.AppendWatchRequest(nil, &question)
 	reply, err := w.client.start(ctx, request, wire.RequestWatch).Wait()

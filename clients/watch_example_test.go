@@ -88,14 +88,14 @@ func ExampleFromToken() {
 	defer second.Close()
 	ctx := context.Background()
 
-	watch := must(first.Watch(ctx, clients.Point("handed on")))
+	watch := must(first.Watch(ctx, clients.SingleKey("handed on")))
 	must(first.Put(ctx, "handed on", []byte("1")))
 	must(first.Put(ctx, "handed on", []byte("2")))
 	fmt.Printf("%s\n", must(watch.Next(ctx)).Value)
 	saved := watch.Token().String() // save it, if necessary in one transaction with your result
 
 	token := must(clients.ParseWatchToken(saved))
-	heir := must(second.Watch(ctx, clients.Point("handed on"), clients.FromToken(token)))
+	heir := must(second.Watch(ctx, clients.SingleKey("handed on"), clients.FromToken(token)))
 	fmt.Printf("%s\n", must(heir.Next(ctx)).Value)
 	// Output:
 	// 1

@@ -241,7 +241,7 @@ func TestWatchReturnsEachChange(t *testing.T) {
 		c := th.dial()
 		put(t, c, "a", "before")
 		all := begin(t, c, clients.Span{}, clients.WithState())
-		later := begin(t, c, clients.Point("a"))
+		later := begin(t, c, clients.SingleKey("a"))
 		expect(t, all, "state a=before@1", "current")
 		put(t, c, "a", "1")
 		put(t, c, "b", "2")
@@ -269,7 +269,7 @@ func TestIdleWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		th := newTheatre(t, 10*ms, 11*ms)
 		c := th.dial()
-		w := begin(t, c, clients.Point("k"))
+		w := begin(t, c, clients.SingleKey("k"))
 		before := th.asked()
 		silent(t, w, 5*time.Minute)
 		if polls := th.asked() - before; polls > 40 {
@@ -390,7 +390,7 @@ func TestTheEndOfAContextLosesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		th := newTheatre(t, 100*ms)
 		c := th.dial()
-		w := begin(t, c, clients.Point("k"))
+		w := begin(t, c, clients.SingleKey("k"))
 		for i := range 20 {
 			waiting := make(chan error, 1)
 			ctx, cancel := context.WithCancel(t.Context())
@@ -421,7 +421,7 @@ func TestWatchBeginsAfterWhatTheClientHasSeen(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.AfterFunc(time.Second, func() { th.setLate(false) })
-		w := begin(t, c, clients.Point("k"))
+		w := begin(t, c, clients.SingleKey("k"))
 		time.Sleep(2 * time.Second)
 		if _, err := c.Put(t.Context(), "k", []byte("new")); err != nil {
 			t.Fatal(err)
@@ -449,8 +449,8 @@ func TestWatchErrors(t *testing.T) {
 		if _, err := c.Watch(t.Context(), clients.Span{From: "b", End: "a"}); !errors.Is(err, clients.ErrInvalid) {
 			t.Errorf("no keys: %v", err)
 		}
-		w := begin(t, c, clients.Point("k"))
-		other := begin(t, c, clients.Point("l"), clients.FromToken(w.Token()))
+		w := begin(t, c, clients.SingleKey("k"))
+		other := begin(t, c, clients.SingleKey("l"), clients.FromToken(w.Token()))
 		if _, err := other.Next(t.Context()); !errors.Is(err, clients.ErrInvalid) {
 			t.Errorf("a token of other keys: %v", err)
 		}

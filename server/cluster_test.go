@@ -242,7 +242,7 @@ func benchmarkPut(b *testing.B, replicas, inFlight int, options ...clients.Optio
 				share := b.N / (replicas * inFlight)
 				for n := 0; n < max(1, share) && err == nil; n++ {
 					payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: value})
-					_, err = client.Start(ctx, clients.Request{Payload: payload, Replica: epaxos.ReplicaID(i + 1)}).Wait()
+					_, err = client.Raw().Start(ctx, clients.Request{Payload: payload, Replica: epaxos.ReplicaID(i + 1)}).Wait()
 				}
 				done <- err
 			}()

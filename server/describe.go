@@ -107,7 +107,7 @@ func (s *Server) addTime(one *clients.CommandInfo, from, to time.Duration) {
 // describeInstance describes a command that is not executed.
 func (s *Server) describeInstance(now time.Duration, p *replica.Progress, v *viewer) clients.CommandInfo {
 	one := clients.CommandInfo{
-		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes, Recovered: p.Recovered, Silent: p.Silent,
+		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes, Recovered: p.Recovered, MissingVotes: p.Silent,
 	}
 	if p.Command != nil {
 		one.Keys, one.MoreKeys = v.keys(p.Command.Footprint)

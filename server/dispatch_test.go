@@ -17,7 +17,7 @@ import (
 func withoutQuorum(ctx context.Context, t *testing.T) *server.Server {
 	c := startCluster(t, 3)
 	c.startAll()
-	must(c.dial(ctx).Get(ctx, "k", clients.At(1)))(t)
+	must(c.dial(ctx).Get(ctx, "k", clients.AtReplica(1)))(t)
 	for _, s := range c.servers[1:] {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)

@@ -15,7 +15,7 @@
 //
 //	path, err := server.Join(ctx, client, "cluster", "10.0.0.4:7000", "tokyo") // then open it like the others
 //	...
-//	members, err := client.PromoteMember(ctx, replica.Status().Replica) // when it has caught up, it becomes a voter
+//	members, err := client.Admin().PromoteMember(ctx, replica.Status().Replica) // when it has caught up, it becomes a voter
 //
 // Open returns before the replica has joined the cluster, which happens as soon as it has reached a quorum
 // (Status.Admitted). Done is closed when the replica has stopped. This might be because of Close, or because of an

@@ -46,7 +46,7 @@ func TestSlowWrites(t *testing.T) {
 		leader.SlowWrites, func() []clients.CommandInfo { return leader.InFlight("k") },
 	} {
 		one := await(clients.PhaseVotes, list)
-		if one.Leader != 1 || !slices.Equal(one.Silent, []clients.ReplicaID{2, 3}) || len(one.Phases) != 3 {
+		if one.Leader != 1 || !slices.Equal(one.MissingVotes, []clients.ReplicaID{2, 3}) || len(one.Phases) != 3 {
 			t.Errorf("a write without a quorum: %+v", one)
 		}
 	}

@@ -20,14 +20,14 @@ func Init(dir string, addrs ...string) (configs []string, err error) {
 
 // Join adds a replica to a running cluster as a learner. dir must be the directory that was created for the cluster
 // by Init or `epaxos init`. The directory of the replica is created there, and the path of its configuration file is
-// returned. Use it to open the replica, and then make it a voter with clients.Client.PromoteMember. If Join fails and
+// returned. Use it to open the replica, and then make it a voter with clients.Admin.PromoteMember. If Join fails and
 // the cluster has not been changed, nothing is created.
 func Join(ctx context.Context, client *clients.Client, dir, addr, name string) (configFile string, err error) {
-	status, err := client.Status(ctx, 0)
+	status, err := client.Admin().Status(ctx, 0)
 	if err != nil {
 		return "", err
 	}
-	members, err := client.Members(ctx)
+	members, err := client.Admin().Members(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -39,7 +39,7 @@ func Join(ctx context.Context, client *clients.Client, dir, addr, name string) (
 	if err != nil {
 		return "", err
 	}
-	_, err = client.AddMember(ctx, joined.Member)
+	_, err = client.Admin().AddMember(ctx, joined.Member)
 	if err != nil && clients.OutcomeOf(err) != clients.Unknown && joined.Made {
 		return "", errors.Join(err, os.RemoveAll(joined.Dir))
 	}

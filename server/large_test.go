@@ -30,7 +30,7 @@ func TestLargestRequests(t *testing.T) {
 			t.Errorf("%s: %d bytes, %v", what, len(got), err)
 		}
 	}
-	watch := must(client.Watch(ctx, clients.Point("k0")))(t)
+	watch := must(client.Watch(ctx, clients.SingleKey("k0")))(t)
 	txn := func(last []byte) error {
 		_, err := client.Txn(ctx).Then(
 			clients.OpPut("k0", value), clients.OpPut("k1", value), clients.OpPut("k2", value), clients.OpPut("z", last),
@@ -90,7 +90,7 @@ func TestReadsAreNotRecorded(t *testing.T) {
 	c := startCluster(t, 1)
 	c.startAll()
 	client := c.dial(ctx)
-	read := client.Start(ctx, clients.Request{Payload: client.Txn(ctx).Then(clients.OpGet("k")).Payload()})
+	read := client.Raw().Start(ctx, clients.Request{Payload: client.Txn(ctx).Then(clients.OpGet("k")).Payload()})
 	must(read.Wait())(t)
 	if r := must(client.Outcome(ctx, read.RequestID()))(t); r.Result != nil {
 		t.Errorf("the read has a record: %+v", r)

@@ -43,11 +43,11 @@ func TestLeaseKeepsItsKeys(t *testing.T) {
 	c := startCluster(t, 3)
 	c.startAll()
 	holder, other := c.dial(ctx), c.dial(ctx)
-	lease, err := holder.Grant(ctx, 3*time.Second)
+	lease, err := holder.GrantLease(ctx, 3*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
-	lasting, err := other.Grant(ctx, 9*time.Second)
+	lasting, err := other.GrantLease(ctx, 9*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +131,7 @@ func TestConcurrentRevokeAndAttach(t *testing.T) {
 	c.startAll()
 	client := c.dial(ctx)
 	for round := range 5 {
-		lease, err := client.Grant(ctx, time.Minute)
+		lease, err := client.GrantLease(ctx, time.Minute)
 		if err != nil {
 			t.Fatal(err)
 		}

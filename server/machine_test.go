@@ -41,10 +41,10 @@ func TestErrorsOfAStateMachine(t *testing.T) {
 	}
 	defer replica.Close() //nolint:errcheck // it has already stopped
 	client := c.dial(ctx)
-	if _, err := client.Do(ctx, []byte("reject")); err == nil || err.Error() != rejected {
+	if _, err := client.Raw().Do(ctx, []byte("reject")); err == nil || err.Error() != rejected {
 		t.Errorf("rejected: %v", err)
 	}
-	if _, err := client.Query(ctx, []byte("write")); err == nil || !strings.HasSuffix(err.Error(), "use Do instead of Query") {
+	if _, err := client.Raw().Query(ctx, []byte("write")); err == nil || !strings.HasSuffix(err.Error(), "use Do instead of Query") {
 		t.Errorf("write sent as a read: %v", err)
 	}
 	_, err = replica.Execute(ctx, []byte("fail"))

@@ -44,30 +44,30 @@ func TestMembers(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(fourth.Abort)
-	before, err := client.Members(ctx)
+	before, err := client.Admin().Members(ctx)
 	if err != nil || before.Epoch != 2 || len(before.Voters) != 3 || len(before.Learners) != 1 {
 		t.Fatalf("%+v, %v", before, err)
 	}
-	after, err := client.PromoteMember(ctx, 4)
+	after, err := client.Admin().PromoteMember(ctx, 4)
 	if err != nil || after.Epoch != 3 || len(after.Voters) != 4 || after.F != 1 {
 		t.Fatalf("%+v, %v", after, err)
 	}
-	if _, err := client.ChangeMembers(ctx, before); !errors.Is(err, clients.ErrSuperseded) || clients.OutcomeOf(err) != clients.NotApplied {
+	if _, err := client.Admin().ChangeMembers(ctx, before); !errors.Is(err, clients.ErrSuperseded) || clients.OutcomeOf(err) != clients.NotApplied {
 		t.Errorf("a change of an earlier epoch: %v", err)
 	}
-	if after, err = client.UpdateMember(ctx, 4, "", "osaka"); err != nil || after.Voters[3].Name != "osaka" {
+	if after, err = client.Admin().UpdateMember(ctx, 4, "", "osaka"); err != nil || after.Voters[3].Name != "osaka" {
 		t.Errorf("%+v, %v", after, err)
 	}
 	alone := after.Clone()
 	alone.Voters = slices.Clone(alone.Voters[:1])
-	alone.Tolerate(-1, -1)
-	if _, err := client.ChangeMembers(ctx, alone); err == nil || !strings.Contains(err.Error(), "only voter") {
+	alone.SetFaultTolerance(-1, -1)
+	if _, err := client.Admin().ChangeMembers(ctx, alone); err == nil || !strings.Contains(err.Error(), "only voter") {
 		t.Errorf("one voter remains: %v", err)
 	}
-	if _, err := client.RemoveMember(ctx, 9); err == nil || clients.OutcomeOf(err) != clients.NotApplied {
+	if _, err := client.Admin().RemoveMember(ctx, 9); err == nil || clients.OutcomeOf(err) != clients.NotApplied {
 		t.Errorf("removed a replica that does not exist: %v", err)
 	}
-	if after, err = client.RemoveMember(ctx, 4); err != nil || len(after.Voters) != 3 {
+	if after, err = client.Admin().RemoveMember(ctx, 4); err != nil || len(after.Voters) != 3 {
 		t.Errorf("%+v, %v", after, err)
 	}
 	<-fourth.Done()
@@ -75,10 +75,10 @@ func TestMembers(t *testing.T) {
 		t.Errorf("the removed replica: %v", fourth.Err())
 	}
 	c.servers[2].Abort()
-	if _, err := client.RemoveMember(ctx, 2); err == nil || !strings.Contains(err.Error(), "would be running") {
+	if _, err := client.Admin().RemoveMember(ctx, 2); err == nil || !strings.Contains(err.Error(), "would be running") {
 		t.Errorf("a change after which only one of two voters runs: %v", err)
 	}
-	if after, err = client.RemoveMember(ctx, 3); err != nil || len(after.Voters) != 2 {
+	if after, err = client.Admin().RemoveMember(ctx, 3); err != nil || len(after.Voters) != 2 {
 		t.Errorf("removed a replica that is down: %+v, %v", after, err)
 	}
 }

@@ -107,7 +107,7 @@ var metrics = []metric{
 	gauge("ready", "Whether this replica can serve requests now. /readyz says why not.",
 		when(func(s *Status) bool { return s.NotReady() == "" })),
 	gauge("disk_full", "Whether this replica rejects writes because its disk is full.",
-		when(func(s *Status) bool { return s.NoRoom != "" })),
+		when(func(s *Status) bool { return s.DiskFull != "" })),
 	gauge("warnings", "Number of problems that an operator should fix. \"epaxos status\" prints them.",
 		one(func(s *Status) int { return len(s.Warnings) })),
 	gauge("epoch", "Number of membership changes, plus one.",

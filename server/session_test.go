@@ -141,8 +141,8 @@ func TestConsistencyLevels(t *testing.T) {
 			t.Fatal(err)
 		}
 		replica := epaxos.ReplicaID(1 + i%3)
-		for _, option := range []clients.ReadOption{clients.Linearizable, writer.Token(), clients.Session} {
-			r, err := reader.Get(ctx, "k", option, clients.At(replica))
+		for _, option := range []clients.ReadOption{clients.Linearizable, writer.ReadToken(), clients.SessionConsistent} {
+			r, err := reader.Get(ctx, "k", option, clients.AtReplica(replica))
 			if err != nil || string(r.Value) != value || r.Replica != replica {
 				t.Fatalf("violation of linearizability: read %d with %v: %q, %v, want %q", i, option, r.Value, err, value)
 			}
@@ -157,7 +157,7 @@ func TestConsistencyLevels(t *testing.T) {
 			break // the replica has determined it in the meantime
 		}
 	}
-	page, err := reader.Range(ctx, clients.Prefix("k"), clients.Session)
+	page, err := reader.Range(ctx, clients.Prefix("k"), clients.SessionConsistent)
 	if err != nil || page.Count != 1 {
 		t.Errorf("range of a session: %+v, %v", page, err)
 	}
@@ -189,7 +189,7 @@ func TestAgeOfStaleReads(t *testing.T) {
 	known := 0
 	for i := 0; last.Load() < int64(len(written)); i++ {
 		answered, asked := last.Load(), time.Now()
-		r, err := reader.Get(ctx, "k", clients.Stale, clients.At(epaxos.ReplicaID(1+i%3)))
+		r, err := reader.Get(ctx, "k", clients.Stale, clients.AtReplica(epaxos.ReplicaID(1+i%3)))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -59,7 +59,7 @@ func TestSnapshots(t *testing.T) {
 	other := c.dial(ctx).OpenSnapshot(id)
 	wantScan(ctx, t, other, "old")
 	for id := range epaxos.ReplicaID(3) {
-		wantScan(ctx, t, other, "old", clients.At(id+1))
+		wantScan(ctx, t, other, "old", clients.AtReplica(id+1))
 	}
 	if r, err := other.Get(ctx, "report/25"); err != nil || string(r.Value) != "old" {
 		t.Errorf("violation of linearizability: a key is %q, %v", r.Value, err)
@@ -123,7 +123,7 @@ func TestBackupSurvivesReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	var want, got bytes.Buffer
-	if err := snapshot.Save(ctx, &want, clients.At(3)); err != nil {
+	if err := snapshot.Save(ctx, &want, clients.AtReplica(3)); err != nil {
 		t.Fatal(err)
 	}
 	crashed := 0

@@ -27,7 +27,7 @@ func TestUsers(t *testing.T) {
 	if _, err := profile.Dial(ctx, file); !errors.Is(err, clients.ErrForbidden) {
 		t.Fatalf("an unknown user connects: %v", err)
 	}
-	if err := admin.SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Read: []string{"config/"}}); err != nil {
+	if err := admin.Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Read: []string{"config/"}}); err != nil {
 		t.Fatal(err)
 	}
 	shop, err := profile.Dial(ctx, file)
@@ -67,7 +67,7 @@ func TestUsers(t *testing.T) {
 			return second(c.Txn(ctx).Then(clients.OpPut("shop/2", nil)).Else(clients.OpGet("other")).Commit())
 		}},
 		{"lease", true, func(c *clients.Client) error {
-			lease, err := c.Grant(ctx, time.Minute)
+			lease, err := c.GrantLease(ctx, time.Minute)
 			if err != nil {
 				return err
 			}
@@ -99,11 +99,11 @@ func TestUsers(t *testing.T) {
 		}},
 		{"watch", true, func(c *clients.Client) error { return second(c.Watch(ctx, clients.Prefix("shop/"))) }},
 		{"watch elsewhere", false, func(c *clients.Client) error { return second(c.Watch(ctx, clients.Prefix(""))) }},
-		{"list users", false, func(c *clients.Client) error { return second(c.Users(ctx)) }},
-		{"change users", false, func(c *clients.Client) error { return c.SetUser(ctx, clients.User{Name: "shop", Admin: true}) }},
-		{"commands on a key", true, func(c *clients.Client) error { return second(c.InFlight(ctx, 1, "config/a")) }},
-		{"commands on another key", false, func(c *clients.Client) error { return second(c.InFlight(ctx, 1, "other")) }},
-		{"slow writes", false, func(c *clients.Client) error { return second(c.SlowWrites(ctx, 1)) }},
+		{"list users", false, func(c *clients.Client) error { return second(c.Admin().Users(ctx)) }},
+		{"change users", false, func(c *clients.Client) error { return c.Admin().SetUser(ctx, clients.User{Name: "shop", Admin: true}) }},
+		{"commands on a key", true, func(c *clients.Client) error { return second(c.Admin().InFlight(ctx, 1, "config/a")) }},
+		{"commands on another key", false, func(c *clients.Client) error { return second(c.Admin().InFlight(ctx, 1, "other")) }},
+		{"slow writes", false, func(c *clients.Client) error { return second(c.Admin().SlowWrites(ctx, 1)) }},
 		{"list leases", false, func(c *clients.Client) error { return each(c.Leases(ctx)) }},
 	}
 	check := func(who string, client *clients.Client, allowed func(i int) bool) {
@@ -121,12 +121,12 @@ func TestUsers(t *testing.T) {
 	}
 	check("user", shop, func(i int) bool { return requests[i].allowed })
 	c.checkEarlyRefusal(ctx, shop)
-	if err := admin.SetUser(ctx, clients.User{Name: "shop", Admin: true}); err != nil {
+	if err := admin.Admin().SetUser(ctx, clients.User{Name: "shop", Admin: true}); err != nil {
 		t.Fatal(err)
 	}
 	check("administrator", shop, func(int) bool { return true })
 
-	if err := admin.SetUser(ctx, clients.User{Name: "shop"}); err != nil {
+	if err := admin.Admin().SetUser(ctx, clients.User{Name: "shop"}); err != nil {
 		t.Fatal(err)
 	}
 	for len(shop.Replicas()) > 0 {
@@ -136,7 +136,7 @@ func TestUsers(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	check("removed user", shop, func(int) bool { return false })
-	if err := admin.SetUser(ctx, clients.User{Name: "shop", Admin: true}); err != nil {
+	if err := admin.Admin().SetUser(ctx, clients.User{Name: "shop", Admin: true}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := profile.Dial(ctx, file); !errors.Is(err, clients.ErrForbidden) {
@@ -155,7 +155,7 @@ func (c *cluster) checkEarlyRefusal(ctx context.Context, shop *clients.Client) {
 		if err := each(shop.Scan(ctx, clients.Prefix(""))); !errors.Is(err, clients.ErrForbidden) {
 			t.Fatal(err)
 		}
-		if _, err := shop.Users(ctx); !errors.Is(err, clients.ErrForbidden) {
+		if _, err := shop.Admin().Users(ctx); !errors.Is(err, clients.ErrForbidden) {
 			t.Fatal(err)
 		}
 	}
@@ -195,7 +195,7 @@ func TestNewUserAtReplicaThatIsBehind(t *testing.T) {
 	c.startAll()
 	c.servers[2].Abort()
 	file, _, err := bootstrap.NewUser(filepath.Dir(c.layout.Profile), "shop")
-	if err = errors.Join(err, c.dial(ctx).SetUser(ctx, clients.User{Name: "shop", Read: []string{""}})); err != nil {
+	if err = errors.Join(err, c.dial(ctx).Admin().SetUser(ctx, clients.User{Name: "shop", Read: []string{""}})); err != nil {
 		t.Fatal(err)
 	}
 	access, err := profile.Load(file)
@@ -216,7 +216,7 @@ func TestRefusalsAreHonest(t *testing.T) {
 	c := startCluster(t, 1)
 	c.startAll()
 	file, _, err := bootstrap.NewUser(filepath.Dir(c.layout.Profile), "shop")
-	if err = errors.Join(err, c.dial(ctx).SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Quota: 1})); err != nil {
+	if err = errors.Join(err, c.dial(ctx).Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Quota: 1})); err != nil {
 		t.Fatal(err)
 	}
 	shop, err := profile.Dial(ctx, file)
@@ -224,7 +224,7 @@ func TestRefusalsAreHonest(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer shop.Close() //nolint:errcheck // nothing is in flight any more
-	session, err := shop.OpenSession(ctx, time.Hour)
+	session, err := shop.Raw().OpenSession(ctx, time.Hour)
 	for err == nil { // until the replica has measured the usage
 		_, err = shop.Put(ctx, "shop/a", nil)
 	}
@@ -232,7 +232,7 @@ func TestRefusalsAreHonest(t *testing.T) {
 		if _, err := shop.Put(ctx, key, nil); !errors.Is(err, want) || clients.OutcomeOf(err) != clients.NotApplied {
 			t.Errorf("the only copy of a put of %s: %v", key, err)
 		}
-		named := clients.NamedRequest(ctx, clients.RequestID{Session: session, Number: 1})
+		named := clients.WithRequestID(ctx, clients.RequestID{Session: session, Number: 1})
 		if _, err := shop.Put(named, key, nil); !errors.Is(err, want) || clients.OutcomeOf(err) != clients.Unknown {
 			t.Errorf("a put of %s that another process may have sent: %v", key, err)
 		}

@@ -61,7 +61,7 @@ func TestWatch(t *testing.T) {
 	must(client.Put(ctx, "b", []byte("other")))(t)
 	w := must(client.Watch(ctx, clients.Prefix("a/"), clients.WithState()))(t)
 	expect(ctx, t, w, "state a/1=x@1", "current")
-	point := must(client.Watch(ctx, clients.Point("a/2")))(t)
+	point := must(client.Watch(ctx, clients.SingleKey("a/2")))(t)
 	must(client.Put(ctx, "a/2", []byte("y")))(t)
 	must(client.Put(ctx, "b", []byte("unseen")))(t)
 	must(client.Delete(ctx, "a/1"))(t)
@@ -283,7 +283,7 @@ func TestWatchesLeaveADrainingReplica(t *testing.T) {
 	c := startCluster(t, 3)
 	c.startAll()
 	client := c.dial(ctx)
-	w := must(client.Watch(ctx, clients.Point("k")))(t)
+	w := must(client.Watch(ctx, clients.SingleKey("k")))(t)
 	told := make(chan string, 1)
 	go func() {
 		e, err := w.Next(ctx)

@@ -304,7 +304,7 @@ func TestSessionsNeedLittle(t *testing.T) {
 }
 
 func (a api) allow(user string, prefixes ...string) {
-	if err := a.client.SetUser(a.Context(), clients.User{Name: user, Write: prefixes}); err != nil {
+	if err := a.client.Admin().SetUser(a.Context(), clients.User{Name: user, Write: prefixes}); err != nil {
 		a.Fatal(err)
 	}
 }

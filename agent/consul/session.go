@@ -156,7 +156,7 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 			}
 		}
 	}()
-	lease, err := client.Grant(r.ctx, life)
+	lease, err := client.GrantLease(r.ctx, life)
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 		}
 	}
 	if delay >= lockDelayMin {
-		longer, err := client.Grant(r.ctx, min(life+delay, clients.LeaseTTLMax))
+		longer, err := client.GrantLease(r.ctx, min(life+delay, clients.LeaseTTLMax))
 		if err != nil {
 			return err
 		}
@@ -277,7 +277,7 @@ func (r *request) startDelay(client *clients.Client, id clients.LeaseID, s *stor
 }
 
 func (r *request) sessionInfo(text string) error {
-	return r.replySessions(clients.Point(r.sessionKey(parseSessionID(text))), "")
+	return r.replySessions(clients.SingleKey(r.sessionKey(parseSessionID(text))), "")
 }
 
 func (r *request) listSessions(node string) error {

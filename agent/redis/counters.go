@@ -67,7 +67,7 @@ func add(r request) step {
 func peek(r request) reply {
 	ctx, cancel := r.conn.context()
 	defer cancel()
-	result, err := r.conn.user.Client.Get(ctx, r.key(1), clients.Session)
+	result, err := r.conn.user.Client.Get(ctx, r.key(1), clients.SessionConsistent)
 	if err != nil {
 		return explain(err)
 	}

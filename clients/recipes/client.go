@@ -50,12 +50,12 @@ func (c cluster) settle(ctx context.Context, id clients.RequestID) (clients.Outc
 }
 
 func (c cluster) grant(ctx context.Context, ttl time.Duration) (lease, error) {
-	return c.client.Grant(ctx, ttl)
+	return c.client.GrantLease(ctx, ttl)
 }
 
 // changed starts to watch at a state that includes all writes that this client has seen.
 func (c cluster) changed(ctx context.Context, key string, version uint64) error {
-	watch, err := c.client.Watch(ctx, clients.Point(key), clients.WithState())
+	watch, err := c.client.Watch(ctx, clients.SingleKey(key), clients.WithState())
 	if err != nil {
 		return err
 	}

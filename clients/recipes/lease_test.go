@@ -108,7 +108,7 @@ func (l *simLease) doubt() {
 		l.mu.Unlock()
 		if left <= 0 {
 			l.p.gate([]byte("doubt"))
-			l.end(clients.ErrLeaseUnsure)
+			l.end(clients.ErrLeaseUnconfirmed)
 			return
 		}
 		select {

@@ -72,7 +72,7 @@ The authority signs the certificate, so run this where "epaxos init" created the
 			if err != nil {
 				return fmt.Errorf("create a certificate for user %q: %w", user.Name, err)
 			}
-			if err := client.SetUser(ctx, user); err != nil {
+			if err := client.Admin().SetUser(ctx, user); err != nil {
 				return err
 			}
 			replaced, err := replaceRevoked(ctx, client, clusterDir, user.Name)
@@ -92,7 +92,7 @@ The authority signs the certificate, so run this where "epaxos init" created the
 
 // replaceRevoked gives a user a new key and certificate if a removal has revoked those in clusterDir.
 func replaceRevoked(ctx context.Context, client *clients.Client, clusterDir, name string) (replaced bool, err error) {
-	users, err := client.Users(ctx)
+	users, err := client.Admin().Users(ctx)
 	if errors.Is(err, clients.ErrForbidden) { // the caller has changed its own rights, so its certificate is valid
 		return false, nil
 	}
@@ -116,7 +116,7 @@ func accessListCommand(sh *shell) *cobra.Command {
 	c.addFlags(cmd, timeoutDefault)
 	cmd.RunE = does(func(ctx context.Context, _ []string) error {
 		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
-			users, err := client.Users(ctx)
+			users, err := client.Admin().Users(ctx)
 			if err != nil {
 				return err
 			}
@@ -169,7 +169,7 @@ free after about ten seconds.` + clientHelp,
 	c.addFlags(cmd, timeoutDefault)
 	cmd.RunE = does(func(ctx context.Context, args []string) error {
 		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
-			return client.SetUser(ctx, clients.User{Name: args[0]})
+			return client.Admin().SetUser(ctx, clients.User{Name: args[0]})
 		})
 	})
 	return cmd

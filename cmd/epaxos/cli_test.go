@@ -401,8 +401,8 @@ func TestStatusTable(t *testing.T) {
 	peer := clients.PeerStatus{Replica: 2, Addr: "b:1", Up: true, RTTMicros: 70_500}
 	status := server.Status{
 		Replica: 1, Name: "paris", Cluster: "c0ffee", UptimeMS: 3_600_500, FastQuorum: 2, SlowQuorum: 2,
-		Executed: []uint64{10, 4, 0}, Tops: []uint64{12, 4, 1}, Pending: 2, InFlight: 1, Queued: 4,
-		Led: 12, Fast: 3, Slow: 1, DiskBytes: 5 << 20, DiskFree: 100 << 30, NoRoom: "disk is full", Admitted: true,
+		Executed: []uint64{10, 4, 0}, HighestSlots: []uint64{12, 4, 1}, Pending: 2, InFlight: 1, Queued: 4,
+		Led: 12, Fast: 3, Slow: 1, DiskBytes: 5 << 20, DiskFree: 100 << 30, DiskFull: "disk is full", Admitted: true,
 		Warnings: []string{"the certificate expired"},
 		Peers:    []clients.PeerStatus{peer, {Replica: 3, Suspected: true, Up: true}},
 	}
@@ -448,7 +448,7 @@ func TestServes(t *testing.T) {
 	}
 	alone, full, fresh, learner := healthy, healthy, healthy, healthy
 	alone.Peers = []clients.PeerStatus{{Replica: 2, Up: true, Suspected: true}, down, {Replica: 4, Up: true}}
-	full.NoRoom, fresh.Admitted, learner.Role = "full", false, clients.RoleLearner
+	full.DiskFull, fresh.Admitted, learner.Role = "full", false, clients.RoleLearner
 	for i, c := range []struct {
 		status server.Status
 		state  string

@@ -23,9 +23,9 @@ type connection struct {
 	endpoints []string
 	timeout   time.Duration
 	output    string
-	forms     []string             // possible values of output
-	seen      func() clients.Token // returns the read token to print; may be nil
-	request   string               // ID of the write; may be empty
+	forms     []string                 // possible values of output
+	seen      func() clients.ReadToken // returns the read token to print; may be nil
+	request   string                   // ID of the write; may be empty
 
 	dialTimeout time.Duration // set if timeout is much longer than connecting may take
 	cluster     [16]byte      // of the profile, once connected

@@ -36,7 +36,7 @@ const readingHelp = `
 --snapshot reads from a snapshot instead: see "epaxos snapshot create".`
 
 var consistencies = map[string]clients.Consistency{
-	"linearizable": clients.Linearizable, "session": clients.Session, "stale": clients.Stale,
+	"linearizable": clients.Linearizable, "session": clients.SessionConsistent, "stale": clients.Stale,
 }
 
 func (r *reading) add(cmd *cobra.Command) {
@@ -62,11 +62,11 @@ func (r *reading) options() ([]clients.ReadOption, error) {
 	}
 	options := []clients.ReadOption{consistency}
 	if r.token != "" {
-		token, err := clients.ParseToken(r.token)
+		token, err := clients.ParseReadToken(r.token)
 		if err != nil {
 			return nil, usage("--token: %v", err)
 		}
-		if consistency != clients.Session {
+		if consistency != clients.SessionConsistent {
 			return nil, usage("--token: needs --consistency session")
 		}
 		options = append(options, token)
@@ -82,7 +82,7 @@ func (r *reading) options() ([]clients.ReadOption, error) {
 		options = append(options, clients.AtSnapshot(id))
 	}
 	if r.replica != 0 {
-		options = append(options, clients.At(clients.ReplicaID(r.replica)))
+		options = append(options, clients.AtReplica(clients.ReplicaID(r.replica)))
 	}
 	return options, nil
 }
@@ -165,5 +165,5 @@ func (c *connection) named(ctx context.Context) (context.Context, error) {
 	if err != nil {
 		return nil, usage("--request: %v", err)
 	}
-	return clients.NamedRequest(ctx, id), nil
+	return clients.WithRequestID(ctx, id), nil
 }

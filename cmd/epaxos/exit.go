@@ -179,7 +179,7 @@ func codeOf(err error) int {
 		return exitFailed // it took effect, but we cannot decode its result
 	}
 	switch e.Code {
-	case clients.CodeUnavailable, clients.CodeOverloaded, clients.CodeRecords, clients.CodeTimeout, clients.CodeInternal:
+	case clients.CodeUnavailable, clients.CodeOverloaded, clients.CodeTooManyRecords, clients.CodeTimeout, clients.CodeInternal:
 		return exitUnavailable
 	}
 	return exitFailed

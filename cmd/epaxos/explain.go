@@ -33,7 +33,7 @@ You need the right to read the key.` + clientHelp,
 	cmd.RunE = does(func(ctx context.Context, args []string) error {
 		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
 			list := func(ctx context.Context, replica epaxos.ReplicaID) ([]clients.CommandInfo, error) {
-				return client.InFlight(ctx, replica, args[0])
+				return client.Admin().InFlight(ctx, replica, args[0])
 			}
 			all, status, err := listAll(ctx, client, 0, list)
 			if err != nil {
@@ -79,7 +79,7 @@ func newExplanation(all []commandList, status *server.Status) *explanation {
 			case !found || command.ID == "":
 				known[command.ID] = len(e.commands)
 				e.commands = append(e.commands, command)
-			case leads, len(command.Silent) > 0 && e.commands[at].Leader != one.Replica:
+			case leads, len(command.MissingVotes) > 0 && e.commands[at].Leader != one.Replica:
 				e.commands[at] = command // its leader knows most, and then the replica that finishes it
 			}
 		}
@@ -124,8 +124,8 @@ func (e *explanation) state(c *clients.CommandInfo) string {
 		return fmt.Sprintf("replica %d does not respond; replica %d finishes it", c.Leader, c.Recovered)
 	case gone:
 		return fmt.Sprintf("replica %d does not respond; another one will finish it", c.Leader)
-	case len(c.Silent) > 0:
-		return "waits for votes; none yet from " + replicaNames(c.Silent)
+	case len(c.MissingVotes) > 0:
+		return "waits for votes; none yet from " + replicaNames(c.MissingVotes)
 	default:
 		return "waits for votes"
 	}

@@ -13,7 +13,7 @@ import (
 // TestExplanation combines what three replicas report about one key.
 func TestExplanation(t *testing.T) {
 	voting := func(id string, leader epaxos.ReplicaID, silent ...epaxos.ReplicaID) clients.CommandInfo {
-		return clients.CommandInfo{ID: id, Leader: leader, Keys: []string{"k"}, Phase: clients.PhaseVotes, Silent: silent, Micros: 2e6}
+		return clients.CommandInfo{ID: id, Leader: leader, Keys: []string{"k"}, Phase: clients.PhaseVotes, MissingVotes: silent, Micros: 2e6}
 	}
 	waiting := clients.CommandInfo{
 		ID: "1.7", Leader: 1, Keys: []string{"k"}, Phase: clients.PhaseExecution, WaitsFor: "3.4", Micros: 1e6,
@@ -102,7 +102,7 @@ func TestWhySlow(t *testing.T) {
 		{spent(clients.PhaseQueue, clients.CommandInfo{Limit: "limits.in_flight_per_key"}), "too many writes to this key"},
 		{spent(clients.PhaseQueue, clients.CommandInfo{Limit: "limits.in_flight"}), "too many writes at this replica"},
 		{spent(clients.PhaseSync, clients.CommandInfo{}), "the disk of this replica"},
-		{spent(clients.PhaseVotes, clients.CommandInfo{Silent: []epaxos.ReplicaID{2, 3}}), "no vote yet from replicas 2, 3"},
+		{spent(clients.PhaseVotes, clients.CommandInfo{MissingVotes: []epaxos.ReplicaID{2, 3}}), "no vote yet from replicas 2, 3"},
 		{spent(clients.PhaseVotes, clients.CommandInfo{Recovered: 2}), "replica 2 had to finish it"},
 		{spent(clients.PhaseVotes, clients.CommandInfo{Disputed: true}), "another write to this key was in flight"},
 		{spent(clients.PhaseVotes, clients.CommandInfo{LastVote: 2}), "too few votes for the fast path"},

@@ -37,7 +37,7 @@ func newOperation(sh *shell, cmd *cobra.Command) *operation {
 			}
 		}
 		return o.with(ctx, func(ctx context.Context, client *clients.Client) error {
-			o.seen = client.Token
+			o.seen = client.ReadToken
 			return o.run(ctx, client, args)
 		})
 	})

@@ -79,7 +79,7 @@ func leaseGrant(sh *shell) *cobra.Command {
 			if ttl < time.Second || ttl > clients.LeaseTTLMax {
 				return usage("--ttl %v: must be between 1s and %v", ttl, clients.LeaseTTLMax)
 			}
-			lease, err := client.Grant(ctx, ttl)
+			lease, err := client.GrantLease(ctx, ttl)
 			if err != nil {
 				return err
 			}
@@ -141,7 +141,7 @@ func (c *connection) keepLease(ctx context.Context, client *clients.Client, id c
 
 func leaseList(sh *shell) *cobra.Command {
 	show := func(s clients.LeaseInfo) shownInfo {
-		return shownInfo{s.ID.String(), s.Holder, s.TTL.Seconds(), s.Silent.Seconds(), s.Count}
+		return shownInfo{s.ID.String(), s.Holder, s.TTL.Seconds(), s.Idle.Seconds(), s.Count}
 	}
 	return listCommand(sh, "leases", (*clients.Client).Leases, show, "With -o raw, it prints only the IDs.")
 }

@@ -119,7 +119,7 @@ func (c *change) quorums(next *clients.Members) error {
 		return err
 	}
 	auto := -1
-	next.Tolerate(*cmp.Or(f, &auto), *cmp.Or(e, &auto))
+	next.SetFaultTolerance(*cmp.Or(f, &auto), *cmp.Or(e, &auto))
 	return nil
 }
 
@@ -129,7 +129,7 @@ func (c *change) propose(ctx context.Context, next clients.Members) error {
 	if c.force {
 		options = append(options, clients.Force())
 	}
-	after, err := c.client.ChangeMembers(ctx, next, options...)
+	after, err := c.client.Admin().ChangeMembers(ctx, next, options...)
 	switch {
 	case errors.Is(err, clients.ErrSuperseded):
 		return &failure{code: exitSuperseded, err: fmt.Errorf("nothing was changed: %w", err)}

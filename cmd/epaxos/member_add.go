@@ -208,7 +208,7 @@ func (a *addition) undo(err error) error {
 // await waits until a replica has its new role and has caught up.
 func (c *change) await(ctx context.Context, id epaxos.ReplicaID, role clients.Role) error {
 	last, seen := "", time.Time{}
-	err := c.client.AwaitMember(ctx, id, role, func(missing string) {
+	err := c.client.Admin().AwaitMember(ctx, id, role, func(missing string) {
 		if missing != last || time.Since(seen) > 5*time.Second {
 			c.say("  replica %d %s", id, told(missing))
 			last, seen = missing, time.Now()

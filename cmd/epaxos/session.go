@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strconv"
 	"time"
 
@@ -89,7 +90,7 @@ func sessionOpen(sh *shell) *cobra.Command {
 			if ttl < time.Second {
 				return usage("--ttl %v: must be at least 1s", ttl)
 			}
-			id, err := client.OpenSession(ctx, ttl)
+			id, err := client.Raw().OpenSession(ctx, ttl)
 			if err != nil {
 				return err
 			}
@@ -101,9 +102,12 @@ func sessionOpen(sh *shell) *cobra.Command {
 
 func sessionList(sh *shell) *cobra.Command {
 	show := func(s clients.SessionInfo) shownInfo {
-		return shownInfo{ID: s.ID.String(), Holder: s.Holder, TTL: s.TTL.Seconds(), Silent: s.Silent.Seconds()}
+		return shownInfo{ID: s.ID.String(), Holder: s.Holder, TTL: s.TTL.Seconds(), Silent: s.Idle.Seconds()}
 	}
-	return listCommand(sh, "sessions", (*clients.Client).Sessions, show,
+	list := func(c *clients.Client, ctx context.Context) iter.Seq2[clients.SessionInfo, error] {
+		return c.Admin().Sessions(ctx)
+	}
+	return listCommand(sh, "sessions", list, show,
 		"Go clients have one each. Leases are listed apart.")
 }
 
@@ -112,7 +116,7 @@ func sessionKeep(sh *shell) *cobra.Command {
 		Use: "keep SESSION", Short: "Keep a session alive", Args: cobra.ExactArgs(1),
 		Long: "Renews a session, which restarts its time to live. Each request in the session does this, too.",
 	}, func(ctx context.Context, c *connection, client *clients.Client, args []string) error {
-		return c.changeSession(args[0], "open", func(id clients.SessionID) error { return client.KeepSession(ctx, id) })
+		return c.changeSession(args[0], "open", func(id clients.SessionID) error { return client.Raw().KeepSession(ctx, id) })
 	})
 }
 
@@ -121,10 +125,10 @@ func sessionClose(sh *shell) *cobra.Command {
 		Use: "close SESSION", Short: "End a session", Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, c *connection, client *clients.Client, args []string) error {
 		return c.changeSession(args[0], "closed", func(id clients.SessionID) error {
-			if err := client.KeepSession(ctx, id); err != nil { // closing a session that does not exist is no error
+			if err := client.Raw().KeepSession(ctx, id); err != nil { // closing a session that does not exist is no error
 				return err
 			}
-			return client.CloseSession(ctx, id)
+			return client.Raw().CloseSession(ctx, id)
 		})
 	})
 }
@@ -139,7 +143,7 @@ func sessionCheckpoint(sh *shell) *cobra.Command {
 			return usage("NUMBER %q: must be a whole number", args[1])
 		}
 		return c.changeSession(args[0], "open", func(id clients.SessionID) error {
-			return client.CheckpointSession(ctx, id, number)
+			return client.Raw().CheckpointSession(ctx, id, number)
 		})
 	})
 }

@@ -47,7 +47,7 @@ Only administrators can run it.` + clientHelp,
 			}
 		}
 		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
-			all, _, err := listAll(ctx, client, epaxos.ReplicaID(only), client.SlowWrites)
+			all, _, err := listAll(ctx, client, epaxos.ReplicaID(only), client.Admin().SlowWrites)
 			if err != nil {
 				return err
 			}
@@ -215,8 +215,8 @@ func whySlow(c *clients.CommandInfo) string {
 		return "too many writes at this replica at once (" + c.Limit + ")"
 	case longest == clients.PhaseQueue:
 		return "the replica was busy with earlier writes, probably its disk"
-	case longest == clients.PhaseVotes && len(c.Silent) > 0:
-		return "no vote yet from " + replicaNames(c.Silent)
+	case longest == clients.PhaseVotes && len(c.MissingVotes) > 0:
+		return "no vote yet from " + replicaNames(c.MissingVotes)
 	case longest == clients.PhaseVotes && c.Recovered != 0:
 		return fmt.Sprintf("replica %d had to finish it", c.Recovered)
 	case longest == clients.PhaseVotes && c.Disputed:

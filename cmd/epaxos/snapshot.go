@@ -97,7 +97,7 @@ func saveSnapshot(
 	defer cancel()
 	snapshot, err := client.CreateSnapshot(creating, time.Minute) // Save extends it
 	if err == nil {
-		err = snapshot.Save(ctx, out, clients.At(replica))
+		err = snapshot.Save(ctx, out, clients.AtReplica(replica))
 		_ = snapshot.Release(context.WithoutCancel(ctx)) // otherwise it expires
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {

@@ -104,7 +104,7 @@ func askAll(ctx context.Context, client *clients.Client) ([]replicaStatus, error
 func ask(ctx context.Context, client *clients.Client, replica epaxos.ReplicaID) (*server.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	return client.Status(ctx, replica)
+	return client.Admin().Status(ctx, replica)
 }
 
 // told makes a text from a replica safe to print. It returns "-" if the text is empty.

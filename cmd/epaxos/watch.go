@@ -79,7 +79,7 @@ func (w *watching) run(ctx context.Context, args []string) error {
 	case w.count < 0:
 		return usage("--count %d: must not be negative", w.count)
 	case len(args) == 1:
-		span = clients.Point(args[0])
+		span = clients.SingleKey(args[0])
 	}
 	var options []clients.WatchOption
 	if w.state {

@@ -46,7 +46,7 @@ func (c *client) Start(ctx context.Context, op *wire.Op, done func(Answer)) {
 		request.ReadOnly, request.Consistency = true, c.place.Consistency
 	}
 	request.Done = func(reply clients.Reply, err error) { done(c.answer(reply, err, request.ReadOnly)) }
-	c.Client.Start(ctx, request)
+	c.Client.Raw().Start(ctx, request)
 }
 
 func (c *client) answer(reply clients.Reply, err error, reads bool) Answer {

@@ -74,7 +74,7 @@ func (r *run) arrivals(ctx context.Context, g *region, client *clients.Client) {
 		if c == nil {
 			return
 		}
-		client.Start(context.Background(), clients.Request{
+		client.Raw().Start(context.Background(), clients.Request{
 			Payload: c.payload, Done: func(reply clients.Reply, err error) { r.end(g, c, reply, err) },
 		})
 	}
@@ -87,7 +87,7 @@ func (r *run) loop(ctx context.Context, g *region, client *clients.Client, delay
 		if c == nil {
 			return
 		}
-		reply, err := client.Start(context.Background(), clients.Request{Payload: c.payload}).Wait()
+		reply, err := client.Raw().Start(context.Background(), clients.Request{Payload: c.payload}).Wait()
 		r.end(g, c, reply, err)
 		if err != nil && !r.pause(ctx, r.now()+errorPause) {
 			return

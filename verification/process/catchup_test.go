@@ -32,7 +32,7 @@ func startWriters(ctx context.Context, t *testing.T, client *clients.Client, loa
 			for ctx.Err() == nil {
 				put := wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "k%07d", rand.IntN(100_000)), Value: value}
 				request := clients.Request{Payload: wire.AppendOp(nil, &put), Replica: epaxos.ReplicaID(i%2 + 1)}
-				if _, err := client.Start(context.WithoutCancel(ctx), request).Wait(); err != nil {
+				if _, err := client.Raw().Start(context.WithoutCancel(ctx), request).Wait(); err != nil {
 					t.Error(err)
 					return
 				}

@@ -107,7 +107,7 @@ func failHome(t *testing.T, profile *wan.Profile, fault homeFault) {
 	}
 	stop()
 	for _, r := range c.Replicas {
-		result, err := load.writers[0].client.Get(ctx, "counter", clients.At(r.ID))
+		result, err := load.writers[0].client.Get(ctx, "counter", clients.AtReplica(r.ID))
 		check(err)
 		if n, _ := result.Int(); n != load.increments.Load() {
 			t.Errorf("violation of once: replica %d has %d after %d increments", r.ID, n, load.increments.Load())

@@ -214,7 +214,7 @@ func (b *bank) ask(ctx context.Context, r request) (answer, error) {
 		return answer{}, err
 	}
 	defer client.Close()
-	reply, err := client.Query(ctx, r.encode())
+	reply, err := client.Raw().Query(ctx, r.encode())
 	if err != nil {
 		return answer{}, err
 	}

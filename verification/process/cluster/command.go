@@ -99,7 +99,7 @@ func (c *Cluster) equal(all []ReplicaStatus) bool {
 	for _, r := range all {
 		s := r.Status
 		if !r.Reachable || s.Pending+s.InFlight+s.Queued > 0 || len(s.Executed) != len(all) ||
-			!slices.Equal(s.Executed, first.Executed) || !slices.Equal(s.Tops, first.Executed) {
+			!slices.Equal(s.Executed, first.Executed) || !slices.Equal(s.HighestSlots, first.Executed) {
 			return false
 		}
 	}

@@ -56,7 +56,7 @@ func (e *Env) awaitFull(ctx context.Context, victims []*cluster.Replica) error {
 	for _, r := range victims {
 		for {
 			status, err := e.Load.Status(ctx, r.ID)
-			if err == nil && status.NoRoom != "" {
+			if err == nil && status.DiskFull != "" {
 				break
 			}
 			if !cluster.Sleep(ctx) {

@@ -213,7 +213,7 @@ func (w *worker) read(ctx context.Context, key string) error {
 func (l *Load) Status(ctx context.Context, id epaxos.ReplicaID) (server.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
-	status, err := l.clients[id-1].Status(ctx, id)
+	status, err := l.clients[id-1].Admin().Status(ctx, id)
 	if err != nil {
 		return server.Status{}, err
 	}
@@ -340,7 +340,7 @@ func (l *Load) inspect(err error) error {
 func (w *worker) ask(ctx context.Context, op *wire.Op) (wire.Result, epaxos.ReplicaID, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(w.load.profile.Timeout, operationTimeout))
 	defer cancel()
-	reply, err := w.client.Start(ctx, clients.Request{
+	reply, err := w.client.Raw().Start(ctx, clients.Request{
 		Payload: wire.AppendOp(nil, op), ReadOnly: op.Kind == wire.OpGet, Replica: w.replica,
 	}).Wait()
 	if err != nil {

@@ -65,9 +65,9 @@ func Statuses(all []cluster.ReplicaStatus) error {
 		case s.Malformed > 0:
 			return fmt.Errorf("violation of integrity: replica %d received %d invalid messages",
 				r.Replica, s.Malformed)
-		case s.NoRoom != "":
+		case s.DiskFull != "":
 			return fmt.Errorf("violation of progress: replica %d rejects writes although its disk is not full: %s",
-				r.Replica, s.NoRoom)
+				r.Replica, s.DiskFull)
 		case !s.Admitted:
 			return fmt.Errorf("violation of progress: replica %d waits for a quorum although all replicas run", r.Replica)
 		}
