@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/clients/gateway"
+	"github.com/epaxos/epaxos/internal/gateway"
 )
 
 // dialOne serves one replica on a real socket and returns a client.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/epaxos/epaxos/clients/internal/protocol"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -97,7 +97,7 @@ func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, err
 	}
 	if len(o.tls.NextProtos) == 0 {
 		o.tls = o.tls.Clone()
-		o.tls.NextProtos = []string{protocol.ALPN}
+		o.tls.NextProtos = []string{clientproto.ALPN}
 	}
 	packets, err := o.packetConn()
 	if err != nil {

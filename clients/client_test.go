@@ -13,7 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/clients/gateway"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/clients/gateway"
+	"github.com/epaxos/epaxos/internal/gateway"
 )
 
 // serveTable starts a replica with a key-value machine for the examples.

@@ -18,8 +18,8 @@ import (
 	"github.com/quic-go/quic-go/testutils/simnet"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/clients/gateway"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/epaxos/epaxos/clients/internal/protocol"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -85,7 +85,7 @@ func FuzzRead(f *testing.F) {
 	} {
 		var stream []byte
 		for _, m := range messages {
-			stream = protocol.AppendFrame(stream, m)
+			stream = clientproto.AppendFrame(stream, m)
 		}
 		f.Add(stream)
 	}

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/clients/gateway"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/epaxos/epaxos/clients/internal/protocol"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -168,15 +168,15 @@ func (l *link) connect() (*session, error) {
 		return nil, fmt.Errorf("connect to %s: %w", l.endpoint, explain(err))
 	}
 	// The handshake does not end before the connection. Close must not have to wait for a silent replica.
-	stop := context.AfterFunc(c.ctx, func() { protocol.Close(conn, protocol.CloseDone, "the client was closed") })
+	stop := context.AfterFunc(c.ctx, func() { clientproto.Close(conn, clientproto.CloseDone, "the client was closed") })
 	s, err := l.greet(conn)
 	stop()
 	if err != nil {
 		code := closeCode(err)
 		if errors.Is(err, errWrongCluster) {
-			code = protocol.CloseWrongCluster
+			code = clientproto.CloseWrongCluster
 		}
-		protocol.Close(conn, code, err.Error())
+		clientproto.Close(conn, code, err.Error())
 		return nil, fmt.Errorf("connect to %s: %w", l.endpoint, explain(err))
 	}
 	return s, nil
@@ -232,7 +232,7 @@ func (l *link) greet(conn *quic.Conn) (*session, error) {
 }
 
 func helloFrame(c *Client) []byte {
-	return protocol.AppendFrame(nil, func(buf []byte) []byte {
+	return clientproto.AppendFrame(nil, func(buf []byte) []byte {
 		return wire.AppendClientHello(buf, &wire.ClientHello{
 			Cluster: c.options.cluster, FormatMin: wire.FormatMin, FormatMax: wire.Format,
 			Name: c.options.name,
@@ -243,7 +243,7 @@ func helloFrame(c *Client) []byte {
 // explain adds advice to TLS errors, because with TLS, the rejected side does not learn the reason. It turns the
 // rejection of a user into an *Error.
 func explain(err error) error {
-	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.ErrorCode == protocol.CloseForbidden {
+	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.ErrorCode == clientproto.CloseForbidden {
 		return &Error{Code: CodeForbidden, Outcome: NotApplied, Detail: closed.ErrorMessage, causes: []error{err}}
 	}
 	failed, ok := errors.AsType[*quic.TransportError](err)
@@ -267,7 +267,7 @@ func permanent(err error) bool {
 		return true // a certificate or an authority that one end does not accept
 	}
 	closed, ok := errors.AsType[*quic.ApplicationError](err)
-	return ok && closed.Remote && protocol.Permanent(closed.ErrorCode)
+	return ok && closed.Remote && clientproto.Permanent(closed.ErrorCode)
 }
 
 // resolve returns the address of an endpoint, and the host name to be used for the certificate check. Since it might

@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/clients/gateway"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 

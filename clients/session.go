@@ -12,8 +12,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/epaxos/epaxos/clients/internal/protocol"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -215,7 +215,7 @@ func encode(buf []byte, batch []sending, history epaxos.History) []byte {
 			request.Payload = b.future.request.Payload
 			b.future.address(&request, history)
 		}
-		buf = protocol.AppendFrame(buf, func(b []byte) []byte { return wire.AppendClientRequest(b, &request) })
+		buf = clientproto.AppendFrame(buf, func(b []byte) []byte { return wire.AppendClientRequest(b, &request) })
 	}
 	return buf
 }
@@ -446,7 +446,7 @@ func (s *session) end(reason error) {
 	s.queue, s.open, s.hedged = nil, nil, nil
 	s.mu.Unlock()
 	close(s.done)
-	protocol.Close(s.conn, closeCode(reason), reason.Error())
+	clientproto.Close(s.conn, closeCode(reason), reason.Error())
 
 	for _, f := range queue {
 		s.client.rescue(f, s.hello.Replica)
@@ -463,9 +463,9 @@ func (s *session) end(reason error) {
 // closeCode returns the code to be sent to the replica when the connection is closed.
 func closeCode(reason error) quic.ApplicationErrorCode {
 	if errors.Is(reason, wire.ErrMalformed) {
-		return protocol.CloseMalformed
+		return clientproto.CloseMalformed
 	}
-	return protocol.CloseDone
+	return clientproto.CloseDone
 }
 
 func newFrames(r io.Reader) *wire.FrameReader {

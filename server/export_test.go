@@ -1,6 +1,6 @@
 package server
 
-import "github.com/epaxos/epaxos/clients/gateway"
+import "github.com/epaxos/epaxos/internal/gateway"
 
 // Fault stops the replica as if a peer had seen data that is missing on its disk.
 func (s *Server) Fault() { s.inbox.do(func() { s.fault = ErrForgot }) }

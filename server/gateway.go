@@ -4,9 +4,9 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/epaxos/epaxos/clients/gateway"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )

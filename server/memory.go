@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"math"
 
-	"github.com/epaxos/epaxos/clients/gateway"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/transport"
 )

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/epaxos/epaxos/clients/gateway"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )

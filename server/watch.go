@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/epaxos/epaxos/clients/gateway"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )

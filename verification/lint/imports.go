@@ -41,10 +41,10 @@ var packageRules = []packageRule{
 	{"storage/storetest", []string{"storage"}, whyOpaque},
 	{"transport", []string{"epaxos", "internal/wire", "internal/identity", "experiments/wan"}, whyShell},
 	{"clients", []string{
-		"epaxos", "internal/backup", "internal/wire", "internal/identity", "experiments/wan", "clients/internal/protocol",
+		"epaxos", "internal/backup", "internal/wire", "internal/identity", "experiments/wan", "internal/clientproto",
 	}, whyClients},
-	{"clients/gateway", []string{
-		"epaxos", "internal/wire", "internal/identity", "experiments/wan", "clients", "clients/internal/protocol",
+	{"internal/gateway", []string{
+		"epaxos", "internal/wire", "internal/identity", "experiments/wan", "clients", "internal/clientproto",
 		"internal/share",
 	}, whyClients},
 	{"clients/profile", []string{"clients", "internal/config", "internal/identity"}, whyClients},
@@ -59,7 +59,7 @@ var packageRules = []packageRule{
 	}, whyClients},
 	{"agent/internal/conns", []string{"internal/share"}, whyLeaf},
 	{"agent/internal/memory", []string{"internal/share"}, whyLeaf},
-	{"clients/internal/protocol", []string{"epaxos", "internal/wire"}, whyLeaf},
+	{"internal/clientproto", []string{"epaxos", "internal/wire"}, whyLeaf},
 	{"internal/identity", []string{"epaxos"}, whyLeaf},
 	{"experiments/wan", nil, whyLeaf},
 	{"internal/config", []string{"epaxos"}, whyLeaf},
@@ -134,7 +134,7 @@ type library struct {
 // libraries lists all third-party libraries that are allowed.
 var libraries = []library{
 	{"github.com/quic-go/quic-go",
-		[]string{"transport", "clients", "clients/gateway", "clients/internal/protocol"}, []string{"experiments/wan"},
+		[]string{"transport", "clients", "internal/gateway", "internal/clientproto"}, []string{"experiments/wan"},
 		"its interface changes with each minor release: use transport or clients"},
 	{"github.com/vmihailenco/msgpack", []string{"internal/wire", "experiments/paxos"}, nil,
 		"its reflection allocates as much as a peer requests: write an encoder and a checked decoder in internal/wire"},

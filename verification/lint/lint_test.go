@@ -139,7 +139,7 @@ var plants = []plant{
 	{"quic in a test of server", "server/x_test.go:3: library", "transport", file("server/x_test.go", `_ "github.com/quic-go/quic-go"`, "")},
 	{"quic in a test of wan", "", "", file("experiments/wan/x_test.go", `_ "github.com/quic-go/quic-go"`, "")},
 	{"quic in wan", "experiments/wan/x.go:3: library", "transport", file("experiments/wan/x.go", `_ "github.com/quic-go/quic-go"`, "")},
-	{"quic in gateway", "", "", file("clients/gateway/x.go", `_ "github.com/quic-go/quic-go"`, "")},
+	{"quic in gateway", "", "", file("internal/gateway/x.go", `_ "github.com/quic-go/quic-go"`, "")},
 	{"rapid in a test", "", "", file("deps/x_test.go", `_ "pgregory.net/rapid"`, "")},
 	{"rapid in the product", "deps/x.go:3: library", "only for tests", file("deps/x.go", `_ "pgregory.net/rapid"`, "")},
 	{"unapproved library", "server/x.go:3: library", "standard library", file("server/x.go", `_ "example.com/left/pad"`, "")},

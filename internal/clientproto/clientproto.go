@@ -1,6 +1,6 @@
-// Package protocol contains what clients and replicas share in addition to the encodings of internal/wire: the
+// Package clientproto contains what clients and replicas share in addition to the encodings of internal/wire: the
 // protocol name, the frame format and the reasons for closing a connection.
-package protocol
+package clientproto
 
 import (
 	"encoding/binary"

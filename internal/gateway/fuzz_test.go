@@ -6,7 +6,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/epaxos/epaxos/clients/internal/protocol"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/verification/hostile"
 )
@@ -22,7 +22,7 @@ func FuzzRead(f *testing.F) {
 	frame := func(requests ...wire.ClientRequest) []byte {
 		var stream []byte
 		for i := range requests {
-			stream = protocol.AppendFrame(stream, func(b []byte) []byte { return wire.AppendClientRequest(b, &requests[i]) })
+			stream = clientproto.AppendFrame(stream, func(b []byte) []byte { return wire.AppendClientRequest(b, &requests[i]) })
 		}
 		return stream
 	}
@@ -35,7 +35,7 @@ func FuzzRead(f *testing.F) {
 		many = append(many, wire.ClientRequest{ID: id, Kind: wire.RequestCommand})
 	}
 	f.Add(frame(many...))
-	f.Add(protocol.AppendFrame(nil, func(b []byte) []byte { return wire.AppendClientHello(b, &wire.ClientHello{FormatMin: 1, FormatMax: 1}) }))
+	f.Add(clientproto.AppendFrame(nil, func(b []byte) []byte { return wire.AppendClientHello(b, &wire.ClientHello{FormatMin: 1, FormatMax: 1}) }))
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		proposer := &holder{}
@@ -46,7 +46,7 @@ func FuzzRead(f *testing.F) {
 		c.state, c.user = connOpen, newUser("")
 		err := c.read(bufio.NewReaderSize(bytes.NewReader(stream), readBytes))
 		why, closes := errors.AsType[closing](err)
-		if errors.Is(err, wire.ErrMalformed) && (!closes || why.code != protocol.CloseMalformed) {
+		if errors.Is(err, wire.ErrMalformed) && (!closes || why.code != clientproto.CloseMalformed) {
 			t.Fatalf("violation of integrity: the client does not receive the error %v", err)
 		}
 		for _, done := range proposer.dones {

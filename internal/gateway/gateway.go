@@ -11,8 +11,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/epaxos/epaxos/clients/internal/protocol"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -178,7 +178,7 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 	c := newConn(g, qc)
 	c.issued = issuedAt(qc)
 	if code, err := g.admit(c); err != nil {
-		protocol.Close(qc, code, err.Error())
+		clientproto.Close(qc, code, err.Error())
 		return err
 	}
 	defer g.wg.Done()
@@ -197,7 +197,7 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 func (g *Gateway) admit(c *conn) (quic.ApplicationErrorCode, error) {
 	name, err := c.userName()
 	if err != nil {
-		return protocol.CloseMalformed, err
+		return clientproto.CloseMalformed, err
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -205,7 +205,7 @@ func (g *Gateway) admit(c *conn) (quic.ApplicationErrorCode, error) {
 		return errStopping.code, errStopping
 	}
 	if err := g.shares.take(name, connections, 1); err != nil {
-		return protocol.CloseCrowded, err
+		return clientproto.CloseCrowded, err
 	}
 	if g.users[name] == nil {
 		g.users[name] = newUser(name)

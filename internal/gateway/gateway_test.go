@@ -21,8 +21,8 @@ import (
 	"github.com/quic-go/quic-go/testutils/simnet"
 	"go.uber.org/goleak"
 
-	"github.com/epaxos/epaxos/clients/gateway"
-	"github.com/epaxos/epaxos/clients/internal/protocol"
+	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -104,7 +104,7 @@ func newRig(t *testing.T, config gateway.Config) *rig {
 	r.gate = gateway.New(config)
 	transport := &quic.Transport{Conn: server}
 	listener, err := transport.Listen(&tls.Config{
-		Certificates: []tls.Certificate{certificate}, NextProtos: []string{protocol.ALPN}, ClientAuth: tls.RequestClientCert,
+		Certificates: []tls.Certificate{certificate}, NextProtos: []string{clientproto.ALPN}, ClientAuth: tls.RequestClientCert,
 	}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -161,7 +161,7 @@ func (r *rig) connect() *peer {
 	transport := &quic.Transport{Conn: socket}
 	r.t.Cleanup(func() { transport.Close(); socket.Close() })
 	conn, err := transport.Dial(context.Background(), r.address, &tls.Config{
-		GetClientCertificate: r.user, InsecureSkipVerify: true, NextProtos: []string{protocol.ALPN},
+		GetClientCertificate: r.user, InsecureSkipVerify: true, NextProtos: []string{clientproto.ALPN},
 	}, nil)
 	if err != nil {
 		r.t.Fatal(err)
@@ -192,14 +192,14 @@ func (p *peer) send(raw []byte) {
 }
 
 func (p *peer) sendHello(hello wire.ClientHello) {
-	p.send(protocol.AppendFrame(nil, func(b []byte) []byte { return wire.AppendClientHello(b, &hello) }))
+	p.send(clientproto.AppendFrame(nil, func(b []byte) []byte { return wire.AppendClientHello(b, &hello) }))
 }
 
 func (p *peer) request(requests ...wire.ClientRequest) {
 	p.t.Helper()
 	var raw []byte
 	for i := range requests {
-		raw = protocol.AppendFrame(raw, func(b []byte) []byte { return wire.AppendClientRequest(b, &requests[i]) })
+		raw = clientproto.AppendFrame(raw, func(b []byte) []byte { return wire.AppendClientRequest(b, &requests[i]) })
 	}
 	p.send(raw)
 }
@@ -269,9 +269,9 @@ func TestHellos(t *testing.T) {
 		reason string
 	}{
 		{"another cluster", wire.ClientHello{Cluster: [16]byte{9}, FormatMin: 1, FormatMax: 1},
-			protocol.CloseWrongCluster, "correct its configuration"},
+			clientproto.CloseWrongCluster, "correct its configuration"},
 		{"too new", wire.ClientHello{Cluster: cluster, FormatMin: wire.Format + 1, FormatMax: wire.Format + 5},
-			protocol.CloseNoFormat, "upgrade the older"},
+			clientproto.CloseNoFormat, "upgrade the older"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -301,7 +301,7 @@ func TestHellos(t *testing.T) {
 			p := r.connect()
 			start := time.Now()
 			p.send([]byte{0})
-			p.wantClosed(protocol.CloseDone, "")
+			p.wantClosed(clientproto.CloseDone, "")
 			if waited := time.Since(start); waited > 1100*ms {
 				t.Errorf("closed after %v", waited)
 			}
@@ -311,7 +311,7 @@ func TestHellos(t *testing.T) {
 
 func TestHostileFrames(t *testing.T) {
 	frame := func(body []byte) []byte {
-		return protocol.AppendFrame(nil, func(b []byte) []byte { return append(b, body...) })
+		return clientproto.AppendFrame(nil, func(b []byte) []byte { return append(b, body...) })
 	}
 	request := command(1)
 	nested := frame([]byte(strings.Repeat("\x91", 60_000)))
@@ -340,7 +340,7 @@ func TestHostileFrames(t *testing.T) {
 				other := r.greet()
 				p := r.greet()
 				p.send(test.raw)
-				p.wantClosed(protocol.CloseMalformed, "read requests")
+				p.wantClosed(clientproto.CloseMalformed, "read requests")
 				other.request(wire.ClientRequest{ID: 5, Kind: wire.RequestPing})
 				other.wantResponse(5, wire.CodeOK, wire.OutcomeApplied, false)
 			})
@@ -402,7 +402,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, gateway.Config{Proposer: answering(echo), ConnsMax: 1})
 		r.greet()
-		r.connect().wantClosed(protocol.CloseCrowded, "use another")
+		r.connect().wantClosed(clientproto.CloseCrowded, "use another")
 	})
 }
 
@@ -563,8 +563,8 @@ func TestDrainAndClose(t *testing.T) {
 		}
 		p.conn.CloseWithError(0, "")
 		<-closed
-		silent.wantClosed(protocol.CloseStopping, "stopping")
-		r.connect().wantClosed(protocol.CloseStopping, "stopping")
+		silent.wantClosed(clientproto.CloseStopping, "stopping")
+		r.connect().wantClosed(clientproto.CloseStopping, "stopping")
 	})
 }
 

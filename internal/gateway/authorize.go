@@ -6,7 +6,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/epaxos/epaxos/clients/internal/protocol"
+	"github.com/epaxos/epaxos/internal/clientproto"
 )
 
 // ErrForbidden means that the cluster does not accept the certificate of a client, see Config.Authorize.
@@ -31,9 +31,9 @@ func (c *conn) authorize(deadline time.Time) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, ErrForbidden):
-		return closing{protocol.CloseForbidden, err}
+		return closing{clientproto.CloseForbidden, err}
 	default:
-		return closing{protocol.CloseUnconfirmed, err}
+		return closing{clientproto.CloseUnconfirmed, err}
 	}
 }
 
@@ -46,7 +46,7 @@ func (g *Gateway) Disconnect(check func(user string, issued uint64) error) {
 	for _, c := range conns {
 		if err := check(c.user.name, c.issued); err != nil {
 			c.mu.Lock()
-			c.doomed = closing{protocol.CloseUnconfirmed, err}
+			c.doomed = closing{clientproto.CloseUnconfirmed, err}
 			c.drop()
 			c.mu.Unlock()
 			g.wakeTimer()

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/epaxos/epaxos/clients/internal/protocol"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -28,7 +28,7 @@ func (o *outgoing) size() int {
 }
 
 func (o *outgoing) append(buf []byte) []byte {
-	return protocol.AppendFrame(buf, func(buf []byte) []byte {
+	return clientproto.AppendFrame(buf, func(buf []byte) []byte {
 		if o.hello != nil {
 			return wire.AppendServerHello(buf, o.hello)
 		}
@@ -78,7 +78,7 @@ func (c *conn) owe(bytes int) {
 // might block and the caller might be the replica's event loop. The next sweep will close it. mu must be held.
 func (c *conn) doom(why error) {
 	if c.state != connClosed && c.doomed == nil {
-		c.doomed = closing{protocol.CloseTooSlow, why}
+		c.doomed = closing{clientproto.CloseTooSlow, why}
 		c.drop()
 		c.gateway.wakeTimer()
 	}
@@ -211,7 +211,7 @@ func (c *conn) wrote(bytes int) {
 	c.mu.Unlock()
 }
 
-var errStopping = closing{protocol.CloseStopping, errors.New("the replica is stopping: use another one")}
+var errStopping = closing{clientproto.CloseStopping, errors.New("the replica is stopping: use another one")}
 
 // finish makes the writer send the remaining responses and end the connection. If the client does not read them or
 // close the connection in time, it is disconnected.
@@ -256,11 +256,11 @@ func (c *conn) close(reason error) {
 		c.detach(r)
 	}
 	c.mu.Unlock()
-	code, detail := protocol.CloseDone, ""
+	code, detail := clientproto.CloseDone, ""
 	if why, ok := errors.AsType[closing](reason); ok {
 		code, detail = why.code, reason.Error()
 	}
-	protocol.Close(c.quic, code, detail)
+	clientproto.Close(c.quic, code, detail)
 }
 
 // malformedFrame marks invalid frames as such. Other errors mean that the stream has ended.

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/epaxos/epaxos/clients/gateway"
-	"github.com/epaxos/epaxos/clients/internal/protocol"
+	"github.com/epaxos/epaxos/internal/clientproto"
+	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -53,7 +53,7 @@ func TestConnectionsAreShared(t *testing.T) {
 		for range 3 {
 			r.greet()
 		}
-		r.connect().wantClosed(protocol.CloseCrowded, `user "greedy" has 3 connections`)
+		r.connect().wantClosed(clientproto.CloseCrowded, `user "greedy" has 3 connections`)
 		r.as("modest").greet()
 	})
 }

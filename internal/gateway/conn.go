@@ -13,7 +13,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/epaxos/epaxos/clients/internal/protocol"
+	"github.com/epaxos/epaxos/internal/clientproto"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -109,7 +109,7 @@ type closing struct {
 
 func (c closing) Unwrap() error { return c.error }
 
-func malformed(err error) error { return closing{protocol.CloseMalformed, err} }
+func malformed(err error) error { return closing{clientproto.CloseMalformed, err} }
 
 // serve handles requests until the connection ends.
 func (c *conn) serve() error {
@@ -127,7 +127,7 @@ func (c *conn) serve() error {
 	c.close(err)
 	<-written
 	c.stopTimer()
-	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.ErrorCode == protocol.CloseDone {
+	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.ErrorCode == clientproto.CloseDone {
 		return nil
 	}
 	return err
@@ -174,11 +174,11 @@ func (c *conn) greet() (*bufio.Reader, error) {
 func (c *conn) check(hello *wire.ClientHello) error {
 	ours := c.gateway.config.Cluster
 	if hello.Cluster != ours && hello.Cluster != ([16]byte{}) {
-		return closing{protocol.CloseWrongCluster, fmt.Errorf(
+		return closing{clientproto.CloseWrongCluster, fmt.Errorf(
 			"the client wants cluster %x, but this is %x: correct its configuration", hello.Cluster, ours)}
 	}
 	if hello.FormatMin > wire.Format || hello.FormatMax < wire.FormatMin {
-		return closing{protocol.CloseNoFormat, fmt.Errorf(
+		return closing{clientproto.CloseNoFormat, fmt.Errorf(
 			"the client supports formats %d to %d, and this replica %d to %d: upgrade the older one",
 			hello.FormatMin, hello.FormatMax, wire.FormatMin, wire.Format)}
 	}
@@ -390,7 +390,7 @@ func (c *conn) sweep(now time.Time) {
 		timedOut = c.timeOut(now)
 	}
 	if !c.writing.IsZero() && now.Sub(c.writing) > c.gateway.config.WriteTimeout && c.doomed == nil {
-		c.doomed = closing{protocol.CloseTooSlow, fmt.Errorf("the client has not read anything for %v", now.Sub(c.writing))}
+		c.doomed = closing{clientproto.CloseTooSlow, fmt.Errorf("the client has not read anything for %v", now.Sub(c.writing))}
 	}
 	doomed := c.doomed
 	if c.state == connClosed {
