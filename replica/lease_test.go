@@ -27,6 +27,10 @@ func (c *testCluster) carry(i int, op wire.Op) wire.Result {
 	return result
 }
 
+func putUnder(key string, lease epaxos.SessionID) wire.Op {
+	return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte("v"), Lease: lease}
+}
+
 // proposeOn proposes an operation on a session, in the same way as a server.
 func (c *testCluster) proposeOn(i int, session epaxos.SessionID, op wire.SessionOp) epaxos.ProposalID {
 	c.t.Helper()
@@ -136,4 +140,18 @@ func TestLeaseEndsOnTime(t *testing.T) {
 		n.Suspect(c.now, 1, true)
 	}
 	c.expiresIn("k", granted+20*time.Second-c.now)
+}
+
+// Rule T6: an inspection is no sign that the holder of a lease is alive.
+func TestInspectionDoesNotRenewLease(t *testing.T) {
+	c := newTestCluster(t, 3)
+	lease := c.grant(0, 4*time.Second)
+	c.carry(0, putUnder("k", lease))
+	for i := range 6 {
+		c.proposeOn(i%3, lease, wire.SessionOp{Kind: wire.SessionInspect})
+		c.settle(time.Second)
+	}
+	if c.find(0, "k") {
+		t.Error("violation of leases: inspections keep a lease alive")
+	}
 }
