@@ -51,7 +51,7 @@ func newPump(tb testing.TB, replicas int) *pump {
 	for i, a := range p.nodes {
 		for j, b := range p.nodes {
 			if i != j {
-				if err := b.Greet(0, a.Hello(ids[j])); err != nil {
+				if err := b.HandleHello(0, a.Hello(ids[j])); err != nil {
 					tb.Fatal(err)
 				}
 			}

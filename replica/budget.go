@@ -21,10 +21,10 @@ type budget struct {
 	bytes int
 }
 
-// Paused reports how much time has passed since Execute last returned. If work was left, the next call executes
+// NotePause reports how much time has passed since Execute last returned. If work was left, the next call executes
 // commands for about as long, up to ten times TurnWork. Otherwise, clients that make the rest of each turn slow would
 // leave a replica too little time for what the others commit.
-func (n *Node) Paused(d time.Duration) {
+func (n *Node) NotePause(d time.Duration) {
 	const turnTime, turnsMax = 10 * time.Millisecond, 10
 	if n.turns = 1; n.more {
 		n.turns = uint64(min(d/turnTime, turnsMax))

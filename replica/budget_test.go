@@ -49,11 +49,11 @@ func TestRangeReadsDoNotBlock(t *testing.T) {
 			c.put(0, "k3", "second")
 			c.settle(time.Second)
 			a := c.want(id)
-			if a.Past == nil || len(a.Token.Deps) == 0 {
+			if a.Snapshot == nil || len(a.Token.Deps) == 0 {
 				t.Fatalf("stale %t, saved %t: the replica itself has read the range: %+v", stale, saved, a)
 			}
-			result, err := execution.Query(a.Past, a.Unsaved, execution.KV{}, f, payload)
-			a.Past.Close()
+			result, err := execution.Query(a.Snapshot, a.Unsaved, execution.KV{}, f, payload)
+			a.Snapshot.Close()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -121,7 +121,7 @@ func TestUnawaitedReadsAreSkipped(t *testing.T) {
 		for _, op := range []wire.Op{{Kind: wire.OpGet, Key: []byte("k")}, {Kind: wire.OpRange}} {
 			id, _, _ := c.ask(0, op, stale)
 			c.settle(0)
-			if a := c.want(id); !a.Void || a.Past != nil || a.Result != nil {
+			if a := c.want(id); !a.Aborted || a.Snapshot != nil || a.Result != nil {
 				t.Errorf("stale %t, kind %d: it is answered with %+v", stale, op.Kind, a)
 			}
 		}

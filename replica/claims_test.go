@@ -24,7 +24,7 @@ func TestFalseClaims(t *testing.T) {
 	members.Epoch = math.MaxUint32
 	ahead.Members = &members
 	for name, hello := range map[string]wire.Hello{"a long log": far, "a late epoch": ahead} {
-		if err := c.nodes[0].Greet(c.now, hello); err != nil {
+		if err := c.nodes[0].HandleHello(c.now, hello); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		c.nodes[0].Deliver(c.now, 3, wire.FrameHeader{}, []epaxos.Message{
@@ -40,7 +40,7 @@ func TestFalseClaims(t *testing.T) {
 	proven.Heard = c.nodes[0].Position()
 	c.stores[0], c.configs[0].Store = old, old
 	c.start(0)
-	if err := c.nodes[0].Greet(c.now, proven); !errors.Is(err, replica.ErrForgot) {
+	if err := c.nodes[0].HandleHello(c.now, proven); !errors.Is(err, replica.ErrDataLost) {
 		t.Errorf("an old copy of its disk is greeted with %v", err)
 	}
 }
@@ -54,7 +54,7 @@ func TestRemovedReplicasReceiveNothing(t *testing.T) {
 	members := hello.Members.Clone()
 	members.Epoch = 1000
 	hello.Members = &members
-	_ = c.nodes[0].Greet(c.now, hello)
+	_ = c.nodes[0].HandleHello(c.now, hello)
 	c.nodes[0].Deliver(c.now, 4, wire.FrameHeader{}, []epaxos.Message{
 		epaxos.StateRequest{}, epaxos.Ended{Epoch: 1000},
 		epaxos.ReadQuery{Epoch: 2, Number: 1, Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "a"}}},
@@ -72,7 +72,7 @@ func TestRemovedReplicasReceiveNothing(t *testing.T) {
 		t.Errorf("replica 1 is %v and follows replica %d", role, c.nodes[0].Status().Transfer.Source)
 	}
 	c.settle(2 * time.Minute)
-	for _, m := range c.nodes[0].Known() {
+	for _, m := range c.nodes[0].Peers() {
 		if m.Replica == 4 {
 			t.Error("after two minutes it is still listened to")
 		}
@@ -118,14 +118,14 @@ func TestAnOldRefusalIsForgotten(t *testing.T) {
 	c.settle(time.Second)
 	n := c.nodes[0]
 	n.Suspect(c.now, 3, true)
-	n.Disowned(c.now, 2)
-	if !n.Dispensable() {
+	n.NoteRejectedBy(c.now, 2)
+	if !n.MayRetire() {
 		t.Fatal("the refusal has no effect, so the test proves nothing")
 	}
-	if err := n.Greet(c.now, c.nodes[1].Hello(1)); err != nil {
+	if err := n.HandleHello(c.now, c.nodes[1].Hello(1)); err != nil {
 		t.Fatal(err)
 	}
-	if n.Dispensable() {
+	if n.MayRetire() {
 		t.Error("the replica would stop, although replica 2 accepts it")
 	}
 }

@@ -13,8 +13,8 @@ import (
 // first voter that is not suspected does this. If two replicas do it at the same time, some work is repeated, but
 // this is harmless.
 
-// RemainsMax is the number of versions of deleted keys that can be kept before they are collected.
-const RemainsMax = 1 << 16
+// TombstonesMax is the number of versions of deleted keys that can be kept before they are collected.
+const TombstonesMax = 1 << 16
 
 const (
 	collectKeys  = 1 << 10 // examined in one step
@@ -38,7 +38,7 @@ type collector struct {
 func (n *Node) collect() error {
 	c := &n.collector
 	if c.next == "" {
-		c.due = c.due || n.state.Buried()-c.buried >= uint64(n.config.RemainsMax)
+		c.due = c.due || n.state.Buried()-c.buried >= uint64(n.config.TombstonesMax)
 		if !c.due || n.now < c.begins || n.rank() > 0 {
 			return nil
 		}
@@ -76,7 +76,7 @@ func (n *Node) collect() error {
 	}
 	if c.next == "" {
 		c.begins = n.now + collectRest
-		if c.count >= n.config.RemainsMax {
+		if c.count >= n.config.TombstonesMax {
 			c.due = true
 			n.proposeCleanup(&wire.Control{Kind: wire.ControlRaise, Floor: c.most})
 		}

@@ -23,7 +23,7 @@ func (c *testCluster) remains(i int) (count int) {
 func TestDeletedKeysLeaveNothingForever(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
-		c.configs[i].RemainsMax = 50
+		c.configs[i].TombstonesMax = 50
 		c.crash(i)
 	}
 	c.meet()
@@ -80,7 +80,7 @@ func TestDeletedKeysLeaveNothingForever(t *testing.T) {
 // Proposals that are made by the replica itself should not pile up while there is no quorum.
 func TestCollectingWithoutAQuorum(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.configs[0].RemainsMax = 10
+	c.configs[0].TombstonesMax = 10
 	c.crash(0)
 	c.meet()
 	for i := range 20 {

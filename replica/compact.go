@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Compaction configures when old log groups should be deleted (rule K7 in docs/protocol.md).
-type Compaction struct {
+// CompactionConfig configures when old log groups should be deleted (rule K7 in docs/protocol.md).
+type CompactionConfig struct {
 	Groups int // delete once this many of the oldest groups are obsolete
 	Bytes  int // or once they have this many bytes
 	// Segment is the number of consecutive groups to be tracked and deleted together.
@@ -20,7 +20,7 @@ type Compaction struct {
 }
 
 // NoCompaction keeps the whole log.
-var NoCompaction = Compaction{Groups: math.MaxInt, Bytes: math.MaxInt}
+var NoCompaction = CompactionConfig{Groups: math.MaxInt, Bytes: math.MaxInt}
 
 // With these defaults, the log covers a few seconds, and one turn in several hundred deletes groups.
 const (
@@ -53,7 +53,7 @@ type plan struct {
 // compactor decides which of the oldest log groups should be deleted (rule K7). To do this, it only needs the highest
 // slots of a segment.
 type compactor struct {
-	config   Compaction
+	config   CompactionConfig
 	store    storage.Store
 	members  epaxos.Membership
 	segments []segment           // the last one can still grow
@@ -63,8 +63,8 @@ type compactor struct {
 	plan     *plan
 }
 
-func newCompactor(store storage.Store, c Compaction) compactor {
-	return compactor{store: store, config: Compaction{
+func newCompactor(store storage.Store, c CompactionConfig) compactor {
+	return compactor{store: store, config: CompactionConfig{
 		Groups: cmp.Or(c.Groups, compactionGroups), Bytes: cmp.Or(c.Bytes, compactionBytes),
 		Segment: cmp.Or(c.Segment, compactionSegment),
 	}}

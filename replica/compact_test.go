@@ -7,7 +7,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-func newTestCompactor(config Compaction) *compactor {
+func newTestCompactor(config CompactionConfig) *compactor {
 	c := newCompactor(nil, config)
 	c.restart(epaxos.NewMembership(1, 1, 2))
 	return &c
@@ -25,7 +25,7 @@ func (c *compactor) save(number uint64, bytes int, slots ...epaxos.Slot) {
 }
 
 func TestCompactorCoversAPrefix(t *testing.T) {
-	c := newTestCompactor(Compaction{Groups: 4, Bytes: 100, Segment: 2})
+	c := newTestCompactor(CompactionConfig{Groups: 4, Bytes: 100, Segment: 2})
 	for i := range 10 {
 		c.save(uint64(i+1), 10, epaxos.Slot(i+1), epaxos.Slot((i+1)%2))
 	}
@@ -51,7 +51,7 @@ func TestCompactorCoversAPrefix(t *testing.T) {
 }
 
 func TestCompactorDrop(t *testing.T) {
-	c := newTestCompactor(Compaction{Segment: 4})
+	c := newTestCompactor(CompactionConfig{Segment: 4})
 	for i := range 10 {
 		c.save(uint64(i+1), 10, 1)
 	}
@@ -69,7 +69,7 @@ func TestCompactorDrop(t *testing.T) {
 
 // If a record is not in a group yet, it belongs to the next one.
 func TestCompactorKeepsWhatIsPending(t *testing.T) {
-	c := newTestCompactor(Compaction{Segment: 1})
+	c := newTestCompactor(CompactionConfig{Segment: 1})
 	c.touch(c.members.ID(0, 7))
 	c.add(1, 1, 0)
 	c.add(2, 1, 0) // of the same flush, so it may contain the record, too
@@ -88,7 +88,7 @@ func TestCompactorKeepsWhatIsPending(t *testing.T) {
 func TestCompactorStrays(t *testing.T) {
 	for covered, want := range map[int]bool{3: false, 4: true} {
 		t.Run(fmt.Sprint(covered), func(t *testing.T) {
-			c := newTestCompactor(Compaction{Groups: 4, Segment: 1})
+			c := newTestCompactor(CompactionConfig{Groups: 4, Segment: 1})
 			c.save(1, 1, 100)
 			for i := range covered + 1 {
 				c.save(uint64(i+2), 1, 1)

@@ -13,7 +13,7 @@ import (
 func TestNoRewriteWithoutDeletion(t *testing.T) {
 	store := newCopied(t, nil)
 	n := replicaOfThree(t, 1, store)
-	if err := n.Greet(0, replicaOfThree(t, 2, newCopied(t, nil)).Hello(1)); err != nil {
+	if err := n.HandleHello(0, replicaOfThree(t, 2, newCopied(t, nil)).Hello(1)); err != nil {
 		t.Fatal(err)
 	}
 	now := time.Second

@@ -19,22 +19,22 @@ type Config struct {
 	Cluster [16]byte
 	// Members are the members of the first epoch. If the store contains those of a later epoch, these are used instead.
 	// If the replica is not a member and has no state yet, it is joining, and will request the state from these members.
-	Members     wire.Members
-	NewCore     func(epaxos.Membership) (*epaxos.Replica, error) // for each epoch in which this replica votes
-	Store       storage.Store                                    // as the last run left it
-	Machine     execution.StateMachine
-	WriteBack   time.Duration // the longest time that a record waits if no message or decision relies on it
-	Compaction  Compaction    // zero values are defaults
-	Transfer    Transfer      // zero values are defaults
-	Snapshots   Snapshots     // zero values are defaults
-	Watching    Watching      // zero values are defaults
-	Expiry      Expiry        // zero values are defaults
-	CacheBytes  int           // for saved keys; 0 is execution.CacheBytesDefault
-	FormatMax   uint32        // the highest format level that this replica supports; 0 is wire.Format
-	RemainsMax  int           // deleted keys whose versions we keep before we collect them; 0 is RemainsMax
-	TurnWork    uint64        // limits the work of a turn, in units of execution.State.Work; 0 is TurnWork
-	SaveBytes   int           // unsaved writes at which execution stops for a save; 0 is SaveBytes
-	RecordBytes int           // recorded results of one user; 0 is RecordBytes
+	Members       wire.Members
+	NewCore       func(epaxos.Membership) (*epaxos.Replica, error) // for each epoch in which this replica votes
+	Store         storage.Store                                    // as the last run left it
+	Machine       execution.StateMachine
+	WriteBack     time.Duration    // the longest time that a record waits if no message or decision relies on it
+	Compaction    CompactionConfig // zero values are defaults
+	Transfer      TransferConfig   // zero values are defaults
+	Snapshots     Snapshots        // zero values are defaults
+	Watches       WatchConfig      // zero values are defaults
+	Expiry        Expiry           // zero values are defaults
+	CacheBytes    int              // for saved keys; 0 is execution.CacheBytesDefault
+	FormatMax     uint32           // the highest format level that this replica supports; 0 is wire.Format
+	TombstonesMax int              // deleted keys whose versions we keep before we collect them; 0 is TombstonesMax
+	TurnWork      uint64           // limits the work of a turn, in units of execution.State.Work; 0 is TurnWork
+	SaveBytes     int              // unsaved writes at which execution stops for a save; 0 is SaveBytes
+	RecordBytes   int              // recorded results of one user; 0 is RecordBytes
 	// Budgets must be the same on all replicas. The zero value is execution.DefaultBudgets.
 	Budgets execution.Budgets
 	// ComparePeriod is the time between two comparisons of the voters' states. With 0, this replica takes no part.
@@ -46,10 +46,10 @@ type Config struct {
 	// skipped. If Awaited is nil, no read is skipped.
 	Awaited func(epaxos.ProposalID) bool
 	Trace   func(line string) // receives one line for each message and record; may be nil
-	// Replace is nil in production. The simulator uses it to observe each epoch, and experiments use it to run other
+	// WrapCore is nil in production. The simulator uses it to observe each epoch, and experiments use it to run other
 	// protocols (docs/decisions/0022). The arguments are still used for what is specific to EPaxos*: membership changes
 	// and log compaction. For other protocols, Compaction must be NoCompaction.
-	Replace func(*epaxos.Replica, *execution.Graph, *execution.State) (Core, Order, error)
+	WrapCore func(*epaxos.Replica, *execution.Graph, *execution.State) (Core, Order, error)
 }
 
 // Core decides the commands of an epoch. It is the *epaxos.Replica itself, unless Config.Replace returns something

@@ -64,7 +64,7 @@ func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {
 	d.waiting = slices.DeleteFunc(d.waiting, func(r *deferredRequest) bool {
 		if d.byProposal[r.proposal] == r && !votes {
 			d.remove(r.proposal)
-			answers = append(answers, Answer{Proposal: r.proposal, Void: true})
+			answers = append(answers, Answer{Proposal: r.proposal, Aborted: true})
 		}
 		return d.byProposal[r.proposal] != r
 	})
@@ -128,7 +128,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 func (n *Node) refuseDeferred(r *deferredRequest, why error, answers []Answer) []Answer {
 	n.deferred.remove(r.proposal)
 	if r.proposal&ownProposal == 0 {
-		return append(answers, Answer{Proposal: r.proposal, Void: true, Cause: why})
+		return append(answers, Answer{Proposal: r.proposal, Aborted: true, Cause: why})
 	}
 	if id, forwarded := n.epaxos.Abandon(&r.request); forwarded {
 		return append(answers, Answer{Proposal: id, Unknown: true, Cause: why})

@@ -83,7 +83,7 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 	c.settle(time.Second)
 	answered := 0
 	for id := c.last - burst + 1; id <= c.last; id++ {
-		if a := c.want(id); !a.Void || !errors.Is(a.Cause, replica.ErrRecords) {
+		if a := c.want(id); !a.Aborted || !errors.Is(a.Cause, replica.ErrRecords) {
 			answered++
 		}
 	}
@@ -122,7 +122,7 @@ func TestDeferredExpiryOfASession(t *testing.T) {
 	}
 	c.settle(3 * time.Second)
 	late := c.increment(1, session, 2)
-	if c.settle(0); c.want(late).Verdict != execution.SessionGone {
+	if c.settle(0); c.want(late).Status != execution.SessionGone {
 		t.Error("violation of progress: the session has not expired")
 	}
 }
@@ -179,7 +179,7 @@ func TestDeferredRequestsEnd(t *testing.T) {
 	c.settle(0)
 	c.lost = nil
 	c.settle(5 * time.Second)
-	if _, answered := c.answers[last]; answered || !c.want(last-1).Void {
+	if _, answered := c.answers[last]; answered || !c.want(last-1).Aborted {
 		t.Errorf("violation of once: %+v and %+v", c.answers[last], c.answers[last-1])
 	}
 }

@@ -135,7 +135,7 @@ func (n *Node) begin(members wire.Members) error {
 	switch {
 	case found && self.Incarnation != n.config.Incarnation:
 		return fmt.Errorf("the members contain incarnation %x of replica %d, but this directory has %x: %w",
-			self.Incarnation, n.config.ID, n.config.Incarnation, ErrForgot)
+			self.Incarnation, n.config.ID, n.config.Incarnation, ErrDataLost)
 	case found && !votes:
 		e.role = Learner
 	case votes && (n.hasState || members.Epoch == 1):
@@ -146,8 +146,8 @@ func (n *Node) begin(members wire.Members) error {
 		}
 		graph := execution.NewGraph(e.membership)
 		e.core, e.order, e.epaxos, e.graph = core, graph, core, graph
-		if n.config.Replace != nil {
-			if e.core, e.order, err = n.config.Replace(core, graph, n.state); err != nil {
+		if n.config.WrapCore != nil {
+			if e.core, e.order, err = n.config.WrapCore(core, graph, n.state); err != nil {
 				return err
 			}
 		}
@@ -256,7 +256,7 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 				continue
 			}
 			n.deferred.remove(proposal)
-			answers = append(answers, Answer{Proposal: proposal, Void: true})
+			answers = append(answers, Answer{Proposal: proposal, Aborted: true})
 		}
 	}
 	answers = n.deferred.beginEpoch(n.core != nil, answers)

@@ -95,8 +95,8 @@ func TestSuspicionAfterTheEndOfAnEpoch(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.stores[2].Full(true)
-	if _, err := n.Execute(c.now); err != nil || n.NoRoom() == nil {
-		t.Fatalf("%v, %v: the story does not reach the end of the epoch", err, n.NoRoom())
+	if _, err := n.Execute(c.now); err != nil || n.DiskFull() == nil {
+		t.Fatalf("%v, %v: the story does not reach the end of the epoch", err, n.DiskFull())
 	}
 	n.Suspect(c.now, 2, true)
 	c.stores[2].Full(false)
@@ -197,8 +197,8 @@ func TestRemovedReplicasStayWhileNeeded(t *testing.T) {
 	c.reconfigure(0, func(m *wire.Members) { m.Voters, m.NextReplica, m.E = fresh, 7, 0 })
 	c.settle(10 * time.Second)
 	for i, n := range c.nodes[:3] {
-		if c.role(i) != replica.Removed || n.Dispensable() {
-			t.Fatalf("replica %d is %v; dispensable: %v, though nobody else has the state", i+1, c.role(i), n.Dispensable())
+		if c.role(i) != replica.Removed || n.MayRetire() {
+			t.Fatalf("replica %d is %v; dispensable: %v, though nobody else has the state", i+1, c.role(i), n.MayRetire())
 		}
 	}
 	deaf = false
@@ -213,7 +213,7 @@ func TestRemovedReplicasStayWhileNeeded(t *testing.T) {
 	c.settle(10 * time.Second)
 	c.want(id)
 	for i, n := range c.nodes[:3] {
-		if !n.Dispensable() {
+		if !n.MayRetire() {
 			t.Errorf("replica %d would stay for ever", i+1)
 		}
 	}
@@ -249,7 +249,7 @@ func TestRemovedReplicaCompletesAQuorum(t *testing.T) {
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 1, 1, 0}) {
 		t.Fatalf("epochs %v: the story is another", got)
 	}
-	if c.nodes[0].Dispensable() {
+	if c.nodes[0].MayRetire() {
 		t.Fatal("it leaves two of four behind, who need three")
 	}
 	cut = false
@@ -257,7 +257,7 @@ func TestRemovedReplicaCompletesAQuorum(t *testing.T) {
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2, 0}) {
 		t.Fatalf("epochs %v", got)
 	}
-	if !c.nodes[0].Dispensable() {
+	if !c.nodes[0].MayRetire() {
 		t.Error("it would stay for ever")
 	}
 }

@@ -23,7 +23,7 @@ type testCluster struct {
 	answers map[epaxos.ProposalID]replica.Answer
 	last    epaxos.ProposalID
 	lost    func(e epaxos.Envelope) bool // drops a message if it returns true; may be nil
-	rate    replica.Transfer
+	rate    replica.TransferConfig
 }
 
 func newTestCluster(t *testing.T, replicas int) *testCluster {
@@ -60,7 +60,7 @@ func (c *testCluster) meet() {
 	for i, a := range c.nodes {
 		for j, b := range c.nodes {
 			if i != j && a != nil && b != nil {
-				_ = b.Greet(c.now, a.Hello(epaxos.ReplicaID(j+1)))
+				_ = b.HandleHello(c.now, a.Hello(epaxos.ReplicaID(j+1)))
 			}
 		}
 	}
@@ -235,10 +235,10 @@ func TestUnfinishedIsProposedAgain(t *testing.T) {
 	c.want(change)
 	void := 0
 	for i := range kept {
-		if c.want(kept[i]).Void {
+		if c.want(kept[i]).Aborted {
 			t.Errorf("void at a member")
 		}
-		if c.want(left[i]).Void {
+		if c.want(left[i]).Aborted {
 			void++
 		}
 	}
@@ -261,7 +261,7 @@ func TestRacingReconfigures(t *testing.T) {
 	won := 0
 	for _, id := range []epaxos.ProposalID{a, b} {
 		answer := c.want(id)
-		if answer.Void {
+		if answer.Aborted {
 			continue
 		}
 		result, err := wire.DecodeControlResult(answer.Result)

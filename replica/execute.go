@@ -14,23 +14,23 @@ import (
 type Answer struct {
 	Proposal epaxos.ProposalID
 	Result   []byte
-	Verdict  execution.Verdict // of a session's request
+	Status   execution.Verdict // of a session's request
 	Token    wire.Token        // covers everything that the result may show
 	AsOf     time.Duration     // of a stale read: it includes every write acknowledged before this time; 0 if unknown
-	// Void means that the request was aborted: the epoch ended before it was executed, and it cannot be proposed again
+	// Aborted means that the request was aborted: the epoch ended before it was executed, and it cannot be proposed again
 	// by this replica. It will never take effect.
-	Void bool
+	Aborted bool
 	// Unknown means that this replica missed the end of the epoch in which it proposed the request, and installed the
 	// state of a peer instead. The request might have taken effect.
 	Unknown bool
 	// Cause is the reason for Void or Unknown if it is not the end of an epoch.
 	Cause error
-	// Past and Unsaved are set for a read of several keys or of a snapshot. They contain the state to be read (see
+	// Snapshot and Unsaved are set for a read of several keys or of a snapshot. They contain the state to be read (see
 	// execution.Query), and the receiver must close Past. If the state at a snapshot is not available, Gone is set to
 	// ErrSnapshotGone or ErrSnapshotAwaited.
-	Past    storage.Past
-	Unsaved execution.Unsaved
-	Gone    error
+	Snapshot    storage.Past
+	Unsaved     execution.Unsaved
+	SnapshotErr error
 
 	Led   epaxos.Led       // the command that contained the request, if there was one
 	Delay *execution.Delay // what this command had to wait for
@@ -46,7 +46,7 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 		return nil, n.fault
 	}
 	if n.noRoom != nil {
-		return n.VoidWatches(), nil // the decisions may rely on records that we could not save
+		return n.AbortWatches(), nil // the decisions may rely on records that we could not save
 	}
 	n.more = false
 	if n.core == nil {
@@ -195,7 +195,7 @@ func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers [
 		for _, a := range n.epaxos.Attend(v.ID, v.Command, deferred) {
 			answers = append(answers, Answer{
 				Proposal: a.Proposal, Led: epaxos.Led{ID: v.ID, Fast: a.Fast}, Delay: v.Delay,
-				Result: results[a.Request].Value, Verdict: results[a.Request].Verdict,
+				Result: results[a.Request].Value, Status: results[a.Request].Verdict,
 			})
 		}
 	}
@@ -225,7 +225,7 @@ func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers [
 				return answers, err
 			}
 		} else {
-			answer.Result, answer.Verdict = results[i].Value, results[i].Verdict
+			answer.Result, answer.Status = results[i].Value, results[i].Verdict
 		}
 		answers = append(answers, answer)
 	}

@@ -75,7 +75,7 @@ func TestExpiry(t *testing.T) {
 			} else if c.settle(10 * time.Second); !c.find(2, "k") {
 				t.Error("violation of linearizability: the key has expired")
 			}
-			if n := c.nodes[2].Status().Expiring; n > 0 {
+			if n := c.nodes[2].Status().ExpiringKeys; n > 0 {
 				t.Errorf("violation of boundedness: %d timers are left", n)
 			}
 		})
@@ -110,8 +110,8 @@ func TestExpiryIsBatched(t *testing.T) {
 	c.crash(0)
 	c.meet()
 	c.settle(5 * time.Second)
-	if s := c.nodes[1].Status(); s.Expiring > 0 || s.Tops[0] > keys/wire.TimersMax+1 || s.Tops[1] > 0 {
-		t.Errorf("%d keys are left after the commands %v", s.Expiring, s.Tops)
+	if s := c.nodes[1].Status(); s.ExpiringKeys > 0 || s.HighestSlots[0] > keys/wire.TimersMax+1 || s.HighestSlots[1] > 0 {
+		t.Errorf("%d keys are left after the commands %v", s.ExpiringKeys, s.HighestSlots)
 	}
 }
 
@@ -140,8 +140,8 @@ func TestExpiryOfARepeatedRequest(t *testing.T) {
 		request := epaxos.Request{Session: session, Number: 1, Payload: wire.AppendOp(nil, &op)}
 		footprint, _ := execution.KV{}.Footprint(request.Payload)
 		id := c.propose(0, request, execution.SessionFootprint(&request, footprint))
-		if c.settle(0); c.want(id).Verdict != execution.Executed {
-			t.Fatal(c.want(id).Verdict)
+		if c.settle(0); c.want(id).Status != execution.Executed {
+			t.Fatal(c.want(id).Status)
 		}
 	}
 	if got := c.carry(0, wire.Op{Kind: wire.OpGet, Key: []byte("k")}).Value; string(got) != "1" {

@@ -16,9 +16,9 @@ type Survivor struct {
 	Role Role
 	// Members are the members that are known to the replica. Ahead is the newest epoch that it has seen. If that is
 	// later than the epoch of Members, the state does not include the changes since.
-	Members wire.Members
-	Ahead   epaxos.Epoch
-	Losses  []Loss // one for each column
+	Members     wire.Members
+	NewestEpoch epaxos.Epoch
+	Losses      []Loss // one for each column
 }
 
 // Loss describes the commands of one column that the replica has seen but cannot execute alone.
@@ -43,7 +43,7 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	if n.next != nil { // executed by the replay and not saved yet
 		s.Members = n.next.Clone()
 	}
-	s.Ahead = max(n.peers.ahead(), s.Members.Epoch)
+	s.NewestEpoch = max(n.peers.ahead(), s.Members.Epoch)
 	if n.role != Voter && n.role != Learner {
 		return nil, fmt.Errorf("%w: it belongs to a %v replica; use the directory of a voter", ErrNoSurvivor, n.role)
 	}
@@ -77,7 +77,7 @@ func (s *Survivor) Force(history epaxos.History) (wire.Members, error) {
 			s.Members.Epoch)
 	}
 	next := wire.Members{
-		Epoch: s.Ahead + 1, Format: s.Members.Format, Voters: []wire.Member{self}, NextReplica: s.Members.NextReplica,
+		Epoch: s.NewestEpoch + 1, Format: s.Members.Format, Voters: []wire.Member{self}, NextReplica: s.Members.NextReplica,
 		History: history,
 	}
 	if err := next.Validate(); err != nil {

@@ -36,7 +36,7 @@ func TestForce(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(s.Losses) != 3 || s.Losses[0].Replica != 1 || s.Losses[0].Missing != 1 || s.Losses[0].From != s.Losses[0].To ||
-		s.Losses[1].Missing != 0 || s.Losses[2].Missing != 0 || s.Ahead != 1 || s.Role != replica.Voter {
+		s.Losses[1].Missing != 0 || s.Losses[2].Missing != 0 || s.NewestEpoch != 1 || s.Role != replica.Voter {
 		t.Errorf("the losses: %+v", s)
 	}
 	before := c.stores[1].LastGroup()
@@ -116,13 +116,13 @@ func TestForceBeginsAHistory(t *testing.T) {
 	c.nodes = []*replica.Node{nil, nil, nil}
 	c.start(1)
 
-	if err := c.nodes[1].Greet(c.now, left.Hello(2)); err == nil || !strings.Contains(err.Error(), "history") {
+	if err := c.nodes[1].HandleHello(c.now, left.Hello(2)); err == nil || !strings.Contains(err.Error(), "history") {
 		t.Errorf("a replica that was left behind: %v", err)
 	}
 	read := replica.Read{
 		Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "a"}}, Consistency: wire.SessionConsistency, Token: token,
 	}
-	if err := c.nodes[1].Read(c.now, read); !errors.Is(err, replica.ErrHistory) {
+	if err := c.nodes[1].Read(c.now, read); !errors.Is(err, replica.ErrOtherHistory) {
 		t.Errorf("violation of linearizability: a read by a token of the history before: %v", err)
 	}
 	lost, err := wire.DecodeWatchToken(watched.Token)
@@ -141,7 +141,7 @@ func TestForceBeginsAHistory(t *testing.T) {
 	}
 	late := c.increment(1, session, 1)
 	c.settle(0)
-	if a := c.want(late); a.Verdict != execution.SessionGone {
+	if a := c.want(late); a.Status != execution.SessionGone {
 		t.Errorf("a request of a session of the history before: %+v", a)
 	}
 	if !c.find(1, "leased") {

@@ -81,7 +81,7 @@ func greetAll(t *testing.T, a *replica.Node, nodes []*replica.Node) {
 	t.Helper()
 	for i, b := range nodes {
 		if a != b {
-			if err := b.Greet(0, a.Hello(epaxos.ReplicaID(i+1))); err != nil {
+			if err := b.HandleHello(0, a.Hello(epaxos.ReplicaID(i+1))); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -149,11 +149,11 @@ func forgetful(t *testing.T, disk *recordingStore, hello wire.Hello) {
 		t.Fatalf("violation of promise: on probation, with %d groups of %d, it says %v, %v",
 			kept, hello.Heard.Group, messages, err)
 	}
-	if err := n.Greet(11*time.Second, hello); err != nil && !errors.Is(err, replica.ErrForgot) {
+	if err := n.HandleHello(11*time.Second, hello); err != nil && !errors.Is(err, replica.ErrDataLost) {
 		t.Fatal(err)
 	}
 	messages, err := ask(12 * time.Second)
-	if len(messages) > 0 || !errors.Is(err, replica.ErrForgot) {
+	if len(messages) > 0 || !errors.Is(err, replica.ErrDataLost) {
 		t.Fatalf("violation of promise: with %d groups of the %d that replica %d has heard of, it says %v, %v",
 			kept, hello.Heard.Group, hello.Replica, messages, err)
 	}

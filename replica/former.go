@@ -104,8 +104,8 @@ func (n *Node) queryVoters() {
 	}
 }
 
-// Disowned records that a peer rejected this replica because it was removed.
-func (n *Node) Disowned(now time.Duration, by epaxos.ReplicaID) {
+// NoteRejectedBy records that a peer rejected this replica because it was removed.
+func (n *Node) NoteRejectedBy(now time.Duration, by epaxos.ReplicaID) {
 	n.advance(now)
 	p := n.peers.find(by)
 	if p == nil {
@@ -117,10 +117,10 @@ func (n *Node) Disowned(now time.Duration, by epaxos.ReplicaID) {
 	}
 }
 
-// Dispensable reports whether the other members no longer need a removed replica. If it has executed its removal, the
+// MayRetire reports whether the other members no longer need a removed replica. If it has executed its removal, the
 // next epoch must have been begun by a quorum (rule M12). Otherwise, there must not be enough voters that still
 // accept it to form a quorum with it, because they might need it to finish the epoch.
-func (n *Node) Dispensable() bool {
+func (n *Node) MayRetire() bool {
 	begun, left, disowned := 0, 0, false
 	for _, p := range n.peers.all {
 		if !p.votes {

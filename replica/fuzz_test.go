@@ -110,7 +110,7 @@ func (v *fuzzNode) greet(h *hostile.Hose) {
 			return
 		}
 	}
-	_ = v.node.Greet(v.now, hello) // an error only closes the connection
+	_ = v.node.HandleHello(v.now, hello) // an error only closes the connection
 }
 
 // lead proposes commands at the node itself, so that its peers can be right about these slots.
@@ -189,7 +189,7 @@ func (v *fuzzNode) turn() bool {
 	if err == nil {
 		_, err = v.node.Execute(v.now)
 	}
-	if err != nil && !errors.Is(err, replica.ErrForgot) {
+	if err != nil && !errors.Is(err, replica.ErrDataLost) {
 		v.t.Fatalf("violation of progress: what a peer sent stops the node: %v", err)
 	}
 	return err == nil

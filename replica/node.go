@@ -16,10 +16,10 @@ import (
 var (
 	// ErrProbation is returned until we can be sure that the replica is allowed to vote.
 	ErrProbation = errors.New("the replica has not yet heard from a quorum since it started")
-	// ErrNoRoom is returned while the disk is almost full.
-	ErrNoRoom = errors.New("the disk of the replica is almost full")
-	// ErrForgot means that a peer has seen records of this replica that are no longer on its disk.
-	ErrForgot = errors.New("the disk has lost data that this replica had saved; replace the replica")
+	// ErrDiskFull is returned while the disk is almost full.
+	ErrDiskFull = errors.New("the disk of the replica is almost full")
+	// ErrDataLost means that a peer has seen records of this replica that are no longer on its disk.
+	ErrDataLost = errors.New("the disk has lost data that this replica had saved; replace the replica")
 	// ErrNotVoter is returned if the replica is not a voter in this epoch, and thus cannot propose.
 	ErrNotVoter = errors.New("the replica does not vote in this epoch")
 	// ErrBehind is returned if the epoch of this replica is over, but it has not caught up with the next one yet.
@@ -134,7 +134,7 @@ func (n *Node) takesWork() error {
 	case !n.admitted:
 		return ErrProbation
 	case n.noRoom != nil:
-		return ErrNoRoom
+		return ErrDiskFull
 	case n.peers.overtaken():
 		return ErrBehind
 	default:
@@ -264,8 +264,8 @@ func (n *Node) LeaseSize(id epaxos.SessionID) (keys, bytes int) {
 	return int(session.Keys), int(session.KeyBytes)
 }
 
-// Known returns the replicas that this one communicates with.
-func (n *Node) Known() []wire.Member {
+// Peers returns the replicas that this one communicates with.
+func (n *Node) Peers() []wire.Member {
 	known := make([]wire.Member, len(n.peers.all))
 	for i, p := range n.peers.all {
 		known[i] = p.Member
@@ -273,8 +273,8 @@ func (n *Node) Known() []wire.Member {
 	return known
 }
 
-// Meetings returns how often the result of Known has been changed.
-func (n *Node) Meetings() int { return n.peers.changed }
+// PeersVersion returns how often the result of Known has been changed.
+func (n *Node) PeersVersion() int { return n.peers.changed }
 
 // Suspect should be called if a member seems to have crashed, or to be alive again. This is not always forwarded to
 // the core, because it would start recoveries. On probation, it might use ballots that a lost disk has already used.

@@ -44,10 +44,10 @@ func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 	return hello
 }
 
-// Greet processes the hello of a peer. If it returns an error, the connection must be closed. If the hello contains a
+// HandleHello processes the hello of a peer. If it returns an error, the connection must be closed. If the hello contains a
 // position that this replica signed and that is beyond the end of its log, records have been lost. The replica has to
-// stop, and Save will return ErrForgot. Positions without a valid signature are ignored.
-func (n *Node) Greet(now time.Duration, h wire.Hello) error {
+// stop, and Save will return ErrDataLost. Positions without a valid signature are ignored.
+func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 	n.advance(now)
 	n.meetNewcomer(&h)
 	if err := n.acceptable(&h); err != nil {
@@ -56,7 +56,7 @@ func (n *Node) Greet(now time.Duration, h wire.Hello) error {
 	last := n.config.Store.LastGroup()
 	if h.Heard.Group > last && h.Heard.Seal == n.sealOf(h.Heard.Group) {
 		n.fault = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
-			h.Replica, h.Heard.Group, last, ErrForgot)
+			h.Replica, h.Heard.Group, last, ErrDataLost)
 	}
 	if n.fault != nil {
 		return n.fault

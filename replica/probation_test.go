@@ -51,7 +51,7 @@ func configOf(id epaxos.ReplicaID, store storage.Store, replicas int) replica.Co
 func greet(t *testing.T, n *replica.Node) {
 	t.Helper()
 	hello := wire.Hello{Replica: 3, Incarnation: 1, FormatMin: wire.FormatMin, FormatMax: wire.Format}
-	if err := n.Greet(0, hello); err != nil {
+	if err := n.HandleHello(0, hello); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -120,11 +120,11 @@ func TestConfigurationsMustAgree(t *testing.T) {
 		"format level 2, this ": func(m *wire.Members) { m.Format = 2 },
 	} {
 		second := open(2, change)
-		err := first.Greet(0, second.Hello(1))
+		err := first.HandleHello(0, second.Hello(1))
 		if says == "" && err != nil || says != "" && (err == nil || !strings.Contains(err.Error(), says)) {
 			t.Errorf("greeted with %v, want %q", err, says)
 		}
-		if err := second.Greet(0, first.Hello(2)); (err == nil) != (says == "") {
+		if err := second.HandleHello(0, first.Hello(2)); (err == nil) != (says == "") {
 			t.Errorf("%q: the other one greets with %v", says, err)
 		}
 	}

@@ -36,6 +36,6 @@ func (n *Node) DelayedBy(id epaxos.ProposalID) epaxos.Limit {
 	return n.epaxos.DelayedBy(id)
 }
 
-// Begun returns the commands that this replica has proposed in this turn. Their first records are on disk. It is valid
+// Proposed returns the commands that this replica has proposed in this turn. Their first records are on disk. It is valid
 // until the next Save.
-func (n *Node) Begun() []epaxos.Proposed { return n.begun }
+func (n *Node) Proposed() []epaxos.Proposed { return n.begun }

@@ -73,7 +73,7 @@ func TestProgressOfQueuedRequests(t *testing.T) {
 	}
 	limits := map[epaxos.ProposalID]epaxos.Limit{}
 	c.lost = func(epaxos.Envelope) bool {
-		for _, b := range c.nodes[0].Begun() {
+		for _, b := range c.nodes[0].Proposed() {
 			for _, id := range b.Proposals {
 				limits[id] = b.Limit
 			}

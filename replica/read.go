@@ -15,9 +15,9 @@ import (
 
 // Reads that are not commands (section Q of docs/protocol.md).
 
-// ErrHistory means that a token or a snapshot belongs to a different history of the cluster, in which the same
+// ErrOtherHistory means that a token or a snapshot belongs to a different history of the cluster, in which the same
 // instance IDs refer to other commands.
-var ErrHistory = errors.New("it belongs to another history: the cluster was restored from a " +
+var ErrOtherHistory = errors.New("it belongs to another history: the cluster was restored from a " +
 	"snapshot, or continued by a single replica")
 
 // foreign reports whether a token belongs to a different history (rule Q8).
@@ -50,8 +50,8 @@ const turnReadBytes = 2 << 20
 // command.
 const readAttempts = 3
 
-// ErrReads means that too many reads are waiting.
-var ErrReads = errors.New("too many reads are under way; try again later")
+// ErrTooManyReads means that too many reads are waiting.
+var ErrTooManyReads = errors.New("too many reads are under way; try again later")
 
 // reads contains the reads that are not commands and do not have a result yet.
 type reads struct {
@@ -86,11 +86,11 @@ func (n *Node) Read(now time.Duration, r Read) error {
 	}
 	switch {
 	case r.Consistency == wire.SessionConsistency && n.foreign(&r.Token):
-		return fmt.Errorf("the token of the read: %w", ErrHistory)
+		return fmt.Errorf("the token of the read: %w", ErrOtherHistory)
 	case n.role == Joining:
 		return ErrNotVoter
 	case r.Consistency == wire.SnapshotConsistency && n.noRoom != nil:
-		return ErrNoRoom
+		return ErrDiskFull
 	case r.Consistency == wire.SnapshotConsistency:
 		one := reading{Read: r}
 		if err := n.awaitSnapshot(&one); err != nil {
@@ -281,13 +281,13 @@ func (n *Node) read(r *Read, answer *Answer) (err error) {
 	switch {
 	case err != nil:
 	case denied:
-		if answer.Past != nil {
-			answer.Past.Close()
+		if answer.Snapshot != nil {
+			answer.Snapshot.Close()
 		}
-		answer.Past, answer.Gone, answer.Verdict = nil, nil, execution.Forbidden
+		answer.Snapshot, answer.SnapshotErr, answer.Status = nil, nil, execution.Forbidden
 	case r.Consistency == wire.SnapshotConsistency || r.Admin:
 	case n.config.Awaited != nil && !n.config.Awaited(answer.Proposal):
-		answer.Void = true
+		answer.Aborted = true
 	case len(r.Footprint) <= inlineKeys && !slices.ContainsFunc(r.Footprint, wide):
 		answer.Result, err = n.state.RunWithin(n.config.Machine, r.Footprint, r.Payload, cmp.Or(r.budget, inlineBytes))
 		if !errors.Is(err, execution.OverBudget) {
@@ -296,7 +296,7 @@ func (n *Node) read(r *Read, answer *Answer) (err error) {
 		fallthrough
 	default:
 		answer.Unsaved = n.state.Unsaved()
-		answer.Past, err = n.config.Store.At(n.config.Store.LastGroup())
+		answer.Snapshot, err = n.config.Store.At(n.config.Store.LastGroup())
 	}
 	if err != nil {
 		n.fault = fmt.Errorf("read: %w", err)
@@ -325,7 +325,7 @@ func (n *Node) moveReads() (void []Answer) {
 	for _, r := range n.reads.waiting {
 		switch {
 		case r.Consistency == wire.SessionConsistency && n.core == nil:
-			void = append(void, Answer{Proposal: r.Proposal, Void: true})
+			void = append(void, Answer{Proposal: r.Proposal, Aborted: true})
 		case r.Consistency != wire.Linearizable:
 			waiting = append(waiting, r) // we have executed everything that its token covers
 		case n.core != nil:
@@ -335,7 +335,7 @@ func (n *Node) moveReads() (void []Answer) {
 		case r.probe:
 			n.reads.probing = false
 		default:
-			void = append(void, Answer{Proposal: r.Proposal, Void: true})
+			void = append(void, Answer{Proposal: r.Proposal, Aborted: true})
 		}
 	}
 	n.reads.waiting = waiting

@@ -110,8 +110,8 @@ func (n *Node) Flush() error {
 	return n.flush(true)
 }
 
-// NoRoom returns an error if requests are not being accepted because the disk is full.
-func (n *Node) NoRoom() error { return n.noRoom }
+// DiskFull returns an error if requests are not being accepted because the disk is full.
+func (n *Node) DiskFull() error { return n.noRoom }
 
 // handleSaveError keeps the turn for later if the disk was full. Any other error is final.
 func (n *Node) handleSaveError(err error) error {
@@ -134,7 +134,7 @@ func (n *Node) takeReady() {
 		return
 	}
 	if id, forgot := n.epaxos.Forgotten(); forgot && n.fault == nil {
-		n.fault = fmt.Errorf("peers know instance %v of this replica: %w", id, ErrForgot)
+		n.fault = fmt.Errorf("peers know instance %v of this replica: %w", id, ErrDataLost)
 	}
 	if !n.core.HasReady() {
 		return

@@ -96,10 +96,10 @@ func TestSilentSessionExpires(t *testing.T) {
 	}
 	gone, alive := c.increment(1, silent, 1), c.increment(1, heard, 7)
 	c.settle(time.Second)
-	if a := c.want(gone); a.Verdict != execution.SessionGone {
+	if a := c.want(gone); a.Status != execution.SessionGone {
 		t.Errorf("the silent one: %+v", a)
 	}
-	if a := c.want(alive); a.Verdict != execution.Executed {
+	if a := c.want(alive); a.Status != execution.Executed {
 		t.Errorf("the one that was heard: %+v", a)
 	}
 }

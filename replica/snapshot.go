@@ -260,16 +260,16 @@ func (n *Node) readsSnapshot(r *reading) (answer Answer, ready bool) {
 	at := n.snapshots.find(r.Snapshot)
 	switch {
 	case at >= 0:
-		if answer.Past, answer.Gone = n.config.Store.At(n.snapshots.kept[at].group); answer.Gone != nil {
-			if !errors.Is(answer.Gone, storage.ErrGone) {
-				n.fault = fmt.Errorf("read snapshot %v: %w", r.Snapshot, answer.Gone)
+		if answer.Snapshot, answer.SnapshotErr = n.config.Store.At(n.snapshots.kept[at].group); answer.SnapshotErr != nil {
+			if !errors.Is(answer.SnapshotErr, storage.ErrGone) {
+				n.fault = fmt.Errorf("read snapshot %v: %w", r.Snapshot, answer.SnapshotErr)
 			}
-			answer.Past, answer.Gone = nil, fmt.Errorf("%w: %w", ErrSnapshotGone, answer.Gone)
+			answer.Snapshot, answer.SnapshotErr = nil, fmt.Errorf("%w: %w", ErrSnapshotGone, answer.SnapshotErr)
 		}
 	case n.covers(r.Token) || n.graph.Passed(everything, r.Token.Deps):
-		answer.Gone = n.snapshots.why(r.Snapshot)
+		answer.SnapshotErr = n.snapshots.why(r.Snapshot)
 	case n.now-r.since >= snapshotPatience:
-		answer.Gone = ErrSnapshotAwaited
+		answer.SnapshotErr = ErrSnapshotAwaited
 	default:
 		return answer, false
 	}

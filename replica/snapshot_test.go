@@ -59,10 +59,10 @@ func (c *testCluster) shownAt(i int, snapshot epaxos.InstanceID) (string, error)
 	id := c.readSnapshot(i, snapshot)
 	c.settle(0)
 	a := c.want(id)
-	if a.Gone != nil {
-		return "", a.Gone
+	if a.SnapshotErr != nil {
+		return "", a.SnapshotErr
 	}
-	return wholeState(c.t, a.Past), nil
+	return wholeState(c.t, a.Snapshot), nil
 }
 
 func (c *testCluster) wantGone(i int, snapshot epaxos.InstanceID, why string) {
@@ -129,7 +129,7 @@ func TestSnapshotIsReleased(t *testing.T) {
 		t.Fatal("one turn serves both reads: the test shows nothing")
 	}
 	c.settle(0)
-	wholeState(t, c.want(read).Past)
+	wholeState(t, c.want(read).Snapshot)
 	c.release(0, snapshot)
 	if past, err := c.stores[0].At(group); !errors.Is(err, storage.ErrGone) {
 		past.Close()
@@ -161,17 +161,17 @@ func TestSnapshotIsAwaited(t *testing.T) {
 	c.lost = func(e epaxos.Envelope) bool { return e.To == 3 }
 	if a, answered := c.answers[read]; !answered {
 		c.settle(2 * time.Second)
-		if a = c.want(read); !errors.Is(a.Gone, replica.ErrSnapshotAwaited) {
+		if a = c.want(read); !errors.Is(a.SnapshotErr, replica.ErrSnapshotAwaited) {
 			t.Errorf("it is answered with %+v", a)
 		}
-	} else if a.Past != nil {
-		a.Past.Close()
+	} else if a.Snapshot != nil {
+		a.Snapshot.Close()
 	}
 	again := c.snapshot(1, time.Minute)
 	c.settle(0)
 	read = c.readSnapshot(2, c.snapshotID(again))
 	c.settle(3 * time.Second)
-	if a := c.want(read); !errors.Is(a.Gone, replica.ErrSnapshotAwaited) {
+	if a := c.want(read); !errors.Is(a.SnapshotErr, replica.ErrSnapshotAwaited) {
 		t.Errorf("replica 3 cannot know of the snapshot, and answers %+v", a)
 	}
 	if err := c.nodes[2].Read(c.now, replica.Read{
@@ -305,10 +305,10 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	full := c.put(0, "a", strings.Repeat("x", 60<<10))
 	c.settle(time.Second)
 	c.want(full)
-	if c.nodes[2].NoRoom() == nil {
+	if c.nodes[2].DiskFull() == nil {
 		t.Fatal("the disk of replica 3 is not full: the test shows nothing")
 	}
-	if err := c.nodes[2].Read(c.now, replica.Read{Consistency: wire.SnapshotConsistency, Snapshot: first}); !errors.Is(err, replica.ErrNoRoom) {
+	if err := c.nodes[2].Read(c.now, replica.Read{Consistency: wire.SnapshotConsistency, Snapshot: first}); !errors.Is(err, replica.ErrDiskFull) {
 		t.Errorf("a read at a replica with a full disk: %v", err)
 	}
 	c.stores[2].Full(false)

@@ -12,8 +12,8 @@ import (
 // Quotas and nearly full disks (rules U9 and U10 of docs/protocol.md).
 
 var (
-	// ErrQuota means that a request could add data, and that its user has reached the quota.
-	ErrQuota = errors.New("delete keys, or ask an administrator for a larger quota")
+	// ErrQuotaExceeded means that a request could add data, and that its user has reached the quota.
+	ErrQuotaExceeded = errors.New("delete keys, or ask an administrator for a larger quota")
 	// ErrDiskLow means that the replica keeps its remaining disk space for requests that delete data.
 	ErrDiskLow = errors.New("the disk of the replica is nearly full, so it accepts no new data: delete keys as an " +
 		"administrator, or free disk space")
@@ -62,7 +62,7 @@ func (n *Node) checkStorage(u *wire.User, payload []byte, f epaxos.Footprint) er
 	case knows && !m.Grows(payload), !knows && u.Admin:
 		return nil
 	case above:
-		return fmt.Errorf("user %q stores %d bytes, and may store %d: %w", u.Name, n.state.Usage(u.Name), u.Quota, ErrQuota)
+		return fmt.Errorf("user %q stores %d bytes, and may store %d: %w", u.Name, n.state.Usage(u.Name), u.Quota, ErrQuotaExceeded)
 	default:
 		return ErrDiskLow
 	}

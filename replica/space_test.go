@@ -24,7 +24,7 @@ func TestQuota(t *testing.T) {
 	c.put(1, "other", string(make([]byte, 1000)))
 	for _, op := range []wire.Op{shopPut, {Kind: wire.OpTxn, Else: []wire.Op{shopPut}}} {
 		c.settle(time.Second)
-		if err := c.try("shop", op); !errors.Is(err, replica.ErrQuota) {
+		if err := c.try("shop", op); !errors.Is(err, replica.ErrQuotaExceeded) {
 			t.Errorf("operation %d above the quota: %v", op.Kind, err)
 		}
 		c.crash(0)
@@ -89,7 +89,7 @@ func TestRetryAboveQuotaGetsItsResult(t *testing.T) {
 	for _, test := range []struct {
 		number uint64
 		want   error
-	}{{1, nil}, {1, nil}, {2, replica.ErrQuota}} {
+	}{{1, nil}, {1, nil}, {2, replica.ErrQuotaExceeded}} {
 		c.last++
 		request.Number = test.number
 		err := c.nodes[0].Propose(c.now, c.last, request, execution.SessionFootprint(&request, f))

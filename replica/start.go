@@ -15,7 +15,7 @@ import (
 func New(config Config) (*Node, error) {
 	n := &Node{config: config, reads: reads{cancelled: map[epaxos.ProposalID]struct{}{}}}
 	n.peers.self, n.sessions.machine = config.ID, config.Machine
-	n.config.RemainsMax = cmp.Or(config.RemainsMax, RemainsMax)
+	n.config.TombstonesMax = cmp.Or(config.TombstonesMax, TombstonesMax)
 	n.config.SaveBytes = cmp.Or(config.SaveBytes, SaveBytes)
 	n.config.Budgets = cmp.Or(config.Budgets, execution.DefaultBudgets())
 	n.deferred, n.sessions.recordBytes = newDeferredRequests(n.config.Budgets), cmp.Or(config.RecordBytes, RecordBytes)

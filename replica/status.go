@@ -10,30 +10,30 @@ import (
 
 // Status is the state of a replica for operators.
 type Status struct {
-	Role     Role
-	Members  wire.Members
-	Admitted bool
-	NoRoom   string // why the replica accepts no work, or empty
-	DiskLow  bool   // see ErrDiskLow
-	Executed epaxos.Dependencies
-	Tops     epaxos.Dependencies
-	Pending  int // committed instances that wait for others
-	Stats    epaxos.Stats
-	Group    uint64
+	Role         Role
+	Members      wire.Members
+	Admitted     bool
+	DiskFull     string // why the replica accepts no work, or empty
+	DiskLow      bool   // see ErrDiskLow
+	Executed     epaxos.Dependencies
+	HighestSlots epaxos.Dependencies
+	Pending      int // committed instances that wait for others
+	Stats        epaxos.Stats
+	Group        uint64
 
-	Watermarks  epaxos.Watermarks
-	GroupFirst  uint64 // the oldest group in the log
-	LogBytes    int    // size of the log
-	Collectable int    // groups that we can delete now
-	Comparison  Comparison
-	Transfer    TransferStatus
-	Snapshots   []SnapshotStatus
-	Watches     int // polls that wait for a change
-	Journal     int // bytes of recent changes kept for watches
-	Sessions    int // open sessions, not including leases
-	Leases      int
-	Expiring    int        // keys with a TTL
-	Held        epaxos.Lag // the replica that keeps all others from deleting history; zero if there is none
+	Watermarks     epaxos.Watermarks
+	GroupFirst     uint64 // the oldest group in the log
+	LogBytes       int    // size of the log
+	ObsoleteGroups int    // groups that we can delete now
+	Comparison     Comparison
+	Transfer       TransferStatus
+	Snapshots      []SnapshotStatus
+	Watches        int // polls that wait for a change
+	JournalBytes   int // bytes of recent changes kept for watches
+	Sessions       int // open sessions, not including leases
+	Leases         int
+	ExpiringKeys   int        // keys with a TTL
+	LargestLag     epaxos.Lag // the replica that keeps all others from deleting history; zero if there is none
 }
 
 // Status returns the current status.
@@ -42,11 +42,11 @@ func (n *Node) Status() Status {
 		Role: n.role, Members: n.members, Admitted: n.admitted, Group: n.config.Store.LastGroup(),
 		Executed: n.executedPrefix(), Transfer: n.transferStatus(), DiskLow: n.space != spaceAmple,
 		Snapshots: n.snapshots.status(n.now), Comparison: n.comparer.result,
-		Watches: n.watches.Waiting(), Journal: n.watches.Bytes(),
-		Sessions: n.sessions.sessions.Total(), Leases: n.sessions.leases.Total(), Expiring: len(n.timers.byKey),
+		Watches: n.watches.Waiting(), JournalBytes: n.watches.Bytes(),
+		Sessions: n.sessions.sessions.Total(), Leases: n.sessions.leases.Total(), ExpiringKeys: len(n.timers.byKey),
 	}
 	if n.core != nil {
-		s.Tops, s.Stats, s.Watermarks = n.core.Tops(), n.core.Stats(), n.epaxos.Watermarks()
+		s.HighestSlots, s.Stats, s.Watermarks = n.core.Tops(), n.core.Stats(), n.epaxos.Watermarks()
 		s.Pending = n.graph.Pending()
 	}
 	c := &n.compactor
@@ -54,14 +54,14 @@ func (n *Node) Status() Status {
 	for i := range c.segments {
 		s.GroupFirst -= uint64(c.segments[i].groups)
 	}
-	s.Collectable, _ = c.covered(n.floor())
+	s.ObsoleteGroups, _ = c.covered(n.floor())
 	for _, lag := range s.Watermarks.Lags {
-		if lag.Instances > s.Held.Instances {
-			s.Held = lag
+		if lag.Instances > s.LargestLag.Instances {
+			s.LargestLag = lag
 		}
 	}
 	if n.noRoom != nil {
-		s.NoRoom = n.noRoom.Error()
+		s.DiskFull = n.noRoom.Error()
 	}
 	return s
 }
@@ -69,8 +69,8 @@ func (n *Node) Status() Status {
 // State returns the applied state, including writes that have not been saved yet.
 func (n *Node) State() *execution.State { return n.state }
 
-// Stalled should be called after each sync. See epaxos.Replica.Stalled.
-func (n *Node) Stalled(now, d time.Duration) {
+// NoteStall should be called after each sync. See epaxos.Replica.Stalled.
+func (n *Node) NoteStall(now, d time.Duration) {
 	n.advance(now)
 	if n.core != nil {
 		n.epaxos.Stalled(n.now, d)

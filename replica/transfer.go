@@ -12,8 +12,8 @@ import (
 // ensures that the transfer is never faster than the receiver, and can be continued after a lost message or a
 // restart. The sender only needs a pinned state and no memory.
 
-// Transfer configures the speed of state transfers.
-type Transfer struct {
+// TransferConfig configures the speed of state transfers.
+type TransferConfig struct {
 	ChunkBytes     int // keys and values in one message; a single larger value is sent alone
 	BytesPerSecond int // to all peers together
 }
@@ -26,24 +26,24 @@ const (
 
 // TransferStatus describes the incoming and outgoing state transfers.
 type TransferStatus struct {
-	Source epaxos.ReplicaID // the sender of the current transfer, or 0
-	Whole  bool             // a full transfer, not only the changes
-	Bytes  uint64           // of keys and values in the current or last transfer
-	Keys   uint64
-	Rate   uint64 // bytes per second of the current or last transfer
-	Rounds uint64 // completed since the start
-	Failed string // why the last transfer failed; empty if it succeeded
+	Source    epaxos.ReplicaID // the sender of the current transfer, or 0
+	Full      bool             // a full transfer, not only the changes
+	Bytes     uint64           // of keys and values in the current or last transfer
+	Keys      uint64
+	Rate      uint64 // bytes per second of the current or last transfer
+	Rounds    uint64 // completed since the start
+	LastError string // why the last transfer failed; empty if it succeeded
 
 	LagGroups uint64        // of a learner: how many groups its state is behind the source
 	Lag       time.Duration // of a learner: the maximum age of its state
-	Served    uint64        // bytes of keys and values sent since the start
+	SentBytes uint64        // bytes of keys and values sent since the start
 }
 
 func (n *Node) transferStatus() TransferStatus {
 	r := &n.receiver
 	s := TransferStatus{
-		Source: r.source, Whole: r.source != 0 && r.since == 0, Bytes: r.bytes, Keys: r.keys, Rounds: r.rounds,
-		Failed: r.failed, Served: n.sender.served,
+		Source: r.source, Full: r.source != 0 && r.since == 0, Bytes: r.bytes, Keys: r.keys, Rounds: r.rounds,
+		LastError: r.failed, SentBytes: n.sender.served,
 	}
 	if took := r.ended - r.started; took > 0 && r.source == 0 {
 		s.Rate = r.bytes * uint64(time.Second) / uint64(took)

@@ -80,7 +80,7 @@ func (d *onDisk) equals(other int) {
 // in the same way.
 func TestTransferToDisk(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.rate = replica.Transfer{BytesPerSecond: 1 << 30}
+	c.rate = replica.TransferConfig{BytesPerSecond: 1 << 30}
 	for i := range c.nodes {
 		c.crash(i)
 	}

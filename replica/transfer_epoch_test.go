@@ -72,7 +72,7 @@ func TestUnknownIsNotVoid(t *testing.T) {
 	if c.shows(id) != "value" {
 		t.Fatal("the test shows nothing: it did not happen")
 	}
-	if c.want(lost).Void || !c.want(lost).Unknown {
+	if c.want(lost).Aborted || !c.want(lost).Unknown {
 		t.Errorf("violation of once: it happened, and is said to be void: %+v", c.want(lost))
 	}
 }
@@ -82,7 +82,7 @@ func TestUnknownIsNotVoid(t *testing.T) {
 func TestOwnEndComesFirst(t *testing.T) {
 	c := newTestCluster(t, 5)
 	away := func(e epaxos.Envelope) bool { return e.To == 5 || e.From == 5 } // so that the others keep the state at the beginning
-	c.rate = replica.Transfer{ChunkBytes: 300, BytesPerSecond: 150}
+	c.rate = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 150}
 	for i := range c.nodes {
 		c.crash(i)
 	}
@@ -141,7 +141,7 @@ func TestLateLearnsThatItWasRemoved(t *testing.T) {
 	c.settle(20 * time.Second)
 	c.lost = nil
 	c.settle(15 * time.Second)
-	if c.role(2) != replica.Removed || !c.want(lost).Void {
+	if c.role(2) != replica.Removed || !c.want(lost).Aborted {
 		t.Fatalf("it is a %v; %+v", c.role(2), c.want(lost))
 	}
 	if err := c.nodes[2].Propose(c.now, 1000, epaxos.Request{}, nil); !errors.Is(err, replica.ErrNotVoter) {
@@ -223,7 +223,7 @@ func TestBeginningIsKept(t *testing.T) {
 
 func (c *testCluster) meet2(i, j int) {
 	for _, pair := range [][2]int{{i, j}, {j, i}} {
-		if err := c.nodes[pair[1]].Greet(c.now, c.nodes[pair[0]].Hello(epaxos.ReplicaID(pair[1]+1))); err != nil {
+		if err := c.nodes[pair[1]].HandleHello(c.now, c.nodes[pair[0]].Hello(epaxos.ReplicaID(pair[1]+1))); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -250,7 +250,7 @@ func TestForgetfulLearner(t *testing.T) {
 	before := old.LastGroup()
 	c.stores[3], c.configs[3].Store = old, old
 	c.start(3)
-	if err := c.nodes[3].Greet(c.now, c.nodes[2].Hello(4)); err != nil {
+	if err := c.nodes[3].HandleHello(c.now, c.nodes[2].Hello(4)); err != nil {
 		t.Fatal(err)
 	}
 	c.lost = func(e epaxos.Envelope) bool { return e.From+e.To != 7 } // only between replicas 3 and 4
@@ -258,7 +258,7 @@ func TestForgetfulLearner(t *testing.T) {
 	if last := old.LastGroup(); last > before {
 		t.Fatalf("violation of promise: on probation the log grows from group %d to %d", before, last)
 	}
-	if err := c.nodes[3].Greet(c.now, c.nodes[1].Hello(4)); !errors.Is(err, replica.ErrForgot) {
+	if err := c.nodes[3].HandleHello(c.now, c.nodes[1].Hello(4)); !errors.Is(err, replica.ErrDataLost) {
 		t.Fatalf("violation of promise: it is greeted with %v, as a %v", err, c.role(3))
 	}
 }
@@ -273,7 +273,7 @@ func TestOneStateOnProbation(t *testing.T) {
 	fresh := storage.NewMemory(storage.MemoryOptions{})
 	c.stores[3], c.configs[3].Store = fresh, fresh
 	c.start(3)
-	if err := c.nodes[3].Greet(c.now, c.nodes[0].Hello(4)); err != nil {
+	if err := c.nodes[3].HandleHello(c.now, c.nodes[0].Hello(4)); err != nil {
 		t.Fatal(err)
 	}
 	c.settle(5 * time.Second)
@@ -314,7 +314,7 @@ func (c *testCluster) turns() {
 // for a silent recipient.
 func TestLongCheckLosesNoSource(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.rate = replica.Transfer{ChunkBytes: 1}
+	c.rate = replica.TransferConfig{ChunkBytes: 1}
 	for i := range c.nodes {
 		c.crash(i)
 	}
@@ -353,7 +353,7 @@ func TestLongCheckLosesNoSource(t *testing.T) {
 	c.settle(10 * time.Second)
 	served := uint64(0)
 	for _, n := range c.nodes {
-		served += n.Status().Transfer.Served
+		served += n.Status().Transfer.SentBytes
 	}
 	if s := c.nodes[3].Status().Transfer; s.Rounds < 2 || served > 12_000 {
 		t.Errorf("it began anew: %d bytes were handed over; %+v", served, s)
@@ -411,7 +411,7 @@ func TestGone(t *testing.T) {
 // chunk to each peer.
 func TestRateOfTransfers(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.rate = replica.Transfer{ChunkBytes: 1000, BytesPerSecond: 10_000}
+	c.rate = replica.TransferConfig{ChunkBytes: 1000, BytesPerSecond: 10_000}
 	for i := range c.nodes {
 		c.crash(i)
 	}

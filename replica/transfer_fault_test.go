@@ -23,7 +23,7 @@ func (c *testCluster) apart(id epaxos.ReplicaID) {
 func joining(t *testing.T) *testCluster {
 	t.Helper()
 	c := newTestCluster(t, 3)
-	c.rate = replica.Transfer{ChunkBytes: 300}
+	c.rate = replica.TransferConfig{ChunkBytes: 300}
 	for i := range c.nodes {
 		c.crash(i)
 	}
@@ -247,7 +247,7 @@ func (f *corruptingStore) Stage(writes []storage.Write, note []byte) error {
 // If the source crashes during a transfer, it should be replaced with another one.
 func TestSourceDies(t *testing.T) {
 	c := joining(t)
-	c.rate = replica.Transfer{ChunkBytes: 300, BytesPerSecond: 1000}
+	c.rate = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 1000}
 	for i := range 3 {
 		c.crash(i)
 	}
@@ -274,7 +274,7 @@ func TestSourceDies(t *testing.T) {
 // If the source is restarted, the transfer should continue, because the store still holds the state.
 func TestSourceRestarts(t *testing.T) {
 	c := joining(t)
-	c.rate = replica.Transfer{ChunkBytes: 300, BytesPerSecond: 2000}
+	c.rate = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 2000}
 	for range 100 {
 		for i := range 3 {
 			c.crash(i)

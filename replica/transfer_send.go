@@ -13,7 +13,7 @@ import (
 )
 
 type sender struct {
-	config     Transfer
+	config     TransferConfig
 	store      storage.Versions
 	epoch      *epoch       // of this replica
 	recipients []*recipient // ordered by replica
@@ -49,7 +49,7 @@ const (
 	transferBytesMax  = 1 << 30          // limits the rate, so that the computation does not overflow
 )
 
-func newSender(store storage.Versions, e *epoch, t Transfer) sender {
+func newSender(store storage.Versions, e *epoch, t TransferConfig) sender {
 	t.ChunkBytes = cmp.Or(t.ChunkBytes, transferChunkBytes)
 	t.BytesPerSecond = cmp.Or(t.BytesPerSecond, transferBytesPerSecond)
 	return sender{config: t, store: store, epoch: e, credit: t.ChunkBytes}

@@ -29,7 +29,7 @@ func (c *testCluster) operateAs(user string, session epaxos.SessionID, kind wire
 	request := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &op), User: user}
 	id := c.propose(1, request, nil)
 	c.settle(0)
-	return c.want(id).Verdict
+	return c.want(id).Status
 }
 
 // putAs puts a key as a user. Session and lease may be zero.
@@ -47,7 +47,7 @@ func (c *testCluster) putAs(user, key string, session epaxos.SessionID, lease ep
 	}
 	id := c.propose(1, request, footprint)
 	c.settle(0)
-	return c.want(id).Verdict
+	return c.want(id).Status
 }
 
 // TestLeaseOfAnotherUser checks that only its owner can use a lease, although the ID is visible to everyone who can
@@ -177,7 +177,7 @@ func TestRevokedCertificate(t *testing.T) {
 		write := c.propose(0, epaxos.Request{Payload: wire.AppendOp(nil, &put), User: "shop", Issued: issued},
 			epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}})
 		c.settle(0)
-		if a, b := c.want(control).Verdict, c.want(write).Verdict; a != want || b != want {
+		if a, b := c.want(control).Status, c.want(write).Status; a != want || b != want {
 			t.Errorf("certificate of second %d: verdicts %d and %d, want %d", issued, a, b, want)
 		}
 	}

@@ -15,8 +15,8 @@ import (
 
 // Watches (section H of docs/protocol.md).
 
-// Watching limits the resources for watches.
-type Watching struct {
+// WatchConfig limits the resources for watches.
+type WatchConfig struct {
 	JournalBytes int // recent changes kept in memory, for watches that reconnect; 0 is 16 MiB
 	PollsMax     int // number of waiting polls; 0 is 16384
 }
@@ -27,10 +27,10 @@ const JournalBytes = 16 << 20
 const pollsMaxDefault = 1 << 14
 
 var (
-	// ErrWatch means that no replica can serve this watch.
-	ErrWatch = errors.New("this cannot be watched")
-	// ErrPolls means that too many polls are already waiting at this replica.
-	ErrPolls = watch.ErrCrowded
+	// ErrInvalidWatch means that no replica can serve this watch.
+	ErrInvalidWatch = errors.New("this cannot be watched")
+	// ErrTooManyPolls means that too many polls are already waiting at this replica.
+	ErrTooManyPolls = watch.ErrCrowded
 )
 
 // Poll is one request of a watch for the next changes.
@@ -43,7 +43,7 @@ type Poll struct {
 
 // initWatches creates the journal. It will stay empty if the state machine does not report changes.
 func (n *Node) initWatches() {
-	w := n.config.Watching
+	w := n.config.Watches
 	n.watches = watch.New(cmp.Or(w.JournalBytes, JournalBytes), cmp.Or(w.PollsMax, pollsMaxDefault))
 	n.watched, _ = n.config.Machine.(execution.Watched)
 }
@@ -81,7 +81,7 @@ func (n *Node) Watch(now time.Duration, p Poll) error {
 	}
 	err = n.watches.Open(poll)
 	if errors.Is(err, watch.ErrSpan) {
-		return fmt.Errorf("%w: %w", ErrWatch, err)
+		return fmt.Errorf("%w: %w", ErrInvalidWatch, err)
 	}
 	return err
 }
@@ -95,13 +95,13 @@ func (n *Node) poll(p *Poll) (watch.Poll, error) {
 	}
 	switch {
 	case n.watched == nil:
-		return poll, fmt.Errorf("%w: the state machine does not report changes", ErrWatch)
+		return poll, fmt.Errorf("%w: the state machine does not report changes", ErrInvalidWatch)
 	case poll.End != "" && poll.End <= poll.From:
-		return poll, fmt.Errorf("%w: no key is between %q and %q", ErrWatch, poll.From, poll.End)
+		return poll, fmt.Errorf("%w: no key is between %q and %q", ErrInvalidWatch, poll.From, poll.End)
 	case len(r.Token) > 0:
 		token, err := wire.DecodeWatchToken(r.Token)
 		if err != nil {
-			return poll, fmt.Errorf("%w: its token: %w", ErrWatch, err)
+			return poll, fmt.Errorf("%w: its token: %w", ErrInvalidWatch, err)
 		}
 		if token.History == n.members.History && token.Told.Epoch > n.members.Epoch {
 			return poll, ErrBehind
@@ -109,7 +109,7 @@ func (n *Node) poll(p *Poll) (watch.Poll, error) {
 		poll.Token = &token
 		return poll, nil
 	case n.foreign(&p.After):
-		return poll, fmt.Errorf("%w: the token of the previous request: %w", ErrWatch, ErrHistory)
+		return poll, fmt.Errorf("%w: the token of the previous request: %w", ErrInvalidWatch, ErrOtherHistory)
 	case p.After.Epoch > n.members.Epoch,
 		p.After.Epoch == n.members.Epoch && len(p.After.Deps) != n.membership.N():
 		return poll, ErrBehind
@@ -125,12 +125,12 @@ func (n *Node) poll(p *Poll) (watch.Poll, error) {
 // doesn't know whether there were changes.
 func (n *Node) EndWatch(id epaxos.ProposalID) (result []byte) { return n.watches.End(id) }
 
-// VoidWatches removes all polls, which causes the clients to continue at other replicas.
-func (n *Node) VoidWatches() []Answer { return voided(n.watches.Void(), nil) }
+// AbortWatches removes all polls, which causes the clients to continue at other replicas.
+func (n *Node) AbortWatches() []Answer { return voided(n.watches.Void(), nil) }
 
 func voided(ids []epaxos.ProposalID, answers []Answer) []Answer {
 	for _, id := range ids {
-		answers = append(answers, Answer{Proposal: id, Void: true})
+		answers = append(answers, Answer{Proposal: id, Aborted: true})
 	}
 	return answers
 }
@@ -139,7 +139,7 @@ func voided(ids []epaxos.ProposalID, answers []Answer) []Answer {
 func (n *Node) serveWatches(answers []Answer) ([]Answer, error) {
 	if n.endWatches {
 		n.endWatches = false
-		answers = append(answers, n.VoidWatches()...)
+		answers = append(answers, n.AbortWatches()...)
 	}
 	told, err := n.watches.Serve(site{n})
 	if err != nil {

@@ -90,8 +90,8 @@ func (s *Server) answer(answers []replica.Answer) {
 		a := &answers[i]
 		c := s.calls.open[a.Proposal]
 		if c == nil {
-			if a.Past != nil {
-				a.Past.Close()
+			if a.Snapshot != nil {
+				a.Snapshot.Close()
 			}
 			continue
 		}
@@ -111,7 +111,7 @@ func (s *Server) answer(answers []replica.Answer) {
 		if c.read != nil && c.read.Consistency == wire.Stale {
 			reply.age = s.ageOf(a)
 		}
-		if a.Past != nil {
+		if a.Snapshot != nil {
 			s.query(c, a, reply)
 		} else {
 			c.done(reply, err)
@@ -128,26 +128,26 @@ func (c *call) writes() bool {
 // outcome returns whether a request took effect, and the error if it was not executed.
 func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 	switch {
-	case a.Void && c.poll != nil:
+	case a.Aborted && c.poll != nil:
 		return NotApplied, errWatchVoid
-	case a.Void:
+	case a.Aborted:
 		return NotApplied, cmp.Or(a.Cause, c.whyVoid())
 	case a.Unknown:
 		return Unknown, cmp.Or(a.Cause, errMissed)
-	case a.Gone != nil:
-		return NotApplied, a.Gone
+	case a.SnapshotErr != nil:
+		return NotApplied, a.SnapshotErr
 	}
-	switch a.Verdict {
+	switch a.Status {
 	case execution.Executed:
 		return Applied, nil
 	case execution.NeverApplied, execution.NameUsed, execution.Forbidden, execution.OverBudget:
-		return NotApplied, a.Verdict
+		return NotApplied, a.Status
 	case execution.SessionGone:
 		if !c.request.Session.Of(a.Token.History) {
-			return Unknown, fmt.Errorf("%w: %w", a.Verdict, replica.ErrHistory)
+			return Unknown, fmt.Errorf("%w: %w", a.Status, replica.ErrOtherHistory)
 		}
 	}
-	return Unknown, a.Verdict
+	return Unknown, a.Status
 }
 
 // awaited reports whether the client of a request is still waiting.

@@ -26,7 +26,7 @@ func (s *Server) Digest() (Digest, error) {
 		}
 		status := s.node.Status()
 		d.Executed = status.Executed
-		d.Idle = status.Pending == 0 && status.Executed.Equal(status.Tops)
+		d.Idle = status.Pending == 0 && status.Executed.Equal(status.HighestSlots)
 		hash := sha256.New()
 		var length [8]byte
 		add := func(b []byte) {

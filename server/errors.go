@@ -16,7 +16,7 @@ var ErrStopped = errors.New("the replica has stopped")
 var (
 	// ErrForgot means that data in the directory has been lost, because other replicas have seen more of this replica's
 	// log than there is on its disk.
-	ErrForgot = replica.ErrForgot
+	ErrForgot = replica.ErrDataLost
 	// ErrDamaged means that data in the directory is missing or corrupt.
 	ErrDamaged = storage.ErrDamaged
 	// ErrDiverged means that the state differs from that of a majority of the voters. Either data was lost, or the state

@@ -59,7 +59,7 @@ func (s *Server) considerEviction(now time.Duration, l *lagging, lag epaxos.Lag,
 	limits := &s.config.Eviction
 	over := limits.After > 0 && lag.For >= limits.After ||
 		limits.Instances > 0 && lag.Instances >= limits.Instances ||
-		limits.LogBytes > 0 && n.LogBytes >= limits.LogBytes && lag.Replica == n.Held.Replica
+		limits.LogBytes > 0 && n.LogBytes >= limits.LogBytes && lag.Replica == n.LargestLag.Replica
 	if !over || n.Role != replica.Voter || !n.Admitted {
 		l.due = 0
 		return

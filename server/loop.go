@@ -98,7 +98,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	s.notePace(now, saved)
 	s.out.send(messages)
 	s.begun(now, saved)
-	s.node.Paused(saved - s.rests)
+	s.node.NotePause(saved - s.rests)
 	answers, err := s.node.Execute(saved)
 	err = cmp.Or(err, s.publishUsers())
 	s.congested.Store(s.node.Queued()+s.scheduler.queued > 0 || s.now()-now > longTurn)
@@ -107,7 +107,7 @@ func (s *Server) turn(in inputs, ticked bool) error {
 		return err
 	}
 	s.follow(now)
-	if s.node.Busy() && s.node.NoRoom() == nil || len(answers) > 0 && s.scheduler.queued > 0 {
+	if s.node.Busy() && s.node.DiskFull() == nil || len(answers) > 0 && s.scheduler.queued > 0 {
 		s.inbox.wake()
 	}
 	s.rests = s.now()

@@ -38,7 +38,7 @@ const removedLinger = 3 * time.Second
 func (s *Server) follow(now time.Duration) {
 	members, role := s.node.Members()
 	f := &s.followed
-	if members.Epoch == f.members.Epoch && role == f.role && s.node.Meetings() == f.meetings {
+	if members.Epoch == f.members.Epoch && role == f.role && s.node.PeersVersion() == f.meetings {
 		return
 	}
 	if f.members.Epoch != members.Epoch {
@@ -56,8 +56,8 @@ func (s *Server) follow(now time.Duration) {
 func (s *Server) adopt(now time.Duration, members wire.Members, role replica.Role) {
 	f := &s.followed
 	before := f.peers
-	f.members, f.role, f.peers, f.meetings = members, role, nil, s.node.Meetings()
-	for _, m := range s.node.Known() {
+	f.members, f.role, f.peers, f.meetings = members, role, nil, s.node.PeersVersion()
+	for _, m := range s.node.Peers() {
 		if m.Replica == s.config.Replica {
 			continue
 		}
@@ -123,7 +123,7 @@ func (s *Server) identities() (*identity.Members, error) {
 	for _, m := range f.members.All() {
 		add(m)
 	}
-	for _, m := range s.node.Known() {
+	for _, m := range s.node.Peers() {
 		add(m)
 	}
 	members, err := identity.NewMembers(s.config.Cluster, all)
@@ -137,7 +137,7 @@ func (s *Server) identities() (*identity.Members, error) {
 func (s *Server) checkRemoved(now time.Duration) error {
 	f := &s.followed
 	switch {
-	case !s.node.Dispensable():
+	case !s.node.MayRetire():
 		f.dispensable = 0
 	case f.dispensable == 0:
 		f.dispensable = max(now, 1)
@@ -154,7 +154,7 @@ func (s *Server) checkRemoved(now time.Duration) error {
 func (s *Server) disown(by epaxos.ReplicaID, why *transport.PeerError) {
 	if why.Code == transport.CloseRemoved {
 		s.inbox.do(func() {
-			s.node.Disowned(s.now(), by)
+			s.node.NoteRejectedBy(s.now(), by)
 			s.followed.disowned = fmt.Errorf("replica %d says: %w", by, why)
 		})
 	}

@@ -150,7 +150,7 @@ func (s *Server) checkHello(from epaxos.ReplicaID, body []byte) error {
 		return errWrongReplica
 	}
 	err = ErrStopped
-	s.inbox.do(func() { err = s.node.Greet(s.now(), hello) })
+	s.inbox.do(func() { err = s.node.HandleHello(s.now(), hello) })
 	return err
 }
 

@@ -53,7 +53,7 @@ func newPhases() phases {
 
 // begun notes which writes were proposed in this turn, and that their records are on disk.
 func (s *Server) begun(proposed, synced time.Duration) {
-	for _, b := range s.node.Begun() {
+	for _, b := range s.node.Proposed() {
 		for _, id := range b.Proposals {
 			c := s.calls.open[id]
 			if c == nil || c.read != nil {

@@ -87,7 +87,7 @@ func (q *queries) start() {
 
 // query executes a read on the state of its answer.
 func (s *Server) query(c *call, a *replica.Answer, reply Reply) {
-	past, unsaved := a.Past, a.Unsaved
+	past, unsaved := a.Snapshot, a.Unsaved
 	run := func() {
 		result, err := s.readFrom(&patient{past, c, 0}, unsaved, c)
 		past.Close()
@@ -100,7 +100,7 @@ func (s *Server) query(c *call, a *replica.Answer, reply Reply) {
 	}
 	if !s.queries.add(c.user(), s.isAdmin(c.user()), unsaved, run) {
 		past.Close()
-		c.refuse(replica.ErrReads)
+		c.refuse(replica.ErrTooManyReads)
 	}
 }
 

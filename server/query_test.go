@@ -52,7 +52,7 @@ func TestQueriesEnd(t *testing.T) {
 			}
 			states.Add(1)
 			state := &slowState{fails: failures[random.IntN(len(failures))], open: &states}
-			s.query(c, &replica.Answer{Past: state}, Reply{})
+			s.query(c, &replica.Answer{Snapshot: state}, Reply{})
 		}
 		time.Sleep(queriesMax * time.Second)
 		synctest.Wait()

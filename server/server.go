@@ -148,10 +148,10 @@ func (s *Server) nodeConfig(store *storage.Badger) replica.Config {
 		ID: s.config.Replica, Incarnation: s.config.Incarnation, Key: s.logKey, Cluster: s.config.Cluster,
 		Members: s.config.first, NewCore: s.newCore,
 		Store: store, Machine: s.machine, WriteBack: s.config.Timing.WriteBack, Trace: s.config.Trace,
-		FormatMax: s.config.formatMax(), Transfer: replica.Transfer{BytesPerSecond: s.config.TransferRate},
+		FormatMax: s.config.formatMax(), Transfer: replica.TransferConfig{BytesPerSecond: s.config.TransferRate},
 		Awaited: s.calls.awaited, ComparePeriod: s.config.ComparePeriod,
 		Expiry: replica.Expiry{Bytes: memory.timers}, CacheBytes: memory.cache,
-		Watching:     replica.Watching{JournalBytes: memory.journal, PollsMax: s.config.Watches},
+		Watches:      replica.WatchConfig{JournalBytes: memory.journal, PollsMax: s.config.Watches},
 		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, storage.FreeReserveBytesDefault),
 	}
 	if s.config.adapt != nil {

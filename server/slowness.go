@@ -17,7 +17,7 @@ func (s *Server) notePace(began, saved time.Duration) {
 	}
 	stall := max(saved-began, p.late)
 	p.group, p.late = group, 0
-	s.node.Stalled(saved, stall)
+	s.node.NoteStall(saved, stall)
 	switch slowness := s.node.Slowness(s.config.Replica); {
 	case slowness == 0:
 		p.long = 0

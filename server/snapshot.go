@@ -24,7 +24,7 @@ func (s *Server) snapshotOf(name []byte) (epaxos.InstanceID, error) {
 
 func (s *Server) checkHistory(snapshot wire.SnapshotID) error {
 	if snapshot.History != s.status.Load().Members.History {
-		return fmt.Errorf("the snapshot: %w", replica.ErrHistory)
+		return fmt.Errorf("the snapshot: %w", replica.ErrOtherHistory)
 	}
 	return nil
 }

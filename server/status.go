@@ -76,18 +76,18 @@ func (s *Server) publishStatus() {
 		Replica: s.config.Replica, Role: clients.Role(n.Role.String()), Members: membersStatus(&n.Members),
 		Formats: []uint32{wire.FormatMin, s.config.formatMax()},
 		Cluster: hex.EncodeToString(s.config.Cluster[:]), Version: programVersion, Time: time.Now(),
-		Admitted: n.Admitted, DiskFull: n.NoRoom, UptimeMS: s.now().Milliseconds(),
+		Admitted: n.Admitted, DiskFull: n.DiskFull, UptimeMS: s.now().Milliseconds(),
 		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(),
 		Pending: n.Pending, Led: n.Stats.Led, Fast: n.Stats.Fast, Slow: n.Stats.Slow, Forwarded: n.Stats.Forwarded,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: n.Stats.Queued,
-		Watches: n.Watches, Journal: n.Journal, Sessions: n.Sessions, Leases: n.Leases, Expiring: n.Expiring,
+		Watches: n.Watches, Journal: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases, Expiring: n.ExpiringKeys,
 		Malformed: n.Stats.Malformed, Groups: n.Group, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 	}
-	status.GroupFirst, status.LogBytes, status.Collectable = n.GroupFirst, uint64(n.LogBytes), n.Collectable
-	status.HeldBy, status.Held, status.HeldMS = n.Held.Replica, n.Held.Instances, n.Held.For.Milliseconds()
+	status.GroupFirst, status.LogBytes, status.Collectable = n.GroupFirst, uint64(n.LogBytes), n.ObsoleteGroups
+	status.HeldBy, status.Held, status.HeldMS = n.LargestLag.Replica, n.LargestLag.Instances, n.LargestLag.For.Milliseconds()
 	status.Queued += s.scheduler.queued
 	status.Name = nameOf(&status.Members, s.config.Replica)
-	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.Tops)
+	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)
 	status.Stable, status.Truncated = slots(n.Watermarks.Stable), slots(n.Watermarks.Truncated)
 	for _, lag := range n.Watermarks.Lags {
 		status.Lags = append(status.Lags, clients.LagStatus{
@@ -106,8 +106,8 @@ func (s *Server) publishStatus() {
 	}
 	s.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
-	if full := s.diskWarning(usage, n.NoRoom != ""); full != "" {
-		status.DiskFull = cmp.Or(n.NoRoom, full)
+	if full := s.diskWarning(usage, n.DiskFull != ""); full != "" {
+		status.DiskFull = cmp.Or(n.DiskFull, full)
 		status.Warnings = append(status.Warnings, full)
 	} else if n.DiskLow {
 		status.Warnings = append(status.Warnings, replica.ErrDiskLow.Error())

@@ -51,7 +51,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		return nil, errors.Join(fmt.Errorf("replay %s: %w", config.Dir, err), store.Close())
 	}
 	result := &Survivor{
-		Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members), Ahead: uint64(survivor.Ahead),
+		Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members), Ahead: uint64(survivor.NewestEpoch),
 		node: survivor, store: store,
 	}
 	for _, l := range survivor.Losses {

@@ -76,5 +76,5 @@ func (s *Server) endWatch(c *call) {
 // sendWatchesAway ends all polls, which causes the clients to continue at other replicas. New ones are not accepted
 // while the replica is draining.
 func (s *Server) sendWatchesAway() {
-	s.inbox.do(func() { s.answer(s.node.VoidWatches()) })
+	s.inbox.do(func() { s.answer(s.node.AbortWatches()) })
 }

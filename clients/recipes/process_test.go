@@ -147,7 +147,7 @@ func (p *process) hear(ctx context.Context, answers <-chan replica.Answer, refus
 	select {
 	case a := <-answers:
 		switch {
-		case a.Void:
+		case a.Aborted:
 			return a, errRefused
 		case a.Unknown:
 			return a, errSilent
@@ -241,8 +241,8 @@ func (p *process) commit(ctx context.Context, t txn) (clients.TxnResult, error) 
 		}
 		return clients.TxnResult{}, p.unknown(clients.CodeTimeout, request, end.cause)
 	}
-	if a.Verdict != execution.Executed {
-		if a.Verdict == execution.SessionGone {
+	if a.Status != execution.Executed {
+		if a.Status == execution.SessionGone {
 			p.forgetSession(request.Session)
 		}
 		return clients.TxnResult{}, p.unknown(clients.CodeSessionGone, request, errors.New("not executed"))

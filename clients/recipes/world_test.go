@@ -267,9 +267,9 @@ func (w *world) propose(request epaxos.Request, done func(replica.Answer)) error
 	}
 	w.last++
 	w.calls[w.last] = func(a replica.Answer) {
-		if a.Past != nil { // a read of a range returns the state to read
-			result, err := execution.Query(a.Past, a.Unsaved, execution.KV{}, footprint, request.Payload)
-			a.Past.Close()
+		if a.Snapshot != nil { // a read of a range returns the state to read
+			result, err := execution.Query(a.Snapshot, a.Unsaved, execution.KV{}, footprint, request.Payload)
+			a.Snapshot.Close()
 			if err != nil {
 				w.fail("integrity", "the state cannot be read: %v", err)
 			}

@@ -34,7 +34,7 @@ func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.
 				ID: c.ID, Membership: m, Index: p.index, Rand: chance(), Limits: limits, Timing: timing,
 			})
 		}
-		c.Replace = func(core *epaxos.Replica, graph *execution.Graph, _ *execution.State) (
+		c.WrapCore = func(core *epaxos.Replica, graph *execution.Graph, _ *execution.State) (
 			replica.Core, replica.Order, error,
 		) {
 			return &probedCore{Core: core, probe: p}, &probedGraph{Graph: graph, probe: p}, nil
@@ -43,7 +43,7 @@ func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.
 			return
 		}
 		c.Compaction = replica.NoCompaction
-		c.Replace = func(_ *epaxos.Replica, graph *execution.Graph, _ *execution.State) (
+		c.WrapCore = func(_ *epaxos.Replica, graph *execution.Graph, _ *execution.State) (
 			replica.Core, replica.Order, error,
 		) {
 			config := p.run.point.Baseline()

@@ -319,7 +319,7 @@ func (c *checker) checkTurn(host int) {
 		return
 	}
 	c.sim.failOn(c.bounds.turned(host, h.core.Stats(), h.core.Tops()))
-	if h.node.NoRoom() != nil || h.node.Busy() {
+	if h.node.DiskFull() != nil || h.node.Busy() {
 		return // the decisions have not reached the executor yet
 	}
 	m := h.core.Membership()

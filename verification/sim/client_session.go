@@ -316,7 +316,7 @@ func (s *clientSession) known(i int, o *operation, body []byte, token wire.Token
 // answerSessionRequest processes the response to a sessionRequest.
 func (sim *simulator) answerSessionRequest(i int, e *sessionRequest, answer *replica.Answer) {
 	s := e.owner
-	if answer.Void || answer.Unknown {
+	if answer.Aborted || answer.Unknown {
 		s.opening = s.opening && e.op.Kind != wire.SessionOpen
 		return
 	}
@@ -342,14 +342,14 @@ func (sim *simulator) answerSessionRequest(i int, e *sessionRequest, answer *rep
 func (s *clientSession) requestAnswered(i int, o *operation, answer *replica.Answer) {
 	sim := s.client.sim
 	sim.check.checkAnswer(i, o.id.session, o.id.number, answer)
-	if answer.Verdict == execution.SessionGone {
+	if answer.Status == execution.SessionGone {
 		s.sessionEnded(o.id.session)
 	}
 	if o.id.done {
 		sim.report.Duplicates++
 		return
 	}
-	switch answer.Verdict {
+	switch answer.Status {
 	case execution.Executed:
 		s.known(i, o, answer.Result, answer.Token)
 	case execution.NeverApplied:

@@ -29,13 +29,13 @@ func (sim *simulator) unfinished() string {
 			return fmt.Sprintf("%d requests wait at r%d: %+v", n, id, h.node.Status())
 		}
 		s := h.node.Status()
-		if !s.Admitted || s.Pending > 0 || !s.Executed.Equal(s.Tops) {
-			return fmt.Sprintf("r%d admitted %v, executed %v of %v, %d wait", id, s.Admitted, s.Executed, s.Tops, s.Pending)
+		if !s.Admitted || s.Pending > 0 || !s.Executed.Equal(s.HighestSlots) {
+			return fmt.Sprintf("r%d admitted %v, executed %v of %v, %d wait", id, s.Admitted, s.Executed, s.HighestSlots, s.Pending)
 		}
-		if s.Expiring > 0 {
-			return fmt.Sprintf("%d keys have not expired at r%d", s.Expiring, id)
+		if s.ExpiringKeys > 0 {
+			return fmt.Sprintf("%d keys have not expired at r%d", s.ExpiringKeys, id)
 		}
-		all := fmt.Appendf(nil, "%v", s.Tops)
+		all := fmt.Appendf(nil, "%v", s.HighestSlots)
 		if first == nil {
 			first = all
 		}

@@ -127,7 +127,7 @@ func (sim *simulator) start(i int) {
 				Rand: sim.coreRand(i, m.Epoch),
 			})
 		},
-		Replace: func(core *epaxos.Replica, graph *execution.Graph, state *execution.State) (
+		WrapCore: func(core *epaxos.Replica, graph *execution.Graph, state *execution.State) (
 			replica.Core, replica.Order, error,
 		) {
 			m := core.Membership()
@@ -140,9 +140,9 @@ func (sim *simulator) start(i int) {
 			h.core = core
 			return sim.newCheckedCore(i, core, graph), order, nil
 		},
-		RemainsMax: sim.setup.remains, TurnWork: sim.setup.turnWork, Expiry: replica.Expiry{Checkpoint: checkpointEvery},
+		TombstonesMax: sim.setup.remains, TurnWork: sim.setup.turnWork, Expiry: replica.Expiry{Checkpoint: checkpointEvery},
 		Store: h.disk, Machine: &checkedMachine{order: order}, WriteBack: sim.setup.writeBack, Trace: sim.tracer(),
-		Compaction: sim.setup.compaction, Transfer: sim.setup.transfer, Watching: sim.setup.watching,
+		Compaction: sim.setup.compaction, Transfer: sim.setup.transfer, Watches: sim.setup.watching,
 		SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets, RecordBytes: sim.setup.recordBytes,
 		ComparePeriod: time.Hour, // clients create the snapshots, so that the cluster can become idle
 	})
@@ -246,7 +246,7 @@ func (sim *simulator) tick(i, boot int) {
 		return
 	}
 	now := sim.localTime(i)
-	for _, m := range h.node.Known() {
+	for _, m := range h.node.Peers() {
 		if j := hostOf(m.Replica); j != i {
 			doubted := len(sim.suspicions) > 0 && sim.suspected(i, j)
 			h.node.Suspect(now, m.Replica, doubted || now-h.lastHeard[j] >= sim.setup.suspectAfter)
@@ -267,7 +267,7 @@ func (sim *simulator) sendHellos(i, boot int) {
 	if !sim.canRun(i, boot, func() { sim.sendHellos(i, boot) }) {
 		return
 	}
-	for _, m := range h.node.Known() {
+	for _, m := range h.node.Peers() {
 		if j := hostOf(m.Replica); j != i {
 			sim.sendHello(i, j, true)
 		}
@@ -293,7 +293,7 @@ func (sim *simulator) sendHello(from, to int, reply bool) {
 		}
 		hello, err := wire.DecodeHello(body)
 		if err == nil {
-			err = target.node.Greet(sim.localTime(to), hello)
+			err = target.node.HandleHello(sim.localTime(to), hello)
 		}
 		if err != nil {
 			sim.helloRejected(from, to, err)
@@ -314,19 +314,19 @@ func (sim *simulator) sendHello(from, to int, reply bool) {
 // helloRejected handles a hello that the receiver rejected. This should only happen if the sender is not a member. If
 // the sender was removed, it will learn this from the reply.
 func (sim *simulator) helloRejected(from, to int, err error) {
-	if errors.Is(err, replica.ErrForgot) && sim.hosts[to].wipeFault != nil {
+	if errors.Is(err, replica.ErrDataLost) && sim.hosts[to].wipeFault != nil {
 		sim.crash(to, death{back: -1})
 		sim.markLost(to, err.Error())
 		return
 	}
 	isSender := func(m wire.Member) bool { return m.Replica == replicaOf(from) }
-	if !slices.ContainsFunc(sim.hosts[to].node.Known(), isSender) {
+	if !slices.ContainsFunc(sim.hosts[to].node.Peers(), isSender) {
 		sim.report.UnknownPeers++
 		members, role := sim.hosts[to].node.Members()
 		if role != replica.Joining && replicaOf(from) < members.NextReplica {
 			sim.network.deliver(delivery{from: to, to: from, arrive: func() {
 				if sim.ready(from) {
-					sim.hosts[from].node.Disowned(sim.localTime(from), replicaOf(to))
+					sim.hosts[from].node.NoteRejectedBy(sim.localTime(from), replicaOf(to))
 				}
 			}})
 		}
@@ -352,7 +352,7 @@ func (sim *simulator) deliverFrame(d delivery) {
 	}
 	now := sim.localTime(to)
 	h.lastHeard[from] = now
-	if h.node.NoRoom() == nil { // else the node drops them
+	if h.node.DiskFull() == nil { // else the node drops them
 		sim.check.delivered(from, messages)
 	}
 	h.node.Deliver(now, replicaOf(from), header, messages)

@@ -18,7 +18,7 @@ const malformedInterval = 64
 // injectMalformed delivers malformed copies of the messages of a frame.
 func (sim *simulator) injectMalformed(from, to int, header wire.FrameHeader, messages []epaxos.Message) {
 	h := sim.hosts[to]
-	if sim.options.Seed%4 != 0 || h.rand.IntN(malformedInterval) > 0 || !h.node.Admitted() || h.node.NoRoom() != nil ||
+	if sim.options.Seed%4 != 0 || h.rand.IntN(malformedInterval) > 0 || !h.node.Admitted() || h.node.DiskFull() != nil ||
 		!sim.serves(to) {
 		return
 	}

@@ -125,7 +125,7 @@ func (sim *simulator) join(i int, known wire.Members) {
 
 // reconfigured checks the response to a Reconfigure.
 func (sim *simulator) reconfigured(i int, c *pendingChange, a *replica.Answer) {
-	if a.Void || a.Unknown {
+	if a.Aborted || a.Unknown {
 		return
 	}
 	result, err := wire.DecodeControlResult(a.Result)
@@ -377,7 +377,7 @@ const removedGrace = 3 * time.Second
 // continue to run.
 func (sim *simulator) stopRemoved(i int) bool {
 	h := sim.hosts[i]
-	if h.node == nil || !h.node.Dispensable() {
+	if h.node == nil || !h.node.MayRetire() {
 		h.dispensableSince = 0
 		return false
 	}

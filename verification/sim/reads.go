@@ -131,11 +131,11 @@ func (sim *simulator) runQuery(i int, o *operation, a replica.Answer) {
 		}
 		footprint, err := execution.KV{}.Footprint(o.payload)
 		if err == nil {
-			a.Result, err = execution.Query(a.Past, a.Unsaved, execution.KV{}, footprint, o.payload)
-			a.Past.Close()
+			a.Result, err = execution.Query(a.Snapshot, a.Unsaved, execution.KV{}, footprint, o.payload)
+			a.Snapshot.Close()
 		}
-		a.Past, a.Void = nil, errors.Is(err, storage.ErrGone) // the replica has installed another state
-		if err != nil && !a.Void {
+		a.Snapshot, a.Aborted = nil, errors.Is(err, storage.ErrGone) // the replica has installed another state
+		if err != nil && !a.Aborted {
 			sim.violated("integrity", "r%d cannot read: %v", replicaOf(i), err)
 			return
 		}

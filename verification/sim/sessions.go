@@ -116,7 +116,7 @@ func (c *checker) checkAnswer(host int, id epaxos.SessionID, number uint64, a *r
 	of := c.sessions.known[id]
 	known, settled := of.ends[number]
 	fine := false
-	switch a.Verdict {
+	switch a.Status {
 	case execution.Executed:
 		fine = known.applied && bytes.Equal(a.Result, c.results[known.at])
 	case execution.NeverApplied:
@@ -130,10 +130,10 @@ func (c *checker) checkAnswer(host int, id epaxos.SessionID, number uint64, a *r
 	}
 	if !fine {
 		c.sim.violated("once", "r%d answers request %d of session %v with verdict %d and %x; floor %d, ended %v, "+
-			"applied %v as %v with %x, settled %v", replicaOf(host), number, id, a.Verdict, a.Result, of.floor, of.gone,
+			"applied %v as %v with %x, settled %v", replicaOf(host), number, id, a.Status, a.Result, of.floor, of.gone,
 			known.applied, known.at.id, c.results[known.at], settled && !known.applied)
 	}
-	if fine && known.applied && a.Verdict == execution.Executed {
+	if fine && known.applied && a.Status == execution.Executed {
 		c.mustSurvive(known.at.id)
 	}
 }

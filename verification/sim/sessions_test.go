@@ -79,14 +79,14 @@ func TestVerdictsPlanted(t *testing.T) {
 		"applied":                 {5, replica.Answer{Result: []byte("five")}, true},
 		"with another result":     {5, replica.Answer{Result: []byte("six")}, false},
 		"applied, never executed": {7, replica.Answer{Result: []byte("seven")}, false},
-		"never applied":           {6, replica.Answer{Verdict: execution.NeverApplied}, true},
-		"never, though it was":    {5, replica.Answer{Verdict: execution.NeverApplied}, false},
-		"never, but not settled":  {7, replica.Answer{Verdict: execution.NeverApplied}, false},
-		"covered":                 {3, replica.Answer{Verdict: execution.BelowFloor}, true},
-		"not covered":             {4, replica.Answer{Verdict: execution.BelowFloor}, false},
-		"gone, and it is not":     {5, replica.Answer{Verdict: execution.SessionGone}, false},
-		"too far":                 {2000, replica.Answer{Verdict: execution.BeyondWindow}, true},
-		"too far, and it is not":  {9, replica.Answer{Verdict: execution.BeyondWindow}, false},
+		"never applied":           {6, replica.Answer{Status: execution.NeverApplied}, true},
+		"never, though it was":    {5, replica.Answer{Status: execution.NeverApplied}, false},
+		"never, but not settled":  {7, replica.Answer{Status: execution.NeverApplied}, false},
+		"covered":                 {3, replica.Answer{Status: execution.BelowFloor}, true},
+		"not covered":             {4, replica.Answer{Status: execution.BelowFloor}, false},
+		"gone, and it is not":     {5, replica.Answer{Status: execution.SessionGone}, false},
+		"too far":                 {2000, replica.Answer{Status: execution.BeyondWindow}, true},
+		"too far, and it is not":  {9, replica.Answer{Status: execution.BeyondWindow}, false},
 	} {
 		sim, id := simulatorWithSession()
 		sim.check.checkAnswer(0, id, test.number, &test.answer)

@@ -53,7 +53,7 @@ type setup struct {
 
 	suspectAfter time.Duration // time without a message until a replica is suspected
 	writeBack    time.Duration
-	compaction   replica.Compaction
+	compaction   replica.CompactionConfig
 	tick         time.Duration // longest time between two ticks
 
 	near, far time.Duration // shortest and longest delay of a link
@@ -61,7 +61,7 @@ type setup struct {
 	ordered   bool // frames do not overtake each other, except by a fault
 
 	epochs      bool // the membership changes
-	watching    replica.Watching
+	watching    replica.WatchConfig
 	remains     int    // number of deleted keys that triggers a collection; 0 disables it
 	expiry      bool   // some keys have a TTL
 	tenants     bool   // there are users and leases
@@ -71,7 +71,7 @@ type setup struct {
 	budgets     execution.Budgets
 	padding     int // some values are longer by this many bytes
 	machines    int // voters of epoch 1 and spare machines
-	transfer    replica.Transfer
+	transfer    replica.TransferConfig
 
 	clients    int
 	sharedKeys float64       // share of requests for shared keys
@@ -239,9 +239,9 @@ func (s *setup) drawTiming(r *rand.Rand) {
 // drawCompaction draws how soon executed instances are forgotten. This is often done immediately, so that it is likely
 // for a message to arrive too late.
 func (s *setup) drawCompaction(o *Options, r *rand.Rand) {
-	s.compaction = replica.Compaction{Groups: 1 + r.IntN(40), Segment: 1 + r.IntN(4)}
+	s.compaction = replica.CompactionConfig{Groups: 1 + r.IntN(40), Segment: 1 + r.IntN(4)}
 	if r.IntN(4) == 0 {
-		s.compaction = replica.Compaction{Groups: 1, Segment: 1}
+		s.compaction = replica.CompactionConfig{Groups: 1, Segment: 1}
 	}
 	if r.IntN(2) == 0 {
 		s.timing.Gossip = between(r, 20*time.Millisecond, 100*time.Millisecond)
@@ -257,7 +257,7 @@ func (s *setup) drawEpochs(o *Options, r *rand.Rand) {
 	s.machines = s.members.N()
 	if s.epochs = many && o.Epochs != EpochsOne || o.Epochs == EpochsMany; s.epochs {
 		s.machines += spares
-		s.transfer = replica.Transfer{ChunkBytes: 50 + r.IntN(2000), BytesPerSecond: 1000 << r.IntN(8)}
+		s.transfer = replica.TransferConfig{ChunkBytes: 50 + r.IntN(2000), BytesPerSecond: 1000 << r.IntN(8)}
 	}
 }
 

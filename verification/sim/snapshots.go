@@ -31,9 +31,9 @@ func (c *client) maybeSnapshot(i int) {
 func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 	h := sim.hosts[i]
 	switch {
-	case a.Void || a.Unknown || a.Gone != nil:
+	case a.Aborted || a.Unknown || a.SnapshotErr != nil:
 		return
-	case a.Past == nil:
+	case a.Snapshot == nil:
 		snapshot, err := wire.DecodeSnapshotID(a.Result)
 		if err != nil {
 			sim.violated("integrity", "r%d returns an unreadable ID of a snapshot: %v", replicaOf(i), err)
@@ -48,11 +48,11 @@ func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 		}
 		return
 	}
-	defer a.Past.Close()
-	if _, _, err := a.Past.Get([]byte{byte(epaxos.SpaceState)}); errors.Is(err, storage.ErrGone) {
+	defer a.Snapshot.Close()
+	if _, _, err := a.Snapshot.Get([]byte{byte(epaxos.SpaceState)}); errors.Is(err, storage.ErrGone) {
 		return // the replica has installed another state in the same turn
 	}
-	kept := machineState(a.Past)
+	kept := machineState(a.Snapshot)
 	sim.check.checkSnapshot(i, h.order.snapshot) // the turn may have ended after the snapshot
 	if !sim.check.statesAtSnapshots[kept] {
 		sim.violated("order", "r%d shows another state at a snapshot than the one after its command", replicaOf(i))

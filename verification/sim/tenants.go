@@ -104,10 +104,10 @@ func (t *tenants) submit(i int, start func(time.Duration, epaxos.ProposalID) err
 	t.sim.seq++
 	if id := epaxos.ProposalID(t.sim.seq); start(t.sim.localTime(i), id) == nil {
 		t.sim.hosts[i].tenantRequests[id] = func(a *replica.Answer) {
-			if a.Past != nil {
-				a.Past.Close()
+			if a.Snapshot != nil {
+				a.Snapshot.Close()
 			}
-			if !a.Void && !a.Unknown {
+			if !a.Aborted && !a.Unknown {
 				answered(a)
 			}
 		}
@@ -117,7 +117,7 @@ func (t *tenants) submit(i int, start func(time.Duration, epaxos.ProposalID) err
 func (t *tenants) propose(i int, request epaxos.Request, f epaxos.Footprint, answered func(*replica.Answer)) {
 	t.submit(i, func(now time.Duration, id epaxos.ProposalID) error {
 		err := t.sim.hosts[i].node.Propose(now, id, request, f)
-		if len(f) > 0 && f[0].Mode == epaxos.Write && (err == nil || errors.Is(err, replica.ErrQuota)) {
+		if len(f) > 0 && f[0].Mode == epaxos.Write && (err == nil || errors.Is(err, replica.ErrQuotaExceeded)) {
 			t.checkQuota(i, &request, err != nil)
 		}
 		return err
@@ -151,7 +151,7 @@ func (t *tenants) checkQuota(i int, request *epaxos.Request, refused bool) {
 
 // checkVerdict returns a function that checks the answer to a request, see accessModel.checkVerdict.
 func (t *tenants) checkVerdict(i int, request epaxos.Request, since int) func(*replica.Answer) {
-	return func(a *replica.Answer) { t.sim.check.access.checkVerdict(i, &request, since, a.Verdict) }
+	return func(a *replica.Answer) { t.sim.check.access.checkVerdict(i, &request, since, a.Status) }
 }
 
 func (t *tenants) changeRights(i, user int) {

@@ -44,7 +44,7 @@ func (sim *simulator) runTurns(i int) {
 			return
 		}
 		sim.runTurn(i)
-		if h.node == nil || !h.node.Busy() || h.node.NoRoom() != nil {
+		if h.node == nil || !h.node.Busy() || h.node.DiskFull() != nil {
 			return
 		}
 	}
@@ -64,7 +64,7 @@ func (sim *simulator) runTurn(i int) {
 		return
 	}
 	h.disk.faulty = false // it had nothing to save
-	if h.fullDisk != nil && h.node.NoRoom() != nil {
+	if h.fullDisk != nil && h.node.DiskFull() != nil {
 		sim.triggered(h.fullDisk)
 	}
 	sim.check.checkMessages(i, messages)
@@ -73,7 +73,7 @@ func (sim *simulator) runTurn(i int) {
 		return
 	}
 	if h.disk.saves > saves {
-		h.node.Stalled(sim.localTime(i), 0)
+		h.node.NoteStall(sim.localTime(i), 0)
 	}
 	sim.finishTurn(i, messages)
 }
@@ -105,7 +105,7 @@ func (sim *simulator) delayTurn(i int, messages []epaxos.Envelope) {
 			return
 		}
 		h.syncing = false
-		h.node.Stalled(sim.localTime(i), took)
+		h.node.NoteStall(sim.localTime(i), took)
 		sim.finishTurn(i, messages)
 		backlog := h.backlog
 		h.backlog = nil
@@ -207,7 +207,7 @@ func anyFast(answers []replica.Answer) bool {
 // possible to continue with the node.
 func (sim *simulator) nodeStopped(i int, err error) {
 	h, id := sim.hosts[i], replicaOf(i)
-	if h.wipeFault != nil && errors.Is(err, replica.ErrForgot) {
+	if h.wipeFault != nil && errors.Is(err, replica.ErrDataLost) {
 		sim.crash(i, death{back: -1})
 		sim.markLost(i, err.Error())
 		return

@@ -156,7 +156,7 @@ func (c *watcher) retry() {
 func (c *watcher) handleAnswer(i int, a *replica.Answer) {
 	c.pending = 0
 	c.sim.after(c.rest(), c.ask)
-	if a.Void {
+	if a.Aborted {
 		return
 	}
 	c.handleResult(i, a.Result)

@@ -231,12 +231,12 @@ func (sim *simulator) handleAnswers(i int, answers []replica.Answer) {
 			sim.violated("once", "r%d answers proposal %d, which has no waiting client", replicaOf(i), a.Proposal)
 			return
 		}
-		if a.Past != nil {
+		if a.Snapshot != nil {
 			sim.runQuery(i, o, a)
 			continue
 		}
 		delete(h.requests, a.Proposal)
-		if a.Void {
+		if a.Aborted {
 			sim.voidRequest(i, o)
 			continue
 		}
