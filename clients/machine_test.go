@@ -24,7 +24,7 @@ func newMachine() *machine { return machineOf(0) }
 
 func machineOf(history epaxos.History) *machine {
 	m := &machine{state: execution.NewState(nothingSaved{}), history: history}
-	m.state.Continue(history)
+	m.state.SetHistory(history)
 	return m
 }
 
@@ -57,7 +57,7 @@ func (m *machine) do(request *gateway.Request) gateway.Answer {
 		return gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()}
 	}
 	m.slot++
-	results, err := m.state.Perform(execution.KV{}, &execution.Vertex{
+	results, err := m.state.Execute(execution.KV{}, &execution.Vertex{
 		ID:      epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: m.slot},
 		Command: &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: footprint},
 	})
@@ -68,7 +68,7 @@ func (m *machine) do(request *gateway.Request) gateway.Answer {
 		Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: results[0].Value,
 		Token: wire.AppendToken(nil, &wire.Token{History: m.history, Epoch: 1, Deps: epaxos.Dependencies{m.slot}}),
 	}
-	switch results[0].Verdict {
+	switch results[0].Status {
 	case execution.Executed:
 	case execution.SessionGone:
 		answer.Code, answer.Outcome = wire.CodeSessionGone, wire.OutcomeUnknown
@@ -78,7 +78,7 @@ func (m *machine) do(request *gateway.Request) gateway.Answer {
 		answer.Code, answer.Outcome = wire.CodeSessionWindow, wire.OutcomeUnknown
 	case execution.NeverApplied:
 		answer.Code, answer.Outcome = wire.CodeSettled, wire.OutcomeNotApplied
-	case execution.NameUsed:
+	case execution.RequestIDReused:
 		answer.Code, answer.Outcome = wire.CodeNameUsed, wire.OutcomeNotApplied
 	}
 	return answer

@@ -146,7 +146,7 @@ func (c *cluster) tick(i int, r *epaxos.Replica) {
 		if s.replica != r {
 			return
 		}
-		r.Blocked(c.now, s.graph.Blocked())
+		r.Blocked(c.now, s.graph.Blockers())
 		r.Tick(c.now)
 		c.turn(i)
 		c.tick(i, r)
@@ -309,7 +309,7 @@ func (c *cluster) execute(i int, ready epaxos.Ready) {
 		s.waits.decided[d.ID] = d
 		s.graph.Commit(d.ID, d.Command, d.Deps)
 	}
-	for component := s.graph.Next(); component != nil; component = s.graph.Next() {
+	for component := s.graph.PopComponent(); component != nil; component = s.graph.PopComponent() {
 		for _, v := range component {
 			s.order = append(s.order, v.ID)
 			for _, request := range v.Command.Requests {
@@ -511,7 +511,7 @@ func (c *cluster) unsettled() string {
 		}
 		if !s.replica.Decided().Equal(s.replica.Tops()) || s.graph.Pending() > 0 {
 			return fmt.Sprintf("r%d decided %v of %v, %d wait, blocked by %v", c.members.Voters[i], s.replica.Decided(),
-				s.replica.Tops(), s.graph.Pending(), s.graph.Blocked())
+				s.replica.Tops(), s.graph.Pending(), s.graph.Blockers())
 		}
 	}
 	return ""

@@ -42,7 +42,7 @@ func TestS9ReadsDoNotWaitForTheLostSlot(t *testing.T) {
 		tr.reads = nil
 		tr.replicas[i].Read(tr.now, 100, footprint)
 		tr.settle(i)
-		if len(tr.reads) != 1 || !tr.graphs[i].Passed(footprint, tr.reads[0].Deps) {
+		if len(tr.reads) != 1 || !tr.graphs[i].ConflictsExecuted(footprint, tr.reads[0].Deps) {
 			t.Errorf("a read at r%d waits for %v", i+1, tr.reads)
 		}
 	}

@@ -93,7 +93,7 @@ func (p *player) status(id epaxos.ReplicaID) string {
 		line += fmt.Sprintf("; leads %d, queues %d", stats.InFlight, stats.Queued)
 	}
 	if n := a.graph.Pending(); n > 0 {
-		line += fmt.Sprintf("; %d wait, blocked by %v", n, a.graph.Blocked())
+		line += fmt.Sprintf("; %d wait, blocked by %v", n, a.graph.Blockers())
 	}
 	return line
 }

@@ -206,7 +206,7 @@ func (p *player) execute(id epaxos.ReplicaID, ready epaxos.Ready) {
 		p.decided[d.ID] = d
 		a.graph.Commit(d.ID, d.Command, d.Deps)
 	}
-	for component := a.graph.Next(); component != nil; component = a.graph.Next() {
+	for component := a.graph.PopComponent(); component != nil; component = a.graph.PopComponent() {
 		p.note("r%d executes %s", id, list(component))
 		p.checkSize(component)
 		for _, v := range component {
@@ -298,7 +298,7 @@ func (p *player) step(e epaxos.Envelope) {
 
 func (p *player) tick(id epaxos.ReplicaID) {
 	if a := p.at(id); a.Replica != nil {
-		a.Blocked(p.now, a.graph.Blocked())
+		a.Blocked(p.now, a.graph.Blockers())
 		a.Tick(p.now)
 		p.settle(id)
 	}

@@ -76,7 +76,7 @@ func (r *reader) take(i int, points []epaxos.ReadPoint) {
 					r.c.members.Voters[i], p.Deps, id)
 			}
 		}
-		if !r.c.sites[i].graph.Passed(attempt.footprint, p.Deps) {
+		if !r.c.sites[i].graph.ConflictsExecuted(attempt.footprint, p.Deps) {
 			r.waiting++
 		}
 	}
@@ -84,7 +84,7 @@ func (r *reader) take(i int, points []epaxos.ReadPoint) {
 	for id := epaxos.ProposalID(1); id <= r.last; id++ {
 		attempt := r.open[id]
 		if attempt == nil || attempt.at != i || attempt.replica != s.replica || attempt.point == nil ||
-			!s.graph.Passed(attempt.footprint, attempt.point) {
+			!s.graph.ConflictsExecuted(attempt.footprint, attempt.point) {
 			continue
 		}
 		delete(r.open, id)

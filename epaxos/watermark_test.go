@@ -93,7 +93,7 @@ func (tr *trio) settle(i int) {
 			tr.fast[l.ID] = l.Fast
 		}
 		tr.reads = append(tr.reads, ready.Reads...)
-		for g.Next() != nil { //nolint:revive // nothing is applied
+		for g.PopComponent() != nil { //nolint:revive // nothing is applied
 		}
 		r.Executed(tr.now, g.TakeExecuted())
 		r.ExecutedDurably(g.Executed())

@@ -22,7 +22,7 @@ func id(replica int, slot int) epaxos.InstanceID {
 }
 
 func drain(g *Graph) (count int) {
-	for component := g.Next(); component != nil; component = g.Next() {
+	for component := g.PopComponent(); component != nil; component = g.PopComponent() {
 		count += len(component)
 	}
 	return count
@@ -84,7 +84,7 @@ func BenchmarkComponent(b *testing.B) {
 		}
 		for i := range size {
 			g.Commit(id(1+i%3, 1+i/3), cmd, all)
-			g.Next()
+			g.PopComponent()
 		}
 		if n := g.Pending(); n != 0 {
 			b.Fatalf("%d left", n)
@@ -114,4 +114,37 @@ func BenchmarkHotKeyBacklog(b *testing.B) {
 		}
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/size, "ns/command")
+}
+
+// BenchmarkRangesAmongWrites measures 3,000 commands on 30 keys. They depend on each other if they interfere, and
+// some of them read all keys.
+func BenchmarkRangesAmongWrites(b *testing.B) {
+	const size = 3_000
+	all := epaxos.Dependencies{size / 3, size / 3, size / 3}
+	read := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Read, Range: true, Key: "key-"}}}
+	for _, every := range []int{size, 100, 10} {
+		b.Run(fmt.Sprintf("one in %d", every), func(b *testing.B) {
+			commands := make([]*epaxos.Command, size)
+			for i := range commands {
+				commands[i] = writes(fmt.Sprintf("key-%d", i%30))
+				if i%every == 0 {
+					commands[i] = read
+				}
+			}
+			for b.Loop() {
+				g := NewGraph(threeVoters())
+				for i, cmd := range commands {
+					g.Learn(id(1+i%3, 1+i/3), cmd)
+				}
+				for i, cmd := range commands {
+					g.Commit(id(1+i%3, 1+i/3), cmd, all)
+					drain(g)
+				}
+				if n := g.Pending(); n != 0 {
+					b.Fatalf("%d left", n)
+				}
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/size, "ns/command")
+		})
+	}
 }

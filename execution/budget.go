@@ -11,15 +11,6 @@ import (
 // number in this file requires a new format level.
 
 const (
-	// RequestBytesMax limits the sum of the keys and values that one request reads and writes, and of its result.
-	RequestBytesMax = wire.BudgetMax
-	// KeyBytesMax limits a key that a request writes.
-	KeyBytesMax = 16 << 10
-	// ValueBytesMax limits a value that a request writes, and its result.
-	ValueBytesMax = 2<<20 - 1<<10
-	// HeadBytes is the length of the beginning of a value that View.Head returns.
-	HeadBytes = 64
-
 	scanCost    = 2 << 10 // for starting a scan
 	scanKeyCost = 64      // for each key of a scan, besides its length
 	recordCost  = 64      // for deleting a record that has its own key
@@ -50,11 +41,11 @@ func (b Budgets) Of(c *epaxos.Command, i int) int {
 func (b Budgets) exceeded(r *epaxos.Request, needs int) Result {
 	switch {
 	case needs > b.Max:
-		return Result{Verdict: OverBudget}
+		return Result{Status: OverBudget}
 	case r.Budget > 0:
-		return Result{Verdict: Deferred, NextBudget: b.Max}
+		return Result{Status: Deferred, NextBudget: b.Max}
 	default:
-		return Result{Verdict: Deferred, NextBudget: min(4*(needs+b.Command), b.Max)}
+		return Result{Status: Deferred, NextBudget: min(4*(needs+b.Command), b.Max)}
 	}
 }
 

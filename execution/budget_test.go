@@ -55,7 +55,7 @@ func newBudgetTest(t *testing.T) *budgetTest {
 
 func (b *budgetTest) restart() {
 	var batch storage.Batch
-	for _, w := range b.Take() {
+	for _, w := range b.TakeWrites() {
 		batch.Writes = append(batch.Writes, storage.Write(w))
 	}
 	if err := b.store.Save(batch); err != nil {
@@ -67,7 +67,7 @@ func (b *budgetTest) restart() {
 func (b *budgetTest) perform(r epaxos.Request) Result {
 	b.t.Helper()
 	command := &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: epaxos.Footprint{{Mode: epaxos.Everything}}}
-	results, err := b.Perform(KV{}, &Vertex{Command: command})
+	results, err := b.Execute(KV{}, &Vertex{Command: command})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -104,17 +104,17 @@ func TestOnlyRequestedValuesAreRead(t *testing.T) {
 		"delete a range, and read it": {Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpDeleteRange}, {Kind: wire.OpRange}}},
 	} {
 		b := newBudgetTest(t)
-		if r := b.do(0, 0, op); r.Verdict != Executed || b.store.loads > 0 {
-			t.Errorf("violation of boundedness: %s reads %d values: %v", name, b.store.loads, r.Verdict)
+		if r := b.do(0, 0, op); r.Status != Executed || b.store.loads > 0 {
+			t.Errorf("violation of boundedness: %s reads %d values: %v", name, b.store.loads, r.Status)
 		}
 	}
 	b := newBudgetTest(t)
 	err := b.Expire(KV{}, epaxos.Footprint{{Mode: epaxos.Everything}}, []wire.Timer{{Key: "big0", Stamp: 1, TTL: 5}})
-	expired := b.Buried()
+	expired := b.TombstonesWritten()
 	b.operate(budgetLease, wire.SessionOp{Kind: wire.SessionClose})
-	if err != nil || expired != 1 || b.Buried() != 3 || b.store.loads > 0 {
+	if err != nil || expired != 1 || b.TombstonesWritten() != 3 || b.store.loads > 0 {
 		t.Errorf("violation of boundedness: %d keys expire, %d are gone after the lease, %d values are read: %v",
-			expired, b.Buried(), b.store.loads, err)
+			expired, b.TombstonesWritten(), b.store.loads, err)
 	}
 }
 
@@ -129,14 +129,14 @@ func TestRequestOverBudgetIsUndone(t *testing.T) {
 		b.OnTimer(func(_ string, timer wire.Timer) { seen = append(seen, timer) })
 		b.operate(budgetLease, wire.SessionOp{Kind: wire.SessionCheckpoint}) // caches the lease
 		b.do(0, 0, put("taken"))
-		b.Take()
+		b.TakeWrites()
 		b.do(0, 0, put("dirty"))
-		if r := b.do(0, 0, wire.Op{Kind: wire.OpTxn, Then: txn}); (r.Verdict == Deferred) != (txn != nil) {
-			t.Fatal(r.Verdict)
+		if r := b.do(0, 0, wire.Op{Kind: wire.OpTxn, Then: txn}); (r.Status == Deferred) != (txn != nil) {
+			t.Fatal(r.Status)
 		}
 		lease, _, _ := b.Session(budgetLease)
 		return append(seen, lease, b.do(0, 0, wire.Op{Kind: wire.OpRange, Options: wire.RangeKeys}), b.store.loads,
-			b.do(0, 0, put("big1")), b.PendingBytes(), b.TakeChanges(), b.Take())
+			b.do(0, 0, put("big1")), b.PendingBytes(), b.TakeChanges(), b.TakeWrites())
 	}
 	got := observe(put("new"), put("new"), put("taken"), put("dirty"), wire.Op{Kind: wire.OpDelete, Key: []byte("big1")},
 		wire.Op{Kind: wire.OpGet, Key: []byte("big0")})
@@ -151,14 +151,14 @@ func TestBudgetGrowsUntilTheRequestFails(t *testing.T) {
 	differs := wire.Compare{Key: []byte("big0"), Target: wire.CompareValue, Relation: wire.NotEqual}
 	op := wire.Op{Kind: wire.OpTxn, Compares: slices.Repeat([]wire.Compare{differs}, 8)}
 	var r Result
-	for _, want := range []Verdict{Deferred, Deferred, OverBudget} {
-		if r = b.do(1, r.NextBudget, op); r.Verdict != want {
-			t.Fatalf("%v, want: %v", r.Verdict, want)
+	for _, want := range []Status{Deferred, Deferred, OverBudget} {
+		if r = b.do(1, r.NextBudget, op); r.Status != want {
+			t.Fatalf("%v, want: %v", r.Status, want)
 		}
 	}
 	b.do(0, 0, wire.Op{Kind: wire.OpDelete, Key: differs.Key})
-	if r = b.do(1, 0, op); r.Verdict != OverBudget {
-		t.Errorf("violation of once: a copy of the failed request: %v", r.Verdict)
+	if r = b.do(1, 0, op); r.Status != OverBudget {
+		t.Errorf("violation of once: a copy of the failed request: %v", r.Status)
 	}
 }
 
@@ -168,15 +168,15 @@ func TestRecordedResultsCountTowardsTheBudget(t *testing.T) {
 	first := b.do(1, b.do(1, 0, take).NextBudget, take)
 	b.restart()
 	again, settle := b.do(1, 0, take), b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionSettle, Number: 1})
-	if again.Verdict != Deferred || settle.Verdict != Deferred || b.store.loads > 0 {
-		t.Errorf("violation of boundedness: %v; %v; %d values are read", again.Verdict, settle.Verdict, b.store.loads)
+	if again.Status != Deferred || settle.Status != Deferred || b.store.loads > 0 {
+		t.Errorf("violation of boundedness: %v; %v; %d values are read", again.Status, settle.Status, b.store.loads)
 	}
 	if again = b.do(1, again.NextBudget, take); len(first.Value) < wire.ValueMax || !slices.Equal(again.Value, first.Value) {
 		t.Errorf("violation of once: results of %d and %d bytes", len(first.Value), len(again.Value))
 	}
-	recorded := first.Recorded + b.do(2, 0, take).Recorded
-	if r := b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 16}); r.Recorded != -recorded {
-		t.Errorf("a checkpoint frees %d of %d bytes", -r.Recorded, recorded)
+	recorded := first.RecordedBytes + b.do(2, 0, take).RecordedBytes
+	if r := b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 16}); r.RecordedBytes != -recorded {
+		t.Errorf("a checkpoint frees %d of %d bytes", -r.RecordedBytes, recorded)
 	}
 }
 
@@ -217,20 +217,20 @@ func TestDeletedRecordsCountTowardsTheBudget(t *testing.T) {
 		for number := range uint64(SessionWindow) {
 			b.do(number, 0, swap)
 		}
-		if r := b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); r.Verdict != Executed {
-			t.Errorf("a short checkpoint: %v", r.Verdict)
+		if r := b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); r.Status != Executed {
+			t.Errorf("a short checkpoint: %v", r.Status)
 		}
 		b.restart()
 		op := wire.SessionOp{Kind: kind, Number: SessionWindow}
 		r := b.operate(budgetSession, op)
-		if r.Verdict != Deferred || b.PendingBytes() > 0 {
-			t.Fatalf("violation of boundedness: operation %d writes %d keys with its first budget", kind, len(b.Take()))
+		if r.Status != Deferred || b.PendingBytes() > 0 {
+			t.Fatalf("violation of boundedness: operation %d writes %d keys with its first budget", kind, len(b.TakeWrites()))
 		}
 		r = b.perform(epaxos.Request{
 			Session: budgetSession, Payload: wire.AppendSessionOp(nil, &op), Budget: uint64(r.NextBudget),
 		})
-		if r.Verdict != Executed || len(b.Take()) < SessionWindow-9 {
-			t.Errorf("violation of progress: the second attempt of operation %d: %v", kind, r.Verdict)
+		if r.Status != Executed || len(b.TakeWrites()) < SessionWindow-9 {
+			t.Errorf("violation of progress: the second attempt of operation %d: %v", kind, r.Status)
 		}
 	}
 }

@@ -22,8 +22,8 @@ type Change struct {
 // Size returns the size of the key and the value in bytes.
 func (c *Change) Size() int { return len(c.Key) + len(c.Value) }
 
-// Watched is a StateMachine that allows clients to watch its keys.
-type Watched interface {
+// Watchable is a StateMachine that allows clients to watch its keys.
+type Watchable interface {
 	StateMachine
 	// Event converts a change to the event that will be sent to clients. It returns false if the change should not be
 	// visible to them. It must be pure. To report the current value of a key, it is called with a ChangePut of the saved
@@ -46,21 +46,4 @@ type Event struct {
 	Value   []byte
 	Version uint64
 	Delta   int64
-}
-
-// RecordChanges starts to record changes. From now on, TakeChanges needs to be called regularly.
-func (s *State) RecordChanges() { s.recording = true }
-
-// TakeChanges returns the changes since the last call, in order. The slice is valid until the next change, whereas
-// the keys and values can be kept.
-func (s *State) TakeChanges() []Change {
-	changes := s.changes
-	s.changes = s.changes[:0]
-	return changes
-}
-
-func (s *State) note(key string, kind ChangeKind, value []byte) {
-	if s.recording {
-		s.changes = append(s.changes, Change{Key: key, Kind: kind, Value: value})
-	}
 }

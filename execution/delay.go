@@ -11,16 +11,16 @@ import (
 // while it is unknown or undecided.
 type Delay struct {
 	Instances int               // how many
-	Longest   []Held            // those that have delayed the command most, at most heldMax
+	Longest   []Wait            // those that have delayed the command most, at most heldMax
 	Current   epaxos.InstanceID // the one that it waits for now, or zero
 	since     time.Duration     // when it began to wait for Current
-	last      Held
+	last      Wait
 }
 
-// Held is an instance for which a command had to wait.
-type Held struct {
-	By  epaxos.InstanceID
-	For time.Duration
+// Wait is an instance for which a command had to wait.
+type Wait struct {
+	Instance epaxos.InstanceID
+	Duration time.Duration
 }
 
 const heldMax = 4
@@ -42,7 +42,7 @@ func (d *Delay) end(now time.Duration) *Delay {
 	if d == nil || d.Current.IsZero() {
 		return d
 	}
-	last := Held{d.Current, now - d.since}
+	last := Wait{d.Current, now - d.since}
 	d.Current, d.last = epaxos.InstanceID{}, last
 	if len(d.Longest) < heldMax {
 		d.Longest = append(d.Longest, last)
@@ -50,11 +50,11 @@ func (d *Delay) end(now time.Duration) *Delay {
 	}
 	shortest := 0
 	for i, h := range d.Longest {
-		if h.For < d.Longest[shortest].For {
+		if h.Duration < d.Longest[shortest].Duration {
 			shortest = i
 		}
 	}
-	if last.For > d.Longest[shortest].For {
+	if last.Duration > d.Longest[shortest].Duration {
 		d.Longest[shortest] = last
 	}
 	return d
@@ -68,10 +68,10 @@ func (d *Delay) inherit(front *Delay, now time.Duration) {
 	}
 	held := front.last
 	if !front.Current.IsZero() {
-		held = Held{front.Current, now - front.since}
+		held = Wait{front.Current, now - front.since}
 	}
-	if 2*held.For > now-d.since {
-		d.Current = held.By
+	if 2*held.Duration > now-d.since {
+		d.Current = held.Instance
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 // delayOf returns what has delayed the only command that can be executed now.
 func (s *story) delayOf(want epaxos.InstanceID) *Delay {
 	s.t.Helper()
-	next := s.graph.Next()
+	next := s.graph.PopComponent()
 	if len(next) != 1 || next[0].ID != want {
 		s.t.Fatalf("executes %v, want %v", next, want)
 	}
@@ -28,7 +28,7 @@ func TestDelay(t *testing.T) {
 
 	s.graph.SetTime(2 * time.Second)
 	d := s.graph.Delay(id(3, 1))
-	if d == nil || d.Instances != 1 || len(d.Longest) != 1 || d.Longest[0] != (Held{d.Current, 2 * time.Second}) {
+	if d == nil || d.Instances != 1 || len(d.Longest) != 1 || d.Longest[0] != (Wait{d.Current, 2 * time.Second}) {
 		t.Fatalf("after 2 s, it waits for %+v", d)
 	}
 	first, second := id(1, 1), id(2, 1)
@@ -43,7 +43,7 @@ func TestDelay(t *testing.T) {
 	s.graph.SetTime(5 * time.Second)
 	s.commit(int(second.Replica), 1, nil, "x")
 	s.delayOf(second)
-	want := []Held{{first, 2 * time.Second}, {second, 3 * time.Second}}
+	want := []Wait{{first, 2 * time.Second}, {second, 3 * time.Second}}
 	if d := s.delayOf(id(3, 1)); d == nil || d.Instances != 2 || !slices.Equal(d.Longest, want) {
 		t.Errorf("3.1 had to wait for %+v, want %v", d, want)
 	}
@@ -64,13 +64,13 @@ func TestDelayOfAChain(t *testing.T) {
 	s.commit(2, 1, epaxos.Dependencies{1, 0, 0}, "x")
 	s.expect("")
 	s.graph.SetTime(9 * time.Second)
-	if d := s.graph.Delay(id(3, 1)); d == nil || d.Current != id(1, 1) || d.Longest[0].By != id(1, 1) {
+	if d := s.graph.Delay(id(3, 1)); d == nil || d.Current != id(1, 1) || d.Longest[0].Instance != id(1, 1) {
 		t.Errorf("3.1 waits for %+v, want 1.1", d)
 	}
 	s.commit(1, 1, nil, "x")
 	s.delayOf(id(1, 1))
 	s.delayOf(id(2, 1))
-	if d := s.delayOf(id(3, 1)); !slices.Equal(d.Longest, []Held{{id(1, 1), 9 * time.Second}}) {
+	if d := s.delayOf(id(3, 1)); !slices.Equal(d.Longest, []Wait{{id(1, 1), 9 * time.Second}}) {
 		t.Errorf("3.1 had to wait for %+v, want 1.1", d)
 	}
 }
@@ -88,8 +88,8 @@ func TestDelayOfAComponent(t *testing.T) {
 	s.graph.SetTime(9 * time.Second)
 	s.commit(1, 1, nil, "x")
 	s.delayOf(id(1, 1))
-	component := s.graph.Next()
-	if len(component) != 2 || !slices.Equal(component[1].Delay.Longest, []Held{{id(1, 1), 9 * time.Second}}) {
+	component := s.graph.PopComponent()
+	if len(component) != 2 || !slices.Equal(component[1].Delay.Longest, []Wait{{id(1, 1), 9 * time.Second}}) {
 		t.Errorf("executed %v, want 3.1 to have waited for 1.1", component)
 	}
 }
@@ -105,7 +105,7 @@ func TestDelayIsBounded(t *testing.T) {
 	d.end(now)
 	total := time.Duration(0)
 	for _, h := range d.Longest {
-		total += h.For
+		total += h.Duration
 	}
 	if want := (100 + 99 + 98 + 97) * time.Millisecond; d.Instances != 100 || len(d.Longest) != heldMax || total != want {
 		t.Errorf("got %+v, want the four longest delays", d)

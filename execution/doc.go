@@ -1,62 +1,15 @@
-// Package execution determines the order in which committed commands should be executed, and applies them to the
-// replicated state. It also contains the built-in state machine, a key-value store (KV).
+// Package execution defines the contract between a replica and the state machine that it replicates.
 //
-// The stable API consists of StateMachine, the optional interfaces Merger, Leaser and Watched, the types that they
-// use, and KV. Everything else is only meant for other packages of this module and might change at any time.
+// An application implements [StateMachine], whose requests read and write keys through a [View]. Optional interfaces
+// add features:
 //
-// # Usage
+//   - [Merger] and [MergeLimiter]: changes that commute, such as additions to a counter.
+//   - [Leaser]: keys that are deleted when a lease ends.
+//   - [Expirer]: keys with a time to live.
+//   - [Watchable]: keys that clients can watch.
+//   - [Grower]: requests that are still accepted above a quota or on a nearly full disk.
+//   - [Checksummer]: retries that differ from the first copy of their request.
 //
-//	graph.Learn(id, command)         // for each element of Ready.Learned
-//	graph.Commit(id, command, deps)  // for each element of Ready.Committed
-//	for v := graph.Pop(); v != nil; v = graph.Pop() {
-//		results, err := state.Perform(machine, v)
-//		...
-//	}
-//	batch.Writes = state.Take()      // save them together with graph.TakeExecuted() and graph.Rest()
-//
-// The caller may pause and save between any two commands, even within a component. A command is marked as executed
-// when Pop returns it, so the marks and the writes always match.
-//
-// # Execution order
-//
-// The dependencies of a command are a vector with one slot for each column. The command depends on all instances up
-// to these slots that interfere with it. It has to wait for them, and also for unknown instances, because they might
-// interfere. There is no need to wait for committed no-ops or for instances that do not interfere.
-//
-// Commands might depend on each other. Such a cycle is a strongly connected component of the dependency graph.
-// Components are executed in dependency order, and the commands of a component in the order of their instance IDs.
-//
-// The edges of the graph are not stored. Instead, there is a list of unexecuted vertices for each key, column and
-// mode, and the dependencies of a vertex are a prefix of these lists. To find the components, we use Tarjan's
-// algorithm without recursion. It traverses a list only once for all vertices of a component. If ten thousand
-// commands on the same key depend on each other, this will take ten thousand steps and not the square of that.
-// Commands that access ranges or everything are rare, so they are kept in a separate list and compared one by one.
-//
-// If something is missing, all vertices on the stack of the search have to wait for it. This can be an undecided
-// instance, an unknown slot, or a committed vertex that is waiting itself. The search will be repeated once it is
-// known or executed.
-//
-// # Applying commands
-//
-// State is the applied state. Besides the keys of the state machine, it contains the records of sessions and the keys
-// that are attached to leases (lease.go). The records ensure that a request takes effect only once, even if several
-// replicas propose copies of it (session.go).
-//
-// Most reads are not commands. To serve them, use Passed to wait until all commands that must be included have been
-// executed, and then State.Run or Query to read the state. If a read is a command, only the replica that proposed it
-// needs to execute it.
-//
-// # Invariants
-//
-//	I1  All replicas execute two interfering commands in the same order. It depends only on their decisions, and
-//	    not on the order in which commands and decisions arrive (section X of docs/protocol.md).
-//	I2  When Pop returns nil, it has returned the largest set of committed commands that contains all its
-//	    dependencies, and each command only once.
-//	I3  As long as a committed command is pending, Blocked returns at least one instance that it waits for.
-//	I4  Waiting vertices form trees. The root is missing, or is about to be tried again.
-//	I5  A request only accesses keys in the footprint of its command. Otherwise the replica stops.
-//	I6  Reads see all earlier writes, whether they are saved or not.
-//
-// This package does not use clocks, goroutines, locks or I/O. The store is read through Reader, and the caller has to
-// save the writes. The caller should also fetch or recover the missing instances that Blocked returns.
+// This package and package kv, the built-in state machine, are stable APIs. Package graph orders the committed
+// commands, and package state executes them; these two may change at any time.
 package execution

@@ -94,7 +94,7 @@ func (v *view) expire(t *wire.Timer) error {
 		return err
 	}
 	if now := timerOf(v.expirer, t.Key, c.value); now.Same(t) {
-		v.Bury(t.Key, v.expirer.Expired(headOf(c.value)))
+		v.DeleteWithTombstone(t.Key, v.expirer.Expired(headOf(c.value)))
 	}
 	return nil
 }

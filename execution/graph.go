@@ -172,8 +172,8 @@ func (g *Graph) Pop() *Vertex {
 	return v
 }
 
-// Next pops all commands up to the end of a component. The caller owns the slice.
-func (g *Graph) Next() []Vertex {
+// PopComponent pops all commands up to the end of a component. The caller owns the slice.
+func (g *Graph) PopComponent() []Vertex {
 	g.beginComponent()
 	component := g.rest
 	for range component {
@@ -204,9 +204,9 @@ func (g *Graph) beginComponent() bool {
 	return true
 }
 
-// Rest returns the commands that Pop has not yet returned of the component that it has begun. The caller must save
+// RestOfComponent returns the commands that Pop has not yet returned of the component that it has begun. The caller must save
 // their IDs with the executed marks, and pass them to Resume after a restart (rule X10). It must not modify the slice.
-func (g *Graph) Rest() []Vertex { return g.rest }
+func (g *Graph) RestOfComponent() []Vertex { return g.rest }
 
 // Resume continues a component that was partly executed before a restart: those of the given instances that are not
 // executed come first, in their old order. The caller must call it after Commit for these instances, and before Pop.
@@ -247,8 +247,8 @@ func (g *Graph) Executed() epaxos.Dependencies {
 	return prefix
 }
 
-// ExecutedTops returns the highest executed slot of each column. The caller owns the vector.
-func (g *Graph) ExecutedTops() epaxos.Dependencies {
+// HighestExecuted returns the highest executed slot of each column. The caller owns the vector.
+func (g *Graph) HighestExecuted() epaxos.Dependencies {
 	tops := g.Executed()
 	for i := range tops {
 		tops[i] = max(tops[i], g.columns[i].last)
@@ -285,11 +285,11 @@ func (g *Graph) Pending() int { return g.pending }
 // blockedMax limits the number of unknown instances per column that Blocked returns.
 const blockedMax = 1024
 
-// Blocked returns the unknown or undecided instances that committed ones are waiting for, sorted and without
+// Blockers returns the unknown or undecided instances that committed ones are waiting for, sorted and without
 // duplicates. They should be fetched, or recovered if that fails. If a command is waiting for several instances, it
 // is possible that only one of them is returned now, and the rest later. For a long gap in a column, only the
 // beginning is returned.
-func (g *Graph) Blocked() []epaxos.InstanceID {
+func (g *Graph) Blockers() []epaxos.InstanceID {
 	var blocked []epaxos.InstanceID
 	g.dropDecided()
 	for _, v := range g.blockers {

@@ -30,7 +30,7 @@ func (s *story) commit(replica, slot int, deps epaxos.Dependencies, keys ...stri
 func (s *story) expect(want string) {
 	s.t.Helper()
 	var components []string
-	for c := s.graph.Next(); c != nil; c = s.graph.Next() {
+	for c := s.graph.PopComponent(); c != nil; c = s.graph.PopComponent() {
 		var ids []string
 		for _, v := range c {
 			ids = append(ids, v.ID.String())
@@ -82,7 +82,7 @@ func TestForeignInstancesAreIgnored(t *testing.T) {
 		g.Restore(foreign)
 		g.Learn(foreign, writes("k"))
 		g.Commit(foreign, writes("k"), epaxos.Dependencies{0, 0, 0})
-		if g.Next() != nil || g.IsExecuted(foreign) || g.Pending() != 0 {
+		if g.PopComponent() != nil || g.IsExecuted(foreign) || g.Pending() != 0 {
 			t.Errorf("%v was taken in", foreign)
 		}
 	}
@@ -135,7 +135,7 @@ func TestBlockedIsBounded(t *testing.T) {
 	s := newStory(t)
 	s.commit(2, 1, epaxos.Dependencies{1 << 40, 0, 0}, "k")
 	s.expect("")
-	blocked := s.graph.Blocked()
+	blocked := s.graph.Blockers()
 	if len(blocked) != blockedMax || blocked[0] != id(1, 1) {
 		t.Errorf("Blocked returned %d instances, beginning with %v", len(blocked), blocked[0])
 	}

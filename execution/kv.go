@@ -15,11 +15,12 @@ type KV struct{}
 var (
 	_ StateMachine = KV{}
 	_ Merger       = KV{}
-	_ mergeLimiter = KV{}
+	_ MergeLimiter = KV{}
+	_ Checksummer  = KV{}
 	_ Leaser       = KV{}
 	_ Expirer      = KV{}
 	_ Grower       = KV{}
-	_ Watched      = KV{}
+	_ Watchable    = KV{}
 )
 
 // Apply executes an operation. An error is only returned if Footprint would have rejected the operation, or if the
@@ -177,7 +178,7 @@ func (r *kvRun) replace(op *wire.Op) wire.Result {
 		result.Version = after.Version
 	case before.found:
 		result.Version = before.version + 1
-		r.view.Bury(string(op.Key), deletedRecord(result.Version))
+		r.view.DeleteWithTombstone(string(op.Key), deletedRecord(result.Version))
 	}
 	return result
 }

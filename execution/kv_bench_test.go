@@ -10,39 +10,6 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// BenchmarkRangesAmongWrites measures 3,000 commands on 30 keys. They depend on each other if they interfere, and
-// some of them read all keys.
-func BenchmarkRangesAmongWrites(b *testing.B) {
-	const size = 3_000
-	all := epaxos.Dependencies{size / 3, size / 3, size / 3}
-	read := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Read, Range: true, Key: "key-"}}}
-	for _, every := range []int{size, 100, 10} {
-		b.Run(fmt.Sprintf("one in %d", every), func(b *testing.B) {
-			commands := make([]*epaxos.Command, size)
-			for i := range commands {
-				commands[i] = writes(fmt.Sprintf("key-%d", i%30))
-				if i%every == 0 {
-					commands[i] = read
-				}
-			}
-			for b.Loop() {
-				g := NewGraph(threeVoters())
-				for i, cmd := range commands {
-					g.Learn(id(1+i%3, 1+i/3), cmd)
-				}
-				for i, cmd := range commands {
-					g.Commit(id(1+i%3, 1+i/3), cmd, all)
-					drain(g)
-				}
-				if n := g.Pending(); n != 0 {
-					b.Fatalf("%d left", n)
-				}
-			}
-			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/size, "ns/command")
-		})
-	}
-}
-
 // sorted is a store with sorted keys, which allows it to find the start of a range quickly.
 type sorted struct {
 	memory
@@ -70,8 +37,8 @@ func BenchmarkRange(b *testing.B) {
 		key := fmt.Sprintf("key-%06d", i*7919%100_000)
 		state.Put(epaxos.SpaceState, key, (&record{found: true, version: 1, value: []byte("value")}).saved())
 		if i == 99_000 {
-			store.save(state.Take())
-			state.Saved()
+			store.save(state.TakeWrites())
+			state.MarkSaved()
 			store.keys = slices.Sorted(maps.Keys(store.values))
 		}
 	}

@@ -100,8 +100,8 @@ func (KV) SetsTTL(payload []byte) bool {
 	return err == nil && maskTTLs(&op)
 }
 
-// sum implements summer. A client that builds a request again gets other times from its clock.
-func (KV) sum(payload []byte) uint32 {
+// RequestChecksum implements summer. A client that builds a request again gets other times from its clock.
+func (KV) RequestChecksum(payload []byte) uint32 {
 	if op, err := wire.DecodeOp(payload); err == nil && maskTTLs(&op) {
 		payload = wire.AppendOp(nil, &op)
 	}

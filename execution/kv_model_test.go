@@ -212,13 +212,13 @@ func TestKVAgreesWithAModel(t *testing.T) {
 			model.checkTimers(t, b.state)
 			switch rapid.IntRange(0, 5).Draw(t, "turn") {
 			case 0:
-				store.save(b.state.Take())
-				b.state.Saved()
+				store.save(b.state.TakeWrites())
+				b.state.MarkSaved()
 			case 1: // taken, but Saved was not called yet
-				store.save(b.state.Take())
+				store.save(b.state.TakeWrites())
 			case 2:
 				floor := rapid.Uint64Range(1, 9).Draw(t, "floor")
-				if err := b.state.RaiseFloor(deletedRecord(floor)); err != nil {
+				if err := b.state.RaiseTombstoneFloor(deletedRecord(floor)); err != nil {
 					t.Fatal(err)
 				}
 				model[modelFloor] = modelValue{version: max(floor, model[modelFloor].version), deleted: true}
@@ -231,7 +231,7 @@ func TestKVAgreesWithAModel(t *testing.T) {
 
 // collect deletes some or all remains below the floor.
 func collect(t *rapid.T, s *State) {
-	floor, err := s.Floor()
+	floor, err := s.TombstoneFloor()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -239,7 +239,7 @@ func collect(t *rapid.T, s *State) {
 		floor = deletedRecord(1)
 	}
 	from, to := rapid.SampledFrom([]string{"", "b"}).Draw(t, "first"), rapid.SampledFrom([]string{"", "c"}).Draw(t, "last")
-	if err := s.Collect(from, to, floor); err != nil {
+	if err := s.CollectTombstones(from, to, floor); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -255,7 +255,7 @@ func TestCollectingCommutes(t *testing.T) {
 			for _, op := range before {
 				b.do(op)
 			}
-			if err := b.state.RaiseFloor(deletedRecord(floor)); err != nil {
+			if err := b.state.RaiseTombstoneFloor(deletedRecord(floor)); err != nil {
 				t.Fatal(err)
 			}
 			for _, op := range between {
@@ -263,7 +263,7 @@ func TestCollectingCommutes(t *testing.T) {
 			}
 			for i := range len(after) + 1 {
 				if i == at {
-					if err := b.state.Collect("", "", deletedRecord(floor)); err != nil {
+					if err := b.state.CollectTombstones("", "", deletedRecord(floor)); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -271,7 +271,7 @@ func TestCollectingCommutes(t *testing.T) {
 					answers = append(answers, short(b.do(after[i])))
 				}
 			}
-			return answers, slices.DeleteFunc(b.state.Take(), func(w Write) bool { return w.Delete })
+			return answers, slices.DeleteFunc(b.state.TakeWrites(), func(w Write) bool { return w.Delete })
 		}
 		answers, state := run(0)
 		for at := range len(after) {
@@ -313,7 +313,7 @@ func TestWhatDoesNotInterfereCommutes(t *testing.T) {
 				}
 				answers[i] = answer
 			}
-			return answers, b.state.Take()
+			return answers, b.state.TakeWrites()
 		}
 		answers, state := run(0, 1)
 		otherAnswers, otherState := run(1, 0)

@@ -123,7 +123,7 @@ func (r *kvRun) deleteRange(op *wire.Op) wire.Result {
 		return true
 	})
 	for _, v := range victims {
-		r.view.Bury(v.key, deletedRecord(v.version))
+		r.view.DeleteWithTombstone(v.key, deletedRecord(v.version))
 	}
 	if full != nil {
 		next = full

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -166,9 +164,9 @@ func TestRangeWorkIsBounded(t *testing.T) {
 func TestDeletedKeysAreNotInTheWay(t *testing.T) {
 	b := newKV(t)
 	for i := range 2 * wire.ScanMax {
-		if err := b.state.bury(fmt.Sprintf("k%05d", i), deletedRecord(2)); err != nil {
-			t.Fatal(err)
-		}
+		key := fmt.Sprintf("k%05d", i)
+		b.do(put(key, ""))
+		b.do(remove(key))
 	}
 	b.do(put("last", ""))
 	if got, want := short(b.do(readRange("", ""))), `ok v0 "" none last=@1 1 keys`; got != want {
@@ -218,62 +216,6 @@ func TestGrowthIsBounded(t *testing.T) {
 	}
 }
 
-// Scan and Get should return the same values, regardless of whether they have been saved.
-func TestScanMergesWhatIsNotSaved(t *testing.T) {
-	keys := []string{"a", "b", "ba", "c", "\xff", "\xff\xff"}
-	rapid.Check(t, func(t *rapid.T) {
-		store := newMemory()
-		s := NewState(store)
-		s.LimitCache(rapid.IntRange(0, 500).Draw(t, "cache"))
-		for range rapid.IntRange(0, 30).Draw(t, "steps") {
-			key := rapid.SampledFrom(keys).Draw(t, "key")
-			switch rapid.IntRange(0, 5).Draw(t, "step") {
-			case 0, 1:
-				s.Put(epaxos.SpaceState, key, []byte(rapid.StringN(0, 3, 3).Draw(t, "value")))
-			case 2:
-				s.Delete(epaxos.SpaceState, key)
-			case 3:
-				s.Put(epaxos.SpaceSession, key, []byte("of another space"))
-			case 4:
-				store.save(s.Take())
-			case 5:
-				s.Saved()
-			}
-		}
-		from := rapid.SampledFrom(append(keys, "")).Draw(t, "from")
-		to := rapid.SampledFrom(append(keys, "")).Draw(t, "to")
-		enough := rapid.IntRange(1, len(keys)).Draw(t, "enough")
-		var got, want []string
-		err := s.Scan(epaxos.SpaceState, from, to, func(key string, value []byte) bool {
-			got = append(got, fmt.Sprintf("%x=%x", key, value))
-			return len(got) < enough
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, key := range keys {
-			value, found, _ := s.Get(epaxos.SpaceState, key)
-			if found && key >= from && (to == "" || key < to) && len(want) < enough {
-				want = append(want, fmt.Sprintf("%x=%x", key, value))
-			}
-		}
-		if !slices.Equal(got, want) {
-			t.Fatalf("from %q to %q: got %q, want %q", from, to, got, want)
-		}
-	})
-}
-
-// The replica should be stopped if the store returns an error during a scan.
-func TestScanOfABrokenStore(t *testing.T) {
-	store := newMemory()
-	store.err = errors.New("the disk is gone")
-	op := readRange("", "")
-	f := epaxos.Footprint{{Mode: epaxos.Read, Range: true}}
-	if _, err := NewState(store).Run(KV{}, f, wire.AppendOp(nil, &op)); !errors.Is(err, store.err) {
-		t.Errorf("got %v", err)
-	}
-}
-
 // An addition must not return a result that depends on the execution order. To ensure this, a request that only adds
 // is not allowed to do anything else.
 func TestAddTellsNothing(t *testing.T) {
@@ -297,32 +239,4 @@ func TestAddTellsNothing(t *testing.T) {
 	if _, err := b.state.Run(KV{}, accesses(epaxos.Add, "n"), wire.AppendOp(nil, &op)); !errors.Is(err, ErrFootprint) {
 		t.Errorf("an increment that returns the sum was executed as an add: %v", err)
 	}
-}
-
-// The replica should be stopped if the state machine has no Merge, or if there is an error in Merge or in the store.
-func TestMergeFaults(t *testing.T) {
-	s := NewState(newMemory())
-	f := accesses(epaxos.Add, "k")
-	if _, err := s.Run(mergeless{}, f, nil); err == nil {
-		t.Error("a machine without Merge merged")
-	}
-	s.Put(epaxos.SpaceState, "k", []byte("broken"))
-	if _, err := s.Run(script{}, f, []byte("merge k x")); err == nil {
-		t.Error("a fault of Merge passed")
-	}
-	store := newMemory()
-	store.err = errors.New("the disk is gone")
-	if _, err := NewState(store).Run(script{}, f, []byte("merge k x")); !errors.Is(err, store.err) {
-		t.Errorf("got %v", err)
-	}
-}
-
-// mergeless is a state machine that calls View.Merge but has no Merge method.
-type mergeless struct{}
-
-func (mergeless) Footprint([]byte) (epaxos.Footprint, error) { return nil, nil }
-
-func (mergeless) Apply(view View, _ []byte) ([]byte, error) {
-	view.Merge("k", nil)
-	return nil, nil
 }

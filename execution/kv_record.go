@@ -13,7 +13,7 @@ import (
 )
 
 // A saved value consists of the version (8 bytes, big endian) and the value of the key. When a key is deleted, its
-// version remains, with deletedBit set (View.Bury). If versions started again, a client that compares them might
+// version remains, with deletedBit set (View.DeleteWithTombstone). If versions started again, a client that compares them might
 // mistake a new key for the one that it has read. If the key is attached to a lease, leasedBit is set and the lease
 // ID is stored between the version and the value. If expiryBit is set, an expiry comes right before the value.
 
@@ -80,8 +80,8 @@ func (now *record) saved() []byte {
 	return append(append(make([]byte, 0, len(head)+len(now.value)), head...), now.value...)
 }
 
-// Ended implements Leaser. When a lease ends, its keys should be deleted in the same way as by a normal delete.
-func (KV) Ended(value []byte, lease epaxos.SessionID) (after []byte, attached bool, err error) {
+// LeaseEnded implements Leaser. When a lease ends, its keys should be deleted in the same way as by a normal delete.
+func (KV) LeaseEnded(value []byte, lease epaxos.SessionID) (after []byte, attached bool, err error) {
 	now, err := parseRecord(value)
 	if err != nil || !now.found || now.lease != lease {
 		return nil, false, err
@@ -93,10 +93,10 @@ func (KV) Ended(value []byte, lease epaxos.SessionID) (after []byte, attached bo
 // times that a key might have been changed between the snapshot and the restore.
 const versionsAhead = 1_000_000_000_000
 
-// Resumed converts a saved value, or what remains of a deleted key, for a restored cluster. The version is increased
+// AdvanceVersion converts a saved value, or what remains of a deleted key, for a restored cluster. The version is increased
 // so much that it will be higher than all versions that clients have seen since the snapshot. To get the floor, above
 // which the versions of new keys start, pass nil.
-func (KV) Resumed(saved []byte) (after []byte, err error) {
+func (KV) AdvanceVersion(saved []byte) (after []byte, err error) {
 	if saved == nil {
 		return deletedRecord(versionsAhead), nil
 	}
@@ -181,8 +181,8 @@ func (now *record) number() (number int64, ok bool) {
 // numberBytesMax limits the length of a number, with its leading zeros.
 const numberBytesMax = 64
 
-// mergeBytesMax implements mergeLimiter.
-func (KV) mergeBytesMax() int { return HeadBytes + numberBytesMax }
+// MergeBytesMax implements MergeLimiter.
+func (KV) MergeBytesMax() int { return HeadBytes + numberBytesMax }
 
 // Merge adds to a counter. Two additions commute, because the sum will be the same and the version will be
 // incremented by two. If the key does not contain a number, both are rejected and the key isn't changed.

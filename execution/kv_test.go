@@ -360,7 +360,7 @@ func TestDamagedValue(t *testing.T) {
 				t.Errorf("%+v of a key that is saved as %s: %v", op, name, err)
 			}
 		}
-		if _, _, err := (KV{}).Ended(saved, epaxos.SessionID{}); !errors.Is(err, errValue) {
+		if _, _, err := (KV{}).LeaseEnded(saved, epaxos.SessionID{}); !errors.Is(err, errValue) {
 			t.Errorf("end of a lease of a key that is saved as %s: %v", name, err)
 		}
 	}
@@ -411,8 +411,8 @@ func BenchmarkPut(b *testing.B) {
 			b.Fatal(err)
 		}
 		if i%1000 == 999 {
-			state.Take()
-			state.Saved()
+			state.TakeWrites()
+			state.MarkSaved()
 		}
 	}
 }
@@ -454,7 +454,7 @@ func TestResumed(t *testing.T) {
 		case now.version == 0:
 			saved = nil
 		}
-		after, err := KV{}.Resumed(saved)
+		after, err := KV{}.AdvanceVersion(saved)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -463,7 +463,7 @@ func TestResumed(t *testing.T) {
 			t.Errorf("%+v became %+v, %v", now, got, err)
 		}
 	}
-	if _, err := (KV{}).Resumed([]byte("short")); !errors.Is(err, errValue) {
+	if _, err := (KV{}).AdvanceVersion([]byte("short")); !errors.Is(err, errValue) {
 		t.Errorf("nonsense: %v", err)
 	}
 }

@@ -70,8 +70,8 @@ func (s *State) AttachedKeys(id epaxos.SessionID) (keys []string, err error) {
 	return keys, nil
 }
 
-// Detached returns the number of keys in the list of a lease that are no longer attached to it.
-func (s *State) Detached(m StateMachine, id epaxos.SessionID) (detached int, err error) {
+// CountDetached returns the number of keys in the list of a lease that are no longer attached to it.
+func (s *State) CountDetached(m StateMachine, id epaxos.SessionID) (detached int, err error) {
 	keys, err := s.AttachedKeys(id)
 	if err != nil {
 		return 0, err
@@ -81,7 +81,7 @@ func (s *State) Detached(m StateMachine, id epaxos.SessionID) (detached int, err
 		c, err := s.load(epaxos.SpaceState, key)
 		attached := false
 		if err == nil && c.found && able {
-			_, attached, err = leaser.Ended(headOf(c.value), id)
+			_, attached, err = leaser.LeaseEnded(headOf(c.value), id)
 		}
 		if err != nil {
 			return 0, fmt.Errorf("key %q of lease %v: %w", key, id, err)
@@ -157,7 +157,7 @@ func (o *operation) end() (ended bool, err error) {
 			return false, err
 		}
 		if attached {
-			o.view.Bury(key, after)
+			o.view.DeleteWithTombstone(key, after)
 		}
 		o.Delete(epaxos.SpaceSession, attachedKey(o.id, key))
 	}
@@ -215,7 +215,7 @@ func (o *operation) attached(key string) (after []byte, is bool, err error) {
 	if !found {
 		return nil, false, nil
 	}
-	if after, is, err = m.Ended(head, o.id); err != nil {
+	if after, is, err = m.LeaseEnded(head, o.id); err != nil {
 		return nil, false, fmt.Errorf("end lease %v of key %q: %w", o.id, key, err)
 	}
 	return after, is, nil

@@ -113,7 +113,7 @@ func TestEndOfALease(t *testing.T) {
 		s.put("collected", lease)
 		s.do(wire.Op{Kind: wire.OpTake, Key: []byte("collected")})
 		floor := binary.BigEndian.AppendUint64(nil, 1<<63|2)
-		if err := errors.Join(s.state.RaiseFloor(floor), s.state.Collect("", "", floor)); err != nil {
+		if err := errors.Join(s.state.RaiseTombstoneFloor(floor), s.state.CollectTombstones("", "", floor)); err != nil {
 			t.Fatal(err)
 		}
 		before := map[string]uint64{}
@@ -224,7 +224,7 @@ func TestLeaseLimits(t *testing.T) {
 	s.put("7", epaxos.SessionID{})
 	s.do(wire.Op{Kind: wire.OpDelete, Key: []byte("8")})
 	seen := s.attached(lease)
-	if stale, err := s.state.Detached(execution.KV{}, lease); err != nil || stale != 2 {
+	if stale, err := s.state.CountDetached(execution.KV{}, lease); err != nil || stale != 2 {
 		t.Errorf("%d keys are stale, %v", stale, err)
 	}
 	r := s.operate(lease, wire.SessionOp{Kind: wire.SessionInspect}, slices.DeleteFunc(seen, func(key string) bool { return key == "8" }))
@@ -298,7 +298,7 @@ func TestAttachOutsideTheFootprint(t *testing.T) {
 		s := newSessions(t)
 		s.grant()
 		command := &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: c.footprint}
-		_, err := s.state.Perform(c.machine, &execution.Vertex{ID: s.next(), Command: command})
+		_, err := s.state.Execute(c.machine, &execution.Vertex{ID: s.next(), Command: command})
 		if (err != nil) != c.stops {
 			t.Errorf("violation of integrity: %s: %v", name, err)
 		}

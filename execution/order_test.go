@@ -273,7 +273,7 @@ func (r *run) commit(i int) {
 
 // execute takes the commands that the graph returns.
 func (r *run) execute(t failer) {
-	for component := r.graph.Next(); component != nil; component = r.graph.Next() {
+	for component := r.graph.PopComponent(); component != nil; component = r.graph.PopComponent() {
 		for _, vertex := range component {
 			i := r.at[vertex.ID]
 			if vertex.Command != r.instances[i].initial || r.instances[i].noop {
@@ -323,7 +323,7 @@ func (r *run) check(t failer) {
 // checkBlocked checks that all blocked instances are missing and needed. If a command is pending, there must be at
 // least one.
 func (r *run) checkBlocked(t failer, pending int) {
-	blocked := r.graph.Blocked()
+	blocked := r.graph.Blockers()
 	if pending > 0 != (len(blocked) > 0) {
 		t.Fatalf("%d pending, blocked by %v", pending, blocked)
 	}

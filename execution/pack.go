@@ -30,8 +30,8 @@ const (
 
 var errPack = errors.New("malformed pack of records")
 
-// Continue sets the history of the cluster. Clients can no longer use sessions of other histories.
-func (s *State) Continue(history epaxos.History) { s.history = history }
+// SetHistory sets the history of the cluster. Clients can no longer use sessions of other histories.
+func (s *State) SetHistory(history epaxos.History) { s.history = history }
 
 // packKey returns the key of the pack that contains a number.
 func packKey(session epaxos.SessionID, number uint64) string {

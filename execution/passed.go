@@ -2,11 +2,11 @@ package execution
 
 import "github.com/epaxos/epaxos/epaxos"
 
-// Passed reports whether all instances up to a vector that interfere with a footprint are known and have been
+// ConflictsExecuted reports whether all instances up to a vector that interfere with a footprint are known and have been
 // executed. For single keys, it may return false as long as Pop has more commands to return. The cost depends on
 // the size of the footprint and the number of pending commands that access ranges or everything, but not on the
 // number of other commands.
-func (g *Graph) Passed(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
+func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	for i := range g.columns { // first, because reads with a token from the future ask again in every turn
 		if at(upTo, i) > g.columns[i].known {
 			return false // an unknown command may interfere

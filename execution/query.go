@@ -33,7 +33,7 @@ func (u Unsaved) Bytes() (bytes int) {
 	return bytes
 }
 
-// Query executes a read request on an immutable saved state, such as a storage.Past, together with later writes. The
+// Query executes a read request on an immutable saved state, such as a storage.Snapshot, together with later writes. The
 // footprint must be the one that the state machine returned for this payload. Other goroutines might use the state
 // machine at the same time, see StateMachine. The error is OverBudget if the request exceeds RequestBytesMax.
 func Query(

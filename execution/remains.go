@@ -37,10 +37,10 @@ func (s *State) left(key string) (remains []byte, found bool, err error) {
 	return s.Get(epaxos.SpaceRemains, key)
 }
 
-// SeekRemains finds out whether there are any remains. Otherwise we need not look for those of each new key.
-func (s *State) SeekRemains() error {
+// DetectTombstones finds out whether there are any remains. Otherwise we need not look for those of each new key.
+func (s *State) DetectTombstones() error {
 	s.intact = true
-	return s.Remains("", "", func(string, []byte) bool {
+	return s.ScanTombstones("", "", func(string, []byte) bool {
 		s.intact = false
 		return false
 	})
@@ -82,34 +82,34 @@ func (s *State) dig(key string) error {
 	return err
 }
 
-// Buried returns how often a key has left remains so far. Some of them might have been deleted since.
-func (s *State) Buried() uint64 { return s.buried }
+// TombstonesWritten returns how often a key has left remains so far. Some of them might have been deleted since.
+func (s *State) TombstonesWritten() uint64 { return s.buried }
 
-// Floor returns the minimum of what remains of any key without a value, or nil if there is no floor.
-func (s *State) Floor() ([]byte, error) {
+// TombstoneFloor returns the minimum of what remains of any key without a value, or nil if there is no floor.
+func (s *State) TombstoneFloor() ([]byte, error) {
 	floor, _, err := s.Get(epaxos.SpaceRemains, floorKey)
 	return floor, err
 }
 
-// RaiseFloor raises the floor to a new value, unless it is already higher (rule X8).
-func (s *State) RaiseFloor(to []byte) error {
-	floor, err := s.Floor()
+// RaiseTombstoneFloor raises the floor to a new value, unless it is already higher (rule X8).
+func (s *State) RaiseTombstoneFloor(to []byte) error {
+	floor, err := s.TombstoneFloor()
 	if err == nil && bytes.Compare(to, floor) > 0 {
 		s.write(epaxos.SpaceRemains, floorKey, to, true)
 	}
 	return err
 }
 
-// Remains visits the remains of the keys in [from, to) in ascending order, until visit returns false. If to is empty,
+// ScanTombstones visits the remains of the keys in [from, to) in ascending order, until visit returns false. If to is empty,
 // there is no upper bound.
-func (s *State) Remains(from, to string, visit func(key string, remains []byte) bool) error {
+func (s *State) ScanTombstones(from, to string, visit func(key string, remains []byte) bool) error {
 	return s.Scan(epaxos.SpaceRemains, max(from, floorKey+"\x00"), to, visit)
 }
 
-// Collect deletes the remains of the keys in [from, to) that are not above floor. Requests will not notice this,
+// CollectTombstones deletes the remains of the keys in [from, to) that are not above floor. Requests will not notice this,
 // because the actual floor must be at least as high (rule X9).
-func (s *State) Collect(from, to string, floor []byte) error {
-	raised, err := s.Floor()
+func (s *State) CollectTombstones(from, to string, floor []byte) error {
+	raised, err := s.TombstoneFloor()
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (s *State) Collect(from, to string, floor []byte) error {
 		return fmt.Errorf("collect what is left of keys up to %x: the floor is %x", floor, raised)
 	}
 	var keys []string
-	err = s.Remains(from, to, func(key string, remains []byte) bool {
+	err = s.ScanTombstones(from, to, func(key string, remains []byte) bool {
 		if bytes.Compare(remains, floor) <= 0 {
 			keys = append(keys, key)
 		}

@@ -19,8 +19,8 @@ func TestResumeKeepsTheOrderOfAComponent(t *testing.T) {
 	before := NewGraph(m)
 	commitCycle(before)
 	first := before.Pop().ID
-	rest := []epaxos.InstanceID{before.Rest()[0].ID, before.Rest()[1].ID}
-	if before.IsExecuted(rest[0]) || before.Passed(command.Footprint, epaxos.Dependencies{1, 1, 1}) {
+	rest := []epaxos.InstanceID{before.RestOfComponent()[0].ID, before.RestOfComponent()[1].ID}
+	if before.IsExecuted(rest[0]) || before.ConflictsExecuted(command.Footprint, epaxos.Dependencies{1, 1, 1}) {
 		t.Error("the rest of the component counts as executed")
 	}
 

@@ -223,7 +223,7 @@ func (p *player) hold([]string) ([]string, error) {
 }
 
 func (p *player) next([]string) ([]string, error) {
-	if component := p.graph.Next(); component != nil {
+	if component := p.graph.PopComponent(); component != nil {
 		return []string{p.take(component)}, nil
 	}
 	return []string{"nothing"}, nil
@@ -234,7 +234,7 @@ func (p *player) run() (lines []string) {
 	if p.held {
 		return nil
 	}
-	for component := p.graph.Next(); component != nil; component = p.graph.Next() {
+	for component := p.graph.PopComponent(); component != nil; component = p.graph.PopComponent() {
 		lines = append(lines, p.take(component))
 	}
 	if len(lines) > 12 {
@@ -261,7 +261,7 @@ func (p *player) take(component []Vertex) string {
 }
 
 func (p *player) blocked([]string) ([]string, error) {
-	return []string{fmt.Sprintf("blocked by %v", p.graph.Blocked())}, nil
+	return []string{fmt.Sprintf("blocked by %v", p.graph.Blockers())}, nil
 }
 
 func (p *player) marks([]string) ([]string, error) {

@@ -18,12 +18,12 @@ import (
 // number of records.
 const SessionWindow = wire.SessionWindow
 
-// Verdict is the outcome of a request of a session.
-type Verdict uint8
+// Status is the outcome of a request of a session.
+type Status uint8
 
 const (
 	// Executed means that this copy or an earlier one was executed. The result of the first copy is returned.
-	Executed Verdict = iota
+	Executed Status = iota
 	// SessionGone means that the session does not exist, or no longer exists. Another copy might have been executed.
 	SessionGone
 	// BelowFloor means that a checkpoint has deleted the record of this request. Another copy might have been executed.
@@ -32,8 +32,8 @@ const (
 	BeyondWindow
 	// NeverApplied means that the request was settled before any copy was executed. It will never be executed.
 	NeverApplied
-	// NameUsed means that a different request with the same number was executed. This one will never be executed.
-	NameUsed
+	// RequestIDReused means that a different request with the same number was executed. This one will never be executed.
+	RequestIDReused
 	// Forbidden means that the user is not allowed to do this. The request was not executed and never will be.
 	Forbidden
 	// Deferred means that this copy had no effect, because it needs a larger budget. Its leader proposes it again (rule
@@ -43,14 +43,14 @@ const (
 	OverBudget
 )
 
-var verdicts = [...]string{
+var statusMessages = [...]string{
 	Executed:    "the request was executed",
 	SessionGone: "the session is gone: it expired, was closed, or never existed; open a new one",
 	BelowFloor:  "the session has forgotten the request: a checkpoint covers its number",
 	BeyondWindow: fmt.Sprintf("the request number is %d or more above the first one that the session remembers: "+
 		"make a checkpoint first", SessionWindow),
 	NeverApplied: "a client asked for the outcome before the request was executed, so it never will be",
-	NameUsed: "another request was executed with the same request ID, so this one had no effect: use a new number for " +
+	RequestIDReused: "another request was executed with the same request ID, so this one had no effect: use a new number for " +
 		"each request of a session",
 	Deferred: "the request needs a larger budget",
 	OverBudget: fmt.Sprintf("the request would read, write and return more than %d MiB, or write or return a value of "+
@@ -59,14 +59,14 @@ var verdicts = [...]string{
 }
 
 // Error returns an explanation, which allows a verdict to be used as an error.
-func (v Verdict) Error() string { return verdicts[v] }
+func (v Status) Error() string { return statusMessages[v] }
 
 // Result is the result of one request.
 type Result struct {
-	Value      []byte
-	Verdict    Verdict
-	NextBudget int // for Deferred: the budget of the next attempt, in bytes
-	Recorded   int // by how many bytes the records of the session have grown; negative for a checkpoint
+	Value         []byte
+	Status        Status
+	NextBudget    int // for Deferred: the budget of the next attempt, in bytes
+	RecordedBytes int // by how many bytes the records of the session have grown; negative for a checkpoint
 }
 
 // attempt is one execution of a request.
@@ -94,19 +94,19 @@ func recordKey(session epaxos.SessionID, number uint64) string {
 	return string(binary.BigEndian.AppendUint64([]byte(session.Key()), number))
 }
 
-// Perform executes a command and returns one result for each request. If an error is returned, the replica has to be
+// Execute executes a command and returns one result for each request. If an error is returned, the replica has to be
 // stopped.
-func (s *State) Perform(m StateMachine, v *Vertex) ([]Result, error) {
+func (s *State) Execute(m StateMachine, v *Vertex) ([]Result, error) {
 	results := make([]Result, len(v.Command.Requests))
 	for i := range v.Command.Requests {
 		request := &v.Command.Requests[i]
 		s.sender = request.User
 		a := attempt{request, v.Command.Footprint, s.budgets.Of(v.Command, i)}
-		u, err := s.Sender(request)
+		u, err := s.SenderRights(request)
 		switch {
 		case err != nil:
 		case u.None():
-			results[i].Verdict = Forbidden
+			results[i].Status = Forbidden
 		case request.Session.IsZero():
 			results[i], err = s.permitted(m, a)
 		case request.Number == 0:
@@ -117,15 +117,15 @@ func (s *State) Perform(m StateMachine, v *Vertex) ([]Result, error) {
 		if err != nil {
 			return nil, fmt.Errorf("apply request %d of %d: %w", i+1, len(results), err)
 		}
-		results[i].Recorded, s.recorded = s.recorded, 0
+		results[i].RecordedBytes, s.recorded = s.recorded, 0
 	}
 	return results, nil
 }
 
 // permitted executes a request if the user is allowed to do this.
 func (s *State) permitted(m StateMachine, request attempt) (r Result, err error) {
-	if denied, err := s.Denies(m, request.User, request.Payload); err != nil || denied {
-		return Result{Verdict: Forbidden}, err
+	if denied, err := s.DeniesRequest(m, request.User, request.Payload); err != nil || denied {
+		return Result{Status: Forbidden}, err
 	}
 	r.Value, err = s.RunWithin(m, request.footprint, request.Payload, request.budget)
 	if errors.Is(err, OverBudget) {
@@ -146,13 +146,13 @@ func (s *State) once(m StateMachine, request attempt) (Result, error) {
 	}
 	switch {
 	case !found || !owns(u, &session):
-		return Result{Verdict: SessionGone}, nil
+		return Result{Status: SessionGone}, nil
 	case request.Number < session.Floor:
-		return Result{Verdict: BelowFloor}, nil
+		return Result{Status: BelowFloor}, nil
 	case request.Number-session.Floor >= SessionWindow:
-		return Result{Verdict: BeyondWindow}, nil
+		return Result{Status: BeyondWindow}, nil
 	}
-	if r, err := s.affordRecord(request, request.Number); err != nil || r.Verdict == Deferred {
+	if r, err := s.affordRecord(request, request.Number); err != nil || r.Status == Deferred {
 		return r, err
 	}
 	record, found, err := s.record(request.Session, request.Number)
@@ -160,22 +160,22 @@ func (s *State) once(m StateMachine, request attempt) (Result, error) {
 	case err != nil:
 		return Result{}, err
 	case found && !record.Executed && string(record.Result) == overBudgetMark:
-		return Result{Verdict: OverBudget}, nil
+		return Result{Status: OverBudget}, nil
 	case found && !record.Executed:
-		return Result{Verdict: NeverApplied}, nil
+		return Result{Status: NeverApplied}, nil
 	case found && record.Sum != sumOf(m, request.Payload):
-		return Result{Verdict: NameUsed}, nil
+		return Result{Status: RequestIDReused}, nil
 	case found:
 		return Result{Value: record.Result}, nil
 	}
 	result, err := s.permitted(m, request)
-	if err != nil || result.Verdict == Deferred {
+	if err != nil || result.Status == Deferred {
 		return result, err
 	}
 	// Failures have to be recorded as well. Otherwise, a later copy might succeed after the client has received the
 	// failure.
 	record = wire.SessionRecord{}
-	switch result.Verdict {
+	switch result.Status {
 	case OverBudget:
 		record.Result = []byte(overBudgetMark)
 	case Executed:
@@ -236,13 +236,10 @@ func (s *State) dropRecords(key string) error {
 	return err
 }
 
-// summer is a state machine for which copies of a request can differ in some bytes.
-type summer interface{ sum(payload []byte) uint32 }
-
 // sumOf returns a checksum that is the same for all copies of a request.
 func sumOf(m StateMachine, payload []byte) uint32 {
-	if s, ok := m.(summer); ok {
-		return s.sum(payload)
+	if s, ok := m.(Checksummer); ok {
+		return s.RequestChecksum(payload)
 	}
 	return wire.PayloadSum(payload)
 }
@@ -256,9 +253,9 @@ func (s *State) changeSession(m StateMachine, request attempt) (Result, error) {
 	}
 	session, found, err := s.Session(request.Session)
 	if err != nil || found && !owns(u, &session) {
-		return Result{Verdict: Forbidden}, err
+		return Result{Status: Forbidden}, err
 	}
-	usable, err := s.Usable(request.Session, &session)
+	usable, err := s.SessionUsable(request.Session, &session)
 	if err != nil {
 		return Result{}, err
 	}
@@ -275,7 +272,7 @@ func (s *State) changeSession(m StateMachine, request attempt) (Result, error) {
 	case op.Kind.Opens() || !found || !outlives(op.Kind) && !usable:
 	case op.Kind == wire.SessionInspect && !u.Admin && session.Generation != u.Generation:
 	default:
-		if r, err := s.affordOperation(request, &op); err != nil || r.Verdict == Deferred {
+		if r, err := s.affordOperation(request, &op); err != nil || r.Status == Deferred {
 			return r, err
 		}
 		change := operation{State: s, machine: m, footprint: request.footprint, id: request.Session, session: &session}
@@ -392,8 +389,8 @@ func (s *State) putSession(id epaxos.SessionID, session *wire.Session) {
 	s.Put(epaxos.SpaceSession, id.Key(), wire.AppendSession(nil, session))
 }
 
-// Recorded reports whether the outcome of a request is recorded, so that no further copy takes effect (rule O2).
-func (s *State) Recorded(r *epaxos.Request) (bool, error) {
+// IsRecorded reports whether the outcome of a request is recorded, so that no further copy takes effect (rule O2).
+func (s *State) IsRecorded(r *epaxos.Request) (bool, error) {
 	w, err := s.window(r.Session)
 	return w != nil && w.covers(r.Number) && (w.packed.has(r.Number) || w.apart.has(r.Number)), err
 }

@@ -32,7 +32,7 @@ func (nowhere) Scan(_, _ []byte, _ func(key, value []byte) error) error {
 
 func (s *sessions) perform(id epaxos.InstanceID, command *epaxos.Command) execution.Result {
 	s.t.Helper()
-	results, err := s.state.Perform(execution.KV{}, &execution.Vertex{ID: id, Command: command})
+	results, err := s.state.Execute(execution.KV{}, &execution.Vertex{ID: id, Command: command})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func TestRequestTakesEffectOnce(t *testing.T) {
 	id := s.open()
 	first := s.increment(id, 1)
 	once := s.count()
-	if again := s.increment(id, 1); !bytes.Equal(again.Value, first.Value) || again.Verdict != execution.Executed || s.count() != once {
+	if again := s.increment(id, 1); !bytes.Equal(again.Value, first.Value) || again.Status != execution.Executed || s.count() != once {
 		t.Errorf("violation of once: a copy answers %+v, the first %+v", again, first)
 	}
 	if other := s.increment(id, 2); bytes.Equal(other.Value, first.Value) {
@@ -125,10 +125,10 @@ func TestRequestTakesEffectOnce(t *testing.T) {
 	if r := s.change(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 5}); r.Session.Floor != 5 || fmt.Sprint(r.Missing) != "[3 4]" {
 		t.Errorf("the checkpoint returned %+v", r)
 	}
-	for number, want := range map[uint64]execution.Verdict{
+	for number, want := range map[uint64]execution.Status{
 		2: execution.BelowFloor, 4: execution.BelowFloor, 5 + execution.SessionWindow: execution.BeyondWindow,
 	} {
-		if r := s.increment(id, number); r.Verdict != want || s.count() != twice {
+		if r := s.increment(id, number); r.Status != want || s.count() != twice {
 			t.Errorf("number %d: %+v, want verdict %d", number, r, want)
 		}
 	}
@@ -151,7 +151,7 @@ func TestSettle(t *testing.T) {
 			t.Errorf("of one that was not: %+v", r)
 		}
 	}
-	if r := s.increment(id, 2); r.Verdict != execution.NeverApplied || s.count() != before {
+	if r := s.increment(id, 2); r.Status != execution.NeverApplied || s.count() != before {
 		t.Errorf("violation of once: settled as not applied, and then %+v", r)
 	}
 	s.change(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 3})
@@ -174,13 +174,13 @@ func TestSessionEnds(t *testing.T) {
 	if r := s.change(id, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}); !r.Gone {
 		t.Errorf("it does not expire: %+v", r)
 	}
-	if r := s.increment(id, 1); r.Verdict != execution.SessionGone || s.count() != before {
+	if r := s.increment(id, 1); r.Status != execution.SessionGone || s.count() != before {
 		t.Errorf("violation of once: a copy after the end: %+v", r)
 	}
 	if r := s.change(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); !r.Gone {
 		t.Errorf("a checkpoint after the end: %+v", r)
 	}
-	for _, w := range s.state.Take() {
+	for _, w := range s.state.TakeWrites() {
 		if w.Key[0] == byte(epaxos.SpaceSession) && !w.Delete {
 			t.Errorf("left of the session: %q", w.Key)
 		}
@@ -216,11 +216,11 @@ func TestCopiesInAnyOrder(t *testing.T) {
 		for i := range other {
 			v := &other[i]
 			got, want := b.perform(v.ID, v.Command), answers[v.ID]
-			if got.Verdict != want.Verdict || !bytes.Equal(got.Value, want.Value) {
+			if got.Status != want.Status || !bytes.Equal(got.Value, want.Value) {
 				t.Fatalf("seed %d: violation of order: %v answers %+v in one order and %+v in the other", seed, v.ID, want, got)
 			}
 		}
-		if x, y := fmt.Sprint(a.state.Take()), fmt.Sprint(b.state.Take()); x != y {
+		if x, y := fmt.Sprint(a.state.TakeWrites()), fmt.Sprint(b.state.TakeWrites()); x != y {
 			t.Fatalf("seed %d: violation of order: two states:\n%s\n%s", seed, x, y)
 		}
 	}
@@ -260,10 +260,10 @@ func TestReusedName(t *testing.T) {
 	s.increment(id, 1)
 	before := s.count()
 	other := s.perform(s.next(), numbered(t, id, 1, increment("other")))
-	if other.Verdict != execution.NameUsed || other.Value != nil || s.count() != before {
+	if other.Status != execution.RequestIDReused || other.Value != nil || s.count() != before {
 		t.Errorf("violation of once: another request under the same name: %+v", other)
 	}
-	if r := s.perform(s.next(), numbered(t, id, 2, increment("other"))); r.Verdict != execution.Executed {
+	if r := s.perform(s.next(), numbered(t, id, 2, increment("other"))); r.Status != execution.Executed {
 		t.Errorf("under a name of its own: %+v", r)
 	}
 }
@@ -276,11 +276,11 @@ func TestSessionOfAnotherHistory(t *testing.T) {
 	s.put("leased", lease)
 	s.increment(id, 1)
 	before := s.count()
-	s.state.Continue(1)
-	if r := s.increment(id, 1); r.Verdict != execution.SessionGone {
+	s.state.SetHistory(1)
+	if r := s.increment(id, 1); r.Status != execution.SessionGone {
 		t.Errorf("a copy of a request: %+v", r)
 	}
-	if r := s.increment(id, 2); r.Verdict != execution.SessionGone || s.count() != before {
+	if r := s.increment(id, 2); r.Status != execution.SessionGone || s.count() != before {
 		t.Errorf("violation of once: a new request: %+v", r)
 	}
 	for _, kind := range []wire.SessionKind{

@@ -18,7 +18,7 @@ type Reader interface {
 	Scan(from, to []byte, visit func(key, value []byte) error) error
 }
 
-// headReader is a Reader that can read the beginning of a value without the rest, see storage.Heads.
+// headReader is a Reader that can read the beginning of a value without the rest, see storage.HeadReader.
 type headReader interface {
 	Reader
 	Head(key []byte) (head []byte, size int, found bool, err error)
@@ -92,7 +92,7 @@ type State struct {
 	recorded int // by how many bytes the current request has grown the records of its session
 	work     uint64
 	buried   uint64
-	intact   bool // no key has remains, see SeekRemains
+	intact   bool // no key has remains, see DetectTombstones
 }
 
 // cell is a key of the state in memory.
@@ -205,11 +205,11 @@ func (s *State) Delete(space epaxos.Space, key string) {
 // PendingBytes returns the size of the writes that Take would return now.
 func (s *State) PendingBytes() int { return s.pendingBytes }
 
-// Take returns the writes since the last call, sorted by key, with at most one write per key. The caller must not
+// TakeWrites returns the writes since the last call, sorted by key, with at most one write per key. The caller must not
 // modify them. They have to be saved with the next group, and Saved should be called before the next call to Take. If
 // Take is called again without Saved, the writes of the first call are assumed to be saved.
-func (s *State) Take() []Write {
-	s.Saved()
+func (s *State) TakeWrites() []Write {
+	s.MarkSaved()
 	if len(s.dirty) == 0 {
 		return nil
 	}
@@ -224,8 +224,8 @@ func (s *State) Take() []Write {
 	return writes
 }
 
-// Saved must be called when the writes returned by Take have been saved.
-func (s *State) Saved() {
+// MarkSaved must be called when the writes returned by Take have been saved.
+func (s *State) MarkSaved() {
 	if len(s.taken) > 0 {
 		s.frozen = nil
 	}
@@ -319,5 +319,22 @@ func (s *State) evict() {
 		c := s.clean.newer
 		s.uncache(c)
 		delete(s.cells, c.key)
+	}
+}
+
+// RecordChanges starts to record changes. From now on, TakeChanges needs to be called regularly.
+func (s *State) RecordChanges() { s.recording = true }
+
+// TakeChanges returns the changes since the last call, in order. The slice is valid until the next change, whereas
+// the keys and values can be kept.
+func (s *State) TakeChanges() []Change {
+	changes := s.changes
+	s.changes = s.changes[:0]
+	return changes
+}
+
+func (s *State) note(key string, kind ChangeKind, value []byte) {
+	if s.recording {
+		s.changes = append(s.changes, Change{Key: key, Kind: kind, Value: value})
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 type memory struct {
@@ -163,12 +164,12 @@ func TestQueryShowsWhatIsLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	get("1 true")
-	if err := s.RaiseFloor([]byte("2")); err != nil {
+	if err := s.RaiseTombstoneFloor([]byte("2")); err != nil {
 		t.Fatal(err)
 	}
 	get("2 true")
-	saved.save(s.Take())
-	s.Saved()
+	saved.save(s.TakeWrites())
+	s.MarkSaved()
 	get("2 true")
 }
 
@@ -277,7 +278,7 @@ func TestTake(t *testing.T) {
 	if got, want := s.PendingBytes(), len("\x01asession")+len("\x00a2")+len("\x00b"); got != want {
 		t.Errorf("%d bytes pending, want %d", got, want)
 	}
-	writes := s.Take()
+	writes := s.TakeWrites()
 	if got, want := listing(writes), `put "\x00a" "2", delete "\x00b", put "\x01a" "session"`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -289,14 +290,14 @@ func TestTake(t *testing.T) {
 	}
 	s.Put(epaxos.SpaceState, "a", []byte("3"))
 	store.save(writes)
-	s.Saved()
+	s.MarkSaved()
 	if got, _, _ := s.Get(epaxos.SpaceState, "a"); string(got) != "3" {
 		t.Errorf("a write after Take got lost: %q", got)
 	}
 	if got, _, _ := s.Get(epaxos.SpaceSession, "a"); string(got) != "session" || store.reads != 1 {
 		t.Errorf("%q with %d reads: saved and not cached, so it comes from the store", got, store.reads)
 	}
-	if got, want := listing(s.Take()), `put "\x00a" "3"`; got != want {
+	if got, want := listing(s.TakeWrites()), `put "\x00a" "3"`; got != want {
 		t.Errorf("second take: got %s, want %s", got, want)
 	}
 }
@@ -358,11 +359,11 @@ func TestStateAgreesWithAMap(t *testing.T) {
 				delete(model, key)
 			case 3:
 				store.save(taken)
-				taken = s.Take()
+				taken = s.TakeWrites()
 			case 4:
 				store.save(taken)
 				taken = nil
-				s.Saved()
+				s.MarkSaved()
 			case 5:
 				value, found, _ := s.Get(epaxos.SpaceState, key)
 				if want, there := model[key]; found != there || string(value) != want {
@@ -396,4 +397,88 @@ func checkCells(t *rapid.T, s *State) {
 		t.Fatalf("clean %d as %d, pending %d as %d, %d cells of %d",
 			clean, s.cleanBytes, pending, s.pendingBytes, known, len(s.cells))
 	}
+}
+
+// Scan and Get should return the same values, regardless of whether they have been saved.
+func TestScanMergesWhatIsNotSaved(t *testing.T) {
+	keys := []string{"a", "b", "ba", "c", "\xff", "\xff\xff"}
+	rapid.Check(t, func(t *rapid.T) {
+		store := newMemory()
+		s := NewState(store)
+		s.LimitCache(rapid.IntRange(0, 500).Draw(t, "cache"))
+		for range rapid.IntRange(0, 30).Draw(t, "steps") {
+			key := rapid.SampledFrom(keys).Draw(t, "key")
+			switch rapid.IntRange(0, 5).Draw(t, "step") {
+			case 0, 1:
+				s.Put(epaxos.SpaceState, key, []byte(rapid.StringN(0, 3, 3).Draw(t, "value")))
+			case 2:
+				s.Delete(epaxos.SpaceState, key)
+			case 3:
+				s.Put(epaxos.SpaceSession, key, []byte("of another space"))
+			case 4:
+				store.save(s.TakeWrites())
+			case 5:
+				s.MarkSaved()
+			}
+		}
+		from := rapid.SampledFrom(append(keys, "")).Draw(t, "from")
+		to := rapid.SampledFrom(append(keys, "")).Draw(t, "to")
+		enough := rapid.IntRange(1, len(keys)).Draw(t, "enough")
+		var got, want []string
+		err := s.Scan(epaxos.SpaceState, from, to, func(key string, value []byte) bool {
+			got = append(got, fmt.Sprintf("%x=%x", key, value))
+			return len(got) < enough
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, key := range keys {
+			value, found, _ := s.Get(epaxos.SpaceState, key)
+			if found && key >= from && (to == "" || key < to) && len(want) < enough {
+				want = append(want, fmt.Sprintf("%x=%x", key, value))
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Fatalf("from %q to %q: got %q, want %q", from, to, got, want)
+		}
+	})
+}
+
+// The replica should be stopped if the store returns an error during a scan.
+func TestScanOfABrokenStore(t *testing.T) {
+	store := newMemory()
+	store.err = errors.New("the disk is gone")
+	op := wire.Op{Kind: wire.OpRange}
+	f := epaxos.Footprint{{Mode: epaxos.Read, Range: true}}
+	if _, err := NewState(store).Run(KV{}, f, wire.AppendOp(nil, &op)); !errors.Is(err, store.err) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// The replica should be stopped if the state machine has no Merge, or if there is an error in Merge or in the store.
+func TestMergeFaults(t *testing.T) {
+	s := NewState(newMemory())
+	f := accesses(epaxos.Add, "k")
+	if _, err := s.Run(mergeless{}, f, nil); err == nil {
+		t.Error("a machine without Merge merged")
+	}
+	s.Put(epaxos.SpaceState, "k", []byte("broken"))
+	if _, err := s.Run(script{}, f, []byte("merge k x")); err == nil {
+		t.Error("a fault of Merge passed")
+	}
+	store := newMemory()
+	store.err = errors.New("the disk is gone")
+	if _, err := NewState(store).Run(script{}, f, []byte("merge k x")); !errors.Is(err, store.err) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// mergeless is a state machine that calls View.Merge but has no Merge method.
+type mergeless struct{}
+
+func (mergeless) Footprint([]byte) (epaxos.Footprint, error) { return nil, nil }
+
+func (mergeless) Apply(view View, _ []byte) ([]byte, error) {
+	view.Merge("k", nil)
+	return nil, nil
 }

@@ -47,15 +47,22 @@ type Merger interface {
 	Merge(value []byte, found bool, operand []byte) (merged []byte, ok bool, err error)
 }
 
+// MergeLimiter is a Merger whose merged values have a maximum size. A larger value is not even read for a merge.
+type MergeLimiter interface {
+	Merger
+	// MergeBytesMax returns the size above which Merge refuses every change. Merge must never return a larger value.
+	MergeBytesMax() int
+}
+
 // Leaser is a StateMachine that is able to attach keys to leases. These keys are deleted when the lease ends. The
 // footprint of such a request should contain the lease, with mode epaxos.Write, space epaxos.SpaceSession and key
 // SessionID.Key. Apply must call View.Attach, and store the lease within the first HeadBytes of the value.
 type Leaser interface {
 	StateMachine
-	// Ended is called for a key when its lease ends. It returns what should remain of the deleted key, see View.Bury. If
+	// LeaseEnded is called for a key when its lease ends. It returns what should remain of the deleted key, see View.DeleteWithTombstone. If
 	// the key is no longer attached to this lease, it must return false, to ensure that the key isn't deleted. It must
 	// be pure. If an error is returned, the replica will be stopped.
-	Ended(head []byte, lease epaxos.SessionID) (remains []byte, attached bool, err error)
+	LeaseEnded(head []byte, lease epaxos.SessionID) (remains []byte, attached bool, err error)
 }
 
 // Expirer is a StateMachine with keys that are deleted after some time. The value of such a key contains its time to
@@ -65,7 +72,7 @@ type Expirer interface {
 	// Expiry returns the TTL in a value, or 0 if it does not expire. The time starts again whenever a write changes the
 	// TTL or the stamp. A key must never return to a TTL and stamp that it had before, even after a delete.
 	Expiry(head []byte) (ttl time.Duration, stamp uint64)
-	// Expired is called when the TTL of a value has passed. It returns what should remain of the key, see View.Bury.
+	// Expired is called when the TTL of a value has passed. It returns what should remain of the key, see View.DeleteWithTombstone.
 	Expired(head []byte) (remains []byte)
 	// SetsTTL reports whether a request can write a value with a TTL. A replica rejects such requests if too many keys
 	// have one.
@@ -79,6 +86,14 @@ type Grower interface {
 	StateMachine
 	// Grows reports whether a request can make the state larger. It must be pure.
 	Grows(payload []byte) bool
+}
+
+// Checksummer is a StateMachine for which the retries of a request may differ in some bytes, such as a deadline.
+// Without this interface, a retry with another payload counts as a different request that reuses the request ID.
+type Checksummer interface {
+	StateMachine
+	// RequestChecksum returns a checksum that is the same for all retries of a request. It must be pure.
+	RequestChecksum(payload []byte) uint32
 }
 
 // Attachment is the result of View.Attach.
@@ -99,7 +114,7 @@ const (
 // stopped when Apply returns.
 type View interface {
 	// Get returns the value of a key and whether it exists. The value must not be modified. If the key was removed with
-	// Bury, what remains of it is returned, or a greater value that remained of another key. In byte order, this value
+	// DeleteWithTombstone, what remains of it is returned, or a greater value that remained of another key. In byte order, this value
 	// never decreases.
 	Get(key string) (value []byte, found bool)
 	// Head is like Get, but returns at most the first HeadBytes of the value, and the size of all of it. Only the key
@@ -109,10 +124,10 @@ type View interface {
 	Put(key string, value []byte)
 	// Delete removes a key. It has no effect if the key does not exist.
 	Delete(key string)
-	// Bury removes a key, but keeps a small value that Get will still return and that is passed to Merge. These values
+	// DeleteWithTombstone removes a key, but keeps a small value that Get will still return and that is passed to Merge. These values
 	// will be deleted later. The greatest of them is then used for all keys without a value, including those that never
 	// existed.
-	Bury(key string, remains []byte)
+	DeleteWithTombstone(key string, remains []byte)
 	// Scan visits the keys in [from, to) in ascending order, until visit returns false. If to is empty, there is no
 	// upper bound. The footprint must contain a single range that includes all of [from, to). Values are only valid
 	// during the call to visit, which must not use the view.

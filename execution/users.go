@@ -120,9 +120,9 @@ func permitsAll(u *wire.User, mode epaxos.Mode, prefixes []string) bool {
 	})
 }
 
-// Sender returns the rights with which a request executes: those of its user, or none if its certificate is revoked
+// SenderRights returns the rights with which a request executes: those of its user, or none if its certificate is revoked
 // (rule U11). They must not be modified.
-func (s *State) Sender(request *epaxos.Request) (*wire.User, error) {
+func (s *State) SenderRights(request *epaxos.Request) (*wire.User, error) {
 	u, err := s.User(request.User)
 	if err == nil && u.Revoked(request.Issued) {
 		u = &wire.User{Name: u.Name}
@@ -130,9 +130,9 @@ func (s *State) Sender(request *epaxos.Request) (*wire.User, error) {
 	return u, err
 }
 
-// Usable reports whether an existing session can execute requests, take keys and be kept alive. It cannot if it belongs
+// SessionUsable reports whether an existing session can execute requests, take keys and be kept alive. It cannot if it belongs
 // to an earlier history (rule O8), or if its user has lost a right since it was opened (rule U13).
-func (s *State) Usable(id epaxos.SessionID, session *wire.Session) (bool, error) {
+func (s *State) SessionUsable(id epaxos.SessionID, session *wire.Session) (bool, error) {
 	u, err := s.User(session.User)
 	return err == nil && id.Of(s.history) && session.Generation == u.Generation && !u.None(), err
 }
@@ -140,13 +140,13 @@ func (s *State) Usable(id epaxos.SessionID, session *wire.Session) (bool, error)
 // usableSession is like Session, but only finds a session that is usable.
 func (s *State) usableSession(id epaxos.SessionID) (session wire.Session, found bool, err error) {
 	if session, found, err = s.Session(id); found {
-		found, err = s.Usable(id, &session)
+		found, err = s.SessionUsable(id, &session)
 	}
 	return session, found, err
 }
 
-// Denies reports whether a user is not allowed to execute a request of the state machine.
-func (s *State) Denies(m StateMachine, user string, payload []byte) (bool, error) {
+// DeniesRequest reports whether a user is not allowed to execute a request of the state machine.
+func (s *State) DeniesRequest(m StateMachine, user string, payload []byte) (bool, error) {
 	u, err := s.User(user)
 	if err != nil || u.Admin {
 		return false, err
@@ -155,11 +155,11 @@ func (s *State) Denies(m StateMachine, user string, payload []byte) (bool, error
 	if err != nil {
 		return true, nil
 	}
-	return s.Forbids(u, footprint)
+	return s.DeniesFootprint(u, footprint)
 }
 
-// Forbids reports whether a footprint contains a key, a lease or a session that a user may not access.
-func (s *State) Forbids(u *wire.User, footprint epaxos.Footprint) (bool, error) {
+// DeniesFootprint reports whether a footprint contains a key, a lease or a session that a user may not access.
+func (s *State) DeniesFootprint(u *wire.User, footprint epaxos.Footprint) (bool, error) {
 	if u.Admin {
 		return false, nil
 	}

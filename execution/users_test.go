@@ -60,29 +60,29 @@ func words(letters string, most int) []string {
 
 // TestUsers changes rights, and checks that each request is executed with the rights at its position.
 func TestUsers(t *testing.T) {
-	b := newKV(t)
-	put := func(user, key string) Verdict {
+	s := NewState(newMemory())
+	put := func(user, key string) Status {
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte("x")})
 		footprint, err := KV{}.Footprint(payload)
 		if err != nil {
 			t.Fatal(err)
 		}
-		results, err := b.state.Perform(KV{}, &Vertex{Command: &epaxos.Command{
+		results, err := s.Execute(KV{}, &Vertex{Command: &epaxos.Command{
 			Requests: []epaxos.Request{{Payload: payload, User: user}}, Footprint: footprint,
 		}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return results[0].Verdict
+		return results[0].Status
 	}
 	set := func(want string, u wire.User) {
 		t.Helper()
-		refused, err := b.state.SetUser(&u)
+		refused, err := s.SetUser(&u)
 		if err != nil || (want == "") != (refused == "") || !strings.Contains(refused, want) {
 			t.Fatalf("set %+v: %q, %v, want %q", u, refused, err, want)
 		}
 	}
-	check := func(user string, want Verdict, keys ...string) {
+	check := func(user string, want Status, keys ...string) {
 		t.Helper()
 		for _, key := range keys {
 			if got := put(user, key); got != want {
@@ -109,7 +109,7 @@ func TestUsers(t *testing.T) {
 		set([]string{"", "too many prefixes", "too many prefixes"}[i], long)
 	}
 	set("", wire.User{Name: "a"})
-	if all, err := b.state.Users(); err != nil || len(all) != 1 || all[0].Name != "root" {
+	if all, err := s.Users(); err != nil || len(all) != 1 || all[0].Name != "root" {
 		t.Errorf("users are %+v, %v", all, err)
 	}
 }

@@ -118,16 +118,13 @@ func (v *view) Delete(key string) {
 	}
 }
 
-func (v *view) Bury(key string, remains []byte) {
+func (v *view) DeleteWithTombstone(key string, remains []byte) {
 	if v.allow(key, writing) {
 		v.chargeOutput(key, remains)
 		v.state.note(key, ChangePut, remains)
 		v.fault = cmp.Or(v.retime(key, nil), v.state.bury(key, remains))
 	}
 }
-
-// mergeLimiter is a Merger that refuses every change of a value above some size, and never returns such a value.
-type mergeLimiter interface{ mergeBytesMax() int }
 
 // Merge does not charge the value, because its size depends on the order of the changes (rule X7).
 func (v *view) Merge(key string, operand []byte) (ok bool) {
@@ -141,7 +138,7 @@ func (v *view) Merge(key string, operand []byte) (ok bool) {
 		return false
 	}
 	v.chargeOutput(key, operand)
-	if l, limits := m.(mergeLimiter); limits && c.length > l.mergeBytesMax() {
+	if l, limits := m.(MergeLimiter); limits && c.length > l.MergeBytesMax() {
 		return false
 	}
 	value, found := v.valueOf(key, c)

@@ -38,7 +38,7 @@ func (s shelf) Scan(from, to []byte, visit func(key, value []byte) error) error 
 
 // take saves the pending writes of a state.
 func (s shelf) take(state *execution.State) {
-	for _, w := range state.Take() {
+	for _, w := range state.TakeWrites() {
 		if w.Delete {
 			delete(s, string(w.Key))
 		} else {
@@ -95,13 +95,13 @@ func (m *memos) request(one *memo) {
 	want := execution.Result{Value: got.Value}
 	switch {
 	case number < one.floor:
-		want = execution.Result{Verdict: execution.BelowFloor}
+		want = execution.Result{Status: execution.BelowFloor}
 	case number >= one.floor+execution.SessionWindow:
-		want = execution.Result{Verdict: execution.BeyondWindow}
+		want = execution.Result{Status: execution.BeyondWindow}
 	case known && !record.Executed:
-		want = execution.Result{Verdict: execution.NeverApplied}
+		want = execution.Result{Status: execution.NeverApplied}
 	case known && !copied:
-		want = execution.Result{Verdict: execution.NameUsed}
+		want = execution.Result{Status: execution.RequestIDReused}
 	case known:
 		want = execution.Result{Value: record.Result}
 	default:
@@ -112,7 +112,7 @@ func (m *memos) request(one *memo) {
 		}
 		m.now = value
 	}
-	if got.Verdict != want.Verdict || !bytes.Equal(got.Value, want.Value) {
+	if got.Status != want.Status || !bytes.Equal(got.Value, want.Value) {
 		m.t.Fatalf("violation of once: request %d of %v, floor %d: %+v, want %+v", number, one.id, one.floor, got, want)
 	}
 }
@@ -167,7 +167,7 @@ func (m *memos) step() {
 		m.checkpoint(one)
 	case k < 88:
 		m.disk.take(m.state)
-		m.state.Saved()
+		m.state.MarkSaved()
 	case k < 92:
 		m.disk.take(m.state) // more requests may follow before it is saved
 	case k < 94: // restart

@@ -65,8 +65,8 @@ func newState() *execution.State {
 // settled marks all changes as saved, to avoid that they are kept twice by the State.
 func settled(s *execution.State) {
 	if s.PendingBytes() > 1<<20 {
-		s.Take()
-		s.Saved()
+		s.TakeWrites()
+		s.MarkSaved()
 	}
 }
 
@@ -130,7 +130,7 @@ func (e *egalitarian) step(now time.Duration, from int, message any) {
 
 func (e *egalitarian) tick(now time.Duration) {
 	e.now = now
-	if blocked := e.graph.Blocked(); len(blocked) > 0 {
+	if blocked := e.graph.Blockers(); len(blocked) > 0 {
 		e.core.Blocked(now, blocked)
 	}
 	e.core.Tick(now)
@@ -190,7 +190,7 @@ func (e *egalitarian) execute(now time.Duration) ([]answer, error) {
 		}
 	}
 	e.pending.Learned, e.pending.Committed, e.pending.Led = nil, nil, nil
-	for component := e.graph.Next(); component != nil; component = e.graph.Next() {
+	for component := e.graph.PopComponent(); component != nil; component = e.graph.PopComponent() {
 		e.sizes(len(component))
 		for _, v := range component {
 			_, err := e.state.Apply(execution.KV{}, v.Command)

@@ -28,7 +28,7 @@ func (n *Node) admit(request *epaxos.Request, f epaxos.Footprint) error {
 		return nil
 	}
 	// A retry of an executed request adds nothing. If we refused it, its client would not learn the outcome.
-	if recorded, err := n.state.Recorded(request); recorded || err != nil {
+	if recorded, err := n.state.IsRecorded(request); recorded || err != nil {
 		n.fault = cmp.Or(n.fault, err)
 		return err
 	}

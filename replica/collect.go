@@ -38,23 +38,23 @@ type collector struct {
 func (n *Node) collect() error {
 	c := &n.collector
 	if c.next == "" {
-		c.due = c.due || n.state.Buried()-c.buried >= uint64(n.config.TombstonesMax)
+		c.due = c.due || n.state.TombstonesWritten()-c.buried >= uint64(n.config.TombstonesMax)
 		if !c.due || n.now < c.begins || n.rank() > 0 {
 			return nil
 		}
-		c.due, c.buried, c.count, c.most = false, n.state.Buried(), 0, nil
+		c.due, c.buried, c.count, c.most = false, n.state.TombstonesWritten(), 0, nil
 		for _, id := range c.proposed { // still waiting without a quorum; this round proposes them again
 			n.core.Cancel(id)
 		}
 		c.proposed = c.proposed[:0]
 	}
-	floor, err := n.state.Floor()
+	floor, err := n.state.TombstoneFloor()
 	if err != nil {
 		return err
 	}
 	from, seen, size, covered := c.next, 0, 0, false
 	c.next = ""
-	err = n.state.Remains(from, "", func(key string, remains []byte) bool {
+	err = n.state.ScanTombstones(from, "", func(key string, remains []byte) bool {
 		size += len(key) + storage.WriteBytesOverhead
 		if seen++; seen > collectKeys || size > collectBytes {
 			c.next = key

@@ -12,7 +12,7 @@ import (
 // remains counts the versions of deleted keys in a replica's state.
 func (c *testCluster) remains(i int) (count int) {
 	c.t.Helper()
-	if err := c.nodes[i].State().Remains("", "", func(string, []byte) bool { count++; return true }); err != nil {
+	if err := c.nodes[i].State().ScanTombstones("", "", func(string, []byte) bool { count++; return true }); err != nil {
 		c.t.Fatal(err)
 	}
 	return count

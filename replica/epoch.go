@@ -80,7 +80,7 @@ func (e *epoch) restOfComponent() (rest []epaxos.InstanceID) {
 	if e.graph == nil {
 		return nil
 	}
-	for _, v := range e.graph.Rest() {
+	for _, v := range e.graph.RestOfComponent() {
 		rest = append(rest, v.ID)
 	}
 	return rest
@@ -159,7 +159,7 @@ func (n *Node) begin(members wire.Members) error {
 	}
 	n.epoch = e
 	// The history is changed at the same command by all replicas, because a Reconfigure is totally ordered.
-	n.state.Continue(members.History)
+	n.state.SetHistory(members.History)
 	n.compactor.restart(e.membership)
 	n.timers.abort()
 	n.sessions.history, n.sessions.voters = members.History, e.membership.N()
@@ -176,7 +176,7 @@ func (n *Node) Members() (members wire.Members, role Role) { return n.members, n
 // control executes a control request. All replicas reject an invalid request.
 func (n *Node) control(v *execution.Vertex, request *epaxos.Request) execution.Result {
 	result := wire.ControlResult{Members: n.members}
-	user, fault := n.state.Sender(request)
+	user, fault := n.state.SenderRights(request)
 	if fault != nil {
 		n.fault = fault
 		return execution.Result{}
@@ -186,7 +186,7 @@ func (n *Node) control(v *execution.Vertex, request *epaxos.Request) execution.R
 	case err != nil:
 		result.Refused = "a malformed request"
 	case !user.Admin && (c.Kind != wire.ControlSnapshot || user.None()):
-		return execution.Result{Verdict: execution.Forbidden}
+		return execution.Result{Status: execution.Forbidden}
 	case c.Kind == wire.ControlSnapshot:
 		n.snapshots.owe(v.ID, user, c.TTL)
 		return execution.Result{
@@ -197,9 +197,9 @@ func (n *Node) control(v *execution.Vertex, request *epaxos.Request) execution.R
 	case c.Kind == wire.ControlExpire:
 		n.fault = cmp.Or(n.fault, n.expire(v, c.Timers))
 	case c.Kind == wire.ControlRaise:
-		n.fault = cmp.Or(n.fault, n.state.RaiseFloor(c.Floor))
+		n.fault = cmp.Or(n.fault, n.state.RaiseTombstoneFloor(c.Floor))
 	case c.Kind == wire.ControlCollect:
-		n.fault = cmp.Or(n.fault, n.state.Collect(string(c.From), string(c.End), c.Floor))
+		n.fault = cmp.Or(n.fault, n.state.CollectTombstones(string(c.From), string(c.End), c.Floor))
 	case n.next != nil || !v.Command.Footprint.EndsEpoch():
 		result.Refused = "a Reconfigure must be a command of its own"
 	default:

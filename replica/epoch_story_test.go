@@ -94,12 +94,12 @@ func TestSuspicionAfterTheEndOfAnEpoch(t *testing.T) {
 	if _, err := n.Save(c.now); err != nil {
 		t.Fatal(err)
 	}
-	c.stores[2].Full(true)
+	c.stores[2].SetFull(true)
 	if _, err := n.Execute(c.now); err != nil || n.DiskFull() == nil {
 		t.Fatalf("%v, %v: the story does not reach the end of the epoch", err, n.DiskFull())
 	}
 	n.Suspect(c.now, 2, true)
-	c.stores[2].Full(false)
+	c.stores[2].SetFull(false)
 	c.turn(2)
 	if got := c.epochs(); got[2] != 2 {
 		t.Fatalf("epochs %v", got)

@@ -14,9 +14,9 @@ import (
 type Answer struct {
 	Proposal epaxos.ProposalID
 	Result   []byte
-	Status   execution.Verdict // of a session's request
-	Token    wire.Token        // covers everything that the result may show
-	AsOf     time.Duration     // of a stale read: it includes every write acknowledged before this time; 0 if unknown
+	Status   execution.Status // of a session's request
+	Token    wire.Token       // covers everything that the result may show
+	AsOf     time.Duration    // of a stale read: it includes every write acknowledged before this time; 0 if unknown
 	// Aborted means that the request was aborted: the epoch ended before it was executed, and it cannot be proposed again
 	// by this replica. It will never take effect.
 	Aborted bool
@@ -28,7 +28,7 @@ type Answer struct {
 	// Snapshot and Unsaved are set for a read of several keys or of a snapshot. They contain the state to be read (see
 	// execution.Query), and the receiver must close Past. If the state at a snapshot is not available, Gone is set to
 	// ErrSnapshotGone or ErrSnapshotAwaited.
-	Snapshot    storage.Past
+	Snapshot    storage.Snapshot
 	Unsaved     execution.Unsaved
 	SnapshotErr error
 
@@ -165,7 +165,7 @@ func (n *Node) apply(v *execution.Vertex) ([]execution.Result, error) {
 	case v.Command.Footprint.ReadsOnly():
 		return nil, nil
 	case !v.Command.Footprint.Controls():
-		return n.state.Perform(n.config.Machine, v)
+		return n.state.Execute(n.config.Machine, v)
 	}
 	results := make([]execution.Result, len(v.Command.Requests))
 	for i := range v.Command.Requests {
@@ -191,11 +191,11 @@ func (n *Node) submitDecisions() {
 
 func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers []Answer) ([]Answer, error) {
 	if results != nil {
-		deferred := func(i int) bool { return results[i].Verdict == execution.Deferred }
+		deferred := func(i int) bool { return results[i].Status == execution.Deferred }
 		for _, a := range n.epaxos.Attend(v.ID, v.Command, deferred) {
 			answers = append(answers, Answer{
 				Proposal: a.Proposal, Led: epaxos.Led{ID: v.ID, Fast: a.Fast}, Delay: v.Delay,
-				Result: results[a.Request].Value, Status: results[a.Request].Verdict,
+				Result: results[a.Request].Value, Status: results[a.Request].Status,
 			})
 		}
 	}
@@ -208,7 +208,7 @@ func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers [
 		if v.Command.Requests[i].Budget > 0 {
 			n.deferred.remove(proposal)
 		}
-		if results != nil && results[i].Verdict == execution.Deferred {
+		if results != nil && results[i].Status == execution.Deferred {
 			n.deferRequest(proposal, v.Command, i, results[i].NextBudget)
 			continue
 		}
@@ -225,7 +225,7 @@ func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers [
 				return answers, err
 			}
 		} else {
-			answer.Result, answer.Status = results[i].Value, results[i].Verdict
+			answer.Result, answer.Status = results[i].Value, results[i].Status
 		}
 		answers = append(answers, answer)
 	}

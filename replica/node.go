@@ -47,11 +47,11 @@ type Node struct {
 	more       bool   // the last turn reached its limit, so decisions or reads are left
 	turns      uint64 // multiple of TurnWork for executing commands, see Paused
 	watches    *watch.Watches
-	watched    execution.Watched // the state machine, or nil if it does not report changes
-	endWatches bool              // the rights of a user have changed
-	newUsers   bool              // see TakeUsers
-	fault      error             // why this replica must stop
-	noRoom     error             // why it accepts no work at the moment
+	watched    execution.Watchable // the state machine, or nil if it does not report changes
+	endWatches bool                // the rights of a user have changed
+	newUsers   bool                // see TakeUsers
+	fault      error               // why this replica must stop
+	noRoom     error               // why it accepts no work at the moment
 	space      diskSpace
 	measuring  bool // execution.State.MeasureUsage has more to do
 
@@ -231,7 +231,7 @@ func (n *Node) Tick(now time.Duration) {
 	}
 	n.measureStorage()
 	if n.core != nil {
-		if blocked := n.graph.Blocked(); len(blocked) > 0 {
+		if blocked := n.graph.Blockers(); len(blocked) > 0 {
 			n.epaxos.Blocked(n.now, blocked)
 		}
 		n.core.Tick(n.now)

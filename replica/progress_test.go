@@ -43,8 +43,8 @@ func TestProgress(t *testing.T) {
 
 	c.settle(20 * time.Second)
 	a := c.want(second)
-	if a.Led.ID != own || !a.Led.Fast || a.Led.LastVote != 2 || a.Delay == nil || a.Delay.Longest[0].By != lost ||
-		a.Delay.Longest[0].For < time.Second {
+	if a.Led.ID != own || !a.Led.Fast || a.Led.LastVote != 2 || a.Delay == nil || a.Delay.Longest[0].Instance != lost ||
+		a.Delay.Longest[0].Duration < time.Second {
 		t.Errorf("the second write reports %+v, delay %+v", a.Led, a.Delay)
 	}
 	if p, _ := c.nodes[0].Progress(lost); p.Recovered != 1 && p.Recovered != 2 {

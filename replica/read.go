@@ -269,7 +269,7 @@ func (n *Node) readable(r *reading) (answer Answer, ready bool) {
 	if r.Consistency == wire.SnapshotConsistency {
 		return n.readsSnapshot(r)
 	}
-	ready = r.point && (r.Consistency == wire.Stale || n.covers(r.Token) || n.graph.Passed(r.Footprint, r.Token.Deps))
+	ready = r.point && (r.Consistency == wire.Stale || n.covers(r.Token) || n.graph.ConflictsExecuted(r.Footprint, r.Token.Deps))
 	return Answer{Proposal: r.Proposal}, ready
 }
 
@@ -310,7 +310,7 @@ func (n *Node) stamp(answers []Answer) {
 	if len(answers) == 0 || n.graph == nil {
 		return
 	}
-	token := wire.Token{History: n.members.History, Epoch: n.members.Epoch, Deps: n.graph.ExecutedTops()}
+	token := wire.Token{History: n.members.History, Epoch: n.members.Epoch, Deps: n.graph.HighestExecuted()}
 	for i := range answers {
 		if !answers[i].ofSnapshot {
 			answers[i].Token = token

@@ -341,9 +341,9 @@ func TestTokensWithoutRoom(t *testing.T) {
 		if _, err := n.Save(c.now); err != nil {
 			t.Fatal(err)
 		}
-		c.stores[0].Full(true)
+		c.stores[0].SetFull(true)
 		answers, err := n.Execute(c.now)
-		c.stores[0].Full(false)
+		c.stores[0].SetFull(false)
 		if err != nil {
 			t.Fatal(err)
 		}

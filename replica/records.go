@@ -36,7 +36,7 @@ func (s *sessions) admitRecord(r *epaxos.Request) error {
 	if err != nil || !found || r.Number < session.Floor { // it gets no record
 		return err
 	}
-	if retry, err := s.state.Recorded(r); err != nil || retry { // it has its record already
+	if retry, err := s.state.IsRecorded(r); err != nil || retry { // it has its record already
 		return err
 	}
 	u, err := s.state.User(r.User)

@@ -201,7 +201,7 @@ func (n *Node) seal(state bool) {
 	u.batch = &storage.Batch{}
 	rest := wire.Group{Heard: n.peers.takePositions()}
 	if state {
-		for _, w := range n.state.Take() {
+		for _, w := range n.state.TakeWrites() {
 			u.batch.Writes = append(u.batch.Writes, storage.Write(w))
 		}
 		u.batch.Hold, u.hold = u.hold, storage.HoldKeep
@@ -228,7 +228,7 @@ func (n *Node) saveBatch() error {
 	n.snapshots.saved += uint64(u.batch.Bytes())
 	u.buffer, u.batch = u.batch.Group, nil
 	if u.prefix != nil {
-		n.state.Saved()
+		n.state.MarkSaved()
 		if n.core != nil {
 			n.epaxos.ExecutedDurably(u.prefix)
 		}

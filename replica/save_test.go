@@ -73,11 +73,11 @@ func TestS9OneInstanceLeavesBeforeTheSave(t *testing.T) {
 	c.snapshot(0, time.Minute)
 	turn([]epaxos.Slot{2, 2}, []epaxos.Slot{3, 3})
 	turn(nil, nil)
-	c.stores[0].Full(true)
+	c.stores[0].SetFull(true)
 	c.put(0, "c", "v")
 	turn([]epaxos.Slot{4, 4}, nil) // we only notice it now
 	turn(nil, nil)
-	c.stores[0].Full(false)
+	c.stores[0].SetFull(false)
 	turn(nil, nil)
 	c.put(0, "d", "v")
 	turn([]epaxos.Slot{5, 5}, nil)
@@ -143,7 +143,7 @@ func TestS9OnlyOneUnsavedInstanceLeaves(t *testing.T) {
 	both := write("a", "b") // takes a, and waits for b
 	write("a")
 	write("c")
-	c.stores[0].Full(true)
+	c.stores[0].SetFull(true)
 	for turn := range 2 {
 		early := preAccepts(n.BeforeSave(c.now))
 		if turn == 0 && len(early) == 0 || turn == 1 && len(early) > 0 {
@@ -156,7 +156,7 @@ func TestS9OnlyOneUnsavedInstanceLeaves(t *testing.T) {
 			t.Fatal("the request does not wait")
 		}
 	}
-	c.stores[0].Full(false)
+	c.stores[0].SetFull(false)
 	messages, err := n.Save(c.now)
 	if slots := preAccepts(messages); err != nil || !slices.Equal(slots, []epaxos.Slot{3, 3}) {
 		t.Errorf("slots %v leave after the save, want slot 3: %v", slots, err)

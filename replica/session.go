@@ -129,8 +129,8 @@ func (s *sessions) executed(now time.Duration, command *epaxos.Command, results 
 		return nil
 	}
 	for i := range command.Requests {
-		request, verdict := &command.Requests[i], results[i].Verdict
-		s.addRecords(s.open[request.Session], results[i].Recorded)
+		request, verdict := &command.Requests[i], results[i].Status
+		s.addRecords(s.open[request.Session], results[i].RecordedBytes)
 		switch {
 		case request.Session.IsZero() || verdict == execution.Deferred:
 		case verdict == execution.Forbidden || verdict == execution.SessionGone: // see rule U6
@@ -175,7 +175,7 @@ func (s *sessions) update(now time.Duration, id epaxos.SessionID, kind wire.Sess
 	if !id.Of(s.history) {
 		p.ttl = min(p.ttl, strandedTTL)
 	}
-	usable, err := s.state.Usable(id, &session)
+	usable, err := s.state.SessionUsable(id, &session)
 	if err != nil {
 		return err
 	}
@@ -290,7 +290,7 @@ func (s *sessions) cleanUp(propose propose) error {
 		if session.Keys < keysHalf && session.KeyBytes < wire.LeaseBytesMax/2 {
 			continue
 		}
-		detached, err := s.state.Detached(s.machine, id)
+		detached, err := s.state.CountDetached(s.machine, id)
 		if err != nil {
 			return err
 		}

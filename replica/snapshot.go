@@ -266,7 +266,7 @@ func (n *Node) readsSnapshot(r *reading) (answer Answer, ready bool) {
 			}
 			answer.Snapshot, answer.SnapshotErr = nil, fmt.Errorf("%w: %w", ErrSnapshotGone, answer.SnapshotErr)
 		}
-	case n.covers(r.Token) || n.graph.Passed(everything, r.Token.Deps):
+	case n.covers(r.Token) || n.graph.ConflictsExecuted(everything, r.Token.Deps):
 		answer.SnapshotErr = n.snapshots.why(r.Snapshot)
 	case n.now-r.since >= snapshotPatience:
 		answer.SnapshotErr = ErrSnapshotAwaited

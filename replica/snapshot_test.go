@@ -39,7 +39,7 @@ func (c *testCluster) readSnapshot(i int, snapshot epaxos.InstanceID) epaxos.Pro
 }
 
 // wholeState reads a complete state and closes it.
-func wholeState(t *testing.T, past storage.Past) string {
+func wholeState(t *testing.T, past storage.Snapshot) string {
 	t.Helper()
 	defer past.Close()
 	var all strings.Builder
@@ -301,7 +301,7 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	if err := c.nodes[0].Propose(c.now, 1<<40, request, control.Footprint()); !errors.Is(err, replica.ErrSnapshots) {
 		t.Errorf("a third snapshot: %v", err)
 	}
-	c.stores[2].Full(true)
+	c.stores[2].SetFull(true)
 	full := c.put(0, "a", strings.Repeat("x", 60<<10))
 	c.settle(time.Second)
 	c.want(full)
@@ -311,7 +311,7 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	if err := c.nodes[2].Read(c.now, replica.Read{Consistency: wire.SnapshotConsistency, Snapshot: first}); !errors.Is(err, replica.ErrDiskFull) {
 		t.Errorf("a read at a replica with a full disk: %v", err)
 	}
-	c.stores[2].Full(false)
+	c.stores[2].SetFull(false)
 	c.settle(time.Second)
 	c.wantGone(2, first, "disk is too full")
 	if _, err := c.shownAt(0, first); err != nil {

@@ -292,11 +292,11 @@ func TestSourceRestarts(t *testing.T) {
 func TestNoRoomToInstall(t *testing.T) {
 	c := joining(t)
 	for k := range 60 {
-		c.stores[3].Full(k%3 > 0)
+		c.stores[3].SetFull(k%3 > 0)
 		c.meet()
 		c.settle(100 * time.Millisecond)
 	}
-	c.stores[3].Full(false)
+	c.stores[3].SetFull(false)
 	c.joined()
 }
 

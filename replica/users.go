@@ -27,7 +27,7 @@ func (n *Node) CheckAdmin(user string) error {
 // Forbids reports whether a request would be denied with the rights that this replica has executed. They may be
 // outdated (rule U2). The arguments are those of Propose.
 func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
-	u, err := n.state.Sender(request)
+	u, err := n.state.SenderRights(request)
 	switch {
 	case err != nil || u.Admin:
 		n.fault = cmp.Or(n.fault, err)
@@ -37,7 +37,7 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 	case request.Number == 0 && !request.Session.IsZero():
 		f = execution.SessionFootprint(request, nil)
 	}
-	forbids, err := n.state.Forbids(u, f)
+	forbids, err := n.state.DeniesFootprint(u, f)
 	n.fault = cmp.Or(n.fault, err)
 	return forbids
 }
@@ -75,7 +75,7 @@ func (n *Node) denies(r *Read) (bool, error) {
 		u, err := n.state.User(r.User)
 		return err == nil && !u.Admin, err
 	}
-	return n.state.Denies(n.config.Machine, r.User, r.Payload)
+	return n.state.DeniesRequest(n.config.Machine, r.User, r.Payload)
 }
 
 // changeUser changes the rights of a user, and returns all users. Watches have to start again, because the rights are

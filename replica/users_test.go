@@ -23,7 +23,7 @@ func (c *testCluster) setUser(u wire.User) {
 }
 
 // operateAs executes an operation on a session as a user.
-func (c *testCluster) operateAs(user string, session epaxos.SessionID, kind wire.SessionKind) execution.Verdict {
+func (c *testCluster) operateAs(user string, session epaxos.SessionID, kind wire.SessionKind) execution.Status {
 	c.t.Helper()
 	op := wire.SessionOp{Kind: kind, TTL: 5000}
 	request := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &op), User: user}
@@ -33,7 +33,7 @@ func (c *testCluster) operateAs(user string, session epaxos.SessionID, kind wire
 }
 
 // putAs puts a key as a user. Session and lease may be zero.
-func (c *testCluster) putAs(user, key string, session epaxos.SessionID, lease epaxos.SessionID) execution.Verdict {
+func (c *testCluster) putAs(user, key string, session epaxos.SessionID, lease epaxos.SessionID) execution.Status {
 	c.t.Helper()
 	op := wire.Op{Kind: wire.OpPut, Key: []byte(key), Lease: lease}
 	request := epaxos.Request{Session: session, Payload: wire.AppendOp(nil, &op), User: user}
@@ -171,7 +171,7 @@ func TestRevokedCertificate(t *testing.T) {
 		c.setUser(wire.User{Name: "shop", Admin: true})
 	}
 	list, put := wire.Control{Kind: wire.ControlUser}, wire.Op{Kind: wire.OpPut, Key: []byte("k")}
-	for issued, want := range map[uint64]execution.Verdict{100: execution.Forbidden, 101: execution.Executed} {
+	for issued, want := range map[uint64]execution.Status{100: execution.Forbidden, 101: execution.Executed} {
 		control := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &list), User: "shop", Issued: issued},
 			list.Footprint())
 		write := c.propose(0, epaxos.Request{Payload: wire.AppendOp(nil, &put), User: "shop", Issued: issued},

@@ -45,7 +45,7 @@ type Poll struct {
 func (n *Node) initWatches() {
 	w := n.config.Watches
 	n.watches = watch.New(cmp.Or(w.JournalBytes, JournalBytes), cmp.Or(w.PollsMax, pollsMaxDefault))
-	n.watched, _ = n.config.Machine.(execution.Watched)
+	n.watched, _ = n.config.Machine.(execution.Watchable)
 }
 
 // openState opens the applied state in the store.
@@ -53,11 +53,11 @@ func (n *Node) openState() {
 	n.state = execution.NewState(n.config.Store)
 	n.state.LimitCache(cmp.Or(n.config.CacheBytes, execution.CacheBytesDefault))
 	n.state.SetBudgets(n.config.Budgets)
-	n.state.Continue(n.members.History)
+	n.state.SetHistory(n.members.History)
 	n.sessions.state, n.newUsers = n.state, true
 	n.timers = timers{Expiry: n.config.Expiry, bytes: share.NewPool(n.config.Expiry.Bytes)}
 	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.update(n.now, user, t) })
-	n.fault = cmp.Or(n.fault, n.state.SeekRemains())
+	n.fault = cmp.Or(n.fault, n.state.DetectTombstones())
 	if n.watched != nil {
 		n.state.RecordChanges()
 	}
@@ -117,7 +117,7 @@ func (n *Node) poll(p *Poll) (watch.Poll, error) {
 	footprint := epaxos.Footprint{{
 		Mode: epaxos.Read, Space: epaxos.SpaceState, Range: true, Key: poll.From, End: poll.End,
 	}}
-	poll.Ready = func() bool { return n.covers(p.After) || n.graph.Passed(footprint, p.After.Deps) }
+	poll.Ready = func() bool { return n.covers(p.After) || n.graph.ConflictsExecuted(footprint, p.After.Deps) }
 	return poll, nil
 }
 

@@ -140,7 +140,7 @@ func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 	switch a.Status {
 	case execution.Executed:
 		return Applied, nil
-	case execution.NeverApplied, execution.NameUsed, execution.Forbidden, execution.OverBudget:
+	case execution.NeverApplied, execution.RequestIDReused, execution.Forbidden, execution.OverBudget:
 		return NotApplied, a.Status
 	case execution.SessionGone:
 		if !c.request.Session.Of(a.Token.History) {

@@ -143,8 +143,8 @@ func (s *Server) addDelay(one *clients.CommandInfo, d *execution.Delay, v *viewe
 	}
 	one.MoreWaits = d.Instances - len(d.Longest)
 	for _, held := range d.Longest {
-		w := clients.WaitInfo{ID: held.By.String(), Leader: held.By.Replica, Micros: held.For.Microseconds()}
-		if p, known := s.node.Progress(held.By); known {
+		w := clients.WaitInfo{ID: held.Instance.String(), Leader: held.Instance.Replica, Micros: held.Duration.Microseconds()}
+		if p, known := s.node.Progress(held.Instance); known {
 			w.Recovered = p.Recovered
 			if p.Command != nil {
 				w.Keys, w.MoreKeys = v.keys(p.Command.Footprint)

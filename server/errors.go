@@ -23,7 +23,7 @@ var (
 	// machine is not deterministic.
 	ErrDiverged = replica.ErrDiverged
 	// ErrCondemned means that the directory was retired because of one of the three errors above.
-	ErrCondemned = storage.ErrCondemned
+	ErrCondemned = storage.ErrRetired
 	// ErrForeign means that the directory belongs to a different replica, cluster or incarnation.
 	ErrForeign = storage.ErrForeign
 	// ErrFormat means that this program doesn't support the format of the directory.

@@ -100,7 +100,7 @@ var codes = []struct {
 	{execution.BelowFloor, wire.CodeSessionCovered, false},
 	{execution.BeyondWindow, wire.CodeSessionWindow, false},
 	{execution.NeverApplied, wire.CodeSettled, false},
-	{execution.NameUsed, wire.CodeNameUsed, false},
+	{execution.RequestIDReused, wire.CodeNameUsed, false},
 	{execution.Forbidden, wire.CodeForbidden, false},
 	{replica.ErrQuotaExceeded, wire.CodeQuota, false},
 	{replica.ErrOtherHistory, wire.CodeHistory, false},

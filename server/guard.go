@@ -14,7 +14,7 @@ func (s *Server) condemn(fault error) error {
 	if !errors.Is(fault, ErrForgot) && !errors.Is(fault, ErrDamaged) && !errors.Is(fault, ErrDiverged) {
 		return fault
 	}
-	return errors.Join(fault, storage.Condemn(s.config.Dir, fault.Error()))
+	return errors.Join(fault, storage.Retire(s.config.Dir, fault.Error()))
 }
 
 // The scrub uses small steps, to avoid delays for clients. We aim at half the period, because the store might grow in

@@ -118,7 +118,7 @@ func (s *Server) readFrom(state execution.Reader, unsaved execution.Unsaved, c *
 // patient is used to read a state. It regularly yields to other goroutines, and stops if the client is no longer
 // waiting.
 type patient struct {
-	storage.Past
+	storage.Snapshot
 	call *call
 	seen int
 }
@@ -137,12 +137,12 @@ func (p *patient) pause() error {
 	return nil
 }
 
-// Head implements storage.Heads. Every read of a key begins with it.
+// Head implements storage.HeadReader. Every read of a key begins with it.
 func (p *patient) Head(key []byte) (head []byte, size int, found bool, err error) {
 	if err := p.pause(); err != nil {
 		return nil, 0, false, err
 	}
-	return p.Past.Head(key)
+	return p.Snapshot.Head(key)
 }
 
 // Scan implements execution.Reader.
@@ -150,7 +150,7 @@ func (p *patient) Scan(from, to []byte, visit func(key, value []byte) error) err
 	if err := p.pause(); err != nil {
 		return err
 	}
-	return p.Past.Scan(from, to, func(key, value []byte) error {
+	return p.Snapshot.Scan(from, to, func(key, value []byte) error {
 		if err := p.pause(); err != nil {
 			return err
 		}
@@ -158,12 +158,12 @@ func (p *patient) Scan(from, to []byte, visit func(key, value []byte) error) err
 	})
 }
 
-// ScanHeads implements storage.Heads.
+// ScanHeads implements storage.HeadReader.
 func (p *patient) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	if err := p.pause(); err != nil {
 		return err
 	}
-	return p.Past.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+	return p.Snapshot.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
 		if err := p.pause(); err != nil {
 			return err
 		}

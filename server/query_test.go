@@ -16,7 +16,7 @@ import (
 
 // slowState is a state with reads that take a second and might fail.
 type slowState struct {
-	storage.Past // nil
+	storage.Snapshot // nil
 
 	fails error
 	open  *atomic.Int64

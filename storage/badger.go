@@ -71,7 +71,7 @@ var _ Store = (*Badger)(nil)
 // checked. Groups checks the rest. A replica must not vote before it has read all groups.
 //
 // Open returns ErrEmpty if no replica has been created in the directory, and ErrForeign if it belongs to a different
-// one. It might also return ErrFormat, ErrDamaged, ErrCondemned, ErrNoSpace, or an error of the operating system.
+// one. It might also return ErrFormat, ErrDamaged, ErrRetired, ErrNoSpace, or an error of the operating system.
 // It reads every table and every key, so it takes time in proportion to the size of the database.
 func Open(o Options) (*Badger, error) {
 	o, err := o.withDefaults()
@@ -135,7 +135,7 @@ func (b *Badger) start() error {
 			return err
 		}
 	}
-	b.holds.restore(b.last.Load(), b.meta.held, b.meta.generation)
+	b.holds.Restore(b.last.Load(), b.meta.held, b.meta.generation)
 	if err := b.verifyChecksums(); err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (b *Badger) start() error {
 		return err
 	}
 	b.gaps.newest, b.gaps.since = b.last.Load(), b.last.Load()
-	b.discard(b.holds.floor)          // before this, compaction discards nothing
+	b.discard(b.holds.Floor())        // before this, compaction discards nothing
 	return b.mark.move(b.last.Load()) // a crash may have come between the group and the mark
 }
 
@@ -327,21 +327,13 @@ func (b *Badger) release() error {
 	return errors.Join(err, b.wal.close(), b.lock.Close())
 }
 
-func (b *Badger) alive() error { return usable(b.dead) }
+func (b *Badger) alive() error { return StoppedError(b.dead) }
 
 // fail ensures that the store can no longer be used.
 func (b *Badger) fail(err error) error {
 	b.dead = err
 	b.gate.close(err)
 	return err
-}
-
-// usable returns the error for all calls if the store has failed, or nil if it can still be used.
-func usable(dead error) error {
-	if dead == nil || errors.Is(dead, ErrClosed) {
-		return dead
-	}
-	return fmt.Errorf("storage: stopped by an earlier failure: %w", dead)
 }
 
 // guard is used for calls into Badger, because some kinds of damage cause a panic there.

@@ -1,6 +1,10 @@
 package storage
 
-import "fmt"
+import (
+	"bytes"
+	"fmt"
+	"slices"
+)
 
 const (
 	// KeyBytesMax is the maximum size of a key of the applied state.
@@ -10,12 +14,17 @@ const (
 	// WriteBytesOverhead is added to the size of a batch for each write.
 	WriteBytesOverhead = 128
 
-	batchBytesFixed = 256
+	// BatchBytesOverhead is the size of an empty batch.
+	BatchBytesOverhead = 256
 )
 
 // SaveBytesMax is the maximum of Batch.Bytes, unless a lower limit is set in the options. A store needs this much
 // memory to save the batch.
 const SaveBytesMax = 1 << 30
+
+// MemTableBytesDefault is the default size of Badger's memory tables. Larger ones take more memory, and smaller ones
+// cause more compactions.
+const MemTableBytesDefault = 8 << 20
 
 // BatchBytesMax returns the maximum of Batch.Bytes that can be saved in a single transaction of Badger, given the
 // size of its memory tables; 0 means the default. Larger batches are possible, but take some seconds per gigabyte,
@@ -30,7 +39,7 @@ func BatchBytesMax(memTableBytes int64) int {
 // Bytes returns the size to be compared with BatchBytesMax or SaveBytesMax. It includes some overhead, to ensure that
 // a batch within these limits does not exceed those of Badger.
 func (b Batch) Bytes() int {
-	size := batchBytesFixed + len(b.Group)
+	size := BatchBytesOverhead + len(b.Group)
 	for i := range b.Writes {
 		size += b.Writes[i].Bytes()
 	}
@@ -42,17 +51,18 @@ func (w Write) Bytes() int {
 	return WriteBytesOverhead + len(w.Key) + len(w.Value)
 }
 
-// checkStaged returns an error if these writes cannot be staged.
-func checkStaged(writes []Write) error {
+// ValidateStaged returns an error if these writes cannot be staged.
+func ValidateStaged(writes []Write) error {
 	for i := range writes {
 		if writes[i].Delete {
 			return fmt.Errorf("%w: a deletion of key %q cannot be staged", ErrBatchTooLarge, writes[i].Key)
 		}
 	}
-	return checkWrites(writes)
+	return validateWrites(writes)
 }
 
-func (b Batch) check(bytesMax int, groups uint64) error {
+// Validate returns an error unless a store with this many groups and this limit can save the batch.
+func (b Batch) Validate(bytesMax int, groups uint64) error {
 	if b.DropGroups < 0 || uint64(b.DropGroups) > groups {
 		return fmt.Errorf("%w: %d groups should be dropped, but there are only %d", ErrBatchTooLarge, b.DropGroups, groups)
 	}
@@ -62,10 +72,10 @@ func (b Batch) check(bytesMax int, groups uint64) error {
 	if size := b.Bytes(); size > bytesMax {
 		return fmt.Errorf("%w: %d of %d bytes", ErrBatchTooLarge, size, bytesMax)
 	}
-	return checkWrites(b.Writes)
+	return validateWrites(b.Writes)
 }
 
-func checkWrites(writes []Write) error {
+func validateWrites(writes []Write) error {
 	for i := range writes {
 		w := &writes[i]
 		if len(w.Key) > KeyBytesMax {
@@ -76,4 +86,31 @@ func checkWrites(writes []Write) error {
 		}
 	}
 	return nil
+}
+
+// changesState reports whether the batch contains more than its group.
+func (b *Batch) changesState() bool {
+	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.Adopt || b.Collect
+}
+
+// clone copies a batch, because the caller might reuse its slices.
+func (b Batch) clone() Batch {
+	c := b
+	c.Group, c.Writes = bytes.Clone(b.Group), slices.Clone(b.Writes)
+	for i := range c.Writes {
+		c.Writes[i].Key = bytes.Clone(c.Writes[i].Key)
+		c.Writes[i].Value = append([]byte{}, c.Writes[i].Value...)
+	}
+	return c
+}
+
+// HeldAfter returns the held group after a batch.
+func (a HoldAction) HeldAfter(held, number uint64, adopt bool) uint64 {
+	switch {
+	case a == HoldThis:
+		return number
+	case a == HoldNone || adopt:
+		return 0
+	}
+	return held
 }

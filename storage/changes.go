@@ -50,7 +50,7 @@ func (b *Badger) Changes(since, at uint64, after []byte, visit func(Write) error
 		return visit(w)
 	})
 	if errors.Is(err, ErrDamaged) {
-		return cmp.Or(b.holds.kept(at), err)
+		return cmp.Or(b.holds.CheckAvailable(at), err)
 	}
 	return err
 }
@@ -59,17 +59,16 @@ func (b *Badger) Changes(since, at uint64, after []byte, visit func(Write) error
 // exists. After that, the iterator keeps the tables that it needs. Unless all is set, it skips deleted keys and old
 // versions.
 func (b *Badger) changes(txn *badger.Txn, since, at uint64, all bool) (it *badger.Iterator, prefix []byte, err error) {
-	b.holds.mu.Lock()
-	defer b.holds.mu.Unlock()
-	if err := b.holds.check(since, at); err != nil {
-		return nil, nil, err
-	}
-	o := badger.IteratorOptions{Prefix: appendStateKey(nil, b.holds.generation, nil), AllVersions: all}
-	if since > 0 {
-		o.SinceTs = lastVersion(since)
-	}
-	it, err = b.newIterator(txn, o)
-	return it, o.Prefix, err
+	err = b.holds.WhileAvailable(since, at, func(generation byte) (err error) {
+		prefix = appendStateKey(nil, generation, nil)
+		o := badger.IteratorOptions{Prefix: prefix, AllVersions: all}
+		if since > 0 {
+			o.SinceTs = lastVersion(since)
+		}
+		it, err = b.newIterator(txn, o)
+		return err
+	})
+	return it, prefix, err
 }
 
 // Pin implements Versions.
@@ -79,11 +78,7 @@ func (b *Badger) Pin() (group uint64) { return b.holds.pin() }
 func (b *Badger) Unpin(group uint64) { b.discard(b.holds.unpin(group)) }
 
 // Held implements Versions.
-func (b *Badger) Held() (group uint64) {
-	b.holds.mu.Lock()
-	defer b.holds.mu.Unlock()
-	return b.holds.held
-}
+func (b *Badger) Held() (group uint64) { return b.holds.Held() }
 
 // discard allows compaction to delete versions that were replaced before this group.
 func (b *Badger) discard(floor uint64) { b.db.SetDiscardTs(lastVersion(floor)) }

@@ -7,30 +7,8 @@ import (
 	"hash/maphash"
 	"runtime"
 
-	"github.com/cespare/xxhash/v2"
 	badger "github.com/dgraph-io/badger/v4"
 )
-
-// The checksum of a state is the sum of the hashes of its entries, modulo 2^64 (rule S10). Replicas compare it, so a
-// change of the hash requires a new format level of the cluster.
-
-// entryHash returns what a key and its value add to the checksum.
-func entryHash(key, value []byte) uint64 {
-	return entryHashFromCRC(key, len(value), 0, crc32.Checksum(value, crcState))
-}
-
-// entryHashFromCRC is entryHash for a value that is not in memory. before and after are the CRCs of any prefix,
-// without and with the value. A CRC is linear, so the CRC of the prefix and as many zeros cancels the prefix.
-func entryHashFromCRC(key []byte, length int, before, after uint32) uint64 {
-	for rest := length; rest > 0; rest -= len(zeros) {
-		before = crc32.Update(before, crcState, zeros[:min(rest, len(zeros))])
-	}
-	var b [16]byte
-	binary.BigEndian.PutUint64(b[:], xxhash.Sum64(key))
-	binary.BigEndian.PutUint32(b[8:], uint32(length))
-	binary.BigEndian.PutUint32(b[12:], before^after)
-	return xxhash.Sum64(b[:])
-}
 
 // summary describes one entry of a state, or the sum of several. That of a missing key is zero.
 type summary struct {
@@ -156,7 +134,7 @@ func (b *Badger) verifyChecksums() (err error) {
 	if found.state, err = b.computeChecksum(last); err != nil {
 		return err
 	}
-	b.holds.checksum = found.state
+	b.holds.RestoreChecksum(found.state)
 	if b.meta.held > 0 {
 		if found.held, err = b.computeChecksum(b.meta.held); err != nil {
 			return err

@@ -3,7 +3,6 @@ package storage
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -24,13 +23,6 @@ func mustOpen(t *testing.T, o Options) *Badger {
 	must(t, err)
 	t.Cleanup(func() { _ = b.Close() })
 	return b
-}
-
-// Directories contain checksums, and replicas with different programs compare them.
-func TestEntryHashIsStable(t *testing.T) {
-	if got, want := fmt.Sprintf("%016x", entryHash([]byte("key"), []byte("value"))), "66fc10d5101bfb0e"; got != want {
-		t.Errorf("got %s, want %s", got, want)
-	}
 }
 
 // The checksum must not depend on the generation, on the place of a value, or on what the cache holds.

@@ -17,11 +17,11 @@ const (
 	condemnedBytesMax = 16 << 10
 )
 
-// Condemn marks a directory that has lost data which its replica should have kept. From then on, Open returns
-// ErrCondemned, including the reason. This cannot be undone, because the replica might already have been replaced. If
+// Retire marks a directory that has lost data which its replica should have kept. From then on, Open returns
+// ErrRetired, including the reason. This cannot be undone, because the replica might already have been replaced. If
 // the directory has already been marked, the first reason is kept. The directory can be open in a store.
-func Condemn(dir, reason string) error {
-	_, condemned, err := Condemned(dir)
+func Retire(dir, reason string) error {
+	_, condemned, err := Retired(dir)
 	if condemned || err != nil {
 		return err
 	}
@@ -34,8 +34,8 @@ func Condemn(dir, reason string) error {
 	return nil
 }
 
-// Condemned reports whether Condemn was called for a directory, and returns the reason.
-func Condemned(dir string) (reason string, condemned bool, err error) {
+// Retired reports whether Condemn was called for a directory, and returns the reason.
+func Retired(dir string) (reason string, condemned bool, err error) {
 	file, err := os.Open(filepath.Join(dir, condemnedName))
 	if errors.Is(err, os.ErrNotExist) {
 		return "", false, nil
@@ -66,12 +66,12 @@ func parseCondemned(b []byte) (reason string) {
 	return reason
 }
 
-// refuseCondemned returns ErrCondemned if the directory is condemned.
+// refuseCondemned returns ErrRetired if the directory is condemned.
 func refuseCondemned(dir string) error {
-	reason, condemned, err := Condemned(dir)
+	reason, condemned, err := Retired(dir)
 	if err != nil || !condemned {
 		return err
 	}
 	return fmt.Errorf("%w: %s; remove this member from the cluster and add a new one with a directory of its own, "+
-		"and keep this one for inspection or delete it", ErrCondemned, reason)
+		"and keep this one for inspection or delete it", ErrRetired, reason)
 }

@@ -12,25 +12,25 @@ import (
 
 func TestCondemn(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	if err := storage.Condemn(dir, "no directory"); err == nil {
+	if err := storage.Retire(dir, "no directory"); err == nil {
 		t.Fatal("a missing directory was condemned")
 	}
 	s := createBadger(t, testOptions(dir))
-	if reason, condemned, err := storage.Condemned(dir); condemned || err != nil || reason != "" {
+	if reason, condemned, err := storage.Retired(dir); condemned || err != nil || reason != "" {
 		t.Fatalf("condemned: %q, %v, %v", reason, condemned, err)
 	}
 	reason := "group 7 was heard of by replica 2, but the log ends at group 5 \"\n\xff"
-	err := errors.Join(storage.Condemn(dir, reason), storage.Condemn(dir, "another"), s.Save(storage.Batch{}))
+	err := errors.Join(storage.Retire(dir, reason), storage.Retire(dir, "another"), s.Save(storage.Batch{}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, condemned, err := storage.Condemned(dir); !condemned || err != nil || got != reason {
+	if got, condemned, err := storage.Retired(dir); !condemned || err != nil || got != reason {
 		t.Fatalf("condemned: %q, %v, %v; want the first reason", got, condemned, err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, openError(t, testOptions(dir)), storage.ErrCondemned, "group 7", "add a new one", dir)
+	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "group 7", "add a new one", dir)
 	wantError(t, storage.Create(testOptions(dir)), os.ErrExist)
 	if id, err := storage.ReadIdentity(dir); err != nil || id != testIdentity {
 		t.Fatalf("cannot read the identity: %v, %v", id, err)
@@ -45,21 +45,21 @@ func TestCondemn(t *testing.T) {
 		if err := os.WriteFile(path, []byte(spoilt), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		wantError(t, openError(t, testOptions(dir)), storage.ErrCondemned, "cannot be read")
+		wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "cannot be read")
 	}
 	// It should also be the same if the identity or another file is missing.
 	if err := os.Remove(filepath.Join(dir, "identity")); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, openError(t, testOptions(dir)), storage.ErrCondemned)
+	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired)
 }
 
 func TestLongReason(t *testing.T) {
 	dir := t.TempDir()
-	if err := storage.Condemn(dir, strings.Repeat("\x00", 1<<20)); err != nil {
+	if err := storage.Retire(dir, strings.Repeat("\x00", 1<<20)); err != nil {
 		t.Fatal(err)
 	}
-	if reason, condemned, err := storage.Condemned(dir); !condemned || err != nil || len(reason) != 2<<10 {
+	if reason, condemned, err := storage.Retired(dir); !condemned || err != nil || len(reason) != 2<<10 {
 		t.Fatalf("%d bytes of reason, %v, %v", len(reason), condemned, err)
 	}
 }
@@ -76,8 +76,8 @@ func TestHalfAVerdict(t *testing.T) {
 	if err := openBadger(t, testOptions(dir)).Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := storage.Condemn(dir, "now"); err != nil {
+	if err := storage.Retire(dir, "now"); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, openError(t, testOptions(dir)), storage.ErrCondemned, "now")
+	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "now")
 }

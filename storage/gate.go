@@ -17,7 +17,7 @@ func (g *gate) enter() error {
 	if g.shut == nil {
 		g.inside++
 	}
-	return usable(g.shut)
+	return StoppedError(g.shut)
 }
 
 func (g *gate) leave() {
@@ -33,7 +33,7 @@ func (g *gate) leave() {
 func (g *gate) err() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return usable(g.shut)
+	return StoppedError(g.shut)
 }
 
 func (g *gate) close(why error) {

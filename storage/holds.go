@@ -28,10 +28,38 @@ type pin struct {
 	count int
 }
 
-// restore initializes holds after a start. States before the held one might be gone.
-func (h *holds) restore(last, held uint64, generation byte) {
+// Restore initializes holds after a start. States before the held one might be gone.
+func (h *holds) Restore(last, held uint64, generation byte) {
 	h.last, h.held, h.generation = last, held, generation
-	h.raise()
+	h.raiseFloor()
+}
+
+// RestoreChecksum sets the checksum of the newest state. Like Restore, it must precede all concurrent calls.
+func (h *holds) RestoreChecksum(checksum uint64) { h.checksum = checksum }
+
+// Held returns the group whose state is held durably, or 0.
+func (h *holds) Held() (group uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.held
+}
+
+// Floor returns the oldest group whose state can be read.
+func (h *holds) Floor() (group uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.floor
+}
+
+// WhileAvailable calls f with the generation of the state at group at, or returns storage.ErrGone if the changes
+// between the two groups are not available. The floor does not rise during the call. f must not use the tracker.
+func (h *holds) WhileAvailable(since, at uint64, f func(generation byte) error) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if err := h.check(since, at); err != nil {
+		return err
+	}
+	return f(h.generation)
 }
 
 // publish makes a group the newest one, and returns the new floor. The group must already be durable.
@@ -39,7 +67,7 @@ func (h *holds) publish(number uint64, batch Batch, generation byte, checksum ui
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.last, h.generation, h.checksum = number, generation, checksum
-	h.held = batch.Hold.apply(h.held, number, batch.Adopt)
+	h.held = batch.Hold.HeldAfter(h.held, number, batch.Adopt)
 	h.bytes += uint64(batch.Bytes())
 	if h.held == 0 || h.held == number {
 		h.bytes = 0
@@ -47,22 +75,11 @@ func (h *holds) publish(number uint64, batch Batch, generation byte, checksum ui
 	if batch.Adopt {
 		h.adopted = number
 	}
-	return h.raise()
+	return h.raiseFloor()
 }
 
-// apply returns the held group after a batch.
-func (a HoldAction) apply(held, number uint64, adopt bool) uint64 {
-	switch {
-	case a == HoldThis:
-		return number
-	case a == HoldNone || adopt:
-		return 0
-	}
-	return held
-}
-
-// raise raises the floor to the oldest state that is held or pinned.
-func (h *holds) raise() uint64 {
+// raiseFloor raises the floor to the oldest state that is held or pinned.
+func (h *holds) raiseFloor() uint64 {
 	to := h.last
 	if h.held > 0 {
 		to = min(to, h.held)
@@ -77,18 +94,20 @@ func (h *holds) raise() uint64 {
 	return h.floor
 }
 
-// reached reports whether states before a group can no longer be read.
-func (h *holds) reached(group uint64) bool {
+// FloorReached reports whether states before a group can no longer be read.
+func (h *holds) FloorReached(group uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.floor >= group
 }
 
+// Pin pins the newest state, and returns its group.
 func (h *holds) pin() (group uint64) {
 	group, _ = h.pinWithChecksum()
 	return group
 }
 
+// PinWithChecksum is like Pin, but also returns the checksum of the state.
 func (h *holds) pinWithChecksum() (group, checksum uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -119,9 +138,9 @@ func (h *holds) find(group uint64) (at int, found bool) {
 	return slices.BinarySearchFunc(h.pins, group, func(p pin, group uint64) int { return cmp.Compare(p.group, group) })
 }
 
-// kept returns an error if a pinned state is no longer available, because another state has been adopted. It should
+// CheckAvailable returns an error if a pinned state is no longer available, because another state has been adopted. It should
 // be called after reading. If it returns nil, the result was correct.
-func (h *holds) kept(group uint64) error {
+func (h *holds) CheckAvailable(group uint64) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.check(0, group)
@@ -138,7 +157,7 @@ func (h *holds) unpin(group uint64) (floor uint64) {
 	if h.pins[at].count--; h.pins[at].count == 0 {
 		h.pins = slices.Delete(h.pins, at, at+1)
 	}
-	return h.raise()
+	return h.raiseFloor()
 }
 
 // check returns an error if the changes between two groups are not available. mu must be held.
@@ -157,7 +176,8 @@ func (h *holds) check(since, at uint64) error {
 	return nil
 }
 
-func (h *holds) usage(u Usage) Usage {
+// FillUsage returns u with the fields about the held state.
+func (h *holds) FillUsage(u Usage) Usage {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	u.Held, u.HeldBytes = h.held, h.bytes

@@ -49,7 +49,7 @@ func parseAttempt(b []byte) (a attempt, err error) {
 // applyLarge commits all but the last part of the writes, which is returned.
 func (b *Badger) applyLarge(number uint64, generation byte, writes []storedWrite) (rest []storedWrite, err error) {
 	limit := b.BatchBytesMax()
-	if batchBytesFixed+sizeOf(writes) <= limit {
+	if BatchBytesOverhead+sizeOf(writes) <= limit {
 		return writes, nil
 	}
 	rest = writes

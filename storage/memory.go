@@ -74,7 +74,7 @@ func (m *Memory) Begin(batch Batch) error {
 	for i := range m.begun {
 		kept += 1 - m.begun[i].DropGroups
 	}
-	if err := batch.check(m.opts.SaveBytesMax, uint64(kept)); err != nil {
+	if err := batch.Validate(m.opts.SaveBytesMax, uint64(kept)); err != nil {
 		return err
 	}
 	if batch.Adopt && !m.adoptable() {
@@ -228,7 +228,7 @@ func (m *Memory) Usage() Usage {
 	for _, key := range m.keys {
 		u.DiskBytes += uint64(len(key) + len(m.state[key]))
 	}
-	return m.holds.usage(u)
+	return m.holds.FillUsage(u)
 }
 
 // Close implements Store. Batches that were not synced are lost.
@@ -248,7 +248,7 @@ func (m *Memory) Crash(keepBegun bool) *Memory {
 		opts: m.opts, first: m.first, groups: m.groups, keys: m.keys, state: m.state,
 		damaged: m.damaged, full: m.full, staged: m.staged, past: m.past,
 	}
-	successor.restart(m.holds.held)
+	successor.restart(m.holds.Held())
 	_ = m.fail(ErrClosed)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -267,7 +267,7 @@ func (m *Memory) Clone() *Memory {
 		c.state[key] = m.state[key]
 	}
 	c.past = slices.Clone(m.past)
-	c.restart(m.holds.held)
+	c.restart(m.holds.Held())
 	if m.staged != nil {
 		c.staged = m.staged.clone()
 	}
@@ -288,8 +288,8 @@ func (m *Memory) FailNextSave(err error) {
 	m.next = err
 }
 
-// Full makes Save return ErrNoSpace until Full is called with false.
-func (m *Memory) Full(full bool) {
+// SetFull makes Save return ErrNoSpace until Full is called with false.
+func (m *Memory) SetFull(full bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.full = full
@@ -299,15 +299,4 @@ func (m *Memory) Full(full bool) {
 // Crash.
 func (m *Memory) Corrupt(number uint64) { m.damaged[number] = true }
 
-func (m *Memory) alive() error { return usable(m.dead) }
-
-// clone copies a batch, because the caller might reuse its slices.
-func (b Batch) clone() Batch {
-	c := b
-	c.Group, c.Writes = bytes.Clone(b.Group), slices.Clone(b.Writes)
-	for i := range c.Writes {
-		c.Writes[i].Key = bytes.Clone(c.Writes[i].Key)
-		c.Writes[i].Value = append([]byte{}, c.Writes[i].Value...)
-	}
-	return c
-}
+func (m *Memory) alive() error { return StoppedError(m.dead) }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/storetest"
 )
 
 func batch(group, key, value string) storage.Batch {
@@ -74,14 +75,14 @@ func TestMemoryFailedSaveKills(t *testing.T) {
 
 func TestMemoryFull(t *testing.T) {
 	m := storage.NewMemory(storage.MemoryOptions{})
-	m.Full(true)
+	m.SetFull(true)
 	wantError(t, m.Save(batch("a", "k", "1")), storage.ErrNoSpace)
 	if free := m.Usage().FreeBytes; free != 0 {
 		t.Errorf("a full disk has %d bytes free", free)
 	}
 	m = m.Crash(false)
 	wantError(t, m.Save(batch("a", "k", "1")), storage.ErrNoSpace)
-	m.Full(false)
+	m.SetFull(false)
 	if err := m.Save(batch("a", "k", "1")); err != nil {
 		t.Fatal(err)
 	}
@@ -123,4 +124,21 @@ func TestMemoryClone(t *testing.T) {
 	}
 	wantMemory(t, m, 2, "2")
 	wantMemory(t, old, 2, "3")
+}
+
+func TestMemoryKeepsTheContract(t *testing.T) {
+	storetest.Run(t, func(t *testing.T) storetest.Factory {
+		o := storage.MemoryOptions{
+			BatchBytesMax: storage.BatchBytesMax(2 << 20),
+			SaveBytesMax:  3 << 20,
+		}
+		crash := func(_ *testing.T, s storage.Store) storage.Store { return s.(*storage.Memory).Crash(false) }
+		return storetest.Factory{
+			BatchBytesMax: o.BatchBytesMax,
+			SaveBytesMax:  o.SaveBytesMax,
+			Open:          func(t *testing.T) storage.Store { return storage.NewMemory(o) },
+			Reopen:        crash,
+			Crash:         crash,
+		}
+	})
 }

@@ -25,8 +25,8 @@ func (m *Memory) forget(floor uint64) {
 
 // restart initializes the store after a restart. The held state is still available, but pinned ones are not.
 func (m *Memory) restart(held uint64) {
-	m.holds.restore(m.lastGroup(), held, 0)
-	m.forget(m.holds.floor)
+	m.holds.Restore(m.lastGroup(), held, 0)
+	m.forget(m.holds.Floor())
 }
 
 // Changes implements Versions.
@@ -47,12 +47,9 @@ func (m *Memory) changes(since, at uint64, after []byte) ([]Write, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.shut != nil {
-		return nil, usable(m.shut)
+		return nil, StoppedError(m.shut)
 	}
-	m.holds.mu.Lock()
-	err := m.holds.check(since, at)
-	m.holds.mu.Unlock()
-	if err != nil {
+	if err := m.holds.WhileAvailable(since, at, func(byte) error { return nil }); err != nil {
 		return nil, err
 	}
 	earlier := map[string]replaced{} // the values at group at, if they have changed since
@@ -91,11 +88,11 @@ type memoryPast struct {
 }
 
 // At implements Versions.
-func (m *Memory) At(group uint64) (Past, error) {
+func (m *Memory) At(group uint64) (Snapshot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.shut != nil {
-		return nil, usable(m.shut)
+		return nil, StoppedError(m.shut)
 	}
 	if err := m.holds.pinAt(group); err != nil {
 		return nil, err
@@ -109,9 +106,9 @@ func (p *memoryPast) Get(key []byte) (value []byte, found bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.shut != nil {
-		return nil, false, usable(m.shut)
+		return nil, false, StoppedError(m.shut)
 	}
-	if err := m.holds.kept(p.group); err != nil {
+	if err := m.holds.CheckAvailable(p.group); err != nil {
 		return nil, false, err
 	}
 	value, found = m.state[string(key)]
@@ -148,11 +145,7 @@ func (m *Memory) Unpin(group uint64) {
 }
 
 // Held implements Versions.
-func (m *Memory) Held() (group uint64) {
-	m.holds.mu.Lock()
-	defer m.holds.mu.Unlock()
-	return m.holds.held
-}
+func (m *Memory) Held() (group uint64) { return m.holds.Held() }
 
 // memoryStaged is a staged state.
 type memoryStaged struct {
@@ -174,7 +167,7 @@ func (m *Memory) Stage(writes []Write, note []byte) error {
 	if err := m.alive(); err != nil {
 		return err
 	}
-	if err := checkStaged(writes); err != nil {
+	if err := ValidateStaged(writes); err != nil {
 		return err
 	}
 	if limit := m.opts.BatchBytesMax / 4; len(note) > limit {
@@ -207,7 +200,7 @@ func (m *Memory) Staged() (note []byte, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.shut != nil || m.staged == nil {
-		return nil, usable(m.shut)
+		return nil, StoppedError(m.shut)
 	}
 	return append([]byte{}, m.staged.note...), nil
 }
@@ -216,7 +209,7 @@ func (m *Memory) Staged() (note []byte, err error) {
 func (m *Memory) ScanStaged(after []byte, visit func(key, value []byte) error) error {
 	m.mu.Lock()
 	var writes []Write
-	err := usable(m.shut)
+	err := StoppedError(m.shut)
 	if err == nil && m.staged != nil {
 		for _, key := range m.staged.keys {
 			if after != nil && key <= string(after) {
@@ -248,18 +241,19 @@ func (m *Memory) Scrub(from ScrubPosition, budget int) (next ScrubPosition, done
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.shut != nil {
-		return from, false, usable(m.shut)
+		return from, false, StoppedError(m.shut)
 	}
-	next.group = max(from.group, m.first)
+	group, _ := from.Cursor.(uint64)
+	group = max(group, m.first)
 	for budget = max(1, budget); budget > 0; {
-		if next.group > m.lastGroup() {
+		if group > m.lastGroup() {
 			return ScrubPosition{}, true, nil
 		}
-		if m.damaged[next.group] {
-			return from, false, fmt.Errorf("scrub: %w: group %d does not fit its checksum", ErrDamaged, next.group)
+		if m.damaged[group] {
+			return from, false, fmt.Errorf("scrub: %w: group %d does not fit its checksum", ErrDamaged, group)
 		}
-		budget -= 1 + len(m.groups[next.group-m.first])
-		next.group++
+		budget -= 1 + len(m.groups[group-m.first])
+		group++
 	}
-	return next, false, nil
+	return ScrubPosition{Cursor: group}, false, nil
 }

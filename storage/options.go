@@ -11,9 +11,6 @@ import (
 )
 
 const (
-	// MemTableBytesDefault is a compromise, since larger tables need more memory, whereas smaller ones cause more
-	// compactions.
-	MemTableBytesDefault = 8 << 20
 	// FreeReserveBytesDefault is sufficient for the logs, flushes and compactions that might still be running when Save
 	// returns ErrNoSpace.
 	FreeReserveBytesDefault = 256 << 20

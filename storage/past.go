@@ -17,7 +17,7 @@ type past struct {
 }
 
 // At implements Versions.
-func (b *Badger) At(group uint64) (Past, error) {
+func (b *Badger) At(group uint64) (Snapshot, error) {
 	if err := b.gate.enter(); err != nil {
 		return nil, err
 	}
@@ -26,10 +26,10 @@ func (b *Badger) At(group uint64) (Past, error) {
 		return nil, err
 	}
 	p := &past{store: b, group: group, gaps: b.gaps.of(group), txn: b.db.NewTransactionAt(lastVersion(group), false)}
-	b.holds.mu.Lock()
-	p.generation = b.holds.generation
-	err := b.holds.check(0, group) // if there is no error, this is the generation of the group
-	b.holds.mu.Unlock()
+	err := b.holds.WhileAvailable(0, group, func(generation byte) error {
+		p.generation = generation
+		return nil
+	})
 	if err != nil {
 		p.Close()
 		return nil, err
@@ -60,7 +60,7 @@ func (p *past) getPrefix(key []byte, n int) (value []byte, size int, found bool,
 		value, size, err = reader.prefix(storedKey, stored, n)
 	}
 	// This has to be checked after the read, because versions and values might be discarded while we are reading.
-	if err = cmp.Or(b.holds.kept(p.group), err); err != nil || !found {
+	if err = cmp.Or(b.holds.CheckAvailable(p.group), err); err != nil || !found {
 		return nil, 0, false, err
 	}
 	return value, size, true, nil
@@ -94,12 +94,12 @@ func (p *past) ScanHeads(from, to []byte, visit HeadVisitor) error {
 		}
 		return visit(key, head, size, func() ([]byte, error) {
 			value, err := load()
-			return value, cmp.Or(b.holds.kept(p.group), err) // see getPrefix
+			return value, cmp.Or(b.holds.CheckAvailable(p.group), err) // see getPrefix
 		})
 	})
 	b.gaps.learn(p.group, s.found)
 	if errors.Is(err, ErrDamaged) {
-		return cmp.Or(b.holds.kept(p.group), err)
+		return cmp.Or(b.holds.CheckAvailable(p.group), err)
 	}
 	return err
 }

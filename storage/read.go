@@ -157,3 +157,15 @@ func (b *Badger) Groups(visit func(number uint64, group []byte) error) error {
 		return visit(number, group)
 	}))
 }
+
+// loadValues returns a HeadVisitor that passes whole values to visit.
+func loadValues(visit func(key, value []byte) error) HeadVisitor {
+	return func(key, value []byte, size int, load func() ([]byte, error)) (err error) {
+		if len(value) < size {
+			if value, err = load(); err != nil {
+				return err
+			}
+		}
+		return visit(key, value)
+	}
+}

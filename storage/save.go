@@ -17,14 +17,14 @@ func (b *Badger) Save(batch Batch) error {
 		return err
 	}
 	number := b.last.Load() + 1
-	if err := batch.check(b.opts.SaveBytesMax, number-b.meta.first); err != nil {
+	if err := batch.Validate(b.opts.SaveBytesMax, number-b.meta.first); err != nil {
 		return err
 	}
 	if batch.Adopt && !b.staged.record.active {
 		return ErrNotStaged
 	}
 	reserve := b.opts.FreeReserveBytes
-	if passed := b.values.passed; batch.Hold == HoldNone || len(passed) > 0 && b.holds.reached(passed[0].group) {
+	if passed := b.values.passed; batch.Hold == HoldNone || len(passed) > 0 && b.holds.FloorReached(passed[0].group) {
 		reserve /= 2 // otherwise a held state, or what remains of it, could keep the disk full forever
 	}
 	if err := b.spaceWithin(reserve, batch.Bytes()); err != nil {
@@ -111,7 +111,7 @@ func (b *Badger) prepare(batch *Batch) (c change, err error) {
 	}
 	c.values.last = b.values.log.Last()
 	for _, p := range b.values.passed {
-		if !b.holds.reached(p.group) {
+		if !b.holds.FloorReached(p.group) {
 			break
 		}
 		c.values.first = p.first
@@ -137,11 +137,6 @@ func (t logTag) encode() uint64 {
 }
 
 func parseLogTag(tag uint64) logTag { return logTag{(tag &^ tagChecksums) >> 1, tag&1 == 1} }
-
-// changesState reports whether the batch contains more than its group.
-func (b *Batch) changesState() bool {
-	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.Adopt || b.Collect
-}
 
 // spaceFor returns ErrNoSpace if there isn't enough space to write this much. The store can still be used.
 func (b *Badger) spaceFor(bytes int) error { return b.spaceWithin(b.opts.FreeReserveBytes, bytes) }
@@ -183,7 +178,7 @@ func (b *Badger) apply(number uint64, batch *Batch, c change) error {
 	after, staged := b.meta, b.staged.record
 	after.first += uint64(batch.DropGroups)
 	after.applied, after.values = number, c.values
-	after.held = batch.Hold.apply(after.held, number, batch.Adopt)
+	after.held = batch.Hold.HeldAfter(after.held, number, batch.Adopt)
 	if batch.Adopt {
 		after.generation, staged = c.generation, staged.ended()
 	}
@@ -200,7 +195,7 @@ func (b *Badger) apply(number uint64, batch *Batch, c change) error {
 		if err := w.txn.Set([]byte{prefixMeta}, after.encode()); err != nil {
 			return err
 		}
-		swept, err = b.sweep(w.txn, b.BatchBytesMax()-batchBytesFixed-sizeOf(writes))
+		swept, err = b.sweep(w.txn, b.BatchBytesMax()-BatchBytesOverhead-sizeOf(writes))
 		return err
 	})
 	if err != nil {

@@ -16,10 +16,9 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// ScrubPosition is the position of a scrub. The zero value is the beginning.
-type ScrubPosition struct {
+// scrubCursor is the position of a scrub. The zero value is the beginning.
+type scrubCursor struct {
 	stage scrubStage
-	group uint64           // in a Memory
 	table uint64           // tables up to this one are done
 	log   segment.Position // records before it are done
 }
@@ -44,7 +43,8 @@ func (b *Badger) Scrub(from ScrubPosition, budget int) (next ScrubPosition, done
 	defer b.gate.leave()
 	pinned, checksum := b.holds.pinWithChecksum() // otherwise compaction could remove what we are reading
 	defer b.Unpin(pinned)
-	s := scrub{b: b, at: from, last: pinned, checksum: checksum, budget: max(1, budget)}
+	at, _ := from.Cursor.(scrubCursor)
+	s := scrub{b: b, at: at, last: pinned, checksum: checksum, budget: max(1, budget)}
 	for s.budget > 0 && s.at.stage < scrubDone && err == nil {
 		switch s.at.stage {
 		case scrubFiles:
@@ -63,13 +63,13 @@ func (b *Badger) Scrub(from ScrubPosition, budget int) (next ScrubPosition, done
 	if err != nil {
 		return from, false, fmt.Errorf("scrub: %w", err)
 	}
-	return s.at, s.at.stage == scrubDone, nil
+	return ScrubPosition{Cursor: s.at}, s.at.stage == scrubDone, nil
 }
 
 // scrub is one call of Scrub.
 type scrub struct {
 	b        *Badger
-	at       ScrubPosition
+	at       scrubCursor
 	last     uint64 // the newest group, which is pinned
 	checksum uint64 // of its state
 	budget   int    // bytes still to be read
@@ -240,6 +240,6 @@ func (s *scrub) state() error {
 	case found != s.checksum:
 		return checksumError(s.last, found, s.checksum)
 	}
-	s.at = ScrubPosition{stage: scrubDone}
+	s.at = scrubCursor{stage: scrubDone}
 	return nil
 }

@@ -121,7 +121,7 @@ func (b *Badger) Stage(writes []Write, note []byte) error {
 	if err := b.alive(); err != nil {
 		return err
 	}
-	if err := checkStaged(writes); err != nil {
+	if err := ValidateStaged(writes); err != nil {
 		return err
 	}
 	if limit := b.BatchBytesMax() / 4; len(note) > limit {
@@ -254,7 +254,7 @@ func (b *Badger) ScanStaged(after []byte, visit func(key, value []byte) error) e
 		return visit(item.Key()[len(prefix):], value)
 	})
 	if errors.Is(err, ErrDamaged) { // adopting the staged state ends the pin
-		return cmp.Or(b.holds.kept(pinned), err)
+		return cmp.Or(b.holds.CheckAvailable(pinned), err)
 	}
 	return err
 }

@@ -1,6 +1,9 @@
 package storage
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+)
 
 // Store is used to save the log and the applied state of one replica. The groups of the log are opaque bytes, and the
 // state consists of keys and values. Unless stated otherwise, only one goroutine may use a Store.
@@ -23,7 +26,7 @@ type Store interface {
 	// LastGroup returns the number of the newest group, or 0 if there is none. It can be called from any goroutine.
 	LastGroup() uint64
 
-	Heads
+	HeadReader
 	Versions
 	Staging
 
@@ -56,17 +59,17 @@ type Versions interface {
 	Unpin(group uint64)
 	// At opens the state at a group, which will remain available until the Past is closed. Like Changes, it might return
 	// ErrGone.
-	At(group uint64) (Past, error)
+	At(group uint64) (Snapshot, error)
 	// Held returns the group whose state is held durably, or 0 if there is none.
 	Held() (group uint64)
 }
 
-// Past is the state at one group. Its methods work like those of Store, but will return ErrGone once another state
+// Snapshot is the state at one group. Its methods work like those of Store, but will return ErrGone once another state
 // has been adopted. Only one goroutine may use it at a time.
-type Past interface {
+type Snapshot interface {
 	Get(key []byte) (value []byte, found bool, err error)
 	Scan(from, to []byte, visit func(key, value []byte) error) error
-	Heads
+	HeadReader
 	// Close must be called exactly once.
 	Close()
 }
@@ -139,8 +142,8 @@ var (
 	// ErrDamaged means that data in the directory has been lost or changed. The replica must not vote with it. Call
 	// Condemn, and replace the replica.
 	ErrDamaged = errors.New("storage: data directory is damaged")
-	// ErrCondemned means that Condemn was called for this directory.
-	ErrCondemned = errors.New("storage: data directory is condemned")
+	// ErrRetired means that Condemn was called for this directory.
+	ErrRetired = errors.New("storage: data directory is condemned")
 	// ErrForeign means that the directory belongs to a different replica, cluster or incarnation.
 	ErrForeign = errors.New("storage: data directory belongs to another replica")
 	ErrFormat  = errors.New("storage: data directory has an unsupported format")
@@ -151,3 +154,33 @@ var (
 	ErrNotStaged = errors.New("storage: there is no staged state to adopt")
 	ErrClosed    = errors.New("storage: store is closed")
 )
+
+// HeadBytes is the length of the beginning of a large value that a store keeps next to its key.
+const HeadBytes = 64
+
+// HeadReader reads the beginnings of values, at a cost that does not depend on their size. A head is the whole value, or
+// at least its first HeadBytes bytes. size is the length of the whole value.
+type HeadReader interface {
+	// Head is like Get.
+	Head(key []byte) (head []byte, size int, found bool, err error)
+	// ScanHeads is like Scan.
+	ScanHeads(from, to []byte, visit HeadVisitor) error
+}
+
+// HeadVisitor is called for each key of a scan. It may call load to read the whole value. Its arguments and that value
+// are only valid during the call.
+type HeadVisitor = func(key, head []byte, size int, load func() ([]byte, error)) error
+
+// ScrubPosition is where a scrub continues. The zero value is the beginning.
+type ScrubPosition struct {
+	// Cursor only has a meaning for the store that has returned it.
+	Cursor any
+}
+
+// StoppedError returns the error for all calls if the store has failed, or nil if it can still be used.
+func StoppedError(cause error) error {
+	if cause == nil || errors.Is(cause, ErrClosed) {
+		return cause
+	}
+	return fmt.Errorf("storage: stopped by an earlier failure: %w", cause)
+}

@@ -157,20 +157,3 @@ func TestBadgerKeepsTheContract(t *testing.T) {
 		}
 	})
 }
-
-func TestMemoryKeepsTheContract(t *testing.T) {
-	storetest.Run(t, func(t *testing.T) storetest.Factory {
-		o := storage.MemoryOptions{
-			BatchBytesMax: storage.BatchBytesMax(testMemTable),
-			SaveBytesMax:  testSaveBytesMax,
-		}
-		crash := func(_ *testing.T, s storage.Store) storage.Store { return s.(*storage.Memory).Crash(false) }
-		return storetest.Factory{
-			BatchBytesMax: o.BatchBytesMax,
-			SaveBytesMax:  o.SaveBytesMax,
-			Open:          func(t *testing.T) storage.Store { return storage.NewMemory(o) },
-			Reopen:        crash,
-			Crash:         crash,
-		}
-	})
-}

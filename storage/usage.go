@@ -34,7 +34,7 @@ func (b *Badger) Usage() Usage {
 			u.free.Store(free)
 		}
 	}
-	return b.holds.usage(Usage{
+	return b.holds.FillUsage(Usage{
 		DiskBytes: u.disk, FreeBytes: u.free.Load(), GroupFirst: b.first.Load(), GroupLast: b.last.Load(),
 	})
 }

@@ -178,7 +178,7 @@ Users get the rights that they had at the time of the backup. The command lists 
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx) // Restore deletes what it has created
 			}
-			return execution.KV{}.Resumed(value)
+			return execution.KV{}.AdvanceVersion(value)
 		}
 		layout, info, err := bootstrap.Restore(o, args[0])
 		if errors.Is(err, bootstrap.ErrAuthority) {

@@ -137,10 +137,10 @@ func (g *probedGraph) waits(id epaxos.InstanceID, command *epaxos.Command, deps 
 // Pop records how many instances are executed together. For other protocols, it also records the decisions, which
 // have already been saved if this is required.
 func (g *probedGraph) Pop() *execution.Vertex {
-	begins := len(g.Rest()) == 0
+	begins := len(g.RestOfComponent()) == 0
 	v, p := g.Graph.Pop(), g.probe
 	if p.seat == nil && begins && v != nil {
-		p.run.component(p.column, 1+len(g.Rest()))
+		p.run.component(p.column, 1+len(g.RestOfComponent()))
 	}
 	for _, c := range p.chosen {
 		p.run.chosen(p.column, c.Proposals, experiments.Choice{Fast: c.Fast, Deps: -1})

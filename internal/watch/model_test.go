@@ -185,7 +185,7 @@ func (w *world) perform(s *execution.State, one *instance) []execution.Change {
 	if one.command == nil || one.ends {
 		return nil
 	}
-	if _, err := s.Perform(execution.KV{}, &execution.Vertex{ID: one.id, Command: one.command}); err != nil {
+	if _, err := s.Execute(execution.KV{}, &execution.Vertex{ID: one.id, Command: one.command}); err != nil {
 		w.t.Fatal(err)
 	}
 	return s.TakeChanges()

@@ -38,7 +38,7 @@ type Answer struct {
 
 // Site is used to read the state of the replica.
 type Site interface {
-	// Event is implemented by execution.Watched.
+	// Event is implemented by execution.Watchable.
 	Event(c *execution.Change) (e execution.Event, ok bool, err error)
 	// Scan is State.Scan for the keys of the state machine.
 	Scan(from, to string, visit func(key string, value []byte) bool) error

@@ -23,7 +23,7 @@ func testHeads(t *testing.T, f Factory) {
 			t.Errorf("%s has %d bytes and the head %q", key, size, head)
 		}
 	}
-	for _, state := range []storage.Heads{s, past} {
+	for _, state := range []storage.HeadReader{s, past} {
 		visited := 0
 		err := state.ScanHeads(nil, nil, func(key, head []byte, size int, load func() ([]byte, error)) error {
 			visited++

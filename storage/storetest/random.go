@@ -23,7 +23,7 @@ type versionsModel struct {
 
 // openPast is a state that the test reads.
 type openPast struct {
-	storage.Past
+	storage.Snapshot
 	group uint64
 }
 

@@ -79,7 +79,7 @@ func testPin(t *testing.T, f Factory) {
 
 func testAt(t *testing.T, f Factory) {
 	s := open(t, f)
-	at := func(group uint64) storage.Past {
+	at := func(group uint64) storage.Snapshot {
 		t.Helper()
 		p, err := s.At(group)
 		if err != nil {
@@ -87,7 +87,7 @@ func testAt(t *testing.T, f Factory) {
 		}
 		return p
 	}
-	want := func(p storage.Past, from, to string, pairs ...string) {
+	want := func(p storage.Snapshot, from, to string, pairs ...string) {
 		t.Helper()
 		var got []string
 		bound := []byte(to)

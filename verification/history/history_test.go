@@ -31,7 +31,7 @@ func (s store) Get(key string) ([]byte, bool) {
 
 func (s store) Put(key string, value []byte)  { s[key] = value }
 func (s store) Delete(key string)             { delete(s, key) }
-func (s store) Bury(key string, value []byte) { delete(s, key); s[remains+key] = value }
+func (s store) DeleteWithTombstone(key string, value []byte) { delete(s, key); s[remains+key] = value }
 
 func (s store) Scan(from, to string, visit func(key string, value []byte) bool) {
 	for _, key := range slices.Sorted(maps.Keys(s)) {

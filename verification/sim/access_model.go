@@ -98,7 +98,7 @@ func (m *accessModel) control(v *execution.Vertex) {
 
 // decide returns Executed if a request of a tenant is permitted with some rights, and otherwise its verdict. recorded
 // reports whether a denial also rules out other copies (rule U4).
-func (m *accessModel) decide(request *epaxos.Request, r rights) (verdict execution.Verdict, recorded bool) {
+func (m *accessModel) decide(request *epaxos.Request, r rights) (verdict execution.Status, recorded bool) {
 	foreign := func(id epaxos.SessionID) bool {
 		return m.owners[id] != nil && m.owners[id].user != request.User && !m.sim.check.sessions.known[id].gone
 	}
@@ -122,7 +122,7 @@ func (m *accessModel) decide(request *epaxos.Request, r rights) (verdict executi
 // checkVerdict checks that a request only succeeds if the rights have permitted it at some time from the change with
 // the index since, and that a read is only denied if they have not (rules U1 and U5). Writes are checked exactly when
 // they execute.
-func (m *accessModel) checkVerdict(host int, request *epaxos.Request, since int, got execution.Verdict) {
+func (m *accessModel) checkVerdict(host int, request *epaxos.Request, since int, got execution.Status) {
 	if got == execution.Forbidden {
 		m.sim.report.Denied++
 	}

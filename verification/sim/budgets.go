@@ -66,7 +66,7 @@ func (o *checkedOrder) attemptsOf(v *execution.Vertex) []attemptKind {
 	budgets, machine := o.sim.setup.budgets, &dryMachine{}
 	state := execution.NewState(stateReader{o.state})
 	state.SetBudgets(budgets)
-	results, err := state.Perform(machine, &execution.Vertex{ID: v.ID, Command: &command})
+	results, err := state.Execute(machine, &execution.Vertex{ID: v.ID, Command: &command})
 	kinds := make([]attemptKind, len(command.Requests))
 	if err != nil {
 		return kinds // the replica reports it
@@ -75,7 +75,7 @@ func (o *checkedOrder) attemptsOf(v *execution.Vertex) []attemptKind {
 		request := &command.Requests[i]
 		called := slices.Contains(machine.payloads, &request.Payload[0])
 		switch {
-		case r.Verdict == execution.Deferred || r.Verdict == execution.OverBudget:
+		case r.Status == execution.Deferred || r.Status == execution.OverBudget:
 			o.sim.report.Deferred++
 			if kinds[i] = attemptSkipped; called {
 				kinds[i] = attemptUndone
@@ -163,7 +163,7 @@ func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
 
 // isRetry reports whether a replica has recorded a request. The model must agree that the request has an outcome.
 func (sim *simulator) isRetry(i int, r *epaxos.Request) bool {
-	recorded, _ := sim.hosts[i].node.State().Recorded(r) // a memory store does not fail
+	recorded, _ := sim.hosts[i].node.State().IsRecorded(r) // a memory store does not fail
 	if session := sim.check.sessions.known[r.Session]; recorded && session != nil {
 		_, ended := session.ends[r.Number]
 		return ended

@@ -378,7 +378,7 @@ func (o *checkedOrder) Pop() *execution.Vertex {
 	}
 	o.checkUnsaved()
 	o.sim.check.bounds.executed(o.host, v.ID)
-	o.sim.failOn(o.sim.check.bounds.component(1 + len(o.Rest())))
+	o.sim.failOn(o.sim.check.bounds.component(1 + len(o.RestOfComponent())))
 	o.skipped, o.due = o.skipped[:0], o.due[:0]
 	if o.sim.check.executed(o.host, o.epoch, v); o.sim.err == nil {
 		o.expectRequests(v)

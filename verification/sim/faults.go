@@ -89,7 +89,7 @@ func (sim *simulator) applyFault(fault *activeFault) {
 		sim.wipe(fault)
 	case FullDisk:
 		h.fullDisk = fault
-		h.disk.Memory.Full(true)
+		h.disk.Memory.SetFull(true)
 	case SlowSync:
 		h.slowSync = fault
 	case Pause:
@@ -153,7 +153,7 @@ func (sim *simulator) endFault(fault *activeFault) {
 	case FullDisk:
 		if h.fullDisk == fault {
 			h.fullDisk = nil
-			h.disk.Memory.Full(false)
+			h.disk.Memory.SetFull(false)
 		}
 	case ClockRate:
 		h.clock.turn(sim.now, 1)
@@ -178,7 +178,7 @@ func (sim *simulator) heal() {
 	for i, h := range sim.hosts {
 		h.pausedUntil, h.crashFault, h.slowTurns, h.slowSync, h.fullDisk = 0, nil, nil, nil, nil
 		h.clock.turn(sim.now, 1)
-		h.disk.Memory.Full(false)
+		h.disk.Memory.SetFull(false)
 		if h.node == nil && !h.lost && h.boot > 0 {
 			sim.start(i)
 		}

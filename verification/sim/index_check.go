@@ -47,7 +47,7 @@ func (c *checker) checkForget(host int) *Violation {
 		graph.Learn(d.ID, d.Command)
 		graph.Commit(d.ID, d.Command, d.Deps)
 	}
-	if graph.Pending() > 0 || graph.Next() != nil || !graph.Executed().Equal(executed) {
+	if graph.Pending() > 0 || graph.PopComponent() != nil || !graph.Executed().Equal(executed) {
 		return found("boundedness", "a graph that begins after %v has something to execute", executed)
 	}
 	return nil

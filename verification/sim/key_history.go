@@ -65,8 +65,8 @@ func (v *recordingView) Put(key string, saved []byte) {
 	v.keys.add(key, keyWrite{id: v.id, kind: puts, value: string(e.Value), version: e.Version})
 }
 
-func (v *recordingView) Bury(key string, remains []byte) {
-	v.View.Bury(key, remains)
+func (v *recordingView) DeleteWithTombstone(key string, remains []byte) {
+	v.View.DeleteWithTombstone(key, remains)
 	version := binary.BigEndian.Uint64(remains)
 	v.keys.add(key, keyWrite{id: v.id, kind: deletes, version: version &^ deletedMark})
 }

@@ -45,7 +45,7 @@ func (c *checkedCore) Step(now time.Duration, e epaxos.Envelope) {
 
 func (c *checkedCore) Tick(now time.Duration) {
 	c.checkActive()
-	if blocked := c.graph.Blocked(); len(blocked) > 0 {
+	if blocked := c.graph.Blockers(); len(blocked) > 0 {
 		c.checkRequests(now, blocked)
 	}
 	c.Replica.Tick(now)

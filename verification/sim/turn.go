@@ -152,7 +152,7 @@ func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 // rarely hit this moment.
 func (sim *simulator) crashWithinComponent(i int) {
 	h := sim.hosts[i]
-	if sim.setup.saveBytes == 1 && sim.faultsActive && h.votes() && h.crashFault == nil && len(h.order.Rest()) > 1 &&
+	if sim.setup.saveBytes == 1 && sim.faultsActive && h.votes() && h.crashFault == nil && len(h.order.RestOfComponent()) > 1 &&
 		h.rand.IntN(8) == 0 {
 		sim.crash(i, death{back: between(h.rand, 0, helloInterval)})
 	}

@@ -219,7 +219,7 @@ func TestRefusedInstances(t *testing.T) {
 	g.Restore(foreign)
 	g.Learn(foreign, write("k"))
 	g.Commit(foreign, write("k"), make(epaxos.Dependencies, 3))
-	if g.IsExecuted(foreign) || g.Pending() > 0 || g.Next() != nil {
+	if g.IsExecuted(foreign) || g.Pending() > 0 || g.PopComponent() != nil {
 		t.Error("the graph accepted it")
 	}
 }

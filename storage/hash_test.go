@@ -1,0 +1,13 @@
+package storage
+
+import (
+	"fmt"
+	"testing"
+)
+
+// Directories contain checksums, and replicas with different programs compare them.
+func TestEntryHashIsStable(t *testing.T) {
+	if got, want := fmt.Sprintf("%016x", entryHash([]byte("key"), []byte("value"))), "66fc10d5101bfb0e"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
