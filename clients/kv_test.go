@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -18,10 +19,10 @@ import (
 // table is a key-value machine without replication.
 type table struct {
 	mu    sync.Mutex
-	state *execution.State
+	state *state.State
 }
 
-func newTable() *table { return &table{state: execution.NewState(nothing{})} }
+func newTable() *table { return &table{state: state.New(nothing{})} }
 
 // nothing is an empty disk.
 type nothing struct{}
@@ -31,14 +32,14 @@ func (nothing) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
 func (nothing) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }
 
 func (s *table) Propose(request gateway.Request, done func(gateway.Answer)) {
-	footprint, err := execution.KV{}.Footprint(request.Payload)
+	footprint, err := kv.Machine{}.Footprint(request.Payload)
 	if err != nil {
 		done(gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()})
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	result, err := s.state.Run(execution.KV{}, footprint, request.Payload)
+	result, err := s.state.Run(kv.Machine{}, footprint, request.Payload)
 	if err != nil {
 		panic(err)
 	}

@@ -5,7 +5,9 @@ import (
 	"sync"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -14,7 +16,7 @@ import (
 // can share it.
 type machine struct {
 	mu    sync.Mutex
-	state *execution.State
+	state *state.State
 	slot  epaxos.Slot
 
 	history epaxos.History
@@ -23,7 +25,7 @@ type machine struct {
 func newMachine() *machine { return machineOf(0) }
 
 func machineOf(history epaxos.History) *machine {
-	m := &machine{state: execution.NewState(nothingSaved{}), history: history}
+	m := &machine{state: state.New(nothingSaved{}), history: history}
 	m.state.SetHistory(history)
 	return m
 }
@@ -50,14 +52,14 @@ func (m *machine) do(request *gateway.Request) gateway.Answer {
 			r.Session = epaxos.NewSessionID(m.history, random)
 		}
 		footprint, err = m.state.OperationFootprint(&r)
-	} else if footprint, err = (execution.KV{}).Footprint(r.Payload); err == nil && !r.Session.IsZero() {
-		footprint = execution.SessionFootprint(&r, footprint)
+	} else if footprint, err = (kv.Machine{}).Footprint(r.Payload); err == nil && !r.Session.IsZero() {
+		footprint = state.SessionFootprint(&r, footprint)
 	}
 	if err != nil {
 		return gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()}
 	}
 	m.slot++
-	results, err := m.state.Execute(execution.KV{}, &execution.Vertex{
+	results, err := m.state.Execute(kv.Machine{}, &graph.Vertex{
 		ID:      epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: m.slot},
 		Command: &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: footprint},
 	})
@@ -69,16 +71,16 @@ func (m *machine) do(request *gateway.Request) gateway.Answer {
 		Token: wire.AppendToken(nil, &wire.Token{History: m.history, Epoch: 1, Deps: epaxos.Dependencies{m.slot}}),
 	}
 	switch results[0].Status {
-	case execution.Executed:
-	case execution.SessionGone:
+	case state.Executed:
+	case state.SessionGone:
 		answer.Code, answer.Outcome = wire.CodeSessionGone, wire.OutcomeUnknown
-	case execution.BelowFloor:
+	case state.BelowFloor:
 		answer.Code, answer.Outcome = wire.CodeSessionCovered, wire.OutcomeUnknown
-	case execution.BeyondWindow:
+	case state.BeyondWindow:
 		answer.Code, answer.Outcome = wire.CodeSessionWindow, wire.OutcomeUnknown
-	case execution.NeverApplied:
+	case state.NeverApplied:
 		answer.Code, answer.Outcome = wire.CodeSettled, wire.OutcomeNotApplied
-	case execution.RequestIDReused:
+	case state.RequestIDReused:
 		answer.Code, answer.Outcome = wire.CodeNameUsed, wire.OutcomeNotApplied
 	}
 	return answer

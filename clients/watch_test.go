@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/watch"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -72,7 +73,7 @@ func (s *stage) execute() {
 }
 
 func (s *stage) Event(c *execution.Change) (execution.Event, bool, error) {
-	return execution.KV{}.Event(c)
+	return kv.Machine{}.Event(c)
 }
 
 func (s *stage) Scan(from, to string, visit func(key string, value []byte) bool) error {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 )
 
 // cluster runs replicas without nodes, disks or encodings, using a single thread and simulated time. This allows us
@@ -57,7 +57,7 @@ type chaos struct {
 
 type site struct {
 	replica *epaxos.Replica
-	graph   *execution.Graph
+	graph   *graph.Graph
 	disk    *disk
 	waits   *patience
 	order   []epaxos.InstanceID
@@ -127,7 +127,7 @@ func (c *cluster) start(i int) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	s.replica, s.graph, s.applied = r, execution.NewGraph(c.members), map[uint64]bool{}
+	s.replica, s.graph, s.applied = r, graph.New(c.members), map[uint64]bool{}
 	s.waits = newPatience(c.members, timing.Resend)
 	c.restore(s)
 	r.Season(s.started)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 )
 
 // heal ends all faults except for the crashes of some replicas. The other replicas are running, have been told which
@@ -183,14 +183,14 @@ func (p *player) checkMalformed(id epaxos.ReplicaID) {
 // checkSize checks that admission limits the size of components. The maximum is the number of replicas times the
 // limit, or times the limit per key if all commands use only that key. If a replica was restarted, the check has to
 // be skipped, because the replica no longer knows what was in flight.
-func (p *player) checkSize(component []execution.Vertex) {
+func (p *player) checkSize(component []graph.Vertex) {
 	most := p.limits.InFlight
 	first := component[0].Command.Footprint[0]
-	onePoint := func(v execution.Vertex) bool {
+	onePoint := func(v graph.Vertex) bool {
 		f := v.Command.Footprint
 		return len(f) == 1 && f[0].Key == first.Key && !f[0].Range && f[0].Mode != epaxos.Everything
 	}
-	if !slices.ContainsFunc(component, func(v execution.Vertex) bool { return !onePoint(v) }) {
+	if !slices.ContainsFunc(component, func(v graph.Vertex) bool { return !onePoint(v) }) {
 		most = min(most, p.limits.InFlightPerKey)
 	}
 	if !p.restarted && len(component) > p.members.N()*most {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 )
 
 // player is a cluster of replicas. A script controls their messages and ticks. Replicas are identified by their IDs.
@@ -40,7 +40,7 @@ type player struct {
 type actor struct {
 	*epaxos.Replica // nil if it has crashed
 	disk            *disk
-	graph           *execution.Graph
+	graph           *graph.Graph
 	order           []epaxos.InstanceID
 	led             map[epaxos.InstanceID]epaxos.Led // committed but not executed
 }
@@ -113,7 +113,7 @@ func (p *player) boot(id epaxos.ReplicaID) {
 		}
 	}
 	r.Restored(p.now)
-	a.Replica, a.graph, a.order = r, execution.NewGraph(p.members), nil
+	a.Replica, a.graph, a.order = r, graph.New(p.members), nil
 	a.led = map[epaxos.InstanceID]epaxos.Led{}
 	p.quietly(func() { p.settle(id) })
 }
@@ -217,7 +217,7 @@ func (p *player) execute(id epaxos.ReplicaID, ready epaxos.Ready) {
 }
 
 // list returns "1.1", or "[1.1 2.1]" for a component of several instances.
-func list(component []execution.Vertex) string {
+func list(component []graph.Vertex) string {
 	var ids []string
 	for _, v := range component {
 		ids = append(ids, v.ID.String())
@@ -230,7 +230,7 @@ func list(component []execution.Vertex) string {
 
 // run executes a command. It checks that a request is not executed in two instances, and that requests with an
 // earlier result have been executed before.
-func (p *player) run(a *actor, v execution.Vertex) {
+func (p *player) run(a *actor, v graph.Vertex) {
 	for _, request := range v.Command.Requests {
 		q := p.requests[request.Number]
 		if !q.executed.IsZero() && q.executed != v.ID {

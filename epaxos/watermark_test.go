@@ -8,7 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 )
 
 // trio consists of three replicas. Messages arrive at once unless they are held back by the test. All committed
@@ -17,7 +17,7 @@ type trio struct {
 	t        *testing.T
 	members  epaxos.Membership
 	replicas []*epaxos.Replica
-	graphs   []*execution.Graph
+	graphs   []*graph.Graph
 	indexes  [3]*deps.Index
 	records  [][]epaxos.Record
 	now      time.Duration
@@ -32,7 +32,7 @@ type trio struct {
 func newTrio(t *testing.T) *trio {
 	tr := &trio{
 		t: t, members: shape{3, 1, 1}.membership(), replicas: make([]*epaxos.Replica, 3),
-		graphs: make([]*execution.Graph, 3), records: make([][]epaxos.Record, 3),
+		graphs: make([]*graph.Graph, 3), records: make([][]epaxos.Record, 3),
 		hold: func(epaxos.Envelope) bool { return false }, fast: map[epaxos.InstanceID]bool{},
 	}
 	for i := range tr.replicas {
@@ -58,7 +58,7 @@ func (tr *trio) boot(i int, floor epaxos.Dependencies) {
 	if tr.graphs[i] != nil {
 		executed = tr.graphs[i].Executed()
 	}
-	tr.graphs[i] = execution.NewGraph(tr.members)
+	tr.graphs[i] = graph.New(tr.members)
 	tr.graphs[i].RestorePrefix(executed)
 	if floor != nil {
 		if err := r.RestoreTruncated(floor); err != nil {

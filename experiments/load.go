@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/experiments/workload"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -92,7 +92,7 @@ func (l *load) request(r *region, client int) {
 	}
 	op := r.source.Draw()
 	payload := wire.AppendOp(nil, &op)
-	footprint, err := execution.KV{}.Footprint(payload)
+	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		l.w.err = err
 		return

@@ -7,7 +7,9 @@ import (
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/experiments/paxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -52,18 +54,18 @@ type answer struct {
 }
 
 // nothing is an empty disk. A run starts without any state, and all data is kept in memory.
-type nothing struct{ execution.Reader }
+type nothing struct{ state.Reader }
 
 func (nothing) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
 
-func newState() *execution.State {
-	s := execution.NewState(nothing{})
+func newState() *state.State {
+	s := state.New(nothing{})
 	s.LimitCache(1 << 40) // evicted entries would be lost
 	return s
 }
 
 // settled marks all changes as saved, to avoid that they are kept twice by the State.
-func settled(s *execution.State) {
+func settled(s *state.State) {
 	if s.PendingBytes() > 1<<20 {
 		s.TakeWrites()
 		s.MarkSaved()
@@ -73,9 +75,9 @@ func settled(s *execution.State) {
 // egalitarian runs EPaxos* with the production code.
 type egalitarian struct {
 	core    *epaxos.Replica
-	graph   *execution.Graph
+	graph   *graph.Graph
 	index   *deps.Index
-	state   *execution.State
+	state   *state.State
 	members epaxos.Membership
 	led     map[epaxos.InstanceID]epaxos.Led
 	now     time.Duration
@@ -115,7 +117,7 @@ func newEgalitarian(id epaxos.ReplicaID, m epaxos.Membership, t Tuning, r *rand.
 		return nil, err
 	}
 	return &egalitarian{
-		core: core, graph: execution.NewGraph(m), index: index, state: newState(), members: m,
+		core: core, graph: graph.New(m), index: index, state: newState(), members: m,
 		led: map[epaxos.InstanceID]epaxos.Led{}, sizes: func(int) {},
 	}, nil
 }
@@ -193,7 +195,7 @@ func (e *egalitarian) execute(now time.Duration) ([]answer, error) {
 	for component := e.graph.PopComponent(); component != nil; component = e.graph.PopComponent() {
 		e.sizes(len(component))
 		for _, v := range component {
-			_, err := e.state.Apply(execution.KV{}, v.Command)
+			_, err := e.state.Apply(kv.Machine{}, v.Command)
 			if err != nil {
 				return nil, fmt.Errorf("execute %v: %w", v.ID, err)
 			}
@@ -232,7 +234,7 @@ func (e *egalitarian) waits(d epaxos.Decision) int {
 // logged runs a core of experiments/paxos.
 type logged struct {
 	core    paxos.Core
-	state   *execution.State
+	state   *state.State
 	members epaxos.Membership
 	pending paxos.Ready
 	out     turn
@@ -294,11 +296,11 @@ func (l *logged) execute(time.Duration) ([]answer, error) {
 	}
 	for _, x := range l.pending.Execute {
 		for _, r := range x.Value.Command.Requests {
-			footprint, err := execution.KV{}.Footprint(r.Payload)
+			footprint, err := kv.Machine{}.Footprint(r.Payload)
 			if err != nil {
 				return nil, fmt.Errorf("execute slot %d: %w", x.Slot, err)
 			}
-			if _, err := l.state.Run(execution.KV{}, footprint, r.Payload); err != nil {
+			if _, err := l.state.Run(kv.Machine{}, footprint, r.Payload); err != nil {
 				return nil, fmt.Errorf("execute slot %d: %w", x.Slot, err)
 			}
 		}

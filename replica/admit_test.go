@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -31,7 +31,7 @@ func TestReadsOfOneUserDoNotDelayOthers(t *testing.T) {
 // try executes an operation of a user at the first replica, or returns why it was not proposed.
 func (c *testCluster) try(user string, op wire.Op) error {
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &op), User: user}
-	footprint, err := execution.KV{}.Footprint(request.Payload)
+	footprint, err := kv.Machine{}.Footprint(request.Payload)
 	if c.last++; err == nil {
 		err = c.nodes[0].Propose(c.now, c.last, request, footprint)
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -66,7 +66,7 @@ func (p *pump) round(tb testing.TB, now time.Duration, batch int, value []byte) 
 	for i, n := range p.nodes {
 		for j := range batch {
 			payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "c%d-%d", i, j), Value: value})
-			footprint, err := execution.KV{}.Footprint(payload)
+			footprint, err := kv.Machine{}.Footprint(payload)
 			if err != nil {
 				tb.Fatal(err)
 			}

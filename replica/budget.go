@@ -3,7 +3,7 @@ package replica
 import (
 	"time"
 
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 )
 
 // TurnWork limits the work of a single call to Execute, in units of State.Work. This takes about 10 milliseconds. The
@@ -16,7 +16,7 @@ const (
 
 // budget contains the work that can still be done in a turn.
 type budget struct {
-	state *execution.State
+	state *state.State
 	until uint64
 	bytes int
 }

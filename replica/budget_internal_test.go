@@ -4,11 +4,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 )
 
 func TestBacklogGetsHalfOfTheTime(t *testing.T) {
-	n := Node{config: Config{TurnWork: TurnWork}, state: execution.NewState(nil)}
+	n := Node{config: Config{TurnWork: TurnWork}, state: state.New(nil)}
 	for _, test := range []struct {
 		backlog bool
 		pause   time.Duration

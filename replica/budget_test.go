@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -15,7 +16,7 @@ import (
 func (c *testCluster) ask(i int, op wire.Op, stale bool) (id epaxos.ProposalID, payload []byte, f epaxos.Footprint) {
 	c.t.Helper()
 	payload = wire.AppendOp(nil, &op)
-	f, err := execution.KV{}.Footprint(payload)
+	f, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -52,7 +53,7 @@ func TestRangeReadsDoNotBlock(t *testing.T) {
 			if a.Snapshot == nil || len(a.Token.Deps) == 0 {
 				t.Fatalf("stale %t, saved %t: the replica itself has read the range: %+v", stale, saved, a)
 			}
-			result, err := execution.Query(a.Snapshot, a.Unsaved, execution.KV{}, f, payload)
+			result, err := state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, f, payload)
 			a.Snapshot.Close()
 			if err != nil {
 				t.Fatal(err)

@@ -5,6 +5,8 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -36,7 +38,7 @@ type Config struct {
 	SaveBytes     int              // unsaved writes at which execution stops for a save; 0 is SaveBytes
 	RecordBytes   int              // recorded results of one user; 0 is RecordBytes
 	// Budgets must be the same on all replicas. The zero value is execution.DefaultBudgets.
-	Budgets execution.Budgets
+	Budgets state.Budgets
 	// ComparePeriod is the time between two comparisons of the voters' states. With 0, this replica takes no part.
 	ComparePeriod time.Duration
 	// ReserveBytes is the free disk space below which Store saves nothing. The node refuses new data at twice as much
@@ -49,7 +51,7 @@ type Config struct {
 	// WrapCore is nil in production. The simulator uses it to observe each epoch, and experiments use it to run other
 	// protocols (docs/decisions/0022). The arguments are still used for what is specific to EPaxos*: membership changes
 	// and log compaction. For other protocols, Compaction must be NoCompaction.
-	WrapCore func(*epaxos.Replica, *execution.Graph, *execution.State) (Core, Order, error)
+	WrapCore func(*epaxos.Replica, *graph.Graph, *state.State) (Core, Order, error)
 }
 
 // Core decides the commands of an epoch. It is the *epaxos.Replica itself, unless Config.Replace returns something
@@ -74,5 +76,5 @@ type Core interface {
 // Config.Replace returns something else.
 type Order interface {
 	Commit(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies)
-	Pop() *execution.Vertex
+	Pop() *graph.Vertex
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 )
 
@@ -28,7 +28,7 @@ type deferredRequest struct {
 	proposed  bool // the core has it
 }
 
-func newDeferredRequests(b execution.Budgets) deferredRequests {
+func newDeferredRequests(b state.Budgets) deferredRequests {
 	return deferredRequests{
 		byProposal: map[epaxos.ProposalID]*deferredRequest{}, inFlight: share.NewPool(DeferredBudgets * b.Max),
 	}
@@ -88,7 +88,7 @@ func (n *Node) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
 		f, _ = n.config.Machine.Footprint(r.Payload) // it is pure, and has accepted this payload before
 	}
 	if !r.Session.IsZero() {
-		f = execution.SessionFootprint(r, f)
+		f = state.SessionFootprint(r, f)
 	}
 	return f
 }

@@ -7,19 +7,20 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 const documentBytes = 8 << 10
 
 // newSmallCluster returns a cluster with the key "document", whose store accepts 16 of these in one batch.
-func newSmallCluster(t *testing.T, budgets execution.Budgets, recordBytes int) *testCluster {
+func newSmallCluster(t *testing.T, budgets state.Budgets, recordBytes int) *testCluster {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
-		c.stores[i] = storage.NewMemory(storage.MemoryOptions{SaveBytesMax: 16 * documentBytes})
+		c.stores[i] = memstore.New(memstore.Options{SaveBytesMax: 16 * documentBytes})
 		c.configs[i].Budgets, c.configs[i].RecordBytes, c.configs[i].SaveBytes = budgets, recordBytes, documentBytes
 		c.crash(i)
 	}
@@ -29,7 +30,7 @@ func newSmallCluster(t *testing.T, budgets execution.Budgets, recordBytes int) *
 	return c
 }
 
-var smallBudgets = execution.Budgets{Command: 1 << 10, Max: 4 * documentBytes}
+var smallBudgets = state.Budgets{Command: 1 << 10, Max: 4 * documentBytes}
 
 // visit returns the document, adds to the counter of replica i, and reads that of another one.
 func (c *testCluster) visit(i int, session epaxos.SessionID, number uint64) (epaxos.ProposalID, error) {
@@ -39,15 +40,15 @@ func (c *testCluster) visit(i int, session epaxos.SessionID, number uint64) (epa
 			{Kind: wire.OpGet, Key: []byte("document")},
 		},
 	})}
-	f, _ := execution.KV{}.Footprint(request.Payload)
+	f, _ := kv.Machine{}.Footprint(request.Payload)
 	c.last++
-	return c.last, c.nodes[i].Propose(c.now, c.last, request, execution.SessionFootprint(&request, f))
+	return c.last, c.nodes[i].Propose(c.now, c.last, request, state.SessionFootprint(&request, f))
 }
 
 // Rules X10 and X12: the results of one cycle exceed what the store saves at once.
 func TestCycleLargerThanABatch(t *testing.T) {
 	const each = 40
-	for _, budgets := range []execution.Budgets{execution.DefaultBudgets(), smallBudgets} {
+	for _, budgets := range []state.Budgets{state.DefaultBudgets(), smallBudgets} {
 		c := newSmallCluster(t, budgets, 0)
 		session := c.openSession(0, time.Hour)
 		first := c.last
@@ -115,14 +116,14 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 
 // Rule X12 also covers what a replica proposes itself.
 func TestDeferredExpiryOfASession(t *testing.T) {
-	c := newSmallCluster(t, execution.Budgets{Command: 1, Max: smallBudgets.Max}, 0)
+	c := newSmallCluster(t, state.Budgets{Command: 1, Max: smallBudgets.Max}, 0)
 	session := c.openSession(0, time.Second)
 	if _, err := c.visit(0, session, 1); err != nil {
 		t.Fatal(err)
 	}
 	c.settle(3 * time.Second)
 	late := c.increment(1, session, 2)
-	if c.settle(0); c.want(late).Status != execution.SessionGone {
+	if c.settle(0); c.want(late).Status != state.SessionGone {
 		t.Error("violation of progress: the session has not expired")
 	}
 }
@@ -143,8 +144,8 @@ func TestForwardedRequestsAtTheRecordLimit(t *testing.T) {
 		request := epaxos.Request{Session: session, Number: uint64(n + 2), Payload: wire.AppendOp(nil, &wire.Op{
 			Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpPut, Key: []byte("0")}, {Kind: wire.OpGet, Key: []byte("document")}},
 		})}
-		f, _ := execution.KV{}.Footprint(request.Payload)
-		c.propose(n%3, request, execution.SessionFootprint(&request, f))
+		f, _ := kv.Machine{}.Footprint(request.Payload)
+		c.propose(n%3, request, state.SessionFootprint(&request, f))
 	}
 	c.settle(10 * time.Second)
 	unknown := 0

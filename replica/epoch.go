@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -47,10 +48,10 @@ type epoch struct {
 
 	// These are nil unless this replica is a voter. core and epaxos are the same, and so are order and graph, except in
 	// the simulator and in experiments.
-	core   Core             // decides the commands
-	order  Order            // determines when they are executed
-	epaxos *epaxos.Replica  // for what only EPaxos* has
-	graph  *execution.Graph // for everything else
+	core   Core            // decides the commands
+	order  Order           // determines when they are executed
+	epaxos *epaxos.Replica // for what only EPaxos* has
+	graph  *graph.Graph    // for everything else
 
 	next  *wire.Members       // set by an executed Reconfigure until the change is saved
 	ended []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
@@ -111,7 +112,7 @@ func (n *Node) savedMembers() (wire.Members, error) {
 }
 
 // MembersAt returns the members in a saved state, or those of the first epoch if it does not contain any.
-func MembersAt(state execution.Reader, first wire.Members) (wire.Members, error) {
+func MembersAt(state state.Reader, first wire.Members) (wire.Members, error) {
 	body, found, err := state.Get(append([]byte{byte(epaxos.SpaceControl)}, membersKey...))
 	if err != nil || !found {
 		return first, err
@@ -144,7 +145,7 @@ func (n *Node) begin(members wire.Members) error {
 		if err != nil {
 			return err
 		}
-		graph := execution.NewGraph(e.membership)
+		graph := graph.New(e.membership)
 		e.core, e.order, e.epaxos, e.graph = core, graph, core, graph
 		if n.config.WrapCore != nil {
 			if e.core, e.order, err = n.config.WrapCore(core, graph, n.state); err != nil {
@@ -174,26 +175,26 @@ func (n *Node) begin(members wire.Members) error {
 func (n *Node) Members() (members wire.Members, role Role) { return n.members, n.role }
 
 // control executes a control request. All replicas reject an invalid request.
-func (n *Node) control(v *execution.Vertex, request *epaxos.Request) execution.Result {
+func (n *Node) control(v *graph.Vertex, request *epaxos.Request) state.Result {
 	result := wire.ControlResult{Members: n.members}
 	user, fault := n.state.SenderRights(request)
 	if fault != nil {
 		n.fault = fault
-		return execution.Result{}
+		return state.Result{}
 	}
 	c, err := wire.DecodeControl(request.Payload)
 	switch {
 	case err != nil:
 		result.Refused = "a malformed request"
 	case !user.Admin && (c.Kind != wire.ControlSnapshot || user.None()):
-		return execution.Result{Status: execution.Forbidden}
+		return state.Result{Status: state.Forbidden}
 	case c.Kind == wire.ControlSnapshot:
 		n.snapshots.owe(v.ID, user, c.TTL)
-		return execution.Result{
+		return state.Result{
 			Value: wire.AppendSnapshotID(nil, wire.SnapshotID{History: n.members.History, Instance: v.ID}),
 		}
 	case c.Kind == wire.ControlUser:
-		return execution.Result{Value: n.changeUser(c.User)}
+		return state.Result{Value: n.changeUser(c.User)}
 	case c.Kind == wire.ControlExpire:
 		n.fault = cmp.Or(n.fault, n.expire(v, c.Timers))
 	case c.Kind == wire.ControlRaise:
@@ -210,7 +211,7 @@ func (n *Node) control(v *execution.Vertex, request *epaxos.Request) execution.R
 		n.state.Put(epaxos.SpaceControl, membersKey, wire.AppendMembers(nil, c.Members))
 		n.next, result.Members = c.Members, *c.Members
 	}
-	return execution.Result{Value: wire.AppendControlResult(nil, &result)}
+	return state.Result{Value: wire.AppendControlResult(nil, &result)}
 }
 
 // markEnd is mark for a Reconfigure that ends the epoch. The rest of its component is never executed (rule M3).

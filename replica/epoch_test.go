@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // testCluster is a cluster in memory. Messages are always delivered in order.
@@ -18,7 +18,7 @@ type testCluster struct {
 	t       *testing.T
 	now     time.Duration
 	nodes   []*replica.Node // by replica ID - 1; nil if it is down
-	stores  []*storage.Memory
+	stores  []*memstore.Store
 	configs []replica.Config
 	answers map[epaxos.ProposalID]replica.Answer
 	last    epaxos.ProposalID
@@ -29,7 +29,7 @@ type testCluster struct {
 func newTestCluster(t *testing.T, replicas int) *testCluster {
 	c := &testCluster{t: t, now: time.Second, answers: map[epaxos.ProposalID]replica.Answer{}}
 	for i := range replicas {
-		store := storage.NewMemory(storage.MemoryOptions{})
+		store := memstore.New(memstore.Options{})
 		config := configOf(epaxos.ReplicaID(i+1), store, replicas)
 		config.WriteBack = 100 * time.Millisecond
 		c.stores, c.configs, c.nodes = append(c.stores, store), append(c.configs, config), append(c.nodes, nil)
@@ -77,7 +77,7 @@ func (c *testCluster) propose(i int, request epaxos.Request, footprint epaxos.Fo
 
 func (c *testCluster) put(i int, key, value string) epaxos.ProposalID {
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte(value)})
-	footprint, err := execution.KV{}.Footprint(payload)
+	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -171,7 +171,7 @@ func (c *testCluster) epochs() (epochs []epaxos.Epoch) {
 func (c *testCluster) value(i int, key string) string {
 	c.t.Helper()
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte(key)})
-	footprint, err := execution.KV{}.Footprint(payload)
+	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -5,7 +5,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -14,9 +15,9 @@ import (
 type Answer struct {
 	Proposal epaxos.ProposalID
 	Result   []byte
-	Status   execution.Status // of a session's request
-	Token    wire.Token       // covers everything that the result may show
-	AsOf     time.Duration    // of a stale read: it includes every write acknowledged before this time; 0 if unknown
+	Status   state.Status  // of a session's request
+	Token    wire.Token    // covers everything that the result may show
+	AsOf     time.Duration // of a stale read: it includes every write acknowledged before this time; 0 if unknown
 	// Aborted means that the request was aborted: the epoch ended before it was executed, and it cannot be proposed again
 	// by this replica. It will never take effect.
 	Aborted bool
@@ -29,11 +30,11 @@ type Answer struct {
 	// execution.Query), and the receiver must close Past. If the state at a snapshot is not available, Gone is set to
 	// ErrSnapshotGone or ErrSnapshotAwaited.
 	Snapshot    storage.Snapshot
-	Unsaved     execution.Unsaved
+	Unsaved     state.Unsaved
 	SnapshotErr error
 
-	Led   epaxos.Led       // the command that contained the request, if there was one
-	Delay *execution.Delay // what this command had to wait for
+	Led   epaxos.Led   // the command that contained the request, if there was one
+	Delay *graph.Delay // what this command had to wait for
 
 	ofSnapshot bool // reads an earlier state, so it needs no token
 }
@@ -119,7 +120,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 }
 
 // execute applies one command.
-func (n *Node) execute(v *execution.Vertex, answers []Answer) ([]Answer, error) {
+func (n *Node) execute(v *graph.Vertex, answers []Answer) ([]Answer, error) {
 	results, err := n.apply(v)
 	if err != nil {
 		n.fault = fmt.Errorf("execute %v: %w", v.ID, err)
@@ -160,14 +161,14 @@ func (n *Node) pinSnapshot() error {
 
 // apply executes the requests of one command. It returns nil for a command that only reads. Only the leader needs its
 // result, which is computed by answer.
-func (n *Node) apply(v *execution.Vertex) ([]execution.Result, error) {
+func (n *Node) apply(v *graph.Vertex) ([]state.Result, error) {
 	switch {
 	case v.Command.Footprint.ReadsOnly():
 		return nil, nil
 	case !v.Command.Footprint.Controls():
 		return n.state.Execute(n.config.Machine, v)
 	}
-	results := make([]execution.Result, len(v.Command.Requests))
+	results := make([]state.Result, len(v.Command.Requests))
 	for i := range v.Command.Requests {
 		results[i] = n.control(v, &v.Command.Requests[i])
 	}
@@ -189,9 +190,9 @@ func (n *Node) submitDecisions() {
 	p.Learned, p.Committed, p.Led = nil, nil, nil
 }
 
-func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers []Answer) ([]Answer, error) {
+func (n *Node) answer(v *graph.Vertex, results []state.Result, answers []Answer) ([]Answer, error) {
 	if results != nil {
-		deferred := func(i int) bool { return results[i].Status == execution.Deferred }
+		deferred := func(i int) bool { return results[i].Status == state.Deferred }
 		for _, a := range n.epaxos.Attend(v.ID, v.Command, deferred) {
 			answers = append(answers, Answer{
 				Proposal: a.Proposal, Led: epaxos.Led{ID: v.ID, Fast: a.Fast}, Delay: v.Delay,
@@ -208,7 +209,7 @@ func (n *Node) answer(v *execution.Vertex, results []execution.Result, answers [
 		if v.Command.Requests[i].Budget > 0 {
 			n.deferred.remove(proposal)
 		}
-		if results != nil && results[i].Status == execution.Deferred {
+		if results != nil && results[i].Status == state.Deferred {
 			n.deferRequest(proposal, v.Command, i, results[i].NextBudget)
 			continue
 		}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -69,7 +71,7 @@ type expiring struct {
 
 // load starts some of the timers in the state. We don't know how long we were down, so they continue at their last
 // checkpoint (rule E4).
-func (ts *timers) load(now time.Duration, state *execution.State) error {
+func (ts *timers) load(now time.Duration, state *state.State) error {
 	if ts.loaded {
 		return nil
 	}
@@ -191,7 +193,7 @@ func (n *Node) proposeExpiry() error {
 }
 
 // expire executes a ControlExpire.
-func (n *Node) expire(v *execution.Vertex, timers []wire.Timer) error {
+func (n *Node) expire(v *graph.Vertex, timers []wire.Timer) error {
 	if ts := &n.timers; v.ID.Replica != n.config.ID && len(ts.queue) > 0 &&
 		slices.ContainsFunc(timers, func(t wire.Timer) bool { return t.Key == ts.queue[0].Key }) {
 		ts.helped = n.now

@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -122,7 +123,7 @@ func TestExpiryLimitsItsMemory(t *testing.T) {
 	c.carry(0, withTTL(wire.OpPut, "forever", 0))
 	second := withTTL(wire.OpPut, "second", time.Second)
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &second)}
-	footprint, _ := execution.KV{}.Footprint(request.Payload)
+	footprint, _ := kv.Machine{}.Footprint(request.Payload)
 	if err := c.nodes[0].Propose(c.now, 1000, request, footprint); !errors.Is(err, replica.ErrTimers) {
 		t.Fatalf("a second key with a TTL: got %v, want ErrTimers", err)
 	}
@@ -138,9 +139,9 @@ func TestExpiryOfARepeatedRequest(t *testing.T) {
 		op := withTTL(wire.OpAdd, "k", time.Minute)
 		op.Expiry.At = at
 		request := epaxos.Request{Session: session, Number: 1, Payload: wire.AppendOp(nil, &op)}
-		footprint, _ := execution.KV{}.Footprint(request.Payload)
-		id := c.propose(0, request, execution.SessionFootprint(&request, footprint))
-		if c.settle(0); c.want(id).Status != execution.Executed {
+		footprint, _ := kv.Machine{}.Footprint(request.Payload)
+		id := c.propose(0, request, state.SessionFootprint(&request, footprint))
+		if c.settle(0); c.want(id).Status != state.Executed {
 			t.Fatal(c.want(id).Status)
 		}
 	}

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // One of three replicas should be able to continue alone with all commands that it has executed. It should report the
@@ -141,7 +141,7 @@ func TestForceBeginsAHistory(t *testing.T) {
 	}
 	late := c.increment(1, session, 1)
 	c.settle(0)
-	if a := c.want(late); a.Status != execution.SessionGone {
+	if a := c.want(late); a.Status != state.SessionGone {
 		t.Errorf("a request of a session of the history before: %+v", a)
 	}
 	if !c.find(1, "leased") {
@@ -183,7 +183,7 @@ func (c *testCluster) valueOf(value string) string {
 
 // A directory without a state should not be used to continue a cluster.
 func TestForceRefuses(t *testing.T) {
-	config := configOf(9, storage.NewMemory(storage.MemoryOptions{}), 3)
+	config := configOf(9, memstore.New(memstore.Options{}), 3)
 	if _, err := replica.OpenSurvivor(config); !errors.Is(err, replica.ErrNoSurvivor) {
 		t.Errorf("a replica without a state: %v", err)
 	}

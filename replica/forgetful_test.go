@@ -7,20 +7,21 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // recordingStore is a store that remembers its batches, which allows a test to restore an older copy.
 type recordingStore struct {
-	*storage.Memory
+	*memstore.Store
 	batches []storage.Batch
 }
 
 func (c *recordingStore) Save(batch storage.Batch) error {
-	if err := c.Memory.Save(batch); err != nil {
+	if err := c.Store.Save(batch); err != nil {
 		return fmt.Errorf("save in memory: %w", err)
 	}
 	batch.Group = append([]byte(nil), batch.Group...)
@@ -30,7 +31,7 @@ func (c *recordingStore) Save(batch storage.Batch) error {
 
 func newCopied(t *testing.T, batches []storage.Batch) *recordingStore {
 	t.Helper()
-	c := &recordingStore{Memory: storage.NewMemory(storage.MemoryOptions{})}
+	c := &recordingStore{Store: memstore.New(memstore.Options{})}
 	for _, b := range batches {
 		if err := c.Save(b); err != nil {
 			t.Fatal(err)
@@ -95,7 +96,7 @@ func run(t *testing.T, nodes []*replica.Node) {
 	for i, n := range nodes {
 		for j := range 3 {
 			payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte("x"), Value: fmt.Appendf(nil, "%d.%d", i, j)})
-			footprint, err := execution.KV{}.Footprint(payload)
+			footprint, err := kv.Machine{}.Footprint(payload)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
@@ -22,7 +23,7 @@ func (anyPayload) Apply(_ execution.View, payload []byte) ([]byte, error) { retu
 
 // checkedStore is a store that checks the saved data: a promise must not decrease, and a decision must not change.
 type checkedStore struct {
-	*storage.Memory
+	*memstore.Store
 	t     *testing.T
 	saved map[epaxos.InstanceID]epaxos.Record
 }
@@ -42,7 +43,7 @@ func (s *checkedStore) Save(batch storage.Batch) error {
 		}
 		s.saved[r.ID] = r
 	}
-	return s.Memory.Save(batch)
+	return s.Store.Save(batch)
 }
 
 // fuzzNode is replica 2 of 3. It receives arbitrary messages.
@@ -62,7 +63,7 @@ const sentMax = 16
 func newVictim(t *testing.T) *fuzzNode {
 	v := &fuzzNode{t: t, m: epaxos.NewMembership(1, 1, 2, 3)}
 	v.store = &checkedStore{
-		Memory: storage.NewMemory(storage.MemoryOptions{}), t: t, saved: map[epaxos.InstanceID]epaxos.Record{},
+		Store: memstore.New(memstore.Options{}), t: t, saved: map[epaxos.InstanceID]epaxos.Record{},
 	}
 	v.boot()
 	return v
@@ -139,7 +140,7 @@ func (v *fuzzNode) input(h *hostile.Hose) {
 		v.deliver(v.peer(h), h.Take(h.Below(80)))
 	case 5:
 		if h.Below(3) == 0 {
-			v.store.Memory = v.store.Crash(h.Below(2) == 0)
+			v.store.Store = v.store.Crash(h.Below(2) == 0)
 			v.boot()
 		}
 	case 6, 7, 8, 9, 10:

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -14,7 +14,7 @@ import (
 func (c *testCluster) carry(i int, op wire.Op) wire.Result {
 	c.t.Helper()
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &op)}
-	footprint, err := execution.KV{}.Footprint(request.Payload)
+	footprint, err := kv.Machine{}.Footprint(request.Payload)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestEndOfALeaseMeetsAnAttach(t *testing.T) {
 	lease := c.grant(0, time.Hour)
 	c.carry(0, putUnder("a", lease))
 	payload := wire.AppendOp(nil, new(putUnder("b", lease)))
-	footprint, err := execution.KV{}.Footprint(payload)
+	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/watch"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -29,7 +30,7 @@ var (
 // Node is one replica. It is not safe for concurrent use.
 type Node struct {
 	config  Config
-	state   *execution.State
+	state   *state.State
 	now     time.Duration
 	pending epaxos.Ready // messages and decisions of the current turn
 	epoch

@@ -7,7 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // All replicas lose power, and the last synced write has been lost by one disk. A write should survive if it was
@@ -49,7 +49,7 @@ func TestPowerFailureWithALyingDisk(t *testing.T) {
 }
 
 // lose restarts all replicas, one of them without its last group. If its peers notice this, the replica stays down.
-func (c *testCluster) lose(liar int, kept, last *storage.Memory) {
+func (c *testCluster) lose(liar int, kept, last *memstore.Store) {
 	if c.stores[liar].LastGroup() > last.LastGroup() {
 		kept = last
 	}

@@ -8,10 +8,11 @@ import (
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // second starts replica 2 of 3.
@@ -37,7 +38,7 @@ func configOf(id epaxos.ReplicaID, store storage.Store, replicas int) replica.Co
 	members.F, members.E = m.F, m.E
 	cores := uint64(0)
 	return replica.Config{
-		ID: id, Incarnation: 1, Members: members, Store: store, Machine: execution.KV{},
+		ID: id, Incarnation: 1, Members: members, Store: store, Machine: kv.Machine{},
 		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
 			cores++
 			return epaxos.New(epaxos.Config{
@@ -71,7 +72,7 @@ func save(t *testing.T, n *replica.Node, now time.Duration) []epaxos.Envelope {
 // If a voter is suspected, the core starts recoveries, which use ballots. On probation, we cannot be sure that all
 // ballots are still known to the disk, so the suspicion should only be remembered for later (rule S8).
 func TestSuspicionWaitsForTheEndOfProbation(t *testing.T) {
-	store := storage.NewMemory(storage.MemoryOptions{})
+	store := memstore.New(memstore.Options{})
 	n := second(t, store)
 	greet(t, n)
 	command := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: "x"}}}
@@ -102,7 +103,7 @@ func TestSuspicionWaitsForTheEndOfProbation(t *testing.T) {
 // M4).
 func TestConfigurationsMustAgree(t *testing.T) {
 	open := func(id epaxos.ReplicaID, change func(*wire.Members)) *replica.Node {
-		config := configOf(id, storage.NewMemory(storage.MemoryOptions{}), 5)
+		config := configOf(id, memstore.New(memstore.Options{}), 5)
 		config.FormatMax = wire.Format + 1
 		change(&config.Members)
 		n, err := replica.New(config)

@@ -2,13 +2,13 @@ package replica
 
 import (
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 )
 
 // Progress is what this replica knows about a command, for operators.
 type Progress struct {
 	epaxos.Progress
-	Delay *execution.Delay // of a command that is committed and not executed
+	Delay *graph.Delay // of a command that is committed and not executed
 }
 
 // Progress returns what this replica knows about a command. It returns false if it knows nothing, or has deleted it.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -284,13 +284,13 @@ func (n *Node) read(r *Read, answer *Answer) (err error) {
 		if answer.Snapshot != nil {
 			answer.Snapshot.Close()
 		}
-		answer.Snapshot, answer.SnapshotErr, answer.Status = nil, nil, execution.Forbidden
+		answer.Snapshot, answer.SnapshotErr, answer.Status = nil, nil, state.Forbidden
 	case r.Consistency == wire.SnapshotConsistency || r.Admin:
 	case n.config.Awaited != nil && !n.config.Awaited(answer.Proposal):
 		answer.Aborted = true
 	case len(r.Footprint) <= inlineKeys && !slices.ContainsFunc(r.Footprint, wide):
 		answer.Result, err = n.state.RunWithin(n.config.Machine, r.Footprint, r.Payload, cmp.Or(r.budget, inlineBytes))
-		if !errors.Is(err, execution.OverBudget) {
+		if !errors.Is(err, state.OverBudget) {
 			break
 		}
 		fallthrough

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -16,7 +16,7 @@ import (
 func (c *testCluster) read(i int, key string, consistency wire.Consistency, token wire.Token) epaxos.ProposalID {
 	c.t.Helper()
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte(key)})
-	footprint, err := execution.KV{}.Footprint(payload)
+	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func TestReadIgnoresRepliesToAnEarlierLife(t *testing.T) {
 func (c *testCluster) add(i int, key string, delta int64) epaxos.ProposalID {
 	c.t.Helper()
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpAdd, Key: []byte(key), Delta: delta})
-	footprint, err := execution.KV{}.Footprint(payload)
+	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		c.t.Fatal(err)
 	}

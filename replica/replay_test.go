@@ -8,12 +8,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // replay starts replica 1 of 3 with a log of one group.
 func replay(t *testing.T, group []byte) error {
 	t.Helper()
-	store := storage.NewMemory(storage.MemoryOptions{})
+	store := memstore.New(memstore.Options{})
 	if err := store.Save(storage.Batch{Group: group}); err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
@@ -57,7 +58,7 @@ const (
 // when this is proposed. Whether the session ends depends on the order of the commands alone (section O of
 // docs/protocol.md).
 type sessions struct {
-	state   *execution.State
+	state   *state.State
 	machine execution.StateMachine
 	history epaxos.History // of the epoch
 	voters  int            // in the epoch
@@ -124,7 +125,7 @@ func (s *sessions) admit(u *wire.User, request *epaxos.Request) error {
 
 // executed updates the sessions that the requests of a command use. If this replica proposed the command, the keys
 // that it attaches to leases are counted as well. The results are nil if the command only reads.
-func (s *sessions) executed(now time.Duration, command *epaxos.Command, results []execution.Result, led bool) error {
+func (s *sessions) executed(now time.Duration, command *epaxos.Command, results []state.Result, led bool) error {
 	if results == nil {
 		return nil
 	}
@@ -132,8 +133,8 @@ func (s *sessions) executed(now time.Duration, command *epaxos.Command, results 
 		request, verdict := &command.Requests[i], results[i].Status
 		s.addRecords(s.open[request.Session], results[i].RecordedBytes)
 		switch {
-		case request.Session.IsZero() || verdict == execution.Deferred:
-		case verdict == execution.Forbidden || verdict == execution.SessionGone: // see rule U6
+		case request.Session.IsZero() || verdict == state.Deferred:
+		case verdict == state.Forbidden || verdict == state.SessionGone: // see rule U6
 		case request.Number == 0:
 			op, _ := wire.DecodeSessionOp(request.Payload)
 			if err := s.update(now, request.Session, op.Kind); err != nil {

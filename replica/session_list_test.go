@@ -9,10 +9,11 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // begun saves sessions directly, because it would take too long to open that many.
-func begun(t *testing.T, store *storage.Memory, count int, session wire.Session) (ids []epaxos.SessionID) {
+func begun(t *testing.T, store *memstore.Store, count int, session wire.Session) (ids []epaxos.SessionID) {
 	t.Helper()
 	value := wire.AppendSession(nil, &session)
 	for len(ids) < count {

@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -48,11 +49,11 @@ func (c *testCluster) increment(i int, session epaxos.SessionID, number uint64) 
 	c.t.Helper()
 	op := wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1}
 	request := epaxos.Request{Session: session, Number: number, Payload: wire.AppendOp(nil, &op)}
-	own, err := execution.KV{}.Footprint(request.Payload)
+	own, err := kv.Machine{}.Footprint(request.Payload)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return c.propose(i, request, execution.SessionFootprint(&request, own))
+	return c.propose(i, request, state.SessionFootprint(&request, own))
 }
 
 // Copies of the same request are sent to three replicas. It should take effect only once, even if an epoch ends or
@@ -96,10 +97,10 @@ func TestSilentSessionExpires(t *testing.T) {
 	}
 	gone, alive := c.increment(1, silent, 1), c.increment(1, heard, 7)
 	c.settle(time.Second)
-	if a := c.want(gone); a.Status != execution.SessionGone {
+	if a := c.want(gone); a.Status != state.SessionGone {
 		t.Errorf("the silent one: %+v", a)
 	}
-	if a := c.want(alive); a.Status != execution.Executed {
+	if a := c.want(alive); a.Status != state.Executed {
 		t.Errorf("the one that was heard: %+v", a)
 	}
 }

@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -85,14 +86,14 @@ func TestRetryAboveQuotaGetsItsResult(t *testing.T) {
 	c.propose(0, request, nil)
 	c.settle(time.Second)
 	request.Payload = wire.AppendOp(nil, &shopPut)
-	f, _ := execution.KV{}.Footprint(request.Payload)
+	f, _ := kv.Machine{}.Footprint(request.Payload)
 	for _, test := range []struct {
 		number uint64
 		want   error
 	}{{1, nil}, {1, nil}, {2, replica.ErrQuotaExceeded}} {
 		c.last++
 		request.Number = test.number
-		err := c.nodes[0].Propose(c.now, c.last, request, execution.SessionFootprint(&request, f))
+		err := c.nodes[0].Propose(c.now, c.last, request, state.SessionFootprint(&request, f))
 		if !errors.Is(err, test.want) {
 			t.Fatalf("request %d: got %v, want %v", test.number, err, test.want)
 		}

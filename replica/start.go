@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -17,7 +17,7 @@ func New(config Config) (*Node, error) {
 	n.peers.self, n.sessions.machine = config.ID, config.Machine
 	n.config.TombstonesMax = cmp.Or(config.TombstonesMax, TombstonesMax)
 	n.config.SaveBytes = cmp.Or(config.SaveBytes, SaveBytes)
-	n.config.Budgets = cmp.Or(config.Budgets, execution.DefaultBudgets())
+	n.config.Budgets = cmp.Or(config.Budgets, state.DefaultBudgets())
 	n.deferred, n.sessions.recordBytes = newDeferredRequests(n.config.Budgets), cmp.Or(config.RecordBytes, RecordBytes)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
 	n.config.Expiry = Expiry{cmp.Or(config.Expiry.Bytes, ExpiryBytes), cmp.Or(config.Expiry.Checkpoint, time.Hour)}

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -67,7 +67,7 @@ func (n *Node) Status() Status {
 }
 
 // State returns the applied state, including writes that have not been saved yet.
-func (n *Node) State() *execution.State { return n.state }
+func (n *Node) State() *state.State { return n.state }
 
 // NoteStall should be called after each sync. See epaxos.Replica.Stalled.
 func (n *Node) NoteStall(now, d time.Duration) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 var diskMegabytes = flag.Int("transfer-megabytes", 1, "of state that goes to a replica on disk")
@@ -18,18 +18,18 @@ var diskMegabytes = flag.Int("transfer-megabytes", 1, "of state that goes to a r
 // onDisk moves a replica to a directory on disk.
 type onDisk struct {
 	*testCluster
-	disk    *storage.Badger
-	options storage.Options
+	disk    *diskstore.Store
+	options diskstore.Options
 	replica int
 }
 
 func newOnDisk(c *testCluster, replica int) *onDisk {
 	c.t.Helper()
-	d := &onDisk{testCluster: c, replica: replica, options: storage.Options{
+	d := &onDisk{testCluster: c, replica: replica, options: diskstore.Options{
 		Dir: filepath.Join(c.t.TempDir(), "data"), MemTableBytes: 8 << 20,
-		Identity: storage.Identity{Replica: uint32(replica + 1), Incarnation: 1},
+		Identity: diskstore.Identity{Replica: uint32(replica + 1), Incarnation: 1},
 	}}
-	if err := storage.Create(d.options); err != nil {
+	if err := diskstore.Create(d.options); err != nil {
 		c.t.Fatal(err)
 	}
 	c.t.Cleanup(func() { _ = d.disk.Close() })
@@ -46,7 +46,7 @@ func (d *onDisk) restart() {
 		}
 	}
 	var err error
-	if d.disk, err = storage.Open(d.options); err != nil {
+	if d.disk, err = diskstore.Open(d.options); err != nil {
 		d.t.Fatal(err)
 	}
 	d.configs[d.replica].Store = d.disk

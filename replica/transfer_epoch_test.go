@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // These tests cover rules M5 to M11, with replicas that are late, new, removed or have lost data.
@@ -270,7 +270,7 @@ func TestOneStateOnProbation(t *testing.T) {
 	c.fill(9, "before")
 	one := c.addReplica()
 	c.want1(c.reconfigure(0, func(m *wire.Members) { grow(m, one) }))
-	fresh := storage.NewMemory(storage.MemoryOptions{})
+	fresh := memstore.New(memstore.Options{})
 	c.stores[3], c.configs[3].Store = fresh, fresh
 	c.start(3)
 	if err := c.nodes[3].HandleHello(c.now, c.nodes[0].Hello(4)); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // apart disconnects a replica from all other replicas.
@@ -57,7 +58,7 @@ var errDies = errors.New("it dies")
 
 // crashingStore is used to crash a replica before or after one of the steps that change the store.
 type crashingStore struct {
-	*storage.Memory
+	*memstore.Store
 	left  int // steps until the crash
 	after bool
 	steps *int
@@ -79,14 +80,14 @@ func (m *crashingStore) step(change func() error) error {
 }
 
 func (m *crashingStore) Save(b storage.Batch) error {
-	return m.step(func() error { return m.Memory.Save(b) })
+	return m.step(func() error { return m.Store.Save(b) })
 }
 
 func (m *crashingStore) Stage(w []storage.Write, note []byte) error {
-	return m.step(func() error { return m.Memory.Stage(w, note) })
+	return m.step(func() error { return m.Store.Stage(w, note) })
 }
 
-func (m *crashingStore) DropStaged() error { return m.step(m.Memory.DropStaged) }
+func (m *crashingStore) DropStaged() error { return m.step(m.Store.DropStaged) }
 
 // If a replica crashes at any step of an installation, it should have either the old state or the new one. It should
 // continue with the chunks that have already been staged (rule M10).
@@ -95,7 +96,7 @@ func TestKilledWhileItInstalls(t *testing.T) {
 		dies, steps := 1, 0
 		for ; ; dies++ {
 			c := joining(t)
-			c.configs[3].Store = &crashingStore{Memory: c.stores[3], left: dies, after: after, steps: &steps}
+			c.configs[3].Store = &crashingStore{Store: c.stores[3], left: dies, after: after, steps: &steps}
 			c.start(3)
 			if !c.dies(3) {
 				break
@@ -151,7 +152,7 @@ func checkWhole(t *testing.T, c *testCluster, step int) {
 }
 
 // beginning returns the state at the beginning of the epoch, from a replica that keeps it.
-func beginning(t *testing.T, s *storage.Memory) (all []string) {
+func beginning(t *testing.T, s *memstore.Store) (all []string) {
 	t.Helper()
 	if s.Held() == 0 {
 		t.Fatal("violation of durability: the state with which the epoch began is not held")
@@ -221,7 +222,7 @@ func TestDamagedPartsAreNotTaken(t *testing.T) {
 func TestStagedStateIsReadBack(t *testing.T) {
 	c := joining(t)
 	flips := 1
-	c.configs[3].Store = &corruptingStore{Memory: c.stores[3], flips: &flips}
+	c.configs[3].Store = &corruptingStore{Store: c.stores[3], flips: &flips}
 	c.start(3)
 	c.joined()
 	if flips != 0 {
@@ -231,7 +232,7 @@ func TestStagedStateIsReadBack(t *testing.T) {
 
 // corruptingStore is a store that sometimes stages different data.
 type corruptingStore struct {
-	*storage.Memory
+	*memstore.Store
 	flips *int
 }
 
@@ -241,7 +242,7 @@ func (f *corruptingStore) Stage(writes []storage.Write, note []byte) error {
 		writes = slices.Clone(writes)
 		writes[0].Value = append(slices.Clone(writes[0].Value), 'x')
 	}
-	return f.Memory.Stage(writes, note)
+	return f.Store.Stage(writes, note)
 }
 
 // If the source crashes during a transfer, it should be replaced with another one.

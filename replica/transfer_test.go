@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // addReplica starts another replica, which is not a member yet. It is configured with the current members of the
@@ -17,7 +17,7 @@ import (
 func (c *testCluster) addReplica() wire.Member {
 	c.t.Helper()
 	i := len(c.nodes)
-	store := storage.NewMemory(storage.MemoryOptions{})
+	store := memstore.New(memstore.Options{})
 	config := configOf(epaxos.ReplicaID(i+1), store, i)
 	config.WriteBack = 100 * time.Millisecond
 	config.Members, _ = c.nodes[0].Members()
@@ -61,7 +61,7 @@ func (c *testCluster) same(stores ...int) {
 	}
 }
 
-func dump(t *testing.T, s *storage.Memory) (all []string) {
+func dump(t *testing.T, s *memstore.Store) (all []string) {
 	t.Helper()
 	err := s.Scan(nil, nil, func(key, value []byte) error {
 		all = append(all, fmt.Sprintf("%q=%x", key, value))

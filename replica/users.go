@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -19,7 +19,7 @@ func (n *Node) CheckAdmin(user string) error {
 		return err
 	}
 	if !u.Admin {
-		return execution.Forbidden
+		return state.Forbidden
 	}
 	return nil
 }
@@ -35,7 +35,7 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 	case f.Controls():
 		return u.None() || !asksSnapshot(request, f)
 	case request.Number == 0 && !request.Session.IsZero():
-		f = execution.SessionFootprint(request, nil)
+		f = state.SessionFootprint(request, nil)
 	}
 	forbids, err := n.state.DeniesFootprint(u, f)
 	n.fault = cmp.Or(n.fault, err)
@@ -63,7 +63,7 @@ func (n *Node) CheckSnapshot(user string, id epaxos.InstanceID) error {
 	}
 	at := n.snapshots.find(id)
 	if !u.Admin && (u.None() || at >= 0 && n.snapshots.kept[at].user.Name != user) {
-		return execution.Forbidden
+		return state.Forbidden
 	}
 	return nil
 }

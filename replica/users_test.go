@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -23,7 +24,7 @@ func (c *testCluster) setUser(u wire.User) {
 }
 
 // operateAs executes an operation on a session as a user.
-func (c *testCluster) operateAs(user string, session epaxos.SessionID, kind wire.SessionKind) execution.Status {
+func (c *testCluster) operateAs(user string, session epaxos.SessionID, kind wire.SessionKind) state.Status {
 	c.t.Helper()
 	op := wire.SessionOp{Kind: kind, TTL: 5000}
 	request := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &op), User: user}
@@ -33,17 +34,17 @@ func (c *testCluster) operateAs(user string, session epaxos.SessionID, kind wire
 }
 
 // putAs puts a key as a user. Session and lease may be zero.
-func (c *testCluster) putAs(user, key string, session epaxos.SessionID, lease epaxos.SessionID) execution.Status {
+func (c *testCluster) putAs(user, key string, session epaxos.SessionID, lease epaxos.SessionID) state.Status {
 	c.t.Helper()
 	op := wire.Op{Kind: wire.OpPut, Key: []byte(key), Lease: lease}
 	request := epaxos.Request{Session: session, Payload: wire.AppendOp(nil, &op), User: user}
-	footprint, err := execution.KV{}.Footprint(request.Payload)
+	footprint, err := kv.Machine{}.Footprint(request.Payload)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	if !session.IsZero() {
 		request.Number = 1
-		footprint = execution.SessionFootprint(&request, footprint)
+		footprint = state.SessionFootprint(&request, footprint)
 	}
 	id := c.propose(1, request, footprint)
 	c.settle(0)
@@ -57,24 +58,24 @@ func TestLeaseOfAnotherUser(t *testing.T) {
 	c.setUser(wire.User{Name: "eve", Read: []string{""}, Write: []string{"eve/"}})
 	c.setUser(wire.User{Name: "owner", Write: []string{"locks/"}})
 	lease := sessionOf(1)
-	if v := c.operateAs("owner", lease, wire.SessionGrant); v != execution.Executed {
+	if v := c.operateAs("owner", lease, wire.SessionGrant); v != state.Executed {
 		t.Fatalf("grant a lease: verdict %d", v)
 	}
-	if v := c.putAs("owner", "locks/a", epaxos.SessionID{}, lease); v != execution.Executed {
+	if v := c.putAs("owner", "locks/a", epaxos.SessionID{}, lease); v != state.Executed {
 		t.Fatalf("put with a lease: verdict %d", v)
 	}
 	for _, kind := range []wire.SessionKind{wire.SessionKeep, wire.SessionInspect, wire.SessionSettle, wire.SessionClose} {
-		if v := c.operateAs("eve", lease, kind); v != execution.Forbidden {
+		if v := c.operateAs("eve", lease, kind); v != state.Forbidden {
 			t.Errorf("operation %d on the lease of another user: verdict %d", kind, v)
 		}
 	}
-	if v := c.putAs("eve", "eve/a", epaxos.SessionID{}, lease); v != execution.Forbidden {
+	if v := c.putAs("eve", "eve/a", epaxos.SessionID{}, lease); v != state.Forbidden {
 		t.Errorf("put with the lease of another user: verdict %d", v)
 	}
-	if v := c.putAs("eve", "eve/a", lease, epaxos.SessionID{}); v != execution.SessionGone {
+	if v := c.putAs("eve", "eve/a", lease, epaxos.SessionID{}); v != state.SessionGone {
 		t.Errorf("put in the session of another user: verdict %d", v)
 	}
-	if v := c.putAs("owner", "locks/b", lease, epaxos.SessionID{}); v != execution.Executed || !c.find(0, "locks/a") {
+	if v := c.putAs("owner", "locks/b", lease, epaxos.SessionID{}); v != state.Executed || !c.find(0, "locks/a") {
 		t.Errorf("the owner: verdict %d", v)
 	}
 
@@ -144,7 +145,7 @@ func TestLostRight(t *testing.T) {
 			if kept := len(c.nodes[0].Status().Snapshots); (kept == 0) != tc.lost {
 				t.Errorf("%d snapshots are kept", kept)
 			}
-			if v := c.putAs("shop", "locks/a", lease, lease); (v == execution.SessionGone) != tc.lost {
+			if v := c.putAs("shop", "locks/a", lease, lease); (v == state.SessionGone) != tc.lost {
 				t.Errorf("a copy of a recorded request has verdict %d", v)
 			}
 			if c.putAs("shop", "locks/b", epaxos.SessionID{}, lease); c.find(0, "locks/b") == tc.lost {
@@ -171,7 +172,7 @@ func TestRevokedCertificate(t *testing.T) {
 		c.setUser(wire.User{Name: "shop", Admin: true})
 	}
 	list, put := wire.Control{Kind: wire.ControlUser}, wire.Op{Kind: wire.OpPut, Key: []byte("k")}
-	for issued, want := range map[uint64]execution.Status{100: execution.Forbidden, 101: execution.Executed} {
+	for issued, want := range map[uint64]state.Status{100: state.Forbidden, 101: state.Executed} {
 		control := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &list), User: "shop", Issued: issued},
 			list.Footprint())
 		write := c.propose(0, epaxos.Request{Payload: wire.AppendOp(nil, &put), User: "shop", Issued: issued},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/watch"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -50,8 +51,8 @@ func (n *Node) initWatches() {
 
 // openState opens the applied state in the store.
 func (n *Node) openState() {
-	n.state = execution.NewState(n.config.Store)
-	n.state.LimitCache(cmp.Or(n.config.CacheBytes, execution.CacheBytesDefault))
+	n.state = state.New(n.config.Store)
+	n.state.LimitCache(cmp.Or(n.config.CacheBytes, state.CacheBytesDefault))
 	n.state.SetBudgets(n.config.Budgets)
 	n.state.SetHistory(n.members.History)
 	n.sessions.state, n.newUsers = n.state, true
@@ -77,7 +78,7 @@ func (n *Node) Watch(now time.Duration, p Poll) error {
 	}
 	if may, err := n.state.MayRead(p.User, poll.From, poll.End); err != nil || !may {
 		n.fault = cmp.Or(n.fault, err)
-		return cmp.Or(err, error(execution.Forbidden))
+		return cmp.Or(err, error(state.Forbidden))
 	}
 	err = n.watches.Open(poll)
 	if errors.Is(err, watch.ErrSpan) {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -138,11 +138,11 @@ func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 		return NotApplied, a.SnapshotErr
 	}
 	switch a.Status {
-	case execution.Executed:
+	case state.Executed:
 		return Applied, nil
-	case execution.NeverApplied, execution.RequestIDReused, execution.Forbidden, execution.OverBudget:
+	case state.NeverApplied, state.RequestIDReused, state.Forbidden, state.OverBudget:
 		return NotApplied, a.Status
-	case execution.SessionGone:
+	case state.SessionGone:
 		if !c.request.Session.Of(a.Token.History) {
 			return Unknown, fmt.Errorf("%w: %w", a.Status, replica.ErrOtherHistory)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
@@ -70,7 +70,7 @@ func (c *cluster) start(i int) {
 	if c.tune != nil {
 		c.tune(&config)
 	}
-	if c.servers[i], err = server.Open(config, execution.KV{}); err != nil {
+	if c.servers[i], err = server.Open(config, kv.Machine{}); err != nil {
 		c.tb.Fatal(err)
 	}
 }
@@ -203,7 +203,7 @@ func TestWipedDirectory(t *testing.T) {
 	if err := os.RemoveAll(config.Dir); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := server.Open(config, execution.KV{}); err == nil {
+	if _, err := server.Open(config, kv.Machine{}); err == nil {
 		t.Fatal("a replica started on no directory")
 	}
 }
@@ -312,7 +312,7 @@ func TestReplicaLeavesTheNetworkAfterAnError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := server.Open(config, execution.KV{}); !errors.Is(err, server.ErrCondemned) {
+	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrCondemned) {
 		t.Errorf("started again on a directory that has forgotten: %v", err)
 	}
 }

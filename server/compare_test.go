@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 )
 
 // forgetful is a state machine that applies nothing.
-type forgetful struct{ execution.KV }
+type forgetful struct{ kv.Machine }
 
 func (forgetful) Apply(execution.View, []byte) ([]byte, error) { return nil, nil }
 
@@ -42,7 +43,7 @@ func TestDivergedReplicaRetires(t *testing.T) {
 	if err := diverged.Close(); !errors.Is(err, server.ErrDiverged) {
 		t.Fatalf("it ended with %v", err)
 	}
-	if _, err := server.Open(config, execution.KV{}); !errors.Is(err, server.ErrCondemned) {
+	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrCondemned) {
 		t.Errorf("started again: %v", err)
 	}
 	for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {

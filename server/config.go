@@ -14,7 +14,7 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 // Config configures a replica. Use Load to read it from the file that `epaxos init` created. The fields can be
@@ -156,10 +156,10 @@ func (c *Config) addrOf(m *wire.Member) string {
 	return ""
 }
 
-func (c *Config) storeOptions() storage.Options {
-	return storage.Options{
+func (c *Config) storeOptions() diskstore.Options {
+	return diskstore.Options{
 		Dir:              c.Dir,
-		Identity:         storage.Identity{Cluster: c.Cluster, Replica: uint32(c.Replica), Incarnation: c.Incarnation},
+		Identity:         diskstore.Identity{Cluster: c.Cluster, Replica: uint32(c.Replica), Incarnation: c.Incarnation},
 		FreeReserveBytes: c.FreeReserveBytes, Logger: c.Logger,
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/replica"
 )
 
@@ -134,7 +134,7 @@ func (s *Server) describeFinished(c *call, a *replica.Answer, ends []time.Durati
 }
 
 // addDelay adds the dependencies that have delayed a command.
-func (s *Server) addDelay(one *clients.CommandInfo, d *execution.Delay, v *viewer) {
+func (s *Server) addDelay(one *clients.CommandInfo, d *graph.Delay, v *viewer) {
 	if d == nil {
 		return
 	}

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -70,7 +70,7 @@ func (s *Server) propose(now time.Duration, c *call) {
 	case !s.node.Forbids(&c.request, c.footprint):
 		err = s.node.Propose(now, c.id, c.request, c.footprint)
 	case c.confirmed:
-		err = execution.Forbidden
+		err = state.Forbidden
 	default:
 		s.confirmRights(s.calls.remove(c.id))
 	}

@@ -5,7 +5,7 @@ import (
 	"log"
 
 	"github.com/epaxos/epaxos/clients/profile"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -19,7 +19,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	replica, err := server.Open(config, execution.KV{})
+	replica, err := server.Open(config, kv.Machine{})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -96,18 +96,18 @@ var codes = []struct {
 	code  wire.Code
 	retry bool
 }{
-	{execution.SessionGone, wire.CodeSessionGone, false},
-	{execution.BelowFloor, wire.CodeSessionCovered, false},
-	{execution.BeyondWindow, wire.CodeSessionWindow, false},
-	{execution.NeverApplied, wire.CodeSettled, false},
-	{execution.RequestIDReused, wire.CodeNameUsed, false},
-	{execution.Forbidden, wire.CodeForbidden, false},
+	{state.SessionGone, wire.CodeSessionGone, false},
+	{state.BelowFloor, wire.CodeSessionCovered, false},
+	{state.BeyondWindow, wire.CodeSessionWindow, false},
+	{state.NeverApplied, wire.CodeSettled, false},
+	{state.RequestIDReused, wire.CodeNameUsed, false},
+	{state.Forbidden, wire.CodeForbidden, false},
 	{replica.ErrQuotaExceeded, wire.CodeQuota, false},
 	{replica.ErrOtherHistory, wire.CodeHistory, false},
 	{ErrInvalid, wire.CodeInvalid, false},
 	{replica.ErrInvalidWatch, wire.CodeInvalid, false},
 	{replica.ErrSnapshotGone, wire.CodeSnapshotGone, false},
-	{execution.OverBudget, wire.CodeOverBudget, false},
+	{state.OverBudget, wire.CodeOverBudget, false},
 	{replica.ErrRecords, wire.CodeRecords, true},
 	{gateway.ErrShare, wire.CodeOverloaded, true},
 	{epaxos.ErrOverloaded, wire.CodeOverloaded, true},

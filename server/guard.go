@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 // condemn retires the directory if data has been lost, to ensure that it cannot be used again. It returns the error.
@@ -14,7 +15,7 @@ func (s *Server) condemn(fault error) error {
 	if !errors.Is(fault, ErrForgot) && !errors.Is(fault, ErrDamaged) && !errors.Is(fault, ErrDiverged) {
 		return fault
 	}
-	return errors.Join(fault, storage.Retire(s.config.Dir, fault.Error()))
+	return errors.Join(fault, diskstore.Retire(s.config.Dir, fault.Error()))
 }
 
 // The scrub uses small steps, to avoid delays for clients. We aim at half the period, because the store might grow in

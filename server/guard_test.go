@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
 )
@@ -54,7 +54,7 @@ func TestEviction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	evicted, err := server.Open(config, execution.KV{})
+	evicted, err := server.Open(config, kv.Machine{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func TestScrubFindsDamage(t *testing.T) {
 	if err := os.WriteFile(path, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := server.Open(config, execution.KV{}); !errors.Is(err, server.ErrCondemned) {
+	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrCondemned) {
 		t.Errorf("started again: %v", err)
 	}
 	c.servers[0] = nil

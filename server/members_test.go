@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -39,7 +39,7 @@ func TestMembers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fourth, err := server.Open(config, execution.KV{})
+	fourth, err := server.Open(config, kv.Machine{})
 	if err != nil {
 		t.Fatal(err)
 	}

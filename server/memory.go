@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"math"
 
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/transport"
@@ -29,7 +29,7 @@ func (c *Config) memory() memory {
 		return int(min(int64(wanted), c.MemoryBytes/parts))
 	}
 	return memory{
-		cache:   share(execution.CacheBytesDefault, 16),
+		cache:   share(state.CacheBytesDefault, 16),
 		journal: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
 		timers:  share(cmp.Or(c.ExpiryBytes, replica.ExpiryBytes), 8),
 		clients: max(share(clientBytesMax, 8), 2*PayloadBytesMax),

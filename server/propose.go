@@ -8,7 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -83,7 +83,7 @@ func (s *Server) submit(c *call) {
 		c.request.Session, c.request.Number = epaxos.SessionID{}, 0
 	}
 	if !c.request.Session.IsZero() {
-		c.footprint = execution.SessionFootprint(&c.request, c.footprint)
+		c.footprint = state.SessionFootprint(&c.request, c.footprint)
 	}
 	s.enqueueCommand(c)
 }

@@ -6,7 +6,7 @@ import (
 	"runtime"
 	"sync"
 
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -34,7 +34,7 @@ type queries struct {
 	waiting share.Queue[queuedQuery]
 	running *share.Pool
 	memory  *share.Pool
-	newest  execution.Unsaved // of the last read; nil if none is open
+	newest  state.Unsaved // of the last read; nil if none is open
 }
 
 type queuedQuery struct {
@@ -48,7 +48,7 @@ func newQueries(bytes int) *queries {
 }
 
 // add calls run in another goroutine when it is the turn of the user. It returns false if the user has no room.
-func (q *queries) add(user string, admin bool, unsaved execution.Unsaved, run func()) bool {
+func (q *queries) add(user string, admin bool, unsaved state.Unsaved, run func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes := q.stateBytes
@@ -104,14 +104,14 @@ func (s *Server) query(c *call, a *replica.Answer, reply Reply) {
 	}
 }
 
-func (s *Server) readFrom(state execution.Reader, unsaved execution.Unsaved, c *call) ([]byte, error) {
+func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {
 	switch {
 	case c.part:
-		return s.part(state, c.read.Payload)
+		return s.part(saved, c.read.Payload)
 	case c.read != nil:
-		return execution.Query(state, unsaved, s.machine, c.read.Footprint, c.read.Payload)
+		return state.Query(saved, unsaved, s.machine, c.read.Footprint, c.read.Payload)
 	default:
-		return execution.Query(state, unsaved, s.machine, c.footprint, c.request.Payload)
+		return state.Query(saved, unsaved, s.machine, c.footprint, c.request.Payload)
 	}
 }
 

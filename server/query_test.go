@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -34,7 +34,7 @@ func (s *slowState) Close() { s.open.Add(-1) }
 func TestQueriesEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 1))
-		s := &Server{machine: execution.KV{}, queries: newQueries(queriesMax)}
+		s := &Server{machine: kv.Machine{}, queries: newQueries(queriesMax)}
 		s.users.Store(&userTable{})
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange})
 		footprint, err := s.machine.Footprint(payload)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -86,7 +86,7 @@ func TestWindowsFollowTheSpeedOfTheMachine(t *testing.T) {
 
 // commandCost returns what the scheduler charges for an operation.
 func commandCost(t *testing.T, op *wire.Op) cost {
-	s := &Server{machine: execution.KV{}, inbox: newInbox()}
+	s := &Server{machine: kv.Machine{}, inbox: newInbox()}
 	c := &call{request: epaxos.Request{Payload: wire.AppendOp(nil, op)}, done: func(_ Reply, err error) { t.Fatal(err) }}
 	s.submit(c)
 	return s.measure(c)

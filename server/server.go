@@ -20,7 +20,7 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/transport"
 )
 
@@ -32,7 +32,7 @@ type Server struct {
 	log     *slog.Logger
 	started time.Time
 
-	store   *storage.Badger
+	store   *diskstore.Store
 	node    *replica.Node // owned by the event loop
 	host    *transport.Host
 	gateway *gateway.Gateway
@@ -122,7 +122,7 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 }
 
 func (s *Server) openNode() error {
-	store, err := storage.Open(s.config.storeOptions())
+	store, err := diskstore.Open(s.config.storeOptions())
 	if err != nil {
 		return s.condemn(err)
 	}
@@ -142,7 +142,7 @@ func (s *Server) openNode() error {
 	return nil
 }
 
-func (s *Server) nodeConfig(store *storage.Badger) replica.Config {
+func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 	memory := s.config.memory()
 	c := replica.Config{
 		ID: s.config.Replica, Incarnation: s.config.Incarnation, Key: s.logKey, Cluster: s.config.Cluster,
@@ -152,7 +152,7 @@ func (s *Server) nodeConfig(store *storage.Badger) replica.Config {
 		Awaited: s.calls.awaited, ComparePeriod: s.config.ComparePeriod,
 		Expiry: replica.Expiry{Bytes: memory.timers}, CacheBytes: memory.cache,
 		Watches:      replica.WatchConfig{JournalBytes: memory.journal, PollsMax: s.config.Watches},
-		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, storage.FreeReserveBytesDefault),
+		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 	}
 	if s.config.adapt != nil {
 		s.config.adapt(&c)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -69,7 +69,7 @@ var errPartFull = errors.New("the part is full")
 
 // part returns the encoded part of a state that follows a key. The first part also contains information about the
 // cluster.
-func (s *Server) part(state execution.Reader, after []byte) ([]byte, error) {
+func (s *Server) part(state state.Reader, after []byte) ([]byte, error) {
 	part, bytes := wire.SnapshotPart{Last: true}, 0
 	var from []byte
 	if len(after) > 0 {

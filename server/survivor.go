@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 // Survivor is the directory of a replica whose cluster has permanently lost its quorum.
@@ -22,7 +22,7 @@ type Survivor struct {
 	Losses  []Loss          // commands that it knows of but cannot execute alone
 
 	node  *replica.Survivor
-	store *storage.Badger
+	store *diskstore.Store
 }
 
 // Loss describes the commands of one replica that the survivor has seen but cannot execute alone.
@@ -42,7 +42,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		config.Logger = slog.New(slog.DiscardHandler)
 	}
 	s := &Server{config: config, machine: machine}
-	store, err := storage.Open(config.storeOptions())
+	store, err := diskstore.Open(config.storeOptions())
 	if err != nil {
 		return nil, err
 	}

@@ -6,11 +6,12 @@ import (
 	"slices"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 // diskWarning returns a warning if there isn't enough disk space for writes, or an empty string.
 func (s *Server) diskWarning(usage storage.Usage, noRoom bool) string {
-	reserve := cmp.Or(s.config.FreeReserveBytes, storage.FreeReserveBytesDefault)
+	reserve := cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault)
 	if !noRoom && usage.FreeBytes >= reserve {
 		return ""
 	}

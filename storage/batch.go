@@ -88,13 +88,13 @@ func validateWrites(writes []Write) error {
 	return nil
 }
 
-// changesState reports whether the batch contains more than its group.
-func (b *Batch) changesState() bool {
+// ChangesState reports whether the batch contains more than its group.
+func (b *Batch) ChangesState() bool {
 	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.Adopt || b.Collect
 }
 
-// clone copies a batch, because the caller might reuse its slices.
-func (b Batch) clone() Batch {
+// Clone copies a batch, because the caller might reuse its slices.
+func (b Batch) Clone() Batch {
 	c := b
 	c.Group, c.Writes = bytes.Clone(b.Group), slices.Clone(b.Writes)
 	for i := range c.Writes {

@@ -1,68 +1,8 @@
-// Package storage is used to save the log and the applied state of a replica. It should not be considered a stable
-// API.
+// Package storage defines how a replica saves its log and its applied state. It is not a stable API.
 //
-// A Store saves one Batch at a time. It consists of a group of log records, which are opaque bytes, and the changes
-// of the state that belong to it. Badger is the store to be used in production, and Memory is its deterministic
-// replacement for the simulator. Package storetest contains the tests that both of them have to pass.
+// A [Store] saves one [Batch] at a time, completely or not at all. A batch consists of a group of log records, which
+// are opaque bytes, and the changes of the state that belong to it.
 //
-// # Files
-//
-// The log and the state are stored separately. The log is written with every turn and deleted soon afterwards, so it
-// is stored in preallocated files of our own (package segment), which can be made durable with a single fdatasync.
-// The state is stored in a Badger database, because it changes only a few times per second. Its large values are
-// stored in a second log, the value log, and Badger just has pointers to them. The data directory contains:
-//
-//	log/       the groups, each with the checksum of the state after it; see checksum.go
-//	values/    the value log; see values.go and collect.go
-//	*.sst, *.mem, *.vlog, MANIFEST, KEYREGISTRY, DISCARD
-//	           the Badger database
-//	identity   text: format, cluster, replica, incarnation, and whether the replica has ever started
-//	mark       the highest group that is known to be durable, in two alternating slots with checksums
-//	lock       locked with flock(2) while a process uses the directory
-//	condemned  text: why this incarnation must never start again; see Condemn
-//
-// The first byte of a key in Badger is its kind:
-//
-//	m                  the meta record: format, identity, the first group that the log needs, the newest group that has
-//	                   changed the state, and the group whose state is held
-//	s generation key   the state: CRC-32C of all that is stored for this key, 0 and the value, or 1 and a pointer to it
-//	n sequence         what is staged: in which generation, and a note
-//	l                  a change that needs several transactions; see large.go
-//
-// # Crashes
-//
-// Save first appends large values to the value log and the group to the log, and then commits the changes of the
-// state. If the process is killed in between, Open will remove the group. This ensures that a batch is saved either
-// completely or not at all. No other replica can be aware of this group, because Save has not returned yet. The
-// values are left as garbage.
-//
-// After a crash, all groups that Save has acknowledged will be there, and at most one more.
-//
-// # Versions
-//
-// We choose the versions of Badger's keys, so that they contain the number of the group. To see the state at a group,
-// a reader can use the version of this group, provided that compaction keeps the values that newer versions replaced.
-// A key must never be written twice in the same version with different values, because Badger might compact its
-// youngest tables in any order.
-//
-// # Damage
-//
-// If data in the directory has been lost or changed, Open or Groups returns ErrDamaged. A replica must not vote
-// before it has read all groups.
-//
-//   - The log detects missing, changed and exchanged records by a chain of checksums.
-//   - The mark detects that the log has lost its last groups. After a power failure, the mark may be older than the
-//     log, by up to markSyncEvery groups. We do not notice if exactly these are lost.
-//   - Each group contains the newest group that had changed the state before. So we notice if Badger has lost its last
-//     transactions, which it does silently at the first record that does not fit its checksum.
-//   - We verify each table and the manifest before Badger opens them, because Badger ignores damaged tables.
-//   - Reading a value of the state verifies its checksum. The meta record contains the end of the value log.
-//   - Open compares all keys with the checksum in the log. This detects keys that are missing or have an old value.
-//   - Scrub finds damage while the store is running.
-//
-// This cannot detect that the directory was erased or replaced with an older copy, because its mark would match. Only
-// the peers are able to notice this, because they remember how long the log was (rule S8 in docs/protocol.md).
-//
-// Some failures will kill the process instead of returning an error. Badger maps its files into memory, so a full
-// disk or a failed read raises SIGBUS. To avoid this, Save requires a reserve of free space.
+// Package diskstore implements Store for production, and package memstore for the simulator. Package storetest
+// contains the tests that both must pass.
 package storage

@@ -15,14 +15,14 @@ var (
 // The checksum of a state is the sum of the hashes of its entries, modulo 2^64 (rule S10). Replicas compare it, so a
 // change of the hash requires a new format level of the cluster.
 
-// entryHash returns what a key and its value add to the checksum.
-func entryHash(key, value []byte) uint64 {
-	return entryHashFromCRC(key, len(value), 0, crc32.Checksum(value, castagnoli))
+// EntryHash returns what a key and its value add to the checksum.
+func EntryHash(key, value []byte) uint64 {
+	return EntryHashFromCRC(key, len(value), 0, crc32.Checksum(value, castagnoli))
 }
 
-// entryHashFromCRC is entryHash for a value that is not in memory. before and after are the CRCs of any prefix,
+// EntryHashFromCRC is EntryHash for a value that is not in memory. before and after are the CRCs of any prefix,
 // without and with the value. A CRC is linear, so the CRC of the prefix and as many zeros cancels the prefix.
-func entryHashFromCRC(key []byte, length int, before, after uint32) uint64 {
+func EntryHashFromCRC(key []byte, length int, before, after uint32) uint64 {
 	for rest := length; rest > 0; rest -= len(zeroBytes) {
 		before = crc32.Update(before, castagnoli, zeroBytes[:min(rest, len(zeroBytes))])
 	}

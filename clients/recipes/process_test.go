@@ -9,7 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -241,8 +241,8 @@ func (p *process) commit(ctx context.Context, t txn) (clients.TxnResult, error) 
 		}
 		return clients.TxnResult{}, p.unknown(clients.CodeTimeout, request, end.cause)
 	}
-	if a.Status != execution.Executed {
-		if a.Status == execution.SessionGone {
+	if a.Status != state.Executed {
+		if a.Status == state.SessionGone {
 			p.forgetSession(request.Session)
 		}
 		return clients.TxnResult{}, p.unknown(clients.CodeSessionGone, request, errors.New("not executed"))

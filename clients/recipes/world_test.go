@@ -13,10 +13,11 @@ import (
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // world is one replica without peers, and processes that use the recipes. The simulator and the tests of clients
@@ -36,7 +37,7 @@ type world struct {
 	due     chan func()
 
 	config  replica.Config
-	store   *storage.Memory
+	store   *memstore.Store
 	node    *replica.Node // nil while it is stopped
 	life    int
 	turning bool // a turn is scheduled
@@ -74,11 +75,11 @@ const (
 func newWorld(t testing.TB, seed uint64) *world {
 	w := &world{
 		t: t, began: time.Now(), rand: rand.New(rand.NewPCG(seed, 1)),
-		due: make(chan func(), 1<<16), store: storage.NewMemory(storage.MemoryOptions{}), clock: clock{rate: 1},
+		due: make(chan func(), 1<<16), store: memstore.New(memstore.Options{}), clock: clock{rate: 1},
 	}
 	go w.run()
 	w.config = replica.Config{
-		ID: 1, Incarnation: 1, Machine: execution.KV{}, WriteBack: 100 * time.Millisecond,
+		ID: 1, Incarnation: 1, Machine: kv.Machine{}, WriteBack: 100 * time.Millisecond,
 		Members: wire.Members{
 			Epoch: 1, Format: wire.Format, NextReplica: 2, Voters: []wire.Member{{Replica: 1, Incarnation: 1}},
 		},
@@ -236,11 +237,11 @@ func (w *world) version(key string) uint64 {
 
 func (w *world) read(op *wire.Op) (wire.Result, error) {
 	payload := wire.AppendOp(nil, op)
-	footprint, err := execution.KV{}.Footprint(payload)
+	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		return wire.Result{}, err
 	}
-	body, err := w.node.State().Run(execution.KV{}, footprint, payload)
+	body, err := w.node.State().Run(kv.Machine{}, footprint, payload)
 	if err != nil {
 		return wire.Result{}, err
 	}
@@ -268,7 +269,7 @@ func (w *world) propose(request epaxos.Request, done func(replica.Answer)) error
 	w.last++
 	w.calls[w.last] = func(a replica.Answer) {
 		if a.Snapshot != nil { // a read of a range returns the state to read
-			result, err := execution.Query(a.Snapshot, a.Unsaved, execution.KV{}, footprint, request.Payload)
+			result, err := state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, footprint, request.Payload)
 			a.Snapshot.Close()
 			if err != nil {
 				w.fail("integrity", "the state cannot be read: %v", err)
@@ -289,9 +290,9 @@ func footprintOf(request *epaxos.Request) (epaxos.Footprint, error) {
 	if request.Number == 0 && !request.Session.IsZero() {
 		return nil, nil // the replica determines it
 	}
-	footprint, err := execution.KV{}.Footprint(request.Payload)
+	footprint, err := kv.Machine{}.Footprint(request.Payload)
 	if err == nil && !request.Session.IsZero() {
-		footprint = execution.SessionFootprint(request, footprint)
+		footprint = state.SessionFootprint(request, footprint)
 	}
 	return footprint, err
 }

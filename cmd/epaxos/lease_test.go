@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -92,7 +92,7 @@ func restoreWithoutLeases(t *testing.T, file string, env map[string]string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	replica, err := server.Open(config, execution.KV{})
+	replica, err := server.Open(config, kv.Machine{})
 	if err != nil {
 		t.Fatal(err)
 	}

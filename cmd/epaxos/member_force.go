@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/server"
 )
@@ -37,7 +37,7 @@ others with "epaxos member add". NEVER start another old replica again.`,
 		if err != nil {
 			return fmt.Errorf("cannot use the configuration:\n%w", err)
 		}
-		survivor, err := server.OpenSurvivor(serverConfig(settings), execution.KV{})
+		survivor, err := server.OpenSurvivor(serverConfig(settings), kv.Machine{})
 		if err != nil {
 			return explained(fmt.Errorf("recover the cluster with replica %d: %w", settings.Replica, err))
 		}

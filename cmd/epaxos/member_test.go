@@ -13,7 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	clientprofile "github.com/epaxos/epaxos/clients/profile"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -34,7 +34,7 @@ func startLater(t *testing.T, config string) (started <-chan *server.Server) {
 			t.Error(err)
 			return
 		}
-		replica, err := server.Open(c, execution.KV{})
+		replica, err := server.Open(c, kv.Machine{})
 		if err != nil {
 			t.Error(err)
 			return
@@ -229,7 +229,7 @@ func TestForceNewCluster(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		replica, err := server.Open(config, execution.KV{})
+		replica, err := server.Open(config, kv.Machine{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/hooks"
 	"github.com/epaxos/epaxos/internal/httpguard"
@@ -102,7 +102,7 @@ func serve(ctx context.Context, sh *shell, settings config.Config) error {
 	for _, name := range config.UnknownVariables(sh.environ, configEnv, profileEnv, historyEnv) {
 		configuration.Logger.Warn("unknown setting in the environment: see docs/configuration.md", "name", name)
 	}
-	replica, err := server.Open(configuration, execution.KV{})
+	replica, err := server.Open(configuration, kv.Machine{})
 	if err != nil {
 		return explained(fmt.Errorf("start replica %d: %w", settings.Replica, err))
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/backup"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -178,7 +178,7 @@ Users get the rights that they had at the time of the backup. The command lists 
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx) // Restore deletes what it has created
 			}
-			return execution.KV{}.AdvanceVersion(value)
+			return kv.Machine{}.AdvanceVersion(value)
 		}
 		layout, info, err := bootstrap.Restore(o, args[0])
 		if errors.Is(err, bootstrap.ErrAuthority) {

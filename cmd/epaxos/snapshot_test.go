@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients/profile"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -96,7 +96,7 @@ func TestSnapshot(t *testing.T) {
 			t.Fatal(err)
 		}
 		config.ComparePeriod = 500 * time.Millisecond
-		replica, err := server.Open(config, execution.KV{})
+		replica, err := server.Open(config, kv.Machine{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -154,7 +154,7 @@ func TestUnfinishedBackup(t *testing.T) { // not in parallel: it sends a signal 
 		if err != nil {
 			t.Fatal(err)
 		}
-		replica, err := server.Open(config, execution.KV{})
+		replica, err := server.Open(config, kv.Machine{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 )
 
 // scriptBytesMax is larger than any transaction that a replica would accept.
@@ -153,7 +153,7 @@ func (c *connection) showFootprint(s script) error {
 	if !slices.Contains(c.forms, c.output) {
 		return usage("--output %q: must be %s", c.output, choices(c.forms))
 	}
-	footprint, err := execution.KV{}.Footprint(s.build(new(clients.Client).Txn(context.Background())).Payload())
+	footprint, err := kv.Machine{}.Footprint(s.build(new(clients.Client).Txn(context.Background())).Payload())
 	if err != nil {
 		return err
 	}

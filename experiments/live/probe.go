@@ -7,7 +7,8 @@ import (
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/experiments"
 	"github.com/epaxos/epaxos/experiments/paxos"
 	"github.com/epaxos/epaxos/replica"
@@ -34,7 +35,7 @@ func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.
 				ID: c.ID, Membership: m, Index: p.index, Rand: chance(), Limits: limits, Timing: timing,
 			})
 		}
-		c.WrapCore = func(core *epaxos.Replica, graph *execution.Graph, _ *execution.State) (
+		c.WrapCore = func(core *epaxos.Replica, graph *graph.Graph, _ *state.State) (
 			replica.Core, replica.Order, error,
 		) {
 			return &probedCore{Core: core, probe: p}, &probedGraph{Graph: graph, probe: p}, nil
@@ -43,7 +44,7 @@ func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.
 			return
 		}
 		c.Compaction = replica.NoCompaction
-		c.WrapCore = func(_ *epaxos.Replica, graph *execution.Graph, _ *execution.State) (
+		c.WrapCore = func(_ *epaxos.Replica, graph *graph.Graph, _ *state.State) (
 			replica.Core, replica.Order, error,
 		) {
 			config := p.run.point.Baseline()
@@ -108,7 +109,7 @@ func (p *probe) sent(e *epaxos.Envelope) {
 }
 
 type probedGraph struct {
-	*execution.Graph
+	*graph.Graph
 	probe *probe
 }
 
@@ -136,7 +137,7 @@ func (g *probedGraph) waits(id epaxos.InstanceID, command *epaxos.Command, deps 
 
 // Pop records how many instances are executed together. For other protocols, it also records the decisions, which
 // have already been saved if this is required.
-func (g *probedGraph) Pop() *execution.Vertex {
+func (g *probedGraph) Pop() *graph.Vertex {
 	begins := len(g.RestOfComponent()) == 0
 	v, p := g.Graph.Pop(), g.probe
 	if p.seat == nil && begins && v != nil {

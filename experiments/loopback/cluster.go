@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server"
@@ -118,7 +118,7 @@ func (c *Cluster) open(replicas int) error {
 		if c.options.Prepare != nil {
 			c.options.Prepare(&config)
 		}
-		replica, err := server.Open(config, execution.KV{})
+		replica, err := server.Open(config, kv.Machine{})
 		if err != nil {
 			return fmt.Errorf("start replica %d: %w", config.Replica, errors.Join(err, ignoreClosed(config.Conn.Close())))
 		}

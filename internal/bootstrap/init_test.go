@@ -12,7 +12,7 @@ import (
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/identity"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 func TestListenAddr(t *testing.T) {
@@ -53,8 +53,8 @@ func TestInit(t *testing.T) {
 			t.Errorf("%s: %+v", path, c)
 		}
 		incarnations[c.Incarnation] = true
-		got, err := storage.ReadIdentity(c.Dir)
-		want := storage.Identity{Cluster: c.Cluster, Replica: uint32(c.Replica), Incarnation: c.Incarnation}
+		got, err := diskstore.ReadIdentity(c.Dir)
+		want := diskstore.Identity{Cluster: c.Cluster, Replica: uint32(c.Replica), Incarnation: c.Incarnation}
 		if err != nil || got != want || identity.ClusterID(c.Cluster) != made.Cluster {
 			t.Errorf("%s: %v, %v, want %v", c.Dir, got, err, want)
 		}

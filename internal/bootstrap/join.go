@@ -12,7 +12,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/identity"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 // Joiner describes a replica that is going to join a running cluster.
@@ -169,9 +169,9 @@ func createReplica(home string, c config.Config) error {
 	if err := config.Write(filepath.Join(home, configFile), c); err != nil {
 		return err
 	}
-	return storage.Create(storage.Options{
+	return diskstore.Create(diskstore.Options{
 		Dir: c.Dir,
-		Identity: storage.Identity{
+		Identity: diskstore.Identity{
 			Cluster: c.Cluster, Replica: uint32(c.Replica), Incarnation: c.Incarnation,
 		},
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 // restoreBatchBytes is the amount of data to be saved at once by Restore.
@@ -93,9 +94,9 @@ func (o *Options) restores(key string) bool {
 
 // restoreState writes the state of a snapshot to an empty data directory.
 func (o *Options) restoreState(c config.Config, snapshot string) (err error) {
-	store, err := storage.Open(storage.Options{
+	store, err := diskstore.Open(diskstore.Options{
 		Dir:      c.Dir,
-		Identity: storage.Identity{Cluster: c.Cluster, Replica: uint32(c.Replica), Incarnation: c.Incarnation},
+		Identity: diskstore.Identity{Cluster: c.Cluster, Replica: uint32(c.Replica), Incarnation: c.Incarnation},
 	})
 	if err != nil {
 		return err

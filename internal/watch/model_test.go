@@ -11,6 +11,9 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -43,7 +46,7 @@ type world struct {
 	slots     [modelReplicas]epaxos.Slot
 	epoch     epaxos.Epoch
 	truths    map[string][]truth
-	reference *execution.State
+	reference *state.State
 	replicas  []*modelReplica
 	watchers  []*watcher
 	trace     []string
@@ -64,7 +67,7 @@ func (nothingSaved) Scan(_, _ []byte, _ func(key, value []byte) error) error { r
 type modelReplica struct {
 	w        *world
 	index    int
-	state    *execution.State
+	state    *state.State
 	watches  *Watches
 	executed []int // indexes in world.instances, in the order of this replica
 	saved    int   // how many of them are saved
@@ -74,7 +77,7 @@ type modelReplica struct {
 }
 
 func (r *modelReplica) Event(c *execution.Change) (execution.Event, bool, error) {
-	return execution.KV{}.Event(c)
+	return kv.Machine{}.Event(c)
 }
 
 func (r *modelReplica) Work() uint64 { return r.state.Work() }
@@ -106,8 +109,8 @@ func newWorld(t *testing.T, seed uint64) *world {
 	return w
 }
 
-func newState() *execution.State {
-	s := execution.NewState(nothingSaved{})
+func newState() *state.State {
+	s := state.New(nothingSaved{})
 	s.RecordChanges()
 	return s
 }
@@ -157,7 +160,7 @@ func (w *world) decide() {
 		}
 		payload, err := wire.AppendOp(nil, &op), error(nil)
 		one.command = &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}}
-		if one.command.Footprint, err = (execution.KV{}).Footprint(payload); err != nil {
+		if one.command.Footprint, err = (kv.Machine{}).Footprint(payload); err != nil {
 			w.t.Fatal(err)
 		}
 	}
@@ -173,7 +176,7 @@ func (w *world) decide() {
 		return
 	}
 	for i, c := range w.perform(w.reference, &one) {
-		e, ok, err := (execution.KV{}).Event(&c)
+		e, ok, err := (kv.Machine{}).Event(&c)
 		if err != nil || !ok {
 			w.t.Fatal(err, ok)
 		}
@@ -181,11 +184,11 @@ func (w *world) decide() {
 	}
 }
 
-func (w *world) perform(s *execution.State, one *instance) []execution.Change {
+func (w *world) perform(s *state.State, one *instance) []execution.Change {
 	if one.command == nil || one.ends {
 		return nil
 	}
-	if _, err := s.Execute(execution.KV{}, &execution.Vertex{ID: one.id, Command: one.command}); err != nil {
+	if _, err := s.Execute(kv.Machine{}, &graph.Vertex{ID: one.id, Command: one.command}); err != nil {
 		w.t.Fatal(err)
 	}
 	return s.TakeChanges()

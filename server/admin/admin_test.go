@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/admin"
 )
@@ -42,7 +42,7 @@ func start(t *testing.T) (first *server.Server, second server.Config) {
 
 func open(t *testing.T, config server.Config) *server.Server {
 	t.Helper()
-	replica, err := server.Open(config, execution.KV{})
+	replica, err := server.Open(config, kv.Machine{})
 	if err != nil {
 		t.Fatal(err)
 	}

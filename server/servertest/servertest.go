@@ -13,7 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 )
 
@@ -51,7 +51,7 @@ func StartCluster(t testing.TB, replicas int) (file string) {
 			t.Fatalf("load the configuration of replica %d: %v", i+1, err)
 		}
 		config.Conn = conns[i]
-		replica, err := server.Open(config, execution.KV{})
+		replica, err := server.Open(config, kv.Machine{})
 		if err != nil {
 			t.Fatalf("start replica %d: %v", i+1, err)
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // versionsModel is the expected content of a store.
@@ -74,7 +75,7 @@ func (m *versionsModel) check(t *testing.T, s storage.Store) {
 	if s.Held() != m.held {
 		t.Fatalf(wrong+"group %d is held, want %d", s.Held(), m.held)
 	}
-	fresh := storage.NewMemory(storage.MemoryOptions{})
+	fresh := memstore.New(memstore.Options{})
 	for key, value := range m.states[m.last()] {
 		save(t, fresh, "", set(key, value))
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -29,8 +30,8 @@ func (s store) Get(key string) ([]byte, bool) {
 	return value, found
 }
 
-func (s store) Put(key string, value []byte)  { s[key] = value }
-func (s store) Delete(key string)             { delete(s, key) }
+func (s store) Put(key string, value []byte)                 { s[key] = value }
+func (s store) Delete(key string)                            { delete(s, key) }
 func (s store) DeleteWithTombstone(key string, value []byte) { delete(s, key); s[remains+key] = value }
 
 func (s store) Scan(from, to string, visit func(key string, value []byte) bool) {
@@ -51,7 +52,7 @@ func (s store) Remaining() int                                             { ret
 
 func (s store) Merge(key string, operand []byte) bool {
 	value, found := s.Get(key)
-	merged, ok, err := execution.KV{}.Merge(value, found, operand)
+	merged, ok, err := kv.Machine{}.Merge(value, found, operand)
 	if err != nil {
 		panic(err)
 	}
@@ -66,7 +67,7 @@ func (s store) Attach(epaxos.SessionID, string) execution.Attachment { return ex
 // apply executes an operation on the production state machine, which should agree with the model.
 func (s store) apply(t *testing.T, op *wire.Op) wire.Result {
 	t.Helper()
-	body, err := execution.KV{}.Apply(s, wire.AppendOp(nil, op))
+	body, err := kv.Machine{}.Apply(s, wire.AppendOp(nil, op))
 	if err != nil {
 		t.Fatal(err)
 	}

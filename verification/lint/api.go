@@ -15,9 +15,7 @@ var apiPackages = []struct {
 	{"clients", nil}, {"clients/profile", nil}, {"clients/recipes", nil},
 	{"agent", nil}, {"agent/consul", nil}, {"agent/redis", nil},
 	{"server", nil}, {"server/admin", nil}, {"server/servertest", nil},
-	{"execution", []string{
-		"Attachment", "Change", "Event", "Expirer", "KV", "Leaser", "Merger", "StateMachine", "View", "Watched",
-	}},
+	{"execution", nil}, {"execution/kv", nil},
 }
 
 // CheckAPI reports exported declarations that mention a type of an unstable package. It might be impossible to name
@@ -117,6 +115,6 @@ func (a *api) visit(t types.Type) {
 // unstable reports whether a package may change at any time.
 func unstable(path string) bool {
 	folder, ours := strings.CutPrefix(path, Module+"/")
-	return ours && (strings.Contains(folder, "internal/") || slices.Contains(
-		[]string{"deps", "replica", "storage", "transport"}, folder))
+	return ours && (strings.Contains(folder, "internal/") || strings.HasPrefix(folder, "storage/") || slices.Contains(
+		[]string{"deps", "execution/graph", "execution/state", "replica", "storage", "transport"}, folder))
 }

@@ -13,7 +13,8 @@ import (
 // production and in the simulator. They are not allowed to perform I/O. replica only uses interfaces for that, so the
 // same rules apply.
 var purePackages = []string{
-	"epaxos", "deps", "execution", "internal/wire", "internal/watch", "internal/share", "replica", "experiments/paxos",
+	"epaxos", "deps", "execution", "execution/graph", "execution/kv", "execution/state",
+	"internal/wire", "internal/watch", "internal/share", "replica", "experiments/paxos",
 }
 
 // impureImports lists packages that perform I/O or whose results depend on the environment. If a path ends in "/", it

@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -68,7 +70,7 @@ func prefixBits(keys ...string) (bits uint) {
 }
 
 // control applies the changes of rights in a command (rules U1, U11 and U13).
-func (m *accessModel) control(v *execution.Vertex) {
+func (m *accessModel) control(v *graph.Vertex) {
 	if m.changes[v.ID] != 0 {
 		return
 	}
@@ -98,35 +100,35 @@ func (m *accessModel) control(v *execution.Vertex) {
 
 // decide returns Executed if a request of a tenant is permitted with some rights, and otherwise its verdict. recorded
 // reports whether a denial also rules out other copies (rule U4).
-func (m *accessModel) decide(request *epaxos.Request, r rights) (verdict execution.Status, recorded bool) {
+func (m *accessModel) decide(request *epaxos.Request, r rights) (verdict state.Status, recorded bool) {
 	foreign := func(id epaxos.SessionID) bool {
 		return m.owners[id] != nil && m.owners[id].user != request.User && !m.sim.check.sessions.known[id].gone
 	}
 	operates := request.Number == 0 && !request.Session.IsZero()
 	switch o := m.owners[request.Session]; {
 	case r.read == 0, request.Issued != 0 && request.Issued < r.notBefore, operates && foreign(request.Session):
-		return execution.Forbidden, false
+		return state.Forbidden, false
 	case operates:
-		return execution.Executed, false
+		return state.Executed, false
 	case o != nil && (o.user != request.User || o.losses != r.losses):
-		return execution.SessionGone, false
+		return state.SessionGone, false
 	}
 	op, _ := wire.DecodeOp(request.Payload) // tenants only send valid ones
 	bit := prefixBits(string(op.Key))
 	if r.read&bit == 0 || !op.ReadsOnly() && r.write&bit == 0 || foreign(op.Lease) {
-		return execution.Forbidden, request.Number != 0
+		return state.Forbidden, request.Number != 0
 	}
-	return execution.Executed, false
+	return state.Executed, false
 }
 
 // checkVerdict checks that a request only succeeds if the rights have permitted it at some time from the change with
 // the index since, and that a read is only denied if they have not (rules U1 and U5). Writes are checked exactly when
 // they execute.
-func (m *accessModel) checkVerdict(host int, request *epaxos.Request, since int, got execution.Status) {
-	if got == execution.Forbidden {
+func (m *accessModel) checkVerdict(host int, request *epaxos.Request, since int, got state.Status) {
+	if got == state.Forbidden {
 		m.sim.report.Denied++
 	}
-	if op, err := wire.DecodeOp(request.Payload); got != execution.Executed && (err != nil || !op.ReadsOnly()) {
+	if op, err := wire.DecodeOp(request.Payload); got != state.Executed && (err != nil || !op.ReadsOnly()) {
 		return
 	}
 	for _, all := range m.rights[since:] {
@@ -139,7 +141,7 @@ func (m *accessModel) checkVerdict(host int, request *epaxos.Request, since int,
 }
 
 // applies reports whether the state machine must get a request.
-func (m *accessModel) applies(v *execution.Vertex, i int) bool {
+func (m *accessModel) applies(v *graph.Vertex, i int) bool {
 	request, at := &v.Command.Requests[i], place{v.ID, i}
 	if request.User == "" && (request.Number != 0 || request.Session.IsZero()) {
 		return m.sim.check.sessions.applies(v, i)
@@ -150,14 +152,14 @@ func (m *accessModel) applies(v *execution.Vertex, i int) bool {
 	return m.verdicts[at]
 }
 
-func (m *accessModel) judge(v *execution.Vertex, i int) bool {
+func (m *accessModel) judge(v *graph.Vertex, i int) bool {
 	request, sessions := &v.Command.Requests[i], m.sim.check.sessions
 	if user := tenantOf(request.User); user >= 0 {
 		verdict, recorded := m.decide(request, m.current()[user])
 		if recorded {
 			sessions.known[request.Session].change(&wire.SessionOp{Kind: wire.SessionSettle, Number: request.Number})
 		}
-		if verdict != execution.Executed {
+		if verdict != state.Executed {
 			return false
 		}
 	}
@@ -196,7 +198,7 @@ func (m *accessModel) put(at place, op *wire.Op) {
 }
 
 // operate applies a permitted operation on a session or lease (rules T3 to T6).
-func (m *accessModel) operate(v *execution.Vertex, i int) {
+func (m *accessModel) operate(v *graph.Vertex, i int) {
 	request, sessions := &v.Command.Requests[i], m.sim.check.sessions
 	op, _ := wire.DecodeSessionOp(request.Payload) // a malformed one has no effect
 	id, o := request.Session, m.owners[request.Session]
@@ -251,7 +253,7 @@ func (m *accessModel) checkKeys(host int) {
 			continue
 		}
 		op, f := getOf([]byte(key)), epaxos.Footprint{{Mode: epaxos.Read, Key: key}}
-		body, err := execution.Query(m.sim.hosts[host].disk.Memory, nil, execution.KV{}, f, wire.AppendOp(nil, &op))
+		body, err := state.Query(m.sim.hosts[host].disk.Store, nil, kv.Machine{}, f, wire.AppendOp(nil, &op))
 		got, _ := wire.DecodeResult(body)
 		writes := m.sim.check.keys.keys[key].writes
 		exists := writes[len(writes)-1].kind == puts

@@ -8,6 +8,9 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -44,7 +47,7 @@ func (c *client) maybeExceedBudget(i int) {
 	}
 	scans := slices.Repeat([]wire.Op{{Kind: wire.OpRange, Key: []byte("0"), End: []byte("1")}}, 16)
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Then: append([]wire.Op{c.put(c.shared())}, scans...)})
-	footprint, _ := execution.KV{}.Footprint(payload)
+	footprint, _ := kv.Machine{}.Footprint(payload)
 	sim.check.cancelled[string(payload)] = true
 	for range 2*replica.DeferredBudgets + 1 {
 		sim.seq++
@@ -55,7 +58,7 @@ func (c *client) maybeExceedBudget(i int) {
 }
 
 // attemptsOf returns the kind of each request of a command that is about to be executed.
-func (o *checkedOrder) attemptsOf(v *execution.Vertex) []attemptKind {
+func (o *checkedOrder) attemptsOf(v *graph.Vertex) []attemptKind {
 	if known := o.sim.check.attempts[v.ID]; known != nil {
 		return known
 	}
@@ -64,9 +67,9 @@ func (o *checkedOrder) attemptsOf(v *execution.Vertex) []attemptKind {
 		command.Requests[i].Payload = bytes.Clone(command.Requests[i].Payload)
 	}
 	budgets, machine := o.sim.setup.budgets, &dryMachine{}
-	state := execution.NewState(stateReader{o.state})
-	state.SetBudgets(budgets)
-	results, err := state.Execute(machine, &execution.Vertex{ID: v.ID, Command: &command})
+	st := state.New(stateReader{o.state})
+	st.SetBudgets(budgets)
+	results, err := st.Execute(machine, &graph.Vertex{ID: v.ID, Command: &command})
 	kinds := make([]attemptKind, len(command.Requests))
 	if err != nil {
 		return kinds // the replica reports it
@@ -75,7 +78,7 @@ func (o *checkedOrder) attemptsOf(v *execution.Vertex) []attemptKind {
 		request := &command.Requests[i]
 		called := slices.Contains(machine.payloads, &request.Payload[0])
 		switch {
-		case r.Status == execution.Deferred || r.Status == execution.OverBudget:
+		case r.Status == state.Deferred || r.Status == state.OverBudget:
 			o.sim.report.Deferred++
 			if kinds[i] = attemptSkipped; called {
 				kinds[i] = attemptUndone
@@ -90,17 +93,17 @@ func (o *checkedOrder) attemptsOf(v *execution.Vertex) []attemptKind {
 
 // dryMachine records the addresses of the payloads that it is called with.
 type dryMachine struct {
-	execution.KV
+	kv.Machine
 	payloads []*byte
 }
 
 func (m *dryMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
 	m.payloads = append(m.payloads, &payload[0])
-	return m.KV.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
+	return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
 }
 
 // stateReader reads an applied state as if it were saved.
-type stateReader struct{ state *execution.State }
+type stateReader struct{ state *state.State }
 
 func (r stateReader) Get(key []byte) ([]byte, bool, error) {
 	return r.state.Get(epaxos.Space(key[0]), string(key[1:]))

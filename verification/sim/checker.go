@@ -7,6 +7,9 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/storage"
 )
@@ -339,8 +342,8 @@ func (c *checker) checkTurn(host int) {
 // crashes before it has executed or sent a decision, we ignore the decision, since it may be different after the
 // restart.
 type checkedOrder struct {
-	*execution.Graph
-	state    *execution.State
+	*graph.Graph
+	state    *state.State
 	sim      *simulator
 	host     int
 	epoch    epaxos.Epoch
@@ -365,7 +368,7 @@ func (o *checkedOrder) Commit(id epaxos.InstanceID, command *epaxos.Command, dep
 	}
 }
 
-func (o *checkedOrder) Pop() *execution.Vertex {
+func (o *checkedOrder) Pop() *graph.Vertex {
 	if len(o.next) > 0 {
 		at := o.next[0].place
 		o.sim.violated("once", "r%d skips request %d of %v, which must take effect", replicaOf(o.host), at.request, at.id)
@@ -387,7 +390,7 @@ func (o *checkedOrder) Pop() *execution.Vertex {
 }
 
 // expectRequests determines what a command must do.
-func (o *checkedOrder) expectRequests(v *execution.Vertex) {
+func (o *checkedOrder) expectRequests(v *graph.Vertex) {
 	if v.Command.Footprint.Controls() {
 		if f := v.Command.Footprint; !f.EndsEpoch() && f[0].Mode == epaxos.Everything {
 			o.snapshot = v.ID
@@ -420,7 +423,7 @@ func (o *checkedOrder) expectRequests(v *execution.Vertex) {
 
 // checkedMachine is the key-value machine of production. It reports every result to the checker.
 type checkedMachine struct {
-	execution.KV
+	kv.Machine
 	order *checkedOrder
 }
 
@@ -429,15 +432,15 @@ func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, err
 	due := len(o.next) > 0 && bytes.Equal(o.next[0].payload, payload)
 	if due && o.next[0].undone {
 		o.next = o.next[1:]
-		return m.KV.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
+		return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
 	}
 	if op, err := wire.DecodeOp(payload); !due && err == nil && op.ReadsOnly() {
-		return m.KV.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
+		return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
 	}
 	if len(o.next) > 0 {
 		view = o.sim.check.keys.recorder(o.next[0].place, view)
 	}
-	result, err := m.KV.Apply(view, payload)
+	result, err := m.Machine.Apply(view, payload)
 	if err != nil {
 		return nil, fmt.Errorf("apply %x: %w", payload, err)
 	}

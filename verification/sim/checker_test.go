@@ -7,6 +7,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // idleSimulator returns a simulator without events. Tests plant violations in it.
@@ -15,7 +16,7 @@ func idleSimulator(e int) *simulator {
 	sim.members.E = e
 	sim.check.init(sim)
 	for i := range sim.members.Voters {
-		sim.hosts = append(sim.hosts, &host{disk: newDisk(storage.NewMemory(storage.MemoryOptions{}))})
+		sim.hosts = append(sim.hosts, &host{disk: newDisk(memstore.New(memstore.Options{}))})
 		sim.check.reload(i, sim.hosts[i].disk)
 		sim.check.bounds.started(i, epaxos.DefaultLimits(), three)
 	}

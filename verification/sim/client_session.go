@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -119,7 +119,7 @@ func (s *clientSession) send(i int, e *sessionRequest) bool {
 	} else {
 		request.Payload = wire.AppendSessionOp(nil, &e.op)
 	}
-	own = execution.SessionFootprint(&request, own)
+	own = state.SessionFootprint(&request, own)
 	sim.seq++
 	id := epaxos.ProposalID(sim.seq)
 	err := sim.hosts[i].node.Propose(sim.localTime(i), id, request, own)
@@ -342,7 +342,7 @@ func (sim *simulator) answerSessionRequest(i int, e *sessionRequest, answer *rep
 func (s *clientSession) requestAnswered(i int, o *operation, answer *replica.Answer) {
 	sim := s.client.sim
 	sim.check.checkAnswer(i, o.id.session, o.id.number, answer)
-	if answer.Status == execution.SessionGone {
+	if answer.Status == state.SessionGone {
 		s.sessionEnded(o.id.session)
 	}
 	if o.id.done {
@@ -350,9 +350,9 @@ func (s *clientSession) requestAnswered(i int, o *operation, answer *replica.Ans
 		return
 	}
 	switch answer.Status {
-	case execution.Executed:
+	case state.Executed:
 		s.known(i, o, answer.Result, answer.Token)
-	case execution.NeverApplied:
+	case state.NeverApplied:
 		s.notApplied(o)
 	default:
 		s.unknown(o)

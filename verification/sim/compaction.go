@@ -158,7 +158,7 @@ func (c *checker) checkCompacted(host int) *Violation {
 		}
 	}
 	h := c.sim.hosts[host]
-	w, usage := h.core.Watermarks(), h.disk.Memory.Usage()
+	w, usage := h.core.Watermarks(), h.disk.Store.Usage()
 	setting := c.sim.setup.compaction
 	most := uint64(setting.Groups + 2*setting.Segment + 2)
 	if kept := usage.GroupLast + 1 - usage.GroupFirst; !w.Truncated.Equal(h.core.Tops()) || kept > most {

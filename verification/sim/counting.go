@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -119,7 +119,7 @@ func (sim *simulator) checkTallies(all []*operation) {
 func (h *host) counter(key string) string {
 	footprint := epaxos.Footprint{{Mode: epaxos.Read, Key: key}}
 	get := getOf([]byte(key))
-	body, err := h.node.State().Run(execution.KV{}, footprint, wire.AppendOp(nil, &get))
+	body, err := h.node.State().Run(kv.Machine{}, footprint, wire.AppendOp(nil, &get))
 	if err != nil {
 		return err.Error()
 	}

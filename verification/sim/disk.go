@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 var (
@@ -13,7 +14,7 @@ var (
 
 // disk is a store in memory that can be made to fail, or to crash its replica in the middle of a save.
 type disk struct {
-	*storage.Memory
+	*memstore.Store
 	fault   FaultKind // affects the next save if faulty is set
 	faulty  bool
 	saves   int                 // number of synced batches
@@ -42,7 +43,7 @@ func (d *disk) crash(at moment) error {
 	return d.crashAt(at)
 }
 
-func newDisk(m *storage.Memory) *disk { return &disk{Memory: m} }
+func newDisk(m *memstore.Store) *disk { return &disk{Store: m} }
 
 // injectFault makes the next save fail.
 func (d *disk) injectFault(kind FaultKind) { d.fault, d.faulty = kind, true }
@@ -62,7 +63,7 @@ func (d *disk) Save(batch storage.Batch) error {
 			return err
 		}
 	}
-	if err := d.Memory.Begin(batch); err != nil {
+	if err := d.Store.Begin(batch); err != nil {
 		return err
 	}
 	if switches {
@@ -76,7 +77,7 @@ func (d *disk) Save(batch storage.Batch) error {
 	if spoiled && d.fault == FailedSync {
 		return errDisk
 	}
-	if err := d.Memory.Sync(); err != nil {
+	if err := d.Store.Sync(); err != nil {
 		return err
 	}
 	d.saves++
@@ -91,7 +92,7 @@ func (d *disk) Stage(writes []storage.Write, note []byte) error {
 	if err := d.crash(beforeStage); err != nil {
 		return err
 	}
-	if err := d.Memory.Stage(writes, note); err != nil {
+	if err := d.Store.Stage(writes, note); err != nil {
 		return err
 	}
 	return d.crash(behindStage)
@@ -99,11 +100,11 @@ func (d *disk) Stage(writes []storage.Write, note []byte) error {
 
 func (d *disk) Unpin(group uint64) {
 	d.pins--
-	d.Memory.Unpin(group)
+	d.Store.Unpin(group)
 }
 
 func (d *disk) Pin() uint64 {
-	group := d.Memory.Pin()
+	group := d.Store.Pin()
 	if group != 0 {
 		d.pins++
 	}

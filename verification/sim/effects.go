@@ -243,7 +243,7 @@ func recordsOf(key, session pointKey) (records []pointKey) {
 // stateOf reads all keys of a disk.
 func stateOf(d *disk) (map[pointKey]string, error) {
 	state := map[pointKey]string{}
-	err := d.Memory.Scan(nil, nil, func(stored, value []byte) error {
+	err := d.Store.Scan(nil, nil, func(stored, value []byte) error {
 		if key, ok := keyOf(stored); ok {
 			state[key] = string(value)
 		}

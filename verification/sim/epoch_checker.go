@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -105,7 +105,7 @@ func (c *checker) format(e epaxos.Envelope) string {
 }
 
 // executed checks a command that a replica is about to execute.
-func (c *checker) executed(host int, e epaxos.Epoch, v *execution.Vertex) {
+func (c *checker) executed(host int, e epaxos.Epoch, v *graph.Vertex) {
 	epoch := c.epoch(e)
 	h := epoch.orders.at(host)
 	switch {

@@ -4,10 +4,11 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // These tests plant violations of the rules for epochs.
@@ -18,7 +19,7 @@ func idleSimulatorWithSpare() *simulator {
 	sim.setup.machines, sim.setup.epochs = 4, true
 	sim.check.init(sim)
 	for i := range sim.setup.machines {
-		sim.hosts = append(sim.hosts, &host{disk: newDisk(storage.NewMemory(storage.MemoryOptions{}))})
+		sim.hosts = append(sim.hosts, &host{disk: newDisk(memstore.New(memstore.Options{}))})
 		sim.check.reload(i, sim.hosts[i].disk)
 		sim.check.bounds.started(i, epaxos.DefaultLimits(), three)
 	}
@@ -34,16 +35,16 @@ func withFourthMember(sim *simulator) wire.Members {
 }
 
 // reconfigureVertex returns a component with one Reconfigure.
-func reconfigureVertex(id epaxos.InstanceID, next wire.Members) *execution.Vertex {
+func reconfigureVertex(id epaxos.InstanceID, next wire.Members) *graph.Vertex {
 	control := wire.Control{Kind: wire.ControlReconfigure, Members: &next}
 	command := &epaxos.Command{
 		Requests: []epaxos.Request{{Payload: wire.AppendControl(nil, &control)}}, Footprint: control.Footprint(),
 	}
-	return &execution.Vertex{ID: id, Command: command}
+	return &graph.Vertex{ID: id, Command: command}
 }
 
 // execute executes and saves a Reconfigure on some hosts.
-func (sim *simulator) execute(v *execution.Vertex, hosts ...int) {
+func (sim *simulator) execute(v *graph.Vertex, hosts ...int) {
 	sim.check.decisions[v.ID] = &epaxos.Decision{ID: v.ID, Command: v.Command, Deps: epaxos.Dependencies{0, 0, 0}}
 	control, _ := wire.DecodeControl(v.Command.Requests[0].Payload) //nolint:errcheck // it was encoded here
 	for _, host := range hosts {
@@ -74,15 +75,15 @@ func TestEpochsPlanted(t *testing.T) {
 		}, "agreement"},
 		"executed behind the end": {func(sim *simulator) {
 			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
-			sim.check.executed(0, 1, &execution.Vertex{ID: second, Command: write("k")})
+			sim.check.executed(0, 1, &graph.Vertex{ID: second, Command: write("k")})
 		}, "order"},
 		"executed in the next too soon": {func(sim *simulator) {
 			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
 			next := epaxos.InstanceID{Epoch: 2, Replica: 1, Slot: 1}
-			sim.check.executed(0, 2, &execution.Vertex{ID: next, Command: write("k")})
+			sim.check.executed(0, 2, &graph.Vertex{ID: next, Command: write("k")})
 		}, "order"},
 		"another order before the end": {func(sim *simulator) {
-			sim.check.executed(0, 1, &execution.Vertex{ID: second, Command: write("k")})
+			sim.check.executed(0, 1, &graph.Vertex{ID: second, Command: write("k")})
 			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
 			sim.check.executed(1, 1, reconfigureVertex(first, withFourthMember(sim)))
 		}, "order"},

@@ -54,7 +54,7 @@ func (o *checkedOrder) expect(id epaxos.InstanceID, timers []wire.Timer) {
 
 // Expired checks that a command has named exactly this expiry (rule E2), and records the delete.
 func (m *checkedMachine) Expired(value []byte) []byte {
-	o, remains := m.order, m.KV.Expired(value)
+	o, remains := m.order, m.Machine.Expired(value)
 	ttl, stamp := m.Expiry(value)
 	i := slices.IndexFunc(o.due, func(t dueTimer) bool { return t.Stamp == stamp && t.TTL == uint64(ttl.Milliseconds()) })
 	if i < 0 {
@@ -74,7 +74,7 @@ func (m *checkedMachine) Expired(value []byte) []byte {
 
 // expiringKey returns a key that still has to expire on a replica, or an empty string.
 func (h *host) expiringKey() (key string) {
-	_ = h.disk.Memory.Scan([]byte{byte(epaxos.SpaceTimers)}, nil, func(stored, _ []byte) error { // it cannot fail
+	_ = h.disk.Store.Scan([]byte{byte(epaxos.SpaceTimers)}, nil, func(stored, _ []byte) error { // it cannot fail
 		key = string(stored[1:])
 		return nil
 	})

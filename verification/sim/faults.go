@@ -89,7 +89,7 @@ func (sim *simulator) applyFault(fault *activeFault) {
 		sim.wipe(fault)
 	case FullDisk:
 		h.fullDisk = fault
-		h.disk.Memory.SetFull(true)
+		h.disk.Store.SetFull(true)
 	case SlowSync:
 		h.slowSync = fault
 	case Pause:
@@ -137,14 +137,14 @@ func (sim *simulator) crashReplica(fault *activeFault) {
 // again.
 func (sim *simulator) corruptLog(fault *activeFault) {
 	h := sim.hosts[fault.A]
-	usage := h.disk.Memory.Usage()
+	usage := h.disk.Store.Usage()
 	if usage.GroupLast < usage.GroupFirst || usage.GroupLast == 0 {
 		return
 	}
 	sim.crash(fault.A, death{back: fault.For})
 	h.corruptFault = fault
 	groups := usage.GroupLast - usage.GroupFirst + 1
-	h.disk.Memory.Corrupt(usage.GroupFirst + uint64(fault.Level*float64(groups)))
+	h.disk.Store.Corrupt(usage.GroupFirst + uint64(fault.Level*float64(groups)))
 }
 
 func (sim *simulator) endFault(fault *activeFault) {
@@ -153,7 +153,7 @@ func (sim *simulator) endFault(fault *activeFault) {
 	case FullDisk:
 		if h.fullDisk == fault {
 			h.fullDisk = nil
-			h.disk.Memory.SetFull(false)
+			h.disk.Store.SetFull(false)
 		}
 	case ClockRate:
 		h.clock.turn(sim.now, 1)
@@ -178,7 +178,7 @@ func (sim *simulator) heal() {
 	for i, h := range sim.hosts {
 		h.pausedUntil, h.crashFault, h.slowTurns, h.slowSync, h.fullDisk = 0, nil, nil, nil, nil
 		h.clock.turn(sim.now, 1)
-		h.disk.Memory.SetFull(false)
+		h.disk.Store.SetFull(false)
 		if h.node == nil && !h.lost && h.boot > 0 {
 			sim.start(i)
 		}

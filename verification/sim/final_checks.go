@@ -119,7 +119,7 @@ func (sim *simulator) checkEnd() {
 func dump(d *disk) []byte {
 	var out []byte
 	//nolint:errcheck // the visitor returns none and a memory store has none of its own
-	d.Memory.Scan(nil, nil, func(key, value []byte) error {
+	d.Store.Scan(nil, nil, func(key, value []byte) error {
 		out = fmt.Appendf(out, "%q=%q ", key, value)
 		return nil
 	})

@@ -8,10 +8,12 @@ import (
 
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // host is a machine that can run a replica. It is kept when the replica crashes and is started again.
@@ -53,7 +55,7 @@ type host struct {
 
 func (sim *simulator) newHost(i int) *host {
 	return &host{
-		disk: newDisk(storage.NewMemory(storage.MemoryOptions{})), rand: stream(sim.options.Seed, streamHost, i),
+		disk: newDisk(memstore.New(memstore.Options{})), rand: stream(sim.options.Seed, streamHost, i),
 		clock: clock{rate: 1}, initialMembers: sim.firstMembers(),
 	}
 }
@@ -127,7 +129,7 @@ func (sim *simulator) start(i int) {
 				Rand: sim.coreRand(i, m.Epoch),
 			})
 		},
-		WrapCore: func(core *epaxos.Replica, graph *execution.Graph, state *execution.State) (
+		WrapCore: func(core *epaxos.Replica, graph *graph.Graph, state *state.State) (
 			replica.Core, replica.Order, error,
 		) {
 			m := core.Membership()

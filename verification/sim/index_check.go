@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 )
 
 // checkForget checks at the end of a run that all executed instances can be forgotten. This should not change the
@@ -41,7 +41,7 @@ func (c *checker) checkForget(host int) *Violation {
 	if n := h.index.Len(); n > 0 || len(h.index.Above(everything, nil)) > 0 {
 		return found("boundedness", "r%d has forgotten all executed instances, but its index has %d keys", c.id(host), n)
 	}
-	graph := execution.NewGraph(c.newest().members)
+	graph := graph.New(c.newest().members)
 	graph.RestorePrefix(executed)
 	for _, d := range commands {
 		graph.Learn(d.ID, d.Command)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 )
 
 // keyHistories contains all writes to each key, in the order in which any replica first executed them. If writes
@@ -61,7 +62,7 @@ const deletedMark = 1 << 63
 
 func (v *recordingView) Put(key string, saved []byte) {
 	v.View.Put(key, saved)
-	e, _, _ := execution.KV{}.Event(&execution.Change{Kind: execution.ChangePut, Value: saved})
+	e, _, _ := kv.Machine{}.Event(&execution.Change{Kind: execution.ChangePut, Value: saved})
 	v.keys.add(key, keyWrite{id: v.id, kind: puts, value: string(e.Value), version: e.Version})
 }
 

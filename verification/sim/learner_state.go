@@ -37,7 +37,7 @@ func (c *checker) checkState(host int, e epaxos.Epoch, batch *storage.Batch) {
 	if h.keys == nil || batch == nil || batch.Adopt {
 		*h = diskState{keys: map[string]uint64{}}
 		//nolint:errcheck // the visitor returns none and a memory store has none of its own
-		d.Memory.Scan(nil, nil, func(key, value []byte) error {
+		d.Store.Scan(nil, nil, func(key, value []byte) error {
 			h.set(key, value)
 			return nil
 		})

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
 )
 
 // checkedCore checks the dependencies of a linearizable read when the core returns them. They should cover any
@@ -12,7 +12,7 @@ import (
 // the clients for this, since a missing command will often be executed in time for other reasons.
 type checkedCore struct {
 	*epaxos.Replica
-	graph        *execution.Graph
+	graph        *graph.Graph
 	sim          *simulator
 	host         int
 	readsStarted map[epaxos.ProposalID]int // how many commands any replica had executed when the read began
@@ -24,7 +24,7 @@ type checkedCore struct {
 	heard     map[epaxos.ReplicaID]time.Duration // time of the last message
 }
 
-func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *execution.Graph) *checkedCore {
+func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *graph.Graph) *checkedCore {
 	return &checkedCore{
 		Replica: core, graph: graph, sim: sim, host: host, readsStarted: map[epaxos.ProposalID]int{},
 		idle: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},

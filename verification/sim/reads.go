@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -129,9 +130,9 @@ func (sim *simulator) runQuery(i int, o *operation, a replica.Answer) {
 		if h.boot != boot || h.requests[a.Proposal] != o {
 			return
 		}
-		footprint, err := execution.KV{}.Footprint(o.payload)
+		footprint, err := kv.Machine{}.Footprint(o.payload)
 		if err == nil {
-			a.Result, err = execution.Query(a.Snapshot, a.Unsaved, execution.KV{}, footprint, o.payload)
+			a.Result, err = state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, footprint, o.payload)
 			a.Snapshot.Close()
 		}
 		a.Snapshot, a.Aborted = nil, errors.Is(err, storage.ErrGone) // the replica has installed another state

@@ -5,7 +5,8 @@ import (
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -46,7 +47,7 @@ func newSessions() *sessions {
 }
 
 // applies reports whether a request must take effect, or be skipped.
-func (s *sessions) applies(v *execution.Vertex, i int) bool {
+func (s *sessions) applies(v *graph.Vertex, i int) bool {
 	request := &v.Command.Requests[i]
 	if request.Session.IsZero() {
 		return true
@@ -117,15 +118,15 @@ func (c *checker) checkAnswer(host int, id epaxos.SessionID, number uint64, a *r
 	known, settled := of.ends[number]
 	fine := false
 	switch a.Status {
-	case execution.Executed:
+	case state.Executed:
 		fine = known.applied && bytes.Equal(a.Result, c.results[known.at])
-	case execution.NeverApplied:
+	case state.NeverApplied:
 		fine = settled && !known.applied
-	case execution.SessionGone:
+	case state.SessionGone:
 		fine = of.gone
-	case execution.BelowFloor:
+	case state.BelowFloor:
 		fine = number < of.floor
-	case execution.BeyondWindow:
+	case state.BeyondWindow:
 		fine = number >= wire.SessionWindow
 	}
 	if !fine {
@@ -133,7 +134,7 @@ func (c *checker) checkAnswer(host int, id epaxos.SessionID, number uint64, a *r
 			"applied %v as %v with %x, settled %v", replicaOf(host), number, id, a.Status, a.Result, of.floor, of.gone,
 			known.applied, known.at.id, c.results[known.at], settled && !known.applied)
 	}
-	if fine && known.applied && a.Status == execution.Executed {
+	if fine && known.applied && a.Status == state.Executed {
 		c.mustSurvive(known.at.id)
 	}
 }

@@ -4,7 +4,8 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -16,7 +17,7 @@ func simulatorWithSession() (*simulator, epaxos.SessionID) {
 	s, id := sim.check.sessions, sim.newSession()
 	slot := epaxos.Slot(1)
 	run := func(r epaxos.Request) bool {
-		v := execution.Vertex{ID: instanceID(1, slot), Command: &epaxos.Command{Requests: []epaxos.Request{r}}}
+		v := graph.Vertex{ID: instanceID(1, slot), Command: &epaxos.Command{Requests: []epaxos.Request{r}}}
 		slot++
 		return s.applies(&v, 0)
 	}
@@ -41,7 +42,7 @@ func TestSessionsApply(t *testing.T) {
 		"the last": {3 + wire.SessionWindow, true}, "too far": {4 + wire.SessionWindow, false},
 	} {
 		sim, id := simulatorWithSession()
-		v := execution.Vertex{ID: instanceID(2, 1), Command: &epaxos.Command{Requests: []epaxos.Request{{
+		v := graph.Vertex{ID: instanceID(2, 1), Command: &epaxos.Command{Requests: []epaxos.Request{{
 			Session: id, Number: test.number,
 		}}}}
 		for again := range 2 { // the second time on another replica
@@ -79,14 +80,14 @@ func TestVerdictsPlanted(t *testing.T) {
 		"applied":                 {5, replica.Answer{Result: []byte("five")}, true},
 		"with another result":     {5, replica.Answer{Result: []byte("six")}, false},
 		"applied, never executed": {7, replica.Answer{Result: []byte("seven")}, false},
-		"never applied":           {6, replica.Answer{Status: execution.NeverApplied}, true},
-		"never, though it was":    {5, replica.Answer{Status: execution.NeverApplied}, false},
-		"never, but not settled":  {7, replica.Answer{Status: execution.NeverApplied}, false},
-		"covered":                 {3, replica.Answer{Status: execution.BelowFloor}, true},
-		"not covered":             {4, replica.Answer{Status: execution.BelowFloor}, false},
-		"gone, and it is not":     {5, replica.Answer{Status: execution.SessionGone}, false},
-		"too far":                 {2000, replica.Answer{Status: execution.BeyondWindow}, true},
-		"too far, and it is not":  {9, replica.Answer{Status: execution.BeyondWindow}, false},
+		"never applied":           {6, replica.Answer{Status: state.NeverApplied}, true},
+		"never, though it was":    {5, replica.Answer{Status: state.NeverApplied}, false},
+		"never, but not settled":  {7, replica.Answer{Status: state.NeverApplied}, false},
+		"covered":                 {3, replica.Answer{Status: state.BelowFloor}, true},
+		"not covered":             {4, replica.Answer{Status: state.BelowFloor}, false},
+		"gone, and it is not":     {5, replica.Answer{Status: state.SessionGone}, false},
+		"too far":                 {2000, replica.Answer{Status: state.BeyondWindow}, true},
+		"too far, and it is not":  {9, replica.Answer{Status: state.BeyondWindow}, false},
 	} {
 		sim, id := simulatorWithSession()
 		sim.check.checkAnswer(0, id, test.number, &test.answer)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/replica"
 )
 
@@ -68,7 +69,7 @@ type setup struct {
 	turnWork    uint64 // work of one turn; 0 is unlimited
 	saveBytes   int    // unsaved writes at which a replica saves, even within a component
 	recordBytes int    // recorded results of a user; 0 is the default
-	budgets     execution.Budgets
+	budgets     state.Budgets
 	padding     int // some values are longer by this many bytes
 	machines    int // voters of epoch 1 and spare machines
 	transfer    replica.TransferConfig
@@ -152,14 +153,14 @@ func (s *setup) drawExecution(o *Options) {
 	if o.Seed%8 == 2 || o.Seed%7 == 0 {
 		s.turnWork = 1 // one command
 	}
-	s.saveBytes, s.budgets = replica.SaveBytes, execution.DefaultBudgets()
+	s.saveBytes, s.budgets = replica.SaveBytes, state.DefaultBudgets()
 	if o.Seed%7 < 2 {
 		s.saveBytes = 1 + int(o.Seed%7)*100
 	}
 	switch {
 	case o.protocol != nil:
 	case o.Seed%11 < 3:
-		s.budgets, s.padding = execution.Budgets{Command: 32, Max: smallBudgetMax}, 2*execution.HeadBytes
+		s.budgets, s.padding = state.Budgets{Command: 32, Max: smallBudgetMax}, 2*execution.HeadBytes
 		if o.Seed%11 == 0 && !o.Counting {
 			s.recordBytes = 1500
 		}

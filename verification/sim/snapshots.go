@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage"
@@ -70,7 +70,7 @@ func (c *checker) checkChecksum(m epaxos.Checksum) *Violation {
 }
 
 // machineState returns the fingerprint of a saved state of the state machine.
-func machineState(saved execution.Reader) (state fingerprint) {
+func machineState(saved state.Reader) (state fingerprint) {
 	//nolint:errcheck // the visitor returns none and a memory store has none of its own
 	saved.Scan([]byte{byte(epaxos.SpaceState)}, []byte{byte(epaxos.SpaceState) + 1}, func(key, value []byte) error {
 		state.addBytes(key[1:])

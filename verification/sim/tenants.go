@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -126,25 +127,25 @@ func (t *tenants) propose(i int, request epaxos.Request, f epaxos.Footprint, ans
 
 // checkQuota compares the decision of a replica about a put with the keys that it stores for the user (rule U9).
 func (t *tenants) checkQuota(i int, request *epaxos.Request, refused bool) {
-	state, user := t.sim.hosts[i].node.State(), request.User
-	u, err := state.User(user)
+	st, user := t.sim.hosts[i].node.State(), request.User
+	u, err := st.User(user)
 	if err != nil {
 		return
 	}
-	counted := state.Usage(user)
+	counted := st.Usage(user)
 	if refused != (u.Quota > 0 && counted >= u.Quota && !t.sim.isRetry(i, request)) {
 		t.sim.violated("boundedness", "r%d counts %d of %d bytes for %s, refused: %v", replicaOf(i), counted, u.Quota, user,
 			refused)
 	}
-	complete, err := state.MeasureUsage(0)
+	complete, err := st.MeasureUsage(0)
 	var stored uint64
 	for _, prefix := range u.Write {
-		err = errors.Join(err, state.Scan(epaxos.SpaceState, prefix, wire.PrefixEnd(prefix), func(k string, v []byte) bool {
-			stored += uint64(execution.KeyOverhead + len(k) + len(v))
+		err = errors.Join(err, st.Scan(epaxos.SpaceState, prefix, wire.PrefixEnd(prefix), func(k string, v []byte) bool {
+			stored += uint64(state.KeyOverhead + len(k) + len(v))
 			return true
 		}))
 	}
-	if err == nil && (refused && stored < u.Quota || complete && u.Quota > 0 && state.Usage(user) != stored) {
+	if err == nil && (refused && stored < u.Quota || complete && u.Quota > 0 && st.Usage(user) != stored) {
 		t.sim.violated("boundedness", "r%d counts %d bytes for %s, but stores %d", replicaOf(i), counted, user, stored)
 	}
 }
@@ -205,7 +206,7 @@ func (t *tenants) put(i int, request epaxos.Request, lease epaxos.SessionID) {
 	}
 	footprint := t.footprint(request.Payload)
 	if request.Number != 0 {
-		footprint = execution.SessionFootprint(&request, footprint)
+		footprint = state.SessionFootprint(&request, footprint)
 	}
 	since, first := t.acknowledged, t.lastSince
 	t.propose(i, request, footprint, func(a *replica.Answer) {
@@ -217,7 +218,7 @@ func (t *tenants) put(i int, request epaxos.Request, lease epaxos.SessionID) {
 }
 
 func (t *tenants) footprint(payload []byte) epaxos.Footprint {
-	footprint, err := execution.KV{}.Footprint(payload)
+	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		t.sim.violated("integrity", "the state machine rejects %x: %v", payload, err)
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
 )
 
 // These faults are injected when a replica is about to begin an epoch or to install the state of another replica.
@@ -139,7 +139,7 @@ func (sim *simulator) wipe(fault *activeFault) {
 		sim.triggered(fault)
 		sim.crash(i, death{back: fault.For})
 		h.wipeFault = fault
-		h.disk = newDisk(storage.NewMemory(storage.MemoryOptions{}))
+		h.disk = newDisk(memstore.New(memstore.Options{}))
 		sim.check.wiped(i, h.disk)
 		return
 	}

@@ -247,7 +247,7 @@ func (sim *simulator) crash(i int, d death) {
 	h.node, h.core, h.crashFault = nil, nil, nil
 	h.crashCause = nil
 	sim.network.disconnect(i)
-	h.disk = newDisk(h.disk.Memory.Crash(d.keepBegun))
+	h.disk = newDisk(h.disk.Store.Crash(d.keepBegun))
 	sim.check.reload(i, h.disk)
 	sim.requestsLeft += len(h.requests) // clients replace the lost requests
 	sim.failRequests(h)

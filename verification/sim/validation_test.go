@@ -9,6 +9,9 @@ import (
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -120,7 +123,7 @@ func TestRefusedRequests(t *testing.T) {
 	}
 	for name, payload := range refused {
 		t.Run(name, func(t *testing.T) {
-			if _, err := (execution.KV{}).Footprint(payload); err == nil {
+			if _, err := (kv.Machine{}).Footprint(payload); err == nil {
 				t.Error("it was accepted")
 			}
 		})
@@ -147,7 +150,7 @@ func (reader) Scan([]byte, []byte, func(key, value []byte) error) error { return
 
 // stray is a state machine that ignores its footprint.
 type stray struct {
-	execution.KV
+	kv.Machine
 	apply func(execution.View)
 }
 
@@ -182,10 +185,10 @@ func TestRefusedAccess(t *testing.T) {
 			func(v execution.View) { v.Get("a") }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			state := execution.NewState(reader{})
+			st := state.New(reader{})
 			command := &epaxos.Command{Requests: []epaxos.Request{{}, {}}, Footprint: test.footprint}
-			_, err := state.Apply(stray{apply: test.apply}, command)
-			if (err == nil) != test.fine || err != nil && !errors.Is(err, execution.ErrFootprint) {
+			_, err := st.Apply(stray{apply: test.apply}, command)
+			if (err == nil) != test.fine || err != nil && !errors.Is(err, state.ErrFootprint) {
 				t.Errorf("Apply returns %v", err)
 			}
 		})
@@ -193,20 +196,20 @@ func TestRefusedAccess(t *testing.T) {
 	t.Run("a disk that cannot be read", func(t *testing.T) {
 		command := write("k")
 		command.Requests[0].Payload = wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
-		if _, err := execution.NewState(reader(nil)).Apply(execution.KV{}, command); !errors.Is(err, errReader) {
+		if _, err := state.New(reader(nil)).Apply(kv.Machine{}, command); !errors.Is(err, errReader) {
 			t.Errorf("Apply returns %v", err)
 		}
 	})
 	t.Run("a value that the machine never wrote", func(t *testing.T) {
 		command := write("k")
 		command.Requests[0].Payload = wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
-		if _, err := execution.NewState(reader{"\x00k": {1}}).Apply(execution.KV{}, command); err == nil {
+		if _, err := state.New(reader{"\x00k": {1}}).Apply(kv.Machine{}, command); err == nil {
 			t.Error("it was accepted")
 		}
 	})
 	t.Run("a request that was never admitted", func(t *testing.T) {
 		command := write("k")
-		if _, err := execution.NewState(reader{}).Apply(execution.KV{}, command); err == nil {
+		if _, err := state.New(reader{}).Apply(kv.Machine{}, command); err == nil {
 			t.Error("it is applied")
 		}
 	})
@@ -214,7 +217,7 @@ func TestRefusedAccess(t *testing.T) {
 
 // TestRefusedInstances checks that a graph ignores instances of other epochs.
 func TestRefusedInstances(t *testing.T) {
-	g := execution.NewGraph(three)
+	g := graph.New(three)
 	foreign := epaxos.InstanceID{Epoch: 2, Replica: 1, Slot: 1}
 	g.Restore(foreign)
 	g.Learn(foreign, write("k"))

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -108,7 +108,7 @@ func (c *client) send(i int, op wire.Op) bool {
 	sim, h := c.sim, c.sim.hosts[i]
 	o := &operation{client: c, op: op, startedAt: sim.now}
 	o.payload = wire.AppendOp(nil, &o.op)
-	footprint, err := execution.KV{}.Footprint(o.payload)
+	footprint, err := kv.Machine{}.Footprint(o.payload)
 	if err != nil {
 		sim.violated("integrity", "the state machine rejects %+v: %v", o.op, err)
 		return false

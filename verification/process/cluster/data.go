@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 // CopyData saves a copy of the data directory, which Restore can use. The replica must not be running.
@@ -50,9 +50,9 @@ type State map[string][sha256.Size]byte // hashes of the values, by key
 
 // State reads the data directory. If the replica has not exited normally, some data will be missing.
 func (r *Replica) State() (State, error) {
-	store, err := storage.Open(storage.Options{
+	store, err := diskstore.Open(diskstore.Options{
 		Dir: r.Data,
-		Identity: storage.Identity{
+		Identity: diskstore.Identity{
 			Cluster: r.settings.Cluster, Replica: uint32(r.ID), Incarnation: r.settings.Incarnation,
 		},
 		FreeReserveBytes: 1,

@@ -1,0 +1,177 @@
+package graph
+
+import (
+	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// pageSlots is the number of slots in a page.
+const pageSlots = 256
+
+// page contains the vertices of consecutive slots. An entry is nil if the instance is unknown.
+type page [pageSlots]*vertex
+
+// column contains the instances of one replica.
+//
+// Invariants: known, ordered and executed are the longest prefixes in which each instance is known, ordered (or
+// executed), and executed. So executed <= ordered <= known. A page exists only if it contains a known slot above
+// executed.
+type column struct {
+	pages    map[epaxos.Slot]*page
+	executed epaxos.Slot
+	ordered  epaxos.Slot
+	known    epaxos.Slot
+	top      epaxos.Slot // the highest known slot
+	last     epaxos.Slot // the highest executed slot, except those restored with a prefix
+	wide     slotList    // unexecuted vertices that access ranges or everything
+	gaps     gapHeap     // vertices that wait for unknown slots of this column
+}
+
+// at returns the vertex of a slot. It returns the variable executed if the instance was executed, and nil if it is
+// unknown.
+func (c *column) at(slot epaxos.Slot) *vertex {
+	if slot <= c.executed {
+		return executed
+	}
+	p := c.pages[slot/pageSlots]
+	if p == nil {
+		return nil
+	}
+	return p[slot%pageSlots]
+}
+
+func (c *column) set(slot epaxos.Slot, v *vertex) {
+	c.top = max(c.top, slot)
+	p := c.pages[slot/pageSlots]
+	if p == nil {
+		p = new(page)
+		c.pages[slot/pageSlots] = p
+	}
+	p[slot%pageSlots] = v
+}
+
+// pageNumbers returns the numbers of all pages in ascending order. There will only be a few, even if peers use slots
+// that are far apart.
+func (c *column) pageNumbers() []epaxos.Slot {
+	numbers := make([]epaxos.Slot, 0, len(c.pages))
+	//lint:ordered they are sorted below
+	for number := range c.pages {
+		numbers = append(numbers, number)
+	}
+	slices.Sort(numbers)
+	return numbers
+}
+
+// advance extends the three prefixes as far as possible.
+func (c *column) advance() {
+	for v := c.at(c.known + 1); v != nil; v = c.at(c.known + 1) {
+		c.known++
+	}
+	for c.ordered < c.known && c.at(c.ordered+1).state >= ordered {
+		c.ordered++
+	}
+	for c.executed < c.ordered && c.at(c.executed+1) == executed {
+		c.executed++
+		if c.executed%pageSlots == pageSlots-1 {
+			delete(c.pages, c.executed/pageSlots)
+		}
+	}
+}
+
+// skip marks all instances up to slot as executed.
+func (c *column) skip(slot epaxos.Slot) {
+	if slot <= c.executed {
+		return
+	}
+	for number := c.executed / pageSlots; number < (slot+1)/pageSlots && len(c.pages) > 0; number++ {
+		delete(c.pages, number)
+	}
+	c.executed = slot
+	c.ordered = max(c.ordered, slot)
+	c.known = max(c.known, slot)
+}
+
+// needed returns the highest unknown slot that a vertex is waiting for.
+func (c *column) needed() epaxos.Slot {
+	var highest epaxos.Slot
+	for i := range c.gaps {
+		highest = max(highest, c.gaps[i].slot)
+	}
+	return highest
+}
+
+// gapHeap is a binary heap with the lowest slot first.
+type gapHeap []gap
+
+// gap is a vertex that has to wait until all instances up to a slot are known.
+type gap struct {
+	slot epaxos.Slot
+	v    *vertex
+}
+
+func (h *gapHeap) push(slot epaxos.Slot, v *vertex) {
+	*h = append(*h, gap{slot: slot, v: v})
+	all := *h
+	for i := len(all) - 1; i > 0; {
+		parent := (i - 1) / 2
+		if all[parent].slot <= all[i].slot {
+			return
+		}
+		all[parent], all[i] = all[i], all[parent]
+		i = parent
+	}
+}
+
+// pop removes and returns a vertex that was only waiting for slots up to known. It returns nil if there is none.
+func (h *gapHeap) pop(known epaxos.Slot) *vertex {
+	all := *h
+	if len(all) == 0 || all[0].slot > known {
+		return nil
+	}
+	v := all[0].v
+	last := len(all) - 1
+	all[0], all[last] = all[last], gap{}
+	all = all[:last]
+	for i := 0; ; {
+		least := i
+		for child := 2*i + 1; child <= 2*i+2 && child < last; child++ {
+			if all[child].slot < all[least].slot {
+				least = child
+			}
+		}
+		if least == i {
+			break
+		}
+		all[least], all[i] = all[i], all[least]
+		i = least
+	}
+	*h = all
+	return v
+}
+
+type fifo struct {
+	items []*vertex
+	head  int
+}
+
+func (q *fifo) push(v *vertex) {
+	if q.head > 64 && q.head > len(q.items)/2 {
+		n := copy(q.items, q.items[q.head:])
+		clear(q.items[n:])
+		q.items, q.head = q.items[:n], 0
+	}
+	q.items = append(q.items, v)
+}
+
+// pop removes and returns the oldest vertex, or nil if the queue is empty.
+func (q *fifo) pop() *vertex {
+	if q.head == len(q.items) {
+		q.items, q.head = q.items[:0], 0
+		return nil
+	}
+	v := q.items[q.head]
+	q.items[q.head] = nil
+	q.head++
+	return v
+}

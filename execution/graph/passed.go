@@ -1,0 +1,66 @@
+package graph
+
+import "github.com/epaxos/epaxos/epaxos"
+
+// ConflictsExecuted reports whether all instances up to a vector that interfere with a footprint are known and have been
+// executed. For single keys, it may return false as long as Pop has more commands to return. The cost depends on
+// the size of the footprint and the number of pending commands that access ranges or everything, but not on the
+// number of other commands.
+func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
+	for i := range g.columns { // first, because reads with a token from the future ask again in every turn
+		if at(upTo, i) > g.columns[i].known {
+			return false // an unknown command may interfere
+		}
+	}
+	behind := false
+	for i := range g.columns {
+		c, limit := &g.columns[i], at(upTo, i)
+		behind = behind || limit > c.executed
+		if !behind || g.wide == 0 {
+			continue
+		}
+		for _, v := range c.wide.vertices[c.wide.head:] {
+			if v.id.Slot <= limit && v.command.Footprint.Interferes(footprint) {
+				return false
+			}
+		}
+	}
+	if !behind {
+		return true
+	}
+	if isWide(footprint) {
+		return g.passedWide(footprint, upTo)
+	}
+	if len(g.sizes)+len(g.rest) > 0 { // ordered commands are no longer in the lists of their keys
+		return false
+	}
+	for i := range footprint {
+		k := g.keys.find(&footprint[i])
+		if k == nil {
+			continue
+		}
+		for j := range k.tracks {
+			t := &k.tracks[j]
+			if t.mode.CommutesWith(footprint[i].Mode) || t.head == len(t.vertices) {
+				continue
+			}
+			if t.vertices[t.head].id.Slot <= at(upTo, t.column) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// passedWide has to check all pending commands, because those that interfere with a range cannot be found by key.
+func (g *Graph) passedWide(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
+	for i := range g.columns {
+		c := &g.columns[i]
+		for slot := c.executed + 1; slot <= at(upTo, i); slot++ {
+			if v := c.at(slot); v.state < done && v.command.Footprint.Interferes(footprint) {
+				return false
+			}
+		}
+	}
+	return true
+}

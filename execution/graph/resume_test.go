@@ -1,0 +1,39 @@
+package graph
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// Rule X10. In the cycle 1.1 → 2.1 → 3.1 → 1.1, the dependencies that are left without 1.1 put 3.1 before 2.1.
+func TestResumeKeepsTheOrderOfAComponent(t *testing.T) {
+	m := epaxos.NewMembership(1, 1, 2, 3)
+	command := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}}
+	commitCycle := func(g *Graph) {
+		for column, deps := range []epaxos.Dependencies{{0, 1, 0}, {0, 0, 1}, {1, 0, 0}} {
+			g.Commit(m.ID(column, 1), command, deps)
+		}
+	}
+	before := New(m)
+	commitCycle(before)
+	first := before.Pop().ID
+	rest := []epaxos.InstanceID{before.RestOfComponent()[0].ID, before.RestOfComponent()[1].ID}
+	if before.IsExecuted(rest[0]) || before.ConflictsExecuted(command.Footprint, epaxos.Dependencies{1, 1, 1}) {
+		t.Error("the rest of the component counts as executed")
+	}
+
+	after := New(m)
+	after.Restore(first)
+	if after.Resume(rest) == nil {
+		t.Error("Resume accepts instances that are not committed")
+	}
+	commitCycle(after)
+	if err := after.Resume(rest); err != nil {
+		t.Fatal(err)
+	}
+	if got := []epaxos.InstanceID{after.Pop().ID, after.Pop().ID}; !slices.Equal(got, rest) || after.Pop() != nil {
+		t.Errorf("violation of order: %v after the restart, %v without it", got, rest)
+	}
+}

@@ -1,0 +1,230 @@
+package kv
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Footprint returns the keys and ranges of an operation without duplicates. The mode is Read for gets, range reads
+// and comparisons, Add for additions, and Write for all other operations. An error is returned if the operation is
+// invalid or exceeds a limit.
+func (Machine) Footprint(payload []byte) (epaxos.Footprint, error) {
+	op, err := wire.DecodeOp(payload)
+	if err != nil {
+		return nil, fmt.Errorf("decode operation: %w", err)
+	}
+	if err := validate(&op); err != nil {
+		return nil, err
+	}
+	return footprint(&op), nil
+}
+
+// Operations returns the largest number of comparisons and operations that a valid request executes. Its footprint does
+// not show this, because it contains each key only once.
+func (Machine) Operations(payload []byte) int {
+	op, _ := wire.DecodeOp(payload) // Footprint has accepted it
+	if op.Kind != wire.OpTxn {
+		return 1
+	}
+	return len(op.Compares) + max(len(op.Then), len(op.Else))
+}
+
+// Grows implements Grower. It returns false for operations that only read and delete.
+func (Machine) Grows(payload []byte) bool {
+	op, err := wire.DecodeOp(payload)
+	return err != nil || grows(op)
+}
+
+func grows(op wire.Op) bool {
+	switch op.Kind {
+	case wire.OpGet, wire.OpRange, wire.OpDelete, wire.OpDeleteRange, wire.OpTake:
+		return false
+	case wire.OpTxn:
+		return slices.ContainsFunc(op.Then, grows) || slices.ContainsFunc(op.Else, grows)
+	default:
+		return true
+	}
+}
+
+// validate returns an error if an operation is invalid.
+func validate(op *wire.Op) error {
+	if op.Kind != wire.OpTxn {
+		return validateSingle(op)
+	}
+	if n := max(len(op.Compares), len(op.Then), len(op.Else)); n > wire.OpsMax {
+		return fmt.Errorf("transaction: %d comparisons or operations in one list: the limit is %d", n, wire.OpsMax)
+	}
+	for i := range op.Compares {
+		c := &op.Compares[i]
+		err := validateCondition(c)
+		if c.Target == wire.CompareCount {
+			err = cmp.Or(validateRange(c.Key, c.End), err)
+		} else {
+			err = cmp.Or(validateKey(c.Key), err)
+		}
+		if err != nil {
+			return fmt.Errorf("transaction compare %d: %w", i+1, err)
+		}
+	}
+	for _, branch := range [][]wire.Op{op.Then, op.Else} {
+		for i := range branch {
+			if branch[i].Kind == wire.OpTxn {
+				return fmt.Errorf("transaction operation %d: a transaction inside a transaction", i+1)
+			}
+			if err := validateSingle(&branch[i]); err != nil {
+				return fmt.Errorf("transaction operation %d: %w", i+1, err)
+			}
+		}
+	}
+	return nil
+}
+
+func validateSingle(op *wire.Op) error {
+	switch {
+	case op.Kind < wire.OpGet || op.Kind > wire.OpLast || op.Kind == wire.OpTxn:
+		return fmt.Errorf("operation kind %d is unknown", op.Kind)
+	case op.Kind.Ranged():
+		if op.Options > wire.RangeCount {
+			return fmt.Errorf("range options %d are unknown", op.Options)
+		}
+		return validateRange(op.Key, op.End)
+	}
+	if err := validateKey(op.Key); err != nil {
+		return err
+	}
+	if len(op.Value) > wire.ValueMax {
+		return fmt.Errorf("value of %d bytes: the limit is %d", len(op.Value), wire.ValueMax)
+	}
+	if !op.Lease.IsZero() && !op.Kind.Leasable() {
+		return fmt.Errorf("operation kind %d cannot attach a key to a lease", op.Kind)
+	}
+	if op.Kind != wire.OpCompareAndSet {
+		return nil
+	}
+	if len(op.Compares) != 1 {
+		return fmt.Errorf("compare-and-set: %d comparisons: must have exactly one", len(op.Compares))
+	}
+	if key := op.Compares[0].Key; len(key) > 0 && !bytes.Equal(key, op.Key) {
+		return errors.New("compare-and-set: compares another key than it sets; use a transaction")
+	}
+	if op.Compares[0].Target > wire.CompareVersion {
+		return errors.New("compare-and-set: compares neither value nor version; use a transaction")
+	}
+	return validateCondition(&op.Compares[0])
+}
+
+func validateCondition(c *wire.Compare) error {
+	switch {
+	case c.Target < wire.CompareValue || c.Target > wire.CompareNumber:
+		return fmt.Errorf("compare target %d is unknown", c.Target)
+	case c.Relation < wire.Equal || c.Relation > wire.GreaterOrEqual:
+		return fmt.Errorf("compare relation %d is unknown", c.Relation)
+	case len(c.Value) > wire.ValueMax:
+		return fmt.Errorf("compare value of %d bytes: the limit is %d", len(c.Value), wire.ValueMax)
+	}
+	return nil
+}
+
+func validateKey(key []byte) error {
+	switch {
+	case len(key) == 0:
+		return errors.New("empty key: a key must have at least one byte")
+	case len(key) > wire.KeyMax:
+		return fmt.Errorf("key of %d bytes: the limit is %d", len(key), wire.KeyMax)
+	}
+	return nil
+}
+
+// validateRange checks a range. An empty bound means that the range is not limited on that side.
+func validateRange(from, end []byte) error {
+	switch {
+	case max(len(from), len(end)) > wire.KeyMax:
+		return fmt.Errorf("bound of a range of %d bytes: the limit is %d",
+			max(len(from), len(end)), wire.KeyMax)
+	case len(end) > 0 && bytes.Compare(end, from) <= 0:
+		return fmt.Errorf("empty range: the end %.64q must be greater than the start %.64q", end, from)
+	}
+	return nil
+}
+
+// footprint returns the keys and ranges that an operation might access in either branch.
+func footprint(op *wire.Op) epaxos.Footprint {
+	if op.Kind != wire.OpTxn {
+		if op.Lease.IsZero() {
+			return epaxos.Footprint{accessOf(op)}
+		}
+		return epaxos.Footprint{accessOf(op), leaseAccess(op.Lease)}
+	}
+	var all epaxos.Footprint
+	for i := range op.Compares {
+		c := &op.Compares[i]
+		all = append(all, epaxos.Access{
+			Mode: epaxos.Read, Range: c.Target == wire.CompareCount, Key: string(c.Key), End: string(c.End),
+		})
+	}
+	for _, branch := range [][]wire.Op{op.Then, op.Else} {
+		for i := range branch {
+			all = append(all, accessOf(&branch[i]))
+			if lease := branch[i].Lease; !lease.IsZero() {
+				all = append(all, leaseAccess(lease))
+			}
+		}
+	}
+	return compact(all)
+}
+
+// compact merges all accesses to the same key or range. If their modes differ, the result has to be a write, because
+// a request that reads a key and adds to it must not be reordered with other additions.
+func compact(all epaxos.Footprint) epaxos.Footprint {
+	slices.SortFunc(all, place)
+	kept := all[:0]
+	for _, a := range all {
+		n := len(kept)
+		switch {
+		case n == 0 || place(kept[n-1], a) != 0:
+			kept = append(kept, a)
+		case kept[n-1].Mode != a.Mode:
+			kept[n-1].Mode = epaxos.Write
+		}
+	}
+	return kept
+}
+
+// place defines the order of a footprint: single keys, then ranges, then leases.
+func place(a, b epaxos.Access) int {
+	switch {
+	case a.Space != b.Space:
+		return cmp.Compare(a.Space, b.Space)
+	case a.Range && !b.Range:
+		return 1
+	case b.Range && !a.Range:
+		return -1
+	}
+	return cmp.Or(strings.Compare(a.Key, b.Key), strings.Compare(a.End, b.End))
+}
+
+// leaseAccess returns an access that interferes with all operations on the lease (rule T1).
+func leaseAccess(lease epaxos.SessionID) epaxos.Access {
+	return epaxos.Access{Mode: epaxos.Write, Space: epaxos.SpaceSession, Key: lease.Key()}
+}
+
+func accessOf(op *wire.Op) epaxos.Access {
+	a := epaxos.Access{Mode: epaxos.Write, Key: string(op.Key)}
+	if op.Kind.Ranged() {
+		a.Range, a.End = true, string(op.End)
+	}
+	switch op.Kind {
+	case wire.OpGet, wire.OpRange:
+		a.Mode = epaxos.Read
+	case wire.OpAdd:
+		a.Mode = epaxos.Add
+	}
+	return a
+}

@@ -1,0 +1,122 @@
+package kv
+
+import (
+	"encoding/binary"
+	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// expiry is the part of a record that determines when the key is deleted.
+type expiry struct {
+	// stamp is the version that the key had when its expiry was set. Additions have no agreed order, so for them it is
+	// the version after the first one, whether or not that one had a TTL (rule E3).
+	stamp uint64
+	ttl   uint64 // in milliseconds; 0 if the key does not expire
+	at    uint64 // see wire.Expiry
+	added bool   // ttl is from an addition
+}
+
+// expiryBytes is the maximum size of an encoded expiry.
+const expiryBytes = 3 * binary.MaxVarintLen64
+
+func (e *expiry) append(dst []byte) []byte {
+	ttl := e.ttl << 1
+	if e.added {
+		ttl |= 1
+	}
+	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, e.stamp), ttl), e.at)
+}
+
+func parseExpiry(b []byte) (e expiry, rest []byte, ok bool) {
+	var fields [3]uint64
+	for i := range fields {
+		var n int
+		if fields[i], n = binary.Uvarint(b); n <= 0 {
+			return expiry{}, nil, false
+		}
+		b = b[n:]
+	}
+	e = expiry{stamp: fields[0], ttl: fields[1] >> 1, at: fields[2], added: fields[1]&1 == 1}
+	return e, b, e.ttl <= wire.TTLMax
+}
+
+// set changes the expiry for a write that creates the given version.
+func (e *expiry) set(to *wire.Expiry, version uint64) {
+	switch {
+	case to.Keep:
+	case to.TTL == 0:
+		*e = expiry{}
+	default:
+		*e = expiry{stamp: version, ttl: to.TTL, at: to.At}
+	}
+}
+
+// merge changes the expiry for an addition that creates the given version. The result must not depend on the order of
+// additions, so the longest TTL wins, and then the earliest end.
+func (e *expiry) merge(with *expiry, version uint64) {
+	if e.stamp == 0 {
+		e.stamp = version
+	}
+	if with.ttl == 0 || e.ttl > 0 && !e.added {
+		return
+	}
+	if with.ttl > e.ttl || with.ttl == e.ttl && with.at < e.at {
+		e.ttl, e.at, e.added = with.ttl, with.at, true
+	}
+}
+
+// expire sets or removes the expiry of an existing key. The result contains the previous one.
+func (r *kvRun) expire(op *wire.Op) wire.Result {
+	now := r.head(op.Key)
+	result := wire.Result{Status: wire.OpOK, Found: now.found, Version: now.shown(), Expires: now.expiry.at}
+	switch {
+	case !now.found || op.Expiry.TTL == 0 && now.expiry.ttl == 0:
+	case r.grown+now.size > wire.GrowthMax: // the value is written again
+		result.Status = wire.OpLimited
+	default:
+		r.grown += now.size
+		now.expiry.set(&op.Expiry, now.version+1)
+		result.Version = r.put(op.Key, now, r.get(op.Key).value).Version
+	}
+	return result
+}
+
+// Expiry implements Expirer.
+func (Machine) Expiry(value []byte) (ttl time.Duration, stamp uint64) {
+	now, _ := parseRecord(value) // Apply reports damaged values
+	return time.Duration(now.expiry.ttl) * time.Millisecond, now.expiry.stamp
+}
+
+// Expired implements Expirer. An expired key is deleted in the same way as by a normal delete.
+func (Machine) Expired(value []byte) (remains []byte) {
+	now, _ := parseRecord(value) // Expiry has accepted it
+	return deletedRecord(now.version + 1)
+}
+
+// SetsTTL implements Expirer.
+func (Machine) SetsTTL(payload []byte) bool {
+	op, err := wire.DecodeOp(payload)
+	return err == nil && maskTTLs(&op)
+}
+
+// RequestChecksum implements summer. A client that builds a request again gets other times from its clock.
+func (Machine) RequestChecksum(payload []byte) uint32 {
+	if op, err := wire.DecodeOp(payload); err == nil && maskTTLs(&op) {
+		payload = wire.AppendOp(nil, &op)
+	}
+	return wire.PayloadSum(payload)
+}
+
+// maskTTLs replaces all TTLs of a request with a constant. It reports whether there are any.
+func maskTTLs(op *wire.Op) (found bool) {
+	if found = op.Expiry.TTL > 0; found {
+		op.Expiry = wire.Expiry{TTL: 1}
+	}
+	for _, branch := range [][]wire.Op{op.Then, op.Else} {
+		for i := range branch {
+			found = maskTTLs(&branch[i]) || found
+		}
+	}
+	return found
+}

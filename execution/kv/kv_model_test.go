@@ -1,0 +1,326 @@
+package kv
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strconv"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// modelKV is a simple model of the key-value store.
+type modelKV map[string]modelValue
+
+// modelFloor is the key that stores the version of all missing keys.
+const modelFloor = "\xfffloor"
+
+type modelValue struct {
+	value   string
+	version uint64
+	deleted bool
+	expires bool
+}
+
+func (m modelKV) do(op *wire.Op) (text string) {
+	key := string(op.Key)
+	now := m[key]
+	found := now.version > 0 && !now.deleted
+	if !found {
+		now.version = max(now.version, m[modelFloor].version)
+	}
+	shown := now.version
+	suffix := ""
+	if !found {
+		shown, suffix = 0, " none"
+	}
+	set := func(value, answer, suffix string) string {
+		keeps := op.Expiry.Keep || op.Kind == wire.OpAdd || !op.Kind.Expirable()
+		m[key] = modelValue{value: value, version: now.version + 1, expires: op.Expiry.TTL > 0 || keeps && now.expires}
+		return fmt.Sprintf("ok v%d %q%s", now.version+1, answer, suffix)
+	}
+	number, err := strconv.ParseInt(now.value, 10, 64)
+	sum := strconv.FormatInt(number+op.Delta, 10)
+	switch op.Kind {
+	case wire.OpGet:
+		return fmt.Sprintf("ok v%d %q%s", shown, now.value, suffix)
+	case wire.OpPut:
+		return set(string(op.Value), "", "")
+	case wire.OpExpire:
+		if !found || op.Expiry.TTL == 0 && !now.expires {
+			return fmt.Sprintf("ok v%d %q%s", shown, "", suffix)
+		}
+		return set(now.value, "", "")
+	case wire.OpAppend:
+		return set(now.value+string(op.Value), "", "")
+	case wire.OpSwap:
+		return set(string(op.Value), now.value, suffix)
+	case wire.OpDelete, wire.OpTake:
+		if !found {
+			return `ok v0 "" none`
+		}
+		m[key] = modelValue{version: now.version + 1, deleted: true}
+		if op.Kind == wire.OpDelete {
+			now.value = ""
+		}
+		return fmt.Sprintf("ok v%d %q", now.version+1, now.value)
+	case wire.OpCompareAndSet:
+		if shown == op.Compares[0].Version {
+			return set(string(op.Value), "", "")
+		}
+		return fmt.Sprintf("failed v%d %q%s", shown, now.value, suffix)
+	case wire.OpIncrement:
+		if found && err != nil {
+			return fmt.Sprintf("wrong-type v%d %q", now.version, "")
+		}
+		return set(sum, sum, "")
+	case wire.OpAdd:
+		if found && err != nil {
+			return `wrong-type v0 ""`
+		}
+		set(sum, "", "")
+		return `ok v0 ""`
+	default:
+		return m.doRange(op)
+	}
+}
+
+func (m modelKV) doRange(op *wire.Op) (text string) {
+	var keys []string
+	for key, now := range m {
+		if key != modelFloor && now.version > 0 && !now.deleted && key >= string(op.Key) && (len(op.End) == 0 || key < string(op.End)) {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	count, next := len(keys), ""
+	if op.Limit > 0 && op.Limit < uint64(count) {
+		count = int(op.Limit)
+		next = " next " + keys[count]
+	}
+	text = `ok v0 "" none`
+	for _, key := range keys[:count] {
+		now := m[key]
+		switch {
+		case op.Kind == wire.OpDeleteRange:
+			m[key] = modelValue{version: now.version + 1, deleted: true}
+		case op.Options == wire.RangeKeys:
+			text += fmt.Sprintf(" %s=@%d", key, now.version)
+		case op.Options == 0:
+			text += fmt.Sprintf(" %s=%s@%d", key, now.value, now.version)
+		}
+	}
+	if count > 0 {
+		text += fmt.Sprintf(" %d keys", count)
+	}
+	return text + next
+}
+
+func drawOp(t *rapid.T) wire.Op {
+	key := rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "key")
+	value := rapid.SampledFrom([]string{"", "7", "-9223372036854775808", "text"}).Draw(t, "value")
+	switch kind := wire.OpKind(rapid.IntRange(int(wire.OpGet), int(wire.OpLast)).Draw(t, "kind")); kind {
+	case wire.OpTxn:
+		return get(key)
+	case wire.OpCompareAndSet:
+		return compareAndSet(key, "set", version(key, wire.Equal, rapid.Uint64Range(0, 3).Draw(t, "version")))
+	case wire.OpRange, wire.OpDeleteRange:
+		op := wire.Op{Kind: kind, Limit: rapid.Uint64Range(0, 3).Draw(t, "limit")}
+		op.Key = []byte(rapid.SampledFrom([]string{"", "a", "aa", "b"}).Draw(t, "from"))
+		op.End = []byte(rapid.SampledFrom([]string{"", "bb", "c", "d"}).Draw(t, "end"))
+		if kind == wire.OpRange {
+			op.Options = wire.RangeOptions(rapid.IntRange(0, 2).Draw(t, "options"))
+		}
+		return op
+	default:
+		return drawExpiry(t, wire.Op{Kind: kind, Key: []byte(key), Value: []byte(value), Delta: rapid.Int64().Draw(t, "delta")})
+	}
+}
+
+// drawExpiry sometimes adds an expiry to an operation.
+func drawExpiry(t *rapid.T, op wire.Op) wire.Op {
+	if op.Kind.Expirable() {
+		op.Expiry = rapid.SampledFrom([]wire.Expiry{
+			{}, {TTL: 1, At: 5}, {TTL: 1, At: 6}, {TTL: 2, At: 5}, {Keep: op.Kind.Leasable()},
+		}).Draw(t, "expiry")
+	}
+	return op
+}
+
+// checkTimers checks that exactly the keys that expire have a timer.
+func (m modelKV) checkTimers(t *rapid.T, s *state.State) {
+	for key, want := range m {
+		if _, found, err := s.Get(epaxos.SpaceTimers, key); err != nil || found != want.expires {
+			t.Fatalf("key %q has a timer: %v, %v; want %v", key, found, err, want.expires)
+		}
+	}
+}
+
+// drawPeaceful draws an operation that is likely to commute with other operations.
+func drawPeaceful(t *rapid.T) wire.Op {
+	key := rapid.SampledFrom([]string{"a", "b"}).Draw(t, "key")
+	switch rapid.IntRange(0, 5).Draw(t, "peaceful") {
+	case 0:
+		return readRange("b", "")
+	case 1:
+		return get(key)
+	case 2:
+		return drawOp(t)
+	default:
+		return drawExpiry(t, add(key, rapid.Int64().Draw(t, "delta")))
+	}
+}
+
+// drawRequest draws an operation or a transaction.
+func drawRequest(t *rapid.T) wire.Op {
+	if rapid.IntRange(0, 2).Draw(t, "alone") > 0 {
+		return drawPeaceful(t)
+	}
+	op := wire.Op{Kind: wire.OpTxn}
+	for range rapid.IntRange(0, 2).Draw(t, "compares") {
+		c := version(rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "compared"), wire.Greater, 0)
+		if rapid.Bool().Draw(t, "count") {
+			c = count("a", "c", wire.Less, rapid.Uint64Range(0, 2).Draw(t, "keys"))
+		}
+		op.Compares = append(op.Compares, c)
+	}
+	op.Then = rapid.SliceOfN(rapid.Custom(drawPeaceful), 0, 3).Draw(t, "then")
+	op.Else = rapid.SliceOfN(rapid.Custom(drawPeaceful), 0, 3).Draw(t, "else")
+	return op
+}
+
+// For random requests, KV and the model should return the same results. There are random turns in between.
+func TestKVAgreesWithAModel(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		store, model := newMemory(), make(modelKV)
+		b := &kvBench{t: t, state: state.New(store)}
+		for range rapid.IntRange(1, 40).Draw(t, "steps") {
+			ops := rapid.SliceOfN(rapid.Custom(drawOp), 1, 4).Draw(t, "ops")
+			results := []wire.Result{b.do(ops[0])}
+			if len(ops) > 1 {
+				results = append(results, b.do(wire.Op{Kind: wire.OpTxn, Then: ops[1:]}).Results...)
+			}
+			for i := range ops {
+				if got, want := short(results[i]), model.do(&ops[i]); got != want {
+					t.Fatalf("operation %d of %+v: got %s, want %s", i, ops, got, want)
+				}
+			}
+			model.checkTimers(t, b.state)
+			switch rapid.IntRange(0, 5).Draw(t, "turn") {
+			case 0:
+				store.save(b.state.TakeWrites())
+				b.state.MarkSaved()
+			case 1: // taken, but Saved was not called yet
+				store.save(b.state.TakeWrites())
+			case 2:
+				floor := rapid.Uint64Range(1, 9).Draw(t, "floor")
+				if err := b.state.RaiseTombstoneFloor(deletedRecord(floor)); err != nil {
+					t.Fatal(err)
+				}
+				model[modelFloor] = modelValue{version: max(floor, model[modelFloor].version), deleted: true}
+			case 3: // must not have a visible effect
+				collect(t, b.state)
+			}
+		}
+	})
+}
+
+// collect deletes some or all remains below the floor.
+func collect(t *rapid.T, s *state.State) {
+	floor, err := s.TombstoneFloor()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(floor) > 0 && rapid.Bool().Draw(t, "less") {
+		floor = deletedRecord(1)
+	}
+	from, to := rapid.SampledFrom([]string{"", "b"}).Draw(t, "first"), rapid.SampledFrom([]string{"", "c"}).Draw(t, "last")
+	if err := s.CollectTombstones(from, to, floor); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// There should be no visible difference if replicas collect remains at different times (rule X9).
+func TestCollectingCommutes(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		before := rapid.SliceOfN(rapid.Custom(drawOp), 0, 8).Draw(t, "before")
+		floor, between := rapid.Uint64Range(1, 5).Draw(t, "floor"), rapid.SliceOfN(rapid.Custom(drawOp), 0, 4).Draw(t, "between")
+		after := rapid.SliceOfN(rapid.Custom(drawOp), 1, 6).Draw(t, "after")
+		run := func(at int) (answers []string, st []state.Write) {
+			b := &kvBench{t: t, state: state.New(newMemory())}
+			for _, op := range before {
+				b.do(op)
+			}
+			if err := b.state.RaiseTombstoneFloor(deletedRecord(floor)); err != nil {
+				t.Fatal(err)
+			}
+			for _, op := range between {
+				b.do(op)
+			}
+			for i := range len(after) + 1 {
+				if i == at {
+					if err := b.state.CollectTombstones("", "", deletedRecord(floor)); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if i < len(after) {
+					answers = append(answers, short(b.do(after[i])))
+				}
+			}
+			return answers, slices.DeleteFunc(b.state.TakeWrites(), func(w state.Write) bool { return w.Delete })
+		}
+		answers, st := run(0)
+		for at := range len(after) {
+			if other, otherState := run(at + 1); !slices.Equal(answers, other) || !reflect.DeepEqual(st, otherState) {
+				t.Fatalf("violation of order: %+v\nanswers %q and then %q,\nstate %+v and then %+v", after, answers, other, st, otherState)
+			}
+		}
+	})
+}
+
+// If requests do not interfere, it must be possible to execute them in any order. The state and the results must be
+// identical, for any initial state.
+func TestWhatDoesNotInterfereCommutes(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var payloads [][]byte
+		var footprints []epaxos.Footprint
+		requests := rapid.SliceOfN(rapid.Custom(drawRequest), 2, 2).Draw(t, "requests")
+		for i := range requests {
+			payload := wire.AppendOp(nil, &requests[i])
+			f, err := Machine{}.Footprint(payload)
+			if err != nil {
+				t.Fatal(err)
+			}
+			payloads, footprints = append(payloads, payload), append(footprints, f)
+		}
+		if footprints[0].Interferes(footprints[1]) {
+			t.Skip("they interfere")
+		}
+		before := rapid.SliceOfN(rapid.Custom(drawOp), 0, 6).Draw(t, "before")
+		run := func(order ...int) (answers [2][]byte, st []state.Write) {
+			b := &kvBench{t: t, state: state.New(newMemory())}
+			for _, op := range before {
+				b.do(op)
+			}
+			for _, i := range order {
+				answer, err := b.state.Run(Machine{}, footprints[i], payloads[i])
+				if err != nil {
+					t.Fatalf("%+v: %v", requests[i], err)
+				}
+				answers[i] = answer
+			}
+			return answers, b.state.TakeWrites()
+		}
+		answers, st := run(0, 1)
+		otherAnswers, otherState := run(1, 0)
+		if !reflect.DeepEqual(answers, otherAnswers) || !reflect.DeepEqual(st, otherState) {
+			t.Fatalf("violation of order: %+v\nanswers %q and then %q,\nstate %+v and then %+v",
+				requests, answers, otherAnswers, st, otherState)
+		}
+	})
+}

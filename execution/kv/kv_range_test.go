@@ -1,0 +1,243 @@
+package kv
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+func TestRanges(t *testing.T) {
+	limited := func(op wire.Op, limit uint64, options wire.RangeOptions) wire.Op {
+		op.Limit, op.Options = limit, options
+		return op
+	}
+	b := newKV(t)
+	for _, key := range []string{"a1", "a2", "a3", "b"} {
+		b.do(put(key, "of "+key))
+	}
+	b.do(put("a2", "again"))
+	b.do(remove("b"))
+	for i, step := range []struct {
+		op   wire.Op
+		want string
+	}{
+		{readRange("a", "b"), `ok v0 "" none a1=of a1@1 a2=again@2 a3=of a3@1 3 keys`},
+		{readRange("", ""), `ok v0 "" none a1=of a1@1 a2=again@2 a3=of a3@1 3 keys`},
+		{limited(readRange("a", "b"), 2, 0), `ok v0 "" none a1=of a1@1 a2=again@2 2 keys next a3`},
+		{limited(readRange("a", "b"), 3, 0), `ok v0 "" none a1=of a1@1 a2=again@2 a3=of a3@1 3 keys`},
+		{limited(readRange("a3", "b"), 2, wire.RangeKeys), `ok v0 "" none a3=@1 1 keys`},
+		{limited(readRange("a", ""), 0, wire.RangeCount), `ok v0 "" none 3 keys`},
+		{readRange("b", ""), `ok v0 "" none`}, // deleted keys are missing
+		{limited(deleteRange("a", "b"), 1, 0), `ok v0 "" none 1 keys next a2`},
+		{deleteRange("a", "a3"), `ok v0 "" none 1 keys`},
+		{deleteRange("a", "a3"), `ok v0 "" none`},
+		{put("a2", "third life"), `ok v4 ""`},
+		{readRange("", ""), `ok v0 "" none a2=third life@4 a3=of a3@1 2 keys`},
+		{put("a1", "second life"), `ok v3 ""`},
+		{put("a2", "goes on"), `ok v5 ""`},
+	} {
+		if got := short(b.do(step.op)); got != step.want {
+			t.Errorf("step %d: got %s, want %s", i, got, step.want)
+		}
+	}
+}
+
+func TestConditionsOnRanges(t *testing.T) {
+	b := newKV(t)
+	b.do(put("q/1", ""))
+	b.do(put("q/2", ""))
+	b.do(put("q/3", ""))
+	b.do(remove("q/3"))
+	for _, c := range []struct {
+		compare wire.Compare
+		want    bool
+	}{
+		{count("q/", "q0", wire.Equal, 2), true},
+		{count("q/", "q0", wire.Equal, 1), false},
+		{count("q/", "q0", wire.NotEqual, 2), false},
+		{count("q/", "q0", wire.NotEqual, 3), true},
+		{count("q/", "q0", wire.Less, 3), true},
+		{count("q/", "q0", wire.Less, 2), false},
+		{count("q/", "q0", wire.Greater, 1), true},
+		{count("q/", "q0", wire.Greater, 2), false},
+		{count("r/", "", wire.Equal, 0), true},
+		{count("", "", wire.Equal, 0), false},
+		{count("q/", "q0", wire.Less, math.MaxUint64), true},
+	} {
+		txn := wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{c.compare}, Then: []wire.Op{get("q/1")}}
+		if got := b.do(txn); got.Succeeded != c.want {
+			t.Errorf("%+v: %t", c.compare, got.Succeeded)
+		}
+	}
+}
+
+// In a transaction, range operations should see the effects of the previous operations.
+func TestRangesInTransactions(t *testing.T) {
+	b := newKV(t)
+	b.do(put("a", "1"))
+	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
+		put("b", "2"), readRange("", ""), deleteRange("a", "b"), put("c", "3"), readRange("a", ""),
+		add("n", 2), readRange("n", ""),
+	}})
+	want := []string{
+		`ok v1 ""`, `ok v0 "" none a=1@1 b=2@1 2 keys`, `ok v0 "" none 1 keys`, `ok v1 ""`,
+		`ok v0 "" none b=2@1 c=3@1 2 keys`, `ok v0 ""`, `ok v0 "" none n=2@1 1 keys`,
+	}
+	for i := range got.Results {
+		if text := short(got.Results[i]); text != want[i] {
+			t.Errorf("operation %d: got %s, want %s", i, text, want[i])
+		}
+	}
+}
+
+// If a range is read in several pages, each key should be returned once, and each page should fit into a frame.
+func TestRangeAnswersAreBounded(t *testing.T) {
+	b := newKV(t)
+	value := strings.Repeat("x", wire.ResultMax/2)
+	for i := range 5 {
+		b.do(put(fmt.Sprintf("k%d", i), value))
+	}
+	var keys []string
+	pages := 0
+	for op := readRange("k", "l"); ; pages++ {
+		r := b.do(op)
+		size := 0
+		for _, p := range r.Pairs {
+			keys = append(keys, string(p.Key))
+			size += len(p.Key) + len(p.Value)
+		}
+		if size > wire.ReadMax || len(r.Pairs) == 0 {
+			t.Fatalf("page %d has %d keys and %d bytes", pages, len(r.Pairs), size)
+		}
+		if r.Next == nil {
+			break
+		}
+		op.Key = r.Next
+	}
+	if want := []string{"k0", "k1", "k2", "k3", "k4"}; !slices.Equal(keys, want) || pages < 1 {
+		t.Errorf("got %q in %d pages", keys, pages+1)
+	}
+	// There should be a single limit for all operations of a transaction.
+	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{get("k0"), readRange("k", "l"), get("k1"), put("m", "")}})
+	first, pairs, last := got.Results[0], got.Results[1], got.Results[2]
+	if len(first.Value) != len(value) || len(pairs.Pairs) != 0 || string(pairs.Next) != "k0" ||
+		len(last.Value) != len(value) {
+		t.Errorf("%d bytes, then %d pairs and next %s, then %d bytes",
+			len(first.Value), len(pairs.Pairs), pairs.Next, len(last.Value))
+	}
+}
+
+// The number of keys that a request can read is limited. The limit is lower for requests that write, because all
+// replicas have to execute them.
+func TestRangeWorkIsBounded(t *testing.T) {
+	b := newKV(t)
+	for i := range wire.ScanMax + 2 {
+		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&record{found: true, version: 1}).saved())
+	}
+	counting := readRange("", "")
+	counting.Options = wire.RangeCount
+	if got, want := short(b.do(counting)), fmt.Sprintf(`ok v0 "" none %d keys next k%05d`, wire.ScanMax, wire.ScanMax); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	txn := wire.Op{
+		Kind: wire.OpTxn, Compares: []wire.Compare{count("", "", wire.Less, wire.ScanWriteMax+1)},
+		Then: []wire.Op{put("then", "")}, Else: []wire.Op{put("else", "")},
+	}
+	if got := b.do(txn); got.Status != wire.OpLimited || got.Results != nil {
+		t.Errorf("a condition that cannot be decided: %+v", got)
+	}
+	for _, branch := range []string{"then", "else"} {
+		if b.do(get(branch)).Found {
+			t.Errorf("it carried out %s", branch)
+		}
+	}
+}
+
+// Range reads and conditions should not become slower or fail because of keys that were deleted, or whose lease has
+// ended.
+func TestDeletedKeysAreNotInTheWay(t *testing.T) {
+	b := newKV(t)
+	for i := range 2 * wire.ScanMax {
+		key := fmt.Sprintf("k%05d", i)
+		b.do(put(key, ""))
+		b.do(remove(key))
+	}
+	b.do(put("last", ""))
+	if got, want := short(b.do(readRange("", ""))), `ok v0 "" none last=@1 1 keys`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	txn := wire.Op{
+		Kind: wire.OpTxn, Compares: []wire.Compare{count("", "", wire.Less, 5)}, Then: []wire.Op{put("next", "")},
+	}
+	if got := b.do(txn); !got.Succeeded {
+		t.Errorf("a condition on a range of one key: %+v", got)
+	}
+}
+
+// A short request must not be able to write more than fits into a batch of the store.
+func TestGrowthIsBounded(t *testing.T) {
+	b := newKV(t)
+	half := strings.Repeat("x", wire.GrowthMax/2)
+	b.do(put("a", half))
+	b.do(put("b", half))
+	if got, want := short(b.do(appendTo("a", half+"x"))), `limited v1 ""`; got != want {
+		t.Errorf("beyond a value's limit: got %s, want %s", got, want)
+	}
+	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{appendTo("a", "x"), appendTo("b", "x"), appendTo("c", "x")}})
+	want := []string{`ok v2 ""`, `limited v1 ""`, `ok v1 ""`}
+	for i := range want {
+		if text := short(got.Results[i]); text != want[i] {
+			t.Errorf("append %d: got %s, want %s", i, text, want[i])
+		}
+	}
+	many := 2 * wire.GrowthMax / deleteBytes
+	for i := range many {
+		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&record{found: true, version: 1}).saved())
+	}
+	left := uint64(many)
+	for op := deleteRange("k", "l"); ; {
+		r := b.do(op)
+		if r.Count == 0 || r.Count*deleteBytes > wire.GrowthMax {
+			t.Fatalf("deleted %d keys at once", r.Count)
+		}
+		if left -= r.Count; r.Next == nil {
+			break
+		}
+		op.Key = r.Next
+	}
+	if left != 0 {
+		t.Errorf("%d keys are left", left)
+	}
+}
+
+// An addition must not return a result that depends on the execution order. To ensure this, a request that only adds
+// is not allowed to do anything else.
+func TestAddTellsNothing(t *testing.T) {
+	b := newKV(t)
+	b.do(put("n", "40"))
+	if got, want := short(b.do(add("n", 2))), `ok v0 ""`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if got, want := short(b.do(get("n"))), `ok v2 "42"`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	b.do(put("n", fmt.Sprint(math.MaxInt64)))
+	b.do(add("n", 1))
+	if got, want := short(b.do(get("n"))), fmt.Sprintf("ok v4 %q", fmt.Sprint(math.MinInt64)); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if _, _, err := (Machine{}).Merge(nil, false, []byte("short")); err == nil {
+		t.Error("an operand that is no number was merged")
+	}
+	op := increment("n", 1)
+	if _, err := b.state.Run(Machine{}, accesses(epaxos.Add, "n"), wire.AppendOp(nil, &op)); !errors.Is(err, state.ErrFootprint) {
+		t.Errorf("an increment that returns the sum was executed as an add: %v", err)
+	}
+}

@@ -1,0 +1,216 @@
+package kv
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// A saved value consists of the version (8 bytes, big endian) and the value of the key. When a key is deleted, its
+// version remains, with deletedBit set (View.DeleteWithTombstone). If versions started again, a client that compares them might
+// mistake a new key for the one that it has read. If the key is attached to a lease, leasedBit is set and the lease
+// ID is stored between the version and the value. If expiryBit is set, an expiry comes right before the value.
+
+const (
+	versionBytes = 8
+	deletedBit   = 1 << 63
+	leasedBit    = 1 << 62
+	expiryBit    = 1 << 61
+	leaseBytes   = 16
+)
+
+// errValue is returned if the saved state contains a value that KV did not write.
+var errValue = errors.New("kv: saved value has an invalid version; restore the replica from its peers")
+
+// record is the current state of a key.
+type record struct {
+	found   bool
+	version uint64 // 0 if the key never existed
+	value   []byte
+	size    int              // of the value; only set by kvRun.head
+	lease   epaxos.SessionID // zero if there is none
+	expiry  expiry
+}
+
+// parseRecord decodes a saved value. The result shares its memory.
+func parseRecord(saved []byte) (record, error) {
+	if len(saved) < versionBytes {
+		return record{}, errValue
+	}
+	version, rest := binary.BigEndian.Uint64(saved), saved[versionBytes:]
+	now := record{found: version&deletedBit == 0, version: version &^ (deletedBit | leasedBit | expiryBit)}
+	if !now.found {
+		if len(rest) > 0 || version&(leasedBit|expiryBit) != 0 {
+			return record{}, errValue
+		}
+		return now, nil
+	}
+	if version&leasedBit != 0 {
+		if len(rest) < leaseBytes {
+			return record{}, errValue
+		}
+		now.lease, rest = epaxos.SessionID(rest[:leaseBytes]), rest[leaseBytes:]
+	}
+	if version&expiryBit != 0 {
+		var ok bool
+		if now.expiry, rest, ok = parseExpiry(rest); !ok {
+			return record{}, errValue
+		}
+	}
+	now.value = rest
+	return now, nil
+}
+
+// saved encodes a key that exists.
+func (now *record) saved() []byte {
+	version, head := now.version, make([]byte, versionBytes, versionBytes+leaseBytes+expiryBytes)
+	if !now.lease.IsZero() {
+		version, head = version|leasedBit, append(head, now.lease[:]...)
+	}
+	if now.expiry.stamp != 0 {
+		version, head = version|expiryBit, now.expiry.append(head)
+	}
+	binary.BigEndian.PutUint64(head, version)
+	return append(append(make([]byte, 0, len(head)+len(now.value)), head...), now.value...)
+}
+
+// LeaseEnded implements Leaser. When a lease ends, its keys should be deleted in the same way as by a normal delete.
+func (Machine) LeaseEnded(value []byte, lease epaxos.SessionID) (after []byte, attached bool, err error) {
+	now, err := parseRecord(value)
+	if err != nil || !now.found || now.lease != lease {
+		return nil, false, err
+	}
+	return deletedRecord(now.version + 1), true, nil
+}
+
+// versionsAhead is added to all versions when a cluster is restored from a snapshot. It is larger than the number of
+// times that a key might have been changed between the snapshot and the restore.
+const versionsAhead = 1_000_000_000_000
+
+// AdvanceVersion converts a saved value, or what remains of a deleted key, for a restored cluster. The version is increased
+// so much that it will be higher than all versions that clients have seen since the snapshot. To get the floor, above
+// which the versions of new keys start, pass nil.
+func (Machine) AdvanceVersion(saved []byte) (after []byte, err error) {
+	if saved == nil {
+		return deletedRecord(versionsAhead), nil
+	}
+	now, err := parseRecord(saved)
+	if err != nil {
+		return nil, err
+	}
+	if now.version += versionsAhead; !now.found {
+		return deletedRecord(now.version), nil
+	}
+	return now.saved(), nil
+}
+
+// deletedRecord encodes the version of a deleted key.
+func deletedRecord(version uint64) []byte {
+	return binary.BigEndian.AppendUint64(nil, version|deletedBit)
+}
+
+// shown returns the version that is visible to clients.
+func (now *record) shown() uint64 {
+	if !now.found {
+		return 0
+	}
+	return now.version
+}
+
+// seen returns a result with the state of the key.
+func (now record) seen(status wire.OpStatus) wire.Result {
+	return wire.Result{
+		Status: status, Found: now.found, Value: now.value, Version: now.shown(), Lease: now.lease,
+		Expires: now.expiry.at,
+	}
+}
+
+// holds reports whether a comparison is true. If the key does not exist, its version and its number are 0, and its
+// value is not equal to, less than or greater than any other.
+func (now *record) holds(c *wire.Compare) bool {
+	order := cmp.Compare(now.shown(), c.Version)
+	switch c.Target {
+	case wire.CompareValue:
+		if !now.found {
+			return c.Relation == wire.NotEqual
+		}
+		order = bytes.Compare(now.value, c.Value)
+	case wire.CompareLease:
+		lease := ""
+		if !now.lease.IsZero() {
+			lease = now.lease.Key()
+		}
+		order = cmp.Compare(lease, string(c.Value))
+	case wire.CompareNumber:
+		number, ok := now.number()
+		if !ok {
+			return c.Relation == wire.NotEqual
+		}
+		order = cmp.Compare(number, c.Number)
+	}
+	return c.Relation.Holds(order)
+}
+
+// plus returns the sum as a decimal number, modulo 2^64. It returns false if the key does not contain a number.
+func (now *record) plus(delta int64) (sum []byte, ok bool) {
+	number, ok := now.number()
+	if !ok {
+		return nil, false
+	}
+	return strconv.AppendInt(nil, number+delta, 10), true // signed integers wrap around in Go
+}
+
+// number returns the decimal number in the key, or 0 if the key does not exist. It returns false if it is not a number.
+func (now *record) number() (number int64, ok bool) {
+	if !now.found {
+		return 0, true
+	}
+	if len(now.value) > numberBytesMax {
+		return 0, false
+	}
+	number, err := strconv.ParseInt(string(now.value), 10, 64)
+	return number, err == nil
+}
+
+// numberBytesMax limits the length of a number, with its leading zeros.
+const numberBytesMax = 64
+
+// MergeBytesMax implements MergeLimiter.
+func (Machine) MergeBytesMax() int { return execution.HeadBytes + numberBytesMax }
+
+// Merge adds to a counter. Two additions commute, because the sum will be the same and the version will be
+// incremented by two. If the key does not contain a number, both are rejected and the key isn't changed.
+func (Machine) Merge(value []byte, found bool, operand []byte) (merged []byte, ok bool, err error) {
+	wanted, _, valid := parseExpiry(operand[min(len(operand), deltaBytes):])
+	if !valid {
+		return nil, false, fmt.Errorf("kv: invalid operand %x", operand)
+	}
+	var now record
+	if found {
+		if now, err = parseRecord(value); err != nil {
+			return nil, false, err
+		}
+	}
+	sum, ok := now.plus(int64(binary.BigEndian.Uint64(operand)))
+	if !ok {
+		return nil, false, nil
+	}
+	after := record{found: true, version: now.version + 1, value: sum, lease: now.lease, expiry: now.expiry}
+	after.expiry.merge(&wanted, after.version)
+	return after.saved(), true, nil
+}
+
+const deltaBytes = 8
+
+// addOperand encodes the delta and the expiry of an addition.
+func addOperand(op *wire.Op) []byte {
+	wanted := expiry{ttl: op.Expiry.TTL, at: op.Expiry.At}
+	return wanted.append(binary.BigEndian.AppendUint64(make([]byte, 0, 3*deltaBytes), uint64(op.Delta)))
+}

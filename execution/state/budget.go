@@ -1,0 +1,176 @@
+package state
+
+import (
+	"fmt"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// The budget of a request (rules X11 and X12 of docs/protocol.md). All replicas must count alike, so a change of any
+// number in this file requires a new format level.
+
+const (
+	scanCost    = 2 << 10 // for starting a scan
+	scanKeyCost = 64      // for each key of a scan, besides its length
+	recordCost  = 64      // for deleting a record that has its own key
+)
+
+// Budgets determines how many bytes a request may use. It must be the same on all replicas.
+type Budgets struct {
+	Command int // at the first attempt: divided between the requests of a command
+	Request int // at the first attempt: for each request, besides four times its payload
+	Max     int // at the last attempt
+}
+
+// DefaultBudgets returns the budgets of production.
+func DefaultBudgets() Budgets {
+	return Budgets{Command: 32 << 10, Request: 2 << 10, Max: execution.RequestBytesMax}
+}
+
+// Of returns the budget of the i-th request of a command.
+func (b Budgets) Of(c *epaxos.Command, i int) int {
+	r := &c.Requests[i]
+	if r.Budget > 0 {
+		return int(min(r.Budget, uint64(b.Max)))
+	}
+	return min(b.Command/len(c.Requests)+b.Request+4*len(r.Payload), b.Max)
+}
+
+// exceeded returns the result of a request that needs more than its budget.
+func (b Budgets) exceeded(r *epaxos.Request, needs int) Result {
+	switch {
+	case needs > b.Max:
+		return Result{Status: OverBudget}
+	case r.Budget > 0:
+		return Result{Status: Deferred, NextBudget: b.Max}
+	default:
+		return Result{Status: Deferred, NextBudget: min(4*(needs+b.Command), b.Max)}
+	}
+}
+
+// afford returns Deferred if an attempt needs more bytes than it has. The largest budget is always enough.
+func (s *State) afford(a attempt, needs int) Result {
+	if needs = min(needs, s.budgets.Max); needs > a.budget {
+		return s.budgets.exceeded(a.Request, needs)
+	}
+	return Result{}
+}
+
+// SetBudgets replaces the default budgets.
+func (s *State) SetBudgets(b Budgets) { s.budgets = b }
+
+// Run executes a single request within a footprint, with the largest budget.
+func (s *State) Run(m execution.StateMachine, footprint epaxos.Footprint, payload []byte) (result []byte, err error) {
+	return s.RunWithin(m, footprint, payload, s.budgets.Max)
+}
+
+// RunWithin executes a single request within a footprint and a budget. If the request exceeds the budget, it has no
+// effect and the error is OverBudget. The state stays usable after this error, and after no other.
+func (s *State) RunWithin(m execution.StateMachine, footprint epaxos.Footprint, payload []byte, budget int) ([]byte, error) {
+	v := &s.view
+	v.open(m, footprint)
+	v.budget = budget
+	s.begin()
+	result, err := v.apply(payload)
+	switch fault := v.close(); {
+	case fault != nil:
+		return nil, fault
+	case v.Remaining() < 0:
+		s.rollBack()
+		return nil, OverBudget
+	case err != nil:
+		return nil, fmt.Errorf("the state machine returned an error: %w", err)
+	}
+	s.commit()
+	return result, nil
+}
+
+// apply calls the state machine, and recovers if charge has ended the call.
+func (v *view) apply(payload []byte) (result []byte, err error) {
+	defer func() {
+		if v.Remaining() < 0 {
+			_ = recover()
+		}
+	}()
+	result, err = v.machine.Apply(v, payload)
+	v.chargeOutput("", result)
+	return result, err
+}
+
+// Remaining implements View.
+func (v *view) Remaining() int { return v.budget - v.used }
+
+// charge adds to the bytes that the request has used. Above the budget, it unwinds Apply. If we returned instead, the
+// state machine would continue with wrong answers from its view, which could crash it.
+func (v *view) charge(bytes int) {
+	if v.used += bytes; v.Remaining() < 0 {
+		panic(OverBudget)
+	}
+}
+
+// chargeOutput charges a write or a result. No budget allows for one that the store could not save.
+func (v *view) chargeOutput(key string, value []byte) {
+	if len(key) > execution.KeyBytesMax || len(value) > execution.ValueBytesMax {
+		v.charge(execution.RequestBytesMax + 1)
+	}
+	v.charge(len(key) + len(value))
+}
+
+// undoLog holds what is needed to roll back the request that is running.
+type undoLog struct {
+	active bool
+	writes []undoRecord
+	usage  []usageChange
+	timers []wire.Timer // reported at the commit
+
+	dirty, pendingBytes, changes int // before the request
+}
+
+// undoRecord is a cell before a write.
+type undoRecord struct {
+	cell         *cell
+	value        []byte
+	found, dirty bool
+}
+
+func (s *State) begin() {
+	u := &s.undo
+	u.active, u.dirty, u.pendingBytes, u.changes = true, len(s.dirty), s.pendingBytes, len(s.changes)
+}
+
+func (s *State) commit() {
+	for _, t := range s.undo.timers {
+		s.retimed(s.sender, t)
+	}
+	s.undo.reset()
+}
+
+func (s *State) rollBack() {
+	u := &s.undo
+	for i := len(u.writes) - 1; i >= 0; i-- {
+		w := &u.writes[i]
+		c := w.cell
+		c.value, c.length, c.found, c.dirty = w.value, len(w.value), w.found, w.dirty
+		if !c.dirty && !c.taken { // the store has its value
+			delete(s.cells, c.key)
+		}
+		if epaxos.Space(c.key[0]) == epaxos.SpaceSession {
+			id, _ := epaxos.ParseSessionKey(c.key[1:])
+			delete(s.windows, id)
+		}
+	}
+	for _, c := range u.usage {
+		c.counter.bytes -= c.bytes
+	}
+	clear(s.dirty[u.dirty:])
+	clear(s.changes[u.changes:])
+	s.dirty, s.pendingBytes, s.changes = s.dirty[:u.dirty], u.pendingBytes, s.changes[:u.changes]
+	u.reset()
+}
+
+func (u *undoLog) reset() {
+	clear(u.writes)
+	u.active, u.writes, u.usage, u.timers = false, u.writes[:0], u.usage[:0], u.timers[:0]
+}

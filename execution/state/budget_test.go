@@ -1,0 +1,241 @@
+package state_test
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
+)
+
+// countingStore counts how often a whole value is read.
+type countingStore struct {
+	*memstore.Store
+	loads int
+}
+
+func (c *countingStore) Get(key []byte) ([]byte, bool, error) {
+	c.loads++
+	return c.Store.Get(key)
+}
+
+func (c *countingStore) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	return c.Store.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+		return visit(key, head, size, func() ([]byte, error) { c.loads++; return load() })
+	})
+}
+
+// budgetTest has a saved state with a session, a lease, and the keys big0 to big2 with 1 MiB each, a TTL and the lease.
+type budgetTest struct {
+	*state.State
+	t     *testing.T
+	store *countingStore
+}
+
+var budgetSession, budgetLease = epaxos.NewSessionID(0, [12]byte{1}), epaxos.NewSessionID(0, [12]byte{2})
+
+func newBudgetTest(t *testing.T) *budgetTest {
+	b := &budgetTest{t: t, store: &countingStore{Store: memstore.New(memstore.Options{})}}
+	b.State = state.New(b.store)
+	b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionOpen, TTL: 1})
+	b.operate(budgetLease, wire.SessionOp{Kind: wire.SessionGrant, TTL: 1})
+	for i := range 3 {
+		b.do(0, 0, wire.Op{
+			Kind: wire.OpPut, Key: fmt.Append(nil, "big", i), Value: make([]byte, wire.ValueMax), Lease: budgetLease,
+			Expiry: wire.Expiry{TTL: 5},
+		})
+	}
+	b.restart()
+	return b
+}
+
+func (b *budgetTest) restart() {
+	var batch storage.Batch
+	for _, w := range b.TakeWrites() {
+		batch.Writes = append(batch.Writes, storage.Write(w))
+	}
+	if err := b.store.Save(batch); err != nil {
+		b.t.Fatal(err)
+	}
+	b.State, b.store.loads = state.New(b.store), 0
+}
+
+func (b *budgetTest) perform(r epaxos.Request) state.Result {
+	b.t.Helper()
+	command := &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: epaxos.Footprint{{Mode: epaxos.Everything}}}
+	results, err := b.Execute(kv.Machine{}, &graph.Vertex{Command: command})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return results[0]
+}
+
+func (b *budgetTest) operate(id epaxos.SessionID, op wire.SessionOp) state.Result {
+	return b.perform(epaxos.Request{Session: id, Payload: wire.AppendSessionOp(nil, &op)})
+}
+
+// do executes an operation, in the session unless the number is 0.
+func (b *budgetTest) do(number uint64, budget int, op wire.Op) state.Result {
+	r := epaxos.Request{Number: number, Payload: wire.AppendOp(nil, &op), Budget: uint64(budget)}
+	if number > 0 {
+		r.Session = budgetSession
+	}
+	return b.perform(r)
+}
+
+func TestOnlyRequestedValuesAreRead(t *testing.T) {
+	key := []byte("big0")
+	count := wire.Compare{Target: wire.CompareCount, Relation: wire.Less, Version: 9}
+	exists := wire.Compare{Key: key, Target: wire.CompareVersion, Relation: wire.Greater}
+	for name, op := range map[string]wire.Op{
+		"conditions": {Kind: wire.OpTxn, Compares: []wire.Compare{count, exists}},
+		"count":      {Kind: wire.OpRange, Options: wire.RangeCount},
+		"list":       {Kind: wire.OpRange, Options: wire.RangeKeys},
+		"put":        {Kind: wire.OpPut, Key: key},
+		"delete":     {Kind: wire.OpDelete, Key: key},
+		"add":        {Kind: wire.OpAdd, Key: key},
+		"append":     {Kind: wire.OpAppend, Key: key},
+		"set a TTL":  {Kind: wire.OpExpire, Key: key},
+
+		"delete a range, and read it": {Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpDeleteRange}, {Kind: wire.OpRange}}},
+	} {
+		b := newBudgetTest(t)
+		if r := b.do(0, 0, op); r.Status != state.Executed || b.store.loads > 0 {
+			t.Errorf("violation of boundedness: %s reads %d values: %v", name, b.store.loads, r.Status)
+		}
+	}
+	b := newBudgetTest(t)
+	err := b.Expire(kv.Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, []wire.Timer{{Key: "big0", Stamp: 1, TTL: 5}})
+	expired := b.TombstonesWritten()
+	b.operate(budgetLease, wire.SessionOp{Kind: wire.SessionClose})
+	if err != nil || expired != 1 || b.TombstonesWritten() != 3 || b.store.loads > 0 {
+		t.Errorf("violation of boundedness: %d keys expire, %d are gone after the lease, %d values are read: %v",
+			expired, b.TombstonesWritten(), b.store.loads, err)
+	}
+}
+
+// Rule X11: nothing is left of a request above its budget, whether the keys were saved, being saved, or pending.
+func TestRequestOverBudgetIsUndone(t *testing.T) {
+	put := func(key string) wire.Op {
+		return wire.Op{Kind: wire.OpPut, Key: []byte(key), Lease: budgetLease, Expiry: wire.Expiry{TTL: 7}}
+	}
+	observe := func(txn ...wire.Op) (seen []any) {
+		b := newBudgetTest(t)
+		b.RecordChanges()
+		b.OnTimer(func(_ string, timer wire.Timer) { seen = append(seen, timer) })
+		b.operate(budgetLease, wire.SessionOp{Kind: wire.SessionCheckpoint}) // caches the lease
+		b.do(0, 0, put("taken"))
+		b.TakeWrites()
+		b.do(0, 0, put("dirty"))
+		if r := b.do(0, 0, wire.Op{Kind: wire.OpTxn, Then: txn}); (r.Status == state.Deferred) != (txn != nil) {
+			t.Fatal(r.Status)
+		}
+		lease, _, _ := b.Session(budgetLease)
+		return append(seen, lease, b.do(0, 0, wire.Op{Kind: wire.OpRange, Options: wire.RangeKeys}), b.store.loads,
+			b.do(0, 0, put("big1")), b.PendingBytes(), b.TakeChanges(), b.TakeWrites())
+	}
+	got := observe(put("new"), put("new"), put("taken"), put("dirty"), wire.Op{Kind: wire.OpDelete, Key: []byte("big1")},
+		wire.Op{Kind: wire.OpGet, Key: []byte("big0")})
+	if want := observe(); !reflect.DeepEqual(got, want) {
+		t.Errorf("violation of atomicity:\n%v, want\n%v", got, want)
+	}
+}
+
+// Rules X12 and O2: the third attempt is the last, and its failure is final for all copies.
+func TestBudgetGrowsUntilTheRequestFails(t *testing.T) {
+	b := newBudgetTest(t)
+	differs := wire.Compare{Key: []byte("big0"), Target: wire.CompareValue, Relation: wire.NotEqual}
+	op := wire.Op{Kind: wire.OpTxn, Compares: slices.Repeat([]wire.Compare{differs}, 8)}
+	var r state.Result
+	for _, want := range []state.Status{state.Deferred, state.Deferred, state.OverBudget} {
+		if r = b.do(1, r.NextBudget, op); r.Status != want {
+			t.Fatalf("%v, want: %v", r.Status, want)
+		}
+	}
+	b.do(0, 0, wire.Op{Kind: wire.OpDelete, Key: differs.Key})
+	if r = b.do(1, 0, op); r.Status != state.OverBudget {
+		t.Errorf("violation of once: a copy of the failed request: %v", r.Status)
+	}
+}
+
+func TestRecordedResultsCountTowardsTheBudget(t *testing.T) {
+	b := newBudgetTest(t)
+	take := wire.Op{Kind: wire.OpTake, Key: []byte("big0")}
+	first := b.do(1, b.do(1, 0, take).NextBudget, take)
+	b.restart()
+	again, settle := b.do(1, 0, take), b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionSettle, Number: 1})
+	if again.Status != state.Deferred || settle.Status != state.Deferred || b.store.loads > 0 {
+		t.Errorf("violation of boundedness: %v; %v; %d values are read", again.Status, settle.Status, b.store.loads)
+	}
+	if again = b.do(1, again.NextBudget, take); len(first.Value) < wire.ValueMax || !slices.Equal(again.Value, first.Value) {
+		t.Errorf("violation of once: results of %d and %d bytes", len(first.Value), len(again.Value))
+	}
+	recorded := first.RecordedBytes + b.do(2, 0, take).RecordedBytes
+	if r := b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 16}); r.RecordedBytes != -recorded {
+		t.Errorf("a checkpoint frees %d of %d bytes", -r.RecordedBytes, recorded)
+	}
+}
+
+type applyFunc func(execution.View) []byte
+
+func (applyFunc) Footprint([]byte) (epaxos.Footprint, error)         { return nil, nil }
+func (f applyFunc) Apply(v execution.View, _ []byte) ([]byte, error) { return f(v), nil }
+
+// An embedded state machine cannot produce anything that the store refuses.
+func TestBudgetLimitsAnyStateMachine(t *testing.T) {
+	huge := make([]byte, storage.ValueBytesMax+1)
+	b := newBudgetTest(t)
+	for name, m := range map[string]applyFunc{
+		"value":  func(v execution.View) []byte { v.Put("k", huge); return nil },
+		"key":    func(v execution.View) []byte { v.Delete(string(huge[:storage.KeyBytesMax])); return nil },
+		"result": func(v execution.View) []byte { v.Put("k", nil); return huge },
+		"loop": func(v execution.View) []byte {
+			for {
+				v.Scan("", "", func(string, []byte) bool { return true })
+			}
+		},
+	} {
+		_, err := b.Run(m, epaxos.Footprint{{Mode: epaxos.Everything}}, nil)
+		if !errors.Is(err, state.OverBudget) || b.PendingBytes() > 0 {
+			t.Errorf("violation of boundedness: %s: %v, with %d bytes to save", name, err, b.PendingBytes())
+		}
+	}
+	if execution.HeadBytes > storage.HeadBytes {
+		t.Error("the store keeps shorter heads than requests see")
+	}
+}
+
+// Rule X11: a few bytes can end a session with a thousand records, and thousands of these can be committed at once.
+func TestDeletedRecordsCountTowardsTheBudget(t *testing.T) {
+	swap := wire.Op{Kind: wire.OpSwap, Key: []byte("k"), Value: make([]byte, state.PackedResultMax)}
+	for _, kind := range []wire.SessionKind{wire.SessionCheckpoint, wire.SessionClose, wire.SessionExpire} {
+		b := newBudgetTest(t)
+		for number := range uint64(state.SessionWindow) {
+			b.do(number, 0, swap)
+		}
+		if r := b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); r.Status != state.Executed {
+			t.Errorf("a short checkpoint: %v", r.Status)
+		}
+		b.restart()
+		op := wire.SessionOp{Kind: kind, Number: state.SessionWindow}
+		r := b.operate(budgetSession, op)
+		if r.Status != state.Deferred || b.PendingBytes() > 0 {
+			t.Fatalf("violation of boundedness: operation %d writes %d keys with its first budget", kind, len(b.TakeWrites()))
+		}
+		r = b.perform(epaxos.Request{
+			Session: budgetSession, Payload: wire.AppendSessionOp(nil, &op), Budget: uint64(r.NextBudget),
+		})
+		if r.Status != state.Executed || len(b.TakeWrites()) < state.SessionWindow-9 {
+			t.Errorf("violation of progress: the second attempt of operation %d: %v", kind, r.Status)
+		}
+	}
+}

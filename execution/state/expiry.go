@@ -1,0 +1,114 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Keys that expire (section E of docs/protocol.md). The value of such a key contains its TTL. The state also has a
+// timer for it in epaxos.SpaceTimers, so that a replica can find these keys without reading all values. A timer is
+// only changed by commands that write its key or add to it.
+
+// retime updates the timer of a key that is about to get a new value. The value is nil if the key is being deleted.
+func (v *view) retime(key string, value []byte) error {
+	if v.expirer == nil {
+		return nil
+	}
+	c, err := v.state.load(epaxos.SpaceState, key)
+	if err != nil {
+		return err
+	}
+	if before, after := timerOf(v.expirer, key, c.value), timerOf(v.expirer, key, value); !before.Same(&after) {
+		v.state.putTimer(after)
+	}
+	return nil
+}
+
+// timerOf returns a new timer for a value. If the value does not expire, only the key is set.
+func timerOf(m execution.Expirer, key string, value []byte) wire.Timer {
+	if len(value) > 0 {
+		if ttl, stamp := m.Expiry(headOf(value)); ttl > 0 {
+			ms := min(uint64((ttl-1)/time.Millisecond+1), wire.TTLMax)
+			return wire.Timer{Key: key, Stamp: stamp, TTL: ms, Left: ms}
+		}
+	}
+	return wire.Timer{Key: key}
+}
+
+// putTimer stores a timer, or deletes it if it has no TTL.
+func (s *State) putTimer(t wire.Timer) {
+	switch {
+	case s.retimed == nil:
+	case s.undo.active:
+		s.undo.timers = append(s.undo.timers, t)
+	default:
+		s.retimed(s.sender, t)
+	}
+	if t.TTL == 0 {
+		s.Delete(epaxos.SpaceTimers, t.Key)
+		return
+	}
+	s.Put(epaxos.SpaceTimers, t.Key, wire.AppendTimer(nil, &wire.Timer{Stamp: t.Stamp, TTL: t.TTL, Left: t.Left}))
+}
+
+// OnTimer sets a function that is called whenever a timer changes. A deleted timer has no TTL. The function must not
+// use the state. user has sent the request that was performed last.
+func (s *State) OnTimer(changed func(user string, t wire.Timer)) { s.retimed = changed }
+
+// Timers visits the timers of all keys starting at from, in ascending order, until visit returns false.
+func (s *State) Timers(from string, visit func(wire.Timer) bool) (err error) {
+	fault := s.Scan(epaxos.SpaceTimers, from, "", func(key string, body []byte) bool {
+		var t wire.Timer
+		t, err = wire.DecodeTimer(body)
+		t.Key = key
+		return err == nil && visit(t)
+	})
+	return cmp.Or(fault, err)
+}
+
+// Expire records how much time is left for some keys, and deletes those that have none left. A timer is ignored if
+// its key has a different expiry by now (rule E2).
+func (s *State) Expire(m execution.StateMachine, footprint epaxos.Footprint, timers []wire.Timer) error {
+	s.view.open(m, footprint)
+	for i := range timers {
+		if err := s.view.expire(&timers[i]); err != nil {
+			return fmt.Errorf("expire key %q: %w", timers[i].Key, err)
+		}
+	}
+	return s.view.close()
+}
+
+func (v *view) expire(t *wire.Timer) error {
+	if v.expirer == nil || !v.allow(t.Key, writing) {
+		return nil
+	}
+	if t.Left > 0 {
+		return v.state.shorten(t)
+	}
+	c, err := v.state.load(epaxos.SpaceState, t.Key)
+	if err != nil {
+		return err
+	}
+	if now := timerOf(v.expirer, t.Key, c.value); now.Same(t) {
+		v.DeleteWithTombstone(t.Key, v.expirer.Expired(headOf(c.value)))
+	}
+	return nil
+}
+
+// shorten stores the remaining time of a key, without reading or writing its value (rule E5).
+func (s *State) shorten(t *wire.Timer) error {
+	body, found, err := s.Get(epaxos.SpaceTimers, t.Key)
+	if err != nil || !found {
+		return err
+	}
+	stored, err := wire.DecodeTimer(body)
+	if err == nil && stored.Same(t) && t.Left < stored.Left {
+		s.putTimer(*t)
+	}
+	return err
+}

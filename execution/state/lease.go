@@ -1,0 +1,223 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// A lease (section T of docs/protocol.md) is a session with attached keys. The state contains a list of these keys.
+// However, the value of a key determines the lease that it currently belongs to. Thus, an entry of the list should be
+// ignored if its key was deleted or belongs to another lease.
+
+// attachedMark separates the session ID from an attached key. A lower byte is used in the keys of records.
+const attachedMark = "\xfe"
+
+// attachedKey returns the key that is used to store that a key is attached to a lease.
+func attachedKey(lease epaxos.SessionID, key string) string { return lease.Key() + attachedMark + key }
+
+// Attach implements View.
+func (v *view) Attach(lease epaxos.SessionID, key string) execution.Attachment {
+	if !v.allow(key, writing) {
+		return execution.LeaseGone
+	}
+	if _, able := v.machine.(execution.Leaser); !able {
+		v.fault = fmt.Errorf("attach key %q: the state machine cannot end a lease", key)
+		return execution.LeaseGone
+	}
+	if !v.permits(epaxos.SpaceSession, lease.Key(), writing) {
+		v.fault = fmt.Errorf("attach key %q to lease %v: %w", key, lease, ErrFootprint)
+		return execution.LeaseGone
+	}
+	attachment, err := v.state.attach(lease, key)
+	if err != nil {
+		v.fault = err
+	}
+	return attachment
+}
+
+func (s *State) attach(id epaxos.SessionID, key string) (execution.Attachment, error) {
+	lease, found, err := s.usableSession(id)
+	if err != nil || !found || !lease.Lease {
+		return execution.LeaseGone, err
+	}
+	_, listed, err := s.Get(epaxos.SpaceSession, attachedKey(id, key))
+	if err != nil || listed {
+		return execution.Attached, err
+	}
+	lease.Keys++
+	lease.KeyBytes += uint64(len(key))
+	if lease.Keys > wire.LeaseKeysMax || lease.KeyBytes > wire.LeaseBytesMax {
+		return execution.LeaseFull, nil
+	}
+	s.Put(epaxos.SpaceSession, attachedKey(id, key), nil)
+	s.putSession(id, &lease)
+	return execution.Attached, nil
+}
+
+// AttachedKeys returns the keys in the list of a lease in ascending order. Some of them might no longer be attached.
+func (s *State) AttachedKeys(id epaxos.SessionID) (keys []string, err error) {
+	prefix := id.Key() + attachedMark
+	err = s.Scan(epaxos.SpaceSession, prefix, wire.PrefixEnd(prefix), func(key string, _ []byte) bool {
+		keys = append(keys, key[len(prefix):])
+		return true
+	})
+	if err != nil {
+		return nil, fmt.Errorf("keys attached to lease %v: %w", id, err)
+	}
+	return keys, nil
+}
+
+// CountDetached returns the number of keys in the list of a lease that are no longer attached to it.
+func (s *State) CountDetached(m execution.StateMachine, id epaxos.SessionID) (detached int, err error) {
+	keys, err := s.AttachedKeys(id)
+	if err != nil {
+		return 0, err
+	}
+	leaser, able := m.(execution.Leaser)
+	for _, key := range keys {
+		c, err := s.load(epaxos.SpaceState, key)
+		attached := false
+		if err == nil && c.found && able {
+			_, attached, err = leaser.LeaseEnded(headOf(c.value), id)
+		}
+		if err != nil {
+			return 0, fmt.Errorf("key %q of lease %v: %w", key, id, err)
+		}
+		if !attached {
+			detached++
+		}
+	}
+	return detached, nil
+}
+
+// OperationFootprint returns the footprint of an operation on a session, based on the current state. If another
+// command attaches more keys in the meantime, the operation might have no effect and will have to be proposed again
+// (rule T3).
+func (s *State) OperationFootprint(request *epaxos.Request) (epaxos.Footprint, error) {
+	op, err := wire.DecodeSessionOp(request.Payload)
+	if err != nil {
+		return nil, fmt.Errorf("operation on session %v: %w", request.Session, err)
+	}
+	session, found, err := s.Session(request.Session)
+	var keys []string
+	if err == nil && found && session.Keys > 0 && outlives(op.Kind) { // no other operation uses the keys
+		keys, err = s.AttachedKeys(request.Session)
+	}
+	return SessionFootprint(request, keysFootprint(op.Kind, keys)), err
+}
+
+// keysFootprint returns the additional footprint of an operation on a session with these keys. They will be written
+// when a lease ends, and read by an inspection.
+func keysFootprint(kind wire.SessionKind, keys []string) epaxos.Footprint {
+	mode := epaxos.Read
+	switch kind {
+	case wire.SessionExpire, wire.SessionClose:
+		mode = epaxos.Write
+	case wire.SessionInspect:
+	default:
+		return nil
+	}
+	footprint := make(epaxos.Footprint, len(keys))
+	for i, key := range keys {
+		footprint[i] = epaxos.Access{Mode: mode, Key: key}
+	}
+	return footprint
+}
+
+var errLeaser = errors.New("keys are attached to it, and the state machine cannot end a lease")
+
+// operation is an operation on a session that is being executed.
+type operation struct {
+	*State
+	machine   execution.StateMachine
+	footprint epaxos.Footprint
+	id        epaxos.SessionID
+	session   *wire.Session
+}
+
+// end ends the session and deletes the attached keys. If the list contains a key that isn't in the footprint, it must
+// have been attached after the operation was proposed. In this case, end has no effect (rule T3).
+func (o *operation) end() (ended bool, err error) {
+	keys, err := o.keys()
+	if err != nil {
+		return false, err
+	}
+	o.view.open(o.machine, o.footprint)
+	for _, key := range keys {
+		if !o.view.permits(epaxos.SpaceState, key, writing) {
+			return false, o.view.close()
+		}
+	}
+	for _, key := range keys {
+		after, attached, err := o.attached(key)
+		if err != nil {
+			return false, err
+		}
+		if attached {
+			o.view.DeleteWithTombstone(key, after)
+		}
+		o.Delete(epaxos.SpaceSession, attachedKey(o.id, key))
+	}
+	if err := o.view.close(); err != nil {
+		return false, err
+	}
+	return true, o.dropSession(o.id)
+}
+
+// inspect returns the attached keys. Keys that are no longer attached are removed from the list, provided that they
+// are in the footprint. Otherwise, we must not read them and thus don't know whether they are attached.
+func (o *operation) inspect() (attached []string, err error) {
+	keys, err := o.keys()
+	if err != nil {
+		return nil, err
+	}
+	o.view.open(o.machine, o.footprint)
+	for _, key := range keys {
+		if o.view.permits(epaxos.SpaceState, key, reading) {
+			_, is, err := o.attached(key)
+			if err != nil {
+				return nil, err
+			}
+			if !is {
+				o.session.Keys--
+				o.session.KeyBytes -= uint64(len(key))
+				o.Delete(epaxos.SpaceSession, attachedKey(o.id, key))
+				continue
+			}
+		}
+		attached = append(attached, key)
+	}
+	if len(attached) < len(keys) {
+		o.putSession(o.id, o.session)
+	}
+	return attached, o.view.close()
+}
+
+// keys returns the keys in the list of the session. The scan can be skipped if there are none, which is the case for
+// most sessions.
+func (o *operation) keys() ([]string, error) {
+	if o.session.Keys == 0 {
+		return nil, nil
+	}
+	return o.AttachedKeys(o.id)
+}
+
+// attached reports whether a key is attached to the session, and what will remain of it if the session ends.
+func (o *operation) attached(key string) (after []byte, is bool, err error) {
+	m, able := o.machine.(execution.Leaser)
+	if !able {
+		return nil, false, fmt.Errorf("session %v: %w", o.id, errLeaser)
+	}
+	head, _, found := o.view.Head(key)
+	if !found {
+		return nil, false, nil
+	}
+	if after, is, err = m.LeaseEnded(head, o.id); err != nil {
+		return nil, false, fmt.Errorf("end lease %v of key %q: %w", o.id, key, err)
+	}
+	return after, is, nil
+}

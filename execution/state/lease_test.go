@@ -1,0 +1,345 @@
+package state_test
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+func (s *sessions) do(op wire.Op) wire.Result {
+	s.t.Helper()
+	payload := wire.AppendOp(nil, &op)
+	footprint, err := kv.Machine{}.Footprint(payload)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	value := s.perform(s.next(), &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: footprint}).Value
+	result, err := wire.DecodeResult(value)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return result
+}
+
+func putUnder(key string, lease epaxos.SessionID) wire.Op {
+	return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte("v"), Lease: lease}
+}
+
+func (s *sessions) put(key string, lease epaxos.SessionID) {
+	s.t.Helper()
+	if r := s.do(putUnder(key, lease)); r.Status != wire.OpOK {
+		s.t.Fatalf("put %q under %v: %+v", key, lease, r)
+	}
+}
+
+func (s *sessions) look(key string) wire.Result {
+	s.t.Helper()
+	return s.do(wire.Op{Kind: wire.OpGet, Key: []byte(key)})
+}
+
+// operate executes an operation on a lease, which was proposed when the list contained the given keys.
+func (s *sessions) operate(lease epaxos.SessionID, op wire.SessionOp, seen []string) wire.SessionResult {
+	s.t.Helper()
+	request := epaxos.Request{Session: lease, Payload: wire.AppendSessionOp(nil, &op)}
+	result, err := wire.DecodeSessionResult(s.perform(s.next(), &epaxos.Command{
+		Requests:  []epaxos.Request{request},
+		Footprint: state.SessionFootprint(&request, state.KeysFootprint(op.Kind, seen)),
+	}).Value)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return result
+}
+
+func (s *sessions) attached(lease epaxos.SessionID) []string {
+	s.t.Helper()
+	keys, err := s.state.AttachedKeys(lease)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return keys
+}
+
+// When a lease ends, its keys should be deleted (rule T2). The cases show how each operation changes the lease of a
+// key.
+func TestEndOfALease(t *testing.T) {
+	for _, kind := range []wire.SessionKind{wire.SessionExpire, wire.SessionClose} {
+		s := newSessions(t)
+		lease, other := s.grant(), s.grant()
+		number := wire.Op{Kind: wire.OpPut, Key: []byte("counter"), Value: []byte("1"), Lease: lease}
+		s.do(number)
+		stays := map[string]bool{}
+		for _, c := range []struct {
+			name  string
+			op    wire.Op // on a key that is attached to the lease
+			stays bool
+		}{
+			{"left alone", wire.Op{Kind: wire.OpGet}, false},
+			{"put", wire.Op{Kind: wire.OpPut}, true},
+			{"put under it", wire.Op{Kind: wire.OpPut, Lease: lease}, false},
+			{"put under another", wire.Op{Kind: wire.OpPut, Lease: other}, true},
+			{"swapped", wire.Op{Kind: wire.OpSwap}, true},
+			{"set", wire.Op{
+				Kind: wire.OpCompareAndSet, Compares: []wire.Compare{{Target: wire.CompareVersion, Relation: wire.Greater}},
+			}, true},
+			{"not set", wire.Op{
+				Kind: wire.OpCompareAndSet, Compares: []wire.Compare{{Target: wire.CompareVersion, Relation: wire.Equal}},
+			}, false},
+			{"appended to", wire.Op{Kind: wire.OpAppend, Value: []byte("w")}, false},
+			{"taken and put", wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
+				{Kind: wire.OpTake, Key: []byte("taken and put")}, {Kind: wire.OpPut, Key: []byte("taken and put")},
+			}}, true},
+		} {
+			s.put(c.name, lease)
+			if c.op.Kind != wire.OpTxn {
+				c.op.Key = []byte(c.name)
+			}
+			s.do(c.op)
+			stays[c.name] = c.stays
+		}
+		for _, kind := range []wire.OpKind{wire.OpIncrement, wire.OpAdd} {
+			s.do(wire.Op{Kind: kind, Key: []byte("counter"), Delta: 1})
+		}
+		stays["counter"] = false
+		s.put("deleted", lease)
+		s.do(wire.Op{Kind: wire.OpDelete, Key: []byte("deleted")})
+		s.put("collected", lease)
+		s.do(wire.Op{Kind: wire.OpTake, Key: []byte("collected")})
+		floor := binary.BigEndian.AppendUint64(nil, 1<<63|2)
+		if err := errors.Join(s.state.RaiseTombstoneFloor(floor), s.state.CollectTombstones("", "", floor)); err != nil {
+			t.Fatal(err)
+		}
+		before := map[string]uint64{}
+		for _, key := range s.attached(lease) {
+			before[key] = s.look(key).Version
+		}
+		if r := s.operate(lease, wire.SessionOp{Kind: kind}, s.attached(lease)); !r.Gone {
+			t.Fatalf("the lease does not end: %+v", r)
+		}
+		for key, want := range stays {
+			now := s.look(key)
+			if now.Found != want {
+				t.Errorf("violation of once: a key that was %s is found %v after the end of its lease", key, now.Found)
+			}
+			if now.Lease == lease {
+				t.Errorf("a key that was %s refers to a lease that has ended", key)
+			}
+			s.put(key, epaxos.SessionID{})
+			life := uint64(2)
+			if want {
+				life = 1
+			}
+			if again := s.look(key); again.Version != before[key]+life {
+				t.Errorf("a key that was %s continues with version %d after %d", key, again.Version, before[key])
+			}
+		}
+		if left := s.attached(lease); len(left) > 0 {
+			t.Errorf("the list of a lease that has ended contains %q", left)
+		}
+		if got := s.look("put under another"); got.Found && !got.Lease.IsZero() {
+			t.Errorf("a put without a lease leaves %+v", got)
+		}
+	}
+}
+
+// An expiry should have no effect if it was proposed without being aware of a keep-alive or of an attached key (rules
+// T3 and T4).
+func TestExpiryIsGuarded(t *testing.T) {
+	s := newSessions(t)
+	lease := s.grant()
+	s.put("a", lease)
+	s.put("b", lease)
+	if r := s.operate(lease, wire.SessionOp{Kind: wire.SessionKeep}, nil); r.Gone || r.Session.Version != 1 {
+		t.Fatalf("%+v", r)
+	}
+	both := []string{"a", "b"}
+	for name, r := range map[string]wire.SessionResult{
+		"older than a keep-alive": s.operate(lease, wire.SessionOp{Kind: wire.SessionExpire}, both),
+		"without a key":           s.operate(lease, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}, both[:1]),
+		"closed without a key":    s.operate(lease, wire.SessionOp{Kind: wire.SessionClose}, both[1:]),
+	} {
+		if r.Gone || !s.look("a").Found || !s.look("b").Found || !slices.Equal(s.attached(lease), both) {
+			t.Errorf("violation of once: an end that is %s has an effect: %+v", name, r)
+		}
+	}
+	many := append(make([]string, 0, 40), both...)
+	for i := range 38 { // makes the footprint large enough to be sorted; these keys are not in the list
+		many = append(many, fmt.Sprintf("z%d", i))
+	}
+	if r := s.operate(lease, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}, many); !r.Gone {
+		t.Errorf("the end of the lease: %+v", r)
+	}
+	if s.look("a").Found || s.look("b").Found {
+		t.Error("violation of once: a key outlives its lease")
+	}
+}
+
+// A put should have no effect if its lease does not exist.
+func TestNoLease(t *testing.T) {
+	s := newSessions(t)
+	lease := s.grant()
+	s.put("k", lease)
+	s.operate(lease, wire.SessionOp{Kind: wire.SessionClose}, s.attached(lease))
+	for _, op := range []wire.Op{
+		putUnder("k", lease), putUnder("k", sessionOf(0, 999)),
+		{Kind: wire.OpSwap, Key: []byte("k"), Lease: lease},
+		{Kind: wire.OpCompareAndSet, Key: []byte("k"), Lease: lease, Compares: []wire.Compare{{
+			Target: wire.CompareVersion, Relation: wire.Equal,
+		}}},
+	} {
+		if r := s.do(op); r.Status != wire.OpLeaseGone || s.look("k").Found {
+			t.Errorf("violation of once: kind %d: %+v", op.Kind, r)
+		}
+	}
+	r := s.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{putUnder("k", lease), putUnder("other", epaxos.SessionID{})}})
+	if r.Results[0].Status != wire.OpLeaseGone || s.look("k").Found || !s.look("other").Found {
+		t.Errorf("in a transaction: %+v", r)
+	}
+	if r := s.do(wire.Op{
+		Kind: wire.OpCompareAndSet, Key: []byte("other"), Lease: lease,
+		Compares: []wire.Compare{{Target: wire.CompareVersion, Relation: wire.Equal}},
+	}); r.Status != wire.OpCompareFailed {
+		t.Errorf("a comparison that fails says %+v, whatever its lease", r)
+	}
+}
+
+// The number of keys of a lease is limited. An inspection should remove keys that are no longer attached.
+func TestLeaseLimits(t *testing.T) {
+	s := newSessions(t)
+	lease, long := s.grant(), s.grant()
+	for i := range wire.LeaseKeysMax {
+		s.put(fmt.Sprint(i), lease)
+	}
+	if r := s.do(putUnder("more", lease)); r.Status != wire.OpLimited || s.look("more").Found {
+		t.Errorf("key %d: %+v", wire.LeaseKeysMax+1, r)
+	}
+	s.put("7", lease) // already attached
+	s.put("7", epaxos.SessionID{})
+	s.do(wire.Op{Kind: wire.OpDelete, Key: []byte("8")})
+	seen := s.attached(lease)
+	if stale, err := s.state.CountDetached(kv.Machine{}, lease); err != nil || stale != 2 {
+		t.Errorf("%d keys are stale, %v", stale, err)
+	}
+	r := s.operate(lease, wire.SessionOp{Kind: wire.SessionInspect}, slices.DeleteFunc(seen, func(key string) bool { return key == "8" }))
+	if len(r.Keys) != wire.LeaseKeysMax-1 || slices.Contains(r.Keys, "7") || !slices.Contains(r.Keys, "8") {
+		t.Errorf("%d keys, 7 among them: %v", len(r.Keys), slices.Contains(r.Keys, "7"))
+	}
+	s.put("more", lease)
+	if r := s.do(putUnder("even more", lease)); r.Status != wire.OpLimited {
+		t.Errorf("key %d: %+v", wire.LeaseKeysMax+1, r)
+	}
+	key := strings.Repeat("k", wire.KeyMax-4)
+	for i := range wire.LeaseBytesMax / wire.KeyMax {
+		s.put(fmt.Sprintf("%s%04d", key, i), long)
+	}
+	if r := s.do(putUnder("k", long)); r.Status != wire.OpLimited {
+		t.Errorf("a byte more: %+v", r)
+	}
+	if r := s.operate(long, wire.SessionOp{Kind: wire.SessionClose}, s.attached(long)); !r.Gone {
+		t.Errorf("a lease with long keys does not end: %+v", r)
+	}
+}
+
+func TestCompareLease(t *testing.T) {
+	s := newSessions(t)
+	lease, other := s.grant(), s.grant()
+	s.put("leased", lease)
+	s.put("free", epaxos.SessionID{})
+	for _, c := range []struct {
+		key      string
+		relation wire.CompareRelation
+		lease    string
+		want     bool
+	}{
+		{"leased", wire.Equal, lease.Key(), true},
+		{"leased", wire.Equal, other.Key(), false},
+		{"leased", wire.NotEqual, other.Key(), true},
+		{"leased", wire.Equal, "", false},
+		{"free", wire.Equal, "", true},
+		{"free", wire.NotEqual, lease.Key(), true},
+		{"absent", wire.Equal, "", true},
+		{"absent", wire.Equal, lease.Key(), false},
+	} {
+		r := s.do(wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{{
+			Key: []byte(c.key), Target: wire.CompareLease, Relation: c.relation, Value: []byte(c.lease),
+		}}})
+		if r.Succeeded != c.want {
+			t.Errorf("%+v: %v", c, r.Succeeded)
+		}
+	}
+}
+
+// A key can only be attached if the footprint of the request contains the key and the lease (rule T1).
+func TestAttachOutsideTheFootprint(t *testing.T) {
+	op := putUnder("k", sessionOf(0, 1))
+	payload := wire.AppendOp(nil, &op)
+	full, err := kv.Machine{}.Footprint(payload)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reading := slices.Clone(full)
+	reading[1].Mode = epaxos.Read
+	for name, c := range map[string]struct {
+		machine   execution.StateMachine
+		footprint epaxos.Footprint
+		stops     bool
+	}{
+		"all": {kv.Machine{}, full, false}, "no lease": {kv.Machine{}, full[:1], true},
+		"no key": {kv.Machine{}, full[1:], true}, "lease to be read": {kv.Machine{}, reading, true},
+		"machine without leases": {leaseless{}, full, true},
+	} {
+		s := newSessions(t)
+		s.grant()
+		command := &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: c.footprint}
+		_, err := s.state.Execute(c.machine, &graph.Vertex{ID: s.next(), Command: command})
+		if (err != nil) != c.stops {
+			t.Errorf("violation of integrity: %s: %v", name, err)
+		}
+		if c.stops && c.machine == (kv.Machine{}) && !errors.Is(err, state.ErrFootprint) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// leaseless is a key-value store that does not implement Leaser.
+type leaseless struct{}
+
+func (leaseless) Footprint(payload []byte) (epaxos.Footprint, error) {
+	return kv.Machine{}.Footprint(payload)
+}
+
+func (leaseless) Apply(view execution.View, payload []byte) ([]byte, error) {
+	return kv.Machine{}.Apply(view, payload)
+}
+
+// In a footprint, leases should follow the keys, without duplicates. This ensures that a command on a single key is
+// still recognized as such.
+func TestLeaseFootprint(t *testing.T) {
+	lease, other := sessionOf(0, 1), sessionOf(0, 2)
+	op := wire.Op{
+		Kind:     wire.OpTxn,
+		Compares: []wire.Compare{{Key: []byte("z"), Target: wire.CompareCount, Relation: wire.Equal}},
+		Then:     []wire.Op{putUnder("b", other), putUnder("a", lease)}, Else: []wire.Op{putUnder("a", lease)},
+	}
+	got, err := kv.Machine{}.Footprint(wire.AppendOp(nil, &op))
+	write := func(space epaxos.Space, key string) epaxos.Access {
+		return epaxos.Access{Mode: epaxos.Write, Space: space, Key: key}
+	}
+	want := epaxos.Footprint{
+		write(epaxos.SpaceState, "a"), write(epaxos.SpaceState, "b"), {Mode: epaxos.Read, Range: true, Key: "z"},
+		write(epaxos.SpaceSession, lease.Key()), write(epaxos.SpaceSession, other.Key()),
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("footprint %+v, %v, want %+v", got, err, want)
+	}
+}

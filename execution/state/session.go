@@ -1,0 +1,441 @@
+package state
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Sessions (section O of docs/protocol.md) ensure that a request takes effect only once, even if several replicas
+// propose copies of it. The records of a session are part of the applied state. They are thus saved together with the
+// effects of the requests, and are included in snapshots and in the next epoch.
+
+// SessionWindow is the number of request numbers that a session will accept, starting with its floor. It limits the
+// number of records.
+const SessionWindow = wire.SessionWindow
+
+// Status is the outcome of a request of a session.
+type Status uint8
+
+const (
+	// Executed means that this copy or an earlier one was executed. The result of the first copy is returned.
+	Executed Status = iota
+	// SessionGone means that the session does not exist, or no longer exists. Another copy might have been executed.
+	SessionGone
+	// BelowFloor means that a checkpoint has deleted the record of this request. Another copy might have been executed.
+	BelowFloor
+	// BeyondWindow means that the number is too high, so this copy was not executed.
+	BeyondWindow
+	// NeverApplied means that the request was settled before any copy was executed. It will never be executed.
+	NeverApplied
+	// RequestIDReused means that a different request with the same number was executed. This one will never be executed.
+	RequestIDReused
+	// Forbidden means that the user is not allowed to do this. The request was not executed and never will be.
+	Forbidden
+	// Deferred means that this copy had no effect, because it needs a larger budget. Its leader proposes it again (rule
+	// X12), so no client sees this.
+	Deferred
+	// OverBudget means that the request exceeds the largest budget (rule X11). It had no effect and never will.
+	OverBudget
+)
+
+var statusMessages = [...]string{
+	Executed:    "the request was executed",
+	SessionGone: "the session is gone: it expired, was closed, or never existed; open a new one",
+	BelowFloor:  "the session has forgotten the request: a checkpoint covers its number",
+	BeyondWindow: fmt.Sprintf("the request number is %d or more above the first one that the session remembers: "+
+		"make a checkpoint first", SessionWindow),
+	NeverApplied: "a client asked for the outcome before the request was executed, so it never will be",
+	RequestIDReused: "another request was executed with the same request ID, so this one had no effect: use a new number for " +
+		"each request of a session",
+	Deferred: "the request needs a larger budget",
+	OverBudget: fmt.Sprintf("the request would read, write and return more than %d MiB, or write or return a value of "+
+		"about 2 MiB or more: split it into smaller requests", execution.RequestBytesMax>>20),
+	Forbidden: "permission denied: an administrator can change this with \"epaxos access\"",
+}
+
+// Error returns an explanation, which allows a verdict to be used as an error.
+func (v Status) Error() string { return statusMessages[v] }
+
+// Result is the result of one request.
+type Result struct {
+	Value         []byte
+	Status        Status
+	NextBudget    int // for Deferred: the budget of the next attempt, in bytes
+	RecordedBytes int // by how many bytes the records of the session have grown; negative for a checkpoint
+}
+
+// attempt is one execution of a request.
+type attempt struct {
+	*epaxos.Request
+	footprint epaxos.Footprint // of its command
+	budget    int
+}
+
+// SessionFootprint returns the footprint of a request of a session, including the footprint of its payload. For an
+// operation on the session itself, own should contain the keys that are attached to it (rule O1).
+func SessionFootprint(request *epaxos.Request, own epaxos.Footprint) epaxos.Footprint {
+	session := epaxos.Access{Mode: epaxos.Write, Space: epaxos.SpaceSession, Key: request.Session.Key()}
+	if request.Number == 0 {
+		return append(epaxos.Footprint{session}, own...)
+	}
+	session.Mode = epaxos.Read
+	record := session
+	record.Mode, record.Key = epaxos.Write, recordKey(request.Session, request.Number)
+	return append(append(make(epaxos.Footprint, 0, len(own)+2), own...), session, record)
+}
+
+// recordKey returns the key of the record of a request.
+func recordKey(session epaxos.SessionID, number uint64) string {
+	return string(binary.BigEndian.AppendUint64([]byte(session.Key()), number))
+}
+
+// Execute executes a command and returns one result for each request. If an error is returned, the replica has to be
+// stopped.
+func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) ([]Result, error) {
+	results := make([]Result, len(v.Command.Requests))
+	for i := range v.Command.Requests {
+		request := &v.Command.Requests[i]
+		s.sender = request.User
+		a := attempt{request, v.Command.Footprint, s.budgets.Of(v.Command, i)}
+		u, err := s.SenderRights(request)
+		switch {
+		case err != nil:
+		case u.None():
+			results[i].Status = Forbidden
+		case request.Session.IsZero():
+			results[i], err = s.permitted(m, a)
+		case request.Number == 0:
+			results[i], err = s.changeSession(m, a)
+		default:
+			results[i], err = s.once(m, a)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("apply request %d of %d: %w", i+1, len(results), err)
+		}
+		results[i].RecordedBytes, s.recorded = s.recorded, 0
+	}
+	return results, nil
+}
+
+// permitted executes a request if the user is allowed to do this.
+func (s *State) permitted(m execution.StateMachine, request attempt) (r Result, err error) {
+	if denied, err := s.DeniesRequest(m, request.User, request.Payload); err != nil || denied {
+		return Result{Status: Forbidden}, err
+	}
+	r.Value, err = s.RunWithin(m, request.footprint, request.Payload, request.budget)
+	if errors.Is(err, OverBudget) {
+		return s.budgets.exceeded(request.Request, s.view.used), nil
+	}
+	return r, err
+}
+
+// once executes a request, unless it is possible that another copy has already been executed (rule O2).
+func (s *State) once(m execution.StateMachine, request attempt) (Result, error) {
+	u, err := s.User(request.User)
+	if err != nil {
+		return Result{}, err
+	}
+	session, found, err := s.usableSession(request.Session)
+	if err != nil {
+		return Result{}, err
+	}
+	switch {
+	case !found || !owns(u, &session):
+		return Result{Status: SessionGone}, nil
+	case request.Number < session.Floor:
+		return Result{Status: BelowFloor}, nil
+	case request.Number-session.Floor >= SessionWindow:
+		return Result{Status: BeyondWindow}, nil
+	}
+	if r, err := s.affordRecord(request, request.Number); err != nil || r.Status == Deferred {
+		return r, err
+	}
+	record, found, err := s.record(request.Session, request.Number)
+	switch {
+	case err != nil:
+		return Result{}, err
+	case found && !record.Executed && string(record.Result) == overBudgetMark:
+		return Result{Status: OverBudget}, nil
+	case found && !record.Executed:
+		return Result{Status: NeverApplied}, nil
+	case found && record.Sum != sumOf(m, request.Payload):
+		return Result{Status: RequestIDReused}, nil
+	case found:
+		return Result{Value: record.Result}, nil
+	}
+	result, err := s.permitted(m, request)
+	if err != nil || result.Status == Deferred {
+		return result, err
+	}
+	// Failures have to be recorded as well. Otherwise, a later copy might succeed after the client has received the
+	// failure.
+	record = wire.SessionRecord{}
+	switch result.Status {
+	case OverBudget:
+		record.Result = []byte(overBudgetMark)
+	case Executed:
+		record = wire.SessionRecord{Executed: true, Sum: sumOf(m, request.Payload), Result: result.Value}
+	}
+	return result, s.putRecord(request.Request, record)
+}
+
+// overBudgetMark is the recorded result of a request that has exceeded the largest budget.
+const overBudgetMark = "B"
+
+// affordRecord returns Deferred if an attempt needs a larger budget to return a recorded result.
+func (s *State) affordRecord(request attempt, number uint64) (Result, error) {
+	w, err := s.window(request.Session)
+	if err != nil || w == nil || !w.covers(number) || !w.apart.has(number) {
+		return Result{}, err
+	}
+	c, err := s.load(epaxos.SpaceSession, recordKey(request.Session, number))
+	if err != nil {
+		return Result{}, err
+	}
+	return s.afford(request, c.length), nil
+}
+
+// affordOperation returns Deferred if an operation on a session needs a larger budget for the record that it returns,
+// or for those that it deletes. Packs are free, because a session has few of them.
+func (s *State) affordOperation(request attempt, op *wire.SessionOp) (Result, error) {
+	below := uint64(math.MaxUint64)
+	switch op.Kind {
+	case wire.SessionSettle:
+		return s.affordRecord(request, op.Number)
+	case wire.SessionCheckpoint:
+		below = op.Number
+	case wire.SessionClose, wire.SessionExpire:
+	default:
+		return Result{}, nil
+	}
+	w, err := s.window(request.Session)
+	if err != nil || w == nil {
+		return Result{}, err
+	}
+	needs := 0
+	for number := w.session.Floor; number < below && w.covers(number); number++ {
+		if w.apart.has(number) {
+			needs += recordCost
+		}
+	}
+	return s.afford(request, needs), nil
+}
+
+// dropRecords deletes a key that holds a record or a pack.
+func (s *State) dropRecords(key string) error {
+	c, err := s.load(epaxos.SpaceSession, key)
+	if err == nil {
+		s.recorded -= c.length
+		s.Delete(epaxos.SpaceSession, key)
+	}
+	return err
+}
+
+// sumOf returns a checksum that is the same for all copies of a request.
+func sumOf(m execution.StateMachine, payload []byte) uint32 {
+	if s, ok := m.(execution.Checksummer); ok {
+		return s.RequestChecksum(payload)
+	}
+	return wire.PayloadSum(payload)
+}
+
+// changeSession executes an operation on a session. A session that is not usable can only be ended, and
+// inspected by those who may still see its keys (rules O8 and U13).
+func (s *State) changeSession(m execution.StateMachine, request attempt) (Result, error) {
+	u, err := s.User(request.User)
+	if err != nil {
+		return Result{}, err
+	}
+	session, found, err := s.Session(request.Session)
+	if err != nil || found && !owns(u, &session) {
+		return Result{Status: Forbidden}, err
+	}
+	usable, err := s.SessionUsable(request.Session, &session)
+	if err != nil {
+		return Result{}, err
+	}
+	op, malformed := wire.DecodeSessionOp(request.Payload)
+	result := wire.SessionResult{Gone: true}
+	switch {
+	case malformed != nil:
+	case op.Kind.Opens() && !found && request.Session.Of(s.history):
+		result = wire.SessionResult{ID: request.Session, Session: wire.Session{
+			Floor: 1, TTL: op.TTL, Holder: op.Holder, User: request.User, Lease: op.Kind == wire.SessionGrant,
+			Generation: u.Generation,
+		}}
+		s.putSession(request.Session, &result.Session)
+	case op.Kind.Opens() || !found || !outlives(op.Kind) && !usable:
+	case op.Kind == wire.SessionInspect && !u.Admin && session.Generation != u.Generation:
+	default:
+		if r, err := s.affordOperation(request, &op); err != nil || r.Status == Deferred {
+			return r, err
+		}
+		change := operation{State: s, machine: m, footprint: request.footprint, id: request.Session, session: &session}
+		if result, err = change.perform(&op); err != nil {
+			return Result{}, err
+		}
+		result.Session = session
+	}
+	return Result{Value: wire.AppendSessionResult(nil, &result)}, nil
+}
+
+func (o *operation) perform(op *wire.SessionOp) (r wire.SessionResult, err error) {
+	s, id, session := o.State, o.id, o.session
+	switch op.Kind {
+	case wire.SessionKeep:
+		session.Version++
+		s.putSession(id, session)
+	case wire.SessionCheckpoint:
+		r.Missing, err = s.checkpoint(id, session, op.Number)
+		s.putSession(id, session)
+	case wire.SessionSettle:
+		r.Outcome, r.Result, err = s.settle(id, session, op.Number)
+	case wire.SessionExpire:
+		if op.Version == session.Version {
+			r.Gone, err = o.end()
+		}
+	case wire.SessionClose:
+		r.Gone, err = o.end()
+	case wire.SessionInspect:
+		r.Keys, err = o.inspect()
+	default:
+	}
+	return r, err
+}
+
+// outlives reports whether an operation is allowed for a session that is not usable.
+func outlives(kind wire.SessionKind) bool {
+	return kind == wire.SessionExpire || kind == wire.SessionClose || kind == wire.SessionInspect
+}
+
+// checkpoint raises the floor and deletes the records below it (rule O3). It returns the numbers that don't have a
+// record. These requests have not been executed, and never will be.
+func (s *State) checkpoint(id epaxos.SessionID, session *wire.Session, floor uint64) (missing []uint64, err error) {
+	floor = min(floor, session.Floor+SessionWindow) // higher numbers were never accepted
+	w, err := s.window(id)
+	if err != nil || w == nil {
+		return nil, err
+	}
+	before := session.Floor
+	for ; session.Floor < floor; session.Floor++ {
+		record, found := w.recorded(session.Floor)
+		if !found || !record.Executed {
+			missing = append(missing, session.Floor)
+		}
+		if w.apart.has(session.Floor) {
+			if err := s.dropRecords(recordKey(id, session.Floor)); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return missing, s.dropPacks(id, w, before, session.Floor)
+}
+
+// settle returns whether a request was executed. If it wasn't, settle ensures that it never will be (rule O5).
+func (s *State) settle(id epaxos.SessionID, session *wire.Session, number uint64) (wire.Outcome, []byte, error) {
+	if number < session.Floor || number-session.Floor >= SessionWindow {
+		return wire.OutcomeUnknown, nil, nil
+	}
+	record, found, err := s.record(id, number)
+	switch {
+	case err != nil:
+		return wire.OutcomeUnknown, nil, err
+	case !found:
+		err := s.putRecord(&epaxos.Request{Session: id, Number: number}, wire.SessionRecord{})
+		return wire.OutcomeNotApplied, nil, err
+	case record.Executed:
+		return wire.OutcomeApplied, record.Result, nil
+	default:
+		return wire.OutcomeNotApplied, nil, nil
+	}
+}
+
+// dropSession deletes a session and all its records. Since their keys are adjacent, a single scan is cheaper than a
+// thousand reads.
+func (s *State) dropSession(id epaxos.SessionID) error {
+	var keys []string
+	behind := recordKey(id, math.MaxUint64) + "\x00"
+	err := s.scanHeads(epaxos.SpaceSession, id.Key(), behind, func(e scanEntry) bool {
+		keys = append(keys, e.key)
+		return true
+	})
+	for _, key := range keys {
+		s.Delete(epaxos.SpaceSession, key)
+	}
+	return err
+}
+
+// Session returns a session and whether it exists.
+func (s *State) Session(id epaxos.SessionID) (session wire.Session, found bool, err error) {
+	if w := s.windows[id]; w != nil {
+		return w.session, true, nil
+	}
+	body, found, err := s.Get(epaxos.SpaceSession, id.Key())
+	if err != nil || !found {
+		return session, false, err
+	}
+	if session, err = wire.DecodeSession(body); err != nil { // the checksum is correct, so it was written like this
+		return session, false, fmt.Errorf("saved session %v: %w", id, err)
+	}
+	return session, true, nil
+}
+
+func (s *State) putSession(id epaxos.SessionID, session *wire.Session) {
+	s.Put(epaxos.SpaceSession, id.Key(), wire.AppendSession(nil, session))
+}
+
+// IsRecorded reports whether the outcome of a request is recorded, so that no further copy takes effect (rule O2).
+func (s *State) IsRecorded(r *epaxos.Request) (bool, error) {
+	w, err := s.window(r.Session)
+	return w != nil && w.covers(r.Number) && (w.packed.has(r.Number) || w.apart.has(r.Number)), err
+}
+
+// record returns the record of a request within the window of a session.
+func (s *State) record(id epaxos.SessionID, number uint64) (record wire.SessionRecord, found bool, err error) {
+	w, err := s.window(id)
+	if err != nil || w == nil || !w.covers(number) {
+		return record, false, err
+	}
+	switch {
+	case w.packed.has(number):
+		record, found, err = s.packed(id, number)
+	case w.apart.has(number):
+		record, found, err = s.apart(id, number)
+	default:
+		return record, false, nil
+	}
+	if err == nil && !found { // we must not continue, or we would execute the request again
+		err = errPack
+	}
+	if err != nil {
+		return record, false, fmt.Errorf("saved record %d of session %v: %w", number, id, err)
+	}
+	return record, true, nil
+}
+
+// apart returns a record that has its own key.
+func (s *State) apart(id epaxos.SessionID, number uint64) (record wire.SessionRecord, found bool, err error) {
+	body, found, err := s.Get(epaxos.SpaceSession, recordKey(id, number))
+	if err != nil || !found {
+		return record, false, err
+	}
+	record, err = wire.DecodeSessionRecord(body)
+	return record, err == nil, err
+}
+
+func (s *State) putRecord(request *epaxos.Request, record wire.SessionRecord) error {
+	if len(record.Result) <= packedResultMax {
+		return s.pack(request.Session, request.Number, record)
+	}
+	body := wire.AppendSessionRecord(nil, &record)
+	s.recorded += len(body)
+	s.Put(epaxos.SpaceSession, recordKey(request.Session, request.Number), body)
+	return nil
+}

@@ -1,0 +1,137 @@
+package state
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// KeyOverhead is the approximate disk space for a key without its name and value.
+const KeyOverhead = 32
+
+// usage counts the bytes under the prefixes that users with a quota may write (rule U9). It is only kept in memory,
+// and no result depends on it.
+type usage struct {
+	current  bool // the counters match the users
+	byPrefix map[string]*prefixUsage
+	byUser   map[string][]*prefixUsage
+	lengths  []int          // of the prefixes, ascending
+	partial  []*prefixUsage // those that are not complete
+}
+
+// prefixUsage counts the bytes under one prefix. Until it is complete, it only covers the keys before next.
+type prefixUsage struct {
+	prefix   string
+	bytes    int64
+	next     string
+	complete bool
+}
+
+// usageChange is what a write has added to a counter.
+type usageChange struct {
+	counter *prefixUsage
+	bytes   int64
+}
+
+func storedBytes(key string, length int, found bool) int64 {
+	if !found {
+		return 0
+	}
+	return int64(KeyOverhead + len(key) + length)
+}
+
+// Usage returns the bytes of all keys and values that a user with a quota may write. It is too low until MeasureUsage
+// has returned true.
+func (s *State) Usage(user string) (bytes uint64) {
+	if !s.usage.current { // the user may have lost a prefix
+		return 0
+	}
+	for _, p := range s.usage.byUser[user] {
+		bytes += uint64(max(p.bytes, 0))
+	}
+	return bytes
+}
+
+// MeasureUsage reads keys that Usage does not cover yet, for about the given units of Work. It reports whether there
+// are none left. There are new ones after a start, and when a user gets a quota or another prefix.
+func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
+	u := &s.usage
+	if !u.current {
+		users, err := s.Users()
+		if err != nil {
+			return false, err
+		}
+		*u = newUsage(users, u.byPrefix)
+	}
+	for until := s.work + work; len(u.partial) > 0 && s.work < until && err == nil; {
+		p := u.partial[0]
+		p.complete = true
+		err = s.scanHeads(epaxos.SpaceState, p.next, wire.PrefixEnd(p.prefix), func(e scanEntry) bool {
+			p.bytes += storedBytes(e.key, e.length, true)
+			if s.work >= until {
+				p.next, p.complete = e.key+"\x00", false
+			}
+			return p.complete
+		})
+		if p.complete {
+			u.partial = u.partial[1:]
+		}
+	}
+	return len(u.partial) == 0, err
+}
+
+// newUsage returns the counters for these users. It reuses the old ones.
+func newUsage(users []wire.User, old map[string]*prefixUsage) usage {
+	u := usage{current: true, byPrefix: map[string]*prefixUsage{}, byUser: map[string][]*prefixUsage{}}
+	for i := range users {
+		if users[i].Quota == 0 {
+			continue
+		}
+		var own []*prefixUsage
+		for _, prefix := range slices.Sorted(slices.Values(users[i].Write)) {
+			if len(own) > 0 && strings.HasPrefix(prefix, own[len(own)-1].prefix) {
+				continue // its keys must not count twice
+			}
+			if u.byPrefix[prefix] == nil {
+				p := old[prefix]
+				if p == nil {
+					p = &prefixUsage{prefix: prefix, next: prefix}
+				}
+				if !p.complete {
+					u.partial = append(u.partial, p)
+				}
+				u.byPrefix[prefix], u.lengths = p, append(u.lengths, len(prefix))
+			}
+			own = append(own, u.byPrefix[prefix])
+		}
+		u.byUser[users[i].Name] = own
+	}
+	slices.Sort(u.lengths)
+	u.lengths = slices.Compact(u.lengths)
+	return u
+}
+
+// countWrite updates the usage before a key of the state machine is written.
+func (s *State) countWrite(key string, value []byte, found bool) {
+	for _, n := range s.usage.lengths {
+		if n > len(key) {
+			return
+		}
+		p := s.usage.byPrefix[key[:n]]
+		if p == nil || !p.complete && key >= p.next {
+			continue
+		}
+		old, err := s.load(epaxos.SpaceState, key)
+		if err != nil {
+			s.usage = usage{} // a write cannot fail, so we count again
+			return
+		}
+		growth := storedBytes(key, len(value), found) - storedBytes(key, old.length, old.found)
+		p.bytes += growth
+		if s.undo.active {
+			s.undo.usage = append(s.undo.usage, usageChange{p, growth})
+		}
+	}
+}

@@ -1,0 +1,42 @@
+package state
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+type emptyReader struct{}
+
+func (emptyReader) Get([]byte) ([]byte, bool, error)                  { return nil, false, nil }
+func (emptyReader) Scan(_, _ []byte, _ func(_, _ []byte) error) error { return nil }
+
+// Keys change before, behind and at the position of the measurement.
+func TestUsageIsExact(t *testing.T) {
+	s, random := New(emptyReader{}), rand.New(rand.NewPCG(1, 1))
+	sizes, want := map[string]int64{}, int64(0)
+	for step := range 2000 {
+		key, value, put := fmt.Sprint(random.IntN(400)), make([]byte, random.IntN(100)), random.IntN(3) > 0
+		s.begin()
+		s.Delete(epaxos.SpaceState, key)
+		s.rollBack()
+		s.write(epaxos.SpaceState, key, value, put)
+		if size := storedBytes(key, len(value), put); key[0] == '1' || key[0] == '3' {
+			want, sizes[key] = want+size-sizes[key], size
+		}
+		if step == 500 || step == 520 {
+			if refused, err := s.SetUser(&wire.User{Name: "u", Write: []string{"3", "12", "1"}, Quota: 1}); refused != "" || err != nil {
+				t.Fatal(refused, err)
+			}
+		}
+		if _, err := s.MeasureUsage(1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := s.Usage("u"); got != uint64(want) {
+		t.Errorf("the usage is %d, want %d", got, want)
+	}
+}

@@ -1,0 +1,225 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// usersBytesMax limits the size of all users and their rights.
+const usersBytesMax = 512 << 10
+
+// The rights of users (section U of docs/protocol.md) are part of the applied state. This ensures that all replicas
+// deny the same requests.
+
+// unrestricted is used for requests without a name, which the service itself sends.
+var unrestricted = wire.User{Admin: true}
+
+// User returns the rights of a user. They must not be modified.
+func (s *State) User(name string) (*wire.User, error) {
+	if name == "" {
+		return &unrestricted, nil
+	}
+	if u := s.users[name]; u != nil {
+		return u, nil
+	}
+	u := &wire.User{Name: name, Admin: name == wire.FirstUser}
+	body, found, err := s.Get(epaxos.SpaceControl, wire.UserPrefix+name)
+	if err == nil && found {
+		*u, err = wire.DecodeUser(body)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("rights of user %q: %w", name, err)
+	}
+	if len(s.users) >= wire.UsersMax { // some of these names belong to nobody
+		clear(s.users)
+	}
+	s.users[name] = u
+	return u, nil
+}
+
+// Users returns all users, sorted by name.
+func (s *State) Users() (all []wire.User, err error) {
+	first := wire.User{Name: wire.FirstUser, Admin: true}
+	end := wire.PrefixEnd(wire.UserPrefix)
+	fault := s.Scan(epaxos.SpaceControl, wire.UserPrefix, end, func(_ string, body []byte) bool {
+		var u wire.User
+		if u, err = wire.DecodeUser(body); u.Name == wire.FirstUser {
+			first = u
+		} else if !u.None() {
+			all = append(all, u)
+		}
+		return err == nil
+	})
+	if err = cmp.Or(fault, err); err != nil {
+		return nil, fmt.Errorf("rights of users: %w", err)
+	}
+	if !first.None() {
+		all = append(all, first)
+	}
+	slices.SortFunc(all, func(a, b wire.User) int { return strings.Compare(a.Name, b.Name) })
+	return all, nil
+}
+
+// SetUser changes the rights of a user. If nothing was changed, the reason is returned. u.NotBefore only counts for a
+// removal, and u.Generation is ignored.
+func (s *State) SetUser(u *wire.User) (refused string, err error) {
+	all, err := s.Users()
+	if err != nil {
+		return "", err
+	}
+	old, err := s.User(u.Name)
+	if err != nil {
+		return "", err
+	}
+	u = changedUser(old, *u)
+	others := slices.DeleteFunc(all, func(other wire.User) bool { return other.Name == u.Name })
+	switch {
+	case u.Name == "":
+		return "a user needs a name", nil
+	case u.Admin && u.Quota > 0:
+		return "an administrator cannot have a quota", nil
+	case !u.Admin && !slices.ContainsFunc(others, func(other wire.User) bool { return other.Admin }):
+		return "there would be no administrator left", nil
+	case !u.None() && len(others) >= wire.UsersMax-1:
+		return "there are too many users", nil
+	case !u.None() && len(wire.AppendUsersResult(nil, &wire.UsersResult{Users: append(others, *u)})) > usersBytesMax:
+		return "all users together have too many prefixes", nil // nobody could list them
+	}
+	s.Put(epaxos.SpaceControl, wire.UserPrefix+u.Name, wire.AppendUser(nil, u))
+	clear(s.users)
+	s.usage.current = false
+	return "", nil
+}
+
+// changedUser returns the record that replaces old if the user gets the rights of u (rules U11 and U13).
+func changedUser(old *wire.User, u wire.User) *wire.User {
+	switch {
+	case !u.None():
+		u.NotBefore = old.NotBefore
+	case old.None():
+		u.NotBefore = max(u.NotBefore, old.NotBefore)
+	default: // even if the clock has not advanced since the last removal
+		u.NotBefore = max(u.NotBefore, old.NotBefore+1)
+	}
+	u.Generation = old.Generation
+	if !u.Admin && (old.Admin || !permitsAll(&u, epaxos.Read, old.Read) || !permitsAll(&u, epaxos.Write, old.Write)) {
+		u.Generation++
+	}
+	return &u
+}
+
+// permitsAll reports whether a user may access all keys with any of the prefixes.
+func permitsAll(u *wire.User, mode epaxos.Mode, prefixes []string) bool {
+	return !slices.ContainsFunc(prefixes, func(prefix string) bool {
+		return !permits(u, epaxos.Footprint{{Mode: mode, Range: true, Key: prefix, End: wire.PrefixEnd(prefix)}})
+	})
+}
+
+// SenderRights returns the rights with which a request executes: those of its user, or none if its certificate is revoked
+// (rule U11). They must not be modified.
+func (s *State) SenderRights(request *epaxos.Request) (*wire.User, error) {
+	u, err := s.User(request.User)
+	if err == nil && u.Revoked(request.Issued) {
+		u = &wire.User{Name: u.Name}
+	}
+	return u, err
+}
+
+// SessionUsable reports whether an existing session can execute requests, take keys and be kept alive. It cannot if it belongs
+// to an earlier history (rule O8), or if its user has lost a right since it was opened (rule U13).
+func (s *State) SessionUsable(id epaxos.SessionID, session *wire.Session) (bool, error) {
+	u, err := s.User(session.User)
+	return err == nil && id.Of(s.history) && session.Generation == u.Generation && !u.None(), err
+}
+
+// usableSession is like Session, but only finds a session that is usable.
+func (s *State) usableSession(id epaxos.SessionID) (session wire.Session, found bool, err error) {
+	if session, found, err = s.Session(id); found {
+		found, err = s.SessionUsable(id, &session)
+	}
+	return session, found, err
+}
+
+// DeniesRequest reports whether a user is not allowed to execute a request of the state machine.
+func (s *State) DeniesRequest(m execution.StateMachine, user string, payload []byte) (bool, error) {
+	u, err := s.User(user)
+	if err != nil || u.Admin {
+		return false, err
+	}
+	footprint, err := m.Footprint(payload)
+	if err != nil {
+		return true, nil
+	}
+	return s.DeniesFootprint(u, footprint)
+}
+
+// DeniesFootprint reports whether a footprint contains a key, a lease or a session that a user may not access.
+func (s *State) DeniesFootprint(u *wire.User, footprint epaxos.Footprint) (bool, error) {
+	if u.Admin {
+		return false, nil
+	}
+	if u.None() || !permits(u, footprint) {
+		return true, nil
+	}
+	for i := range footprint {
+		if footprint[i].Space != epaxos.SpaceSession {
+			continue
+		}
+		lease, ok := epaxos.ParseSessionKey(footprint[i].Key)
+		if !ok { // the record of a request
+			continue
+		}
+		session, found, err := s.Session(lease)
+		if err != nil || found && !owns(u, &session) {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
+// owns reports whether a user is allowed to use a session or lease (rule U6).
+func owns(u *wire.User, session *wire.Session) bool { return u.Admin || u.Name == session.User }
+
+// MayRead reports whether a user is allowed to read all keys in [from, end). If end is empty, there is no upper
+// bound.
+func (s *State) MayRead(user, from, end string) (bool, error) {
+	u, err := s.User(user)
+	if err != nil {
+		return false, err
+	}
+	return u.Admin || permits(u, epaxos.Footprint{{Mode: epaxos.Read, Range: true, Key: from, End: end}}), nil
+}
+
+// permits reports whether a user is allowed to access all keys in a footprint.
+func permits(u *wire.User, footprint epaxos.Footprint) bool {
+	for i := range footprint {
+		a := &footprint[i]
+		includes := func(prefix string) bool { return within(a, prefix) }
+		switch {
+		case a.Space != epaxos.SpaceState: // a lease, see Forbids
+		case slices.ContainsFunc(u.Write, includes):
+		case a.Mode == epaxos.Read && slices.ContainsFunc(u.Read, includes):
+		default:
+			return false
+		}
+	}
+	return true
+}
+
+// within reports whether all keys of an access have a prefix.
+func within(a *epaxos.Access, prefix string) bool {
+	switch {
+	case prefix == "":
+		return true
+	case a.Mode == epaxos.Everything || !strings.HasPrefix(a.Key, prefix):
+		return false
+	default:
+		return !a.Range || strings.HasPrefix(a.End, prefix) || a.End == wire.PrefixEnd(prefix)
+	}
+}

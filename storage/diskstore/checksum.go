@@ -1,0 +1,187 @@
+package diskstore
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"hash/maphash"
+	"runtime"
+
+	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// summary describes one entry of a state, or the sum of several. That of a missing key is zero.
+type summary struct {
+	checksum   uint64
+	largeBytes uint64 // space in the value log
+}
+
+func (s summary) plus(o summary) summary {
+	return summary{s.checksum + o.checksum, s.largeBytes + o.largeBytes}
+}
+
+func (s summary) minus(o summary) summary {
+	return summary{s.checksum - o.checksum, s.largeBytes - o.largeBytes}
+}
+
+// summarize returns the summary of a value, or of the value that a pointer refers to.
+func summarize(storedKey, value []byte, isPointer bool) summary {
+	if !isPointer {
+		return summary{checksum: storage.EntryHash(storedKey[2:], value)}
+	}
+	p := parsePointer(value)
+	return summary{
+		checksum:   storage.EntryHashFromCRC(storedKey[2:], int(p.length), crc32.Checksum(storedKey, crcState), p.sum),
+		largeBytes: uint64(entryBytes(storedKey, int(p.length))),
+	}
+}
+
+// summarizeStored verifies what Badger stores for a key, and returns its summary.
+func summarizeStored(storedKey, stored []byte) (summary, error) {
+	value, isPointer, err := parseStateValue(storedKey, stored)
+	if err != nil {
+		return summary{}, err
+	}
+	return summarize(storedKey, value, isPointer), nil
+}
+
+// summaryCache holds the summaries of recently used keys of the current state. A write must subtract the entry that
+// it replaces, and has almost always read or written it shortly before. Each key has one possible slot.
+type summaryCache struct {
+	slotSeed, tagSeed maphash.Seed // random, so that clients cannot construct collisions
+	slots             []summarySlot
+}
+
+type summarySlot struct {
+	tag uint64 // identifies the key
+	summary
+}
+
+func newSummaryCache(slots int64) summaryCache {
+	return summaryCache{maphash.MakeSeed(), maphash.MakeSeed(), make([]summarySlot, slots)}
+}
+
+func (c *summaryCache) find(storedKey []byte) (slot *summarySlot, tag uint64) {
+	return &c.slots[maphash.Bytes(c.slotSeed, storedKey)%uint64(len(c.slots))], maphash.Bytes(c.tagSeed, storedKey)
+}
+
+// load returns what Badger stores for a key of the state, and caches its summary.
+func (b *Store) load(storedKey []byte) (stored []byte, found bool, err error) {
+	var s summary
+	if stored, found, err = b.read(storedKey); found {
+		s, err = summarizeStored(storedKey, stored)
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	slot, tag := b.summaries.find(storedKey)
+	*slot = summarySlot{tag, s}
+	return stored, found, nil
+}
+
+// account returns the summary of a state after writes to distinct keys. It updates the cache, so the store must
+// either commit the writes or fail.
+func (b *Store) account(total summary, generation byte, writes []storedWrite) (summary, error) {
+	var key []byte
+	for i := range writes {
+		w := &writes[i]
+		key = appendStateKey(key[:0], generation, w.Key)
+		slot, tag := b.summaries.find(key)
+		if slot.tag != tag {
+			if _, _, err := b.load(key); err != nil {
+				return total, err
+			}
+		}
+		var next summary
+		if !w.Delete {
+			next = summarize(key, w.Value, w.pointer)
+		}
+		total, slot.summary = total.minus(slot.summary).plus(next), next
+	}
+	return total, nil
+}
+
+// checksums follow each group in its record of the log. They describe the store after this group.
+type checksums struct {
+	state uint64
+	held  uint64 // of the held state, if there is one
+}
+
+const checksumsBytes = 8 + 8
+
+func (c checksums) append(b []byte) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, c.state), c.held)
+}
+
+// parseRecord splits a record of the log. A record of format 1 has no checksums.
+func parseRecord(tag uint64, body []byte) (group []byte, c *checksums, err error) {
+	if tag&tagChecksums == 0 {
+		return body, nil, nil
+	}
+	end := len(body) - checksumsBytes
+	if end < 0 {
+		return nil, nil, fmt.Errorf("%w: a record of the log is cut short", storage.ErrDamaged)
+	}
+	return body[:end], &checksums{binary.BigEndian.Uint64(body[end:]), binary.BigEndian.Uint64(body[end+8:])}, nil
+}
+
+// Checksum implements Store.
+func (b *Store) Checksum() uint64 { return b.checksums.state }
+
+// verifyChecksums computes the checksums from the data, and compares them with those of the newest group.
+func (b *Store) verifyChecksums() (err error) {
+	last, found := b.last.Load(), &b.checksums
+	if found.state, err = b.computeChecksum(last); err != nil {
+		return err
+	}
+	b.holds.RestoreChecksum(found.state)
+	if b.meta.held > 0 {
+		if found.held, err = b.computeChecksum(b.meta.held); err != nil {
+			return err
+		}
+	}
+	return logError(b.log.ReadTagged(last, func(_, tag uint64, body []byte) error {
+		_, saved, err := parseRecord(tag, body)
+		switch {
+		case saved == nil:
+			return err
+		case b.meta.held > 0 && found.held != saved.held:
+			return checksumError(b.meta.held, found.held, saved.held)
+		case found.state != saved.state:
+			return checksumError(last, found.state, saved.state)
+		}
+		return nil
+	}))
+}
+
+func checksumError(group, found, saved uint64) error {
+	return fmt.Errorf("%w: keys were lost or changed: the state of group %d has checksum %016x, but was saved with %016x",
+		storage.ErrDamaged, group, found, saved)
+}
+
+// yieldKeys is the number of keys after which computeChecksum lets other goroutines run.
+const yieldKeys = 256
+
+// computeChecksum reads all keys of the state at a group. It does not read the value log.
+func (b *Store) computeChecksum(group uint64) (checksum uint64, err error) {
+	txn := b.db.NewTransactionAt(lastVersion(group), false)
+	defer txn.Discard()
+	it, prefix, err := b.changes(txn, 0, group, false)
+	if err != nil {
+		return 0, err
+	}
+	defer it.Close()
+	keys := 0
+	err = walk(it, prefix, func(item *badger.Item, stored []byte) error {
+		s, err := summarizeStored(item.Key(), stored)
+		checksum += s.checksum
+		if keys++; err != nil || keys%yieldKeys != 0 {
+			return err
+		}
+		runtime.Gosched()
+		return b.gate.err()
+	})
+	return checksum, err
+}

@@ -1,0 +1,324 @@
+package diskstore
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	badger "github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/pb"
+	"github.com/dgraph-io/badger/v4/table"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// This file works around one bug of Badger 4.9.6: if it cannot write a table of a compaction, it drops the error and
+// commits the compaction without that table (docs/decisions/0039). TestBadgerLosesFailedCompaction fails when the bug
+// is gone. Then delete this file, its tests and the calls of its functions.
+
+// Badger logs these messages synchronously. The first argument of both is the ID of the compactor.
+const (
+	tableBuiltFormat     = "[%d] LOG Compact. Added %d keys."              // before it writes a table
+	compactionDoneFormat = "[Compactor: %d] Compaction for level: %d DONE" // after the new tables are visible
+)
+
+// compactionGuard is a logger for Badger that admits one compaction at a time, and makes the store fail unless the
+// compaction commits every table that it has built.
+type compactionGuard struct {
+	*badgerLog
+	path string // of the manifest
+
+	unverified atomic.Bool // a compaction is running, and we have not seen its commit
+
+	mu      sync.Mutex
+	ended   sync.Cond
+	db      *badger.DB // nil while Badger opens or closes
+	running *compaction
+}
+
+// compaction is a running compaction.
+type compaction struct {
+	compactor int
+	built     int              // tables with keys
+	inputs    *badger.Iterator // Badger does not delete the tables of an open iterator
+
+	manifest *os.File
+	seen     os.FileInfo // the manifest when we last read it
+	offset   int64       // of its next record
+	tables   tableSet    // after the records before offset
+}
+
+func newCompactionGuard(dir string, log *badgerLog) *compactionGuard {
+	g := &compactionGuard{badgerLog: log, path: filepath.Join(dir, badger.ManifestFilename)}
+	g.ended.L = &g.mu
+	return g
+}
+
+// setDB must be called after Badger has opened, and with nil before it closes.
+func (g *compactionGuard) setDB(db *badger.DB) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.db = db
+}
+
+// check must be called after a lookup or the creation of an iterator, before the result is used. Badger writes the
+// manifest before it replaces tables, so if check returns nil, the read has seen all keys.
+func (g *compactionGuard) check() error {
+	if g.unverified.Load() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.verify()
+	}
+	return g.err()
+}
+
+// Debugf implements badger.Logger.
+func (g *compactionGuard) Debugf(format string, args ...any) {
+	switch {
+	case strings.HasPrefix(format, tableBuiltFormat):
+		compactor, _ := args[0].(int)
+		keys, _ := args[1].(uint64)
+		g.admit(compactor, keys)
+	case format == compactionDoneFormat:
+		compactor, _ := args[0].(int)
+		g.finish(compactor)
+	}
+}
+
+// admit returns when a compactor may write a table. After a failure it blocks forever, because only the last
+// compaction can be undone.
+func (g *compactionGuard) admit(compactor int, keys uint64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for g.err() != nil || g.running == nil || g.running.compactor != compactor {
+		if g.err() != nil || g.running != nil {
+			g.ended.Wait()
+		} else if err := g.begin(compactor); err != nil {
+			g.Errorf("begin a compaction: %v", err)
+		}
+	}
+	if keys > 0 {
+		g.running.built++
+	}
+}
+
+func (g *compactionGuard) begin(compactor int) (err error) {
+	c := &compaction{compactor: compactor, offset: manifestHeaderBytes, tables: tableSet{}}
+	if c.manifest, err = os.Open(g.path); err != nil {
+		return err
+	}
+	records, err := c.read()
+	if err != nil {
+		return errors.Join(err, c.manifest.Close())
+	}
+	c.tables.apply(records...)
+	if g.db != nil {
+		c.inputs = g.db.NewTransactionAt(newestVersion, false).NewIterator(badger.IteratorOptions{})
+	}
+	g.running = c
+	g.unverified.Store(true)
+	return nil
+}
+
+// finish lets Badger delete the inputs of a complete compaction, and admits the next one.
+func (g *compactionGuard) finish(compactor int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	c := g.running
+	if c == nil || c.compactor != compactor {
+		return // it has built nothing
+	}
+	if g.verify(); g.unverified.Load() {
+		g.fail("a compaction is missing from the manifest") // unless verify has given another reason
+		return
+	}
+	if c.inputs != nil {
+		c.inputs.Close()
+	}
+	_ = c.manifest.Close() // we have only read
+	g.running = nil
+	g.ended.Broadcast()
+}
+
+// verify looks for the commit of the running compaction. mu must be held.
+func (g *compactionGuard) verify() {
+	if !g.unverified.Load() || g.err() != nil {
+		return
+	}
+	switch created, committed, err := g.running.findCommit(g.path); {
+	case err != nil:
+		g.Errorf("verify a compaction: %v", err)
+	case committed && created < g.running.built:
+		g.Errorf("a compaction wrote only %d of %d tables; check the disk and the limit of open files, and start again",
+			created, g.running.built)
+	case committed:
+		g.unverified.Store(false)
+	}
+}
+
+// findCommit reports whether the manifest contains the compaction, and with how many new tables.
+func (c *compaction) findCommit(path string) (created int, committed bool, err error) {
+	now, err := os.Stat(path)
+	if err != nil {
+		return 0, false, err
+	}
+	replaced := !os.SameFile(now, c.seen)
+	if !replaced && now.Size() == c.offset {
+		return 0, false, nil
+	}
+	records, err := c.read()
+	for _, r := range records {
+		if r.isCompaction() {
+			return c.tables.apply(r), true, nil
+		}
+		c.tables.apply(r) // a flush
+	}
+	if err != nil || !replaced {
+		return 0, false, err
+	}
+	// Only the commit of a compaction replaces the manifest. The first record lists all tables after it.
+	if _, records, err = readManifestRecords(path); err != nil {
+		return 0, false, err
+	}
+	return c.tables.apply(records[0]), true, nil
+}
+
+// read returns the complete records that were appended since the last call.
+func (c *compaction) read() (records []manifestRecord, err error) {
+	if c.seen, err = c.manifest.Stat(); err != nil {
+		return nil, err
+	}
+	data, err := io.ReadAll(io.NewSectionReader(c.manifest, c.offset, c.seen.Size()-c.offset))
+	if err != nil {
+		return nil, err
+	}
+	records, rest := parseManifestRecords(data)
+	c.offset += int64(len(data) - len(rest))
+	return records, nil
+}
+
+// undoCompaction removes the last compaction from the manifest if all its inputs still exist. This restores what a
+// failed compaction has lost, and is harmless after any other. It must be called before Badger opens the directory.
+func undoCompaction(o Options, log *badgerLog) error {
+	if _, err := readManifest(o, log); err != nil {
+		return err
+	}
+	header, records, err := readManifestRecords(filepath.Join(o.Dir, badger.ManifestFilename))
+	if err != nil {
+		return fmt.Errorf("storage: read the manifest: %w", err)
+	}
+	for i, r := range slices.Backward(records) {
+		if !r.isCompaction() {
+			continue
+		}
+		if err := r.verifyInputs(o.Dir); err == nil {
+			log.log.Warn("undoing a compaction that failed or was interrupted")
+			records = slices.Delete(records, i, i+1)
+		} else if !errors.Is(err, storage.ErrDamaged) {
+			return err
+		}
+		// Badger may reuse the IDs of deleted tables after a start, so the next start must not see these compactions.
+		if err := writeManifest(o.Dir, header, records); err != nil {
+			return fmt.Errorf("storage: write the manifest: %w", err)
+		}
+		break
+	}
+	return nil
+}
+
+// A manifest consists of a header and records. A record begins with its length and its CRC-32C, 4 bytes each.
+const (
+	manifestHeaderBytes       = 8
+	manifestRecordHeaderBytes = 8
+)
+
+// manifestRecord contains the changes of one flush or compaction.
+type manifestRecord []*pb.ManifestChange
+
+func isDeletion(c *pb.ManifestChange) bool { return c.Op == pb.ManifestChange_DELETE }
+
+func (r manifestRecord) isCompaction() bool { return slices.ContainsFunc(r, isDeletion) }
+
+// verifyInputs returns ErrDamaged unless all tables that the record deletes are intact.
+func (r manifestRecord) verifyInputs(dir string) error {
+	for _, c := range r {
+		if isDeletion(c) {
+			if _, err := verifyTable(table.NewFilename(c.Id, dir)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// tableSet maps the IDs of tables to the changes that created them.
+type tableSet map[uint64]*pb.ManifestChange
+
+// apply applies records, and returns how many of their tables are new.
+func (s tableSet) apply(records ...manifestRecord) (created int) {
+	for _, c := range slices.Concat(records...) {
+		if isDeletion(c) {
+			delete(s, c.Id)
+		} else if s[c.Id] == nil {
+			s[c.Id] = c
+			created++
+		}
+	}
+	return created
+}
+
+// readManifestRecords returns at least one record, or an error.
+func readManifestRecords(path string) (header []byte, records []manifestRecord, err error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	if records, _ = parseManifestRecords(data[min(len(data), manifestHeaderBytes):]); len(records) == 0 {
+		return nil, nil, fmt.Errorf("%w: the manifest is empty", storage.ErrDamaged)
+	}
+	return data[:manifestHeaderBytes], records, nil
+}
+
+// parseManifestRecords stops at the first record that is incomplete.
+func parseManifestRecords(data []byte) (records []manifestRecord, rest []byte) {
+	for len(data) >= manifestRecordHeaderBytes {
+		end := manifestRecordHeaderBytes + uint64(binary.BigEndian.Uint32(data))
+		if end > uint64(len(data)) {
+			break
+		}
+		var set pb.ManifestChangeSet
+		body := data[manifestRecordHeaderBytes:end]
+		if crc32.Checksum(body, crcState) != binary.BigEndian.Uint32(data[4:]) || proto.Unmarshal(body, &set) != nil {
+			break
+		}
+		records, data = append(records, set.Changes), data[end:]
+	}
+	return records, data
+}
+
+func (r manifestRecord) encode() ([]byte, error) {
+	body, err := proto.Marshal(&pb.ManifestChangeSet{Changes: r})
+	b := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
+	return append(binary.BigEndian.AppendUint32(b, crc32.Checksum(body, crcState)), body...), err
+}
+
+// writeManifest replaces the manifest with a single record that has the effect of these.
+func writeManifest(dir string, header []byte, records []manifestRecord) error {
+	tables := tableSet{}
+	tables.apply(records...)
+	record, err := manifestRecord(slices.Collect(maps.Values(tables))).encode()
+	if err != nil {
+		return err
+	}
+	return writeFileDurably(dir, badger.ManifestFilename, slices.Concat(header, record))
+}

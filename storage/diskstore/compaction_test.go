@@ -1,0 +1,307 @@
+package diskstore
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/verification/longtest"
+)
+
+// These tests force Badger to compact all tables, and check what is left.
+
+// compact writes all data to tables and merges them into one level.
+func compact(t *testing.T, b *Store) *Store {
+	t.Helper()
+	if err := b.Close(); err != nil {
+		t.Fatal(err)
+	}
+	b, err := Open(b.opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = b.Close() })
+	if err := b.db.Flatten(1); err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// stored counts the versions of all keys of the state, including deletions.
+func stored(t *testing.T, b *Store) (versions, deletions int) {
+	t.Helper()
+	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: []byte{prefixState}, AllVersions: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer it.Close()
+	err = walk(it, []byte{prefixState}, func(item *badger.Item, _ []byte) error {
+		versions++
+		if item.IsDeletedOrExpired() {
+			deletions++
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return versions, deletions
+}
+
+func wantChanges(t *testing.T, b *Store, since, at uint64, want map[string]string) {
+	t.Helper()
+	got := map[string]string{}
+	err := b.Changes(since, at, nil, func(w storage.Write) error {
+		got[string(w.Key)] = string(w.Value)
+		if w.Delete {
+			got[string(w.Key)] = "deleted"
+		}
+		return nil
+	})
+	if err != nil || !maps.Equal(got, want) {
+		t.Fatalf("violation of durability: changes since %d as of %d: %d keys, %v, want %d", since, at, len(got), err, len(want))
+	}
+}
+
+func mustSave(t *testing.T, b *Store, batch storage.Batch) uint64 {
+	t.Helper()
+	if err := b.Save(batch); err != nil {
+		t.Fatal(err)
+	}
+	return b.LastGroup()
+}
+
+// A held state should survive compactions in this run and in the next one, in which they start immediately.
+func TestCompactionKeepsWhatIsHeld(t *testing.T) {
+	longtest.Only(t, "writes until tables are compacted")
+	const keys = 300
+	b := testStore(t, 0)
+	key := func(i int) []byte { return fmt.Appendf(nil, "key %03d", i) }
+	fill := bytes.Repeat([]byte("x"), 2000) // larger values would not be in Badger
+	turn := func(value string, hold storage.HoldAction, deleted func(i int) bool) (map[string]string, uint64) {
+		state := map[string]string{}
+		var number uint64
+		for from := 0; from < keys; from += 50 {
+			batch := storage.Batch{Group: fill}
+			for i := from; i < from+50; i++ {
+				if deleted(i) {
+					batch.Writes = append(batch.Writes, storage.Write{Key: key(i), Delete: true})
+					continue
+				}
+				state[string(key(i))] = value + string(fill)
+				batch.Writes = append(batch.Writes, storage.Write{Key: key(i), Value: []byte(value + string(fill))})
+			}
+			if from+50 == keys {
+				batch.Hold = hold
+			}
+			number = mustSave(t, b, batch)
+		}
+		return state, number
+	}
+	none := func(int) bool { return false }
+	_, _ = turn("first", storage.HoldKeep, none)
+	held, at := turn("held", storage.HoldThis, func(i int) bool { return i%10 == 0 })
+	var newest map[string]string
+	for round := range 12 {
+		newest, _ = turn(fmt.Sprint("later", round), storage.HoldKeep, func(i int) bool { return i%3 == 0 })
+		if err := b.db.Flatten(1); err != nil {
+			t.Fatal(err)
+		}
+		if round == 8 {
+			wantChanges(t, b, 0, at, held) // after compactions in this run; later ones follow
+		}
+		if round >= 8 {
+			b = compact(t, b)
+		}
+		wantChanges(t, b, 0, at, held)
+		wantChanges(t, b, 0, b.LastGroup(), newest)
+	}
+	since := maps.Clone(newest)
+	for i := 0; i < keys; i += 3 {
+		since[string(key(i))] = "deleted"
+	}
+	wantChanges(t, b, at, b.LastGroup(), since)
+	if _, deletions := stored(t, b); deletions < keys/3 {
+		t.Fatalf("%d deletions are stored, want all of at least %d", deletions, keys/3)
+	}
+	kept, _ := stored(t, b)
+	mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
+	// When nothing is held, old versions should disappear. Otherwise, this test would be useless.
+	for range 3 {
+		_, _ = turn("last", storage.HoldKeep, none)
+		b = compact(t, b)
+	}
+	if left, deletions := stored(t, b); left >= kept || deletions > 0 {
+		t.Fatalf("%d versions are left of %d, %d of them deletions", left, kept, deletions)
+	}
+}
+
+// A pinned state only needs to survive compactions in the same run.
+func TestCompactionKeepsWhatIsPinned(t *testing.T) {
+	b := testStore(t, 0)
+	fill := bytes.Repeat([]byte("x"), 2000) // larger values would not be in Badger
+	var want map[string]string
+	var pinned uint64
+	compacted := func() bool {
+		return slices.ContainsFunc(b.db.Levels(), func(l badger.LevelInfo) bool { return l.Level > 0 && l.NumTables > 0 })
+	}
+	for round := 0; round < 30 || !compacted(); round++ {
+		state := map[string]string{}
+		var batch storage.Batch
+		for i := range 200 {
+			key := fmt.Sprintf("key %03d", i)
+			w := storage.Write{Key: []byte(key), Value: append(fmt.Appendf(nil, "%d ", round), fill...)}
+			if w.Delete = round > 2 && i%2 == 0; !w.Delete {
+				state[key] = string(w.Value)
+			}
+			if batch.Writes = append(batch.Writes, w); len(batch.Writes) == 20 {
+				mustSave(t, b, batch)
+				batch = storage.Batch{}
+			}
+		}
+		if round == 2 {
+			pinned, want = b.Pin(), state
+		}
+	}
+	for range 2 {
+		if err := b.db.Flatten(1); err != nil {
+			t.Fatal(err)
+		}
+		wantChanges(t, b, 0, pinned, want)
+	}
+	since := map[string]string{}
+	err := b.Scan(nil, nil, func(key, value []byte) error { since[string(key)] = string(value); return nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := 0; i < 200; i += 2 {
+		since[fmt.Sprintf("key %03d", i)] = "deleted"
+	}
+	wantChanges(t, b, pinned, b.LastGroup(), since)
+	b.Unpin(pinned)
+	if err := b.Changes(0, pinned, nil, nil); err == nil {
+		t.Fatal("a state that is no longer pinned can still be read")
+	}
+}
+
+// After another state has been adopted, the next groups should delete the old one. The same applies to a staged state
+// that was dropped, or that was incomplete when the process crashed.
+func TestLeftOverGenerationsAreDeleted(t *testing.T) {
+	for _, reopened := range []bool{false, true} {
+		t.Run(fmt.Sprint("reopened=", reopened), func(t *testing.T) { leftOver(t, reopened) })
+	}
+}
+
+func leftOver(t *testing.T, reopened bool) {
+	b := testStore(t, 0)
+	const keys = 3 * sweepKeysMax / 2
+	many := func(name string) (writes []storage.Write) {
+		for i := range keys {
+			writes = append(writes, storage.Write{Key: fmt.Appendf(nil, "%s %03d", name, i), Value: []byte(name)})
+		}
+		return writes
+	}
+	count := func() (live int) {
+		t.Helper()
+		prefix := []byte{prefixState}
+		if err := b.iterate(prefix, prefix, func(_, _ []byte) error { live++; return nil }); err != nil {
+			t.Fatal(err)
+		}
+		return live
+	}
+	mustSave(t, b, storage.Batch{Writes: many("first")})
+	for _, name := range []string{"dropped", "adopted"} {
+		if err := b.Stage(many(name), nil); err != nil {
+			t.Fatal(err)
+		}
+		if name == "dropped" {
+			if err := b.DropStaged(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if got := count(); got != 3*keys {
+		t.Fatalf("%d keys of state are stored, want %d", got, 3*keys)
+	}
+	mustSave(t, b, storage.Batch{Adopt: true})
+	for round := 0; count() > keys; round++ {
+		if round > 8 {
+			t.Fatalf("%d keys of state are stored after %d groups, want %d", count(), round, keys)
+		}
+		if reopened && round == 1 {
+			b = compact(t, b)
+		}
+		mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
+	}
+	if _, found := b.garbage.first(); found {
+		mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
+	}
+	if generation, found := b.garbage.first(); found {
+		t.Fatalf("generation %d should have no keys", generation)
+	}
+	want := map[string]string{}
+	for _, w := range many("adopted") {
+		want[string(w.Key)] = string(w.Value)
+	}
+	wantChanges(t, b, 0, b.LastGroup(), want)
+}
+
+// The number of a generation has one byte. After all of them have been used, a new generation must not contain old
+// keys.
+func TestGenerationsWrapAround(t *testing.T) {
+	longtest.Only(t, "opens a store many times")
+	b := testStore(t, 1)
+	for i := range 600 {
+		key := fmt.Sprint("key ", i)
+		if err := b.Stage([]storage.Write{{Key: []byte(key), Value: []byte("v")}}, nil); err != nil {
+			t.Fatal(err)
+		}
+		var staged []string
+		err := b.ScanStaged(nil, func(key, _ []byte) error { staged = append(staged, string(key)); return nil })
+		if err != nil || !slices.Equal(staged, []string{key}) {
+			t.Fatalf("round %d: staged is %q, %v", i, staged, err)
+		}
+		if i == 300 {
+			mustSave(t, b, storage.Batch{Adopt: true})
+			wantChanges(t, b, 0, b.LastGroup(), map[string]string{key: "v"})
+		} else if err := b.DropStaged(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// If the process crashes during the first call to Stage, there are keys without a note.
+func TestHalfStagedIsGarbage(t *testing.T) {
+	b := testStore(t, 1)
+	overwrite(t, b, func(txn *badger.Txn) error {
+		return txn.Set(appendStateKey(nil, b.meta.generation+1, []byte("half")), []byte("????v"))
+	})
+	b = compact(t, b)
+	if note, err := b.Staged(); note != nil || err != nil {
+		t.Fatalf("staged: %q, %v", note, err)
+	}
+	if err := b.Stage([]storage.Write{{Key: []byte("whole"), Value: []byte("v")}}, nil); err != nil {
+		t.Fatal(err)
+	}
+	mustSave(t, b, storage.Batch{Adopt: true})
+	wantChanges(t, b, 0, b.LastGroup(), map[string]string{"whole": "v"})
+}
+
+// A crash leaves the log of a flushed memory table behind if an iterator was using it.
+func TestFlushedLogIsNotReplayed(t *testing.T) {
+	b := testStore(t, 0)
+	o := b.opts
+	mustSave(t, b, workloadBatch(1))
+	old, err := os.ReadFile(b.wal.file.Name())
+	must(t, err, b.Save(workloadBatch(2)), b.Close()) // deletes a key of group 1
+	compactClosed(t, o)
+	must(t, os.WriteFile(filepath.Join(o.Dir, "00001.mem"), old, 0o600))
+	must(t, checkRestart(o, 2))
+}

@@ -1,0 +1,84 @@
+package diskstore_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
+)
+
+func TestCondemn(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	if err := diskstore.Retire(dir, "no directory"); err == nil {
+		t.Fatal("a missing directory was condemned")
+	}
+	s := createBadger(t, testOptions(dir))
+	if reason, condemned, err := diskstore.Retired(dir); condemned || err != nil || reason != "" {
+		t.Fatalf("condemned: %q, %v, %v", reason, condemned, err)
+	}
+	reason := "group 7 was heard of by replica 2, but the log ends at group 5 \"\n\xff"
+	err := errors.Join(diskstore.Retire(dir, reason), diskstore.Retire(dir, "another"), s.Save(storage.Batch{}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, condemned, err := diskstore.Retired(dir); !condemned || err != nil || got != reason {
+		t.Fatalf("condemned: %q, %v, %v; want the first reason", got, condemned, err)
+	}
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "group 7", "add a new one", dir)
+	wantError(t, diskstore.Create(testOptions(dir)), os.ErrExist)
+	if id, err := diskstore.ReadIdentity(dir); err != nil || id != testIdentity {
+		t.Fatalf("cannot read the identity: %v, %v", id, err)
+	}
+	// The result should be the same if the reason is damaged.
+	path := filepath.Join(dir, "condemned")
+	content, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, spoilt := range []string{"", "x", string(content[:len(content)/2]), strings.Replace(string(content), "7", "8", 1)} {
+		if err := os.WriteFile(path, []byte(spoilt), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "cannot be read")
+	}
+	// It should also be the same if the identity or another file is missing.
+	if err := os.Remove(filepath.Join(dir, "identity")); err != nil {
+		t.Fatal(err)
+	}
+	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired)
+}
+
+func TestLongReason(t *testing.T) {
+	dir := t.TempDir()
+	if err := diskstore.Retire(dir, strings.Repeat("\x00", 1<<20)); err != nil {
+		t.Fatal(err)
+	}
+	if reason, condemned, err := diskstore.Retired(dir); !condemned || err != nil || len(reason) != 2<<10 {
+		t.Fatalf("%d bytes of reason, %v, %v", len(reason), condemned, err)
+	}
+}
+
+// If the process crashes while writing the file, the directory should not be condemned.
+func TestHalfAVerdict(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	if err := diskstore.Create(testOptions(dir)); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "condemned.tmp"), []byte("epaxos"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := openBadger(t, testOptions(dir)).Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := diskstore.Retire(dir, "now"); err != nil {
+		t.Fatal(err)
+	}
+	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "now")
+}

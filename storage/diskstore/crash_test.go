@@ -1,0 +1,104 @@
+package diskstore_test
+
+import (
+	"bufio"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
+)
+
+const (
+	killedDirEnv = "STORAGE_TEST_KILLED_DIR"
+	killedGroups = 600
+)
+
+// TestKilledProcess runs in the process that TestKill will kill. It saves groups, and prints a line for each
+// acknowledged one.
+func TestKilledProcess(t *testing.T) {
+	dir := os.Getenv(killedDirEnv)
+	if dir == "" {
+		t.Skip("only for the process of TestKill")
+	}
+	s, err := diskstore.Open(damageOptions(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for number := int(s.LastGroup()) + 1; number <= killedGroups; number++ {
+		if err := s.Save(historyBatch(number)); err != nil {
+			t.Fatal(err)
+		}
+		fmt.Printf("saved %d\n", number)
+	}
+}
+
+// No acknowledged group should be lost if a process is killed. This can happen between groups, during a flush or a
+// compaction, or during the start.
+func TestKill(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	if err := diskstore.Create(damageOptions(dir)); err != nil {
+		t.Fatal(err)
+	}
+	for _, until := range []int{1, 190, 230, 470} {
+		acked := runUntilSaved(t, "TestKilledProcess", killedDirEnv+"="+dir, until)
+		s := openBadger(t, damageOptions(dir))
+		if s.LastGroup() < uint64(acked) {
+			t.Fatalf("group %d was acknowledged, the log ends at %d", acked, s.LastGroup())
+		}
+		if err := newHistory(int(s.LastGroup())).check(s); err != nil {
+			t.Fatal(err)
+		}
+		// The next process should continue with the directory of the killed one, and not after a clean close.
+		dir = copyDir(t, dir)
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// runUntilSaved runs a test in a new process and kills it when group until has been acknowledged. It returns the last
+// acknowledged group.
+func runUntilSaved(t *testing.T, test, env string, until int) (acked int) {
+	t.Helper()
+	process := exec.Command(os.Args[0], "-test.run=^"+test+"$")
+	process.Env = append(os.Environ(), env)
+	out, err := process.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := process.Start(); err != nil {
+		t.Fatal(err)
+	}
+	var said []string
+	killed := false
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		said = append(said, lines.Text())
+		if n, _ := fmt.Sscanf(lines.Text(), "saved %d", &acked); n == 1 && acked >= until && !killed {
+			killed = true
+			if err := process.Process.Kill(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if err := process.Wait(); err == nil || !killed {
+		t.Fatalf("the process ended by itself (%v):\n%s", err, strings.Join(said, "\n"))
+	}
+	return acked
+}
+
+// If the reserve is large, the disk should be considered full even though there is space.
+func TestReserve(t *testing.T) {
+	o := testOptions(filepath.Join(t.TempDir(), "data"))
+	if err := createBadger(t, o).Close(); err != nil {
+		t.Fatal(err)
+	}
+	o.FreeReserveBytes = 1 << 60
+	wantError(t, openError(t, o), storage.ErrNoSpace, o.Dir)
+	o.FreeReserveBytes = 1
+	openBadger(t, o)
+}

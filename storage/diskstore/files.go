@@ -1,0 +1,129 @@
+package diskstore
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/epaxos/epaxos/storage/segment"
+)
+
+const lockName = "lock"
+
+// listDir returns the names of all files in a directory, sorted. lost+found is ignored, as well as temporary files
+// that we have left behind.
+func listDir(dir string) ([]string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, fmt.Errorf("storage: list the data directory: %w", err)
+	}
+	var names []string
+	for _, e := range entries {
+		switch e.Name() {
+		case "lost+found", identityName + ".tmp", condemnedName + ".tmp":
+		default:
+			names = append(names, e.Name())
+		}
+	}
+	return names, nil
+}
+
+// writeFileDurably replaces a file. After a crash, the file contains either the old content or the new one.
+func writeFileDurably(dir, name string, content []byte) error {
+	path := filepath.Join(dir, name)
+	file, err := os.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(content)
+	if err == nil {
+		err = file.Sync()
+	}
+	if err := errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(path+".tmp", path); err != nil {
+		return err
+	}
+	return syncDir(dir)
+}
+
+// syncDir makes the entries of a directory durable. This is required because syncing a file does not include its
+// name.
+func syncDir(dir string) error {
+	if err := segment.SyncDir(dir); err != nil {
+		return fmt.Errorf("storage: sync the directory %s: %w", dir, err)
+	}
+	return nil
+}
+
+// lockDir locks the directory until the file is closed. This should be done before any other file is accessed,
+// although Badger has a lock of its own.
+func lockDir(dir string) (*os.File, error) {
+	file, err := os.OpenFile(filepath.Join(dir, lockName), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("storage: open the lock: %w", err)
+	}
+	err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	if err == nil {
+		return file, nil
+	}
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		err = fmt.Errorf("storage: another process uses %s; stop it first", dir)
+	} else {
+		err = fmt.Errorf("storage: lock %s: %w", dir, err)
+	}
+	return nil, errors.Join(err, file.Close())
+}
+
+// refuseRunning returns an error if Badger holds its own lock, which is on the directory itself. After the Close of a
+// failed store, Badger may still flush and compact, so we must not change its files.
+func refuseRunning(dir string) error {
+	file, err := os.Open(dir)
+	if err != nil {
+		return fmt.Errorf("storage: open the data directory: %w", err)
+	}
+	defer file.Close()
+	if err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
+		err = unix.Flock(int(file.Fd()), unix.LOCK_UN) // a child that is being started may share the descriptor
+	}
+	switch {
+	case errors.Is(err, unix.EWOULDBLOCK):
+		return errors.New("storage: the database is still in use; restart the process in which it has failed")
+	case err != nil:
+		return fmt.Errorf("storage: lock %s: %w", dir, err)
+	}
+	return nil
+}
+
+// freeBytes returns the space that is available to unprivileged processes on the file system of dir.
+func freeBytes(dir string) (uint64, error) {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return 0, fmt.Errorf("storage: measure the free space of %s: %w", dir, err)
+	}
+	return st.Bavail * uint64(st.Bsize), nil
+}
+
+// allocatedBytes returns the allocated size of the files in some directories. It might be much smaller than their
+// length, because the files of Badger are sparse.
+func allocatedBytes(dirs ...string) (uint64, error) {
+	var total uint64
+	for _, dir := range dirs {
+		entries, err := os.ReadDir(dir)
+		if err != nil {
+			return 0, fmt.Errorf("storage: list the data directory: %w", err)
+		}
+		for _, e := range entries {
+			var st unix.Stat_t
+			// A compaction might have deleted the file since ReadDir.
+			if unix.Lstat(filepath.Join(dir, e.Name()), &st) == nil {
+				total += uint64(st.Blocks) * 512
+			}
+		}
+	}
+	return total, nil
+}

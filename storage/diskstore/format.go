@@ -1,0 +1,121 @@
+package diskstore
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// formatVersion is the format of the files that this package writes. It must be increased with each change that an
+// older program would misread. Format 2 adds checksums to the records of the log.
+const formatVersion = 2
+
+const (
+	formatVersionMin = 1 // the oldest format that this package reads
+	metaVersion      = 1 // the format in which the meta record last changed
+)
+
+const (
+	prefixMeta   = 'm'
+	prefixState  = 's'
+	prefixStaged = 'n'
+	prefixLarge  = 'l'
+
+	stateHeaderBytes = 4 + 1
+	metaBytes        = 1 + 1 + 6*8 + 16 + 4 + 8 + 4
+)
+
+var crcState = crc32.MakeTable(crc32.Castagnoli)
+
+// The version of a commit to Badger contains the group in the upper bits. The lower ones contain a step, which is
+// incremented if several attempts are required for the changes of one group (see large.go). To see the state at a
+// group, a reader should use its highest version.
+const stepBits = 16
+
+func versionOf(group, step uint64) uint64 { return group<<stepBits | step }
+
+// lastVersion is the highest version of a group.
+func lastVersion(group uint64) uint64 { return versionOf(group, 1<<stepBits-1) }
+
+func appendStateKey(b []byte, generation byte, key []byte) []byte {
+	return append(append(b, prefixState, generation), key...)
+}
+
+func stateChecksum(storedKey, value []byte) uint32 {
+	return crc32.Update(crc32.Checksum(storedKey, crcState), crcState, value)
+}
+
+// parseStateValue verifies the checksum of what is stored in Badger for a key: the value, or a pointer to it. The
+// checksum includes the key, so that we will notice if the value belongs to a different one.
+func parseStateValue(storedKey, stored []byte) (value []byte, isPointer bool, err error) {
+	if len(stored) < stateHeaderBytes {
+		return nil, false, fmt.Errorf("%w: the value of key %q is cut short", storage.ErrDamaged, storedKey[2:])
+	}
+	if binary.BigEndian.Uint32(stored) != stateChecksum(storedKey, stored[4:]) {
+		return nil, false, fmt.Errorf("%w: the value of key %q does not fit its checksum", storage.ErrDamaged, storedKey[2:])
+	}
+	value = stored[stateHeaderBytes:]
+	if isPointer = stored[4] == kindPointer; isPointer && len(value) < pointerBytes || stored[4] > kindPointer {
+		return nil, false, fmt.Errorf("%w: the value of key %q is malformed", storage.ErrDamaged, storedKey[2:])
+	}
+	return value, isPointer, nil
+}
+
+// The kinds of a stored value.
+const (
+	kindValue   = 0
+	kindPointer = 1
+)
+
+// meta is the record that is required to read all other keys. It is written with each change of the state.
+type meta struct {
+	generation byte   // of the current state keys
+	first      uint64 // the oldest group that the log needs
+	applied    uint64 // the newest group that has changed the state
+	held       uint64 // the group whose state is held, or 0
+	values     valuesMeta
+	identity   Identity
+}
+
+// valuesMeta describes the value log.
+type valuesMeta struct {
+	first uint64 // the oldest record that is needed
+	last  uint64 // the newest one
+	live  uint64 // bytes of the values in the current state, with their keys
+}
+
+func newMeta(id Identity) meta {
+	return meta{generation: 1, first: 1, values: valuesMeta{first: 1}, identity: id}
+}
+
+func (m meta) encode() []byte {
+	b := make([]byte, 0, metaBytes)
+	b = append(b, metaVersion, m.generation)
+	for _, n := range [...]uint64{m.first, m.applied, m.held, m.values.first, m.values.last, m.values.live} {
+		b = binary.BigEndian.AppendUint64(b, n)
+	}
+	b = append(b, m.identity.Cluster[:]...)
+	b = binary.BigEndian.AppendUint32(b, m.identity.Replica)
+	b = binary.BigEndian.AppendUint64(b, m.identity.Incarnation)
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crcState))
+}
+
+func parseMeta(b []byte) (m meta, err error) {
+	if len(b) > 0 && b[0] != metaVersion {
+		return m, fmt.Errorf("%w: the database has format %d, this program reads %d", storage.ErrFormat, b[0], metaVersion)
+	}
+	if len(b) != metaBytes || binary.BigEndian.Uint32(b[metaBytes-4:]) != crc32.Checksum(b[:metaBytes-4], crcState) {
+		return m, fmt.Errorf("%w: the meta record does not fit its checksum", storage.ErrDamaged)
+	}
+	m.generation = b[1]
+	b = b[2:]
+	for _, n := range [...]*uint64{&m.first, &m.applied, &m.held, &m.values.first, &m.values.last, &m.values.live} {
+		*n, b = binary.BigEndian.Uint64(b), b[8:]
+	}
+	copy(m.identity.Cluster[:], b)
+	m.identity.Replica = binary.BigEndian.Uint32(b[16:])
+	m.identity.Incarnation = binary.BigEndian.Uint64(b[20:])
+	return m, nil
+}

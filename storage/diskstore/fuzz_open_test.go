@@ -1,0 +1,95 @@
+package diskstore_test
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
+)
+
+// FuzzOpen changes or truncates a file of a data directory, including those of Badger. The store must either contain
+// all acknowledged data, or return an error about the damage.
+func FuzzOpen(f *testing.F) {
+	dir, acked := directory(f)
+	var names []string
+	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
+		if err == nil && !e.IsDir() {
+			names = append(names, name)
+		}
+		return err
+	})
+	if err != nil {
+		f.Fatal(err)
+	}
+	for file := range byte(len(names)) {
+		f.Add(file, uint32(0), []byte{}, true)
+		f.Add(file, uint32(9), []byte{0x40}, false)
+		f.Add(file, uint32(200), []byte{1, 2, 3, 4}, false)
+	}
+	f.Fuzz(func(t *testing.T, file byte, offset uint32, change []byte, cut bool) {
+		spoilt := copyDir(t, dir)
+		path := filepath.Join(spoilt, names[int(file)%len(names)])
+		content, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		at := 0
+		if len(content) > 0 {
+			at = int(offset) % len(content)
+		}
+		for i := range min(len(change), len(content)-at) {
+			content[at+i] ^= change[i]
+		}
+		if cut {
+			content = content[:at]
+		}
+		if err := os.WriteFile(path, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := openAndCheck(spoilt, acked); err != nil && !errors.Is(err, storage.ErrDamaged) &&
+			!errors.Is(err, storage.ErrFormat) {
+			t.Errorf("violation of durability: %s changed at %d: %v, want ErrDamaged, ErrFormat or no error",
+				filepath.Base(path), at, err)
+		}
+	})
+}
+
+// directory returns the directory of a killed store with a table and an unflushed log, and the data that it should
+// contain.
+func directory(f *testing.F) (string, history) {
+	f.Helper()
+	o := damageOptions(filepath.Join(f.TempDir(), "data"))
+	if err := diskstore.Create(o); err != nil {
+		f.Fatal(err)
+	}
+	acked := newHistory(16)
+	var running *diskstore.Store
+	for i, b := range acked.batches {
+		if i%8 == 0 {
+			if running != nil {
+				if err := running.Close(); err != nil {
+					f.Fatal(err)
+				}
+			}
+			var err error
+			if running, err = diskstore.Open(o); err != nil {
+				f.Fatal(err)
+			}
+		}
+		if err := running.Save(b); err != nil {
+			f.Fatal(err)
+		}
+	}
+	killed := filepath.Join(f.TempDir(), "killed")
+	if err := os.CopyFS(killed, os.DirFS(o.Dir)); err != nil {
+		f.Fatal(err)
+	}
+	if err := running.Close(); err != nil {
+		f.Fatal(err)
+	}
+	return killed, acked
+}

@@ -1,0 +1,182 @@
+package diskstore
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// In the tests of this package, scans remember every gap.
+func init() { gapAfter = 0 }
+
+// TestGapsHoldNoKey checks that a gap never contains an existing key, regardless of when it was learned. It also
+// checks that gaps are not lost if they would be found again by a scan.
+func TestGapsHoldNoKey(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var g gaps
+		states := []map[string]bool{{}} // by group
+		key := func(what string) string {
+			return fmt.Sprintf("%02d", rapid.IntRange(0, 30).Draw(t, what))
+		}
+		for range rapid.IntRange(1, 40).Draw(t, "steps") {
+			newest := len(states) - 1
+			if rapid.Bool().Draw(t, "save") {
+				state := maps.Clone(states[newest])
+				var batch storage.Batch
+				for range rapid.IntRange(0, 3).Draw(t, "writes") {
+					w := storage.Write{Key: []byte(key("key")), Delete: rapid.Bool().Draw(t, "delete")}
+					batch.Writes = append(batch.Writes, w)
+					if delete(state, string(w.Key)); !w.Delete {
+						state[string(w.Key)] = true
+					}
+				}
+				g.save(uint64(newest+1), &batch)
+				states = append(states, state)
+			} else {
+				group := rapid.IntRange(0, newest).Draw(t, "group")
+				g.learn(uint64(group), []gap{gapAt(states[group], key("place"))})
+			}
+			checkGaps(t, &g, states[len(states)-1])
+		}
+	})
+}
+
+// TestGapsOfAnEarlierRun checks that no gaps are learned from a scan of a state from before the start, because we
+// don't know which keys have been put since.
+func TestGapsOfAnEarlierRun(t *testing.T) {
+	b := testStore(t, 0)
+	held := mustSave(t, b, storage.Batch{Group: []byte("a"), Hold: storage.HoldThis})
+	mustSave(t, b, storage.Batch{Group: []byte("b"), Writes: []storage.Write{{Key: []byte("k"), Value: []byte("v")}}})
+	if err := b.Close(); err != nil {
+		t.Fatal(err)
+	}
+	b, err := Open(b.opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()                     //nolint:errcheck // nothing was written
+	b.gaps.learn(held, []gap{{"", ""}}) // like a slow scan of this state
+	keys := 0
+	err = b.Scan(nil, nil, func([]byte, []byte) error {
+		keys++
+		return nil
+	})
+	if err != nil || keys != 1 {
+		t.Errorf("violation of durability: %d keys, %v", keys, err)
+	}
+}
+
+// gapAt returns the range from a place to the next key.
+func gapAt(state map[string]bool, place string) gap {
+	for _, key := range slices.Sorted(maps.Keys(state)) {
+		if key >= place {
+			return gap{place, key}
+		}
+	}
+	return gap{place, ""}
+}
+
+func checkGaps(t *rapid.T, g *gaps, state map[string]bool) {
+	for key := range state {
+		if next, ended := skip(g.known, []byte(key)); ended || string(next) != key {
+			t.Fatalf("violation of integrity: key %q is in a gap: %q", key, g.known)
+		}
+	}
+	for i, one := range g.known {
+		if one.to != "" && one.from >= one.to || i > 0 && (g.known[i-1].to == "" || g.known[i-1].to > one.from) {
+			t.Fatalf("violation of integrity: gaps %q", g.known)
+		}
+	}
+}
+
+// TestScansPassOverDeletedKeys checks that the result of a scan does not depend on gaps, for the current state and an
+// earlier one.
+func TestScansPassOverDeletedKeys(t *testing.T) {
+	o := Options{Dir: t.TempDir(), Identity: Identity{Cluster: [16]byte{1}, Replica: 1, Incarnation: 1}}
+	if err := Create(o); err != nil {
+		t.Fatal(err)
+	}
+	s, err := Open(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	save := func(deletes bool, keys ...string) {
+		t.Helper()
+		batch := storage.Batch{Group: []byte("group")}
+		for _, key := range keys {
+			batch.Writes = append(batch.Writes, storage.Write{Key: []byte(key), Value: []byte("v"), Delete: deletes})
+		}
+		if err := s.Save(batch); err != nil {
+			t.Fatal(err)
+		}
+	}
+	shows := func(from interface {
+		Scan(from, to []byte, visit func(key, value []byte) error) error
+	}) (keys []string) {
+		t.Helper()
+		err := from.Scan([]byte("a"), []byte("z"), func(key, _ []byte) error {
+			keys = append(keys, string(key))
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return keys
+	}
+	many := make([]string, 1000)
+	for i := range 20 {
+		for k := range many {
+			many[k] = fmt.Sprintf("k%05d", i*len(many)+k)
+		}
+		save(false, many...)
+		save(true, many...)
+	}
+	for range 2 * seekAfter {
+		save(false, "b", "x")
+	}
+	// The gaps show how far a scan has looked.
+	if err := s.Scan([]byte("a"), []byte("c"), func(_, _ []byte) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	if next, _ := skip(s.gaps.known, []byte("c")); string(next) > "k00000" {
+		t.Errorf("a scan has skipped the deleted keys behind its range, up to %q", next)
+	}
+	for range 2 {
+		if got := shows(s); !slices.Equal(got, []string{"b", "x"}) {
+			t.Fatalf("violation of integrity: a scan shows %q", got)
+		}
+	}
+	past, err := s.At(s.LastGroup())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer past.Close()
+	save(false, "k10000")
+	save(true, "x")
+	if got := shows(s); !slices.Equal(got, []string{"b", "k10000"}) {
+		t.Errorf("violation of integrity: a scan shows %q", got)
+	}
+	if got := shows(past); !slices.Equal(got, []string{"b", "x"}) {
+		t.Errorf("violation of integrity: an earlier state shows %q", got)
+	}
+	if got := shows(s); !slices.Equal(got, []string{"b", "k10000"}) {
+		t.Errorf("violation of integrity: then a scan shows %q", got)
+	}
+}
+
+func TestGapsKeepFewLongKeys(t *testing.T) {
+	var g gaps
+	batch := storage.Batch{Writes: []storage.Write{{Key: make([]byte, 4096)}}}
+	for group := range uint64(1000) {
+		g.save(group+1, &batch)
+	}
+	if len(g.puts)*4096 > putsBytesMax || g.since != g.puts[0].group-1 {
+		t.Errorf("%d keys are kept since group %d", len(g.puts), g.since)
+	}
+}

@@ -1,0 +1,133 @@
+package diskstore
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+const (
+	identityName     = "identity"
+	identityBytesMax = 4 << 10
+	identityMagic    = "epaxos-storage"
+)
+
+// started reports whether the replica has ever been started with this directory. If it hasn't, there is no database
+// yet. Otherwise, a missing database means that data was lost.
+type started bool
+
+// Create initializes the data directory of a new replica. The directory must be empty or missing. Since Open only
+// accepts directories that were created in this way, an unmounted disk will not be mistaken for a new replica.
+func Create(o Options) error {
+	if o.Dir == "" {
+		return errors.New("storage: no data directory is configured")
+	}
+	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
+		return fmt.Errorf("storage: create the data directory: %w", err)
+	}
+	names, err := listDir(o.Dir)
+	if err != nil {
+		return err
+	}
+	if len(names) > 0 {
+		return fmt.Errorf("storage: create the data directory %s: %w: it already contains %s; "+
+			"a replica needs a directory of its own", o.Dir, os.ErrExist, names[0])
+	}
+	if err := writeIdentity(o.Dir, o.Identity, false); err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(filepath.Clean(o.Dir)))
+}
+
+// ReadIdentity returns the identity of a data directory without opening it. It returns ErrEmpty if no replica was
+// created there, and ErrFormat or ErrDamaged if the file cannot be read.
+func ReadIdentity(dir string) (Identity, error) {
+	id, _, err := readIdentity(dir)
+	return id, err
+}
+
+func encodeIdentity(id Identity, ran started, format uint32) []byte {
+	state := "created"
+	if ran {
+		state = "started"
+	}
+	b := fmt.Appendf(nil, "%s %d\ncluster %s\nreplica %d\nincarnation %d\nstate %s\n", identityMagic,
+		format, hex.EncodeToString(id.Cluster[:]), id.Replica, id.Incarnation, state)
+	return fmt.Appendf(b, "checksum %08x\n", crc32.Checksum(b, crcState))
+}
+
+func parseIdentity(b []byte) (id Identity, ran started, err error) {
+	var format, sum uint32
+	var cluster []byte
+	var state string
+	n, _ := fmt.Sscanf(string(b), identityMagic+" %d\n", &format)
+	if n == 1 && (format < formatVersionMin || format > formatVersion) {
+		return id, false, fmt.Errorf("%w: it has format %d, this program reads %d to %d",
+			storage.ErrFormat, format, formatVersionMin, formatVersion)
+	}
+	n, _ = fmt.Sscanf(string(b), identityMagic+" %d\ncluster %x\nreplica %d\nincarnation %d\nstate %s\nchecksum %x\n",
+		&format, &cluster, &id.Replica, &id.Incarnation, &state, &sum)
+	ran = state == "started"
+	if n == 6 && len(cluster) == len(id.Cluster) {
+		copy(id.Cluster[:], cluster)
+	}
+	// To ensure that every change is noticed, we only accept exactly the bytes that we would write.
+	if n != 6 || !bytes.Equal(b, encodeIdentity(id, ran, format)) {
+		return Identity{}, false, fmt.Errorf("%w: file %s does not fit its checksum", storage.ErrDamaged, identityName)
+	}
+	return id, ran, nil
+}
+
+func readIdentity(dir string) (Identity, started, error) {
+	file, err := os.Open(filepath.Join(dir, identityName))
+	if errors.Is(err, os.ErrNotExist) {
+		return Identity{}, false, missingIdentity(dir)
+	}
+	if err != nil {
+		return Identity{}, false, fmt.Errorf("storage: read the identity of %s: %w", dir, err)
+	}
+	defer file.Close()
+	b, err := io.ReadAll(io.LimitReader(file, identityBytesMax))
+	if err != nil {
+		return Identity{}, false, fmt.Errorf("storage: read the identity of %s: %w", dir, err)
+	}
+	return parseIdentity(b)
+}
+
+// missingIdentity returns ErrEmpty, or ErrDamaged if the directory contains other files.
+func missingIdentity(dir string) error {
+	names, err := listDir(dir)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	if len(names) > 0 {
+		return fmt.Errorf("%w: %s contains %s, but file %s is missing", storage.ErrDamaged, dir, names[0], identityName)
+	}
+	return fmt.Errorf("%w: %s; create the replica first, or mount the disk that holds it", storage.ErrEmpty, dir)
+}
+
+func writeIdentity(dir string, id Identity, ran started) error {
+	if err := writeFileDurably(dir, identityName, encodeIdentity(id, ran, formatVersion)); err != nil {
+		return fmt.Errorf("storage: write the identity of %s: %w", dir, err)
+	}
+	return nil
+}
+
+// upgradeIdentity raises the format of a directory, so that an older program refuses it instead of finding it damaged.
+func upgradeIdentity(dir string, id Identity) error {
+	b, err := os.ReadFile(filepath.Join(dir, identityName))
+	if err != nil {
+		return fmt.Errorf("storage: read the identity of %s: %w", dir, err)
+	}
+	if bytes.Equal(b, encodeIdentity(id, true, formatVersion)) {
+		return nil
+	}
+	return writeIdentity(dir, id, true)
+}

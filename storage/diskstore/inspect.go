@@ -1,0 +1,259 @@
+package diskstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	badger "github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/fb"
+	"github.com/dgraph-io/badger/v4/table"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// inspect checks the directory before Badger opens it. It finds damage that Badger would ignore, and fixes harmless
+// problems that would prevent it from starting.
+func (b *Store) inspect(ran started) error {
+	if err := refuseRunning(b.opts.Dir); err != nil {
+		return err
+	}
+	if err := b.checkSpace(b.opts.FreeReserveBytes, 0); err != nil {
+		return err
+	}
+	if err := moveAsideEmpty(b.messages.log.Warn, b.opts.Dir); err != nil || !ran {
+		return err
+	}
+	if err := syncLogs(b.opts.Dir); err != nil {
+		return err
+	}
+	if _, err := verifyLogs(b.opts.Dir); err != nil {
+		return err
+	}
+	need, err := memTableNeed(b.opts)
+	if err != nil {
+		return err
+	}
+	if need > b.opts.MemTableBytes {
+		b.messages.log.Warn("the memory tables are larger than configured until an old log is flushed",
+			"configured_bytes", b.opts.MemTableBytes, "bytes", need)
+		b.opts.MemTableBytes = need
+	}
+	if err := undoCompaction(b.opts, b.messages); err != nil {
+		return err
+	}
+	flushed, err := verifyTables(b.opts, b.messages)
+	if err != nil {
+		return err
+	}
+	return removeFlushedLogs(b.opts.Dir, flushed)
+}
+
+// moveAsideEmpty renames empty logs, because Badger refuses to open them. They are left behind if the process is
+// killed right after creating them. If such a file has lost its content, this will be noticed because of the mark or
+// a missing number.
+func moveAsideEmpty(warn func(string, ...any), dir string) error {
+	return eachFile(dir, func(info os.FileInfo) error {
+		name := info.Name()
+		if info.Size() > 0 || !(strings.HasSuffix(name, ".mem") || strings.HasSuffix(name, ".vlog")) {
+			return nil
+		}
+		warn("renaming an empty log of an interrupted start", "file", name)
+		path := filepath.Join(dir, name)
+		if err := os.Rename(path, path+".empty"); err != nil {
+			return fmt.Errorf("storage: rename the empty log %s: %w", name, err)
+		}
+		return nil
+	})
+}
+
+// memTableNeed returns the size of memory tables that the logs of the previous run require. Badger crashes if a log
+// doesn't fit. If the configured size was reduced, the old one must thus be used until the logs have been flushed.
+func memTableNeed(o Options) (need int64, err error) {
+	err = eachFile(o.Dir, func(info os.FileInfo) error {
+		if !strings.HasSuffix(info.Name(), ".mem") || info.Size() <= o.MemTableBytes {
+			return nil
+		}
+		size := info.Size()
+		// If a log was not closed, it has twice the size of a memory table, with zeros at the end.
+		uncut, err := endsInZeros(filepath.Join(o.Dir, info.Name()), size)
+		if uncut {
+			size /= 2
+		}
+		need = max(need, min(size, memTableBytesMax))
+		return err
+	})
+	return need, err
+}
+
+func endsInZeros(path string, size int64) (bool, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return false, fmt.Errorf("storage: open the log: %w", err)
+	}
+	defer file.Close()
+	var end [64]byte
+	if _, err := file.ReadAt(end[:], size-int64(len(end))); err != nil {
+		return false, fmt.Errorf("storage: read the log: %w", err)
+	}
+	return end == [64]byte{}, nil
+}
+
+func eachFile(dir string, visit func(os.FileInfo) error) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("storage: list the data directory: %w", err)
+	}
+	for _, e := range entries {
+		info, err := e.Info()
+		if errors.Is(err, os.ErrNotExist) {
+			continue // a running store may have deleted it
+		}
+		if err != nil {
+			return fmt.Errorf("storage: stat %s: %w", e.Name(), err)
+		}
+		if err := visit(info); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// verifyTables verifies every table in Badger's manifest. Badger ignores tables with a damaged index, and treats a
+// damaged block as the end of its table. Without this check, keys might disappear, or old values might return,
+// without an error. It returns the highest version in the tables.
+func verifyTables(o Options, log badger.Logger) (newest uint64, err error) {
+	manifest, err := readManifest(o, log)
+	if err != nil {
+		return 0, err
+	}
+	for _, id := range slices.Sorted(maps.Keys(manifest.Tables)) {
+		path := table.NewFilename(id, o.Dir)
+		data, err := verifyTable(path)
+		if err != nil {
+			return 0, fmt.Errorf("table %s: %w", filepath.Base(path), err)
+		}
+		rest, _, _ := cutTail(data)
+		_, index, _ := cutTail(rest)
+		newest = max(newest, fb.GetRootAsTableIndex(index, 0).MaxVersion())
+	}
+	return newest, nil
+}
+
+// readManifest reads the manifest, and returns an error if its end is damaged. Badger would just ignore an incomplete
+// record, and delete the tables that are only contained in this record.
+func readManifest(o Options, log badger.Logger) (manifest badger.Manifest, err error) {
+	file, err := os.Open(filepath.Join(o.Dir, badger.ManifestFilename))
+	if errors.Is(err, os.ErrNotExist) {
+		return manifest, fmt.Errorf("%w: file %s is missing", storage.ErrDamaged, badger.ManifestFilename)
+	}
+	if err != nil {
+		return manifest, fmt.Errorf("storage: open the manifest: %w", err)
+	}
+	defer file.Close()
+	replay := func() error {
+		if _, err := file.Seek(0, io.SeekStart); err != nil {
+			return err
+		}
+		var end int64
+		manifest, end, err = badger.ReplayManifestFile(file, 0, badgerOptions(o, log))
+		if err != nil {
+			return err
+		}
+		st, err := file.Stat()
+		if err == nil && st.Size() != end {
+			err = fmt.Errorf("only the first %d of %d bytes are readable", end, st.Size())
+		}
+		return err
+	}
+	if guard("read the manifest", replay) == nil {
+		return manifest, nil
+	}
+	// Badger reports a failed read as a wrong header. It is only damage if the file can be read, and is still wrong.
+	if _, err = os.ReadFile(file.Name()); err != nil {
+		return manifest, fmt.Errorf("storage: read the manifest: %w", err)
+	}
+	switch err := guard("read the manifest", replay); {
+	case err != nil && isSystemError(err):
+		return manifest, fmt.Errorf("storage: read the manifest: %w", err)
+	case err != nil:
+		return manifest, fmt.Errorf("%w: the manifest cannot be read: %w", storage.ErrDamaged, err)
+	}
+	return manifest, nil
+}
+
+// verifyTable verifies a table and returns its content.
+func verifyTable(path string) ([]byte, error) {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("%w: the file is missing: %w", storage.ErrDamaged, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("storage: verify: %w", err)
+	}
+	return data, verifyTableData(data)
+}
+
+// verifyTableData verifies the index of a table, and each block in the index. A table consists of the blocks, the
+// index, the length of the index (4 bytes), the checksum of the index, and the length of this checksum (4 bytes).
+func verifyTableData(data []byte) error {
+	rest, sum, ok := cutTail(data)
+	if !ok {
+		return fmt.Errorf("%w: it is cut short", storage.ErrDamaged)
+	}
+	blocks, index, ok := cutTail(rest)
+	if !ok || !fits(index, sum) {
+		return fmt.Errorf("%w: the index does not fit its checksum", storage.ErrDamaged)
+	}
+	return guard("read the index", func() error { return verifyBlocks(blocks, fb.GetRootAsTableIndex(index, 0)) })
+}
+
+// verifyBlocks verifies each block. It consists of entries, their checksum, and the length of the checksum (4 bytes).
+func verifyBlocks(blocks []byte, index *fb.TableIndex) error {
+	var at fb.BlockOffset
+	for i := range index.OffsetsLength() {
+		if !index.Offsets(&at, i) {
+			return fmt.Errorf("%w: the index has no block %d", storage.ErrDamaged, i)
+		}
+		from, size := uint64(at.Offset()), uint64(at.Len())
+		if from+size > uint64(len(blocks)) {
+			return fmt.Errorf("%w: block %d is outside of the file", storage.ErrDamaged, i)
+		}
+		entries, sum, ok := cutTail(blocks[from : from+size])
+		if !ok || !fits(entries, sum) {
+			return fmt.Errorf("%w: block %d does not fit its checksum", storage.ErrDamaged, i)
+		}
+	}
+	return nil
+}
+
+// cutTail splits off the last field of b. The last four bytes contain its length.
+func cutTail(b []byte) (rest, field []byte, ok bool) {
+	if len(b) < 4 {
+		return nil, nil, false
+	}
+	end := len(b) - 4
+	size := uint64(binary.BigEndian.Uint32(b[end:]))
+	if size > uint64(end) {
+		return nil, nil, false
+	}
+	start := end - int(size)
+	return b[:start], b[start:end], true
+}
+
+// fits compares the CRC-32C of data with Badger's encoding: field 2 of a protocol buffer, or nothing if it is 0.
+func fits(data, encoded []byte) bool {
+	sum := crc32.Checksum(data, crcState)
+	if sum == 0 {
+		return len(encoded) == 0
+	}
+	return bytes.Equal(encoded, binary.AppendUvarint([]byte{2 << 3}, uint64(sum)))
+}

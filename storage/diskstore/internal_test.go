@@ -1,0 +1,372 @@
+package diskstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+var goldenIdentity = Identity{
+	Cluster: [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}, Replica: 3, Incarnation: 7,
+}
+
+// The format must not be changed without increasing formatVersion, because later versions have to read existing
+// disks.
+func TestGoldenBytes(t *testing.T) {
+	key := appendStateKey(nil, 1, []byte("key"))
+	golden := stagedRecord{seq: 258, active: true, generation: 2, note: []byte("note")}
+	for name, test := range map[string]struct{ got, want string }{
+		"state key":   {fmt.Sprintf("%x", key), "73016b6579"},
+		"state value": {fmt.Sprintf("%08x", stateChecksum(key, []byte("value"))), "85e05eb4"},
+		"meta": {fmt.Sprintf("%x", newMeta(goldenIdentity).encode()), "0101000000000000000100000000000000000000000000000000" +
+			"000000000000000100000000000000000000000000000000" +
+			"000102030405060708090a0b0c0d0e0f0000000300000000000000072e01c6c6"},
+		"attempt":    {fmt.Sprintf("%x", attempt{258, 3, true}.encode()), "000000000000010200030177cb8531"},
+		"staged key": {fmt.Sprintf("%x", golden.key()), "6e0000000000000102"},
+		"staged":     {fmt.Sprintf("%x", golden.encode()), "ecb344f301026e6f7465"},
+		"identity": {string(encodeIdentity(goldenIdentity, true, 1)), "epaxos-storage 1\n" +
+			"cluster 000102030405060708090a0b0c0d0e0f\nreplica 3\nincarnation 7\nstate started\nchecksum e891801f\n"},
+	} {
+		if test.got != test.want {
+			t.Errorf("%s: got %s, want %s", name, test.got, test.want)
+		}
+	}
+}
+
+func TestMetaAndIdentityAreReadAsWritten(t *testing.T) {
+	m := meta{generation: 2, first: 77, applied: 79, held: 78, values: valuesMeta{5, 6, 7}, identity: goldenIdentity}
+	if got, err := parseMeta(m.encode()); err != nil || got != m {
+		t.Errorf("meta: got %+v, %v, want %+v", got, err, m)
+	}
+	a := attempt{group: 7, step: 3, undone: true}
+	if got, err := parseAttempt(a.encode()); err != nil || got != a {
+		t.Errorf("attempt: got %+v, %v, want %+v", got, err, a)
+	}
+	for _, ran := range []started{false, true} {
+		id, gotRan, err := parseIdentity(encodeIdentity(goldenIdentity, ran, 1))
+		if err != nil || id != goldenIdentity || gotRan != ran {
+			t.Errorf("identity: got %v, %v, %v", id, gotRan, err)
+		}
+	}
+}
+
+// If a byte of a small record is changed, or its end is missing, this should always be detected.
+func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
+	state := appendStateKey(nil, 1, []byte("key"))
+	stagedNote := stagedRecord{seq: 7, active: true, generation: 2, note: []byte("note")}
+	value := []byte("\x00value")
+	stored := append(binary.BigEndian.AppendUint32(nil, stateChecksum(state, value)), value...)
+	for name, record := range map[string]struct {
+		bytes []byte
+		parse func([]byte) error
+	}{
+		"meta":    {newMeta(goldenIdentity).encode(), func(b []byte) error { _, err := parseMeta(b); return err }},
+		"attempt": {attempt{group: 7}.encode(), func(b []byte) error { _, err := parseAttempt(b); return err }},
+		"staged": {stagedNote.encode(), func(b []byte) error {
+			_, err := parseStaged(stagedNote.key(), b)
+			return err
+		}},
+		"identity": {encodeIdentity(goldenIdentity, true, 1), func(b []byte) error {
+			_, _, err := parseIdentity(b)
+			return err
+		}},
+		"state": {stored, func(b []byte) error { _, _, err := parseStateValue(state, b); return err }},
+	} {
+		if err := record.parse(record.bytes); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		for i := range record.bytes {
+			spoilt := bytes.Clone(record.bytes)
+			spoilt[i] ^= 0x10
+			for what, b := range map[string][]byte{"flipped": spoilt, "cut": record.bytes[:i]} {
+				if err := record.parse(b); !errors.Is(err, storage.ErrDamaged) && !errors.Is(err, storage.ErrFormat) {
+					t.Errorf("%s %s at %d: %v", name, what, i, err)
+				}
+			}
+		}
+	}
+	if _, _, err := parseStateValue(appendStateKey(nil, 1, []byte("kez")), stored); !errors.Is(err, storage.ErrDamaged) {
+		t.Errorf("a value under another key: %v", err)
+	}
+}
+
+func TestMark(t *testing.T) {
+	dir := t.TempDir()
+	if _, err := openMark(dir); !errors.Is(err, storage.ErrDamaged) {
+		t.Fatalf("a missing mark: %v", err)
+	}
+	m, err := createMark(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for number := uint64(1); number <= 5; number++ {
+		if err := m.move(number); err != nil {
+			t.Fatal(err)
+		}
+		if got := reopenMark(t, dir); got != number {
+			t.Fatalf("the mark reads %d after a move to %d", got, number)
+		}
+	}
+	if err := m.close(); err != nil {
+		t.Fatal(err)
+	}
+	// If the newest slot is damaged, the mark before it should be used. If both slots are damaged, there is no mark.
+	path := filepath.Join(dir, markName)
+	content, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	newest := int(m.moves%2) * markSlotSpacing
+	for i := range markSlotBytes {
+		torn := bytes.Clone(content)
+		torn[newest+i] ^= 4
+		writeTestFile(t, path, torn)
+		if got := reopenMark(t, dir); got != 4 {
+			t.Fatalf("with byte %d of its newest slot spoilt the mark reads %d, want 4", i, got)
+		}
+		torn[(newest+markSlotSpacing)%(2*markSlotSpacing)] ^= 4
+		writeTestFile(t, path, torn)
+		if _, err := openMark(dir); !errors.Is(err, storage.ErrDamaged) {
+			t.Fatalf("with both slots spoilt: %v", err)
+		}
+	}
+}
+
+func reopenMark(t *testing.T, dir string) uint64 {
+	t.Helper()
+	m, err := openMark(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := m.close(); err != nil {
+		t.Fatal(err)
+	}
+	return m.number
+}
+
+func writeTestFile(t *testing.T, path string, content []byte) {
+	t.Helper()
+	if err := os.WriteFile(path, content, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestMarkIsSyncedNowAndThen(t *testing.T) {
+	m, err := createMark(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.close()
+	for range markSyncEvery - 1 {
+		if err := m.move(m.number + 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if m.unsynced != markSyncEvery-1 {
+		t.Fatalf("%d moves are unsynced, want %d", m.unsynced, markSyncEvery-1)
+	}
+	if err := m.move(m.number + 1); err != nil || m.unsynced != 0 {
+		t.Fatalf("%d moves are unsynced after the sync, %v", m.unsynced, err)
+	}
+}
+
+func testStore(t *testing.T, groups int) *Store {
+	t.Helper()
+	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
+	if err := Create(o); err != nil {
+		t.Fatal(err)
+	}
+	b, err := Open(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = b.Close() })
+	for i := range groups {
+		writes := []storage.Write{{Key: []byte("k"), Value: []byte("v")}}
+		if err := b.Save(storage.Batch{Group: fmt.Appendf(nil, "group %d", i+1), Writes: writes}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return b
+}
+
+// overwrite changes the data in Badger without using the store.
+func overwrite(t *testing.T, b *Store, change func(txn *badger.Txn) error) {
+	t.Helper()
+	txn := b.db.NewTransactionAt(newestVersion, true)
+	defer txn.Discard()
+	if err := errors.Join(change(txn), txn.CommitAt(versionOf(b.last.Load()+1, 1000), nil)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestChangedState(t *testing.T) {
+	b := testStore(t, 2)
+	key := appendStateKey(nil, b.meta.generation, []byte("k"))
+	overwrite(t, b, func(txn *badger.Txn) error { return txn.Set(key, []byte("\x00\x00\x00\x00w")) })
+	if _, _, err := b.Get([]byte("k")); !errors.Is(err, storage.ErrDamaged) || !strings.Contains(err.Error(), `"k"`) {
+		t.Errorf("get: %v", err)
+	}
+	if err := b.Scan(nil, nil, func(_, _ []byte) error { return nil }); !errors.Is(err, storage.ErrDamaged) {
+		t.Errorf("scan: %v", err)
+	}
+}
+
+// Keys of another generation should not be visible.
+func TestGenerationsAreApart(t *testing.T) {
+	b := testStore(t, 1)
+	overwrite(t, b, func(txn *badger.Txn) error {
+		return txn.Set(appendStateKey(nil, b.meta.generation+1, []byte("other")), []byte("????v"))
+	})
+	if _, found, err := b.Get([]byte("other")); found || err != nil {
+		t.Errorf("get: %v, %v", found, err)
+	}
+	if err := b.Scan(nil, nil, func(key, _ []byte) error {
+		if string(key) != "k" {
+			return fmt.Errorf("key %q", key)
+		}
+		return nil
+	}); err != nil {
+		t.Errorf("scan: %v", err)
+	}
+}
+
+func TestMarkAheadOfTheLog(t *testing.T) {
+	b := testStore(t, 3)
+	if err := errors.Join(b.mark.move(9), b.mark.sync()); err != nil {
+		t.Fatal(err)
+	}
+	b.last.Store(9) // so that Close leaves the mark there
+	if err := b.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 { // a refused Open lets the directory go, and changes nothing about it
+		_, err := Open(b.opts)
+		want := "it ends with record 3, but record 9 was durable"
+		if !errors.Is(err, storage.ErrDamaged) || !strings.Contains(err.Error(), want) {
+			t.Fatalf("got %v, want ErrDamaged that says %q", err, want)
+		}
+	}
+}
+
+// Any failure after the first byte was written should make the store unusable.
+func TestFailureIsFinal(t *testing.T) {
+	for name, breakIt := range map[string]func(b *Store){
+		"the mark cannot be moved": func(b *Store) { _ = b.mark.file.Close() },
+		"badger reports a failure": func(b *Store) { b.messages.Errorf("Error while curlf sync: %v", os.ErrInvalid) },
+		"a compaction failed":      func(b *Store) { b.messages.Warningf("While running doCompact: %v", os.ErrInvalid) },
+		"the commit failed":        func(b *Store) { _ = b.db.Close() },
+		"free space is unknown":    func(b *Store) { b.free = func() (uint64, error) { return 0, os.ErrInvalid } },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := testStore(t, 2)
+			breakIt(b)
+			first := b.Save(storage.Batch{Hold: storage.HoldNone})
+			if first == nil || b.LastGroup() != 2 {
+				t.Fatalf("the save succeeded, or counts: %v, last group %d", first, b.LastGroup())
+			}
+			_, _, getErr := b.Get([]byte("k"))
+			for act, err := range map[string]error{
+				"save":   b.Save(storage.Batch{}),
+				"get":    getErr,
+				"scan":   b.Scan(nil, nil, nil),
+				"groups": b.Groups(nil),
+			} {
+				if err == nil || !strings.Contains(err.Error(), "earlier failure") {
+					t.Errorf("%s goes on: %v", act, err)
+				}
+			}
+			_ = b.db.Close() // Close leaves it alone, and the test has no process to end
+		})
+	}
+}
+
+func TestNoSpaceIsNotFinal(t *testing.T) {
+	b := testStore(t, 2)
+	real := b.free
+	b.free = func() (uint64, error) { return 0, nil }
+	if err := b.Save(storage.Batch{Group: []byte("refused")}); !errors.Is(err, storage.ErrNoSpace) {
+		t.Fatalf("got %v, want ErrNoSpace", err)
+	}
+	b.opts.FreeReserveBytes = 1 << 20
+	b.free = func() (uint64, error) { return 3 << 18, nil }
+	for hold, want := range []error{storage.HoldKeep: storage.ErrNoSpace, storage.HoldThis: storage.ErrNoSpace, storage.HoldNone: nil} {
+		batch := storage.Batch{Group: []byte("group 3"), Hold: storage.HoldAction(hold)}
+		if err := b.Save(batch); !errors.Is(err, want) {
+			t.Fatalf("save with hold action %d within half of the reserve: %v, want %v", hold, err, want)
+		}
+	}
+	b.free, b.opts.FreeReserveBytes = real, 1
+	if err := b.Save(storage.Batch{Group: []byte("group 4")}); err != nil {
+		t.Fatal(err)
+	}
+	n := 0
+	if err := b.Groups(func(number uint64, group []byte) error {
+		if n++; string(group) != fmt.Sprintf("group %d", number) {
+			return fmt.Errorf("group %d is %q", number, group)
+		}
+		return nil
+	}); err != nil || n != 4 {
+		t.Fatalf("%d groups, %v", n, err)
+	}
+}
+
+// A warning without an error must not be treated as a failure. Otherwise, a busy store might be stopped without a
+// reason.
+func TestWarningsAreOnlyLogged(t *testing.T) {
+	var out bytes.Buffer
+	l := newBadgerLog(slog.New(slog.NewTextHandler(&out, nil)))
+	l.Warningf("cache might be too small: %s\n", "metrics")
+	l.Infof("not shown")
+	if l.err() != nil {
+		t.Errorf("a mere warning failed the store: %v", l.err())
+	}
+	text := out.String()
+	if !strings.Contains(text, "cache might be too small: metrics") || strings.Contains(text, "not shown") {
+		t.Errorf("logged %q", text)
+	}
+}
+
+// A panic of Badger should be reported as damage. A panic of the caller's function should be passed on.
+func TestPanics(t *testing.T) {
+	if err := guard("read", func() error { panic("index out of range") }); !errors.Is(err, storage.ErrDamaged) ||
+		!strings.Contains(err.Error(), "index out of range") {
+		t.Errorf("got %v", err)
+	}
+	b := testStore(t, 1)
+	defer func() {
+		if r := recover(); r != "the caller's own" {
+			t.Errorf("recovered %v", r)
+		}
+	}()
+	_ = b.Groups(func(uint64, []byte) error { panic("the caller's own") })
+}
+
+// TestSyncedLog checks that we sync the log that Badger is writing to, even after it has created a new one.
+func TestSyncedLog(t *testing.T) {
+	b := testStore(t, 0)
+	first := b.wal.number
+	for b.wal.number < first+3 {
+		writes := []storage.Write{{Key: []byte("key"), Value: make([]byte, 50<<10)}}
+		if err := b.Save(storage.Batch{Group: []byte("group"), Writes: writes}); err != nil {
+			t.Fatal(err)
+		}
+		logs, err := listLogs(b.opts.Dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if newest := logs[len(logs)-1]; filepath.Base(b.wal.file.Name()) != newest {
+			t.Fatalf("synced %s instead of %s", b.wal.file.Name(), newest)
+		}
+	}
+}

@@ -1,0 +1,186 @@
+package diskstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// If the changes of a group don't fit into one transaction of Badger, they are committed in several transactions with
+// the same version. The last of them writes the meta record. If the process is killed before that, Open will undo the
+// changes. It sets each key of this version back to its previous value. If the group is saved again, this is a new
+// attempt.
+
+// attempt specifies which step of the versions of a group the next commit should use. It is also the content of a
+// record that is written before the first transaction of a large change, and again after it has been undone.
+type attempt struct {
+	group  uint64
+	step   uint64
+	undone bool
+}
+
+const attemptBytes = 8 + 2 + 1 + 4
+
+func (a attempt) encode() []byte {
+	b := binary.BigEndian.AppendUint64(nil, a.group)
+	b = binary.BigEndian.AppendUint16(b, uint16(a.step))
+	if a.undone {
+		b = append(b, 1)
+	} else {
+		b = append(b, 0)
+	}
+	return binary.BigEndian.AppendUint32(b, stateChecksum([]byte{prefixLarge}, b))
+}
+
+func parseAttempt(b []byte) (a attempt, err error) {
+	if len(b) != attemptBytes ||
+		binary.BigEndian.Uint32(b[attemptBytes-4:]) != stateChecksum([]byte{prefixLarge}, b[:attemptBytes-4]) {
+		return a, fmt.Errorf("%w: the record of a large change does not fit its checksum", storage.ErrDamaged)
+	}
+	if b[10] > 1 {
+		return a, fmt.Errorf("%w: the record of a large change has state %d", storage.ErrDamaged, b[10])
+	}
+	return attempt{binary.BigEndian.Uint64(b), uint64(binary.BigEndian.Uint16(b[8:])), b[10] == 1}, nil
+}
+
+// applyLarge commits all but the last part of the writes, which is returned.
+func (b *Store) applyLarge(number uint64, generation byte, writes []storedWrite) (rest []storedWrite, err error) {
+	limit := b.BatchBytesMax()
+	if storage.BatchBytesOverhead+sizeOf(writes) <= limit {
+		return writes, nil
+	}
+	rest = writes
+	b.attempt = attempt{group: number, step: b.attempt.step} // not undone, even if the one before was
+	version := versionOf(number, b.attempt.step)
+	err = b.transactAt(version, nil, func(w *writer) error {
+		return w.txn.Set([]byte{prefixLarge}, b.attempt.encode())
+	})
+	for err == nil {
+		n := fitting(rest, limit/2)
+		if n == len(rest) {
+			return rest, nil
+		}
+		part := rest[:n]
+		rest = rest[n:]
+		err = b.transactAt(version, part, func(w *writer) error { return w.states(generation, part) })
+	}
+	return nil, err
+}
+
+// lastWrites removes each write that a later one replaces. If a key were written twice in the same version, Badger
+// might apply the writes in any order.
+func lastWrites(writes []storage.Write) []storage.Write {
+	sorted := true // then there are none
+	for i := 1; i < len(writes) && sorted; i++ {
+		sorted = bytes.Compare(writes[i-1].Key, writes[i].Key) < 0
+	}
+	if sorted {
+		return writes
+	}
+	last := make(map[string]int, len(writes))
+	for i := range writes {
+		last[string(writes[i].Key)] = i
+	}
+	if len(last) == len(writes) {
+		return writes
+	}
+	kept := make([]storage.Write, 0, len(last))
+	for i := range writes {
+		if last[string(writes[i].Key)] == i {
+			kept = append(kept, writes[i])
+		}
+	}
+	return kept
+}
+
+// fitting returns the number of writes that fit into this size. It is at least one.
+func fitting(writes []storedWrite, bytesMax int) (n int) {
+	for size := 0; n < len(writes); n++ {
+		if size += writes[n].Bytes(); size > bytesMax && n > 0 {
+			break
+		}
+	}
+	return n
+}
+
+// undoLarge undoes a large change that was interrupted. It can be interrupted as well, and will then be repeated.
+func (b *Store) undoLarge() error {
+	value, found, err := b.read([]byte{prefixLarge})
+	if err != nil || !found {
+		return err
+	}
+	a, err := parseAttempt(value)
+	if err != nil || a.group <= b.meta.applied {
+		return err
+	}
+	if !a.undone {
+		version := versionOf(a.group, a.step)
+		a.step++
+		if err := b.undo(version); err != nil {
+			return fmt.Errorf("undo an interrupted change of group %d: %w", a.group, err)
+		}
+		a.undone = true
+		err := b.transactAt(version+1, nil, func(w *writer) error { return w.txn.Set([]byte{prefixLarge}, a.encode()) })
+		if err != nil {
+			return err
+		}
+	}
+	a.step++
+	b.attempt = a
+	return nil
+}
+
+// undo sets all keys of the state that were written in this version back to their previous values, using the next
+// version.
+func (b *Store) undo(version uint64) error {
+	before := b.db.NewTransactionAt(version-1, false)
+	defer before.Discard()
+	it, err := b.newIterator(b.reader, badger.IteratorOptions{
+		Prefix: []byte{prefixState}, AllVersions: true, SinceTs: version - 1,
+	})
+	if err != nil {
+		return err
+	}
+	defer it.Close()
+	var keys []badger.Entry // without a value if the key is to be deleted
+	size := 0
+	flush := func() error {
+		err := b.transactAt(version+1, nil, func(w *writer) error {
+			for i := range keys {
+				var err error
+				if keys[i].Value == nil {
+					err = w.txn.Delete(keys[i].Key)
+				} else {
+					err = w.txn.SetEntry(&keys[i])
+				}
+				if err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		keys, size = nil, 0
+		return err
+	}
+	err = walk(it, []byte{prefixState}, func(item *badger.Item, _ []byte) error {
+		if item.Version() != version {
+			return nil
+		}
+		key := item.KeyCopy(nil)
+		value, _, err := b.readKey(before, key)
+		if err != nil {
+			return err
+		}
+		keys = append(keys, badger.Entry{Key: key, Value: value})
+		if size += storage.WriteBytesOverhead + len(key) + len(value); size > b.BatchBytesMax()/2 {
+			return flush()
+		}
+		return nil
+	})
+	return errors.Join(err, flush())
+}

@@ -1,0 +1,274 @@
+package diskstore_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
+	"github.com/epaxos/epaxos/verification/longtest"
+)
+
+const largeKeys = 300
+
+// largeBatch returns a batch that requires about a dozen transactions. All of its values contain its number.
+func largeBatch(number int) storage.Batch {
+	b := storage.Batch{Group: []byte(strings.Repeat(fmt.Sprintf("%09d;", number), 17_000))}
+	for i := range largeKeys {
+		w := storage.Write{Key: fmt.Appendf(nil, "key-%03d", i), Value: fmt.Appendf(nil, "%d %s", number, noise[:500])}
+		b.Writes = append(b.Writes, w)
+	}
+	return b
+}
+
+// wantLarge fails unless the state and the last group are those of this number.
+func wantLarge(t *testing.T, s storage.Store, number int) {
+	t.Helper()
+	if got := s.LastGroup(); got != uint64(number) {
+		t.Fatalf("violation of durability: the last group is %d, want %d", got, number)
+	}
+	var group string
+	err := s.Groups(func(_ uint64, g []byte) error { group = string(g); return nil })
+	if err != nil || !strings.HasPrefix(group, fmt.Sprintf("%09d;", number)) {
+		t.Fatalf("violation of durability: the last group is %.20q, %v", group, err)
+	}
+	keys := 0
+	err = s.Scan(nil, nil, func(key, value []byte) error {
+		if keys++; !strings.HasPrefix(string(value), fmt.Sprint(number, " ")) {
+			return fmt.Errorf("key %s is %.20q", key, value)
+		}
+		return nil
+	})
+	if err != nil || keys != largeKeys {
+		t.Fatalf("violation of durability: not all of group %d, %d keys, %v", number, keys, err)
+	}
+}
+
+// stopAfter runs act, stops the store after this number of transactions, and returns the directory. If act ends
+// before that, stopped is false.
+func stopAfter(t *testing.T, s *diskstore.Store, dir string, n int, act func() error) (left string, stopped bool) {
+	t.Helper()
+	s.StopAfter(n)
+	err := act()
+	if err == nil {
+		return dir, false
+	}
+	if !errors.Is(err, diskstore.ErrStopped) {
+		t.Fatal(err)
+	}
+	left = copyDir(t, dir)
+	s.Abandon()
+	return left, true
+}
+
+// If a save is interrupted, the group should be saved either completely or not at all. This should also be true if
+// Open is interrupted while undoing the changes.
+func TestLargeSaveStopsAnywhere(t *testing.T) {
+	longtest.Only(t, "opens a store for each step")
+	dir := filepath.Join(t.TempDir(), "data")
+	s := createBadger(t, damageOptions(dir))
+	for i := range 3 {
+		if err := s.Save(largeBatch(i + 1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	start := copyDir(t, dir)
+	closeAll(t, s)
+	batch := largeBatch(4)
+	batch.DropGroups, batch.Hold = 2, storage.HoldThis
+	for n := 0; ; n++ {
+		dir := copyDir(t, start)
+		s := openBadger(t, damageOptions(dir))
+		left, stopped := stopAfter(t, s, dir, n, func() error { return s.Save(batch) })
+		if !stopped {
+			wantLarge(t, s, 4)
+			if n < 5 {
+				t.Fatalf("the batch took %d steps", n)
+			}
+			return
+		}
+		openStopsAnywhere(t, copyDir(t, left))
+		again := openBadger(t, damageOptions(left))
+		wantLarge(t, again, 3)
+		if again.Held() != 0 || again.Usage().GroupFirst != 1 {
+			t.Fatalf("violation of durability: group %d is held, %+v", again.Held(), again.Usage())
+		}
+		// It should be possible to save the group again, and to read the state before it.
+		pinned := again.Pin()
+		if err := again.Save(largeBatch(4)); err != nil {
+			t.Fatal(err)
+		}
+		wantLarge(t, again, 4)
+		past, err := again.At(pinned)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if value, _, err := past.Get([]byte("key-007")); err != nil || !strings.HasPrefix(string(value), "3 ") {
+			t.Fatalf("violation of integrity: an earlier state has %.20q, %v", value, err)
+		}
+		past.Close()
+		closeAll(t, again)
+	}
+}
+
+// TestOlderLog replaces the log with an older copy while a change of a later group is incomplete. The number of this
+// group will be used again, so its traces could hide newer values.
+func TestOlderLog(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	s := createBadger(t, damageOptions(dir))
+	if err := s.Save(largeBatch(1)); err != nil {
+		t.Fatal(err)
+	}
+	older := copyDir(t, dir)
+	if err := errors.Join(s.Save(storage.Batch{}), s.Save(storage.Batch{})); err != nil {
+		t.Fatal(err)
+	}
+	left, stopped := stopAfter(t, s, dir, 3, func() error { return s.Save(largeBatch(4)) })
+	if !stopped {
+		t.Fatal("the change was complete")
+	}
+	for _, name := range filesIn(t, older) {
+		if name == "mark" || filepath.Dir(name) == "log" {
+			copyFile(t, filepath.Join(older, name), filepath.Join(left, name))
+		}
+	}
+	wantError(t, openError(t, damageOptions(left)), storage.ErrDamaged, "group 3", "group 1")
+}
+
+// TestLargeSaveStopsTwice also interrupts the second attempt.
+func TestLargeSaveStopsTwice(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	s := createBadger(t, damageOptions(dir))
+	if err := s.Save(largeBatch(1)); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 {
+		left, stopped := stopAfter(t, s, dir, 3, func() error { return s.Save(largeBatch(2)) })
+		if !stopped {
+			t.Fatal("the change was complete")
+		}
+		dir, s = left, openBadger(t, damageOptions(left))
+		wantLarge(t, s, 1)
+	}
+}
+
+// closeAll closes stores concurrently, because open ones use CPU time.
+func closeAll(t *testing.T, stores ...*diskstore.Store) {
+	t.Helper()
+	for _, s := range stores {
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// openStopsAnywhere opens a directory after an interrupted save. This is also interrupted after each transaction.
+func openStopsAnywhere(t *testing.T, interrupted string) {
+	t.Helper()
+	for n := 0; ; n++ {
+		dir := copyDir(t, interrupted)
+		o := damageOptions(dir)
+		diskstore.StopAfter(&o, n)
+		s, err := diskstore.Open(o)
+		if err != nil && !errors.Is(err, diskstore.ErrStopped) {
+			t.Fatalf("violation of durability: %v", err)
+		}
+		if err == nil {
+			wantLarge(t, s, 3)
+			closeAll(t, s)
+			return
+		}
+		again := openBadger(t, damageOptions(dir))
+		wantLarge(t, again, 3)
+		closeAll(t, again)
+	}
+}
+
+// If Stage is interrupted, the old note should remain. If DropStaged is interrupted, nothing should be left. If the
+// staged state is adopted after an interruption, it should be complete.
+func TestStagingStopsAnywhere(t *testing.T) {
+	longtest.Only(t, "opens a store for each step")
+	start := filepath.Join(t.TempDir(), "data")
+	s := createBadger(t, damageOptions(start))
+	old := largeBatch(1)
+	if err := errors.Join(s.Save(old), s.Stage(old.Writes[:1], []byte("old")), s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	for n := 0; ; n++ {
+		dir := copyDir(t, start)
+		s := openBadger(t, damageOptions(dir))
+		left, stopped := stopAfter(t, s, dir, n, func() error {
+			next := largeBatch(2)
+			adopted := storage.Batch{Group: next.Group, Adopt: true}
+			return errors.Join(s.Stage(old.Writes[:1], []byte("old")), s.DropStaged(),
+				s.Stage(next.Writes, []byte("new")), s.Save(adopted))
+		})
+		if !stopped {
+			wantLarge(t, s, 2)
+			return
+		}
+		again := openBadger(t, damageOptions(left))
+		note, err := again.Staged()
+		if err != nil || again.LastGroup() == 2 && note != nil {
+			t.Fatalf("violation of durability: the note is %q, %v", note, err)
+		}
+		wantLarge(t, again, int(again.LastGroup()))
+		if string(note) == "new" {
+			if err := again.Save(storage.Batch{Group: largeBatch(2).Group, Adopt: true}); err != nil {
+				t.Fatal(err)
+			}
+			wantLarge(t, again, 2)
+		}
+		closeAll(t, again)
+	}
+}
+
+const largeDirEnv = "STORAGE_TEST_LARGE_DIR"
+
+// TestLargeProcess runs in the process that TestKillInLargeSave will kill.
+func TestLargeProcess(t *testing.T) {
+	dir := os.Getenv(largeDirEnv)
+	if dir == "" {
+		t.Skip("only for the process of TestKillInLargeSave")
+	}
+	s, err := diskstore.Open(damageOptions(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for number := int(s.LastGroup()) + 1; ; number++ {
+		b := largeBatch(number)
+		if number > 3 {
+			b.DropGroups = 1
+		}
+		if err := s.Save(b); err != nil {
+			t.Fatal(err)
+		}
+		fmt.Printf("saved %d\n", number)
+	}
+}
+
+// If a process is killed during a large save, the last group should be saved either completely or not at all.
+func TestKillInLargeSave(t *testing.T) {
+	longtest.Only(t, "kills processes while they write")
+	dir := filepath.Join(t.TempDir(), "data")
+	if err := diskstore.Create(damageOptions(dir)); err != nil {
+		t.Fatal(err)
+	}
+	for _, until := range []int{1, 4, 9, 11} {
+		acked := runUntilSaved(t, "TestLargeProcess", largeDirEnv+"="+dir, until)
+		s := openBadger(t, damageOptions(dir))
+		last := int(s.LastGroup())
+		if last != acked && last != acked+1 {
+			t.Fatalf("violation of durability: group %d was acknowledged, the log ends at %d", acked, last)
+		}
+		wantLarge(t, s, last)
+		dir = copyDir(t, dir)
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package diskstore
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+)
+
+// badgerLog forwards the messages of Badger to our logger, and remembers the first failure. After some failed syncs,
+// Badger just logs an error and continues, or retries forever. In this case, we have to stop.
+type badgerLog struct {
+	log     *slog.Logger
+	failure atomic.Pointer[string]
+	failed  chan struct{} // closed with the first failure
+}
+
+func newBadgerLog(log *slog.Logger) *badgerLog {
+	return &badgerLog{log: log.With("library", "badger"), failed: make(chan struct{})}
+}
+
+func (l *badgerLog) Errorf(format string, args ...any) {
+	text := line(format, args)
+	l.log.Error(text)
+	l.fail(text)
+}
+
+// Warningf treats a warning as a failure if it contains an error, because this is how Badger reports failed
+// compactions.
+func (l *badgerLog) Warningf(format string, args ...any) {
+	text := line(format, args)
+	l.log.Warn(text)
+	for _, arg := range args {
+		if err, ok := arg.(error); ok && err != nil {
+			l.fail(text)
+		}
+	}
+}
+
+func (l *badgerLog) Infof(format string, args ...any)  { l.log.Debug(line(format, args)) }
+func (l *badgerLog) Debugf(format string, args ...any) {}
+
+func (l *badgerLog) fail(text string) {
+	if l.failure.CompareAndSwap(nil, &text) {
+		close(l.failed)
+	}
+}
+
+// err returns the first failure, or nil.
+func (l *badgerLog) err() error {
+	if text := l.failure.Load(); text != nil {
+		return fmt.Errorf("storage: badger reports: %s", *text)
+	}
+	return nil
+}
+
+func line(format string, args []any) string {
+	return strings.TrimSpace(fmt.Sprintf(format, args...))
+}

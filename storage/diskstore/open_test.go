@@ -1,0 +1,295 @@
+package diskstore_test
+
+import (
+	"bytes"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
+	"github.com/epaxos/epaxos/verification/longtest"
+)
+
+// wantError fails unless err is of this kind and contains all of the words.
+func wantError(t *testing.T, err, kind error, words ...string) {
+	t.Helper()
+	if !errors.Is(err, kind) {
+		t.Fatalf("got error %v, want %v", err, kind)
+	}
+	for _, word := range words {
+		if !strings.Contains(err.Error(), word) {
+			t.Fatalf("error %q does not contain %q", err, word)
+		}
+	}
+}
+
+func openError(t *testing.T, o diskstore.Options) error {
+	t.Helper()
+	s, err := diskstore.Open(o)
+	if err == nil {
+		_ = s.Close()
+		t.Fatal("the directory was opened")
+	}
+	return err
+}
+
+func TestOpenRefusesWhatWasNotCreated(t *testing.T) {
+	dir := t.TempDir()
+	wantError(t, openError(t, testOptions(dir)), storage.ErrEmpty, dir)
+	wantError(t, openError(t, testOptions(filepath.Join(dir, "missing"))), storage.ErrEmpty, "missing")
+	if names, _ := os.ReadDir(dir); len(names) > 0 {
+		t.Fatalf("after a failed Open, the directory contains %v", names)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "thesis.txt"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	wantError(t, openError(t, testOptions(dir)), storage.ErrDamaged, "thesis.txt", "identity")
+}
+
+func TestWipedDirectory(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	s := createBadger(t, testOptions(dir))
+	if err := errors.Join(s.Save(storage.Batch{}), s.Close(), os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	wantError(t, openError(t, testOptions(dir)), storage.ErrEmpty)
+}
+
+func TestCreateWantsADirectoryOfItsOwn(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "a", "b")
+	if err := diskstore.Create(testOptions(dir)); err != nil {
+		t.Fatal(err)
+	}
+	if id, err := diskstore.ReadIdentity(dir); err != nil || id != testIdentity {
+		t.Fatalf("the identity reads %v, %v", id, err)
+	}
+	wantError(t, diskstore.Create(testOptions(dir)), os.ErrExist, "identity")
+	if err := diskstore.Create(testOptions(filepath.Join(dir, "identity", "below"))); err == nil {
+		t.Fatal("a directory was created below a file")
+	}
+}
+
+func TestForeignDirectory(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	if err := createBadger(t, testOptions(dir)).Close(); err != nil {
+		t.Fatal(err)
+	}
+	for name, change := range map[string]func(*diskstore.Identity){
+		"cluster":     func(id *diskstore.Identity) { id.Cluster[4]++ },
+		"replica":     func(id *diskstore.Identity) { id.Replica = 5 },
+		"incarnation": func(id *diskstore.Identity) { id.Incarnation++ },
+	} {
+		o := testOptions(dir)
+		change(&o.Identity)
+		t.Run(name, func(t *testing.T) {
+			wantError(t, openError(t, o), storage.ErrForeign, testIdentity.String(), o.Identity.String())
+		})
+	}
+	openBadger(t, testOptions(dir)) // the owner can still open it
+}
+
+// This test uses the identity of another replica, for example because files were copied by mistake.
+func TestMixedDirectories(t *testing.T) {
+	mine, theirs := filepath.Join(t.TempDir(), "mine"), filepath.Join(t.TempDir(), "theirs")
+	foreign := testOptions(theirs)
+	foreign.Identity.Replica = 4
+	if err := errors.Join(createBadger(t, testOptions(mine)).Close(), createBadger(t, foreign).Close()); err != nil {
+		t.Fatal(err)
+	}
+	copyFile(t, filepath.Join(mine, "identity"), filepath.Join(theirs, "identity"))
+	wantError(t, openError(t, testOptions(theirs)), storage.ErrForeign, "replica 3", "replica 4")
+}
+
+func TestOtherFormat(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	if err := createBadger(t, testOptions(dir)).Close(); err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(dir, "identity")
+	content, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	newer := bytes.Replace(content, []byte("epaxos-storage 2\n"), []byte("epaxos-storage 9\n"), 1)
+	if bytes.Equal(newer, content) {
+		t.Fatalf("the identity no longer begins with its format:\n%s", content)
+	}
+	if err := os.WriteFile(path, newer, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	wantError(t, openError(t, testOptions(dir)), storage.ErrFormat, "format 9", "reads 1")
+}
+
+func TestOneProcessAtATime(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	s := createBadger(t, testOptions(dir))
+	if err := openError(t, testOptions(dir)); !strings.Contains(err.Error(), "another process uses "+dir) {
+		t.Fatalf("got %v", err)
+	}
+	if err := s.Save(storage.Batch{}); err != nil {
+		t.Fatalf("the store that has it open fails: %v", err)
+	}
+}
+
+// If there is a log even though the replica was never started according to the identity, somebody must have restored
+// the identity file. If this were treated as a first start, the replica would forget all promises.
+func TestBootstrapRecordOverALog(t *testing.T) {
+	dir, fresh := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "fresh")
+	if err := diskstore.Create(testOptions(fresh)); err != nil {
+		t.Fatal(err)
+	}
+	s := createBadger(t, testOptions(dir))
+	if err := errors.Join(s.Save(storage.Batch{Group: []byte("promise")}), s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	copyFile(t, filepath.Join(fresh, "identity"), filepath.Join(dir, "identity"))
+	wantError(t, openError(t, testOptions(dir)), storage.ErrDamaged, "never started", "identity")
+}
+
+// After a crash during the first start, there is a database, but the replica was never started according to the
+// identity.
+func TestFirstStartIsRepeated(t *testing.T) {
+	dir, fresh := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "fresh")
+	if err := diskstore.Create(testOptions(fresh)); err != nil {
+		t.Fatal(err)
+	}
+	s := createBadger(t, testOptions(dir))
+	half := copyDir(t, dir)
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	copyFile(t, filepath.Join(fresh, "identity"), filepath.Join(half, "identity"))
+	if err := os.Remove(filepath.Join(half, "mark")); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"00001.mem", "000001.vlog"} { // a crash before these files grow
+		earlier := copyDir(t, half)
+		if err := os.Truncate(filepath.Join(earlier, name), 0); err != nil {
+			t.Fatal(err)
+		}
+		openBadger(t, testOptions(earlier))
+	}
+	s = openBadger(t, testOptions(half))
+	if err := errors.Join(s.Save(storage.Batch{}), s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if got := openBadger(t, testOptions(half)).LastGroup(); got != 1 {
+		t.Fatalf("the last group is %d, want 1", got)
+	}
+}
+
+// If the process crashes right after creating a log, the file is empty, and Badger would refuse to open it.
+func TestEmptyLogsAreMovedAside(t *testing.T) {
+	acked := newHistory(40)
+	dir := acked.write(t)
+	for _, name := range []string{"00099.mem", "000099.vlog"} {
+		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var log bytes.Buffer
+	o := damageOptions(dir)
+	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	if err := acked.check(openBadger(t, o)); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"00099.mem", "000099.vlog"} {
+		if _, err := os.Stat(filepath.Join(dir, name+".empty")); err != nil {
+			t.Error(err)
+		}
+		if !strings.Contains(log.String(), name) {
+			t.Errorf("the log does not mention %s:\n%s", name, &log)
+		}
+	}
+}
+
+// If a log with groups becomes empty, it must not be mistaken for such a crash.
+func TestEmptiedLogIsNoticed(t *testing.T) {
+	dir := newHistory(40).write(t)
+	logs, err := filepath.Glob(filepath.Join(dir, "*.mem"))
+	if err != nil || len(logs) != 1 {
+		t.Fatalf("logs: %v, %v; want one", logs, err)
+	}
+	if err := os.Truncate(logs[0], 0); err != nil {
+		t.Fatal(err)
+	}
+	wantError(t, openError(t, damageOptions(dir)), storage.ErrDamaged)
+}
+
+// Badger would crash if an unflushed log is larger than its memory tables.
+func TestLoweredMemTableAfterACrash(t *testing.T) {
+	acked := newHistory(210)
+	dir := filepath.Join(t.TempDir(), "data")
+	large := damageOptions(dir)
+	large.MemTableBytes = 8 << 20
+	acked.save(t, createBadger(t, large))
+	for _, step := range []string{"after a crash", "after a crash during that", "after a close"} {
+		if step != "after a close" {
+			dir = copyDir(t, dir)
+		}
+		s := openBadger(t, damageOptions(dir))
+		if err := acked.check(s); err != nil {
+			t.Fatalf("%s: %v", step, err)
+		}
+		if step != "after a crash" {
+			if err := s.Close(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	want := storage.BatchBytesMax(damageMemTable)
+	if got := openBadger(t, damageOptions(dir)).BatchBytesMax(); got != want {
+		t.Fatalf("once all is flushed batches may have %d bytes, want %d as configured", got, want)
+	}
+}
+
+func TestOptionsAreChecked(t *testing.T) {
+	for name, o := range map[string]diskstore.Options{
+		"no directory":    {},
+		"tiny mem table":  {Dir: t.TempDir(), MemTableBytes: 1},
+		"large mem table": {Dir: t.TempDir(), MemTableBytes: 1 << 40},
+	} {
+		if err := openError(t, o); !strings.HasPrefix(err.Error(), "storage: ") || errors.Is(err, storage.ErrEmpty) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	if err := diskstore.Create(diskstore.Options{}); err == nil {
+		t.Error("a replica was created without a directory")
+	}
+}
+
+func TestCloseLeavesNothingRunning(t *testing.T) {
+	before := goleak.IgnoreCurrent()
+	s := createBadger(t, testOptions(filepath.Join(t.TempDir(), "data")))
+	if err := errors.Join(s.Save(storage.Batch{}), s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	goleak.VerifyNone(t, before)
+}
+
+// The space of overwritten values should be reclaimed. Badger keeps at most six tables that are waiting for
+// compaction, so this limit always applies.
+func TestOverwritesAreReclaimed(t *testing.T) {
+	longtest.Only(t, "writes until tables are compacted")
+	s := createBadger(t, damageOptions(filepath.Join(t.TempDir(), "data")))
+	var written uint64
+	for written < 45<<20 {
+		b := storage.Batch{}
+		for i := range 30 {
+			b.Writes = append(b.Writes, storage.Write{Key: historyKey(i), Value: noise[:4000]})
+		}
+		if err := s.Save(b); err != nil {
+			t.Fatal(err)
+		}
+		written += uint64(b.Bytes())
+	}
+	if u := s.Usage(); u.DiskBytes > written/2 {
+		t.Fatalf("120 kB of live data take %d of the %d bytes that were ever written", u.DiskBytes, written)
+	}
+}

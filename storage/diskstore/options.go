@@ -1,0 +1,111 @@
+package diskstore
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	badger "github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/options"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+const (
+	// FreeReserveBytesDefault is sufficient for the logs, flushes and compactions that might still be running when Save
+	// returns ErrNoSpace.
+	FreeReserveBytesDefault = 256 << 20
+
+	memTableBytesMin = 1 << 20
+	memTableBytesMax = 64 << 20 // with larger tables, parts of a large group would need more space than Batch.Bytes says
+)
+
+// Identity identifies the owner of a data directory. If the directory of a replica is lost, a new Incarnation is
+// required.
+type Identity struct {
+	Cluster     [16]byte
+	Replica     uint32
+	Incarnation uint64
+}
+
+func (id Identity) String() string {
+	return fmt.Sprintf("replica %d, incarnation %#x, of cluster %s", id.Replica, id.Incarnation,
+		hex.EncodeToString(id.Cluster[:]))
+}
+
+// Options configures a store. Zero values mean the defaults, except for Dir and Identity, which are required.
+type Options struct {
+	Dir      string
+	Identity Identity
+	// FreeReserveBytes must remain free on the file system. Otherwise, Save returns ErrNoSpace.
+	FreeReserveBytes uint64
+	// MemTableBytes is the size of each of Badger's three memory tables. A batch of up to 15 % of it can be saved in one
+	// transaction. If the previous size was larger and a table has not been flushed, the larger one will be used until
+	// the next start.
+	MemTableBytes int64
+	// SaveBytesMax is the size of the largest batch that Save will accept. To save it, this much memory might be
+	// required, and four times as much disk space.
+	SaveBytesMax int
+	// Logger receives the messages of Badger; nil discards them.
+	Logger *slog.Logger
+
+	step func() error // called before each transaction of Save and Stage, for tests
+}
+
+func (o Options) withDefaults() (Options, error) {
+	if o.Dir == "" {
+		return o, errors.New("storage: no data directory is configured")
+	}
+	if o.MemTableBytes == 0 {
+		o.MemTableBytes = storage.MemTableBytesDefault
+	}
+	if o.MemTableBytes < memTableBytesMin || o.MemTableBytes > memTableBytesMax {
+		return o, fmt.Errorf("storage: the size of memory tables is %d bytes, but must be between %d and %d",
+			o.MemTableBytes, memTableBytesMin, memTableBytesMax)
+	}
+	if o.SaveBytesMax == 0 {
+		o.SaveBytesMax = storage.SaveBytesMax
+	}
+	if o.SaveBytesMax < 0 || o.SaveBytesMax > storage.SaveBytesMax {
+		return o, fmt.Errorf("storage: the size of the largest batch is %d bytes, but must be between 1 and %d",
+			o.SaveBytesMax, storage.SaveBytesMax)
+	}
+	if o.FreeReserveBytes == 0 {
+		o.FreeReserveBytes = FreeReserveBytesDefault
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	return o, nil
+}
+
+// valueBytesMax returns the size above which Badger would store a value in its own value log. This should be avoided,
+// because Badger just logs an error if it fails to sync its value log.
+func valueBytesMax(memTableBytes int64) int {
+	return int(min(1<<20, memTableBytes*15/100)) - 1
+}
+
+func badgerOptions(o Options, log badger.Logger) badger.Options {
+	b := badger.DefaultOptions(o.Dir)
+	b.Logger = log
+	b.SyncWrites = false // see wal
+	b.MemTableSize = o.MemTableBytes
+	b.NumMemtables = 3
+	// Use fewer compactions. With values of 16 KiB, two tables and a base level of 10 MiB would cost twice the disk
+	// writes.
+	b.NumLevelZeroTables = 5
+	b.NumLevelZeroTablesStall = 10
+	b.BaseLevelSize = 64 << 20
+	b.NumCompactors = 2
+	b.NumGoroutines = 1
+	b.ValueThreshold = int64(valueBytesMax(o.MemTableBytes)) + 1
+	b.ValueLogFileSize = max(1<<20, o.MemTableBytes)
+	b.DetectConflicts = false
+	b.MetricsEnabled = false
+	// Without compression, blocks can be read from the mapped file, and there is no need for a cache.
+	b.Compression = options.None
+	b.BlockCacheSize = 0
+	b.IndexCacheSize = 0
+	return b
+}

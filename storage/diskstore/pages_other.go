@@ -1,0 +1,7 @@
+//go:build !linux
+
+package diskstore
+
+import "os"
+
+func useSmallPages(*os.File) {}

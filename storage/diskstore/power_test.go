@@ -1,0 +1,361 @@
+package diskstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/verification/longtest"
+)
+
+type disk map[string][]byte
+
+func readDisk(t *testing.T, dir string) disk {
+	t.Helper()
+	for {
+		before, d, whole := manifestOf(t, dir), disk{}, true
+		err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+			if err != nil || e.IsDir() {
+				whole = whole && err == nil
+				return nil
+			}
+			name, _ := filepath.Rel(dir, path)
+			d[name], err = os.ReadFile(path)
+			whole = whole && err == nil
+			return nil
+		})
+		if err == nil && whole && bytes.Equal(before, manifestOf(t, dir)) {
+			return d
+		}
+	}
+}
+
+// manifestOf returns the content of the manifest, which changes with each flush and compaction.
+func manifestOf(t *testing.T, dir string) []byte {
+	t.Helper()
+	content, err := os.ReadFile(filepath.Join(dir, badger.ManifestFilename))
+	if err != nil {
+		t.Fatal(err)
+	}
+	names, err := listLogs(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return append(content, strings.Join(names, " ")...)
+}
+
+func (d disk) write(t *testing.T) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	if err := errors.Join(os.Mkdir(filepath.Join(dir, logName), 0o700), os.Mkdir(filepath.Join(dir, valuesName), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	for name, content := range d {
+		file, err := os.Create(filepath.Join(dir, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = file.Truncate(int64(len(content)))
+		for at := 0; at < len(content) && err == nil; at += 4096 {
+			if page := content[at:min(at+4096, len(content))]; !onlyZeros(page) {
+				_, err = file.WriteAt(page, int64(at))
+			}
+		}
+		if err = errors.Join(err, file.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// tear returns a disk as it might be after a power failure between d and after. Each of the changed pages might have
+// been written or not. The mark was last synced in opened.
+func (d disk) tear(r *rand.Rand, opened, after disk) disk {
+	torn := maps.Clone(after)
+	keep := r.Float64()
+	synced := r.IntN(4) == 0 // the mark moves only then
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		mapped := strings.HasSuffix(name, memtableSuffix) || strings.HasSuffix(name, ".vlog")
+		if !mapped && name != markName && filepath.Dir(name) == "." {
+			continue // synced by itself
+		}
+		old, existed := d[name]
+		if name == markName {
+			torn[name] = bytes.Clone(d[name])
+			if synced {
+				torn[name] = bytes.Clone(after[name])
+			}
+			for at := 0; at < len(opened[name]); at += 4096 {
+				if end := min(at+4096, len(opened[name])); r.IntN(2) == 0 {
+					copy(torn[name][at:end], opened[name][at:end])
+				}
+			}
+			continue
+		}
+		if synced {
+			continue
+		}
+		if !existed && mapped {
+			switch r.IntN(4) {
+			case 0:
+				delete(torn, name)
+				continue
+			case 1:
+				torn[name] = nil
+				continue
+			}
+		}
+		content := bytes.Clone(after[name])
+		old = append(bytes.Clone(old), make([]byte, max(0, len(content)-len(old)))...)
+		for at := 0; at < len(content); at += 4096 {
+			if end := min(at+4096, len(content)); r.Float64() > keep {
+				copy(content[at:end], old[at:end])
+			}
+		}
+		torn[name] = content
+	}
+	return torn
+}
+
+// powerModel is what a store should contain.
+type powerModel struct {
+	first  uint64
+	groups []string
+	state  map[string]string
+	held   uint64
+	was    map[string]string // the held state
+	note   string
+	staged map[string]string
+}
+
+func (m powerModel) save(b storage.Batch) powerModel {
+	m.groups = append(slices.Clip(m.groups), string(b.Group))
+	m.first += uint64(b.DropGroups)
+	m.state = maps.Clone(m.state)
+	if b.Adopt {
+		m.state, m.staged, m.note, m.held, m.was = maps.Clone(m.staged), nil, "", 0, nil
+	}
+	for _, w := range b.Writes {
+		if delete(m.state, string(w.Key)); !w.Delete {
+			m.state[string(w.Key)] = string(w.Value)
+		}
+	}
+	switch b.Hold {
+	case storage.HoldThis:
+		m.held, m.was = uint64(len(m.groups)), m.state
+	case storage.HoldNone:
+		m.held, m.was = 0, nil
+	}
+	return m
+}
+
+func scanned(scan func(from, to []byte, visit func(key, value []byte) error) error) (map[string]string, error) {
+	got := map[string]string{}
+	err := scan(nil, nil, func(key, value []byte) error { got[string(key)] = string(value); return nil })
+	return got, err
+}
+
+func stagedIn(b *Store) (map[string]string, error) {
+	return scanned(func(_, _ []byte, visit func(key, value []byte) error) error { return b.ScanStaged(nil, visit) })
+}
+
+func (m powerModel) check(b *Store) error {
+	next := m.first
+	err := b.Groups(func(number uint64, group []byte) error {
+		if number != next || number > uint64(len(m.groups)) || string(group) != m.groups[number-1] {
+			return fmt.Errorf("group %d instead of %d, or it differs", number, next)
+		}
+		next++
+		return nil
+	})
+	if err != nil || next != uint64(len(m.groups))+1 || b.LastGroup() != uint64(len(m.groups)) {
+		return fmt.Errorf("groups %d to %d, want %d: %v", next, b.LastGroup(), len(m.groups), err)
+	}
+	if err := m.checkState(b); err != nil {
+		return err
+	}
+	if b.Held() != m.held {
+		return fmt.Errorf("held %d, want %d", b.Held(), m.held)
+	}
+	if m.held > 0 {
+		past, err := b.At(m.held)
+		if err != nil {
+			return err
+		}
+		defer past.Close()
+		if was, err := scanned(past.Scan); err != nil || !maps.Equal(was, m.was) {
+			return fmt.Errorf("held state of %d keys, want %d: %v", len(was), len(m.was), err)
+		}
+	}
+	note, err := b.Staged()
+	if err != nil || string(note) != m.note {
+		return fmt.Errorf("note %q, want %q: %v", note, m.note, err)
+	}
+	if m.note != "" {
+		staged, err := stagedIn(b)
+		for k, v := range m.staged {
+			if staged[k] != v {
+				return fmt.Errorf("staged %q is wrong", k)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m powerModel) checkState(b *Store) error {
+	state, err := scanned(b.Scan)
+	if err != nil || !maps.Equal(state, m.state) {
+		return fmt.Errorf("state of %d keys, want %d: %v", len(state), len(m.state), err)
+	}
+	return nil
+}
+
+func randomBatch(r *rand.Rand, m powerModel) storage.Batch {
+	b := storage.Batch{Group: bytes.Repeat([]byte{byte(r.Uint32())}, r.IntN(1<<r.IntN(17)))}
+	size := 0
+	switch r.IntN(6) {
+	case 0, 1:
+		return b
+	case 2:
+		size = 30 + r.IntN(80)
+	default:
+		size = r.IntN(8)
+	}
+	for range size {
+		w := storage.Write{Key: fmt.Appendf(nil, "key %d", r.IntN(100)), Delete: r.IntN(3) == 0}
+		if !w.Delete {
+			w.Value = bytes.Repeat([]byte{byte(r.Uint32())}, r.IntN(9000))
+		}
+		b.Writes = append(b.Writes, w)
+	}
+	if r.IntN(3) == 0 {
+		b.DropGroups = r.IntN(len(m.groups) - int(m.first) + 2)
+	}
+	if r.IntN(3) == 0 {
+		b.Hold = storage.HoldAction(r.IntN(3))
+	}
+	b.Adopt = m.note != "" && r.IntN(3) == 0
+	return b
+}
+
+// op returns a random operation and the state after it.
+func (m powerModel) op(r *rand.Rand, b *Store) (func() error, powerModel) {
+	switch r.IntN(8) {
+	case 0:
+		if m.note == "" {
+			m.staged = nil
+		}
+		m.staged = maps.Clone(m.staged)
+		if m.staged == nil {
+			m.staged = map[string]string{}
+		}
+		m.note = fmt.Sprint("note ", r.Uint32())
+		var writes []storage.Write
+		for range r.IntN(60) {
+			key := fmt.Sprint("key ", r.IntN(1000))
+			if _, ok := m.staged[key]; !ok {
+				// Derive the value from the key, because a staged key must always have the same value.
+				m.staged[key] = strings.Repeat(key, 500)
+				writes = append(writes, storage.Write{Key: []byte(key), Value: []byte(m.staged[key])})
+			}
+		}
+		note := []byte(m.note)
+		return func() error { return b.Stage(writes, note) }, m
+	case 1:
+		m.staged, m.note = nil, ""
+		return b.DropStaged, m
+	default:
+		batch := randomBatch(r, m)
+		return func() error { return b.Save(batch) }, m.save(batch)
+	}
+}
+
+// TestPowerFailures simulates a power failure at any step of random operations, and often another one while the store
+// is being recovered. The store must then be in the state before or after the operation.
+func TestPowerFailures(t *testing.T) {
+	longtest.Only(t, "opens a store hundreds of times")
+	for seed := range uint64(6) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { testPowerFailures(t, rand.New(rand.NewPCG(seed, 3))) })
+	}
+}
+
+func testPowerFailures(t *testing.T, r *rand.Rand) {
+	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
+	if err := Create(o); err != nil {
+		t.Fatal(err)
+	}
+	m := powerModel{first: 1, state: map[string]string{}}
+	next := m
+	for round := range 30 {
+		b, err := Open(o)
+		if err != nil {
+			t.Fatalf("round %d: %v", round, err)
+		}
+		if err := m.check(b); err != nil {
+			if after := next.check(b); after != nil {
+				t.Fatalf("round %d: %v\n%v", round, err, after)
+			}
+			m = next
+		}
+		if m.note != "" { // some of an interrupted staging may be there
+			m.staged, _ = stagedIn(b)
+		}
+		opened := readDisk(t, o.Dir)
+		for range r.IntN(6) {
+			act, after := m.op(r, b)
+			if err := act(); err != nil {
+				t.Fatal(err)
+			}
+			m = after
+			if err := m.check(b); err != nil {
+				t.Fatalf("round %d, before the crash: %v", round, err)
+			}
+		}
+		var act func() error
+		act, next = m.op(r, b)
+		images := record(t, &b.opts, act)
+		_ = b.Close()
+		at := r.IntN(len(images) - 1)
+		left := images[at].tear(r, opened, images[at+1])
+		for r.IntN(2) == 0 { // and again, while it recovers
+			o.Dir = left.write(t)
+			var b *Store
+			images := record(t, &o, func() (err error) { b, err = Open(o); return err })
+			o.step = nil
+			_ = b.Close()
+			if len(images) > 2 {
+				at := 1 + r.IntN(len(images)-2)
+				left = images[at].tear(r, left, images[at+1])
+			}
+		}
+		o.Dir = left.write(t)
+	}
+}
+
+// record returns the content of the directory before an act, at each of its steps, and after it.
+func record(t *testing.T, o *Options, act func() error) (images []disk) {
+	t.Helper()
+	look := func() error { images = append(images, readDisk(t, o.Dir)); return nil }
+	_ = look()
+	o.step = look
+	if err := act(); err != nil {
+		t.Fatal(err)
+	}
+	o.step = nil
+	_ = look()
+	return images
+}

@@ -1,0 +1,175 @@
+package diskstore
+
+import (
+	"errors"
+	"fmt"
+
+	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// read returns a copy of the value of a key in Badger.
+func (b *Store) read(key []byte) (value []byte, found bool, err error) {
+	return b.readKey(b.reader, key)
+}
+
+func (b *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, err error) {
+	err = guard("read", func() error {
+		item, err := txn.Get(key)
+		if err != nil {
+			return err
+		}
+		value, err = item.ValueCopy(nil)
+		return err
+	})
+	if err := b.compactions.check(); err != nil {
+		return nil, false, err
+	}
+	if errors.Is(err, badger.ErrKeyNotFound) {
+		return nil, false, nil
+	}
+	if err != nil {
+		return nil, false, fmt.Errorf("storage: read key %q: %w", key, err)
+	}
+	return value, true, nil
+}
+
+// Get implements Store.
+func (b *Store) Get(key []byte) (value []byte, found bool, err error) {
+	value, _, found, err = b.getPrefix(key, storage.ValueBytesMax)
+	return value, found, err
+}
+
+// Head implements Heads.
+func (b *Store) Head(key []byte) ([]byte, int, bool, error) {
+	return b.getPrefix(key, storage.HeadBytes)
+}
+
+func (b *Store) getPrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
+	if err := b.alive(); err != nil {
+		return nil, 0, false, err
+	}
+	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), b.meta.generation, key)
+	stored, found, err := b.load(storedKey)
+	if err != nil || !found {
+		return nil, 0, false, err
+	}
+	reader := valueReader{log: b.values.log}
+	defer reader.close()
+	value, size, err = reader.prefix(storedKey, stored, n)
+	return value, size, err == nil, err
+}
+
+// Scan implements Store.
+func (b *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	return b.ScanHeads(from, to, loadValues(visit))
+}
+
+// ScanHeads implements Heads.
+func (b *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	if err := b.alive(); err != nil {
+		return err
+	}
+	prefix := appendStateKey(nil, b.meta.generation, nil)
+	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
+	if err != nil {
+		return err
+	}
+	defer it.Close()
+	group := b.last.Load()
+	s := scan{it: it, prefix: prefix, known: b.gaps.of(group), values: valueReader{log: b.values.log}}
+	defer s.values.close()
+	err = s.run(from, to, visit)
+	b.gaps.learn(group, s.found)
+	return err
+}
+
+// errStop ends an iteration early, without an error.
+var errStop = errors.New("stop")
+
+// iterate visits the newest keys and values with a prefix, beginning with first.
+func (b *Store) iterate(prefix, first []byte, visit func(key, value []byte) error) error {
+	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: prefix})
+	if err != nil {
+		return err
+	}
+	defer it.Close()
+	return walk(it, first, func(item *badger.Item, value []byte) error { return visit(item.Key(), value) })
+}
+
+func (b *Store) newIterator(txn *badger.Txn, o badger.IteratorOptions) (it *badger.Iterator, err error) {
+	err = guard("begin to iterate", func() error {
+		it = txn.NewIterator(o)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := b.compactions.check(); err != nil { // the iterator keeps the tables that it has now
+		it.Close()
+		return nil, err
+	}
+	return it, nil
+}
+
+// walk visits items with their values, beginning with first. It recovers from panics of Badger, which mean that the
+// data is damaged, but not from a panic of visit.
+func walk(it *badger.Iterator, first []byte, visit func(item *badger.Item, value []byte) error) error {
+	advance := func() error { it.Seek(first); return nil }
+	next := func() error { it.Next(); return nil }
+	for {
+		if err := guard("iterate", advance); err != nil {
+			return err
+		}
+		var item *badger.Item
+		var value []byte
+		err := guard("iterate", func() error {
+			if !it.Valid() {
+				return nil
+			}
+			item = it.Item()
+			return item.Value(func(v []byte) error { value = v; return nil })
+		})
+		if err != nil {
+			return fmt.Errorf("storage: read the key after %q: %w", item.Key(), err)
+		}
+		if item == nil {
+			return nil
+		}
+		if err := visit(item, value); err != nil {
+			if errors.Is(err, errStop) {
+				return nil
+			}
+			return err
+		}
+		advance = next
+	}
+}
+
+// Groups implements Store. If all groups can be read without an error, this proves that no group is missing, changed
+// or from a different log.
+func (b *Store) Groups(visit func(number uint64, group []byte) error) error {
+	if err := b.alive(); err != nil {
+		return err
+	}
+	return logError(b.log.ReadTagged(b.meta.first, func(number, tag uint64, body []byte) error {
+		group, _, err := parseRecord(tag, body)
+		if err != nil {
+			return err
+		}
+		return visit(number, group)
+	}))
+}
+
+// loadValues returns a HeadVisitor that passes whole values to visit.
+func loadValues(visit func(key, value []byte) error) storage.HeadVisitor {
+	return func(key, value []byte, size int, load func() ([]byte, error)) (err error) {
+		if len(value) < size {
+			if value, err = load(); err != nil {
+				return err
+			}
+		}
+		return visit(key, value)
+	}
+}

@@ -1,0 +1,42 @@
+package diskstore
+
+import (
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// usageMaxAge is the maximum age of a reported disk usage. Every file needs a stat to measure it, so this should not
+// be done too often.
+const usageMaxAge = time.Second
+
+type usageCache struct {
+	mu       sync.Mutex
+	measured time.Time
+	disk     uint64
+	free     atomic.Uint64 // each Save updates it, too
+}
+
+// Usage implements Store. The disk usage and the free space might be up to a second old. If they cannot be measured,
+// the last known values are returned.
+func (b *Store) Usage() storage.Usage {
+	u := &b.usage
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if now := time.Now(); u.measured.IsZero() || now.Sub(u.measured) >= usageMaxAge {
+		u.measured = now
+		logs := [...]string{filepath.Join(b.opts.Dir, logName), filepath.Join(b.opts.Dir, valuesName)}
+		if disk, err := allocatedBytes(b.opts.Dir, logs[0], logs[1]); err == nil {
+			u.disk = disk
+		}
+		if free, err := b.free(); err == nil {
+			u.free.Store(free)
+		}
+	}
+	return b.holds.FillUsage(storage.Usage{
+		DiskBytes: u.disk, FreeBytes: u.free.Load(), GroupFirst: b.first.Load(), GroupLast: b.last.Load(),
+	})
+}

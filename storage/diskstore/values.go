@@ -1,0 +1,260 @@
+package diskstore
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/segment"
+)
+
+// valuesName is the folder with the value log.
+const valuesName = "values"
+
+// largeBytesMin is the size from which a value is stored in the value log.
+const largeBytesMin = 2 << 10
+
+// values is the value log. It contains the large values of the state, to avoid that they are copied again and again
+// by Badger, which just contains pointers to them. A record of the value log consists of several values and their
+// keys.
+type values struct {
+	log         *segment.Log
+	recordBytes int // a record does not grow beyond this size, unless a single value is larger
+
+	next   segment.Position // where collect continues
+	passed []passed         // ascending; their segments are not deleted yet
+}
+
+// pointer specifies where a value is stored.
+type pointer struct {
+	place  segment.Place
+	length uint32
+	sum    uint32 // of key and value
+}
+
+const pointerBytes = 8 + 8 + 4 + 4
+
+// encode returns the pointer, followed by the head of its value. Format 1 has no head.
+func (p pointer) encode(value []byte) []byte {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, pointerBytes+storage.HeadBytes), p.place.Segment)
+	b = binary.BigEndian.AppendUint64(b, uint64(p.place.Offset))
+	b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, p.length), p.sum)
+	return append(b, value[:storage.HeadBytes]...)
+}
+
+// parsePointer decodes a pointer that parseStateValue returned.
+func parsePointer(b []byte) pointer {
+	place := segment.Place{Segment: binary.BigEndian.Uint64(b), Offset: int64(binary.BigEndian.Uint64(b[8:]))}
+	return pointer{place, binary.BigEndian.Uint32(b[16:]), binary.BigEndian.Uint32(b[20:])}
+}
+
+func valueOptions(o Options) segment.Options {
+	l := logOptions(o)
+	l.Dir, l.Identity = filepath.Join(o.Dir, valuesName), append(l.Identity, valuesName...)
+	l.SegmentBytes, l.Sparse = 2*o.MemTableBytes, true
+	return l
+}
+
+// openValues opens the value log of a replica that has started before.
+func (b *Store) openValues() (err error) {
+	v := &b.values
+	v.recordBytes = int(b.opts.MemTableBytes / 2)
+	if v.log == nil { // otherwise it was created just now
+		if v.log, err = segment.Open(valueOptions(b.opts), b.meta.values.first, b.meta.values.last); err != nil {
+			return logError(err)
+		}
+	}
+	return nil
+}
+
+// entryBytes is how much space a value takes in the value log.
+func entryBytes(storedKey []byte, length int) int { return entryHeaderBytes + len(storedKey) + length }
+
+// pointerOf returns the pointer that is stored in Badger for a key of the state, if there is one.
+func (b *Store) pointerOf(storedKey []byte) (p pointer, found bool, err error) {
+	stored, found, err := b.read(storedKey)
+	if !found {
+		return p, false, err
+	}
+	value, found, err := parseStateValue(storedKey, stored)
+	if found {
+		p = parsePointer(value)
+	}
+	return p, found, err
+}
+
+// A record of the value log begins with a header: its size (4 bytes), and for each value the lengths of key (2 bytes)
+// and value (4 bytes) and the stored key. The values follow.
+const (
+	recordHeaderBytes = 4
+	entryHeaderBytes  = 2 + 4
+)
+
+// storedWrite is a write as it will be passed to Badger.
+type storedWrite struct {
+	storage.Write
+	pointer bool // Value is a pointer to the value
+}
+
+// sizeOf returns the space that is required for these writes in a transaction.
+func sizeOf(writes []storedWrite) (bytes int) {
+	for i := range writes {
+		bytes += writes[i].Bytes()
+	}
+	return bytes
+}
+
+// saveValues makes the large values durable. It returns the writes with pointers instead of these values. If the
+// disk is full, nothing has been changed.
+func (b *Store) saveValues(generation byte, writes []storage.Write) (all []storedWrite, err error) {
+	var large []*storedWrite
+	all = make([]storedWrite, len(writes))
+	for i := range writes {
+		if all[i].Write = writes[i]; len(writes[i].Value) >= largeBytesMin {
+			large = append(large, &all[i])
+		}
+	}
+	for len(large) > 0 {
+		if err := b.step(); err != nil {
+			return nil, err
+		}
+		n, err := b.values.append(generation, large)
+		if err != nil {
+			return nil, err
+		}
+		large = large[n:]
+	}
+	return all, nil
+}
+
+// append saves the first n of some values in one record, and replaces them with pointers.
+func (v *values) append(generation byte, large []*storedWrite) (n int, err error) {
+	header := make([]byte, recordHeaderBytes)
+	parts := [][]byte{nil} // the header, and the values
+	pointers := make([]pointer, 0, len(large))
+	for size := 0; n < len(large); n++ {
+		w := large[n]
+		if size += entryHeaderBytes + len(w.Key) + len(w.Value); size > v.recordBytes && n > 0 {
+			break
+		}
+		header = binary.BigEndian.AppendUint16(header, uint16(2+len(w.Key)))
+		header = binary.BigEndian.AppendUint32(header, uint32(len(w.Value)))
+		start := len(header)
+		header = appendStateKey(header, generation, w.Key)
+		parts = append(parts, w.Value)
+		pointers = append(pointers, pointer{length: uint32(len(w.Value)), sum: stateChecksum(header[start:], w.Value)})
+	}
+	binary.BigEndian.PutUint32(header, uint32(len(header)))
+	parts[0] = header
+	if _, err := v.log.Append(0, parts...); err != nil {
+		return 0, logError(err)
+	}
+	place := v.log.Place()
+	place.Offset += int64(len(header))
+	for i, w := range large[:n] {
+		pointers[i].place = place
+		place.Offset += int64(len(w.Value))
+		w.Value, w.pointer = pointers[i].encode(w.Value), true
+	}
+	return n, nil
+}
+
+// eachValue visits the values of a record. The place is the beginning of its body.
+func eachValue(at segment.Place, body []byte, visit func(storedKey []byte, p segment.Place, value []byte) error) error {
+	malformed := fmt.Errorf("%w: a record of the value log is malformed", storage.ErrDamaged)
+	if len(body) < recordHeaderBytes {
+		return malformed
+	}
+	size := binary.BigEndian.Uint32(body)
+	if size < recordHeaderBytes || uint64(size) > uint64(len(body)) {
+		return malformed
+	}
+	header, rest := body[recordHeaderBytes:size], body[size:]
+	at.Offset += int64(size)
+	for len(header) > 0 {
+		if len(header) < entryHeaderBytes {
+			return malformed
+		}
+		keyEnd := entryHeaderBytes + int(binary.BigEndian.Uint16(header))
+		length := binary.BigEndian.Uint32(header[2:])
+		if keyEnd < entryHeaderBytes+2 || keyEnd > len(header) || uint64(length) > uint64(len(rest)) {
+			return malformed
+		}
+		if err := visit(header[entryHeaderBytes:keyEnd], at, rest[:length]); err != nil {
+			return err
+		}
+		header, rest = header[keyEnd:], rest[length:]
+		at.Offset += int64(length)
+	}
+	return nil
+}
+
+// valueReader is used to read values of the state. The buffer is reused for each value from the value log, and the
+// file stays open until close is called.
+type valueReader struct {
+	log    *segment.Log
+	buffer []byte
+	file   *os.File
+	opened uint64 // its segment
+}
+
+func (r *valueReader) close() {
+	if r.file != nil {
+		_ = r.file.Close() // we have only read
+	}
+}
+
+// read fills the buffer.
+func (r *valueReader) read(from segment.Place) (err error) {
+	if r.file == nil || r.opened != from.Segment {
+		r.close()
+		r.opened = from.Segment
+		if r.file, err = r.log.OpenSegment(from); err != nil {
+			return err
+		}
+	}
+	_, err = r.file.ReadAt(r.buffer, from.Offset)
+	return err
+}
+
+// value returns the value of a key, given what is stored for it in Badger.
+func (r *valueReader) value(storedKey, stored []byte) ([]byte, error) {
+	value, _, err := r.prefix(storedKey, stored, storage.ValueBytesMax)
+	return value, err
+}
+
+// prefix returns at least the first n bytes of a value, or all of it, and its size.
+func (r *valueReader) prefix(storedKey, stored []byte, n int) (value []byte, size int, err error) {
+	value, isPointer, err := parseStateValue(storedKey, stored)
+	if err != nil || !isPointer {
+		return value, len(value), err
+	}
+	p := parsePointer(value)
+	if value = value[pointerBytes:]; len(value) < n {
+		value, err = r.follow(storedKey, p)
+	}
+	return value, int(p.length), err
+}
+
+// follow reads and verifies the value that a pointer refers to.
+func (r *valueReader) follow(storedKey []byte, p pointer) ([]byte, error) {
+	if p.length > storage.ValueBytesMax {
+		return nil, fmt.Errorf("%w: the value of key %q has %d bytes", storage.ErrDamaged, storedKey[2:], p.length)
+	}
+	r.buffer = slices.Grow(r.buffer[:0], int(p.length))[:p.length]
+	err := r.read(p.place)
+	switch {
+	case errors.Is(err, os.ErrNotExist), errors.Is(err, io.EOF):
+		return nil, fmt.Errorf("%w: the value of key %q is missing: %w", storage.ErrDamaged, storedKey[2:], err)
+	case err != nil:
+		return nil, fmt.Errorf("storage: read the value of key %q: %w", storedKey[2:], err)
+	case stateChecksum(storedKey, r.buffer) != p.sum:
+		return nil, fmt.Errorf("%w: the value of key %q does not fit its checksum", storage.ErrDamaged, storedKey[2:])
+	}
+	return r.buffer, nil
+}

@@ -1,0 +1,239 @@
+package diskstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// checkLive compares the size of all live values, which the store tracks, with the pointers in Badger.
+func checkLive(b *Store) error {
+	live := map[byte]uint64{}
+	err := b.iterate([]byte{prefixState}, []byte{prefixState}, func(key, stored []byte) error {
+		s, err := summarizeStored(key, stored)
+		live[key[1]] += s.largeBytes
+		return err
+	})
+	if got, want := b.meta.values.live, live[b.meta.generation]; err == nil && got != want {
+		err = fmt.Errorf("the values of the state take %d bytes, want %d", got, want)
+	}
+	if got, want := b.staged.total.largeBytes, live[b.staged.record.generation]; err == nil && b.staged.record.active && got != want {
+		err = fmt.Errorf("the staged values take %d bytes, want %d", got, want)
+	}
+	return err
+}
+
+// TestValueLogStaysSmall overwrites and deletes large values, and restarts the store now and then. The value log
+// should not become much larger than required.
+func TestValueLogStaysSmall(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 9))
+	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
+	if err := Create(o); err != nil {
+		t.Fatal(err)
+	}
+	m := powerModel{first: 1, state: map[string]string{}}
+	for round := range 12 {
+		b, err := Open(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range 60 {
+			act, after := m.op(r, b)
+			if err := act(); err != nil {
+				t.Fatal(err)
+			}
+			m = after
+			if err := checkLive(b); err != nil {
+				t.Fatalf("round %d: %v", round, err)
+			}
+		}
+		if err := m.check(b); err != nil {
+			t.Fatalf("round %d: %v", round, err)
+		}
+		live := int64(b.meta.values.live + b.staged.total.largeBytes)
+		if size, most := b.values.log.Bytes(), 2*live+12*o.MemTableBytes; m.held == 0 && size > most {
+			t.Errorf("round %d: the value log has %d bytes, want at most %d", round, size, most)
+		}
+		t.Logf("round %d: %d of %d bytes are live, held %d of %d", round, live, b.values.log.Bytes(), m.held, len(m.groups))
+		if err := b.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// TestConstantValuesMove overwrites some values until the ones that never change have been copied to the end of the
+// value log. While an earlier state is held or pinned, its values must remain.
+func TestConstantValuesMove(t *testing.T) {
+	b := testStore(t, 0)
+	constant, want := storage.Batch{Hold: storage.HoldThis}, map[string]string{}
+	for i := range 300 {
+		w := storage.Write{Key: fmt.Appendf(nil, "constant %d", i), Value: bytes.Repeat([]byte{byte(i)}, 5000)}
+		constant.Writes = append(constant.Writes, w)
+		want[string(w.Key)] = string(w.Value)
+	}
+	mustSave(t, b, constant)
+	held, first := b.Held(), maps.Clone(want)
+	key := appendStateKey(nil, b.meta.generation, constant.Writes[0].Key)
+	before, _, _ := b.pointerOf(key)
+	overwrite := func(rounds int) {
+		t.Helper()
+		for round := range rounds {
+			w := storage.Write{Key: fmt.Appendf(nil, "changing %d", round%5), Value: bytes.Repeat([]byte{byte(round)}, 100_000)}
+			mustSave(t, b, storage.Batch{Writes: []storage.Write{w}})
+			want[string(w.Key)] = string(w.Value)
+		}
+		if err := checkLive(b); err != nil {
+			t.Fatal(err)
+		}
+		wantChanges(t, b, 0, b.LastGroup(), want)
+	}
+	overwrite(300)
+	wantChanges(t, b, 0, held, first)
+	if size := b.values.log.Bytes(); size < 30e6 {
+		t.Errorf("the value log has only %d bytes while a state is held", size)
+	}
+	pinned, middle := b.Pin(), maps.Clone(want)
+	mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
+	overwrite(300)
+	wantChanges(t, b, 0, pinned, middle)
+	b.Unpin(pinned)
+	overwrite(300)
+	if size := b.values.log.Bytes(); size > 20e6 {
+		t.Errorf("the value log still has %d bytes", size)
+	}
+	if now, found, err := b.pointerOf(key); !found || now.place == before.place {
+		t.Errorf("the values that never change were not copied: %v", err)
+	}
+}
+
+// TestValueLogStaysSmallWithReaders keeps the last 20 states pinned all the time, like readers that overlap.
+func TestValueLogStaysSmallWithReaders(t *testing.T) {
+	b := testStore(t, 0)
+	for i := range 1000 {
+		w := storage.Write{Key: fmt.Appendf(nil, "key %d", i%5), Value: bytes.Repeat([]byte{byte(i)}, 100_000)}
+		mustSave(t, b, storage.Batch{Writes: []storage.Write{w}})
+		if last := b.Pin(); last > 20 {
+			b.Unpin(last - 20)
+		}
+	}
+	if size := b.values.log.Bytes(); size > 20e6 {
+		t.Errorf("the value log has %d bytes", size)
+	}
+}
+
+// TestReleasedStateMakesRoom fills the disk with values that are only required for a held state. It should be
+// possible to delete them after the state has been released.
+func TestReleasedStateMakesRoom(t *testing.T) {
+	b := testStore(t, 0)
+	b.opts.FreeReserveBytes = 16 << 20
+	b.free = func() (uint64, error) { return uint64(max(0, 80<<20-b.values.log.Bytes())), nil }
+	change := storage.Batch{Writes: []storage.Write{{Key: []byte("key"), Value: make([]byte, 100_000)}}}
+	held := change
+	held.Hold = storage.HoldThis
+	err := b.Save(held)
+	for err == nil {
+		err = b.Save(change)
+	}
+	if !errors.Is(err, storage.ErrNoSpace) {
+		t.Fatal(err)
+	}
+	mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
+	for range 100 {
+		mustSave(t, b, change)
+	}
+}
+
+// TestScanStagedWhileAdopting adopts the staged state while it is being scanned. Its old values might disappear then,
+// but this must not be reported as damage.
+func TestScanStagedWhileAdopting(t *testing.T) {
+	b := testStore(t, 0)
+	large := func(i int) storage.Write {
+		return storage.Write{Key: fmt.Appendf(nil, "key %d", i), Value: bytes.Repeat([]byte{byte(i)}, 100_000)}
+	}
+	if err := b.Stage([]storage.Write{large(0), large(1)}, []byte("note")); err != nil {
+		t.Fatal(err)
+	}
+	err := b.ScanStaged(nil, func(key, _ []byte) error {
+		mustSave(t, b, storage.Batch{Adopt: true})
+		for range 300 {
+			mustSave(t, b, storage.Batch{Writes: []storage.Write{large(1), large(2)}})
+		}
+		return nil
+	})
+	if !errors.Is(err, storage.ErrGone) {
+		t.Errorf("got %v, want ErrGone", err)
+	}
+}
+
+// TestCrashWhileCollecting simulates a power failure at each step of a Save that also copies values to the end of the
+// value log.
+func TestCrashWhileCollecting(t *testing.T) {
+	b := testStore(t, 0)
+	m := powerModel{first: 1, state: map[string]string{}}
+	save := func(batch storage.Batch) {
+		t.Helper()
+		mustSave(t, b, batch)
+		m = m.save(batch)
+	}
+	var constant storage.Batch
+	for i := range 100 {
+		w := storage.Write{Key: fmt.Appendf(nil, "constant %d", i), Value: bytes.Repeat([]byte{byte(i)}, 5000)}
+		constant.Writes = append(constant.Writes, w)
+	}
+	save(constant)
+	key := appendStateKey(nil, b.meta.generation, []byte("constant 0"))
+	first, _, _ := b.pointerOf(key)
+	change := storage.Batch{Writes: []storage.Write{{Key: []byte("changing"), Value: bytes.Repeat([]byte("c"), 100_000)}}}
+	for b.values.log.Bytes() <= 8*b.opts.MemTableBytes {
+		save(change)
+	}
+	opened := readDisk(t, b.opts.Dir)
+	change.Writes[0].Value = bytes.Repeat([]byte("d"), 100_000)
+	images := record(t, &b.opts, func() error { return b.Save(change) })
+	if now, _, _ := b.pointerOf(key); now.place == first.place || len(images) < 5 {
+		t.Fatal("nothing was copied")
+	}
+	after, r := m.save(change), rand.New(rand.NewPCG(1, 11))
+	for at := range len(images) - 1 {
+		o := b.opts
+		o.Dir = images[at].tear(r, opened, images[at+1]).write(t)
+		restarted, err := Open(o)
+		if err != nil {
+			t.Fatalf("step %d: %v", at, err)
+		}
+		if err := m.check(restarted); err != nil {
+			if newer := after.check(restarted); newer != nil {
+				t.Fatalf("step %d: %v\n%v", at, err, newer)
+			}
+		}
+		mustSave(t, restarted, change) // and it must be able to continue
+		if err := errors.Join(after.checkState(restarted), checkLive(restarted), restarted.Close()); err != nil {
+			t.Fatalf("step %d: %v", at, err)
+		}
+	}
+}
+
+// If the disk is nearly full, deleting a part of the values must free their space without further writes.
+func TestCollectFreesDeletedValues(t *testing.T) {
+	b := testStore(t, 0)
+	var deletes storage.Batch
+	for i := range 250 {
+		mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte{byte(i)}, Value: make([]byte, 120_000)}}})
+		if i%2 == 0 {
+			deletes.Writes = append(deletes.Writes, storage.Write{Key: []byte{byte(i)}, Delete: true})
+		}
+	}
+	mustSave(t, b, deletes)
+	before := b.values.log.Bytes()
+	for range 60 {
+		mustSave(t, b, storage.Batch{Collect: true})
+	}
+	if size := b.values.log.Bytes(); size > before*9/10 {
+		t.Errorf("the value log still has %d of %d bytes", size, before)
+	}
+}

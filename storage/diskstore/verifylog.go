@@ -1,0 +1,248 @@
+package diskstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/segment"
+)
+
+// Badger assumes that the log of a memory table ends at the first record with a wrong checksum. In the newest log,
+// missing records can be detected using the meta record. All older logs were synced before the newest one was
+// created, so it must be possible to read every record in them.
+
+// verifyLogs verifies the logs of the memory tables. Before a start, this has to be done before Badger truncates
+// them. It can also be used while Badger is writing to the newest log.
+func verifyLogs(dir string) (v verifiedLogs, err error) {
+	names, err := listLogs(dir)
+	if err != nil {
+		return v, err
+	}
+	for _, name := range names {
+		data, err := readStanding(filepath.Join(dir, name))
+		if errors.Is(err, os.ErrNotExist) {
+			continue // its memory table has been flushed
+		}
+		if err != nil {
+			return v, fmt.Errorf("storage: verify the log of a memory table: %w", err)
+		}
+		log := scanLog(data)
+		v.files, v.bytes, v.last = v.files+1, v.bytes+log.bytes, max(v.last, log.last)
+		if v.unread != "" && (log.last > 0 || !log.whole) {
+			return v, fmt.Errorf("%w: log %s ends at a record that does not fit its checksum, but %s follows",
+				storage.ErrDamaged, v.unread, name)
+		}
+		if !log.whole {
+			v.unread = name
+		}
+	}
+	return v, nil
+}
+
+// removeFlushedLogs removes the logs that are older than the highest version in the tables. An open iterator keeps
+// the log of a memory table after its flush. After a crash, Badger would replay it, and a key could return whose
+// deletion has already been compacted away.
+func removeFlushedLogs(dir string, flushed uint64) error {
+	names, err := listLogs(dir)
+	for i := 0; i < len(names) && err == nil; i++ {
+		path := filepath.Join(dir, names[i])
+		var data []byte
+		data, err = os.ReadFile(path)
+		// Groups ascend, except that the last version of one may follow an undone attempt of the next.
+		if last := scanLog(data).last; err == nil && last > 0 && (last+1)>>stepBits < flushed>>stepBits {
+			err = os.Remove(path)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("storage: remove flushed logs: %w", err)
+	}
+	return nil
+}
+
+// readStanding reads a file. Since Badger truncates a file before deleting it, a file that has become shorter is
+// considered deleted.
+func readStanding(path string) ([]byte, error) {
+	before, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	data, err := os.ReadFile(path)
+	if err == nil && int64(len(data)) < before.Size() {
+		err = fmt.Errorf("%s is being deleted: %w", path, os.ErrNotExist)
+	}
+	return data, err
+}
+
+type verifiedLogs struct {
+	last   uint64 // the highest version in them, 0 if they are empty
+	unread string // the newest log, if it ends at a record that cannot be read
+	files  int
+	bytes  int
+}
+
+// verifyLogHeaders checks that no log claims to be encrypted, including the value log. Otherwise, Badger would refuse
+// to open it.
+func verifyLogHeaders(dir string) error {
+	return eachFile(dir, func(info os.FileInfo) error {
+		if name := info.Name(); !strings.HasSuffix(name, memtableSuffix) && !strings.HasSuffix(name, ".vlog") {
+			return nil
+		}
+		file, err := os.Open(filepath.Join(dir, info.Name()))
+		if errors.Is(err, os.ErrNotExist) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("storage: open a log: %w", err)
+		}
+		defer file.Close()
+		var key [8]byte
+		if n, err := file.Read(key[:]); err != nil && n > 0 || key != [8]byte{} {
+			return fmt.Errorf("%w: log %s claims to be encrypted with key %x", storage.ErrDamaged, info.Name(), key)
+		}
+		return nil
+	})
+}
+
+// syncLogs syncs the logs. If the process was killed, they might contain records that have not been synced, and we
+// are going to rely on what we read.
+func syncLogs(dir string) error {
+	names, err := listLogs(dir)
+	for i := 0; i < len(names) && err == nil; i++ {
+		var file *os.File
+		if file, err = os.OpenFile(filepath.Join(dir, names[i]), os.O_RDWR, 0); err == nil {
+			err = errors.Join(segment.SyncData(file), file.Close())
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("storage: sync the logs: %w", err)
+	}
+	return syncDir(dir)
+}
+
+// memtableSuffix is the suffix of the logs of memory tables. Their names are increasing numbers.
+const memtableSuffix = ".mem"
+
+// listLogs returns the names of the logs of the memory tables, ascending.
+func listLogs(dir string) (names []string, err error) {
+	err = eachFile(dir, func(info os.FileInfo) error {
+		if strings.HasSuffix(info.Name(), memtableSuffix) {
+			names = append(names, info.Name())
+		}
+		return nil
+	})
+	slices.SortFunc(names, func(a, b string) int {
+		if len(a) != len(b) {
+			return len(a) - len(b) // Badger pads numbers with zeros, up to five digits
+		}
+		return strings.Compare(a, b)
+	})
+	return names, err
+}
+
+// scannedLog describes the part of a log that Badger would read.
+type scannedLog struct {
+	last  uint64 // the highest version of a complete transaction
+	whole bool   // only zeros follow
+	bytes int    // size of this part
+}
+
+const (
+	logHeaderBytes  = 20     // the ID of the encryption key, and a salt
+	logTransaction  = 1 << 7 // is complete
+	logVersionBytes = 8
+)
+
+// scanLog reads a log in the same way as Badger. It consists of transactions. All entries of a transaction have the
+// same version, which is contained in its last record.
+func scanLog(data []byte) (s scannedLog) {
+	if len(data) < logHeaderBytes {
+		s.whole = true
+		return s
+	}
+	var open uint64               // version of the current transaction, or 0
+	rest := data[logHeaderBytes:] // after the last complete transaction
+	for at := rest; ; {
+		e, n := parseLogEntry(at)
+		at = at[n:]
+		switch version := e.version(); {
+		case n == 0 || open != 0 && open != version:
+			s.whole = onlyZeros(rest)
+			s.bytes = len(data) - len(rest)
+			return s
+		case e.meta&logTransaction > 0:
+			s.last = max(s.last, version)
+			open, rest = 0, at
+		default:
+			open = version
+		}
+	}
+}
+
+type logEntry struct {
+	meta       byte
+	key, value []byte
+}
+
+// version returns the version of an entry, or 0 if it has none. It is in the last bytes of the key. In the last record
+// of a transaction, it is the value.
+func (e logEntry) version() uint64 {
+	switch {
+	case len(e.key) < logVersionBytes:
+		return 0
+	case e.meta&logTransaction > 0:
+		version, _ := strconv.ParseUint(string(e.value), 10, 64)
+		return version
+	}
+	return ^binary.BigEndian.Uint64(e.key[len(e.key)-logVersionBytes:])
+}
+
+// parseLogEntry reads an entry and returns its size n, or 0 if it isn't valid. An entry consists of two bytes of
+// flags, the lengths of key and value, the time of its expiry, the key, the value and a checksum.
+func parseLogEntry(b []byte) (e logEntry, n int) {
+	if len(b) < 2 {
+		return e, 0
+	}
+	e.meta = b[0]
+	at := 2
+	var fields [3]uint64
+	for i := range fields {
+		v, size := binary.Uvarint(b[at:])
+		if size <= 0 {
+			return e, 0
+		}
+		fields[i] = v
+		at += size
+	}
+	key, value := fields[0], fields[1]
+	if key < logVersionBytes || key > 1<<16 || value > uint64(len(b)) || uint64(at)+key+value+4 > uint64(len(b)) {
+		return e, 0
+	}
+	end := at + int(key+value)
+	if binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], crcState) {
+		return e, 0
+	}
+	e.key, e.value = b[at:at+int(key)], b[at+int(key):end]
+	return e, end + 4
+}
+
+var zeros [256 << 10]byte
+
+func onlyZeros(b []byte) bool {
+	for len(b) > 0 {
+		n := min(len(b), len(zeros))
+		if !bytes.Equal(b[:n], zeros[:n]) {
+			return false
+		}
+		b = b[n:]
+	}
+	return true
+}

@@ -1,0 +1,62 @@
+package diskstore
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/epaxos/epaxos/storage/segment"
+)
+
+// wal makes the commits of Badger durable. Badger could do this itself, but it would also sync its value log, which
+// we don't use, and it never syncs its directory.
+type wal struct {
+	dir    string
+	number int      // of the log that Badger writes to
+	file   *os.File // this log
+}
+
+// sync makes a commit durable and has to be called after each of them. Before Badger writes a transaction, it creates
+// the next log, whose number is higher by one. This ensures that the whole commit is in the newest log.
+func (w *wal) sync() error {
+	next := w.number + 1
+	if w.file == nil {
+		names, err := listLogs(w.dir)
+		if err != nil {
+			return err
+		}
+		for _, name := range names {
+			next, _ = strconv.Atoi(strings.TrimSuffix(name, memtableSuffix)) // the last one is the newest
+		}
+	}
+	file, err := os.OpenFile(filepath.Join(w.dir, fmt.Sprintf("%05d%s", next, memtableSuffix)), os.O_RDWR, 0)
+	switch {
+	case err == nil:
+		if err := w.close(); err != nil {
+			return errors.Join(fmt.Errorf("storage: close a log of the database: %w", err), file.Close())
+		}
+		w.number, w.file = next, file
+		useSmallPages(file)
+		if err := syncDir(w.dir); err != nil { // a log without a name would be lost
+			return err
+		}
+	case w.file == nil || !errors.Is(err, os.ErrNotExist):
+		return fmt.Errorf("storage: open the log of the database: %w", err)
+	}
+	if err := segment.SyncData(w.file); err != nil {
+		return fmt.Errorf("storage: sync %s: %w", w.file.Name(), err)
+	}
+	return nil
+}
+
+func (w *wal) close() error {
+	if w.file == nil {
+		return nil
+	}
+	err := w.file.Close()
+	w.file = nil
+	return err
+}

@@ -1,0 +1,160 @@
+package memstore_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/memstore"
+	"github.com/epaxos/epaxos/storage/storetest"
+)
+
+func batch(group, key, value string) storage.Batch {
+	return storage.Batch{Group: []byte(group), Writes: []storage.Write{{Key: []byte(key), Value: []byte(value)}}}
+}
+
+func wantMemory(t *testing.T, m *memstore.Store, last uint64, value string) {
+	t.Helper()
+	if got := m.LastGroup(); got != last {
+		t.Errorf("the last group is %d, want %d", got, last)
+	}
+	if got, _, err := m.Get([]byte("k")); err != nil || string(got) != value {
+		t.Errorf("the key holds %q, %v; want %q", got, err, value)
+	}
+}
+
+func TestMemoryCrash(t *testing.T) {
+	for name, test := range map[string]struct {
+		keep  bool
+		last  uint64
+		value string
+	}{
+		"loses what is not synced": {keep: false, last: 1, value: "1"},
+		"or keeps it":              {keep: true, last: 3, value: "3"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := memstore.New(memstore.Options{})
+			err := errors.Join(m.Save(batch("a", "k", "1")), m.Begin(batch("b", "k", "2")), m.Begin(batch("c", "k", "3")))
+			if err != nil {
+				t.Fatal(err)
+			}
+			wantMemory(t, m, 1, "1") // unsynced batches are not visible
+			next := m.Crash(test.keep)
+			wantMemory(t, next, test.last, test.value)
+			if err := m.Save(batch("d", "k", "4")); !errors.Is(err, storage.ErrClosed) {
+				t.Errorf("the crashed store saves: %v", err)
+			}
+			if err := next.Save(batch("d", "k", "4")); err != nil {
+				t.Fatal(err)
+			}
+			wantMemory(t, next, test.last+1, "4")
+		})
+	}
+}
+
+func TestMemorySync(t *testing.T) {
+	m := memstore.New(memstore.Options{})
+	if err := errors.Join(m.Begin(batch("a", "k", "1")), m.Begin(batch("b", "k", "2")), m.Sync()); err != nil {
+		t.Fatal(err)
+	}
+	wantMemory(t, m.Crash(false), 2, "2")
+}
+
+func TestMemoryFailedSaveKills(t *testing.T) {
+	m := memstore.New(memstore.Options{})
+	broken := errors.New("the disk is broken")
+	if err := m.Save(batch("a", "k", "1")); err != nil {
+		t.Fatal(err)
+	}
+	m.FailNextSave(broken)
+	wantError(t, m.Save(batch("b", "k", "2")), broken, "group 2")
+	wantError(t, m.Save(batch("b", "k", "2")), broken, "earlier failure")
+	_, _, err := m.Get([]byte("k"))
+	wantError(t, err, broken)
+	wantMemory(t, m.Crash(true), 1, "1")
+}
+
+func TestMemoryFull(t *testing.T) {
+	m := memstore.New(memstore.Options{})
+	m.SetFull(true)
+	wantError(t, m.Save(batch("a", "k", "1")), storage.ErrNoSpace)
+	if free := m.Usage().FreeBytes; free != 0 {
+		t.Errorf("a full disk has %d bytes free", free)
+	}
+	m = m.Crash(false)
+	wantError(t, m.Save(batch("a", "k", "1")), storage.ErrNoSpace)
+	m.SetFull(false)
+	if err := m.Save(batch("a", "k", "1")); err != nil {
+		t.Fatal(err)
+	}
+	wantMemory(t, m, 1, "1")
+}
+
+func TestMemoryCorrupt(t *testing.T) {
+	m := memstore.New(memstore.Options{})
+	for _, group := range []string{"a", "b", "c"} {
+		if err := m.Save(batch(group, "k", group)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.Corrupt(2)
+	for range 2 {
+		var read []uint64
+		err := m.Groups(func(number uint64, _ []byte) error { read = append(read, number); return nil })
+		wantError(t, err, storage.ErrDamaged, "group 2")
+		_, _, err = m.Scrub(storage.ScrubPosition{}, 1<<10)
+		wantError(t, err, storage.ErrDamaged, "group 2")
+		if len(read) != 1 {
+			t.Errorf("groups %v were read before the damaged one", read)
+		}
+		m = m.Crash(false)
+	}
+}
+
+func TestMemoryClone(t *testing.T) {
+	m := memstore.New(memstore.Options{})
+	if err := m.Save(batch("a", "k", "1")); err != nil {
+		t.Fatal(err)
+	}
+	old := m.Clone()
+	if err := m.Save(batch("b", "k", "2")); err != nil {
+		t.Fatal(err)
+	}
+	wantMemory(t, old, 1, "1")
+	if err := old.Save(batch("other", "k", "3")); err != nil {
+		t.Fatal(err)
+	}
+	wantMemory(t, m, 2, "2")
+	wantMemory(t, old, 2, "3")
+}
+
+func TestMemoryKeepsTheContract(t *testing.T) {
+	storetest.Run(t, func(t *testing.T) storetest.Factory {
+		o := memstore.Options{
+			BatchBytesMax: storage.BatchBytesMax(2 << 20),
+			SaveBytesMax:  3 << 20,
+		}
+		crash := func(_ *testing.T, s storage.Store) storage.Store { return s.(*memstore.Store).Crash(false) }
+		return storetest.Factory{
+			BatchBytesMax: o.BatchBytesMax,
+			SaveBytesMax:  o.SaveBytesMax,
+			Open:          func(t *testing.T) storage.Store { return memstore.New(o) },
+			Reopen:        crash,
+			Crash:         crash,
+		}
+	})
+}
+
+// wantError fails unless err is of this kind and contains all of the words.
+func wantError(t *testing.T, err, kind error, words ...string) {
+	t.Helper()
+	if !errors.Is(err, kind) {
+		t.Fatalf("got error %v, want %v", err, kind)
+	}
+	for _, word := range words {
+		if !strings.Contains(err.Error(), word) {
+			t.Fatalf("error %q does not contain %q", err, word)
+		}
+	}
+}
