@@ -56,7 +56,6 @@ var commands = []command{
 	{"setrange", 4, writes, oneKey, setRange},
 	{"getbit", 3, reads, oneKey, getBit},
 	{"setbit", 4, writes, oneKey, setBit},
-	{"lcs", -3, reads, twoKeys, lcs},
 
 	{"incr", 2, writes, oneKey, increment(1)},
 	{"decr", 2, writes, oneKey, increment(-1)},

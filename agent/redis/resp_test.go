@@ -27,7 +27,7 @@ func encodeCommand(args []string) string {
 func FuzzReadCommand(f *testing.F) {
 	for _, seed := range []string{
 		"*2\r\n$3\r\nGET\r\n$1\r\nk", `set k "a\x00" nx get px 5`, "getrange k -3 7", "setrange k 3 'x'", "setbit k 9 1",
-		"expire k 5 gt", "incrbyfloat k 1e3", "lcs a b idx minmatchlen 1", "epaxos.add k 1 ex 1", "getex k persist",
+		"expire k 5 gt", "incrbyfloat k 1e3", "epaxos.add k 1 ex 1", "getex k persist",
 		`eval "local t = {1, a = 2} t[3] = ('x'):rep(2) .. 1 return t" 0`, "config get [a-c]*", "msetnx a 1", "*-1",
 	} {
 		f.Add(seed + "\r\n")

@@ -15,7 +15,7 @@ var redisPipelines = flag.Int("redis-pipelines", 300, "number of random pipeline
 // In these commands, capital letters are replaced by one of their redisChoices.
 var redisTemplates = strings.Split(`get K, set K V, set K N, set K V O, set K N O O, set K V O exat T, setnx K V, getset K V,
 	getdel K, getex K persist, getex K exat T, mget K K, mset K V K N, msetnx K V K V, mset K V K, append K x, strlen K,
-	getrange K I I, setrange K I x, getbit K I, setbit K 0 I, lcs K K, lcs K K idx withmatchlen, incr K, decr K, incrby K N,
+	getrange K I I, setrange K I x, getbit K I, setbit K 0 I, incr K, decr K, incrby K N,
 	decrby K N, incrbyfloat f F, expireat K T, expireat K T C, expireat K 1 C, expire K -1, expire K x, expiretime K,
 	pexpiretime K, persist K, del K K, unlink K, exists K K, type K, rename K K, renamenx K K, setex K 0 V, echo V, get`, ",")
 
