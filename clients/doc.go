@@ -33,7 +33,7 @@
 // If your program has its own certificates and endpoints, use Dial instead. A single endpoint is sufficient, because
 // the replicas will announce the other ones.
 //
-// Locks, elections, barriers, queues and counters are in package recipes.
+// Locks, elections, barriers and queues are in package recipes.
 //
 // # Operations
 //

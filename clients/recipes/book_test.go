@@ -23,8 +23,6 @@ type book struct {
 	items     map[string]*item
 	drained   []*item
 	lostTakes int // number of dequeues with an unknown outcome
-	added     int64
-	doubtful  int64 // sum of the additions with an unknown outcome
 	tally     tally
 }
 
@@ -33,7 +31,7 @@ type tally struct {
 	acquired, waited, cancelled, lost, busy int
 	stale                                   int // accesses that a fence has rejected
 	overlaps                                int // two holders at the same time
-	observed, items, adds                   int
+	observed, items                         int
 	unknowns, pauses, kills, crashes, jumps int
 }
 
@@ -47,7 +45,6 @@ func (t *tally) add(o tally) {
 	t.overlaps += o.overlaps
 	t.observed += o.observed
 	t.items += o.items
-	t.adds += o.adds
 	t.unknowns += o.unknowns
 	t.pauses += o.pauses
 	t.kills += o.kills
@@ -232,7 +229,7 @@ func (b *book) took1(value string) *item {
 }
 
 // check compares the final state with the results of the operations.
-func (b *book) check(counter int64) {
+func (b *book) check() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for lock, r := range b.resources {
@@ -256,8 +253,5 @@ func (b *book) check(counter int64) {
 				b.violated("order", "item %q comes out before %q", one.value, later.value)
 			}
 		}
-	}
-	if counter < b.added || counter > b.added+b.doubtful {
-		b.violated("once", "the counter is %d; %d was added, and %d perhaps", counter, b.added, b.doubtful)
 	}
 }

@@ -23,11 +23,6 @@ func NewSession(ctx context.Context, client *clients.Client, ttl time.Duration) 
 	return newSession(ctx, cluster{client}, cmp.Or(ttl, TTLDefault))
 }
 
-// NewCounter returns the counter with the given name.
-func NewCounter(client *clients.Client, name string) *Counter {
-	return &Counter{store: cluster{client}, name: name}
-}
-
 // Observe follows an election without being a candidate, see Election.Observe.
 func Observe(ctx context.Context, client *clients.Client, name string) iter.Seq2[Leader, error] {
 	return observer{store: cluster{client}, name: name}.all(ctx)

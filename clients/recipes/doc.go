@@ -1,4 +1,4 @@
-// Package recipes provides distributed locks, elections, barriers, queues and counters. They are based on the
+// Package recipes provides distributed locks, elections, barriers and queues. They are based on the
 // transactions, leases and watches of package clients.
 //
 //	session, err := recipes.NewSession(ctx, client, 10*time.Second)
@@ -10,8 +10,7 @@
 //	err = archive.Store(report, lock.Token()) // the archive rejects old tokens
 //
 // Mutex, RWMutex, Election, Barrier and Queue belong to a Session, which keeps a lease alive. If the process crashes,
-// its locks will be free when the lease expires. A session can have any number of them. A Counter does not require a
-// session.
+// its locks will be free when the lease expires. A session can have any number of them.
 //
 // # What a lock guarantees
 //

@@ -216,23 +216,3 @@ func ExampleQueue() {
 	// wash
 	// dry
 }
-
-func ExampleCounter() {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	client := connect(ctx)
-	defer client.Close()
-
-	visits := recipes.NewCounter(client, "example/visits")
-	for range 3 {
-		if err := visits.Add(ctx, 1); err != nil {
-			log.Fatal(err)
-		}
-	}
-	total, err := visits.Value(ctx)
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println(total)
-	// Output: 3
-}

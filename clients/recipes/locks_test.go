@@ -192,7 +192,7 @@ func (a *actors) turnOf(s *Session, p *process, r *rand.Rand, who string) (holds
 		defer time.AfterFunc(time.Duration(r.Int64N(int64(500*time.Millisecond))), cancel).Stop()
 	}
 	name := fmt.Sprintf("%slock%d", worldPrefix, r.IntN(lockNames))
-	switch k := r.IntN(12); {
+	switch k := r.IntN(11); {
 	case k < 4:
 		l, err := NewMutex(s, name).Lock(ctx)
 		return a.critical(held{who: who, name: name, lock: l, err: err, writes: true}, p, r)
@@ -209,10 +209,8 @@ func (a *actors) turnOf(s *Session, p *process, r *rand.Rand, who string) (holds
 		a.campaign(ctx, s, p, r, who)
 	case k < 10:
 		a.enqueue(ctx, s, who)
-	case k < 11:
-		a.take(ctx, NewQueue(s, worldPrefix+"queue"))
 	default:
-		a.addTo(ctx, p, r)
+		a.take(ctx, NewQueue(s, worldPrefix+"queue"))
 	}
 	return false
 }
@@ -325,20 +323,6 @@ func (a *actors) take(ctx context.Context, q *Queue) {
 		a.book.mu.Lock()
 		a.lostTakes++
 		a.book.mu.Unlock()
-	}
-}
-
-func (a *actors) addTo(ctx context.Context, p *process, r *rand.Rand) {
-	delta := 1 + r.Int64N(5)
-	err := (&Counter{store: p, name: worldPrefix + "counter"}).Add(ctx, delta)
-	a.book.mu.Lock()
-	defer a.book.mu.Unlock()
-	switch {
-	case err == nil:
-		a.added += delta
-		a.tally.adds++
-	case errors.Is(err, clients.ErrOutcomeUnknown):
-		a.doubtful += delta
 	}
 }
 
@@ -471,14 +455,10 @@ func (a *actors) inspect(ctx context.Context) {
 		}
 		a.drained = append(a.drained, a.took1(string(value)))
 	}
-	counter, err := (&Counter{store: p, name: worldPrefix + "counter"}).Value(ctx)
-	if err != nil {
-		a.violated("progress", "the counter cannot be read: %v", err)
-	}
 	if err := s.Close(ctx); err != nil {
 		a.violated("progress", "a session cannot be closed: %v", err)
 	}
-	a.check(counter)
+	a.check()
 	time.Sleep(5 * leaseTTL) // the leases of killed processes expire
 	a.world.mu.Lock()
 	defer a.world.mu.Unlock()
@@ -496,7 +476,7 @@ func (a *actors) leftovers() {
 	for _, pair := range result.Pairs {
 		last := string(pair.Key[strings.LastIndexByte(string(pair.Key), '/')+1:])
 		switch last {
-		case "tickets", "token", "numbers", "pulse", "counter":
+		case "tickets", "token", "numbers", "pulse":
 		default:
 			a.world.fail("leftovers", "the key %s = %q is left, but no process is running", pair.Key, pair.Value)
 		}
