@@ -195,11 +195,6 @@ func (c *Client) start(ctx context.Context, request Request, kind wire.RequestKi
 	return f
 }
 
-// Submit starts an operation that might change the state. It is short for Start with only a payload.
-func (c *Client) Submit(ctx context.Context, payload []byte) *Future {
-	return c.Raw().Start(ctx, Request{Payload: payload})
-}
-
 // ReplicaInfo describes a connected replica.
 type ReplicaInfo struct {
 	Replica  ReplicaID

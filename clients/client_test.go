@@ -74,7 +74,7 @@ func TestTheEndOfTheContextEndsTheOperation(t *testing.T) {
 		}
 
 		ctx, cancel = context.WithCancel(t.Context())
-		under := c.Submit(ctx, []byte("write"))
+		under := startWrite(ctx, c, []byte("write"))
 		time.Sleep(100 * ms)
 		cancel()
 		start := time.Now()
@@ -133,7 +133,7 @@ func TestOperationsInFlightAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := alone(t, clients.WithInFlight(2), clients.WithTimeout(time.Second))
 		r.proposer.set(never)
-		first, second := c.Submit(t.Context(), nil), c.Submit(t.Context(), nil)
+		first, second := startWrite(t.Context(), c, nil), startWrite(t.Context(), c, nil)
 
 		ctx, cancel := context.WithTimeout(t.Context(), 100*ms)
 		defer cancel()
@@ -158,7 +158,7 @@ func TestClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c := alone(t)
 		r.proposer.set(never)
-		write := c.Submit(t.Context(), []byte("write"))
+		write := startWrite(t.Context(), c, []byte("write"))
 		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(100 * ms)
 		if err := c.Close(); err != nil {
@@ -196,7 +196,7 @@ func TestUnsentRequestsMoveToAnotherReplica(t *testing.T) {
 				for i := range 40 {
 					payload := make([]byte, 40<<10)
 					payload[0] = byte(i)
-					futures = append(futures, c.Submit(t.Context(), payload))
+					futures = append(futures, startWrite(t.Context(), c, payload))
 				}
 				time.Sleep(time.Second)
 				w.replicas[1].packets.plug(false)
@@ -309,7 +309,7 @@ func TestResponsesMatchTheirRequests(t *testing.T) {
 		})
 		futures := make([]*clients.Future, 500)
 		for i := range futures {
-			futures[i] = c.Submit(t.Context(), []byte{byte(i), byte(i >> 8)})
+			futures[i] = startWrite(t.Context(), c, []byte{byte(i), byte(i >> 8)})
 		}
 		for i, f := range futures {
 			reply, err := f.Wait()

@@ -127,8 +127,8 @@ func ExampleClient_CompareVersionAndSet() {
 	// Output: version 1
 }
 
-// Submit allows a single goroutine to have many operations in flight.
-func ExampleClient_Submit() {
+// Start allows a single goroutine to have many operations in flight.
+func ExampleRaw_Start() {
 	endpoint, stop := serveTable()
 	defer stop()
 	ctx := context.Background()
@@ -140,7 +140,7 @@ func ExampleClient_Submit() {
 
 	var futures []*clients.Future
 	for range 128 {
-		futures = append(futures, client.Submit(ctx, []byte("any payload")))
+		futures = append(futures, client.Raw().Start(ctx, clients.Request{Payload: []byte("any payload")}))
 	}
 	refused := 0
 	for _, f := range futures {

@@ -305,3 +305,7 @@ func nearest(c *clients.Client) epaxos.ReplicaID {
 	}
 	return 0
 }
+
+func startWrite(ctx context.Context, c *clients.Client, payload []byte) *clients.Future {
+	return c.Raw().Start(ctx, clients.Request{Payload: payload})
+}

@@ -91,7 +91,7 @@ func TestOnceThroughLostConnections(t *testing.T) {
 		var futures []*clients.Future
 		for range 100 {
 			op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
-			futures = append(futures, c.Submit(t.Context(), op))
+			futures = append(futures, startWrite(t.Context(), c, op))
 		}
 		time.Sleep(5 * ms) // they are executed, and the responses are in flight
 		w.replicas[nearest(c)].stop()
@@ -181,7 +181,7 @@ func TestSessionWindowMoves(t *testing.T) {
 		var futures []*clients.Future
 		for range 5000 {
 			op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
-			futures = append(futures, c.Submit(t.Context(), op))
+			futures = append(futures, startWrite(t.Context(), c, op))
 		}
 		for _, f := range futures {
 			if _, err := f.Wait(); err != nil {
@@ -256,9 +256,9 @@ func TestCheckpointsWaitForSlowRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
-		futures := []*clients.Future{c.Submit(t.Context(), op)}
+		futures := []*clients.Future{startWrite(t.Context(), c, op)}
 		for range 3000 { // more than the window holds
-			futures = append(futures, c.Submit(t.Context(), op))
+			futures = append(futures, startWrite(t.Context(), c, op))
 		}
 		for i, f := range futures {
 			if _, err := f.Wait(); err != nil {

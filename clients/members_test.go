@@ -106,7 +106,7 @@ func TestClientLeavesRemovedMembers(t *testing.T) {
 		wantServer(t, c, 3)
 		var open manual
 		w.replicas[3].proposer.set(open.propose)
-		write := c.Submit(t.Context(), []byte("write"))
+		write := startWrite(t.Context(), c, []byte("write"))
 		read := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("read"), ReadOnly: true})
 		time.Sleep(100 * ms)
 		before := w.replicas[3].proposer.count()
@@ -155,7 +155,7 @@ func TestVoidRequestsMoveToAnotherReplica(t *testing.T) {
 		w.replicas[3].proposer.set(open.propose)
 		var futures []*clients.Future
 		for range 10 {
-			futures = append(futures, c.Submit(t.Context(), []byte("write")))
+			futures = append(futures, startWrite(t.Context(), c, []byte("write")))
 		}
 		time.Sleep(100 * ms)
 		w.tell(2, 1, 2)
@@ -257,7 +257,7 @@ func TestLearnersGetNoWrites(t *testing.T) {
 		}
 		w.replicas[1].packets.plug(false)
 		w.replicas[2].packets.plug(false)
-		write := c.Submit(t.Context(), []byte("write"))
+		write := startWrite(t.Context(), c, []byte("write"))
 		time.Sleep(8 * time.Second)
 		if n := w.replicas[3].proposer.count(); n != 0 {
 			t.Errorf("%d commands went to a learner", n)
@@ -311,7 +311,7 @@ func TestOnlyMembersAnnounceMembers(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		var open manual
 		w.replicas[3].proposer.set(open.propose)
-		write := c.Submit(t.Context(), []byte("write")) // keeps the connection in use
+		write := startWrite(t.Context(), c, []byte("write")) // keeps the connection in use
 		time.Sleep(100 * ms)
 		w.replicas[1].gate.SetMembers(2, w.epoch(1, 2))
 		time.Sleep(100 * ms)

@@ -160,7 +160,7 @@ func TestOnlyReadsAreRepeated(t *testing.T) {
 		w, c := settled(t)
 		w.replicas[1].packets.plug(false)
 		read := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("read"), ReadOnly: true})
-		write := c.Submit(t.Context(), []byte("write"))
+		write := startWrite(t.Context(), c, []byte("write"))
 		reply, err := read.Wait()
 		if err != nil || reply.Replica != 2 {
 			t.Fatalf("read: %+v, %v", reply, err)
@@ -185,7 +185,7 @@ func TestAStalledReplicaIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := settled(t)
 		w.replicas[1].proposer.set(never)
-		stuck := c.Submit(t.Context(), []byte("stuck"))
+		stuck := startWrite(t.Context(), c, []byte("stuck"))
 		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(4 * time.Second)
 		wantServer(t, c, 2)
