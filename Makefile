@@ -118,12 +118,12 @@ endurance: ## run COMMANDS= writes, and print memory and disk usage every half m
 	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestEndurance ./server -args -commands=$(or $(COMMANDS),5000000)
 
 locks: ## test locks and other recipes with many faults: SEED= runs one seed, RUNS= that many
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestLocks$$' ./clients/recipes -args \
-		$(if $(SEED),-locks-seed=$(SEED)) $(if $(RUNS),-locks-runs=$(RUNS))
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestRecipesUnderFaults$$' ./clients/recipes -args \
+		$(if $(SEED),-seed=$(SEED)) $(if $(RUNS),-runs=$(RUNS))
 
 compat-redis: ## test and measure the agent with Redis clients: SOURCE= of Redis 7.0 (apt-get source redis) adds its test suite
 	npm --prefix verification/compat/testdata/node ci --silent --ignore-scripts
-	.ci/must-test $(GO) -C verification/compat test -count=1 -timeout 30m -v -run 'Redis|Redsync' . -args -long -redis-pipelines=10000 \
+	.ci/must-test $(GO) -C verification/compat test -count=1 -timeout 30m -v -run 'Redis|Redsync' . -args -long -runs=10000 \
 		$(if $(SOURCE),-redis-source=$(abspath $(SOURCE)))
 
 compat-consul: ## run Patroni, Traefik and Consul's clients against the agent; requires patroni, postgresql and traefik

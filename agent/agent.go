@@ -26,9 +26,9 @@ type Account struct {
 
 // User is a user of the cluster.
 type User struct {
-	Name   string          // in the certificate
-	Client *clients.Client // shared by all programs that act as this user
-	Spare  *clients.Client // for small requests that must succeed even if Client is overloaded
+	Name           string          // in the certificate
+	Client         *clients.Client // shared by all programs that act as this user
+	PriorityClient *clients.Client // for small requests that must succeed even if Client is overloaded
 
 	profile string
 	options []clients.Option
@@ -74,7 +74,7 @@ func Connect(ctx context.Context, ownProfile string, accounts []Account, options
 		u.options = append([]clients.Option{clients.WithName("epaxos agent")}, options...)
 		var err error
 		if u.Client, err = u.Dial(ctx); err == nil {
-			u.Spare, err = u.Dial(ctx)
+			u.PriorityClient, err = u.Dial(ctx)
 		}
 		if err != nil {
 			return nil, errors.Join(err, us.Close())
@@ -105,7 +105,7 @@ func (us *Users) Login(secret string) (*User, bool) {
 // Close closes the clients of all users.
 func (us *Users) Close() (err error) {
 	for _, u := range us.all {
-		for _, client := range []*clients.Client{u.Client, u.Spare} {
+		for _, client := range []*clients.Client{u.Client, u.PriorityClient} {
 			if client != nil {
 				err = errors.Join(err, client.Close())
 			}

@@ -14,7 +14,7 @@ type Batch struct {
 	ctx     context.Context
 	ops     []Op
 	futures []*Future
-	held    []*Future // ready, not sent yet
+	unsent  []*Future // ready, not sent yet
 }
 
 // BatchResult is the result of one operation of a Batch.
@@ -40,7 +40,7 @@ func (b *Batch) Do() ([]BatchResult, error) {
 	for i := range b.ops {
 		op := &b.ops[i].op
 		f := &Future{client: b.client, ctx: b.ctx, kind: wire.RequestCommand, batch: b}
-		f.request = Request{Payload: wire.AppendOp(nil, op), ReadOnly: readsOnly(op)}
+		f.request = Request{Payload: wire.AppendOp(nil, op), ReadOnly: isReadOnly(op)}
 		b.futures = append(b.futures, f)
 		f.start()
 	}
@@ -63,11 +63,11 @@ func (b *Batch) Do() ([]BatchResult, error) {
 }
 
 func (b *Batch) flush() {
-	held := b.held
-	b.held = nil
-	if s := b.client.current.Load(); s == nil || !s.enqueue(held...) {
+	held := b.unsent
+	b.unsent = nil
+	if cn := b.client.current.Load(); cn == nil || !cn.enqueue(held...) {
 		for _, f := range held {
-			b.client.place(f)
+			b.client.route(f)
 		}
 	}
 }

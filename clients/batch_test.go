@@ -17,9 +17,9 @@ func TestBatch(t *testing.T) {
 	for _, limit := range []int{1, 7, 1024} {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, m := newWorld(t, 10*ms), newMachine()
-				w.sharing(m)
-				c := w.dial(session, clients.WithInFlight(limit))
+				w, m := newFakeCluster(t, 10*ms), newMachine()
+				w.shareMachine(m)
+				c := w.dial(withSession, clients.WithInFlight(limit))
 				if _, err := c.Put(t.Context(), "word", []byte("x")); err != nil {
 					t.Fatal(err)
 				}
@@ -48,9 +48,9 @@ func TestBatch(t *testing.T) {
 // TestConcurrentBatches checks that there is no deadlock if batches are waiting for each other's slots.
 func TestConcurrentBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		w.sharing(m)
-		c := w.dial(session, clients.WithInFlight(4))
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession, clients.WithInFlight(4))
 		var wg sync.WaitGroup
 		for range 5 {
 			wg.Go(func() {
@@ -64,7 +64,7 @@ func TestConcurrentBatches(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if got := counter(t, c, "n"); got != 200 {
+		if got := readCounter(t, c, "n"); got != 200 {
 			t.Errorf("violation of once: the counter is %d, want 200", got)
 		}
 	})
@@ -73,12 +73,12 @@ func TestConcurrentBatches(t *testing.T) {
 // TestObserver checks that an observer is called once at the start and once at the end of each operation.
 func TestObserver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms, 20*ms), newMachine()
-		w.sharing(m)
+		w, m := newFakeCluster(t, 10*ms, 20*ms), newMachine()
+		w.shareMachine(m)
 		var mu sync.Mutex
 		begun, ended := map[clients.Kind]int{}, map[clients.Kind]int{}
 		var last clients.Report
-		c := w.dial(session, clients.WithObserver(func(_ context.Context, kind clients.Kind) func(clients.Report) {
+		c := w.dial(withSession, clients.WithObserver(func(_ context.Context, kind clients.Kind) func(clients.Report) {
 			mu.Lock()
 			begun[kind]++
 			mu.Unlock()
@@ -95,11 +95,11 @@ func TestObserver(t *testing.T) {
 		if last.Kind != clients.KindCommand || last.Copies != 1 || last.Request.IsZero() || last.Took <= 0 || last.Err != nil {
 			t.Errorf("%+v", last)
 		}
-		w.replicas[nearest(c)].proposer.set(never)
+		w.replicas[currentReplica(c)].proposer.set(neverRespond)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil || last.Copies != 2 {
 			t.Errorf("%v, %+v, want 2 copies", err, last)
 		}
-		counter(t, c, "n")
+		readCounter(t, c, "n")
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := c.Increment(ctx, "n", 1); err == nil || last.Err == nil || last.Copies != 0 {

@@ -11,14 +11,14 @@ import (
 	"github.com/epaxos/epaxos/internal/gateway"
 )
 
-// dialOne serves one replica on a real socket and returns a client.
-func dialOne(t testing.TB, p gateway.Proposer, opts ...clients.Option) *clients.Client {
+// dialLoopback serves one replica on a real socket and returns a client.
+func dialLoopback(t testing.TB, p gateway.Proposer, opts ...clients.Option) *clients.Client {
 	t.Helper()
 	packets, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(listen(t, packets, gateway.New(gateway.Config{Proposer: p, Cluster: cluster, Replica: 1})))
+	t.Cleanup(listen(t, packets, gateway.New(gateway.Config{Proposer: p, Cluster: clusterID, Replica: 1})))
 	opts = append([]clients.Option{clients.WithTLS(clientTLS), clients.WithoutSession()}, opts...)
 	c, err := clients.Dial(context.Background(), []string{packets.LocalAddr().String()}, opts...)
 	if err != nil {
@@ -28,13 +28,13 @@ func dialOne(t testing.TB, p gateway.Proposer, opts ...clients.Option) *clients.
 	return c
 }
 
-// instant responds to each request before Propose returns.
-type instant struct{}
+// echoProposer responds to each request before Propose returns.
+type echoProposer struct{}
 
-func (instant) Propose(request gateway.Request, done func(gateway.Answer)) { echo(request, done) }
+func (echoProposer) Propose(request gateway.Request, done func(gateway.Answer)) { echo(request, done) }
 
 func TestOnARealSocket(t *testing.T) {
-	c := dialOne(t, instant{})
+	c := dialLoopback(t, echoProposer{})
 	for i := range 100 {
 		payload := fmt.Appendf(nil, "command %d", i)
 		reply, err := c.Raw().Do(t.Context(), payload)
@@ -49,7 +49,7 @@ func TestOnARealSocket(t *testing.T) {
 func BenchmarkEcho(b *testing.B) {
 	for _, inFlight := range []int{1, 16, 128} {
 		b.Run(fmt.Sprintf("inflight=%d", inFlight), func(b *testing.B) {
-			c := dialOne(b, instant{}, clients.WithInFlight(inFlight))
+			c := dialLoopback(b, echoProposer{}, clients.WithInFlight(inFlight))
 			payload := make([]byte, 100)
 			var failed atomic.Int64
 			slots := make(chan struct{}, inFlight)

@@ -32,48 +32,48 @@ type Client struct {
 	transport *quic.Transport
 	slots     chan struct{} // one token per unfinished operation
 
-	current atomic.Pointer[session] // serves operations that name no replica; nil if no replica is connected
-	asleep  atomic.Bool             // the keeper only waits for the next probe
-	poke    chan struct{}           // wakes the keeper
+	current   atomic.Pointer[conn] // serves operations that name no replica; nil if no replica is connected
+	timerIdle atomic.Bool          // the timer loop only waits for the next probe
+	timerWake chan struct{}        // wakes the timer loop
 
 	// mu must be locked before a session's mu. Neither of them is held while an operation is being finished.
-	mu       sync.Mutex
-	closed   bool
-	cluster  [16]byte // all zero until known
-	links    []*link
-	sessions []*session // at most one per replica, only with members
-	leaving  []*session // with former members, until their last response
-	members  []wire.MemberInfo
-	epoch    epaxos.Epoch   // of members, the newest we know of; 0 if unknown
-	history  epaxos.History // the newest we know of; we do not use replicas of earlier ones
-	selector selector
-	waiting  []*Future // queued operations without a session
-	denied   *Error    // why a replica has rejected the user; nil if one has accepted the user since
+	mu            sync.Mutex
+	closed        bool
+	cluster       [16]byte // all zero until known
+	dialers       []*dialer
+	conns         []*conn // at most one per replica, only with members
+	drainingConns []*conn // with former members, until their last response
+	members       []wire.MemberInfo
+	epoch         epaxos.Epoch   // of members, the newest we know of; 0 if unknown
+	history       epaxos.History // the newest we know of; we do not use replicas of earlier ones
+	selector      selector
+	waiting       []*Future // queued operations without a session
+	forbiddenErr  *Error    // why a replica has rejected the user; nil if one has accepted the user since
 
-	ledger    *ledger      // the client's session
-	operating atomic.Int32 // session operations in flight; they take no slots
+	session    *session     // the client's session
+	sessionOps atomic.Int32 // session operations in flight; they take no slots
 
-	changed atomic.Uint64 // the last epoch that ChangeMembers has begun
+	changedEpoch atomic.Uint64 // the last epoch that ChangeMembers has begun
 
 	throttle throttle
-	hedging  hedging
+	hedger   hedger
 
-	seenMu sync.Mutex
-	seen   ReadToken // covers all responses so far
+	readTokenMu sync.Mutex
+	readToken   ReadToken // covers all responses so far
 
-	firstUp  gate // opens when the first replica is connected
-	hopeless gate // opens when every endpoint has permanently rejected this client
+	connected   latch // opens when the first replica is connected
+	allRejected latch // opens when every endpoint has permanently rejected this client
 }
 
-// gate is a channel that can be closed several times.
-type gate struct {
+// latch is a channel that can be closed several times.
+type latch struct {
 	opened chan struct{}
 	once   *sync.Once
 }
 
-func newGate() gate { return gate{opened: make(chan struct{}), once: new(sync.Once)} }
+func newLatch() latch { return latch{opened: make(chan struct{}), once: new(sync.Once)} }
 
-func (g gate) open() { g.once.Do(func() { close(g.opened) }) }
+func (g latch) open() { g.once.Do(func() { close(g.opened) }) }
 
 // Dial connects to the cluster at the given endpoints ("host:port"). It returns as soon as the first replica is
 // connected. Connections to the other replicas are created in the background, including those that the first one
@@ -105,55 +105,55 @@ func Dial(ctx context.Context, endpoints []string, opts ...Option) (*Client, err
 	}
 	c := &Client{
 		options: o, cluster: o.cluster, history: o.history,
-		transport: &quic.Transport{Conn: packets},
-		slots:     make(chan struct{}, o.inFlight),
-		poke:      make(chan struct{}, 1),
-		selector:  newSelector(o.policy),
-		firstUp:   newGate(),
-		hopeless:  newGate(),
+		transport:   &quic.Transport{Conn: packets},
+		slots:       make(chan struct{}, o.inFlight),
+		timerWake:   make(chan struct{}, 1),
+		selector:    newSelector(o.policy),
+		connected:   newLatch(),
+		allRejected: newLatch(),
 	}
 	c.ctx, c.stop = context.WithCancelCause(context.Background())
-	c.ledger = newLedger(c, o.sessionTTL)
+	c.session = newSession(c, o.sessionTTL)
 	c.mu.Lock()
 	for _, endpoint := range endpoints {
-		c.addLink(endpoint, true)
+		c.addDialer(endpoint, true)
 	}
 	c.mu.Unlock()
 	c.wg.Add(1)
-	go c.keep()
+	go c.timerLoop()
 	if o.sessionTTL > 0 {
 		c.wg.Add(1)
-		go c.ledger.tend()
+		go c.session.maintainLoop()
 	}
-	if err := c.awaitFirst(ctx); err != nil {
+	if err := c.awaitFirstConn(ctx); err != nil {
 		c.Close()
 		return nil, err
 	}
 	return c, nil
 }
 
-func (c *Client) awaitFirst(ctx context.Context) error {
+func (c *Client) awaitFirstConn(ctx context.Context) error {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 	}
 	select {
-	case <-c.firstUp.opened:
+	case <-c.connected.opened:
 		return nil
-	case <-c.hopeless.opened:
-		return fmt.Errorf("dial: every replica rejected the client: %w", c.lastErr())
+	case <-c.allRejected.opened:
+		return fmt.Errorf("dial: every replica rejected the client: %w", c.dialErrors())
 	case <-ctx.Done():
-		return fmt.Errorf("dial: no replica answered: %w", errors.Join(ctx.Err(), c.lastErr()))
+		return fmt.Errorf("dial: no replica answered: %w", errors.Join(ctx.Err(), c.dialErrors()))
 	}
 }
 
-func (c *Client) lastErr() error {
+func (c *Client) dialErrors() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	errs := make([]error, 0, len(c.links))
-	for _, l := range c.links {
-		errs = append(errs, l.lastErr)
+	errs := make([]error, 0, len(c.dialers))
+	for _, d := range c.dialers {
+		errs = append(errs, d.lastErr)
 	}
 	return errors.Join(errs...)
 }
@@ -164,7 +164,7 @@ func (c *Client) lastErr() error {
 //
 // Close must not be called from Request.Done.
 func (c *Client) Close() error {
-	c.ledger.close()
+	c.session.close()
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
@@ -173,13 +173,13 @@ func (c *Client) Close() error {
 	}
 	c.closed = true
 	c.current.Store(nil)
-	waiting, sessions := c.waiting, slices.Concat(c.sessions, c.leaving)
+	waiting, conns := c.waiting, slices.Concat(c.conns, c.drainingConns)
 	c.waiting = nil
 	c.mu.Unlock()
 
 	c.stop(ErrClosed)
-	for _, s := range sessions {
-		s.abort(ErrClosed)
+	for _, cn := range conns {
+		cn.close(ErrClosed)
 	}
 	for _, f := range waiting {
 		f.fail(CodeClosed, "the client was closed", ErrClosed)
@@ -211,18 +211,18 @@ type ReplicaInfo struct {
 func (c *Client) Replicas() []ReplicaInfo {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	infos := make([]ReplicaInfo, 0, len(c.selector.standings))
-	for i := range c.selector.standings {
-		st := &c.selector.standings[i]
+	infos := make([]ReplicaInfo, 0, len(c.selector.replicas))
+	for i := range c.selector.replicas {
+		r := &c.selector.replicas[i]
 		info := ReplicaInfo{
-			Replica: st.replica, RTT: st.rtt, Draining: st.draining, Learner: st.learner,
-			Current: st.replica == c.selector.current,
+			Replica: r.replica, RTT: r.rtt, Draining: r.draining, Learner: r.learner,
+			Current: r.replica == c.selector.current,
 		}
-		if s := c.session(st.replica); s != nil {
-			info.Via = s.via
+		if cn := c.connTo(r.replica); cn != nil {
+			info.Via = cn.endpoint
 		}
 		for _, m := range c.members {
-			if m.Replica == st.replica {
+			if m.Replica == r.replica {
 				info.Endpoint, info.Name = m.Endpoint, m.Name
 			}
 		}
@@ -231,11 +231,13 @@ func (c *Client) Replicas() []ReplicaInfo {
 	return infos
 }
 
-// named ensures that an operation has a request ID if it needs one. It returns false if no ID is available yet.
-func (c *Client) named(f *Future) bool { return !f.once() || f.id.Load() != nil || c.ledger.number(f) }
+// assignRequestID ensures that an operation has a request ID if it needs one. It returns false if no ID is available yet.
+func (c *Client) assignRequestID(f *Future) bool {
+	return !f.usesClientSession() || f.id.Load() != nil || c.session.assignID(f)
+}
 
-// putAside queues an operation until the keeper can place it.
-func (c *Client) putAside(f *Future) {
+// enqueueWaiting queues an operation until the timer loop can place it.
+func (c *Client) enqueueWaiting(f *Future) {
 	c.mu.Lock()
 	closed := c.closed
 	if !closed {
@@ -245,15 +247,15 @@ func (c *Client) putAside(f *Future) {
 	switch {
 	case closed:
 		f.fail(CodeClosed, "the client was closed", ErrClosed)
-	case f.polls():
-		c.wakeKeeper() // it sleeps longer while only watches are open
+	case f.isWatchPoll():
+		c.wakeTimerLoop() // it sleeps longer while only watches are open
 	}
 }
 
-// place passes an operation to a session, or queues it until there is one.
-func (c *Client) place(f *Future) {
-	if !c.named(f) {
-		c.putAside(f)
+// route passes an operation to a session, or queues it until there is one.
+func (c *Client) route(f *Future) {
+	if !c.assignRequestID(f) {
+		c.enqueueWaiting(f)
 		return
 	}
 	c.mu.Lock()
@@ -262,60 +264,60 @@ func (c *Client) place(f *Future) {
 		f.fail(CodeClosed, "the client was closed", ErrClosed)
 		return
 	}
-	s := c.pick(f, time.Now())
-	if s == nil && f.hopeless {
+	cn := c.pickConn(f, time.Now())
+	if cn == nil && f.allLackSnapshot {
 		c.mu.Unlock()
-		c.endSnapshotRead(f)
+		c.failSnapshotRead(f)
 		return
 	}
-	if denied := c.denied; denied != nil && len(c.sessions) == 0 {
+	if denied := c.forbiddenErr; denied != nil && len(c.conns) == 0 {
 		c.mu.Unlock()
 		f.fail(CodeForbidden, denied.Detail)
 		return
 	}
 	waits := false
-	if s == nil || !s.enqueue(f) {
+	if cn == nil || !cn.enqueue(f) {
 		c.waiting = append(c.waiting, f)
-		waits = f.polls()
+		waits = f.isWatchPoll()
 	}
 	c.mu.Unlock()
 	if waits {
-		c.wakeKeeper()
+		c.wakeTimerLoop()
 	}
 }
 
-// pick returns the session that should serve an operation, or nil. mu must be held.
-func (c *Client) pick(f *Future, now time.Time) *session {
+// pickConn returns the session that should serve an operation, or nil. mu must be held.
+func (c *Client) pickConn(f *Future, now time.Time) *conn {
 	switch {
 	case f.request.Replica != 0:
-		return c.session(f.request.Replica)
+		return c.connTo(f.request.Replica)
 	case !f.request.Snapshot.IsZero():
-		return c.session(c.selector.untried(f.without, f.avoid, now))
+		return c.connTo(c.selector.bestUntried(f.lackSnapshot, f.avoid, now))
 	case f.request.Consistency == Stale:
 		if nearest := c.selector.nearest(f.avoid, now); nearest != 0 {
-			return c.session(nearest)
+			return c.connTo(nearest)
 		}
 	case f.avoid != 0:
 		if other := c.selector.alternative(f.avoid, now); other != 0 {
-			return c.session(other)
+			return c.connTo(other)
 		}
 	}
 	return c.current.Load()
 }
 
-func (c *Client) session(replica ReplicaID) *session {
-	for _, s := range c.sessions {
-		if s.hello.Replica == replica {
-			return s
+func (c *Client) connTo(replica ReplicaID) *conn {
+	for _, cn := range c.conns {
+		if cn.hello.Replica == replica {
+			return cn
 		}
 	}
 	return nil
 }
 
-// rescue places an operation that a session returned. It should not be sent to the same replica again.
-func (c *Client) rescue(f *Future, from ReplicaID) {
+// reroute places an operation that a session returned. It should not be sent to the same replica again.
+func (c *Client) reroute(f *Future, from ReplicaID) {
 	f.avoid = from
-	c.place(f)
+	c.route(f)
 }
 
 const (
@@ -323,11 +325,11 @@ const (
 	retryMax = time.Second
 )
 
-// answered delivers a response. If a retry is safe and might help, the operation is retried instead.
-func (c *Client) answered(f *Future, response *wire.ClientResponse) {
-	c.saw(response.Token)
-	if f.throttled() {
-		c.throttle.answered(time.Now(), response.Code == wire.CodeOverloaded)
+// handleResponse delivers a response. If a retry is safe and might help, the operation is retried instead.
+func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
+	c.mergeResponseToken(response.Token)
+	if f.isThrottleable() {
+		c.throttle.recordResponse(time.Now(), response.Code == wire.CodeOverloaded)
 	}
 	if response.Code == wire.CodeOK {
 		f.succeed(Reply{
@@ -341,52 +343,52 @@ func (c *Client) answered(f *Future, response *wire.ClientResponse) {
 		Replica: response.Replica, Request: f.RequestID(), Detail: response.Detail,
 	}
 	if err.Code == CodeSnapshotGone && f.request.ReadOnly {
-		c.tryOtherSnapshot(f, err)
+		c.retrySnapshotRead(f, err)
 		return
 	}
 	switch {
 	case f.request.ReadOnly, f.kind == wire.RequestSession: // watches are ReadOnly
 		if err.Outcome == Unknown {
-			f.uncertain.Store(true) // the result of a repeated checkpoint is incomplete, see ledger.perform
+			f.maybeApplied.Store(true) // the result of a repeated checkpoint is incomplete, see ledger.perform
 		}
 		err.Outcome = NotApplied
 		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeHistory && err.Code != CodeForbidden
 	case f.id.Load() != nil:
-		c.judge(f, err)
+		c.classifyError(f, err)
 	}
-	if !err.Retryable || err.Outcome != NotApplied && !f.repeats() {
+	if !err.Retryable || err.Outcome != NotApplied && !f.isIdempotent() {
 		err.Retryable = err.Retryable && err.Outcome != Unknown
 		f.finish(stateSent, Reply{}, err)
 		return
 	}
-	if (err.Code == CodeUnavailable || err.Code == CodeInternal) && !f.polls() {
-		c.refused(err.Replica)
+	if (err.Code == CodeUnavailable || err.Code == CodeInternal) && !f.isWatchPoll() {
+		c.penalizeReplica(err.Replica)
 	}
 	c.retry(f, err)
 }
 
-// judge determines the outcome of the request from the outcome of one copy, and decides whether another copy should
+// classifyError determines the outcome of the request from the outcome of one copy, and decides whether another copy should
 // be sent.
-func (c *Client) judge(f *Future, err *Error) {
+func (c *Client) classifyError(f *Future, err *Error) {
 	if err.Code == CodeSettled || err.Code == CodeRequestIDReused || err.Code == CodeOverBudget || err.Outcome == Applied {
 		return
 	}
 	if err.Code == CodeTooManyRecords {
-		c.ledger.releaseRecords()
+		c.session.forceCheckpoint()
 	}
 	gone := err.Code == CodeSessionGone
 	if gone {
-		c.ledger.gone(err.Request.Session)
-		err.Outcome, err.Retryable = NotApplied, f.once() // this copy had no effect
+		c.session.markExpired(err.Request.Session)
+		err.Outcome, err.Retryable = NotApplied, f.usesClientSession() // this copy had no effect
 	}
 	switch {
 	case err.Outcome == Unknown && (err.Code == CodeInternal || err.Is(ErrOverloaded)):
-		f.uncertain.Store(true)
+		f.maybeApplied.Store(true)
 		err.Retryable = true // at another replica
-	case err.Outcome == NotApplied && f.uncertain.Load():
+	case err.Outcome == NotApplied && f.maybeApplied.Load():
 		err.Outcome = Unknown // another copy may have taken effect
 		err.Retryable = err.Retryable && !gone
-	case gone && f.once():
+	case gone && f.usesClientSession():
 		f.id.Store(nil) // there is no other copy, so it gets an ID from the next session
 	}
 }
@@ -404,9 +406,9 @@ func (c *Client) retry(f *Future, refusal *Error) {
 	if !f.state.CompareAndSwap(stateSent, stateQueued) {
 		return
 	}
-	f.refusal.Store(refusal)
-	if refusal.Code == CodeOverloaded && f.throttled() && c.throttle.refuses(time.Now(), rand.Float64()) {
-		f.fail(CodeOverloaded, throttled)
+	f.lastRefusal.Store(refusal)
+	if refusal.Code == CodeOverloaded && f.isThrottleable() && c.throttle.reject(time.Now(), rand.Float64()) {
+		f.fail(CodeOverloaded, throttledDetail)
 		return
 	}
 	f.attempts++
@@ -419,7 +421,7 @@ func (c *Client) retry(f *Future, refusal *Error) {
 	if f.deadline.Sub(f.notBefore) < pause/8 { // the response would be too late, and the outcome unknown
 		f.notBefore = f.deadline.Add(pause)
 	}
-	c.putAside(f)
+	c.enqueueWaiting(f)
 }
 
 func ignoreClosed(err error) error {

@@ -28,16 +28,16 @@ func wantError(t *testing.T, err error, code clients.Code, outcome clients.Outco
 	}
 }
 
-// alone returns a client of a single replica at a distance of 10 ms.
-func alone(t *testing.T, opts ...clients.Option) (*replica, *clients.Client) {
+// dialSingleReplica returns a client of a single replica at a distance of 10 ms.
+func dialSingleReplica(t *testing.T, opts ...clients.Option) (*fakeReplica, *clients.Client) {
 	t.Helper()
-	w := newWorld(t, 10*ms)
+	w := newFakeCluster(t, 10*ms)
 	return w.replicas[1], w.dial(opts...)
 }
 
-func TestTheDeadlineTravels(t *testing.T) {
+func TestDeadlineReachesTheReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, c := alone(t)
+		r, c := dialSingleReplica(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 700*ms)
 		defer cancel()
 		want := time.Now().Add(700 * ms)
@@ -53,8 +53,8 @@ func TestTheDeadlineTravels(t *testing.T) {
 
 func TestReplicaMayAnswerNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, c := alone(t)
-		r.proposer.set(refusing(wire.CodeTimeout, wire.OutcomeNotApplied, false))
+		r, c := dialSingleReplica(t)
+		r.proposer.set(refuseWith(wire.CodeTimeout, wire.OutcomeNotApplied, false))
 		_, err := c.Raw().Do(t.Context(), nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 	})
@@ -62,8 +62,8 @@ func TestReplicaMayAnswerNotApplied(t *testing.T) {
 
 func TestTheEndOfTheContextEndsTheOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, c := alone(t)
-		r.proposer.set(never)
+		r, c := dialSingleReplica(t)
+		r.proposer.set(neverRespond)
 
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -74,11 +74,11 @@ func TestTheEndOfTheContextEndsTheOperation(t *testing.T) {
 		}
 
 		ctx, cancel = context.WithCancel(t.Context())
-		under := startWrite(ctx, c, []byte("write"))
+		pending := startWrite(ctx, c, []byte("write"))
 		time.Sleep(100 * ms)
 		cancel()
 		start := time.Now()
-		_, err = under.Wait()
+		_, err = pending.Wait()
 		wantError(t, err, clients.CodeCanceled, clients.Unknown)
 		if !errors.Is(err, context.Canceled) || time.Since(start) != 0 {
 			t.Errorf("error %v after %v", err, time.Since(start))
@@ -98,7 +98,7 @@ func TestTheEndOfTheContextEndsTheOperation(t *testing.T) {
 // goroutine waiting for it.
 func TestCallbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, c := alone(t)
+		r, c := dialSingleReplica(t)
 		type end struct {
 			reply clients.Reply
 			err   error
@@ -114,7 +114,7 @@ func TestCallbacks(t *testing.T) {
 			t.Errorf("%+v", e)
 		}
 
-		r.proposer.set(never)
+		r.proposer.set(neverRespond)
 		ctx, cancel := context.WithCancel(t.Context())
 		start(ctx)
 		time.Sleep(time.Second)
@@ -131,8 +131,8 @@ func TestCallbacks(t *testing.T) {
 
 func TestOperationsInFlightAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, c := alone(t, clients.WithInFlight(2), clients.WithTimeout(time.Second))
-		r.proposer.set(never)
+		r, c := dialSingleReplica(t, clients.WithInFlight(2), clients.WithTimeout(time.Second))
+		r.proposer.set(neverRespond)
 		first, second := startWrite(t.Context(), c, nil), startWrite(t.Context(), c, nil)
 
 		ctx, cancel := context.WithTimeout(t.Context(), 100*ms)
@@ -156,8 +156,8 @@ func TestOperationsInFlightAreBounded(t *testing.T) {
 
 func TestClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, c := alone(t)
-		r.proposer.set(never)
+		r, c := dialSingleReplica(t)
+		r.proposer.set(neverRespond)
 		write := startWrite(t.Context(), c, []byte("write"))
 		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(100 * ms)
@@ -188,7 +188,7 @@ func TestUnsentRequestsMoveToAnotherReplica(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := settled(t, clients.WithPolicy(policy), clients.WithTimeout(30*time.Second))
+				w, c := dialThreeReplicas(t, clients.WithPolicy(policy), clients.WithTimeout(30*time.Second))
 				release := make(chan struct{})
 				defer close(release)
 				w.replicas[1].proposer.set(func(gateway.Request, func(gateway.Answer)) { <-release })
@@ -199,7 +199,7 @@ func TestUnsentRequestsMoveToAnotherReplica(t *testing.T) {
 					futures = append(futures, startWrite(t.Context(), c, payload))
 				}
 				time.Sleep(time.Second)
-				w.replicas[1].packets.plug(false)
+				w.replicas[1].packets.setPlugged(false)
 				wantSentOnce(t, w, futures)
 			})
 		})
@@ -207,7 +207,7 @@ func TestUnsentRequestsMoveToAnotherReplica(t *testing.T) {
 }
 
 // wantSentOnce checks that replica 2 has executed some of the operations, but none of those with an unknown outcome.
-func wantSentOnce(t *testing.T, w *world, futures []*clients.Future) {
+func wantSentOnce(t *testing.T, w *fakeCluster, futures []*clients.Future) {
 	t.Helper()
 	applied := 0
 	unknown := make(map[byte]bool)
@@ -250,7 +250,7 @@ func TestDialRefused(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
-				_, err := newWorld(t, 10*ms).tryDial(test.opts...)
+				_, err := newFakeCluster(t, 10*ms).tryDial(test.opts...)
 				if err == nil || !strings.Contains(err.Error(), test.want) {
 					t.Errorf("error %v, want one with %q", err, test.want)
 				}
@@ -264,8 +264,8 @@ func TestDialRefused(t *testing.T) {
 
 func TestDialWithoutReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 10*ms)
-		w.replicas[1].packets.plug(false)
+		w := newFakeCluster(t, 10*ms)
+		w.replicas[1].packets.setPlugged(false)
 		_, err := w.tryDial()
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("error %v, want the deadline", err)
@@ -287,7 +287,7 @@ func TestDialWithoutReplicas(t *testing.T) {
 
 func TestPayloadsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, c := alone(t)
+		_, c := dialSingleReplica(t)
 		_, err := c.Raw().Do(t.Context(), make([]byte, clients.PayloadMax+1))
 		wantError(t, err, clients.CodeInvalid, clients.NotApplied)
 		reply, err := c.Raw().Do(t.Context(), make([]byte, clients.PayloadMax/2))
@@ -301,7 +301,7 @@ func TestPayloadsAreBounded(t *testing.T) {
 // the same stream.
 func TestResponsesMatchTheirRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, c := alone(t)
+		r, c := dialSingleReplica(t)
 		var turn atomic.Int64
 		r.proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
 			delay := time.Duration(turn.Add(7)%13) * ms

@@ -25,8 +25,8 @@ var exampleCluster struct {
 	access profile.Profile
 }
 
-// cluster3 returns the endpoints of the examples' cluster and the client's TLS configuration.
-func cluster3() (endpoints []string, config *tls.Config) {
+// exampleEndpoints returns the endpoints of the examples' cluster and the client's TLS configuration.
+func exampleEndpoints() (endpoints []string, config *tls.Config) {
 	c := &exampleCluster
 	c.once.Do(func() {
 		c.Cluster = must(loopback.New(loopback.Options{Replicas: 3}))
@@ -49,15 +49,15 @@ func (w withExamples) Run() int {
 	return code
 }
 
-// dial3 connects to the examples' cluster.
-func dial3(options ...clients.Option) *clients.Client {
-	endpoints, config := cluster3()
+// dialExample connects to the examples' cluster.
+func dialExample(options ...clients.Option) *clients.Client {
+	endpoints, config := exampleEndpoints()
 	return must(clients.Dial(context.Background(), endpoints, append(options, clients.WithTLS(config))...))
 }
 
 // A single endpoint is sufficient, because the replicas will announce the other ones.
 func ExampleDial() {
-	endpoints, config := cluster3() // the addresses of the replicas, the client's certificate and the cluster's authority
+	endpoints, config := exampleEndpoints() // the addresses of the replicas, the client's certificate and the cluster's authority
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	client, err := clients.Dial(ctx, endpoints[:1],
@@ -81,7 +81,7 @@ func ExampleDial() {
 // A batch sends independent operations together. They take effect in any order, and each of them has its own result.
 // If you want to execute either all of them or none, use Txn.
 func ExampleClient_Batch() {
-	client := dial3()
+	client := dialExample()
 	defer client.Close()
 
 	results, err := client.Batch(context.Background()).
@@ -98,15 +98,15 @@ func ExampleClient_Batch() {
 // Begin does not wait for the result, so a single goroutine can have many operations in flight. It only blocks if
 // WithInFlight operations are already in flight.
 func ExampleClient_Begin() {
-	client := dial3(clients.WithInFlight(16))
+	client := dialExample(clients.WithInFlight(16))
 	defer client.Close()
 	ctx := context.Background()
 
-	var under []*clients.Pending
+	var pending []*clients.Pending
 	for range 100 {
-		under = append(under, client.Begin(ctx, clients.OpAdd("begun", 1)))
+		pending = append(pending, client.Begin(ctx, clients.OpAdd("begun", 1)))
 	}
-	for _, p := range under {
+	for _, p := range pending {
 		if _, err := p.Wait(); err != nil { // or select on p.Done()
 			log.Fatal(err)
 		}
@@ -117,7 +117,7 @@ func ExampleClient_Begin() {
 
 // A client always sees its own writes. To see the writes of another client as well, use its token.
 func ExampleClient_ReadToken() {
-	writer, reader := dial3(), dial3()
+	writer, reader := dialExample(), dialExample()
 	defer writer.Close()
 	defer reader.Close()
 	ctx := context.Background()
@@ -144,13 +144,13 @@ func ExampleClient_ReadToken() {
 
 // For each read, you can choose between consistency and latency.
 func ExampleConsistency() {
-	client := dial3()
+	client := dialExample()
 	defer client.Close()
 	ctx := context.Background()
 
 	must(client.Put(ctx, "choice", []byte("made")))
-	for _, how := range []clients.ReadOption{clients.Linearizable, clients.SessionConsistent} {
-		fmt.Printf("%s\n", must(client.Get(ctx, "choice", how)).Value)
+	for _, readOptions := range []clients.ReadOption{clients.Linearizable, clients.SessionConsistent} {
+		fmt.Printf("%s\n", must(client.Get(ctx, "choice", readOptions)).Value)
 	}
 	// The last write of this client might not be included in a stale read. Every write that was acknowledged before the
 	// returned age is included. The age is negative if the replica cannot determine it.
@@ -167,7 +167,7 @@ func ExampleConsistency() {
 
 // If a write has a request ID, it takes effect only once, even if the program crashes and repeats it.
 func ExampleWithRequestID() {
-	client := dial3()
+	client := dialExample()
 	defer client.Close()
 	ctx := context.Background()
 
@@ -186,7 +186,7 @@ func ExampleWithRequestID() {
 // Any client that has a request ID can find out whether the request took effect. The result is final: after "not
 // applied", the request can no longer take effect.
 func ExampleClient_Outcome() {
-	client := dial3()
+	client := dialExample()
 	defer client.Close()
 	ctx := context.Background()
 
@@ -213,7 +213,7 @@ func ExampleClient_Outcome() {
 
 // The outcome of an error specifies whether the operation took effect.
 func ExampleOutcomeOf() {
-	client := dial3()
+	client := dialExample()
 	defer client.Close()
 	ctx := context.Background()
 
@@ -241,15 +241,15 @@ func ExampleWithObserver() {
 			operations.Add("retries", int64(max(r.Copies-1, 0)))
 		}
 	}
-	client := dial3(clients.WithObserver(observer), clients.WithoutSession())
+	client := dialExample(clients.WithObserver(observer), clients.WithoutSession())
 	ctx := context.Background()
 	for range 3 {
 		must(client.Put(ctx, "observed", []byte("x")))
 	}
 	must(client.Get(ctx, "observed"))
-	hurried, cancel := context.WithCancel(ctx)
+	cancelled, cancel := context.WithCancel(ctx)
 	cancel()
-	_, _ = client.Put(hurried, "observed", []byte("y"))
+	_, _ = client.Put(cancelled, "observed", []byte("y"))
 	client.Close()
 	fmt.Println(operations.Get("command"), "commands,", operations.Get("command_failed"), "failed")
 	fmt.Println(operations.Get("read"), "read")
@@ -287,7 +287,7 @@ func ExampleWithObserver_tracing() {
 			span.End()
 		}
 	}
-	client := dial3(clients.WithObserver(observer), clients.WithoutSession())
+	client := dialExample(clients.WithObserver(observer), clients.WithoutSession())
 	defer client.Close()
 	ctx := context.WithValue(context.Background(), parentKey{}, "request 17")
 	must(client.Put(ctx, "traced", []byte("x")))

@@ -14,13 +14,13 @@ import (
 	"github.com/epaxos/epaxos/internal/gateway"
 )
 
-// serveTable starts a replica with a key-value machine for the examples.
-func serveTable() (endpoint string, stop func()) {
+// serveKV starts a replica with a key-value machine for the examples.
+func serveKV() (endpoint string, stop func()) {
 	listener, err := quic.ListenAddr("127.0.0.1:0", serverTLS, nil)
 	if err != nil {
 		log.Fatal(err)
 	}
-	g := gateway.New(gateway.Config{Proposer: newMachine(), Cluster: cluster, Replica: 1})
+	g := gateway.New(gateway.Config{Proposer: newMachine(), Cluster: clusterID, Replica: 1})
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -40,7 +40,7 @@ func serveTable() (endpoint string, stop func()) {
 }
 
 func Example() {
-	endpoint, stop := serveTable()
+	endpoint, stop := serveKV()
 	defer stop()
 
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -63,7 +63,7 @@ func Example() {
 }
 
 func ExampleClient_Txn() {
-	endpoint, stop := serveTable()
+	endpoint, stop := serveKV()
 	defer stop()
 	ctx := context.Background()
 	client, err := clients.Dial(ctx, []string{endpoint}, clients.WithTLS(clientTLS))
@@ -98,7 +98,7 @@ func ExampleClient_Txn() {
 // A compare-and-set with a version can safely be repeated after an unknown outcome, because at most one copy will
 // succeed.
 func ExampleClient_CompareVersionAndSet() {
-	endpoint, stop := serveTable()
+	endpoint, stop := serveKV()
 	defer stop()
 	ctx := context.Background()
 	client, err := clients.Dial(ctx, []string{endpoint}, clients.WithTLS(clientTLS))
@@ -129,7 +129,7 @@ func ExampleClient_CompareVersionAndSet() {
 
 // Start allows a single goroutine to have many operations in flight.
 func ExampleRaw_Start() {
-	endpoint, stop := serveTable()
+	endpoint, stop := serveKV()
 	defer stop()
 	ctx := context.Background()
 	client, err := clients.Dial(ctx, []string{endpoint}, clients.WithTLS(clientTLS))

@@ -25,10 +25,10 @@ import (
 
 const alpn = "epaxos-client/1"
 
-// narrow only transmits packets of the size that IPv6 guarantees: 1,280 bytes including headers.
-var narrow = simnet.LinkSettings{MTU: 1232}
+// minMTULink only transmits packets of the size that IPv6 guarantees: 1,280 bytes including headers.
+var minMTULink = simnet.LinkSettings{MTU: 1232}
 
-var cluster = [16]byte{1, 2, 3}
+var clusterID = [16]byte{1, 2, 3}
 
 // serverTLS and clientTLS trust the same self-signed certificate.
 var serverTLS, clientTLS = func() (*tls.Config, *tls.Config) {
@@ -59,29 +59,29 @@ var serverTLS, clientTLS = func() (*tls.Config, *tls.Config) {
 		}
 }()
 
-// proposer is a fake replica. The test can change its responses while it is running.
-type proposer struct {
+// fakeProposer is a fake replica. The test can change its responses while it is running.
+type fakeProposer struct {
 	mu      sync.Mutex
-	answer  func(gateway.Request, func(gateway.Answer))
+	handler func(gateway.Request, func(gateway.Answer))
 	handled []gateway.Request
 }
 
-func (p *proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
+func (p *fakeProposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	p.mu.Lock()
 	p.handled = append(p.handled, request)
-	answer := p.answer
+	answer := p.handler
 	p.mu.Unlock()
 	answer(request, done)
 }
 
-func (p *proposer) set(answer func(gateway.Request, func(gateway.Answer))) {
+func (p *fakeProposer) set(answer func(gateway.Request, func(gateway.Answer))) {
 	p.mu.Lock()
-	p.answer = answer
+	p.handler = answer
 	p.mu.Unlock()
 }
 
 // count returns the number of requests so far.
-func (p *proposer) count() int {
+func (p *fakeProposer) count() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.handled)
@@ -91,50 +91,50 @@ func echo(request gateway.Request, done func(gateway.Answer)) {
 	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Fast: true, Result: request.Payload})
 }
 
-func never(gateway.Request, func(gateway.Answer)) {}
+func neverRespond(gateway.Request, func(gateway.Answer)) {}
 
-func refusing(code wire.Code, outcome wire.Outcome, retry bool) func(gateway.Request, func(gateway.Answer)) {
+func refuseWith(code wire.Code, outcome wire.Outcome, retry bool) func(gateway.Request, func(gateway.Answer)) {
 	return func(_ gateway.Request, done func(gateway.Answer)) {
 		done(gateway.Answer{Code: code, Outcome: outcome, Retry: retry, Detail: "from the test"})
 	}
 }
 
-// world is a simulated network with one client and replicas at the given distances. It has to run in a synctest
+// fakeCluster is a simulated network with one client and replicas at the given distances. It has to run in a synctest
 // bubble, so that all time is virtual.
-type world struct {
+type fakeCluster struct {
 	t        *testing.T
 	net      *simnet.Simnet
 	mu       sync.Mutex
 	rtt      map[string]time.Duration // by the replica's address
 	sockets  []net.PacketConn         // for further clients, because all sockets must exist before the network starts
-	replicas map[epaxos.ReplicaID]*replica
+	replicas map[epaxos.ReplicaID]*fakeReplica
 
 	histories map[epaxos.ReplicaID]epaxos.History
 }
 
-type replica struct {
+type fakeReplica struct {
 	status   atomic.Pointer[[]byte] // what it reports, if set
-	world    *world
+	cluster  *fakeCluster
 	id       epaxos.ReplicaID
 	address  *net.UDPAddr
-	gate     *gateway.Gateway
-	proposer *proposer
-	packets  *switchedConn
+	gateway  *gateway.Gateway
+	proposer *fakeProposer
+	packets  *unpluggableConn
 	stop     func()
 }
 
-func newWorld(t *testing.T, rtts ...time.Duration) *world {
+func newFakeCluster(t *testing.T, rtts ...time.Duration) *fakeCluster {
 	t.Helper()
-	return newWorldOf(t, map[epaxos.ReplicaID]epaxos.History{}, rtts...)
+	return newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.History{}, rtts...)
 }
 
-// newWorldOf creates a world with replicas that might be in different histories of the cluster.
-func newWorldOf(t *testing.T, histories map[epaxos.ReplicaID]epaxos.History, rtts ...time.Duration) *world {
+// newFakeClusterWithHistories creates a world with replicas that might be in different histories of the cluster.
+func newFakeClusterWithHistories(t *testing.T, histories map[epaxos.ReplicaID]epaxos.History, rtts ...time.Duration) *fakeCluster {
 	t.Helper()
-	w := &world{
+	w := &fakeCluster{
 		histories: histories,
 		t:         t, net: &simnet.Simnet{Router: &simnet.PerfectRouter{}},
-		rtt: make(map[string]time.Duration), replicas: make(map[epaxos.ReplicaID]*replica),
+		rtt: make(map[string]time.Duration), replicas: make(map[epaxos.ReplicaID]*fakeReplica),
 	}
 	for i, rtt := range rtts {
 		w.add(epaxos.ReplicaID(i+1), rtt)
@@ -143,7 +143,7 @@ func newWorldOf(t *testing.T, histories map[epaxos.ReplicaID]epaxos.History, rtt
 		w.sockets = append(w.sockets, w.net.NewEndpoint(
 			&net.UDPAddr{IP: net.IPv4(10, 0, 1, byte(i)), Port: 9000},
 			simnet.NodeBiDiLinkSettings{
-				LatencyFunc: w.latency, Downlink: narrow, Uplink: narrow,
+				LatencyFunc: w.latency, Downlink: minMTULink, Uplink: minMTULink,
 			}))
 	}
 	for _, r := range w.replicas {
@@ -158,30 +158,30 @@ func newWorldOf(t *testing.T, histories map[epaxos.ReplicaID]epaxos.History, rtt
 	return w
 }
 
-func (w *world) add(id epaxos.ReplicaID, rtt time.Duration) {
-	r := &replica{
-		world: w, id: id, proposer: &proposer{answer: echo},
+func (w *fakeCluster) add(id epaxos.ReplicaID, rtt time.Duration) {
+	r := &fakeReplica{
+		cluster: w, id: id, proposer: &fakeProposer{handler: echo},
 		address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, byte(id)), Port: 7000},
 	}
 	w.rtt[r.address.String()] = rtt
-	r.packets = &switchedConn{PacketConn: w.net.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{})}
+	r.packets = &unpluggableConn{PacketConn: w.net.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{})}
 	w.replicas[id] = r
 }
 
 // latency delays the packets to the client by the whole round trip time.
-func (w *world) latency(p simnet.Packet) time.Duration {
+func (w *fakeCluster) latency(p simnet.Packet) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.rtt[p.From.String()]
 }
 
-func (w *world) setRTT(id epaxos.ReplicaID, rtt time.Duration) {
+func (w *fakeCluster) setRTT(id epaxos.ReplicaID, rtt time.Duration) {
 	w.mu.Lock()
 	w.rtt[w.replicas[id].address.String()] = rtt
 	w.mu.Unlock()
 }
 
-func (w *world) members() []wire.MemberInfo {
+func (w *fakeCluster) members() []wire.MemberInfo {
 	var members []wire.MemberInfo
 	for id := epaxos.ReplicaID(1); int(id) <= len(w.replicas); id++ {
 		members = append(members, wire.MemberInfo{
@@ -192,7 +192,7 @@ func (w *world) members() []wire.MemberInfo {
 }
 
 // dial connects a client without a session to replica 1. The client will be closed at the end of the test.
-func (w *world) dial(opts ...clients.Option) *clients.Client {
+func (w *fakeCluster) dial(opts ...clients.Option) *clients.Client {
 	w.t.Helper()
 	c, err := w.tryDial(opts...)
 	if err != nil {
@@ -202,7 +202,7 @@ func (w *world) dial(opts ...clients.Option) *clients.Client {
 	return c
 }
 
-func (w *world) tryDial(opts ...clients.Option) (*clients.Client, error) {
+func (w *fakeCluster) tryDial(opts ...clients.Option) (*clients.Client, error) {
 	open := func() (net.PacketConn, error) {
 		socket := w.sockets[0]
 		w.sockets = w.sockets[1:]
@@ -215,10 +215,10 @@ func (w *world) tryDial(opts ...clients.Option) (*clients.Client, error) {
 }
 
 // start runs the replica's gateway until stop is called.
-func (r *replica) start() {
-	r.gate = gateway.New(gateway.Config{
-		Proposer: r.proposer, Cluster: cluster, History: r.world.histories[r.id], Replica: r.id,
-		Members: r.world.members(),
+func (r *fakeReplica) start() {
+	r.gateway = gateway.New(gateway.Config{
+		Proposer: r.proposer, Cluster: clusterID, History: r.cluster.histories[r.id], Replica: r.id,
+		Members: r.cluster.members(),
 		Status: func() []byte {
 			if status := r.status.Load(); status != nil {
 				return *status
@@ -226,7 +226,7 @@ func (r *replica) start() {
 			return fmt.Appendf(nil, `{"replica":%d}`, r.id)
 		},
 	})
-	r.stop = sync.OnceFunc(listen(r.world.t, r.packets, r.gate))
+	r.stop = sync.OnceFunc(listen(r.cluster.t, r.packets, r.gateway))
 }
 
 // listen serves client connections on a socket. Call the returned function to stop it gracefully.
@@ -258,33 +258,33 @@ func listen(t testing.TB, packets net.PacketConn, g *gateway.Gateway) func() {
 	}
 }
 
-// switchedConn is a network interface that can be unplugged. All packets are then lost.
-type switchedConn struct {
+// unpluggableConn is a network interface that can be unplugged. All packets are then lost.
+type unpluggableConn struct {
 	net.PacketConn
 	mu  sync.Mutex
 	off bool
 }
 
-func (s *switchedConn) plug(in bool) {
+func (s *unpluggableConn) setPlugged(in bool) {
 	s.mu.Lock()
 	s.off = !in
 	s.mu.Unlock()
 }
 
-func (s *switchedConn) isOff() bool {
+func (s *unpluggableConn) isOff() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.off
 }
 
-func (s *switchedConn) WriteTo(p []byte, to net.Addr) (int, error) {
+func (s *unpluggableConn) WriteTo(p []byte, to net.Addr) (int, error) {
 	if s.isOff() {
 		return len(p), nil
 	}
 	return s.PacketConn.WriteTo(p, to)
 }
 
-func (s *switchedConn) ReadFrom(p []byte) (int, net.Addr, error) {
+func (s *unpluggableConn) ReadFrom(p []byte) (int, net.Addr, error) {
 	for {
 		n, from, err := s.PacketConn.ReadFrom(p)
 		if err != nil || !s.isOff() {
@@ -293,11 +293,11 @@ func (s *switchedConn) ReadFrom(p []byte) (int, net.Addr, error) {
 	}
 }
 
-func (s *switchedConn) SetReadBuffer(int) error  { return nil }
-func (s *switchedConn) SetWriteBuffer(int) error { return nil }
+func (s *unpluggableConn) SetReadBuffer(int) error  { return nil }
+func (s *unpluggableConn) SetWriteBuffer(int) error { return nil }
 
-// nearest returns the replica that is currently being used for requests.
-func nearest(c *clients.Client) epaxos.ReplicaID {
+// currentReplica returns the replica that is currently being used for requests.
+func currentReplica(c *clients.Client) epaxos.ReplicaID {
 	for _, r := range c.Replicas() {
 		if r.Current {
 			return r.Replica

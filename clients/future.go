@@ -48,7 +48,7 @@ type Reply struct {
 }
 
 // These are the states of an operation. The goroutine that moves it to stateFinished delivers the result. This can be
-// the session's reader, the keeper at the deadline, or the caller when its context ends.
+// the session's reader, the timer loop at the deadline, or the caller when its context ends.
 //
 //	queued ⇄ sent
 //	   ↘     ↙
@@ -61,16 +61,16 @@ const (
 
 // Future is an operation in flight. It is safe for concurrent use.
 type Future struct {
-	client   *Client
-	ctx      context.Context
-	request  Request
-	kind     wire.RequestKind
-	routine  bool // a keep-alive or a checkpoint
-	deadline time.Time
-	id       atomic.Pointer[RequestID] // the request ID; nil if there is none
+	client        *Client
+	ctx           context.Context
+	request       Request
+	kind          wire.RequestKind
+	sessionUpkeep bool // a keep-alive or a checkpoint
+	deadline      time.Time
+	id            atomic.Pointer[RequestID] // the request ID; nil if there is none
 
-	// uncertain is set if an earlier copy was sent that might have taken effect.
-	uncertain atomic.Bool
+	// maybeApplied is set if an earlier copy was sent that might have taken effect.
+	maybeApplied atomic.Bool
 
 	state   atomic.Uint32
 	replica atomic.Uint32 // last sent to
@@ -78,17 +78,17 @@ type Future struct {
 	reply   Reply
 	err     *Error
 
-	batch    *Batch // the batch it belongs to, or nil
-	observed func() // notifies the observer of the end; may be nil
-	copies   atomic.Int32
+	batch          *Batch // the batch it belongs to, or nil
+	notifyObserver func() // notifies the observer of the end; may be nil
+	copies         atomic.Int32
 
 	// These fields are used for retries, and only by the goroutine that moved the operation to stateQueued.
-	attempts  int
-	avoid     ReplicaID
-	notBefore time.Time
-	without   []ReplicaID           // replicas that do not have the snapshot that it reads
-	hopeless  bool                  // all connected replicas are in without
-	refusal   atomic.Pointer[Error] // the last rejection that had no effect
+	attempts        int
+	avoid           ReplicaID
+	notBefore       time.Time
+	lackSnapshot    []ReplicaID           // replicas that do not have the snapshot that it reads
+	allLackSnapshot bool                  // all connected replicas are in without
+	lastRefusal     atomic.Pointer[Error] // the last rejection that had no effect
 }
 
 // Done returns a channel that is closed when the operation has finished. It is nil if Request.Done is set.
@@ -118,39 +118,41 @@ func (f *Future) RequestID() RequestID {
 	return RequestID{}
 }
 
-// takeName uses the request ID that the caller set, if there is one.
-func (f *Future) takeName() *Error {
+// useCallerRequestID uses the request ID that the caller set, if there is one.
+func (f *Future) useCallerRequestID() *Error {
 	if f.kind != wire.RequestCommand {
 		return nil
 	}
-	if given, ok := f.ctx.Value(nameKey{}).(*name); ok && f.request.ID.IsZero() {
+	if given, ok := f.ctx.Value(requestIDKey{}).(*callerRequestID); ok && f.request.ID.IsZero() {
 		if given.used.Swap(true) {
-			return f.failure(stateQueued, CodeInvalid,
+			return f.newError(stateQueued, CodeInvalid,
 				fmt.Sprintf("request ID %v was already used with this context: use a new one for each request", given.id), nil)
 		}
 		f.request.ID = given.id
 	}
 	if !f.request.ID.IsZero() {
 		f.id.Store(&f.request.ID)
-		f.uncertain.Store(true) // another process may have sent it before
+		f.maybeApplied.Store(true) // another process may have sent it before
 	}
 	return nil
 }
 
-// once reports whether the operation should get an ID from the client's session.
-func (f *Future) once() bool {
+// usesClientSession reports whether the operation should get an ID from the client's session.
+func (f *Future) usesClientSession() bool {
 	return f.kind == wire.RequestCommand && f.client.options.sessionTTL > 0 && f.request.ID.IsZero()
 }
 
-// polls reports whether the operation is a poll of a watch, which is expected to stay open for a long time.
-func (f *Future) polls() bool { return f.kind == wire.RequestWatch }
+// isWatchPoll reports whether the operation is a poll of a watch, which is expected to stay open for a long time.
+func (f *Future) isWatchPoll() bool { return f.kind == wire.RequestWatch }
 
-// throttled reports whether the throttle applies to the operation. It does not apply to the few operations that keep
+// isThrottleable reports whether the throttle applies to the operation. It does not apply to the few operations that keep
 // sessions, leases and watches alive.
-func (f *Future) throttled() bool { return f.kind == wire.RequestCommand || f.kind == wire.RequestRead }
+func (f *Future) isThrottleable() bool {
+	return f.kind == wire.RequestCommand || f.kind == wire.RequestRead
+}
 
-// repeats reports whether several copies of the operation can be sent.
-func (f *Future) repeats() bool { return f.request.ReadOnly || f.id.Load() != nil }
+// isIdempotent reports whether several copies of the operation can be sent.
+func (f *Future) isIdempotent() bool { return f.request.ReadOnly || f.id.Load() != nil }
 
 // start admits the operation and sends it to a replica.
 func (f *Future) start() {
@@ -161,29 +163,29 @@ func (f *Future) start() {
 	if f.kind == wire.RequestCommand && f.request.ReadOnly {
 		f.kind = wire.RequestRead
 	}
-	f.observe()
-	if err := f.takeName(); err != nil {
-		f.refuse(err)
+	f.startObserver()
+	if err := f.useCallerRequestID(); err != nil {
+		f.reject(err)
 		return
 	}
 	if err := f.admit(); err != nil {
-		f.refuse(err)
+		f.reject(err)
 		return
 	}
-	if c.asleep.Load() && c.asleep.CompareAndSwap(true, false) {
-		c.wakeKeeper()
+	if c.timerIdle.Load() && c.timerIdle.CompareAndSwap(true, false) {
+		c.wakeTimerLoop()
 	}
-	if !c.named(f) {
-		c.putAside(f)
+	if !c.assignRequestID(f) {
+		c.enqueueWaiting(f)
 		return
 	}
 	if f.batch != nil {
-		f.batch.held = append(f.batch.held, f)
+		f.batch.unsent = append(f.batch.unsent, f)
 		return
 	}
-	chosen := f.request.Replica != 0 || f.request.Consistency == Stale || !f.request.Snapshot.IsZero()
-	if s := c.current.Load(); chosen || s == nil || !s.enqueue(f) {
-		c.place(f)
+	pinned := f.request.Replica != 0 || f.request.Consistency == Stale || !f.request.Snapshot.IsZero()
+	if cn := c.current.Load(); pinned || cn == nil || !cn.enqueue(f) {
+		c.route(f)
 	}
 }
 
@@ -192,7 +194,7 @@ func (f *Future) start() {
 func (f *Future) admit() *Error {
 	c := f.client
 	if size := len(f.request.Payload); size > PayloadMax {
-		return f.failure(stateQueued, CodeInvalid,
+		return f.newError(stateQueued, CodeInvalid,
 			fmt.Sprintf("payload of %d bytes: the limit is %d", size, PayloadMax), nil)
 	}
 	now := time.Now()
@@ -201,19 +203,19 @@ func (f *Future) admit() *Error {
 		deadline = now.Add(c.options.timeout)
 	}
 	f.deadline = deadline
-	if err := f.overdue(now); err != nil {
-		return f.late(err)
+	if err := f.contextErr(now); err != nil {
+		return f.unsentError(err)
 	}
 	switch f.kind {
 	case wire.RequestSession: // operations that hold slots may be waiting for it
-		c.operating.Add(1)
+		c.sessionOps.Add(1)
 		return nil
-	case wire.RequestWatch: // it may stay open for long and costs the keeper nothing
+	case wire.RequestWatch: // it may stay open for long and costs the timer loop nothing
 		return nil
 	default:
 	}
-	if f.throttled() && c.throttle.refuses(now, rand.Float64()) {
-		return f.failure(stateQueued, CodeOverloaded, throttled, nil)
+	if f.isThrottleable() && c.throttle.reject(now, rand.Float64()) {
+		return f.newError(stateQueued, CodeOverloaded, throttledDetail, nil)
 	}
 	select {
 	case c.slots <- struct{}{}:
@@ -229,29 +231,29 @@ func (f *Future) admit() *Error {
 	case c.slots <- struct{}{}:
 		return nil
 	case <-f.ctx.Done():
-		return f.late(f.ctx.Err())
+		return f.unsentError(f.ctx.Err())
 	case <-timer.C:
-		return f.late(context.DeadlineExceeded)
+		return f.unsentError(context.DeadlineExceeded)
 	case <-c.ctx.Done():
-		return f.failure(stateQueued, CodeClosed, "the client was closed", []error{ErrClosed})
+		return f.newError(stateQueued, CodeClosed, "the client was closed", []error{ErrClosed})
 	}
 }
 
-func (f *Future) late(cause error) *Error {
-	code, detail := describeEnd(cause)
-	return f.failure(stateQueued, code, detail+" before the request was sent", []error{cause})
+func (f *Future) unsentError(cause error) *Error {
+	code, detail := describeContextError(cause)
+	return f.newError(stateQueued, code, detail+" before the request was sent", []error{cause})
 }
 
-// refuse finishes an operation that was not admitted and doesn't hold a slot.
-func (f *Future) refuse(err *Error) {
+// reject finishes an operation that was not admitted and doesn't hold a slot.
+func (f *Future) reject(err *Error) {
 	f.state.Store(stateFinished)
 	f.err = err
 	f.deliver()
 }
 
 func (f *Future) deliver() {
-	if f.observed != nil {
-		f.observed()
+	if f.notifyObserver != nil {
+		f.notifyObserver()
 	}
 	switch {
 	case f.request.Done == nil:
@@ -273,13 +275,13 @@ func (f *Future) finish(from uint32, reply Reply, err *Error) bool {
 	f.reply, f.err = reply, err
 	switch f.kind {
 	case wire.RequestSession:
-		f.client.operating.Add(-1)
+		f.client.sessionOps.Add(-1)
 	case wire.RequestWatch:
 	default:
 		<-f.client.slots
 	}
-	if id := f.id.Load(); id != nil && f.once() {
-		f.client.ledger.end(*id, err != nil && err.Outcome == Unknown, len(reply.Result))
+	if id := f.id.Load(); id != nil && f.usesClientSession() {
+		f.client.session.finishRequest(*id, err != nil && err.Outcome == Unknown, len(reply.Result))
 	}
 	f.deliver()
 	return true
@@ -300,26 +302,26 @@ func (f *Future) fail(code Code, detail string, causes ...error) {
 		if state == stateFinished {
 			return
 		}
-		if f.finish(state, Reply{}, f.failure(state, code, detail, causes)) {
+		if f.finish(state, Reply{}, f.newError(state, code, detail, causes)) {
 			return
 		}
 	}
 }
 
-func (f *Future) failure(state uint32, code Code, detail string, causes []error) *Error {
+func (f *Future) newError(state uint32, code Code, detail string, causes []error) *Error {
 	err := &Error{
 		Code: code, Outcome: f.outcome(state), Replica: ReplicaID(f.replica.Load()),
 		Request: f.RequestID(), Detail: detail, causes: causes,
 	}
-	if f.once() && err.Request.IsZero() {
-		if failed := f.client.ledger.failed.Load(); failed != nil {
+	if f.usesClientSession() && err.Request.IsZero() {
+		if failed := f.client.session.openErr.Load(); failed != nil {
 			err.Detail += "; no session could be opened: " + failed.Error()
 			err.causes = append(err.causes, failed)
 		}
 	}
 	err.Retryable = err.Outcome == NotApplied && code != CodeInvalid && code != CodeClosed && code != CodeSnapshotGone &&
 		code != CodeForbidden
-	if refusal := f.refusal.Load(); refusal != nil {
+	if refusal := f.lastRefusal.Load(); refusal != nil {
 		err.Detail += fmt.Sprintf(" (replica %d rejected an earlier attempt: %s: %s)",
 			refusal.Replica, refusal.Code, refusal.Detail)
 		err.causes = append(err.causes, refusal)
@@ -328,7 +330,7 @@ func (f *Future) failure(state uint32, code Code, detail string, causes []error)
 }
 
 func (f *Future) outcome(state uint32) Outcome {
-	if f.request.ReadOnly || state == stateQueued && !f.uncertain.Load() {
+	if f.request.ReadOnly || state == stateQueued && !f.maybeApplied.Load() {
 		return NotApplied
 	}
 	return Unknown
@@ -336,19 +338,19 @@ func (f *Future) outcome(state uint32) Outcome {
 
 // expire finishes the operation because its context or deadline has ended.
 func (f *Future) expire(cause error) {
-	code, detail := describeEnd(cause)
+	code, detail := describeContextError(cause)
 	f.fail(code, detail+" before a response arrived", cause)
 }
 
-func describeEnd(cause error) (Code, string) {
+func describeContextError(cause error) (Code, string) {
 	if errors.Is(cause, context.Canceled) {
 		return CodeCanceled, "the caller's context was cancelled"
 	}
 	return CodeTimeout, "the deadline passed"
 }
 
-// overdue returns the reason if the operation has to end now, or nil.
-func (f *Future) overdue(now time.Time) error {
+// contextErr returns the reason if the operation has to end now, or nil.
+func (f *Future) contextErr(now time.Time) error {
 	if err := f.ctx.Err(); err != nil {
 		return err
 	}
@@ -358,13 +360,13 @@ func (f *Future) overdue(now time.Time) error {
 	return nil
 }
 
-// takeBack returns a sent operation to the queue if it can be sent again.
-func (f *Future) takeBack() bool {
-	if !f.repeats() {
+// requeue returns a sent operation to the queue if it can be sent again.
+func (f *Future) requeue() bool {
+	if !f.isIdempotent() {
 		return false
 	}
 	if !f.request.ReadOnly {
-		f.uncertain.Store(true) // first, because other goroutines may end the operation after the state has changed
+		f.maybeApplied.Store(true) // first, because other goroutines may end the operation after the state has changed
 	}
 	return f.state.CompareAndSwap(stateSent, stateQueued)
 }

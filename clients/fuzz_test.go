@@ -13,26 +13,26 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// newFuzzedSession returns a session with three requests in flight, the second of which only reads, and a probe. Its
+// newFuzzedConn returns a connection with three requests in flight, the second of which only reads, and a probe. Its
 // client has the maximum number of endpoints, which ensures that it does not dial other endpoints.
-func newFuzzedSession(stream []byte) (*session, []*Future) {
+func newFuzzedConn(stream []byte) (*conn, []*Future) {
 	const futures = 3
 	c := &Client{
-		options: options{policy: Policy{}.withDefaults(), probeEvery: probeEveryDefault},
-		slots:   make(chan struct{}, futures), poke: make(chan struct{}, 1),
-		selector: newSelector(Policy{}), firstUp: newGate(), hopeless: newGate(), links: make([]*link, endpointsMax),
+		options: options{policy: Policy{}.withDefaults(), probeInterval: probeIntervalDefault},
+		slots:   make(chan struct{}, futures), timerWake: make(chan struct{}, 1),
+		selector: newSelector(Policy{}), connected: newLatch(), allRejected: newLatch(), dialers: make([]*dialer, endpointsMax),
 	}
-	for i := range c.links {
-		c.links[i] = &link{client: c, woken: make(chan struct{}, 1)}
+	for i := range c.dialers {
+		c.dialers[i] = &dialer{client: c, wakeup: make(chan struct{}, 1)}
 	}
 	c.log = slog.New(slog.DiscardHandler)
-	s := &session{
-		client: c, frames: newFrames(bytes.NewReader(stream)), hello: wire.ServerHello{Replica: 1, Format: 1},
-		wake: make(chan struct{}, 1), done: make(chan struct{}), open: map[uint64]flight{},
+	cn := &conn{
+		client: c, frames: newFrameReader(bytes.NewReader(stream)), hello: wire.ServerHello{Replica: 1, Format: 1},
+		wake: make(chan struct{}, 1), done: make(chan struct{}), inFlight: map[uint64]attempt{},
 		probe: probe{state: probeSent, id: 9, since: time.Now()},
 	}
-	c.sessions = []*session{s}
-	c.selector.up(1)
+	c.conns = []*conn{cn}
+	c.selector.add(1)
 	var all []*Future
 	for id := range uint64(futures) {
 		future := &Future{
@@ -41,10 +41,10 @@ func newFuzzedSession(stream []byte) (*session, []*Future) {
 		}
 		future.state.Store(stateSent)
 		c.slots <- struct{}{}
-		s.open[id+1] = flight{Future: future}
+		cn.inFlight[id+1] = attempt{Future: future}
 		all = append(all, future)
 	}
-	return s, all
+	return cn, all
 }
 
 // FuzzRead passes the bytes from a replica after its hello to a client. Each operation should end at most once and
@@ -91,8 +91,8 @@ func FuzzRead(f *testing.F) {
 	}
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, stream []byte) {
-		s, futures := newFuzzedSession(stream)
-		err := s.read()
+		cn, futures := newFuzzedConn(stream)
+		err := cn.readLoop()
 		if !errors.Is(err, wire.ErrMalformed) && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Fatalf("violation of integrity: the stream ends with %v", err)
 		}
@@ -109,7 +109,7 @@ func FuzzRead(f *testing.F) {
 				t.Errorf("violation of once: operation %d may have been applied, and its error is retryable", i+1)
 			}
 		}
-		if open := len(s.client.slots); open != len(futures)-finished {
+		if open := len(cn.client.slots); open != len(futures)-finished {
 			t.Errorf("violation of once: %d of %d operations ended, but %d are open", finished, len(futures), open)
 		}
 	})

@@ -16,70 +16,70 @@ import (
 const (
 	// hedgeFactor is the multiple of the typical response time from which an operation is late.
 	hedgeFactor = 3
-	// hedgeUnmeasured is used instead until the first response.
-	hedgeUnmeasured = time.Second
-	// A new client can send hedgeFree copies. It earns another one for every hedgeCost results, and saves up to
-	// hedgeSaved of them.
-	hedgeFree  = 32
-	hedgeCost  = 10
-	hedgeSaved = inFlightDefault
+	// hedgeDelayInitial is used instead until the first response.
+	hedgeDelayInitial = time.Second
+	// A new client can send hedgeBurstInitial copies. It earns another one for every resultsPerHedge results, and saves up to
+	// hedgeBurstMax of them.
+	hedgeBurstInitial = 32
+	resultsPerHedge   = 10
+	hedgeBurstMax     = inFlightDefault
 	// hedgeBytesMax excludes large requests, whose response time mainly depends on the bandwidth.
 	hedgeBytesMax = 64 << 10
 )
 
-// hedging decides when a client sends copies, and how many. It is safe for concurrent use.
-type hedging struct {
-	mu      sync.Mutex
-	typical time.Duration // smoothed response time of operations that need a quorum; 0 if unknown
-	earned  int           // results that were not spent on copies; negative if free copies were used
+// hedger decides when a client sends copies, and how many. It is safe for concurrent use.
+type hedger struct {
+	mu             sync.Mutex
+	typicalLatency time.Duration // smoothed response time of operations that need a quorum; 0 if unknown
+	credit         int           // results that were not spent on copies; negative if free copies were used
 }
 
-// answered counts the response to an operation.
-func (h *hedging) answered(f *Future, code wire.Code, took time.Duration) {
+// recordResponse counts the response to an operation.
+func (h *hedger) recordResponse(f *Future, code wire.Code, took time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if code == wire.CodeOverloaded {
-		h.earned = -hedgeFree * hedgeCost
+		h.credit = -hedgeBurstInitial * resultsPerHedge
 	}
-	if code != wire.CodeOK || !f.timed() {
+	if code != wire.CodeOK || !f.isHedgeable() {
 		return
 	}
 	if !f.finished() { // the second result of an operation earns nothing
-		h.earned = min(h.earned+1, hedgeSaved*hedgeCost)
+		h.credit = min(h.credit+1, hedgeBurstMax*resultsPerHedge)
 	}
 	switch {
-	case h.typical == 0:
-		h.typical = max(took, 1)
+	case h.typicalLatency == 0:
+		h.typicalLatency = max(took, 1)
 	case f.needsQuorum():
-		h.typical += (took - h.typical) / 8
+		h.typicalLatency += (took - h.typicalLatency) / 8
 	}
 }
 
-// patience returns the time after which an operation is late.
-func (h *hedging) patience(least time.Duration) time.Duration {
+// delay returns the time after which an operation is late.
+func (h *hedger) delay(minimum time.Duration) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.typical == 0 {
-		return max(least, hedgeUnmeasured)
+	if h.typicalLatency == 0 {
+		return max(minimum, hedgeDelayInitial)
 	}
-	return max(least, hedgeFactor*h.typical)
+	return max(minimum, hedgeFactor*h.typicalLatency)
 }
 
-// spend reports whether the budget allows another copy, and counts it.
-func (h *hedging) spend() bool {
+// trySpend reports whether the budget allows another copy, and counts it.
+func (h *hedger) trySpend() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.earned+hedgeFree*hedgeCost < hedgeCost {
+	if h.credit+hedgeBurstInitial*resultsPerHedge < resultsPerHedge {
 		return false
 	}
-	h.earned -= hedgeCost
+	h.credit -= resultsPerHedge
 	return true
 }
 
-// timed reports whether any healthy replica should complete the operation in about the usual time.
-func (f *Future) timed() bool {
+// isHedgeable reports whether any healthy replica should complete the operation in about the usual time.
+func (f *Future) isHedgeable() bool {
 	r := &f.request
-	return (f.kind == wire.RequestCommand || f.kind == wire.RequestRead || f.routine) &&
+	return (f.kind == wire.RequestCommand || f.kind == wire.RequestRead || f.sessionUpkeep) &&
 		r.Replica == 0 && r.Snapshot.IsZero() && len(r.Payload) <= hedgeBytesMax
 }
 
@@ -92,30 +92,30 @@ func (f *Future) needsQuorum() bool {
 
 // lateness returns how long the oldest operation has been waiting while the replica made no progress. It may return 0
 // instead of a time below least.
-func (s *session) lateness(now time.Time, least time.Duration) time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	still := now.Sub(s.progress)
-	if still < least {
+func (cn *conn) lateness(now time.Time, minimum time.Duration) time.Duration {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	sinceProgress := now.Sub(cn.lastProgress)
+	if sinceProgress < minimum {
 		return 0
 	}
 	var oldest time.Duration
-	for _, flights := range [...]map[uint64]flight{s.open, s.hedged} {
+	for _, flights := range [...]map[uint64]attempt{cn.inFlight, cn.hedged} {
 		for _, f := range flights {
-			if f.timed() {
+			if f.isHedgeable() {
 				oldest = max(oldest, now.Sub(f.sent))
 			}
 		}
 	}
-	return min(oldest, still)
+	return min(oldest, sinceProgress)
 }
 
-// transferring reports whether a large request is in flight. On a slow link, the replica then seems to be stalled or
+// hasLargeRequest reports whether a large request is in flight. On a slow link, the replica then seems to be stalled or
 // isolated, but a copy of the request would only block the links of another one.
-func (s *session) transferring() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, f := range s.open {
+func (cn *conn) hasLargeRequest() bool {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	for _, f := range cn.inFlight {
 		if len(f.request.Payload) > hedgeBytesMax {
 			return true
 		}
@@ -123,54 +123,54 @@ func (s *session) transferring() bool {
 	return false
 }
 
-// hedge returns the operations that should be sent to another replica: those that have not been sent yet, and those for
+// takeHedgeable returns the operations that should be sent to another replica: those that have not been sent yet, and those for
 // which the budget allows a copy. There is at most one such copy of each operation.
-func (s *session) hedge() []*Future {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var free []*Future
-	s.queue = slices.DeleteFunc(s.queue, func(f *Future) bool {
-		if f.timed() {
-			free = append(free, f)
+func (cn *conn) takeHedgeable() []*Future {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	var movable []*Future
+	cn.queue = slices.DeleteFunc(cn.queue, func(f *Future) bool {
+		if f.isHedgeable() {
+			movable = append(movable, f)
 		}
-		return f.timed()
+		return f.isHedgeable()
 	})
-	for id, f := range s.open {
-		if f.timed() && f.repeats() && f.copies.Load() == 1 && s.client.hedging.spend() && f.takeBack() {
-			s.drop(id, f.Future)
-			s.hedged[id] = f
-			free = append(free, f.Future)
+	for id, f := range cn.inFlight {
+		if f.isHedgeable() && f.isIdempotent() && f.copies.Load() == 1 && cn.client.hedger.trySpend() && f.requeue() {
+			cn.removeInFlight(id, f.Future)
+			cn.hedged[id] = f
+			movable = append(movable, f.Future)
 		}
 	}
-	return free
+	return movable
 }
 
-// checkLate avoids a replica while it is late.
-func (c *Client) checkLate(s *session, w *watch, now time.Time) {
-	patience := c.hedging.patience(c.policy.HedgeAfter)
-	lateness := s.lateness(now, patience/2)
-	doubted, late := lateness >= patience/2, lateness >= patience
-	if !doubted && !w.doubted {
+// hedgeIfLate avoids a replica while it is late.
+func (c *Client) hedgeIfLate(cn *conn, health *connHealth, now time.Time) {
+	timeout := c.hedger.delay(c.policy.HedgeAfter)
+	lateness := cn.lateness(now, timeout/2)
+	almostLate, late := lateness >= timeout/2, lateness >= timeout
+	if !almostLate && !health.almostLate {
 		return
 	}
 	c.mu.Lock()
-	if !w.doubted {
+	if !health.almostLate {
 		// This replica might be waiting for one that has crashed. We must not choose that one instead.
-		for _, other := range c.sessions {
+		for _, other := range c.conns {
 			other.startProbe()
 		}
 	}
-	w.doubted = doubted
-	c.selector.delay(s.hello.Replica, late)
+	health.almostLate = almostLate
+	c.selector.setLate(cn.hello.Replica, late)
 	c.reselect(now)
-	other := c.session(c.selector.standIn(now))
+	other := c.connTo(c.selector.fallback(now))
 	c.mu.Unlock()
 	if !late || other == nil {
 		return
 	}
-	for _, f := range s.hedge() {
+	for _, f := range cn.takeHedgeable() {
 		if !other.enqueue(f) {
-			c.rescue(f, s.hello.Replica)
+			c.reroute(f, cn.hello.Replica)
 		}
 	}
 }

@@ -12,27 +12,27 @@ import (
 
 // All times in these tests are virtual.
 
-func delayed(by time.Duration) func(gateway.Request, func(gateway.Answer)) {
+func echoAfter(by time.Duration) func(gateway.Request, func(gateway.Answer)) {
 	return func(r gateway.Request, done func(gateway.Answer)) { time.AfterFunc(by, func() { echo(r, done) }) }
 }
 
 func TestFailoverIsShort(t *testing.T) {
-	for name, fail := range map[string]func(*world, *machine){
-		"crash":        func(w *world, _ *machine) { w.replicas[1].packets.plug(false) },
-		"hanging disk": func(w *world, _ *machine) { w.replicas[1].proposer.set(never) },
-		"lost responses": func(w *world, m *machine) {
+	for name, fail := range map[string]func(*fakeCluster, *machine){
+		"crash":        func(w *fakeCluster, _ *machine) { w.replicas[1].packets.setPlugged(false) },
+		"hanging disk": func(w *fakeCluster, _ *machine) { w.replicas[1].proposer.set(neverRespond) },
+		"lost responses": func(w *fakeCluster, m *machine) {
 			w.replicas[1].proposer.set(func(r gateway.Request, _ func(gateway.Answer)) { m.do(&r) })
 		},
-		"the next replica has crashed": func(w *world, _ *machine) {
-			w.replicas[1].proposer.set(never)
-			w.replicas[2].packets.plug(false)
+		"the next replica has crashed": func(w *fakeCluster, _ *machine) {
+			w.replicas[1].proposer.set(neverRespond)
+			w.replicas[2].packets.setPlugged(false)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := settled(t, session)
+				w, c := dialThreeReplicas(t, withSession)
 				m := newMachine()
-				w.sharing(m)
+				w.shareMachine(m)
 				for i := range int64(400) {
 					if i == 10 {
 						fail(w, m)
@@ -50,10 +50,10 @@ func TestFailoverIsShort(t *testing.T) {
 
 func TestLateReplicaCanStillRespond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
-		wantServer(t, c, 1)
-		w.replicas[1].proposer.set(delayed(700 * ms))
-		w.replicas[2].proposer.set(never)
+		w, c := dialThreeReplicas(t)
+		wantServedBy(t, c, 1)
+		w.replicas[1].proposer.set(echoAfter(700 * ms))
+		w.replicas[2].proposer.set(neverRespond)
 		if reply, err := c.Raw().Query(t.Context(), nil); err != nil || reply.Replica != 1 {
 			t.Fatalf("read: %+v, %v", reply, err)
 		}
@@ -61,19 +61,19 @@ func TestLateReplicaCanStillRespond(t *testing.T) {
 			t.Errorf("the client sent %d copies, want 1", copies)
 		}
 		time.Sleep(20 * ms)
-		wantServer(t, c, 1) // the client has returned, and does not copy a write without a session
+		wantServedBy(t, c, 1) // the client has returned, and does not copy a write without a session
 	})
 }
 
 // If the first replica rejects a write after the client has sent a copy, the write can still take effect.
 func TestLateRefusalIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
-		wantServer(t, c, 1)
+		w, c := dialThreeReplicas(t)
+		wantServedBy(t, c, 1)
 		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
-			time.AfterFunc(300*ms, func() { refusing(wire.CodeTimeout, wire.OutcomeNotApplied, false)(r, done) })
+			time.AfterFunc(300*ms, func() { refuseWith(wire.CodeTimeout, wire.OutcomeNotApplied, false)(r, done) })
 		})
-		w.replicas[2].proposer.set(delayed(500 * ms))
+		w.replicas[2].proposer.set(echoAfter(500 * ms))
 		id := clients.RequestID{Session: clients.SessionID{1}, Number: 1}
 		if reply, err := c.Raw().Start(t.Context(), clients.Request{ID: id}).Wait(); err != nil || reply.Replica != 2 {
 			t.Fatalf("violation of once: %+v, %v", reply, err)
@@ -83,8 +83,8 @@ func TestLateRefusalIsIgnored(t *testing.T) {
 
 func TestLocalReadsDoNotHideALostQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
-		wantServer(t, c, 1)
+		w, c := dialThreeReplicas(t)
+		wantServedBy(t, c, 1)
 		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
 			if r.Consistency == wire.Stale {
 				echo(r, done)
@@ -104,13 +104,13 @@ func TestLocalReadsDoNotHideALostQuorum(t *testing.T) {
 	})
 }
 
-func TestCopiesAreLimited(t *testing.T) {
+func TestHedgesAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
+		w, c := dialThreeReplicas(t)
 		const rounds, batch = 20, 50
 		for round := range rounds {
 			for _, r := range w.replicas {
-				r.proposer.set(delayed(time.Duration(round%2) * time.Second))
+				r.proposer.set(echoAfter(time.Duration(round%2) * time.Second))
 			}
 			for range batch {
 				c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
@@ -129,28 +129,28 @@ func TestCopiesAreLimited(t *testing.T) {
 
 func TestLeavesASlowReplicaIfThatIsFaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
+		w, c := dialThreeReplicas(t)
 		for _, step := range []struct {
 			slowness time.Duration
 			want     clients.ReplicaID
 		}{{15 * ms, 1}, {300 * ms, 2}, {0, 1}} {
-			w.replicas[1].gate.SetSlowness(step.slowness)
+			w.replicas[1].gateway.SetSlowness(step.slowness)
 			time.Sleep(2 * time.Second)
-			wantServer(t, c, step.want)
+			wantServedBy(t, c, step.want)
 		}
 	})
 }
 
 func TestLargeRequestOnlyLeavesAnUnreachableReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
-		wantServer(t, c, 1)
-		w.replicas[1].proposer.set(delayed(7 * time.Second))
+		w, c := dialThreeReplicas(t)
+		wantServedBy(t, c, 1)
+		w.replicas[1].proposer.set(echoAfter(7 * time.Second))
 		large := make([]byte, 100<<10)
 		if reply, err := c.Raw().Query(t.Context(), large); err != nil || reply.Replica != 1 {
 			t.Fatalf("slow replica: got a reply of replica %d, %v", reply.Replica, err)
 		}
-		w.replicas[1].packets.plug(false)
+		w.replicas[1].packets.setPlugged(false)
 		if reply, err := c.Raw().Query(t.Context(), large); err != nil || reply.Replica == 1 {
 			t.Fatalf("crashed replica: got a reply of replica %d, %v", reply.Replica, err)
 		}

@@ -13,25 +13,25 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// TestClientsFollowTheHistory checks that a client disconnects from the replicas of an old history when it finds a
+// TestClientSwitchesToANewerHistory checks that a client disconnects from the replicas of an old history when it finds a
 // newer one, even though the epochs of the new one start again. What the client saw in the old history should no
 // longer affect its reads, but a token of the old history should still be an error.
-func TestClientsFollowTheHistory(t *testing.T) {
+func TestClientSwitchesToANewerHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorldOf(t, map[epaxos.ReplicaID]epaxos.History{1: 1, 2: 1, 3: 2}, 10*ms, 20*ms, 300*ms)
-		w.replicas[1].gate.SetMembers(7, w.epoch(1, 2, 3))
-		w.replicas[2].gate.SetMembers(7, w.epoch(1, 2, 3))
-		w.replicas[3].gate.SetMembers(1, w.epoch(3))
-		before := machineOf(1)
-		w.answering(before.Propose)
-		c := w.dial(session)
+		w := newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.History{1: 1, 2: 1, 3: 2}, 10*ms, 20*ms, 300*ms)
+		w.replicas[1].gateway.SetMembers(7, w.memberInfos(1, 2, 3))
+		w.replicas[2].gateway.SetMembers(7, w.memberInfos(1, 2, 3))
+		w.replicas[3].gateway.SetMembers(1, w.memberInfos(3))
+		before := newMachineInHistory(1)
+		w.setHandler(before.Propose)
+		c := w.dial(withSession)
 		if _, err := c.Put(t.Context(), "k", nil); err != nil {
 			t.Fatal(err)
 		}
 		old := c.ReadToken()
 		var asked []wire.Token
-		after := machineOf(2)
-		w.answering(func(r gateway.Request, done func(gateway.Answer)) {
+		after := newMachineInHistory(2)
+		w.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
 			if r.Kind != wire.RequestRead {
 				after.Propose(r, done)
 				return
@@ -64,7 +64,7 @@ func TestClientsFollowTheHistory(t *testing.T) {
 // client moves to later ones.
 func TestWithHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorldOf(t, map[epaxos.ReplicaID]epaxos.History{1: 5}, 10*ms)
+		w := newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.History{1: 5}, 10*ms)
 		_, err := w.tryDial(clients.WithHistory(6))
 		if err == nil || !strings.Contains(err.Error(), "restored or continued without this replica") {
 			t.Errorf("connected to a replica of an earlier history: %v", err)

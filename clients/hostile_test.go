@@ -16,9 +16,9 @@ import (
 
 const closeMalformed = 0x101
 
-// pretend is a fake replica that sends the given bytes after the first frame of each connection. It returns the
+// serveScripted is a fake replica that sends the given bytes after the first frame of each connection. It returns the
 // reasons for which clients close connections.
-func pretend(t *testing.T, answer ...[]byte) (endpoint string, ends <-chan error) {
+func serveScripted(t *testing.T, answer ...[]byte) (endpoint string, ends <-chan error) {
 	t.Helper()
 	listener, err := quic.ListenAddr("127.0.0.1:0", serverTLS, nil)
 	if err != nil {
@@ -33,14 +33,14 @@ func pretend(t *testing.T, answer ...[]byte) (endpoint string, ends <-chan error
 			if err != nil {
 				return
 			}
-			reasons <- play(conn, answer)
+			reasons <- sendScript(conn, answer)
 		}
 	}()
 	t.Cleanup(func() { listener.Close(); <-done })
 	return listener.Addr().String(), reasons
 }
 
-func play(conn *quic.Conn, answer [][]byte) error {
+func sendScript(conn *quic.Conn, answer [][]byte) error {
 	stream, err := conn.AcceptStream(context.Background())
 	if err != nil {
 		return err
@@ -68,21 +68,21 @@ func wantMalformed(t *testing.T, end error) {
 	}
 }
 
-var goodHello = wire.AppendServerHello(nil, &wire.ServerHello{Cluster: cluster, Format: wire.Format, Replica: 1})
+var goodHello = wire.AppendServerHello(nil, &wire.ServerHello{Cluster: clusterID, Format: wire.Format, Replica: 1})
 
-func TestHostileHellos(t *testing.T) {
+func TestMalformedHellosAreRejected(t *testing.T) {
 	tests := map[string][]byte{
 		"4 GiB":         binary.BigEndian.AppendUint32(nil, 1<<32-1),
 		"garbage":       framed([]byte("HTTP/1.1 200 OK")),
 		"nested arrays": framed([]byte(strings.Repeat("\x91", 60_000))),
 		"an unknown format": framed(wire.AppendServerHello(nil, &wire.ServerHello{
-			Cluster: cluster, Format: wire.Format + 1, Replica: 1})),
+			Cluster: clusterID, Format: wire.Format + 1, Replica: 1})),
 		"a response instead": framed(wire.AppendClientResponse(nil, &wire.ClientResponse{
 			Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Replica: 1})),
 	}
 	for name, hello := range tests {
 		t.Run(name, func(t *testing.T) {
-			endpoint, ends := pretend(t, hello)
+			endpoint, ends := serveScripted(t, hello)
 			_, err := clients.Dial(t.Context(), []string{endpoint}, clients.WithTLS(clientTLS))
 			if err == nil || !strings.Contains(err.Error(), "every replica rejected the client") {
 				t.Errorf("error %v", err)
@@ -92,8 +92,8 @@ func TestHostileHellos(t *testing.T) {
 	}
 }
 
-func TestHostileAnswers(t *testing.T) {
-	other := wire.AppendServerHello(nil, &wire.ServerHello{Cluster: cluster, Format: wire.Format, Replica: 2})
+func TestMalformedResponsesCloseTheConnection(t *testing.T) {
+	other := wire.AppendServerHello(nil, &wire.ServerHello{Cluster: clusterID, Format: wire.Format, Replica: 2})
 	request := wire.AppendClientRequest(nil, &wire.ClientRequest{ID: 1, Kind: wire.RequestPing})
 	answer := wire.AppendClientResponse(nil, &wire.ClientResponse{
 		ID: 1, Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Replica: 1})
@@ -107,7 +107,7 @@ func TestHostileAnswers(t *testing.T) {
 	}
 	for name, raw := range tests {
 		t.Run(name, func(t *testing.T) {
-			endpoint, ends := pretend(t, framed(goodHello), raw)
+			endpoint, ends := serveScripted(t, framed(goodHello), raw)
 			c, err := clients.Dial(t.Context(), []string{endpoint}, clients.WithTLS(clientTLS))
 			if err != nil {
 				t.Fatal(err)
@@ -118,15 +118,15 @@ func TestHostileAnswers(t *testing.T) {
 	}
 }
 
-// TestStrayAnswers checks that a response has no effect if there is no request for it.
-func TestStrayAnswers(t *testing.T) {
+// TestUnsolicitedResponsesAreIgnored checks that a response has no effect if there is no request for it.
+func TestUnsolicitedResponsesAreIgnored(t *testing.T) {
 	var raw [][]byte
 	raw = append(raw, framed(goodHello))
 	for id := uint64(1000); id < 1100; id++ {
 		raw = append(raw, framed(wire.AppendClientResponse(nil, &wire.ClientResponse{
 			ID: id, Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Replica: 1})))
 	}
-	endpoint, _ := pretend(t, raw...)
+	endpoint, _ := serveScripted(t, raw...)
 	c, err := clients.Dial(t.Context(), []string{endpoint}, clients.WithTLS(clientTLS))
 	if err != nil {
 		t.Fatal(err)

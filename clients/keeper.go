@@ -10,193 +10,193 @@ import (
 )
 
 const (
-	// tickBusy is the resolution of deadlines, retries and suspicion while operations are in flight.
-	tickBusy = 10 * time.Millisecond
-	// sweepEvery is how often contexts should be checked if there is no goroutine waiting for the operation.
-	sweepEvery = 100 * time.Millisecond
+	// busyTickInterval is the resolution of deadlines, retries and suspicion while operations are in flight.
+	busyTickInterval = 10 * time.Millisecond
+	// sweepInterval is how often contexts should be checked if there is no goroutine waiting for the operation.
+	sweepInterval = 100 * time.Millisecond
 	// The first probes of a connection, settling of them, are sent ten times as often as later ones. This allows a
 	// client to find its nearest replica within a second.
-	settling = 5
-	// A replica that the client does not need only gets one in standbyProbes probes. An isolated probe costs about as
+	initialProbes = 5
+	// A replica that the client does not need only gets one in standbyProbeFactor probes. An isolated probe costs about as
 	// much CPU time as a write.
-	standbyProbes = 4
+	standbyProbeFactor = 4
 )
 
-// watch is the keeper's state for one session. Only the keeper's goroutine should use it.
-type watch struct {
-	packets    uint64    // received so far
-	heard      time.Time // when packets last changed
-	nextProbe  time.Time
-	probes     int
-	seen       load
-	stillSince time.Time // operations have been in flight without a response since then
-	doubted    bool      // an operation will soon be late, so all replicas were probed
-	silent     bool      // a probe is overdue, and the operations were moved to other replicas
+// connHealth is the timer loop's state for one connection. Only the timer loop should use it.
+type connHealth struct {
+	packets      uint64    // received so far
+	lastPacketAt time.Time // when packets last changed
+	nextProbe    time.Time
+	probes       int
+	lastStats    connStats
+	stalledSince time.Time // operations have been in flight without a response since then
+	almostLate   bool      // an operation will soon be late, so all replicas were probed
+	unresponsive bool      // a probe is overdue, and the operations were moved to other replicas
 }
 
-// keep runs the keeper, which is responsible for all timers of the client: deadlines, retries, probes, suspicion and
+// timerLoop runs the timer loop, which is responsible for all timers of the client: deadlines, retries, probes, suspicion and
 // the choice of the replica.
-func (c *Client) keep() {
+func (c *Client) timerLoop() {
 	defer c.wg.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	watches := make(map[*session]*watch)
+	healthByConn := make(map[*conn]*connHealth)
 	var swept time.Time
 	for {
 		select {
 		case <-c.ctx.Done():
 			return
-		case <-c.poke:
+		case <-c.timerWake:
 		case <-timer.C:
 		}
 		now := time.Now()
-		full := now.Sub(swept) >= sweepEvery
+		full := now.Sub(swept) >= sweepInterval
 		if full {
 			swept = now
 		}
-		c.tick(watches, now, full)
-		timer.Reset(c.nap(watches, now))
+		c.tick(healthByConn, now, full)
+		timer.Reset(c.nextWakeup(healthByConn, now))
 	}
 }
 
-func (c *Client) wakeKeeper() {
+func (c *Client) wakeTimerLoop() {
 	select {
-	case c.poke <- struct{}{}:
+	case c.timerWake <- struct{}{}:
 	default:
 	}
 }
 
-// nap returns how long the keeper can sleep. This is until the next probe, or until the next tick if operations are
-// in flight. If the keeper is asleep, Start wakes it.
-func (c *Client) nap(watches map[*session]*watch, now time.Time) time.Duration {
-	c.asleep.Store(true)
+// nextWakeup returns how long the timer loop can sleep. This is until the next probe, or until the next tick if operations are
+// in flight. If the timer loop is asleep, Start wakes it.
+func (c *Client) nextWakeup(healthByConn map[*conn]*connHealth, now time.Time) time.Duration {
+	c.timerIdle.Store(true)
 	c.mu.Lock()
 	waiting := len(c.waiting)
 	c.mu.Unlock()
-	if len(c.slots) > 0 || c.operating.Load() > 0 || waiting > 0 {
-		c.asleep.Store(false)
-		return tickBusy
+	if len(c.slots) > 0 || c.sessionOps.Load() > 0 || waiting > 0 {
+		c.timerIdle.Store(false)
+		return busyTickInterval
 	}
-	pause := c.probeEvery
-	for _, w := range watches {
-		pause = min(pause, w.nextProbe.Sub(now))
-		if w.seen.probing > 0 { // notice a silent replica in time even without traffic
-			pause = min(pause, c.probeEvery/4)
+	pause := c.probeInterval
+	for _, health := range healthByConn {
+		pause = min(pause, health.nextProbe.Sub(now))
+		if health.lastStats.probeAge > 0 { // notice a silent replica in time even without traffic
+			pause = min(pause, c.probeInterval/4)
 		}
 	}
 	return max(pause, time.Millisecond)
 }
 
-func (c *Client) tick(watches map[*session]*watch, now time.Time, full bool) {
+func (c *Client) tick(healthByConn map[*conn]*connHealth, now time.Time, full bool) {
 	c.mu.Lock()
-	sessions := slices.Clone(c.sessions)
+	conns := slices.Clone(c.conns)
 	c.mu.Unlock()
-	for s := range watches {
-		if !slices.Contains(sessions, s) {
-			delete(watches, s)
+	for cn := range healthByConn {
+		if !slices.Contains(conns, cn) {
+			delete(healthByConn, cn)
 		}
 	}
-	for _, s := range sessions {
-		w := watches[s]
-		if w == nil {
-			w = &watch{nextProbe: now, stillSince: now}
-			watches[s] = w
+	for _, cn := range conns {
+		health := healthByConn[cn]
+		if health == nil {
+			health = &connHealth{nextProbe: now, stalledSince: now}
+			healthByConn[cn] = health
 		}
-		if !now.Before(w.nextProbe) {
-			c.schedule(w, now)
-			if w.probes <= settling || w.probes%standbyProbes == 0 || !c.standby(s) {
-				s.startProbe()
+		if !now.Before(health.nextProbe) {
+			c.scheduleProbe(health, now)
+			if health.probes <= initialProbes || health.probes%standbyProbeFactor == 0 || !c.isStandby(cn) {
+				cn.startProbe()
 			}
 		}
-		c.inspect(s, w, s.sweep(now, full), now)
-		c.checkLate(s, w, now)
+		c.checkHealth(cn, health, cn.expireOverdue(now, full), now)
+		c.hedgeIfLate(cn, health, now)
 	}
-	c.finishLeaving(now, full)
+	c.closeDrainedConns(now, full)
 	c.mu.Lock()
 	c.reselect(now)
 	c.mu.Unlock()
-	c.serveWaiting(now)
+	c.routeWaiting(now)
 }
 
-// standby reports whether the client neither uses a connection nor is about to move to it.
-func (c *Client) standby(s *session) bool {
-	s.mu.Lock()
-	used := len(s.open) > 0
-	s.mu.Unlock()
+// isStandby reports whether the client neither uses a connection nor is about to move to it.
+func (c *Client) isStandby(cn *conn) bool {
+	cn.mu.Lock()
+	used := len(cn.inFlight) > 0
+	cn.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	st, current := c.selector.at(s.hello.Replica), c.selector.at(c.selector.current)
-	return !used && st != nil && current != nil && st != current &&
-		current.distance()-min(st.rtt, st.last) < c.policy.Margin
+	r, current := c.selector.lookup(cn.hello.Replica), c.selector.lookup(c.selector.current)
+	return !used && r != nil && current != nil && r != current &&
+		current.distance()-min(r.rtt, r.lastRTT) < c.policy.Margin
 }
 
-func (c *Client) schedule(w *watch, now time.Time) {
-	every := c.probeEvery
-	if w.probes < settling {
-		every = max(every/10, probeEveryMin)
+func (c *Client) scheduleProbe(health *connHealth, now time.Time) {
+	interval := c.probeInterval
+	if health.probes < initialProbes {
+		interval = max(interval/10, probeIntervalMin)
 	}
-	w.probes++
-	w.nextProbe = now.Add(every)
+	health.probes++
+	health.nextProbe = now.Add(interval)
 }
 
-// inspect detects replicas that don't respond to probes, and replicas that respond to probes but don't execute
+// checkHealth detects replicas that don't respond to probes, and replicas that respond to probes but don't execute
 // operations.
-func (c *Client) inspect(s *session, w *watch, l load, now time.Time) {
-	answered, failed := l.answered != w.seen.answered, l.failed != w.seen.failed
-	busy := l.open > 0 || failed
+func (c *Client) checkHealth(cn *conn, health *connHealth, stats connStats, now time.Time) {
+	answered, failed := stats.answered != health.lastStats.answered, stats.failed != health.lastStats.failed
+	busy := stats.inFlight > 0 || failed
 	stalled := false
 	switch {
 	case answered || !busy:
-		w.stillSince, w.seen.failed = now, l.failed
-	case now.Sub(w.stillSince) >= c.policy.StallAfter && !s.transferring():
+		health.stalledSince, health.lastStats.failed = now, stats.failed
+	case now.Sub(health.stalledSince) >= c.policy.StallAfter && !cn.hasLargeRequest():
 		stalled = true
-		w.stillSince, w.seen.failed = now, l.failed
+		health.stalledSince, health.lastStats.failed = now, stats.failed
 	}
-	w.seen.answered, w.seen.probing = l.answered, l.probing
+	health.lastStats.answered, health.lastStats.probeAge = stats.answered, stats.probeAge
 
-	if packets := s.conn.ConnectionStats().PacketsReceived; packets != w.packets {
-		w.packets, w.heard = packets, now
+	if packets := cn.quicConn.ConnectionStats().PacketsReceived; packets != health.packets {
+		health.packets, health.lastPacketAt = packets, now
 	}
-	if l.probing >= c.policy.SuspectAfter && s.transferring() { // the probe may be stuck behind the request
-		l.probing = min(l.probing, now.Sub(w.heard))
+	if stats.probeAge >= c.policy.SuspectAfter && cn.hasLargeRequest() { // the probe may be stuck behind the request
+		stats.probeAge = min(stats.probeAge, now.Sub(health.lastPacketAt))
 	}
-	silent := l.probing >= c.policy.SuspectAfter
-	replica := s.hello.Replica
+	silent := stats.probeAge >= c.policy.SuspectAfter
+	replica := cn.hello.Replica
 	c.mu.Lock()
-	c.selector.overdue(replica, l.probing)
+	c.selector.setProbeAge(replica, stats.probeAge)
 	if answered {
-		c.selector.serving(replica)
+		c.selector.resetPenalty(replica)
 	}
 	if stalled {
-		c.selector.hold(replica, now)
+		c.selector.penalize(replica, now)
 	}
 	// Move the operations that another replica can serve, but only once. If there is no other replica, they should not
 	// be sent here again, because that would just make things worse.
-	evacuate := (stalled || silent && !w.silent) && c.selector.alternative(replica, now) != 0
-	w.silent = silent && (w.silent || evacuate)
-	if evacuate {
-		c.log.Warn("replica does not respond", "replica", replica, "probe", l.probing, "open", l.open)
+	reroute := (stalled || silent && !health.unresponsive) && c.selector.alternative(replica, now) != 0
+	health.unresponsive = silent && (health.unresponsive || reroute)
+	if reroute {
+		c.log.Warn("replica does not respond", "replica", replica, "probe", stats.probeAge, "open", stats.inFlight)
 		c.reselect(now)
 	}
 	c.mu.Unlock()
-	if evacuate {
-		c.moveOperations(s)
+	if reroute {
+		c.rerouteOperations(cn)
 	}
 }
 
-// serveWaiting fails the queued operations that have passed their deadline, and places those that should be retried
+// routeWaiting fails the queued operations that have passed their deadline, and places those that should be retried
 // now.
-func (c *Client) serveWaiting(now time.Time) {
+func (c *Client) routeWaiting(now time.Time) {
 	var due []*Future
-	var ended []ending
+	var ended []expiredOp
 	c.mu.Lock()
 	kept := c.waiting[:0]
 	for _, f := range c.waiting {
-		cause := f.overdue(now)
+		cause := f.contextErr(now)
 		switch {
 		case f.finished():
 		case cause != nil:
-			ended = append(ended, ending{f, cause})
+			ended = append(ended, expiredOp{f, cause})
 		case now.Before(f.notBefore):
 			kept = append(kept, f)
 		default:
@@ -210,139 +210,139 @@ func (c *Client) serveWaiting(now time.Time) {
 		e.future.expire(e.cause)
 	}
 	for _, f := range due {
-		c.place(f)
+		c.route(f)
 	}
 }
 
 // reselect chooses a replica and redirects new operations to it. mu must be held.
 func (c *Client) reselect(now time.Time) {
-	was := c.selector.current
+	previous := c.selector.current
 	choice := c.selector.choose(now)
-	s := c.session(c.selector.unlessLate(choice, now))
-	if c.closed || s == c.current.Load() {
+	cn := c.connTo(c.selector.fallbackIfLate(choice, now))
+	if c.closed || cn == c.current.Load() {
 		return
 	}
-	c.current.Store(s)
-	if was != choice {
-		c.log.Info("moved", "from", was, "to", choice)
+	c.current.Store(cn)
+	if previous != choice {
+		c.log.Info("moved", "from", previous, "to", choice)
 	}
 }
 
-// attach starts using a session. If there is already a session with the replica, that one is returned. An error is
+// addConn starts using a connection. If there is already a connection with the replica, that one is returned. An error is
 // returned if the replica cannot be used.
-func (c *Client) attach(l *link, s *session) (other *session, err error) {
+func (c *Client) addConn(d *dialer, cn *conn) (other *conn, err error) {
 	now := time.Now()
-	replica := s.hello.Replica
+	replica := cn.hello.Replica
 	c.mu.Lock()
-	l.replica = replica
+	d.replica = replica
 	if c.closed {
 		c.mu.Unlock()
 		return nil, ErrClosed
 	}
-	if len(c.sessions) > 0 && !c.isMember(replica) {
+	if len(c.conns) > 0 && !c.isMember(replica) {
 		c.mu.Unlock()
-		return nil, errLeft // only members can introduce a replica, as long as we are connected to one
+		return nil, errNotMember // only members can introduce a replica, as long as we are connected to one
 	}
-	former := c.learn(&s.hello)
-	other = c.session(replica)
+	removed := c.updateMembers(&cn.hello)
+	other = c.connTo(replica)
 	switch {
-	case s.hello.History != c.history, !c.isMember(replica):
-		err = errLeft
+	case cn.hello.History != c.history, !c.isMember(replica):
+		err = errNotMember
 	case other == nil:
-		c.sessions, c.denied = append(c.sessions, s), nil
-		c.selector.up(replica)
-		c.selector.serves(replica, c.votes(replica))
-		c.selector.observe(replica, s.helloIn)
-		c.selector.drain(replica, s.hello.Draining)
-		c.selector.isolate(replica, s.hello.Isolated)
-		c.selector.slow(replica, s.hello.Slowness)
+		c.conns, c.forbiddenErr = append(c.conns, cn), nil
+		c.selector.add(replica)
+		c.selector.setVoter(replica, c.isVoter(replica))
+		c.selector.recordRTT(replica, cn.helloRTT)
+		c.selector.setDraining(replica, cn.hello.Draining)
+		c.selector.setIsolated(replica, cn.hello.Isolated)
+		c.selector.setSlowness(replica, cn.hello.Slowness)
 	}
 	c.reselect(now)
 	c.mu.Unlock()
-	c.relieve(former)
+	c.rerouteAll(removed)
 	if other != nil || err != nil {
 		return other, err
 	}
-	c.firstUp.open()
-	c.wakeKeeper()
+	c.connected.open()
+	c.wakeTimerLoop()
 	return nil, nil
 }
 
-func (c *Client) detach(s *session) {
-	is := func(other *session) bool { return other == s }
+func (c *Client) removeConn(cn *conn) {
+	is := func(other *conn) bool { return other == cn }
 	c.mu.Lock()
-	c.leaving = slices.DeleteFunc(c.leaving, is)
-	if i := slices.IndexFunc(c.sessions, is); i >= 0 {
-		c.sessions = slices.Delete(c.sessions, i, i+1)
-		c.selector.down(s.hello.Replica)
+	c.drainingConns = slices.DeleteFunc(c.drainingConns, is)
+	if i := slices.IndexFunc(c.conns, is); i >= 0 {
+		c.conns = slices.Delete(c.conns, i, i+1)
+		c.selector.remove(cn.hello.Replica)
 		c.reselect(time.Now())
 	}
-	if len(c.sessions) == 0 {
-		for _, l := range c.links {
-			l.wake() // we need resting links again
+	if len(c.conns) == 0 {
+		for _, d := range c.dialers {
+			d.wake() // we need resting dialers again
 		}
 	}
 	c.mu.Unlock()
-	c.wakeKeeper()
+	c.wakeTimerLoop()
 }
 
-// measured records the round trip of a probe.
-func (c *Client) measured(s *session, rtt time.Duration) {
+// recordRTT records the round trip of a probe.
+func (c *Client) recordRTT(cn *conn, rtt time.Duration) {
 	c.mu.Lock()
-	if c.session(s.hello.Replica) == s {
-		c.selector.observe(s.hello.Replica, rtt)
+	if c.connTo(cn.hello.Replica) == cn {
+		c.selector.recordRTT(cn.hello.Replica, rtt)
 		c.reselect(time.Now())
 	}
 	c.mu.Unlock()
 }
 
-// greeted handles another hello on a connection. It means that the replica is shutting down, that it has lost or
+// handleHello handles another hello on a connection. It means that the replica is shutting down, that it has lost or
 // found its quorum, or that the members have changed.
-func (c *Client) greeted(s *session, hello *wire.ServerHello) {
-	now, replica := time.Now(), s.hello.Replica
-	evacuate := false
+func (c *Client) handleHello(cn *conn, hello *wire.ServerHello) {
+	now, replica := time.Now(), cn.hello.Replica
+	reroute := false
 	c.mu.Lock()
-	var former []*session
-	if c.session(replica) == s {
-		c.selector.drain(replica, hello.Draining)
-		c.selector.slow(replica, hello.Slowness)
-		evacuate = c.selector.isolate(replica, hello.Isolated) && c.selector.alternative(replica, now) != 0
-		former = c.learn(hello)
+	var removed []*conn
+	if c.connTo(replica) == cn {
+		c.selector.setDraining(replica, hello.Draining)
+		c.selector.setSlowness(replica, hello.Slowness)
+		reroute = c.selector.setIsolated(replica, hello.Isolated) && c.selector.alternative(replica, now) != 0
+		removed = c.updateMembers(hello)
 	}
 	c.reselect(now)
 	c.mu.Unlock()
-	c.relieve(former)
-	if evacuate && !s.transferring() {
-		c.moveOperations(s)
+	c.rerouteAll(removed)
+	if reroute && !cn.hasLargeRequest() {
+		c.rerouteOperations(cn)
 	}
 }
 
-// moveOperations sends the operations in flight on a connection to another replica, provided that this is safe.
-func (c *Client) moveOperations(s *session) {
-	for _, f := range s.evacuate() {
-		c.rescue(f, s.hello.Replica)
+// rerouteOperations sends the operations in flight on a connection to another replica, provided that this is safe.
+func (c *Client) rerouteOperations(cn *conn) {
+	for _, f := range cn.takeReroutable() {
+		c.reroute(f, cn.hello.Replica)
 	}
 }
 
-// refused records that a replica could not serve an operation, so that the next operations will avoid it.
-func (c *Client) refused(replica ReplicaID) {
+// penalizeReplica records that a replica could not serve an operation, so that the next operations will avoid it.
+func (c *Client) penalizeReplica(replica ReplicaID) {
 	now := time.Now()
 	c.mu.Lock()
-	c.selector.hold(replica, now)
+	c.selector.penalize(replica, now)
 	c.reselect(now)
 	c.mu.Unlock()
 }
 
-func (c *Client) linkFailed(l *link, err error, refused bool) {
+func (c *Client) recordDialError(d *dialer, err error, refused bool) {
 	c.log.Debug("cannot connect", "error", err)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l.lastErr, l.refused = err, refused
+	d.lastErr, d.refused = err, refused
 	if denied, ok := errors.AsType[*Error](err); ok && denied.Code == CodeForbidden {
-		c.denied = denied
+		c.forbiddenErr = denied
 	}
-	if !slices.ContainsFunc(c.links, func(l *link) bool { return !l.refused }) {
-		c.hopeless.open()
+	if !slices.ContainsFunc(c.dialers, func(d *dialer) bool { return !d.refused }) {
+		c.allRejected.open()
 	}
 }
 

@@ -76,7 +76,7 @@ func (c *Client) PutIfAbsent(ctx context.Context, key string, value []byte, opti
 
 type withCurrentValue struct{}
 
-func (withCurrentValue) put(op *wire.Op) { op.NoValue = false }
+func (withCurrentValue) applyPut(op *wire.Op) { op.NoValue = false }
 
 // WithCurrentValue makes PutIfAbsent and compare-and-set return the value of the key if their condition is false. This
 // is not the default, because every replica stores the result of a write until the client has confirmed it.
@@ -146,7 +146,7 @@ func (c *Client) compareAndSet(
 
 // apply executes one operation and waits for its result.
 func (c *Client) apply(ctx context.Context, op wire.Op, options ...ReadOption) (Result, error) {
-	result, reply, err := c.execute(ctx, &op, readsOnly(&op), options...)
+	result, reply, err := c.execute(ctx, &op, isReadOnly(&op), options...)
 	if err != nil {
 		return Result{}, err
 	}
@@ -158,7 +158,7 @@ func (c *Client) execute(
 ) (wire.Result, Reply, error) {
 	request := Request{Payload: wire.AppendOp(nil, op), ReadOnly: readOnly}
 	for _, option := range options {
-		option.read(&request)
+		option.applyRead(&request)
 	}
 	reply, err := c.Raw().Start(ctx, request).Wait()
 	if err != nil {
@@ -201,8 +201,8 @@ func decodeResult(reply *Reply) (wire.Result, error) {
 var ErrLimit = errors.New("an append or a change of the TTL would write more than 256 KiB, " +
 	"a condition would have to count too many keys, or a lease already has 512 keys or 64 KiB of key names")
 
-// readsOnly reports whether an operation doesn't change anything, so that the client can repeat it.
-func readsOnly(op *wire.Op) bool { return op.Kind == wire.OpGet || op.Kind == wire.OpRange }
+// isReadOnly reports whether an operation doesn't change anything, so that the client can repeat it.
+func isReadOnly(op *wire.Op) bool { return op.Kind == wire.OpGet || op.Kind == wire.OpRange }
 
 func publicResult(r *wire.Result, reply Reply) Result {
 	return Result{

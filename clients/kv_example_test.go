@@ -9,9 +9,9 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// dialTable returns a client of a replica with a key-value machine.
-func dialTable() (*clients.Client, func()) {
-	endpoint, stop := serveTable()
+// dialKV returns a client of a replica with a key-value machine.
+func dialKV() (*clients.Client, func()) {
+	endpoint, stop := serveKV()
 	client, err := clients.Dial(context.Background(), []string{endpoint}, clients.WithTLS(clientTLS))
 	if err != nil {
 		log.Fatal(err)
@@ -31,7 +31,7 @@ func must[T any](result T, err error) T {
 }
 
 func ExampleClient_PutIfAbsent() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 
@@ -47,7 +47,7 @@ func ExampleClient_PutIfAbsent() {
 }
 
 func ExampleClient_Append() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 
@@ -60,7 +60,7 @@ func ExampleClient_Append() {
 }
 
 func ExampleClient_Swap() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 
@@ -71,7 +71,7 @@ func ExampleClient_Swap() {
 }
 
 func ExampleClient_Take() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 
@@ -88,7 +88,7 @@ func ExampleClient_Take() {
 // Additions don't have to wait for each other, even if many regions add to the same key. A read waits for the
 // additions before it.
 func ExampleClient_Add() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 
@@ -101,7 +101,7 @@ func ExampleClient_Add() {
 }
 
 func ExampleClient_Range() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 
@@ -123,7 +123,7 @@ func ExampleClient_Range() {
 
 // Scan reads all pages.
 func ExampleClient_Scan() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 
@@ -145,7 +145,7 @@ func ExampleClient_Scan() {
 }
 
 func ExampleClient_DeleteRange() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 
@@ -159,7 +159,7 @@ func ExampleClient_DeleteRange() {
 
 // A condition can be used to compare numbers. Here, money should only be transferred if there is enough of it.
 func ExampleCompareNumber() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 
@@ -183,7 +183,7 @@ func ExampleCompareNumber() {
 
 // A condition can also refer to a range. Here, a leader should only be elected if there is no leader yet.
 func ExampleEmpty() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 
@@ -207,7 +207,7 @@ func ExampleEmpty() {
 
 // A worker can use a leased key to register itself. The key will be deleted if the worker crashes.
 func ExampleClient_GrantLease() {
-	client, stop := dialTable()
+	client, stop := dialKV()
 	defer stop()
 	ctx := context.Background()
 

@@ -9,7 +9,7 @@ import (
 
 type withExpiry func() wire.Expiry
 
-func (e withExpiry) put(op *wire.Op) { op.Expiry = e() }
+func (e withExpiry) applyPut(op *wire.Op) { op.Expiry = e() }
 
 // WithTTL makes the key expire: the cluster deletes it when ttl has passed. This is much cheaper than a lease for each
 // key. A later put without this option or KeepTTL removes the expiry. Append, Increment and Add do not change it.

@@ -39,12 +39,12 @@ func (p Page) More() bool { return p.Next != "" }
 
 // RangeOption is an option of Range and Scan. Every ReadOption can also be used as a RangeOption.
 type RangeOption interface {
-	rangeOption(op *wire.Op, request *Request)
+	applyRange(op *wire.Op, request *Request)
 }
 
 type opOption func(*wire.Op)
 
-func (o opOption) rangeOption(op *wire.Op, _ *Request) { o(op) }
+func (o opOption) applyRange(op *wire.Op, _ *Request) { o(op) }
 
 // Limit limits the number of keys in a page. 0 means that there is no additional limit.
 func Limit(keys int) RangeOption {
@@ -60,7 +60,7 @@ func CountOnly() RangeOption { return opOption(func(op *wire.Op) { op.Options = 
 func rangeOp(kind wire.OpKind, span Span, request *Request, options []RangeOption) wire.Op {
 	op := wire.Op{Kind: kind, Key: []byte(span.From), End: []byte(span.End)}
 	for _, option := range options {
-		option.rangeOption(&op, request)
+		option.applyRange(&op, request)
 	}
 	return op
 }
@@ -72,9 +72,9 @@ func rangeOp(kind wire.OpKind, span Span, request *Request, options []RangeOptio
 // A range interferes with all writes in the whole span, even beyond the limit. Thus, you should use narrow spans if
 // there are many writes by other clients.
 func (c *Client) Range(ctx context.Context, span Span, options ...RangeOption) (Page, error) {
-	var how Request
-	op := rangeOp(wire.OpRange, span, &how, options)
-	result, err := c.apply(ctx, op, like(how))
+	var readOptions Request
+	op := rangeOp(wire.OpRange, span, &readOptions, options)
+	result, err := c.apply(ctx, op, copyReadOptions(readOptions))
 	return result.Page, err
 }
 

@@ -44,7 +44,7 @@ func formatPage(p clients.Page) string {
 
 func TestRange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := keyValue(t)
+		c := dialKVReplica(t)
 		ctx := t.Context()
 		for i := range 4 {
 			if _, err := c.Put(ctx, fmt.Sprintf("q/%d", i), fmt.Append(nil, i)); err != nil {
@@ -81,7 +81,7 @@ func TestRange(t *testing.T) {
 // TestScan checks that Scan reads all pages, and that it stops if the caller stops or there is an error.
 func TestScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := keyValue(t)
+		c := dialKVReplica(t)
 		ctx := t.Context()
 		for i := range 5 {
 			if _, err := c.Put(ctx, fmt.Sprint(i), nil); err != nil {
@@ -122,7 +122,7 @@ func TestScan(t *testing.T) {
 // an operation.
 func TestConditionsAndRangesInTransactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := keyValue(t)
+		c := dialKVReplica(t)
 		claim := func(name string) clients.TxnResult {
 			t.Helper()
 			got, err := c.Txn(t.Context()).
@@ -160,10 +160,10 @@ func TestConditionsAndRangesInTransactions(t *testing.T) {
 	})
 }
 
-// TestLimitsAreNamed checks that errors mention the limit that was exceeded.
-func TestLimitsAreNamed(t *testing.T) {
+// TestErrorsStateTheExceededLimit checks that errors mention the limit that was exceeded.
+func TestErrorsStateTheExceededLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := keyValue(t)
+		c := dialKVReplica(t)
 		ctx := t.Context()
 		large := bytes.Repeat([]byte("x"), wire.ValueMax)
 		if _, err := c.Put(ctx, "k", large); err != nil {
@@ -200,11 +200,11 @@ func TestLimitsAreNamed(t *testing.T) {
 // TestRangesAreRepeated checks that ranges are repeated after an unknown outcome, since they only read.
 func TestRangesAreRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
+		w, c := dialThreeReplicas(t)
 		for _, r := range w.replicas {
-			r.proposer.set(newTable().Propose)
+			r.proposer.set(newKVProposer().Propose)
 		}
-		w.replicas[1].packets.plug(false)
+		w.replicas[1].packets.setPlugged(false)
 		if page, err := c.Range(t.Context(), clients.Span{}); err != nil || page.Replica != 2 {
 			t.Errorf("%+v, %v", page, err)
 		}

@@ -16,22 +16,22 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// table is a key-value machine without replication.
-type table struct {
+// kvProposer is a key-value machine without replication.
+type kvProposer struct {
 	mu    sync.Mutex
 	state *state.State
 }
 
-func newTable() *table { return &table{state: state.New(nothing{})} }
+func newKVProposer() *kvProposer { return &kvProposer{state: state.New(emptyStore{})} }
 
-// nothing is an empty disk.
-type nothing struct{}
+// emptyStore is an empty disk.
+type emptyStore struct{}
 
-func (nothing) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
+func (emptyStore) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
 
-func (nothing) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }
+func (emptyStore) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }
 
-func (s *table) Propose(request gateway.Request, done func(gateway.Answer)) {
+func (s *kvProposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	footprint, err := kv.Machine{}.Footprint(request.Payload)
 	if err != nil {
 		done(gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()})
@@ -46,18 +46,18 @@ func (s *table) Propose(request gateway.Request, done func(gateway.Answer)) {
 	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Fast: true, Result: result})
 }
 
-// keyValue returns a client of a replica that runs a table.
-func keyValue(t *testing.T) *clients.Client {
+// dialKVReplica returns a client of a replica that runs a table.
+func dialKVReplica(t *testing.T) *clients.Client {
 	t.Helper()
-	r, c := alone(t)
-	s := newTable()
+	r, c := dialSingleReplica(t)
+	s := newKVProposer()
 	r.proposer.set(s.Propose)
 	return c
 }
 
 func TestKeyValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := keyValue(t)
+		c := dialKVReplica(t)
 		ctx := t.Context()
 		steps := []struct {
 			name string
@@ -125,7 +125,7 @@ func TestKeyValue(t *testing.T) {
 
 func TestWrongType(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := keyValue(t)
+		c := dialKVReplica(t)
 		if _, err := c.Put(t.Context(), "k", []byte("word")); err != nil {
 			t.Fatal(err)
 		}
@@ -141,7 +141,7 @@ func TestWrongType(t *testing.T) {
 
 func TestTransactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := keyValue(t)
+		c := dialKVReplica(t)
 		move := func() (clients.TxnResult, error) {
 			return c.Txn(t.Context()).
 				If(clients.CompareVersion("from", clients.Greater, 0), clients.CompareValue("from", clients.NotEqual, nil)).
@@ -171,11 +171,11 @@ func TestTransactions(t *testing.T) {
 // TestOnlyTransactionsThatReadAreRepeated checks that the client only repeats a transaction if it does not write.
 func TestOnlyTransactionsThatReadAreRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
+		w, c := dialThreeReplicas(t)
 		for _, r := range w.replicas {
-			r.proposer.set(newTable().Propose)
+			r.proposer.set(newKVProposer().Propose)
 		}
-		w.replicas[1].packets.plug(false)
+		w.replicas[1].packets.setPlugged(false)
 		write := make(chan error)
 		go func() {
 			_, err := c.Txn(t.Context()).Then(clients.OpGet("k")).Else(clients.OpPut("k", nil)).Commit()
@@ -192,17 +192,17 @@ func TestOnlyTransactionsThatReadAreRepeated(t *testing.T) {
 
 func TestResultsOfAnotherMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, c := alone(t) // its replica returns the request
+		_, c := dialSingleReplica(t) // its replica returns the request
 		_, err := c.Put(t.Context(), "k", []byte("v"))
 		wantError(t, err, clients.CodeProtocol, clients.Applied)
 	})
 }
 
-// TestResultsForOtherOperations checks that Commit checks the number of results, because callers use the index of
+// TestCommitChecksTheNumberOfResults checks that Commit checks the number of results, because callers use the index of
 // their operations.
-func TestResultsForOtherOperations(t *testing.T) {
+func TestCommitChecksTheNumberOfResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, c := alone(t)
+		r, c := dialSingleReplica(t)
 		r.proposer.set(func(_ gateway.Request, done func(gateway.Answer)) {
 			done(gateway.Answer{
 				Code: wire.CodeOK, Outcome: wire.OutcomeApplied,
@@ -219,7 +219,7 @@ func TestResultsForOtherOperations(t *testing.T) {
 
 func TestOmittedValueDoesNotHideAFailedPut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := keyValue(t)
+		c := dialKVReplica(t)
 		must(c.Put(t.Context(), "k", make([]byte, wire.ValueMax)))
 		txn := must(c.Txn(t.Context()).Then(
 			clients.OpGet("k"), clients.OpPutIfAbsent("k", nil, clients.WithCurrentValue()),

@@ -213,7 +213,7 @@ func (t *Txn) Payload() []byte { return wire.AppendOp(nil, &t.op) }
 func (t *Txn) readOnly() bool {
 	for _, ops := range [][]wire.Op{t.op.Then, t.op.Else} {
 		for i := range ops {
-			if !readsOnly(&ops[i]) {
+			if !isReadOnly(&ops[i]) {
 				return false
 			}
 		}

@@ -41,8 +41,8 @@ const (
 	// Clocks might run at different rates. Therefore, a lease has to be considered lost when 1/leaseMargin of its time
 	// to live is left.
 	leaseMargin = 10
-	// keepsPerTTL is the number of keep-alives per time to live.
-	keepsPerTTL = 3
+	// keepAlivesPerTTL is the number of keep-alives per time to live.
+	keepAlivesPerTTL = 3
 )
 
 var (
@@ -70,10 +70,10 @@ type Lease struct {
 	stop   context.CancelFunc
 	done   chan struct{}
 
-	mu    sync.Mutex
-	until time.Time // the lease exists at least until then
-	lapse *time.Timer
-	err   error // the reason if done is closed
+	mu          sync.Mutex
+	validUntil  time.Time // the lease exists at least until then
+	expiryTimer *time.Timer
+	err         error // the reason if done is closed
 }
 
 // GrantLease creates a lease with a time to live from 1 ms to LeaseTTLMax. It is kept alive in the background until it is
@@ -91,12 +91,12 @@ func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, err
 	if err != nil {
 		return nil, err
 	}
-	return c.lease(LeaseID(result.ID), &result.Session, sent)
+	return c.startLease(LeaseID(result.ID), &result.Session, sent)
 }
 
 func (c *Client) grant(ctx context.Context, ttl time.Duration) (wire.SessionResult, error) {
 	op := wire.SessionOp{Kind: wire.SessionGrant, TTL: uint64(ttl.Milliseconds())}
-	return c.open(ctx, &op)
+	return c.createSession(ctx, &op)
 }
 
 // ResumeLease keeps an existing lease alive. It can be used to continue with the lease of a process that has ended.
@@ -106,7 +106,7 @@ func (c *Client) ResumeLease(ctx context.Context, id LeaseID) (*Lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.lease(id, &result.Session, sent)
+	return c.startLease(id, &result.Session, sent)
 }
 
 // KeepAliveOnce keeps a lease alive once, but not in the background. The lease will exist for at least the returned
@@ -137,10 +137,12 @@ type LeaseInfo struct {
 
 // Leases iterates over the leases of the cluster in the order of their IDs. It reads the current state of the nearest
 // replica, which might be slightly behind. The iteration ends after an error.
-func (c *Client) Leases(ctx context.Context) iter.Seq2[LeaseInfo, error] { return c.list(ctx, true) }
+func (c *Client) Leases(ctx context.Context) iter.Seq2[LeaseInfo, error] {
+	return c.listSessions(ctx, true)
+}
 
-// list lists leases or other sessions. On the replicas, a lease is a session that can have keys.
-func (c *Client) list(ctx context.Context, leases bool) iter.Seq2[LeaseInfo, error] {
+// listSessions lists leases or other sessions. On the replicas, a lease is a session that can have keys.
+func (c *Client) listSessions(ctx context.Context, leases bool) iter.Seq2[LeaseInfo, error] {
 	return func(yield func(LeaseInfo, error) bool) {
 		next := wire.SessionsRequest{Leases: leases}
 		for {
@@ -190,11 +192,11 @@ func (c *Client) LeaseInfo(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 }
 
 func (c *Client) leaseOp(ctx context.Context, id LeaseID, kind wire.SessionKind) (wire.SessionResult, error) {
-	f, result, err := c.operate(ctx, SessionID(id), &wire.SessionOp{Kind: kind})
+	f, result, err := c.doSessionOp(ctx, SessionID(id), &wire.SessionOp{Kind: kind})
 	if err == nil && result.Gone {
 		err = &Error{
 			Code: CodeSessionGone, Outcome: NotApplied, Replica: ReplicaID(f.replica.Load()),
-			Detail: "the lease is gone: " + c.whyGone(SessionID(id)),
+			Detail: "the lease is gone: " + c.sessionGoneReason(SessionID(id)),
 			causes: []error{ErrLeaseGone},
 		}
 	}
@@ -206,8 +208,8 @@ func ttlOf(milliseconds uint64) time.Duration {
 	return time.Duration(min(milliseconds, wire.LeaseTTLMax)) * time.Millisecond
 }
 
-// lease starts to keep a lease alive that existed at some time after sent.
-func (c *Client) lease(id LeaseID, s *wire.Session, sent time.Time) (*Lease, error) {
+// startLease starts to keep a lease alive that existed at some time after sent.
+func (c *Client) startLease(id LeaseID, s *wire.Session, sent time.Time) (*Lease, error) {
 	l := &Lease{client: c, id: id, ttl: ttlOf(s.TTL), done: make(chan struct{})}
 	l.ctx, l.stop = context.WithCancel(c.ctx)
 	c.mu.Lock()
@@ -219,10 +221,10 @@ func (c *Client) lease(id LeaseID, s *wire.Session, sent time.Time) (*Lease, err
 	c.wg.Add(1)
 	c.mu.Unlock()
 	l.mu.Lock()
-	l.until = sent.Add(l.certain())
-	l.lapse = time.AfterFunc(time.Until(l.until), l.check)
+	l.validUntil = sent.Add(l.safeTTL())
+	l.expiryTimer = time.AfterFunc(time.Until(l.validUntil), l.checkExpiry)
 	l.mu.Unlock()
-	go l.tend(sent)
+	go l.keepAliveLoop(sent)
 	return l, nil
 }
 
@@ -248,7 +250,7 @@ func (l *Lease) Err() error {
 func (l *Lease) ValidUntil() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.until
+	return l.validUntil
 }
 
 // Close closes Done and stops the keep-alives. The keys will not be deleted until the lease expires, unless another
@@ -262,16 +264,16 @@ func (l *Lease) Revoke(ctx context.Context) error {
 	return l.client.RevokeLease(ctx, l.id)
 }
 
-// certain returns how long the lease will exist for certain after a keep-alive was sent, provided that it is
+// safeTTL returns how long the lease will exist for certain after a keep-alive was sent, provided that it is
 // acknowledged. Replicas start to count later, when they execute the keep-alive.
-func (l *Lease) certain() time.Duration { return l.ttl - l.ttl/leaseMargin }
+func (l *Lease) safeTTL() time.Duration { return l.ttl - l.ttl/leaseMargin }
 
-// check closes Done if the lease might have expired.
-func (l *Lease) check() {
+// checkExpiry closes Done if the lease might have expired.
+func (l *Lease) checkExpiry() {
 	l.mu.Lock()
-	left := time.Until(l.until)
+	left := time.Until(l.validUntil)
 	if left > 0 && l.err == nil {
-		l.lapse.Reset(left)
+		l.expiryTimer.Reset(left)
 	}
 	l.mu.Unlock()
 	if left <= 0 {
@@ -288,24 +290,24 @@ func (l *Lease) end(reason error) {
 	}
 	l.err = reason
 	close(l.done)
-	l.lapse.Stop()
+	l.expiryTimer.Stop()
 	l.stop()
 }
 
-// kept records an acknowledged keep-alive.
-func (l *Lease) kept(sent time.Time) {
+// recordKeepAlive records an acknowledged keep-alive.
+func (l *Lease) recordKeepAlive(sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if until := sent.Add(l.certain()); until.After(l.until) {
-		l.until = until
+	if until := sent.Add(l.safeTTL()); until.After(l.validUntil) {
+		l.validUntil = until
 	}
 }
 
-// tend keeps the lease alive.
-func (l *Lease) tend(sent time.Time) {
+// keepAliveLoop keeps the lease alive.
+func (l *Lease) keepAliveLoop(sent time.Time) {
 	defer l.client.wg.Done()
-	every := l.ttl / keepsPerTTL
-	next, failures := sent.Add(every), 0
+	interval := l.ttl / keepAlivesPerTTL
+	next, failures := sent.Add(interval), 0
 	timer := time.NewTimer(time.Until(next))
 	defer timer.Stop()
 	for {
@@ -316,30 +318,30 @@ func (l *Lease) tend(sent time.Time) {
 		case <-timer.C:
 		}
 		sent = time.Now()
-		ctx, cancel := context.WithTimeout(l.ctx, max(every, retryMin))
+		ctx, cancel := context.WithTimeout(l.ctx, max(interval, retryMin))
 		_, err := l.client.leaseOp(ctx, l.id, wire.SessionKeep)
 		cancel()
 		switch {
 		case err == nil:
-			l.kept(sent)
-			next, failures = sent.Add(every), 0
+			l.recordKeepAlive(sent)
+			next, failures = sent.Add(interval), 0
 		case errors.Is(err, ErrLeaseGone):
 			l.end(ErrLeaseGone)
 			return
 		default: // there is time for a few attempts at other replicas
 			failures++
-			next = time.Now().Add(min(retryMin<<min(failures-1, 16), every/2, retryMax))
+			next = time.Now().Add(min(retryMin<<min(failures-1, 16), interval/2, retryMax))
 		}
 		timer.Reset(max(time.Until(next), 0))
 	}
 }
 
 // PutOption is an option of Put and of the other methods that set a value.
-type PutOption interface{ put(op *wire.Op) }
+type PutOption interface{ applyPut(op *wire.Op) }
 
 type withLease LeaseID
 
-func (l withLease) put(op *wire.Op) { op.Lease = SessionID(l) }
+func (l withLease) applyPut(op *wire.Op) { op.Lease = SessionID(l) }
 
 // WithLease attaches the key to a lease, which means that it will be deleted when the lease ends. A later put without
 // this option detaches the key. Append, Increment and Add do not change the lease of a key.
@@ -353,7 +355,7 @@ func WithLease(id LeaseID) PutOption { return withLease(id) }
 func putOp(op wire.Op, options []PutOption) wire.Op {
 	op.NoValue = op.Kind == wire.OpCompareAndSet
 	for _, option := range options {
-		option.put(&op)
+		option.applyPut(&op)
 	}
 	return op
 }

@@ -15,69 +15,71 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// lessor is a state machine that is able to delay or lose keep-alives. It records when it has last executed one.
-type lessor struct {
+// keepAliveRecorder is a state machine that is able to delay or lose keep-alives. It records when it has last executed one.
+type keepAliveRecorder struct {
 	*machine
 
-	mu     sync.Mutex
-	heard  time.Time
-	keeps  int
-	random *rand.Rand
-	silent bool
-	lossy  int           // percentage of lost requests
-	late   time.Duration // maximum delay before the execution
+	mu           sync.Mutex
+	lastExecuted time.Time
+	keepAlives   int
+	random       *rand.Rand
+	silent       bool
+	lossPercent  int           // percentage of lost requests
+	delayMax     time.Duration // maximum delay before the execution
 }
 
-func (l *lessor) do(request *gateway.Request) gateway.Answer {
+func (l *keepAliveRecorder) do(request *gateway.Request) gateway.Answer {
 	if request.Kind == wire.RequestSession {
 		if op, err := wire.DecodeSessionOp(request.Payload); err == nil &&
 			(op.Kind.Opens() || op.Kind == wire.SessionKeep) {
 			l.mu.Lock()
-			l.heard = time.Now()
-			l.keeps++
+			l.lastExecuted = time.Now()
+			l.keepAlives++
 			l.mu.Unlock()
 		}
 	}
 	return l.machine.do(request)
 }
 
-func (l *lessor) Propose(request gateway.Request, done func(gateway.Answer)) { done(l.do(&request)) }
+func (l *keepAliveRecorder) Propose(request gateway.Request, done func(gateway.Answer)) {
+	done(l.do(&request))
+}
 
-// delay calls Propose after a random time, or never.
-func (l *lessor) delay(request gateway.Request, done func(gateway.Answer)) {
+// proposeLossy calls Propose after a random time, or never.
+func (l *keepAliveRecorder) proposeLossy(request gateway.Request, done func(gateway.Answer)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.silent || l.random.IntN(100) < l.lossy {
+	if l.silent || l.random.IntN(100) < l.lossPercent {
 		return
 	}
-	there, back := l.random.Int64N(int64(l.late)/2), l.random.Int64N(int64(l.late)/2)
+	there, back := l.random.Int64N(int64(l.delayMax)/2), l.random.Int64N(int64(l.delayMax)/2)
 	time.AfterFunc(time.Duration(there), func() {
 		answer := l.do(&request)
 		time.AfterFunc(time.Duration(back), func() { done(answer) })
 	})
 }
 
-func (l *lessor) hush() {
+func (l *keepAliveRecorder) stopResponding() {
 	l.mu.Lock()
 	l.silent = true
 	l.mu.Unlock()
 }
 
-// last returns the time of the last executed keep-alive.
-func (l *lessor) last() time.Time {
+// lastKeepAlive returns the time of the last executed keep-alive.
+func (l *keepAliveRecorder) lastKeepAlive() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.heard
+	return l.lastExecuted
 }
 
-func (l *lessor) count() int {
+func (l *keepAliveRecorder) count() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.keeps
+	return l.keepAlives
 }
 
-// answering makes all replicas of a world return the same responses.
-func (w *world) answering(answer func(gateway.Request, func(gateway.Answer))) {
+// setHandler makes all replicas of a world return the same responses.
+func (w *fakeCluster) setHandler(answer func(gateway.Request, func(gateway.Answer))) {
 	for _, r := range w.replicas {
 		r.proposer.set(answer)
 	}
@@ -96,8 +98,8 @@ func newLease(t *testing.T, c *clients.Client, ttl time.Duration) *clients.Lease
 // requests.
 func TestLeaseIsKeptAlive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms, 200*ms), &lessor{machine: newMachine()}
-		w.answering(m.Propose)
+		w, m := newFakeCluster(t, 10*ms, 200*ms), &keepAliveRecorder{machine: newMachine()}
+		w.setHandler(m.Propose)
 		lease := newLease(t, w.dial(), 2*time.Second)
 		if _, err := w.dial().Put(t.Context(), "k", nil, clients.WithLease(lease.ID())); err != nil {
 			t.Fatal(err)
@@ -124,26 +126,26 @@ func TestLeaseIsKeptAlive(t *testing.T) {
 	})
 }
 
-// TestHolderNoticesTheEndInTime checks that a holder is notified that its lease might have ended before any replica
+// TestLeaseDoneClosesBeforeExpiry checks that a holder is notified that its lease might have ended before any replica
 // can end it. The replicas delay or lose keep-alives and their responses, stop responding at random times, and have
 // clocks that are up to 9 % fast.
-func TestHolderNoticesTheEndInTime(t *testing.T) {
+func TestLeaseDoneClosesBeforeExpiry(t *testing.T) {
 	for seed := range uint64(24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				random := rand.New(rand.NewPCG(seed, 1))
 				ttl := time.Duration(50+random.IntN(5000)) * ms
-				w, m := newWorld(t, 5*ms, 15*ms), &lessor{machine: newMachine()}
-				w.answering(m.Propose)
+				w, m := newFakeCluster(t, 5*ms, 15*ms), &keepAliveRecorder{machine: newMachine()}
+				w.setHandler(m.Propose)
 				lease := newLease(t, w.dial(), ttl)
-				m.random, m.lossy, m.late = random, random.IntN(100), ttl
-				hush := time.Duration(random.Int64N(int64(6 * ttl)))
-				w.answering(m.delay)
-				time.AfterFunc(hush, m.hush)
+				m.random, m.lossPercent, m.delayMax = random, random.IntN(100), ttl
+				silentAfter := time.Duration(random.Int64N(int64(6 * ttl)))
+				w.setHandler(m.proposeLossy)
+				time.AfterFunc(silentAfter, m.stopResponding)
 				<-lease.Done()
 				now := time.Now()
-				m.hush()
-				if ends := m.last().Add(ttl * 100 / 109); now.After(ends) {
+				m.stopResponding()
+				if ends := m.lastKeepAlive().Add(ttl * 100 / 109); now.After(ends) {
 					t.Errorf("violation of linearizability: the holder notices %v after the lease may have ended", now.Sub(ends))
 				}
 				if !errors.Is(lease.Err(), clients.ErrLeaseUnconfirmed) {
@@ -158,8 +160,8 @@ func TestHolderNoticesTheEndInTime(t *testing.T) {
 // TestLeaseIsLost checks that the end of a lease is noticed with the next keep-alive, and that it is final.
 func TestLeaseIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		w.sharing(m)
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
 		c := w.dial()
 		lease := newLease(t, c, time.Second)
 		m.expire(lease.ID())
@@ -171,9 +173,9 @@ func TestLeaseIsLost(t *testing.T) {
 			t.Errorf("a put under it: %v", err)
 		}
 		for what, err := range map[string]error{
-			"keep":   second(c.KeepAliveOnce(t.Context(), lease.ID())),
-			"info":   second(c.LeaseInfo(t.Context(), lease.ID())),
-			"resume": second(c.ResumeLease(t.Context(), lease.ID())),
+			"keep":   errorOf(c.KeepAliveOnce(t.Context(), lease.ID())),
+			"info":   errorOf(c.LeaseInfo(t.Context(), lease.ID())),
+			"resume": errorOf(c.ResumeLease(t.Context(), lease.ID())),
 		} {
 			if !errors.Is(err, clients.ErrLeaseGone) || clients.OutcomeOf(err) != clients.NotApplied {
 				t.Errorf("%s: %v", what, err)
@@ -185,14 +187,14 @@ func TestLeaseIsLost(t *testing.T) {
 	})
 }
 
-func second[T any](_ T, err error) error { return err }
+func errorOf[T any](_ T, err error) error { return err }
 
 // TestLeaseOfAnotherProcess checks that a lease survives the client that created it, and that another client can
 // resume it.
 func TestLeaseOfAnotherProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		w.sharing(m)
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
 		first, next := w.dial(), w.dial()
 		lease := newLease(t, first, 10*time.Second)
 		if _, err := first.Put(t.Context(), "k", nil, clients.WithLease(lease.ID())); err != nil {
@@ -232,15 +234,15 @@ func TestLeaseOfAnotherProcess(t *testing.T) {
 // TestGrantRefused checks that the client rejects invalid times to live.
 func TestGrantRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 10*ms)
-		w.sharing(newMachine())
+		w := newFakeCluster(t, 10*ms)
+		w.shareMachine(newMachine())
 		c := w.dial()
 		for _, ttl := range []time.Duration{0, -time.Second, time.Microsecond, clients.LeaseTTLMax + 1} {
 			if _, err := c.GrantLease(t.Context(), ttl); !errors.Is(err, clients.ErrInvalid) || clients.OutcomeOf(err) != clients.NotApplied {
 				t.Errorf("a lease of %v: %v", ttl, err)
 			}
 		}
-		w.replicas[1].proposer.set(never)
+		w.replicas[1].proposer.set(neverRespond)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := c.GrantLease(ctx, time.Minute); !errors.Is(err, clients.ErrOutcomeUnknown) {

@@ -19,16 +19,16 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// sharing makes all replicas of a world use the same state machine.
-func (w *world) sharing(m *machine) {
+// shareMachine makes all replicas of a world use the same state machine.
+func (w *fakeCluster) shareMachine(m *machine) {
 	for _, r := range w.replicas {
 		r.proposer.set(m.Propose)
 	}
 }
 
-var session = clients.WithSessionTTL(time.Minute)
+var withSession = clients.WithSessionTTL(time.Minute)
 
-func counter(t *testing.T, c *clients.Client, key string) int64 {
+func readCounter(t *testing.T, c *clients.Client, key string) int64 {
 	t.Helper()
 	r, err := c.Get(t.Context(), key)
 	if err != nil {
@@ -44,8 +44,8 @@ func counter(t *testing.T, c *clients.Client, key string) int64 {
 	return n
 }
 
-// nameOf returns the request ID of an operation with an unknown outcome.
-func nameOf(t *testing.T, err error) clients.RequestID {
+// requestIDOf returns the request ID of an operation with an unknown outcome.
+func requestIDOf(t *testing.T, err error) clients.RequestID {
 	t.Helper()
 	e, is := errors.AsType[*clients.Error](err)
 	if !is || e.Outcome != clients.Unknown || e.Request.IsZero() {
@@ -54,17 +54,17 @@ func nameOf(t *testing.T, err error) clients.RequestID {
 	return e.Request
 }
 
-// TestOnceThroughAFailover checks that a write takes effect only once if a replica crashes before it responds. The
+// TestExactlyOnceAcrossFailover checks that a write takes effect only once if a replica crashes before it responds. The
 // request is sent to another replica, and the same result should be returned.
-func TestOnceThroughAFailover(t *testing.T) {
+func TestExactlyOnceAcrossFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms, 20*ms, 30*ms), newMachine()
-		w.sharing(m)
-		c := w.dial(session)
+		w, m := newFakeCluster(t, 10*ms, 20*ms, 30*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
-		at := nearest(c)
+		at := currentReplica(c)
 		w.replicas[at].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
 			m.do(&r) // the response is lost
 		})
@@ -72,19 +72,19 @@ func TestOnceThroughAFailover(t *testing.T) {
 		if n, _ := r.Int(); err != nil || n != 2 || r.Replica == at {
 			t.Errorf("violation of once: %+v, %v", r, err)
 		}
-		if got := counter(t, c, "n"); got != 2 {
+		if got := readCounter(t, c, "n"); got != 2 {
 			t.Errorf("violation of once: the counter is %d after 2 increments", got)
 		}
 	})
 }
 
-// TestOnceThroughLostConnections checks that writes take effect only once if the connection breaks while they are in
+// TestExactlyOnceAcrossLostConnections checks that writes take effect only once if the connection breaks while they are in
 // flight.
-func TestOnceThroughLostConnections(t *testing.T) {
+func TestExactlyOnceAcrossLostConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms, 20*ms, 30*ms), newMachine()
-		w.sharing(m)
-		c := w.dial(session)
+		w, m := newFakeCluster(t, 10*ms, 20*ms, 30*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -94,13 +94,13 @@ func TestOnceThroughLostConnections(t *testing.T) {
 			futures = append(futures, startWrite(t.Context(), c, op))
 		}
 		time.Sleep(5 * ms) // they are executed, and the responses are in flight
-		w.replicas[nearest(c)].stop()
+		w.replicas[currentReplica(c)].stop()
 		for _, f := range futures {
 			if _, err := f.Wait(); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if got := counter(t, c, "n"); got != 101 {
+		if got := readCounter(t, c, "n"); got != 101 {
 			t.Errorf("violation of once: the counter is %d after 101 increments", got)
 		}
 	})
@@ -109,9 +109,9 @@ func TestOnceThroughLostConnections(t *testing.T) {
 // TestOutcome checks that the outcome of a request can be determined if there was no response.
 func TestOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		w.sharing(m)
-		c := w.dial(session)
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -125,7 +125,7 @@ func TestOutcome(t *testing.T) {
 			defer cancel()
 			_, err := c.Increment(ctx, "n", 5)
 			w.replicas[1].proposer.set(m.Propose)
-			return nameOf(t, err)
+			return requestIDOf(t, err)
 		}
 		done, lost := lose(true), lose(false)
 		other, err := clients.ParseRequestID(lost.String())
@@ -148,7 +148,7 @@ func TestOutcome(t *testing.T) {
 		if late.Code != wire.CodeSettled {
 			t.Errorf("violation of once: a copy of a settled request returned %+v", late)
 		}
-		if got := counter(t, c, "n"); got != 6 {
+		if got := readCounter(t, c, "n"); got != 6 {
 			t.Errorf("violation of once: the counter is %d, want 6", got)
 		}
 	})
@@ -158,9 +158,9 @@ func TestOutcome(t *testing.T) {
 // return the outcomes of lost requests.
 func TestSessionWindowMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		w.sharing(m)
-		c := w.dial(session)
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -174,7 +174,7 @@ func TestSessionWindowMoves(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_, err := c.Increment(ctx, "n", 1)
 			cancel()
-			lost = append(lost, nameOf(t, err))
+			lost = append(lost, requestIDOf(t, err))
 		}
 		w.replicas[1].proposer.set(m.Propose)
 		id := c.SessionID()
@@ -188,7 +188,7 @@ func TestSessionWindowMoves(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := counter(t, c, "n"); got != 5002 || c.SessionID() != id {
+		if got := readCounter(t, c, "n"); got != 5002 || c.SessionID() != id {
 			t.Errorf("violation of once: the counter is %d, want 5002, in session %v, want %v", got, c.SessionID(), id)
 		}
 		for i, want := range []clients.Outcome{clients.Applied, clients.NotApplied} {
@@ -203,9 +203,9 @@ func TestSessionWindowMoves(t *testing.T) {
 // that were not executed are no longer included in the response to the next one.
 func TestLostCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		c := w.dial(session)
-		w.sharing(m)
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		c := w.dial(withSession)
+		w.shareMachine(m)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -213,7 +213,7 @@ func TestLostCheckpoint(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := c.Increment(ctx, "n", 1)
-		lost := nameOf(t, err)
+		lost := requestIDOf(t, err)
 		var dropped atomic.Bool
 		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
 			op, err := wire.DecodeSessionOp(r.Payload)
@@ -243,7 +243,7 @@ func TestLostCheckpoint(t *testing.T) {
 // overtook it.
 func TestCheckpointsWaitForSlowRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
+		w, m := newFakeCluster(t, 10*ms), newMachine()
 		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
 			if r.Kind == wire.RequestCommand && r.Number == 2 {
 				time.AfterFunc(2*time.Second, func() { m.Propose(r, done) })
@@ -251,7 +251,7 @@ func TestCheckpointsWaitForSlowRequests(t *testing.T) {
 			}
 			m.Propose(r, done)
 		})
-		c := w.dial(session)
+		c := w.dial(withSession)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -265,19 +265,19 @@ func TestCheckpointsWaitForSlowRequests(t *testing.T) {
 				t.Fatalf("violation of once: request %d: %v", i, err)
 			}
 		}
-		if got := counter(t, c, "n"); got != 3002 {
+		if got := readCounter(t, c, "n"); got != 3002 {
 			t.Errorf("violation of once: the counter is %d, want 3002", got)
 		}
 	})
 }
 
-// TestExpiry checks that requests continue in the next session if they have not been executed at the end of the
+// TestRequestsAfterSessionExpiry checks that requests continue in the next session if they have not been executed at the end of the
 // current one, and that an unknown outcome is reported for the other requests.
-func TestExpiry(t *testing.T) {
+func TestRequestsAfterSessionExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms, 20*ms), newMachine()
-		w.sharing(m)
-		c := w.dial(session)
+		w, m := newFakeCluster(t, 10*ms, 20*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -286,7 +286,7 @@ func TestExpiry(t *testing.T) {
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil || c.SessionID() == first {
 			t.Errorf("%v in session %v: a request with one copy, which had no effect, may go on in another", err, c.SessionID())
 		}
-		at := nearest(c)
+		at := currentReplica(c)
 		w.replicas[at].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
 			m.do(&r)
 			m.expire(r.Session) // before the copy arrives
@@ -295,10 +295,10 @@ func TestExpiry(t *testing.T) {
 		if !errors.Is(err, clients.ErrSessionExpired) || clients.OutcomeOf(err) != clients.Unknown {
 			t.Errorf("violation of once: %v, want that the session has expired, and the outcome unknown", err)
 		}
-		if got := counter(t, c, "n"); got != 3 {
+		if got := readCounter(t, c, "n"); got != 3 {
 			t.Errorf("violation of once: the counter is %d, want 3", got)
 		}
-		if _, err := c.Outcome(t.Context(), nameOf(t, err)); !errors.Is(err, clients.ErrSessionExpired) {
+		if _, err := c.Outcome(t.Context(), requestIDOf(t, err)); !errors.Is(err, clients.ErrSessionExpired) {
 			t.Errorf("outcome: %v, want that the session has expired", err)
 		}
 	})
@@ -307,7 +307,7 @@ func TestExpiry(t *testing.T) {
 // TestSessionKeepAliveAndClose checks that the session of an idle client is kept alive, and closed at the end.
 func TestSessionKeepAliveAndClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
+		w, m := newFakeCluster(t, 10*ms), newMachine()
 		var kinds [wire.SessionClose + 1]atomic.Int32
 		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
 			if op, err := wire.DecodeSessionOp(r.Payload); err == nil && r.Kind == wire.RequestSession {
@@ -315,7 +315,7 @@ func TestSessionKeepAliveAndClose(t *testing.T) {
 			}
 			m.Propose(r, done)
 		})
-		c := w.dial(session)
+		c := w.dial(withSession)
 		if _, err := c.Get(t.Context(), "n"); err != nil {
 			t.Fatal(err)
 		}
@@ -335,10 +335,10 @@ func TestSessionKeepAliveAndClose(t *testing.T) {
 	})
 }
 
-// TestRemovedUser checks that a client does not try to keep a session alive if its user has been removed.
-func TestRemovedUser(t *testing.T) {
+// TestRemovedUserStopsKeepAlives checks that a client does not try to keep a session alive if its user has been removed.
+func TestRemovedUserStopsKeepAlives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
+		w, m := newFakeCluster(t, 10*ms), newMachine()
 		var denied atomic.Int32
 		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
 			if op, err := wire.DecodeSessionOp(r.Payload); err == nil && r.Kind == wire.RequestSession && !op.Kind.Opens() {
@@ -348,7 +348,7 @@ func TestRemovedUser(t *testing.T) {
 			}
 			m.Propose(r, done)
 		})
-		c := w.dial(session)
+		c := w.dial(withSession)
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -359,57 +359,57 @@ func TestRemovedUser(t *testing.T) {
 	})
 }
 
-// TestOnceUnderFaults checks that a counter is equal to the number of increments that were acknowledged or turned out
+// TestExactlyOnceUnderFaults checks that a counter is equal to the number of increments that were acknowledged or turned out
 // to be applied. Replicas fail, reject requests, and lose or delay responses, and sessions expire.
-func TestOnceUnderFaults(t *testing.T) {
+func TestExactlyOnceUnderFaults(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { turmoil(t, seed) })
+			synctest.Test(t, func(t *testing.T) { runIncrementsWithFaults(t, seed) })
 		})
 	}
 }
 
-// moody is a replica that randomly misbehaves.
-type moody struct {
-	mu   sync.Mutex
-	rand *rand.Rand
-	calm bool
-	m    *machine
+// flakyProposer is a replica that randomly misbehaves.
+type flakyProposer struct {
+	mu        sync.Mutex
+	rand      *rand.Rand
+	faultsOff bool
+	machine   *machine
 }
 
-func (p *moody) propose(r gateway.Request, done func(gateway.Answer)) {
+func (p *flakyProposer) propose(r gateway.Request, done func(gateway.Answer)) {
 	p.mu.Lock()
-	dice, late := p.rand.IntN(100), time.Duration(p.rand.IntN(8000))*ms
-	if p.calm {
-		dice = 99
+	roll, late := p.rand.IntN(100), time.Duration(p.rand.IntN(8000))*ms
+	if p.faultsOff {
+		roll = 99
 	}
 	p.mu.Unlock()
 	switch {
-	case dice < 5:
+	case roll < 5:
 		done(gateway.Answer{Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true})
-	case dice < 10: // the replica stops, but the command may have been decided
-		if dice%2 == 0 {
-			p.m.do(&r)
+	case roll < 10: // the replica stops, but the command may have been decided
+		if roll%2 == 0 {
+			p.machine.do(&r)
 		}
 		done(gateway.Answer{Code: wire.CodeInternal, Outcome: wire.OutcomeUnknown})
-	case dice < 15: // the copy is executed after others, possibly when the client no longer waits
-		time.AfterFunc(late, func() { p.m.Propose(r, done) })
-	case dice < 20: // the response is lost
-		p.m.do(&r)
+	case roll < 15: // the copy is executed after others, possibly when the client no longer waits
+		time.AfterFunc(late, func() { p.machine.Propose(r, done) })
+	case roll < 20: // the response is lost
+		p.machine.do(&r)
 	default:
-		p.m.Propose(r, done)
+		p.machine.Propose(r, done)
 	}
 }
 
-func turmoil(t *testing.T, seed uint64) {
-	w, m := newWorld(t, 10*ms, 20*ms, 30*ms), newMachine()
-	var moods []*moody
+func runIncrementsWithFaults(t *testing.T, seed uint64) {
+	w, m := newFakeCluster(t, 10*ms, 20*ms, 30*ms), newMachine()
+	var proposers []*flakyProposer
 	for id := range w.replicas {
-		p := &moody{rand: rand.New(rand.NewPCG(seed, uint64(id))), m: m}
-		moods = append(moods, p)
+		p := &flakyProposer{rand: rand.New(rand.NewPCG(seed, uint64(id))), machine: m}
+		proposers = append(proposers, p)
 		w.replicas[id].proposer.set(p.propose)
 	}
-	c := w.dial(session, clients.WithPolicy(clients.Policy{StallAfter: 500 * ms}))
+	c := w.dial(withSession, clients.WithPolicy(clients.Policy{StallAfter: 500 * ms}))
 	random := rand.New(rand.NewPCG(seed, 99))
 	var sum, acknowledged, resolved, unresolved int64
 	for round := range 40 {
@@ -429,8 +429,8 @@ func turmoil(t *testing.T, seed uint64) {
 			case clients.Applied:
 				acknowledged++
 			case clients.Unknown:
-				id := nameOf(t, err)
-				r, err := settle(t, c, id)
+				id := requestIDOf(t, err)
+				r, err := resolveOutcome(t, c, id)
 				switch {
 				case errors.Is(err, clients.ErrSessionExpired):
 					unresolved++
@@ -442,13 +442,13 @@ func turmoil(t *testing.T, seed uint64) {
 			}
 		}
 	}
-	for _, p := range moods {
+	for _, p := range proposers {
 		p.mu.Lock()
-		p.calm = true
+		p.faultsOff = true
 		p.mu.Unlock()
 	}
 	time.Sleep(10 * time.Second) // let late copies arrive
-	sum = counter(t, c, "n")
+	sum = readCounter(t, c, "n")
 	if low := acknowledged + resolved; sum < low || sum > low+unresolved || seed%2 == 0 && unresolved > 0 {
 		t.Errorf("violation of once: the counter is %d; %d increments were acknowledged, %d resolved as applied, "+
 			"%d in sessions that expired", sum, acknowledged, resolved, unresolved)
@@ -456,8 +456,8 @@ func turmoil(t *testing.T, seed uint64) {
 	t.Logf("counter %d: %d acknowledged, %d resolved as applied, %d not resolvable", sum, acknowledged, resolved, unresolved)
 }
 
-// settle calls Outcome until it succeeds.
-func settle(t *testing.T, c *clients.Client, id clients.RequestID) (clients.Resolution, error) {
+// resolveOutcome calls Outcome until it succeeds.
+func resolveOutcome(t *testing.T, c *clients.Client, id clients.RequestID) (clients.Resolution, error) {
 	for {
 		r, err := c.Outcome(t.Context(), id)
 		if err == nil || errors.Is(err, clients.ErrSessionExpired) || errors.Is(err, clients.ErrOutcomeForgotten) {
@@ -493,9 +493,9 @@ func TestParseRequestID(t *testing.T) {
 func TestCheckpointsBySizeAndAge(t *testing.T) {
 	for size, after := range map[int]time.Duration{300 << 10: time.Second, 2 << 10: 6 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, 10*ms)
-			w.sharing(newMachine())
-			c := w.dial(session)
+			w := newFakeCluster(t, 10*ms)
+			w.shareMachine(newMachine())
+			c := w.dial(withSession)
 			for range 2 {
 				must(c.Swap(t.Context(), "k", make([]byte, size)))
 			}
@@ -509,23 +509,23 @@ func TestCheckpointsBySizeAndAge(t *testing.T) {
 }
 
 // loseRequest sends a request that replica 1 never executes or answers. The caller must set another proposer.
-func loseRequest(t *testing.T, w *world, c *clients.Client) clients.RequestID {
+func loseRequest(t *testing.T, w *fakeCluster, c *clients.Client) clients.RequestID {
 	t.Helper()
 	must(c.Put(t.Context(), "k", nil)) // opens the session
 	w.replicas[1].proposer.set(func(gateway.Request, func(gateway.Answer)) {})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err := c.Put(ctx, "k", nil)
-	return nameOf(t, err)
+	return requestIDOf(t, err)
 }
 
 // Only the first copy of a checkpoint reports the requests that were never executed. Its replica may stop before it
 // has this result.
 func TestCheckpointWithUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		w.sharing(m)
-		c := w.dial(session)
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession)
 		lost := loseRequest(t, w, c)
 		var failed atomic.Bool
 		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
@@ -548,9 +548,9 @@ func TestCheckpointWithUnknownOutcome(t *testing.T) {
 // Rule O10: a client does not know the size of results that it has not received, or those of other clients of its user.
 func TestCheckpointAtTheLimitOfRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		w.sharing(m)
-		c := w.dial(session)
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession)
 		lost := loseRequest(t, w, c)
 		var floor atomic.Uint64
 		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {

@@ -26,14 +26,14 @@ const (
 	helloTimeout = 5 * time.Second
 )
 
-// link maintains the connection to an endpoint until the client is closed or the endpoint belongs to a removed
+// dialer maintains the connection to an endpoint until the client is closed or the endpoint belongs to a removed
 // member.
-type link struct {
+type dialer struct {
 	client   *Client
 	endpoint string
-	given    bool // passed to Dial, not announced by a replica
+	isSeed   bool // passed to Dial, not announced by a replica
 	attempts int
-	woken    chan struct{} // signals that the result of prospect may have changed
+	wakeup   chan struct{} // signals that the result of prospect may have changed
 
 	// Under the client's mu.
 	refused bool      // the last attempt failed permanently
@@ -42,44 +42,44 @@ type link struct {
 }
 
 // wake ends a pause between attempts.
-func (l *link) wake() {
+func (d *dialer) wake() {
 	select {
-	case l.woken <- struct{}{}:
+	case d.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-// run dials, serves the connection until it ends, and dials again with exponential backoff.
-func (l *link) run() {
-	defer l.client.wg.Done()
-	defer l.client.dropLink(l)
+// dialLoop dials, serves the connection until it ends, and dials again with exponential backoff.
+func (d *dialer) dialLoop() {
+	defer d.client.wg.Done()
+	defer d.client.removeDialer(d)
 	pause := redialMin
-	for l.client.ctx.Err() == nil {
-		switch l.client.prospect(l) {
-		case linkUseless:
+	for d.client.ctx.Err() == nil {
+		switch d.client.dialStateOf(d) {
+		case dialObsolete:
 			return
-		case linkResting:
-			if !l.rest() {
+		case dialPaused:
+			if !d.awaitWakeup() {
 				return
 			}
 			continue
 		}
-		s, err := l.connect()
+		cn, err := d.connect()
 		switch {
 		case err == nil:
-			l.client.log.Info("connected", "endpoint", l.endpoint, "replica", s.hello.Replica)
-			err = l.serve(s)
-			l.client.log.Info("connection ended", "endpoint", l.endpoint, "reason", err)
-			if !errors.Is(err, errLeft) {
+			d.client.log.Info("connected", "endpoint", d.endpoint, "replica", cn.hello.Replica)
+			err = d.serve(cn)
+			d.client.log.Info("connection ended", "endpoint", d.endpoint, "reason", err)
+			if !errors.Is(err, errNotMember) {
 				pause = redialMin
 			}
-		case permanent(err):
+		case isPermanent(err):
 			pause = redialRefused
-			l.client.linkFailed(l, err, true)
+			d.client.recordDialError(d, err, true)
 		default:
-			l.client.linkFailed(l, err, false)
+			d.client.recordDialError(d, err, false)
 		}
-		if !l.sleep(pause) {
+		if !d.sleep(pause) {
 			return
 		}
 		pause = min(2*pause, redialMax)
@@ -87,76 +87,76 @@ func (l *link) run() {
 }
 
 // sleep waits for a random time between pause/2 and pause. This avoids that all clients of a restarted replica
-// reconnect at the same time. It ends early if the link is no longer needed, and returns false if the client is
+// reconnect at the same time. It ends early if the dialer is no longer needed, and returns false if the client is
 // closed.
-func (l *link) sleep(pause time.Duration) bool {
+func (d *dialer) sleep(pause time.Duration) bool {
 	timer := time.NewTimer(pause/2 + rand.N(pause/2))
 	defer timer.Stop()
 	for {
 		select {
 		case <-timer.C:
 			return true
-		case <-l.woken:
-			if l.client.prospect(l) == linkUseless {
+		case <-d.wakeup:
+			if d.client.dialStateOf(d) == dialObsolete {
 				return true
 			}
-		case <-l.client.ctx.Done():
+		case <-d.client.ctx.Done():
 			return false
 		}
 	}
 }
 
-// rest waits until the link might be needed. It returns false if the client is closed.
-func (l *link) rest() bool {
+// awaitWakeup waits until the dialer might be needed. It returns false if the client is closed.
+func (d *dialer) awaitWakeup() bool {
 	select {
-	case <-l.woken:
+	case <-d.wakeup:
 		return true
-	case <-l.client.ctx.Done():
+	case <-d.client.ctx.Done():
 		return false
 	}
 }
 
-// serve runs a session until it ends. If the replica is already connected through another endpoint, it waits until
+// serve runs a connection until it ends. If the replica is already connected through another endpoint, it waits until
 // that connection has ended.
-func (l *link) serve(s *session) error {
-	other, err := l.client.attach(l, s)
+func (d *dialer) serve(cn *conn) error {
+	other, err := d.client.addConn(d, cn)
 	if err != nil {
-		s.abort(err)
+		cn.close(err)
 		return err
 	}
 	if other != nil {
-		s.abort(errors.New("connected to this replica twice"))
+		cn.close(errors.New("connected to this replica twice"))
 		select {
 		case <-other.done:
-		case <-l.client.ctx.Done():
+		case <-d.client.ctx.Done():
 		}
-		return fmt.Errorf("replica %d is connected by another endpoint", s.hello.Replica)
+		return fmt.Errorf("replica %d is connected by another endpoint", cn.hello.Replica)
 	}
-	l.client.wg.Add(1)
-	go s.write()
-	err = s.read()
-	if l.client.ctx.Err() != nil {
+	d.client.wg.Add(1)
+	go cn.writeLoop()
+	err = cn.readLoop()
+	if d.client.ctx.Err() != nil {
 		err = ErrClosed
 	}
-	l.client.detach(s)
-	s.abort(err)
+	d.client.removeConn(cn)
+	cn.close(err)
 	return err
 }
 
 // connect dials the endpoint and exchanges hellos.
-func (l *link) connect() (*session, error) {
-	c := l.client
-	address, host, err := resolve(c.ctx, l.endpoint, l.attempts)
-	l.attempts++
+func (d *dialer) connect() (*conn, error) {
+	c := d.client
+	address, host, err := resolveEndpoint(c.ctx, d.endpoint, d.attempts)
+	d.attempts++
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", l.endpoint, err)
+		return nil, fmt.Errorf("connect to %s: %w", d.endpoint, err)
 	}
 	config := c.options.tls
 	if config.ServerName == "" {
 		config = config.Clone()
 		config.ServerName = host
 	}
-	conn, err := c.transport.Dial(c.ctx, address, config, &quic.Config{
+	quicConn, err := c.transport.Dial(c.ctx, address, config, &quic.Config{
 		InitialPacketSize:     wire.InitialPacketBytes,
 		HandshakeIdleTimeout:  helloTimeout,
 		MaxIdleTimeout:        5 * time.Second,
@@ -165,21 +165,21 @@ func (l *link) connect() (*session, error) {
 		MaxIncomingUniStreams: -1,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", l.endpoint, explain(err))
+		return nil, fmt.Errorf("connect to %s: %w", d.endpoint, explainDialError(err))
 	}
 	// The handshake does not end before the connection. Close must not have to wait for a silent replica.
-	stop := context.AfterFunc(c.ctx, func() { clientproto.Close(conn, clientproto.CloseDone, "the client was closed") })
-	s, err := l.greet(conn)
+	stop := context.AfterFunc(c.ctx, func() { clientproto.Close(quicConn, clientproto.CloseDone, "the client was closed") })
+	cn, err := d.handshake(quicConn)
 	stop()
 	if err != nil {
 		code := closeCode(err)
 		if errors.Is(err, errWrongCluster) {
 			code = clientproto.CloseWrongCluster
 		}
-		clientproto.Close(conn, code, err.Error())
-		return nil, fmt.Errorf("connect to %s: %w", l.endpoint, explain(err))
+		clientproto.Close(quicConn, code, err.Error())
+		return nil, fmt.Errorf("connect to %s: %w", d.endpoint, explainDialError(err))
 	}
-	return s, nil
+	return cn, nil
 }
 
 var (
@@ -187,10 +187,10 @@ var (
 	errOldHistory   = errors.New("the cluster was restored or continued without this replica")
 )
 
-// greet opens the stream, sends our hello and waits for that of the replica.
-func (l *link) greet(conn *quic.Conn) (*session, error) {
-	c := l.client
-	stream, err := conn.OpenStreamSync(c.ctx)
+// handshake opens the stream, sends our hello and waits for that of the replica.
+func (d *dialer) handshake(quicConn *quic.Conn) (*conn, error) {
+	c := d.client
+	stream, err := quicConn.OpenStreamSync(c.ctx)
 	if err != nil {
 		return nil, fmt.Errorf("open the stream: %w", err)
 	}
@@ -201,7 +201,7 @@ func (l *link) greet(conn *quic.Conn) (*session, error) {
 	if err := stream.SetReadDeadline(start.Add(helloTimeout)); err != nil {
 		return nil, fmt.Errorf("wait for the hello: %w", err)
 	}
-	frames := newFrames(stream)
+	frames := newFrameReader(stream)
 	body, err := frames.Next()
 	if err != nil {
 		return nil, fmt.Errorf("wait for the hello: %w", err)
@@ -216,7 +216,7 @@ func (l *link) greet(conn *quic.Conn) (*session, error) {
 	}
 	// The certificate only contains a replica ID if a cluster's authority issued it. For other certificates, the
 	// caller's TLS configuration is responsible.
-	name, err := identity.NameOf(conn.ConnectionState().TLS.PeerCertificates[0])
+	name, err := identity.NameOf(quicConn.ConnectionState().TLS.PeerCertificates[0])
 	if err == nil && name.Replica != hello.Replica {
 		return nil, fmt.Errorf("%w hello: it names replica %d, but the certificate belongs to replica %d", wire.ErrMalformed,
 			hello.Replica, name.Replica)
@@ -224,10 +224,10 @@ func (l *link) greet(conn *quic.Conn) (*session, error) {
 	if err := stream.SetReadDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("wait for responses: %w", err)
 	}
-	return &session{
-		client: c, conn: conn, stream: stream, frames: frames, via: l.endpoint, hello: hello, helloIn: rtt,
+	return &conn{
+		client: c, quicConn: quicConn, stream: stream, frames: frames, endpoint: d.endpoint, hello: hello, helloRTT: rtt,
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
-		open: make(map[uint64]flight), hedged: make(map[uint64]flight),
+		inFlight: make(map[uint64]attempt), hedged: make(map[uint64]attempt),
 	}, nil
 }
 
@@ -240,9 +240,9 @@ func helloFrame(c *Client) []byte {
 	})
 }
 
-// explain adds advice to TLS errors, because with TLS, the rejected side does not learn the reason. It turns the
+// explainDialError adds advice to TLS errors, because with TLS, the rejected side does not learn the reason. It turns the
 // rejection of a user into an *Error.
-func explain(err error) error {
+func explainDialError(err error) error {
 	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.ErrorCode == clientproto.CloseForbidden {
 		return &Error{Code: CodeForbidden, Outcome: NotApplied, Detail: closed.ErrorMessage, causes: []error{err}}
 	}
@@ -258,8 +258,8 @@ func explain(err error) error {
 	}
 }
 
-// permanent reports whether the next attempt is going to fail for the same reason.
-func permanent(err error) bool {
+// isPermanent reports whether the next attempt is going to fail for the same reason.
+func isPermanent(err error) bool {
 	if errors.Is(err, errWrongCluster) || errors.Is(err, errOldHistory) || errors.Is(err, wire.ErrMalformed) {
 		return true
 	}
@@ -270,9 +270,9 @@ func permanent(err error) bool {
 	return ok && closed.Remote && clientproto.Permanent(closed.ErrorCode)
 }
 
-// resolve returns the address of an endpoint, and the host name to be used for the certificate check. Since it might
+// resolveEndpoint returns the address of an endpoint, and the host name to be used for the certificate check. Since it might
 // not be possible to reach some addresses of the host, they are used in turn, IPv4 first.
-func resolve(ctx context.Context, endpoint string, attempt int) (*net.UDPAddr, string, error) {
+func resolveEndpoint(ctx context.Context, endpoint string, attempt int) (*net.UDPAddr, string, error) {
 	host, service, err := net.SplitHostPort(endpoint)
 	if err != nil {
 		return nil, "", err

@@ -22,9 +22,9 @@ type machine struct {
 	history epaxos.History
 }
 
-func newMachine() *machine { return machineOf(0) }
+func newMachine() *machine { return newMachineInHistory(0) }
 
-func machineOf(history epaxos.History) *machine {
+func newMachineInHistory(history epaxos.History) *machine {
 	m := &machine{state: state.New(nothingSaved{}), history: history}
 	m.state.SetHistory(history)
 	return m

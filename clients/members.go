@@ -9,73 +9,73 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// errLeft is used to end the connection to a replica that is not a member, or is no longer one.
-var errLeft = errors.New("the replica is not a member of the cluster")
+// errNotMember is used to end the connection to a replica that is not a member, or is no longer one.
+var errNotMember = errors.New("the replica is not a member of the cluster")
 
-// learn applies the members that a replica announced, unless they are outdated. It connects to new members, forgets
-// the endpoints of removed ones and returns the sessions of removed members, which will not get any new operations.
+// updateMembers applies the members that a replica announced, unless they are outdated. It connects to new members, forgets
+// the endpoints of removed ones and returns the connections of removed members, which will not get any new operations.
 // mu must be held. After unlocking it, relieve should be called with the result.
 //
 // Hellos without an epoch might be of any age, so they can only be used to add members.
-func (c *Client) learn(hello *wire.ServerHello) (former []*session) {
+func (c *Client) updateMembers(hello *wire.ServerHello) (removed []*conn) {
 	if hello.History > c.history {
-		former = c.begin(hello.History)
+		removed = c.switchHistory(hello.History)
 	}
 	if hello.History < c.history || len(hello.Members) == 0 || hello.Epoch < c.epoch {
-		return former
+		return removed
 	}
 	c.epoch, c.members = hello.Epoch, slices.Clone(hello.Members)
 	for i := range c.members {
 		m := &c.members[i]
-		if m.Endpoint != "" && len(c.links) < endpointsMax {
-			c.addLink(m.Endpoint, false)
+		if m.Endpoint != "" && len(c.dialers) < endpointsMax {
+			c.addDialer(m.Endpoint, false)
 		}
-		c.selector.serves(m.Replica, m.Role == wire.RoleVoter)
+		c.selector.setVoter(m.Replica, m.Role == wire.RoleVoter)
 	}
-	former = append(former, c.leave(func(s *session) bool { return !c.isMember(s.hello.Replica) })...)
-	for _, l := range c.links {
-		l.wake() // it checks whether we still need it
+	removed = append(removed, c.drainConns(func(cn *conn) bool { return !c.isMember(cn.hello.Replica) })...)
+	for _, d := range c.dialers {
+		d.wake() // it checks whether we still need it
 	}
-	return former
+	return removed
 }
 
-// begin starts a new history of the cluster, which was restored or continued by one replica. Its epochs might start
-// from the beginning, so the members have to be forgotten. The sessions with replicas in the old history are
+// switchHistory starts a new history of the cluster, which was restored or continued by one replica. Its epochs might start
+// from the beginning, so the members have to be forgotten. The connections with replicas in the old history are
 // returned. mu must be held.
-func (c *Client) begin(history epaxos.History) (former []*session) {
+func (c *Client) switchHistory(history epaxos.History) (removed []*conn) {
 	if c.history != 0 {
 		c.log.Warn("the cluster has a new history: it was restored from a snapshot or continued by one replica",
 			"history", history, "before", c.history)
 	}
 	c.history, c.epoch, c.members = history, 0, nil
-	return c.leave(func(s *session) bool { return s.hello.History != history })
+	return c.drainConns(func(cn *conn) bool { return cn.hello.History != history })
 }
 
-// leave stops using the sessions that meet a condition and returns them. mu must be held.
-func (c *Client) leave(meets func(*session) bool) (former []*session) {
-	for _, s := range slices.Clone(c.sessions) {
-		if !meets(s) {
+// drainConns stops using the connections that meet a condition and returns them. mu must be held.
+func (c *Client) drainConns(match func(*conn) bool) (removed []*conn) {
+	for _, cn := range slices.Clone(c.conns) {
+		if !match(cn) {
 			continue
 		}
-		former = append(former, s)
-		c.sessions = slices.DeleteFunc(c.sessions, func(other *session) bool { return other == s })
-		c.leaving = append(c.leaving, s)
-		c.selector.down(s.hello.Replica)
-		c.log.Info("replica left the cluster", "replica", s.hello.Replica, "epoch", c.epoch)
+		removed = append(removed, cn)
+		c.conns = slices.DeleteFunc(c.conns, func(other *conn) bool { return other == cn })
+		c.drainingConns = append(c.drainingConns, cn)
+		c.selector.remove(cn.hello.Replica)
+		c.log.Info("replica left the cluster", "replica", cn.hello.Replica, "epoch", c.epoch)
 	}
-	return former
+	return removed
 }
 
-// relieve moves operations from removed members to other replicas if this is safe. The removed members will still
-// respond to the rest. The keeper closes their sessions when nothing is in flight.
-func (c *Client) relieve(former []*session) {
-	for _, s := range former {
-		for _, f := range s.evacuate() {
-			c.rescue(f, s.hello.Replica)
+// rerouteAll moves operations from removed members to other replicas if this is safe. The removed members will still
+// respond to the rest. The timer loop closes their connections when nothing is in flight.
+func (c *Client) rerouteAll(removed []*conn) {
+	for _, cn := range removed {
+		for _, f := range cn.takeReroutable() {
+			c.reroute(f, cn.hello.Replica)
 		}
 	}
-	if len(former) > 0 {
-		c.wakeKeeper()
+	if len(removed) > 0 {
+		c.wakeTimerLoop()
 	}
 }
 
@@ -84,65 +84,65 @@ func (c *Client) isMember(replica ReplicaID) bool {
 	return c.epoch == 0 || slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool { return m.Replica == replica })
 }
 
-// votes reports whether a replica might be a voter, as far as we know. mu must be held.
-func (c *Client) votes(replica ReplicaID) bool {
+// isVoter reports whether a replica might be a voter, as far as we know. mu must be held.
+func (c *Client) isVoter(replica ReplicaID) bool {
 	return !slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool {
 		return m.Replica == replica && m.Role != wire.RoleVoter
 	})
 }
 
-// prospect specifies whether a link without a session is needed.
-type prospect uint8
+// dialState specifies whether a dialer without a connection is needed.
+type dialState uint8
 
 const (
-	linkWanted prospect = iota
-	linkResting
-	linkUseless
+	dialNeeded dialState = iota
+	dialPaused
+	dialObsolete
 )
 
-// prospect decides whether a link is needed. If an endpoint was passed to Dial but belongs to a removed member, it is
+// dialStateOf decides whether a dialer is needed. If an endpoint was passed to Dial but belongs to a removed member, it is
 // a last resort. It should only be used if no other replica is connected, since its name might refer to a different
 // replica by now.
-func (c *Client) prospect(l *link) prospect {
+func (c *Client) dialStateOf(d *dialer) dialState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.epoch == 0, slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool { return m.Endpoint == l.endpoint }):
-		return linkWanted
-	case !l.given:
-		return linkUseless
-	case l.replica != 0 && !c.isMember(l.replica) && len(c.sessions) > 0:
-		return linkResting
+	case c.epoch == 0, slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool { return m.Endpoint == d.endpoint }):
+		return dialNeeded
+	case !d.isSeed:
+		return dialObsolete
+	case d.replica != 0 && !c.isMember(d.replica) && len(c.conns) > 0:
+		return dialPaused
 	default:
-		return linkWanted
+		return dialNeeded
 	}
 }
 
-// addLink connects to an endpoint, unless there is already a link. mu must be held.
-func (c *Client) addLink(endpoint string, given bool) {
-	if c.closed || slices.ContainsFunc(c.links, func(l *link) bool { return l.endpoint == endpoint }) {
+// addDialer connects to an endpoint, unless there is already a dialer. mu must be held.
+func (c *Client) addDialer(endpoint string, given bool) {
+	if c.closed || slices.ContainsFunc(c.dialers, func(d *dialer) bool { return d.endpoint == endpoint }) {
 		return
 	}
-	l := &link{client: c, endpoint: endpoint, given: given, woken: make(chan struct{}, 1)}
-	c.links = append(c.links, l)
+	d := &dialer{client: c, endpoint: endpoint, isSeed: given, wakeup: make(chan struct{}, 1)}
+	c.dialers = append(c.dialers, d)
 	c.wg.Add(1)
-	go l.run()
+	go d.dialLoop()
 }
 
-// dropLink removes a link that has ended.
-func (c *Client) dropLink(l *link) {
+// removeDialer removes a dialer that has ended.
+func (c *Client) removeDialer(d *dialer) {
 	c.mu.Lock()
-	c.links = slices.DeleteFunc(c.links, func(other *link) bool { return other == l })
+	c.dialers = slices.DeleteFunc(c.dialers, func(other *dialer) bool { return other == d })
 	c.mu.Unlock()
 }
 
-// finishLeaving closes the sessions of removed members if nothing is in flight.
-func (c *Client) finishLeaving(now time.Time, full bool) {
+// closeDrainedConns closes the connections of removed members if nothing is in flight.
+func (c *Client) closeDrainedConns(now time.Time, full bool) {
 	c.mu.Lock()
-	leaving := slices.Clone(c.leaving)
+	draining := slices.Clone(c.drainingConns)
 	c.mu.Unlock()
-	for _, s := range leaving {
-		s.sweep(now, full)
-		s.endIfIdle(errLeft)
+	for _, cn := range draining {
+		cn.expireOverdue(now, full)
+		cn.closeIfIdle(errNotMember)
 	}
 }

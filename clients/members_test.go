@@ -16,8 +16,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// epoch returns the members with the given IDs. Negative ones are learners.
-func (w *world) epoch(ids ...int) []wire.MemberInfo {
+// memberInfos returns the members with the given IDs. Negative ones are learners.
+func (w *fakeCluster) memberInfos(ids ...int) []wire.MemberInfo {
 	var members []wire.MemberInfo
 	for _, id := range ids {
 		m := wire.MemberInfo{Replica: epaxos.ReplicaID(max(id, -id))}
@@ -30,10 +30,10 @@ func (w *world) epoch(ids ...int) []wire.MemberInfo {
 	return members
 }
 
-// tell makes all replicas announce new members to their clients.
-func (w *world) tell(epoch epaxos.Epoch, ids ...int) {
+// announceMembers makes all replicas announce new members to their clients.
+func (w *fakeCluster) announceMembers(epoch epaxos.Epoch, ids ...int) {
 	for _, r := range w.replicas {
-		r.gate.SetMembers(epoch, w.epoch(ids...))
+		r.gateway.SetMembers(epoch, w.memberInfos(ids...))
 	}
 }
 
@@ -50,61 +50,61 @@ func wantConnected(t *testing.T, c *clients.Client, want ...epaxos.ReplicaID) {
 }
 
 // wantDeparted checks that no client is connected to a replica.
-func (r *replica) wantDeparted(t *testing.T) {
+func (r *fakeReplica) wantDeparted(t *testing.T) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
-	if err := r.gate.Depart(ctx); err != nil {
+	if err := r.gateway.Depart(ctx); err != nil {
 		t.Errorf("replica %d: %v", r.id, err)
 	}
 }
 
-// manual is a proposer that returns the responses of the test.
-type manual struct {
-	mu    sync.Mutex
-	dones []func(gateway.Answer)
+// manualProposer is a proposer that returns the responses of the test.
+type manualProposer struct {
+	mu        sync.Mutex
+	callbacks []func(gateway.Answer)
 }
 
-func (m *manual) propose(_ gateway.Request, done func(gateway.Answer)) {
+func (m *manualProposer) propose(_ gateway.Request, done func(gateway.Answer)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.dones = append(m.dones, done)
+	m.callbacks = append(m.callbacks, done)
 }
 
-func (m *manual) answerAll(answer gateway.Answer) int {
+func (m *manualProposer) answerAll(answer gateway.Answer) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, done := range m.dones {
+	for _, done := range m.callbacks {
 		done(answer)
 	}
-	n := len(m.dones)
-	m.dones = nil
+	n := len(m.callbacks)
+	m.callbacks = nil
 	return n
 }
 
 func TestClientConnectsToNewMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 40*ms, 30*ms, 20*ms, 5*ms)
-		w.tell(1, 1, 2, 3)
+		w := newFakeCluster(t, 40*ms, 30*ms, 20*ms, 5*ms)
+		w.announceMembers(1, 1, 2, 3)
 		c := w.dial()
 		time.Sleep(10 * time.Second)
 		wantConnected(t, c, 1, 2, 3)
-		wantServer(t, c, 3)
-		w.tell(2, 1, 2, 3, 4)
+		wantServedBy(t, c, 3)
+		w.announceMembers(2, 1, 2, 3, 4)
 		time.Sleep(10 * time.Second)
 		wantConnected(t, c, 1, 2, 3, 4)
-		wantServer(t, c, 4)
+		wantServedBy(t, c, 4)
 	})
 }
 
 func TestClientLeavesRemovedMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 40*ms, 30*ms, 10*ms)
-		w.tell(1, 1, 2, 3)
+		w := newFakeCluster(t, 40*ms, 30*ms, 10*ms)
+		w.announceMembers(1, 1, 2, 3)
 		c := w.dial()
 		time.Sleep(5 * time.Second)
-		wantServer(t, c, 3)
-		var open manual
+		wantServedBy(t, c, 3)
+		var open manualProposer
 		w.replicas[3].proposer.set(open.propose)
 		write := startWrite(t.Context(), c, []byte("write"))
 		read := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("read"), ReadOnly: true})
@@ -112,7 +112,7 @@ func TestClientLeavesRemovedMembers(t *testing.T) {
 		before := w.replicas[3].proposer.count()
 
 		// Another replica announces the new epoch first. The client should use the newest epoch.
-		w.replicas[1].gate.SetMembers(2, w.epoch(1, 2))
+		w.replicas[1].gateway.SetMembers(2, w.memberInfos(1, 2))
 		if reply, err := read.Wait(); err != nil || reply.Replica == 3 {
 			t.Errorf("what only reads went on at the former member: %+v, %v", reply, err)
 		}
@@ -136,29 +136,29 @@ func TestClientLeavesRemovedMembers(t *testing.T) {
 			time.Sleep(time.Second)
 			w.replicas[3].wantDeparted(t)
 		}
-		w.replicas[2].gate.SetMembers(1, w.epoch(1, 2, 3)) // outdated
+		w.replicas[2].gateway.SetMembers(1, w.memberInfos(1, 2, 3)) // outdated
 		time.Sleep(time.Second)
 		wantConnected(t, c, 1, 2)
 	})
 }
 
-// TestVoidRequestsMoveToAnotherReplica checks that a client sends requests to another replica if a removed replica
+// TestAbortedRequestsMoveToAnotherReplica checks that a client sends requests to another replica if a removed replica
 // has not executed them.
-func TestVoidRequestsMoveToAnotherReplica(t *testing.T) {
+func TestAbortedRequestsMoveToAnotherReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 40*ms, 30*ms, 10*ms)
-		w.tell(1, 1, 2, 3)
+		w := newFakeCluster(t, 40*ms, 30*ms, 10*ms)
+		w.announceMembers(1, 1, 2, 3)
 		c := w.dial()
 		time.Sleep(5 * time.Second)
-		wantServer(t, c, 3)
-		var open manual
+		wantServedBy(t, c, 3)
+		var open manualProposer
 		w.replicas[3].proposer.set(open.propose)
 		var futures []*clients.Future
 		for range 10 {
 			futures = append(futures, startWrite(t.Context(), c, []byte("write")))
 		}
 		time.Sleep(100 * ms)
-		w.tell(2, 1, 2)
+		w.announceMembers(2, 1, 2)
 		open.answerAll(gateway.Answer{
 			Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true, Detail: "void here",
 		})
@@ -170,13 +170,13 @@ func TestVoidRequestsMoveToAnotherReplica(t *testing.T) {
 	})
 }
 
-// ledger counts how often the replicas have executed each payload.
-type ledger struct {
+// executionCounter counts how often the replicas have executed each payload.
+type executionCounter struct {
 	mu    sync.Mutex
 	times map[string]int
 }
 
-func (l *ledger) carryOut(request gateway.Request, done func(gateway.Answer)) {
+func (l *executionCounter) execute(request gateway.Request, done func(gateway.Answer)) {
 	l.mu.Lock()
 	l.times[string(request.Payload)]++
 	l.mu.Unlock()
@@ -187,12 +187,12 @@ func (l *ledger) carryOut(request gateway.Request, done func(gateway.Answer)) {
 // dialed. No operation should fail or be executed twice.
 func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 10*ms, 20*ms, 30*ms, 40*ms, 50*ms, 60*ms)
-		done := ledger{times: make(map[string]int)}
+		w := newFakeCluster(t, 10*ms, 20*ms, 30*ms, 40*ms, 50*ms, 60*ms)
+		done := executionCounter{times: make(map[string]int)}
 		for _, r := range w.replicas {
-			r.proposer.set(done.carryOut)
+			r.proposer.set(done.execute)
 		}
-		w.tell(1, 1, 2, 3)
+		w.announceMembers(1, 1, 2, 3)
 		c := w.dial()
 		var operations atomic.Int64
 		var workers sync.WaitGroup
@@ -210,19 +210,19 @@ func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 		}
 		for step := range 3 {
 			time.Sleep(3 * time.Second)
-			leaving, next := w.replicas[epaxos.ReplicaID(step+1)], epaxos.Epoch(2*step+2)
-			w.tell(next, step+1, step+2, step+3, step+4)
+			draining, next := w.replicas[epaxos.ReplicaID(step+1)], epaxos.Epoch(2*step+2)
+			w.announceMembers(next, step+1, step+2, step+3, step+4)
 			time.Sleep(3 * time.Second)
 			// The leaving replica should reject the requests that it has not executed, and all new ones.
-			leaving.proposer.set(refusing(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
+			draining.proposer.set(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
 			time.Sleep(50 * ms)
-			w.tell(next+1, step+2, step+3, step+4)
+			w.announceMembers(next+1, step+2, step+3, step+4)
 			limit, stop := context.WithTimeout(t.Context(), 5*time.Second)
-			if err := leaving.gate.Depart(limit); err != nil {
+			if err := draining.gateway.Depart(limit); err != nil {
 				t.Error(err)
 			}
 			stop()
-			leaving.stop()
+			draining.stop()
 		}
 		time.Sleep(time.Second)
 		cancel()
@@ -241,12 +241,12 @@ func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 
 func TestLearnersGetNoWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 40*ms, 20*ms, 10*ms)
-		w.tell(1, 1, 2, -3)
+		w := newFakeCluster(t, 40*ms, 20*ms, 10*ms)
+		w.announceMembers(1, 1, 2, -3)
 		c := w.dial()
 		time.Sleep(5 * time.Second)
 		wantConnected(t, c, 1, 2, 3)
-		wantServer(t, c, 2)
+		wantServedBy(t, c, 2)
 		for _, r := range c.Replicas() {
 			if r.Learner != (r.Replica == 3) {
 				t.Errorf("%+v", r)
@@ -255,23 +255,23 @@ func TestLearnersGetNoWrites(t *testing.T) {
 		if _, err := c.Admin().Status(t.Context(), 3); err != nil {
 			t.Errorf("a request that names a learner: %v", err)
 		}
-		w.replicas[1].packets.plug(false)
-		w.replicas[2].packets.plug(false)
+		w.replicas[1].packets.setPlugged(false)
+		w.replicas[2].packets.setPlugged(false)
 		write := startWrite(t.Context(), c, []byte("write"))
 		time.Sleep(8 * time.Second)
 		if n := w.replicas[3].proposer.count(); n != 0 {
 			t.Errorf("%d commands went to a learner", n)
 		}
-		w.tell(2, 1, 2, 3) // promoted
+		w.announceMembers(2, 1, 2, 3) // promoted
 		if reply, err := write.Wait(); clients.OutcomeOf(err) == clients.NotApplied {
 			t.Errorf("%+v, %v", reply, err)
 		}
 		if reply, err := c.Raw().Do(t.Context(), []byte("write")); err != nil || reply.Replica != 3 {
 			t.Errorf("after the promotion: %+v, %v", reply, err)
 		}
-		w.tell(3, 1, 2, -3)
+		w.announceMembers(3, 1, 2, -3)
 		time.Sleep(time.Second)
-		if s := nearest(c); s == 3 {
+		if s := currentReplica(c); s == 3 {
 			t.Error("a demoted member serves on")
 		}
 	})
@@ -281,20 +281,20 @@ func TestLearnersGetNoWrites(t *testing.T) {
 // Dial, even if it last belonged to a removed member. Another replica might use it by now.
 func TestDialedEndpointIsTheLastResort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 10*ms, 20*ms)
-		w.tell(1, 1, 2)
+		w := newFakeCluster(t, 10*ms, 20*ms)
+		w.announceMembers(1, 1, 2)
 		c := w.dial()
 		time.Sleep(2 * time.Second)
-		w.tell(2, 2)
+		w.announceMembers(2, 2)
 		time.Sleep(2 * time.Second)
 		wantConnected(t, c, 2)
 		for range 30 {
 			time.Sleep(time.Second)
 			w.replicas[1].wantDeparted(t)
 		}
-		w.replicas[2].packets.plug(false)
-		w.replicas[1].gate.SetMembers(3, w.epoch(1))
-		w.replicas[1].gate.SetDraining(false)
+		w.replicas[2].packets.setPlugged(false)
+		w.replicas[1].gateway.SetMembers(3, w.memberInfos(1))
+		w.replicas[1].gateway.SetDraining(false)
 		if reply, err := c.Raw().Query(t.Context(), []byte("read")); err != nil || reply.Replica != 1 {
 			t.Errorf("%+v, %v", reply, err)
 		}
@@ -305,17 +305,17 @@ func TestDialedEndpointIsTheLastResort(t *testing.T) {
 // TestOnlyMembersAnnounceMembers checks that members are ignored if a removed replica announces them.
 func TestOnlyMembersAnnounceMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 40*ms, 30*ms, 10*ms)
-		w.tell(1, 1, 2, 3)
+		w := newFakeCluster(t, 40*ms, 30*ms, 10*ms)
+		w.announceMembers(1, 1, 2, 3)
 		c := w.dial()
 		time.Sleep(5 * time.Second)
-		var open manual
+		var open manualProposer
 		w.replicas[3].proposer.set(open.propose)
 		write := startWrite(t.Context(), c, []byte("write")) // keeps the connection in use
 		time.Sleep(100 * ms)
-		w.replicas[1].gate.SetMembers(2, w.epoch(1, 2))
+		w.replicas[1].gateway.SetMembers(2, w.memberInfos(1, 2))
 		time.Sleep(100 * ms)
-		w.replicas[3].gate.SetMembers(1000, w.epoch(3))
+		w.replicas[3].gateway.SetMembers(1000, w.memberInfos(3))
 		time.Sleep(time.Second)
 		wantConnected(t, c, 1, 2)
 		open.answerAll(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied})

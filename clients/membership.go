@@ -44,7 +44,7 @@ func (m *Members) Clone() Members {
 }
 
 // Find returns a member, and whether it is a voter.
-func (m *Members) Find(id ReplicaID) (member Member, votes, found bool) {
+func (m *Members) Find(id ReplicaID) (member Member, isVoter, found bool) {
 	is := func(one Member) bool { return one.Replica == id }
 	if i := slices.IndexFunc(m.Voters, is); i >= 0 {
 		return m.Voters[i], true, true
@@ -71,19 +71,19 @@ func (m *Members) SetFaultTolerance(f, e int) {
 	}
 }
 
-// record converts the members to their encoding.
-func (m *Members) record() (wire.Members, error) {
+// toWire converts the members to their encoding.
+func (m *Members) toWire() (wire.Members, error) {
 	r := wire.Members{
 		Epoch: epaxos.Epoch(m.Epoch), F: m.F, E: m.E, Format: m.Format, NextReplica: m.NextReplica, History: m.History,
 	}
 	var err error
-	if r.Voters, err = records(m.Voters); err == nil {
-		r.Learners, err = records(m.Learners)
+	if r.Voters, err = membersToWire(m.Voters); err == nil {
+		r.Learners, err = membersToWire(m.Learners)
 	}
 	return r, err
 }
 
-func records(all []Member) ([]wire.Member, error) {
+func membersToWire(all []Member) ([]wire.Member, error) {
 	var members []wire.Member
 	for _, one := range all {
 		m := wire.Member{Replica: one.Replica, Addr: one.Addr, Name: one.Name}
@@ -114,7 +114,7 @@ func (a Admin) Members(ctx context.Context) (Members, error) {
 	for {
 		m := &known.Members
 		newest := known
-		for _, s := range a.statuses(ctx, m.Voters, len(m.Voters)-m.F) {
+		for _, s := range a.fetchStatuses(ctx, m.Voters, len(m.Voters)-m.F) {
 			if s.Members.Epoch > newest.Members.Epoch {
 				newest = s
 			}
@@ -122,12 +122,12 @@ func (a Admin) Members(ctx context.Context) (Members, error) {
 		switch {
 		case newest != known:
 			known = newest
-		case m.Epoch >= a.client.changed.Load():
+		case m.Epoch >= a.client.changedEpoch.Load():
 			return *m, nil
 		case ctx.Err() != nil:
 			return *m, ctx.Err()
 		default: // the replicas that responded are behind our own change
-			pause(ctx)
+			sleepBeforeRetry(ctx)
 		}
 	}
 }
@@ -135,8 +135,8 @@ func (a Admin) Members(ctx context.Context) (Members, error) {
 // statusTimeout is how long to wait for the status of a replica that might be down.
 const statusTimeout = 3 * time.Second
 
-// statuses requests the status of members until enough have responded.
-func (a Admin) statuses(ctx context.Context, members []Member, enough int) (all []*Status) {
+// fetchStatuses requests the status of members until enough have responded.
+func (a Admin) fetchStatuses(ctx context.Context, members []Member, enough int) (all []*Status) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	responses := make(chan *Status, len(members))
@@ -172,12 +172,12 @@ func Force() ChangeOption { return func(o *changeOptions) { o.force = true } }
 func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...ChangeOption) (Members, error) {
 	next = next.Clone()
 	next.Epoch++
-	record, err := next.record()
+	record, err := next.toWire()
 	if err == nil {
 		err = record.Validate()
 	}
 	if err != nil {
-		return Members{}, refusedChange(err.Error())
+		return Members{}, changeRefusedError(err.Error())
 	}
 	var o changeOptions
 	for _, option := range options {
@@ -193,18 +193,18 @@ func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...Chang
 	if limited { // reserve some time to find out the outcome if the response is lost
 		wait = min(wait, 2*time.Until(deadline)/3)
 	}
-	asking, cancel := context.WithTimeout(ctx, wait)
+	requestCtx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	control := wire.Control{Kind: wire.ControlReconfigure, Members: &record}
-	reply, err := a.client.start(asking, Request{Payload: wire.AppendControl(nil, &control)}, wire.RequestControl).Wait()
+	reply, err := a.client.start(requestCtx, Request{Payload: wire.AppendControl(nil, &control)}, wire.RequestControl).Wait()
 	if err != nil {
 		if OutcomeOf(err) != Unknown {
 			return Members{}, err
 		}
-		if err := a.settleMembers(ctx, &record, err); err != nil {
+		if err := a.resolveChangeOutcome(ctx, &record, err); err != nil {
 			return Members{}, err
 		}
-		a.client.changed.Store(next.Epoch)
+		a.client.changedEpoch.Store(next.Epoch)
 		return next, nil
 	}
 	result, err := wire.DecodeControlResult(reply.Result)
@@ -212,30 +212,30 @@ func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...Chang
 		return Members{}, protocolError(reply.Replica, err)
 	}
 	if result.Refused != "" {
-		return Members{}, refusedChange(result.Refused, ErrSuperseded)
+		return Members{}, changeRefusedError(result.Refused, ErrSuperseded)
 	}
-	a.client.changed.Store(next.Epoch)
+	a.client.changedEpoch.Store(next.Epoch)
 	return next, nil
 }
 
-// refusedChange returns the error of a change that has no effect.
-func refusedChange(why string, causes ...error) error {
-	return &Error{Code: CodeInvalid, Outcome: NotApplied, Detail: why, causes: causes}
+// changeRefusedError returns the error of a change that has no effect.
+func changeRefusedError(reason string, causes ...error) error {
+	return &Error{Code: CodeInvalid, Outcome: NotApplied, Detail: reason, causes: causes}
 }
 
 // checkMembers returns an error if the running replicas would not be able to form a quorum after the change, or if
 // only one of several voters would remain.
 func (a Admin) checkMembers(ctx context.Context, next *Members) error {
 	need := len(next.Voters) - next.F
-	running := a.statuses(ctx, next.Voters, need)
+	running := a.fetchStatuses(ctx, next.Voters, need)
 	if len(running) < need && !slices.ContainsFunc(running, func(s *Status) bool {
 		return s.NotReady() == "" && sameQuorums(&s.Members, next)
 	}) {
-		return refusedChange(fmt.Sprintf("only %d of the %d voters would be running, but %d are required: "+
+		return changeRefusedError(fmt.Sprintf("only %d of the %d voters would be running, but %d are required: "+
 			"start the other voters first", len(running), len(next.Voters), need))
 	}
 	if len(next.Voters) == 1 && len(running[0].Members.Voters) > 1 {
-		return refusedChange(fmt.Sprintf("replica %d would be the only voter: if its disk fails, all data is lost",
+		return changeRefusedError(fmt.Sprintf("replica %d would be the only voter: if its disk fails, all data is lost",
 			next.Voters[0].Replica))
 	}
 	return nil
@@ -249,28 +249,28 @@ func sameQuorums(now, next *Members) bool {
 	})
 }
 
-// settleMembers determines the outcome of a change if the response was lost.
-func (a Admin) settleMembers(ctx context.Context, next *wire.Members, lost error) error {
+// resolveChangeOutcome determines the outcome of a change if the response was lost.
+func (a Admin) resolveChangeOutcome(ctx context.Context, next *wire.Members, lost error) error {
 	for ctx.Err() == nil {
 		members, err := a.Members(ctx)
 		if err == nil && members.Epoch >= uint64(next.Epoch) {
-			now, err := members.record()
+			now, err := members.toWire()
 			switch {
 			case err != nil || now.Epoch > next.Epoch:
 				return lost
 			case bytes.Equal(wire.AppendMembers(nil, &now), wire.AppendMembers(nil, next)):
 				return nil
 			default:
-				return refusedChange("the members have already been changed", ErrSuperseded)
+				return changeRefusedError("the members have already been changed", ErrSuperseded)
 			}
 		}
-		pause(ctx)
+		sleepBeforeRetry(ctx)
 	}
 	return lost
 }
 
-// pause waits before the next attempt.
-func pause(ctx context.Context) {
+// sleepBeforeRetry waits before the next attempt.
+func sleepBeforeRetry(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(200 * time.Millisecond):
@@ -295,11 +295,11 @@ func (a Admin) PromoteMember(ctx context.Context, id ReplicaID, options ...Chang
 	if err := a.AwaitMember(ctx, id, RoleLearner, nil); err != nil {
 		return Members{}, err
 	}
-	next, member, votes, err := a.findMember(ctx, id)
+	next, member, isVoter, err := a.findMember(ctx, id)
 	switch {
 	case err != nil:
 		return Members{}, err
-	case votes:
+	case isVoter:
 		return next, nil
 	}
 	next.Remove(id)
@@ -337,54 +337,54 @@ func (m *Members) Update(id ReplicaID, addr, name string) {
 
 // RemoveMember removes a replica. If it is running, it will stop by itself. Its directory must never be used again.
 func (a Admin) RemoveMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
-	next, _, votes, err := a.findMember(ctx, id)
+	next, _, isVoter, err := a.findMember(ctx, id)
 	if err != nil {
 		return Members{}, err
 	}
-	if next.Remove(id); votes {
+	if next.Remove(id); isVoter {
 		next.SetFaultTolerance(-1, -1)
 	}
 	return a.ChangeMembers(ctx, next, options...)
 }
 
-func (a Admin) findMember(ctx context.Context, id ReplicaID) (all Members, member Member, votes bool, err error) {
+func (a Admin) findMember(ctx context.Context, id ReplicaID) (all Members, member Member, isVoter bool, err error) {
 	all, err = a.Members(ctx)
 	if err != nil {
 		return all, member, false, err
 	}
-	member, votes, found := all.Find(id)
+	member, isVoter, found := all.Find(id)
 	if !found {
-		return all, member, false, refusedChange(fmt.Sprintf("replica %d is not a member", id))
+		return all, member, false, changeRefusedError(fmt.Sprintf("replica %d is not a member", id))
 	}
-	return all, member, votes, nil
+	return all, member, isVoter, nil
 }
 
 // These constants determine how far a learner can be behind when it becomes a voter, and how far a voter can be
 // behind to be considered caught up.
 const (
-	learnerLag = 2 * time.Second
-	caughtUp   = 10_000 // instances
+	learnerLagMax = 2 * time.Second
+	backlogMax    = 10_000 // instances
 )
 
 // AwaitMember waits until a replica has a role and has caught up. In the meantime, progress is called regularly with
 // a description of what is missing, unless it is nil.
 func (a Admin) AwaitMember(ctx context.Context, id ReplicaID, role Role, progress func(string)) error {
 	for {
-		missing := a.missing(ctx, id, role)
+		missing := a.notCaughtUpReason(ctx, id, role)
 		if missing == "" {
 			return nil
 		}
 		if progress != nil {
 			progress(missing)
 		}
-		if pause(ctx); ctx.Err() != nil {
+		if sleepBeforeRetry(ctx); ctx.Err() != nil {
 			return fmt.Errorf("epaxos: replica %d %s: %w", id, missing, ctx.Err())
 		}
 	}
 }
 
-// missing describes why a replica has not caught up yet. It returns "" if there is nothing missing.
-func (a Admin) missing(ctx context.Context, id ReplicaID, role Role) string {
+// notCaughtUpReason describes why a replica has not caught up yet. It returns "" if there is nothing missing.
+func (a Admin) notCaughtUpReason(ctx context.Context, id ReplicaID, role Role) string {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	s, err := a.Status(ctx, id)
@@ -401,9 +401,9 @@ func (a Admin) missing(ctx context.Context, id ReplicaID, role Role) string {
 		return fmt.Sprintf("is not a %s yet", role)
 	case role == RoleVoter && !s.Admitted:
 		return "waits for a quorum"
-	case role == RoleLearner && s.Transfer.LagMS > learnerLag.Milliseconds():
+	case role == RoleLearner && s.Transfer.LagMS > learnerLagMax.Milliseconds():
 		return fmt.Sprintf("is %v behind", time.Duration(s.Transfer.LagMS)*time.Millisecond)
-	case s.Behind() > caughtUp:
+	case s.Behind() > backlogMax:
 		return fmt.Sprintf("still has to execute about %d instances", s.Behind())
 	}
 	return ""

@@ -17,7 +17,7 @@ import (
 // the next replica has not executed it yet.
 func TestMembersAfterALostResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, ms)
+		w := newFakeCluster(t, ms)
 		r := w.replicas[1]
 		before := clients.Members{Epoch: 1, Format: 1, NextReplica: 2, Voters: []clients.Member{{
 			Replica: 1, Addr: "a:1", Incarnation: "1", Fingerprint: "0100000000000000000000000000000000000000000000000000000000000000",
@@ -34,7 +34,7 @@ func TestMembersAfterALostResponse(t *testing.T) {
 		after.Epoch, after.Voters[0].Name = 2, "lima"
 		r.proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
 			report(after)
-			refusing(wire.CodeInternal, wire.OutcomeUnknown, false)(request, done)
+			refuseWith(wire.CodeInternal, wire.OutcomeUnknown, false)(request, done)
 		})
 		c := w.dial()
 		if got, err := c.Admin().UpdateMember(t.Context(), 1, "", "lima", clients.Force()); err != nil || got.Epoch != 2 {

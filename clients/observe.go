@@ -68,8 +68,8 @@ func kindOf(f *Future) Kind {
 	}
 }
 
-// observe notifies the observer that the operation starts.
-func (f *Future) observe() {
+// startObserver notifies the observer that the operation starts.
+func (f *Future) startObserver() {
 	if f.client.observer == nil {
 		return
 	}
@@ -78,7 +78,7 @@ func (f *Future) observe() {
 	if ended == nil {
 		return
 	}
-	f.observed = func() {
+	f.notifyObserver = func() {
 		report := Report{
 			Kind: kind, Copies: int(f.copies.Load()), Took: time.Since(began), Request: f.RequestID(), Reply: f.reply,
 		}

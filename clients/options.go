@@ -14,33 +14,33 @@ import (
 
 // Defaults and limits of the options.
 const (
-	timeoutDefault    = 10 * time.Second
-	dialTimeout       = 10 * time.Second
-	probeEveryDefault = 500 * time.Millisecond
-	probeEveryMin     = 10 * time.Millisecond
-	inFlightDefault   = 1024
-	inFlightMax       = 1 << 20
-	sessionTTLDefault = time.Minute
-	sessionTTLMin     = 100 * time.Millisecond
-	sessionTTLMax     = 24 * time.Hour
+	timeoutDefault       = 10 * time.Second
+	dialTimeout          = 10 * time.Second
+	probeIntervalDefault = 500 * time.Millisecond
+	probeIntervalMin     = 10 * time.Millisecond
+	inFlightDefault      = 1024
+	inFlightMax          = 1 << 20
+	sessionTTLDefault    = time.Minute
+	sessionTTLMin        = 100 * time.Millisecond
+	sessionTTLMax        = 24 * time.Hour
 )
 
 // Option configures a Client. Options are passed to Dial.
 type Option func(*options)
 
 type options struct {
-	tls        *tls.Config
-	packetConn func() (net.PacketConn, error)
-	probeEvery time.Duration
-	name       string
-	cluster    [16]byte
-	history    History
-	policy     Policy
-	inFlight   int
-	timeout    time.Duration
-	sessionTTL time.Duration // 0 for no session
-	observer   Observer
-	log        *slog.Logger
+	tls           *tls.Config
+	packetConn    func() (net.PacketConn, error)
+	probeInterval time.Duration
+	name          string
+	cluster       [16]byte
+	history       History
+	policy        Policy
+	inFlight      int
+	timeout       time.Duration
+	sessionTTL    time.Duration // 0 for no session
+	observer      Observer
+	log           *slog.Logger
 }
 
 // WithTLS sets the client's certificate and the trusted authorities. It is required. config is not modified. The
@@ -56,7 +56,9 @@ func WithPacketConn(open func() (net.PacketConn, error)) Option {
 
 // WithProbeInterval sets how often the round trip to each replica should be measured. The default is 500 ms, the
 // minimum 10 ms. For replicas that are not in use and not nearer, the interval is four times as long.
-func WithProbeInterval(every time.Duration) Option { return func(o *options) { o.probeEvery = every } }
+func WithProbeInterval(interval time.Duration) Option {
+	return func(o *options) { o.probeInterval = interval }
+}
 
 // WithName sets the client's name that will be used in the logs of replicas, up to 64 bytes.
 func WithName(name string) Option { return func(o *options) { o.name = name } }
@@ -96,7 +98,7 @@ func newOptions(opts []Option) (options, error) {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	o.probeEvery = cmp.Or(o.probeEvery, probeEveryDefault)
+	o.probeInterval = cmp.Or(o.probeInterval, probeIntervalDefault)
 	o.inFlight = cmp.Or(o.inFlight, inFlightDefault)
 	o.timeout = cmp.Or(o.timeout, timeoutDefault)
 	o.policy = o.policy.withDefaults()
@@ -112,8 +114,8 @@ func (o *options) validate() error {
 		return errors.New("no TLS configuration: pass WithTLS")
 	case o.packetConn == nil:
 		return errors.New("WithPacketConn(nil): pass a function or omit the option")
-	case o.probeEvery < probeEveryMin:
-		return fmt.Errorf("probe interval %v: need at least %v", o.probeEvery, probeEveryMin)
+	case o.probeInterval < probeIntervalMin:
+		return fmt.Errorf("probe interval %v: need at least %v", o.probeInterval, probeIntervalMin)
 	case len(o.name) > wire.NameMax:
 		return fmt.Errorf("name of %d bytes: the limit is %d", len(o.name), wire.NameMax)
 	case o.inFlight < 1 || o.inFlight > inFlightMax:

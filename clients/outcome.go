@@ -36,34 +36,34 @@ func (r Resolution) Value() (Result, error) {
 // the limit for recorded results (CodeTooManyRecords).
 func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) {
 	for {
-		outcome, moved := c.ledger.recall(id)
+		outcome, checkpointed := c.session.lookupOutcome(id)
 		if outcome != 0 {
 			return Resolution{Outcome: outcome}, nil
 		}
 		op := wire.SessionOp{Kind: wire.SessionSettle, Number: id.Number}
-		_, result, err := c.operate(ctx, id.Session, &op)
+		_, result, err := c.doSessionOp(ctx, id.Session, &op)
 		switch {
 		case err != nil:
 			return Resolution{Outcome: Unknown}, err
 		case result.Gone:
-			c.ledger.gone(id.Session)
-			return Resolution{Outcome: Unknown}, unresolved(id, CodeSessionGone, c.whyGone(id.Session))
+			c.session.markExpired(id.Session)
+			return Resolution{Outcome: Unknown}, unknownOutcomeError(id, CodeSessionGone, c.sessionGoneReason(id.Session))
 		case result.Outcome == wire.OutcomeApplied, result.Outcome == wire.OutcomeNotApplied:
-			c.ledger.settled(id)
+			c.session.markResolved(id)
 			return Resolution{Outcome: Outcome(result.Outcome), Result: result.Result}, nil
-		case moved == nil:
-			return Resolution{Outcome: Unknown}, unresolved(id, CodeSessionCovered, "the session has forgotten the request")
+		case checkpointed == nil:
+			return Resolution{Outcome: Unknown}, unknownOutcomeError(id, CodeSessionCovered, "the session has forgotten the request")
 		}
 		select { // a checkpoint that is in flight will return the outcome
-		case <-moved:
+		case <-checkpointed:
 		case <-ctx.Done():
 			return Resolution{Outcome: Unknown}, ctx.Err()
 		}
 	}
 }
 
-// whyGone explains why a session doesn't exist on the cluster.
-func (c *Client) whyGone(id SessionID) string {
+// sessionGoneReason explains why a session doesn't exist on the cluster.
+func (c *Client) sessionGoneReason(id SessionID) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !id.Of(c.history) {
@@ -73,41 +73,41 @@ func (c *Client) whyGone(id SessionID) string {
 	return "it expired, was closed, or never existed"
 }
 
-func unresolved(id RequestID, code Code, detail string) *Error {
+func unknownOutcomeError(id RequestID, code Code, detail string) *Error {
 	return &Error{Code: code, Outcome: Unknown, Request: id, Detail: detail}
 }
 
-// recall returns the outcome of a request if a checkpoint returned it. If a later checkpoint might return it, recall
+// lookupOutcome returns the outcome of a request if a checkpoint returned it. If a later checkpoint might return it, recall
 // returns a channel that is closed after the next one.
-func (l *ledger) recall(id RequestID) (Outcome, chan struct{}) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if outcome := l.resolved[id]; outcome != 0 {
+func (s *session) lookupOutcome(id RequestID) (Outcome, chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if outcome := s.resolved[id]; outcome != 0 {
 		return outcome, nil
 	}
-	if id.Session != l.session || id.Number < l.floor || id.Number >= l.next {
+	if id.Session != s.id || id.Number < s.floor || id.Number >= s.next {
 		return 0, nil
 	}
-	return 0, l.moved
+	return 0, s.checkpointed
 }
 
-// settled records that the outcome of a request has been returned to the caller, so that the session doesn't have to
+// markResolved records that the outcome of a request has been returned to the caller, so that the session doesn't have to
 // remember it.
-func (l *ledger) settled(id RequestID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if id.Session == l.session && id.Number >= l.floor && id.Number < l.next && *l.state(id.Number) == numberLost {
-		*l.state(id.Number) = numberDone
-		l.lost--
-		l.advance()
+func (s *session) markResolved(id RequestID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if id.Session == s.id && id.Number >= s.floor && id.Number < s.next && *s.state(id.Number) == numberUnknown {
+		*s.state(id.Number) = numberDone
+		s.unknownCount--
+		s.skipResolved()
 	}
 }
 
-// operate executes an operation on a session. It might be executed more than once.
-func (c *Client) operate(ctx context.Context, id SessionID, op *wire.SessionOp) (*Future, wire.SessionResult, error) {
+// doSessionOp executes an operation on a session. It might be executed more than once.
+func (c *Client) doSessionOp(ctx context.Context, id SessionID, op *wire.SessionOp) (*Future, wire.SessionResult, error) {
 	f := &Future{
 		client: c, ctx: ctx, request: Request{Payload: wire.AppendSessionOp(nil, op)}, kind: wire.RequestSession,
-		routine: op.Kind == wire.SessionKeep || op.Kind == wire.SessionCheckpoint,
+		sessionUpkeep: op.Kind == wire.SessionKeep || op.Kind == wire.SessionCheckpoint,
 	}
 	f.id.Store(&RequestID{Session: id})
 	f.start()
@@ -125,9 +125,9 @@ func (c *Client) operate(ctx context.Context, id SessionID, op *wire.SessionOp) 
 	return f, result, nil
 }
 
-// open executes an operation that creates a session or a lease.
-func (c *Client) open(ctx context.Context, op *wire.SessionOp) (wire.SessionResult, error) {
-	f, result, err := c.operate(ctx, SessionID{}, op)
+// createSession executes an operation that creates a session or a lease.
+func (c *Client) createSession(ctx context.Context, op *wire.SessionOp) (wire.SessionResult, error) {
+	f, result, err := c.doSessionOp(ctx, SessionID{}, op)
 	if err == nil && result.Gone { // the random ID was already taken
 		err = protocolError(ReplicaID(f.replica.Load()), errors.New("the replica has not created a session"))
 	}
@@ -137,27 +137,27 @@ func (c *Client) open(ctx context.Context, op *wire.SessionOp) (wire.SessionResu
 // SessionID returns the ID of the session that is used for the writes of this client. It is zero before the first
 // write.
 func (c *Client) SessionID() SessionID {
-	c.ledger.mu.Lock()
-	defer c.ledger.mu.Unlock()
-	return c.ledger.session
+	c.session.mu.Lock()
+	defer c.session.mu.Unlock()
+	return c.session.id
 }
 
 // ReadToken returns a token that covers all writes and reads of this client.
 func (c *Client) ReadToken() ReadToken {
-	c.seenMu.Lock()
-	defer c.seenMu.Unlock()
-	return c.seen.clone()
+	c.readTokenMu.Lock()
+	defer c.readTokenMu.Unlock()
+	return c.readToken.clone()
 }
 
 // AdvanceReadToken ensures that session reads of this client include all writes that a token covers.
 func (c *Client) AdvanceReadToken(t ReadToken) {
-	c.seenMu.Lock()
-	c.seen.merge(t.token)
-	c.seenMu.Unlock()
+	c.readTokenMu.Lock()
+	c.readToken.merge(t.token)
+	c.readTokenMu.Unlock()
 }
 
-// saw records the token of a response. A malformed token is ignored, because the response is still valid.
-func (c *Client) saw(token []byte) {
+// mergeResponseToken records the token of a response. A malformed token is ignored, because the response is still valid.
+func (c *Client) mergeResponseToken(token []byte) {
 	if len(token) == 0 {
 		return
 	}
@@ -165,7 +165,7 @@ func (c *Client) saw(token []byte) {
 	if err != nil {
 		return
 	}
-	c.seenMu.Lock()
-	c.seen.token.Raise(t)
-	c.seenMu.Unlock()
+	c.readTokenMu.Lock()
+	c.readToken.token.Raise(t)
+	c.readTokenMu.Unlock()
 }

@@ -14,10 +14,10 @@ type Pending struct{ future *Future }
 //
 // Operations in flight might take effect in any order.
 func (c *Client) Begin(ctx context.Context, op Op, options ...ReadOption) *Pending {
-	request := Request{Payload: wire.AppendOp(nil, &op.op), ReadOnly: readsOnly(&op.op)}
+	request := Request{Payload: wire.AppendOp(nil, &op.op), ReadOnly: isReadOnly(&op.op)}
 	if request.ReadOnly {
 		for _, option := range options {
-			option.read(&request)
+			option.applyRead(&request)
 		}
 	}
 	return &Pending{c.Raw().Start(ctx, request)}

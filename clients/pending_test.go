@@ -19,11 +19,11 @@ import (
 func TestBackPressure(t *testing.T) {
 	const limit = 4
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		w.sharing(m)
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
 		c := w.dial(clients.WithInFlight(limit))
 		replica := w.replicas[1]
-		replica.proposer.set(never)
+		replica.proposer.set(neverRespond)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		var mu sync.Mutex
@@ -63,7 +63,7 @@ func TestBackPressure(t *testing.T) {
 		if unknown != limit || not != 2*limit {
 			t.Errorf("%d unknown and %d not applied, want %d and %d", unknown, not, limit, 2*limit)
 		}
-		w.sharing(m)
+		w.shareMachine(m)
 		p := c.Begin(t.Context(), clients.OpIncrement("n", 1))
 		if r, err := p.Wait(); err != nil || string(r.Value) != "1" {
 			t.Errorf("with room again: %+v, %v", r, err)
@@ -77,8 +77,8 @@ func TestBackPressure(t *testing.T) {
 // TestBackPressureOfBatches does the same for a batch that is larger than the limit.
 func TestBackPressureOfBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, c := alone(t, clients.WithInFlight(2))
-		r.proposer.set(never)
+		r, c := dialSingleReplica(t, clients.WithInFlight(2))
+		r.proposer.set(neverRespond)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		b := c.Batch(ctx)
@@ -104,9 +104,9 @@ func TestBackPressureOfBatches(t *testing.T) {
 // TestPending checks that a Pending returns the results and errors of the key-value machine.
 func TestPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		w.sharing(m)
-		c := w.dial(session)
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
+		c := w.dial(withSession)
 		put, wrong := c.Begin(t.Context(), clients.OpPut("word", []byte("x"))), c.Begin(t.Context(), clients.OpGet("word"))
 		if r, err := put.Wait(); err != nil || r.Version != 1 || put.RequestID().IsZero() {
 			t.Errorf("%+v, %v, %v", r, err, put.RequestID())
@@ -125,11 +125,11 @@ func TestPending(t *testing.T) {
 
 // TestClientLogsNothingByDefault checks that a client only writes to its own logger.
 func TestClientLogsNothingByDefault(t *testing.T) {
-	var unasked, asked bytes.Buffer
+	var defaultLog, asked bytes.Buffer
 	before := slog.Default()
 	flags, writer := log.Flags(), log.Writer()
-	slog.SetDefault(slog.New(slog.NewTextHandler(&unasked, &slog.HandlerOptions{Level: slog.LevelDebug})))
-	log.SetOutput(&unasked)
+	slog.SetDefault(slog.New(slog.NewTextHandler(&defaultLog, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	log.SetOutput(&defaultLog)
 	t.Cleanup(func() {
 		slog.SetDefault(before)
 		log.SetFlags(flags)
@@ -139,7 +139,7 @@ func TestClientLogsNothingByDefault(t *testing.T) {
 		nil, {clients.WithLogger(slog.New(slog.NewTextHandler(&asked, nil)))},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, 10*ms, 20*ms)
+			w := newFakeCluster(t, 10*ms, 20*ms)
 			c := w.dial(options...)
 			if _, err := c.Raw().Do(t.Context(), nil); err != nil {
 				t.Error(err)
@@ -150,8 +150,8 @@ func TestClientLogsNothingByDefault(t *testing.T) {
 				t.Error(err)
 			}
 			c.Close()
-			if unasked.Len() > 0 {
-				t.Errorf("logged unasked: %s", &unasked)
+			if defaultLog.Len() > 0 {
+				t.Errorf("logged unasked: %s", &defaultLog)
 			}
 		})
 	}

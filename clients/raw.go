@@ -27,7 +27,7 @@ func (r Raw) Do(ctx context.Context, payload []byte) (Reply, error) {
 func (r Raw) Query(ctx context.Context, payload []byte, options ...ReadOption) (Reply, error) {
 	request := Request{Payload: payload, ReadOnly: true}
 	for _, option := range options {
-		option.read(&request)
+		option.applyRead(&request)
 	}
 	return r.Start(ctx, request).Wait()
 }
@@ -41,7 +41,7 @@ func (r Raw) Start(ctx context.Context, request Request) *Future {
 // OpenSession opens a session that expires if KeepSession is not called for ttl. It is not kept alive by this client.
 func (r Raw) OpenSession(ctx context.Context, ttl time.Duration) (SessionID, error) {
 	op := wire.SessionOp{Kind: wire.SessionOpen, TTL: uint64(max(ttl.Milliseconds(), 1))}
-	result, err := r.client.open(ctx, &op)
+	result, err := r.client.createSession(ctx, &op)
 	return result.ID, err
 }
 
@@ -58,14 +58,14 @@ func (r Raw) CheckpointSession(ctx context.Context, id SessionID, number uint64)
 
 // CloseSession closes a session. The outcomes of its requests can then no longer be determined.
 func (r Raw) CloseSession(ctx context.Context, id SessionID) error {
-	_, _, err := r.client.operate(ctx, id, &wire.SessionOp{Kind: wire.SessionClose})
+	_, _, err := r.client.doSessionOp(ctx, id, &wire.SessionOp{Kind: wire.SessionClose})
 	return err
 }
 
 func (r Raw) sessionOp(ctx context.Context, id SessionID, op wire.SessionOp) error {
-	_, result, err := r.client.operate(ctx, id, &op)
+	_, result, err := r.client.doSessionOp(ctx, id, &op)
 	if err == nil && result.Gone {
-		return &Error{Code: CodeSessionGone, Outcome: NotApplied, Detail: r.client.whyGone(id)}
+		return &Error{Code: CodeSessionGone, Outcome: NotApplied, Detail: r.client.sessionGoneReason(id)}
 	}
 	return err
 }

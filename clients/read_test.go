@@ -11,7 +11,7 @@ import (
 )
 
 // reads returns the reads that a fake replica has received.
-func (p *proposer) reads() (reads []gateway.Request) {
+func (p *fakeProposer) reads() (reads []gateway.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, r := range p.handled {
@@ -26,8 +26,8 @@ func (p *proposer) reads() (reads []gateway.Request) {
 // clients.
 func TestTokensOfSessionReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, m := newWorld(t, 10*ms), newMachine()
-		w.sharing(m)
+		w, m := newFakeCluster(t, 10*ms), newMachine()
+		w.shareMachine(m)
 		writer, reader := w.dial(), w.dial()
 		for range 3 {
 			if _, err := writer.Put(t.Context(), "k", []byte("v")); err != nil {
@@ -48,24 +48,24 @@ func TestTokensOfSessionReads(t *testing.T) {
 			}
 			reads := w.replicas[1].proposer.reads()
 			r := reads[len(reads)-1]
-			named, err := wire.DecodeToken(r.Token)
+			sent, err := wire.DecodeToken(r.Token)
 			if err != nil || r.Consistency != wire.SessionConsistency {
 				t.Fatalf("consistency %d, %v", r.Consistency, err)
 			}
-			return named
+			return sent
 		}
-		if named := read(writer, clients.SessionConsistent); named.Epoch != 1 || named.Deps[0] < 3 {
-			t.Errorf("a session read after 3 writes names %+v", named)
+		if sent := read(writer, clients.SessionConsistent); sent.Epoch != 1 || sent.Deps[0] < 3 {
+			t.Errorf("a session read after 3 writes names %+v", sent)
 		}
-		if named := read(reader, clients.SessionConsistent); named.Epoch != 0 {
-			t.Errorf("a session read of a client that has seen nothing names %+v", named)
+		if sent := read(reader, clients.SessionConsistent); sent.Epoch != 0 {
+			t.Errorf("a session read of a client that has seen nothing names %+v", sent)
 		}
-		if named := read(reader, token); named.Epoch != 1 || named.Deps[0] < 3 {
-			t.Errorf("a read with the token %v names %+v", token, named)
+		if sent := read(reader, token); sent.Epoch != 1 || sent.Deps[0] < 3 {
+			t.Errorf("a read with the token %v names %+v", token, sent)
 		}
 		reader.AdvanceReadToken(token)
-		if named := read(reader, clients.SessionConsistent); named.Epoch != 1 || named.Deps[0] < 3 {
-			t.Errorf("a session read after Observe(%v) names %+v", token, named)
+		if sent := read(reader, clients.SessionConsistent); sent.Epoch != 1 || sent.Deps[0] < 3 {
+			t.Errorf("a session read after Observe(%v) names %+v", token, sent)
 		}
 	})
 }
@@ -74,12 +74,12 @@ func TestTokensOfSessionReads(t *testing.T) {
 // to the nearest voter, or to another one if they cannot be served there.
 func TestReplicasForReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 30*ms, 40*ms, 10*ms)
+		w := newFakeCluster(t, 30*ms, 40*ms, 10*ms)
 		c := w.dial()
 		members := w.members()
 		members[2].Role = wire.RoleLearner
 		for _, r := range w.replicas {
-			r.gate.SetMembers(2, members)
+			r.gateway.SetMembers(2, members)
 		}
 		synctest.Wait()
 		for range 20 { // until all round trips are measured
@@ -103,8 +103,8 @@ func TestReplicasForReads(t *testing.T) {
 		if at := get(clients.SessionConsistent, clients.AtReplica(2)); at != 2 {
 			t.Errorf("a read at replica 2 went to replica %d", at)
 		}
-		w.replicas[1].proposer.set(refusing(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
-		w.replicas[3].proposer.set(refusing(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
+		w.replicas[1].proposer.set(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
+		w.replicas[3].proposer.set(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
 		if at := get(clients.SessionConsistent); at != 2 {
 			t.Errorf("replica %d served a read that replica 1 rejected, want 2", at)
 		}

@@ -64,14 +64,14 @@ func ParseRequestID(text string) (RequestID, error) {
 // belong to a session that the caller manages, see Raw.OpenSession. If the same request is sent with the same ID
 // by several processes, it takes effect only once.
 func WithRequestID(ctx context.Context, id RequestID) context.Context {
-	return context.WithValue(ctx, nameKey{}, &name{id: id})
+	return context.WithValue(ctx, requestIDKey{}, &callerRequestID{id: id})
 }
 
-type nameKey struct{}
+type requestIDKey struct{}
 
-// name is the request ID of one write. If it were used for a second write, the result of the first one would be
+// callerRequestID is the request ID of one write. If it were used for a second write, the result of the first one would be
 // returned.
-type name struct {
+type callerRequestID struct {
 	id   RequestID
 	used atomic.Bool
 }
@@ -95,16 +95,18 @@ const (
 // ReadOption is an option of a read. It can be a Consistency, a Token, a Snapshot, or At.
 type ReadOption interface {
 	RangeOption
-	read(request *Request)
+	applyRead(request *Request)
 }
 
-func (c Consistency) read(request *Request) { request.Consistency = c }
+func (c Consistency) applyRead(request *Request) { request.Consistency = c }
 
-func (t ReadToken) read(request *Request) { request.Consistency, request.Token = SessionConsistent, t }
+func (t ReadToken) applyRead(request *Request) {
+	request.Consistency, request.Token = SessionConsistent, t
+}
 
-func (c Consistency) rangeOption(_ *wire.Op, request *Request) { c.read(request) }
+func (c Consistency) applyRange(_ *wire.Op, request *Request) { c.applyRead(request) }
 
-func (t ReadToken) rangeOption(_ *wire.Op, request *Request) { t.read(request) }
+func (t ReadToken) applyRange(_ *wire.Op, request *Request) { t.applyRead(request) }
 
 // ReplicaID identifies a replica. IDs are never reused.
 type ReplicaID = epaxos.ReplicaID
@@ -113,20 +115,20 @@ type ReplicaID = epaxos.ReplicaID
 type History = epaxos.History
 
 // AtReplica selects the replica that should serve the read. It can be a learner.
-func AtReplica(replica ReplicaID) ReadOption { return place(replica) }
+func AtReplica(replica ReplicaID) ReadOption { return atReplica(replica) }
 
-type place ReplicaID
+type atReplica ReplicaID
 
-func (p place) rangeOption(_ *wire.Op, request *Request) { p.read(request) }
+func (p atReplica) applyRange(_ *wire.Op, request *Request) { p.applyRead(request) }
 
-func (p place) read(request *Request) { request.Replica = ReplicaID(p) }
+func (p atReplica) applyRead(request *Request) { request.Replica = ReplicaID(p) }
 
-// like is an option that applies the read options of another request.
-type like Request
+// copyReadOptions is an option that applies the read options of another request.
+type copyReadOptions Request
 
-func (l like) rangeOption(_ *wire.Op, request *Request) { l.read(request) }
+func (l copyReadOptions) applyRange(_ *wire.Op, request *Request) { l.applyRead(request) }
 
-func (l like) read(request *Request) {
+func (l copyReadOptions) applyRead(request *Request) {
 	request.Consistency, request.Token, request.Replica, request.Snapshot = l.Consistency, l.Token, l.Replica, l.Snapshot
 }
 

@@ -56,7 +56,7 @@ func serveReplica(
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := gateway.New(gateway.Config{Proposer: instant{}, Cluster: secrets.ID, Replica: credential.Name.Replica})
+	g := gateway.New(gateway.Config{Proposer: echoProposer{}, Cluster: secrets.ID, Replica: credential.Name.Replica})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -122,13 +122,13 @@ func TestCertificatesOfAnotherClusterAreRefusedAtOnce(t *testing.T) {
 	trusting := credential.ClientConfig() // trusts the replica, but the replica does not trust it
 	trusting.RootCAs = x509.NewCertPool()
 	trusting.RootCAs.AddCert(secrets.Authority.Certificate)
-	for says, config := range map[string]*tls.Config{
+	for wantText, config := range map[string]*tls.Config{
 		"correct the authority":                    credential.ClientConfig(),
 		"the replica rejected this client's certi": trusting,
 	} {
 		_, err = clients.Dial(t.Context(), []string{secrets.Members[0].Addr}, clients.WithTLS(config))
-		if err == nil || !strings.Contains(err.Error(), "every replica rejected the client") || !strings.Contains(err.Error(), says) {
-			t.Errorf("error %v, want one that contains %q", err, says)
+		if err == nil || !strings.Contains(err.Error(), "every replica rejected the client") || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("error %v, want one that contains %q", err, wantText)
 		}
 	}
 }

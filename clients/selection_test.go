@@ -16,21 +16,21 @@ import (
 
 const ms = time.Millisecond
 
-// settled returns a world with replicas at 10, 30 and 60 ms, and a client that is connected to all of them and has
+// dialThreeReplicas returns a world with replicas at 10, 30 and 60 ms, and a client that is connected to all of them and has
 // already finished its first probes.
-func settled(t *testing.T, opts ...clients.Option) (*world, *clients.Client) {
+func dialThreeReplicas(t *testing.T, opts ...clients.Option) (*fakeCluster, *clients.Client) {
 	t.Helper()
-	w := newWorld(t, 10*ms, 30*ms, 60*ms)
+	w := newFakeCluster(t, 10*ms, 30*ms, 60*ms)
 	c := w.dial(opts...)
 	time.Sleep(2 * time.Second)
-	if got := nearest(c); got != 1 {
+	if got := currentReplica(c); got != 1 {
 		t.Fatalf("replica %d serves, want 1: %+v", got, c.Replicas())
 	}
 	return w, c
 }
 
-// wantServer sends a command and checks which replica has responded.
-func wantServer(t *testing.T, c *clients.Client, want epaxos.ReplicaID) {
+// wantServedBy sends a command and checks which replica has responded.
+func wantServedBy(t *testing.T, c *clients.Client, want epaxos.ReplicaID) {
 	t.Helper()
 	reply, err := c.Raw().Do(t.Context(), []byte("command"))
 	if err != nil {
@@ -41,9 +41,9 @@ func wantServer(t *testing.T, c *clients.Client, want epaxos.ReplicaID) {
 	}
 }
 
-func TestSettlesOnTheNearest(t *testing.T) {
+func TestClientChoosesTheNearestReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 80*ms, 10*ms, 40*ms)
+		w := newFakeCluster(t, 80*ms, 10*ms, 40*ms)
 		c := w.dial()
 		time.Sleep(time.Second)
 		if got := len(c.Replicas()); got != 3 {
@@ -62,37 +62,37 @@ func TestSettlesOnTheNearest(t *testing.T) {
 
 func TestMovesWhenTheNearestBecomesSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
+		w, c := dialThreeReplicas(t)
 		w.setRTT(1, 200*ms)
 		time.Sleep(10 * time.Second)
-		wantServer(t, c, 2)
+		wantServedBy(t, c, 2)
 		w.setRTT(1, 10*ms)
 		time.Sleep(15 * time.Second)
-		wantServer(t, c, 1)
+		wantServedBy(t, c, 1)
 	})
 }
 
 func TestLeavesADrainingReplicaAtOnceAndComesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
+		w, c := dialThreeReplicas(t)
 		first := w.replicas[1]
-		first.gate.SetDraining(true)
+		first.gateway.SetDraining(true)
 		time.Sleep(20 * ms)
-		wantServer(t, c, 2)
+		wantServedBy(t, c, 2)
 		if n := first.proposer.count(); n != 0 {
 			t.Errorf("the draining replica was given %d commands", n)
 		}
-		first.gate.SetDraining(false)
+		first.gateway.SetDraining(false)
 		time.Sleep(3 * time.Second)
-		wantServer(t, c, 1)
+		wantServedBy(t, c, 1)
 	})
 }
 
 func TestDrainingReplicaRejectsLateRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
-		w.replicas[1].gate.SetDraining(true)
-		wantServer(t, c, 2) // rejected by replica 1 and repeated automatically
+		w, c := dialThreeReplicas(t)
+		w.replicas[1].gateway.SetDraining(true)
+		wantServedBy(t, c, 2) // rejected by replica 1 and repeated automatically
 	})
 }
 
@@ -100,10 +100,10 @@ func TestDrainingReplicaRejectsLateRequests(t *testing.T) {
 // upgrade.
 func TestAGracefulStopFailsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 100*ms, 50*ms)
+		w := newFakeCluster(t, 100*ms, 50*ms)
 		c := w.dial()
 		time.Sleep(5 * time.Second)
-		wantServer(t, c, 2)
+		wantServedBy(t, c, 2)
 		var workers sync.WaitGroup
 		ctx, cancel := context.WithCancel(t.Context())
 		for k := range 16 {
@@ -117,7 +117,7 @@ func TestAGracefulStopFailsNothing(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second)
-		if err := w.replicas[2].gate.Drain(t.Context()); err != nil {
+		if err := w.replicas[2].gateway.Drain(t.Context()); err != nil {
 			t.Error(err)
 		}
 		w.replicas[2].stop()
@@ -129,27 +129,27 @@ func TestAGracefulStopFailsNothing(t *testing.T) {
 
 func TestFailsOverWhenTheReplicaStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
+		w, c := dialThreeReplicas(t)
 		w.replicas[1].stop()
 		synctest.Wait()
 		time.Sleep(100 * ms)
-		wantServer(t, c, 2)
+		wantServedBy(t, c, 2)
 	})
 }
 
-func TestASilentReplicaIsLeftAndTakenBack(t *testing.T) {
+func TestUnresponsiveReplicaIsAvoidedUntilItRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
-		w.replicas[1].packets.plug(false)
+		w, c := dialThreeReplicas(t)
+		w.replicas[1].packets.setPlugged(false)
 		time.Sleep(2500 * ms)
-		wantServer(t, c, 2)
+		wantServedBy(t, c, 2)
 		time.Sleep(20 * time.Second) // until the connection times out
 		if got := len(c.Replicas()); got != 2 {
 			t.Fatalf("%d replicas are connected, want 2", got)
 		}
-		w.replicas[1].packets.plug(true)
+		w.replicas[1].packets.setPlugged(true)
 		time.Sleep(20 * time.Second)
-		wantServer(t, c, 1)
+		wantServedBy(t, c, 1)
 	})
 }
 
@@ -157,8 +157,8 @@ func TestASilentReplicaIsLeftAndTakenBack(t *testing.T) {
 // one, whereas the outcome of a write is unknown.
 func TestOnlyReadsAreRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
-		w.replicas[1].packets.plug(false)
+		w, c := dialThreeReplicas(t)
+		w.replicas[1].packets.setPlugged(false)
 		read := c.Raw().Start(t.Context(), clients.Request{Payload: []byte("read"), ReadOnly: true})
 		write := startWrite(t.Context(), c, []byte("write"))
 		reply, err := read.Wait()
@@ -183,12 +183,12 @@ func TestOnlyReadsAreRepeated(t *testing.T) {
 // execute any requests, for example because it is unable to reach a quorum.
 func TestAStalledReplicaIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
-		w.replicas[1].proposer.set(never)
+		w, c := dialThreeReplicas(t)
+		w.replicas[1].proposer.set(neverRespond)
 		stuck := startWrite(t.Context(), c, []byte("stuck"))
 		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(4 * time.Second)
-		wantServer(t, c, 2)
+		wantServedBy(t, c, 2)
 		if reply, err := read.Wait(); err != nil || reply.Replica != 2 {
 			t.Errorf("read: %+v, %v", reply, err)
 		}
@@ -197,7 +197,7 @@ func TestAStalledReplicaIsLeft(t *testing.T) {
 		}
 		w.replicas[1].proposer.set(echo)
 		time.Sleep(time.Minute)
-		wantServer(t, c, 1)
+		wantServedBy(t, c, 1)
 	})
 }
 
@@ -205,10 +205,10 @@ func TestAStalledReplicaIsLeft(t *testing.T) {
 // would just increase the load.
 func TestReadsAreNotRepeatedAtTheOnlyReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 10*ms)
+		w := newFakeCluster(t, 10*ms)
 		c := w.dial()
 		p := w.replicas[1].proposer
-		p.set(never)
+		p.set(neverRespond)
 		_, err := c.Raw().Query(t.Context(), nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 		if n := p.count(); n != 1 {
@@ -221,22 +221,22 @@ func TestReadsAreNotRepeatedAtTheOnlyReplica(t *testing.T) {
 // quorum.
 func TestAnIsolatedReplicaIsLeftAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
+		w, c := dialThreeReplicas(t)
 		first := w.replicas[1]
-		first.proposer.set(never)
+		first.proposer.set(neverRespond)
 		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		time.Sleep(100 * ms)
-		first.gate.SetIsolated(true)
+		first.gateway.SetIsolated(true)
 		sent := time.Now()
 		reply, err := read.Wait()
 		if took := time.Since(sent); err != nil || reply.Replica != 2 || took > 200*ms { // virtual time
 			t.Errorf("read: %+v, %v after %v", reply, err, took)
 		}
-		wantServer(t, c, 2)
+		wantServedBy(t, c, 2)
 		first.proposer.set(echo)
-		first.gate.SetIsolated(false)
+		first.gateway.SetIsolated(false)
 		time.Sleep(3 * time.Second)
-		wantServer(t, c, 1)
+		wantServedBy(t, c, 1)
 	})
 }
 
@@ -245,11 +245,11 @@ func TestShortTimeoutsDoNotHideAStall(t *testing.T) {
 		time.AfterFunc(400*ms, func() { done(gateway.Answer{Code: wire.CodeTimeout, Outcome: wire.OutcomeUnknown}) })
 	}
 	for name, answer := range map[string]func(gateway.Request, func(gateway.Answer)){
-		"by the client": never, "by the replica": timeOut,
+		"by the client": neverRespond, "by the replica": timeOut,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := settled(t, clients.WithTimeout(500*ms))
+				w, c := dialThreeReplicas(t, clients.WithTimeout(500*ms))
 				w.replicas[1].proposer.set(answer)
 				for range 10 {
 					if reply, err := c.Raw().Do(t.Context(), nil); err == nil {
@@ -279,14 +279,14 @@ func TestRefusalsAreRetriedElsewhere(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := settled(t)
+				w, c := dialThreeReplicas(t)
 				first := w.replicas[1].proposer
-				first.set(refusing(test.code, wire.OutcomeNotApplied, true))
-				wantServer(t, c, 2)
+				first.set(refuseWith(test.code, wire.OutcomeNotApplied, true))
+				wantServedBy(t, c, 2)
 				if got := first.count(); got != test.calls {
 					t.Errorf("%d attempts at the replica that rejects them, want %d", got, test.calls)
 				}
-				if got := nearest(c); got != test.staysAt {
+				if got := currentReplica(c); got != test.staysAt {
 					t.Errorf("replica %d serves now, want %d", got, test.staysAt)
 				}
 			})
@@ -296,8 +296,8 @@ func TestRefusalsAreRetriedElsewhere(t *testing.T) {
 
 func TestUnknownIsNeverRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := settled(t)
-		w.replicas[1].proposer.set(refusing(wire.CodeUnavailable, wire.OutcomeUnknown, true))
+		w, c := dialThreeReplicas(t)
+		w.replicas[1].proposer.set(refuseWith(wire.CodeUnavailable, wire.OutcomeUnknown, true))
 		_, err := c.Raw().Do(t.Context(), []byte("write"))
 		e, ok := errors.AsType[*clients.Error](err)
 		if !ok || e.Outcome != clients.Unknown || e.Retryable || e.Replica != 1 || !errors.Is(err, clients.ErrUnavailable) {
@@ -309,9 +309,9 @@ func TestUnknownIsNeverRetried(t *testing.T) {
 	})
 }
 
-func TestPinnedRequestsStay(t *testing.T) {
+func TestPinnedRequestsGoToTheirReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, c := settled(t)
+		_, c := dialThreeReplicas(t)
 		for want := epaxos.ReplicaID(1); want <= 3; want++ {
 			reply, err := c.Raw().Start(t.Context(), clients.Request{Replica: want}).Wait()
 			if err != nil || reply.Replica != want {
@@ -329,10 +329,10 @@ func TestPinnedRequestsStay(t *testing.T) {
 
 func TestRefusalsOfTheOnlyReplicaAreRetriedUntilTheDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 10*ms)
+		w := newFakeCluster(t, 10*ms)
 		c := w.dial()
 		p := w.replicas[1].proposer
-		p.set(refusing(wire.CodeOverloaded, wire.OutcomeNotApplied, true))
+		p.set(refuseWith(wire.CodeOverloaded, wire.OutcomeNotApplied, true))
 		_, err := c.Raw().Do(t.Context(), nil)
 		wantError(t, err, clients.CodeTimeout, clients.NotApplied)
 		if !clients.IsRetryable(err) || !errors.Is(err, clients.ErrOverloaded) {
@@ -343,11 +343,11 @@ func TestRefusalsOfTheOnlyReplicaAreRetriedUntilTheDeadline(t *testing.T) {
 		}
 		p.set(func(request gateway.Request, done func(gateway.Answer)) {
 			if p.count()%3 != 0 {
-				refusing(wire.CodeOverloaded, wire.OutcomeNotApplied, true)(request, done)
+				refuseWith(wire.CodeOverloaded, wire.OutcomeNotApplied, true)(request, done)
 				return
 			}
 			echo(request, done)
 		})
-		wantServer(t, c, 1)
+		wantServedBy(t, c, 1)
 	})
 }

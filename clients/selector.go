@@ -43,178 +43,178 @@ func (p Policy) withDefaults() Policy {
 	return p
 }
 
-// holdDoublingsMax limits how long a stalled replica will be avoided.
-const holdDoublingsMax = 4
+// penaltyDoublingsMax limits how long a stalled replica will be avoided.
+const penaltyDoublingsMax = 4
 
 // selector chooses the replica to be used. It is deterministic, because it only depends on the events and times that
 // are passed to it. It is not safe for concurrent use.
 //
 // Invariants: standings are sorted by replica, and current is 0 or the replica of a standing.
 type selector struct {
-	policy    Policy
-	current   ReplicaID
-	standings []standing
+	policy   Policy
+	current  ReplicaID
+	replicas []replicaHealth
 }
 
-// standing is the selector's state for one connected replica.
-type standing struct {
-	replica   ReplicaID
-	last      time.Duration // round trip of the last probe
-	rtt       time.Duration // smoothed; 0 before the first measurement
-	waiting   time.Duration // age of the unanswered probe
-	slowness  time.Duration // how much longer writes take there, according to the replica
-	late      bool          // an operation takes much longer than usual
-	draining  bool
-	isolated  bool      // does not reach a quorum
-	learner   bool      // never chosen
-	heldUntil time.Time // do not use the replica before, because requests failed
-	holds     int       // number of consecutive holds
-	nearer    int       // number of consecutive probes for which it was clearly nearer than current
+// replicaHealth is the selector's state for one connected replica.
+type replicaHealth struct {
+	replica      ReplicaID
+	lastRTT      time.Duration // round trip of the last probe
+	rtt          time.Duration // smoothed; 0 before the first measurement
+	probeAge     time.Duration // age of the unanswered probe
+	slowness     time.Duration // how much longer writes take there, according to the replica
+	late         bool          // an operation takes much longer than usual
+	draining     bool
+	isolated     bool      // does not reach a quorum
+	learner      bool      // never chosen
+	avoidUntil   time.Time // do not use the replica before, because requests failed
+	penalties    int       // number of consecutive holds
+	nearerStreak int       // number of consecutive probes for which it was clearly nearer than current
 }
 
 func newSelector(policy Policy) selector { return selector{policy: policy.withDefaults()} }
 
 func (s *selector) find(replica ReplicaID) (int, bool) {
-	return slices.BinarySearchFunc(s.standings, replica,
-		func(have standing, want ReplicaID) int { return cmp.Compare(have.replica, want) })
+	return slices.BinarySearchFunc(s.replicas, replica,
+		func(have replicaHealth, want ReplicaID) int { return cmp.Compare(have.replica, want) })
 }
 
-func (s *selector) at(replica ReplicaID) *standing {
+func (s *selector) lookup(replica ReplicaID) *replicaHealth {
 	if i, ok := s.find(replica); ok {
-		return &s.standings[i]
+		return &s.replicas[i]
 	}
 	return nil
 }
 
-// up adds a newly connected replica, without any earlier measurements.
-func (s *selector) up(replica ReplicaID) {
-	s.down(replica)
+// add adds a newly connected replica, without any earlier measurements.
+func (s *selector) add(replica ReplicaID) {
+	s.remove(replica)
 	i, _ := s.find(replica)
-	s.standings = slices.Insert(s.standings, i, standing{replica: replica})
+	s.replicas = slices.Insert(s.replicas, i, replicaHealth{replica: replica})
 }
 
-// down removes a disconnected replica.
-func (s *selector) down(replica ReplicaID) {
+// remove removes a disconnected replica.
+func (s *selector) remove(replica ReplicaID) {
 	if i, ok := s.find(replica); ok {
-		s.standings = slices.Delete(s.standings, i, i+1)
+		s.replicas = slices.Delete(s.replicas, i, i+1)
 	}
 	if s.current == replica {
 		s.current = 0
 	}
 }
 
-// drain records whether the replica is shutting down and clients should no longer use it.
-func (s *selector) drain(replica ReplicaID, draining bool) {
-	if st := s.at(replica); st != nil {
-		st.draining = draining
+// setDraining records whether the replica is shutting down and clients should no longer use it.
+func (s *selector) setDraining(replica ReplicaID, draining bool) {
+	if r := s.lookup(replica); r != nil {
+		r.draining = draining
 	}
 }
 
-// isolate records whether the replica is able to reach a quorum. It reports whether the quorum has just been lost.
-func (s *selector) isolate(replica ReplicaID, isolated bool) (lost bool) {
-	st := s.at(replica)
-	if st == nil {
+// setIsolated records whether the replica is able to reach a quorum. It reports whether the quorum has just been lost.
+func (s *selector) setIsolated(replica ReplicaID, isolated bool) (lost bool) {
+	r := s.lookup(replica)
+	if r == nil {
 		return false
 	}
-	lost, st.isolated = isolated && !st.isolated, isolated
+	lost, r.isolated = isolated && !r.isolated, isolated
 	return lost
 }
 
-// slow records how much longer writes take because the replica is slow.
-func (s *selector) slow(replica ReplicaID, slowness time.Duration) {
-	if st := s.at(replica); st != nil {
-		st.slowness = slowness
+// setSlowness records how much longer writes take because the replica is slow.
+func (s *selector) setSlowness(replica ReplicaID, slowness time.Duration) {
+	if r := s.lookup(replica); r != nil {
+		r.slowness = slowness
 	}
 }
 
-// delay records whether the replica is late.
-func (s *selector) delay(replica ReplicaID, late bool) {
-	if st := s.at(replica); st != nil {
-		st.late = late
+// setLate records whether the replica is late.
+func (s *selector) setLate(replica ReplicaID, late bool) {
+	if r := s.lookup(replica); r != nil {
+		r.late = late
 	}
 }
 
-// serves records whether the replica is a voter.
-func (s *selector) serves(replica ReplicaID, votes bool) {
-	if st := s.at(replica); st != nil {
-		st.learner = !votes
+// setVoter records whether the replica is a voter.
+func (s *selector) setVoter(replica ReplicaID, isVoter bool) {
+	if r := s.lookup(replica); r != nil {
+		r.learner = !isVoter
 	}
-	if !votes && s.current == replica {
+	if !isVoter && s.current == replica {
 		s.current = 0
 	}
 }
 
-// hold stops using a replica for a while because it does not execute requests. If more requests fail during that
+// penalize stops using a replica for a while because it does not execute requests. If more requests fail during that
 // time, it isn't extended, because they were sent before.
-func (s *selector) hold(replica ReplicaID, now time.Time) {
-	st := s.at(replica)
-	if st == nil || now.Before(st.heldUntil) {
+func (s *selector) penalize(replica ReplicaID, now time.Time) {
+	r := s.lookup(replica)
+	if r == nil || now.Before(r.avoidUntil) {
 		return
 	}
-	st.heldUntil = now.Add(s.policy.AvoidFor << min(st.holds, holdDoublingsMax))
-	st.holds++
+	r.avoidUntil = now.Add(s.policy.AvoidFor << min(r.penalties, penaltyDoublingsMax))
+	r.penalties++
 }
 
-// serving records that the replica is executing requests, so that the next hold will be short again.
-func (s *selector) serving(replica ReplicaID) {
-	if st := s.at(replica); st != nil {
-		st.holds = 0
+// resetPenalty records that the replica is executing requests, so that the next hold will be short again.
+func (s *selector) resetPenalty(replica ReplicaID) {
+	if r := s.lookup(replica); r != nil {
+		r.penalties = 0
 	}
 }
 
-// overdue records the age of the unanswered probe.
-func (s *selector) overdue(replica ReplicaID, waiting time.Duration) {
-	if st := s.at(replica); st != nil {
-		st.waiting = waiting
+// setProbeAge records the age of the unanswered probe.
+func (s *selector) setProbeAge(replica ReplicaID, waiting time.Duration) {
+	if r := s.lookup(replica); r != nil {
+		r.probeAge = waiting
 	}
 }
 
-// observe records the round trip of a probe.
-func (s *selector) observe(replica ReplicaID, rtt time.Duration) {
-	st := s.at(replica)
-	if st == nil {
+// recordRTT records the round trip of a probe.
+func (s *selector) recordRTT(replica ReplicaID, rtt time.Duration) {
+	r := s.lookup(replica)
+	if r == nil {
 		return
 	}
 	rtt = max(rtt, 1)
-	if st.rtt == 0 {
-		st.rtt = rtt
+	if r.rtt == 0 {
+		r.rtt = rtt
 	} else {
-		st.rtt += (rtt - st.rtt) / 4
+		r.rtt += (rtt - r.rtt) / 4
 	}
-	st.last, st.waiting = rtt, 0
-	s.count(st)
+	r.lastRTT, r.probeAge = rtt, 0
+	s.updateStreaks(r)
 }
 
-// count updates the runs of "clearly nearer". A probe of another replica extends or ends that replica's run. A probe
+// updateStreaks updates the runs of "clearly nearer". A probe of another replica extends or ends that replica's run. A probe
 // of the current replica can only end runs, to ensure that a fast probe of another replica is not counted twice.
-func (s *selector) count(probed *standing) {
-	current := s.at(s.current)
+func (s *selector) updateStreaks(probed *replicaHealth) {
+	current := s.lookup(s.current)
 	if current == nil {
 		return
 	}
-	for i := range s.standings {
-		st := &s.standings[i]
+	for i := range s.replicas {
+		r := &s.replicas[i]
 		switch {
-		case !s.clearlyNearer(st, current):
-			st.nearer = 0
-		case st == probed:
-			st.nearer++
+		case !s.clearlyNearer(r, current):
+			r.nearerStreak = 0
+		case r == probed:
+			r.nearerStreak++
 		}
 	}
 }
 
-func (s *selector) clearlyNearer(st, current *standing) bool {
-	if st == current || st.rtt == 0 || current.rtt == 0 {
+func (s *selector) clearlyNearer(r, current *replicaHealth) bool {
+	if r == current || r.rtt == 0 || current.rtt == 0 {
 		return false
 	}
 	distance := current.distance()
 	limit := time.Duration(s.policy.Ratio * float64(distance))
-	return st.distance() < limit && distance-st.distance() >= s.policy.Margin
+	return r.distance() < limit && distance-r.distance() >= s.policy.Margin
 }
 
 // distance returns the smoothed round trip, or the age of the unanswered probe if that is longer. A slow replica
 // counts as farther away.
-func (st *standing) distance() time.Duration { return max(st.rtt, st.waiting) + st.slowness }
+func (r *replicaHealth) distance() time.Duration { return max(r.rtt, r.probeAge) + r.slowness }
 
 // choose returns the replica that should be used now, or 0 if no voter is connected.
 //
@@ -222,16 +222,16 @@ func (st *standing) distance() time.Duration { return max(st.rtt, st.waiting) + 
 // clearly nearer for Rounds probes. If there is no healthy replica, the least bad one is used, because the suspicion
 // might be wrong.
 func (s *selector) choose(now time.Time) ReplicaID {
-	current := s.at(s.current)
-	currentIsWell := current != nil && s.badness(current, now) == 0
-	var best *standing
-	for i := range s.standings {
-		st := &s.standings[i]
-		if st.learner || currentIsWell && st != current && (s.badness(st, now) > 0 || st.nearer < s.policy.Rounds) {
+	current := s.lookup(s.current)
+	currentHealthy := current != nil && s.faultRank(current, now) == 0
+	var best *replicaHealth
+	for i := range s.replicas {
+		r := &s.replicas[i]
+		if r.learner || currentHealthy && r != current && (s.faultRank(r, now) > 0 || r.nearerStreak < s.policy.Rounds) {
 			continue
 		}
-		if best == nil || s.less(st, best, now) {
-			best = st
+		if best == nil || s.less(r, best, now) {
+			best = r
 		}
 	}
 	if best == nil {
@@ -244,17 +244,17 @@ func (s *selector) choose(now time.Time) ReplicaID {
 
 // alternative returns the best healthy replica other than avoid, or 0. It does not change current.
 func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
-	if current := s.at(s.current); current != nil && s.current != avoid && s.badness(current, now) == 0 {
+	if current := s.lookup(s.current); current != nil && s.current != avoid && s.faultRank(current, now) == 0 {
 		return s.current
 	}
-	var best *standing
-	for i := range s.standings {
-		st := &s.standings[i]
-		if st.learner || st.replica == avoid || s.badness(st, now) > 0 {
+	var best *replicaHealth
+	for i := range s.replicas {
+		r := &s.replicas[i]
+		if r.learner || r.replica == avoid || s.faultRank(r, now) > 0 {
 			continue
 		}
-		if best == nil || s.less(st, best, now) {
-			best = st
+		if best == nil || s.less(r, best, now) {
+			best = r
 		}
 	}
 	if best == nil {
@@ -263,25 +263,25 @@ func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
 	return best.replica
 }
 
-// unlessLate returns a replica, or its stand-in while it is late. Since current does not change, the client returns as
+// fallbackIfLate returns a replica, or its stand-in while it is late. Since current does not change, the client returns as
 // soon as the replica responds.
-func (s *selector) unlessLate(replica ReplicaID, now time.Time) ReplicaID {
-	if st := s.at(replica); st != nil && st.late {
-		return cmp.Or(s.standIn(now), replica)
+func (s *selector) fallbackIfLate(replica ReplicaID, now time.Time) ReplicaID {
+	if r := s.lookup(replica); r != nil && r.late {
+		return cmp.Or(s.fallback(now), replica)
 	}
 	return replica
 }
 
-// standIn returns the best healthy voter that responds to operations and probes in time, or 0.
-func (s *selector) standIn(now time.Time) ReplicaID {
-	var best *standing
-	for i := range s.standings {
-		st := &s.standings[i]
-		if st.learner || st.late || st.waiting > st.rtt+st.rtt/4+2*tickBusy || s.badness(st, now) > 0 {
+// fallback returns the best healthy voter that responds to operations and probes in time, or 0.
+func (s *selector) fallback(now time.Time) ReplicaID {
+	var best *replicaHealth
+	for i := range s.replicas {
+		r := &s.replicas[i]
+		if r.learner || r.late || r.probeAge > r.rtt+r.rtt/4+2*busyTickInterval || s.faultRank(r, now) > 0 {
 			continue
 		}
-		if best == nil || s.less(st, best, now) {
-			best = st
+		if best == nil || s.less(r, best, now) {
+			best = r
 		}
 	}
 	if best == nil {
@@ -292,14 +292,14 @@ func (s *selector) standIn(now time.Time) ReplicaID {
 
 // nearest returns the nearest healthy replica other than avoid, including learners, or 0.
 func (s *selector) nearest(avoid ReplicaID, now time.Time) ReplicaID {
-	var best *standing
-	for i := range s.standings {
-		st := &s.standings[i]
-		if st.replica == avoid || st.late || s.badness(st, now) > 0 {
+	var best *replicaHealth
+	for i := range s.replicas {
+		r := &s.replicas[i]
+		if r.replica == avoid || r.late || s.faultRank(r, now) > 0 {
 			continue
 		}
-		if best == nil || s.less(st, best, now) {
-			best = st
+		if best == nil || s.less(r, best, now) {
+			best = r
 		}
 	}
 	if best == nil {
@@ -308,16 +308,16 @@ func (s *selector) nearest(avoid ReplicaID, now time.Time) ReplicaID {
 	return best.replica
 }
 
-// untried returns the best voter that is not in tried, or 0. avoid is only returned if there is no other.
-func (s *selector) untried(tried []ReplicaID, avoid ReplicaID, now time.Time) ReplicaID {
-	var best *standing
-	for i := range s.standings {
-		st := &s.standings[i]
-		if st.learner || slices.Contains(tried, st.replica) {
+// bestUntried returns the best voter that is not in tried, or 0. avoid is only returned if there is no other.
+func (s *selector) bestUntried(tried []ReplicaID, avoid ReplicaID, now time.Time) ReplicaID {
+	var best *replicaHealth
+	for i := range s.replicas {
+		r := &s.replicas[i]
+		if r.learner || slices.Contains(tried, r.replica) {
 			continue
 		}
-		if best == nil || best.replica == avoid || st.replica != avoid && s.less(st, best, now) {
-			best = st
+		if best == nil || best.replica == avoid || r.replica != avoid && s.less(r, best, now) {
+			best = r
 		}
 	}
 	if best == nil {
@@ -331,20 +331,20 @@ func (s *selector) moveTo(replica ReplicaID) {
 		return
 	}
 	s.current = replica
-	for i := range s.standings {
-		s.standings[i].nearer = 0
+	for i := range s.replicas {
+		s.replicas[i].nearerStreak = 0
 	}
 }
 
-// badness ranks the reasons for not using a replica. 0 means that it is healthy. Silence is the worst, because other
+// faultRank ranks the reasons for not using a replica. 0 means that it is healthy. Silence is the worst, because other
 // replicas are at least able to reject a request.
-func (s *selector) badness(st *standing, now time.Time) int {
+func (s *selector) faultRank(r *replicaHealth, now time.Time) int {
 	switch {
-	case st.waiting >= s.policy.SuspectAfter:
+	case r.probeAge >= s.policy.SuspectAfter:
 		return 3
-	case st.draining, st.isolated:
+	case r.draining, r.isolated:
 		return 2
-	case now.Before(st.heldUntil):
+	case now.Before(r.avoidUntil):
 		return 1
 	default:
 		return 0
@@ -353,9 +353,9 @@ func (s *selector) badness(st *standing, now time.Time) int {
 
 // less orders replicas by badness, then by distance, with unmeasured ones last. If two are equal, the current one
 // comes first, because the client should not move without a reason.
-func (s *selector) less(a, b *standing, now time.Time) bool {
-	badness := s.badness(a, now)
-	if d := cmp.Compare(badness, s.badness(b, now)); d != 0 {
+func (s *selector) less(a, b *replicaHealth, now time.Time) bool {
+	badness := s.faultRank(a, now)
+	if d := cmp.Compare(badness, s.faultRank(b, now)); d != 0 {
 		return d < 0
 	}
 	if badness > 0 && (a.replica == s.current || b.replica == s.current) {

@@ -102,9 +102,9 @@ func (s *Snapshot) ID() SnapshotID { return s.id }
 // AtSnapshot returns an option that reads the state at a snapshot.
 func AtSnapshot(id SnapshotID) ReadOption { return &Snapshot{id: id} }
 
-func (s *Snapshot) read(request *Request) { request.Snapshot = s.id }
+func (s *Snapshot) applyRead(request *Request) { request.Snapshot = s.id }
 
-func (s *Snapshot) rangeOption(_ *wire.Op, request *Request) { s.read(request) }
+func (s *Snapshot) applyRange(_ *wire.Op, request *Request) { s.applyRead(request) }
 
 // Get returns the value of a key at the snapshot.
 func (s *Snapshot) Get(ctx context.Context, key string) (Result, error) {
@@ -141,7 +141,7 @@ func (s *Snapshot) Save(ctx context.Context, w io.Writer, options ...ReadOption)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		s.keep(ctx)
+		s.extendLoop(ctx)
 	}()
 	defer func() {
 		cancel()
@@ -150,9 +150,9 @@ func (s *Snapshot) Save(ctx context.Context, w io.Writer, options ...ReadOption)
 	file := backup.NewWriter(w)
 	request := Request{ReadOnly: true}
 	for _, option := range options {
-		option.read(&request)
+		option.applyRead(&request)
 	}
-	s.read(&request)
+	s.applyRead(&request)
 	for {
 		reply, err := s.readPart(ctx, request)
 		if err != nil {
@@ -183,8 +183,8 @@ const partTimeout = time.Minute
 // saveTTL is how long a snapshot is kept after a client last extended it.
 const saveTTL = time.Minute
 
-// keep extends the snapshot until ctx ends. Errors are ignored, because reads will return them if they matter.
-func (s *Snapshot) keep(ctx context.Context) {
+// extendLoop extends the snapshot until ctx ends. Errors are ignored, because reads will return them if they matter.
+func (s *Snapshot) extendLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		_ = s.Extend(ctx, saveTTL)
 		select {
@@ -213,13 +213,13 @@ func (s *Snapshot) Release(ctx context.Context) error {
 	return err
 }
 
-// extendPatience limits how long to wait for a replica to extend or drop a snapshot.
-const extendPatience = 2 * time.Second
+// extendTimeout limits how long to wait for a replica to extend or drop a snapshot.
+const extendTimeout = 2 * time.Second
 
 // extend requests that all voters keep the snapshot for ttl, or to drop it if ttl is 0. It returns the number of
 // voters that have done so.
 func (s *Snapshot) extend(ctx context.Context, ttl time.Duration) (extended int, failed error) {
-	ctx, cancel := context.WithTimeout(ctx, extendPatience)
+	ctx, cancel := context.WithTimeout(ctx, extendTimeout)
 	defer cancel()
 	x := wire.Extension{Snapshot: s.id.id, TTL: uint64(ttl.Milliseconds())}
 	payload := wire.AppendExtension(nil, x)
@@ -247,20 +247,20 @@ func (c *Client) voters() (voters []ReplicaID) {
 			voters = append(voters, c.members[i].Replica)
 		}
 	}
-	for _, s := range c.sessions {
-		if c.votes(s.hello.Replica) && !slices.Contains(voters, s.hello.Replica) {
-			voters = append(voters, s.hello.Replica) // of a cluster that does not announce its members
+	for _, cn := range c.conns {
+		if c.isVoter(cn.hello.Replica) && !slices.Contains(voters, cn.hello.Replica) {
+			voters = append(voters, cn.hello.Replica) // of a cluster that does not announce its members
 		}
 	}
 	return voters
 }
 
-// snapshotPatience is how long a read should wait for another replica to connect if its snapshot isn't available at
+// snapshotConnectTimeout is how long a read should wait for another replica to connect if its snapshot isn't available at
 // any connected replica.
-const snapshotPatience = 500 * time.Millisecond
+const snapshotConnectTimeout = 500 * time.Millisecond
 
-// tryOtherSnapshot sends a read to a different replica that might have its snapshot.
-func (c *Client) tryOtherSnapshot(f *Future, refusal *Error) {
+// retrySnapshotRead sends a read to a different replica that might have its snapshot.
+func (c *Client) retrySnapshotRead(f *Future, refusal *Error) {
 	if f.request.Replica != 0 {
 		refusal.Outcome, refusal.Retryable = NotApplied, false
 		f.finish(stateSent, Reply{}, refusal)
@@ -269,28 +269,28 @@ func (c *Client) tryOtherSnapshot(f *Future, refusal *Error) {
 	if !f.state.CompareAndSwap(stateSent, stateQueued) {
 		return
 	}
-	f.refusal.Store(refusal)
-	f.without = append(f.without, refusal.Replica)
+	f.lastRefusal.Store(refusal)
+	f.lackSnapshot = append(f.lackSnapshot, refusal.Replica)
 	now := time.Now()
 	c.mu.Lock()
-	next := c.selector.untried(f.without, 0, now)
-	heard := c.epoch > 0 && !slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool {
-		return m.Role == wire.RoleVoter && !slices.Contains(f.without, m.Replica)
+	next := c.selector.bestUntried(f.lackSnapshot, 0, now)
+	allTried := c.epoch > 0 && !slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool {
+		return m.Role == wire.RoleVoter && !slices.Contains(f.lackSnapshot, m.Replica)
 	})
 	c.mu.Unlock()
 	switch {
 	case next != 0:
-		c.place(f)
-	case heard:
-		c.endSnapshotRead(f)
+		c.route(f)
+	case allTried:
+		c.failSnapshotRead(f)
 	default:
-		f.hopeless, f.notBefore = true, now.Add(snapshotPatience)
-		c.putAside(f)
+		f.allLackSnapshot, f.notBefore = true, now.Add(snapshotConnectTimeout)
+		c.enqueueWaiting(f)
 	}
 }
 
-// endSnapshotRead fails a read because its snapshot is not available at any replica.
-func (c *Client) endSnapshotRead(f *Future) {
+// failSnapshotRead fails a read because its snapshot is not available at any replica.
+func (c *Client) failSnapshotRead(f *Future) {
 	f.fail(CodeSnapshotGone,
-		fmt.Sprintf("snapshot %v: replicas %d do not have it any more", f.request.Snapshot, f.without))
+		fmt.Sprintf("snapshot %v: replicas %d do not have it any more", f.request.Snapshot, f.lackSnapshot))
 }

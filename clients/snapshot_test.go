@@ -15,13 +15,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-var someSnapshot, _ = clients.ParseSnapshotID(wire.SnapshotID{
+var testSnapshotID, _ = clients.ParseSnapshotID(wire.SnapshotID{
 	History: 7, Instance: epaxos.InstanceID{Epoch: 2, Replica: 3, Slot: 400},
 }.String())
 
-func found(request gateway.Request, done func(gateway.Answer)) {
+func serveSnapshotRead(request gateway.Request, done func(gateway.Answer)) {
 	id, err := wire.DecodeSnapshotID(request.Token)
-	if err != nil || id.String() != someSnapshot.String() || request.Consistency != wire.SnapshotConsistency || request.Kind != wire.RequestRead {
+	if err != nil || id.String() != testSnapshotID.String() || request.Consistency != wire.SnapshotConsistency || request.Kind != wire.RequestRead {
 		done(gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied})
 		return
 	}
@@ -29,16 +29,16 @@ func found(request gateway.Request, done func(gateway.Answer)) {
 	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: result})
 }
 
-var gone = refusing(wire.CodeSnapshotGone, wire.OutcomeNotApplied, false)
+var refuseSnapshotGone = refuseWith(wire.CodeSnapshotGone, wire.OutcomeNotApplied, false)
 
 // TestSnapshotReadsTryAllReplicas checks that a read at a snapshot is sent to all replicas until one of them has the
 // snapshot. If no replica has it, an error should be returned.
 func TestSnapshotReadsTryAllReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 10*time.Millisecond, 20*time.Millisecond, 30*time.Millisecond)
+		w := newFakeCluster(t, 10*time.Millisecond, 20*time.Millisecond, 30*time.Millisecond)
 		c := w.dial()
 		time.Sleep(3 * time.Second)
-		snapshot := c.OpenSnapshot(someSnapshot)
+		snapshot := c.OpenSnapshot(testSnapshotID)
 		get := func(want epaxos.ReplicaID) {
 			t.Helper()
 			began := time.Now()
@@ -50,23 +50,23 @@ func TestSnapshotReadsTryAllReplicas(t *testing.T) {
 				t.Errorf("it takes %v", took)
 			}
 		}
-		w.replicas[1].proposer.set(found)
+		w.replicas[1].proposer.set(serveSnapshotRead)
 		get(1)
-		w.replicas[1].proposer.set(gone)
-		w.replicas[2].proposer.set(gone)
-		w.replicas[3].proposer.set(found)
+		w.replicas[1].proposer.set(refuseSnapshotGone)
+		w.replicas[2].proposer.set(refuseSnapshotGone)
+		w.replicas[3].proposer.set(serveSnapshotRead)
 		get(3)
-		w.replicas[1].proposer.set(refusing(wire.CodeTimeout, wire.OutcomeNotApplied, true)) // not executed yet
+		w.replicas[1].proposer.set(refuseWith(wire.CodeTimeout, wire.OutcomeNotApplied, true)) // not executed yet
 		get(3)
-		w.replicas[1].proposer.set(gone)
-		w.replicas[3].proposer.set(gone)
+		w.replicas[1].proposer.set(refuseSnapshotGone)
+		w.replicas[3].proposer.set(refuseSnapshotGone)
 		asked := w.replicas[3].proposer.count()
 		_, err := snapshot.Get(t.Context(), "k")
 		wantError(t, err, clients.CodeSnapshotGone, clients.NotApplied)
 		if !errors.Is(err, clients.ErrSnapshotGone) || clients.IsRetryable(err) || w.replicas[3].proposer.count() != asked+1 {
 			t.Errorf("%v, and replica 3 received %d requests", err, w.replicas[3].proposer.count()-asked)
 		}
-		w.replicas[2].proposer.set(found)
+		w.replicas[2].proposer.set(serveSnapshotRead)
 		_, err = c.Get(t.Context(), "k", snapshot, clients.AtReplica(1))
 		wantError(t, err, clients.CodeSnapshotGone, clients.NotApplied)
 		get(2)
@@ -77,15 +77,15 @@ func TestSnapshotReadsTryAllReplicas(t *testing.T) {
 // replicas do not have the snapshot.
 func TestSnapshotReadsSkipUnreachableReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 10*time.Millisecond, 20*time.Millisecond, 30*time.Millisecond)
+		w := newFakeCluster(t, 10*time.Millisecond, 20*time.Millisecond, 30*time.Millisecond)
 		c := w.dial()
 		time.Sleep(3 * time.Second)
-		w.replicas[1].proposer.set(gone)
-		w.replicas[3].proposer.set(gone)
-		w.replicas[2].packets.plug(false)
+		w.replicas[1].proposer.set(refuseSnapshotGone)
+		w.replicas[3].proposer.set(refuseSnapshotGone)
+		w.replicas[2].packets.setPlugged(false)
 		time.Sleep(20 * time.Second)
 		began := time.Now()
-		_, err := c.OpenSnapshot(someSnapshot).Get(t.Context(), "k")
+		_, err := c.OpenSnapshot(testSnapshotID).Get(t.Context(), "k")
 		wantError(t, err, clients.CodeSnapshotGone, clients.NotApplied)
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("it takes %v", took)
@@ -93,14 +93,14 @@ func TestSnapshotReadsSkipUnreachableReplicas(t *testing.T) {
 	})
 }
 
-// TestRelease checks that Release even notifies all replicas if one of them fails.
-func TestRelease(t *testing.T) {
+// TestReleaseReachesAllReplicas checks that Release even notifies all replicas if one of them fails.
+func TestReleaseReachesAllReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 10*time.Millisecond, 20*time.Millisecond, 30*time.Millisecond)
+		w := newFakeCluster(t, 10*time.Millisecond, 20*time.Millisecond, 30*time.Millisecond)
 		c := w.dial()
 		time.Sleep(3 * time.Second)
-		w.replicas[2].proposer.set(refusing(wire.CodeInvalid, wire.OutcomeNotApplied, false))
-		if err := c.OpenSnapshot(someSnapshot).Release(t.Context()); !errors.Is(err, clients.ErrInvalid) {
+		w.replicas[2].proposer.set(refuseWith(wire.CodeInvalid, wire.OutcomeNotApplied, false))
+		if err := c.OpenSnapshot(testSnapshotID).Release(t.Context()); !errors.Is(err, clients.ErrInvalid) {
 			t.Errorf("%v", err)
 		}
 		for id, r := range w.replicas {
@@ -110,15 +110,15 @@ func TestRelease(t *testing.T) {
 				continue
 			}
 			x, err := wire.DecodeExtension(got[0].Payload)
-			if err != nil || x.Snapshot.String() != someSnapshot.String() || x.TTL != 0 {
+			if err != nil || x.Snapshot.String() != testSnapshotID.String() || x.TTL != 0 {
 				t.Errorf("replica %d released %+v, %v", id, x, err)
 			}
 		}
 	})
 }
 
-// parts serves the parts of a snapshot with the keys a, b and c. Only those after the given key are included.
-func parts(t *testing.T, since string) func(gateway.Request, func(gateway.Answer)) {
+// serveSnapshotParts serves the parts of a snapshot with the keys a, b and c. Only those after the given key are included.
+func serveSnapshotParts(t *testing.T, since string) func(gateway.Request, func(gateway.Answer)) {
 	return func(request gateway.Request, done func(gateway.Answer)) {
 		answer := gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}
 		after := string(request.Payload)
@@ -129,7 +129,7 @@ func parts(t *testing.T, since string) func(gateway.Request, func(gateway.Answer
 		case request.Kind != wire.RequestCopy || request.Consistency != wire.SnapshotConsistency:
 			t.Errorf("received %+v", request)
 		case after < since:
-			gone(request, done)
+			refuseSnapshotGone(request, done)
 			return
 		}
 		part := wire.SnapshotPart{Last: after == "b"}
@@ -147,22 +147,22 @@ func parts(t *testing.T, since string) func(gateway.Request, func(gateway.Answer
 // snapshot is extended while the writer is slow.
 func TestSaveSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 10*time.Millisecond, 20*time.Millisecond)
+		w := newFakeCluster(t, 10*time.Millisecond, 20*time.Millisecond)
 		c := w.dial()
 		time.Sleep(3 * time.Second)
-		w.replicas[1].proposer.set(parts(t, ""))
-		w.replicas[2].proposer.set(parts(t, ""))
+		w.replicas[1].proposer.set(serveSnapshotParts(t, ""))
+		w.replicas[2].proposer.set(serveSnapshotParts(t, ""))
 		var whole, resumed bytes.Buffer
-		if err := c.OpenSnapshot(someSnapshot).Save(t.Context(), &whole); err != nil {
+		if err := c.OpenSnapshot(testSnapshotID).Save(t.Context(), &whole); err != nil {
 			t.Fatal(err)
 		}
-		w.replicas[2].proposer.set(parts(t, "a"))
-		slow := writer(func(b []byte) (int, error) {
-			w.replicas[1].proposer.set(gone)
+		w.replicas[2].proposer.set(serveSnapshotParts(t, "a"))
+		slow := writerFunc(func(b []byte) (int, error) {
+			w.replicas[1].proposer.set(refuseSnapshotGone)
 			time.Sleep(5 * time.Minute)
 			return resumed.Write(b)
 		})
-		if err := c.OpenSnapshot(someSnapshot).Save(t.Context(), slow); err != nil {
+		if err := c.OpenSnapshot(testSnapshotID).Save(t.Context(), slow); err != nil {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(whole.Bytes(), resumed.Bytes()) {
@@ -178,8 +178,8 @@ func TestSaveSnapshot(t *testing.T) {
 			t.Errorf("the snapshot was extended only %d times", extended)
 		}
 		broken := errors.New("broken")
-		w.replicas[1].proposer.set(parts(t, ""))
-		err := c.OpenSnapshot(someSnapshot).Save(t.Context(), writer(func([]byte) (int, error) { return 0, broken }))
+		w.replicas[1].proposer.set(serveSnapshotParts(t, ""))
+		err := c.OpenSnapshot(testSnapshotID).Save(t.Context(), writerFunc(func([]byte) (int, error) { return 0, broken }))
 		if !errors.Is(err, broken) {
 			t.Errorf("with a broken writer: %v", err)
 		}
@@ -188,30 +188,30 @@ func TestSaveSnapshot(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		err = c.OpenSnapshot(someSnapshot).Save(ctx, io.Discard)
+		err = c.OpenSnapshot(testSnapshotID).Save(ctx, io.Discard)
 		if wantError(t, err, clients.CodeTimeout, clients.NotApplied); ctx.Err() != nil {
 			t.Error("Save waits for replicas that do not respond")
 		}
 	})
 }
 
-type writer func([]byte) (int, error)
+type writerFunc func([]byte) (int, error)
 
-func (w writer) Write(b []byte) (int, error) { return w(b) }
+func (w writerFunc) Write(b []byte) (int, error) { return w(b) }
 
-// TestHostileSnapshot checks that Save rejects parts that cannot follow each other.
-func TestHostileSnapshot(t *testing.T) {
+// TestSaveRejectsMalformedParts checks that Save rejects parts that cannot follow each other.
+func TestSaveRejectsMalformedParts(t *testing.T) {
 	head := &wire.SnapshotHead{Members: wire.Members{Epoch: 1, NextReplica: 2}}
 	for name, part := range map[string]wire.SnapshotPart{
 		"no head": {Last: true}, "no end": {Head: head}, "twice": {Head: head, Entries: []wire.SnapshotEntry{{Key: []byte("a")}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, c := alone(t)
+				r, c := dialSingleReplica(t)
 				r.proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
 					done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: wire.AppendSnapshotPart(nil, &part)})
 				})
-				if err := c.OpenSnapshot(someSnapshot).Save(t.Context(), io.Discard); err == nil {
+				if err := c.OpenSnapshot(testSnapshotID).Save(t.Context(), io.Discard); err == nil {
 					t.Error("no error")
 				}
 			})
@@ -220,7 +220,7 @@ func TestHostileSnapshot(t *testing.T) {
 }
 
 func TestParseSnapshotID(t *testing.T) {
-	for _, id := range []clients.SnapshotID{someSnapshot} {
+	for _, id := range []clients.SnapshotID{testSnapshotID} {
 		if got, err := clients.ParseSnapshotID(id.String()); err != nil || got != id {
 			t.Errorf("%v, %v, want %v", got, err, id)
 		}

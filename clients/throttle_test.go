@@ -10,16 +10,16 @@ import (
 func TestThrottle(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	now := time.Now()
-	var th throttle
+	var wc throttle
 	second := func(wanted int) (sent, served int) {
 		for i := range wanted {
-			if !th.refuses(now, random.Float64()) {
+			if !wc.reject(now, random.Float64()) {
 				sent++
 				serves := served <= 1000*i/wanted
 				if serves {
 					served++
 				}
-				th.answered(now, !serves)
+				wc.recordResponse(now, !serves)
 			}
 			now = now.Add(time.Second / time.Duration(wanted))
 		}
@@ -35,16 +35,16 @@ func TestThrottle(t *testing.T) {
 	}
 }
 
-func TestAThrottledClientStillAsks(t *testing.T) {
+func TestThrottleLetsSomeRequestsThrough(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	now := time.Now()
-	var th throttle
+	var wc throttle
 	sent := 0
 	const seconds = 60
 	for range seconds * 1000 { // the replicas refuse everything
-		if !th.refuses(now, random.Float64()) {
+		if !wc.reject(now, random.Float64()) {
 			sent++
-			th.answered(now, true)
+			wc.recordResponse(now, true)
 		}
 		now = now.Add(time.Millisecond)
 	}

@@ -51,7 +51,7 @@ func (a Admin) changeUser(ctx context.Context, u *wire.User) ([]User, error) {
 	control := wire.Control{Kind: wire.ControlUser, User: u}
 	payload := wire.AppendControl(nil, &control)
 	if _, err := wire.DecodeControl(payload); err != nil {
-		return nil, refusedChange("too many prefixes, or a name is too long")
+		return nil, changeRefusedError("too many prefixes, or a name is too long")
 	}
 	reply, err := a.client.start(ctx, Request{Payload: payload}, wire.RequestControl).Wait()
 	if err != nil {
@@ -62,7 +62,7 @@ func (a Admin) changeUser(ctx context.Context, u *wire.User) ([]User, error) {
 		return nil, protocolError(reply.Replica, err)
 	}
 	if result.Refused != "" {
-		return nil, refusedChange(result.Refused)
+		return nil, changeRefusedError(result.Refused)
 	}
 	users := make([]User, len(result.Users))
 	for i, u := range result.Users {

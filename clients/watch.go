@@ -71,11 +71,11 @@ type Event struct {
 }
 
 // WatchOption determines where a watch begins.
-type WatchOption interface{ watch(w *Watch) }
+type WatchOption interface{ applyWatch(w *Watch) }
 
 type watchOption func(*Watch)
 
-func (o watchOption) watch(w *Watch) { o(w) }
+func (o watchOption) applyWatch(w *Watch) { o(w) }
 
 // WithState makes a watch begin with the current state: an EventState for each key in ascending order, then
 // EventCurrent, then the changes. Before EventCurrent, there might also be changes of keys whose state has already
@@ -85,16 +85,16 @@ func WithState() WatchOption { return watchOption(func(w *Watch) { w.withState =
 // FromToken continues another watch, which might belong to a different client. The new watch returns exactly the
 // events that the other one has not returned. The span must be the same.
 func FromToken(token WatchToken) WatchOption {
-	return watchOption(func(w *Watch) { w.token, w.begun = token.clone(), true })
+	return watchOption(func(w *Watch) { w.token, w.started = token.clone(), true })
 }
 
 const (
-	// watchWait is how long a poll should stay open if nothing changes.
-	watchWait = 10 * time.Second
+	// watchPollDuration is how long a poll should stay open if nothing changes.
+	watchPollDuration = 10 * time.Second
 	// watchSlack is the additional time that the client should wait for the response.
 	watchSlack = 5 * time.Second
-	// watchElsewhere limits each request for changes that another replica has forgotten.
-	watchElsewhere = 2 * time.Second
+	// watchFallbackTimeout limits each request for changes that another replica has forgotten.
+	watchFallbackTimeout = 2 * time.Second
 )
 
 // Watch returns the changes of a span of keys. Each change is returned once. It is not safe for concurrent use.
@@ -114,13 +114,13 @@ type Watch struct {
 	client    *Client
 	span      Span
 	withState bool
-	begun     bool           // token is valid
+	started   bool           // token is valid
 	values    *watchedValues // for WithValues; otherwise nil
 
-	token   WatchToken // covers the events that Next has returned
-	pending []wire.WatchEvent
-	marker  EventType // follows pending; 0 for none
-	after   WatchToken
+	token    WatchToken // covers the events that Next has returned
+	pending  []wire.WatchEvent
+	marker   EventType // follows pending; 0 for none
+	endToken WatchToken
 }
 
 // Watch starts to watch a span of keys. It returns as soon as a replica has determined the beginning of the watch.
@@ -139,9 +139,9 @@ func (c *Client) Watch(ctx context.Context, span Span, options ...WatchOption) (
 	}
 	w := &Watch{client: c, span: span}
 	for _, option := range options {
-		option.watch(w)
+		option.applyWatch(w)
 	}
-	for !w.begun {
+	for !w.started {
 		if err := w.poll(ctx); err != nil {
 			return nil, err
 		}
@@ -153,11 +153,11 @@ func (c *Client) Watch(ctx context.Context, span Span, options ...WatchOption) (
 // event is lost and Next can be called again. Other errors are final.
 func (w *Watch) Next(ctx context.Context) (Event, error) {
 	for {
-		if err := w.readAdded(ctx); err != nil {
+		if err := w.fetchAddedValues(ctx); err != nil {
 			return Event{}, err
 		}
-		event, ok := w.take()
-		if ok && (w.values == nil || w.values.complete(&event)) {
+		event, ok := w.popEvent()
+		if ok && (w.values == nil || w.values.fillValue(&event)) {
 			return event, nil
 		}
 		if ok {
@@ -187,38 +187,38 @@ func (w *Watch) Token() WatchToken { return w.token.clone() }
 // Close ends the watch. It is optional, since there is nothing to be released outside of the Watch.
 func (w *Watch) Close() { w.pending, w.marker = nil, 0 }
 
-// take returns the next event that has already been received.
-func (w *Watch) take() (Event, bool) {
+// popEvent returns the next event that has already been received.
+func (w *Watch) popEvent() (Event, bool) {
 	switch {
 	case len(w.pending) > 0:
 		e := w.pending[0]
 		w.pending = w.pending[1:]
-		w.passed(&e)
+		w.advanceToken(&e)
 		return Event{
 			Type: EventType(e.Kind), Key: string(e.Key), Value: e.Value, Version: e.Version, Delta: e.Delta,
-			Change: ChangeID{History: w.after.token.History, Instance: e.Instance, Index: e.Index},
+			Change: ChangeID{History: w.endToken.token.History, Instance: e.Instance, Index: e.Index},
 		}, true
 	case w.marker != 0:
 		event := Event{Type: w.marker}
-		w.marker, w.token = 0, w.after
+		w.marker, w.token = 0, w.endToken
 		return event, true
 	default:
 		return Event{}, false
 	}
 }
 
-// passed moves the token past an event.
-func (w *Watch) passed(e *wire.WatchEvent) {
+// advanceToken moves the token past an event.
+func (w *Watch) advanceToken(e *wire.WatchEvent) {
 	if len(w.pending) == 0 && w.marker == 0 {
-		w.token = w.after
+		w.token = w.endToken
 		return
 	}
-	w.token.token.Pass(e, w.pending, &w.after.token)
+	w.token.token.Pass(e, w.pending, &w.endToken.token)
 }
 
 // poll sends one request and handles the response.
 func (w *Watch) poll(ctx context.Context) error {
-	result, replica, err := w.ask(ctx, 0, watchWait, watchWait+watchSlack)
+	result, replica, err := w.sendPoll(ctx, 0, watchPollDuration, watchPollDuration+watchSlack)
 	if err != nil {
 		if e, ok := errors.AsType[*Error](err); ok && e.Retryable && ctx.Err() == nil {
 			return nil // the response is overdue: another replica may respond
@@ -226,30 +226,30 @@ func (w *Watch) poll(ctx context.Context) error {
 		return err
 	}
 	if result.Resync {
-		if result, err = w.elsewhere(ctx, replica, result); err != nil {
+		if result, err = w.pollOtherReplicas(ctx, replica, result); err != nil {
 			return err
 		}
 	}
-	return w.accept(replica, result)
+	return w.bufferEvents(replica, result)
 }
 
-// ask sends one request. If at is 0, it is sent to the best replica.
-func (w *Watch) ask(
-	ctx context.Context, at ReplicaID, wait, patience time.Duration,
+// sendPoll sends one request. If at is 0, it is sent to the best replica.
+func (w *Watch) sendPoll(
+	ctx context.Context, at ReplicaID, wait, timeout time.Duration,
 ) (wire.WatchResult, ReplicaID, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	question := wire.WatchRequest{
+	poll := wire.WatchRequest{
 		From: []byte(w.span.From), End: []byte(w.span.End), State: w.withState,
 		Wait: uint64(wait.Milliseconds()),
 	}
 	request := Request{ReadOnly: true, Replica: at}
-	if w.begun {
-		question.Token = wire.AppendWatchToken(nil, &w.token.token)
+	if w.started {
+		poll.Token = wire.AppendWatchToken(nil, &w.token.token)
 	} else {
 		request.Consistency = SessionConsistent
 	}
-	request.Payload = wire.AppendWatchRequest(nil, &question)
+	request.Payload = wire.AppendWatchRequest(nil, &poll)
 	reply, err := w.client.start(ctx, request, wire.RequestWatch).Wait()
 	if err != nil {
 		return wire.WatchResult{}, 0, err
@@ -267,33 +267,33 @@ func protocolError(replica ReplicaID, err error) error {
 	}
 }
 
-// elsewhere requests the changes that one replica has forgotten from the other replicas. It returns the first result
+// pollOtherReplicas requests the changes that one replica has forgotten from the other replicas. It returns the first result
 // that continues the watch, or forgot if there is none.
-func (w *Watch) elsewhere(
-	ctx context.Context, replica ReplicaID, forgot wire.WatchResult,
+func (w *Watch) pollOtherReplicas(
+	ctx context.Context, replica ReplicaID, resync wire.WatchResult,
 ) (wire.WatchResult, error) {
 	for _, info := range w.client.Replicas() {
 		if info.Replica == replica || info.Learner || info.Draining {
 			continue
 		}
-		result, _, err := w.ask(ctx, info.Replica, time.Millisecond, watchElsewhere)
+		result, _, err := w.sendPoll(ctx, info.Replica, time.Millisecond, watchFallbackTimeout)
 		if err == nil && !result.Resync {
 			return result, nil
 		}
 		if cause := ctx.Err(); cause != nil {
-			return forgot, err
+			return resync, err
 		}
 	}
-	return forgot, nil
+	return resync, nil
 }
 
-// accept stores the events of a response.
-func (w *Watch) accept(replica ReplicaID, result wire.WatchResult) error {
+// bufferEvents stores the events of a response.
+func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 	token, err := wire.DecodeWatchToken(result.Token)
 	if err != nil {
 		return protocolError(replica, err)
 	}
-	w.pending, w.after, w.marker = result.Events, WatchToken{token}, 0
+	w.pending, w.endToken, w.marker = result.Events, WatchToken{token}, 0
 	if w.values != nil {
 		w.pending = withoutEarlierAdds(w.pending)
 	}
@@ -305,10 +305,10 @@ func (w *Watch) accept(replica ReplicaID, result wire.WatchResult) error {
 	}
 	switch {
 	case len(result.Events) == 0 && w.marker == 0:
-		w.token = w.after
-	case !w.begun: // with the state, of which no event has been returned yet
+		w.token = w.endToken
+	case !w.started: // with the state, of which no event has been returned yet
 		w.token = WatchToken{wire.WatchToken{Span: token.Span, Cursor: []byte(w.span.From)}}
 	}
-	w.begun = true
+	w.started = true
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 
 // A watch returns the current state of some keys and then every change.
 func ExampleClient_Watch() {
-	client := dial3()
+	client := dialExample()
 	defer client.Close()
 	ctx := context.Background()
 
@@ -52,7 +52,7 @@ func ExampleClient_Watch() {
 
 // To keep a copy of some keys up to date, use a watch with values.
 func ExampleWithValues() {
-	client := dial3()
+	client := dialExample()
 	defer client.Close()
 	ctx := context.Background()
 
@@ -83,7 +83,7 @@ func ExampleWithValues() {
 
 // A token marks the position of a watch. Any process can use it to continue there, at any replica.
 func ExampleFromToken() {
-	first, second := dial3(), dial3()
+	first, second := dialExample(), dialExample()
 	defer first.Close()
 	defer second.Close()
 	ctx := context.Background()
@@ -95,8 +95,8 @@ func ExampleFromToken() {
 	saved := watch.Token().String() // save it, if necessary in one transaction with your result
 
 	token := must(clients.ParseWatchToken(saved))
-	heir := must(second.Watch(ctx, clients.SingleKey("handed on"), clients.FromToken(token)))
-	fmt.Printf("%s\n", must(heir.Next(ctx)).Value)
+	resumed := must(second.Watch(ctx, clients.SingleKey("handed on"), clients.FromToken(token)))
+	fmt.Printf("%s\n", must(resumed.Next(ctx)).Value)
 	// Output:
 	// 1
 	// 2

@@ -19,79 +19,79 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// theatre is a cluster with one state machine. Each replica has its own journal, and usually executes commands
+// watchCluster is a cluster with one state machine. Each replica has its own journal, and usually executes commands
 // immediately.
-type theatre struct {
-	*world
-	machine *machine
-	mu      sync.Mutex
-	stages  map[epaxos.ReplicaID]*stage
-	log     [][]execution.Change // indexed by slot - 1
+type watchCluster struct {
+	*fakeCluster
+	machine  *machine
+	mu       sync.Mutex
+	journals map[epaxos.ReplicaID]*watchReplica
+	log      [][]execution.Change // indexed by slot - 1
 }
 
-// stage is the journal of one replica.
-type stage struct {
-	theatre *theatre
-	watches *watch.Watches
-	open    map[epaxos.ProposalID]func(gateway.Answer)
-	done    int  // how much of the log it has executed
-	late    bool // executes nothing
-	last    epaxos.ProposalID
-	asked   int
-	refuses bool
+// watchReplica is the journal of one replica.
+type watchReplica struct {
+	cluster    *watchCluster
+	watches    *watch.Watches
+	openPolls  map[epaxos.ProposalID]func(gateway.Answer)
+	executed   int  // how much of the log it has executed
+	lagging    bool // executes nothing
+	lastPollID epaxos.ProposalID
+	pollCount  int
+	refuses    bool
 }
 
-func newTheatre(t *testing.T, rtts ...time.Duration) *theatre {
-	th := &theatre{world: newWorld(t, rtts...), machine: newMachine(), stages: map[epaxos.ReplicaID]*stage{}}
-	th.machine.state.RecordChanges()
-	for id, r := range th.replicas {
-		s := &stage{theatre: th, open: map[epaxos.ProposalID]func(gateway.Answer){}}
-		th.stages[id] = s
+func newWatchCluster(t *testing.T, rtts ...time.Duration) *watchCluster {
+	wc := &watchCluster{fakeCluster: newFakeCluster(t, rtts...), machine: newMachine(), journals: map[epaxos.ReplicaID]*watchReplica{}}
+	wc.machine.state.RecordChanges()
+	for id, r := range wc.replicas {
+		s := &watchReplica{cluster: wc, openPolls: map[epaxos.ProposalID]func(gateway.Answer){}}
+		wc.journals[id] = s
 		s.restart(0)
 		r.proposer.set(s.propose)
 	}
-	return th
+	return wc
 }
 
 // restart makes the journal begin after a slot.
-func (s *stage) restart(behind epaxos.Slot) {
+func (s *watchReplica) restart(behind epaxos.Slot) {
 	s.watches = watch.New(1<<20, 100)
 	executed := wire.InstanceSet{Epoch: 1}
 	if behind > 0 {
 		executed.AddUpTo(1, 1, behind)
 	}
 	s.watches.Restart(executed)
-	s.done = int(behind)
+	s.executed = int(behind)
 	s.execute()
 }
 
 // execute continues with the log, unless the replica is late.
-func (s *stage) execute() {
-	for ; !s.late && s.done < len(s.theatre.log); s.done++ {
-		s.watches.Executed(1, epaxos.Slot(s.done)+1, s.theatre.log[s.done])
+func (s *watchReplica) execute() {
+	for ; !s.lagging && s.executed < len(s.cluster.log); s.executed++ {
+		s.watches.Executed(1, epaxos.Slot(s.executed)+1, s.cluster.log[s.executed])
 	}
 }
 
-func (s *stage) Event(c *execution.Change) (execution.Event, bool, error) {
+func (s *watchReplica) Event(c *execution.Change) (execution.Event, bool, error) {
 	return kv.Machine{}.Event(c)
 }
 
-func (s *stage) Scan(from, to string, visit func(key string, value []byte) bool) error {
-	return s.theatre.machine.state.Scan(epaxos.SpaceState, from, to, visit)
+func (s *watchReplica) Scan(from, to string, visit func(key string, value []byte) bool) error {
+	return s.cluster.machine.state.Scan(epaxos.SpaceState, from, to, visit)
 }
 
-func (s *stage) Work() uint64 { return s.theatre.machine.state.Work() }
+func (s *watchReplica) Work() uint64 { return s.cluster.machine.state.Work() }
 
-func (s *stage) propose(request gateway.Request, done func(gateway.Answer)) {
-	th := s.theatre
-	th.mu.Lock()
-	defer th.mu.Unlock()
+func (s *watchReplica) propose(request gateway.Request, done func(gateway.Answer)) {
+	wc := s.cluster
+	wc.mu.Lock()
+	defer wc.mu.Unlock()
 	switch {
 	case request.Kind != wire.RequestWatch:
-		answer := th.machine.do(&request)
-		for len(th.log) < int(th.machine.slot) {
-			th.log = append(th.log, slices.Clone(th.machine.state.TakeChanges()))
-			for _, one := range th.stages {
+		answer := wc.machine.do(&request)
+		for len(wc.log) < int(wc.machine.slot) {
+			wc.log = append(wc.log, slices.Clone(wc.machine.state.TakeChanges()))
+			for _, one := range wc.journals {
 				one.execute()
 			}
 		}
@@ -101,12 +101,12 @@ func (s *stage) propose(request gateway.Request, done func(gateway.Answer)) {
 	default:
 		s.poll(request, done)
 	}
-	for _, one := range th.stages {
+	for _, one := range wc.journals {
 		one.serve()
 	}
 }
 
-func (s *stage) poll(request gateway.Request, done func(gateway.Answer)) {
+func (s *watchReplica) poll(request gateway.Request, done func(gateway.Answer)) {
 	r, err := wire.DecodeWatchRequest(request.Payload)
 	poll := watch.Poll{From: string(r.From), End: string(r.End), State: r.State, BytesMax: 1 << 10}
 	if len(r.Token) > 0 && err == nil {
@@ -114,11 +114,11 @@ func (s *stage) poll(request gateway.Request, done func(gateway.Answer)) {
 		token, err = wire.DecodeWatchToken(r.Token)
 		poll.Token = &token
 	} else if after, wrong := wire.DecodeToken(request.Token); wrong == nil && len(after.Deps) > 0 {
-		poll.Ready = func() bool { return int(after.Deps[0]) <= s.done }
+		poll.Ready = func() bool { return int(after.Deps[0]) <= s.executed }
 	}
-	s.last++
-	s.asked++
-	poll.ID = s.last
+	s.lastPollID++
+	s.pollCount++
+	poll.ID = s.lastPollID
 	if err == nil {
 		err = s.watches.Open(poll)
 	}
@@ -126,27 +126,27 @@ func (s *stage) poll(request gateway.Request, done func(gateway.Answer)) {
 		done(gateway.Answer{Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: err.Error()})
 		return
 	}
-	s.open[poll.ID] = done
+	s.openPolls[poll.ID] = done
 	time.AfterFunc(time.Duration(r.Wait)*time.Millisecond, func() {
-		s.theatre.mu.Lock()
-		defer s.theatre.mu.Unlock()
-		s.end(poll.ID, s.watches.End(poll.ID))
+		s.cluster.mu.Lock()
+		defer s.cluster.mu.Unlock()
+		s.finishPoll(poll.ID, s.watches.End(poll.ID))
 	})
 }
 
-func (s *stage) serve() {
+func (s *watchReplica) serve() {
 	answers, err := s.watches.Serve(s)
 	if err != nil {
 		panic(err)
 	}
 	for _, a := range answers {
-		s.end(a.ID, a.Result)
+		s.finishPoll(a.ID, a.Result)
 	}
 }
 
-func (s *stage) end(id epaxos.ProposalID, result []byte) {
-	done := s.open[id]
-	delete(s.open, id)
+func (s *watchReplica) finishPoll(id epaxos.ProposalID, result []byte) {
+	done := s.openPolls[id]
+	delete(s.openPolls, id)
 	switch {
 	case done == nil:
 	case result == nil:
@@ -157,33 +157,33 @@ func (s *stage) end(id epaxos.ProposalID, result []byte) {
 }
 
 // put writes a key as another client.
-func (th *theatre) put(key, value string) {
+func (wc *watchCluster) put(key, value string) {
 	op := wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte(value)}
-	th.stages[1].propose(
+	wc.journals[1].propose(
 		gateway.Request{Kind: wire.RequestCommand, Payload: wire.AppendOp(nil, &op)}, func(gateway.Answer) {})
 }
 
-// forget restarts a replica. Its journal and its polls are then lost.
-func (th *theatre) forget(id epaxos.ReplicaID) {
-	th.mu.Lock()
-	defer th.mu.Unlock()
-	s := th.stages[id]
-	for id := range s.open {
-		s.end(id, nil)
+// restartReplica restarts a replica. Its journal and its polls are then lost.
+func (wc *watchCluster) restartReplica(id epaxos.ReplicaID) {
+	wc.mu.Lock()
+	defer wc.mu.Unlock()
+	s := wc.journals[id]
+	for id := range s.openPolls {
+		s.finishPoll(id, nil)
 	}
-	s.restart(epaxos.Slot(len(th.log)))
+	s.restart(epaxos.Slot(len(wc.log)))
 }
 
-func (th *theatre) asked() (all int) {
-	th.mu.Lock()
-	defer th.mu.Unlock()
-	for _, s := range th.stages {
-		all += s.asked
+func (wc *watchCluster) pollCount() (all int) {
+	wc.mu.Lock()
+	defer wc.mu.Unlock()
+	for _, s := range wc.journals {
+		all += s.pollCount
 	}
 	return all
 }
 
-func shown(e clients.Event) string {
+func formatEvent(e clients.Event) string {
 	switch e.Type {
 	case clients.EventPut, clients.EventState:
 		return fmt.Sprintf("%v %s=%s@%d", e.Type, e.Key, e.Value, e.Version)
@@ -196,21 +196,21 @@ func shown(e clients.Event) string {
 	}
 }
 
-func expect(t *testing.T, w *clients.Watch, want ...string) {
+func wantEvents(t *testing.T, w *clients.Watch, want ...string) {
 	t.Helper()
 	for _, one := range want {
 		e, err := w.Next(t.Context())
 		if err != nil {
 			t.Fatalf("want %q: %v", one, err)
 		}
-		if got := shown(e); got != one {
+		if got := formatEvent(e); got != one {
 			t.Fatalf("got %q, want %q", got, one)
 		}
 	}
 }
 
-// silent checks that no event is returned for a while.
-func silent(t *testing.T, w *clients.Watch, d time.Duration) {
+// wantNoEvent checks that no event is returned for a while.
+func wantNoEvent(t *testing.T, w *clients.Watch, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
@@ -227,7 +227,7 @@ func put(t *testing.T, c *clients.Client, key, value string) {
 	}
 }
 
-func begin(t *testing.T, c *clients.Client, span clients.Span, options ...clients.WatchOption) *clients.Watch {
+func startWatch(t *testing.T, c *clients.Client, span clients.Span, options ...clients.WatchOption) *clients.Watch {
 	t.Helper()
 	w, err := c.Watch(t.Context(), span, options...)
 	if err != nil {
@@ -238,12 +238,12 @@ func begin(t *testing.T, c *clients.Client, span clients.Span, options ...client
 
 func TestWatchReturnsEachChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newTheatre(t, 10*ms, 30*ms)
-		c := th.dial()
+		wc := newWatchCluster(t, 10*ms, 30*ms)
+		c := wc.dial()
 		put(t, c, "a", "before")
-		all := begin(t, c, clients.Span{}, clients.WithState())
-		later := begin(t, c, clients.SingleKey("a"))
-		expect(t, all, "state a=before@1", "current")
+		all := startWatch(t, c, clients.Span{}, clients.WithState())
+		later := startWatch(t, c, clients.SingleKey("a"))
+		wantEvents(t, all, "state a=before@1", "current")
 		put(t, c, "a", "1")
 		put(t, c, "b", "2")
 		if _, err := c.Delete(t.Context(), "a"); err != nil {
@@ -256,11 +256,11 @@ func TestWatchReturnsEachChange(t *testing.T) {
 			t.Fatal(err)
 		}
 		put(t, c, "z", "")
-		expect(t, all, "put a=1@2", "put b=2@1", "delete a@3", "add n-7", "put z=@1")
-		expect(t, later, "put a=1@2", "delete a@3")
-		silent(t, all, time.Minute)
+		wantEvents(t, all, "put a=1@2", "put b=2@1", "delete a@3", "add n-7", "put z=@1")
+		wantEvents(t, later, "put a=1@2", "delete a@3")
+		wantNoEvent(t, all, time.Minute)
 		put(t, c, "a", "again")
-		expect(t, all, "put a=again@4")
+		wantEvents(t, all, "put a=again@4")
 	})
 }
 
@@ -268,43 +268,43 @@ func TestWatchReturnsEachChange(t *testing.T) {
 // replica look stalled.
 func TestIdleWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newTheatre(t, 10*ms, 11*ms)
-		c := th.dial()
-		w := begin(t, c, clients.SingleKey("k"))
-		before := th.asked()
-		silent(t, w, 5*time.Minute)
-		if polls := th.asked() - before; polls > 40 {
+		wc := newWatchCluster(t, 10*ms, 11*ms)
+		c := wc.dial()
+		w := startWatch(t, c, clients.SingleKey("k"))
+		before := wc.pollCount()
+		wantNoEvent(t, w, 5*time.Minute)
+		if polls := wc.pollCount() - before; polls > 40 {
 			t.Errorf("%d polls in 5 minutes", polls)
 		}
-		if got := nearest(c); got != 1 {
+		if got := currentReplica(c); got != 1 {
 			t.Errorf("the client has moved to replica %d", got)
 		}
 		put(t, c, "k", "v")
-		expect(t, w, "put k=v@1")
+		wantEvents(t, w, "put k=v@1")
 	})
 }
 
 func TestWatchFailsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newTheatre(t, 10*ms, 30*ms, 50*ms)
-		c := th.dial()
-		w := begin(t, c, clients.Prefix("k"))
+		wc := newWatchCluster(t, 10*ms, 30*ms, 50*ms)
+		c := wc.dial()
+		w := startWatch(t, c, clients.Prefix("k"))
 		put(t, c, "k1", "1")
-		expect(t, w, "put k1=1@1")
+		wantEvents(t, w, "put k1=1@1")
 		waiting := make(chan string, 1)
 		go func() {
 			e, err := w.Next(t.Context())
-			waiting <- fmt.Sprint(shown(e), err)
+			waiting <- fmt.Sprint(formatEvent(e), err)
 		}()
 		synctest.Wait()
-		th.replicas[1].packets.plug(false)
-		th.put("k2", "2")
+		wc.replicas[1].packets.setPlugged(false)
+		wc.put("k2", "2")
 		if got := <-waiting; got != "put k2=2@1<nil>" {
 			t.Errorf("got %s", got)
 		}
-		th.stages[2].refuses = true
-		th.put("k3", "3")
-		expect(t, w, "put k3=3@1")
+		wc.journals[2].refuses = true
+		wc.put("k3", "3")
+		wantEvents(t, w, "put k3=3@1")
 	})
 }
 
@@ -312,25 +312,25 @@ func TestWatchFailsOver(t *testing.T) {
 // returns EventResync if all have forgotten them.
 func TestWatchResync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newTheatre(t, 10*ms, 30*ms)
-		c := th.dial()
+		wc := newWatchCluster(t, 10*ms, 30*ms)
+		c := wc.dial()
 		put(t, c, "k1", "1")
 		put(t, c, "k2", "1")
-		w := begin(t, c, clients.Prefix("k"))
+		w := startWatch(t, c, clients.Prefix("k"))
 		time.Sleep(time.Second) // until both replicas are connected
 		put(t, c, "k1", "2")
-		th.forget(1)
-		expect(t, w, "put k1=2@2")
+		wc.restartReplica(1)
+		wantEvents(t, w, "put k1=2@2")
 		put(t, c, "k1", "3")
 		if _, err := c.Delete(t.Context(), "k2"); err != nil {
 			t.Fatal(err)
 		}
-		th.forget(1)
-		th.forget(2)
+		wc.restartReplica(1)
+		wc.restartReplica(2)
 		put(t, c, "k3", "1")
-		expect(t, w, "resync", "state k1=3@3", "state k3=1@1", "current")
+		wantEvents(t, w, "resync", "state k1=3@3", "state k3=1@1", "current")
 		put(t, c, "k2", "5")
-		expect(t, w, "put k2=5@3")
+		wantEvents(t, w, "put k2=5@3")
 	})
 }
 
@@ -338,14 +338,14 @@ func TestWatchResync(t *testing.T) {
 // response, a command or the state.
 func TestWatchTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newTheatre(t, 10*ms)
-		c := th.dial()
+		wc := newWatchCluster(t, 10*ms)
+		c := wc.dial()
 		for i := range 3 {
 			put(t, c, fmt.Sprintf("s%d", i), "0")
 		}
-		w := begin(t, c, clients.Span{}, clients.WithState())
+		w := startWatch(t, c, clients.Span{}, clients.WithState())
 		want := []string{"state s0=0@1", "state s1=0@1", "state s2=0@1", "current"}
-		expect(t, w, want[:2]...)
+		wantEvents(t, w, want[:2]...)
 		put(t, c, "s0", "1")
 		put(t, c, "s2", "2")
 		_, err := c.Txn(t.Context()).Then(
@@ -355,7 +355,7 @@ func TestWatchTokens(t *testing.T) {
 			t.Fatal(err)
 		}
 		put(t, c, "u", "1")
-		expect(t, w, want[2:]...)
+		wantEvents(t, w, want[2:]...)
 		changes := []string{"put s0=1@2", "put s2=2@2", "put t1=@1", "put t2=@1", "put t1=x@2", "put u=1@1"}
 		for i, one := range changes {
 			text := w.Token().String()
@@ -363,35 +363,35 @@ func TestWatchTokens(t *testing.T) {
 			if err != nil || token.String() != text {
 				t.Fatalf("%q is read as %q, %v", text, token, err)
 			}
-			heir := begin(t, c, clients.Span{}, clients.FromToken(token))
-			expect(t, heir, changes[i:]...)
-			expect(t, w, one)
+			resumed := startWatch(t, c, clients.Span{}, clients.FromToken(token))
+			wantEvents(t, resumed, changes[i:]...)
+			wantEvents(t, w, one)
 		}
-		silent(t, w, time.Second)
+		wantNoEvent(t, w, time.Second)
 	})
 }
 
-func TestAWatchInTheMidstOfTheState(t *testing.T) {
+func TestWatchResumesDuringInitialState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newTheatre(t, 10*ms)
-		c := th.dial()
+		wc := newWatchCluster(t, 10*ms)
+		c := wc.dial()
 		for i := range 3 {
 			put(t, c, fmt.Sprintf("s%d", i), "0")
 		}
-		w := begin(t, c, clients.Span{}, clients.WithState())
-		expect(t, w, "state s0=0@1")
+		w := startWatch(t, c, clients.Span{}, clients.WithState())
+		wantEvents(t, w, "state s0=0@1")
 		put(t, c, "s0", "1")
 		put(t, c, "s2", "2")
-		heir := begin(t, c, clients.Span{}, clients.FromToken(w.Token()))
-		expect(t, heir, "put s0=1@2", "state s1=0@1", "state s2=2@2", "current")
+		resumed := startWatch(t, c, clients.Span{}, clients.FromToken(w.Token()))
+		wantEvents(t, resumed, "put s0=1@2", "state s1=0@1", "state s2=2@2", "current")
 	})
 }
 
-func TestTheEndOfAContextLosesNothing(t *testing.T) {
+func TestCancelledNextLosesNoEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newTheatre(t, 100*ms)
-		c := th.dial()
-		w := begin(t, c, clients.SingleKey("k"))
+		wc := newWatchCluster(t, 100*ms)
+		c := wc.dial()
+		w := startWatch(t, c, clients.SingleKey("k"))
 		for i := range 20 {
 			waiting := make(chan error, 1)
 			ctx, cancel := context.WithCancel(t.Context())
@@ -405,7 +405,7 @@ func TestTheEndOfAContextLosesNothing(t *testing.T) {
 				if e, ok := errors.AsType[*clients.Error](err); !ok || !e.Retryable || !errors.Is(err, context.Canceled) {
 					t.Fatal(err)
 				}
-				expect(t, w, fmt.Sprintf("put k=%d@%d", i, i+1))
+				wantEvents(t, w, fmt.Sprintf("put k=%d@%d", i, i+1))
 			}
 		}
 	})
@@ -415,14 +415,14 @@ func TestTheEndOfAContextLosesNothing(t *testing.T) {
 // even if its replica has not executed them yet.
 func TestWatchBeginsAfterWhatTheClientHasSeen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newTheatre(t, 10*ms)
-		c := th.dial()
-		th.setLate(true)
+		wc := newWatchCluster(t, 10*ms)
+		c := wc.dial()
+		wc.setLagging(true)
 		if _, err := c.Put(t.Context(), "k", []byte("known")); err != nil {
 			t.Fatal(err)
 		}
-		time.AfterFunc(time.Second, func() { th.setLate(false) })
-		w := begin(t, c, clients.SingleKey("k"))
+		time.AfterFunc(time.Second, func() { wc.setLagging(false) })
+		w := startWatch(t, c, clients.SingleKey("k"))
 		time.Sleep(2 * time.Second)
 		if _, err := c.Put(t.Context(), "k", []byte("new")); err != nil {
 			t.Fatal(err)
@@ -433,11 +433,11 @@ func TestWatchBeginsAfterWhatTheClientHasSeen(t *testing.T) {
 	})
 }
 
-func (th *theatre) setLate(late bool) {
-	th.mu.Lock()
-	defer th.mu.Unlock()
-	for _, s := range th.stages {
-		s.late = late
+func (wc *watchCluster) setLagging(late bool) {
+	wc.mu.Lock()
+	defer wc.mu.Unlock()
+	for _, s := range wc.journals {
+		s.lagging = late
 		s.execute()
 		s.serve()
 	}
@@ -445,13 +445,13 @@ func (th *theatre) setLate(late bool) {
 
 func TestWatchErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newTheatre(t, 10*ms)
-		c := th.dial()
+		wc := newWatchCluster(t, 10*ms)
+		c := wc.dial()
 		if _, err := c.Watch(t.Context(), clients.Span{From: "b", End: "a"}); !errors.Is(err, clients.ErrInvalid) {
 			t.Errorf("no keys: %v", err)
 		}
-		w := begin(t, c, clients.SingleKey("k"))
-		other := begin(t, c, clients.SingleKey("l"), clients.FromToken(w.Token()))
+		w := startWatch(t, c, clients.SingleKey("k"))
+		other := startWatch(t, c, clients.SingleKey("l"), clients.FromToken(w.Token()))
 		if _, err := other.Next(t.Context()); !errors.Is(err, clients.ErrInvalid) {
 			t.Errorf("a token of other keys: %v", err)
 		}

@@ -14,10 +14,10 @@ func WithValues() WatchOption { return watchOption(func(w *Watch) { w.values = n
 
 // watchedValues contains the values that a watch read because of additions.
 type watchedValues struct {
-	read map[string]Result // for the EventAdd events that have arrived and were not returned yet
-	// shown contains the versions of values that the watch has returned. They might be newer than the next events of the
+	fetched map[string]Result // for the EventAdd events that have arrived and were not returned yet
+	// deliveredVersions contains the versions of values that the watch has returned. They might be newer than the next events of the
 	// same key, which then have to be skipped.
-	shown map[string]uint64
+	deliveredVersions map[string]uint64
 }
 
 // withoutEarlierAdds removes the additions that are followed by another change of the same key.
@@ -36,23 +36,23 @@ func withoutEarlierAdds(events []wire.WatchEvent) []wire.WatchEvent {
 	return kept
 }
 
-// valuesAtOnce is the number of keys to be read at the same time.
-const valuesAtOnce = 64
+// valueReadsMax is the number of keys to be read at the same time.
+const valueReadsMax = 64
 
-// readAdded reads the values for the next additions. Since the reads are linearizable and these additions are
+// fetchAddedValues reads the values for the next additions. Since the reads are linearizable and these additions are
 // committed, they are always included.
-func (w *Watch) readAdded(ctx context.Context) error {
+func (w *Watch) fetchAddedValues(ctx context.Context) error {
 	v := w.values
 	if v == nil || len(w.pending) == 0 || w.pending[0].Kind != wire.WatchAdd {
 		return nil
 	}
-	if _, known := v.read[string(w.pending[0].Key)]; known {
+	if _, known := v.fetched[string(w.pending[0].Key)]; known {
 		return nil
 	}
-	v.read = map[string]Result{}
+	v.fetched = map[string]Result{}
 	reads := map[string]*Pending{}
 	for i := range w.pending {
-		if key := string(w.pending[i].Key); w.pending[i].Kind == wire.WatchAdd && len(reads) < valuesAtOnce {
+		if key := string(w.pending[i].Key); w.pending[i].Kind == wire.WatchAdd && len(reads) < valueReadsMax {
 			reads[key] = w.client.Begin(ctx, OpGet(key))
 		}
 	}
@@ -63,35 +63,35 @@ func (w *Watch) readAdded(ctx context.Context) error {
 			failed = err
 			continue
 		}
-		v.read[key] = result
+		v.fetched[key] = result
 	}
-	if _, known := v.read[string(w.pending[0].Key)]; known {
+	if _, known := v.fetched[string(w.pending[0].Key)]; known {
 		return nil
 	}
 	return failed
 }
 
-// complete replaces an addition with the value that was read. It returns false if the event has to be skipped.
-func (v *watchedValues) complete(e *Event) bool {
+// fillValue replaces an addition with the value that was read. It returns false if the event has to be skipped.
+func (v *watchedValues) fillValue(e *Event) bool {
 	switch e.Type {
 	case EventResync:
-		v.shown = nil
+		v.deliveredVersions = nil
 	case EventAdd:
-		result := v.read[e.Key]
-		delete(v.read, e.Key)
+		result := v.fetched[e.Key]
+		delete(v.fetched, e.Key)
 		if !result.Found {
 			return false // the key was deleted since, and the event of that follows
 		}
-		if v.shown == nil {
-			v.shown = map[string]uint64{}
+		if v.deliveredVersions == nil {
+			v.deliveredVersions = map[string]uint64{}
 		}
-		v.shown[e.Key] = result.Version
+		v.deliveredVersions[e.Key] = result.Version
 		e.Type, e.Value, e.Version, e.Delta = EventState, result.Value, result.Version, 0
 	case EventPut, EventDelete, EventState:
-		if e.Version <= v.shown[e.Key] {
+		if e.Version <= v.deliveredVersions[e.Key] {
 			return false
 		}
-		delete(v.shown, e.Key)
+		delete(v.deliveredVersions, e.Key)
 	default:
 	}
 	return true

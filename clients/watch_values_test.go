@@ -14,9 +14,9 @@ import (
 // returned, even if the key is changed between the addition and the read.
 func TestWatchWithValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := newTheatre(t, 10*ms)
-		c := th.dial()
-		w := begin(t, c, clients.Span{}, clients.WithValues())
+		wc := newWatchCluster(t, 10*ms)
+		c := wc.dial()
+		w := startWatch(t, c, clients.Span{}, clients.WithValues())
 		add := func(delta int64) {
 			t.Helper()
 			if _, err := c.Add(t.Context(), "n", delta); err != nil {
@@ -26,50 +26,50 @@ func TestWatchWithValues(t *testing.T) {
 		add(5)
 		add(6)
 		put(t, c, "m", "1")
-		expect(t, w, "state n=11@2", "put m=1@1") // one event for both additions
+		wantEvents(t, w, "state n=11@2", "put m=1@1") // one event for both additions
 		add(1)
 		put(t, c, "n", "7")
-		expect(t, w, "put n=7@4")
+		wantEvents(t, w, "put n=7@4")
 
 		// Change the key before the client reads it.
 		interfere := ""
-		th.replicas[1].proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
+		wc.replicas[1].proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
 			if request.Kind == wire.RequestRead && interfere != "" {
 				value := interfere
 				interfere = ""
-				th.put("n", value)
+				wc.put("n", value)
 			}
-			th.stages[1].propose(request, done)
+			wc.journals[1].propose(request, done)
 		})
 		add(1)
 		interfere = "100"
-		expect(t, w, "state n=100@6")
+		wantEvents(t, w, "state n=100@6")
 		put(t, c, "m", "2")
-		expect(t, w, "put m=2@2") // and not the older event of the put
+		wantEvents(t, w, "put m=2@2") // and not the older event of the put
 		put(t, c, "n", "8")
-		expect(t, w, "put n=8@7")
+		wantEvents(t, w, "put n=8@7")
 
 		// No event should be lost if a read fails.
 		add(1)
-		th.replicas[1].proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
+		wc.replicas[1].proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
 			if request.Kind == wire.RequestRead {
-				refusing(wire.CodeInternal, wire.OutcomeNotApplied, false)(request, done)
+				refuseWith(wire.CodeInternal, wire.OutcomeNotApplied, false)(request, done)
 				return
 			}
-			th.stages[1].propose(request, done)
+			wc.journals[1].propose(request, done)
 		})
 		if e, err := w.Next(t.Context()); err == nil {
-			t.Fatalf("%v: want the error of the read", shown(e))
+			t.Fatalf("%v: want the error of the read", formatEvent(e))
 		}
-		th.replicas[1].proposer.set(th.stages[1].propose)
-		expect(t, w, "state n=9@8")
+		wc.replicas[1].proposer.set(wc.journals[1].propose)
+		wantEvents(t, w, "state n=9@8")
 
 		// The key has been deleted when the client reads it.
 		add(1)
 		if _, err := c.Delete(t.Context(), "n"); err != nil {
 			t.Fatal(err)
 		}
-		expect(t, w, "delete n@10")
-		silent(t, w, time.Minute)
+		wantEvents(t, w, "delete n@10")
+		wantNoEvent(t, w, time.Minute)
 	})
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/agent/internal/conns"
 )
 
-// assignKey is the key of a function in the context of a request, which counts its connection for a user.
-type assignKey struct{}
+// assignUserKey is the key of a function in the context of a request, which counts its connection for a user.
+type assignUserKey struct{}
 
 // LimitConnections limits the open connections of a server for a Handler. A user may have three quarters of what the
 // others have left, and gets status 429 above that. It sets ConnContext and ConnState, and must be called before the
@@ -20,7 +20,7 @@ func LimitConnections(server *http.Server, limit int) {
 		if !pool.Add(c) {
 			_ = c.Close() // the server notices this when it reads
 		}
-		return context.WithValue(ctx, assignKey{}, func(user string) bool { return pool.Assign(c, user) })
+		return context.WithValue(ctx, assignUserKey{}, func(user string) bool { return pool.Assign(c, user) })
 	}
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		if state == http.StateClosed || state == http.StateHijacked {
@@ -31,7 +31,7 @@ func LimitConnections(server *http.Server, limit int) {
 
 // countConnection counts the connection for the user of the request, if the server has a limit.
 func (r *request) countConnection() error {
-	if assign, limited := r.ctx.Value(assignKey{}).(func(string) bool); !limited || assign(r.user.Name) {
+	if assign, limited := r.ctx.Value(assignUserKey{}).(func(string) bool); !limited || assign(r.user.Name) {
 		return nil
 	}
 	r.w.Header().Set("Connection", "close")

@@ -31,17 +31,17 @@ import (
 const (
 	// valueMax is Consul's limit for a value, and for the body of a transaction.
 	valueMax = 512 << 10
-	// copies is how often we hold what passes through the agent: as it has arrived, and converted for the other side.
-	copies = 2
+	// bufferCopies is how often we hold what passes through the agent: as it has arrived, and converted for the other side.
+	bufferCopies = 2
 	// fieldOverhead is what we count for a header or query parameter, in addition to its length.
 	fieldOverhead = 48
-	// backgroundBytes is what we count for a goroutine that waits for the cluster.
-	backgroundBytes = 8 << 10
-	// transferTime limits how long a program may take to send a body or to read a response.
-	transferTime = 30 * time.Second
+	// goroutineBytes is what we count for a goroutine that waits for the cluster.
+	goroutineBytes = 8 << 10
+	// transferTimeout limits how long a program may take to send a body or to read a response.
+	transferTimeout = 30 * time.Second
 )
 
-const supported = `This is an epaxos agent. It supports the following parts of Consul's API:
+const supportedAPIText = `This is an epaxos agent. It supports the following parts of Consul's API:
 GET, PUT, DELETE /v1/kv/KEY
 PUT /v1/txn, with KV operations
 PUT /v1/session/create, /v1/session/renew/ID, /v1/session/destroy/ID
@@ -51,12 +51,12 @@ GET /v1/agent/self, /v1/status/leader
 
 // Handler is an http.Handler for Consul's API. It is safe for concurrent use.
 type Handler struct {
-	users   *agent.Users
-	node    string
-	pool    *memory.Pool
-	feeds   *feeds
-	indexes *indexes
-	large   sync.Map // a semaphore for each user, which limits the responses that need more than one page
+	users          *agent.Users
+	node           string
+	pool           *memory.Pool
+	watches        *watchRegistry
+	indexes        *indexTable
+	largeReadSlots sync.Map // a semaphore for each user, which limits the responses that need more than one page
 }
 
 // NewHandler returns a handler for the given users. A token selects a user, see agent.Users.Login. The handler should
@@ -64,11 +64,11 @@ type Handler struct {
 func NewHandler(users *agent.Users) *Handler {
 	node, _ := os.Hostname()
 	pool := memory.NewPool()
-	return &Handler{users: users, node: cmp.Or(node, "epaxos"), pool: pool, feeds: newFeeds(pool), indexes: newIndexes()}
+	return &Handler{users: users, node: cmp.Or(node, "epaxos"), pool: pool, watches: newWatchRegistry(pool), indexes: newIndexTable()}
 }
 
 // Close ends all blocking queries and their watches. Other requests are not affected.
-func (h *Handler) Close() { h.feeds.close() }
+func (h *Handler) Close() { h.watches.close() }
 
 // request is one HTTP request of a known user.
 type request struct {
@@ -79,18 +79,18 @@ type request struct {
 	body  []byte
 	user  *agent.User
 
-	memory *memory.Reservation // all that the request holds; nil until the user is known
-	held   chan struct{}       // a semaphore of Handler.large, or nil
+	memory        *memory.Reservation // all that the request holds; nil until the user is known
+	largeReadSlot chan struct{}       // a semaphore of Handler.large, or nil
 }
 
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r := &request{Handler: h, ctx: req.Context(), w: w}
-	defer r.releaseLarge()
+	defer r.releaseLargeReadSlot()
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("X-Consul-KnownLeader", "true")
 	w.Header().Set("X-Consul-LastContact", "0")
-	err := r.accept(req)
+	err := r.authenticate(req)
 	if err == nil {
 		r.memory = h.pool.Reserve(r.user.Name)
 		defer r.memory.Set(0)
@@ -105,12 +105,12 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// accept determines the user.
-func (r *request) accept(req *http.Request) (err error) {
+// authenticate determines the user.
+func (r *request) authenticate(req *http.Request) (err error) {
 	if req.ContentLength != 0 { // net/http clears the deadline at the end of the body
-		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTime)) // optional
+		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTimeout)) // optional
 	}
-	if rebound(req) {
+	if isDNSRebinding(req) {
 		return errorf(http.StatusForbidden, "Host %q is not allowed on loopback: use localhost or an IP address", req.Host)
 	}
 	if r.query, err = url.ParseQuery(req.URL.RawQuery); err != nil {
@@ -159,7 +159,7 @@ func (r *request) readBody(req *http.Request) (err error) {
 			}
 		}
 	}
-	if err := r.reserve(copies * size); err != nil {
+	if err := r.reserve(bufferCopies * size); err != nil {
 		return err
 	}
 	r.body, err = io.ReadAll(http.MaxBytesReader(r.w, req.Body, valueMax))
@@ -171,8 +171,8 @@ func (r *request) readBody(req *http.Request) (err error) {
 	return nil
 }
 
-// rebound reports whether a request reached loopback under a foreign name. A web page can do this with DNS rebinding.
-func rebound(req *http.Request) bool {
+// isDNSRebinding reports whether a request reached loopback under a foreign name. A web page can do this with DNS rebinding.
+func isDNSRebinding(req *http.Request) bool {
 	local, ok := req.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	return ok && local.IP.IsLoopback() && httpguard.ForeignHost(req)
 }
@@ -186,14 +186,14 @@ var routes = []struct {
 	{http.MethodPut, "/v1/kv/", (*request).putKV},
 	{http.MethodDelete, "/v1/kv/", (*request).deleteKV},
 	{http.MethodPut, "/v1/txn", (*request).txn},
-	{http.MethodPut, "/v1/session/create", withSpare((*request).createSession)},
-	{http.MethodPut, "/v1/session/renew/", withSpare((*request).renewSession)},
-	{http.MethodPut, "/v1/session/destroy/", withSpare((*request).destroySession)},
+	{http.MethodPut, "/v1/session/create", withPriorityClient((*request).createSession)},
+	{http.MethodPut, "/v1/session/renew/", withPriorityClient((*request).renewSession)},
+	{http.MethodPut, "/v1/session/destroy/", withPriorityClient((*request).destroySession)},
 	{http.MethodGet, "/v1/session/info/", (*request).sessionInfo},
 	{http.MethodGet, "/v1/session/list", (*request).listSessions},
 	{http.MethodGet, "/v1/session/node/", (*request).listSessions},
-	{http.MethodGet, "/v1/agent/self", (*request).self},
-	{http.MethodGet, "/v1/status/leader", (*request).leader},
+	{http.MethodGet, "/v1/agent/self", (*request).agentSelf},
+	{http.MethodGet, "/v1/status/leader", (*request).statusLeader},
 }
 
 func (r *request) route(method, path string) error {
@@ -209,14 +209,14 @@ func (r *request) route(method, path string) error {
 		allowed = append(allowed, route.method)
 	}
 	if allowed == nil {
-		return errorf(http.StatusNotImplemented, supported)
+		return errorf(http.StatusNotImplemented, supportedAPIText)
 	}
 	r.w.Header().Set("Allow", strings.Join(allowed, ","))
 	return errorf(http.StatusMethodNotAllowed, "method %s not allowed", method)
 }
 
-// self describes the agent. Clients look at the version to find out which parameters they may use.
-func (r *request) self(string) error {
+// agentSelf describes the agent. Clients look at the version to find out which parameters they may use.
+func (r *request) agentSelf(string) error {
 	type object = map[string]any
 	return r.reply(object{
 		"Config":      object{"Datacenter": "dc1", "NodeName": r.node, "Server": false, "Version": "1.16.0"},
@@ -226,9 +226,9 @@ func (r *request) self(string) error {
 	})
 }
 
-// leader returns the address of a replica that can reach a quorum. Programs use this as a health check, and expect an
+// statusLeader returns the address of a replica that can reach a quorum. Programs use this as a health check, and expect an
 // empty string if writes are impossible.
-func (r *request) leader(string) error {
+func (r *request) statusLeader(string) error {
 	ctx, cancel := context.WithTimeout(r.ctx, 3*time.Second)
 	defer cancel()
 	result, err := r.user.Client.Get(ctx, r.sessionPrefix())
@@ -243,8 +243,8 @@ func (r *request) leader(string) error {
 	return r.reply("")
 }
 
-// number returns a query parameter, or 0 if it is missing.
-func (r *request) number(name string) (uint64, error) {
+// uintParam returns a query parameter, or 0 if it is missing.
+func (r *request) uintParam(name string) (uint64, error) {
 	if !r.query.Has(name) {
 		return 0, nil
 	}
@@ -255,8 +255,8 @@ func (r *request) number(name string) (uint64, error) {
 	return n, nil
 }
 
-// exclusive returns an error if more than one of the query parameters is set.
-func (r *request) exclusive(names ...string) error {
+// checkExclusiveParams returns an error if more than one of the query parameters is set.
+func (r *request) checkExclusiveParams(names ...string) error {
 	var set []string
 	for _, name := range names {
 		if r.query.Has(name) {
@@ -279,14 +279,14 @@ func (r *request) replyWith(code int, value any) (err error) {
 		body, err = json.Marshal(value)
 	}
 	if err == nil {
-		r.memory.Set(r.memory.Held()/copies + len(body)) // JSON may be larger than we have estimated
+		r.memory.Set(r.memory.Held()/bufferCopies + len(body)) // JSON may be larger than we have estimated
 		r.send(code, "application/json", body)
 	}
 	return err
 }
 
 func (r *request) send(code int, contentType string, body []byte) {
-	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTime)) // optional
+	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTimeout)) // optional
 	r.w.Header().Set("Content-Type", contentType)
 	r.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	r.w.WriteHeader(code)

@@ -22,8 +22,8 @@ import (
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
-// api is the API of one agent.
-type api struct {
+// testAgent is the API of one agent.
+type testAgent struct {
 	*testing.T
 	url     string
 	header  http.Header
@@ -31,7 +31,7 @@ type api struct {
 	client  *clients.Client
 }
 
-func startAgent(t *testing.T, profile string, accounts ...agent.Account) api {
+func startAgent(t *testing.T, profile string, accounts ...agent.Account) testAgent {
 	users, err := agent.Connect(t.Context(), profile, accounts)
 	if err != nil {
 		t.Fatal(err)
@@ -43,14 +43,14 @@ func startAgent(t *testing.T, profile string, accounts ...agent.Account) api {
 		web.Close()
 		users.Close()
 	})
-	return api{t, web.URL, http.Header{}, handler, users.Default().Client}
+	return testAgent{t, web.URL, http.Header{}, handler, users.Default().Client}
 }
 
-// start returns two agents of one cluster. To check that the tests named TestLikeConsul... expect the right thing, set
+// startTwoAgents returns two agents of one cluster. To check that the tests named TestLikeConsul... expect the right thing, set
 // REAL_CONSUL to the URL of "consul agent -dev". They delete all its keys.
-func start(t *testing.T) (a, b api) {
+func startTwoAgents(t *testing.T) (a, b testAgent) {
 	if url := os.Getenv("REAL_CONSUL"); url != "" && strings.HasPrefix(t.Name(), "TestLikeConsul") {
-		a = api{T: t, url: url, header: http.Header{}}
+		a = testAgent{T: t, url: url, header: http.Header{}}
 		a.want("DELETE kv/?recurse", "200 true")
 		return a, a
 	}
@@ -60,7 +60,7 @@ func start(t *testing.T) (a, b api) {
 }
 
 // do sends "METHOD PATH BODY", and returns "STATUS BODY" and the index.
-func (a api) do(line string) (response, index string) {
+func (a testAgent) do(line string) (response, index string) {
 	parts := append(strings.SplitN(line, " ", 3), "")
 	req, err := http.NewRequestWithContext(a.Context(), parts[0], a.url+"/v1/"+parts[1], strings.NewReader(parts[2]))
 	if err != nil {
@@ -80,7 +80,7 @@ func (a api) do(line string) (response, index string) {
 }
 
 // want checks that a response contains the parts in this order.
-func (a api) want(line string, parts ...string) (index string) {
+func (a testAgent) want(line string, parts ...string) (index string) {
 	a.Helper()
 	response, index := a.do(line)
 	for rest, found := response, false; len(parts) > 0; parts = parts[1:] {
@@ -91,7 +91,7 @@ func (a api) want(line string, parts ...string) (index string) {
 	return index
 }
 
-func (a api) session(body string) string {
+func (a testAgent) session(body string) string {
 	a.Helper()
 	response, _ := a.do("PUT session/create " + body)
 	id, ok := strings.CutPrefix(strings.TrimSuffix(response, `"}`), `200 {"ID":"`)
@@ -110,10 +110,10 @@ func txn(ops ...string) string {
 	return "PUT txn [" + strings.Join(ops, ",") + "]"
 }
 
-const noDelay = `{"lockdelay": "0s", "ttl": "600.0s"}`
+const sessionWithoutLockDelay = `{"lockdelay": "0s", "ttl": "600.0s"}`
 
 func TestLikeConsulKV(t *testing.T) {
-	a, b := start(t)
+	a, b := startTwoAgents(t)
 	a.want("GET kv/a", "404 ")
 	a.want("GET kv/a?keys", "404 ")
 	a.want("GET kv/?keys", "200 []")
@@ -148,8 +148,8 @@ func TestLikeConsulKV(t *testing.T) {
 }
 
 func TestLikeConsulLocks(t *testing.T) {
-	a, b := start(t)
-	first, second := a.session(noDelay), b.session(`{"LockDelay": 0, "Behavior": "delete", "Name": "two"}`)
+	a, b := startTwoAgents(t)
+	first, second := a.session(sessionWithoutLockDelay), b.session(`{"LockDelay": 0, "Behavior": "delete", "Name": "two"}`)
 	a.want("GET session/info/"+second, `"Name":"two"`, `"LockDelay":0,"Behavior":"delete"`)
 	a.want("GET session/list", first)
 	b.want("PUT session/renew/"+first, first, `"TTL":"600.0s"`)
@@ -182,7 +182,7 @@ func TestLikeConsulLocks(t *testing.T) {
 }
 
 func TestLikeConsulLockDelay(t *testing.T) {
-	a, b := start(t)
+	a, b := startTwoAgents(t)
 	for _, behavior := range []string{"release", "delete"} {
 		first, second := a.session(`{"LockDelay": 60, "Behavior": "`+behavior+`"}`), a.session("")
 		key := "PUT kv/" + first
@@ -196,8 +196,8 @@ func TestLikeConsulLockDelay(t *testing.T) {
 }
 
 func TestLikeConsulTxn(t *testing.T) {
-	a, b := start(t)
-	session := ` ,"Session":"` + a.session(noDelay) + `"`
+	a, b := startTwoAgents(t)
+	session := ` ,"Session":"` + a.session(sessionWithoutLockDelay) + `"`
 	a.want(txn(`set t/a ,"Value":"eA=="`, "lock t/b"+session, "check-session t/b"+session, "get t/a", "get-tree t/"),
 		"200 ", `"Key":"t/a","Flags":0,"Value":null`, `"t/b"`, `"t/b"`, `"Value":"eA=="`, `"Value":"eA=="`, session[1:])
 	index := b.want("GET kv/t/a?raw", "200 x")
@@ -209,8 +209,8 @@ func TestLikeConsulTxn(t *testing.T) {
 }
 
 func TestLikeConsulBlocking(t *testing.T) {
-	a, b := start(t)
-	session := a.session(noDelay)
+	a, b := startTwoAgents(t)
+	session := a.session(sessionWithoutLockDelay)
 	for _, change := range []string{"PUT kv/w/k?acquire=" + session, "PUT session/destroy/" + session, "DELETE kv/w/k"} {
 		var wg sync.WaitGroup
 		for _, query := range []string{"GET kv/w/k?", "GET kv/w/?recurse&", "GET kv/w/?keys&stale&"} {
@@ -231,10 +231,10 @@ func TestLikeConsulBlocking(t *testing.T) {
 
 // Increments by transactions at two agents must not get lost.
 func TestConcurrentTransactions(t *testing.T) {
-	a, b := start(t)
-	a.want("PUT kv/n?acquire="+a.session(noDelay)+" 0", "200 true")
+	a, b := startTwoAgents(t)
+	a.want("PUT kv/n?acquire="+a.session(sessionWithoutLockDelay)+" 0", "200 true")
 	var wg sync.WaitGroup
-	for _, at := range []api{a, b, a, b} {
+	for _, at := range []testAgent{a, b, a, b} {
 		wg.Go(func() {
 			for done := 0; done < 10 && !t.Failed(); {
 				response, index := at.do("GET kv/n?raw")
@@ -253,8 +253,8 @@ func TestConcurrentTransactions(t *testing.T) {
 }
 
 // Whether a session expires or is destroyed, only the released key should be left after the lock delay.
-func TestSessionsLeaveNothing(t *testing.T) {
-	a, _ := start(t)
+func TestEndedSessionsLeakNoKeys(t *testing.T) {
+	a, _ := startTwoAgents(t)
 	a.do("PUT kv/k?acquire=" + a.session(`{"TTL": "2s", "LockDelay": "50ms"}`))
 	destroyed := a.session(`{"LockDelay": "50ms", "Behavior": "delete"}`)
 	a.want("PUT kv/m?acquire="+destroyed, "200 true")
@@ -270,8 +270,8 @@ func TestSessionsLeaveNothing(t *testing.T) {
 }
 
 // The names of 16 such keys fill a lease.
-func TestFullSession(t *testing.T) {
-	a, _ := start(t)
+func TestLockFailsWhenTheLeaseIsFull(t *testing.T) {
+	a, _ := startTwoAgents(t)
 	session := a.session("")
 	key := func(i int) string { return fmt.Sprintf("%04000d", i) }
 	for i := range 16 {
@@ -285,7 +285,7 @@ func TestFullSession(t *testing.T) {
 }
 
 // The main client is unusable.
-func TestSessionsNeedLittle(t *testing.T) {
+func TestSessionsWorkWithoutTheMainClient(t *testing.T) {
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
 	if err != nil {
@@ -303,15 +303,15 @@ func TestSessionsNeedLittle(t *testing.T) {
 	admin.want("PUT kv/k?acquire="+admin.session(""), "200 false")
 }
 
-func (a api) allow(user string, prefixes ...string) {
+func (a testAgent) allow(user string, prefixes ...string) {
 	if err := a.client.Admin().SetUser(a.Context(), clients.User{Name: user, Write: prefixes}); err != nil {
 		a.Fatal(err)
 	}
 }
 
 func TestLargeTrees(t *testing.T) {
-	a, _ := start(t)
-	session, batch := a.session(noDelay), a.client.Batch(t.Context())
+	a, _ := startTwoAgents(t)
+	session, batch := a.session(sessionWithoutLockDelay), a.client.Batch(t.Context())
 	for i := range 1500 {
 		batch.Add(clients.OpPut(fmt.Sprintf("big/%04d", i), make([]byte, 1000)))
 	}
@@ -329,7 +329,7 @@ func TestLargeTrees(t *testing.T) {
 	a.want("PUT session/renew/"+session, "200 ")
 }
 
-func TestUsers(t *testing.T) {
+func TestTokenSelectsTheUser(t *testing.T) {
 	const secret = "0123456789abcdef"
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
@@ -350,8 +350,8 @@ func TestUsers(t *testing.T) {
 	a.want("PUT kv/a", "403 Host")
 }
 
-func TestRefusals(t *testing.T) {
-	a, _ := start(t)
+func TestInvalidRequestsAreRejected(t *testing.T) {
+	a, _ := startTwoAgents(t)
 	a.want("GET catalog/services", "501 ", "/v1/kv/KEY")
 	a.want(`PUT txn [{"Node":{}}]`, "501 ")
 	a.want(`PUT session/create {"Checks":["db"]}`, "501 ")
@@ -369,9 +369,9 @@ func TestRefusals(t *testing.T) {
 	wg.Wait()
 }
 
-// TestMemoryOfRequests sends each kind of request that needs much memory, or needs it for long.
-func TestMemoryOfRequests(t *testing.T) {
-	a, b := start(t)
+// TestMemoryIsLimitedPerUser sends each kind of request that needs much memory, or needs it for long.
+func TestMemoryIsLimitedPerUser(t *testing.T) {
+	a, b := startTwoAgents(t)
 	large := strings.Repeat("x", 20_000)
 	b.want("PUT kv/big "+large, "200 true")
 	requests := []string{
@@ -414,7 +414,7 @@ func TestBlockingQueryLosesRight(t *testing.T) {
 	}
 }
 
-func TestConnectionsOfUsers(t *testing.T) {
+func TestConnectionsAreLimitedPerUser(t *testing.T) {
 	const secret = "0123456789abcdef"
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")

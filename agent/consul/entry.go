@@ -19,22 +19,22 @@ const (
 	delayMarker = "\x00delay"
 )
 
-// reserved is the prefix of the keys that describe sessions. The API does not show them.
-const reserved = ".consul/"
+// reservedPrefix is the prefix of the keys that describe sessions. The API does not show them.
+const reservedPrefix = ".consul/"
 
 // keyMax leaves room for the markers in a key of the cluster.
 const keyMax = 4000
 
-// magic comes before the header of a value. It is not valid UTF-8, and sorts after nearly all other values.
-const magic = "\xff\xffconsul"
+// headerMagic comes before the header of a value. It is not valid UTF-8, and sorts after nearly all other values.
+const headerMagic = "\xff\xffconsul"
 
-// everLocked sorts before all values with a LockIndex, and after all other values with a header.
-var everLocked = binary.BigEndian.AppendUint64([]byte(magic), 1)
+// lockedValueMin sorts before all values with a LockIndex, and after all other values with a header.
+var lockedValueMin = binary.BigEndian.AppendUint64([]byte(headerMagic), 1)
 
 // header is what Consul stores besides the value. We omit it if it is zero, so that other clients of the cluster can
 // share ordinary keys.
 type header struct {
-	LockIndex uint64 // must be the first field, see everLocked
+	LockIndex uint64 // must be the first field, see lockedValueMin
 	Flags     uint64
 	Holder    clients.LeaseID
 	Ephemeral bool // the key is attached to the lease of Holder
@@ -46,14 +46,14 @@ type entry struct {
 	key   string
 	value []byte
 	index uint64 // ModifyIndex; 0 if the key does not exist
-	// lapsed is set if the holder has ended since the key was written. This counts as a change, so index is one more
+	// holderExpired is set if the holder has ended since the key was written. This counts as a change, so index is one more
 	// than the version. The next write has to skip that version.
-	lapsed bool
+	holderExpired bool
 }
 
 func parseEntry(key string, stored []byte, version uint64) entry {
 	e := entry{key: key, value: stored, index: version}
-	if rest, ok := bytes.CutPrefix(stored, []byte(magic)); ok {
+	if rest, ok := bytes.CutPrefix(stored, []byte(headerMagic)); ok {
 		if n, err := binary.Decode(rest, binary.BigEndian, &e.header); err == nil {
 			e.value = rest[n:]
 		}
@@ -61,21 +61,21 @@ func parseEntry(key string, stored []byte, version uint64) entry {
 	return e
 }
 
-func (e *entry) stored() []byte {
-	if e.header == (header{}) && !bytes.HasPrefix(e.value, []byte(magic)) {
+func (e *entry) encode() []byte {
+	if e.header == (header{}) && !bytes.HasPrefix(e.value, []byte(headerMagic)) {
 		return e.value
 	}
-	head, _ := binary.Append([]byte(magic), binary.BigEndian, e.header) // it has a fixed size
+	head, _ := binary.Append([]byte(headerMagic), binary.BigEndian, e.header) // it has a fixed size
 	return append(head, e.value...)
 }
 
-// marked reports whether only the lock marker can tell if the holder is still alive.
-func (e *entry) marked() bool { return !e.Holder.IsZero() && !e.Ephemeral }
+// usesLockMarker reports whether only the lock marker can tell if the holder is still alive.
+func (e *entry) usesLockMarker() bool { return !e.Holder.IsZero() && !e.Ephemeral }
 
-// checkMarker releases the key if its holder has ended. The marker must have been read at the same moment as the key.
-func (e *entry) checkMarker(marker []byte) {
-	if e.marked() && !bytes.Equal(marker, e.Holder[:]) {
-		e.Holder, e.lapsed = clients.LeaseID{}, true
+// applyLockMarker releases the key if its holder has ended. The marker must have been read at the same moment as the key.
+func (e *entry) applyLockMarker(marker []byte) {
+	if e.usesLockMarker() && !bytes.Equal(marker, e.Holder[:]) {
+		e.Holder, e.holderExpired = clients.LeaseID{}, true
 		e.index++
 	}
 }
@@ -89,9 +89,9 @@ func entriesOf(pairs []clients.Pair) (entries []entry) {
 		}
 	}
 	for _, p := range pairs {
-		if !hidden(p.Key) {
+		if !isHiddenKey(p.Key) {
 			e := parseEntry(p.Key, p.Value, p.Version)
-			e.checkMarker(markers[p.Key])
+			e.applyLockMarker(markers[p.Key])
 			entries = append(entries, e)
 		}
 	}
@@ -109,7 +109,7 @@ type kvPair struct {
 	ModifyIndex uint64
 }
 
-func (e *entry) pair() kvPair {
+func (e *entry) toKVPair() kvPair {
 	p := kvPair{LockIndex: e.LockIndex, Key: e.key, Flags: e.Flags, CreateIndex: 1, ModifyIndex: e.index}
 	if len(e.value) > 0 {
 		p.Value = e.value
@@ -120,8 +120,8 @@ func (e *entry) pair() kvPair {
 	return p
 }
 
-func hidden(key string) bool {
-	return strings.Contains(key, "\x00") || strings.HasPrefix(key, reserved)
+func isHiddenKey(key string) bool {
+	return strings.Contains(key, "\x00") || strings.HasPrefix(key, reservedPrefix)
 }
 
 // checkKey validates a key, or a prefix.
@@ -131,19 +131,19 @@ func checkKey(key string, prefix bool) error {
 		return errorf(http.StatusBadRequest, "Missing key name")
 	case len(key) > keyMax:
 		return errorf(http.StatusBadRequest, "Key too long, max size: %d bytes", keyMax)
-	case hidden(key):
-		return errorf(http.StatusBadRequest, "Invalid key: must not contain a zero byte or begin with %q", reserved)
+	case isHiddenKey(key):
+		return errorf(http.StatusBadRequest, "Invalid key: must not contain a zero byte or begin with %q", reservedPrefix)
 	}
 	return nil
 }
 
-// withMarkers returns the span of a key and its markers.
-func withMarkers(key string) clients.Span { return clients.Span{From: key, End: key + "\x01"} }
+// spanWithMarkers returns the span of a key and its markers.
+func spanWithMarkers(key string) clients.Span { return clients.Span{From: key, End: key + "\x01"} }
 
 // treeSpans returns the spans of all keys with a prefix, except for the reserved ones.
 func treeSpans(prefix string) []clients.Span {
-	tree, gap := clients.Prefix(prefix), clients.Prefix(reserved)
-	if !strings.HasPrefix(reserved, prefix) {
+	tree, gap := clients.Prefix(prefix), clients.Prefix(reservedPrefix)
+	if !strings.HasPrefix(reservedPrefix, prefix) {
 		return []clients.Span{tree}
 	}
 	return []clients.Span{{From: tree.From, End: gap.From}, {From: gap.End, End: tree.End}}

@@ -16,11 +16,11 @@ func (r *request) getKV(key string) error {
 	if err := checkKey(key, tree); err != nil {
 		return err
 	}
-	span, read := withMarkers(key), r.readKey
+	span, read := spanWithMarkers(key), r.readKey
 	if tree {
 		span, read = clients.Prefix(key), r.readTree
 	}
-	entries, err := block(r, span, read)
+	entries, err := runBlockingQuery(r, span, read)
 	switch {
 	case err != nil:
 		return err
@@ -35,7 +35,7 @@ func (r *request) getKV(key string) error {
 	}
 	pairs := make([]kvPair, len(entries))
 	for i := range entries {
-		pairs[i] = entries[i].pair()
+		pairs[i] = entries[i].toKVPair()
 	}
 	return r.reply(pairs)
 }
@@ -43,11 +43,11 @@ func (r *request) getKV(key string) error {
 // readKey reads the first key of a span. It only reads the markers if necessary, because a range costs a command.
 func (r *request) readKey(client *clients.Client, span clients.Span) (entries []entry, index uint64, err error) {
 	result, err := client.Get(r.ctx, span.From, r.consistency())
-	if err = cmp.Or(err, r.reserve(copies*len(result.Value))); err != nil {
+	if err = cmp.Or(err, r.reserve(bufferCopies*len(result.Value))); err != nil {
 		return nil, 0, err
 	}
 	r.setAge(result.Age)
-	if e := parseEntry(span.From, result.Value, result.Version); e.marked() {
+	if e := parseEntry(span.From, result.Value, result.Version); e.usesLockMarker() {
 		pairs, err := r.readRange(client, span)
 		if err != nil {
 			return nil, 0, err
@@ -57,7 +57,7 @@ func (r *request) readKey(client *clients.Client, span clients.Span) (entries []
 		entries = []entry{e}
 	}
 	if len(entries) == 0 {
-		return nil, r.indexes.of(r.user.Name, span, nil), nil
+		return nil, r.indexes.indexOf(r.user.Name, span, nil), nil
 	}
 	return entries, entries[0].index, nil
 }
@@ -72,9 +72,9 @@ func (r *request) readTree(client *clients.Client, span clients.Span) (entries [
 		return nil, 0, err
 	}
 	pairs = slices.DeleteFunc(pairs, func(p clients.Pair) bool { // these should not end a blocking query
-		return hidden(p.Key) && !strings.HasSuffix(p.Key, lockMarker)
+		return isHiddenKey(p.Key) && !strings.HasSuffix(p.Key, lockMarker)
 	})
-	return entriesOf(pairs), r.indexes.of(r.user.Name, span, pairs), nil
+	return entriesOf(pairs), r.indexes.indexOf(r.user.Name, span, pairs), nil
 }
 
 // keyNames returns the keys of the entries, each up to the first separator after the prefix.
@@ -82,17 +82,17 @@ func keyNames(entries []entry, prefix, separator string) []string {
 	names := make([]string, len(entries))
 	for i, e := range entries {
 		names[i] = e.key
-		if folder, _, found := strings.Cut(e.key[len(prefix):], separator); found && separator != "" {
-			names[i] = prefix + folder + separator
+		if dir, _, found := strings.Cut(e.key[len(prefix):], separator); found && separator != "" {
+			names[i] = prefix + dir + separator
 		}
 	}
 	return slices.Compact(names)
 }
 
 func (r *request) putKV(key string) error {
-	flags, badFlags := r.number("flags")
-	index, badIndex := r.number("cas")
-	if err := cmp.Or(checkKey(key, false), r.exclusive("cas", "acquire", "release"), badFlags, badIndex); err != nil {
+	flags, badFlags := r.uintParam("flags")
+	index, badIndex := r.uintParam("cas")
+	if err := cmp.Or(checkKey(key, false), r.checkExclusiveParams("cas", "acquire", "release"), badFlags, badIndex); err != nil {
 		return err
 	}
 	op := kvOp{Verb: "set", Key: key, Value: r.body, Flags: flags, Index: index}
@@ -104,25 +104,25 @@ func (r *request) putKV(key string) error {
 	case r.query.Has("release"):
 		op.Verb, op.Session = "unlock", r.query.Get("release")
 	}
-	return r.single(op)
+	return r.executeSingle(op)
 }
 
 func (r *request) deleteKV(key string) error {
-	index, err := r.number("cas")
-	switch err = cmp.Or(checkKey(key, r.query.Has("recurse")), r.exclusive("cas", "recurse"), err); {
+	index, err := r.uintParam("cas")
+	switch err = cmp.Or(checkKey(key, r.query.Has("recurse")), r.checkExclusiveParams("cas", "recurse"), err); {
 	case err != nil:
 		return err
 	case r.query.Has("recurse"):
 		return r.deleteTree(key)
 	case r.query.Has("cas"):
-		return r.single(kvOp{Verb: "delete-cas", Key: key, Index: index})
+		return r.executeSingle(kvOp{Verb: "delete-cas", Key: key, Index: index})
 	default:
-		return r.single(kvOp{Verb: "delete", Key: key})
+		return r.executeSingle(kvOp{Verb: "delete", Key: key})
 	}
 }
 
-// single executes one operation, and replies whether it has succeeded.
-func (r *request) single(op kvOp) error {
+// executeSingle executes one operation, and replies whether it has succeeded.
+func (r *request) executeSingle(op kvOp) error {
 	if done, err := r.writeBlind(&op); err != nil {
 		return err
 	} else if done {
@@ -142,17 +142,17 @@ func (r *request) single(op kvOp) error {
 // because the write then does not depend on the old value.
 func (r *request) writeBlind(op *kvOp) (done bool, err error) {
 	e := entry{header: header{Flags: op.Flags}, value: op.Value}
-	txn, write := r.user.Client.Txn(r.ctx), clients.OpPut(op.Key, e.stored())
+	txn, write := r.user.Client.Txn(r.ctx), clients.OpPut(op.Key, e.encode())
 	if strings.HasPrefix(op.Verb, "delete") {
 		write = clients.OpDelete(op.Key)
 	}
 	switch op.Verb {
 	case "set", "delete": // negated, because no comparison holds for a missing key
-		result, err := txn.If(clients.CompareValue(op.Key, clients.GreaterOrEqual, everLocked)).Else(write).Commit()
+		result, err := txn.If(clients.CompareValue(op.Key, clients.GreaterOrEqual, lockedValueMin)).Else(write).Commit()
 		return !result.Succeeded, err
 	case "cas", "delete-cas":
 		if op.Index > 0 {
-			txn.If(clients.CompareValue(op.Key, clients.Less, everLocked))
+			txn.If(clients.CompareValue(op.Key, clients.Less, lockedValueMin))
 		}
 		result, err := txn.If(clients.CompareVersion(op.Key, clients.Equal, op.Index)).Then(write).Commit()
 		return result.Succeeded, err

@@ -16,32 +16,32 @@ const (
 	waitDefault = 5 * time.Minute
 	waitMax     = 10 * time.Minute
 
-	largeReads   = 4        // of one user at a time; each one needs a snapshot
-	largeBytes   = 64 << 20 // of one
-	pairOverhead = 256      // counted towards these bytes for each key
-	indexesMax   = 1 << 16  // of one user
+	largeReadsMax     = 4        // of one user at a time; each one needs a snapshot
+	largeReadBytesMax = 64 << 20 // of one
+	pairOverhead      = 256      // counted towards these bytes for each key
+	indexesMax        = 1 << 16  // of one user
 )
 
-// reader returns the content of a span, and its index.
-type reader[T any] func(*clients.Client, clients.Span) (content []T, index uint64, err error)
+// spanReader returns the content of a span, and its index.
+type spanReader[T any] func(*clients.Client, clients.Span) (content []T, index uint64, err error)
 
-// block executes a query. If the program already has the current index, it first waits for a change of the span.
-func block[T any](r *request, span clients.Span, read reader[T]) ([]T, error) {
-	known, wait, err := r.blocking()
+// runBlockingQuery executes a query. If the program already has the current index, it first waits for a change of the span.
+func runBlockingQuery[T any](r *request, span clients.Span, read spanReader[T]) ([]T, error) {
+	known, wait, err := r.parseBlockingParams()
 	if err != nil {
 		return nil, err
 	}
-	var f *feed
+	var f *sharedWatch
 	if known != 0 {
-		if f, err = r.feeds.join(r.user, span); err != nil {
+		if f, err = r.watches.acquire(r.user, span); err != nil {
 			return nil, err
 		}
-		defer r.feeds.leave(f)
+		defer r.watches.release(f)
 	}
 	waiting, cancel := context.WithTimeout(r.ctx, wait)
 	defer cancel()
 	for before := r.memory.Held(); ; {
-		var watch feedState
+		var watch watchState
 		if f != nil {
 			watch = *f.state.Load() // before the read, so that we miss no change after it
 		}
@@ -56,7 +56,7 @@ func block[T any](r *request, span clients.Span, read reader[T]) ([]T, error) {
 		case watch.err != nil:
 			return nil, watch.err
 		}
-		r.releaseLarge()
+		r.releaseLargeReadSlot()
 		r.memory.Set(before)
 		select {
 		case <-watch.changed:
@@ -65,17 +65,17 @@ func block[T any](r *request, span clients.Span, read reader[T]) ([]T, error) {
 	}
 }
 
-// blocking parses the parameters of a query.
-func (r *request) blocking() (index uint64, wait time.Duration, err error) {
+// parseBlockingParams parses the parameters of a query.
+func (r *request) parseBlockingParams() (index uint64, wait time.Duration, err error) {
 	if text := r.query.Get("wait"); text != "" {
 		if wait, err = time.ParseDuration(text); err != nil || wait < 0 {
 			return 0, 0, errorf(http.StatusBadRequest, "Invalid wait time: must be a duration such as 30s")
 		}
 	}
 	if r.query.Get("index") != "" {
-		index, err = r.number("index")
+		index, err = r.uintParam("index")
 	}
-	return index, min(cmp.Or(wait, waitDefault), waitMax), cmp.Or(err, r.exclusive("stale", "consistent"))
+	return index, min(cmp.Or(wait, waitDefault), waitMax), cmp.Or(err, r.checkExclusiveParams("stale", "consistent"))
 }
 
 func (r *request) consistency() clients.Consistency {
@@ -102,7 +102,7 @@ func (r *request) readRange(
 		r.setAge(page.Age)
 		return page.Pairs, cmp.Or(err, r.reservePairs(page.Pairs...))
 	}
-	if err := r.acquireLarge(); err != nil {
+	if err := r.acquireLargeReadSlot(); err != nil {
 		return nil, err
 	}
 	detached := context.WithoutCancel(r.ctx) // a cluster has few snapshots, so we must not leak one
@@ -116,9 +116,9 @@ func (r *request) readRange(
 		if err != nil {
 			return nil, err
 		}
-		if size += sizeOf(pair); size > largeBytes {
+		if size += sizeOf(pair); size > largeReadBytesMax {
 			return nil, errorf(http.StatusRequestEntityTooLarge,
-				"Result too large, max size: %d bytes: use a longer prefix", largeBytes)
+				"Result too large, max size: %d bytes: use a longer prefix", largeReadBytesMax)
 		}
 		if err := r.reservePairs(pair); err != nil {
 			return nil, err
@@ -134,37 +134,37 @@ func (r *request) reservePairs(pairs ...clients.Pair) error {
 	for _, p := range pairs {
 		size += sizeOf(p)
 	}
-	return r.reserve(copies * size)
+	return r.reserve(bufferCopies * size)
 }
 
 func sizeOf(p clients.Pair) int { return len(p.Key) + len(p.Value) + pairOverhead }
 
-func (r *request) acquireLarge() error {
-	value, _ := r.large.LoadOrStore(r.user, make(chan struct{}, largeReads))
+func (r *request) acquireLargeReadSlot() error {
+	value, _ := r.largeReadSlots.LoadOrStore(r.user, make(chan struct{}, largeReadsMax))
 	semaphore := value.(chan struct{})
-	ctx, cancel := context.WithTimeout(r.ctx, retryTime)
+	ctx, cancel := context.WithTimeout(r.ctx, retryTimeout)
 	defer cancel()
 	select {
 	case semaphore <- struct{}{}:
-		r.held = semaphore
+		r.largeReadSlot = semaphore
 		return nil
 	case <-ctx.Done():
 		return errorf(http.StatusTooManyRequests, "Too many reads of large trees: try again later, or use a longer prefix")
 	}
 }
 
-// releaseLarge must be called when the result of readRange is no longer needed.
-func (r *request) releaseLarge() {
-	if r.held != nil {
-		<-r.held
-		r.held = nil
+// releaseLargeReadSlot must be called when the result of readRange is no longer needed.
+func (r *request) releaseLargeReadSlot() {
+	if r.largeReadSlot != nil {
+		<-r.largeReadSlot
+		r.largeReadSlot = nil
 	}
 }
 
-// indexes issues the indexes of prefixes and missing keys, for which the cluster has no version. A span gets a higher
+// indexTable issues the indexes of prefixes and missing keys, for which the cluster has no version. A span gets a higher
 // index whenever we see a different content. Indexes follow the clock, so they also grow across restarts, and two
 // agents are unlikely to use the same one.
-type indexes struct {
+type indexTable struct {
 	seed maphash.Seed
 
 	mu    sync.Mutex
@@ -174,11 +174,11 @@ type indexes struct {
 
 type spanIndex struct{ content, index uint64 }
 
-func newIndexes() *indexes {
-	return &indexes{seed: maphash.MakeSeed(), spans: map[string]map[uint64]spanIndex{}}
+func newIndexTable() *indexTable {
+	return &indexTable{seed: maphash.MakeSeed(), spans: map[string]map[uint64]spanIndex{}}
 }
 
-func (x *indexes) of(user string, span clients.Span, pairs []clients.Pair) uint64 {
+func (x *indexTable) indexOf(user string, span clients.Span, pairs []clients.Pair) uint64 {
 	var content maphash.Hash
 	content.SetSeed(x.seed)
 	for _, p := range pairs {

@@ -7,16 +7,16 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-func TestIndexesOfUsers(t *testing.T) {
-	x, span := newIndexes(), clients.Span{From: "a"}
-	quiet, greedy := x.of("quiet", span, nil), x.of("greedy", span, nil)
+func TestIndexesAreIsolatedPerUser(t *testing.T) {
+	x, span := newIndexTable(), clients.Span{From: "a"}
+	quiet, greedy := x.indexOf("quiet", span, nil), x.indexOf("greedy", span, nil)
 	for i := range indexesMax {
-		x.of("greedy", clients.Span{From: strconv.Itoa(i)}, nil)
+		x.indexOf("greedy", clients.Span{From: strconv.Itoa(i)}, nil)
 	}
-	if x.of("greedy", span, nil) <= greedy {
+	if x.indexOf("greedy", span, nil) <= greedy {
 		t.Error("above the limit, the oldest index was not replaced with a higher one")
 	}
-	if x.of("quiet", span, nil) != quiet {
+	if x.indexOf("quiet", span, nil) != quiet {
 		t.Error("one user has changed an index of another one")
 	}
 }

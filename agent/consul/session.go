@@ -80,7 +80,7 @@ func parseSessionID(text string) clients.LeaseID {
 	return id
 }
 
-func (r *request) sessionPrefix() string { return reserved + r.user.Name + "/" }
+func (r *request) sessionPrefix() string { return reservedPrefix + r.user.Name + "/" }
 
 func (r *request) sessionKey(id clients.LeaseID) string { return r.sessionPrefix() + id.String() }
 
@@ -145,7 +145,7 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 		return err
 	}
 	s, delay := storedSession{session: wanted}, time.Duration(wanted.LockDelay)
-	life := cmp.Or(max(ttl, min(2*ttl, clients.LeaseTTLMax-delay)), agentTTL) // Consul also doubles the TTL
+	leaseTTL := cmp.Or(max(ttl, min(2*ttl, clients.LeaseTTLMax-delay)), agentTTL) // Consul also doubles the TTL
 	var leases []*clients.Lease
 	defer func() {
 		for _, l := range leases {
@@ -156,7 +156,7 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 			}
 		}
 	}()
-	lease, err := client.GrantLease(r.ctx, life)
+	lease, err := client.GrantLease(r.ctx, leaseTTL)
 	if err != nil {
 		return err
 	}
@@ -167,14 +167,14 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 		}
 	}
 	if delay >= lockDelayMin {
-		longer, err := client.GrantLease(r.ctx, min(life+delay, clients.LeaseTTLMax))
+		delayLease, err := client.GrantLease(r.ctx, min(leaseTTL+delay, clients.LeaseTTLMax))
 		if err != nil {
 			return err
 		}
-		s.DelayLease, leases = longer.ID(), append(leases, longer)
+		s.DelayLease, leases = delayLease.ID(), append(leases, delayLease)
 		go func() {
 			<-lease.Done()
-			longer.Close()
+			delayLease.Close()
 		}()
 	}
 	value, err := json.Marshal(s)
@@ -190,7 +190,7 @@ func (r *request) createSession(client *clients.Client, _ string) (err error) {
 // reserveUntil reserves memory for a session that the agent keeps alive. It has no connection, and so no allowance.
 func (r *request) reserveUntil(ended <-chan struct{}) error {
 	reserved := r.pool.Reserve(r.user.Name)
-	if !reserved.Take(memory.Allowance + 4*backgroundBytes) {
+	if !reserved.Take(memory.Allowance + 4*goroutineBytes) {
 		return errMemory
 	}
 	go func() {
@@ -200,11 +200,11 @@ func (r *request) reserveUntil(ended <-chan struct{}) error {
 	return nil
 }
 
-// withSpare runs a change of a session with the user's spare client, so that a flood of other requests cannot cost a
+// withPriorityClient runs a change of a session with the user's spare client, so that a flood of other requests cannot cost a
 // lock.
-func withSpare(serve func(*request, *clients.Client, string) error) func(*request, string) error {
+func withPriorityClient(serve func(*request, *clients.Client, string) error) func(*request, string) error {
 	return func(r *request, id string) error {
-		err := serve(r, r.user.Spare, id)
+		err := serve(r, r.user.PriorityClient, id)
 		if errors.Is(err, clients.ErrOutcomeUnknown) {
 			return errorf(http.StatusInternalServerError, "The request may or may not take effect, please repeat it: %v", err)
 		}
@@ -245,19 +245,19 @@ func (r *request) destroySession(client *clients.Client, text string) error {
 		return err
 	}
 	if s != nil && !s.DelayLease.IsZero() {
-		_ = r.startDelay(client, id, s) // otherwise the delay lasts as long as if the session had expired
+		_ = r.startLockDelay(client, id, s) // otherwise the delay lasts as long as if the session had expired
 	}
 	return r.reply(true)
 }
 
-// startDelay lets the delay markers of a session expire one lock delay from now.
-func (r *request) startDelay(client *clients.Client, id clients.LeaseID, s *storedSession) error {
+// startLockDelay lets the delay markers of a session expire one lock delay from now.
+func (r *request) startLockDelay(client *clients.Client, id clients.LeaseID, s *storedSession) error {
 	ttl := clients.WithTTL(time.Duration(s.LockDelay))
 	info, err := client.LeaseInfo(r.ctx, s.DelayLease)
 	if err != nil {
 		return err
 	}
-	if err := r.reserve(max(len(info.Keys)-1, 0) * backgroundBytes); err != nil {
+	if err := r.reserve(max(len(info.Keys)-1, 0) * goroutineBytes); err != nil {
 		return err
 	}
 	errs := make(chan error, len(info.Keys))
@@ -286,12 +286,12 @@ func (r *request) listSessions(node string) error {
 
 // replySessions returns the sessions in a span. If node is not empty, it only returns those of that node.
 func (r *request) replySessions(span clients.Span, node string) error {
-	pairs, err := block(r, span, func(client *clients.Client, span clients.Span) ([]clients.Pair, uint64, error) {
+	pairs, err := runBlockingQuery(r, span, func(client *clients.Client, span clients.Span) ([]clients.Pair, uint64, error) {
 		pairs, err := r.readRange(client, span)
 		if err != nil {
 			return nil, 0, err
 		}
-		return pairs, r.indexes.of(r.user.Name, span, pairs), nil
+		return pairs, r.indexes.indexOf(r.user.Name, span, pairs), nil
 	})
 	if err != nil {
 		return r.explainRights(err)

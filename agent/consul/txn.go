@@ -26,8 +26,8 @@ const (
 	// These limits for all trees of a transaction ensure that one command can read or delete them.
 	treeReadBytes   = 768 << 10
 	treeDeleteBytes = 120 << 10
-	// retryTime is how long we repeat a transaction that loses against other writes.
-	retryTime = 10 * time.Second
+	// retryTimeout is how long we repeat a transaction that loses against other writes.
+	retryTimeout = 10 * time.Second
 )
 
 // kvOp is an operation of a transaction in JSON.
@@ -40,7 +40,7 @@ type kvOp struct {
 	Session string
 }
 
-func (op *kvOp) tree() bool { return strings.HasSuffix(op.Verb, "-tree") }
+func (op *kvOp) isTreeOp() bool { return strings.HasSuffix(op.Verb, "-tree") }
 
 type txnResult struct{ KV kvPair }
 
@@ -78,11 +78,11 @@ func parseTxn(body []byte) (ops []kvOp, err error) {
 		case err != nil:
 			return nil, errorf(http.StatusBadRequest, "Failed to parse body: %v", err)
 		case op.KV == nil:
-			return nil, errorf(http.StatusNotImplemented, supported)
+			return nil, errorf(http.StatusNotImplemented, supportedAPIText)
 		case len(ops) == txnOpsMax:
 			return nil, errorf(http.StatusRequestEntityTooLarge, "Transaction contains too many operations (> %d)", txnOpsMax)
 		}
-		if err := checkKey(op.KV.Key, op.KV.tree()); err != nil {
+		if err := checkKey(op.KV.Key, op.KV.isTreeOp()); err != nil {
 			return nil, err
 		}
 		ops = append(ops, *op.KV)
@@ -93,29 +93,29 @@ func parseTxn(body []byte) (ops []kvOp, err error) {
 // transaction is one attempt to execute some operations.
 type transaction struct {
 	*request
-	read    map[string]clients.Result // not all at the same moment
-	used    map[string]bool           // the keys of read that the outcome depends on
-	counts  []clients.Compare         // the sizes of the trees to delete
-	drafts  map[string]*draft
-	cleared []string                 // prefixes that have been deleted
-	leases  map[clients.LeaseID]bool // that get more keys
-	writes  []clients.Op
-	outputs []output
+	fetched         map[string]clients.Result // not all at the same moment
+	readSet         map[string]bool           // the keys of read that the outcome depends on
+	countGuards     []clients.Compare         // the sizes of the trees to delete
+	staged          map[string]*stagedEntry
+	deletedPrefixes []string                 // prefixes that have been deleted
+	leases          map[clients.LeaseID]bool // that get more keys
+	writes          []clients.Op
+	resultBuilders  []resultBuilder
 
 	results  []txnResult
 	failures []txnFailure // if there are any, nothing was written
 }
 
-// output creates the results of one operation from those of the writes.
-type output func([]clients.Result) []entry
+// resultBuilder creates the results of one operation from those of the writes.
+type resultBuilder func([]clients.Result) []entry
 
 // transact executes operations atomically.
 func (r *request) transact(ops []kvOp) (*transaction, error) {
 	pruned, before := false, r.memory.Held()
-	for first := time.Now(); time.Since(first) < retryTime; {
+	for first := time.Now(); time.Since(first) < retryTimeout; {
 		r.memory.Set(before)
 		t := &transaction{
-			request: r, read: map[string]clients.Result{}, used: map[string]bool{}, drafts: map[string]*draft{},
+			request: r, fetched: map[string]clients.Result{}, readSet: map[string]bool{}, staged: map[string]*stagedEntry{},
 			leases: map[clients.LeaseID]bool{},
 		}
 		began := time.Now()
@@ -146,7 +146,7 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 func (t *transaction) prepare(ops []kvOp) error {
 	var keys []string
 	for _, op := range ops {
-		if !op.tree() {
+		if !op.isTreeOp() {
 			keys = append(keys, op.Key, op.Key+lockMarker, op.Key+delayMarker)
 		}
 		if op.Verb == "lock" {
@@ -163,16 +163,16 @@ func (t *transaction) prepare(ops []kvOp) error {
 		}
 	}
 	if len(t.failures) > 0 {
-		t.writes, t.outputs = nil, nil
+		t.writes, t.resultBuilders = nil, nil
 		return nil
 	}
-	return t.measure(ops)
+	return t.checkSize(ops)
 }
 
 // readKeys reads keys concurrently. A clients.Batch would collect all values before we could reserve the first.
 func (t *transaction) readKeys(keys []string) error {
 	const keysOfOneOp = 4 // a single lock must work without room
-	if err := t.reserve(max(len(keys)-keysOfOneOp, 0) * backgroundBytes); err != nil {
+	if err := t.reserve(max(len(keys)-keysOfOneOp, 0) * goroutineBytes); err != nil {
 		return err
 	}
 	results, errs := make([]clients.Result, len(keys)), make([]error, len(keys))
@@ -180,27 +180,27 @@ func (t *transaction) readKeys(keys []string) error {
 	for i, key := range keys {
 		reads.Go(func() {
 			result, err := t.user.Client.Get(t.ctx, key)
-			if errs[i] = cmp.Or(err, t.reserve(copies*len(result.Value))); errs[i] == nil {
+			if errs[i] = cmp.Or(err, t.reserve(bufferCopies*len(result.Value))); errs[i] == nil {
 				results[i] = result
 			}
 		})
 	}
 	reads.Wait()
 	for i, key := range keys {
-		t.read[key] = results[i]
+		t.fetched[key] = results[i]
 	}
 	return cmp.Or(errs...)
 }
 
-// measure returns an error if the operations read or delete more than one command can. It reserves memory for the
+// checkSize returns an error if the operations read or delete more than one command can. It reserves memory for the
 // results.
-func (t *transaction) measure(ops []kvOp) error {
+func (t *transaction) checkSize(ops []kvOp) error {
 	readable, deletable := treeReadBytes, treeDeleteBytes
 	for _, op := range ops {
 		if op.Verb == "get" || op.Verb == "get-or-empty" {
-			readable -= len(t.read[op.Key].Value)
+			readable -= len(t.fetched[op.Key].Value)
 		}
-		if !op.tree() {
+		if !op.isTreeOp() {
 			continue
 		}
 		for _, span := range treeSpans(op.Key) {
@@ -219,14 +219,14 @@ func (t *transaction) measure(ops []kvOp) error {
 				return errTxnSize
 			}
 			if op.Verb == "delete-tree" {
-				t.counts = append(t.counts, clients.CompareCount(span, clients.LessOrEqual, uint64(page.Count)))
+				t.countGuards = append(t.countGuards, clients.CompareCount(span, clients.LessOrEqual, uint64(page.Count)))
 			}
 		}
 	}
 	if readable < 0 {
 		return errTxnSize
 	}
-	return t.reserve(copies * (treeReadBytes - readable))
+	return t.reserve(bufferCopies * (treeReadBytes - readable))
 }
 
 var errTxnSize = errorf(http.StatusRequestEntityTooLarge,
@@ -235,9 +235,9 @@ var errTxnSize = errorf(http.StatusRequestEntityTooLarge,
 // commit returns false if the transaction has to be repeated. It also checks the versions after a failed operation,
 // because the failure may be due to reads from different moments.
 func (t *transaction) commit() (done bool, err error) {
-	guards := t.counts
-	for _, key := range slices.Sorted(maps.Keys(t.used)) {
-		guards = append(guards, clients.CompareVersion(key, clients.Equal, t.read[key].Version))
+	guards := t.countGuards
+	for _, key := range slices.Sorted(maps.Keys(t.readSet)) {
+		guards = append(guards, clients.CompareVersion(key, clients.Equal, t.fetched[key].Version))
 	}
 	var committed clients.TxnResult
 	switch {
@@ -253,9 +253,9 @@ func (t *transaction) commit() (done bool, err error) {
 			return false, errors.New("the transaction was applied, but a tree had grown too large to read or delete all of it")
 		}
 	}
-	for _, output := range t.outputs {
+	for _, output := range t.resultBuilders {
 		for _, e := range output(committed.Results) {
-			t.results = append(t.results, txnResult{e.pair()})
+			t.results = append(t.results, txnResult{e.toKVPair()})
 		}
 	}
 	return true, nil

@@ -10,34 +10,34 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// draft is an entry with the changes that a transaction has made so far.
-type draft struct {
+// stagedEntry is an entry with the changes that a transaction has made so far.
+type stagedEntry struct {
 	entry
-	put int // if index is uncommitted: the position of its put in transaction.writes
+	putIndex int // if index is uncommitted: the position of its put in transaction.writes
 }
 
-// uncommitted is the index of a draft that has been written. The cluster chooses the real one.
-const uncommitted = math.MaxUint64
+// uncommittedIndex is the index of a draft that has been written. The cluster chooses the real one.
+const uncommittedIndex = math.MaxUint64
 
-// use returns a key that prepare has read, and makes the commit depend on it.
-func (t *transaction) use(key string) clients.Result {
-	t.used[key] = true
-	return t.read[key]
+// readGuarded returns a key that prepare has read, and makes the commit depend on it.
+func (t *transaction) readGuarded(key string) clients.Result {
+	t.readSet[key] = true
+	return t.fetched[key]
 }
 
-func (t *transaction) draftOf(key string) *draft {
-	d := t.drafts[key]
+func (t *transaction) stage(key string) *stagedEntry {
+	d := t.staged[key]
 	if d != nil {
 		return d
 	}
-	d = &draft{entry: entry{key: key}}
-	if !slices.ContainsFunc(t.cleared, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
-		result := t.use(key)
-		if d.entry = parseEntry(key, result.Value, result.Version); d.marked() {
-			d.checkMarker(t.use(key + lockMarker).Value)
+	d = &stagedEntry{entry: entry{key: key}}
+	if !slices.ContainsFunc(t.deletedPrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
+		result := t.readGuarded(key)
+		if d.entry = parseEntry(key, result.Value, result.Version); d.usesLockMarker() {
+			d.applyLockMarker(t.readGuarded(key + lockMarker).Value)
 		}
 	}
-	t.drafts[key] = d
+	t.staged[key] = d
 	return d
 }
 
@@ -47,7 +47,7 @@ func (t *transaction) apply(op *kvOp) error {
 		t.applyTree(op)
 		return nil
 	}
-	d := t.draftOf(op.Key)
+	d := t.stage(op.Key)
 	if err := d.check(op); err != nil {
 		return err
 	}
@@ -72,13 +72,13 @@ func (t *transaction) apply(op *kvOp) error {
 	default:
 		return fmt.Errorf("unknown KV verb %q", op.Verb)
 	}
-	t.report(*d, strings.HasPrefix(op.Verb, "get"))
+	t.addResult(*d, strings.HasPrefix(op.Verb, "get"))
 	return nil
 }
 
 // check returns an error if the condition of an operation does not hold.
 func (e *entry) check(op *kvOp) error {
-	exists, holder := e.index != 0, e.pair().Session
+	exists, holder := e.index != 0, e.toKVPair().Session
 	holds := strings.EqualFold(holder, op.Session)
 	switch verb := op.Verb; {
 	case verb == "cas" && e.index != op.Index:
@@ -102,32 +102,32 @@ func (e *entry) check(op *kvOp) error {
 }
 
 // put writes the value and the flags of an operation. The key keeps its holder.
-func (t *transaction) put(d *draft, op *kvOp) {
+func (t *transaction) put(d *stagedEntry, op *kvOp) {
 	d.value, d.Flags = op.Value, op.Flags
 	var options []clients.PutOption
 	if d.Ephemeral {
 		options = append(options, clients.WithLease(d.Holder))
 	}
-	if d.lapsed {
-		t.writes = append(t.writes, clients.OpPut(d.key, d.stored(), options...))
+	if d.holderExpired {
+		t.writes = append(t.writes, clients.OpPut(d.key, d.encode(), options...))
 	}
-	d.index, d.lapsed, d.put = uncommitted, false, len(t.writes)
-	t.writes = append(t.writes, clients.OpPut(d.key, d.stored(), options...))
+	d.index, d.holderExpired, d.putIndex = uncommittedIndex, false, len(t.writes)
+	t.writes = append(t.writes, clients.OpPut(d.key, d.encode(), options...))
 }
 
-func (t *transaction) lock(d *draft, op *kvOp) error {
+func (t *transaction) lock(d *stagedEntry, op *kvOp) error {
 	id := parseSessionID(op.Session)
-	described := t.use(t.sessionKey(id))
-	s := storedSessionOf(described.Value, described.Version)
+	description := t.readGuarded(t.sessionKey(id))
+	s := storedSessionOf(description.Value, description.Version)
 	switch {
-	case s == nil || id.IsZero() || described.Lease != id:
+	case s == nil || id.IsZero() || description.Lease != id:
 		return fmt.Errorf("%w %q", errInvalidSession, op.Session)
 	case d.Holder == id:
 		t.put(d, op)
 		return nil
 	case !d.Holder.IsZero():
 		return fmt.Errorf("failed to lock key %q, lock is already held", d.key)
-	case t.delayed(d.key):
+	case t.inLockDelay(d.key):
 		return fmt.Errorf("failed to lock key %q due to lock delay", d.key)
 	}
 	d.LockIndex++
@@ -144,33 +144,33 @@ func (t *transaction) lock(d *draft, op *kvOp) error {
 }
 
 // unlock removes the holder of a key and its markers. If the holder has already ended, its lock delay continues.
-func (t *transaction) unlock(d *draft) {
+func (t *transaction) unlock(d *stagedEntry) {
 	if !d.Holder.IsZero() {
 		d.Holder, d.Ephemeral = clients.LeaseID{}, false
 		t.writes = append(t.writes, clients.OpDelete(d.key+lockMarker), clients.OpDelete(d.key+delayMarker))
 	}
 }
 
-// delayed reports whether a key was in its lock delay before this transaction: it had a delay marker, but the session
+// inLockDelay reports whether a key was in its lock delay before this transaction: it had a delay marker, but the session
 // in the marker no longer held it.
-func (t *transaction) delayed(key string) bool {
-	marker := t.use(key + delayMarker)
+func (t *transaction) inLockDelay(key string) bool {
+	marker := t.readGuarded(key + delayMarker)
 	if !marker.Found {
 		return false
 	}
-	before := parseEntry(key, t.use(key).Value, 0)
-	before.checkMarker(t.use(key + lockMarker).Value)
+	before := parseEntry(key, t.readGuarded(key).Value, 0)
+	before.applyLockMarker(t.readGuarded(key + lockMarker).Value)
 	return !bytes.Equal(marker.Value, before.Holder[:])
 }
 
-// report adds the current state of a draft to the results.
-func (t *transaction) report(d draft, withValue bool) {
+// addResult adds the current state of a draft to the results.
+func (t *transaction) addResult(d stagedEntry, withValue bool) {
 	if !withValue {
 		d.value = nil
 	}
-	t.outputs = append(t.outputs, func(results []clients.Result) []entry {
-		if d.index == uncommitted {
-			d.index = results[d.put].Version
+	t.resultBuilders = append(t.resultBuilders, func(results []clients.Result) []entry {
+		if d.index == uncommittedIndex {
+			d.index = results[d.putIndex].Version
 		}
 		return []entry{d.entry}
 	})
@@ -182,17 +182,17 @@ func (t *transaction) applyTree(op *kvOp) {
 		for _, span := range treeSpans(op.Key) {
 			at := len(t.writes)
 			t.writes = append(t.writes, clients.OpRange(span))
-			t.outputs = append(t.outputs, func(results []clients.Result) []entry { return entriesOf(results[at].Page.Pairs) })
+			t.resultBuilders = append(t.resultBuilders, func(results []clients.Result) []entry { return entriesOf(results[at].Page.Pairs) })
 		}
 		return
 	}
 	for _, span := range treeSpans(op.Key) {
 		t.writes = append(t.writes, clients.OpDeleteRange(span))
 	}
-	t.cleared = append(t.cleared, op.Key)
-	for key := range t.drafts {
+	t.deletedPrefixes = append(t.deletedPrefixes, op.Key)
+	for key := range t.staged {
 		if strings.HasPrefix(key, op.Key) {
-			delete(t.drafts, key)
+			delete(t.staged, key)
 		}
 	}
 }

@@ -11,11 +11,11 @@ const (
 type cache[V any] struct {
 	mu     sync.Mutex
 	values map[string]V
-	order  []cached
+	order  []cacheEntry
 	bytes  int
 }
 
-type cached struct {
+type cacheEntry struct {
 	key   string
 	bytes int
 }
@@ -38,7 +38,7 @@ func (c *cache[V]) add(key string, value V, bytes int) {
 		c.values = map[string]V{}
 	}
 	c.values[key] = value
-	c.order = append(c.order, cached{key, bytes + cacheOverhead})
+	c.order = append(c.order, cacheEntry{key, bytes + cacheOverhead})
 	for c.bytes += bytes + cacheOverhead; c.bytes > cacheBytesMax; c.order = c.order[1:] {
 		delete(c.values, c.order[0].key)
 		c.bytes -= c.order[0].bytes

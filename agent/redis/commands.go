@@ -10,20 +10,20 @@ import (
 type command struct {
 	name  string
 	arity int // the number of arguments including the name, or its negated minimum
-	flags flags
+	flags commandFlags
 	keys  keyPositions
 	parse func(request) step
 }
 
-type flags uint8
+type commandFlags uint8
 
 const (
-	reads flags = 1 << iota
-	writes
-	alone     // runs after all earlier commands, and not in transactions or scripts
-	unqueued  // runs immediately after MULTI, and not in scripts
-	noScript  // does not run in scripts
-	divisible // runs in parts if it has too many keys
+	flagRead commandFlags = 1 << iota
+	flagWrite
+	flagBarrier    // runs after all earlier commands, and not in transactions or scripts
+	flagNoQueue    // runs immediately after MULTI, and not in scripts
+	flagNoScript   // does not run in scripts
+	flagSplittable // runs in parts if it has too many keys
 )
 
 // keyPositions is reported by COMMAND.
@@ -38,79 +38,79 @@ var (
 )
 
 var commands = []command{
-	{"get", 2, reads, oneKey, get},
-	{"set", -3, writes, oneKey, set},
-	{"setnx", 3, writes, oneKey, setNX},
-	{"setex", 4, writes, oneKey, setEx(seconds)},
-	{"psetex", 4, writes, oneKey, setEx(millis)},
-	{"getset", 3, writes, oneKey, getSet},
-	{"getdel", 2, writes, oneKey, getDel},
-	{"getex", -2, writes, oneKey, getEx},
-	{"mget", -2, reads | divisible, allKeys, mget},
-	{"mset", -3, writes, keysAndValues, mset},
-	{"msetnx", -3, writes, keysAndValues, msetNX},
-	{"append", 3, writes, oneKey, appendValue},
-	{"strlen", 2, reads, oneKey, strlen},
-	{"getrange", 4, reads, oneKey, getRange},
-	{"substr", 4, reads, oneKey, getRange},
-	{"setrange", 4, writes, oneKey, setRange},
-	{"getbit", 3, reads, oneKey, getBit},
-	{"setbit", 4, writes, oneKey, setBit},
+	{"get", 2, flagRead, oneKey, get},
+	{"set", -3, flagWrite, oneKey, set},
+	{"setnx", 3, flagWrite, oneKey, setNX},
+	{"setex", 4, flagWrite, oneKey, setEx(seconds)},
+	{"psetex", 4, flagWrite, oneKey, setEx(millis)},
+	{"getset", 3, flagWrite, oneKey, getSet},
+	{"getdel", 2, flagWrite, oneKey, getDel},
+	{"getex", -2, flagWrite, oneKey, getEx},
+	{"mget", -2, flagRead | flagSplittable, allKeys, mget},
+	{"mset", -3, flagWrite, keysAndValues, mset},
+	{"msetnx", -3, flagWrite, keysAndValues, msetNX},
+	{"append", 3, flagWrite, oneKey, appendValue},
+	{"strlen", 2, flagRead, oneKey, strlen},
+	{"getrange", 4, flagRead, oneKey, getRange},
+	{"substr", 4, flagRead, oneKey, getRange},
+	{"setrange", 4, flagWrite, oneKey, setRange},
+	{"getbit", 3, flagRead, oneKey, getBit},
+	{"setbit", 4, flagWrite, oneKey, setBit},
 
-	{"incr", 2, writes, oneKey, increment(1)},
-	{"decr", 2, writes, oneKey, increment(-1)},
-	{"incrby", 3, writes, oneKey, increment(1)},
-	{"decrby", 3, writes, oneKey, increment(-1)},
-	{"incrbyfloat", 3, writes, oneKey, incrementFloat},
-	{"epaxos.add", -3, writes, oneKey, add},
-	{"epaxos.peek", 2, reads | alone, oneKey, now(peek)},
+	{"incr", 2, flagWrite, oneKey, increment(1)},
+	{"decr", 2, flagWrite, oneKey, increment(-1)},
+	{"incrby", 3, flagWrite, oneKey, increment(1)},
+	{"decrby", 3, flagWrite, oneKey, increment(-1)},
+	{"incrbyfloat", 3, flagWrite, oneKey, incrementFloat},
+	{"epaxos.add", -3, flagWrite, oneKey, epaxosAdd},
+	{"epaxos.peek", 2, flagRead | flagBarrier, oneKey, immediate(epaxosPeek)},
 
-	{"expire", -3, writes, oneKey, expire(seconds)},
-	{"pexpire", -3, writes, oneKey, expire(millis)},
-	{"expireat", -3, writes, oneKey, expire(unixSeconds)},
-	{"pexpireat", -3, writes, oneKey, expire(unixMillis)},
-	{"ttl", 2, reads, oneKey, timeToLive(seconds)},
-	{"pttl", 2, reads, oneKey, timeToLive(millis)},
-	{"expiretime", 2, reads, oneKey, timeToLive(unixSeconds)},
-	{"pexpiretime", 2, reads, oneKey, timeToLive(unixMillis)},
-	{"persist", 2, writes, oneKey, persist},
+	{"expire", -3, flagWrite, oneKey, expire(seconds)},
+	{"pexpire", -3, flagWrite, oneKey, expire(millis)},
+	{"expireat", -3, flagWrite, oneKey, expire(unixSeconds)},
+	{"pexpireat", -3, flagWrite, oneKey, expire(unixMillis)},
+	{"ttl", 2, flagRead, oneKey, timeToLive(seconds)},
+	{"pttl", 2, flagRead, oneKey, timeToLive(millis)},
+	{"expiretime", 2, flagRead, oneKey, timeToLive(unixSeconds)},
+	{"pexpiretime", 2, flagRead, oneKey, timeToLive(unixMillis)},
+	{"persist", 2, flagWrite, oneKey, persist},
 
-	{"del", -2, writes | divisible, allKeys, countFound(opDelete)},
-	{"unlink", -2, writes | divisible, allKeys, countFound(opDelete)},
-	{"exists", -2, reads | divisible, allKeys, countFound(opGet)},
-	{"touch", -2, reads | divisible, allKeys, countFound(opGet)},
-	{"type", 2, reads, oneKey, typeOf},
-	{"rename", 3, writes, twoKeys, rename},
-	{"renamenx", 3, writes, twoKeys, rename},
-	{"scan", -2, reads | alone, noKeys, now(scan)},
-	{"keys", 2, reads | alone, noKeys, now(listKeys)},
-	{"dbsize", 1, reads | alone, noKeys, now(dbSize)},
-	{"flushdb", -1, writes | alone, noKeys, now(flushKeys)},
-	{"flushall", -1, writes | alone, noKeys, now(flushKeys)},
+	{"del", -2, flagWrite | flagSplittable, allKeys, countFound(opDelete)},
+	{"unlink", -2, flagWrite | flagSplittable, allKeys, countFound(opDelete)},
+	{"exists", -2, flagRead | flagSplittable, allKeys, countFound(opGet)},
+	{"touch", -2, flagRead | flagSplittable, allKeys, countFound(opGet)},
+	{"type", 2, flagRead, oneKey, typeOf},
+	{"rename", 3, flagWrite, twoKeys, rename},
+	{"renamenx", 3, flagWrite, twoKeys, rename},
+	{"scan", -2, flagRead | flagBarrier, noKeys, immediate(scan)},
+	{"keys", 2, flagRead | flagBarrier, noKeys, immediate(listKeys)},
+	{"dbsize", 1, flagRead | flagBarrier, noKeys, immediate(dbSize)},
+	{"flushdb", -1, flagWrite | flagBarrier, noKeys, immediate(flushKeys)},
+	{"flushall", -1, flagWrite | flagBarrier, noKeys, immediate(flushKeys)},
 
-	{"multi", 1, unqueued, noKeys, now(beginMulti)},
-	{"exec", 1, unqueued, noKeys, exec},
-	{"discard", 1, unqueued, noKeys, now(discard)},
-	{"watch", -2, unqueued | alone, allKeys, now(watch)},
-	{"unwatch", 1, noScript, noKeys, now(unwatch)},
-	{"eval", -3, noScript, noKeys, eval},
-	{"eval_ro", -3, noScript, noKeys, eval},
-	{"evalsha", -3, noScript, noKeys, eval},
-	{"evalsha_ro", -3, noScript, noKeys, eval},
-	{"script", -2, noScript, noKeys, now(manageScripts)},
+	{"multi", 1, flagNoQueue, noKeys, immediate(beginMulti)},
+	{"exec", 1, flagNoQueue, noKeys, exec},
+	{"discard", 1, flagNoQueue, noKeys, immediate(discard)},
+	{"watch", -2, flagNoQueue | flagBarrier, allKeys, immediate(watch)},
+	{"unwatch", 1, flagNoScript, noKeys, immediate(unwatch)},
+	{"eval", -3, flagNoScript, noKeys, eval},
+	{"eval_ro", -3, flagNoScript, noKeys, eval},
+	{"evalsha", -3, flagNoScript, noKeys, eval},
+	{"evalsha_ro", -3, flagNoScript, noKeys, eval},
+	{"script", -2, flagNoScript, noKeys, immediate(manageScripts)},
 
-	{"ping", -1, 0, noKeys, now(ping)},
-	{"echo", 2, 0, noKeys, now(echo)},
-	{"time", 1, 0, noKeys, now(clock)},
-	{"select", 2, 0, noKeys, now(selectDB)},
-	{"auth", -2, alone, noKeys, now(auth)},
-	{"hello", -1, alone, noKeys, now(hello)},
-	{"reset", 1, unqueued | alone, noKeys, now(reset)},
-	{"quit", -1, unqueued, noKeys, now(quit)},
-	{"client", -2, alone, noKeys, now(manageClient)},
-	{"command", -1, alone, noKeys, now(describeCommands)},
-	{"config", -2, noScript, noKeys, now(config)},
-	{"info", -1, 0, noKeys, now(info)},
+	{"ping", -1, 0, noKeys, immediate(ping)},
+	{"echo", 2, 0, noKeys, immediate(echo)},
+	{"time", 1, 0, noKeys, immediate(serverTime)},
+	{"select", 2, 0, noKeys, immediate(selectDB)},
+	{"auth", -2, flagBarrier, noKeys, immediate(auth)},
+	{"hello", -1, flagBarrier, noKeys, immediate(hello)},
+	{"reset", 1, flagNoQueue | flagBarrier, noKeys, immediate(reset)},
+	{"quit", -1, flagNoQueue, noKeys, immediate(quit)},
+	{"client", -2, flagBarrier, noKeys, immediate(manageClient)},
+	{"command", -1, flagBarrier, noKeys, immediate(describeCommands)},
+	{"config", -2, flagNoScript, noKeys, immediate(config)},
+	{"info", -1, 0, noKeys, immediate(info)},
 }
 
 func commandsByName() map[string]*command {
@@ -129,7 +129,7 @@ func (s *Server) lookup(args []string) (*command, error) {
 		for i := 1; i < len(args) && len(quoted) < 128; i++ {
 			quoted += fmt.Sprintf("'%.*s' ", 128-len(quoted), args[i])
 		}
-		return nil, failuref("ERR unknown command '%.128s', with args beginning with: %s", args[0], quoted)
+		return nil, respErrorf("ERR unknown command '%.128s', with args beginning with: %s", args[0], quoted)
 	}
 	if cmd.arity > 0 && len(args) != cmd.arity || len(args) < -cmd.arity {
 		return cmd, errArity(cmd.name)
@@ -137,8 +137,8 @@ func (s *Server) lookup(args []string) (*command, error) {
 	return cmd, nil
 }
 
-func errArity(name string) failure {
-	return failuref("ERR wrong number of arguments for '%s' command", name)
+func errArity(name string) respError {
+	return respErrorf("ERR wrong number of arguments for '%s' command", name)
 }
 
 // request is a command with its arguments.
@@ -154,29 +154,29 @@ func (r request) prefix(db int) string { return r.conn.server.options.Prefix + s
 // key returns the key in the cluster that argument i refers to.
 func (r request) key(i int) string { return r.prefix(*r.db) + r.args[i] }
 
-// word returns argument i in lower case.
-func (r request) word(i int) string { return strings.ToLower(r.args[i]) }
+// lowerArg returns argument i in lower case.
+func (r request) lowerArg(i int) string { return strings.ToLower(r.args[i]) }
 
-func (r request) errSubcommand() failure {
-	return failuref("ERR unknown subcommand or wrong number of arguments for '%.128s'", r.args[1])
+func (r request) errSubcommand() respError {
+	return respErrorf("ERR unknown subcommand or wrong number of arguments for '%.128s'", r.args[1])
 }
 
-// now defines a command that is executed when it is parsed. If it uses the cluster, it needs the flag alone. Of what it
+// immediate defines a command that is executed when it is parsed. If it uses the cluster, it needs the flag alone. Of what it
 // reserves, only its reply stays reserved.
-func now(run func(request) reply) func(request) step {
+func immediate(run func(request) reply) func(request) step {
 	return func(r request) step {
-		before := r.conn.work.Held()
+		before := r.conn.workMemory.Held()
 		result := run(r)
 		size := sizeOfReply(result)
-		if r.conn.work.Set(before); !r.conn.work.Take(size) && size > smallReplyBytes {
-			return fail(errBuffers)
+		if r.conn.workMemory.Set(before); !r.conn.workMemory.Take(size) && size > smallReplyBytes {
+			return errorStep(errOutOfMemory)
 		}
-		return constant(result)
+		return replyStep(result)
 	}
 }
 
-// inParts executes a command with more keys than one transaction can have. Each part is atomic.
-func inParts(cmd *command, r request) reply {
+// executeInChunks executes a command with more keys than one transaction can have. Each part is atomic.
+func executeInChunks(cmd *command, r request) reply {
 	var sum int64
 	var values []reply
 	bytes := 0
@@ -184,7 +184,7 @@ func inParts(cmd *command, r request) reply {
 		r.args = append([]string{r.name}, keys...)
 		part, err := r.conn.execute(cmd.parse(r), nil)
 		if err != nil {
-			return explainPartial(err, sum*flag(cmd.flags&writes != 0))
+			return partialErrorReply(err, sum*boolToInt(cmd.flags&flagWrite != 0))
 		}
 		switch part := part.(type) {
 		case int64:
@@ -195,7 +195,7 @@ func inParts(cmd *command, r request) reply {
 				bytes += len(value)
 			}
 			if values = append(values, part...); bytes > budgetBytes {
-				return failuref("ERR the values exceed %d MiB: read fewer keys at a time", budgetBytes>>20)
+				return respErrorf("ERR the values exceed %d MiB: read fewer keys at a time", budgetBytes>>20)
 			}
 		}
 	}
@@ -205,10 +205,10 @@ func inParts(cmd *command, r request) reply {
 	return sum
 }
 
-// explainPartial is like explain, for a command that may already have deleted some keys.
-func explainPartial(err error, deleted int64) failure {
+// partialErrorReply is like explain, for a command that may already have deleted some keys.
+func partialErrorReply(err error, deleted int64) respError {
 	if deleted > 0 {
-		return failuref("ERR the command failed after it had deleted %d keys: %v", deleted, err)
+		return respErrorf("ERR the command failed after it had deleted %d keys: %v", deleted, err)
 	}
-	return explain(err)
+	return errorReply(err)
 }

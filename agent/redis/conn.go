@@ -32,31 +32,31 @@ type conn struct {
 	outbox outbox
 	out    encoder
 
-	user    *userState
-	counted bool // for user, in Server.sockets
-	db      int
-	multi   *multi            // nil outside of MULTI
-	watched map[string]uint64 // the version of each key at WATCH
-	unsure  bool              // a WATCH has failed, so EXEC must not succeed
-	closing bool
+	user           *userState
+	assignedToUser bool // for user, in Server.sockets
+	db             int
+	multi          *multiState       // nil outside of MULTI
+	watched        map[string]uint64 // the version of each key at WATCH
+	watchFailed    bool              // a WATCH has failed, so EXEC must not succeed
+	closing        bool
 
 	pending      []step // parsed, but not executed
 	pendingBytes int
-	reading      bool          // a part of a command has arrived
+	midCommand   bool          // a part of a command has arrived
 	readBytes    int           // of that command
 	waited       time.Duration // for the rest of that command
-	more         bool          // the last read filled the buffer
+	bufferFilled bool          // the last read filled the buffer
 
-	input *memory.Reservation // commands and watched keys
-	work  *memory.Reservation // all that commands have read or computed, until their replies are in the outbox
+	inputMemory *memory.Reservation // commands and watched keys
+	workMemory  *memory.Reservation // all that commands have read or computed, until their replies are in the outbox
 
 	mu     sync.Mutex // CLIENT LIST reads the labels of other connections
-	labels labels
+	labels clientLabels
 }
 
 func newConn(s *Server, socket net.Conn, id int64) *conn {
 	c := &conn{server: s, socket: socket, id: id, opened: time.Now(), user: s.stateOf(s.users.Default())}
-	c.input, c.work = s.memory.Reserve(c.user.Name), s.memory.Reserve(c.user.Name)
+	c.inputMemory, c.workMemory = s.memory.Reserve(c.user.Name), s.memory.Reserve(c.user.Name)
 	c.outbox = outbox{memory: s.memory.Reserve(c.user.Name), socket: socket}
 	c.outbox.sent.L = &c.outbox.mu
 	c.out.Writer = bufio.NewWriterSize(&c.outbox, 1024)
@@ -67,12 +67,12 @@ func newConn(s *Server, socket net.Conn, id int64) *conn {
 func (c *conn) setUser(user *agent.User) error {
 	if !c.server.sockets.Assign(c.socket, user.Name) {
 		c.closing = true
-		return errClients
+		return errTooManyClients
 	}
-	c.user, c.counted = c.server.stateOf(user), true
-	if !c.input.Transfer(user.Name) || !c.work.Transfer(user.Name) || !c.outbox.memory.Transfer(user.Name) {
+	c.user, c.assignedToUser = c.server.stateOf(user), true
+	if !c.inputMemory.Transfer(user.Name) || !c.workMemory.Transfer(user.Name) || !c.outbox.memory.Transfer(user.Name) {
 		c.closing = true
-		return errBuffers
+		return errOutOfMemory
 	}
 	return nil
 }
@@ -81,17 +81,17 @@ func (c *conn) serve() {
 	in := bufio.NewReader(c)
 	for !c.closing {
 		// A large transaction holds a part of Server.memory, so it has to arrive in time, like a single command.
-		if c.reading, c.readBytes = c.multi != nil && c.multi.bytes > smallBytes, 0; !c.reading {
+		if c.midCommand, c.readBytes = c.multi != nil && c.multi.bytes > allowanceBytes, 0; !c.midCommand {
 			c.waited = 0
 		}
 		var args []string
 		_, err := in.Peek(1)
 		if err == nil {
-			c.reading = true
+			c.midCommand = true
 			args, err = readCommand(in)
 		}
-		if f, ok := errors.AsType[failure](err); ok {
-			c.pending = append(c.pending, constant(f))
+		if f, ok := errors.AsType[respError](err); ok {
+			c.pending = append(c.pending, replyStep(f))
 		}
 		if err != nil {
 			break
@@ -102,28 +102,28 @@ func (c *conn) serve() {
 	}
 	c.flush()
 	c.outbox.wait()
-	c.input.Set(0)
+	c.inputMemory.Set(0)
 }
 
 // Read reads from the socket. Before it waits for the client, it executes the pending commands. So the commands of a
 // pipeline are executed together, and a single command is not delayed.
 func (c *conn) Read(p []byte) (int, error) {
-	if c.more && len(c.pending) > 0 && c.reserveInput() {
+	if c.bufferFilled && len(c.pending) > 0 && c.reserveInput() {
 		if n, err := c.receive(p, time.Now().Add(time.Millisecond)); n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
 		}
 	}
 	if c.flush(); !c.reserveInput() {
-		return 0, errBuffers
+		return 0, errOutOfMemory
 	}
-	if !c.reading {
+	if !c.midCommand {
 		return c.receive(p, time.Time{})
 	}
 	began := time.Now()
 	n, err := c.receive(p, began.Add(c.server.options.Timeout-c.waited))
 	c.waited += time.Since(began)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		err = failure("ERR Protocol error: the rest of the command or transaction did not arrive in time")
+		err = respError("ERR Protocol error: the rest of the command or transaction did not arrive in time")
 	}
 	return n, err
 }
@@ -137,18 +137,18 @@ func (c *conn) reserveInput() bool {
 	for key := range c.watched {
 		held += len(key) + argumentBytes
 	}
-	return c.input.Take(held - c.input.Held())
+	return c.inputMemory.Take(held - c.inputMemory.Held())
 }
 
 func (c *conn) receive(p []byte, deadline time.Time) (int, error) {
 	_ = c.socket.SetReadDeadline(deadline) // if the socket is closed, Read reports it
-	if c.server.open.Err() != nil {
+	if c.server.acceptCtx.Err() != nil {
 		return 0, ErrServerClosed // we may have replaced the deadline of Shutdown
 	}
 	n, err := c.socket.Read(p)
 	c.readBytes += n
-	if c.more = n == len(p); c.more {
-		c.outbox.extend() // the client may not read until it has sent its whole pipeline
+	if c.bufferFilled = n == len(p); c.bufferFilled {
+		c.outbox.extendDeadline() // the client may not read until it has sent its whole pipeline
 	}
 	return n, err
 }
@@ -162,43 +162,43 @@ func (c *conn) handle(args []string) {
 	}
 	next := c.dispatch(args)
 	c.pending = append(c.pending, next)
-	if c.pendingBytes += sizeOf(args); max(c.pendingBytes, c.work.Held()) >= pendingBytesMax || !c.reserveInput() {
+	if c.pendingBytes += sizeOfArgs(args); max(c.pendingBytes, c.workMemory.Held()) >= pendingBytesMax || !c.reserveInput() {
 		c.flush()
 	}
 }
 
 func (c *conn) dispatch(args []string) step {
 	cmd, err := c.server.lookup(args)
-	if c.multi != nil && (err != nil || cmd.flags&unqueued == 0) {
-		return constant(c.multi.enqueue(cmd, args, err))
+	if c.multi != nil && (err != nil || cmd.flags&flagNoQueue == 0) {
+		return replyStep(c.multi.enqueue(cmd, args, err))
 	}
-	if err == nil && !c.counted && cmd.name != "auth" && cmd.name != "hello" {
+	if err == nil && !c.assignedToUser && cmd.name != "auth" && cmd.name != "hello" {
 		err = c.setUser(c.user.User)
 	}
 	if err != nil {
-		return fail(err)
+		return errorStep(err)
 	}
-	if cmd.flags&alone != 0 {
+	if cmd.flags&flagBarrier != 0 {
 		c.flush()
 	}
 	r := request{conn: c, name: cmd.name, args: args, db: &c.db}
-	if cmd.flags&divisible != 0 && len(args)-1 > keysMax {
+	if cmd.flags&flagSplittable != 0 && len(args)-1 > keysMax {
 		c.flush()
-		return constant(inParts(cmd, r))
+		return replyStep(executeInChunks(cmd, r))
 	}
 	return cmd.parse(r)
 }
 
 // flush executes the pending commands and sends their replies.
 func (c *conn) flush() {
-	parsed := c.work.Held() // for the replies that pending contains already
-	defer c.work.Set(0)
+	parsed := c.workMemory.Held() // for the replies that pending contains already
+	defer c.workMemory.Set(0)
 	for steps := c.pending; len(steps) > 0; {
-		n := together(steps)
+		n := batchLength(steps)
 		for _, r := range c.executeAll(steps[:n]) {
 			c.out.encode(r)
 		}
-		c.work.Set(parsed)
+		c.workMemory.Set(parsed)
 		if c.out.Flush() != nil {
 			c.closing = true
 			break
@@ -208,7 +208,7 @@ func (c *conn) flush() {
 	c.pending, c.pendingBytes = nil, 0
 }
 
-func sizeOf(args []string) (bytes int) {
+func sizeOfArgs(args []string) (bytes int) {
 	for _, arg := range args {
 		bytes += len(arg) + argumentBytes
 	}
@@ -222,7 +222,7 @@ func sizeOfReply(r reply) int {
 		bytes += len(r)
 	case []byte:
 		bytes += len(r)
-	case pairs:
+	case mapReply:
 		bytes = sizeOfReply([]reply(r))
 	case []reply:
 		for _, element := range r {

@@ -16,19 +16,19 @@ func increment(sign int64) func(request) step {
 			delta, ok = parseInt(r.args[2])
 		}
 		if !ok {
-			return fail(errInteger)
+			return errorStep(errInteger)
 		}
 		if sign < 0 && delta == math.MinInt64 {
-			return fail(failure("ERR decrement would overflow"))
+			return errorStep(respError("ERR decrement would overflow"))
 		}
-		return single(op{kind: opIncrement, key: r.key(1), delta: sign * delta}, func(result clients.Result) reply {
+		return singleOpStep(op{kind: opIncrement, key: r.key(1), delta: sign * delta}, func(result clients.Result) reply {
 			switch sum, err := result.Int(); {
 			case result.Omitted:
 				return errOmitted
 			case err != nil:
 				return errInteger
 			case !result.Succeeded:
-				return failure("ERR increment or decrement would overflow")
+				return respError("ERR increment or decrement would overflow")
 			default:
 				return sum
 			}
@@ -36,25 +36,25 @@ func increment(sign int64) func(request) step {
 	}
 }
 
-// add implements EPAXOS.ADD key delta [EX seconds | PX milliseconds]. It does not return the sum, so additions from
+// epaxosAdd implements EPAXOS.ADD key delta [EX seconds | PX milliseconds]. It does not return the sum, so additions from
 // different regions commute.
-func add(r request) step {
+func epaxosAdd(r request) step {
 	delta, ok := parseInt(r.args[2])
 	if !ok {
-		return fail(errInteger)
+		return errorStep(errInteger)
 	}
 	o := op{kind: opAdd, key: r.key(1), delta: delta}
 	if len(r.args) > 3 {
-		u, timed := units[r.word(3)]
+		u, timed := timeUnits[r.lowerArg(3)]
 		if !timed || u.absolute || len(r.args) != 5 {
-			return fail(errSyntax)
+			return errorStep(errSyntax)
 		}
 		var err error
-		if o.expiry, err = r.expiry(4, u, 1); err != nil {
-			return fail(err)
+		if o.expiry, err = r.parseExpiry(4, u, 1); err != nil {
+			return errorStep(err)
 		}
 	}
-	return single(o, func(result clients.Result) reply {
+	return singleOpStep(o, func(result clients.Result) reply {
 		if !result.Succeeded {
 			return errInteger
 		}
@@ -62,30 +62,30 @@ func add(r request) step {
 	})
 }
 
-// peek implements EPAXOS.PEEK key. Unlike GET, it only asks the nearest replica. The value includes the user's writes
+// epaxosPeek implements EPAXOS.PEEK key. Unlike GET, it only asks the nearest replica. The value includes the user's writes
 // through this agent, but may lack the latest ones of others.
-func peek(r request) reply {
-	ctx, cancel := r.conn.context()
+func epaxosPeek(r request) reply {
+	ctx, cancel := r.conn.commandContext()
 	defer cancel()
 	result, err := r.conn.user.Client.Get(ctx, r.key(1), clients.SessionConsistent)
 	if err != nil {
-		return explain(err)
+		return errorReply(err)
 	}
 	return valueOf(result)
 }
 
 func incrementFloat(r request) step {
 	key := r.key(1)
-	return computed(func(v *view) reply {
+	return viewStep(func(v *view) reply {
 		sum, delta := parseFloat("0"), parseFloat(r.args[2])
 		if e := v.get(key); e.found {
 			sum = parseFloat(string(e.value))
 		}
 		if sum == nil || delta == nil {
-			return failure("ERR value is not a valid float")
+			return respError("ERR value is not a valid float")
 		}
 		if sum.IsInf() || delta.IsInf() || sum.Add(sum, delta).MantExp(nil) > 1023 {
-			return failure("ERR increment would produce NaN or Infinity")
+			return respError("ERR increment would produce NaN or Infinity")
 		}
 		text := strings.TrimSuffix(strings.TrimRight(sum.Text('f', 17), "0"), ".")
 		if text == "-0" {
@@ -99,12 +99,12 @@ func incrementFloat(r request) step {
 // parseFloat returns nil if the text is not a number. Redis computes with a mantissa of 64 bits, so that 0.1 + 0.2 is
 // printed as 0.3. We only accept the range of float64, because huge exponents are expensive.
 func parseFloat(text string) *big.Float {
-	rough, err := strconv.ParseFloat(text, 64)
-	if err != nil || math.IsNaN(rough) || len(text) > 5<<10 {
+	approx, err := strconv.ParseFloat(text, 64)
+	if err != nil || math.IsNaN(approx) || len(text) > 5<<10 {
 		return nil
 	}
-	if rough == 0 || math.IsInf(rough, 0) {
-		return big.NewFloat(rough).SetPrec(64)
+	if approx == 0 || math.IsInf(approx, 0) {
+		return big.NewFloat(approx).SetPrec(64)
 	}
 	exact, _, err := big.ParseFloat(text, 10, 64, big.ToNearestEven)
 	if err != nil {

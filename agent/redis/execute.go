@@ -14,60 +14,60 @@ import (
 const rereadsMax = 4
 
 const (
-	errBuffers   = failure("OOM this user holds too much of the agent's memory: try again later")
-	errClients   = failure("ERR max number of clients reached")
-	errSplit     = failure("NOTAPPLIED the pipeline has to be split") // only executeAll sees it
-	errKeys      = failure("ERR a transaction or script can use at most 128 keys; nothing was written")
-	errContended = failure("NOTAPPLIED other clients kept changing the keys; nothing was written")
-	errOmitted   = failure("ERR the command was executed, but its reply was too large: read fewer values together " +
+	errOutOfMemory    = respError("OOM this user holds too much of the agent's memory: try again later")
+	errTooManyClients = respError("ERR max number of clients reached")
+	errSplit          = respError("NOTAPPLIED the pipeline has to be split") // only executeAll sees it
+	errTooManyKeys    = respError("ERR a transaction or script can use at most 128 keys; nothing was written")
+	errContended      = respError("NOTAPPLIED other clients kept changing the keys; nothing was written")
+	errOmitted        = respError("ERR the command was executed, but its reply was too large: read fewer values together " +
 		"with writes")
 )
 
-// explain converts an error to a reply. We avoid the code TRYAGAIN of Redis: if the first command of a pipeline fails
+// errorReply converts an error to a reply. We avoid the code TRYAGAIN of Redis: if the first command of a pipeline fails
 // with it, go-redis repeats the whole pipeline, including the commands that have succeeded.
-func explain(err error) failure {
-	if f, ok := errors.AsType[failure](err); ok {
+func errorReply(err error) respError {
+	if f, ok := errors.AsType[respError](err); ok {
 		return f
 	}
 	switch outcome := clients.OutcomeOf(err); {
 	case outcome == clients.Unknown:
-		return failuref("UNKNOWN the command may or may not take effect: %v", err)
+		return respErrorf("UNKNOWN the command may or may not take effect: %v", err)
 	case errors.Is(err, clients.ErrForbidden):
-		return failuref("NOPERM %v", err)
+		return respErrorf("NOPERM %v", err)
 	case errors.Is(err, clients.ErrQuota):
-		return failuref("OOM %v", err)
+		return respErrorf("OOM %v", err)
 	case outcome == clients.Applied, errors.Is(err, clients.ErrInvalid):
-		return failuref("ERR %v", err)
+		return respErrorf("ERR %v", err)
 	default:
-		return failuref("NOTAPPLIED %v", err)
+		return respErrorf("NOTAPPLIED %v", err)
 	}
 }
 
-// context limits the time for one command.
-func (c *conn) context() (context.Context, context.CancelFunc) {
+// commandContext limits the time for one command.
+func (c *conn) commandContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.server.ctx, c.server.options.Timeout)
 }
 
 // executeAll executes independent steps in order, and returns a reply for each.
 func (c *conn) executeAll(steps []step) []reply {
-	whole := sequence(steps)
+	whole := combineSteps(steps)
 	whole.pipeline = len(steps) > 1 && whole.run == nil
-	before := c.work.Held()
+	before := c.workMemory.Held()
 	all, err := c.execute(whole, nil)
 	if err == nil {
 		return c.repeatReads(steps, all.([]reply))
 	}
-	c.work.Set(before)
+	c.workMemory.Set(before)
 	// If one step is forbidden or exceeds a limit, the others must not fail with it.
-	_, ours := errors.AsType[failure](err)
-	refused := ours && !errors.Is(err, errContended) || clients.OutcomeOf(err) == clients.NotApplied &&
+	_, isRESPError := errors.AsType[respError](err)
+	refused := isRESPError && !errors.Is(err, errContended) || clients.OutcomeOf(err) == clients.NotApplied &&
 		(errors.Is(err, clients.ErrForbidden) || errors.Is(err, clients.ErrInvalid) || errors.Is(err, clients.ErrQuota))
 	if half := len(steps) / 2; refused && half > 0 {
 		return append(c.executeAll(steps[:half]), c.executeAll(steps[half:])...)
 	}
 	replies := make([]reply, len(steps))
 	for i, s := range steps {
-		if replies[i] = explain(err); s.run == nil && len(s.ops) == 0 {
+		if replies[i] = errorReply(err); s.run == nil && len(s.ops) == 0 {
 			replies[i] = s.reply(nil)
 		}
 	}
@@ -77,18 +77,18 @@ func (c *conn) executeAll(steps []step) []reply {
 // repeatReads executes the steps after the last write again, if one of their values was omitted.
 func (c *conn) repeatReads(steps []step, replies []reply) []reply {
 	i := len(steps)
-	for i > 0 && steps[i-1].run == nil && !slices.ContainsFunc(steps[i-1].ops, op.writes) {
+	for i > 0 && steps[i-1].run == nil && !slices.ContainsFunc(steps[i-1].ops, op.isWrite) {
 		i--
 	}
-	if i > 0 && omitted(replies[i:]) {
+	if i > 0 && hasOmittedValue(replies[i:]) {
 		copy(replies[i:], c.executeAll(steps[i:]))
 	}
 	return replies
 }
 
-func omitted(r reply) bool {
+func hasOmittedValue(r reply) bool {
 	elements, _ := r.([]reply)
-	return r == errOmitted || slices.ContainsFunc(elements, omitted)
+	return r == errOmitted || slices.ContainsFunc(elements, hasOmittedValue)
 }
 
 // execute executes a step atomically. If a watched key has another version, it has no effect and the reply is
@@ -100,21 +100,21 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 	keys := slices.AppendSeq(slices.Clone(s.keys), maps.Keys(watched))
 	slices.Sort(keys)
 	if keys = slices.Compact(keys); len(keys) > keysMax {
-		return nil, errKeys
+		return nil, errTooManyKeys
 	}
-	ctx, cancel := c.context()
+	ctx, cancel := c.commandContext()
 	defer cancel()
-	v := &view{ctx: ctx, client: c.user.Client, memory: c.work}
-	var p plan
+	v := &view{ctx: ctx, client: c.user.Client, memory: c.workMemory}
+	var p txnPlan
 	for key, version := range watched {
 		p.conditions = append(p.conditions, clients.CompareVersion(key, clients.Equal, version))
 	}
-	if !p.extend(s) {
+	if !p.addStep(s) {
 		v.read(keys)
 		return c.executeOnView(v, s, watched)
 	}
-	if slices.ContainsFunc(p.ops, func(o op) bool { return o.fetch && o.writes() }) && !c.work.Fits(valueBytesMax) {
-		return nil, errBuffers // the old value would be lost
+	if slices.ContainsFunc(p.ops, func(o op) bool { return o.needsOldValue && o.isWrite() }) && !c.workMemory.Fits(valueBytesMax) {
+		return nil, errOutOfMemory // the old value would be lost
 	}
 	result, err := p.commit(ctx, v.client, keys)
 	if err != nil {
@@ -125,14 +125,14 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 		return c.executeOnView(v, s, watched)
 	}
 	results := result.Results
-	incomplete, wrote := !c.complete(ctx, p.ops, results), false
+	incomplete, wrote := !c.fetchOmittedValues(ctx, p.ops, results), false
 	for i, o := range p.ops {
 		incomplete = incomplete || o.kind == opExpire && !results[i].Succeeded
-		wrote = wrote || o.writes() && results[i].Succeeded
+		wrote = wrote || o.isWrite() && results[i].Succeeded
 	}
 	if incomplete && !wrote {
-		if !c.work.Fits(valueBytesMax) {
-			return nil, errBuffers
+		if !c.workMemory.Fits(valueBytesMax) {
+			return nil, errOutOfMemory
 		}
 		v.read(keys)
 		return c.executeOnView(v, s, watched)
@@ -150,7 +150,7 @@ func (c *conn) expireLarge(ops []op, results []clients.Result) {
 	for i, o := range ops {
 		if o.kind == opExpire && !results[i].Succeeded {
 			writes.Go(func() {
-				again := computed(func(v *view) reply { return v.apply(o) }, o.key)
+				again := viewStep(func(v *view) reply { return v.apply(o) }, o.key)
 				r, err := c.execute(again, map[string]uint64{o.key: results[i].Version})
 				if result, ok := r.(clients.Result); ok && err == nil {
 					results[i] = result
@@ -161,47 +161,47 @@ func (c *conn) expireLarge(ops []op, results []clients.Result) {
 	writes.Wait()
 }
 
-func (o op) writes() bool { return o.kind != opGet }
+func (o op) isWrite() bool { return o.kind != opGet }
 
 // commit sends the plan. If a condition is false, the results describe the given keys.
-func (p *plan) commit(ctx context.Context, client *clients.Client, keys []string) (clients.TxnResult, error) {
-	if len(p.conditions) == 0 && len(p.ops) == 1 && !p.ops[0].writes() {
+func (p *txnPlan) commit(ctx context.Context, client *clients.Client, keys []string) (clients.TxnResult, error) {
+	if len(p.conditions) == 0 && len(p.ops) == 1 && !p.ops[0].isWrite() {
 		results, err := readKeys(ctx, client, keys)
 		return clients.TxnResult{Succeeded: true, Results: results}, err
 	}
 	txn := client.Txn(ctx)
 	for _, o := range p.ops {
-		txn.Then(o.native())
+		txn.Then(o.toClientOp())
 	}
 	if len(p.conditions) > 0 {
-		txn.If(p.conditions...).Else(gets(keys)...)
+		txn.If(p.conditions...).Else(getOps(keys)...)
 	}
 	return txn.Commit()
 }
 
 // reserveValue reserves memory for the value in a result, or omits the value. A number is always kept.
 func (c *conn) reserveValue(r *clients.Result) {
-	if len(r.Value) > argumentBytes && !c.work.Take(len(r.Value)) {
+	if len(r.Value) > argumentBytes && !c.workMemory.Take(len(r.Value)) {
 		r.Value, r.Omitted = nil, true
 	}
 }
 
-// complete reserves memory for the results, and reads the values that did not fit into them. It returns false if some
+// fetchOmittedValues reserves memory for the results, and reads the values that did not fit into them. It returns false if some
 // have changed since, or if there is no room.
-func (c *conn) complete(ctx context.Context, ops []op, results []clients.Result) bool {
+func (c *conn) fetchOmittedValues(ctx context.Context, ops []op, results []clients.Result) bool {
 	missing := map[string][]int{}
 	for i, o := range ops {
 		switch c.reserveValue(&results[i]); {
 		case !results[i].Omitted:
-		case o.kind == opIncrement, o.kind == opGet && o.fetch:
+		case o.kind == opIncrement, o.kind == opGet && o.needsOldValue:
 			missing[o.key] = append(missing[o.key], i)
-		case !o.fetch:
+		case !o.needsOldValue:
 			results[i].Omitted = false
 		}
 	}
 	var reads sync.WaitGroup
 	for key, indexes := range missing {
-		full := ops[indexes[0]].fetch && !c.work.Fits(valueBytesMax)
+		full := ops[indexes[0]].needsOldValue && !c.workMemory.Fits(valueBytesMax)
 		if full || !c.user.rereads.acquire(ctx) {
 			continue
 		}
@@ -233,7 +233,7 @@ func (c *conn) executeOnView(v *view, s step, watched map[string]uint64) (reply,
 			}
 		}
 		r := v.run(s)
-		changed := v.changed()
+		changed := v.changedKeys()
 		if v.err != nil || len(changed) == 0 && v.reads <= 1 {
 			return r, v.err
 		}
@@ -248,7 +248,7 @@ func (c *conn) executeOnView(v *view, s step, watched map[string]uint64) (reply,
 			return nil, errContended
 		}
 		// The commit has its own deadline. Otherwise, contention would usually end with an unknown outcome.
-		ctx, cancel := c.context()
+		ctx, cancel := c.commandContext()
 		committed := v.commit(ctx)
 		cancel()
 		if committed {
@@ -284,7 +284,7 @@ func (l *keyLocks) lock(ctx context.Context, keys []string) []string {
 		case <-turn:
 		case <-ctx.Done():
 			l.mu.Lock()
-			l.leave(key, slices.Index(l.queues[key], turn))
+			l.dequeue(key, slices.Index(l.queues[key], turn))
 			l.mu.Unlock()
 			return keys[:i]
 		}
@@ -296,11 +296,11 @@ func (l *keyLocks) unlock(keys []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, key := range keys {
-		l.leave(key, 0)
+		l.dequeue(key, 0)
 	}
 }
 
-func (l *keyLocks) leave(key string, position int) {
+func (l *keyLocks) dequeue(key string, position int) {
 	queue := slices.Delete(l.queues[key], position, position+1)
 	if l.queues[key] = queue; len(queue) == 0 {
 		delete(l.queues, key)

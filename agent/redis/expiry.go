@@ -19,7 +19,7 @@ type expiry struct {
 
 var keepExpiry = expiry{keep: true}
 
-func (x expiry) options() []clients.PutOption {
+func (x expiry) putOptions() []clients.PutOption {
 	switch {
 	case x.keep:
 		return []clients.PutOption{clients.KeepTTL()}
@@ -32,7 +32,7 @@ func (x expiry) options() []clients.PutOption {
 	}
 }
 
-func (x expiry) op(key string) clients.Op {
+func (x expiry) toClientOp(key string) clients.Op {
 	switch {
 	case x.ttl > 0:
 		return clients.OpExpire(key, x.ttl)
@@ -43,98 +43,98 @@ func (x expiry) op(key string) clients.Op {
 	}
 }
 
-// change returns the operation that gives a key this expiry. A time in the past deletes it.
-func (x expiry) change(key string) op {
+// updateOp returns the operation that gives a key this expiry. A time in the past deletes it.
+func (x expiry) updateOp(key string) op {
 	if x.ttl == 0 && !x.at.IsZero() && !x.at.After(time.Now()) {
 		return op{kind: opDelete, key: key}
 	}
 	return op{kind: opExpire, key: key, expiry: x}
 }
 
-// unit is a way to write an expiry as a number.
-type unit struct {
+// timeUnit is a way to write an expiry as a number.
+type timeUnit struct {
 	millis   int64
 	absolute bool
 }
 
 var (
-	seconds     = unit{1000, false}
-	millis      = unit{1, false}
-	unixSeconds = unit{1000, true}
-	unixMillis  = unit{1, true}
+	seconds     = timeUnit{1000, false}
+	millis      = timeUnit{1, false}
+	unixSeconds = timeUnit{1000, true}
+	unixMillis  = timeUnit{1, true}
 
-	units = map[string]unit{"ex": seconds, "px": millis, "exat": unixSeconds, "pxat": unixMillis}
+	timeUnits = map[string]timeUnit{"ex": seconds, "px": millis, "exat": unixSeconds, "pxat": unixMillis}
 )
 
-// expiry parses argument i, which must not be less than least.
-func (r request) expiry(i int, u unit, least int64) (expiry, error) {
+// parseExpiry parses argument i, which must not be less than least.
+func (r request) parseExpiry(i int, u timeUnit, minimum int64) (expiry, error) {
 	n, ok := parseInt(r.args[i])
 	if !ok {
 		return expiry{}, errInteger
 	}
-	present := time.Now().UnixMilli()
-	base := present * flag(!u.absolute)
-	if n < max(least, math.MinInt64/u.millis) || n > (math.MaxInt64-base)/u.millis {
-		return expiry{}, failuref("ERR invalid expire time in '%s' command", r.name)
+	nowMillis := time.Now().UnixMilli()
+	base := nowMillis * boolToInt(!u.absolute)
+	if n < max(minimum, math.MinInt64/u.millis) || n > (math.MaxInt64-base)/u.millis {
+		return expiry{}, respErrorf("ERR invalid expire time in '%s' command", r.name)
 	}
-	at := min(max(base+n*u.millis, 1), present+ttlMax.Milliseconds())
+	at := min(max(base+n*u.millis, 1), nowMillis+ttlMax.Milliseconds())
 	x := expiry{at: time.UnixMilli(at)}
 	if !u.absolute && n > 0 {
-		x.ttl = time.Duration(at-present) * time.Millisecond
+		x.ttl = time.Duration(at-nowMillis) * time.Millisecond
 	}
 	return x, nil
 }
 
-func expire(u unit) func(request) step {
+func expire(u timeUnit) func(request) step {
 	return func(r request) step {
-		only := map[string]bool{}
+		conditions := map[string]bool{}
 		for i := 3; i < len(r.args); i++ {
-			switch word := r.word(i); word {
+			switch word := r.lowerArg(i); word {
 			case "nx", "xx", "gt", "lt":
-				only[word] = true
+				conditions[word] = true
 			default:
-				return fail(failuref("ERR Unsupported option %.128s", r.args[i]))
+				return errorStep(respErrorf("ERR Unsupported option %.128s", r.args[i]))
 			}
 		}
-		x, err := r.expiry(2, u, math.MinInt64)
-		o := x.change(r.key(1))
+		x, err := r.parseExpiry(2, u, math.MinInt64)
+		o := x.updateOp(r.key(1))
 		switch {
-		case only["nx"] && len(only) > 1:
-			return fail(failure("ERR NX and XX, GT or LT options at the same time are not compatible"))
-		case only["gt"] && only["lt"]:
-			return fail(failure("ERR GT and LT options at the same time are not compatible"))
+		case conditions["nx"] && len(conditions) > 1:
+			return errorStep(respError("ERR NX and XX, GT or LT options at the same time are not compatible"))
+		case conditions["gt"] && conditions["lt"]:
+			return errorStep(respError("ERR GT and LT options at the same time are not compatible"))
 		case err != nil:
-			return fail(err)
-		case len(only) == 0:
-			return single(o, func(result clients.Result) reply { return ifChanged(result, flag(result.Found)) })
+			return errorStep(err)
+		case len(conditions) == 0:
+			return singleOpStep(o, func(result clients.Result) reply { return replyIfExpirySet(result, boolToInt(result.Found)) })
 		}
-		return computed(func(v *view) reply {
+		return viewStep(func(v *view) reply {
 			old := v.get(o.key).expiry.at
 			never := old.IsZero()
-			refused := only["nx"] && !never || only["xx"] && never ||
-				only["gt"] && (never || !x.at.After(old)) || only["lt"] && !never && !x.at.Before(old)
-			return flag(!refused && v.apply(o).Found)
+			refused := conditions["nx"] && !never || conditions["xx"] && never ||
+				conditions["gt"] && (never || !x.at.After(old)) || conditions["lt"] && !never && !x.at.Before(old)
+			return boolToInt(!refused && v.apply(o).Found)
 		}, o.key)
 	}
 }
 
-// ifChanged returns r, unless conn.expireLarge has failed.
-func ifChanged(result clients.Result, r reply) reply {
+// replyIfExpirySet returns r, unless conn.expireLarge has failed.
+func replyIfExpirySet(result clients.Result, r reply) reply {
 	if !result.Succeeded {
-		return failure("UNKNOWN the expiry of this large value may not have been changed: send the command on its own")
+		return respError("UNKNOWN the expiry of this large value may not have been changed: send the command on its own")
 	}
 	return r
 }
 
 func persist(r request) step {
-	return single(op{kind: opExpire, key: r.key(1)}, func(result clients.Result) reply {
-		return ifChanged(result, flag(!result.Expires.IsZero()))
+	return singleOpStep(op{kind: opExpire, key: r.key(1)}, func(result clients.Result) reply {
+		return replyIfExpirySet(result, boolToInt(!result.Expires.IsZero()))
 	})
 }
 
-func timeToLive(u unit) func(request) step {
+func timeToLive(u timeUnit) func(request) step {
 	return func(r request) step {
-		return single(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
+		return singleOpStep(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
 			switch {
 			case !result.Found:
 				return int64(-2)

@@ -41,17 +41,17 @@ func info(r request) reply {
 
 // config reports the settings with which Redis would behave most like the agent.
 func config(r request) reply {
-	if r.word(1) != "get" || len(r.args) < 3 {
+	if r.lowerArg(1) != "get" || len(r.args) < 3 {
 		return r.errSubcommand()
 	}
-	var found pairs
+	var found mapReply
 	for _, setting := range [][2]string{
 		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "no"},
 		{"databases", strconv.Itoa(databases)}, {"maxclients", strconv.Itoa(r.conn.server.options.MaxConnections)},
 		{"maxmemory", "0"}, {"maxmemory-policy", "noeviction"}, {"notify-keyspace-events", ""},
 		{"proto-max-bulk-len", strconv.Itoa(valueBytesMax)}, {"save", ""}, {"timeout", "0"},
 	} {
-		if slices.ContainsFunc(r.args[2:], func(p string) bool { return match(strings.ToLower(p), setting[0]) }) {
+		if slices.ContainsFunc(r.args[2:], func(p string) bool { return matchGlob(strings.ToLower(p), setting[0]) }) {
 			found = append(found, setting[0], setting[1])
 		}
 	}
@@ -64,21 +64,21 @@ func describeCommands(r request) reply {
 	names := slices.Sorted(maps.Keys(all))
 	var list []reply
 	switch {
-	case len(r.args) == 1 || r.word(1) == "info":
+	case len(r.args) == 1 || r.lowerArg(1) == "info":
 		if len(r.args) > 2 {
 			names = r.args[2:]
 		}
-		if !r.conn.work.Take(len(names) * smallReplyBytes) {
-			return errBuffers
+		if !r.conn.workMemory.Take(len(names) * smallReplyBytes) {
+			return errOutOfMemory
 		}
 		for _, name := range names {
 			list = append(list, all[strings.ToLower(name)].describe())
 		}
-	case len(r.args) == 2 && r.word(1) == "list":
+	case len(r.args) == 2 && r.lowerArg(1) == "list":
 		for _, name := range names {
 			list = append(list, name)
 		}
-	case len(r.args) == 2 && r.word(1) == "count":
+	case len(r.args) == 2 && r.lowerArg(1) == "count":
 		return int64(len(all))
 	default:
 		return r.errSubcommand()
@@ -91,16 +91,16 @@ func (c *command) describe() reply {
 		return nil
 	}
 	var names, none []reply
-	if c.flags&reads != 0 {
-		names = append(names, status("readonly"))
+	if c.flags&flagRead != 0 {
+		names = append(names, simpleString("readonly"))
 	}
-	if c.flags&writes != 0 {
-		names = append(names, status("write"))
+	if c.flags&flagWrite != 0 {
+		names = append(names, simpleString("write"))
 	}
 	if !c.scriptable() {
-		names = append(names, status("noscript"))
+		names = append(names, simpleString("noscript"))
 	}
 	return []reply{c.name, int64(c.arity), names, c.keys.first, c.keys.last, c.keys.stride, none, none, none, none}
 }
 
-func (c *command) scriptable() bool { return c.flags&(alone|unqueued|noScript) == 0 }
+func (c *command) scriptable() bool { return c.flags&(flagBarrier|flagNoQueue|flagNoScript) == 0 }

@@ -11,7 +11,7 @@ import (
 const (
 	databases       = 16
 	patternBytesMax = 1024
-	errPattern      = failure("ERR a pattern can have at most 1024 bytes")
+	errPattern      = respError("ERR a pattern can have at most 1024 bytes")
 	// scanCount is the default of COUNT. Redis uses 10, but each of our pages costs a round trip.
 	scanCount = 100
 )
@@ -23,10 +23,10 @@ func countFound(kind opKind) func(request) step {
 		for i := range ops {
 			ops[i] = op{kind: kind, key: r.key(i + 1)}
 		}
-		return direct(ops, func(results []clients.Result) reply {
+		return opsStep(ops, func(results []clients.Result) reply {
 			var found int64
 			for _, result := range results {
-				found += flag(result.Found)
+				found += boolToInt(result.Found)
 			}
 			return found
 		})
@@ -34,20 +34,20 @@ func countFound(kind opKind) func(request) step {
 }
 
 func typeOf(r request) step {
-	return single(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
+	return singleOpStep(op{kind: opGet, key: r.key(1)}, func(result clients.Result) reply {
 		if result.Found {
-			return status("string")
+			return simpleString("string")
 		}
-		return status("none")
+		return simpleString("none")
 	})
 }
 
 func rename(r request) step {
 	from, to, replace := r.key(1), r.key(2), r.name == "rename"
-	return computed(func(v *view) reply {
+	return viewStep(func(v *view) reply {
 		e := v.get(from)
 		if !e.found {
-			return failure("ERR no such key")
+			return respError("ERR no such key")
 		}
 		moves := from != to && (replace || !v.get(to).found)
 		if moves {
@@ -57,13 +57,13 @@ func rename(r request) step {
 		if replace {
 			return statusOK
 		}
-		return flag(moves)
+		return boolToInt(moves)
 	}, from, to)
 }
 
-// page reads up to limit keys, or as many as possible for 0, and returns those that match. It starts at the key from,
+// readKeyPage reads up to limit keys, or as many as possible for 0, and returns those that match. It starts at the key from,
 // and next is empty after the last page. Both include the prefix.
-func (r request) page(pattern, from string, limit int) (names []reply, next string, err error) {
+func (r request) readKeyPage(pattern, from string, limit int) (names []reply, next string, err error) {
 	if len(pattern) > patternBytesMax {
 		return nil, "", errPattern
 	}
@@ -73,16 +73,16 @@ func (r request) page(pattern, from string, limit int) (names []reply, next stri
 	if span.From = max(span.From, from); span.From >= span.End {
 		return nil, "", nil
 	}
-	ctx, cancel := r.conn.context()
+	ctx, cancel := r.conn.commandContext()
 	defer cancel()
 	page, err := r.conn.user.Client.Range(ctx, span, clients.KeysOnly(), clients.Limit(limit))
 	for _, pair := range page.Pairs {
-		if name := strings.TrimPrefix(pair.Key, prefix); match(pattern, name) {
+		if name := strings.TrimPrefix(pair.Key, prefix); matchGlob(pattern, name) {
 			names = append(names, name)
 		}
 	}
-	if !r.conn.work.Take(sizeOfReply(names)) {
-		return nil, "", errBuffers
+	if !r.conn.workMemory.Take(sizeOfReply(names)) {
+		return nil, "", errOutOfMemory
 	}
 	return names, page.Next, err
 }
@@ -93,17 +93,17 @@ func scan(r request) reply {
 	cursors := &r.conn.user.cursors
 	from, ok := cursors.get(r.args[1])
 	if !ok && r.args[1] != "0" {
-		return failure("ERR invalid cursor")
+		return respError("ERR invalid cursor")
 	}
 	pattern, count, kind := "*", int64(scanCount), "string"
 	for i := 2; i < len(r.args); i += 2 {
-		switch word := r.word(i); {
+		switch word := r.lowerArg(i); {
 		case i+1 == len(r.args):
 			return errSyntax
 		case word == "match":
 			pattern = r.args[i+1]
 		case word == "type":
-			kind = r.word(i + 1)
+			kind = r.lowerArg(i + 1)
 		case word == "count":
 			if count, ok = parseInt(r.args[i+1]); !ok {
 				return errInteger
@@ -118,9 +118,9 @@ func scan(r request) reply {
 	if kind != "string" {
 		return []reply{"0", []reply{}}
 	}
-	names, next, err := r.page(pattern, from, int(min(count, 1<<20)))
+	names, next, err := r.readKeyPage(pattern, from, int(min(count, 1<<20)))
 	if err != nil {
-		return explain(err)
+		return errorReply(err)
 	}
 	cursor := "0"
 	if next != "" {
@@ -133,22 +133,22 @@ func scan(r request) reply {
 func listKeys(r request) reply {
 	var all []reply
 	for from, bytes := "", 0; bytes < budgetBytes; {
-		names, next, err := r.page(r.args[1], from, 0)
+		names, next, err := r.readKeyPage(r.args[1], from, 0)
 		if err != nil {
-			return explain(err)
+			return errorReply(err)
 		}
 		if all, from = append(all, names...), next; next == "" {
 			return all
 		}
 		bytes += sizeOfReply(names)
 	}
-	return failure("ERR too many keys match: use SCAN")
+	return respError("ERR too many keys match: use SCAN")
 }
 
-// sweep applies an operation to all pages of a database, and returns the number of keys.
-func (r request) sweep(db int, operation func(clients.Span) clients.Op) (count int64, err error) {
+// applyToAllPages applies an operation to all pages of a database, and returns the number of keys.
+func (r request) applyToAllPages(db int, operation func(clients.Span) clients.Op) (count int64, err error) {
 	for span := clients.Prefix(r.prefix(db)); span.From != ""; {
-		ctx, cancel := r.conn.context()
+		ctx, cancel := r.conn.commandContext()
 		result, err := r.conn.user.Client.Begin(ctx, operation(span)).Wait()
 		cancel()
 		if err != nil {
@@ -160,38 +160,38 @@ func (r request) sweep(db int, operation func(clients.Span) clients.Op) (count i
 }
 
 func dbSize(r request) reply {
-	count, err := r.sweep(*r.db, func(span clients.Span) clients.Op { return clients.OpRange(span, clients.CountOnly()) })
+	count, err := r.applyToAllPages(*r.db, func(span clients.Span) clients.Op { return clients.OpRange(span, clients.CountOnly()) })
 	if err != nil {
-		return explain(err)
+		return errorReply(err)
 	}
 	return count
 }
 
-// flushMode reports whether the arguments from i on are valid for a command that flushes.
-func (r request) flushMode(i int) bool {
-	return len(r.args) == i || len(r.args) == i+1 && (r.word(i) == "sync" || r.word(i) == "async")
+// hasValidFlushMode reports whether the arguments from i on are valid for a command that flushes.
+func (r request) hasValidFlushMode(i int) bool {
+	return len(r.args) == i || len(r.args) == i+1 && (r.lowerArg(i) == "sync" || r.lowerArg(i) == "async")
 }
 
 // flushKeys deletes one database at a time, because other keys may share the prefix.
 func flushKeys(r request) reply {
-	if !r.flushMode(1) {
+	if !r.hasValidFlushMode(1) {
 		return errSyntax
 	}
 	var deleted int64
 	for db := range databases {
 		if db == *r.db || r.name == "flushall" {
-			count, err := r.sweep(db, clients.OpDeleteRange)
+			count, err := r.applyToAllPages(db, clients.OpDeleteRange)
 			if deleted += count; err != nil {
-				return explainPartial(err, deleted)
+				return partialErrorReply(err, deleted)
 			}
 		}
 	}
 	return statusOK
 }
 
-// match reports whether a glob pattern matches a name. Unlike path.Match, it compares bytes, and slashes are not
+// matchGlob reports whether a glob pattern matches a name. Unlike path.Match, it compares bytes, and slashes are not
 // special. It only backtracks to the last star, so its time is at most quadratic.
-func match(pattern, name string) bool {
+func matchGlob(pattern, name string) bool {
 	starred, afterStar, skipped := false, "", ""
 	for name != "" {
 		if strings.HasPrefix(pattern, "*") {

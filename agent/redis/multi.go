@@ -2,45 +2,45 @@ package redis
 
 import "strings"
 
-// multi contains the commands between MULTI and EXEC.
-type multi struct {
-	queue  []queued
+// multiState contains the commands between MULTI and EXEC.
+type multiState struct {
+	queue  []queuedCommand
 	bytes  int
 	failed bool
 }
 
-type queued struct {
+type queuedCommand struct {
 	cmd  *command
 	args []string
 }
 
 // enqueue takes the results of Server.lookup.
-func (m *multi) enqueue(cmd *command, args []string, err error) reply {
+func (m *multiState) enqueue(cmd *command, args []string, err error) reply {
 	switch {
 	case err != nil:
-	case cmd.flags&alone != 0, cmd.name == "script" && strings.EqualFold(args[1], "flush"):
-		err = failure("ERR Command not allowed inside a transaction")
-	case m.bytes+sizeOf(args) > commandBytesMax:
-		err = failuref("ERR the commands of a transaction can have at most %d MiB", commandBytesMax>>20)
+	case cmd.flags&flagBarrier != 0, cmd.name == "script" && strings.EqualFold(args[1], "flush"):
+		err = respError("ERR Command not allowed inside a transaction")
+	case m.bytes+sizeOfArgs(args) > commandBytesMax:
+		err = respErrorf("ERR the commands of a transaction can have at most %d MiB", commandBytesMax>>20)
 	default:
-		m.queue, m.bytes = append(m.queue, queued{cmd, args}), m.bytes+sizeOf(args)
-		return status("QUEUED")
+		m.queue, m.bytes = append(m.queue, queuedCommand{cmd, args}), m.bytes+sizeOfArgs(args)
+		return simpleString("QUEUED")
 	}
 	m.failed = true
-	return explain(err)
+	return errorReply(err)
 }
 
 func beginMulti(r request) reply {
 	if r.conn.multi != nil {
-		return failure("ERR MULTI calls can not be nested")
+		return respError("ERR MULTI calls can not be nested")
 	}
-	r.conn.multi = &multi{}
+	r.conn.multi = &multiState{}
 	return statusOK
 }
 
 func discard(r request) reply {
 	if r.conn.multi == nil {
-		return failure("ERR DISCARD without MULTI")
+		return respError("ERR DISCARD without MULTI")
 	}
 	r.conn.multi = nil
 	return unwatch(r)
@@ -48,16 +48,16 @@ func discard(r request) reply {
 
 func exec(r request) step {
 	c := r.conn
-	m, watched, unsure := c.multi, c.watched, c.unsure
+	m, watched, unsure := c.multi, c.watched, c.watchFailed
 	if m == nil {
-		return fail(failure("ERR EXEC without MULTI"))
+		return errorStep(respError("ERR EXEC without MULTI"))
 	}
 	if discard(r); m.failed || unsure {
-		return fail(failure("EXECABORT Transaction discarded because of previous errors."))
+		return errorStep(respError("EXECABORT Transaction discarded because of previous errors."))
 	}
 	parsed := 2*m.bytes + len(m.queue)*2*stepBytes
-	if !c.work.Take(parsed) {
-		return fail(errBuffers)
+	if !c.workMemory.Take(parsed) {
+		return errorStep(errOutOfMemory)
 	}
 	db := c.db
 	steps := make([]step, len(m.queue))
@@ -65,25 +65,25 @@ func exec(r request) step {
 		steps[i] = q.cmd.parse(request{conn: c, name: q.cmd.name, args: q.args, db: &db})
 	}
 	if len(watched) == 0 && db == c.db {
-		return sequence(steps) // it can share a round trip with the rest of the pipeline
+		return combineSteps(steps) // it can share a round trip with the rest of the pipeline
 	}
-	parsed = c.work.Held()
+	parsed = c.workMemory.Held()
 	c.flush()
-	c.work.Set(parsed)
-	result, err := c.execute(sequence(steps), watched)
+	c.workMemory.Set(parsed)
+	result, err := c.execute(combineSteps(steps), watched)
 	if err != nil {
-		return fail(err)
+		return errorStep(err)
 	}
 	if _, aborted := result.(nullArray); !aborted {
 		c.db = db
 	}
-	return constant(result)
+	return replyStep(result)
 }
 
 func watch(r request) reply {
 	c := r.conn
 	if c.multi != nil {
-		return failure("ERR WATCH inside MULTI is not allowed")
+		return respError("ERR WATCH inside MULTI is not allowed")
 	}
 	var keys []string
 	for i := 1; i < len(r.args); i++ {
@@ -95,15 +95,15 @@ func watch(r request) reply {
 		return statusOK
 	}
 	if len(c.watched)+len(keys) > keysMax {
-		c.unsure = true
-		return errKeys
+		c.watchFailed = true
+		return errTooManyKeys
 	}
-	ctx, cancel := c.context()
+	ctx, cancel := c.commandContext()
 	defer cancel()
 	results, err := readKeys(ctx, c.user.Client, keys)
 	if err != nil {
-		c.unsure = true
-		return explain(err)
+		c.watchFailed = true
+		return errorReply(err)
 	}
 	if c.watched == nil {
 		c.watched = map[string]uint64{}
@@ -115,6 +115,6 @@ func watch(r request) reply {
 }
 
 func unwatch(r request) reply {
-	r.conn.watched, r.conn.unsure = nil, false
+	r.conn.watched, r.conn.watchFailed = nil, false
 	return statusOK
 }

@@ -11,7 +11,7 @@ import (
 
 const (
 	unsentBytesMax = 32 << 20 // replies of one connection; then it waits for its client
-	smallBytes     = memory.Allowance
+	allowanceBytes = memory.Allowance
 
 	sendTimeout = 30 * time.Second // for a client that has stopped reading
 )
@@ -32,7 +32,7 @@ type outbox struct {
 func (o *outbox) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for part := range slices.Chunk(p, smallBytes) { // an empty outbox always has room for one
+	for part := range slices.Chunk(p, allowanceBytes) { // an empty outbox always has room for one
 		for o.err == nil && (o.unsent > unsentBytesMax || !o.memory.Take(len(part))) {
 			o.sent.Wait()
 		}
@@ -40,7 +40,7 @@ func (o *outbox) Write(p []byte) (int, error) {
 			return 0, o.err
 		}
 		if o.unsent == 0 {
-			go o.send()
+			go o.sendLoop()
 		}
 		o.queue = append(o.queue, part...)
 		o.unsent += len(part)
@@ -48,7 +48,7 @@ func (o *outbox) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (o *outbox) send() {
+func (o *outbox) sendLoop() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for o.unsent > 0 {
@@ -66,7 +66,7 @@ func (o *outbox) send() {
 
 func (o *outbox) transmit(data []byte) error {
 	for part := range slices.Chunk(data, 64<<10) {
-		o.extend()
+		o.extendDeadline()
 		if _, err := o.socket.Write(part); err != nil {
 			o.socket.Close()
 			return err
@@ -75,8 +75,8 @@ func (o *outbox) transmit(data []byte) error {
 	return nil
 }
 
-// extend gives the client more time to accept replies.
-func (o *outbox) extend() { _ = o.socket.SetWriteDeadline(time.Now().Add(sendTimeout)) }
+// extendDeadline gives the client more time to accept replies.
+func (o *outbox) extendDeadline() { _ = o.socket.SetWriteDeadline(time.Now().Add(sendTimeout)) }
 
 // wait returns when all replies have been sent, or the connection has failed.
 func (o *outbox) wait() {

@@ -19,25 +19,25 @@ const (
 type reply = any
 
 type (
-	status    string
-	failure   string  // starts with a code, such as ERR
-	pairs     []reply // a map, as alternating keys and values
-	nullArray struct{}
+	simpleString string
+	respError    string  // starts with a code, such as ERR
+	mapReply     []reply // a map, as alternating keys and values
+	nullArray    struct{}
 )
 
 const (
-	statusOK = status("OK")
+	statusOK = simpleString("OK")
 
-	errSyntax  = failure("ERR syntax error")
-	errInteger = failure("ERR value is not an integer or out of range")
+	errSyntax  = respError("ERR syntax error")
+	errInteger = respError("ERR value is not an integer or out of range")
 )
 
-func (f failure) Error() string { return string(f) }
+func (f respError) Error() string { return string(f) }
 
-func failuref(format string, args ...any) failure { return failure(fmt.Sprintf(format, args...)) }
+func respErrorf(format string, args ...any) respError { return respError(fmt.Sprintf(format, args...)) }
 
-// flag converts a condition to the integer 0 or 1.
-func flag(condition bool) int64 {
+// boolToInt converts a condition to the integer 0 or 1.
+func boolToInt(condition bool) int64 {
 	if condition {
 		return 1
 	}
@@ -62,7 +62,7 @@ func readCommand(r *bufio.Reader) ([]string, error) {
 	}
 	count, ok := parseInt(line[1:])
 	if !ok || count > argumentsMax {
-		return nil, failure("ERR Protocol error: invalid multibulk length")
+		return nil, respError("ERR Protocol error: invalid multibulk length")
 	}
 	args := make([]string, 0, min(max(count, 0), 8))
 	room := commandBytesMax
@@ -82,7 +82,7 @@ func readLine(r *bufio.Reader) (string, error) {
 	for {
 		part, err := r.ReadSlice('\n')
 		if line.Len()+len(part) > lineBytesMax {
-			return "", failure("ERR Protocol error: too big inline request")
+			return "", respError("ERR Protocol error: too big inline request")
 		}
 		line.Write(part)
 		if !errors.Is(err, bufio.ErrBufferFull) {
@@ -97,14 +97,14 @@ func readBulk(r *bufio.Reader, room int) (string, error) {
 		return "", err
 	}
 	if !strings.HasPrefix(line, "$") {
-		return "", failuref("ERR Protocol error: expected '$', got '%.1s'", line)
+		return "", respErrorf("ERR Protocol error: expected '$', got '%.1s'", line)
 	}
 	length, ok := parseInt(line[1:])
 	if !ok || length < 0 {
-		return "", failure("ERR Protocol error: invalid bulk length")
+		return "", respError("ERR Protocol error: invalid bulk length")
 	}
 	if length > int64(room) {
-		return "", failuref("ERR Protocol error: invalid bulk length: a command can have %d MiB", commandBytesMax>>20)
+		return "", respErrorf("ERR Protocol error: invalid bulk length: a command can have %d MiB", commandBytesMax>>20)
 	}
 	var bulk strings.Builder
 	for bulk.Len() < int(length) {
@@ -117,7 +117,7 @@ func readBulk(r *bufio.Reader, room int) (string, error) {
 		_, _ = r.Discard(len(part))
 	}
 	if line, err = readLine(r); err == nil && line != "" {
-		err = failure("ERR Protocol error: a bulk string is longer than announced")
+		err = respError("ERR Protocol error: a bulk string is longer than announced")
 	}
 	return bulk.String(), err
 }
@@ -137,7 +137,7 @@ func splitInline(line string) ([]string, error) {
 		if line = line[end:]; line[0] == '"' || line[0] == '\'' {
 			quoted, rest, ok := unquote(line)
 			if !ok || rest != "" && rest[0] != ' ' && rest[0] != '\t' {
-				return nil, failure("ERR Protocol error: unbalanced quotes in request")
+				return nil, respError("ERR Protocol error: unbalanced quotes in request")
 			}
 			arg, line = arg+quoted, rest
 		}
@@ -168,8 +168,8 @@ type encoder struct {
 	resp3 bool
 }
 
-// oneLine prevents a text from ending its reply early, and so from forging the next one.
-var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
+// newlineReplacer prevents a text from ending its reply early, and so from forging the next one.
+var newlineReplacer = strings.NewReplacer("\r", " ", "\n", " ")
 
 func (e encoder) encode(r reply) {
 	switch r := r.(type) {
@@ -177,10 +177,10 @@ func (e encoder) encode(r reply) {
 		e.null('$')
 	case nullArray:
 		e.null('*')
-	case status:
-		e.line("+", oneLine.Replace(string(r)))
-	case failure:
-		e.line("-", oneLine.Replace(string(r)))
+	case simpleString:
+		e.line("+", newlineReplacer.Replace(string(r)))
+	case respError:
+		e.line("-", newlineReplacer.Replace(string(r)))
 	case int64:
 		e.number(':', r)
 	case string:
@@ -192,14 +192,14 @@ func (e encoder) encode(r reply) {
 		e.WriteString("\r\n")
 	case []reply:
 		e.aggregate('*', len(r), r)
-	case pairs:
+	case mapReply:
 		if e.resp3 {
 			e.aggregate('%', len(r)/2, r)
 		} else {
 			e.aggregate('*', len(r), r)
 		}
 	default:
-		e.encode(failuref("ERR internal error: a reply has the type %T", r))
+		e.encode(respErrorf("ERR internal error: a reply has the type %T", r))
 	}
 }
 

@@ -42,10 +42,10 @@ func FuzzReadCommand(f *testing.F) {
 		if err != nil || !slices.Equal(args, again) {
 			t.Fatalf("%q became %q, %v", args, again, err)
 		}
-		if cmd, err := s.lookup(args); err == nil && cmd.flags&alone == 0 {
-			c := &conn{server: s, user: s.stateOf(nil), work: memory.NewPool().Reserve("")}
+		if cmd, err := s.lookup(args); err == nil && cmd.flags&flagBarrier == 0 {
+			c := &conn{server: s, user: s.stateOf(nil), workMemory: memory.NewPool().Reserve("")}
 			parsed := cmd.parse(request{conn: c, name: cmd.name, args: args, db: new(int)})
-			v := view{ctx: t.Context(), memory: c.work, entries: map[string]*entry{}}
+			v := view{ctx: t.Context(), memory: c.workMemory, entries: map[string]*entry{}}
 			for _, key := range parsed.keys {
 				v.entries[key] = &entry{found: true, value: []byte("12345")}
 			}
@@ -54,11 +54,11 @@ func FuzzReadCommand(f *testing.F) {
 	})
 }
 
-func TestMatch(t *testing.T) {
+func TestMatchGlob(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pattern := rapid.StringMatching(`(a|b|\*|\?|\\\*|\[\^?(ac|a-b)\]){0,5}`).Draw(t, "pattern")
 		name := rapid.StringMatching(`[abc*]{0,5}`).Draw(t, "name")
-		if want, _ := path.Match(pattern, name); match(pattern, name) != want {
+		if want, _ := path.Match(pattern, name); matchGlob(pattern, name) != want {
 			t.Fatalf("want %t", want)
 		}
 	})

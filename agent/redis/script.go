@@ -13,7 +13,7 @@ import (
 const (
 	interpretersMax = 16 // scripts of one user that are compiled or run at the same time
 	replyDepthMax   = 100
-	errScriptTime   = failure("ERR the script did not finish in time; nothing was written")
+	errScriptTime   = respError("ERR the script did not finish in time; nothing was written")
 )
 
 type script struct {
@@ -34,7 +34,7 @@ func (c *conn) compile(source string) (*script, error) {
 	if known, ok := c.user.scripts.get(digest); ok {
 		return known, nil
 	}
-	ctx, cancel := c.context()
+	ctx, cancel := c.commandContext()
 	defer cancel()
 	if !c.user.interpreters.acquire(ctx) {
 		return nil, errScriptTime
@@ -58,19 +58,19 @@ func newScript(source, digest string) (*script, error) {
 	}
 	var err error
 	if compiled.program, err = sandbox.Compile("user_script", source); err != nil {
-		return nil, failuref("ERR Error compiling script (new function): %v", err)
+		return nil, respErrorf("ERR Error compiling script (new function): %v", err)
 	}
 	return compiled, nil
 }
 
 func (s *script) parseShebang(words []string) error {
 	if words[0] != "#!lua" {
-		return failuref("ERR Unexpected engine in script shebang: %.128s", words[0])
+		return respErrorf("ERR Unexpected engine in script shebang: %.128s", words[0])
 	}
 	for _, word := range words[1:] {
 		names, ok := strings.CutPrefix(word, "flags=")
 		if !ok {
-			return failuref("ERR Unknown lua shebang option: %.128s", word)
+			return respErrorf("ERR Unknown lua shebang option: %.128s", word)
 		}
 		for name := range strings.SplitSeq(names, ",") {
 			switch name {
@@ -78,7 +78,7 @@ func (s *script) parseShebang(words []string) error {
 				s.readOnly = true
 			case "", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys":
 			default:
-				return failuref("ERR Unexpected flag in script shebang: %.128s", name)
+				return respErrorf("ERR Unexpected flag in script shebang: %.128s", name)
 			}
 		}
 	}
@@ -86,21 +86,21 @@ func (s *script) parseShebang(words []string) error {
 }
 
 func manageScripts(r request) reply {
-	switch word := r.word(1); {
+	switch word := r.lowerArg(1); {
 	case word == "load" && len(r.args) == 3:
 		compiled, err := r.conn.compile(r.args[2])
 		if err != nil {
-			return explain(err)
+			return errorReply(err)
 		}
 		return compiled.digest
 	case word == "exists" && len(r.args) > 2:
 		var known []reply
 		for i := 2; i < len(r.args); i++ {
-			_, ok := r.conn.user.scripts.get(r.word(i))
-			known = append(known, flag(ok))
+			_, ok := r.conn.user.scripts.get(r.lowerArg(i))
+			known = append(known, boolToInt(ok))
 		}
 		return known
-	case word == "flush" && r.flushMode(2):
+	case word == "flush" && r.hasValidFlushMode(2):
 		r.conn.user.scripts.clear()
 		return statusOK
 	default:
@@ -108,29 +108,29 @@ func manageScripts(r request) reply {
 	}
 }
 
-func (r request) script() (*script, error) {
+func (r request) loadScript() (*script, error) {
 	if !strings.HasPrefix(r.name, "evalsha") {
 		return r.conn.compile(r.args[1])
 	}
-	if known, ok := r.conn.user.scripts.get(r.word(1)); ok {
+	if known, ok := r.conn.user.scripts.get(r.lowerArg(1)); ok {
 		return known, nil
 	}
-	return nil, failure("NOSCRIPT No matching script. Please use EVAL.")
+	return nil, respError("NOSCRIPT No matching script. Please use EVAL.")
 }
 
 func eval(r request) step {
 	count, ok := parseInt(r.args[2])
 	switch {
 	case !ok:
-		return fail(errInteger)
+		return errorStep(errInteger)
 	case count < 0:
-		return fail(failure("ERR Number of keys can't be negative"))
+		return errorStep(respError("ERR Number of keys can't be negative"))
 	case count > int64(len(r.args)-3):
-		return fail(failure("ERR Number of keys can't be greater than number of args"))
+		return errorStep(respError("ERR Number of keys can't be greater than number of args"))
 	}
-	compiled, err := r.script()
+	compiled, err := r.loadScript()
 	if err != nil {
-		return fail(err)
+		return errorStep(err)
 	}
 	keys := make([]string, count)
 	for i := range keys {
@@ -139,13 +139,13 @@ func eval(r request) step {
 	db, readOnly := *r.db, compiled.readOnly || strings.HasSuffix(r.name, "_ro")
 	// A program can be much larger than its source, so a long transaction must not keep it.
 	source, digest := compiled.source, compiled.digest
-	if !r.conn.work.Take(len(source)) { // the cache may drop it
-		return computed(func(v *view) reply {
-			v.err = errBuffers // unlike an error reply, this aborts a transaction
+	if !r.conn.workMemory.Take(len(source)) { // the cache may drop it
+		return viewStep(func(v *view) reply {
+			v.err = errOutOfMemory // unlike an error reply, this aborts a transaction
 			return nil
 		})
 	}
-	return computed(func(v *view) reply {
+	return viewStep(func(v *view) reply {
 		if !r.conn.user.interpreters.acquire(v.ctx) {
 			v.err = errScriptTime
 			return nil
@@ -155,13 +155,13 @@ func eval(r request) step {
 		if !ok {
 			compiled, _ = newScript(source, digest) // it has been compiled before
 		}
-		e := evaluation{conn: r.conn, view: v, db: db, readOnly: readOnly}
+		e := scriptRun{conn: r.conn, view: v, db: db, readOnly: readOnly}
 		return e.run(compiled, r.args[3:3+count], r.args[3+count:])
 	}, keys...)
 }
 
-// evaluation is one attempt to run a script.
-type evaluation struct {
+// scriptRun is one attempt to run a script.
+type scriptRun struct {
 	conn     *conn
 	view     *view
 	db       int
@@ -169,9 +169,9 @@ type evaluation struct {
 }
 
 // run keeps the writes of a script that raises an error, as Redis does. It discards them if a limit is reached.
-func (e *evaluation) run(s *script, keys, args []string) reply {
+func (e *scriptRun) run(s *script, keys, args []string) reply {
 	v := e.view
-	box := sandbox.New(v.ctx, v.spend)
+	box := sandbox.New(v.ctx, v.charge)
 	defer box.Close()
 	box.SetStrings("KEYS", keys)
 	box.SetStrings("ARGV", args)
@@ -181,36 +181,36 @@ func (e *evaluation) run(s *script, keys, args []string) reply {
 		v.err = errScriptTime
 	}
 	if v.err == nil && box.Err() != nil {
-		v.err = failuref("ERR the script was aborted: %v; nothing was written", box.Err())
+		v.err = respErrorf("ERR the script was aborted: %v; nothing was written", box.Err())
 	}
 	if ok {
 		return e.fromLua(result, 0)
 	}
-	message, coded := e.fromLua(result, 0).(failure)
+	message, coded := e.fromLua(result, 0).(respError)
 	if !coded {
-		message = failure("ERR " + result.String())
+		message = respError("ERR " + result.String())
 	}
-	return failuref("%.4096s script: %s", message, s.digest)
+	return respErrorf("%.4096s script: %s", message, s.digest)
 }
 
 // install defines the library "redis".
-func (e *evaluation) install(box *sandbox.Box) {
-	library := box.Library("redis", map[string]sandbox.Function{
+func (e *scriptRun) install(box *sandbox.Interpreter) {
+	library := box.DefineLibrary("redis", map[string]sandbox.Function{
 		"call": func(l *lua.LState) lua.LValue {
 			result := e.call(l)
-			if _, failed := result.(failure); failed {
+			if _, failed := result.(respError); failed {
 				l.Error(e.toLua(l, result), 0)
 			}
 			return e.toLua(l, result)
 		},
 		"pcall":        func(l *lua.LState) lua.LValue { return e.toLua(l, e.call(l)) },
-		"status_reply": func(l *lua.LState) lua.LValue { return e.toLua(l, status(l.CheckString(1))) },
+		"status_reply": func(l *lua.LState) lua.LValue { return e.toLua(l, simpleString(l.CheckString(1))) },
 		"error_reply": func(l *lua.LState) lua.LValue {
 			text := strings.TrimPrefix(l.CheckString(1), "-")
 			if !strings.Contains(text, " ") {
 				text = "ERR " + text
 			}
-			return e.toLua(l, failure(text))
+			return e.toLua(l, respError(text))
 		},
 		"sha1hex": func(l *lua.LState) lua.LValue {
 			if l.GetTop() != 1 {
@@ -232,12 +232,12 @@ func (e *evaluation) install(box *sandbox.Box) {
 	}
 	library.RawSetString("REDIS_VERSION", lua.LString(redisVersion))
 	library.RawSetString("REDIS_VERSION_NUM", lua.LNumber(redisVersionNumber))
-	box.Unsupported(library, "setresp set_repl acl_check_cmd breakpoint debug")
+	box.DefineUnsupported(library, "setresp set_repl acl_check_cmd breakpoint debug")
 }
 
-func (e *evaluation) call(l *lua.LState) reply {
+func (e *scriptRun) call(l *lua.LState) reply {
 	if l.GetTop() == 0 {
-		return failure("ERR Please specify at least one argument for this redis lib call")
+		return respError("ERR Please specify at least one argument for this redis lib call")
 	}
 	args := make([]string, l.GetTop())
 	for i := range args {
@@ -247,29 +247,29 @@ func (e *evaluation) call(l *lua.LState) reply {
 		case lua.LNumber:
 			args[i] = sandbox.FormatNumber(arg, 17)
 		default:
-			return failure("ERR Lua redis lib command arguments must be strings or integers")
+			return respError("ERR Lua redis lib command arguments must be strings or integers")
 		}
 	}
-	if !e.view.spend(sizeOf(args)) {
+	if !e.view.charge(sizeOfArgs(args)) {
 		return nil
 	}
 	switch cmd, err := e.conn.server.lookup(args); {
 	case cmd == nil:
-		return failure("ERR Unknown Redis command called from script")
+		return respError("ERR Unknown Redis command called from script")
 	case err != nil:
-		return failure("ERR Wrong number of args calling Redis command from script")
+		return respError("ERR Wrong number of args calling Redis command from script")
 	case !cmd.scriptable():
-		return failure("ERR This Redis command is not allowed from script")
-	case e.readOnly && cmd.flags&writes != 0:
-		return failure("ERR Write commands are not allowed from read-only scripts.")
+		return respError("ERR This Redis command is not allowed from script")
+	case e.readOnly && cmd.flags&flagWrite != 0:
+		return respError("ERR Write commands are not allowed from read-only scripts.")
 	default:
 		return e.view.run(cmd.parse(request{conn: e.conn, name: cmd.name, args: args, db: &e.db}))
 	}
 }
 
-func (e *evaluation) toLua(l *lua.LState, r reply) lua.LValue {
+func (e *scriptRun) toLua(l *lua.LState, r reply) lua.LValue {
 	field := func(name, text string) lua.LValue {
-		e.view.spend(sandbox.TableBytes)
+		e.view.charge(sandbox.TableBytes)
 		table := l.CreateTable(0, 1)
 		table.RawSetString(name, e.toLua(l, text))
 		return table
@@ -281,18 +281,18 @@ func (e *evaluation) toLua(l *lua.LState, r reply) lua.LValue {
 	case int64:
 		return lua.LNumber(r)
 	case string:
-		e.view.spend(len(r))
+		e.view.charge(len(r))
 		return lua.LString(r)
 	case []byte:
 		return e.toLua(l, string(r))
-	case status:
+	case simpleString:
 		return field("ok", string(r))
-	case failure:
+	case respError:
 		return field("err", string(r))
-	case pairs:
+	case mapReply:
 		return e.toLua(l, []reply(r))
 	case []reply:
-		e.view.spend(sandbox.TableBytes)
+		e.view.charge(sandbox.TableBytes)
 		table := l.CreateTable(len(r), 0)
 		for _, element := range r {
 			table.Append(e.toLua(l, element))
@@ -303,37 +303,37 @@ func (e *evaluation) toLua(l *lua.LState, r reply) lua.LValue {
 	}
 }
 
-func (e *evaluation) fromLua(value lua.LValue, depth int) reply {
+func (e *scriptRun) fromLua(value lua.LValue, depth int) reply {
 	switch value := value.(type) {
 	case lua.LNumber:
 		return int64(value)
 	case lua.LString:
-		e.view.spend(len(value))
+		e.view.charge(len(value))
 		return string(value)
 	case lua.LBool:
 		if value {
 			return int64(1)
 		}
 	case *lua.LTable:
-		if text, ok := value.RawGetString("err").(lua.LString); ok && e.view.spend(len(text)) {
-			return failure(text)
+		if text, ok := value.RawGetString("err").(lua.LString); ok && e.view.charge(len(text)) {
+			return respError(text)
 		}
-		if text, ok := value.RawGetString("ok").(lua.LString); ok && e.view.spend(len(text)) {
-			return status(text)
+		if text, ok := value.RawGetString("ok").(lua.LString); ok && e.view.charge(len(text)) {
+			return simpleString(text)
 		}
 		for _, kind := range []string{"double", "map", "set", "big_number", "verbatim_string"} {
 			if value.RawGetString(kind) != lua.LNil && e.view.err == nil {
-				e.view.err = failuref("ERR a script cannot return the type %s; nothing was written", kind)
+				e.view.err = respErrorf("ERR a script cannot return the type %s; nothing was written", kind)
 			}
 		}
 		if depth == replyDepthMax {
-			if e.view.err == nil && len(e.view.changed()) > 0 {
-				e.view.err = failure("ERR the reply of the script is nested too deeply; nothing was written")
+			if e.view.err == nil && len(e.view.changedKeys()) > 0 {
+				e.view.err = respError("ERR the reply of the script is nested too deeply; nothing was written")
 			}
-			return failure("ERR reached lua stack limit")
+			return respError("ERR reached lua stack limit")
 		}
 		var elements []reply
-		for i := 1; value.RawGetInt(i) != lua.LNil && e.view.spend(argumentBytes); i++ {
+		for i := 1; value.RawGetInt(i) != lua.LNil && e.view.charge(argumentBytes); i++ {
 			elements = append(elements, e.fromLua(value.RawGetInt(i), depth+1))
 		}
 		return elements

@@ -52,19 +52,19 @@ type Options struct {
 
 // Server serves the Redis protocol. Its methods are safe for concurrent use.
 type Server struct {
-	users    *agent.Users
-	options  Options
-	commands map[string]*command
-	started  time.Time
-	ctx      context.Context // ends with Close
-	cancel   context.CancelFunc
-	open     context.Context // ends with Shutdown or Close
-	drain    context.CancelFunc
-	serving  sync.WaitGroup
+	users         *agent.Users
+	options       Options
+	commands      map[string]*command
+	started       time.Time
+	ctx           context.Context // ends with Close
+	cancel        context.CancelFunc
+	acceptCtx     context.Context // ends with Shutdown or Close
+	stopAccepting context.CancelFunc
+	serving       sync.WaitGroup
 
-	memory  *memory.Pool
-	sockets *conns.Pool
-	states  sync.Map // a *userState for each *agent.User
+	memory     *memory.Pool
+	sockets    *conns.Pool
+	userStates sync.Map // a *userState for each *agent.User
 
 	mu     sync.Mutex
 	conns  map[int64]*conn
@@ -82,7 +82,7 @@ type userState struct {
 }
 
 func (s *Server) stateOf(user *agent.User) *userState {
-	state, _ := s.states.LoadOrStore(user, &userState{
+	state, _ := s.userStates.LoadOrStore(user, &userState{
 		User: user, interpreters: make(semaphore, interpretersMax), rereads: make(semaphore, rereadsMax),
 	})
 	return state.(*userState)
@@ -99,7 +99,7 @@ func NewServer(users *agent.Users, options Options) *Server {
 		memory: memory.NewPool(), sockets: conns.NewPool(options.MaxConnections), conns: map[int64]*conn{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.open, s.drain = context.WithCancel(s.ctx)
+	s.acceptCtx, s.stopAccepting = context.WithCancel(s.ctx)
 	return s
 }
 
@@ -107,19 +107,19 @@ func NewServer(users *agent.Users, options Options) *Server {
 // returns an error.
 func (s *Server) Serve(listener net.Listener) error {
 	defer listener.Close()
-	defer context.AfterFunc(s.open, func() { listener.Close() })()
+	defer context.AfterFunc(s.acceptCtx, func() { listener.Close() })()
 	for {
 		socket, err := listener.Accept()
 		switch {
 		case err == nil:
 			s.start(socket)
-		case s.open.Err() != nil:
+		case s.acceptCtx.Err() != nil:
 			return ErrServerClosed
 		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
 			s.options.Logger.Warn("cannot accept Redis connections: raise the limit of open files", "error", err)
 			select {
 			case <-time.After(time.Second):
-			case <-s.open.Done():
+			case <-s.acceptCtx.Done():
 			}
 		default:
 			return fmt.Errorf("redis: %w", err)
@@ -130,7 +130,7 @@ func (s *Server) Serve(listener net.Listener) error {
 func (s *Server) start(socket net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.open.Err() != nil {
+	if s.acceptCtx.Err() != nil {
 		socket.Close()
 		return
 	}
@@ -138,7 +138,7 @@ func (s *Server) start(socket net.Conn) {
 		s.serving.Go(func() {
 			defer socket.Close()
 			_ = socket.SetDeadline(time.Now().Add(time.Second))
-			_, _ = socket.Write([]byte("-" + errClients + "\r\n"))
+			_, _ = socket.Write([]byte("-" + errTooManyClients + "\r\n"))
 		})
 		return
 	}
@@ -148,7 +148,7 @@ func (s *Server) start(socket net.Conn) {
 	s.serving.Go(func() {
 		defer socket.Close()
 		defer context.AfterFunc(s.ctx, func() { socket.Close() })()
-		defer context.AfterFunc(s.open, func() { _ = socket.SetReadDeadline(time.Now()) })()
+		defer context.AfterFunc(s.acceptCtx, func() { _ = socket.SetReadDeadline(time.Now()) })()
 		c.serve()
 		s.sockets.Remove(socket)
 		s.mu.Lock()
@@ -162,7 +162,7 @@ func (s *Server) start(socket net.Conn) {
 func (s *Server) Shutdown(ctx context.Context) error {
 	defer context.AfterFunc(ctx, s.cancel)()
 	s.mu.Lock()
-	s.drain()
+	s.stopAccepting()
 	s.mu.Unlock()
 	s.serving.Wait()
 	return ctx.Err()

@@ -43,21 +43,21 @@ func check(t *testing.T, err error) {
 
 type fixture struct {
 	*Server
-	t        *testing.T
-	addr     string
-	requests atomic.Int64           // reads and commands sent to the cluster
-	before   atomic.Pointer[func()] // is called before each of them
-	deaf     atomic.Bool            // packets from the cluster are lost
+	t             *testing.T
+	addr          string
+	requests      atomic.Int64           // reads and commands sent to the cluster
+	beforeRequest atomic.Pointer[func()] // is called before each of them
+	dropIncoming  atomic.Bool            // packets from the cluster are lost
 }
 
 type lossyConn struct {
 	net.PacketConn
-	deaf *atomic.Bool
+	dropIncoming *atomic.Bool
 }
 
 func (c lossyConn) ReadFrom(p []byte) (int, net.Addr, error) {
 	for {
-		if n, from, err := c.PacketConn.ReadFrom(p); err != nil || !c.deaf.Load() {
+		if n, from, err := c.PacketConn.ReadFrom(p); err != nil || !c.dropIncoming.Load() {
 			return n, from, err
 		}
 	}
@@ -75,12 +75,12 @@ func serve(t *testing.T, profile string, options Options, accounts ...agent.Acco
 	users, err := agent.Connect(t.Context(), profile, accounts,
 		clients.WithPacketConn(func() (net.PacketConn, error) {
 			socket, err := net.ListenPacket("udp", "127.0.0.1:0")
-			return lossyConn{socket, &f.deaf}, err
+			return lossyConn{socket, &f.dropIncoming}, err
 		}),
 		clients.WithObserver(func(_ context.Context, kind clients.Kind) func(clients.Report) {
 			if kind == clients.KindCommand || kind == clients.KindRead {
 				f.requests.Add(1)
-				if before := f.before.Load(); before != nil {
+				if before := f.beforeRequest.Load(); before != nil {
 					(*before)()
 				}
 			}
@@ -165,8 +165,8 @@ func (c *client) expect(pipeline, want string) {
 	}
 }
 
-// numbered repeats a text, and replaces # by the numbers from 0 to n-1.
-func numbered(text string, n int) (all string) {
+// repeatNumbered repeats a text, and replaces # by the numbers from 0 to n-1.
+func repeatNumbered(text string, n int) (all string) {
 	for i := range n {
 		all += strings.ReplaceAll(text, "#", strconv.Itoa(i))
 	}
@@ -243,7 +243,7 @@ func TestContention(t *testing.T) {
 func TestLargeValues(t *testing.T) {
 	c := start(t).dial()
 	large := strings.Repeat("x", valueBytesMax)
-	c.expect(numbered("set k# "+large+";", 3)+"set k0 x"+large, "OK OK OK ERR")
+	c.expect(repeatNumbered("set k# "+large+";", 3)+"set k0 x"+large, "OK OK OK ERR")
 	c.expect("mget k0 k1 k2", fmt.Sprint([]string{large, large, large}))
 	c.expect("set a 1; strlen k0; strlen k1; setnx k2 x", "OK 1048576 1048576 0")
 	c.expect("append k0 x; expireat k0 4000000000", "ERR 1")
@@ -258,9 +258,9 @@ func TestManyKeys(t *testing.T) {
 	c, store := f.dial(), f.users.Default().Client
 	_, err := store.Put(t.Context(), "redis/other", nil)
 	check(t, err)
-	c.expect("mset"+numbered(" k# v", keysMax+1)+"; dbsize", "ERR 0")
-	c.expect(numbered("set k# #;", 2000)+"dbsize; keys k1?99x*; keys k[12]99", strings.Repeat("OK ", 2000)+"2000 [] [k199 k299]")
-	c.expect("mget none"+numbered(" k#", 300)+"; del"+numbered(" k#", 300), "[nil"+numbered(" #", 300)+"] 300")
+	c.expect("mset"+repeatNumbered(" k# v", keysMax+1)+"; dbsize", "ERR 0")
+	c.expect(repeatNumbered("set k# #;", 2000)+"dbsize; keys k1?99x*; keys k[12]99", strings.Repeat("OK ", 2000)+"2000 [] [k199 k299]")
+	c.expect("mget none"+repeatNumbered(" k#", 300)+"; del"+repeatNumbered(" k#", 300), "[nil"+repeatNumbered(" #", 300)+"] 300")
 	found := 0
 	for cursor, first := "0", true; first || cursor != "0"; first = false {
 		page := c.do("scan " + cursor + " match k1*")
@@ -279,7 +279,7 @@ func TestFailedTransactionsWriteNothing(t *testing.T) {
 	c := start(t).dial()
 	c.expect(`eval "redis.call('set', 'a', 1) pcall(string.rep, 'x', 1e9)" 0; append b x; get a`, "ERR 1 nil")
 	c.expect(`eval "for i = 0, 128 do redis.pcall('set', i, 1) end" 0; get 0`, "ERR nil")
-	c.expect("watch"+numbered(" k#", keysMax+1)+"; multi; set a 1; exec; get a", "ERR OK QUEUED EXECABORT nil")
+	c.expect("watch"+repeatNumbered(" k#", keysMax+1)+"; multi; set a 1; exec; get a", "ERR OK QUEUED EXECABORT nil")
 	c.expect("watch b; set b y; multi; select 1; exec; get b", "OK OK OK QUEUED nil y")
 }
 
@@ -305,7 +305,7 @@ func TestShutdownWaitsForReplies(t *testing.T) {
 	check(t, <-stopped)
 }
 
-func TestUsers(t *testing.T) {
+func TestAuthSelectsTheUser(t *testing.T) {
 	const secret = "0123456789abcdef"
 	admin := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
@@ -355,9 +355,9 @@ func TestBadInput(t *testing.T) {
 	if got := f.dial().readAll(2); got != "ERR closed" {
 		t.Errorf("a connection above the limit received %s", got)
 	}
-	f.leave(0)
+	f.exhaustMemoryExcept(0)
 	c.expect("ping", "PONG")
-	if got := c.do("echo " + strings.Repeat("x", 4*smallBytes)); got != "OOM" && got != "closed" {
+	if got := c.do("echo " + strings.Repeat("x", 4*allowanceBytes)); got != "OOM" && got != "closed" {
 		t.Errorf("with full buffers, a large command received %.20s", got)
 	}
 }
@@ -391,36 +391,36 @@ func TestCompilationNeedsAnInterpreter(t *testing.T) {
 func TestRereadsAreLimited(t *testing.T) {
 	f := start(t)
 	c, large := f.dial(), strings.Repeat("x", 600<<10)
-	c.do(numbered("set k# "+large+";", 12) + "ping")
+	c.do(repeatNumbered("set k# "+large+";", 12) + "ping")
 	f.requests.Store(0)
 	if c.do("mget" + strings.Repeat(" k0", 12)); f.requests.Load() != 2 {
 		t.Errorf("%d requests for one key, want 2", f.requests.Load())
 	}
 	// There is room for one value, and some more reads can start before it arrives.
-	f.leave(2 * valueBytesMax)
-	c.expect("mget"+numbered(" k#", 12), "OOM")
+	f.exhaustMemoryExcept(2 * valueBytesMax)
+	c.expect("mget"+repeatNumbered(" k#", 12), "OOM")
 }
 
 func TestPipelinesWithBusyKeys(t *testing.T) {
 	profile, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
-	f, rival := serve(t, profile, options), serve(t, profile, options).dial()
+	f, otherClient := serve(t, profile, options), serve(t, profile, options).dial()
 	c, large := f.dial(), strings.Repeat("x", 600<<10)
-	rival.expect("set a "+large, "OK")
-	f.before.Store(new(func() {
+	otherClient.expect("set a "+large, "OK")
+	f.beforeRequest.Store(new(func() {
 		if f.requests.Load() <= 2 {
-			rival.expect("set b "+large, "OK")
+			otherClient.expect("set b "+large, "OK")
 		}
-		rival.expect("set hot 1", "OK")
+		otherClient.expect("set hot 1", "OK")
 	}))
 	c.expect("incr n; strlen a; strlen b; get n", "1 614400 614400 1")
 	c.expect("incr n; set missing 1 xx; incr hot", "2 nil 2")
 }
 
-func TestIdleTransaction(t *testing.T) {
+func TestIdleLargeTransactionTimesOut(t *testing.T) {
 	f := serve(t, servertest.StartCluster(t, 1), Options{Timeout: 200 * time.Millisecond})
 	small, large := f.dial(), f.dial()
 	small.expect("multi; ping", "OK QUEUED")
-	large.do("multi; echo " + strings.Repeat("x", smallBytes))
+	large.do("multi; echo " + strings.Repeat("x", allowanceBytes))
 	check(t, large.SetReadDeadline(time.Now().Add(time.Minute)))
 	if _, err := io.ReadAll(large.in); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("the connection stays open")
@@ -448,9 +448,9 @@ func TestUnknownOutcome(t *testing.T) {
 		check(t, loopback.Poll(t.Context(), command, func() (bool, error) { return c.do(command) == want, nil }))
 	}
 	await("incrby n 0", "0") // opens the session
-	f.deaf.Store(true)
+	f.dropIncoming.Store(true)
 	c.expect("incr n; ping", "UNKNOWN PONG")
-	f.deaf.Store(false)
+	f.dropIncoming.Store(false)
 	await("get n", "1")
 }
 
@@ -486,24 +486,24 @@ func TestReplicaKilled(t *testing.T) {
 	}
 }
 
-// leave uses up the share of the default user, except for some bytes.
-func (f *fixture) leave(bytes int) {
+// exhaustMemoryExcept uses up the share of the default user, except for some bytes.
+func (f *fixture) exhaustMemoryExcept(bytes int) {
 	r := f.memory.Reserve(f.users.Default().Name)
 	r.Set(memory.Capacity/4*3 + memory.Allowance - bytes)
 	f.t.Cleanup(func() { r.Set(0) })
 }
 
-// TestMemoryOfUsers sends each kind of command that needs much more memory than its own size.
-func TestMemoryOfUsers(t *testing.T) {
+// TestMemoryIsLimitedPerUser sends each kind of command that needs much more memory than its own size.
+func TestMemoryIsLimitedPerUser(t *testing.T) {
 	const secret = "0123456789abcdef"
 	admin, options := servertest.StartCluster(t, 1), Options{Timeout: time.Minute}
 	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")
 	check(t, err)
 	setup := serve(t, admin, options)
 	check(t, setup.users.Default().Client.Admin().SetUser(t.Context(), clients.User{Name: "shop", Write: []string{""}}))
-	setup.dial().do(numbered("set "+strings.Repeat("k", 1000)+"# 1;", 20) + "set big " + strings.Repeat("x", 50_000))
+	setup.dial().do(repeatNumbered("set "+strings.Repeat("k", 1000)+"# 1;", 20) + "set big " + strings.Repeat("x", 50_000))
 	f := serve(t, shop, options, agent.Account{Secret: secret, Profile: admin})
-	f.leave(0)
+	f.exhaustMemoryExcept(0)
 	c, other := f.dial(), f.dial()
 	other.expect("auth "+secret, "OK")
 	for _, command := range []string{
@@ -523,9 +523,9 @@ func TestMemoryOfUsers(t *testing.T) {
 	other.expect("script exists "+digest, "[1]")
 }
 
-func TestUnreadRepliesCount(t *testing.T) {
+func TestUnreadRepliesCountAsMemory(t *testing.T) {
 	f := start(t)
-	f.leave(3 << 20)
+	f.exhaustMemoryExcept(3 << 20)
 	client, socket := net.Pipe() // unlike TCP, it has no buffer
 	defer client.Close()
 	f.start(socket)
@@ -538,16 +538,16 @@ func TestUnreadRepliesCount(t *testing.T) {
 }
 
 // A lack of memory must not remove one command from a transaction.
-func TestTransactionWithoutRoom(t *testing.T) {
+func TestOutOfMemoryAbortsTheTransaction(t *testing.T) {
 	f := start(t)
 	c := f.dial()
 	digest := c.do(`script load "return redis.call('incr', 'b') --` + strings.Repeat("x", 20_000) + `"`)
-	f.leave(0)
+	f.exhaustMemoryExcept(0)
 	c.expect("multi; incr a; evalsha "+digest+" 0; exec", "OK QUEUED QUEUED OOM")
 	c.expect("exists a b", "0")
 }
 
-func TestConnectionsOfUsers(t *testing.T) {
+func TestConnectionsAreLimitedPerUser(t *testing.T) {
 	const secret = "0123456789abcdef"
 	admin := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(admin), "shop")

@@ -12,7 +12,7 @@ import (
 func ping(r request) reply {
 	switch len(r.args) {
 	case 1:
-		return status("PONG")
+		return simpleString("PONG")
 	case 2:
 		return r.args[1]
 	default:
@@ -22,7 +22,7 @@ func ping(r request) reply {
 
 func echo(r request) reply { return r.args[1] }
 
-func clock(request) reply {
+func serverTime(request) reply {
 	t := time.Now()
 	return []reply{strconv.FormatInt(t.Unix(), 10), strconv.Itoa(t.Nanosecond() / 1000)}
 }
@@ -33,7 +33,7 @@ func selectDB(r request) reply {
 		return errInteger
 	}
 	if db < 0 || db >= databases {
-		return failure("ERR DB index is out of range")
+		return respError("ERR DB index is out of range")
 	}
 	*r.db = int(db)
 	return statusOK
@@ -47,12 +47,12 @@ func quit(r request) reply {
 func reset(r request) reply {
 	c := r.conn
 	if err := c.setUser(c.server.users.Default()); err != nil {
-		return explain(err)
+		return errorReply(err)
 	}
 	c.db, c.multi, c.out.resp3 = 0, nil, false
-	c.label(&c.labels.name, "")
+	c.setLabel(&c.labels.name, "")
 	unwatch(r)
-	return status("RESET")
+	return simpleString("RESET")
 }
 
 func auth(r request) reply {
@@ -70,56 +70,56 @@ func auth(r request) reply {
 func (c *conn) login(name, secret string) reply {
 	user, ok := c.server.users.Login(secret)
 	if !ok || name != "default" && name != user.Name {
-		return failure("WRONGPASS invalid username-password pair or user is disabled.")
+		return respError("WRONGPASS invalid username-password pair or user is disabled.")
 	}
 	if err := c.setUser(user); err != nil {
-		return explain(err)
+		return errorReply(err)
 	}
 	return statusOK
 }
 
 func hello(r request) reply {
 	c := r.conn
-	protocol, ok := 2+flag(c.out.resp3), true
+	protocol, ok := 2+boolToInt(c.out.resp3), true
 	if len(r.args) > 1 {
 		protocol, ok = parseInt(r.args[1])
 	}
 	if !ok {
-		return failure("ERR Protocol version is not an integer or out of range")
+		return respError("ERR Protocol version is not an integer or out of range")
 	}
 	if protocol != 2 && protocol != 3 {
-		return failure("NOPROTO unsupported protocol version")
+		return respError("NOPROTO unsupported protocol version")
 	}
 	for i := 2; i < len(r.args); {
 		var result reply
-		switch word := r.word(i); {
+		switch word := r.lowerArg(i); {
 		case word == "auth" && i+2 < len(r.args):
 			result, i = c.login(r.args[i+1], r.args[i+2]), i+3
 		case word == "setname" && i+1 < len(r.args):
-			result, i = c.label(&c.labels.name, r.args[i+1]), i+2
+			result, i = c.setLabel(&c.labels.name, r.args[i+1]), i+2
 		default:
-			result = failuref("ERR Syntax error in HELLO option '%.128s'", r.args[i])
+			result = respErrorf("ERR Syntax error in HELLO option '%.128s'", r.args[i])
 		}
 		if result != statusOK {
 			return result
 		}
 	}
 	c.out.resp3 = protocol == 3
-	return pairs{
+	return mapReply{
 		"server", "redis", "version", redisVersion, "proto", protocol, "id", c.id,
 		"mode", "standalone", "role", "master", "modules", []reply{},
 	}
 }
 
-// labels is what a client has said about itself.
-type labels struct{ name, library, version string }
+// clientLabels is what a client has said about itself.
+type clientLabels struct{ name, library, version string }
 
-func (c *conn) label(field *string, text string) reply {
+func (c *conn) setLabel(field *string, text string) reply {
 	if strings.ContainsFunc(text, func(r rune) bool { return r < '!' || r > '~' }) {
-		return failure("ERR Client names cannot contain spaces, newlines or special characters.")
+		return respError("ERR Client names cannot contain spaces, newlines or special characters.")
 	}
 	if len(text) > 256 {
-		return failure("ERR Client names can have at most 256 bytes.")
+		return respError("ERR Client names can have at most 256 bytes.")
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -138,7 +138,7 @@ func (c *conn) describe() string {
 
 func manageClient(r request) reply {
 	c := r.conn
-	switch word, n := r.word(1), len(r.args)-2; {
+	switch word, n := r.lowerArg(1), len(r.args)-2; {
 	case word == "id" && n == 0:
 		return c.id
 	case word == "getname" && n == 0:
@@ -147,21 +147,21 @@ func manageClient(r request) reply {
 		}
 		return c.labels.name
 	case word == "setname" && n == 1:
-		return c.label(&c.labels.name, r.args[2])
-	case word == "setinfo" && n == 2 && r.word(2) == "lib-name":
-		return c.label(&c.labels.library, r.args[3])
-	case word == "setinfo" && n == 2 && r.word(2) == "lib-ver":
-		return c.label(&c.labels.version, r.args[3])
+		return c.setLabel(&c.labels.name, r.args[2])
+	case word == "setinfo" && n == 2 && r.lowerArg(2) == "lib-name":
+		return c.setLabel(&c.labels.library, r.args[3])
+	case word == "setinfo" && n == 2 && r.lowerArg(2) == "lib-ver":
+		return c.setLabel(&c.labels.version, r.args[3])
 	case (word == "no-evict" || word == "no-touch") && n == 1: // we never evict
 		return statusOK
 	case word == "info" && n == 0: // redis-py requires the fields that are constant here
 		return fmt.Sprintf("%s db=%d user=%s resp=%d idle=0 sub=0 psub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 "+
-			"obl=0 oll=0 omem=0 tot-mem=0\n", c.describe(), c.db, c.user.Name, 2+flag(c.out.resp3))
+			"obl=0 oll=0 omem=0 tot-mem=0\n", c.describe(), c.db, c.user.Name, 2+boolToInt(c.out.resp3))
 	case word == "list" && n == 0:
 		c.server.mu.Lock()
-		if !c.work.Take(len(c.server.conns) * smallReplyBytes) {
+		if !c.workMemory.Take(len(c.server.conns) * smallReplyBytes) {
 			c.server.mu.Unlock()
-			return errBuffers
+			return errOutOfMemory
 		}
 		conns := maps.Clone(c.server.conns)
 		c.server.mu.Unlock()

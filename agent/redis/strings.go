@@ -8,8 +8,8 @@ import (
 
 const (
 	valueBytesMax = 1 << 20
-	errLength     = failure("ERR string exceeds maximum allowed size (1 MiB)")
-	errBitOffset  = failure("ERR bit offset is not an integer or out of range")
+	errLength     = respError("ERR string exceeds maximum allowed size (1 MiB)")
+	errBitOffset  = respError("ERR bit offset is not an integer or out of range")
 )
 
 func valueOf(result clients.Result) reply {
@@ -23,88 +23,92 @@ func valueOf(result clients.Result) reply {
 	}
 }
 
-// inspect returns a step that computes its reply from the value of a key. A missing key is empty.
-func inspect(key string, answer func(value []byte) reply) step {
-	return single(op{kind: opGet, key: key, fetch: true}, func(result clients.Result) reply {
+// readValueStep returns a step that computes its reply from the value of a key. A missing key is empty.
+func readValueStep(key string, makeReply func(value []byte) reply) step {
+	return singleOpStep(op{kind: opGet, key: key, needsOldValue: true}, func(result clients.Result) reply {
 		if result.Omitted {
 			return errOmitted
 		}
-		return answer(result.Value)
+		return makeReply(result.Value)
 	})
 }
 
-func get(r request) step { return single(op{kind: opGet, key: r.key(1), fetch: true}, valueOf) }
+func get(r request) step {
+	return singleOpStep(op{kind: opGet, key: r.key(1), needsOldValue: true}, valueOf)
+}
 
-func getDel(r request) step { return single(op{kind: opDelete, key: r.key(1), fetch: true}, valueOf) }
+func getDel(r request) step {
+	return singleOpStep(op{kind: opDelete, key: r.key(1), needsOldValue: true}, valueOf)
+}
 
 func getSet(r request) step {
-	return single(op{kind: opPut, key: r.key(1), value: []byte(r.args[2]), fetch: true}, valueOf)
+	return singleOpStep(op{kind: opPut, key: r.key(1), value: []byte(r.args[2]), needsOldValue: true}, valueOf)
 }
 
 func set(r request) step {
 	o := op{kind: opPut, key: r.key(1), value: []byte(r.args[2])}
 	timeOption, timeIndex := "", 0
 	for i := 3; i < len(r.args); i++ {
-		word := r.word(i)
-		_, timed := units[word]
+		word := r.lowerArg(i)
+		_, timed := timeUnits[word]
 		switch {
 		case word == "nx" && o.kind != opPutIfPresent:
 			o.kind = opPutIfAbsent
 		case word == "xx" && o.kind != opPutIfAbsent:
 			o.kind = opPutIfPresent
 		case word == "get":
-			o.fetch = true
+			o.needsOldValue = true
 		case word == "keepttl" && timeOption == "":
 			o.expiry = keepExpiry
 		case timed && i+1 < len(r.args) && !o.expiry.keep && (timeOption == "" || timeOption == word):
 			i++
 			timeOption, timeIndex = word, i
 		default:
-			return fail(errSyntax)
+			return errorStep(errSyntax)
 		}
 	}
 	if timeOption != "" {
 		var err error
-		if o.expiry, err = r.expiry(timeIndex, units[timeOption], 1); err != nil {
-			return fail(err)
+		if o.expiry, err = r.parseExpiry(timeIndex, timeUnits[timeOption], 1); err != nil {
+			return errorStep(err)
 		}
 	}
-	answer := func(result clients.Result) reply {
+	makeReply := func(result clients.Result) reply {
 		created := o.kind == opPutIfAbsent && result.Succeeded
 		switch {
-		case o.fetch && !created:
+		case o.needsOldValue && !created:
 			return valueOf(result)
-		case !o.fetch && result.Succeeded:
+		case !o.needsOldValue && result.Succeeded:
 			return statusOK
 		default:
 			return nil
 		}
 	}
-	if o.expiry.change(o.key).kind != opDelete {
-		return single(o, answer)
+	if o.expiry.updateOp(o.key).kind != opDelete {
+		return singleOpStep(o, makeReply)
 	}
-	return computed(func(v *view) reply { // the expiry is in the past
+	return viewStep(func(v *view) reply { // the expiry is in the past
 		result := v.apply(o)
 		if result.Succeeded {
 			v.delete(o.key)
 		}
-		return answer(result)
+		return makeReply(result)
 	}, o.key)
 }
 
 func setNX(r request) step {
 	o := op{kind: opPutIfAbsent, key: r.key(1), value: []byte(r.args[2])}
-	return single(o, func(result clients.Result) reply { return flag(result.Succeeded) })
+	return singleOpStep(o, func(result clients.Result) reply { return boolToInt(result.Succeeded) })
 }
 
-func setEx(u unit) func(request) step {
+func setEx(u timeUnit) func(request) step {
 	return func(r request) step {
-		x, err := r.expiry(2, u, 1)
+		x, err := r.parseExpiry(2, u, 1)
 		if err != nil {
-			return fail(err)
+			return errorStep(err)
 		}
 		o := op{kind: opPut, key: r.key(1), value: []byte(r.args[3]), expiry: x}
-		return single(o, func(clients.Result) reply { return statusOK })
+		return singleOpStep(o, func(clients.Result) reply { return statusOK })
 	}
 }
 
@@ -113,47 +117,47 @@ func getEx(r request) step {
 		return get(r)
 	}
 	var x expiry
-	if u, timed := units[r.word(2)]; timed && len(r.args) == 4 {
+	if u, timed := timeUnits[r.lowerArg(2)]; timed && len(r.args) == 4 {
 		var err error
-		if x, err = r.expiry(3, u, 1); err != nil {
-			return fail(err)
+		if x, err = r.parseExpiry(3, u, 1); err != nil {
+			return errorStep(err)
 		}
-	} else if r.word(2) != "persist" || len(r.args) != 3 {
-		return fail(errSyntax)
+	} else if r.lowerArg(2) != "persist" || len(r.args) != 3 {
+		return errorStep(errSyntax)
 	}
-	o := x.change(r.key(1))
+	o := x.updateOp(r.key(1))
 	if o.kind == opDelete {
 		return getDel(r)
 	}
-	ops := []op{o, {kind: opGet, key: o.key, fetch: true}}
-	return direct(ops, func(results []clients.Result) reply { return ifChanged(results[0], valueOf(results[1])) })
+	ops := []op{o, {kind: opGet, key: o.key, needsOldValue: true}}
+	return opsStep(ops, func(results []clients.Result) reply { return replyIfExpirySet(results[0], valueOf(results[1])) })
 }
 
 func mget(r request) step {
 	steps := make([]step, len(r.args)-1)
 	for i := range steps {
-		steps[i] = single(op{kind: opGet, key: r.key(i + 1), fetch: true}, valueOf)
+		steps[i] = singleOpStep(op{kind: opGet, key: r.key(i + 1), needsOldValue: true}, valueOf)
 	}
-	return sequence(steps)
+	return combineSteps(steps)
 }
 
 func mset(r request) step {
 	if len(r.args)%2 == 0 {
-		return fail(errArity(r.name))
+		return errorStep(errArity(r.name))
 	}
 	var ops []op
 	for i := 1; i < len(r.args); i += 2 {
 		ops = append(ops, op{kind: opPut, key: r.key(i), value: []byte(r.args[i+1])})
 	}
-	return direct(ops, func([]clients.Result) reply { return statusOK })
+	return opsStep(ops, func([]clients.Result) reply { return statusOK })
 }
 
 func msetNX(r request) step {
 	if len(r.args)%2 == 0 {
-		return fail(errArity(r.name))
+		return errorStep(errArity(r.name))
 	}
 	puts := mset(r)
-	return computed(func(v *view) reply {
+	return viewStep(func(v *view) reply {
 		if slices.ContainsFunc(puts.keys, func(key string) bool { return v.get(key).found }) {
 			return int64(0)
 		}
@@ -163,18 +167,18 @@ func msetNX(r request) step {
 }
 
 func strlen(r request) step {
-	return inspect(r.key(1), func(value []byte) reply { return int64(len(value)) })
+	return readValueStep(r.key(1), func(value []byte) reply { return int64(len(value)) })
 }
 
 func getRange(r request) step {
 	start, startOK := parseInt(r.args[2])
 	end, endOK := parseInt(r.args[3])
 	if !startOK || !endOK {
-		return fail(errInteger)
+		return errorStep(errInteger)
 	}
-	return inspect(r.key(1), func(value []byte) reply {
+	return readValueStep(r.key(1), func(value []byte) reply {
 		length := int64(len(value))
-		index := func(i int64) int64 { return max(i+length*flag(i < 0), 0) }
+		index := func(i int64) int64 { return max(i+length*boolToInt(i < 0), 0) }
 		first, last := index(start), min(index(end), length-1)
 		if first > last || start < 0 && end < start {
 			return ""
@@ -198,21 +202,21 @@ func overwrite(v *view, key string, offset int64, part string) reply {
 
 func appendValue(r request) step {
 	key := r.key(1)
-	return computed(func(v *view) reply { return overwrite(v, key, int64(len(v.get(key).value)), r.args[2]) }, key)
+	return viewStep(func(v *view) reply { return overwrite(v, key, int64(len(v.get(key).value)), r.args[2]) }, key)
 }
 
 func setRange(r request) step {
 	offset, ok := parseInt(r.args[2])
 	switch {
 	case !ok:
-		return fail(errInteger)
+		return errorStep(errInteger)
 	case offset < 0:
-		return fail(failure("ERR offset is out of range"))
+		return errorStep(respError("ERR offset is out of range"))
 	case r.args[3] == "":
 		return strlen(r)
 	}
 	key := r.key(1)
-	return computed(func(v *view) reply { return overwrite(v, key, offset, r.args[3]) }, key)
+	return viewStep(func(v *view) reply { return overwrite(v, key, offset, r.args[3]) }, key)
 }
 
 // locateBit returns the byte that contains a bit, and the bit's mask.
@@ -226,30 +230,30 @@ func locateBit(value []byte, offset int64) (b, mask byte) {
 func getBit(r request) step {
 	offset, ok := parseInt(r.args[2])
 	if !ok || offset < 0 || offset >= 1<<32 {
-		return fail(errBitOffset)
+		return errorStep(errBitOffset)
 	}
-	return inspect(r.key(1), func(value []byte) reply {
+	return readValueStep(r.key(1), func(value []byte) reply {
 		b, mask := locateBit(value, offset)
-		return flag(b&mask != 0)
+		return boolToInt(b&mask != 0)
 	})
 }
 
 func setBit(r request) step {
 	offset, ok := parseInt(r.args[2])
 	if !ok || offset < 0 || offset/8 >= valueBytesMax {
-		return fail(errBitOffset)
+		return errorStep(errBitOffset)
 	}
 	if r.args[3] != "0" && r.args[3] != "1" {
-		return fail(failure("ERR bit is not an integer or out of range"))
+		return errorStep(respError("ERR bit is not an integer or out of range"))
 	}
 	key := r.key(1)
-	return computed(func(v *view) reply {
+	return viewStep(func(v *view) reply {
 		old, mask := locateBit(v.get(key).value, offset)
 		b := old &^ mask
 		if r.args[3] == "1" {
 			b |= mask
 		}
 		overwrite(v, key, offset/8, string([]byte{b}))
-		return flag(old&mask != 0)
+		return boolToInt(old&mask != 0)
 	}, key)
 }

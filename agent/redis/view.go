@@ -13,20 +13,20 @@ import (
 const (
 	// budgetBytes limits what a step can allocate on a view, including the work of its scripts.
 	budgetBytes = 64 << 20
-	errBudget   = failure("ERR the script or transaction needs too much memory or too many instructions; " +
+	errBudget   = respError("ERR the script or transaction needs too much memory or too many instructions; " +
 		"nothing was written")
 )
 
 // view is a local copy of some keys. It reads other keys when they are first used.
 type view struct {
-	ctx     context.Context
-	client  *clients.Client
-	memory  *memory.Reservation
-	paid    int // taken from memory; a further attempt uses it again
-	entries map[string]*entry
-	reads   int   // after more than one, the entries may be from different moments
-	spent   int   // of budgetBytes
-	err     error // if it is set, replies are meaningless and nothing is committed
+	ctx           context.Context
+	client        *clients.Client
+	memory        *memory.Reservation
+	reservedBytes int // taken from memory; a further attempt uses it again
+	entries       map[string]*entry
+	reads         int   // after more than one, the entries may be from different moments
+	chargedBytes  int   // of budgetBytes
+	err           error // if it is set, replies are meaningless and nothing is committed
 }
 
 // entry is a key in a view. Values are shared with replies, and must not be changed in place.
@@ -38,7 +38,7 @@ type entry struct {
 	written bool
 }
 
-func gets(keys []string) []clients.Op {
+func getOps(keys []string) []clients.Op {
 	ops := make([]clients.Op, len(keys))
 	for i, key := range keys {
 		ops[i] = clients.OpGet(key)
@@ -52,7 +52,7 @@ func readKeys(ctx context.Context, client *clients.Client, keys []string) ([]cli
 		result, err := client.Get(ctx, keys[0])
 		return []clients.Result{result}, err
 	}
-	result, err := client.Txn(ctx).Then(gets(keys)...).Commit()
+	result, err := client.Txn(ctx).Then(getOps(keys)...).Commit()
 	return result.Results, err
 }
 
@@ -61,7 +61,7 @@ func (v *view) read(keys []string) {
 		return
 	}
 	if len(v.entries)+len(keys) > keysMax {
-		v.err = errKeys
+		v.err = errTooManyKeys
 		return
 	}
 	var results []clients.Result
@@ -80,7 +80,7 @@ func (v *view) load(keys []string, results []clients.Result) {
 			omitted = append(omitted, keys[i])
 			continue
 		}
-		v.spend(len(r.Value))
+		v.charge(len(r.Value))
 		v.entries[keys[i]] = &entry{
 			version: r.Version, found: r.Found, value: r.Value, expiry: expiry{at: r.Expires, keep: true},
 		}
@@ -99,7 +99,7 @@ func (v *view) get(key string) *entry {
 }
 
 func (v *view) put(key string, value []byte, x expiry) {
-	v.spend(len(value))
+	v.charge(len(value))
 	e := v.get(key)
 	if e.found, e.value, e.written = true, value, true; !x.keep {
 		e.expiry = x
@@ -112,20 +112,20 @@ func (v *view) delete(key string) {
 	}
 }
 
-// spend uses a part of the budget, and reports whether the step can continue.
-func (v *view) spend(bytes int) bool {
+// charge uses a part of the budget, and reports whether the step can continue.
+func (v *view) charge(bytes int) bool {
 	if v.err != nil {
 		return false
 	}
-	v.spent += bytes
-	switch more := v.spent - v.paid + 1024; { // a script must not lock the pool for each instruction
-	case v.spent > budgetBytes:
+	v.chargedBytes += bytes
+	switch more := v.chargedBytes - v.reservedBytes + 1024; { // a script must not lock the pool for each instruction
+	case v.chargedBytes > budgetBytes:
 		v.err = errBudget
-	case v.spent <= v.paid:
+	case v.chargedBytes <= v.reservedBytes:
 	case v.memory.Take(more):
-		v.paid += more
+		v.reservedBytes += more
 	default:
-		v.err = errBuffers
+		v.err = errOutOfMemory
 	}
 	return v.err == nil
 }
@@ -174,8 +174,8 @@ func (v *view) apply(o op) clients.Result {
 	return result
 }
 
-// changed returns the sorted keys that commit would write.
-func (v *view) changed() (keys []string) {
+// changedKeys returns the sorted keys that commit would write.
+func (v *view) changedKeys() (keys []string) {
 	for key, e := range v.entries {
 		if e.written {
 			keys = append(keys, key)
@@ -189,19 +189,19 @@ func (v *view) changed() (keys []string) {
 // the current state or an error.
 func (v *view) commit(ctx context.Context) bool {
 	keys := slices.Sorted(maps.Keys(v.entries))
-	txn := v.client.Txn(ctx).Else(gets(keys)...)
+	txn := v.client.Txn(ctx).Else(getOps(keys)...)
 	for _, key := range keys {
 		e := v.entries[key]
 		txn.If(clients.CompareVersion(key, clients.Equal, e.version))
 		switch {
 		case e.written && e.found:
-			txn.Then(clients.OpPut(key, e.value, e.expiry.options()...))
+			txn.Then(clients.OpPut(key, e.value, e.expiry.putOptions()...))
 		case e.written:
 			txn.Then(clients.OpDelete(key))
 		}
 	}
 	result, err := txn.Commit()
-	*v = view{ctx: v.ctx, client: v.client, memory: v.memory, paid: v.paid, err: err}
+	*v = view{ctx: v.ctx, client: v.client, memory: v.memory, reservedBytes: v.reservedBytes, err: err}
 	if err == nil && !result.Succeeded {
 		v.load(keys, result.Results)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// attempt is one attempt to hold a lock, for writing or reading, or to win an election.
+// acquisition is one attempt to hold a lock, for writing or reading, or to win an election.
 //
 // To succeed, the attempt has to write the key mine in a transaction, on the condition that there is no obstacle
 // (rule F1). This ensures that the order of commands determines the holder, and not what this process believes. If an
@@ -18,62 +18,62 @@ import (
 // All keys are attached to the lease (rule F6), so the locks and queue places of a crashed process will be deleted
 // with it. They contain the unique ID of the attempt. It is used to detect whether an earlier copy of a step was
 // executed (rule F5), and ensures that an attempt never removes the keys of another one (rule F3).
-type attempt struct {
+type acquisition struct {
 	session *Session
 	name    string // prefix of all keys
 	id      string
 
-	mine   string     // exists as long as the attempt holds the lock
-	extra  []pair     // additional keys that exist together with mine
-	stamp  string     // a key that is written on success, and whose version is the token; if empty, mine is used
-	free   []obstacle // these must not exist
-	queues []string   // earlier waiters in these queues go first
-	queue  string     // the attempt's own queue
+	holderKey      string     // exists as long as the attempt holds the lock
+	extraKeys      []keyValue // additional keys that exist together with mine
+	tokenKey       string     // a key that is written on success, and whose version is the token; if empty, mine is used
+	blockers       []blocker  // these must not exist
+	blockingQueues []string   // earlier waiters in these queues go first
+	queue          string     // the attempt's own queue
 
-	ticket uint64
-	waiter string // key of the place in the queue; empty if there is none
+	ticket    uint64
+	waiterKey string // key of the place in the queue; empty if there is none
 }
 
-type pair struct {
+type keyValue struct {
 	key   string
 	value []byte
 }
 
-// obstacle is a key, or all keys with a prefix, that must not exist.
-type obstacle struct {
+// blocker is a key, or all keys with a prefix, that must not exist.
+type blocker struct {
 	key    string
 	prefix bool
 }
 
-func (o obstacle) absent() clients.Compare {
+func (o blocker) absent() clients.Compare {
 	if o.prefix {
 		return clients.Empty(clients.Prefix(o.key))
 	}
 	return clients.Absent(o.key)
 }
 
-func (o obstacle) look() clients.Op {
+func (o blocker) readOp() clients.Op {
 	if o.prefix {
 		return clients.OpRange(clients.Prefix(o.key), clients.Limit(1), clients.KeysOnly())
 	}
 	return clients.OpGet(o.key)
 }
 
-// enter acquires the lock and returns the token. If wait is set, it waits as long as necessary. If it fails, no keys
+// acquire acquires the lock and returns the token. If wait is set, it waits as long as necessary. If it fails, no keys
 // are left behind.
-func (a *attempt) enter(ctx context.Context, wait bool) (token uint64, err error) {
-	if err := a.session.admits(ctx, a.name); err != nil {
+func (a *acquisition) acquire(ctx context.Context, wait bool) (token uint64, err error) {
+	if err := a.session.checkUsable(ctx, a.name); err != nil {
 		return 0, err
 	}
-	ctx, release := a.session.bind(ctx)
+	ctx, release := a.session.bindContext(ctx)
 	defer release()
-	token, err = a.first(ctx, wait)
+	token, err = a.acquireOrTakeTicket(ctx, wait)
 	if err == nil && token == 0 && wait {
-		token, err = a.line(ctx)
+		token, err = a.waitInQueue(ctx)
 	}
 	switch {
 	case err != nil:
-		return 0, a.session.cleanUp(ctx, err, a.removal())
+		return 0, a.session.cleanUp(ctx, err, a.cleanupTxn())
 	case token == 0:
 		return 0, ErrHeld
 	}
@@ -82,49 +82,49 @@ func (a *attempt) enter(ctx context.Context, wait bool) (token uint64, err error
 
 // These are the positions of the results if the transaction has not acquired the lock.
 const (
-	atMine   = 0
-	atTicket = 1 // or the key in the queue
-	atAhead  = 2 // first the queues, then the obstacles
+	resultHolder       = 0
+	resultTicket       = 1 // or the key in the queue
+	resultPredecessors = 2 // first the queues, then the obstacles
 )
 
-// first acquires the lock if it is free and nobody is waiting. Otherwise, it takes a ticket.
-func (a *attempt) first(ctx context.Context, wait bool) (token uint64, err error) {
-	t := txn{when: a.conditions(), then: a.grab(), other: []clients.Op{clients.OpGet(a.mine)}}
+// acquireOrTakeTicket acquires the lock if it is free and nobody is waiting. Otherwise, it takes a ticket.
+func (a *acquisition) acquireOrTakeTicket(ctx context.Context, wait bool) (token uint64, err error) {
+	t := txn{conditions: a.conditions(), then: a.acquireOps(), otherwise: []clients.Op{clients.OpGet(a.holderKey)}}
 	if wait {
-		t.other = append(t.other, clients.OpIncrement(a.name+"/tickets", 1))
+		t.otherwise = append(t.otherwise, clients.OpIncrement(a.name+"/tickets", 1))
 	}
 	r, err := commit(ctx, a.session.store, t)
 	if err != nil {
 		return 0, err
 	}
-	token, err = a.entered(ctx, r)
+	token, err = a.acquiredToken(ctx, r)
 	if err != nil || token != 0 || !wait {
 		return token, err
 	}
-	a.ticket, err = strconv.ParseUint(string(r.Results[atTicket].Value), 10, 64)
+	a.ticket, err = strconv.ParseUint(string(r.Results[resultTicket].Value), 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("key %s/tickets does not contain a number: another program has changed it", a.name)
 	}
-	a.waiter = fmt.Sprintf("%s/%s/%016x-%s", a.name, a.queue, a.ticket, a.id)
+	a.waiterKey = fmt.Sprintf("%s/%s/%016x-%s", a.name, a.queue, a.ticket, a.id)
 	return 0, nil
 }
 
-// line waits in the queue until the attempt has acquired the lock.
-func (a *attempt) line(ctx context.Context) (token uint64, err error) {
+// waitInQueue waits in the queue until the attempt has acquired the lock.
+func (a *acquisition) waitInQueue(ctx context.Context) (token uint64, err error) {
 	for queued := false; ; {
-		look := []clients.Op{clients.OpGet(a.mine), a.session.put(a.waiter, []byte(a.id))}
-		for _, queue := range a.queues {
-			look = append(look, clients.OpRange(a.ahead(queue), clients.KeysOnly()))
+		readOps := []clients.Op{clients.OpGet(a.holderKey), a.session.leasedPut(a.waiterKey, []byte(a.id))}
+		for _, queue := range a.blockingQueues {
+			readOps = append(readOps, clients.OpRange(a.predecessors(queue), clients.KeysOnly()))
 		}
-		for _, o := range a.free {
-			look = append(look, o.look())
+		for _, o := range a.blockers {
+			readOps = append(readOps, o.readOp())
 		}
-		t := txn{then: look}
+		t := txn{then: readOps}
 		if queued {
-			look[atTicket] = clients.OpGet(a.waiter)
+			readOps[resultTicket] = clients.OpGet(a.waiterKey)
 			t = txn{
-				when: append(a.conditions(), clients.Exists(a.waiter)),
-				then: append(a.grab(), clients.OpDelete(a.waiter)), other: look,
+				conditions: append(a.conditions(), clients.Exists(a.waiterKey)),
+				then:       append(a.acquireOps(), clients.OpDelete(a.waiterKey)), otherwise: readOps,
 			}
 		}
 		r, err := commit(ctx, a.session.store, t)
@@ -132,74 +132,74 @@ func (a *attempt) line(ctx context.Context) (token uint64, err error) {
 			return 0, err
 		}
 		if !queued {
-			if err := refused(r.Results[atTicket]); err != nil {
+			if err := leasedPutError(r.Results[resultTicket]); err != nil {
 				return 0, err
 			}
-		} else if token, err := a.entered(ctx, r); err != nil || token != 0 {
+		} else if token, err := a.acquiredToken(ctx, r); err != nil || token != 0 {
 			return token, err
 		}
-		queued = r.Results[atTicket].Found // if someone has deleted it by hand, create it again
-		if err := a.await(ctx, r); err != nil {
+		queued = r.Results[resultTicket].Found // if someone has deleted it by hand, create it again
+		if err := a.awaitPredecessor(ctx, r); err != nil {
 			return 0, err
 		}
 	}
 }
 
-// ahead returns the waiters of a queue that come before the attempt. Without a ticket, this is the whole queue.
-func (a *attempt) ahead(queue string) clients.Span {
+// predecessors returns the waiters of a queue that come before the attempt. Without a ticket, this is the whole queue.
+func (a *acquisition) predecessors(queue string) clients.Span {
 	span := clients.Prefix(a.name + "/" + queue + "/")
-	if a.waiter != "" {
+	if a.waiterKey != "" {
 		span.End = fmt.Sprintf("%s%016x", span.From, a.ticket)
 	}
 	return span
 }
 
-func (a *attempt) conditions() []clients.Compare {
+func (a *acquisition) conditions() []clients.Compare {
 	var conditions []clients.Compare
-	for _, o := range a.free {
+	for _, o := range a.blockers {
 		conditions = append(conditions, o.absent())
 	}
-	for _, queue := range a.queues {
-		conditions = append(conditions, clients.Empty(a.ahead(queue)))
+	for _, queue := range a.blockingQueues {
+		conditions = append(conditions, clients.Empty(a.predecessors(queue)))
 	}
 	return conditions
 }
 
-// grab returns the operations that acquire the lock.
-func (a *attempt) grab() []clients.Op {
-	ops := []clients.Op{a.session.put(a.mine, []byte(a.id))}
-	if a.stamp != "" {
-		ops = append(ops, clients.OpPut(a.stamp, []byte(a.id)))
+// acquireOps returns the operations that acquire the lock.
+func (a *acquisition) acquireOps() []clients.Op {
+	ops := []clients.Op{a.session.leasedPut(a.holderKey, []byte(a.id))}
+	if a.tokenKey != "" {
+		ops = append(ops, clients.OpPut(a.tokenKey, []byte(a.id)))
 	}
-	for _, p := range a.extra {
-		ops = append(ops, a.session.put(p.key, p.value))
+	for _, p := range a.extraKeys {
+		ops = append(ops, a.session.leasedPut(p.key, p.value))
 	}
 	return ops
 }
 
-// entered returns the token if the transaction or an earlier copy of it has acquired the lock, and 0 otherwise.
-func (a *attempt) entered(ctx context.Context, r answer) (token uint64, err error) {
-	mine := r.Results[atMine]
+// acquiredToken returns the token if the transaction or an earlier copy of it has acquired the lock, and 0 otherwise.
+func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token uint64, err error) {
+	holder := r.Results[resultHolder]
 	if r.Succeeded {
-		for _, one := range r.Results[:len(a.grab())] {
-			if err := refused(one); err != nil {
+		for _, one := range r.Results[:len(a.acquireOps())] {
+			if err := leasedPutError(one); err != nil {
 				return 0, err // enter removes the rest
 			}
 		}
 	}
 	switch {
-	case !r.Succeeded && (!mine.Found || string(mine.Value) != a.id):
+	case !r.Succeeded && (!holder.Found || string(holder.Value) != a.id):
 		return 0, nil
-	case a.stamp == "":
-		return mine.Version, nil
+	case a.tokenKey == "":
+		return holder.Version, nil
 	case r.Succeeded:
-		return r.Results[atMine+1].Version, nil
+		return r.Results[resultHolder+1].Version, nil
 	}
 	// An earlier copy acquired the lock, and other processes might have written to stamp since. We can use a new token
 	// instead, as long as we hold the lock.
 	again, err := commit(ctx, a.session.store, txn{
-		when: []clients.Compare{clients.CompareValue(a.mine, clients.Equal, []byte(a.id))},
-		then: []clients.Op{clients.OpPut(a.stamp, []byte(a.id))},
+		conditions: []clients.Compare{clients.CompareValue(a.holderKey, clients.Equal, []byte(a.id))},
+		then:       []clients.Op{clients.OpPut(a.tokenKey, []byte(a.id))},
 	})
 	switch {
 	case err != nil:
@@ -210,53 +210,53 @@ func (a *attempt) entered(ctx context.Context, r answer) (token uint64, err erro
 	return again.Results[0].Version, nil
 }
 
-// await waits for the last waiter ahead of the attempt, or if there is none, for an obstacle. The key existed in the
+// awaitPredecessor waits for the last waiter ahead of the attempt, or if there is none, for an obstacle. The key existed in the
 // result r, which ensures that no change after that is missed (rule F7).
-func (a *attempt) await(ctx context.Context, r answer) error {
-	for i := range a.queues {
-		if before := r.Results[atAhead+i].Page.Pairs; len(before) > 0 {
+func (a *acquisition) awaitPredecessor(ctx context.Context, r commitResult) error {
+	for i := range a.blockingQueues {
+		if before := r.Results[resultPredecessors+i].Page.Pairs; len(before) > 0 {
 			last := before[len(before)-1]
-			return await(ctx, a.session.store, rival{last.Key, last.Version})
+			return awaitChange(ctx, a.session.store, keyVersion{last.Key, last.Version})
 		}
 	}
-	for i, o := range a.free {
-		shown := r.Results[atAhead+len(a.queues)+i]
+	for i, o := range a.blockers {
+		observed := r.Results[resultPredecessors+len(a.blockingQueues)+i]
 		switch {
-		case len(shown.Page.Pairs) > 0:
-			return await(ctx, a.session.store, rival{shown.Page.Pairs[0].Key, shown.Page.Pairs[0].Version})
-		case shown.Found:
-			return await(ctx, a.session.store, rival{o.key, shown.Version})
+		case len(observed.Page.Pairs) > 0:
+			return awaitChange(ctx, a.session.store, keyVersion{observed.Page.Pairs[0].Key, observed.Page.Pairs[0].Version})
+		case observed.Found:
+			return awaitChange(ctx, a.session.store, keyVersion{o.key, observed.Version})
 		}
 	}
 	return nil
 }
 
-// removal returns a transaction that only removes the keys of this attempt.
-func (a *attempt) removal() txn {
-	var traces []clients.Op
-	if a.waiter != "" {
-		traces = append(traces, clients.OpDelete(a.waiter))
+// cleanupTxn returns a transaction that only removes the keys of this attempt.
+func (a *acquisition) cleanupTxn() txn {
+	var dequeueOps []clients.Op
+	if a.waiterKey != "" {
+		dequeueOps = append(dequeueOps, clients.OpDelete(a.waiterKey))
 	}
-	held := []clients.Op{clients.OpDelete(a.mine)}
-	for _, p := range a.extra {
+	held := []clients.Op{clients.OpDelete(a.holderKey)}
+	for _, p := range a.extraKeys {
 		held = append(held, clients.OpDelete(p.key))
 	}
 	return txn{
-		when:  []clients.Compare{clients.CompareValue(a.mine, clients.Equal, []byte(a.id))},
-		then:  append(held, traces...),
-		other: traces,
+		conditions: []clients.Compare{clients.CompareValue(a.holderKey, clients.Equal, []byte(a.id))},
+		then:       append(held, dequeueOps...),
+		otherwise:  dequeueOps,
 	}
 }
 
-// leave releases the lock. If ctx ends first, the session continues in the background.
-func (a *attempt) leave(ctx context.Context) error {
-	ctx, release := a.session.bind(ctx)
+// release releases the lock. If ctx ends first, the session continues in the background.
+func (a *acquisition) release(ctx context.Context) error {
+	ctx, release := a.session.bindContext(ctx)
 	defer release()
-	r, err := commit(ctx, a.session.store, a.removal())
+	r, err := commit(ctx, a.session.store, a.cleanupTxn())
 	switch {
 	case err != nil:
-		return a.session.cleanUp(ctx, err, a.removal())
-	case !r.Succeeded && r.repeated == nil:
+		return a.session.cleanUp(ctx, err, a.cleanupTxn())
+	case !r.Succeeded && r.earlierCopy == nil:
 		return ErrLost
 	}
 	return nil

@@ -22,15 +22,15 @@ type Barrier struct {
 // NewBarrier returns the barrier with the given name. It uses all keys that begin with the name and a slash.
 func NewBarrier(s *Session, name string) *Barrier { return &Barrier{session: s, name: name} }
 
-func (b *Barrier) attempt() *attempt {
+func (b *Barrier) newAcquisition() *acquisition {
 	m := Mutex{session: b.session, name: b.name}
-	return m.attempt()
+	return m.newAcquisition()
 }
 
 // Hold closes the barrier. If it is already held, ErrHeld is returned. If the session ends before Open is called,
 // Wait returns ErrAbandoned.
 func (b *Barrier) Hold(ctx context.Context) (*Hold, error) {
-	l, err := b.attempt().lock(ctx, "hold barrier", false)
+	l, err := b.newAcquisition().lock(ctx, "hold barrier", false)
 	if err != nil {
 		return nil, err
 	}
@@ -44,24 +44,24 @@ type Hold struct{ lock *Lock }
 // Open should be called again.
 func (h *Hold) Open(ctx context.Context) error {
 	if err := h.open(ctx); err != nil {
-		return fmt.Errorf("open barrier %q: %w", h.lock.attempt.name, err)
+		return fmt.Errorf("open barrier %q: %w", h.lock.acquisition.name, err)
 	}
 	return nil
 }
 
 func (h *Hold) open(ctx context.Context) error {
-	a := h.lock.attempt
-	ctx, release := a.session.bind(ctx)
+	a := h.lock.acquisition
+	ctx, release := a.session.bindContext(ctx)
 	defer release()
 	opened := strconv.FormatUint(h.lock.token, 10)
 	r, err := commit(ctx, a.session.store, txn{
-		when: []clients.Compare{clients.CompareVersion(a.mine, clients.Equal, h.lock.token)},
-		then: []clients.Op{clients.OpDelete(a.mine), clients.OpPut(a.name+"/opened", []byte(opened))},
+		conditions: []clients.Compare{clients.CompareVersion(a.holderKey, clients.Equal, h.lock.token)},
+		then:       []clients.Op{clients.OpDelete(a.holderKey), clients.OpPut(a.name+"/opened", []byte(opened))},
 	})
 	switch {
 	case err != nil:
 		return err
-	case !r.Succeeded && r.repeated == nil:
+	case !r.Succeeded && r.earlierCopy == nil:
 		return ErrLost
 	}
 	return nil
@@ -80,33 +80,33 @@ func (b *Barrier) Wait(ctx context.Context) error {
 }
 
 func (b *Barrier) wait(ctx context.Context) error {
-	ctx, release := b.session.bind(ctx)
+	ctx, release := b.session.bindContext(ctx)
 	defer release()
-	look := txn{then: []clients.Op{clients.OpGet(b.name + "/holder"), clients.OpGet(b.name + "/opened")}}
-	r, err := commit(ctx, b.session.store, look)
+	readOps := txn{then: []clients.Op{clients.OpGet(b.name + "/holder"), clients.OpGet(b.name + "/opened")}}
+	r, err := commit(ctx, b.session.store, readOps)
 	if err != nil {
 		return err
 	}
 	held := r.Results[0].Version
 	for r.Results[0].Found && r.Results[0].Version == held {
-		if err := await(ctx, b.session.store, rival{b.name + "/holder", held}); err != nil {
+		if err := awaitChange(ctx, b.session.store, keyVersion{b.name + "/holder", held}); err != nil {
 			return err
 		}
-		if r, err = commit(ctx, b.session.store, look); err != nil {
+		if r, err = commit(ctx, b.session.store, readOps); err != nil {
 			return err
 		}
 	}
 	if held == 0 {
 		return nil
 	}
-	opened, err := openedBy(r.Results[1])
+	opened, err := parseOpenedVersion(r.Results[1])
 	if err == nil && opened < held {
 		err = ErrAbandoned
 	}
 	return err
 }
 
-func openedBy(r clients.Result) (uint64, error) {
+func parseOpenedVersion(r clients.Result) (uint64, error) {
 	if !r.Found {
 		return 0, nil
 	}

@@ -20,22 +20,22 @@ const TTLDefault = 10 * time.Second
 // The client must not be closed before the session. It should not use clients.WithoutSession, because the lease would
 // have to be ended after a write with an unknown outcome.
 func NewSession(ctx context.Context, client *clients.Client, ttl time.Duration) (*Session, error) {
-	return newSession(ctx, cluster{client}, cmp.Or(ttl, TTLDefault))
+	return newSession(ctx, clientStore{client}, cmp.Or(ttl, TTLDefault))
 }
 
 // Observe follows an election without being a candidate, see Election.Observe.
 func Observe(ctx context.Context, client *clients.Client, name string) iter.Seq2[Leader, error] {
-	return observer{store: cluster{client}, name: name}.all(ctx)
+	return observer{store: clientStore{client}, name: name}.leaders(ctx)
 }
 
-// cluster is the implementation of store that uses a client.
-type cluster struct{ client *clients.Client }
+// clientStore is the implementation of store that uses a client.
+type clientStore struct{ client *clients.Client }
 
-func (c cluster) commit(ctx context.Context, t txn) (clients.TxnResult, error) {
-	return c.client.Txn(ctx).If(t.when...).Then(t.then...).Else(t.other...).Commit()
+func (c clientStore) commit(ctx context.Context, t txn) (clients.TxnResult, error) {
+	return c.client.Txn(ctx).If(t.conditions...).Then(t.then...).Else(t.otherwise...).Commit()
 }
 
-func (c cluster) settle(ctx context.Context, id clients.RequestID) (clients.Outcome, error) {
+func (c clientStore) resolveOutcome(ctx context.Context, id clients.RequestID) (clients.Outcome, error) {
 	r, err := c.client.Outcome(ctx, id)
 	if errors.Is(err, clients.ErrSessionExpired) || errors.Is(err, clients.ErrOutcomeForgotten) {
 		// The outcome cannot be determined any more. For the same reason, no copy can take effect any more.
@@ -44,18 +44,18 @@ func (c cluster) settle(ctx context.Context, id clients.RequestID) (clients.Outc
 	return r.Outcome, err
 }
 
-func (c cluster) grant(ctx context.Context, ttl time.Duration) (lease, error) {
+func (c clientStore) grant(ctx context.Context, ttl time.Duration) (lease, error) {
 	return c.client.GrantLease(ctx, ttl)
 }
 
-// changed starts to watch at a state that includes all writes that this client has seen.
-func (c cluster) changed(ctx context.Context, key string, version uint64) error {
+// awaitChange starts to watch at a state that includes all writes that this client has seen.
+func (c clientStore) awaitChange(ctx context.Context, key string, version uint64) error {
 	watch, err := c.client.Watch(ctx, clients.SingleKey(key), clients.WithState())
 	if err != nil {
 		return err
 	}
 	defer watch.Close()
-	shown, current := uint64(0), false
+	observed, current := uint64(0), false
 	for {
 		event, err := watch.Next(ctx)
 		if err != nil {
@@ -63,17 +63,17 @@ func (c cluster) changed(ctx context.Context, key string, version uint64) error 
 		}
 		switch event.Type {
 		case clients.EventState, clients.EventPut:
-			shown = event.Version
+			observed = event.Version
 		case clients.EventDelete:
-			shown = 0
+			observed = 0
 		case clients.EventAdd:
 			return nil
 		case clients.EventResync:
-			shown, current = 0, false
+			observed, current = 0, false
 		case clients.EventCurrent:
 			current = true
 		}
-		if current && shown != version {
+		if current && observed != version {
 			return nil
 		}
 	}

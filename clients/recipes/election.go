@@ -22,7 +22,7 @@ func NewElection(s *Session, name string) *Election { return &Election{Mutex{ses
 // Campaign waits until the caller is the leader. Observers can read the value, which might be an address for example.
 // The errors are the same as for Mutex.Lock.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
-	l, err := e.mutex.attempt(pair{e.mutex.name + "/value", value}).lock(ctx, "campaign for", true)
+	l, err := e.mutex.newAcquisition(keyValue{e.mutex.name + "/value", value}).lock(ctx, "campaign for", true)
 	if err != nil {
 		return nil, err
 	}
@@ -41,18 +41,18 @@ func (l *Leadership) Lost() <-chan struct{} { return l.lock.Lost() }
 // Proclaim changes the value. If the term is over, the error matches ErrLost and the value is not changed.
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	if err := l.proclaim(ctx, value); err != nil {
-		return fmt.Errorf("proclaim in %q: %w", l.lock.attempt.name, err)
+		return fmt.Errorf("proclaim in %q: %w", l.lock.acquisition.name, err)
 	}
 	return nil
 }
 
 func (l *Leadership) proclaim(ctx context.Context, value []byte) error {
-	a := l.lock.attempt
-	bound, release := a.session.bind(ctx)
+	a := l.lock.acquisition
+	bound, release := a.session.bindContext(ctx)
 	defer release()
 	r, err := commit(bound, a.session.store, txn{
-		when: []clients.Compare{clients.CompareVersion(a.mine, clients.Equal, l.lock.token)},
-		then: []clients.Op{a.session.put(a.extra[0].key, value)},
+		conditions: []clients.Compare{clients.CompareVersion(a.holderKey, clients.Equal, l.lock.token)},
+		then:       []clients.Op{a.session.leasedPut(a.extraKeys[0].key, value)},
 	})
 	switch {
 	case err != nil:
@@ -60,13 +60,13 @@ func (l *Leadership) proclaim(ctx context.Context, value []byte) error {
 	case !r.Succeeded:
 		return ErrLost
 	}
-	return refused(r.Results[0])
+	return leasedPutError(r.Results[0])
 }
 
 // Resign ends the term. The errors are the same as for Lock.Unlock.
 func (l *Leadership) Resign(ctx context.Context) error {
-	if err := l.lock.attempt.leave(ctx); err != nil {
-		return fmt.Errorf("resign from %q: %w", l.lock.attempt.name, err)
+	if err := l.lock.acquisition.release(ctx); err != nil {
+		return fmt.Errorf("resign from %q: %w", l.lock.acquisition.name, err)
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 // values might be skipped, but tokens never decrease. If there is no leader, the token is 0. Observe does not depend
 // on the session.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
-	return observer{store: e.mutex.session.store, name: e.mutex.name}.all(ctx)
+	return observer{store: e.mutex.session.store, name: e.mutex.name}.leaders(ctx)
 }
 
 // observer follows an election.
@@ -98,27 +98,27 @@ type observer struct {
 }
 
 // read returns the leader and the version of its value.
-func (o observer) read(ctx context.Context) (Leader, rival, error) {
+func (o observer) read(ctx context.Context) (Leader, keyVersion, error) {
 	r, err := commit(ctx, o.store, txn{then: []clients.Op{
 		clients.OpGet(o.name + "/holder"), clients.OpGet(o.name + "/value"),
 	}})
 	if err != nil {
-		return Leader{}, rival{}, fmt.Errorf("read the leader of %q: %w", o.name, err)
+		return Leader{}, keyVersion{}, fmt.Errorf("read the leader of %q: %w", o.name, err)
 	}
 	holder, value := r.Results[0], r.Results[1]
-	return Leader{Token: holder.Version, Value: value.Value}, rival{o.name + "/value", value.Version}, nil
+	return Leader{Token: holder.Version, Value: value.Value}, keyVersion{o.name + "/value", value.Version}, nil
 }
 
-func (o observer) all(ctx context.Context) iter.Seq2[Leader, error] {
+func (o observer) leaders(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
-		for first, before := true, (rival{}); ; {
+		for first, before := true, (keyVersion{}); ; {
 			leader, seen, err := o.read(ctx)
 			if err == nil && (first || seen != before) && !yield(leader, nil) {
 				return
 			}
 			if err == nil {
 				first, before = false, seen
-				err = await(ctx, o.store, seen)
+				err = awaitChange(ctx, o.store, seen)
 			}
 			if err != nil {
 				yield(Leader{}, err)

@@ -13,18 +13,18 @@ import (
 	"github.com/epaxos/epaxos/experiments/loopback"
 )
 
-// one is the cluster that the examples use. The first example starts its only replica.
+// exampleCluster is the cluster that the examples use. The first example starts its only replica.
 var (
-	one = sync.OnceValues(func() (*loopback.Cluster, error) {
-		began = true
+	exampleCluster = sync.OnceValues(func() (*loopback.Cluster, error) {
+		exampleClusterStarted = true
 		return loopback.New(loopback.Options{Replicas: 1})
 	})
-	began bool
+	exampleClusterStarted bool
 )
 
 // connect returns a client of it.
 func connect(ctx context.Context) *clients.Client {
-	cluster, err := one()
+	cluster, err := exampleCluster()
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -37,8 +37,8 @@ func connect(ctx context.Context) *clients.Client {
 
 func TestMain(m *testing.M) {
 	code := m.Run()
-	if began {
-		cluster, err := one()
+	if exampleClusterStarted {
+		cluster, err := exampleCluster()
 		if err == nil {
 			err = cluster.Close()
 		}
@@ -50,7 +50,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func within(t *testing.T, d time.Duration) context.Context {
+func contextWithTimeout(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)
 	return ctx

@@ -16,32 +16,32 @@ type simLease struct {
 	p    *process
 	id   epaxos.SessionID
 	ttl  time.Duration
-	over chan struct{}
+	done chan struct{}
 	once sync.Once
 
-	mu    sync.Mutex
-	until time.Time
-	err   error
+	mu         sync.Mutex
+	validUntil time.Time
+	err        error
 }
 
 func (p *process) grant(ctx context.Context, ttl time.Duration) (lease, error) {
 	began := time.Now()
-	r, err := p.operate(ctx, epaxos.SessionID{}, wire.SessionOp{
+	r, err := p.doSessionOp(ctx, epaxos.SessionID{}, wire.SessionOp{
 		Kind: wire.SessionGrant, TTL: uint64(ttl.Milliseconds()),
 	})
 	if err != nil {
 		return nil, err
 	}
-	l := &simLease{p: p, id: r.ID, ttl: ttl, over: make(chan struct{})}
-	l.until = began.Add(ttl * 9 / 10)
-	go l.keep()
-	go l.doubt()
+	l := &simLease{p: p, id: r.ID, ttl: ttl, done: make(chan struct{})}
+	l.validUntil = began.Add(ttl * 9 / 10)
+	go l.keepAliveLoop()
+	go l.expiryLoop()
 	return l, nil
 }
 
 func (l *simLease) ID() clients.LeaseID { return clients.LeaseID(l.id) }
 
-func (l *simLease) Done() <-chan struct{} { return l.over }
+func (l *simLease) Done() <-chan struct{} { return l.done }
 
 func (l *simLease) Err() error {
 	l.mu.Lock()
@@ -54,17 +54,17 @@ func (l *simLease) end(err error) {
 		l.mu.Lock()
 		l.err = err
 		l.mu.Unlock()
-		close(l.over)
+		close(l.done)
 	})
 }
 
-// keep sends keep-alives for the lease, and for the session that is used to number the requests.
-func (l *simLease) keep() {
+// keepAliveLoop sends keep-alives for the lease, and for the session that is used to number the requests.
+func (l *simLease) keepAliveLoop() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	go func() {
 		select {
-		case <-l.over:
+		case <-l.done:
 		case <-l.p.dead:
 			l.end(clients.ErrClosed)
 		}
@@ -76,9 +76,9 @@ func (l *simLease) keep() {
 		case <-ctx.Done():
 			return
 		}
-		l.p.gate([]byte("keep"))
+		l.p.waitWhilePaused([]byte("keep"))
 		sent := time.Now()
-		r, err := l.p.operate(ctx, l.id, wire.SessionOp{Kind: wire.SessionKeep})
+		r, err := l.p.doSessionOp(ctx, l.id, wire.SessionOp{Kind: wire.SessionKeep})
 		switch {
 		case err != nil:
 		case r.Gone:
@@ -86,34 +86,34 @@ func (l *simLease) keep() {
 			return
 		default:
 			l.mu.Lock()
-			l.until = sent.Add(l.ttl * 9 / 10)
+			l.validUntil = sent.Add(l.ttl * 9 / 10)
 			l.mu.Unlock()
 		}
-		l.p.w.mu.Lock()
-		names := l.p.session
-		l.p.w.mu.Unlock()
-		if !names.IsZero() {
-			if r, err := l.p.operate(ctx, names, wire.SessionOp{Kind: wire.SessionKeep}); err == nil && r.Gone {
-				l.p.forgetSession(names)
+		l.p.sim.mu.Lock()
+		sessionID := l.p.session
+		l.p.sim.mu.Unlock()
+		if !sessionID.IsZero() {
+			if r, err := l.p.doSessionOp(ctx, sessionID, wire.SessionOp{Kind: wire.SessionKeep}); err == nil && r.Gone {
+				l.p.dropSession(sessionID)
 			}
 		}
 	}
 }
 
-// doubt ends the lease when it might have expired. A suspended process will not notice this.
-func (l *simLease) doubt() {
+// expiryLoop ends the lease when it might have expired. A suspended process will not notice this.
+func (l *simLease) expiryLoop() {
 	for {
 		l.mu.Lock()
-		left := time.Until(l.until)
+		left := time.Until(l.validUntil)
 		l.mu.Unlock()
 		if left <= 0 {
-			l.p.gate([]byte("doubt"))
+			l.p.waitWhilePaused([]byte("doubt"))
 			l.end(clients.ErrLeaseUnconfirmed)
 			return
 		}
 		select {
 		case <-time.After(left):
-		case <-l.over:
+		case <-l.done:
 			return
 		}
 	}
@@ -122,7 +122,7 @@ func (l *simLease) doubt() {
 func (l *simLease) Revoke(ctx context.Context) error {
 	l.end(clients.ErrClosed)
 	for {
-		r, err := l.p.operate(ctx, l.id, wire.SessionOp{Kind: wire.SessionClose})
+		r, err := l.p.doSessionOp(ctx, l.id, wire.SessionOp{Kind: wire.SessionClose})
 		if err == nil && r.Gone || ctx.Err() != nil || l.p.killed() {
 			return err
 		}

@@ -17,135 +17,134 @@ import (
 )
 
 var (
-	locksSeed = flag.Uint64("locks-seed", 0, "run this seed only")
-	locksRuns = flag.Uint64("locks-runs", 3, "how many seeds")
+	seedFlag = flag.Uint64("seed", 0, "run this seed only")
+	runsFlag = flag.Uint64("runs", 3, "how many seeds")
 )
 
-// actors are processes that use all recipes, first with faults and then without.
-type actors struct {
-	*world
-	*book
-	seed   uint64
-	wg     sync.WaitGroup
-	stopMu sync.Mutex
-	calm   bool // the faults have ended
+// workload are processes that use all recipes, first with faults and then without.
+type workload struct {
+	*simulation
+	*checker
+	seed        uint64
+	wg          sync.WaitGroup
+	faultsEnded bool // the faults have ended
 }
 
 const (
-	leaseTTL    = 2 * time.Second
-	troubleFor  = 40 * time.Second
-	patience    = 2 * time.Minute // after the faults, everything must finish within this time
-	processes   = 5
-	lockNames   = 2
-	worldPrefix = "sim/"
+	leaseTTL        = 2 * time.Second
+	faultDuration   = 40 * time.Second
+	progressTimeout = 2 * time.Minute // after the faults, everything must finish within this time
+	processes       = 5
+	lockNames       = 2
+	keyPrefix       = "sim/"
 )
 
-// TestLocks checks the recipes under random faults. A token must have only one holder, a resource with a fence must
+// TestRecipesUnderFaults checks the recipes under random faults. A token must have only one holder, a resource with a fence must
 // never see an older token after a newer one, processes with correct clocks must exclude each other, every waiter
 // should get the lock eventually, and no keys should be left behind.
-func TestLocks(t *testing.T) {
-	var sum tally
+func TestRecipesUnderFaults(t *testing.T) {
+	var sum coverage
 	if testing.Short() {
-		*locksRuns = min(*locksRuns, 2)
+		*runsFlag = min(*runsFlag, 2)
 	}
-	for seed := range *locksRuns {
-		if *locksSeed != 0 {
-			seed = *locksSeed - 1
+	for seed := range *runsFlag {
+		if *seedFlag != 0 {
+			seed = *seedFlag - 1
 		}
 		one, err := runLocks(t, seed+1)
 		if err != nil {
-			t.Fatalf("seed %d: %v\nrepeat: go test ./clients/recipes -run TestLocks -args -locks-seed=%d", seed+1, err, seed+1)
+			t.Fatalf("seed %d: %v\nrepeat: go test ./clients/recipes -run TestRecipesUnderFaults -args -seed=%d", seed+1, err, seed+1)
 		}
 		sum.add(one)
-		if *locksSeed != 0 {
+		if *seedFlag != 0 {
 			break
 		}
 	}
 	t.Logf("%+v", sum)
-	if *locksSeed == 0 && *locksRuns >= 10 && (sum.waited == 0 || sum.stale == 0 || sum.lost == 0 || sum.unknowns == 0 ||
+	if *seedFlag == 0 && *runsFlag >= 10 && (sum.waited == 0 || sum.stale == 0 || sum.lost == 0 || sum.unknowns == 0 ||
 		sum.cancelled == 0 || sum.observed == 0 || sum.items == 0 || sum.overlaps == 0) {
 		t.Errorf("the test covers too little: %+v", sum)
 	}
 }
 
 // runLocks runs one seed.
-func runLocks(t *testing.T, seed uint64) (sum tally, err error) {
+func runLocks(t *testing.T, seed uint64) (sum coverage, err error) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, seed)
-		a := &actors{world: w, book: newBook(w), seed: seed}
-		a.honest = seed%3 == 0
+		w := newSimulation(t, seed)
+		a := &workload{simulation: w, checker: newChecker(w), seed: seed}
+		a.noTimingFaults = seed%3 == 0
 		time.Sleep(500 * time.Millisecond)
 		for i := range uint64(processes) {
-			a.wg.Go(func() { a.live(i) })
+			a.wg.Go(func() { a.runProcesses(i) })
 		}
-		a.wg.Go(a.trouble)
+		a.wg.Go(a.injectReplicaFaults)
 		a.wg.Wait()
 		if w.failed() == nil {
 			a.finish()
 		}
 		err = w.stop()
-		sum = a.tally
+		sum = a.coverage
 	})
 	return sum, err
 }
 
-func (w *world) failed() error {
+func (w *simulation) failed() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.failure
 }
 
-// over reports whether new operations should no longer be started.
-func (a *actors) over() bool {
-	a.world.mu.Lock()
-	defer a.world.mu.Unlock()
-	return a.calm || a.stopped
+// isStopping reports whether new operations should no longer be started.
+func (a *workload) isStopping() bool {
+	a.simulation.mu.Lock()
+	defer a.simulation.mu.Unlock()
+	return a.faultsEnded || a.stopped
 }
 
-// live runs one process after the other on the same machine.
-func (a *actors) live(i uint64) {
-	for life := uint64(0); !a.over(); life++ {
-		p := a.process(a.seed*1000 + i*100 + life)
-		r := rand.New(rand.NewPCG(a.seed*1000+i*100+life, 3))
-		p.unnamed = i == 4 && a.seed%2 == 0
+// runProcesses runs one process after the other on the same machine.
+func (a *workload) runProcesses(i uint64) {
+	for incarnation := uint64(0); !a.isStopping(); incarnation++ {
+		p := a.newProcess(a.seed*1000 + i*100 + incarnation)
+		r := rand.New(rand.NewPCG(a.seed*1000+i*100+incarnation, 3))
+		p.sessionless = i == 4 && a.seed%2 == 0
 		if r.IntN(2) == 0 {
-			a.afterBy(r, time.Duration(r.Int64N(int64(troubleFor))), func() {
-				if !a.calm && !p.killed() {
+			a.afterWithRand(r, time.Duration(r.Int64N(int64(faultDuration))), func() {
+				if !a.faultsEnded && !p.killed() {
 					close(p.dead)
-					a.tally.kills++
+					a.coverage.kills++
 				}
 			})
 		}
-		a.afflict(p, rand.New(rand.NewPCG(p.seed, 5)))
-		a.work(p, r, fmt.Sprintf("p%d.%d", i, life))
-		a.world.mu.Lock()
-		a.tally.unknowns += p.unknowns
-		a.tally.pauses += p.pauses
-		a.world.mu.Unlock()
+		a.injectProcessFaults(p, rand.New(rand.NewPCG(p.seed, 5)))
+		a.runSessions(p, r, fmt.Sprintf("p%d.%d", i, incarnation))
+		a.simulation.mu.Lock()
+		a.coverage.unknowns += p.unknowns
+		a.coverage.pauses += p.pauses
+		a.simulation.mu.Unlock()
 		time.Sleep(time.Duration(r.Int64N(int64(time.Second))))
 	}
 }
 
-// afflict sometimes suspends a process or disconnects it.
-func (a *actors) afflict(p *process, r *rand.Rand) {
-	a.afterBy(r, time.Duration(r.Int64N(int64(15*time.Second))), func() {
-		if a.calm || p.killed() {
+// injectProcessFaults sometimes suspends a process or disconnects it.
+func (a *workload) injectProcessFaults(p *process, r *rand.Rand) {
+	a.afterWithRand(r, time.Duration(r.Int64N(int64(15*time.Second))), func() {
+		if a.faultsEnded || p.killed() {
 			return
 		}
 		length := time.Duration(r.Int64N(int64(3 * leaseTTL)))
-		if r.IntN(2) == 0 && !a.honest {
+		if r.IntN(2) == 0 && !a.noTimingFaults {
 			p.pause(length)
 		} else {
-			p.cut = true
-			a.after(length, func() { p.cut = false })
+			p.partitioned = true
+			a.after(length, func() { p.partitioned = false })
 		}
-		a.afflict(p, r)
+		a.injectProcessFaults(p, r)
 	})
 }
 
-// work uses one session after the other.
-func (a *actors) work(p *process, r *rand.Rand, who string) {
-	for sessions := 0; !a.over() && !p.killed(); sessions++ {
+// runSessions uses one session after the other.
+func (a *workload) runSessions(p *process, r *rand.Rand, caller string) {
+	for sessions := 0; !a.isStopping() && !p.killed(); sessions++ {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		s, err := newSession(ctx, p, leaseTTL)
 		cancel()
@@ -155,9 +154,9 @@ func (a *actors) work(p *process, r *rand.Rand, who string) {
 		}
 		var background sync.WaitGroup
 		watching, stop := context.WithCancel(s.ctx)
-		background.Go(func() { a.observe(watching, NewElection(s, worldPrefix+"election")) })
-		for turn := 0; s.Err() == nil && !a.over() && turn < 30; turn++ {
-			if a.turnOf(s, p, r, fmt.Sprintf("%s.%d.%d", who, sessions, turn)) {
+		background.Go(func() { a.observe(watching, NewElection(s, keyPrefix+"election")) })
+		for turn := 0; s.Err() == nil && !a.isStopping() && turn < 30; turn++ {
+			if a.useRandomRecipe(s, p, r, fmt.Sprintf("%s.%d.%d", caller, sessions, turn)) {
 				break // it still holds something, which only the end of its session releases
 			}
 			time.Sleep(time.Duration(r.Int64N(int64(100 * time.Millisecond))))
@@ -168,66 +167,66 @@ func (a *actors) work(p *process, r *rand.Rand, who string) {
 		_ = s.Close(ctx) // if it fails, the lease expires
 		cancel()
 		if errors.Is(s.Err(), ErrLost) {
-			a.count(func(t *tally) { t.lost++ })
+			a.count(func(t *coverage) { t.lost++ })
 		}
 	}
 }
 
-func (a *actors) count(one func(*tally)) {
-	a.book.mu.Lock()
-	one(&a.tally)
-	a.book.mu.Unlock()
+func (a *workload) count(one func(*coverage)) {
+	a.checker.mu.Lock()
+	one(&a.coverage)
+	a.checker.mu.Unlock()
 }
 
-// turnOf uses one recipe. It reports whether there is something that is still being held.
-func (a *actors) turnOf(s *Session, p *process, r *rand.Rand, who string) (holds bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+// useRandomRecipe uses one recipe. It reports whether there is something that is still being held.
+func (a *workload) useRandomRecipe(s *Session, p *process, r *rand.Rand, caller string) (holds bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), progressTimeout)
 	defer cancel()
 	defer func() {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			a.violated("progress", "%s waits for ever", who)
+			a.reportViolation("progress", "%s waits for ever", caller)
 		}
 	}()
 	if r.IntN(4) == 0 { // the caller cancels at a random time
 		defer time.AfterFunc(time.Duration(r.Int64N(int64(500*time.Millisecond))), cancel).Stop()
 	}
-	name := fmt.Sprintf("%slock%d", worldPrefix, r.IntN(lockNames))
+	name := fmt.Sprintf("%slock%d", keyPrefix, r.IntN(lockNames))
 	switch k := r.IntN(11); {
 	case k < 4:
 		l, err := NewMutex(s, name).Lock(ctx)
-		return a.critical(held{who: who, name: name, lock: l, err: err, writes: true}, p, r)
+		return a.runCriticalSection(lockResult{caller: caller, name: name, lock: l, err: err, writes: true}, p, r)
 	case k < 5:
 		l, err := NewMutex(s, name).TryLock(ctx)
-		return a.critical(held{who: who, name: name, lock: l, err: err, writes: true}, p, r)
+		return a.runCriticalSection(lockResult{caller: caller, name: name, lock: l, err: err, writes: true}, p, r)
 	case k < 6:
-		l, err := NewRWMutex(s, worldPrefix+"rw").Lock(ctx)
-		return a.critical(held{who: who, name: worldPrefix + "rw", lock: l, err: err, writes: true}, p, r)
+		l, err := NewRWMutex(s, keyPrefix+"rw").Lock(ctx)
+		return a.runCriticalSection(lockResult{caller: caller, name: keyPrefix + "rw", lock: l, err: err, writes: true}, p, r)
 	case k < 8:
-		l, err := NewRWMutex(s, worldPrefix+"rw").RLock(ctx)
-		return a.critical(held{who: who, name: worldPrefix + "rw", lock: l, err: err}, p, r)
+		l, err := NewRWMutex(s, keyPrefix+"rw").RLock(ctx)
+		return a.runCriticalSection(lockResult{caller: caller, name: keyPrefix + "rw", lock: l, err: err}, p, r)
 	case k < 9:
-		a.campaign(ctx, s, p, r, who)
+		a.campaign(ctx, s, p, r, caller)
 	case k < 10:
-		a.enqueue(ctx, s, who)
+		a.enqueue(ctx, s, caller)
 	default:
-		a.take(ctx, NewQueue(s, worldPrefix+"queue"))
+		a.dequeue(ctx, NewQueue(s, keyPrefix+"queue"))
 	}
 	return false
 }
 
-// held is the result of an attempt to lock.
-type held struct {
-	who, name string
-	lock      *Lock
-	err       error
-	writes    bool
+// lockResult is the result of an attempt to lock.
+type lockResult struct {
+	caller, name string
+	lock         *Lock
+	err          error
+	writes       bool
 }
 
-// critical reads and writes a resource under a lock, with pauses. It reports whether the process has forgotten to
+// runCriticalSection reads and writes a resource under a lock, with pauses. It reports whether the process has forgotten to
 // release the lock.
-func (a *actors) critical(h held, p *process, r *rand.Rand) (forgotten bool) {
+func (a *workload) runCriticalSection(h lockResult, p *process, r *rand.Rand) (forgotten bool) {
 	if h.err != nil {
-		a.count(func(t *tally) {
+		a.count(func(t *coverage) {
 			if errors.Is(h.err, context.Canceled) {
 				t.cancelled++
 			}
@@ -237,53 +236,53 @@ func (a *actors) critical(h held, p *process, r *rand.Rand) (forgotten bool) {
 		})
 		return false
 	}
-	one := &believer{who: h.who, token: h.lock.Token(), session: h.lock.attempt.session, writes: h.writes}
-	a.took(h.name, one)
-	if h.lock.attempt.ticket > 0 {
-		a.count(func(t *tally) { t.waited++ })
+	one := &holder{name: h.caller, token: h.lock.Token(), session: h.lock.acquisition.session, writes: h.writes}
+	a.recordAcquire(h.name, one)
+	if h.lock.acquisition.ticket > 0 {
+		a.count(func(t *coverage) { t.waited++ })
 	}
-	first, err := a.reach(p, r, access{lock: h.name, token: one.token, reads: !h.writes})
+	first, err := a.accessResource(p, r, access{lock: h.name, token: one.token, reads: !h.writes})
 	if err == nil {
 		time.Sleep(time.Duration(r.Int64N(int64(50 * time.Millisecond))))
 		next := access{lock: h.name, token: one.token, reads: !h.writes, change: h.writes, value: first + 1}
-		second, err := a.reach(p, r, next)
+		second, err := a.accessResource(p, r, next)
 		if err == nil && !h.writes && second != first {
-			a.violated("exclusion", "%s reads %d and then %d of %s under one lock", h.who, first, second, h.name)
+			a.reportViolation("exclusion", "%s reads %d and then %d of %s under one lock", h.caller, first, second, h.name)
 		}
 	}
-	a.leaves(one)
+	a.recordRelease(one)
 	if r.IntN(10) == 0 {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(1+r.Int64N(int64(5*time.Second))))
 	defer cancel()
-	if err := h.lock.Unlock(ctx); err != nil && a.honest && errors.Is(err, ErrLost) && one.session.Err() == nil {
-		a.violated("exclusion", "%s has lost %s, and its lease lives: %v", h.who, h.name, err)
+	if err := h.lock.Unlock(ctx); err != nil && a.noTimingFaults && errors.Is(err, ErrLost) && one.session.Err() == nil {
+		a.reportViolation("exclusion", "%s has lost %s, and its lease lives: %v", h.caller, h.name, err)
 	}
 	return false
 }
 
-func (a *actors) campaign(ctx context.Context, s *Session, p *process, r *rand.Rand, who string) {
-	e := NewElection(s, worldPrefix+"election")
-	l, err := e.Campaign(ctx, []byte(who+" one"))
+func (a *workload) campaign(ctx context.Context, s *Session, p *process, r *rand.Rand, caller string) {
+	e := NewElection(s, keyPrefix+"election")
+	l, err := e.Campaign(ctx, []byte(caller+" one"))
 	if err != nil {
 		return
 	}
-	a.term(l.Token(), who)
-	one := &believer{who: who, token: l.Token(), session: s, writes: true}
-	a.took("election", one)
-	_, _ = a.reach(p, r, access{lock: "election", token: l.Token()})
+	a.recordTerm(l.Token(), caller)
+	one := &holder{name: caller, token: l.Token(), session: s, writes: true}
+	a.recordAcquire("election", one)
+	_, _ = a.accessResource(p, r, access{lock: "election", token: l.Token()})
 	limited, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	if r.IntN(2) == 0 {
-		_ = l.Proclaim(limited, []byte(who+" two"))
+		_ = l.Proclaim(limited, []byte(caller+" two"))
 	}
-	a.leaves(one)
+	a.recordRelease(one)
 	_ = l.Resign(limited)
 }
 
 // observe follows the election until the session ends.
-func (a *actors) observe(ctx context.Context, e *Election) {
+func (a *workload) observe(ctx context.Context, e *Election) {
 	last := uint64(0)
 	for leader, err := range e.Observe(ctx) {
 		switch {
@@ -292,185 +291,185 @@ func (a *actors) observe(ctx context.Context, e *Election) {
 		case leader.Token == 0:
 			continue
 		case leader.Token < last:
-			a.violated("order", "an observer sees term %d after %d", leader.Token, last)
+			a.reportViolation("order", "an observer sees term %d after %d", leader.Token, last)
 		}
 		last = leader.Token
 		candidate, _, _ := strings.Cut(string(leader.Value), " ")
-		a.term(leader.Token, candidate)
-		a.count(func(t *tally) { t.observed++ })
+		a.recordTerm(leader.Token, candidate)
+		a.count(func(t *coverage) { t.observed++ })
 	}
 }
 
 // enqueue adds an item and records the outcome.
-func (a *actors) enqueue(ctx context.Context, s *Session, who string) {
-	i := a.puts(who)
-	switch err := NewQueue(s, worldPrefix+"queue").Enqueue(ctx, []byte(who)); {
+func (a *workload) enqueue(ctx context.Context, s *Session, caller string) {
+	i := a.recordEnqueueStart(caller)
+	switch err := NewQueue(s, keyPrefix+"queue").Enqueue(ctx, []byte(caller)); {
 	case err == nil:
-		a.put(i)
+		a.recordEnqueueDone(i)
 	case !errors.Is(err, clients.ErrOutcomeUnknown):
-		a.book.mu.Lock()
-		delete(a.items, who) // it must not be in the queue
-		a.book.mu.Unlock()
+		a.checker.mu.Lock()
+		delete(a.items, caller) // it must not be in the queue
+		a.checker.mu.Unlock()
 	}
 }
 
-func (a *actors) take(ctx context.Context, q *Queue) {
+func (a *workload) dequeue(ctx context.Context, q *Queue) {
 	value, err := q.TryDequeue(ctx)
 	switch {
 	case err == nil:
-		a.took1(string(value))
+		a.recordDequeue(string(value))
 	case errors.Is(err, clients.ErrOutcomeUnknown):
-		a.book.mu.Lock()
-		a.lostTakes++
-		a.book.mu.Unlock()
+		a.checker.mu.Lock()
+		a.unknownDequeues++
+		a.checker.mu.Unlock()
 	}
 }
 
-// trouble injects faults into the replica and its network.
-func (a *actors) trouble() {
+// injectReplicaFaults injects faults into the replica and its network.
+func (a *workload) injectReplicaFaults() {
 	r := rand.New(rand.NewPCG(a.seed, 4))
-	for end := a.now() + troubleFor; a.now() < end && !a.over(); {
+	for end := a.now() + faultDuration; a.now() < end && !a.isStopping(); {
 		time.Sleep(time.Duration(r.Int64N(int64(4 * time.Second))))
-		a.world.mu.Lock()
-		a.strike(r)
-		a.world.mu.Unlock()
+		a.simulation.mu.Lock()
+		a.injectReplicaFault(r)
+		a.simulation.mu.Unlock()
 	}
-	a.world.mu.Lock()
-	defer a.world.mu.Unlock()
-	a.calm, a.loss, a.world.cut = true, 0, false
-	a.clock.set(a.now(), a.local(), 1)
+	a.simulation.mu.Lock()
+	defer a.simulation.mu.Unlock()
+	a.faultsEnded, a.lossPercent, a.simulation.partitioned = true, 0, false
+	a.clock.set(a.now(), a.replicaTime(), 1)
 	if a.node == nil {
 		a.start()
 	}
 }
 
-// strike injects one fault.
-func (a *actors) strike(r *rand.Rand) {
+// injectReplicaFault injects one fault.
+func (a *workload) injectReplicaFault(r *rand.Rand) {
 	length := time.Duration(r.Int64N(int64(3 * time.Second)))
 	switch k := r.IntN(10); {
 	case k < 3 && a.node != nil:
 		a.crash()
-		a.tally.crashes++
+		a.coverage.crashes++
 		a.after(length, func() {
 			if a.node == nil {
 				a.start()
 			}
 		})
 	case k < 5:
-		a.world.cut = true
-		a.after(length, func() { a.world.cut = false })
+		a.simulation.partitioned = true
+		a.after(length, func() { a.simulation.partitioned = false })
 	case k < 7:
-		a.loss = 1 + r.IntN(20)
-		a.after(length, func() { a.loss = 0 })
-	case a.honest || a.node == nil:
+		a.lossPercent = 1 + r.IntN(20)
+		a.after(length, func() { a.lossPercent = 0 })
+	case a.noTimingFaults || a.node == nil:
 	case k < 9:
-		a.tally.jumps++
-		a.clock.set(a.now(), a.local()+time.Duration(r.Int64N(int64(10*time.Second))), a.clock.rate)
+		a.coverage.jumps++
+		a.clock.set(a.now(), a.replicaTime()+time.Duration(r.Int64N(int64(10*time.Second))), a.clock.rate)
 	default:
-		a.clock.set(a.now(), a.local(), 0.2+3*r.Float64())
+		a.clock.set(a.now(), a.replicaTime(), 0.2+3*r.Float64())
 	}
 }
 
 // finish uses every recipe once more without faults, and checks what is left behind.
-func (a *actors) finish() {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func (a *workload) finish() {
+	ctx, cancel := context.WithTimeout(context.Background(), progressTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i := range uint64(processes) {
 		wg.Go(func() {
-			p := a.process(a.seed*1000 + 900 + i)
+			p := a.newProcess(a.seed*1000 + 900 + i)
 			defer close(p.dead)
 			r := rand.New(rand.NewPCG(a.seed*1000+900+i, 3))
 			s, err := newSession(ctx, p, leaseTTL)
 			if err != nil {
-				a.violated("progress", "no session can be opened: %v", err)
+				a.reportViolation("progress", "no session can be opened: %v", err)
 				return
 			}
-			a.lastTurn(ctx, s, p, r, fmt.Sprintf("last%d", i))
+			a.useEveryLock(ctx, s, p, r, fmt.Sprintf("last%d", i))
 			if err := s.Close(ctx); err != nil {
-				a.violated("progress", "a session cannot be closed: %v", err)
+				a.reportViolation("progress", "a session cannot be closed: %v", err)
 			}
 		})
 	}
 	wg.Wait()
 	if a.failed() == nil {
-		a.inspect(ctx)
+		a.checkFinalState(ctx)
 	}
 }
 
-func (a *actors) lastTurn(ctx context.Context, s *Session, p *process, r *rand.Rand, who string) {
+func (a *workload) useEveryLock(ctx context.Context, s *Session, p *process, r *rand.Rand, caller string) {
 	for i := range lockNames {
-		name := fmt.Sprintf("%slock%d", worldPrefix, i)
+		name := fmt.Sprintf("%slock%d", keyPrefix, i)
 		l, err := NewMutex(s, name).Lock(ctx)
 		if err != nil {
-			a.violated("progress", "%s: %v", who, err)
+			a.reportViolation("progress", "%s: %v", caller, err)
 			return
 		}
-		if a.critical(held{who: who, name: name, lock: l, writes: true}, p, r) {
+		if a.runCriticalSection(lockResult{caller: caller, name: name, lock: l, writes: true}, p, r) {
 			if err := l.Unlock(ctx); err != nil {
-				a.violated("progress", "%s: %v", who, err)
+				a.reportViolation("progress", "%s: %v", caller, err)
 			}
 		}
 	}
 	for _, lock := range []func(context.Context) (*Lock, error){
-		NewRWMutex(s, worldPrefix+"rw").RLock, NewRWMutex(s, worldPrefix+"rw").Lock,
+		NewRWMutex(s, keyPrefix+"rw").RLock, NewRWMutex(s, keyPrefix+"rw").Lock,
 	} {
 		l, err := lock(ctx)
 		if err == nil {
 			err = l.Unlock(ctx)
 		}
 		if err != nil {
-			a.violated("progress", "%s: %v", who, err)
+			a.reportViolation("progress", "%s: %v", caller, err)
 			return
 		}
 	}
-	l, err := NewElection(s, worldPrefix+"election").Campaign(ctx, []byte(who+" one"))
+	l, err := NewElection(s, keyPrefix+"election").Campaign(ctx, []byte(caller+" one"))
 	if err == nil {
-		a.term(l.Token(), who)
+		a.recordTerm(l.Token(), caller)
 		err = l.Resign(ctx)
 	}
 	if err != nil {
-		a.violated("progress", "%s: %v", who, err)
+		a.reportViolation("progress", "%s: %v", caller, err)
 	}
 }
 
-// inspect empties the queue and searches for keys that should have been removed.
-func (a *actors) inspect(ctx context.Context) {
-	p := a.process(a.seed*1000 + 999)
+// checkFinalState empties the queue and searches for keys that should have been removed.
+func (a *workload) checkFinalState(ctx context.Context) {
+	p := a.newProcess(a.seed*1000 + 999)
 	defer close(p.dead)
 	s, err := newSession(ctx, p, leaseTTL)
 	if err != nil {
-		a.violated("progress", "no session can be opened: %v", err)
+		a.reportViolation("progress", "no session can be opened: %v", err)
 		return
 	}
-	q := NewQueue(s, worldPrefix+"queue")
+	q := NewQueue(s, keyPrefix+"queue")
 	for {
 		value, err := q.TryDequeue(ctx)
 		if errors.Is(err, ErrEmpty) {
 			break
 		}
 		if err != nil {
-			a.violated("progress", "the queue cannot be emptied: %v", err)
+			a.reportViolation("progress", "the queue cannot be emptied: %v", err)
 			return
 		}
-		a.drained = append(a.drained, a.took1(string(value)))
+		a.drained = append(a.drained, a.recordDequeue(string(value)))
 	}
 	if err := s.Close(ctx); err != nil {
-		a.violated("progress", "a session cannot be closed: %v", err)
+		a.reportViolation("progress", "a session cannot be closed: %v", err)
 	}
 	a.check()
 	time.Sleep(5 * leaseTTL) // the leases of killed processes expire
-	a.world.mu.Lock()
-	defer a.world.mu.Unlock()
-	a.leftovers()
+	a.simulation.mu.Lock()
+	defer a.simulation.mu.Unlock()
+	a.checkNoLeakedKeys()
 }
 
-// leftovers searches for keys that should have been deleted with their leases.
-func (a *actors) leftovers() {
-	span := clients.Prefix(worldPrefix)
+// checkNoLeakedKeys searches for keys that should have been deleted with their leases.
+func (a *workload) checkNoLeakedKeys() {
+	span := clients.Prefix(keyPrefix)
 	result, err := a.read(&wire.Op{Kind: wire.OpRange, Key: []byte(span.From), End: []byte(span.End)})
 	if err != nil {
-		a.world.fail("integrity", "the keys cannot be read: %v", err)
+		a.simulation.fail("integrity", "the keys cannot be read: %v", err)
 		return
 	}
 	for _, pair := range result.Pairs {
@@ -478,7 +477,7 @@ func (a *actors) leftovers() {
 		switch last {
 		case "tickets", "token", "numbers", "pulse":
 		default:
-			a.world.fail("leftovers", "the key %s = %q is left, but no process is running", pair.Key, pair.Value)
+			a.simulation.fail("leftovers", "the key %s = %q is left, but no process is running", pair.Key, pair.Value)
 		}
 	}
 }

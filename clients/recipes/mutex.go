@@ -26,33 +26,35 @@ func NewMutex(s *Session, name string) *Mutex { return &Mutex{session: s, name: 
 //
 // If ctx or the session ends first, the error matches that of ctx, ErrLost or ErrClosed. In this case, the caller
 // neither holds the lock nor waits for it.
-func (m *Mutex) Lock(ctx context.Context) (*Lock, error) { return m.attempt().lock(ctx, "lock", true) }
+func (m *Mutex) Lock(ctx context.Context) (*Lock, error) {
+	return m.newAcquisition().lock(ctx, "lock", true)
+}
 
 // TryLock acquires the lock if it is free and nobody is waiting for it. Otherwise, ErrHeld is returned.
 func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) {
-	return m.attempt().lock(ctx, "try to lock", false)
+	return m.newAcquisition().lock(ctx, "try to lock", false)
 }
 
-func (m *Mutex) attempt(extra ...pair) *attempt {
+func (m *Mutex) newAcquisition(extra ...keyValue) *acquisition {
 	holder := m.name + "/holder"
-	return &attempt{
-		session: m.session, name: m.name, id: m.session.identity(), mine: holder, extra: extra,
-		free: []obstacle{{key: holder}}, queues: []string{"waiters"}, queue: "waiters",
+	return &acquisition{
+		session: m.session, name: m.name, id: m.session.newID(), holderKey: holder, extraKeys: extra,
+		blockers: []blocker{{key: holder}}, blockingQueues: []string{"waiters"}, queue: "waiters",
 	}
 }
 
 // Lock is an acquired lock.
 type Lock struct {
-	attempt *attempt
-	token   uint64
+	acquisition *acquisition
+	token       uint64
 }
 
-func (a *attempt) lock(ctx context.Context, act string, wait bool) (*Lock, error) {
-	token, err := a.enter(ctx, wait)
+func (a *acquisition) lock(ctx context.Context, action string, wait bool) (*Lock, error) {
+	token, err := a.acquire(ctx, wait)
 	if err != nil {
-		return nil, fmt.Errorf("%s %q: %w", act, a.name, err)
+		return nil, fmt.Errorf("%s %q: %w", action, a.name, err)
 	}
-	return &Lock{attempt: a, token: token}, nil
+	return &Lock{acquisition: a, token: token}, nil
 }
 
 // Token returns the fencing token, which is greater than those of all earlier holders. It should be included in every
@@ -63,20 +65,20 @@ func (l *Lock) Token() uint64 { return l.token }
 
 // Lost returns a channel that is closed when another process might hold the lock, because the session has ended. If
 // this process was suspended, it will notice this too late. To be safe, use Token.
-func (l *Lock) Lost() <-chan struct{} { return l.attempt.session.Done() }
+func (l *Lock) Lost() <-chan struct{} { return l.acquisition.session.Done() }
 
 // Held returns a condition that is true as long as the caller holds the lock. Add it to transactions that write to
 // the cluster, to ensure that they have no effect after the lock was lost.
 func (l *Lock) Held() clients.Compare {
-	return clients.CompareValue(l.attempt.mine, clients.Equal, []byte(l.attempt.id))
+	return clients.CompareValue(l.acquisition.holderKey, clients.Equal, []byte(l.acquisition.id))
 }
 
 // Unlock releases the lock. If the lock has already been lost, the error matches ErrLost, and another process might
 // have been working at the same time. If ctx ends first, the session continues in the background. Unlock should be
 // called only once.
 func (l *Lock) Unlock(ctx context.Context) error {
-	if err := l.attempt.leave(ctx); err != nil {
-		return fmt.Errorf("unlock %q: %w", l.attempt.name, err)
+	if err := l.acquisition.release(ctx); err != nil {
+		return fmt.Errorf("unlock %q: %w", l.acquisition.name, err)
 	}
 	return nil
 }

@@ -22,8 +22,8 @@ type Queue struct {
 	session *Session
 	name    string
 
-	mu       sync.Mutex
-	receipts []receipt // not in use
+	mu           sync.Mutex
+	idleReceipts []receipt // not in use
 }
 
 // NewQueue returns the queue with the given name. It uses all keys that begin with the name and a slash.
@@ -33,31 +33,31 @@ func NewQueue(s *Session, name string) *Queue { return &Queue{session: s, name: 
 // clients.ErrOutcomeUnknown, because ctx or the session ended, the item might have been added or might still be.
 // After any other error, it was not added.
 func (q *Queue) Enqueue(ctx context.Context, value []byte) error {
-	err := q.with(ctx, func(ctx context.Context, r *receipt) error { return q.enqueue(ctx, r, value) })
+	err := q.withReceipt(ctx, func(ctx context.Context, r *receipt) error { return q.enqueue(ctx, r, value) })
 	if err != nil {
 		return fmt.Errorf("put into queue %q: %w", q.name, err)
 	}
 	return nil
 }
 
-func (q *Queue) enqueue(ctx context.Context, own *receipt, value []byte) error {
+func (q *Queue) enqueue(ctx context.Context, rcpt *receipt, value []byte) error {
 	r, err := commit(ctx, q.session.store, txn{then: []clients.Op{clients.OpIncrement(q.name+"/numbers", 1)}})
 	if err != nil {
-		return harmless(err) // an unused number does no harm
+		return stripUnknownOutcome(err) // an unused number does no harm
 	}
 	number, err := strconv.ParseUint(string(r.Results[0].Value), 10, 64)
 	if err != nil {
 		return fmt.Errorf("key %s/numbers does not contain a number: another program has changed it", q.name)
 	}
-	_, _, err = q.once(ctx, own, txn{then: []clients.Op{
-		clients.OpPut(q.item(number), value), clients.OpPut(q.name+"/pulse", nil),
+	_, _, err = q.commitOnce(ctx, rcpt, txn{then: []clients.Op{
+		clients.OpPut(q.itemKey(number), value), clients.OpPut(q.name+"/pulse", nil),
 	}})
 	return err // it has no other condition than the receipt
 }
 
-// harmless removes the unknown outcome from an error if it does not matter.
-func harmless(err error) error {
-	if open, ok := errors.AsType[*unknown](err); ok {
+// stripUnknownOutcome removes the unknown outcome from an error if it does not matter.
+func stripUnknownOutcome(err error) error {
+	if open, ok := errors.AsType[*unknownOutcomeError](err); ok {
 		return open.reason
 	}
 	return err
@@ -72,7 +72,7 @@ func (q *Queue) Dequeue(ctx context.Context) ([]byte, error) { return q.take(ctx
 func (q *Queue) TryDequeue(ctx context.Context) ([]byte, error) { return q.take(ctx, false) }
 
 func (q *Queue) take(ctx context.Context, wait bool) (value []byte, err error) {
-	err = q.with(ctx, func(ctx context.Context, r *receipt) error {
+	err = q.withReceipt(ctx, func(ctx context.Context, r *receipt) error {
 		value, err = q.dequeue(ctx, r, wait)
 		return err
 	})
@@ -82,20 +82,20 @@ func (q *Queue) take(ctx context.Context, wait bool) (value []byte, err error) {
 	return value, nil
 }
 
-func (q *Queue) dequeue(ctx context.Context, own *receipt, wait bool) ([]byte, error) {
-	look := []clients.Op{clients.OpRange(q.items(), clients.Limit(1)), clients.OpGet(q.name + "/pulse")}
+func (q *Queue) dequeue(ctx context.Context, rcpt *receipt, wait bool) ([]byte, error) {
+	readOps := []clients.Op{clients.OpRange(q.itemSpan(), clients.Limit(1)), clients.OpGet(q.name + "/pulse")}
 	for {
-		r, err := commit(ctx, q.session.store, txn{then: look})
+		r, err := commit(ctx, q.session.store, txn{then: readOps})
 		if err != nil {
 			return nil, err
 		}
-		shown := r.Results
-		for len(shown[0].Page.Pairs) > 0 {
-			first := shown[0].Page.Pairs[0]
-			done, next, err := q.once(ctx, own, txn{
-				when:  []clients.Compare{clients.CompareVersion(first.Key, clients.Equal, first.Version)},
-				then:  []clients.Op{clients.OpDelete(first.Key)},
-				other: look,
+		observed := r.Results
+		for len(observed[0].Page.Pairs) > 0 {
+			first := observed[0].Page.Pairs[0]
+			done, next, err := q.commitOnce(ctx, rcpt, txn{
+				conditions: []clients.Compare{clients.CompareVersion(first.Key, clients.Equal, first.Version)},
+				then:       []clients.Op{clients.OpDelete(first.Key)},
+				otherwise:  readOps,
 			})
 			if err != nil {
 				return nil, err
@@ -103,98 +103,100 @@ func (q *Queue) dequeue(ctx context.Context, own *receipt, wait bool) ([]byte, e
 			if done {
 				return first.Value, nil
 			}
-			shown = next // another taker was faster
+			observed = next // another taker was faster
 		}
 		if !wait {
 			return nil, ErrEmpty
 		}
-		if err := await(ctx, q.session.store, rival{q.name + "/pulse", shown[1].Version}); err != nil {
+		if err := awaitChange(ctx, q.session.store, keyVersion{q.name + "/pulse", observed[1].Version}); err != nil {
 			return nil, err
 		}
 	}
 }
 
-func (q *Queue) items() clients.Span { return clients.Prefix(q.name + "/items/") }
+func (q *Queue) itemSpan() clients.Span { return clients.Prefix(q.name + "/items/") }
 
-func (q *Queue) item(number uint64) string { return fmt.Sprintf("%s%016x", q.items().From, number) }
+func (q *Queue) itemKey(number uint64) string {
+	return fmt.Sprintf("%s%016x", q.itemSpan().From, number)
+}
 
 // receipt is a leased key that one caller uses at a time. It contains the ID of the caller's last change. A change is
 // only executed if the receipt has the previous value, which is then updated. This ensures that a second copy of a
 // change has no effect, and can be used to find out that the first one was executed. When the lease ends, the receipt
 // is deleted and no further changes will be executed.
 type receipt struct {
-	key   string
-	value string
-	spent bool // its value is unknown
+	key     string
+	value   string
+	invalid bool // its value is unknown
 }
 
-// with calls use with a receipt.
-func (q *Queue) with(ctx context.Context, use func(context.Context, *receipt) error) error {
-	if err := q.session.admits(ctx, q.name); err != nil {
+// withReceipt calls use with a receipt.
+func (q *Queue) withReceipt(ctx context.Context, use func(context.Context, *receipt) error) error {
+	if err := q.session.checkUsable(ctx, q.name); err != nil {
 		return err
 	}
-	ctx, release := q.session.bind(ctx)
+	ctx, release := q.session.bindContext(ctx)
 	defer release()
-	own, err := q.borrow(ctx)
+	rcpt, err := q.acquireReceipt(ctx)
 	if err != nil {
 		return err
 	}
-	err = use(ctx, &own)
-	if !own.spent {
+	err = use(ctx, &rcpt)
+	if !rcpt.invalid {
 		q.mu.Lock()
-		q.receipts = append(q.receipts, own)
+		q.idleReceipts = append(q.idleReceipts, rcpt)
 		q.mu.Unlock()
 	}
 	return err
 }
 
-func (q *Queue) borrow(ctx context.Context) (receipt, error) {
+func (q *Queue) acquireReceipt(ctx context.Context) (receipt, error) {
 	q.mu.Lock()
-	if last := len(q.receipts) - 1; last >= 0 {
+	if last := len(q.idleReceipts) - 1; last >= 0 {
 		defer q.mu.Unlock()
-		own := q.receipts[last]
-		q.receipts = q.receipts[:last]
-		return own, nil
+		rcpt := q.idleReceipts[last]
+		q.idleReceipts = q.idleReceipts[:last]
+		return rcpt, nil
 	}
 	q.mu.Unlock()
-	own := receipt{value: q.session.identity()}
-	own.key = q.name + "/receipts/" + own.value
+	rcpt := receipt{value: q.session.newID()}
+	rcpt.key = q.name + "/receipts/" + rcpt.value
 	r, err := commit(ctx, q.session.store, txn{
-		then: []clients.Op{q.session.put(own.key, []byte(own.value))},
+		then: []clients.Op{q.session.leasedPut(rcpt.key, []byte(rcpt.value))},
 	})
 	if err != nil {
-		return receipt{}, harmless(q.session.cleanUp(ctx, err, txn{then: []clients.Op{clients.OpDelete(own.key)}}))
+		return receipt{}, stripUnknownOutcome(q.session.cleanUp(ctx, err, txn{then: []clients.Op{clients.OpDelete(rcpt.key)}}))
 	}
-	return own, refused(r.Results[0])
+	return rcpt, leasedPutError(r.Results[0])
 }
 
-// once executes t.then at most once, and reports whether it was executed. If it wasn't, the results of t.other are
+// commitOnce executes t.then at most once, and reports whether it was executed. If it wasn't, the results of t.other are
 // returned.
-func (q *Queue) once(ctx context.Context, own *receipt, t txn) (done bool, results []clients.Result, err error) {
-	id := q.session.identity()
-	t.when = append(t.when, clients.CompareValue(own.key, clients.Equal, []byte(own.value)))
-	t.then = append(t.then, q.session.put(own.key, []byte(id)))
-	t.other = append([]clients.Op{clients.OpGet(own.key)}, t.other...)
+func (q *Queue) commitOnce(ctx context.Context, rcpt *receipt, t txn) (done bool, results []clients.Result, err error) {
+	id := q.session.newID()
+	t.conditions = append(t.conditions, clients.CompareValue(rcpt.key, clients.Equal, []byte(rcpt.value)))
+	t.then = append(t.then, q.session.leasedPut(rcpt.key, []byte(id)))
+	t.otherwise = append([]clients.Op{clients.OpGet(rcpt.key)}, t.otherwise...)
 	r, err := commit(ctx, q.session.store, t)
 	switch {
 	case err != nil:
-		_, own.spent = errors.AsType[*unknown](err)
+		_, rcpt.invalid = errors.AsType[*unknownOutcomeError](err)
 		return false, nil, err
 	case r.Succeeded:
-		own.value = id
+		rcpt.value = id
 		return true, nil, nil
 	case !r.Results[0].Found: // deleted with the lease
-		own.spent = true
-		if r.repeated != nil {
-			return false, nil, r.repeated.with(ErrLost)
+		rcpt.invalid = true
+		if r.earlierCopy != nil {
+			return false, nil, r.earlierCopy.withReason(ErrLost)
 		}
 		return false, nil, ErrLost
 	case string(r.Results[0].Value) == id:
-		own.value = id
+		rcpt.value = id
 		return true, nil, nil
-	case string(r.Results[0].Value) != own.value:
-		own.spent = true
-		return false, nil, fmt.Errorf("key %s was changed by another program", own.key)
+	case string(r.Results[0].Value) != rcpt.value:
+		rcpt.invalid = true
+		return false, nil, fmt.Errorf("key %s was changed by another program", rcpt.key)
 	}
 	return false, r.Results[1:], nil
 }

@@ -15,44 +15,44 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// stage is a world without random faults, and some processes with one session each.
-type stage struct {
-	*world
-	t        *testing.T
-	ctx      context.Context
-	process  []*process
-	sessions []*Session
+// scenario is a world without random faults, and some processes with one session each.
+type scenario struct {
+	*simulation
+	t         *testing.T
+	ctx       context.Context
+	processes []*process
+	sessions  []*Session
 }
 
-// play runs a test. At the end, it closes all sessions and checks that no keys are left, except for those that are
+// runScenario runs a test. At the end, it closes all sessions and checks that no keys are left, except for those that are
 // never deleted.
-func play(t *testing.T, processes int, story func(s *stage)) {
+func runScenario(t *testing.T, processes int, test func(s *scenario)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 		defer cancel()
-		s := &stage{world: newWorld(t, 1), t: t, ctx: ctx}
-		defer s.end() // even if the test fails
+		s := &scenario{simulation: newSimulation(t, 1), t: t, ctx: ctx}
+		defer s.stopAll() // even if the test fails
 		for i := range processes {
-			p := s.world.process(uint64(i))
+			p := s.simulation.newProcess(uint64(i))
 			session, err := newSession(ctx, p, leaseTTL)
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.process, s.sessions = append(s.process, p), append(s.sessions, session)
+			s.processes, s.sessions = append(s.processes, p), append(s.sessions, session)
 		}
-		story(s)
+		test(s)
 		for i, session := range s.sessions {
-			if !s.process[i].killed() {
+			if !s.processes[i].killed() {
 				if err := session.Close(ctx); err != nil {
 					t.Error(err)
 				}
-				close(s.process[i].dead)
+				close(s.processes[i].dead)
 			}
 			<-session.Done()
 		}
 		time.Sleep(3 * leaseTTL)
-		if left := s.keys(); len(left) > 0 {
+		if left := s.leasedKeys(); len(left) > 0 {
 			t.Errorf("violation of leftovers: %q", left)
 		}
 		if err := s.stop(); err != nil {
@@ -62,9 +62,9 @@ func play(t *testing.T, processes int, story func(s *stage)) {
 	})
 }
 
-// end stops all processes.
-func (s *stage) end() {
-	for _, p := range s.process {
+// stopAll stops all processes.
+func (s *scenario) stopAll() {
+	for _, p := range s.processes {
 		if !p.killed() {
 			close(p.dead)
 		}
@@ -72,8 +72,8 @@ func (s *stage) end() {
 	_ = s.stop()
 }
 
-// keys returns the keys that should be deleted with their leases.
-func (s *stage) keys() (left []string) {
+// leasedKeys returns the keys that should be deleted with their leases.
+func (s *scenario) leasedKeys() (left []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	result, err := s.read(&wire.Op{Kind: wire.OpRange})
@@ -89,37 +89,37 @@ func (s *stage) keys() (left []string) {
 	return left
 }
 
-// later runs a function in the background until it blocks, and returns a channel for its result.
-func later[V any](s *stage, do func() (V, error)) <-chan ending[V] {
-	end := make(chan ending[V], 1)
+// startAsync runs a function in the background until it blocks, and returns a channel for its result.
+func startAsync[V any](s *scenario, do func() (V, error)) <-chan asyncResult[V] {
+	end := make(chan asyncResult[V], 1)
 	go func() {
 		v, err := do()
-		end <- ending[V]{v, err}
+		end <- asyncResult[V]{v, err}
 	}()
-	s.settle()
+	s.awaitIdle()
 	return end
 }
 
-type ending[V any] struct {
+type asyncResult[V any] struct {
 	value V
 	err   error
 }
 
-// cutOff disconnects a process from the network or reconnects it.
-func (s *stage) cutOff(i int, off bool) {
+// setPartitioned disconnects a process from the network or reconnects it.
+func (s *scenario) setPartitioned(i int, off bool) {
 	s.mu.Lock()
-	s.process[i].cut = off
+	s.processes[i].partitioned = off
 	s.mu.Unlock()
 }
 
-// settle waits until all requests in flight have finished.
-func (s *stage) settle() { time.Sleep(500 * time.Millisecond) }
+// awaitIdle waits until all requests in flight have finished.
+func (s *scenario) awaitIdle() { time.Sleep(500 * time.Millisecond) }
 
-func ready[V any](end <-chan ending[V]) bool { return len(end) > 0 }
+func isDone[V any](end <-chan asyncResult[V]) bool { return len(end) > 0 }
 
-func (s *stage) mutex(i int) *Mutex { return NewMutex(s.sessions[i], "m") }
+func (s *scenario) mutex(i int) *Mutex { return NewMutex(s.sessions[i], "m") }
 
-func (s *stage) lock(i int) *Lock {
+func (s *scenario) lock(i int) *Lock {
 	s.t.Helper()
 	l, err := s.mutex(i).Lock(s.ctx)
 	if err != nil {
@@ -128,7 +128,7 @@ func (s *stage) lock(i int) *Lock {
 	return l
 }
 
-func (s *stage) unlock(l *Lock) {
+func (s *scenario) unlock(l *Lock) {
 	s.t.Helper()
 	if err := l.Unlock(s.ctx); err != nil {
 		s.t.Fatal(err)
@@ -138,11 +138,11 @@ func (s *stage) unlock(l *Lock) {
 // TestFirstComeFirstServed checks that the lock is given to the process that has been waiting the longest, even if
 // another one tries to acquire it at the moment when it is released.
 func TestFirstComeFirstServed(t *testing.T) {
-	play(t, 4, func(s *stage) {
+	runScenario(t, 4, func(s *scenario) {
 		held := s.lock(0)
-		var waiting []<-chan ending[*Lock]
+		var waiting []<-chan asyncResult[*Lock]
 		for i := range 9 {
-			waiting = append(waiting, later(s, func() (*Lock, error) { return s.mutex(i % 4).Lock(s.ctx) }))
+			waiting = append(waiting, startAsync(s, func() (*Lock, error) { return s.mutex(i % 4).Lock(s.ctx) }))
 		}
 		if _, err := s.mutex(1).TryLock(s.ctx); !errors.Is(err, ErrHeld) {
 			t.Errorf("try to lock what is held: %v", err)
@@ -150,10 +150,10 @@ func TestFirstComeFirstServed(t *testing.T) {
 		last := held.Token()
 		for i := range waiting {
 			s.unlock(held)
-			s.settle()
+			s.awaitIdle()
 			for j, end := range waiting {
-				if ready(end) != (j == i) {
-					t.Fatalf("violation of order: number %d is in: %v, when %d should be", j, ready(end), i)
+				if isDone(end) != (j == i) {
+					t.Fatalf("violation of order: number %d is in: %v, when %d should be", j, isDone(end), i)
 				}
 			}
 			end := <-waiting[i]
@@ -172,14 +172,14 @@ func TestFirstComeFirstServed(t *testing.T) {
 // TestCancelledWaiter checks that a waiter leaves the queue if its context ends, regardless of when this happens.
 func TestCancelledWaiter(t *testing.T) {
 	for _, after := range []time.Duration{0, 1, 2, 4, 8, 16, 32, 200} {
-		play(t, 3, func(s *stage) {
+		runScenario(t, 3, func(s *scenario) {
 			held := s.lock(0)
 			ctx, cancel := context.WithTimeout(s.ctx, after*time.Millisecond)
 			defer cancel()
 			if _, err := s.mutex(1).Lock(ctx); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("after %v: %v", after, err)
 			}
-			next := later(s, func() (*Lock, error) { return s.mutex(2).Lock(s.ctx) })
+			next := startAsync(s, func() (*Lock, error) { return s.mutex(2).Lock(s.ctx) })
 			s.unlock(held)
 			end := <-next
 			if end.err != nil {
@@ -190,17 +190,17 @@ func TestCancelledWaiter(t *testing.T) {
 	}
 }
 
-// TestDeadWaiters checks that the queue places of crashed processes are deleted with their leases, even in the middle
+// TestCrashedWaitersLeaveTheQueue checks that the queue places of crashed processes are deleted with their leases, even in the middle
 // of the queue.
-func TestDeadWaiters(t *testing.T) {
-	play(t, 4, func(s *stage) {
+func TestCrashedWaitersLeaveTheQueue(t *testing.T) {
+	runScenario(t, 4, func(s *scenario) {
 		held := s.lock(0)
-		var waiting []<-chan ending[*Lock]
+		var waiting []<-chan asyncResult[*Lock]
 		for i := range 3 {
-			waiting = append(waiting, later(s, func() (*Lock, error) { return s.mutex(i + 1).Lock(s.ctx) }))
+			waiting = append(waiting, startAsync(s, func() (*Lock, error) { return s.mutex(i + 1).Lock(s.ctx) }))
 		}
-		close(s.process[1].dead)
-		close(s.process[2].dead)
+		close(s.processes[1].dead)
+		close(s.processes[2].dead)
 		s.unlock(held)
 		end := <-waiting[2]
 		if end.err != nil {
@@ -217,15 +217,15 @@ func TestDeadWaiters(t *testing.T) {
 
 // TestUnlockAfterEarlyExpiry uses a replica whose clock jumps, so that the lease ends before its holder notices this.
 func TestUnlockAfterEarlyExpiry(t *testing.T) {
-	play(t, 2, func(s *stage) {
-		long, err := newSession(s.ctx, s.process[1], time.Hour)
+	runScenario(t, 2, func(s *scenario) {
+		long, err := newSession(s.ctx, s.processes[1], time.Hour)
 		if err != nil {
 			t.Fatal(err)
 		}
 		held := s.lock(0)
-		next := later(s, func() (*Lock, error) { return NewMutex(long, "m").Lock(s.ctx) })
+		next := startAsync(s, func() (*Lock, error) { return NewMutex(long, "m").Lock(s.ctx) })
 		s.mu.Lock()
-		s.clock.set(s.now(), s.local()+namesTTL-time.Second, 1)
+		s.clock.set(s.now(), s.replicaTime()+clientSessionTTL-time.Second, 1)
 		s.mu.Unlock()
 		end := <-next
 		if end.err != nil || s.sessions[0].Err() != nil {
@@ -246,11 +246,11 @@ func TestUnlockAfterEarlyExpiry(t *testing.T) {
 // TestUnlockAfterExpiry checks that ErrLost is returned if a process was suspended until its lease had expired, and
 // that the lock of the next holder is not released.
 func TestUnlockAfterExpiry(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	runScenario(t, 2, func(s *scenario) {
 		held := s.lock(0)
-		next := later(s, func() (*Lock, error) { return s.mutex(1).Lock(s.ctx) })
+		next := startAsync(s, func() (*Lock, error) { return s.mutex(1).Lock(s.ctx) })
 		s.mu.Lock()
-		s.process[0].pause(5 * leaseTTL)
+		s.processes[0].pause(5 * leaseTTL)
 		s.mu.Unlock()
 		end := <-next
 		if end.err != nil || end.value.Token() <= held.Token() {
@@ -264,22 +264,22 @@ func TestUnlockAfterExpiry(t *testing.T) {
 		if err := held.Unlock(s.ctx); !errors.Is(err, ErrLost) {
 			t.Errorf("violation of exclusion: unlock what was lost: %v", err)
 		}
-		s.settle()
+		s.awaitIdle()
 		s.unlock(end.value)
-		s.sessions[0].lost(nil) // already closed
+		s.sessions[0].markLost(nil) // already closed
 	})
 }
 
 // TestLeaseLostWhileWaiting checks that the wait ends if the lease is lost.
 func TestLeaseLostWhileWaiting(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	runScenario(t, 2, func(s *scenario) {
 		held := s.lock(0)
-		waiting := later(s, func() (*Lock, error) { return s.mutex(1).Lock(s.ctx) })
-		s.cutOff(1, true)
+		waiting := startAsync(s, func() (*Lock, error) { return s.mutex(1).Lock(s.ctx) })
+		s.setPartitioned(1, true)
 		if end := <-waiting; !errors.Is(end.err, ErrLost) || errors.Is(end.err, ErrClosed) {
 			t.Errorf("violation of progress: the lease is lost, and the wait ends with %v", end.err)
 		}
-		s.cutOff(1, false)
+		s.setPartitioned(1, false)
 		s.unlock(held)
 	})
 }
@@ -287,35 +287,35 @@ func TestLeaseLostWhileWaiting(t *testing.T) {
 // TestUnknownOutcomes checks that each recipe works if the request or the response of any step is lost, once or for
 // every copy.
 func TestUnknownOutcomes(t *testing.T) {
-	for _, how := range []fate{requestLost, answerLost} {
+	for _, fault := range []messageFault{requestLost, responseLost} {
 		for step := range 12 {
 			for _, copies := range []int{1, 20} {
 				if testing.Short() && step%3 > 0 {
 					continue
 				}
-				t.Run(fmt.Sprintf("%d/%d/%d", how, step, copies), func(t *testing.T) {
-					play(t, 2, func(s *stage) { s.unknownAt(how, step, copies) })
+				t.Run(fmt.Sprintf("%d/%d/%d", fault, step, copies), func(t *testing.T) {
+					runScenario(t, 2, func(s *scenario) { s.runWithLostStep(fault, step, copies) })
 				})
 			}
 		}
 	}
 }
 
-func (s *stage) unknownAt(how fate, step, copies int) {
+func (s *scenario) runWithLostStep(fault messageFault, step, copies int) {
 	held := s.lock(0)
 	seen, lost := map[string]int{}, 0
-	s.process[1].tamper = func(op *wire.Op) fate {
+	s.processes[1].chooseFault = func(op *wire.Op) messageFault {
 		name := fmt.Sprint(op)
 		if _, known := seen[name]; !known {
 			seen[name] = len(seen)
 		}
 		if seen[name] == step && lost < copies {
 			lost++
-			return how
+			return fault
 		}
-		return arrives
+		return noFault
 	}
-	waiting := later(s, func() (*Lock, error) { return s.mutex(1).Lock(s.ctx) })
+	waiting := startAsync(s, func() (*Lock, error) { return s.mutex(1).Lock(s.ctx) })
 	time.Sleep(15 * time.Second)
 	s.unlock(held)
 	end := <-waiting
@@ -342,46 +342,46 @@ func (s *stage) unknownAt(how fate, step, copies int) {
 	}
 }
 
-// TestLateCopies checks that late copies of a step don't acquire a lock if the caller has already given up.
-func TestLateCopies(t *testing.T) {
-	for _, unnamed := range []bool{false, true} {
+// TestLateCopiesAcquireNoLock checks that late copies of a step don't acquire a lock if the caller has already given up.
+func TestLateCopiesAcquireNoLock(t *testing.T) {
+	for _, sessionless := range []bool{false, true} {
 		for step := range 3 {
-			for _, patience := range []time.Duration{time.Second, 10 * time.Second} {
-				t.Run(fmt.Sprintf("%v/%d/%v", unnamed, step, patience), func(t *testing.T) {
-					play(t, 3, func(s *stage) { s.lateAt(step, unnamed, patience) })
+			for _, deadlineAfter := range []time.Duration{time.Second, 10 * time.Second} {
+				t.Run(fmt.Sprintf("%v/%d/%v", sessionless, step, deadlineAfter), func(t *testing.T) {
+					runScenario(t, 3, func(s *scenario) { s.runWithDelayedStep(step, sessionless, deadlineAfter) })
 				})
 			}
 		}
 	}
 }
 
-func (s *stage) lateAt(step int, unnamed bool, patience time.Duration) {
-	s.process[1].unnamed = unnamed
+func (s *scenario) runWithDelayedStep(step int, sessionless bool, deadlineAfter time.Duration) {
+	s.processes[1].sessionless = sessionless
 	seen := map[string]int{}
-	s.process[1].tamper = func(op *wire.Op) fate {
+	s.processes[1].chooseFault = func(op *wire.Op) messageFault {
 		name := fmt.Sprint(op)
-		if _, known := seen[name]; !known && !readsOnly(wire.AppendOp(nil, op)) {
+		if _, known := seen[name]; !known && !isReadOnly(wire.AppendOp(nil, op)) {
 			seen[name] = len(seen) + 1
 		}
 		if seen[name] == step+1 {
-			return late
+			return requestDelayed
 		}
-		return arrives
+		return noFault
 	}
 	var held *Lock
 	if step > 0 {
 		held = s.lock(0)
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, patience)
+	ctx, cancel := context.WithTimeout(s.ctx, deadlineAfter)
 	defer cancel()
-	waiting := later(s, func() (*Lock, error) { return s.mutex(1).Lock(ctx) })
+	waiting := startAsync(s, func() (*Lock, error) { return s.mutex(1).Lock(ctx) })
 	if held != nil {
 		s.unlock(held)
 	}
 	if end := <-waiting; end.err == nil {
 		s.unlock(end.value)
 	}
-	time.Sleep(3 * lateBy)
+	time.Sleep(3 * requestDelay)
 	l, err := s.mutex(2).TryLock(s.ctx)
 	if err != nil {
 		s.t.Fatalf("violation of exclusion: the lock is held without a caller: %v", err)
@@ -389,23 +389,23 @@ func (s *stage) lateAt(step int, unnamed bool, patience time.Duration) {
 	s.unlock(l)
 }
 
-// TestReaderTokens checks that a reader which learns too late that it has the lock gets its own token, even if there
+// TestReadersGetDistinctTokens checks that a reader which learns too late that it has the lock gets its own token, even if there
 // is already a writer waiting.
-func TestReaderTokens(t *testing.T) {
-	play(t, 3, func(s *stage) {
+func TestReadersGetDistinctTokens(t *testing.T) {
+	runScenario(t, 3, func(s *scenario) {
 		lost := 0
-		s.process[0].tamper = func(*wire.Op) fate {
-			if lost++; lost*int(copyEvery) > int(callTimeout+copyEvery) {
-				return arrives
+		s.processes[0].chooseFault = func(*wire.Op) messageFault {
+			if lost++; lost*int(resendInterval) > int(callTimeout+resendInterval) {
+				return noFault
 			}
-			return answerLost // all copies of the first request
+			return responseLost // all copies of the first request
 		}
-		late := later(s, func() (*Lock, error) { return NewRWMutex(s.sessions[0], "rw").RLock(s.ctx) })
+		late := startAsync(s, func() (*Lock, error) { return NewRWMutex(s.sessions[0], "rw").RLock(s.ctx) })
 		other, err := NewRWMutex(s.sessions[1], "rw").RLock(s.ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
-		writer := later(s, func() (*Lock, error) { return NewRWMutex(s.sessions[2], "rw").Lock(s.ctx) })
+		writer := startAsync(s, func() (*Lock, error) { return NewRWMutex(s.sessions[2], "rw").Lock(s.ctx) })
 		end := <-late
 		if end.err != nil {
 			t.Fatal(end.err)
@@ -419,15 +419,15 @@ func TestReaderTokens(t *testing.T) {
 	})
 }
 
-// TestUnnamedWrites checks that a client without a session gives up its lease if an outcome is unknown, because a
+// TestUnknownOutcomeWithoutSessionEndsTheLease checks that a client without a session gives up its lease if an outcome is unknown, because a
 // request that is still in flight might acquire the lock at any time.
-func TestUnnamedWrites(t *testing.T) {
-	play(t, 1, func(s *stage) {
-		s.process[0].unnamed = true
-		s.cutOff(0, true)
-		end := later(s, func() (*Lock, error) { return s.mutex(0).Lock(s.ctx) })
+func TestUnknownOutcomeWithoutSessionEndsTheLease(t *testing.T) {
+	runScenario(t, 1, func(s *scenario) {
+		s.processes[0].sessionless = true
+		s.setPartitioned(0, true)
+		end := startAsync(s, func() (*Lock, error) { return s.mutex(0).Lock(s.ctx) })
 		time.Sleep(callTimeout)
-		s.cutOff(0, false)
+		s.setPartitioned(0, false)
 		if one := <-end; !errors.Is(one.err, ErrLost) {
 			t.Errorf("%v", one.err)
 		}
@@ -437,7 +437,7 @@ func TestUnnamedWrites(t *testing.T) {
 // TestWriterIsNotStarved checks that readers which arrive after a writer have to wait for it, and that earlier ones
 // share the lock.
 func TestWriterIsNotStarved(t *testing.T) {
-	play(t, 4, func(s *stage) {
+	runScenario(t, 4, func(s *scenario) {
 		rw := func(i int) *RWMutex { return NewRWMutex(s.sessions[i], "rw") }
 		one, err := rw(0).RLock(s.ctx)
 		if err != nil {
@@ -447,26 +447,26 @@ func TestWriterIsNotStarved(t *testing.T) {
 		if err != nil || two.Token() <= one.Token() {
 			t.Fatal(err)
 		}
-		writer := later(s, func() (*Lock, error) { return rw(2).Lock(s.ctx) })
-		var readers []<-chan ending[*Lock]
+		writer := startAsync(s, func() (*Lock, error) { return rw(2).Lock(s.ctx) })
+		var readers []<-chan asyncResult[*Lock]
 		for i := range 3 {
-			readers = append(readers, later(s, func() (*Lock, error) { return rw(i).RLock(s.ctx) }))
+			readers = append(readers, startAsync(s, func() (*Lock, error) { return rw(i).RLock(s.ctx) }))
 		}
-		last := later(s, func() (*Lock, error) { return rw(3).Lock(s.ctx) })
+		last := startAsync(s, func() (*Lock, error) { return rw(3).Lock(s.ctx) })
 		s.unlock(one)
-		s.settle()
-		if ready(writer) || ready(readers[0]) {
+		s.awaitIdle()
+		if isDone(writer) || isDone(readers[0]) {
 			t.Fatal("violation of order: a reader is still in")
 		}
 		s.unlock(two)
-		s.settle()
-		if !ready(writer) || ready(readers[0]) {
+		s.awaitIdle()
+		if !isDone(writer) || isDone(readers[0]) {
 			t.Fatal("violation of order: it is the writer's turn")
 		}
 		s.unlock((<-writer).value)
-		s.settle()
+		s.awaitIdle()
 		for _, r := range readers {
-			if !ready(r) || ready(last) {
+			if !isDone(r) || isDone(last) {
 				t.Fatal("violation of order: it is the readers' turn")
 			}
 			s.unlock((<-r).value)
@@ -478,7 +478,7 @@ func TestWriterIsNotStarved(t *testing.T) {
 // TestObservers checks that an observer sees each leader that stays long enough and each time without a leader, and
 // that tokens never decrease.
 func TestObservers(t *testing.T) {
-	play(t, 3, func(s *stage) {
+	runScenario(t, 3, func(s *scenario) {
 		var seen []string
 		observing, stop := context.WithCancel(s.ctx)
 		done := make(chan struct{})
@@ -491,34 +491,34 @@ func TestObservers(t *testing.T) {
 				seen = append(seen, fmt.Sprintf("%d %s", leader.Token, leader.Value))
 			}
 		}()
-		s.settle()
+		s.awaitIdle()
 		lead := func(i int, value string) *Leadership {
 			l, err := NewElection(s.sessions[i], "e").Campaign(s.ctx, []byte(value))
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.settle()
+			s.awaitIdle()
 			return l
 		}
 		ann := lead(0, "ann")
 		if err := ann.Proclaim(s.ctx, []byte("ann, moved")); err != nil {
 			t.Error(err)
 		}
-		s.settle()
-		next := later(s, func() (*Leadership, error) { return NewElection(s.sessions[1], "e").Campaign(s.ctx, []byte("bob")) })
+		s.awaitIdle()
+		next := startAsync(s, func() (*Leadership, error) { return NewElection(s.sessions[1], "e").Campaign(s.ctx, []byte("bob")) })
 		if err := ann.Resign(s.ctx); err != nil {
 			t.Error(err)
 		}
 		bob := <-next
-		s.settle()
+		s.awaitIdle()
 		if err := ann.Proclaim(s.ctx, []byte("ann, late")); !errors.Is(err, ErrLost) {
 			t.Errorf("proclaim after the term: %v", err)
 		}
-		close(s.process[1].dead) // the term ends with the lease
+		close(s.processes[1].dead) // the term ends with the lease
 		time.Sleep(3 * leaseTTL)
-		who, err := NewElection(s.sessions[2], "e").Leader(s.ctx)
-		if err != nil || who.Token != 0 {
-			t.Errorf("%+v leads, %v", who, err)
+		caller, err := NewElection(s.sessions[2], "e").Leader(s.ctx)
+		if err != nil || caller.Token != 0 {
+			t.Errorf("%+v leads, %v", caller, err)
 		}
 		stop()
 		<-done
@@ -533,7 +533,7 @@ func TestObservers(t *testing.T) {
 // TestBarrier checks that waiters continue even if the barrier is held again, and that ErrAbandoned is returned to
 // them if the holder has crashed.
 func TestBarrier(t *testing.T) {
-	play(t, 3, func(s *stage) {
+	runScenario(t, 3, func(s *scenario) {
 		barrier := func(i int) *Barrier { return NewBarrier(s.sessions[i], "b") }
 		wait := func() (struct{}, error) { return struct{}{}, barrier(2).Wait(s.ctx) }
 		if _, err := wait(); err != nil {
@@ -546,8 +546,8 @@ func TestBarrier(t *testing.T) {
 		if _, err := barrier(1).Hold(s.ctx); !errors.Is(err, ErrHeld) {
 			t.Errorf("hold what is held: %v", err)
 		}
-		first := later(s, wait)
-		s.cutOff(2, true) // so that it only learns of the opening when the barrier is held again
+		first := startAsync(s, wait)
+		s.setPartitioned(2, true) // so that it only learns of the opening when the barrier is held again
 		if err := one.Open(s.ctx); err != nil {
 			t.Error(err)
 		}
@@ -555,18 +555,18 @@ func TestBarrier(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.cutOff(2, false)
+		s.setPartitioned(2, false)
 		if end := <-first; end.err != nil {
 			t.Errorf("the first time: %v", end.err)
 		}
 		if err := one.Open(s.ctx); !errors.Is(err, ErrLost) {
 			t.Errorf("open again what another holds: %v", err)
 		}
-		second := later(s, wait)
-		if ready(second) {
+		second := startAsync(s, wait)
+		if isDone(second) {
 			t.Error("the barrier is still closed")
 		}
-		close(s.process[1].dead)
+		close(s.processes[1].dead)
 		if end := <-second; !errors.Is(end.err, ErrAbandoned) {
 			t.Errorf("after the holder has died: %v", end.err)
 		}
@@ -574,12 +574,12 @@ func TestBarrier(t *testing.T) {
 	})
 }
 
-// TestQueueWakes checks that waiting takers receive the new items in order, and each item only once.
-func TestQueueWakes(t *testing.T) {
-	play(t, 3, func(s *stage) {
+// TestEnqueueWakesWaitingConsumers checks that waiting takers receive the new items in order, and each item only once.
+func TestEnqueueWakesWaitingConsumers(t *testing.T) {
+	runScenario(t, 3, func(s *scenario) {
 		q := func(i int) *Queue { return NewQueue(s.sessions[i], "q") }
 		take := func(i int) func() ([]byte, error) { return func() ([]byte, error) { return q(i).Dequeue(s.ctx) } }
-		one, two := later(s, take(0)), later(s, take(1))
+		one, two := startAsync(s, take(0)), startAsync(s, take(1))
 		for _, item := range []string{"a", "b", "c"} {
 			if err := q(2).Enqueue(s.ctx, []byte(item)); err != nil {
 				t.Fatal(err)
@@ -598,24 +598,24 @@ func TestQueueWakes(t *testing.T) {
 	})
 }
 
-// TestTakenBeforeItIsKnownToBePut checks that an item is added only once, even if another process takes it before the
+// TestEnqueueRetryAfterDequeueAddsNothing checks that an item is added only once, even if another process takes it before the
 // first process repeats its request.
-func TestTakenBeforeItIsKnownToBePut(t *testing.T) {
-	play(t, 2, func(s *stage) {
+func TestEnqueueRetryAfterDequeueAddsNothing(t *testing.T) {
+	runScenario(t, 2, func(s *scenario) {
 		puts, lost := NewQueue(s.sessions[0], "q"), 0
-		s.process[0].tamper = func(op *wire.Op) fate {
-			if !strings.HasPrefix(string(op.Then[0].Key), "q/items/") || lost*int(copyEvery) > int(callTimeout) {
-				return arrives
+		s.processes[0].chooseFault = func(op *wire.Op) messageFault {
+			if !strings.HasPrefix(string(op.Then[0].Key), "q/items/") || lost*int(resendInterval) > int(callTimeout) {
+				return noFault
 			}
 			lost++
-			return answerLost
+			return responseLost
 		}
-		end := later(s, func() (struct{}, error) { return struct{}{}, puts.Enqueue(s.ctx, []byte("a")) })
+		end := startAsync(s, func() (struct{}, error) { return struct{}{}, puts.Enqueue(s.ctx, []byte("a")) })
 		takes := NewQueue(s.sessions[1], "q")
 		if got, err := takes.Dequeue(s.ctx); err != nil || string(got) != "a" {
 			t.Fatalf("%q, %v", got, err)
 		}
-		if ready(end) {
+		if isDone(end) {
 			t.Fatal("the story is another")
 		}
 		if one := <-end; one.err != nil {
@@ -629,11 +629,11 @@ func TestTakenBeforeItIsKnownToBePut(t *testing.T) {
 
 // TestNamesUsedOnceLeaveNoKeys checks that no keys are left behind if a name is only used once.
 func TestNamesUsedOnceLeaveNoKeys(t *testing.T) {
-	play(t, 2, func(s *stage) {
+	runScenario(t, 2, func(s *scenario) {
 		q := NewQueue(s.sessions[0], "q")
 		for range 64 {
 			held := s.lock(0)
-			next := later(s, func() (*Lock, error) { return s.mutex(1).Lock(s.ctx) })
+			next := startAsync(s, func() (*Lock, error) { return s.mutex(1).Lock(s.ctx) })
 			s.unlock(held)
 			s.unlock((<-next).value)
 			if err := q.Enqueue(s.ctx, nil); err != nil {
@@ -643,7 +643,7 @@ func TestNamesUsedOnceLeaveNoKeys(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		s.settle()
+		s.awaitIdle()
 		saved := 0
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -654,9 +654,9 @@ func TestNamesUsedOnceLeaveNoKeys(t *testing.T) {
 	})
 }
 
-// TestNames checks that invalid names are rejected before anything is sent.
-func TestNames(t *testing.T) {
-	play(t, 1, func(s *stage) {
+// TestInvalidNamesAreRejected checks that invalid names are rejected before anything is sent.
+func TestInvalidNamesAreRejected(t *testing.T) {
+	runScenario(t, 1, func(s *scenario) {
 		for _, name := range []string{"", strings.Repeat("n", nameMax+1)} {
 			if _, err := NewMutex(s.sessions[0], name).Lock(s.ctx); err == nil {
 				t.Errorf("a name of %d bytes", len(name))

@@ -1,8 +1,6 @@
 package recipes
 
-import (
-	"context"
-)
+import "context"
 
 // RWMutex is a distributed lock with either one writer or any number of readers. Readers cannot overtake a waiting
 // writer, and writers cannot overtake any waiter. This ensures that all of them will get the lock eventually.
@@ -26,29 +24,29 @@ func NewRWMutex(s *Session, name string) *RWMutex { return &RWMutex{session: s, 
 // Lock waits until the lock is free and it is the caller's turn, and then acquires it for writing. The errors are the
 // same as for Mutex.Lock.
 func (m *RWMutex) Lock(ctx context.Context) (*Lock, error) {
-	a := m.attempt("writing")
-	a.mine = m.name + "/writer"
-	a.free = []obstacle{{key: a.mine}, {key: m.name + "/readers/", prefix: true}}
-	a.queues = []string{"writing", "reading"}
+	a := m.newAcquisition("writing")
+	a.holderKey = m.name + "/writer"
+	a.blockers = []blocker{{key: a.holderKey}, {key: m.name + "/readers/", prefix: true}}
+	a.blockingQueues = []string{"writing", "reading"}
 	return m.lock(ctx, a, "lock")
 }
 
 // RLock waits until there is no writer and it is the caller's turn, and then acquires the lock for reading. The
 // errors are the same as for Mutex.Lock. The token should be passed to Fence.Read.
 func (m *RWMutex) RLock(ctx context.Context) (*Lock, error) {
-	a := m.attempt("reading")
-	a.mine = m.name + "/readers/" + a.id
-	a.free = []obstacle{{key: m.name + "/writer"}}
-	a.queues = []string{"writing"}
+	a := m.newAcquisition("reading")
+	a.holderKey = m.name + "/readers/" + a.id
+	a.blockers = []blocker{{key: m.name + "/writer"}}
+	a.blockingQueues = []string{"writing"}
 	return m.lock(ctx, a, "lock for reading")
 }
 
-func (m *RWMutex) lock(ctx context.Context, a *attempt, act string) (*Lock, error) {
-	return a.lock(ctx, act, true)
+func (m *RWMutex) lock(ctx context.Context, a *acquisition, action string) (*Lock, error) {
+	return a.lock(ctx, action, true)
 }
 
-func (m *RWMutex) attempt(queue string) *attempt {
-	return &attempt{
-		session: m.session, name: m.name, id: m.session.identity(), stamp: m.name + "/token", queue: queue,
+func (m *RWMutex) newAcquisition(queue string) *acquisition {
+	return &acquisition{
+		session: m.session, name: m.name, id: m.session.newID(), tokenKey: m.name + "/token", queue: queue,
 	}
 }

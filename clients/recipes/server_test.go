@@ -18,7 +18,7 @@ import (
 // TestRealServers checks that the recipes also work with the real client, its leases and its watches. It uses three
 // servers, one of which crashes.
 func TestRealServers(t *testing.T) {
-	ctx := within(t, 60*time.Second)
+	ctx := contextWithTimeout(t, 60*time.Second)
 	cluster, err := loopback.New(loopback.Options{Replicas: 3})
 	if err != nil {
 		t.Fatal(err)
@@ -84,10 +84,10 @@ func TestRealServers(t *testing.T) {
 	}
 }
 
-// TestLeftBehind checks that no keys are left behind if contexts end at random times and sessions end while they are
+// TestCancelledCallsLeakNoKeys checks that no keys are left behind if contexts end at random times and sessions end while they are
 // holding locks.
-func TestLeftBehind(t *testing.T) {
-	ctx := within(t, 60*time.Second)
+func TestCancelledCallsLeakNoKeys(t *testing.T) {
+	ctx := contextWithTimeout(t, 60*time.Second)
 	client := connect(ctx)
 	defer client.Close()
 	holder, err := recipes.NewSession(ctx, client, 10*time.Second)
@@ -141,8 +141,8 @@ func TestLeftBehind(t *testing.T) {
 	}
 }
 
-// TestHeld checks that a transaction with the condition Lock.Held only succeeds while the lock is held.
-func TestHeld(t *testing.T) {
+// TestHeldGuardsTransactions checks that a transaction with the condition Lock.Held only succeeds while the lock is held.
+func TestHeldGuardsTransactions(t *testing.T) {
 	ctx := t.Context()
 	client := servertest.Start(t)
 	session, err := recipes.NewSession(ctx, client, 0)

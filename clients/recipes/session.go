@@ -23,7 +23,7 @@ type Session struct {
 
 	mu     sync.Mutex
 	closed bool
-	names  uint64 // number of identities so far
+	lastID uint64 // number of identities so far
 }
 
 func newSession(ctx context.Context, s store, ttl time.Duration) (*Session, error) {
@@ -36,7 +36,7 @@ func newSession(ctx context.Context, s store, ttl time.Duration) (*Session, erro
 	session.wg.Go(func() {
 		select {
 		case <-lease.Done():
-			session.lost(lease.Err())
+			session.markLost(lease.Err())
 		case <-session.ctx.Done():
 		}
 	})
@@ -69,21 +69,21 @@ func (s *Session) Close(ctx context.Context) error {
 	return nil
 }
 
-func (s *Session) lost(reason error) { s.stop(errors.Join(ErrLost, reason)) }
+func (s *Session) markLost(reason error) { s.stop(errors.Join(ErrLost, reason)) }
 
 // nameMax leaves enough space for the suffixes that are appended to a name by recipes. A key can have 4 KiB.
 const nameMax = 3 << 10
 
-// admits returns an error if it isn't possible to start an operation with this name.
-func (s *Session) admits(ctx context.Context, name string) error {
+// checkUsable returns an error if it isn't possible to start an operation with this name.
+func (s *Session) checkUsable(ctx context.Context, name string) error {
 	if name == "" || len(name) > nameMax {
 		return fmt.Errorf("name of %d bytes: need 1 to %d", len(name), nameMax)
 	}
 	return cmp.Or(s.Err(), context.Cause(ctx))
 }
 
-// bind returns a context that ends with ctx and with the session.
-func (s *Session) bind(ctx context.Context) (context.Context, func()) {
+// bindContext returns a context that ends with ctx and with the session.
+func (s *Session) bindContext(ctx context.Context) (context.Context, func()) {
 	bound, cancel := context.WithCancelCause(ctx)
 	unbind := context.AfterFunc(s.ctx, func() { cancel(s.Err()) })
 	return bound, func() {
@@ -92,21 +92,21 @@ func (s *Session) bind(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// identity returns a unique ID for one attempt.
-func (s *Session) identity() string {
+// newID returns a unique ID for one attempt.
+func (s *Session) newID() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.names++
-	return fmt.Sprintf("%v-%d", s.lease.ID(), s.names)
+	s.lastID++
+	return fmt.Sprintf("%v-%d", s.lease.ID(), s.lastID)
 }
 
-// put returns an operation that writes a leased key. It has no effect if the lease no longer exists.
-func (s *Session) put(key string, value []byte) clients.Op {
+// leasedPut returns an operation that writes a leased key. It has no effect if the lease no longer exists.
+func (s *Session) leasedPut(key string, value []byte) clients.Op {
 	return clients.OpPut(key, value, clients.WithLease(s.lease.ID()))
 }
 
-// refused returns the reason if an operation created by put had no effect.
-func refused(r clients.Result) error {
+// leasedPutError returns the reason if an operation created by put had no effect.
+func leasedPutError(r clients.Result) error {
 	switch {
 	case r.Succeeded:
 		return nil
@@ -121,20 +121,20 @@ func refused(r clients.Result) error {
 // This stops at the end of the lease, because the keys are then deleted anyway. cleanUp returns the error for the
 // caller. If the context has ended, this is its cause.
 func (s *Session) cleanUp(ctx context.Context, end error, t txn) error {
-	if errors.Is(end, errUnnamed) {
-		s.lost(end) // at once, because the outcome cannot be found
+	if errors.Is(end, errNoRequestID) {
+		s.markLost(end) // at once, because the outcome cannot be found
 		s.revoke()
 		return s.Err()
 	}
-	s.background(func(ctx context.Context) {
-		if open, ok := errors.AsType[*unknown](end); ok {
-			if _, err := settle(ctx, s.store, open.cause); err != nil {
-				s.giveUp(err)
+	s.runInBackground(func(ctx context.Context) {
+		if open, ok := errors.AsType[*unknownOutcomeError](end); ok {
+			if _, err := resolveOutcome(ctx, s.store, open.cause); err != nil {
+				s.abandonLease(err)
 				return
 			}
 		}
 		if _, err := commit(ctx, s.store, t); err != nil {
-			s.giveUp(err)
+			s.abandonLease(err)
 		}
 	})
 	if ctx.Err() != nil {
@@ -143,11 +143,11 @@ func (s *Session) cleanUp(ctx context.Context, end error, t txn) error {
 	return end
 }
 
-// giveUp ends the lease of a session that is unable to determine the outcome of a write. This ensures that a write
+// abandonLease ends the lease of a session that is unable to determine the outcome of a write. This ensures that a write
 // that is still in flight will have no effect. If the session has already ended, there is nothing to do.
-func (s *Session) giveUp(cause error) {
+func (s *Session) abandonLease(cause error) {
 	if s.ctx.Err() == nil {
-		s.lost(fmt.Errorf("the outcome of a write cannot be found: %w", cause))
+		s.markLost(fmt.Errorf("the outcome of a write cannot be found: %w", cause))
 		s.revoke()
 	}
 }
@@ -169,11 +169,11 @@ func (s *Session) revoke() {
 
 const revokeTimeout = 5 * time.Second
 
-// background runs a function until it returns, but no longer than until the session ends.
-func (s *Session) background(chore func(context.Context)) {
+// runInBackground runs a function until it returns, but no longer than until the session ends.
+func (s *Session) runInBackground(task func(context.Context)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.closed && s.ctx.Err() == nil {
-		s.wg.Go(func() { chore(s.ctx) })
+		s.wg.Go(func() { task(s.ctx) })
 	}
 }

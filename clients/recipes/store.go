@@ -14,11 +14,11 @@ import (
 type store interface {
 	// commit executes a transaction. It might return an *clients.Error with any outcome.
 	commit(ctx context.Context, t txn) (clients.TxnResult, error)
-	// settle determines the outcome of a write. If there is no error, no copy of the write can take effect any more.
+	// resolveOutcome determines the outcome of a write. If there is no error, no copy of the write can take effect any more.
 	// This is true even if the outcome is Unknown because the cluster has forgotten it.
-	settle(ctx context.Context, id clients.RequestID) (clients.Outcome, error)
-	// changed waits until the version of the key differs from the given one, which is 0 if the key does not exist.
-	changed(ctx context.Context, key string, version uint64) error
+	resolveOutcome(ctx context.Context, id clients.RequestID) (clients.Outcome, error)
+	// awaitChange waits until the version of the key differs from the given one, which is 0 if the key does not exist.
+	awaitChange(ctx context.Context, key string, version uint64) error
 	// grant creates a lease that is kept alive.
 	grant(ctx context.Context, ttl time.Duration) (lease, error)
 }
@@ -35,110 +35,110 @@ type lease interface {
 
 // txn is a transaction. If all conditions are true, then is executed. Otherwise, other is executed.
 type txn struct {
-	when  []clients.Compare
-	then  []clients.Op
-	other []clients.Op
+	conditions []clients.Compare
+	then       []clients.Op
+	otherwise  []clients.Op
 }
 
 // These are the pauses between two attempts while the cluster is unavailable.
 const (
-	pauseMin = 20 * time.Millisecond
-	pauseMax = time.Second
+	backoffMin = 20 * time.Millisecond
+	backoffMax = time.Second
 )
 
-// answer is the result of a transaction with a known outcome.
-type answer struct {
+// commitResult is the result of a transaction with a known outcome.
+type commitResult struct {
 	clients.TxnResult
-	// repeated is set if an earlier copy might have taken effect before this one.
-	repeated *unknown
+	// earlierCopy is set if an earlier copy might have taken effect before this one.
+	earlierCopy *unknownOutcomeError
 }
 
 // commit executes a transaction that can take effect twice in a row without doing any harm. When it returns a result,
 // no copy is in flight any more (rule F4). It retries until the context ends. The error is *unknown if a copy might
 // have taken effect or might still do so. After any other error, no copy has taken effect, and none will.
-func commit(ctx context.Context, s store, t txn) (answer, error) {
-	var open *unknown
-	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
+func commit(ctx context.Context, s store, t txn) (commitResult, error) {
+	var open *unknownOutcomeError
+	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
 		result, err := s.commit(ctx, t)
 		if err == nil {
-			return answer{result, open}, nil
+			return commitResult{result, open}, nil
 		}
 		switch clients.OutcomeOf(err) {
 		case clients.Unknown:
-			outcome, reason := settle(ctx, s, err)
+			outcome, reason := resolveOutcome(ctx, s, err)
 			if reason != nil {
-				return answer{}, &unknown{cause: err, reason: reason}
+				return commitResult{}, &unknownOutcomeError{cause: err, reason: reason}
 			}
 			if outcome != clients.NotApplied {
-				open = &unknown{cause: err}
+				open = &unknownOutcomeError{cause: err}
 			}
 		case clients.NotApplied:
 			if !clients.IsRetryable(err) {
-				return answer{}, open.with(err)
+				return commitResult{}, open.withReason(err)
 			}
 		default: // the result is malformed, so another one would be, too
-			return answer{}, &unknown{cause: err, reason: err}
+			return commitResult{}, &unknownOutcomeError{cause: err, reason: err}
 		}
-		if err := sleep(ctx, pause); err != nil {
-			return answer{}, open.with(err)
+		if err := sleep(ctx, backoff); err != nil {
+			return commitResult{}, open.withReason(err)
 		}
 	}
 }
 
-// errUnnamed means that the outcome of a write cannot be determined, because it had no request ID.
-var errUnnamed = errors.New("the outcome cannot be found, because the client has no session")
+// errNoRequestID means that the outcome of a write cannot be determined, because it had no request ID.
+var errNoRequestID = errors.New("the outcome cannot be found, because the client has no session")
 
-// settle ensures that a write with an unknown outcome cannot take effect any more, and returns its outcome if
+// resolveOutcome ensures that a write with an unknown outcome cannot take effect any more, and returns its outcome if
 // possible.
-func settle(ctx context.Context, s store, cause error) (clients.Outcome, error) {
+func resolveOutcome(ctx context.Context, s store, cause error) (clients.Outcome, error) {
 	e, ok := errors.AsType[*clients.Error](cause)
 	if !ok || e.Request.IsZero() {
-		return clients.Unknown, errUnnamed
+		return clients.Unknown, errNoRequestID
 	}
-	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
-		outcome, err := s.settle(ctx, e.Request)
+	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
+		outcome, err := s.resolveOutcome(ctx, e.Request)
 		if err == nil || errors.Is(err, clients.ErrClosed) {
 			return outcome, err
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := sleep(ctx, backoff); err != nil {
 			return clients.Unknown, err
 		}
 	}
 }
 
-// unknown is the error of a write that might have taken effect or might still do so.
-type unknown struct {
+// unknownOutcomeError is the error of a write that might have taken effect or might still do so.
+type unknownOutcomeError struct {
 	cause  error // contains the request ID
 	reason error // why the outcome was not found
 }
 
-func (u *unknown) Error() string { return fmt.Sprintf("%v; %v", u.reason, u.cause) }
+func (u *unknownOutcomeError) Error() string { return fmt.Sprintf("%v; %v", u.reason, u.cause) }
 
-func (u *unknown) Unwrap() []error { return []error{u.reason, u.cause} }
+func (u *unknownOutcomeError) Unwrap() []error { return []error{u.reason, u.cause} }
 
-// with adds an earlier write with an unknown outcome to the reason for which an attempt ended.
-func (u *unknown) with(reason error) error {
+// withReason adds an earlier write with an unknown outcome to the reason for which an attempt ended.
+func (u *unknownOutcomeError) withReason(reason error) error {
 	if u == nil {
 		return reason
 	}
-	return &unknown{cause: u.cause, reason: reason}
+	return &unknownOutcomeError{cause: u.cause, reason: reason}
 }
 
-// await waits until the version of a key has changed. It might return too early or too late.
-func await(ctx context.Context, s store, r rival) error {
-	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
-		err := s.changed(ctx, r.key, r.version)
+// awaitChange waits until the version of a key has changed. It might return too early or too late.
+func awaitChange(ctx context.Context, s store, r keyVersion) error {
+	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
+		err := s.awaitChange(ctx, r.key, r.version)
 		if err == nil || ctx.Err() == nil && !clients.IsRetryable(err) {
 			return err
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := sleep(ctx, backoff); err != nil {
 			return err
 		}
 	}
 }
 
-// rival is an obstacle, with the version that was last seen.
-type rival struct {
+// keyVersion is an obstacle, with the version that was last seen.
+type keyVersion struct {
 	key     string
 	version uint64
 }

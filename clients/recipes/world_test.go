@@ -20,31 +20,31 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-// world is one replica without peers, and processes that use the recipes. The simulator and the tests of clients
+// simulation is one replica without peers, and processes that use the recipes. The simulator and the tests of clients
 // ensure that a cluster behaves in the same way. A world has to run in a synctest bubble, so that the replica and the
 // recipes share a virtual clock. Events never happen at the same time, so that a seed (almost) always leads to the
 // same run.
-type world struct {
+type simulation struct {
 	t     testing.TB
 	began time.Time
 
-	mu      sync.Mutex // protects the following fields and the node
-	rand    *rand.Rand
-	stopped bool
-	failure error
-	loss    int // percentage of lost requests and responses
-	last    epaxos.ProposalID
-	due     chan func()
+	mu           sync.Mutex // protects the following fields and the node
+	rand         *rand.Rand
+	stopped      bool
+	failure      error
+	lossPercent  int // percentage of lost requests and responses
+	lastProposal epaxos.ProposalID
+	events       chan func()
 
-	config  replica.Config
-	store   *memstore.Store
-	node    *replica.Node // nil while it is stopped
-	life    int
-	turning bool // a turn is scheduled
-	cut     bool // disconnected from all processes
-	clock   clock
-	calls   map[epaxos.ProposalID]func(replica.Answer)
-	waits   []*waiting
+	config        replica.Config
+	store         *memstore.Store
+	node          *replica.Node // nil while it is stopped
+	incarnation   int
+	turnScheduled bool // a turn is scheduled
+	partitioned   bool // disconnected from all processes
+	clock         clock
+	calls         map[epaxos.ProposalID]func(replica.Answer)
+	watches       []*keyWatch
 }
 
 // clock is the clock of the replica. It can run at a different rate and jump forward, as if the machine had been
@@ -60,22 +60,22 @@ func (c *clock) now(now time.Duration) time.Duration {
 
 func (c *clock) set(now, read time.Duration, rate float64) { c.read, c.since, c.rate = read, now, rate }
 
-// waiting is a process that is waiting until a key changes.
-type waiting struct {
+// keyWatch is a process that is waiting until a key changes.
+type keyWatch struct {
 	key     string
 	version uint64
 	done    func()
 }
 
 const (
-	tickEvery  = 40 * time.Millisecond
-	latencyMax = 5 * time.Millisecond
+	tickInterval = 40 * time.Millisecond
+	latencyMax   = 5 * time.Millisecond
 )
 
-func newWorld(t testing.TB, seed uint64) *world {
-	w := &world{
+func newSimulation(t testing.TB, seed uint64) *simulation {
+	w := &simulation{
 		t: t, began: time.Now(), rand: rand.New(rand.NewPCG(seed, 1)),
-		due: make(chan func(), 1<<16), store: memstore.New(memstore.Options{}), clock: clock{rate: 1},
+		events: make(chan func(), 1<<16), store: memstore.New(memstore.Options{}), clock: clock{rate: 1},
 	}
 	go w.run()
 	w.config = replica.Config{
@@ -96,20 +96,20 @@ func newWorld(t testing.TB, seed uint64) *world {
 	return w
 }
 
-func (w *world) now() time.Duration { return time.Since(w.began) }
+func (w *simulation) now() time.Duration { return time.Since(w.began) }
 
 // after calls a function later, at a time that no other event uses.
-func (w *world) after(d time.Duration, do func()) { w.afterBy(w.rand, d, do) }
+func (w *simulation) after(d time.Duration, do func()) { w.afterWithRand(w.rand, d, do) }
 
-// afterBy is like after but uses different random numbers. Only events should use w.rand.
-func (w *world) afterBy(r *rand.Rand, d time.Duration, do func()) {
+// afterWithRand is like after but uses different random numbers. Only events should use w.rand.
+func (w *simulation) afterWithRand(r *rand.Rand, d time.Duration, do func()) {
 	jitter := time.Duration(r.IntN(int(time.Millisecond)))
-	time.AfterFunc(d+jitter, func() { w.due <- do })
+	time.AfterFunc(d+jitter, func() { w.events <- do })
 }
 
 // run executes events on a single goroutine, so that only its stack has to grow.
-func (w *world) run() {
-	for do := range w.due {
+func (w *simulation) run() {
+	for do := range w.events {
 		if do == nil {
 			return
 		}
@@ -122,7 +122,7 @@ func (w *world) run() {
 }
 
 // fail ends the run.
-func (w *world) fail(name, format string, args ...any) {
+func (w *simulation) fail(name, format string, args ...any) {
 	if w.failure == nil {
 		w.failure = fmt.Errorf("at %v: violation of %s: %s", w.now(), name, fmt.Sprintf(format, args...))
 	}
@@ -130,19 +130,19 @@ func (w *world) fail(name, format string, args ...any) {
 }
 
 // stop ends the world.
-func (w *world) stop() error {
+func (w *simulation) stop() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.stopped = true
-	w.due <- nil
+	w.events <- nil
 	return w.failure
 }
 
 // start starts or restarts the replica.
-func (w *world) start() {
-	w.life++
+func (w *simulation) start() {
+	w.incarnation++
 	w.config.Store = w.store
-	w.calls, w.waits, w.turning = map[epaxos.ProposalID]func(replica.Answer){}, nil, false
+	w.calls, w.watches, w.turnScheduled = map[epaxos.ProposalID]func(replica.Answer){}, nil, false
 	w.clock.set(w.now(), 0, w.clock.rate) // the clock of a process starts at zero
 	n, err := replica.New(w.config)
 	if err != nil {
@@ -150,64 +150,64 @@ func (w *world) start() {
 		return
 	}
 	w.node = n
-	w.tick(w.life)
+	w.tick(w.incarnation)
 }
 
 // crash crashes the replica. All data that has not been synced is lost.
-func (w *world) crash() {
+func (w *simulation) crash() {
 	w.store = w.store.Crash(false)
 	w.node = nil
 }
 
-func (w *world) local() time.Duration { return w.clock.now(w.now()) }
+func (w *simulation) replicaTime() time.Duration { return w.clock.now(w.now()) }
 
-func (w *world) tick(life int) {
-	w.after(tickEvery, func() {
-		if w.node == nil || w.life != life {
+func (w *simulation) tick(incarnation int) {
+	w.after(tickInterval, func() {
+		if w.node == nil || w.incarnation != incarnation {
 			return
 		}
-		w.node.Tick(w.local())
-		w.turn()
-		w.tick(life)
+		w.node.Tick(w.replicaTime())
+		w.scheduleTurn()
+		w.tick(incarnation)
 	})
 }
 
-func (w *world) loses(r *rand.Rand) bool { return r.IntN(100) < w.loss }
+func (w *simulation) dropsMessage(r *rand.Rand) bool { return r.IntN(100) < w.lossPercent }
 
 // delay returns the delay of one message, which is usually short.
-func (w *world) delay(r *rand.Rand) time.Duration {
+func (w *simulation) delay(r *rand.Rand) time.Duration {
 	d := time.Duration(r.Int64N(int64(latencyMax)))
-	if w.loss > 0 && r.IntN(20) == 0 {
+	if w.lossPercent > 0 && r.IntN(20) == 0 {
 		d += time.Duration(r.Int64N(int64(time.Second)))
 	}
 	return d
 }
 
-// turn schedules a turn of the replica: save, execute and respond.
-func (w *world) turn() {
-	if w.turning || w.node == nil {
+// scheduleTurn schedules a turn of the replica: save, execute and respond.
+func (w *simulation) scheduleTurn() {
+	if w.turnScheduled || w.node == nil {
 		return
 	}
-	w.turning = true
-	life := w.life
+	w.turnScheduled = true
+	incarnation := w.incarnation
 	w.after(0, func() {
-		if w.node == nil || w.life != life {
+		if w.node == nil || w.incarnation != incarnation {
 			return
 		}
-		w.turning = false
-		if _, err := w.node.Save(w.local()); err != nil {
+		w.turnScheduled = false
+		if _, err := w.node.Save(w.replicaTime()); err != nil {
 			w.fail("integrity", "the replica cannot save: %v", err)
 			return
 		}
 		w.execute()
 		if w.node.Busy() {
-			w.turn()
+			w.scheduleTurn()
 		}
 	})
 }
 
-func (w *world) execute() {
-	answers, err := w.node.Execute(w.local())
+func (w *simulation) execute() {
+	answers, err := w.node.Execute(w.replicaTime())
 	if err != nil {
 		w.fail("integrity", "the replica cannot execute: %v", err)
 		return
@@ -218,7 +218,7 @@ func (w *world) execute() {
 			done(a)
 		}
 	}
-	w.waits = slices.DeleteFunc(w.waits, func(one *waiting) bool {
+	w.watches = slices.DeleteFunc(w.watches, func(one *keyWatch) bool {
 		changed := w.version(one.key) != one.version
 		if changed {
 			one.done()
@@ -227,7 +227,7 @@ func (w *world) execute() {
 	})
 }
 
-func (w *world) version(key string) uint64 {
+func (w *simulation) version(key string) uint64 {
 	result, err := w.read(&wire.Op{Kind: wire.OpGet, Key: []byte(key)})
 	if err != nil {
 		w.fail("integrity", "%q cannot be read: %v", key, err)
@@ -235,7 +235,7 @@ func (w *world) version(key string) uint64 {
 	return result.Version
 }
 
-func (w *world) read(op *wire.Op) (wire.Result, error) {
+func (w *simulation) read(op *wire.Op) (wire.Result, error) {
 	payload := wire.AppendOp(nil, op)
 	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
@@ -248,26 +248,26 @@ func (w *world) read(op *wire.Op) (wire.Result, error) {
 	return wire.DecodeResult(body)
 }
 
-// opens is used as the request number for opening a session. The replica will choose the session ID when it receives
+// openSessionNumber is used as the request number for opening a session. The replica will choose the session ID when it receives
 // a copy of the request.
-const opens = math.MaxUint64
+const openSessionNumber = math.MaxUint64
 
 // propose passes a request to the replica. done will be called with the result, or never.
-func (w *world) propose(request epaxos.Request, done func(replica.Answer)) error {
+func (w *simulation) propose(request epaxos.Request, done func(replica.Answer)) error {
 	if w.node == nil {
 		return errors.New("the replica is down")
 	}
-	if request.Number == opens {
+	if request.Number == openSessionNumber {
 		var random [12]byte
-		binary.BigEndian.PutUint64(random[:], uint64(w.last+1))
+		binary.BigEndian.PutUint64(random[:], uint64(w.lastProposal+1))
 		request.Session, request.Number = epaxos.NewSessionID(0, random), 0
 	}
 	footprint, err := footprintOf(&request)
 	if err != nil {
 		return err
 	}
-	w.last++
-	w.calls[w.last] = func(a replica.Answer) {
+	w.lastProposal++
+	w.calls[w.lastProposal] = func(a replica.Answer) {
 		if a.Snapshot != nil { // a read of a range returns the state to read
 			result, err := state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, footprint, request.Payload)
 			a.Snapshot.Close()
@@ -278,11 +278,11 @@ func (w *world) propose(request epaxos.Request, done func(replica.Answer)) error
 		}
 		done(a)
 	}
-	if err := w.node.Propose(w.local(), w.last, request, footprint); err != nil {
-		delete(w.calls, w.last)
+	if err := w.node.Propose(w.replicaTime(), w.lastProposal, request, footprint); err != nil {
+		delete(w.calls, w.lastProposal)
 		return err
 	}
-	w.turn()
+	w.scheduleTurn()
 	return nil
 }
 

@@ -33,8 +33,8 @@ func check(t testing.TB, err error) {
 	}
 }
 
-// need skips the test unless a command succeeds.
-func need(t *testing.T, program string, args ...string) {
+// requireCommand skips the test unless a command succeeds.
+func requireCommand(t *testing.T, program string, args ...string) {
 	t.Helper()
 	if err := exec.Command(program, args...).Run(); err != nil && *long {
 		t.Fatalf("%s %q: %v", program, args, err)

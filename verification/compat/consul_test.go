@@ -23,7 +23,7 @@ import (
 	"github.com/epaxos/epaxos/experiments/loopback"
 )
 
-func consulAt(t *testing.T, agent process) *api.Client {
+func consulClient(t *testing.T, agent process) *api.Client {
 	client, err := api.NewClient(&api.Config{Address: agent.addr})
 	check(t, err)
 	return client
@@ -40,7 +40,7 @@ func goClient(t *testing.T, cluster *loopback.Cluster) *clients.Client {
 func atThreeAgents(t *testing.T, cluster *loopback.Cluster, f func(*testing.T, *api.Client)) {
 	var all []*api.Client
 	for range 3 {
-		all = append(all, consulAt(t, startAgent(t, cluster, "--http")))
+		all = append(all, consulClient(t, startAgent(t, cluster, "--http")))
 	}
 	var wg sync.WaitGroup
 	for _, client := range all {
@@ -96,7 +96,7 @@ func TestConsulSemaphore(t *testing.T) {
 func TestConsulAgentIsKilled(t *testing.T) {
 	cluster := startCluster(t)
 	agent := startAgent(t, cluster, "--http")
-	first, second := consulAt(t, agent), consulAt(t, startAgent(t, cluster, "--http"))
+	first, second := consulClient(t, agent), consulClient(t, startAgent(t, cluster, "--http"))
 	lock := func(client *api.Client) <-chan struct{} {
 		l, err := client.LockOpts(&api.LockOptions{Key: "lock", SessionTTL: "2s", LockDelay: time.Millisecond})
 		check(t, err)
@@ -134,7 +134,7 @@ func TestConsulManyBlockingQueries(t *testing.T) {
 	onlyLong(t)
 	const queries = 10_000
 	cluster := startCluster(t)
-	kv, client := consulAt(t, startAgent(t, cluster, "--http")).KV(), goClient(t, cluster)
+	kv, client := consulClient(t, startAgent(t, cluster, "--http")).KV(), goClient(t, cluster)
 	putAll := func() {
 		batch := client.Batch(t.Context())
 		for i := range queries {
@@ -173,7 +173,7 @@ func TestConsulManyBlockingQueries(t *testing.T) {
 func TestConsulLatency(t *testing.T) {
 	onlyLong(t)
 	cluster := startCluster(t)
-	kv, client := consulAt(t, startAgent(t, cluster, "--http")).KV(), goClient(t, cluster)
+	kv, client := consulClient(t, startAgent(t, cluster, "--http")).KV(), goClient(t, cluster)
 	value := make([]byte, 64)
 	requests := []func() error{
 		func() error { _, err := client.Put(t.Context(), "a", value); return err },
@@ -193,8 +193,8 @@ func TestConsulLatency(t *testing.T) {
 	}
 }
 
-// documented writes the first YAML after a heading of docs/agent.md to a file, with pairs of old and new strings.
-func documented(t *testing.T, dir, heading string, replace ...string) (file string) {
+// writeDocumentedConfig writes the first YAML after a heading of docs/agent.md to a file, with pairs of old and new strings.
+func writeDocumentedConfig(t *testing.T, dir, heading string, replace ...string) (file string) {
 	doc, err := os.ReadFile("../../docs/agent.md")
 	check(t, err)
 	_, text, _ := strings.Cut(string(doc), "### "+heading)
@@ -207,9 +207,9 @@ func documented(t *testing.T, dir, heading string, replace ...string) (file stri
 
 func TestConsulTraefik(t *testing.T) {
 	onlyLong(t)
-	need(t, "traefik", "version")
+	requireCommand(t, "traefik", "version")
 	cluster, addr := startCluster(t), freeAddr(t)
-	config := documented(t, t.TempDir(), "Traefik", "127.0.0.1:8500", startAgent(t, cluster, "--http").addr, ":80", addr,
+	config := writeDocumentedConfig(t, t.TempDir(), "Traefik", "127.0.0.1:8500", startAgent(t, cluster, "--http").addr, ":80", addr,
 		"providers:", "global: {checkNewVersion: false}\nproviders:")
 	startProcess(t, addr, "traefik", "--configFile", config)
 	client := goClient(t, cluster)

@@ -16,15 +16,15 @@ import (
 	"github.com/epaxos/epaxos/experiments/loopback"
 )
 
-// database is a host with an agent, Patroni and PostgreSQL.
-type database struct {
+// patroniHost is a host with an agent, Patroni and PostgreSQL.
+type patroniHost struct {
 	t                      *testing.T
 	dir, bin, config, addr string
 	agent                  process
 	patroni                *exec.Cmd
 }
 
-func newDatabase(t *testing.T, cluster *loopback.Cluster, name string) *database {
+func newPatroniHost(t *testing.T, cluster *loopback.Cluster, name string) *patroniHost {
 	bins, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
 	if len(bins) == 0 {
 		t.Fatal("install the Debian packages postgresql, patroni and python3-consul")
@@ -32,8 +32,8 @@ func newDatabase(t *testing.T, cluster *loopback.Cluster, name string) *database
 	dir, err := os.MkdirTemp("", "patroni") // another user could not reach t.TempDir
 	check(t, err)
 	check(t, os.Chmod(dir, 0o777))
-	d := &database{t: t, dir: dir, bin: bins[0], addr: freeAddr(t), agent: startAgent(t, cluster, "--http")}
-	d.config = documented(t, dir, "Patroni",
+	d := &patroniHost{t: t, dir: dir, bin: bins[0], addr: freeAddr(t), agent: startAgent(t, cluster, "--http")}
+	d.config = writeDocumentedConfig(t, dir, "Patroni",
 		"127.0.0.1:8500", d.agent.addr, "db1.example:8008", freeAddr(t), "db1.example:5432", d.addr, "db1", name,
 		"/var/lib/postgresql", dir, "/usr/lib/postgresql/15/bin", d.bin,
 		"  pgpass:", "  parameters: {unix_socket_directories: "+dir+"}\n  pgpass:")
@@ -49,7 +49,7 @@ func newDatabase(t *testing.T, cluster *loopback.Cluster, name string) *database
 }
 
 // command runs a program as the user postgres if we are root, because PostgreSQL refuses to run as root.
-func (d *database) command(program string, args ...string) *exec.Cmd {
+func (d *patroniHost) command(program string, args ...string) *exec.Cmd {
 	cmd := exec.Command(program, args...)
 	cmd.Dir, cmd.Env = d.dir, []string{"HOME=" + d.dir, "PATH=/usr/bin:/bin"}
 	if postgres, err := user.Lookup("postgres"); err == nil && os.Geteuid() == 0 {
@@ -60,7 +60,7 @@ func (d *database) command(program string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-func (d *database) start() {
+func (d *patroniHost) start() {
 	log, err := os.OpenFile(filepath.Join(d.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	check(d.t, err)
 	defer log.Close()
@@ -69,24 +69,24 @@ func (d *database) start() {
 	check(d.t, d.patroni.Start())
 }
 
-func (d *database) crash() {
+func (d *patroniHost) crash() {
 	process{Cmd: d.patroni}.kill()
 	_ = d.command(d.bin+"/pg_ctl", "stop", "-m", "immediate", "-D", d.dir+"/shop").Run() // it may not be running
 }
 
-func (d *database) sql(statement string) (output string, ok bool) {
+func (d *patroniHost) sql(statement string) (output string, ok bool) {
 	out, err := exec.Command(d.bin+"/psql", "-Atc", statement,
 		"postgres://postgres:change-me@"+d.addr+"/postgres?connect_timeout=2").Output()
 	return strings.TrimSpace(string(out)), err == nil
 }
 
-func (d *database) writable() bool {
+func (d *patroniHost) writable() bool {
 	_, ok := d.sql("create table if not exists notes (note text); insert into notes values ('')")
 	return ok
 }
 
-// replicatesTo waits until d is the primary, and then until the standby has a new row.
-func (d *database) replicatesTo(standby *database, note string) {
+// awaitReplicationTo waits until d is the primary, and then until the standby has a new row.
+func (d *patroniHost) awaitReplicationTo(standby *patroniHost, note string) {
 	eventually(d.t, note+": no primary", d.writable)
 	d.sql("insert into notes values ('" + note + "')")
 	eventually(d.t, note+": no replication", func() bool {
@@ -98,12 +98,12 @@ func (d *database) replicatesTo(standby *database, note string) {
 // This uses the configuration in docs/agent.md.
 func TestConsulPatroni(t *testing.T) {
 	onlyLong(t)
-	need(t, "patroni", "--version")
+	requireCommand(t, "patroni", "--version")
 	cluster := startCluster(t)
-	a := newDatabase(t, cluster, "a")
+	a := newPatroniHost(t, cluster, "a")
 	eventually(t, "no bootstrap", a.writable)
-	b := newDatabase(t, cluster, "b")
-	a.replicatesTo(b, "bootstrap")
+	b := newPatroniHost(t, cluster, "b")
+	a.awaitReplicationTo(b, "bootstrap")
 
 	ctx, stop := context.WithCancel(t.Context())
 	var monitor sync.WaitGroup
@@ -123,12 +123,12 @@ func TestConsulPatroni(t *testing.T) {
 	eventually(t, "no failover after the crash", b.writable)
 	t.Logf("new primary %v after the primary and a replica of the store have crashed", time.Since(began))
 	a.start()
-	b.replicatesTo(a, "rejoin")
+	b.awaitReplicationTo(a, "rejoin")
 
 	began = time.Now()
 	check(t, b.agent.Process.Signal(syscall.SIGSTOP))
 	eventually(t, "no failover after the partition", a.writable)
 	t.Logf("new primary %v after the primary has lost the store", time.Since(began))
 	check(t, b.agent.Process.Signal(syscall.SIGCONT))
-	a.replicatesTo(b, "partition")
+	a.awaitReplicationTo(b, "partition")
 }

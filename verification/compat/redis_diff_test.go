@@ -10,7 +10,10 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-var redisPipelines = flag.Int("redis-pipelines", 300, "number of random pipelines to compare with Redis")
+var (
+	runs = flag.Int("runs", 300, "number of random pipelines to compare with Redis")
+	seed = flag.Uint64("seed", 1, "seed of the random pipelines and scripts")
+)
 
 // In these commands, capital letters are replaced by one of their redisChoices.
 var redisTemplates = strings.Split(`get K, set K V, set K N, set K V O, set K N O O, set K V O exat T, setnx K V, getset K V,
@@ -44,7 +47,7 @@ func randomRedisCommand(random *rand.Rand) (args []any) {
 }
 
 func startRedis(t *testing.T) string {
-	need(t, "sh", "-c", "redis-server --version | grep -F v=7.0.") // other versions have other error messages
+	requireCommand(t, "sh", "-c", "redis-server --version | grep -F v=7.0.") // other versions have other error messages
 	addr := freeAddr(t)
 	t.Setenv("LC_ALL", "C") // Lua compares strings in the locale
 	startProcess(t, addr, "redis-server", "--bind", "127.0.0.1", "--port", portOf(addr), "--save", "", "--dir", t.TempDir())
@@ -56,8 +59,8 @@ func TestRedisDifferential(t *testing.T) {
 	theirs := startRedis(t)
 	ours, _ := serveRedis(t, startCluster(t))
 	pairs := [][2]*goredis.Client{{dialRedis(t, ours, 2), dialRedis(t, theirs, 2)}, {dialRedis(t, ours, 3), dialRedis(t, theirs, 3)}}
-	random := rand.New(rand.NewPCG(1, 1))
-	for i := range *redisPipelines {
+	random := rand.New(rand.NewPCG(*seed, 1))
+	for i := range *runs {
 		var commands [][]any
 		add := func(n int) {
 			for range n {

@@ -47,11 +47,11 @@ var luaChoices = map[string]string{
 func TestRedisLua(t *testing.T) {
 	theirs := dialRedis(t, startRedis(t), 2)
 	addr, _ := serveRedis(t, startCluster(t))
-	ours, random := dialRedis(t, addr, 2), rand.New(rand.NewPCG(1, 1))
+	ours, random := dialRedis(t, addr, 2), rand.New(rand.NewPCG(*seed, 1))
 	fixed, err := os.ReadFile("testdata/differential.lua")
 	check(t, err)
 	scripts := strings.Split(string(fixed), "\n")[1:]
-	for i := range 5 * *redisPipelines {
+	for i := range 5 * *runs {
 		scripts = append(scripts, expandLua(random, strings.TrimSpace(luaTemplates[i%len(luaTemplates)])))
 	}
 	for _, script := range scripts {

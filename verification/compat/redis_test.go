@@ -43,25 +43,25 @@ func TestRedisPrograms(t *testing.T) {
 	addr, _ := serveRedis(t, startCluster(t))
 	port := portOf(addr)
 	t.Run("redis-cli", func(t *testing.T) {
-		need(t, "redis-cli", "--version")
+		requireCommand(t, "redis-cli", "--version")
 		run(t, "sh", "-c", "seq 500 | sed 's/.*/SET cli:& &/' | redis-cli --pipe -p "+port)
 		if got := run(t, "redis-cli", "-3", "-p", port, "--scan", "--pattern", "cli:?99"); got != "cli:199\ncli:299\ncli:399\ncli:499\n" {
 			t.Errorf("--scan printed %q", got)
 		}
 	})
 	t.Run("redis-benchmark", func(t *testing.T) {
-		need(t, "redis-benchmark", "--version")
+		requireCommand(t, "redis-benchmark", "--version")
 		output := run(t, "redis-benchmark", "-p", port, "-q", "-n", "500", "-t", "ping,set,get,incr,mset")
 		if strings.Count(output, "requests per second") != 6 || strings.Contains(output, "WARN") {
 			t.Error(output)
 		}
 	})
 	t.Run("redis-py", func(t *testing.T) {
-		need(t, "/usr/bin/python3", "-c", "import redis")
+		requireCommand(t, "/usr/bin/python3", "-c", "import redis")
 		run(t, "/usr/bin/python3", "testdata/redis_py.py", port)
 	})
 	t.Run("node", func(t *testing.T) {
-		need(t, "npm", "--prefix", "testdata/node", "ls")
+		requireCommand(t, "npm", "--prefix", "testdata/node", "ls")
 		run(t, "node", "testdata/node/redis.js", port)
 	})
 	for _, protocol := range []int{2, 3} {

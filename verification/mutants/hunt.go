@@ -45,7 +45,7 @@ var hunters = map[string]*hunter{
 		return []string{"-test.run=^TestEveryChangeIsToldOnce$", "-runs=" + strconv.Itoa(h.runs), "-seed=1"}
 	}},
 	"locks": {folder: "clients/recipes", arguments: func(h hunt) []string {
-		return []string{"-test.run=^Test" + cmp.Or(h.where, "Locks") + "$", "-locks-runs=" + strconv.Itoa(h.runs)}
+		return []string{"-test.run=^Test" + cmp.Or(h.where, "RecipesUnderFaults") + "$", "-runs=" + strconv.Itoa(h.runs)}
 	}},
 	"deps": {folder: "deps", arguments: func(h hunt) []string { // a test of the conflict index
 		return []string{"-test.run=^Test" + h.where + "$"}

@@ -45,15 +45,15 @@ type Reservation struct {
 	held int
 }
 
-func counted(held int) int { return max(held-Allowance, 0) }
+func aboveAllowance(held int) int { return max(held-Allowance, 0) }
 
 func (r *Reservation) fits(n int) bool {
-	more := counted(r.held+n) - counted(r.held)
+	more := aboveAllowance(r.held+n) - aboveAllowance(r.held)
 	return more <= 0 || more <= r.pool.shares.Room(r.user, false)
 }
 
 func (r *Reservation) set(held int) {
-	if more := counted(held) - counted(r.held); more != 0 {
+	if more := aboveAllowance(held) - aboveAllowance(r.held); more != 0 {
 		r.pool.shares.Add(r.user, more)
 	}
 	r.held = held
@@ -98,7 +98,7 @@ func (r *Reservation) Held() int {
 func (r *Reservation) Transfer(user string) bool {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
-	if n := counted(r.held); n > 0 && user != r.user {
+	if n := aboveAllowance(r.held); n > 0 && user != r.user {
 		if !r.pool.shares.Take(user, false, n) {
 			return false
 		}

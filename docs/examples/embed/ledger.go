@@ -30,8 +30,8 @@ type transfer struct {
 	Amount   int64
 }
 
-// answer is the result of a request. If a transfer is refused, this is also a result, and the same on every replica.
-type answer struct {
+// response is the result of a request. If a transfer is refused, this is also a result, and the same on every replica.
+type response struct {
 	Balance int64
 	Refused bool
 }
@@ -44,8 +44,8 @@ func (r request) encode() []byte {
 	return payload
 }
 
-func decodeAnswer(result []byte) (answer, error) {
-	var a answer
+func decodeResponse(result []byte) (response, error) {
+	var a response
 	err := json.Unmarshal(result, &a)
 	return a, err
 }
@@ -87,12 +87,12 @@ func (ledger) Apply(view execution.View, payload []byte) ([]byte, error) {
 	return json.Marshal(a)
 }
 
-func (r *request) apply(all accounts) (answer, error) {
+func (r *request) apply(all accounts) (response, error) {
 	switch {
 	case r.Deposit != nil:
 		balance, err := all.balance(r.Deposit.Account)
 		all.set(r.Deposit.Account, balance+r.Deposit.Amount)
-		return answer{Balance: balance + r.Deposit.Amount}, err
+		return response{Balance: balance + r.Deposit.Amount}, err
 	case r.Transfer != nil:
 		return r.Transfer.apply(all)
 	}
@@ -100,25 +100,25 @@ func (r *request) apply(all accounts) (answer, error) {
 	for _, account := range r.Sum {
 		balance, err := all.balance(account)
 		if err != nil {
-			return answer{}, err
+			return response{}, err
 		}
 		sum += balance
 	}
-	return answer{Balance: sum}, nil
+	return response{Balance: sum}, nil
 }
 
-func (t *transfer) apply(all accounts) (answer, error) {
+func (t *transfer) apply(all accounts) (response, error) {
 	from, err := all.balance(t.From)
 	if err != nil || from < t.Amount {
-		return answer{Balance: from, Refused: true}, err
+		return response{Balance: from, Refused: true}, err
 	}
 	to, err := all.balance(t.To)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	all.set(t.From, from-t.Amount)
 	all.set(t.To, to+t.Amount)
-	return answer{Balance: from - t.Amount}, nil
+	return response{Balance: from - t.Amount}, nil
 }
 
 // accounts reads and writes balances in a view.

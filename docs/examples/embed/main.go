@@ -22,10 +22,10 @@ import (
 )
 
 const (
-	replicaCount = 3
-	accountCount = 10
-	opening      = 100 // initial balance of each account
-	transfers    = 200 // per replica
+	replicaCount   = 3
+	accountCount   = 10
+	openingBalance = 100 // initial balance of each account
+	transfers      = 200 // per replica
 )
 
 func main() {
@@ -49,17 +49,17 @@ func run() error {
 	defer b.close()
 
 	for i := range accountCount {
-		if _, err := b.execute(ctx, i, request{Deposit: &deposit{account(i), opening}}); err != nil {
+		if _, err := b.execute(ctx, i, request{Deposit: &deposit{account(i), openingBalance}}); err != nil {
 			return err
 		}
 	}
-	fmt.Printf("%d accounts of %d each, on %d replicas\n", accountCount, opening, replicaCount)
+	fmt.Printf("%d accounts of %d each, on %d replicas\n", accountCount, openingBalance, replicaCount)
 	began := time.Now()
 	if err := b.transfer(ctx); err != nil {
 		return err
 	}
 	fmt.Printf("%d concurrent transfers through all replicas in %v: %d succeeded, %d were refused\n",
-		replicaCount*transfers, time.Since(began).Round(time.Millisecond), b.done.Load(), b.refused.Load())
+		replicaCount*transfers, time.Since(began).Round(time.Millisecond), b.succeeded.Load(), b.refused.Load())
 	fmt.Printf("%.0f %% of them were committed in one round trip\n",
 		100*float64(b.fast.Load())/float64(replicaCount*transfers))
 
@@ -72,24 +72,24 @@ func run() error {
 	if err := b.open(2); err != nil {
 		return err
 	}
-	sum, err := b.execute(ctx, 2, everything())
+	sum, err := b.execute(ctx, 2, sumOfAllAccounts())
 	if err != nil {
 		return err
 	}
-	remote, err := b.ask(ctx, everything())
+	remote, err := b.queryRemotely(ctx, sumOfAllAccounts())
 	if err != nil {
 		return err
 	}
 	fmt.Printf("replica 3 has restarted: the sum of all accounts is %d there, %d for a remote client, and should be %d\n",
-		sum.Balance, remote.Balance, accountCount*opening+50)
-	if sum != remote || sum.Balance != accountCount*opening+50 {
+		sum.Balance, remote.Balance, accountCount*openingBalance+50)
+	if sum != remote || sum.Balance != accountCount*openingBalance+50 {
 		return errors.New("the sum of all accounts is wrong")
 	}
 	return nil
 }
 
-// everything returns a request for the sum of all accounts.
-func everything() request {
+// sumOfAllAccounts returns a request for the sum of all accounts.
+func sumOfAllAccounts() request {
 	all := make([]string, accountCount)
 	for i := range all {
 		all[i] = account(i)
@@ -101,11 +101,11 @@ func account(i int) string { return fmt.Sprintf("account-%d", i%accountCount) }
 
 // bank is a cluster in one process.
 type bank struct {
-	dir                 string
-	configs             []string
-	addrs               []string
-	replicas            []*server.Server
-	done, refused, fast atomic.Int64
+	dir                      string
+	configs                  []string
+	addrs                    []string
+	replicas                 []*server.Server
+	succeeded, refused, fast atomic.Int64
 }
 
 // create initializes a new cluster and starts its replicas.
@@ -160,7 +160,7 @@ func (b *bank) close() {
 }
 
 // execute sends a request to one of the replicas and returns the result.
-func (b *bank) execute(ctx context.Context, replica int, r request) (answer, error) {
+func (b *bank) execute(ctx context.Context, replica int, r request) (response, error) {
 	replica %= replicaCount
 	for {
 		reply, err := b.replicas[replica].Execute(ctx, r.encode())
@@ -169,13 +169,13 @@ func (b *bank) execute(ctx context.Context, replica int, r request) (answer, err
 			if reply.Fast {
 				b.fast.Add(1)
 			}
-			return decodeAnswer(reply.Result)
+			return decodeResponse(reply.Result)
 		// After a start, a replica rejects requests until it has connected to a quorum. We can safely retry, because
 		// the request was not applied.
 		case reply.Outcome == server.NotApplied && ctx.Err() == nil:
 			time.Sleep(10 * time.Millisecond)
 		default:
-			return answer{}, fmt.Errorf("outcome %v: %w", reply.Outcome, err)
+			return response{}, fmt.Errorf("outcome %v: %w", reply.Outcome, err)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func (b *bank) transfer(ctx context.Context) error {
 				if a.Refused {
 					b.refused.Add(1)
 				} else {
-					b.done.Add(1)
+					b.succeeded.Add(1)
 				}
 			}
 		})
@@ -207,16 +207,16 @@ func (b *bank) transfer(ctx context.Context) error {
 	return <-errs // nil if there was no error
 }
 
-// ask sends a read over the network, like a client in another process.
-func (b *bank) ask(ctx context.Context, r request) (answer, error) {
+// queryRemotely sends a read over the network, like a client in another process.
+func (b *bank) queryRemotely(ctx context.Context, r request) (response, error) {
 	client, err := profile.Dial(ctx, filepath.Join(b.dir, "client.yaml"))
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	defer client.Close()
 	reply, err := client.Raw().Query(ctx, r.encode())
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return decodeAnswer(reply.Result)
+	return decodeResponse(reply.Result)
 }

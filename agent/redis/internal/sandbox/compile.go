@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	sourceBytesMax = 128 << 10
-	syntaxDepthMax = 500
-	functionsMax   = 256
-	searchesMax    = 20e6 // the compiler cannot be stopped, and may search all constants for each node
+	sourceBytesMax      = 128 << 10
+	syntaxDepthMax      = 500
+	functionsMax        = 256
+	constantSearchesMax = 20e6 // the compiler cannot be stopped, and may search all constants for each node
 )
 
 // Rewritten programs call these global functions. Scripts cannot shadow them, because they are not identifiers.
@@ -55,7 +55,7 @@ func Compile(name, source string) (program *Program, err error) {
 	if w.walk(reflect.ValueOf(&chunk), 0); w.tooDeep || w.functions > functionsMax {
 		return nil, errors.New("the script is nested too deeply, or has too many functions")
 	}
-	if float64(w.nodes)*float64(len(w.constants)+w.longest) > searchesMax {
+	if float64(w.nodes)*float64(len(w.constants)+w.longestList) > constantSearchesMax {
 		return nil, errors.New("the script has too many constants: pass them as arguments")
 	}
 	proto, err := lua.Compile(chunk, name)
@@ -80,11 +80,11 @@ func removeArg(proto *lua.FunctionProto) (removed bool) {
 
 // rewriter replaces the syntax that can allocate a lot of memory, or that gopher-lua gets wrong, by calls of hooks.
 type rewriter struct {
-	functions int
-	tooDeep   bool
-	nodes     int
-	constants map[string]bool // and names
-	longest   int             // list; each index in a table becomes a constant
+	functions   int
+	tooDeep     bool
+	nodes       int
+	constants   map[string]bool // and names
+	longestList int             // list; each index in a table becomes a constant
 }
 
 // walk rewrites a tree from the leaves up. Package ast has no visitor, and reflection cannot miss a type of node.
@@ -98,7 +98,7 @@ func (w *rewriter) walk(v reflect.Value, depth int) {
 		if block, ok := v.Interface().([]ast.Stmt); ok {
 			v.Set(reflect.ValueOf(declareFunctions(block)))
 		}
-		w.longest = max(w.longest, v.Len())
+		w.longestList = max(w.longestList, v.Len())
 		for i := range v.Len() {
 			w.walk(v.Index(i), depth)
 		}
@@ -127,8 +127,8 @@ func declareFunctions(block []ast.Stmt) (split []ast.Stmt) {
 	for _, statement := range block {
 		split = append(split, statement)
 		if n, ok := statement.(*ast.LocalAssignStmt); ok && n.LastLine() != 0 {
-			name := at(n, &ast.IdentExpr{Value: n.Names[0]})
-			split = append(split, at(n, &ast.AssignStmt{Lhs: []ast.Expr{name}, Rhs: n.Exprs}))
+			name := withPosition(n, &ast.IdentExpr{Value: n.Names[0]})
+			split = append(split, withPosition(n, &ast.AssignStmt{Lhs: []ast.Expr{name}, Rhs: n.Exprs}))
 			n.Exprs = nil
 		}
 	}
@@ -153,30 +153,30 @@ func (w *rewriter) closeOnBreak(node reflect.Value) {
 func rewrite(node any) any {
 	switch n := node.(type) {
 	case *ast.NumberExpr:
-		value, _ := number(lua.LString(n.Value))
+		value, _ := coerceNumber(lua.LString(n.Value))
 		n.Value = FormatNumber(value, 17)
 	case *ast.NumberForStmt:
-		n.Init, n.Limit = call(n, hookNumber, n.Init), call(n, hookNumber, n.Limit)
+		n.Init, n.Limit = hookCall(n, hookNumber, n.Init), hookCall(n, hookNumber, n.Limit)
 		if n.Step != nil {
-			n.Step = call(n, hookNumber, n.Step)
+			n.Step = hookCall(n, hookNumber, n.Step)
 		}
 	case *ast.GenericForStmt: // the compiler does not set missing values to nil
-		values := at(n, &ast.LocalAssignStmt{Names: []string{"(next)", "(state)", "(first)"}, Exprs: n.Exprs})
+		values := withPosition(n, &ast.LocalAssignStmt{Names: []string{"(next)", "(state)", "(first)"}, Exprs: n.Exprs})
 		n.Exprs = nil
 		for _, name := range values.Names {
-			n.Exprs = append(n.Exprs, at(n, &ast.IdentExpr{Value: name}))
+			n.Exprs = append(n.Exprs, withPosition(n, &ast.IdentExpr{Value: name}))
 		}
-		return at(n, &ast.DoBlockStmt{Stmts: []ast.Stmt{values, n}})
+		return withPosition(n, &ast.DoBlockStmt{Stmts: []ast.Stmt{values, n}})
 	case *ast.ArithmeticOpExpr:
 		if n.Operator == "%" {
-			return call(n, hookModulo, n.Lhs, n.Rhs)
+			return hookCall(n, hookModulo, n.Lhs, n.Rhs)
 		}
 	case *ast.UnaryLenOpExpr:
-		return call(n, hookLength, n.Expr)
+		return hookCall(n, hookLength, n.Expr)
 	case *ast.FunctionExpr:
-		return call(n, hookClosure, n)
+		return hookCall(n, hookClosure, n)
 	case *ast.StringConcatOpExpr:
-		return call(n, hookConcat, n.Lhs, n.Rhs)
+		return hookCall(n, hookConcat, n.Lhs, n.Rhs)
 	case *ast.TableExpr:
 		return rewriteTable(n)
 	case *ast.AssignStmt:
@@ -184,11 +184,11 @@ func rewrite(node any) any {
 	case *ast.FuncDefStmt:
 		target := n.Name.Func
 		if target == nil {
-			target = at(n, &ast.AttrGetExpr{Object: n.Name.Receiver, Key: at(n, &ast.StringExpr{Value: n.Name.Method})})
+			target = withPosition(n, &ast.AttrGetExpr{Object: n.Name.Receiver, Key: withPosition(n, &ast.StringExpr{Value: n.Name.Method})})
 			n.Func.ParList.Names = slices.Insert(n.Func.ParList.Names, 0, "self")
 		}
-		closure := call(n, hookClosure, n.Func)
-		return rewriteAssignment(at(n, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{closure}}))
+		closure := hookCall(n, hookClosure, n.Func)
+		return rewriteAssignment(withPosition(n, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{closure}}))
 	}
 	return node
 }
@@ -201,47 +201,47 @@ func rewriteTable(n *ast.TableExpr) ast.Expr {
 		n.Fields, rest = n.Fields[:last], []ast.Expr{n.Fields[last].Value}
 	}
 	length := 0
-	number := func() ast.Expr { return at(n, &ast.NumberExpr{Value: fmt.Sprint(length)}) }
+	number := func() ast.Expr { return withPosition(n, &ast.NumberExpr{Value: fmt.Sprint(length)}) }
 	for _, field := range n.Fields {
 		if field.Key == nil {
 			length++
 			field.Key = number()
 		} else {
-			field.Key = call(n, hookKey, field.Key)
+			field.Key = hookCall(n, hookKey, field.Key)
 		}
 	}
-	return call(n, hookTable, append([]ast.Expr{n, number()}, rest...)...)
+	return hookCall(n, hookTable, append([]ast.Expr{n, number()}, rest...)...)
 }
 
 // rewriteAssignment evaluates all operands into local variables, and then assigns one at a time. This also avoids
 // bugs of the compiler, which gets "a, b = b, a", "a = not b and c" and "parameter = f(parameter)" wrong.
 func rewriteAssignment(n *ast.AssignStmt) ast.Stmt {
-	operands, values := at(n, &ast.LocalAssignStmt{}), at(n, &ast.LocalAssignStmt{Exprs: n.Rhs})
+	operands, values := withPosition(n, &ast.LocalAssignStmt{}), withPosition(n, &ast.LocalAssignStmt{Exprs: n.Rhs})
 	declare := func(in *ast.LocalAssignStmt) ast.Expr {
 		name := fmt.Sprintf("(%d)", len(operands.Names)+len(values.Names))
 		in.Names = append(in.Names, name)
-		return at(n, &ast.IdentExpr{Value: name})
+		return withPosition(n, &ast.IdentExpr{Value: name})
 	}
 	var block []ast.Stmt
 	for _, target := range n.Lhs {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
 			operands.Exprs = append(operands.Exprs, field.Object, field.Key)
-			store := call(n, hookStore, declare(operands), declare(operands), declare(values))
-			block = append(block, at(n, &ast.FuncCallStmt{Expr: store}))
+			store := hookCall(n, hookStore, declare(operands), declare(operands), declare(values))
+			block = append(block, withPosition(n, &ast.FuncCallStmt{Expr: store}))
 		} else {
-			block = append(block, at(n, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{declare(values)}}))
+			block = append(block, withPosition(n, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{declare(values)}}))
 		}
 	}
 	block = append(block, values, operands)
 	slices.Reverse(block) // Lua assigns from right to left
-	return at(n, &ast.DoBlockStmt{Stmts: block})
+	return withPosition(n, &ast.DoBlockStmt{Stmts: block})
 }
 
-func call(where ast.PositionHolder, hook string, args ...ast.Expr) ast.Expr {
-	return at(where, &ast.FuncCallExpr{Func: at(where, &ast.IdentExpr{Value: hook}), Args: args, AdjustRet: true})
+func hookCall(where ast.PositionHolder, hook string, args ...ast.Expr) ast.Expr {
+	return withPosition(where, &ast.FuncCallExpr{Func: withPosition(where, &ast.IdentExpr{Value: hook}), Args: args, AdjustRet: true})
 }
 
-func at[T ast.PositionHolder](where ast.PositionHolder, node T) T {
+func withPosition[T ast.PositionHolder](where ast.PositionHolder, node T) T {
 	node.SetLine(where.Line())
 	node.SetLastLine(where.LastLine())
 	return node

@@ -12,50 +12,50 @@ import (
 const jsonDepthMax = 1000
 
 // openJSON defines the functions of lua-cjson, with its default settings.
-func (b *Box) openJSON() {
-	null := b.state.NewUserData()
-	library := b.Library("cjson", map[string]Function{
+func (vm *Interpreter) openJSON() {
+	null := vm.state.NewUserData()
+	library := vm.DefineLibrary("cjson", map[string]Function{
 		"encode": func(l *lua.LState) lua.LValue {
-			out := b.builder(l)
+			out := vm.newBuilder(l)
 			out.addJSON(l.CheckAny(1), 0)
 			return out.value()
 		},
 		"decode": func(l *lua.LState) lua.LValue {
-			b.pay(l, elementBytes*len(l.CheckString(1)))
-			d := decoder{box: b, state: l, null: null, rest: l.CheckString(1)}
+			vm.charge(l, elementBytes*len(l.CheckString(1)))
+			d := jsonDecoder{interp: vm, state: l, null: null, rest: l.CheckString(1)}
 			value := d.value(0)
-			d.require(d.skip("") && untilZero(d.rest) == "")
+			d.require(d.skip("") && truncateAtNUL(d.rest) == "")
 			return value
 		},
 	})
 	library.RawSetString("null", null)
-	b.Unsupported(library, `new encode_sparse_array encode_max_depth decode_max_depth encode_number_precision
+	vm.DefineUnsupported(library, `new encode_sparse_array encode_max_depth decode_max_depth encode_number_precision
 encode_keep_buffer encode_invalid_numbers decode_invalid_numbers`)
 }
 
-// decoder accepts what lua-cjson accepts, unlike package json: any bytes in strings, and the numbers of C.
-type decoder struct {
-	box   *Box
-	state *lua.LState
-	null  lua.LValue
-	rest  string
+// jsonDecoder accepts what lua-cjson accepts, unlike package json: any bytes in strings, and the numbers of C.
+type jsonDecoder struct {
+	interp *Interpreter
+	state  *lua.LState
+	null   lua.LValue
+	rest   string
 }
 
 // jsonEscape matches an escape other than half of a surrogate pair.
 var jsonEscape = regexp.MustCompile(`(?i)^\\(ud[89ab]..\\ud[c-f]..|ud[0-7]..|u[^d]...|[^u])`)
 
-func (d *decoder) require(valid bool) {
+func (d *jsonDecoder) require(valid bool) {
 	if !valid {
 		d.state.RaiseError("invalid JSON before %.20q", d.rest)
 	}
 }
 
-func (d *decoder) skip(token string) (found bool) {
+func (d *jsonDecoder) skip(token string) (found bool) {
 	d.rest, found = strings.CutPrefix(strings.TrimLeft(d.rest, " \t\r\n"), token)
 	return found
 }
 
-func (d *decoder) value(depth int) lua.LValue {
+func (d *jsonDecoder) value(depth int) lua.LValue {
 	switch {
 	case d.skip("null"):
 		return d.null
@@ -74,15 +74,15 @@ func (d *decoder) value(depth int) lua.LValue {
 	if end < 0 {
 		end = len(d.rest)
 	}
-	n, ok := number(lua.LString(d.rest[:end]))
+	n, ok := coerceNumber(lua.LString(d.rest[:end]))
 	d.require(ok && d.rest[0] != '.')
 	d.rest = d.rest[end:]
 	return n
 }
 
-func (d *decoder) table(end string, depth int) lua.LValue {
+func (d *jsonDecoder) table(end string, depth int) lua.LValue {
 	d.require(depth <= jsonDepthMax)
-	d.box.pay(d.state, TableBytes)
+	d.interp.charge(d.state, TableBytes)
 	table := d.state.CreateTable(0, 1)
 	for i := 1; !d.skip(end); i++ {
 		d.require(i == 1 || d.skip(","))
@@ -97,8 +97,8 @@ func (d *decoder) table(end string, depth int) lua.LValue {
 	return table
 }
 
-func (d *decoder) quoted() lua.LValue {
-	for out := d.box.builder(d.state); ; {
+func (d *jsonDecoder) quoted() lua.LValue {
+	for out := d.interp.newBuilder(d.state); ; {
 		i := strings.IndexAny(d.rest, "\"\\\x00")
 		d.require(i >= 0)
 		out.add(d.rest[:i])
@@ -112,15 +112,15 @@ func (d *decoder) quoted() lua.LValue {
 	}
 }
 
-func (s *builder) addJSON(value lua.LValue, depth int) {
-	s.box.pay(s.state, instructionBytes)
+func (s *meteredBuilder) addJSON(value lua.LValue, depth int) {
+	s.interp.charge(s.state, instructionBytes)
 	switch value := value.(type) {
 	case *lua.LNilType, *lua.LUserData:
 		s.add("null")
 	case lua.LBool:
 		s.add(value.String())
 	case lua.LNumber:
-		if !finite(value) {
+		if !isFinite(value) {
 			s.state.RaiseError("Cannot serialise number: must not be NaN or Inf")
 		}
 		s.add(Text(value))
@@ -137,7 +137,7 @@ func (s *builder) addJSON(value lua.LValue, depth int) {
 }
 
 // addQuoted keeps bytes that are not valid UTF-8, unlike package json.
-func (s *builder) addQuoted(value string) {
+func (s *meteredBuilder) addQuoted(value string) {
 	s.add(`"`)
 	for i := range len(value) {
 		if short := strings.IndexByte("\"\\/\b\f\n\r\t", value[i]); short >= 0 {
@@ -151,7 +151,7 @@ func (s *builder) addQuoted(value string) {
 	s.add(`"`)
 }
 
-func (s *builder) addTable(table *lua.LTable, depth int) {
+func (s *meteredBuilder) addTable(table *lua.LTable, depth int) {
 	length, count, array := 0, 0, true
 	table.ForEach(func(key, _ lua.LValue) {
 		n, _ := key.(lua.LNumber)

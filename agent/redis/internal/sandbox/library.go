@@ -13,21 +13,21 @@ import (
 // missingGlobals exist in Redis.
 var missingGlobals = strings.Fields("cmsgpack struct coroutine load loadstring collectgarbage gcinfo getfenv setfenv")
 
-// parameters says which arguments of a library function are converted to a number (n) or a string (s). The last
+// parameterKinds says which arguments of a library function are converted to a number (n) or a string (s). The last
 // letter also applies to further arguments.
-var parameters = map[string]string{
+var parameterKinds = map[string]string{
 	"byte": "sn", "char": "n", "find": "ssn.", "format": "s.", "gfind": "s", "gmatch": "s", "gsub": "sssn", "len": "s",
 	"lower": "s", "match": "ssn", "rep": "sn", "reverse": "s", "sub": "sn", "upper": "s", "concat": ".sn",
 	"remove": ".n", "unpack": ".n", "tonumber": ".n", "decode": "s",
 }
 
-// convert makes a function convert its arguments as the original Lua does.
-func convert(library *lua.LTable, name, kinds string) {
-	before(library, name, func(l *lua.LState) {
+// coerceArguments makes a function convert its arguments as the original Lua does.
+func coerceArguments(library *lua.LTable, name, kinds string) {
+	addPrecheck(library, name, func(l *lua.LState) {
 		for i := 1; i <= l.GetTop(); i++ {
 			switch kind, given := kinds[min(i, len(kinds))-1], l.Get(i).Type(); {
 			case kind == 'n' && given == lua.LTString:
-				if n, ok := number(l.Get(i)); ok {
+				if n, ok := coerceNumber(l.Get(i)); ok {
 					l.Replace(i, n)
 				} else {
 					l.Replace(i, lua.LFalse) // an error if the function uses it
@@ -40,8 +40,8 @@ func convert(library *lua.LTable, name, kinds string) {
 }
 
 // openLibraries copies the safe parts of the standard library. Scripts cannot reach the interpreter's own globals.
-func (b *Box) openLibraries() {
-	l := b.state
+func (vm *Interpreter) openLibraries() {
+	l := vm.state
 	for _, open := range []lua.LGFunction{lua.OpenBase, lua.OpenString, lua.OpenTable, lua.OpenMath} {
 		invoke(l, l.NewFunction(open))
 	}
@@ -49,46 +49,46 @@ func (b *Box) openLibraries() {
 		"_VERSION", "assert", "error", "getmetatable", "ipairs", "next", "pairs", "rawequal", "rawget", "select",
 		"setmetatable", "type",
 	} {
-		b.globals.RawSetString(name, l.GetGlobal(name))
+		vm.globals.RawSetString(name, l.GetGlobal(name))
 	}
-	l.SetFuncs(b.globals, map[string]lua.LGFunction{
-		"pcall": b.protect, "xpcall": b.protectWithHandler, "unpack": b.unpack,
+	l.SetFuncs(vm.globals, map[string]lua.LGFunction{
+		"pcall": vm.pcall, "xpcall": vm.xpcall, "unpack": vm.unpack,
 	})
-	b.define(b.globals, map[string]Function{"rawset": b.rawSet, "tonumber": toNumber, "tostring": toString})
-	before(b.globals, "setmetatable", func(l *lua.LState) { b.writable(l) })
-	before(b.globals, "select", func(l *lua.LState) {
-		if n, ok := number(l.Get(1)); ok {
+	vm.define(vm.globals, map[string]Function{"rawset": vm.rawSet, "tonumber": toNumber, "tostring": toString})
+	addPrecheck(vm.globals, "setmetatable", func(l *lua.LState) { vm.checkWritable(l) })
+	addPrecheck(vm.globals, "select", func(l *lua.LState) {
+		if n, ok := coerceNumber(l.Get(1)); ok {
 			l.Replace(1, n)
 		}
 	})
 	adopt := func(name string) *lua.LTable {
 		table := l.GetGlobal(name).(*lua.LTable)
-		b.globals.RawSetString(name, table)
-		b.readOnly[table] = true
+		vm.globals.RawSetString(name, table)
+		vm.readOnly[table] = true
 		return table
 	}
-	b.limitStrings(adopt("string"))
-	b.limitTables(adopt("table"))
-	b.correctMath(adopt("math"))
-	b.openBit()
-	b.openJSON()
-	b.Unsupported(adopt("string"), "dump")
-	b.Unsupported(adopt("table"), "foreach foreachi")
-	libraries := []*lua.LTable{b.globals}
+	vm.patchStrings(adopt("string"))
+	vm.patchTables(adopt("table"))
+	vm.patchMath(adopt("math"))
+	vm.openBit()
+	vm.openJSON()
+	vm.DefineUnsupported(adopt("string"), "dump")
+	vm.DefineUnsupported(adopt("table"), "foreach foreachi")
+	libraries := []*lua.LTable{vm.globals}
 	for _, name := range []string{"string", "table", "cjson"} {
-		libraries = append(libraries, b.globals.RawGetString(name).(*lua.LTable))
+		libraries = append(libraries, vm.globals.RawGetString(name).(*lua.LTable))
 	}
-	for name, kinds := range parameters {
+	for name, kinds := range parameterKinds {
 		for _, library := range libraries {
 			if library.RawGetString(name) != lua.LNil {
-				convert(library, name, kinds)
+				coerceArguments(library, name, kinds)
 			}
 		}
 	}
 }
 
-// before makes a library function call check first.
-func before(library *lua.LTable, name string, check func(*lua.LState)) {
+// addPrecheck makes a library function call check first.
+func addPrecheck(library *lua.LTable, name string, check func(*lua.LState)) {
 	function := library.RawGetString(name).(*lua.LFunction)
 	original := function.GFunction
 	function.GFunction = func(l *lua.LState) int {
@@ -104,11 +104,11 @@ func toString(l *lua.LState) lua.LValue {
 	return l.ToStringMeta(l.Get(1))
 }
 
-// correctMath also gives the script its own random numbers. The generator is lrand48, as in Redis.
-func (b *Box) correctMath(library *lua.LTable) {
+// patchMath also gives the script its own random numbers. The generator is lrand48, as in Redis.
+func (vm *Interpreter) patchMath(library *lua.LTable) {
 	const degree = math.Pi / 180
 	seed := rand.Uint64()
-	b.define(library, map[string]Function{
+	vm.define(library, map[string]Function{
 		"deg": func(l *lua.LState) lua.LValue { return checkNumber(l, 1) / degree },
 		"rad": func(l *lua.LState) lua.LValue { return checkNumber(l, 1) * degree },
 		"log10": func(l *lua.LState) lua.LValue {
@@ -140,7 +140,7 @@ func (b *Box) correctMath(library *lua.LTable) {
 	})
 	library.ForEach(func(name, value lua.LValue) {
 		if value.Type() == lua.LTFunction {
-			convert(library, name.String(), "n")
+			coerceArguments(library, name.String(), "n")
 		}
 	})
 	library.RawSetString("mod", library.RawGetString("fmod"))
@@ -148,7 +148,7 @@ func (b *Box) correctMath(library *lua.LTable) {
 }
 
 // openBit defines the functions of LuaBitOp.
-func (b *Box) openBit() {
+func (vm *Interpreter) openBit() {
 	word := func(l *lua.LState, i int) uint32 {
 		return uint32(math.Float64bits(float64(checkNumber(l, i)) + (1<<52 + 1<<51))) // rounds as LuaBitOp does
 	}
@@ -164,7 +164,7 @@ func (b *Box) openBit() {
 			return lua.LNumber(int32(x))
 		}
 	}
-	b.Library("bit", map[string]Function{
+	vm.DefineLibrary("bit", map[string]Function{
 		"tobit":   unary(func(x uint32) uint32 { return x }),
 		"bnot":    unary(func(x uint32) uint32 { return ^x }),
 		"bswap":   unary(bits.ReverseBytes32),

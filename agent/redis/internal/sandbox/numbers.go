@@ -11,14 +11,14 @@ import (
 
 const spaces = " \t\n\v\f\r"
 
-// number converts a value as C's strtod does. The interpreter uses the syntax of Go, in which "010" is 8.
-func number(value lua.LValue) (lua.LNumber, bool) {
+// coerceNumber converts a value as C's strtod does. The interpreter uses the syntax of Go, in which "010" is 8.
+func coerceNumber(value lua.LValue) (lua.LNumber, bool) {
 	s, ok := value.(lua.LString)
 	if !ok {
 		n, ok := value.(lua.LNumber)
 		return n, ok
 	}
-	digits := strings.Trim(untilZero(string(s)), spaces)
+	digits := strings.Trim(truncateAtNUL(string(s)), spaces)
 	if strings.EqualFold(digits, "-nan") {
 		return lua.LNumber(math.Copysign(math.NaN(), -1)), true
 	}
@@ -30,7 +30,7 @@ func number(value lua.LValue) (lua.LNumber, bool) {
 }
 
 func checkNumber(l *lua.LState, i int) lua.LNumber {
-	n, ok := number(l.Get(i))
+	n, ok := coerceNumber(l.Get(i))
 	if !ok {
 		l.TypeError(i, lua.LTNumber)
 	}
@@ -40,7 +40,7 @@ func checkNumber(l *lua.LState, i int) lua.LNumber {
 func toNumber(l *lua.LState) lua.LValue {
 	base := l.OptInt(2, 10)
 	if base == 10 {
-		if n, ok := number(l.CheckAny(1)); ok {
+		if n, ok := coerceNumber(l.CheckAny(1)); ok {
 			return n
 		}
 		return lua.LNil
@@ -48,7 +48,7 @@ func toNumber(l *lua.LState) lua.LValue {
 	if l.CheckString(1); base < 2 || base > 36 {
 		l.ArgError(2, "base out of range")
 	}
-	digits, negative := strings.CutPrefix(strings.Trim(untilZero(Text(l.Get(1))), spaces), "-")
+	digits, negative := strings.CutPrefix(strings.Trim(truncateAtNUL(Text(l.Get(1))), spaces), "-")
 	if !negative {
 		digits = strings.TrimPrefix(digits, "+")
 	}
@@ -64,7 +64,7 @@ func toNumber(l *lua.LState) lua.LValue {
 	return lua.LNumber(n)
 }
 
-func finite(n lua.LNumber) bool { return math.Abs(float64(n)) <= math.MaxFloat64 }
+func isFinite(n lua.LNumber) bool { return math.Abs(float64(n)) <= math.MaxFloat64 }
 
 // FormatNumber formats a number like %g in C.
 func FormatNumber(n lua.LNumber, precision int) string {
@@ -75,8 +75,8 @@ func FormatNumber(n lua.LNumber, precision int) string {
 	return s
 }
 
-// arithmetic returns the operators as metamethods, for strings.
-func arithmetic() map[string]Function {
+// arithmeticMetamethods returns the operators as metamethods, for strings.
+func arithmeticMetamethods() map[string]Function {
 	methods := map[string]Function{"__unm": func(l *lua.LState) lua.LValue { return -checkNumber(l, 1) }}
 	for event, compute := range map[string]func(x, y float64) float64{
 		"__add": func(x, y float64) float64 { return x + y },

@@ -10,20 +10,20 @@ const (
 	patternBytesMax = 1024 // limits the recursion
 	capturesMax     = 32
 
-	noMatch  = -1
-	unclosed = -1 // the end of a capture before its ")"
-	position = -2 // the end of the capture "()"
+	noMatch         = -1
+	captureUnclosed = -1 // the end of a capture before its ")"
+	capturePosition = -2 // the end of the capture "()"
 )
 
-// classes contains the first and last bytes of the ranges in each class.
-var classes = [256]string{
+// characterClasses contains the first and last bytes of the ranges in each class.
+var characterClasses = [256]string{
 	'a': "azAZ", 'c': "\x00\x1f\x7f\x7f", 'd': "09", 'l': "az", 'p': "!/:@[`{~", 's': "\t\r  ", 'u': "AZ",
 	'w': "azAZ09", 'x': "afAF09", 'z': "\x00\x00",
 }
 
 // matcher matches the patterns of Lua 5.1, and pays for each step. The interpreter's matcher cannot be stopped.
 type matcher struct {
-	box              *Box
+	interp           *Interpreter
 	state            *lua.LState
 	subject, pattern string
 	anchored         bool
@@ -34,11 +34,11 @@ type matcher struct {
 
 type capture struct{ start, end int }
 
-func (b *Box) matcher(l *lua.LState) *matcher {
-	m := &matcher{box: b, state: l, subject: l.CheckString(1)}
-	m.pattern, m.anchored = strings.CutPrefix(untilZero(l.CheckString(2)), "^")
+func (vm *Interpreter) newMatcher(l *lua.LState) *matcher {
+	m := &matcher{interp: vm, state: l, subject: l.CheckString(1)}
+	m.pattern, m.anchored = strings.CutPrefix(truncateAtNUL(l.CheckString(2)), "^")
 	if len(m.pattern) > patternBytesMax {
-		b.Abort(l, "a pattern can have at most 1 KiB")
+		vm.Abort(l, "a pattern can have at most 1 KiB")
 	}
 	return m
 }
@@ -60,39 +60,39 @@ func (m *matcher) search() bool {
 
 // match returns the end of a match of p that starts at i.
 func (m *matcher) match(i int, p string) int {
-	switch m.box.pay(m.state, 1); {
+	switch m.interp.charge(m.state, 1); {
 	case p == "", p == "$" && i == len(m.subject):
 		return i
 	case p == "$":
 		return noMatch
 	case strings.HasPrefix(p, "()"):
-		return m.open(capture{i, position}, p[2:])
+		return m.openCapture(capture{i, capturePosition}, p[2:])
 	case p[0] == '(':
-		return m.open(capture{i, unclosed}, p[1:])
+		return m.openCapture(capture{i, captureUnclosed}, p[1:])
 	case p[0] == ')':
-		return m.close(i, p[1:])
+		return m.closeCapture(i, p[1:])
 	case strings.HasPrefix(p, "%b"):
-		return m.balanced(i, p[2:])
+		return m.matchBalanced(i, p[2:])
 	case strings.HasPrefix(p, "%f"):
 		m.require(strings.HasPrefix(p, "%f["), "missing '[' after '%f' in pattern")
-		if set, rest := m.item(p[2:]); !m.accepts(set, i-1) && m.accepts(set, i) {
+		if set, rest := m.splitItem(p[2:]); !m.accepts(set, i-1) && m.accepts(set, i) {
 			return m.match(i, rest)
 		}
 		return noMatch
 	case len(p) > 1 && p[0] == '%' && inClass('d', p[1]):
 		earlier, ok := m.capture(int(p[1]) - '1').(lua.LString)
-		if m.box.pay(m.state, len(earlier)); ok && strings.HasPrefix(m.subject[i:], string(earlier)) {
+		if m.interp.charge(m.state, len(earlier)); ok && strings.HasPrefix(m.subject[i:], string(earlier)) {
 			return m.match(i+len(earlier), p[2:])
 		}
 		return noMatch
 	default:
-		return m.repeat(i, p)
+		return m.matchQuantified(i, p)
 	}
 }
 
-// repeat matches a pattern that starts with an item and an optional quantifier.
-func (m *matcher) repeat(i int, p string) int {
-	item, rest := m.item(p)
+// matchQuantified matches a pattern that starts with an item and an optional quantifier.
+func (m *matcher) matchQuantified(i int, p string) int {
+	item, rest := m.splitItem(p)
 	least, most := i+1, i+1
 	switch rest[:min(len(rest), 1)] {
 	case "?":
@@ -119,7 +119,7 @@ func (m *matcher) repeat(i int, p string) int {
 	return noMatch
 }
 
-func (m *matcher) open(c capture, p string) int {
+func (m *matcher) openCapture(c capture, p string) int {
 	m.require(len(m.captures) < capturesMax, "too many captures")
 	m.captures = append(m.captures, c)
 	end := m.match(c.start, p)
@@ -129,24 +129,24 @@ func (m *matcher) open(c capture, p string) int {
 	return end
 }
 
-func (m *matcher) close(i int, p string) int {
+func (m *matcher) closeCapture(i int, p string) int {
 	n := len(m.captures) - 1
-	for n >= 0 && m.captures[n].end != unclosed {
+	for n >= 0 && m.captures[n].end != captureUnclosed {
 		n--
 	}
 	m.require(n >= 0, "invalid pattern capture")
 	m.captures[n].end = i
 	end := m.match(i, p)
 	if end == noMatch {
-		m.captures[n].end = unclosed
+		m.captures[n].end = captureUnclosed
 	}
 	return end
 }
 
-func (m *matcher) balanced(i int, p string) int {
+func (m *matcher) matchBalanced(i int, p string) int {
 	m.require(len(p) >= 2, "unbalanced pattern")
 	for depth := 0; i < len(m.subject); i++ {
-		switch m.box.pay(m.state, 1); {
+		switch m.interp.charge(m.state, 1); {
 		case depth > 0 && m.subject[i] == p[1]:
 			if depth--; depth == 0 {
 				return m.match(i+1, p[2:])
@@ -160,8 +160,8 @@ func (m *matcher) balanced(i int, p string) int {
 	return noMatch
 }
 
-// item splits a pattern after its first character, class or set.
-func (m *matcher) item(p string) (item, rest string) {
+// splitItem splits a pattern after its first character, class or set.
+func (m *matcher) splitItem(p string) (item, rest string) {
 	n := 1
 	switch p[0] {
 	case '%':
@@ -187,7 +187,7 @@ func (m *matcher) accepts(item string, i int) bool {
 	if i >= 0 && i < len(m.subject) {
 		c = m.subject[i]
 	}
-	if m.box.pay(m.state, 1); item[0] == '%' {
+	if m.interp.charge(m.state, 1); item[0] == '%' {
 		return inClass(item[1], c)
 	} else if item[0] != '[' {
 		return item == "." || item[0] == c
@@ -208,7 +208,7 @@ func (m *matcher) accepts(item string, i int) bool {
 }
 
 func inClass(class, c byte) bool {
-	ranges, negated := classes[class|caseBit], class&caseBit == 0
+	ranges, negated := characterClasses[class|caseBit], class&caseBit == 0
 	if ranges == "" {
 		return class == c
 	}
@@ -221,20 +221,20 @@ func inClass(class, c byte) bool {
 }
 
 func (m *matcher) capture(n int) lua.LValue {
-	m.require(n >= 0 && n < len(m.captures) && m.captures[n].end != unclosed, "invalid capture index")
+	m.require(n >= 0 && n < len(m.captures) && m.captures[n].end != captureUnclosed, "invalid capture index")
 	c := m.captures[n]
-	if c.end == position {
+	if c.end == capturePosition {
 		return lua.LNumber(c.start + 1)
 	}
 	return lua.LString(m.subject[c.start:c.end])
 }
 
-func (m *matcher) whole() lua.LValue { return lua.LString(m.subject[m.start:m.end]) }
+func (m *matcher) wholeMatch() lua.LValue { return lua.LString(m.subject[m.start:m.end]) }
 
 // values returns the captures, or the whole match if there are none.
 func (m *matcher) values() (values []lua.LValue) {
-	if m.box.pay(m.state, elementBytes*(len(m.captures)+1)); len(m.captures) == 0 {
-		return []lua.LValue{m.whole()}
+	if m.interp.charge(m.state, elementBytes*(len(m.captures)+1)); len(m.captures) == 0 {
+		return []lua.LValue{m.wholeMatch()}
 	}
 	for n := range m.captures {
 		values = append(values, m.capture(n))

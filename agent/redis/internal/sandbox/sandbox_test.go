@@ -15,12 +15,12 @@ func run(ctx context.Context, source string) (result string, ok bool) {
 		return err.Error(), false
 	}
 	spent := 0
-	box := New(ctx, func(bytes int) bool {
+	interp := New(ctx, func(bytes int) bool {
 		spent += bytes
 		return spent <= budget
 	})
-	defer box.Close()
-	value, ok := box.Run(program)
+	defer interp.Close()
+	value, ok := interp.Run(program)
 	return value.String(), ok && spent <= budget
 }
 

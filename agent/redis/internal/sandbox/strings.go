@@ -11,31 +11,33 @@ import (
 
 const caseBit = 'a' - 'A'
 
-// builder pays for a string while it grows.
-type builder struct {
-	box   *Box
-	state *lua.LState
-	text  strings.Builder
+// meteredBuilder pays for a string while it grows.
+type meteredBuilder struct {
+	interp *Interpreter
+	state  *lua.LState
+	text   strings.Builder
 }
 
-func (b *Box) builder(l *lua.LState) *builder { return &builder{box: b, state: l} }
+func (vm *Interpreter) newBuilder(l *lua.LState) *meteredBuilder {
+	return &meteredBuilder{interp: vm, state: l}
+}
 
-func (s *builder) add(part string) {
-	s.box.pay(s.state, 2*len(part)+1)
+func (s *meteredBuilder) add(part string) {
+	s.interp.charge(s.state, 2*len(part)+1)
 	s.text.WriteString(part)
 }
 
-func (s *builder) value() lua.LValue { return lua.LString(s.text.String()) }
+func (s *meteredBuilder) value() lua.LValue { return lua.LString(s.text.String()) }
 
-func (b *Box) limitStrings(library *lua.LTable) {
-	b.define(library, map[string]Function{
-		"format": b.format, "lower": b.flipCase('u'), "upper": b.flipCase('l'), "gmatch": b.matchAll, "gfind": b.matchAll,
+func (vm *Interpreter) patchStrings(library *lua.LTable) {
+	vm.define(library, map[string]Function{
+		"format": vm.format, "lower": vm.flipCase('u'), "upper": vm.flipCase('l'), "gmatch": vm.gmatch, "gfind": vm.gmatch,
 		"sub": func(l *lua.LState) lua.LValue {
 			return lua.LString(substring(l.CheckString(1), l.CheckInt(2), l.OptInt(3, -1)))
 		},
 	})
-	b.state.SetFuncs(library, map[string]lua.LGFunction{
-		"gsub": b.substitute, "find": b.find, "match": b.match,
+	vm.state.SetFuncs(library, map[string]lua.LGFunction{
+		"gsub": vm.gsub, "find": vm.find, "match": vm.match,
 		"byte": func(l *lua.LState) int {
 			part := substring(l.CheckString(1), l.OptInt(2, 1), l.OptInt(3, l.OptInt(2, 1)))
 			for i := range len(part) {
@@ -44,46 +46,46 @@ func (b *Box) limitStrings(library *lua.LTable) {
 			return len(part)
 		},
 	})
-	before(library, "reverse", func(l *lua.LState) { b.pay(l, 3*len(l.CheckString(1))) })
-	before(library, "char", func(l *lua.LState) {
+	addPrecheck(library, "reverse", func(l *lua.LState) { vm.charge(l, 3*len(l.CheckString(1))) })
+	addPrecheck(library, "char", func(l *lua.LState) {
 		for i := 1; i <= l.GetTop(); i++ {
-			if b.pay(l, 1); uint(l.CheckInt(i)) > 255 {
+			if vm.charge(l, 1); uint(l.CheckInt(i)) > 255 {
 				l.ArgError(i, "invalid value")
 			}
 		}
 	})
-	before(library, "rep", func(l *lua.LState) {
-		b.pay(l, int(min(float64(len(l.CheckString(1)))*float64(max(l.CheckInt(2), 0)), 1<<30)))
+	addPrecheck(library, "rep", func(l *lua.LState) {
+		vm.charge(l, int(min(float64(len(l.CheckString(1)))*float64(max(l.CheckInt(2), 0)), 1<<30)))
 	})
-	methods := b.constantTable(arithmetic())
+	methods := vm.constantTable(arithmeticMetamethods())
 	methods.RawSetString("__index", library)
-	b.state.SetMetatable(lua.LString(""), methods)
+	vm.state.SetMetatable(lua.LString(""), methods)
 }
 
-// untilZero returns the part of a string that a C function sees.
-func untilZero(s string) string {
+// truncateAtNUL returns the part of a string that a C function sees.
+func truncateAtNUL(s string) string {
 	s, _, _ = strings.Cut(s, "\x00")
 	return s
 }
 
-// absolute converts a position that may count from the end.
-func absolute(s string, i int) int {
+// absolutePosition converts a position that may count from the end.
+func absolutePosition(s string, i int) int {
 	if i < 0 {
 		return max(i+len(s)+1, 0)
 	}
 	return i
 }
 
-func offset(s string, first int) int { return min(max(absolute(s, first)-1, 0), len(s)) }
+func offset(s string, first int) int { return min(max(absolutePosition(s, first)-1, 0), len(s)) }
 
 func substring(s string, first, last int) string {
-	end := min(absolute(s, last), len(s))
+	end := min(absolutePosition(s, last), len(s))
 	return s[min(offset(s, first), end):end]
 }
 
-func (b *Box) flipCase(class byte) Function {
+func (vm *Interpreter) flipCase(class byte) Function {
 	return func(l *lua.LState) lua.LValue {
-		b.pay(l, 2*len(l.CheckString(1)))
+		vm.charge(l, 2*len(l.CheckString(1)))
 		s := []byte(l.CheckString(1))
 		for i, c := range s {
 			if inClass(class, c) {
@@ -94,11 +96,11 @@ func (b *Box) flipCase(class byte) Function {
 	}
 }
 
-func (b *Box) find(l *lua.LState) int {
+func (vm *Interpreter) find(l *lua.LState) int {
 	subject, pattern := l.CheckString(1), l.CheckString(2)
 	start := offset(subject, l.OptInt(3, 1))
-	if !l.ToBool(4) && strings.ContainsAny(untilZero(pattern), "^$*+?.([%-") {
-		m := b.matcher(l)
+	if !l.ToBool(4) && strings.ContainsAny(truncateAtNUL(pattern), "^$*+?.([%-") {
+		m := vm.newMatcher(l)
 		if m.next = start; m.search() {
 			return push(l, lua.LNumber(m.start+1), lua.LNumber(m.end)) + push(l, m.values()[:len(m.captures)]...)
 		}
@@ -108,19 +110,19 @@ func (b *Box) find(l *lua.LState) int {
 	return push(l, lua.LNil)
 }
 
-func (b *Box) match(l *lua.LState) int {
-	m := b.matcher(l)
+func (vm *Interpreter) match(l *lua.LState) int {
+	m := vm.newMatcher(l)
 	if m.next = offset(m.subject, l.OptInt(3, 1)); m.search() {
 		return push(l, m.values()...)
 	}
 	return push(l, lua.LNil)
 }
 
-// matchAll implements string.gmatch, in which "^" is an ordinary character.
-func (b *Box) matchAll(l *lua.LState) lua.LValue {
-	b.pay(l, TableBytes)
-	m := b.matcher(l)
-	m.pattern, m.anchored = untilZero(l.CheckString(2)), false
+// gmatch implements string.gmatch, in which "^" is an ordinary character.
+func (vm *Interpreter) gmatch(l *lua.LState) lua.LValue {
+	vm.charge(l, TableBytes)
+	m := vm.newMatcher(l)
+	m.pattern, m.anchored = truncateAtNUL(l.CheckString(2)), false
 	return l.NewFunction(func(l *lua.LState) int {
 		if m.state = l; m.search() {
 			return push(l, m.values()...)
@@ -129,15 +131,15 @@ func (b *Box) matchAll(l *lua.LState) lua.LValue {
 	})
 }
 
-// substitute implements string.gsub.
-func (b *Box) substitute(l *lua.LState) int {
+// gsub implements string.gsub.
+func (vm *Interpreter) gsub(l *lua.LState) int {
 	l.CheckTypes(3, lua.LTString, lua.LTTable, lua.LTFunction)
-	m, out := b.matcher(l), b.builder(l)
+	m, out := vm.newMatcher(l), vm.newBuilder(l)
 	count, end := 0, 0
 	for limit := l.OptInt(4, len(m.subject)+1); count < limit && m.search(); count++ {
-		replacement := b.replacement(l, m)
+		replacement := vm.replacement(l, m)
 		if lua.LVIsFalse(replacement) {
-			replacement = m.whole()
+			replacement = m.wholeMatch()
 		}
 		m.require(lua.LVCanConvToString(replacement), "invalid replacement value")
 		out.add(m.subject[end:m.start])
@@ -148,7 +150,7 @@ func (b *Box) substitute(l *lua.LState) int {
 	return push(l, out.value(), lua.LNumber(count))
 }
 
-func (b *Box) replacement(l *lua.LState, m *matcher) lua.LValue {
+func (vm *Interpreter) replacement(l *lua.LState, m *matcher) lua.LValue {
 	switch source := l.Get(3).(type) {
 	case *lua.LTable:
 		m.captures = m.captures[:min(len(m.captures), 1)] // the others may be unclosed
@@ -156,7 +158,7 @@ func (b *Box) replacement(l *lua.LState, m *matcher) lua.LValue {
 	case *lua.LFunction:
 		return invoke(l, source, m.values()...)
 	}
-	out := b.builder(l)
+	out := vm.newBuilder(l)
 	for template := l.CheckString(3); ; {
 		literal, rest, found := strings.Cut(template, "%")
 		rest = cmp.Or(rest, "\x00") // Lua reads the end of the C string
@@ -166,7 +168,7 @@ func (b *Box) replacement(l *lua.LState, m *matcher) lua.LValue {
 		case !inClass('d', rest[0]):
 			out.add(rest[:1])
 		case rest[0] == '0', rest[0] == '1' && len(m.captures) == 0:
-			out.add(Text(m.whole()))
+			out.add(Text(m.wholeMatch()))
 		default:
 			out.add(Text(m.capture(int(rest[0] - '1'))))
 		}
@@ -175,19 +177,19 @@ func (b *Box) replacement(l *lua.LState, m *matcher) lua.LValue {
 }
 
 var (
-	directive = regexp.MustCompile(`^%|^[-+ #0]{0,5}\d{0,2}(\.\d{0,2})?[cdiouxXeEfgGqs]`)
-	quoter    = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`, "\x00", `\000`)
+	formatDirective = regexp.MustCompile(`^%|^[-+ #0]{0,5}\d{0,2}(\.\d{0,2})?[cdiouxXeEfgGqs]`)
+	quoter          = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`, "\x00", `\000`)
 )
 
 // format implements string.format. The interpreter's function accepts any width, and does not convert arguments.
-func (b *Box) format(l *lua.LState) lua.LValue {
-	out := b.builder(l)
+func (vm *Interpreter) format(l *lua.LState) lua.LValue {
+	out := vm.newBuilder(l)
 	for template, arg := l.CheckString(1), 2; ; arg++ {
 		literal, rest, found := strings.Cut(template, "%")
 		if out.add(literal); !found {
 			return out.value()
 		}
-		spec := directive.FindString(rest)
+		spec := formatDirective.FindString(rest)
 		if spec == "" {
 			l.RaiseError("invalid option to 'format'")
 		}
@@ -196,13 +198,13 @@ func (b *Box) format(l *lua.LState) lua.LValue {
 			out.add("%")
 			arg--
 		} else {
-			out.add(b.formatArgument(l, arg, "%"+spec[:len(spec)-1], spec[len(spec)-1:]))
+			out.add(vm.formatArgument(l, arg, "%"+spec[:len(spec)-1], spec[len(spec)-1:]))
 		}
 	}
 }
 
 // formatArgument works around the differences between Go's verbs and those of C.
-func (b *Box) formatArgument(l *lua.LState, arg int, options, verb string) string {
+func (vm *Interpreter) formatArgument(l *lua.LState, arg int, options, verb string) string {
 	l.CheckTypes(arg, lua.LTString, lua.LTNumber)
 	s, precise := Text(l.Get(arg)), strings.Contains(options, ".")
 	switch {
@@ -211,15 +213,15 @@ func (b *Box) formatArgument(l *lua.LState, arg int, options, verb string) strin
 	case verb == "s" && !precise && len(s) >= 100:
 		return s
 	case verb == "s":
-		return pad(options, untilZero(s))
+		return pad(options, truncateAtNUL(s))
 	}
 	switch n := checkNumber(l, arg); {
-	case strings.Contains(options, "#"), !finite(n), strings.Contains("ouxX", verb) && strings.ContainsAny(options, "+ "):
-		b.Abort(l, "the format "+options+verb+" is not supported for "+Text(n))
+	case strings.Contains(options, "#"), !isFinite(n), strings.Contains("ouxX", verb) && strings.ContainsAny(options, "+ "):
+		vm.Abort(l, "the format "+options+verb+" is not supported for "+Text(n))
 		return ""
 	case verb == "c":
 		options, _, _ = strings.Cut(options, ".")
-		return untilZero(pad(options, string([]byte{byte(int32(n))})))
+		return truncateAtNUL(pad(options, string([]byte{byte(int32(n))})))
 	case verb == "d", verb == "i":
 		return fmt.Sprintf(options+"d", int64(n))
 	case strings.Contains("ouxX", verb):

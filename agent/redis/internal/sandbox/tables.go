@@ -3,30 +3,30 @@ package sandbox
 import lua "github.com/yuin/gopher-lua"
 
 // length aborts the script if the array has holes. In Redis, the result would depend on the layout of the table.
-func (b *Box) length(l *lua.LState, table *lua.LTable) int {
+func (vm *Interpreter) length(l *lua.LState, table *lua.LTable) int {
 	n := table.Len()
-	if b.sparse[table] {
-		b.pay(l, n)
+	if vm.sparse[table] {
+		vm.charge(l, n)
 		for i := range n {
 			if table.RawGetInt(i+1) == lua.LNil {
-				b.Abort(l, "the length of an array that contains nil is undefined")
+				vm.Abort(l, "the length of an array that contains nil is undefined")
 			}
 		}
-		delete(b.sparse, table)
+		delete(vm.sparse, table)
 	}
 	return n
 }
 
-// last returns argument i. The default is the length of the first argument.
-func (b *Box) last(l *lua.LState, i int) int {
+// indexOrLength returns argument i. The default is the length of the first argument.
+func (vm *Interpreter) indexOrLength(l *lua.LState, i int) int {
 	if l.Get(i) == lua.LNil {
-		return b.length(l, l.CheckTable(1))
+		return vm.length(l, l.CheckTable(1))
 	}
 	return l.CheckInt(i)
 }
 
-func (b *Box) unpack(l *lua.LState) int {
-	table, first, last := l.CheckTable(1), l.OptInt(2, 1), b.last(l, 3)
+func (vm *Interpreter) unpack(l *lua.LState) int {
+	table, first, last := l.CheckTable(1), l.OptInt(2, 1), vm.indexOrLength(l, 3)
 	if float64(last)-float64(first) >= valuesMax {
 		l.RaiseError("too many results to unpack") // as in Redis
 	}
@@ -36,10 +36,10 @@ func (b *Box) unpack(l *lua.LState) int {
 	return l.GetTop()
 }
 
-func (b *Box) limitTables(library *lua.LTable) {
-	b.state.SetFuncs(library, map[string]lua.LGFunction{"insert": b.insert, "remove": b.remove, "sort": b.sort})
-	b.define(library, map[string]Function{
-		"getn": func(l *lua.LState) lua.LValue { return lua.LNumber(b.length(l, l.CheckTable(1))) },
+func (vm *Interpreter) patchTables(library *lua.LTable) {
+	vm.state.SetFuncs(library, map[string]lua.LGFunction{"insert": vm.insert, "remove": vm.remove, "sort": vm.sort})
+	vm.define(library, map[string]Function{
+		"getn": func(l *lua.LState) lua.LValue { return lua.LNumber(vm.length(l, l.CheckTable(1))) },
 		"maxn": func(l *lua.LState) lua.LValue {
 			var largest lua.LNumber
 			l.CheckTable(1).ForEach(func(key, _ lua.LValue) {
@@ -49,8 +49,8 @@ func (b *Box) limitTables(library *lua.LTable) {
 			return largest
 		},
 		"concat": func(l *lua.LState) lua.LValue {
-			table, separator, out := l.CheckTable(1), l.OptString(2, ""), b.builder(l)
-			for i, last := l.OptInt(3, 1), b.last(l, 4); i <= last; i++ {
+			table, separator, out := l.CheckTable(1), l.OptString(2, ""), vm.newBuilder(l)
+			for i, last := l.OptInt(3, 1), vm.indexOrLength(l, 4); i <= last; i++ {
 				element := table.RawGet(lua.LNumber(i))
 				if !lua.LVCanConvToString(element) {
 					l.RaiseError("invalid value (%s) at index %d in table for 'concat'", element.Type(), i)
@@ -64,9 +64,9 @@ func (b *Box) limitTables(library *lua.LTable) {
 	})
 }
 
-func (b *Box) insert(l *lua.LState) int {
-	table := b.writable(l)
-	end := b.length(l, table) + 1
+func (vm *Interpreter) insert(l *lua.LState) int {
+	table := vm.checkWritable(l)
+	end := vm.length(l, table) + 1
 	i := end
 	if l.GetTop() == 3 {
 		i = int(checkNumber(l, 2))
@@ -74,15 +74,15 @@ func (b *Box) insert(l *lua.LState) int {
 		l.RaiseError("wrong number of arguments to 'insert'")
 	}
 	for ; end > i; end-- {
-		b.set(l, table, lua.LNumber(end), table.RawGet(lua.LNumber(end-1)))
+		vm.set(l, table, lua.LNumber(end), table.RawGet(lua.LNumber(end-1)))
 	}
-	b.set(l, table, lua.LNumber(i), l.Get(-1))
+	vm.set(l, table, lua.LNumber(i), l.Get(-1))
 	return 0
 }
 
-func (b *Box) remove(l *lua.LState) int {
-	table, i := b.writable(l), b.last(l, 2)
-	if i < 1 || i > b.length(l, table) {
+func (vm *Interpreter) remove(l *lua.LState) int {
+	table, i := vm.checkWritable(l), vm.indexOrLength(l, 2)
+	if i < 1 || i > vm.length(l, table) {
 		return 0
 	}
 	n := table.Len()
@@ -93,10 +93,10 @@ func (b *Box) remove(l *lua.LState) int {
 	return 1
 }
 
-func (b *Box) sort(l *lua.LState) int {
-	table, less := b.writable(l), l.OptFunction(2, nil)
-	quicksort(l, table, 1, b.length(l, table), func(x, y lua.LValue) bool {
-		if b.pay(l, instructionBytes); less == nil {
+func (vm *Interpreter) sort(l *lua.LState) int {
+	table, less := vm.checkWritable(l), l.OptFunction(2, nil)
+	quicksort(l, table, 1, vm.length(l, table), func(x, y lua.LValue) bool {
+		if vm.charge(l, instructionBytes); less == nil {
 			return l.LessThan(x, y)
 		}
 		return lua.LVAsBool(invoke(l, less, x, y))
