@@ -77,32 +77,6 @@ func unknownOutcomeError(id RequestID, code Code, detail string) *Error {
 	return &Error{Code: code, Outcome: Unknown, Request: id, Detail: detail}
 }
 
-// lookupOutcome returns the outcome of a request if a checkpoint returned it. If a later checkpoint might return it, recall
-// returns a channel that is closed after the next one.
-func (s *session) lookupOutcome(id RequestID) (Outcome, chan struct{}) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if outcome := s.resolved[id]; outcome != 0 {
-		return outcome, nil
-	}
-	if id.Session != s.id || id.Number < s.floor || id.Number >= s.next {
-		return 0, nil
-	}
-	return 0, s.checkpointed
-}
-
-// markResolved records that the outcome of a request has been returned to the caller, so that the session doesn't have to
-// remember it.
-func (s *session) markResolved(id RequestID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if id.Session == s.id && id.Number >= s.floor && id.Number < s.next && *s.state(id.Number) == numberUnknown {
-		*s.state(id.Number) = numberDone
-		s.unknownCount--
-		s.skipResolved()
-	}
-}
-
 // doSessionOp executes an operation on a session. It might be executed more than once.
 func (c *Client) doSessionOp(ctx context.Context, id SessionID, op *wire.SessionOp) (*Future, wire.SessionResult, error) {
 	f := &Future{

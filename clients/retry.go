@@ -2,9 +2,205 @@ package clients
 
 import (
 	"math"
+	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/epaxos/epaxos/internal/wire"
 )
+
+// assignRequestID ensures that an operation has a request ID if it needs one. It returns false if no ID is available yet.
+func (c *Client) assignRequestID(f *Future) bool {
+	return !f.usesClientSession() || f.id.Load() != nil || c.session.assignID(f)
+}
+
+// enqueueWaiting queues an operation until the timer loop can place it.
+func (c *Client) enqueueWaiting(f *Future) {
+	c.mu.Lock()
+	closed := c.closed
+	if !closed {
+		c.waiting = append(c.waiting, f)
+	}
+	c.mu.Unlock()
+	switch {
+	case closed:
+		f.fail(CodeClosed, "the client was closed", ErrClosed)
+	case f.isWatchPoll():
+		c.wakeTimerLoop() // it sleeps longer while only watches are open
+	}
+}
+
+// route passes an operation to a session, or queues it until there is one.
+func (c *Client) route(f *Future) {
+	if !c.assignRequestID(f) {
+		c.enqueueWaiting(f)
+		return
+	}
+	c.mu.Lock()
+	if c.closed {
+		c.mu.Unlock()
+		f.fail(CodeClosed, "the client was closed", ErrClosed)
+		return
+	}
+	cn := c.pickConn(f, time.Now())
+	if cn == nil && f.allLackSnapshot {
+		c.mu.Unlock()
+		c.failSnapshotRead(f)
+		return
+	}
+	if denied := c.forbiddenErr; denied != nil && len(c.conns) == 0 {
+		c.mu.Unlock()
+		f.fail(CodeForbidden, denied.Detail)
+		return
+	}
+	waits := false
+	if cn == nil || !cn.enqueue(f) {
+		c.waiting = append(c.waiting, f)
+		waits = f.isWatchPoll()
+	}
+	c.mu.Unlock()
+	if waits {
+		c.wakeTimerLoop()
+	}
+}
+
+// pickConn returns the session that should serve an operation, or nil. mu must be held.
+func (c *Client) pickConn(f *Future, now time.Time) *conn {
+	switch {
+	case f.request.Replica != 0:
+		return c.connTo(f.request.Replica)
+	case !f.request.Snapshot.IsZero():
+		return c.connTo(c.selector.bestUntried(f.lackSnapshot, f.avoid, now))
+	case f.request.Consistency == Stale:
+		if nearest := c.selector.nearest(f.avoid, now); nearest != 0 {
+			return c.connTo(nearest)
+		}
+	case f.avoid != 0:
+		if other := c.selector.alternative(f.avoid, now); other != 0 {
+			return c.connTo(other)
+		}
+	}
+	return c.current.Load()
+}
+
+func (c *Client) connTo(replica ReplicaID) *conn {
+	for _, cn := range c.conns {
+		if cn.hello.Replica == replica {
+			return cn
+		}
+	}
+	return nil
+}
+
+// reroute places an operation that a session returned. It should not be sent to the same replica again.
+func (c *Client) reroute(f *Future, from ReplicaID) {
+	f.avoid = from
+	c.route(f)
+}
+
+const (
+	retryMin = 10 * time.Millisecond
+	retryMax = time.Second
+)
+
+// handleResponse delivers a response. If a retry is safe and might help, the operation is retried instead.
+func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
+	c.mergeResponseToken(response.Token)
+	if f.isThrottleable() {
+		c.throttle.recordResponse(time.Now(), response.Code == wire.CodeOverloaded)
+	}
+	if response.Code == wire.CodeOK {
+		f.succeed(Reply{
+			Result: response.Result, Replica: response.Replica, Fast: response.Fast, Home: response.Home,
+			Age: ageOf(response.Age),
+		})
+		return
+	}
+	err := &Error{
+		Code: Code(response.Code), Outcome: Outcome(response.Outcome), Retryable: response.Retry,
+		Replica: response.Replica, Request: f.RequestID(), Detail: response.Detail,
+	}
+	if err.Code == CodeSnapshotGone && f.request.ReadOnly {
+		c.retrySnapshotRead(f, err)
+		return
+	}
+	switch {
+	case f.request.ReadOnly, f.kind == wire.RequestSession: // watches are ReadOnly
+		if err.Outcome == Unknown {
+			f.maybeApplied.Store(true) // the result of a repeated checkpoint is incomplete, see ledger.perform
+		}
+		err.Outcome = NotApplied
+		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeHistory && err.Code != CodeForbidden
+	case f.id.Load() != nil:
+		c.classifyError(f, err)
+	}
+	if !err.Retryable || err.Outcome != NotApplied && !f.isIdempotent() {
+		err.Retryable = err.Retryable && err.Outcome != Unknown
+		f.finish(stateSent, Reply{}, err)
+		return
+	}
+	if (err.Code == CodeUnavailable || err.Code == CodeInternal) && !f.isWatchPoll() {
+		c.penalizeReplica(err.Replica)
+	}
+	c.retry(f, err)
+}
+
+// classifyError determines the outcome of the request from the outcome of one copy, and decides whether another copy should
+// be sent.
+func (c *Client) classifyError(f *Future, err *Error) {
+	if err.Code == CodeSettled || err.Code == CodeRequestIDReused || err.Code == CodeOverBudget || err.Outcome == Applied {
+		return
+	}
+	if err.Code == CodeTooManyRecords {
+		c.session.forceCheckpoint()
+	}
+	gone := err.Code == CodeSessionGone
+	if gone {
+		c.session.markExpired(err.Request.Session)
+		err.Outcome, err.Retryable = NotApplied, f.usesClientSession() // this copy had no effect
+	}
+	switch {
+	case err.Outcome == Unknown && (err.Code == CodeInternal || err.Is(ErrOverloaded)):
+		f.maybeApplied.Store(true)
+		err.Retryable = true // at another replica
+	case err.Outcome == NotApplied && f.maybeApplied.Load():
+		err.Outcome = Unknown // another copy may have taken effect
+		err.Retryable = err.Retryable && !gone
+	case gone && f.usesClientSession():
+		f.id.Store(nil) // there is no other copy, so it gets an ID from the next session
+	}
+}
+
+func ageOf(age uint64) time.Duration {
+	if age > uint64(math.MaxInt64/time.Microsecond) {
+		return -1
+	}
+	return time.Duration(age) * time.Microsecond
+}
+
+// retry queues a rejected operation with exponential backoff. The replica that has rejected it should be avoided,
+// except after the first "overloaded", since queues are drained quickly and the other replicas are farther away.
+func (c *Client) retry(f *Future, refusal *Error) {
+	if !f.state.CompareAndSwap(stateSent, stateQueued) {
+		return
+	}
+	f.lastRefusal.Store(refusal)
+	if refusal.Code == CodeOverloaded && f.isThrottleable() && c.throttle.reject(time.Now(), rand.Float64()) {
+		f.fail(CodeOverloaded, throttledDetail)
+		return
+	}
+	f.attempts++
+	f.avoid = 0
+	if refusal.Code != CodeOverloaded || f.attempts > 1 {
+		f.avoid = refusal.Replica
+	}
+	pause := min(retryMin<<min(f.attempts-1, 16), retryMax)
+	f.notBefore = time.Now().Add(pause/2 + rand.N(pause/2))
+	if f.deadline.Sub(f.notBefore) < pause/8 { // the response would be too late, and the outcome unknown
+		f.notBefore = f.deadline.Add(pause)
+	}
+	c.enqueueWaiting(f)
+}
 
 const (
 	// throttleBurst is the number of refusals that we always accept within a short time.
