@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"net/netip"
@@ -20,6 +21,10 @@ const (
 	handshakesUnprovenMax = 256
 	// handshakeLife is longer than the longest handshake in QUIC (twice handshakeIdle).
 	handshakeLife = 12 * time.Second
+	// handshakeInterval is the time between the handshakes of a flood. Each takes about a millisecond of processor time.
+	handshakeInterval = 5 * time.Millisecond
+	// handshakeBurst is the number of concurrent handshakes that start without a delay.
+	handshakeBurst = 8
 )
 
 var errTooManyHandshakes = errors.New("too many handshakes at the same time")
@@ -44,10 +49,18 @@ type handshakes struct {
 // free slots, so a single source can use at most half of the limit.
 func (h *handshakes) room(source netip.Addr) bool { return h.bySource[source] < h.most-h.total }
 
+// delay returns how long the newest handshake of a source must wait. This is its place in a round-robin queue of the
+// sources, so a flood delays other sources by at most handshakeInterval for each address that it uses.
+func (h *handshakes) delay(source netip.Addr) time.Duration {
+	place := min(h.bySource[source]*len(h.bySource), h.total)
+	return min(time.Duration(max(place-handshakeBurst, 0))*handshakeInterval, handshakeIdle/2)
+}
+
 // slot is the share of one handshake in the limit. It is released when the handshake ends, but no later than after
 // handshakeLife.
 type slot struct {
 	release func()
+	startAt time.Time // of the key exchange
 }
 
 type slotKey struct{}
@@ -73,7 +86,7 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	}
 	kind.total++
 	kind.bySource[source]++
-	s := &slot{release: sync.OnceFunc(func() { a.leave(kind, source) })}
+	s := &slot{release: sync.OnceFunc(func() { a.leave(kind, source) }), startAt: time.Now().Add(kind.delay(source))}
 	timer := time.AfterFunc(handshakeLife, s.release)
 	context.AfterFunc(ctx, func() {
 		timer.Stop()
@@ -90,6 +103,24 @@ func (a *admission) leave(kind *handshakes, source netip.Addr) {
 	if kind.bySource[source] == 0 {
 		delete(kind.bySource, source)
 	}
+}
+
+// paceHandshakes makes config wait for the start time of each slot before the key exchange. Go divides the processors
+// evenly between goroutines, so hundreds of concurrent handshakes would leave almost no time for the event loop.
+// Handshakes that wait fail when ctx ends.
+func paceHandshakes(ctx context.Context, config *tls.Config) *tls.Config {
+	next := config.GetConfigForClient
+	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if s, ok := hello.Context().Value(slotKey{}).(*slot); ok && time.Now().Before(s.startAt) {
+			select {
+			case <-time.After(time.Until(s.startAt)):
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+		}
+		return next(hello)
+	}
+	return config
 }
 
 // mustVerifySource reports whether a caller has to verify its address first.

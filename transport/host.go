@@ -75,7 +75,8 @@ func NewHost(config Config) (*Host, error) {
 		ConnContext:         h.admission.admit,
 		VerifySourceAddress: h.admission.mustVerifySource,
 	}
-	h.listener, err = h.quic.Listen(config.Credential.ServerConfig(h.callerRefused), h.acceptConfig())
+	tlsConfig := paceHandshakes(h.ctx, config.Credential.ServerConfig(h.callerRefused))
+	h.listener, err = h.quic.Listen(tlsConfig, h.acceptConfig())
 	if err != nil {
 		h.cancel(errClosed)
 		return nil, errors.Join(fmt.Errorf("transport: listen on %s: %w", config.Conn.LocalAddr(), err),

@@ -8,7 +8,9 @@ import (
 	"math/rand/v2"
 	"net"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -279,6 +281,43 @@ func TestHandshakesAreBounded(t *testing.T) {
 	if len(a.proven.bySource)+len(a.unproven.bySource) != 0 {
 		t.Errorf("%d sources are remembered without a handshake", len(a.proven.bySource)+len(a.unproven.bySource))
 	}
+}
+
+func TestHandshakeFloodsArePaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const flood = 60
+		bed, network := fakeBed(t, 2)
+		host := bed.startFake(network, 1, nil)
+		alice, err := bed.cluster.Authority.IssueClient("alice", time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		connect := func(from string, count int) time.Duration {
+			dialer := &quic.Transport{Conn: network.listen(from)}
+			defer dialer.Close()
+			start := time.Now()
+			var wg sync.WaitGroup
+			for range count {
+				wg.Go(func() {
+					if _, err := dialer.Dial(t.Context(), host.Addr(), alice.ClientConfig(), nil); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			wg.Wait()
+			return time.Since(start)
+		}
+		alone := connect("192.0.2.1:1", 1)
+		flooded := make(chan time.Duration)
+		go func() { flooded <- connect("192.0.2.2:1", flood) }()
+		time.Sleep(handshakeInterval)
+		if took := connect("192.0.2.3:1", 1); took > alone+handshakeInterval {
+			t.Errorf("another source needs %v during the flood, and %v alone", took, alone)
+		}
+		if took := <-flooded; took < (flood-handshakeBurst)*handshakeInterval {
+			t.Errorf("%d handshakes of one source take only %v", flood, took)
+		}
+	})
 }
 
 // TestForgedAddressesDoNotBlockOthers checks that the only effect of packets with forged addresses is that other
