@@ -25,6 +25,7 @@ type deferredRequest struct {
 	proposal  epaxos.ProposalID
 	request   epaxos.Request
 	footprint epaxos.Footprint
+	weight    int  // what it counts in inFlight
 	proposed  bool // the core has it
 }
 
@@ -48,7 +49,7 @@ func (d *deferredRequests) remove(id epaxos.ProposalID) {
 	}
 	delete(d.byProposal, id)
 	if d.due = true; r.proposed {
-		d.inFlight.Add(r.request.User, -int(r.request.Budget))
+		d.inFlight.Add(r.request.User, -r.weight)
 	}
 }
 
@@ -78,6 +79,11 @@ func (n *Node) deferRequest(id epaxos.ProposalID, c *epaxos.Command, i, budget i
 	if len(c.Requests) > 1 { // it must not interfere with the keys of the other requests
 		r.footprint = n.footprintOf(&r.request)
 	}
+	// A scan also spends time on deleted keys, which no budget can count.
+	scans := func(a epaxos.Access) bool { return a.Range && a.Space == epaxos.SpaceState }
+	if r.weight = budget; slices.ContainsFunc(r.footprint, scans) {
+		r.weight = n.config.Budgets.Max
+	}
 	d := &n.deferred
 	d.byProposal[id], d.waiting, d.due = r, append(d.waiting, r), true
 }
@@ -103,7 +109,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 	d.due = false
 	full := map[string]bool{} // smaller budgets must not overtake a larger one forever
 	d.waiting = slices.DeleteFunc(d.waiting, func(r *deferredRequest) bool {
-		user, budget := r.request.User, int(r.request.Budget)
+		user, budget := r.request.User, r.weight
 		if d.byProposal[r.proposal] != r {
 			return true
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -68,6 +69,32 @@ func TestCycleLargerThanABatch(t *testing.T) {
 		if r := c.carry(0, wire.Op{Kind: wire.OpGet, Key: []byte("1")}); string(r.Value) != fmt.Sprint(each) {
 			t.Errorf("violation of once: the counter is %s after %d additions", r.Value, each)
 		}
+	}
+}
+
+// Rule X12: a scan may take much longer than its budget shows.
+func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
+	c := newSmallCluster(t, state.Budgets{Command: 1 << 10, Max: execution.RequestBytesMax}, 0)
+	inFlight := map[epaxos.InstanceID]bool{}
+	c.lost = func(e epaxos.Envelope) bool {
+		m, ok := e.Message.(epaxos.PreAccept)
+		if !ok || m.Command.Requests[0].Budget == 0 {
+			return false
+		}
+		inFlight[m.ID] = true
+		return true
+	}
+	for i := range 3 * replica.DeferredBudgets {
+		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpDeleteRange, Key: []byte{byte(i)}, End: []byte{byte(i), 1}})
+		f, _ := kv.Machine{}.Footprint(payload)
+		c.last++
+		if err := c.nodes[0].Propose(c.now, c.last, epaxos.Request{Payload: payload}, f); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.settle(100 * time.Millisecond)
+	if len(inFlight) != replica.DeferredBudgets {
+		t.Fatalf("violation of boundedness: %d deferred scans are in flight", len(inFlight))
 	}
 }
 
