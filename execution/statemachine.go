@@ -62,7 +62,7 @@ type Leaser interface {
 	// LeaseEnded is called for a key when its lease ends. It returns what should remain of the deleted key, see View.DeleteWithTombstone. If
 	// the key is no longer attached to this lease, it must return false, to ensure that the key isn't deleted. It must
 	// be pure. If an error is returned, the replica will be stopped.
-	LeaseEnded(head []byte, lease epaxos.SessionID) (remains []byte, attached bool, err error)
+	LeaseEnded(head []byte, lease epaxos.SessionID) (tombstone []byte, attached bool, err error)
 }
 
 // Expirer is a StateMachine with keys that are deleted after some time. The value of such a key contains its time to
@@ -73,7 +73,7 @@ type Expirer interface {
 	// TTL or the stamp. A key must never return to a TTL and stamp that it had before, even after a delete.
 	Expiry(head []byte) (ttl time.Duration, stamp uint64)
 	// Expired is called when the TTL of a value has passed. It returns what should remain of the key, see View.DeleteWithTombstone.
-	Expired(head []byte) (remains []byte)
+	Expired(head []byte) (tombstone []byte)
 	// SetsTTL reports whether a request can write a value with a TTL. A replica rejects such requests if too many keys
 	// have one.
 	SetsTTL(payload []byte) bool
@@ -127,7 +127,7 @@ type View interface {
 	// DeleteWithTombstone removes a key, but keeps a small value that Get will still return and that is passed to Merge. These values
 	// will be deleted later. The greatest of them is then used for all keys without a value, including those that never
 	// existed.
-	DeleteWithTombstone(key string, remains []byte)
+	DeleteWithTombstone(key string, tombstone []byte)
 	// Scan visits the keys in [from, to) in ascending order, until visit returns false. If to is empty, there is no
 	// upper bound. The footprint must contain a single range that includes all of [from, to). Values are only valid
 	// during the call to visit, which must not use the view.

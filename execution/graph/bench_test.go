@@ -7,7 +7,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-func writes(keys ...string) *epaxos.Command {
+func writeCommand(keys ...string) *epaxos.Command {
 	c := &epaxos.Command{}
 	for _, k := range keys {
 		c.Footprint = append(c.Footprint, epaxos.Access{Mode: epaxos.Write, Key: k})
@@ -33,7 +33,7 @@ func BenchmarkIndependent(b *testing.B) {
 	g := New(threeVoters())
 	commands := make([]*epaxos.Command, 1<<16)
 	for i := range commands {
-		commands[i] = writes(fmt.Sprintf("key-%d", i))
+		commands[i] = writeCommand(fmt.Sprintf("key-%d", i))
 	}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
@@ -55,7 +55,7 @@ func BenchmarkChain(b *testing.B) {
 	const length = 100_000
 	commands := make([]*epaxos.Command, length+1)
 	for i := range commands {
-		commands[i] = writes(fmt.Sprintf("key-%d", i), fmt.Sprintf("key-%d", i+1))
+		commands[i] = writeCommand(fmt.Sprintf("key-%d", i), fmt.Sprintf("key-%d", i+1))
 	}
 	for b.Loop() {
 		g := New(threeVoters())
@@ -75,7 +75,7 @@ func BenchmarkChain(b *testing.B) {
 // BenchmarkComponent measures 10,000 commands on one key that all depend on each other.
 func BenchmarkComponent(b *testing.B) {
 	const size = 9_999
-	cmd := writes("hot")
+	cmd := writeCommand("hot")
 	all := epaxos.Dependencies{size / 3, size / 3, size / 3}
 	for b.Loop() {
 		g := New(threeVoters())
@@ -97,7 +97,7 @@ func BenchmarkComponent(b *testing.B) {
 // oldest, while the rest are waiting.
 func BenchmarkHotKeyBacklog(b *testing.B) {
 	const size = 20_000
-	cmd := writes("hot")
+	cmd := writeCommand("hot")
 	for b.Loop() {
 		g := New(threeVoters())
 		for i := 1; i <= size; i++ {
@@ -126,7 +126,7 @@ func BenchmarkRangesAmongWrites(b *testing.B) {
 		b.Run(fmt.Sprintf("one in %d", every), func(b *testing.B) {
 			commands := make([]*epaxos.Command, size)
 			for i := range commands {
-				commands[i] = writes(fmt.Sprintf("key-%d", i%30))
+				commands[i] = writeCommand(fmt.Sprintf("key-%d", i%30))
 				if i%every == 0 {
 					commands[i] = read
 				}

@@ -18,21 +18,21 @@ type page [pageSlots]*vertex
 // executed), and executed. So executed <= ordered <= known. A page exists only if it contains a known slot above
 // executed.
 type column struct {
-	pages    map[epaxos.Slot]*page
-	executed epaxos.Slot
-	ordered  epaxos.Slot
-	known    epaxos.Slot
-	top      epaxos.Slot // the highest known slot
-	last     epaxos.Slot // the highest executed slot, except those restored with a prefix
-	wide     slotList    // unexecuted vertices that access ranges or everything
-	gaps     gapHeap     // vertices that wait for unknown slots of this column
+	pages           map[epaxos.Slot]*page
+	executed        epaxos.Slot
+	ordered         epaxos.Slot
+	known           epaxos.Slot
+	highestKnown    epaxos.Slot // the highest known slot
+	highestExecuted epaxos.Slot // the highest executed slot, except those restored with a prefix
+	wide            slotList    // unexecuted vertices that access ranges or everything
+	gapWaiters      gapHeap     // vertices that wait for unknown slots of this column
 }
 
-// at returns the vertex of a slot. It returns the variable executed if the instance was executed, and nil if it is
+// vertexAt returns the vertex of a slot. It returns the variable executed if the instance was executed, and nil if it is
 // unknown.
-func (c *column) at(slot epaxos.Slot) *vertex {
+func (c *column) vertexAt(slot epaxos.Slot) *vertex {
 	if slot <= c.executed {
-		return executed
+		return executedVertex
 	}
 	p := c.pages[slot/pageSlots]
 	if p == nil {
@@ -42,7 +42,7 @@ func (c *column) at(slot epaxos.Slot) *vertex {
 }
 
 func (c *column) set(slot epaxos.Slot, v *vertex) {
-	c.top = max(c.top, slot)
+	c.highestKnown = max(c.highestKnown, slot)
 	p := c.pages[slot/pageSlots]
 	if p == nil {
 		p = new(page)
@@ -65,13 +65,13 @@ func (c *column) pageNumbers() []epaxos.Slot {
 
 // advance extends the three prefixes as far as possible.
 func (c *column) advance() {
-	for v := c.at(c.known + 1); v != nil; v = c.at(c.known + 1) {
+	for v := c.vertexAt(c.known + 1); v != nil; v = c.vertexAt(c.known + 1) {
 		c.known++
 	}
-	for c.ordered < c.known && c.at(c.ordered+1).state >= ordered {
+	for c.ordered < c.known && c.vertexAt(c.ordered+1).state >= ordered {
 		c.ordered++
 	}
-	for c.executed < c.ordered && c.at(c.executed+1) == executed {
+	for c.executed < c.ordered && c.vertexAt(c.executed+1) == executedVertex {
 		c.executed++
 		if c.executed%pageSlots == pageSlots-1 {
 			delete(c.pages, c.executed/pageSlots)
@@ -79,8 +79,8 @@ func (c *column) advance() {
 	}
 }
 
-// skip marks all instances up to slot as executed.
-func (c *column) skip(slot epaxos.Slot) {
+// markExecutedUpTo marks all instances up to slot as executed.
+func (c *column) markExecutedUpTo(slot epaxos.Slot) {
 	if slot <= c.executed {
 		return
 	}
@@ -92,26 +92,26 @@ func (c *column) skip(slot epaxos.Slot) {
 	c.known = max(c.known, slot)
 }
 
-// needed returns the highest unknown slot that a vertex is waiting for.
-func (c *column) needed() epaxos.Slot {
+// highestAwaited returns the highest unknown slot that a vertex is waiting for.
+func (c *column) highestAwaited() epaxos.Slot {
 	var highest epaxos.Slot
-	for i := range c.gaps {
-		highest = max(highest, c.gaps[i].slot)
+	for i := range c.gapWaiters {
+		highest = max(highest, c.gapWaiters[i].slot)
 	}
 	return highest
 }
 
 // gapHeap is a binary heap with the lowest slot first.
-type gapHeap []gap
+type gapHeap []gapWaiter
 
-// gap is a vertex that has to wait until all instances up to a slot are known.
-type gap struct {
+// gapWaiter is a vertex that has to wait until all instances up to a slot are known.
+type gapWaiter struct {
 	slot epaxos.Slot
 	v    *vertex
 }
 
 func (h *gapHeap) push(slot epaxos.Slot, v *vertex) {
-	*h = append(*h, gap{slot: slot, v: v})
+	*h = append(*h, gapWaiter{slot: slot, v: v})
 	all := *h
 	for i := len(all) - 1; i > 0; {
 		parent := (i - 1) / 2
@@ -131,7 +131,7 @@ func (h *gapHeap) pop(known epaxos.Slot) *vertex {
 	}
 	v := all[0].v
 	last := len(all) - 1
-	all[0], all[last] = all[last], gap{}
+	all[0], all[last] = all[last], gapWaiter{}
 	all = all[:last]
 	for i := 0; ; {
 		least := i
@@ -150,12 +150,12 @@ func (h *gapHeap) pop(known epaxos.Slot) *vertex {
 	return v
 }
 
-type fifo struct {
+type vertexQueue struct {
 	items []*vertex
 	head  int
 }
 
-func (q *fifo) push(v *vertex) {
+func (q *vertexQueue) push(v *vertex) {
 	if q.head > 64 && q.head > len(q.items)/2 {
 		n := copy(q.items, q.items[q.head:])
 		clear(q.items[n:])
@@ -165,7 +165,7 @@ func (q *fifo) push(v *vertex) {
 }
 
 // pop removes and returns the oldest vertex, or nil if the queue is empty.
-func (q *fifo) pop() *vertex {
+func (q *vertexQueue) pop() *vertex {
 	if q.head == len(q.items) {
 		q.items, q.head = q.items[:0], 0
 		return nil

@@ -11,10 +11,10 @@ import (
 // while it is unknown or undecided.
 type Delay struct {
 	Instances int               // how many
-	Longest   []Wait            // those that have delayed the command most, at most heldMax
+	Longest   []Wait            // those that have delayed the command most, at most longestWaitsMax
 	Current   epaxos.InstanceID // the one that it waits for now, or zero
 	since     time.Duration     // when it began to wait for Current
-	last      Wait
+	lastWait  Wait
 }
 
 // Wait is an instance for which a command had to wait.
@@ -23,28 +23,28 @@ type Wait struct {
 	Duration time.Duration
 }
 
-const heldMax = 4
+const longestWaitsMax = 4
 
-// begin records that a command waits for an instance now. d may be nil.
-func (d *Delay) begin(by epaxos.InstanceID, now time.Duration) *Delay {
+// beginWait records that a command waits for an instance now. d may be nil.
+func (d *Delay) beginWait(blocker epaxos.InstanceID, now time.Duration) *Delay {
 	if d == nil {
 		d = &Delay{}
 	}
-	if d.Current != by {
-		d.end(now)
-		d.Instances, d.Current, d.since = d.Instances+1, by, now
+	if d.Current != blocker {
+		d.endWait(now)
+		d.Instances, d.Current, d.since = d.Instances+1, blocker, now
 	}
 	return d
 }
 
-// end records that a command no longer waits. d may be nil.
-func (d *Delay) end(now time.Duration) *Delay {
+// endWait records that a command no longer waits. d may be nil.
+func (d *Delay) endWait(now time.Duration) *Delay {
 	if d == nil || d.Current.IsZero() {
 		return d
 	}
 	last := Wait{d.Current, now - d.since}
-	d.Current, d.last = epaxos.InstanceID{}, last
-	if len(d.Longest) < heldMax {
+	d.Current, d.lastWait = epaxos.InstanceID{}, last
+	if len(d.Longest) < longestWaitsMax {
 		d.Longest = append(d.Longest, last)
 		return d
 	}
@@ -60,18 +60,18 @@ func (d *Delay) end(now time.Duration) *Delay {
 	return d
 }
 
-// inherit corrects what a command has waited for, when it no longer has to wait for the command in front of it. If that
+// inheritCause corrects what a command has waited for, when it no longer has to wait for the command in front of it. If that
 // one was delayed itself for most of this time, the same instance has delayed both.
-func (d *Delay) inherit(front *Delay, now time.Duration) {
+func (d *Delay) inheritCause(front *Delay, now time.Duration) {
 	if front == nil {
 		return
 	}
-	held := front.last
+	wait := front.lastWait
 	if !front.Current.IsZero() {
-		held = Wait{front.Current, now - front.since}
+		wait = Wait{front.Current, now - front.since}
 	}
-	if 2*held.Duration > now-d.since {
-		d.Current = held.Instance
+	if 2*wait.Duration > now-d.since {
+		d.Current = wait.Instance
 	}
 }
 
@@ -88,7 +88,7 @@ func (g *Graph) Delay(id epaxos.InstanceID) *Delay {
 	d := *v.delay
 	d.Longest = slices.Clone(d.Longest)
 	current := d.Current
-	for range chainMax { // the instance may have been committed, and wait for another one now
+	for range delayChainMax { // the instance may have been committed, and wait for another one now
 		v = g.find(current)
 		if v == nil || v.delay == nil || v.delay.Current.IsZero() {
 			break
@@ -98,19 +98,19 @@ func (g *Graph) Delay(id epaxos.InstanceID) *Delay {
 			d.Current = current
 		}
 	}
-	d.end(g.now)
+	d.endWait(g.now)
 	d.Current = current
 	return &d
 }
 
-// chainMax limits how many commands Delay follows.
-const chainMax = 1000
+// delayChainMax limits how many commands Delay follows.
+const delayChainMax = 1000
 
 // find returns the vertex of an instance, or nil.
 func (g *Graph) find(id epaxos.InstanceID) *vertex {
-	column, ok := g.place(id)
+	column, ok := g.columnOf(id)
 	if !ok {
 		return nil
 	}
-	return g.columns[column].at(id.Slot)
+	return g.columns[column].vertexAt(id.Slot)
 }

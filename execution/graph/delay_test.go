@@ -9,7 +9,7 @@ import (
 )
 
 // delayOf returns what has delayed the only command that can be executed now.
-func (s *story) delayOf(want epaxos.InstanceID) *Delay {
+func (s *graphTest) delayOf(want epaxos.InstanceID) *Delay {
 	s.t.Helper()
 	next := s.graph.PopComponent()
 	if len(next) != 1 || next[0].ID != want {
@@ -18,9 +18,9 @@ func (s *story) delayOf(want epaxos.InstanceID) *Delay {
 	return next[0].Delay
 }
 
-// TestDelay proves that each command reports the instances for which it had to wait, and how long.
-func TestDelay(t *testing.T) {
-	s := newStory(t)
+// TestDelayReportsEachWait proves that each command reports the instances for which it had to wait, and how long.
+func TestDelayReportsEachWait(t *testing.T) {
+	s := newGraphTest(t)
 	s.learn(1, 1, "x")
 	s.learn(2, 1, "x")
 	s.commit(3, 1, epaxos.Dependencies{1, 1, 0}, "x")
@@ -55,7 +55,7 @@ func TestDelay(t *testing.T) {
 // If a command waits for one that is committed late and then waits itself, both report the instance that has delayed
 // them most.
 func TestDelayOfAChain(t *testing.T) {
-	s := newStory(t)
+	s := newGraphTest(t)
 	s.learn(1, 1, "x")
 	s.learn(2, 1, "x")
 	s.commit(3, 1, epaxos.Dependencies{0, 1, 0}, "x")
@@ -77,7 +77,7 @@ func TestDelayOfAChain(t *testing.T) {
 
 // The same holds if the two commands depend on each other.
 func TestDelayOfAComponent(t *testing.T) {
-	s := newStory(t)
+	s := newGraphTest(t)
 	s.learn(1, 1, "x")
 	s.learn(2, 1, "x")
 	s.commit(3, 1, epaxos.Dependencies{0, 1, 0}, "x")
@@ -99,22 +99,22 @@ func TestDelayIsBounded(t *testing.T) {
 	var d *Delay
 	now := time.Duration(0)
 	for slot := range 100 {
-		d = d.begin(id(1, 1+slot), now)
+		d = d.beginWait(id(1, 1+slot), now)
 		now += time.Duration(1+slot*37%100) * time.Millisecond
 	}
-	d.end(now)
+	d.endWait(now)
 	total := time.Duration(0)
 	for _, h := range d.Longest {
 		total += h.Duration
 	}
-	if want := (100 + 99 + 98 + 97) * time.Millisecond; d.Instances != 100 || len(d.Longest) != heldMax || total != want {
+	if want := (100 + 99 + 98 + 97) * time.Millisecond; d.Instances != 100 || len(d.Longest) != longestWaitsMax || total != want {
 		t.Errorf("got %+v, want the four longest delays", d)
 	}
 }
 
 // A command with a dependency that this replica does not know waits for the unknown instance.
 func TestDelayByAnUnknownInstance(t *testing.T) {
-	s := newStory(t)
+	s := newGraphTest(t)
 	s.commit(3, 1, epaxos.Dependencies{2, 0, 0}, "x")
 	s.commit(3, 2, epaxos.Dependencies{2, 0, 1}, "x")
 	s.expect("")

@@ -24,47 +24,47 @@ type Graph struct {
 	membership epaxos.Membership
 	columns    []column
 	keys       keyTable
-	wide       int // number of unexecuted vertices that access ranges or everything
+	wideCount  int // number of unexecuted vertices that access ranges or everything
 
-	queue    fifo      // committed vertices that we should search from
-	blockers []*vertex // undecided vertices that others wait for; may also contain committed ones
+	queue    vertexQueue // committed vertices that we should search from
+	blockers []*vertex   // undecided vertices that others wait for; may also contain committed ones
 	pending  int
 
-	rest  []Vertex // what is left of the component that is being executed
-	ready []Vertex // the ordered components after it
-	sizes []int    // size of each component in ready, starting at index next
-	next  int
-	taken []epaxos.InstanceID
+	current        []Vertex // what is left of the component that is being executed
+	ready          []Vertex // the ordered components after it
+	componentSizes []int    // size of each component in ready, starting at index next
+	nextComponent  int
+	newlyExecuted  []epaxos.InstanceID
 
-	round uint64    // number of the current search; data that a search stores in a vertex is only valid in the same round
-	path  []frame   // the depth-first path of the current search
-	stack []*vertex // visited vertices whose component is not complete yet
-	chain []*vertex // buffer of stuck
-	now   time.Duration
+	searchID uint64        // number of the current search; data that a search stores in a vertex is only valid in the same round
+	path     []searchFrame // the depth-first path of the current search
+	stack    []*vertex     // visited vertices whose component is not complete yet
+	chain    []*vertex     // buffer of stuck
+	now      time.Duration
 }
 
 // vertex is a known instance that has not been executed yet.
 type vertex struct {
-	id      epaxos.InstanceID
-	column  int
-	command *epaxos.Command
-	deps    epaxos.Dependencies
-	keys    []*key  // one for each access; nil if wide
-	inline  [3]*key // avoids an allocation for small footprints
-	state   vertexState
-	wide    bool // accesses a range or everything
-	gap     bool // waits for an unknown slot of some column
-	blocker bool // is in Graph.blockers
+	id                epaxos.InstanceID
+	column            int
+	command           *epaxos.Command
+	deps              epaxos.Dependencies
+	keys              []*keyEntry  // one for each access; nil if wide
+	inlineKeys        [3]*keyEntry // avoids an allocation for small footprints
+	state             vertexState
+	wide              bool // accesses a range or everything
+	awaitsUnknownSlot bool // waits for an unknown slot of some column
+	isBlocker         bool // is in Graph.blockers
 
-	on      *vertex   // the vertex that this one waits for, if state is waiting and gap is false
-	root    root      // the last known end of the chain of waiting vertices
-	waiters []*vertex // may contain vertices that no longer wait for this one
-	free    uint64    // the last round in which we found that this vertex is not stuck
+	waitsFor          *vertex   // the vertex that this one waits for, if state is waiting and gap is false
+	root              waitRoot  // the last known end of the chain of waiting vertices
+	waiters           []*vertex // may contain vertices that no longer wait for this one
+	unblockedInSearch uint64    // the last round in which we found that this vertex is not stuck
 
-	freed int // how often the vertex has stopped being missing
-	delay *Delay
+	resolvedCount int // how often the vertex has stopped being missing
+	delay         *Delay
 
-	index, low int32 // of the current search
+	index, lowLink int32 // of the current search
 }
 
 type vertexState uint8
@@ -78,8 +78,8 @@ const (
 	done                             // executed, or a no-op
 )
 
-// executed is used for all executed instances and no-ops in a column.
-var executed = &vertex{state: done}
+// executedVertex is used for all executed instances and no-ops in a column.
+var executedVertex = &vertex{state: done}
 
 func New(m epaxos.Membership) *Graph {
 	g := &Graph{membership: m, columns: make([]column, m.N())}
@@ -92,14 +92,14 @@ func New(m epaxos.Membership) *Graph {
 // Restore marks an instance that was executed before a restart. It must be called before Learn or Commit for the same
 // instance.
 func (g *Graph) Restore(id epaxos.InstanceID) {
-	column, ok := g.place(id)
+	column, ok := g.columnOf(id)
 	if !ok {
 		return
 	}
 	c := &g.columns[column]
-	if c.at(id.Slot) == nil {
-		c.set(id.Slot, executed)
-		c.last = max(c.last, id.Slot)
+	if c.vertexAt(id.Slot) == nil {
+		c.set(id.Slot, executedVertex)
+		c.highestExecuted = max(c.highestExecuted, id.Slot)
 		g.advance(c)
 	}
 }
@@ -108,7 +108,7 @@ func (g *Graph) Restore(id epaxos.InstanceID) {
 func (g *Graph) RestorePrefix(prefix epaxos.Dependencies) {
 	for i := range g.columns {
 		if i < len(prefix) {
-			g.columns[i].skip(prefix[i])
+			g.columns[i].markExecutedUpTo(prefix[i])
 			g.advance(&g.columns[i])
 		}
 	}
@@ -116,11 +116,11 @@ func (g *Graph) RestorePrefix(prefix epaxos.Dependencies) {
 
 // Learn adds the initial command of an instance, which might still be undecided. Repeated calls have no effect.
 func (g *Graph) Learn(id epaxos.InstanceID, cmd *epaxos.Command) {
-	column, ok := g.place(id)
+	column, ok := g.columnOf(id)
 	if !ok || cmd == nil {
 		return
 	}
-	if g.columns[column].at(id.Slot) != nil {
+	if g.columns[column].vertexAt(id.Slot) != nil {
 		return
 	}
 	g.add(&vertex{id: id, column: column, command: cmd, state: undecided})
@@ -128,16 +128,16 @@ func (g *Graph) Learn(id epaxos.InstanceID, cmd *epaxos.Command) {
 
 // Commit adds the decision of an instance. A nil command is a no-op. Repeated calls have no effect.
 func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.Dependencies) {
-	column, ok := g.place(id)
+	column, ok := g.columnOf(id)
 	if !ok {
 		return
 	}
-	v := g.columns[column].at(id.Slot)
+	v := g.columns[column].vertexAt(id.Slot)
 	if v != nil && v.state != undecided {
 		return
 	}
 	if cmd == nil {
-		g.skip(id, column, v)
+		g.commitNoop(id, column, v)
 		return
 	}
 	if v == nil {
@@ -145,7 +145,7 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 		g.add(v)
 	}
 	v.deps, v.state = deps, queued
-	v.freed++
+	v.resolvedCount++
 	g.pending++
 	// The vertices that are waiting for this one should not be woken yet, because they have to wait until it has been
 	// executed.
@@ -158,24 +158,24 @@ func (g *Graph) Pop() *Vertex {
 	if !g.beginComponent() {
 		return nil
 	}
-	v := &g.rest[0]
-	if g.rest = g.rest[1:]; len(g.rest) == 0 {
-		g.rest = nil // an empty slice would keep the commands in memory
+	v := &g.current[0]
+	if g.current = g.current[1:]; len(g.current) == 0 {
+		g.current = nil // an empty slice would keep the commands in memory
 	}
-	column, _ := g.place(v.ID)
+	column, _ := g.columnOf(v.ID)
 	c := &g.columns[column]
-	c.set(v.ID.Slot, executed)
-	c.last = max(c.last, v.ID.Slot)
+	c.set(v.ID.Slot, executedVertex)
+	c.highestExecuted = max(c.highestExecuted, v.ID.Slot)
 	g.advance(c)
 	g.pending--
-	g.taken = append(g.taken, v.ID)
+	g.newlyExecuted = append(g.newlyExecuted, v.ID)
 	return v
 }
 
 // PopComponent pops all commands up to the end of a component. The caller owns the slice.
 func (g *Graph) PopComponent() []Vertex {
 	g.beginComponent()
-	component := g.rest
+	component := g.current
 	for range component {
 		g.Pop()
 	}
@@ -184,10 +184,10 @@ func (g *Graph) PopComponent() []Vertex {
 
 // beginComponent moves the next component to rest, unless one is being executed. It returns false if there is none.
 func (g *Graph) beginComponent() bool {
-	if len(g.rest) > 0 {
+	if len(g.current) > 0 {
 		return true
 	}
-	for g.next == len(g.sizes) {
+	for g.nextComponent == len(g.componentSizes) {
 		v := g.queue.pop()
 		if v == nil {
 			return false
@@ -196,27 +196,27 @@ func (g *Graph) beginComponent() bool {
 			g.search(v)
 		}
 	}
-	n := g.sizes[g.next]
-	g.rest, g.ready, g.next = g.ready[:n:n], g.ready[n:], g.next+1
-	if g.next == len(g.sizes) {
-		g.ready, g.sizes, g.next = nil, g.sizes[:0], 0
+	n := g.componentSizes[g.nextComponent]
+	g.current, g.ready, g.nextComponent = g.ready[:n:n], g.ready[n:], g.nextComponent+1
+	if g.nextComponent == len(g.componentSizes) {
+		g.ready, g.componentSizes, g.nextComponent = nil, g.componentSizes[:0], 0
 	}
 	return true
 }
 
 // RestOfComponent returns the commands that Pop has not yet returned of the component that it has begun. The caller must save
 // their IDs with the executed marks, and pass them to Resume after a restart (rule X10). It must not modify the slice.
-func (g *Graph) RestOfComponent() []Vertex { return g.rest }
+func (g *Graph) RestOfComponent() []Vertex { return g.current }
 
 // Resume continues a component that was partly executed before a restart: those of the given instances that are not
 // executed come first, in their old order. The caller must call it after Commit for these instances, and before Pop.
 func (g *Graph) Resume(rest []epaxos.InstanceID) error {
 	for _, id := range rest {
-		column, ok := g.place(id)
+		column, ok := g.columnOf(id)
 		if !ok || g.IsExecuted(id) {
 			continue
 		}
-		v := g.columns[column].at(id.Slot)
+		v := g.columns[column].vertexAt(id.Slot)
 		if v == nil || v.state != queued {
 			return fmt.Errorf("instance %v belongs to a partly executed component, but is not committed", id)
 		}
@@ -224,7 +224,7 @@ func (g *Graph) Resume(rest []epaxos.InstanceID) error {
 		g.stack = append(g.stack, v)
 	}
 	if len(g.stack) > 0 {
-		g.order(0)
+		g.orderComponent(0)
 		g.beginComponent()
 	}
 	return nil
@@ -233,9 +233,9 @@ func (g *Graph) Resume(rest []epaxos.InstanceID) error {
 // TakeExecuted returns the instances that were executed since the last call, including no-ops, in execution order.
 // The caller owns the slice.
 func (g *Graph) TakeExecuted() []epaxos.InstanceID {
-	taken := g.taken
-	g.taken = nil
-	return taken
+	ids := g.newlyExecuted
+	g.newlyExecuted = nil
+	return ids
 }
 
 // Executed returns the vector up to which all instances have been executed. The caller owns it.
@@ -249,11 +249,11 @@ func (g *Graph) Executed() epaxos.Dependencies {
 
 // HighestExecuted returns the highest executed slot of each column. The caller owns the vector.
 func (g *Graph) HighestExecuted() epaxos.Dependencies {
-	tops := g.Executed()
-	for i := range tops {
-		tops[i] = max(tops[i], g.columns[i].last)
+	highest := g.Executed()
+	for i := range highest {
+		highest[i] = max(highest[i], g.columns[i].highestExecuted)
 	}
-	return tops
+	return highest
 }
 
 // ExecutedAbove returns the executed instances above Executed, including no-ops, in ascending order for each column.
@@ -264,7 +264,7 @@ func (g *Graph) ExecutedAbove() []epaxos.InstanceID {
 		for _, number := range c.pageNumbers() {
 			for offset, v := range c.pages[number] {
 				slot := number*pageSlots + epaxos.Slot(offset)
-				if v == executed && slot > c.executed {
+				if v == executedVertex && slot > c.executed {
 					above = append(above, g.membership.ID(i, slot))
 				}
 			}
@@ -275,15 +275,15 @@ func (g *Graph) ExecutedAbove() []epaxos.InstanceID {
 
 // IsExecuted reports whether an instance was executed or is a no-op.
 func (g *Graph) IsExecuted(id epaxos.InstanceID) bool {
-	column, ok := g.place(id)
-	return ok && g.columns[column].at(id.Slot) == executed
+	column, ok := g.columnOf(id)
+	return ok && g.columns[column].vertexAt(id.Slot) == executedVertex
 }
 
 // Pending returns the number of committed commands that have not been executed yet.
 func (g *Graph) Pending() int { return g.pending }
 
-// blockedMax limits the number of unknown instances per column that Blocked returns.
-const blockedMax = 1024
+// unknownBlockersMax limits the number of unknown instances per column that Blocked returns.
+const unknownBlockersMax = 1024
 
 // Blockers returns the unknown or undecided instances that committed ones are waiting for, sorted and without
 // duplicates. They should be fetched, or recovered if that fails. If a command is waiting for several instances, it
@@ -291,17 +291,17 @@ const blockedMax = 1024
 // beginning is returned.
 func (g *Graph) Blockers() []epaxos.InstanceID {
 	var blocked []epaxos.InstanceID
-	g.dropDecided()
+	g.pruneBlockers()
 	for _, v := range g.blockers {
 		blocked = append(blocked, v.id)
 	}
 	for i := range g.columns {
 		c := &g.columns[i]
-		named := 0
-		for slot := c.known + 1; slot <= c.needed() && named < blockedMax; slot++ {
-			if c.at(slot) == nil {
+		listed := 0
+		for slot := c.known + 1; slot <= c.highestAwaited() && listed < unknownBlockersMax; slot++ {
+			if c.vertexAt(slot) == nil {
 				blocked = append(blocked, g.membership.ID(i, slot))
-				named++
+				listed++
 			}
 		}
 	}
@@ -309,13 +309,13 @@ func (g *Graph) Blockers() []epaxos.InstanceID {
 	return blocked
 }
 
-// dropDecided removes the committed vertices from blockers.
-func (g *Graph) dropDecided() {
+// pruneBlockers removes the committed vertices from blockers.
+func (g *Graph) pruneBlockers() {
 	g.blockers = slices.DeleteFunc(g.blockers, func(v *vertex) bool { return v.state != undecided })
 }
 
-// place returns the column of an instance. It returns false if the instance doesn't belong to this graph.
-func (g *Graph) place(id epaxos.InstanceID) (column int, ok bool) {
+// columnOf returns the column of an instance. It returns false if the instance doesn't belong to this graph.
+func (g *Graph) columnOf(id epaxos.InstanceID) (column int, ok bool) {
 	if id.Epoch != g.membership.Epoch || id.Slot == 0 {
 		return 0, false
 	}
@@ -325,61 +325,61 @@ func (g *Graph) place(id epaxos.InstanceID) (column int, ok bool) {
 func (g *Graph) add(v *vertex) {
 	c := &g.columns[v.column]
 	c.set(v.id.Slot, v)
-	g.attach(v)
+	g.addToIndex(v)
 	g.advance(c)
 }
 
-// skip removes a no-op from the order. It has no dependencies, and there are no instances that depend on it.
-func (g *Graph) skip(id epaxos.InstanceID, column int, known *vertex) {
+// commitNoop removes a no-op from the order. It has no dependencies, and there are no instances that depend on it.
+func (g *Graph) commitNoop(id epaxos.InstanceID, column int, known *vertex) {
 	c := &g.columns[column]
-	c.set(id.Slot, executed)
+	c.set(id.Slot, executedVertex)
 	if known != nil {
 		known.state = done
-		known.freed++
-		g.detach(known)
-		g.wake(known)
+		known.resolvedCount++
+		g.removeFromIndex(known)
+		g.wakeWaiters(known)
 	}
 	g.advance(c)
-	g.taken = append(g.taken, id)
+	g.newlyExecuted = append(g.newlyExecuted, id)
 }
 
 // advance extends the prefixes of a column, and wakes the vertices that were waiting for its unknown slots.
 func (g *Graph) advance(c *column) {
 	c.advance()
 	for {
-		v := c.gaps.pop(c.known)
+		v := c.gapWaiters.pop(c.known)
 		if v == nil {
 			return
 		}
-		v.gap, v.state = false, queued
-		v.freed++
+		v.awaitsUnknownSlot, v.state = false, queued
+		v.resolvedCount++
 		g.queue.push(v)
 	}
 }
 
-// attach adds a vertex to the lists that are used to find dependencies.
-func (g *Graph) attach(v *vertex) {
+// addToIndex adds a vertex to the lists that are used to find dependencies.
+func (g *Graph) addToIndex(v *vertex) {
 	v.wide = isWide(v.command.Footprint)
 	if v.wide {
-		g.wide++
+		g.wideCount++
 		g.columns[v.column].wide.insert(v)
 		return
 	}
-	v.keys = v.inline[:0]
+	v.keys = v.inlineKeys[:0]
 	for i := range v.command.Footprint {
-		v.keys = append(v.keys, g.keys.attach(v, &v.command.Footprint[i]))
+		v.keys = append(v.keys, g.keys.add(v, &v.command.Footprint[i]))
 	}
 }
 
-// detach removes a vertex from these lists.
-func (g *Graph) detach(v *vertex) {
+// removeFromIndex removes a vertex from these lists.
+func (g *Graph) removeFromIndex(v *vertex) {
 	if v.wide {
-		g.wide--
+		g.wideCount--
 		g.columns[v.column].wide.remove(v)
 		return
 	}
 	for i := range v.keys {
-		g.keys.detach(v, v.keys[i], &v.command.Footprint[i])
+		g.keys.remove(v, v.keys[i], &v.command.Footprint[i])
 	}
 	v.keys = nil
 }
@@ -393,8 +393,8 @@ func isWide(footprint epaxos.Footprint) bool {
 	return false
 }
 
-// at returns one element of a vector, or 0 if the vector is too short.
-func at(vector epaxos.Dependencies, column int) epaxos.Slot {
+// slotAt returns one element of a vector, or 0 if the vector is too short.
+func slotAt(vector epaxos.Dependencies, column int) epaxos.Slot {
 	if column < len(vector) {
 		return vector[column]
 	}

@@ -9,25 +9,25 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// story is used to test a graph. It records the executed commands, with components in brackets. Most of these tests
+// graphTest is used to test a graph. It records the executed commands, with components in brackets. Most of these tests
 // are scripts in testdata, except for those with generated numbers.
-type story struct {
+type graphTest struct {
 	t     *testing.T
 	graph *Graph
 }
 
-func newStory(t *testing.T) *story { return &story{t: t, graph: New(threeVoters())} }
+func newGraphTest(t *testing.T) *graphTest { return &graphTest{t: t, graph: New(threeVoters())} }
 
-func (s *story) learn(replica, slot int, keys ...string) {
-	s.graph.Learn(id(replica, slot), writes(keys...))
+func (s *graphTest) learn(replica, slot int, keys ...string) {
+	s.graph.Learn(id(replica, slot), writeCommand(keys...))
 }
 
-func (s *story) commit(replica, slot int, deps epaxos.Dependencies, keys ...string) {
-	s.graph.Commit(id(replica, slot), writes(keys...), deps)
+func (s *graphTest) commit(replica, slot int, deps epaxos.Dependencies, keys ...string) {
+	s.graph.Commit(id(replica, slot), writeCommand(keys...), deps)
 }
 
 // expect compares the commands that are executed now with a text like "1.1 [1.2 3.1]".
-func (s *story) expect(want string) {
+func (s *graphTest) expect(want string) {
 	s.t.Helper()
 	var components []string
 	for c := s.graph.PopComponent(); c != nil; c = s.graph.PopComponent() {
@@ -48,27 +48,27 @@ func (s *story) expect(want string) {
 
 // If a vertex in the middle of a visited list is ordered, its low index has to be removed as well, to ensure that the
 // later ones still belong to their prefixes.
-func TestListForgetsFromTheMiddle(t *testing.T) {
+func TestSlotListRemovesFromTheMiddle(t *testing.T) {
 	var l slotList
 	indexes := []int32{5, 9, 2, 7}
 	for i, index := range indexes {
 		l.insert(&vertex{id: id(1, 1+i), state: visiting, index: index})
 	}
-	if v := l.unseen(4, 1); v != nil {
+	if v := l.firstUnvisited(4, 1); v != nil {
 		t.Fatalf("%v not seen", v.id)
 	}
 	l.remove(l.vertices[1])
 	for slot, want := range map[epaxos.Slot]int32{1: 5, 2: 5, 3: 2, 4: 2} {
-		if got := l.lowest(slot); got != want {
+		if got := l.minStackIndex(slot); got != want {
 			t.Errorf("lowest up to slot %d: %d, want %d", slot, got, want)
 		}
 	}
 	l.remove(l.vertices[0])
-	if got := l.lowest(2); got != math.MaxInt32 {
+	if got := l.minStackIndex(2); got != math.MaxInt32 {
 		t.Errorf("lowest of nothing: %d", got)
 	}
 	l.remove(l.vertices[2])
-	if got := l.lowest(4); got != 2 || l.highest(4).id.Slot != 3 {
+	if got := l.minStackIndex(4); got != 2 || l.lastUpTo(4).id.Slot != 3 {
 		t.Errorf("lowest of the last one: %d, want 2", got)
 	}
 }
@@ -80,8 +80,8 @@ func TestForeignInstancesAreIgnored(t *testing.T) {
 		{Epoch: 2, Replica: 1, Slot: 1}, {Epoch: 1, Replica: 9, Slot: 1}, {Epoch: 1, Replica: 1},
 	} {
 		g.Restore(foreign)
-		g.Learn(foreign, writes("k"))
-		g.Commit(foreign, writes("k"), epaxos.Dependencies{0, 0, 0})
+		g.Learn(foreign, writeCommand("k"))
+		g.Commit(foreign, writeCommand("k"), epaxos.Dependencies{0, 0, 0})
 		if g.PopComponent() != nil || g.IsExecuted(foreign) || g.Pending() != 0 {
 			t.Errorf("%v was taken in", foreign)
 		}
@@ -92,7 +92,7 @@ func TestForeignInstancesAreIgnored(t *testing.T) {
 // order.
 func TestMemoryIsReleased(t *testing.T) {
 	const length = 5 * pageSlots
-	s := newStory(t)
+	s := newGraphTest(t)
 	for slot := length; slot >= 1; slot-- {
 		s.commit(1, slot, epaxos.Dependencies{epaxos.Slot(slot - 1), 0, 0}, "k")
 		if slot%7 == 0 {
@@ -132,11 +132,11 @@ func TestRestorePrefix(t *testing.T) {
 
 // The number of instances returned by Blocked should be limited, even if a vector contains a very high slot.
 func TestBlockedIsBounded(t *testing.T) {
-	s := newStory(t)
+	s := newGraphTest(t)
 	s.commit(2, 1, epaxos.Dependencies{1 << 40, 0, 0}, "k")
 	s.expect("")
 	blocked := s.graph.Blockers()
-	if len(blocked) != blockedMax || blocked[0] != id(1, 1) {
+	if len(blocked) != unknownBlockersMax || blocked[0] != id(1, 1) {
 		t.Errorf("Blocked returned %d instances, beginning with %v", len(blocked), blocked[0])
 	}
 }
@@ -145,7 +145,7 @@ func TestBlockedIsBounded(t *testing.T) {
 // thousands of commands are waiting.
 func TestBacklogIsLinear(t *testing.T) {
 	const size = 4000
-	s := newStory(t)
+	s := newGraphTest(t)
 	for slot := 1; slot <= size; slot++ {
 		s.learn(1, slot, "hot")
 	}
@@ -158,8 +158,8 @@ func TestBacklogIsLinear(t *testing.T) {
 	if s.graph.Pending() != 0 {
 		t.Fatalf("%d pending", s.graph.Pending())
 	}
-	if s.graph.round > 3*size {
-		t.Errorf("%d searches for %d commands", s.graph.round, size)
+	if s.graph.searchID > 3*size {
+		t.Errorf("%d searches for %d commands", s.graph.searchID, size)
 	}
 }
 

@@ -11,33 +11,33 @@ import (
 // keyTable is used to find the unexecuted vertices that access a key. Vertices that access ranges or everything are
 // not included.
 type keyTable struct {
-	spaces []map[string]*key // indexed by epaxos.Space
-	free   []*key            // unused keys whose memory we reuse
+	spaces []map[string]*keyEntry // indexed by epaxos.Space
+	free   []*keyEntry            // unused keys whose memory we reuse
 }
 
-// key is a key that unexecuted vertices access.
-type key struct {
-	name   string
-	space  epaxos.Space
-	tracks []track
-	live   int // number of entries in tracks
+// keyEntry is a key that unexecuted vertices access.
+type keyEntry struct {
+	name        string
+	space       epaxos.Space
+	lists       []accessList
+	vertexCount int // number of entries in tracks
 }
 
-// track contains the vertices of one column that access a key in the same mode.
-type track struct {
+// accessList contains the vertices of one column that access a key in the same mode.
+type accessList struct {
 	column int
 	mode   epaxos.Mode
 	slotList
 }
 
 const (
-	freeKeysMax  = 4096 // unused keys that we keep
-	freeTrackMax = 64   // maximum capacity of a track in an unused key
+	freeKeysMax    = 4096 // unused keys that we keep
+	freeListCapMax = 64   // maximum capacity of a track in an unused key
 )
 
-func (t *keyTable) attach(v *vertex, access *epaxos.Access) *key {
+func (t *keyTable) add(v *vertex, access *epaxos.Access) *keyEntry {
 	for len(t.spaces) <= int(access.Space) {
-		t.spaces = append(t.spaces, make(map[string]*key))
+		t.spaces = append(t.spaces, make(map[string]*keyEntry))
 	}
 	k := t.spaces[access.Space][access.Key]
 	if k == nil {
@@ -45,25 +45,25 @@ func (t *keyTable) attach(v *vertex, access *epaxos.Access) *key {
 		k.name, k.space = access.Key, access.Space
 		t.spaces[access.Space][access.Key] = k
 	}
-	if k.track(v.column, access.Mode).insert(v) {
-		k.live++
+	if k.listFor(v.column, access.Mode).insert(v) {
+		k.vertexCount++
 	}
 	return k
 }
 
 // find returns the key of an access, or nil if it isn't accessed by an unexecuted vertex.
-func (t *keyTable) find(access *epaxos.Access) *key {
+func (t *keyTable) find(access *epaxos.Access) *keyEntry {
 	if int(access.Space) >= len(t.spaces) {
 		return nil
 	}
 	return t.spaces[access.Space][access.Key]
 }
 
-func (t *keyTable) detach(v *vertex, k *key, access *epaxos.Access) {
-	if !k.track(v.column, access.Mode).remove(v) {
+func (t *keyTable) remove(v *vertex, k *keyEntry, access *epaxos.Access) {
+	if !k.listFor(v.column, access.Mode).remove(v) {
 		return // the footprint contains the key twice in the same mode
 	}
-	if k.live--; k.live > 0 {
+	if k.vertexCount--; k.vertexCount > 0 {
 		return
 	}
 	delete(t.spaces[k.space], k.name)
@@ -73,36 +73,36 @@ func (t *keyTable) detach(v *vertex, k *key, access *epaxos.Access) {
 	}
 }
 
-func (t *keyTable) allocate() *key {
+func (t *keyTable) allocate() *keyEntry {
 	n := len(t.free)
 	if n == 0 {
-		return &key{}
+		return &keyEntry{}
 	}
 	k := t.free[n-1]
 	t.free = t.free[:n-1]
-	for i := range k.tracks {
-		if cap(k.tracks[i].vertices) > freeTrackMax {
-			k.tracks[i].slotList = slotList{}
+	for i := range k.lists {
+		if cap(k.lists[i].vertices) > freeListCapMax {
+			k.lists[i].slotList = slotList{}
 		}
 	}
 	// Truncate the slice, but keep the memory of the lists in it.
-	k.tracks = k.tracks[:0]
+	k.lists = k.lists[:0]
 	return k
 }
 
-// track returns the list for a column and mode. It is created if it doesn't exist yet.
-func (k *key) track(column int, mode epaxos.Mode) *track {
-	for i := range k.tracks {
-		if k.tracks[i].column == column && k.tracks[i].mode == mode {
-			return &k.tracks[i]
+// listFor returns the list for a column and mode. It is created if it doesn't exist yet.
+func (k *keyEntry) listFor(column int, mode epaxos.Mode) *accessList {
+	for i := range k.lists {
+		if k.lists[i].column == column && k.lists[i].mode == mode {
+			return &k.lists[i]
 		}
 	}
-	if n := len(k.tracks); n < cap(k.tracks) {
-		k.tracks = k.tracks[:n+1]
+	if n := len(k.lists); n < cap(k.lists) {
+		k.lists = k.lists[:n+1]
 	} else {
-		k.tracks = append(k.tracks, track{})
+		k.lists = append(k.lists, accessList{})
 	}
-	t := &k.tracks[len(k.tracks)-1]
+	t := &k.lists[len(k.lists)-1]
 	t.column, t.mode = column, mode
 	return t
 }
@@ -118,10 +118,10 @@ type slotList struct {
 	vertices []*vertex
 	head     int
 
-	round   uint64
-	visited int
-	base    int
-	lows    []int32
+	searchID   uint64
+	visited    int
+	base       int
+	prefixMins []int32
 }
 
 // insert adds a vertex. It returns false if the vertex is already in the list.
@@ -131,37 +131,37 @@ func (l *slotList) insert(v *vertex) bool {
 		clear(l.vertices[n:])
 		l.vertices, l.head = l.vertices[:n], 0
 	}
-	l.start(0) // positions have changed, so discard those of an earlier search
+	l.startSearch(0) // positions have changed, so discard those of an earlier search
 	n := len(l.vertices)
 	if n == l.head || l.vertices[n-1].id.Slot < v.id.Slot {
 		l.vertices = append(l.vertices, v)
 		return true
 	}
-	place := l.after(v.id.Slot - 1)
-	if l.vertices[place] == v {
+	pos := l.indexAbove(v.id.Slot - 1)
+	if l.vertices[pos] == v {
 		return false
 	}
-	l.vertices = slices.Insert(l.vertices, place, v)
+	l.vertices = slices.Insert(l.vertices, pos, v)
 	return true
 }
 
 // remove deletes a vertex. It returns false if the vertex isn't in the list.
 func (l *slotList) remove(v *vertex) bool {
-	place := l.after(v.id.Slot - 1)
-	if place == len(l.vertices) || l.vertices[place] != v {
+	pos := l.indexAbove(v.id.Slot - 1)
+	if pos == len(l.vertices) || l.vertices[pos] != v {
 		return false
 	}
 	switch {
-	case place > l.head:
-		l.vertices = slices.Delete(l.vertices, place, place+1)
-		if place < l.visited {
-			l.lows = slices.Delete(l.lows, place-l.base, place-l.base+1)
+	case pos > l.head:
+		l.vertices = slices.Delete(l.vertices, pos, pos+1)
+		if pos < l.visited {
+			l.prefixMins = slices.Delete(l.prefixMins, pos-l.base, pos-l.base+1)
 			l.visited--
 		}
 	case len(l.vertices) == l.head+1:
 		l.vertices[l.head] = nil
 		l.vertices, l.head = l.vertices[:0], 0
-		l.start(l.round)
+		l.startSearch(l.searchID)
 	default:
 		l.vertices[l.head] = nil
 		l.head++
@@ -169,8 +169,8 @@ func (l *slotList) remove(v *vertex) bool {
 	return true
 }
 
-// after returns the position of the first vertex above a slot.
-func (l *slotList) after(slot epaxos.Slot) int {
+// indexAbove returns the position of the first vertex above a slot.
+func (l *slotList) indexAbove(slot epaxos.Slot) int {
 	live := l.vertices[l.head:]
 	if n := len(live); n == 0 || live[n-1].id.Slot <= slot {
 		return len(l.vertices)
@@ -178,15 +178,15 @@ func (l *slotList) after(slot epaxos.Slot) int {
 	return l.head + sort.Search(len(live), func(i int) bool { return live[i].id.Slot > slot })
 }
 
-// start begins a new search.
-func (l *slotList) start(round uint64) {
-	l.round, l.visited, l.base, l.lows = round, l.head, l.head, l.lows[:0]
+// startSearch begins a new search.
+func (l *slotList) startSearch(searchID uint64) {
+	l.searchID, l.visited, l.base, l.prefixMins = searchID, l.head, l.head, l.prefixMins[:0]
 }
 
-// unseen returns the lowest vertex up to a slot that is not on the stack, or nil if there is none.
-func (l *slotList) unseen(upTo epaxos.Slot, round uint64) *vertex {
-	if l.round != round || l.visited < l.head { // first visit in this search, or all visited vertices have been ordered
-		l.start(round)
+// firstUnvisited returns the lowest vertex up to a slot that is not on the stack, or nil if there is none.
+func (l *slotList) firstUnvisited(upTo epaxos.Slot, searchID uint64) *vertex {
+	if l.searchID != searchID || l.visited < l.head { // first visit in this search, or all visited vertices have been ordered
+		l.startSearch(searchID)
 	}
 	for l.visited < len(l.vertices) {
 		v := l.vertices[l.visited]
@@ -198,30 +198,30 @@ func (l *slotList) unseen(upTo epaxos.Slot, round uint64) *vertex {
 		}
 		low := v.index
 		if l.visited > l.head {
-			low = min(low, l.lows[l.visited-1-l.base])
+			low = min(low, l.prefixMins[l.visited-1-l.base])
 		}
-		l.lows = append(l.lows, low)
+		l.prefixMins = append(l.prefixMins, low)
 		l.visited++
 	}
 	return nil
 }
 
-// lowest returns the lowest stack index of the vertices up to a slot. It should only be called if all of them have
+// minStackIndex returns the lowest stack index of the vertices up to a slot. It should only be called if all of them have
 // been visited.
-func (l *slotList) lowest(upTo epaxos.Slot) int32 {
+func (l *slotList) minStackIndex(upTo epaxos.Slot) int32 {
 	end := l.visited
 	if end > l.head && l.vertices[end-1].id.Slot > upTo {
-		end = l.after(upTo)
+		end = l.indexAbove(upTo)
 	}
 	if end <= l.head {
 		return math.MaxInt32
 	}
-	return l.lows[end-1-l.base]
+	return l.prefixMins[end-1-l.base]
 }
 
-// highest returns the highest vertex up to a slot, or nil if there is none.
-func (l *slotList) highest(upTo epaxos.Slot) *vertex {
-	if end := l.after(upTo); end > l.head {
+// lastUpTo returns the highest vertex up to a slot, or nil if there is none.
+func (l *slotList) lastUpTo(upTo epaxos.Slot) *vertex {
+	if end := l.indexAbove(upTo); end > l.head {
 		return l.vertices[end-1]
 	}
 	return nil

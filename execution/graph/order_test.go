@@ -15,10 +15,10 @@ import (
 // commands interfere, at least one of them depends on the other.
 type history struct {
 	membership epaxos.Membership
-	instances  []decided
+	instances  []decision
 }
 
-type decided struct {
+type decision struct {
 	id      epaxos.InstanceID
 	initial *epaxos.Command
 	noop    bool
@@ -32,41 +32,41 @@ func (h *history) column(i int) int {
 
 // dependsOn is a literal implementation of rule D2. No-ops are not dependencies.
 func (h *history) dependsOn(i, j int) bool {
-	return i != j && !h.instances[i].noop && !h.instances[j].noop && h.names(i, j)
+	return i != j && !h.instances[i].noop && !h.instances[j].noop && h.inDependencies(i, j)
 }
 
-// names reports whether j is included in the dependencies of i, regardless of the decision for j.
-func (h *history) names(i, j int) bool {
+// inDependencies reports whether j is included in the dependencies of i, regardless of the decision for j.
+func (h *history) inDependencies(i, j int) bool {
 	return h.instances[i].deps.Covers(h.column(j), h.instances[j].id.Slot) &&
 		h.instances[i].initial.Footprint.Interferes(h.instances[j].initial.Footprint)
 }
 
 type workload struct {
-	keys     int
-	ranges   bool
-	noops    bool
-	perQueue int // maximum number of instances for each replica
-	ordered  int // if set, commands depend on earlier ones, and one in this many pairs also depends on each other
+	keys       int
+	ranges     bool
+	noops      bool
+	perReplica int // maximum number of instances for each replica
+	cycleOneIn int // if set, commands depend on earlier ones, and one in this many pairs also depends on each other
 }
 
-// source is used to generate random choices. It is either rapid, which is able to minimize a failure, or a plain
+// randomSource is used to generate random choices. It is either rapid, which is able to minimize a failure, or a plain
 // generator for large histories.
-type source interface {
+type randomSource interface {
 	pick(label string, low, high int) int
 }
 
-type shrinking struct{ t *rapid.T }
+type rapidSource struct{ t *rapid.T }
 
-func (s shrinking) pick(label string, low, high int) int {
+func (s rapidSource) pick(label string, low, high int) int {
 	return rapid.IntRange(low, high).Draw(s.t, label)
 }
 
-type seeded struct{ *rand.Rand }
+type seededSource struct{ *rand.Rand }
 
-func (s seeded) pick(_ string, low, high int) int { return low + s.IntN(high-low+1) }
+func (s seededSource) pick(_ string, low, high int) int { return low + s.IntN(high-low+1) }
 
 // permutation returns a random permutation of 0 to n-1.
-func permutation(from source, n int) []int {
+func permutation(from randomSource, n int) []int {
 	order := make([]int, n)
 	for i := range order {
 		order[i] = i
@@ -78,11 +78,11 @@ func permutation(from source, n int) []int {
 	return order
 }
 
-func (w workload) draw(from source) *history {
+func (w workload) draw(from randomSource) *history {
 	h := &history{membership: threeVoters()}
 	for replica := 1; replica <= 3; replica++ {
-		for slot := range from.pick("slots", w.perQueue/2, w.perQueue) {
-			h.instances = append(h.instances, decided{
+		for slot := range from.pick("slots", w.perReplica/2, w.perReplica) {
+			h.instances = append(h.instances, decision{
 				id:      id(replica, slot+1),
 				initial: &epaxos.Command{Footprint: w.footprint(from)},
 				noop:    w.noops && from.pick("noop", 0, 5) == 0,
@@ -93,7 +93,7 @@ func (w workload) draw(from source) *history {
 	return h
 }
 
-func (w workload) footprint(from source) epaxos.Footprint {
+func (w workload) footprint(from randomSource) epaxos.Footprint {
 	modes := []epaxos.Mode{epaxos.Read, epaxos.Write, epaxos.Write, epaxos.Add}
 	var footprint epaxos.Footprint
 	for range from.pick("accesses", 0, 3) {
@@ -114,7 +114,7 @@ func (w workload) footprint(from source) epaxos.Footprint {
 
 // drawDependencies draws the dependencies of all interfering pairs. Random ones are added, because voters might have
 // seen more commands.
-func (w workload) drawDependencies(from source, h *history) {
+func (w workload) drawDependencies(from randomSource, h *history) {
 	for i := range h.instances {
 		v := &h.instances[i]
 		if v.noop {
@@ -123,7 +123,7 @@ func (w workload) drawDependencies(from source, h *history) {
 		v.deps = make(epaxos.Dependencies, 3)
 		// The leader is aware of its own earlier proposals.
 		v.deps[h.column(i)] = v.id.Slot - 1
-		if w.ordered == 0 && from.pick("surplus", 0, 1) == 1 {
+		if w.cycleOneIn == 0 && from.pick("surplus", 0, 1) == 1 {
 			column := from.pick("column", 0, 2)
 			if column != h.column(i) {
 				v.deps[column] = epaxos.Slot(from.pick("upto", 0, w.count(h, column)))
@@ -142,22 +142,22 @@ func (w workload) drawDependencies(from source, h *history) {
 }
 
 // drawPair makes one or both of two instances depend on the other.
-func (w workload) drawPair(from source, h *history, i, j int) {
-	sees := from.pick("sees", 1, 3)
-	if w.ordered > 0 {
-		sees = 1
+func (w workload) drawPair(from randomSource, h *history, i, j int) {
+	direction := from.pick("sees", 1, 3)
+	if w.cycleOneIn > 0 {
+		direction = 1
 		if h.instances[i].id.Slot+epaxos.Slot(from.pick("late", 0, 2)) < h.instances[j].id.Slot {
-			sees = 2
+			direction = 2
 		}
-		if from.pick("both", 1, w.ordered) == 1 {
-			sees = 3
+		if from.pick("both", 1, w.cycleOneIn) == 1 {
+			direction = 3
 		}
 	}
-	if sees&1 != 0 {
-		h.see(i, j)
+	if direction&1 != 0 {
+		h.addDependency(i, j)
 	}
-	if sees&2 != 0 {
-		h.see(j, i)
+	if direction&2 != 0 {
+		h.addDependency(j, i)
 	}
 }
 
@@ -171,7 +171,7 @@ func (w workload) count(h *history, column int) int {
 	return n
 }
 
-func (h *history) see(i, j int) {
+func (h *history) addDependency(i, j int) {
 	column := h.column(j)
 	h.instances[i].deps[column] = max(h.instances[i].deps[column], h.instances[j].id.Slot)
 }
@@ -196,9 +196,9 @@ func (h *history) reachable() [][]bool {
 	return reach
 }
 
-// before reports whether i must be executed before j. This is the case if j depends on i but not the other way round.
+// mustPrecede reports whether i must be executed before j. This is the case if j depends on i but not the other way round.
 // If they depend on each other, they are ordered by ID.
-func (h *history) before(reach [][]bool, i, j int) bool {
+func (h *history) mustPrecede(reach [][]bool, i, j int) bool {
 	if reach[i][j] != reach[j][i] {
 		return reach[j][i]
 	}
@@ -212,7 +212,7 @@ func (h *history) executable(known, committed []bool) []bool {
 	for changed := true; changed; {
 		changed = false
 		for i := range h.instances {
-			if in[i] && !h.instances[i].noop && h.waits(i, known, in) {
+			if in[i] && !h.instances[i].noop && h.mustWait(i, known, in) {
 				in[i], changed = false, true
 			}
 		}
@@ -220,48 +220,48 @@ func (h *history) executable(known, committed []bool) []bool {
 	return in
 }
 
-// waits reports whether i depends on an instance that is unknown or not in the set.
-func (h *history) waits(i int, known, in []bool) bool {
+// mustWait reports whether i depends on an instance that is unknown or not in the set.
+func (h *history) mustWait(i int, known, in []bool) bool {
 	for j := range h.instances {
 		if !h.instances[i].deps.Covers(h.column(j), h.instances[j].id.Slot) || i == j {
 			continue
 		}
-		if !known[j] || h.names(i, j) && !in[j] {
+		if !known[j] || h.inDependencies(i, j) && !in[j] {
 			return true
 		}
 	}
 	return false
 }
 
-// run adds the instances of a history to a graph in some order. The graph is checked after each step.
-type run struct {
+// orderChecker adds the instances of a history to a graph in some order. The graph is checked after each step.
+type orderChecker struct {
 	*history
 	graph     *Graph
 	known     []bool
 	committed []bool
-	at        map[epaxos.InstanceID]int // index of each instance
+	indexOf   map[epaxos.InstanceID]int // index of each instance
 	order     []int                     // in execution order, without no-ops
 	marked    []bool                    // returned by TakeExecuted
 }
 
-func newRun(h *history) *run {
+func newOrderChecker(h *history) *orderChecker {
 	n := len(h.instances)
-	r := &run{
-		history: h, graph: New(h.membership), at: make(map[epaxos.InstanceID]int),
+	r := &orderChecker{
+		history: h, graph: New(h.membership), indexOf: make(map[epaxos.InstanceID]int),
 		known: make([]bool, n), committed: make([]bool, n), marked: make([]bool, n),
 	}
 	for i := range h.instances {
-		r.at[h.instances[i].id] = i
+		r.indexOf[h.instances[i].id] = i
 	}
 	return r
 }
 
-func (r *run) learn(i int) {
+func (r *orderChecker) learn(i int) {
 	r.graph.Learn(r.instances[i].id, r.instances[i].initial)
 	r.known[i] = true
 }
 
-func (r *run) commit(i int) {
+func (r *orderChecker) commit(i int) {
 	v := &r.instances[i]
 	command := v.initial
 	if v.noop {
@@ -272,10 +272,10 @@ func (r *run) commit(i int) {
 }
 
 // execute takes the commands that the graph returns.
-func (r *run) execute(t failer) {
+func (r *orderChecker) execute(t failer) {
 	for component := r.graph.PopComponent(); component != nil; component = r.graph.PopComponent() {
 		for _, vertex := range component {
-			i := r.at[vertex.ID]
+			i := r.indexOf[vertex.ID]
 			if vertex.Command != r.instances[i].initial || r.instances[i].noop {
 				t.Fatalf("%v executed with another command than decided", vertex.ID)
 			}
@@ -286,7 +286,7 @@ func (r *run) execute(t failer) {
 		}
 	}
 	for _, id := range r.graph.TakeExecuted() {
-		if i := r.at[id]; r.marked[i] {
+		if i := r.indexOf[id]; r.marked[i] {
 			t.Fatalf("%v was executed twice", id)
 		} else {
 			r.marked[i] = true
@@ -295,7 +295,7 @@ func (r *run) execute(t failer) {
 }
 
 // check compares the graph with the expected result.
-func (r *run) check(t failer) {
+func (r *orderChecker) check(t failer) {
 	want := r.executable(r.known, r.committed)
 	pending := 0
 	prefix := make(epaxos.Dependencies, r.membership.N())
@@ -322,20 +322,20 @@ func (r *run) check(t failer) {
 
 // checkBlocked checks that all blocked instances are missing and needed. If a command is pending, there must be at
 // least one.
-func (r *run) checkBlocked(t failer, pending int) {
+func (r *orderChecker) checkBlocked(t failer, pending int) {
 	blocked := r.graph.Blockers()
 	if pending > 0 != (len(blocked) > 0) {
 		t.Fatalf("%d pending, blocked by %v", pending, blocked)
 	}
 	for n, id := range blocked {
-		i := r.at[id]
+		i := r.indexOf[id]
 		if r.committed[i] || n > 0 && blocked[n-1].Compare(id) >= 0 {
 			t.Fatalf("blocked by %v", blocked)
 		}
 		needed := false
 		for j := range r.instances {
 			needed = needed || r.committed[j] && !r.instances[j].noop && !r.marked[j] &&
-				r.instances[j].deps.Covers(r.column(i), id.Slot) && (!r.known[i] || r.names(j, i))
+				r.instances[j].deps.Covers(r.column(i), id.Slot) && (!r.known[i] || r.inDependencies(j, i))
 		}
 		if !needed {
 			t.Fatalf("blocked by %v, but no command depends on it", id)
@@ -343,11 +343,11 @@ func (r *run) checkBlocked(t failer, pending int) {
 	}
 }
 
-func (r *run) checkOrder(t failer, reach [][]bool) {
+func (r *orderChecker) checkOrder(t failer, reach [][]bool) {
 	for a, i := range r.order {
 		for _, j := range r.order[a+1:] {
 			interfere := r.instances[i].initial.Footprint.Interferes(r.instances[j].initial.Footprint)
-			if interfere && !r.before(reach, i, j) {
+			if interfere && !r.mustPrecede(reach, i, j) {
 				t.Fatalf("%v executed before %v", r.instances[i].id, r.instances[j].id)
 			}
 		}
@@ -363,14 +363,14 @@ type failer interface {
 // executed. In the end, the order of interfering commands must depend only on their decisions.
 func TestOrderDoesNotDependOnArrival(t *testing.T) {
 	workloads := []workload{
-		{keys: 1, perQueue: 4},
-		{keys: 3, perQueue: 6, noops: true},
-		{keys: 4, perQueue: 6, noops: true, ranges: true},
-		{keys: 2, perQueue: 12, noops: true},
+		{keys: 1, perReplica: 4},
+		{keys: 3, perReplica: 6, noops: true},
+		{keys: 4, perReplica: 6, noops: true, ranges: true},
+		{keys: 2, perReplica: 12, noops: true},
 	}
 	for _, w := range workloads {
 		t.Run(fmt.Sprintf("%+v", w), func(t *testing.T) {
-			rapid.Check(t, func(t *rapid.T) { arrivals(t, shrinking{t}, w) })
+			rapid.Check(t, func(t *rapid.T) { checkArrivalOrders(t, rapidSource{t}, w) })
 		})
 	}
 }
@@ -379,27 +379,27 @@ func TestOrderDoesNotDependOnArrival(t *testing.T) {
 func TestOrderOfLargeHistories(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			from := seeded{rand.New(rand.NewPCG(seed, 0))}
-			w := workload{keys: 3 + int(seed%13), perQueue: 24, noops: seed%2 == 0, ranges: seed%4 == 1}
+			from := seededSource{rand.New(rand.NewPCG(seed, 0))}
+			w := workload{keys: 3 + int(seed%13), perReplica: 24, noops: seed%2 == 0, ranges: seed%4 == 1}
 			if seed%3 > 0 {
-				w.ordered = 20 * int(seed%3)
+				w.cycleOneIn = 20 * int(seed%3)
 			}
-			arrivals(t, from, w)
+			checkArrivalOrders(t, from, w)
 		})
 	}
 }
 
-func arrivals(t failer, from source, w workload) {
+func checkArrivalOrders(t failer, from randomSource, w workload) {
 	h := w.draw(from)
 	reach := h.reachable()
 	for range 3 {
-		arrive(t, from, newRun(h), reach)
+		deliverShuffled(t, from, newOrderChecker(h), reach)
 	}
 }
 
-// arrive adds all instances in a random order. Some of them are learned before they are committed, and some are added
+// deliverShuffled adds all instances in a random order. Some of them are learned before they are committed, and some are added
 // twice.
-func arrive(t failer, from source, r *run, reach [][]bool) {
+func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]bool) {
 	lazy := from.pick("lazy", 0, 1) == 1
 	for n, event := range permutation(from, 2*len(r.instances)) {
 		if event < len(r.instances) {
@@ -423,26 +423,26 @@ func arrive(t failer, from source, r *run, reach [][]bool) {
 }
 
 // checkReleased checks that the memory of all executed instances has been released.
-func (r *run) checkReleased(t failer) {
+func (r *orderChecker) checkReleased(t failer) {
 	for i := range r.graph.keys.spaces {
 		if n := len(r.graph.keys.spaces[i]); n != 0 {
 			t.Fatalf("%d keys kept", n)
 		}
 	}
 	for i := range r.graph.columns {
-		if c := &r.graph.columns[i]; len(c.wide.vertices) != c.wide.head || len(c.gaps) != 0 {
-			t.Fatalf("column %d keeps %d wide vertices and %d gaps", i, len(c.wide.vertices), len(c.gaps))
+		if c := &r.graph.columns[i]; len(c.wide.vertices) != c.wide.head || len(c.gapWaiters) != 0 {
+			t.Fatalf("column %d keeps %d wide vertices and %d gaps", i, len(c.wide.vertices), len(c.gapWaiters))
 		}
 	}
 }
 
 // If a graph is restored after a restart, it should continue with the same order.
-func TestRestart(t *testing.T) {
+func TestOrderSurvivesRestart(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h := workload{keys: 3, perQueue: 6, noops: true, ranges: true}.draw(shrinking{t})
+		h := workload{keys: 3, perReplica: 6, noops: true, ranges: true}.draw(rapidSource{t})
 		reach := h.reachable()
-		r := newRun(h)
-		for _, i := range permutation(shrinking{t}, len(h.instances)) {
+		r := newOrderChecker(h)
+		for _, i := range permutation(rapidSource{t}, len(h.instances)) {
 			if rapid.IntRange(0, 7).Draw(t, "restart") == 0 {
 				r.restart(t)
 			}
@@ -455,13 +455,13 @@ func TestRestart(t *testing.T) {
 }
 
 // restart replaces the graph with a new one, which is restored from the executed marks and the log.
-func (r *run) restart(t *rapid.T) {
+func (r *orderChecker) restart(t *rapid.T) {
 	prefix := r.graph.Executed()
 	r.graph = New(r.membership)
 	if rapid.Bool().Draw(t, "prefix") {
 		r.graph.RestorePrefix(prefix)
 	}
-	for _, i := range permutation(shrinking{t}, len(r.instances)) {
+	for _, i := range permutation(rapidSource{t}, len(r.instances)) {
 		if r.marked[i] {
 			r.graph.Restore(r.instances[i].id)
 		}

@@ -42,22 +42,22 @@ func TestScripts(t *testing.T) {
 		t.Fatalf("no scripts: %v", err)
 	}
 	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { playScript(t, file) })
+		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runScript(t, file) })
 	}
 }
 
-func playScript(t *testing.T, file string) {
+func runScript(t *testing.T, file string) {
 	invariantsOnly := os.Getenv("SCRIPT_INVARIANTS_ONLY") != ""
-	var p *player
+	var p *scriptRunner
 	datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
 		var out []string
 		for _, words := range commandsOf(d) {
 			if words[0] == "graph" {
 				p.checkOrder(t)
-				p = newPlayer()
+				p = newScriptRunner()
 				continue
 			}
-			command := commands[words[0]]
+			command := scriptCommands[words[0]]
 			if p == nil || command == nil {
 				t.Fatalf("%s: no command %q, or no graph before it", d.Pos, words[0])
 			}
@@ -66,7 +66,7 @@ func playScript(t *testing.T, file string) {
 				t.Fatalf("%s: %v: %v", d.Pos, words, err)
 			}
 			out = append(append(out, lines...), p.run()...)
-			p.checkClosed(t)
+			p.checkExecutedSet(t)
 		}
 		if invariantsOnly {
 			return d.Expected
@@ -95,50 +95,50 @@ func commandsOf(d *datadriven.TestData) [][]string {
 	return all
 }
 
-// player contains a graph and the commands that were added to it.
-type player struct {
+// scriptRunner contains a graph and the commands that were added to it.
+type scriptRunner struct {
 	graph    *Graph
 	known    map[epaxos.InstanceID]*epaxos.Command // initial commands; nil for a no-op without one
-	decided  map[epaxos.InstanceID]decided
-	told     []epaxos.InstanceID // in order of arrival
+	decided  map[epaxos.InstanceID]decision
+	arrivals []epaxos.InstanceID // in order of arrival
 	executed []epaxos.InstanceID
-	held     bool
+	paused   bool
 }
 
-func newPlayer() *player {
-	return &player{
+func newScriptRunner() *scriptRunner {
+	return &scriptRunner{
 		graph: New(threeVoters()), known: map[epaxos.InstanceID]*epaxos.Command{},
-		decided: map[epaxos.InstanceID]decided{},
+		decided: map[epaxos.InstanceID]decision{},
 	}
 }
 
-var commands = map[string]func(*player, []string) ([]string, error){
-	"learn": (*player).learn, "commit": (*player).commit, "noop": (*player).noop,
-	"ring": (*player).ring, "chain": (*player).chain, "restart": (*player).restart,
-	"hold": (*player).hold, "next": (*player).next,
-	"blocked": (*player).blocked, "marks": (*player).marks, "status": (*player).status,
+var scriptCommands = map[string]func(*scriptRunner, []string) ([]string, error){
+	"learn": (*scriptRunner).learn, "commit": (*scriptRunner).commit, "noop": (*scriptRunner).noop,
+	"ring": (*scriptRunner).ring, "chain": (*scriptRunner).chain, "restart": (*scriptRunner).restart,
+	"hold": (*scriptRunner).hold, "next": (*scriptRunner).next,
+	"blocked": (*scriptRunner).blocked, "marks": (*scriptRunner).marks, "status": (*scriptRunner).status,
 }
 
-func (p *player) tell(id epaxos.InstanceID, command *epaxos.Command) {
+func (p *scriptRunner) recordArrival(id epaxos.InstanceID, command *epaxos.Command) {
 	if _, known := p.known[id]; !known {
-		p.told = append(p.told, id)
+		p.arrivals = append(p.arrivals, id)
 	}
 	if p.known[id] == nil {
 		p.known[id] = command
 	}
 }
 
-func (p *player) learn(args []string) ([]string, error) {
-	id, command, err := instanceAndCommand(args)
+func (p *scriptRunner) learn(args []string) ([]string, error) {
+	id, command, err := parseInstanceAndCommand(args)
 	if err == nil {
-		p.tell(id, command)
+		p.recordArrival(id, command)
 		p.graph.Learn(id, command)
 	}
 	return nil, err
 }
 
-func (p *player) commit(args []string) ([]string, error) {
-	id, command, err := instanceAndCommand(args)
+func (p *scriptRunner) commit(args []string) ([]string, error) {
+	id, command, err := parseInstanceAndCommand(args)
 	if err != nil {
 		return nil, err
 	}
@@ -148,18 +148,18 @@ func (p *player) commit(args []string) ([]string, error) {
 	}
 	deps := make(epaxos.Dependencies, 3)
 	for _, name := range strings.Fields(strings.TrimSuffix(text, "]")) {
-		dependency, err := instanceOf(name)
+		dependency, err := parseInstance(name)
 		if err != nil {
 			return nil, err
 		}
 		deps[dependency.Replica-1] = dependency.Slot
 	}
-	p.decide(decided{id: id, initial: command, deps: deps})
+	p.decide(decision{id: id, initial: command, deps: deps})
 	return nil, nil
 }
 
-func (p *player) decide(d decided) {
-	p.tell(d.id, d.initial)
+func (p *scriptRunner) decide(d decision) {
+	p.recordArrival(d.id, d.initial)
 	if _, before := p.decided[d.id]; !before {
 		p.decided[d.id] = d
 	}
@@ -170,43 +170,43 @@ func (p *player) decide(d decided) {
 	p.graph.Commit(d.id, d.initial, d.deps)
 }
 
-func (p *player) noop(args []string) ([]string, error) {
-	id, err := instanceOf(args[0])
+func (p *scriptRunner) noop(args []string) ([]string, error) {
+	id, err := parseInstance(args[0])
 	if err == nil {
-		p.decide(decided{id: id, noop: true, deps: make(epaxos.Dependencies, 3)})
+		p.decide(decision{id: id, noop: true, deps: make(epaxos.Dependencies, 3)})
 	}
 	return nil, err
 }
 
-func (p *player) ring(args []string) ([]string, error) {
-	n, command, err := countAndCommand(args)
+func (p *scriptRunner) ring(args []string) ([]string, error) {
+	n, command, err := parseCountAndCommand(args)
 	for slot := 1; slot <= n; slot++ {
 		for replica := 1; replica <= 3; replica++ {
 			all := epaxos.Dependencies{epaxos.Slot(n), epaxos.Slot(n), epaxos.Slot(n)}
-			p.decide(decided{id: id(replica, slot), initial: command, deps: all})
+			p.decide(decision{id: id(replica, slot), initial: command, deps: all})
 		}
 	}
 	return nil, err
 }
 
-func (p *player) chain(args []string) ([]string, error) {
-	n, command, err := countAndCommand(args)
+func (p *scriptRunner) chain(args []string) ([]string, error) {
+	n, command, err := parseCountAndCommand(args)
 	for slot := n; slot >= 1; slot-- {
-		p.decide(decided{id: id(1, slot), initial: command, deps: epaxos.Dependencies{epaxos.Slot(slot - 1), 0, 0}})
+		p.decide(decision{id: id(1, slot), initial: command, deps: epaxos.Dependencies{epaxos.Slot(slot - 1), 0, 0}})
 	}
 	return nil, err
 }
 
 // restart restores the graph in the same way as a replica: first the marks, and then commands and decisions in the
 // order of the log.
-func (p *player) restart([]string) ([]string, error) {
+func (p *scriptRunner) restart([]string) ([]string, error) {
 	before := p.graph.Executed()
 	p.graph = New(threeVoters())
 	p.graph.RestorePrefix(before)
 	for _, id := range p.executed {
 		p.graph.Restore(id)
 	}
-	for _, id := range p.told {
+	for _, id := range p.arrivals {
 		if command := p.known[id]; command != nil {
 			p.graph.Learn(id, command)
 		}
@@ -217,25 +217,25 @@ func (p *player) restart([]string) ([]string, error) {
 	return nil, nil
 }
 
-func (p *player) hold([]string) ([]string, error) {
-	p.held = true
+func (p *scriptRunner) hold([]string) ([]string, error) {
+	p.paused = true
 	return nil, nil
 }
 
-func (p *player) next([]string) ([]string, error) {
+func (p *scriptRunner) next([]string) ([]string, error) {
 	if component := p.graph.PopComponent(); component != nil {
-		return []string{p.take(component)}, nil
+		return []string{p.recordComponent(component)}, nil
 	}
 	return []string{"nothing"}, nil
 }
 
 // run executes all commands that are ready.
-func (p *player) run() (lines []string) {
-	if p.held {
+func (p *scriptRunner) run() (lines []string) {
+	if p.paused {
 		return nil
 	}
 	for component := p.graph.PopComponent(); component != nil; component = p.graph.PopComponent() {
-		lines = append(lines, p.take(component))
+		lines = append(lines, p.recordComponent(component))
 	}
 	if len(lines) > 12 {
 		lines = append(append(lines[:3:3], fmt.Sprintf("... %d more", len(lines)-6)), lines[len(lines)-3:]...)
@@ -243,7 +243,7 @@ func (p *player) run() (lines []string) {
 	return lines
 }
 
-func (p *player) take(component []Vertex) string {
+func (p *scriptRunner) recordComponent(component []Vertex) string {
 	var names []string
 	for _, v := range component {
 		p.executed = append(p.executed, v.ID)
@@ -260,30 +260,30 @@ func (p *player) take(component []Vertex) string {
 	}
 }
 
-func (p *player) blocked([]string) ([]string, error) {
+func (p *scriptRunner) blocked([]string) ([]string, error) {
 	return []string{fmt.Sprintf("blocked by %v", p.graph.Blockers())}, nil
 }
 
-func (p *player) marks([]string) ([]string, error) {
+func (p *scriptRunner) marks([]string) ([]string, error) {
 	return []string{fmt.Sprintf("marked %v", p.graph.TakeExecuted())}, nil
 }
 
-func (p *player) status([]string) ([]string, error) {
+func (p *scriptRunner) status([]string) ([]string, error) {
 	prefix := threeVoters().FormatDeps(p.graph.Executed())
 	return []string{fmt.Sprintf("executed up to %s, %d pending", prefix, p.graph.Pending())}, nil
 }
 
 // depends reports whether a committed command has to wait for another instance.
-func (p *player) depends(d decided, on epaxos.InstanceID) bool {
-	command := p.known[on]
-	return on != d.id && !d.noop && d.deps.Covers(int(on.Replica)-1, on.Slot) && command != nil &&
-		!p.decided[on].noop && d.initial.Footprint.Interferes(command.Footprint)
+func (p *scriptRunner) depends(d decision, dependency epaxos.InstanceID) bool {
+	command := p.known[dependency]
+	return dependency != d.id && !d.noop && d.deps.Covers(int(dependency.Replica)-1, dependency.Slot) && command != nil &&
+		!p.decided[dependency].noop && d.initial.Footprint.Interferes(command.Footprint)
 }
 
-// checkClosed checks that exactly the expected set has been executed. It is slow, so it should only be used for small
+// checkExecutedSet checks that exactly the expected set has been executed. It is slow, so it should only be used for small
 // graphs.
-func (p *player) checkClosed(t *testing.T) {
-	if p.held || len(p.told) > 100 {
+func (p *scriptRunner) checkExecutedSet(t *testing.T) {
+	if p.paused || len(p.arrivals) > 100 {
 		return
 	}
 	in := map[epaxos.InstanceID]bool{}
@@ -293,12 +293,12 @@ func (p *player) checkClosed(t *testing.T) {
 	for changed := true; changed; {
 		changed = false
 		for id, d := range p.decided {
-			if in[id] && p.waits(d, in) {
+			if in[id] && p.mustWait(d, in) {
 				in[id], changed = false, true
 			}
 		}
 	}
-	for _, id := range p.told {
+	for _, id := range p.arrivals {
 		d, known := p.decided[id]
 		switch done := slices.Contains(p.executed, id); {
 		case !known || d.noop:
@@ -315,7 +315,7 @@ func (p *player) checkClosed(t *testing.T) {
 	}
 }
 
-func (p *player) waits(d decided, in map[epaxos.InstanceID]bool) bool {
+func (p *scriptRunner) mustWait(d decision, in map[epaxos.InstanceID]bool) bool {
 	for column, top := range d.deps {
 		for slot := epaxos.Slot(1); slot <= top; slot++ {
 			other := threeVoters().ID(column, slot)
@@ -329,8 +329,8 @@ func (p *player) waits(d decided, in map[epaxos.InstanceID]bool) bool {
 
 // checkOrder checks the order of commands. If only one of two commands depends on the other, directly or indirectly,
 // it has to be executed later. If both do, they are ordered by ID.
-func (p *player) checkOrder(t *testing.T) {
-	if p == nil || len(p.told) > 100 {
+func (p *scriptRunner) checkOrder(t *testing.T) {
+	if p == nil || len(p.arrivals) > 100 {
 		return
 	}
 	for i, a := range p.executed {
@@ -343,7 +343,7 @@ func (p *player) checkOrder(t *testing.T) {
 	}
 }
 
-func (p *player) reaches(a, b epaxos.InstanceID, seen []epaxos.InstanceID) bool {
+func (p *scriptRunner) reaches(a, b epaxos.InstanceID, seen []epaxos.InstanceID) bool {
 	for _, next := range p.executed {
 		if p.depends(p.decided[a], next) && !slices.Contains(seen, next) {
 			if seen = append(seen, next); next == b || p.reaches(next, b, seen) {
@@ -354,19 +354,19 @@ func (p *player) reaches(a, b epaxos.InstanceID, seen []epaxos.InstanceID) bool 
 	return false
 }
 
-func instanceAndCommand(args []string) (epaxos.InstanceID, *epaxos.Command, error) {
+func parseInstanceAndCommand(args []string) (epaxos.InstanceID, *epaxos.Command, error) {
 	if len(args) < 2 {
 		return epaxos.InstanceID{}, nil, errors.New("want an instance and a footprint")
 	}
-	id, err := instanceOf(args[0])
+	id, err := parseInstance(args[0])
 	if err != nil {
 		return id, nil, err
 	}
-	command, err := commandOf(args[1])
+	command, err := parseCommand(args[1])
 	return id, command, err
 }
 
-func countAndCommand(args []string) (int, *epaxos.Command, error) {
+func parseCountAndCommand(args []string) (int, *epaxos.Command, error) {
 	if len(args) != 2 {
 		return 0, nil, errors.New("want a number and a footprint")
 	}
@@ -374,11 +374,11 @@ func countAndCommand(args []string) (int, *epaxos.Command, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	command, err := commandOf(args[1])
+	command, err := parseCommand(args[1])
 	return n, command, err
 }
 
-func instanceOf(text string) (epaxos.InstanceID, error) {
+func parseInstance(text string) (epaxos.InstanceID, error) {
 	var replica, slot int
 	if n, err := fmt.Sscanf(text, "%d.%d", &replica, &slot); n != 2 || err != nil || replica < 1 || replica > 3 {
 		return epaxos.InstanceID{}, fmt.Errorf("no instance %q", text)
@@ -386,7 +386,7 @@ func instanceOf(text string) (epaxos.InstanceID, error) {
 	return id(replica, slot), nil
 }
 
-func commandOf(text string) (*epaxos.Command, error) {
+func parseCommand(text string) (*epaxos.Command, error) {
 	modes := map[string]epaxos.Mode{"r": epaxos.Read, "w": epaxos.Write, "a": epaxos.Add}
 	command := &epaxos.Command{}
 	for _, part := range strings.Split(text, ",") {

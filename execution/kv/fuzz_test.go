@@ -65,7 +65,7 @@ func FuzzKV(f *testing.F) {
 		}
 		var before [][]byte
 		for range 2 {
-			results, err := state.New(nothing{}).Apply(kv.Machine{}, command)
+			results, err := state.New(emptyReader{}).Apply(kv.Machine{}, command)
 			if err != nil {
 				t.Fatalf("violation of progress: what was admitted stops the replica: %v", err)
 			}
@@ -82,9 +82,9 @@ func FuzzKV(f *testing.F) {
 	})
 }
 
-// nothing is a saved state without any keys.
-type nothing struct{}
+// emptyReader is a saved state without any keys.
+type emptyReader struct{}
 
-func (nothing) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
+func (emptyReader) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
 
-func (nothing) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }
+func (emptyReader) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }

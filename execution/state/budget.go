@@ -38,8 +38,8 @@ func (b Budgets) Of(c *epaxos.Command, i int) int {
 	return min(b.Command/len(c.Requests)+b.Request+4*len(r.Payload), b.Max)
 }
 
-// exceeded returns the result of a request that needs more than its budget.
-func (b Budgets) exceeded(r *epaxos.Request, needs int) Result {
+// exceededResult returns the result of a request that needs more than its budget.
+func (b Budgets) exceededResult(r *epaxos.Request, needs int) Result {
 	switch {
 	case needs > b.Max:
 		return Result{Status: OverBudget}
@@ -50,10 +50,10 @@ func (b Budgets) exceeded(r *epaxos.Request, needs int) Result {
 	}
 }
 
-// afford returns Deferred if an attempt needs more bytes than it has. The largest budget is always enough.
-func (s *State) afford(a attempt, needs int) Result {
+// checkBudget returns Deferred if an attempt needs more bytes than it has. The largest budget is always enough.
+func (s *State) checkBudget(a attempt, needs int) Result {
 	if needs = min(needs, s.budgets.Max); needs > a.budget {
-		return s.budgets.exceeded(a.Request, needs)
+		return s.budgets.exceededResult(a.Request, needs)
 	}
 	return Result{}
 }
@@ -74,9 +74,9 @@ func (s *State) RunWithin(m execution.StateMachine, footprint epaxos.Footprint, 
 	v.budget = budget
 	s.begin()
 	result, err := v.apply(payload)
-	switch fault := v.close(); {
-	case fault != nil:
-		return nil, fault
+	switch accessErr := v.close(); {
+	case accessErr != nil:
+		return nil, accessErr
 	case v.Remaining() < 0:
 		s.rollBack()
 		return nil, OverBudget
@@ -130,7 +130,7 @@ type undoLog struct {
 
 // undoRecord is a cell before a write.
 type undoRecord struct {
-	cell         *cell
+	entry        *cacheEntry
 	value        []byte
 	found, dirty bool
 }
@@ -142,7 +142,7 @@ func (s *State) begin() {
 
 func (s *State) commit() {
 	for _, t := range s.undo.timers {
-		s.retimed(s.sender, t)
+		s.onTimer(s.sender, t)
 	}
 	s.undo.reset()
 }
@@ -151,10 +151,10 @@ func (s *State) rollBack() {
 	u := &s.undo
 	for i := len(u.writes) - 1; i >= 0; i-- {
 		w := &u.writes[i]
-		c := w.cell
+		c := w.entry
 		c.value, c.length, c.found, c.dirty = w.value, len(w.value), w.found, w.dirty
-		if !c.dirty && !c.taken { // the store has its value
-			delete(s.cells, c.key)
+		if !c.dirty && !c.saving { // the store has its value
+			delete(s.entries, c.key)
 		}
 		if epaxos.Space(c.key[0]) == epaxos.SpaceSession {
 			id, _ := epaxos.ParseSessionKey(c.key[1:])

@@ -46,8 +46,8 @@ var budgetSession, budgetLease = epaxos.NewSessionID(0, [12]byte{1}), epaxos.New
 func newBudgetTest(t *testing.T) *budgetTest {
 	b := &budgetTest{t: t, store: &countingStore{Store: memstore.New(memstore.Options{})}}
 	b.State = state.New(b.store)
-	b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionOpen, TTL: 1})
-	b.operate(budgetLease, wire.SessionOp{Kind: wire.SessionGrant, TTL: 1})
+	b.sessionOp(budgetSession, wire.SessionOp{Kind: wire.SessionOpen, TTL: 1})
+	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionGrant, TTL: 1})
 	for i := range 3 {
 		b.do(0, 0, wire.Op{
 			Kind: wire.OpPut, Key: fmt.Append(nil, "big", i), Value: make([]byte, wire.ValueMax), Lease: budgetLease,
@@ -69,7 +69,7 @@ func (b *budgetTest) restart() {
 	b.State, b.store.loads = state.New(b.store), 0
 }
 
-func (b *budgetTest) perform(r epaxos.Request) state.Result {
+func (b *budgetTest) execute(r epaxos.Request) state.Result {
 	b.t.Helper()
 	command := &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: epaxos.Footprint{{Mode: epaxos.Everything}}}
 	results, err := b.Execute(kv.Machine{}, &graph.Vertex{Command: command})
@@ -79,8 +79,8 @@ func (b *budgetTest) perform(r epaxos.Request) state.Result {
 	return results[0]
 }
 
-func (b *budgetTest) operate(id epaxos.SessionID, op wire.SessionOp) state.Result {
-	return b.perform(epaxos.Request{Session: id, Payload: wire.AppendSessionOp(nil, &op)})
+func (b *budgetTest) sessionOp(id epaxos.SessionID, op wire.SessionOp) state.Result {
+	return b.execute(epaxos.Request{Session: id, Payload: wire.AppendSessionOp(nil, &op)})
 }
 
 // do executes an operation, in the session unless the number is 0.
@@ -89,7 +89,7 @@ func (b *budgetTest) do(number uint64, budget int, op wire.Op) state.Result {
 	if number > 0 {
 		r.Session = budgetSession
 	}
-	return b.perform(r)
+	return b.execute(r)
 }
 
 func TestOnlyRequestedValuesAreRead(t *testing.T) {
@@ -116,7 +116,7 @@ func TestOnlyRequestedValuesAreRead(t *testing.T) {
 	b := newBudgetTest(t)
 	err := b.Expire(kv.Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, []wire.Timer{{Key: "big0", Stamp: 1, TTL: 5}})
 	expired := b.TombstonesWritten()
-	b.operate(budgetLease, wire.SessionOp{Kind: wire.SessionClose})
+	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionClose})
 	if err != nil || expired != 1 || b.TombstonesWritten() != 3 || b.store.loads > 0 {
 		t.Errorf("violation of boundedness: %d keys expire, %d are gone after the lease, %d values are read: %v",
 			expired, b.TombstonesWritten(), b.store.loads, err)
@@ -132,7 +132,7 @@ func TestRequestOverBudgetIsUndone(t *testing.T) {
 		b := newBudgetTest(t)
 		b.RecordChanges()
 		b.OnTimer(func(_ string, timer wire.Timer) { seen = append(seen, timer) })
-		b.operate(budgetLease, wire.SessionOp{Kind: wire.SessionCheckpoint}) // caches the lease
+		b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionCheckpoint}) // caches the lease
 		b.do(0, 0, put("taken"))
 		b.TakeWrites()
 		b.do(0, 0, put("dirty"))
@@ -172,7 +172,7 @@ func TestRecordedResultsCountTowardsTheBudget(t *testing.T) {
 	take := wire.Op{Kind: wire.OpTake, Key: []byte("big0")}
 	first := b.do(1, b.do(1, 0, take).NextBudget, take)
 	b.restart()
-	again, settle := b.do(1, 0, take), b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionSettle, Number: 1})
+	again, settle := b.do(1, 0, take), b.sessionOp(budgetSession, wire.SessionOp{Kind: wire.SessionSettle, Number: 1})
 	if again.Status != state.Deferred || settle.Status != state.Deferred || b.store.loads > 0 {
 		t.Errorf("violation of boundedness: %v; %v; %d values are read", again.Status, settle.Status, b.store.loads)
 	}
@@ -180,7 +180,7 @@ func TestRecordedResultsCountTowardsTheBudget(t *testing.T) {
 		t.Errorf("violation of once: results of %d and %d bytes", len(first.Value), len(again.Value))
 	}
 	recorded := first.RecordedBytes + b.do(2, 0, take).RecordedBytes
-	if r := b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 16}); r.RecordedBytes != -recorded {
+	if r := b.sessionOp(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 16}); r.RecordedBytes != -recorded {
 		t.Errorf("a checkpoint frees %d of %d bytes", -r.RecordedBytes, recorded)
 	}
 }
@@ -222,16 +222,16 @@ func TestDeletedRecordsCountTowardsTheBudget(t *testing.T) {
 		for number := range uint64(state.SessionWindow) {
 			b.do(number, 0, swap)
 		}
-		if r := b.operate(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); r.Status != state.Executed {
+		if r := b.sessionOp(budgetSession, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); r.Status != state.Executed {
 			t.Errorf("a short checkpoint: %v", r.Status)
 		}
 		b.restart()
 		op := wire.SessionOp{Kind: kind, Number: state.SessionWindow}
-		r := b.operate(budgetSession, op)
+		r := b.sessionOp(budgetSession, op)
 		if r.Status != state.Deferred || b.PendingBytes() > 0 {
 			t.Fatalf("violation of boundedness: operation %d writes %d keys with its first budget", kind, len(b.TakeWrites()))
 		}
-		r = b.perform(epaxos.Request{
+		r = b.execute(epaxos.Request{
 			Session: budgetSession, Payload: wire.AppendSessionOp(nil, &op), Budget: uint64(r.NextBudget),
 		})
 		if r.Status != state.Executed || len(b.TakeWrites()) < state.SessionWindow-9 {

@@ -14,8 +14,8 @@ import (
 // timer for it in epaxos.SpaceTimers, so that a replica can find these keys without reading all values. A timer is
 // only changed by commands that write its key or add to it.
 
-// retime updates the timer of a key that is about to get a new value. The value is nil if the key is being deleted.
-func (v *view) retime(key string, value []byte) error {
+// updateTimer updates the timer of a key that is about to get a new value. The value is nil if the key is being deleted.
+func (v *view) updateTimer(key string, value []byte) error {
 	if v.expirer == nil {
 		return nil
 	}
@@ -43,11 +43,11 @@ func timerOf(m execution.Expirer, key string, value []byte) wire.Timer {
 // putTimer stores a timer, or deletes it if it has no TTL.
 func (s *State) putTimer(t wire.Timer) {
 	switch {
-	case s.retimed == nil:
+	case s.onTimer == nil:
 	case s.undo.active:
 		s.undo.timers = append(s.undo.timers, t)
 	default:
-		s.retimed(s.sender, t)
+		s.onTimer(s.sender, t)
 	}
 	if t.TTL == 0 {
 		s.Delete(epaxos.SpaceTimers, t.Key)
@@ -58,17 +58,17 @@ func (s *State) putTimer(t wire.Timer) {
 
 // OnTimer sets a function that is called whenever a timer changes. A deleted timer has no TTL. The function must not
 // use the state. user has sent the request that was performed last.
-func (s *State) OnTimer(changed func(user string, t wire.Timer)) { s.retimed = changed }
+func (s *State) OnTimer(changed func(user string, t wire.Timer)) { s.onTimer = changed }
 
 // Timers visits the timers of all keys starting at from, in ascending order, until visit returns false.
 func (s *State) Timers(from string, visit func(wire.Timer) bool) (err error) {
-	fault := s.Scan(epaxos.SpaceTimers, from, "", func(key string, body []byte) bool {
+	accessErr := s.Scan(epaxos.SpaceTimers, from, "", func(key string, body []byte) bool {
 		var t wire.Timer
 		t, err = wire.DecodeTimer(body)
 		t.Key = key
 		return err == nil && visit(t)
 	})
-	return cmp.Or(fault, err)
+	return cmp.Or(accessErr, err)
 }
 
 // Expire records how much time is left for some keys, and deletes those that have none left. A timer is ignored if
@@ -84,11 +84,11 @@ func (s *State) Expire(m execution.StateMachine, footprint epaxos.Footprint, tim
 }
 
 func (v *view) expire(t *wire.Timer) error {
-	if v.expirer == nil || !v.allow(t.Key, writing) {
+	if v.expirer == nil || !v.checkAccess(t.Key, accessWrite) {
 		return nil
 	}
 	if t.Left > 0 {
-		return v.state.shorten(t)
+		return v.state.shortenTimer(t)
 	}
 	c, err := v.state.load(epaxos.SpaceState, t.Key)
 	if err != nil {
@@ -100,8 +100,8 @@ func (v *view) expire(t *wire.Timer) error {
 	return nil
 }
 
-// shorten stores the remaining time of a key, without reading or writing its value (rule E5).
-func (s *State) shorten(t *wire.Timer) error {
+// shortenTimer stores the remaining time of a key, without reading or writing its value (rule E5).
+func (s *State) shortenTimer(t *wire.Timer) error {
 	body, found, err := s.Get(epaxos.SpaceTimers, t.Key)
 	if err != nil || !found {
 		return err

@@ -6,19 +6,19 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// WindowsAgree compares the cached windows of sessions with the state.
-func (s *State) WindowsAgree(ids []epaxos.SessionID) error {
+// CheckWindows compares the cached windows of sessions with the state.
+func (s *State) CheckWindows(ids []epaxos.SessionID) error {
 	for _, id := range ids {
 		known := s.windows[id]
 		delete(s.windows, id)
-		told, err := s.window(id)
+		loaded, err := s.window(id)
 		switch {
 		case err != nil:
 			return err
-		case known != nil && told == nil:
+		case known != nil && loaded == nil:
 			return fmt.Errorf("violation of once: session %v does not exist, but has a cached window", id)
-		case known != nil && *known != *told:
-			return fmt.Errorf("violation of once: the cached window of session %v is %+v, but the state contains %+v", id, *known, *told)
+		case known != nil && *known != *loaded:
+			return fmt.Errorf("violation of once: the cached window of session %v is %+v, but the state contains %+v", id, *known, *loaded)
 		}
 	}
 	return nil

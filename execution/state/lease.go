@@ -13,28 +13,30 @@ import (
 // However, the value of a key determines the lease that it currently belongs to. Thus, an entry of the list should be
 // ignored if its key was deleted or belongs to another lease.
 
-// attachedMark separates the session ID from an attached key. A lower byte is used in the keys of records.
-const attachedMark = "\xfe"
+// attachedSeparator separates the session ID from an attached key. A lower byte is used in the keys of records.
+const attachedSeparator = "\xfe"
 
 // attachedKey returns the key that is used to store that a key is attached to a lease.
-func attachedKey(lease epaxos.SessionID, key string) string { return lease.Key() + attachedMark + key }
+func attachedKey(lease epaxos.SessionID, key string) string {
+	return lease.Key() + attachedSeparator + key
+}
 
 // Attach implements View.
 func (v *view) Attach(lease epaxos.SessionID, key string) execution.Attachment {
-	if !v.allow(key, writing) {
+	if !v.checkAccess(key, accessWrite) {
 		return execution.LeaseGone
 	}
-	if _, able := v.machine.(execution.Leaser); !able {
-		v.fault = fmt.Errorf("attach key %q: the state machine cannot end a lease", key)
+	if _, implements := v.machine.(execution.Leaser); !implements {
+		v.err = fmt.Errorf("attach key %q: the state machine cannot end a lease", key)
 		return execution.LeaseGone
 	}
-	if !v.permits(epaxos.SpaceSession, lease.Key(), writing) {
-		v.fault = fmt.Errorf("attach key %q to lease %v: %w", key, lease, ErrFootprint)
+	if !v.permits(epaxos.SpaceSession, lease.Key(), accessWrite) {
+		v.err = fmt.Errorf("attach key %q to lease %v: %w", key, lease, ErrFootprint)
 		return execution.LeaseGone
 	}
 	attachment, err := v.state.attach(lease, key)
 	if err != nil {
-		v.fault = err
+		v.err = err
 	}
 	return attachment
 }
@@ -60,7 +62,7 @@ func (s *State) attach(id epaxos.SessionID, key string) (execution.Attachment, e
 
 // AttachedKeys returns the keys in the list of a lease in ascending order. Some of them might no longer be attached.
 func (s *State) AttachedKeys(id epaxos.SessionID) (keys []string, err error) {
-	prefix := id.Key() + attachedMark
+	prefix := id.Key() + attachedSeparator
 	err = s.Scan(epaxos.SpaceSession, prefix, wire.PrefixEnd(prefix), func(key string, _ []byte) bool {
 		keys = append(keys, key[len(prefix):])
 		return true
@@ -77,11 +79,11 @@ func (s *State) CountDetached(m execution.StateMachine, id epaxos.SessionID) (de
 	if err != nil {
 		return 0, err
 	}
-	leaser, able := m.(execution.Leaser)
+	leaser, implements := m.(execution.Leaser)
 	for _, key := range keys {
 		c, err := s.load(epaxos.SpaceState, key)
 		attached := false
-		if err == nil && c.found && able {
+		if err == nil && c.found && implements {
 			_, attached, err = leaser.LeaseEnded(headOf(c.value), id)
 		}
 		if err != nil {
@@ -104,7 +106,7 @@ func (s *State) OperationFootprint(request *epaxos.Request) (epaxos.Footprint, e
 	}
 	session, found, err := s.Session(request.Session)
 	var keys []string
-	if err == nil && found && session.Keys > 0 && outlives(op.Kind) { // no other operation uses the keys
+	if err == nil && found && session.Keys > 0 && endsOrInspects(op.Kind) { // no other operation uses the keys
 		keys, err = s.AttachedKeys(request.Session)
 	}
 	return SessionFootprint(request, keysFootprint(op.Kind, keys)), err
@@ -128,10 +130,10 @@ func keysFootprint(kind wire.SessionKind, keys []string) epaxos.Footprint {
 	return footprint
 }
 
-var errLeaser = errors.New("keys are attached to it, and the state machine cannot end a lease")
+var errNotLeaser = errors.New("keys are attached to it, and the state machine cannot end a lease")
 
-// operation is an operation on a session that is being executed.
-type operation struct {
+// sessionOperation is an operation on a session that is being executed.
+type sessionOperation struct {
 	*State
 	machine   execution.StateMachine
 	footprint epaxos.Footprint
@@ -141,19 +143,19 @@ type operation struct {
 
 // end ends the session and deletes the attached keys. If the list contains a key that isn't in the footprint, it must
 // have been attached after the operation was proposed. In this case, end has no effect (rule T3).
-func (o *operation) end() (ended bool, err error) {
+func (o *sessionOperation) end() (ended bool, err error) {
 	keys, err := o.keys()
 	if err != nil {
 		return false, err
 	}
 	o.view.open(o.machine, o.footprint)
 	for _, key := range keys {
-		if !o.view.permits(epaxos.SpaceState, key, writing) {
+		if !o.view.permits(epaxos.SpaceState, key, accessWrite) {
 			return false, o.view.close()
 		}
 	}
 	for _, key := range keys {
-		after, attached, err := o.attached(key)
+		after, attached, err := o.checkAttached(key)
 		if err != nil {
 			return false, err
 		}
@@ -170,19 +172,19 @@ func (o *operation) end() (ended bool, err error) {
 
 // inspect returns the attached keys. Keys that are no longer attached are removed from the list, provided that they
 // are in the footprint. Otherwise, we must not read them and thus don't know whether they are attached.
-func (o *operation) inspect() (attached []string, err error) {
+func (o *sessionOperation) inspect() (attached []string, err error) {
 	keys, err := o.keys()
 	if err != nil {
 		return nil, err
 	}
 	o.view.open(o.machine, o.footprint)
 	for _, key := range keys {
-		if o.view.permits(epaxos.SpaceState, key, reading) {
-			_, is, err := o.attached(key)
+		if o.view.permits(epaxos.SpaceState, key, accessRead) {
+			_, isAttached, err := o.checkAttached(key)
 			if err != nil {
 				return nil, err
 			}
-			if !is {
+			if !isAttached {
 				o.session.Keys--
 				o.session.KeyBytes -= uint64(len(key))
 				o.Delete(epaxos.SpaceSession, attachedKey(o.id, key))
@@ -199,25 +201,25 @@ func (o *operation) inspect() (attached []string, err error) {
 
 // keys returns the keys in the list of the session. The scan can be skipped if there are none, which is the case for
 // most sessions.
-func (o *operation) keys() ([]string, error) {
+func (o *sessionOperation) keys() ([]string, error) {
 	if o.session.Keys == 0 {
 		return nil, nil
 	}
 	return o.AttachedKeys(o.id)
 }
 
-// attached reports whether a key is attached to the session, and what will remain of it if the session ends.
-func (o *operation) attached(key string) (after []byte, is bool, err error) {
-	m, able := o.machine.(execution.Leaser)
-	if !able {
-		return nil, false, fmt.Errorf("session %v: %w", o.id, errLeaser)
+// checkAttached reports whether a key is attached to the session, and what will remain of it if the session ends.
+func (o *sessionOperation) checkAttached(key string) (after []byte, isAttached bool, err error) {
+	m, implements := o.machine.(execution.Leaser)
+	if !implements {
+		return nil, false, fmt.Errorf("session %v: %w", o.id, errNotLeaser)
 	}
 	head, _, found := o.view.Head(key)
 	if !found {
 		return nil, false, nil
 	}
-	if after, is, err = m.LeaseEnded(head, o.id); err != nil {
+	if after, isAttached, err = m.LeaseEnded(head, o.id); err != nil {
 		return nil, false, fmt.Errorf("end lease %v of key %q: %w", o.id, key, err)
 	}
-	return after, is, nil
+	return after, isAttached, nil
 }

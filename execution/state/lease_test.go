@@ -16,14 +16,14 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-func (s *sessions) do(op wire.Op) wire.Result {
+func (s *sessionTest) do(op wire.Op) wire.Result {
 	s.t.Helper()
 	payload := wire.AppendOp(nil, &op)
 	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	value := s.perform(s.next(), &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: footprint}).Value
+	value := s.execute(s.nextInstance(), &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: footprint}).Value
 	result, err := wire.DecodeResult(value)
 	if err != nil {
 		s.t.Fatal(err)
@@ -31,27 +31,27 @@ func (s *sessions) do(op wire.Op) wire.Result {
 	return result
 }
 
-func putUnder(key string, lease epaxos.SessionID) wire.Op {
+func putWithLease(key string, lease epaxos.SessionID) wire.Op {
 	return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte("v"), Lease: lease}
 }
 
-func (s *sessions) put(key string, lease epaxos.SessionID) {
+func (s *sessionTest) put(key string, lease epaxos.SessionID) {
 	s.t.Helper()
-	if r := s.do(putUnder(key, lease)); r.Status != wire.OpOK {
+	if r := s.do(putWithLease(key, lease)); r.Status != wire.OpOK {
 		s.t.Fatalf("put %q under %v: %+v", key, lease, r)
 	}
 }
 
-func (s *sessions) look(key string) wire.Result {
+func (s *sessionTest) get(key string) wire.Result {
 	s.t.Helper()
 	return s.do(wire.Op{Kind: wire.OpGet, Key: []byte(key)})
 }
 
-// operate executes an operation on a lease, which was proposed when the list contained the given keys.
-func (s *sessions) operate(lease epaxos.SessionID, op wire.SessionOp, seen []string) wire.SessionResult {
+// leaseOp executes an operation on a lease, which was proposed when the list contained the given keys.
+func (s *sessionTest) leaseOp(lease epaxos.SessionID, op wire.SessionOp, seen []string) wire.SessionResult {
 	s.t.Helper()
 	request := epaxos.Request{Session: lease, Payload: wire.AppendSessionOp(nil, &op)}
-	result, err := wire.DecodeSessionResult(s.perform(s.next(), &epaxos.Command{
+	result, err := wire.DecodeSessionResult(s.execute(s.nextInstance(), &epaxos.Command{
 		Requests:  []epaxos.Request{request},
 		Footprint: state.SessionFootprint(&request, state.KeysFootprint(op.Kind, seen)),
 	}).Value)
@@ -61,7 +61,7 @@ func (s *sessions) operate(lease epaxos.SessionID, op wire.SessionOp, seen []str
 	return result
 }
 
-func (s *sessions) attached(lease epaxos.SessionID) []string {
+func (s *sessionTest) attached(lease epaxos.SessionID) []string {
 	s.t.Helper()
 	keys, err := s.state.AttachedKeys(lease)
 	if err != nil {
@@ -72,9 +72,9 @@ func (s *sessions) attached(lease epaxos.SessionID) []string {
 
 // When a lease ends, its keys should be deleted (rule T2). The cases show how each operation changes the lease of a
 // key.
-func TestEndOfALease(t *testing.T) {
+func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 	for _, kind := range []wire.SessionKind{wire.SessionExpire, wire.SessionClose} {
-		s := newSessions(t)
+		s := newSessionTest(t)
 		lease, other := s.grant(), s.grant()
 		number := wire.Op{Kind: wire.OpPut, Key: []byte("counter"), Value: []byte("1"), Lease: lease}
 		s.do(number)
@@ -121,13 +121,13 @@ func TestEndOfALease(t *testing.T) {
 		}
 		before := map[string]uint64{}
 		for _, key := range s.attached(lease) {
-			before[key] = s.look(key).Version
+			before[key] = s.get(key).Version
 		}
-		if r := s.operate(lease, wire.SessionOp{Kind: kind}, s.attached(lease)); !r.Gone {
+		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind}, s.attached(lease)); !r.Gone {
 			t.Fatalf("the lease does not end: %+v", r)
 		}
 		for key, want := range stays {
-			now := s.look(key)
+			now := s.get(key)
 			if now.Found != want {
 				t.Errorf("violation of once: a key that was %s is found %v after the end of its lease", key, now.Found)
 			}
@@ -135,18 +135,18 @@ func TestEndOfALease(t *testing.T) {
 				t.Errorf("a key that was %s refers to a lease that has ended", key)
 			}
 			s.put(key, epaxos.SessionID{})
-			life := uint64(2)
+			versionStep := uint64(2)
 			if want {
-				life = 1
+				versionStep = 1
 			}
-			if again := s.look(key); again.Version != before[key]+life {
+			if again := s.get(key); again.Version != before[key]+versionStep {
 				t.Errorf("a key that was %s continues with version %d after %d", key, again.Version, before[key])
 			}
 		}
-		if left := s.attached(lease); len(left) > 0 {
-			t.Errorf("the list of a lease that has ended contains %q", left)
+		if hasTombstone := s.attached(lease); len(hasTombstone) > 0 {
+			t.Errorf("the list of a lease that has ended contains %q", hasTombstone)
 		}
-		if got := s.look("put under another"); got.Found && !got.Lease.IsZero() {
+		if got := s.get("put under another"); got.Found && !got.Lease.IsZero() {
 			t.Errorf("a put without a lease leaves %+v", got)
 		}
 	}
@@ -154,21 +154,21 @@ func TestEndOfALease(t *testing.T) {
 
 // An expiry should have no effect if it was proposed without being aware of a keep-alive or of an attached key (rules
 // T3 and T4).
-func TestExpiryIsGuarded(t *testing.T) {
-	s := newSessions(t)
+func TestStaleExpiryHasNoEffect(t *testing.T) {
+	s := newSessionTest(t)
 	lease := s.grant()
 	s.put("a", lease)
 	s.put("b", lease)
-	if r := s.operate(lease, wire.SessionOp{Kind: wire.SessionKeep}, nil); r.Gone || r.Session.Version != 1 {
+	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionKeep}, nil); r.Gone || r.Session.Version != 1 {
 		t.Fatalf("%+v", r)
 	}
 	both := []string{"a", "b"}
 	for name, r := range map[string]wire.SessionResult{
-		"older than a keep-alive": s.operate(lease, wire.SessionOp{Kind: wire.SessionExpire}, both),
-		"without a key":           s.operate(lease, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}, both[:1]),
-		"closed without a key":    s.operate(lease, wire.SessionOp{Kind: wire.SessionClose}, both[1:]),
+		"older than a keep-alive": s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire}, both),
+		"without a key":           s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}, both[:1]),
+		"closed without a key":    s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionClose}, both[1:]),
 	} {
-		if r.Gone || !s.look("a").Found || !s.look("b").Found || !slices.Equal(s.attached(lease), both) {
+		if r.Gone || !s.get("a").Found || !s.get("b").Found || !slices.Equal(s.attached(lease), both) {
 			t.Errorf("violation of once: an end that is %s has an effect: %+v", name, r)
 		}
 	}
@@ -176,33 +176,33 @@ func TestExpiryIsGuarded(t *testing.T) {
 	for i := range 38 { // makes the footprint large enough to be sorted; these keys are not in the list
 		many = append(many, fmt.Sprintf("z%d", i))
 	}
-	if r := s.operate(lease, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}, many); !r.Gone {
+	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}, many); !r.Gone {
 		t.Errorf("the end of the lease: %+v", r)
 	}
-	if s.look("a").Found || s.look("b").Found {
+	if s.get("a").Found || s.get("b").Found {
 		t.Error("violation of once: a key outlives its lease")
 	}
 }
 
 // A put should have no effect if its lease does not exist.
-func TestNoLease(t *testing.T) {
-	s := newSessions(t)
+func TestPutWithMissingLeaseHasNoEffect(t *testing.T) {
+	s := newSessionTest(t)
 	lease := s.grant()
 	s.put("k", lease)
-	s.operate(lease, wire.SessionOp{Kind: wire.SessionClose}, s.attached(lease))
+	s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionClose}, s.attached(lease))
 	for _, op := range []wire.Op{
-		putUnder("k", lease), putUnder("k", sessionOf(0, 999)),
+		putWithLease("k", lease), putWithLease("k", sessionOf(0, 999)),
 		{Kind: wire.OpSwap, Key: []byte("k"), Lease: lease},
 		{Kind: wire.OpCompareAndSet, Key: []byte("k"), Lease: lease, Compares: []wire.Compare{{
 			Target: wire.CompareVersion, Relation: wire.Equal,
 		}}},
 	} {
-		if r := s.do(op); r.Status != wire.OpLeaseGone || s.look("k").Found {
+		if r := s.do(op); r.Status != wire.OpLeaseGone || s.get("k").Found {
 			t.Errorf("violation of once: kind %d: %+v", op.Kind, r)
 		}
 	}
-	r := s.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{putUnder("k", lease), putUnder("other", epaxos.SessionID{})}})
-	if r.Results[0].Status != wire.OpLeaseGone || s.look("k").Found || !s.look("other").Found {
+	r := s.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{putWithLease("k", lease), putWithLease("other", epaxos.SessionID{})}})
+	if r.Results[0].Status != wire.OpLeaseGone || s.get("k").Found || !s.get("other").Found {
 		t.Errorf("in a transaction: %+v", r)
 	}
 	if r := s.do(wire.Op{
@@ -215,12 +215,12 @@ func TestNoLease(t *testing.T) {
 
 // The number of keys of a lease is limited. An inspection should remove keys that are no longer attached.
 func TestLeaseLimits(t *testing.T) {
-	s := newSessions(t)
+	s := newSessionTest(t)
 	lease, long := s.grant(), s.grant()
 	for i := range wire.LeaseKeysMax {
 		s.put(fmt.Sprint(i), lease)
 	}
-	if r := s.do(putUnder("more", lease)); r.Status != wire.OpLimited || s.look("more").Found {
+	if r := s.do(putWithLease("more", lease)); r.Status != wire.OpLimited || s.get("more").Found {
 		t.Errorf("key %d: %+v", wire.LeaseKeysMax+1, r)
 	}
 	s.put("7", lease) // already attached
@@ -230,28 +230,28 @@ func TestLeaseLimits(t *testing.T) {
 	if stale, err := s.state.CountDetached(kv.Machine{}, lease); err != nil || stale != 2 {
 		t.Errorf("%d keys are stale, %v", stale, err)
 	}
-	r := s.operate(lease, wire.SessionOp{Kind: wire.SessionInspect}, slices.DeleteFunc(seen, func(key string) bool { return key == "8" }))
+	r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionInspect}, slices.DeleteFunc(seen, func(key string) bool { return key == "8" }))
 	if len(r.Keys) != wire.LeaseKeysMax-1 || slices.Contains(r.Keys, "7") || !slices.Contains(r.Keys, "8") {
 		t.Errorf("%d keys, 7 among them: %v", len(r.Keys), slices.Contains(r.Keys, "7"))
 	}
 	s.put("more", lease)
-	if r := s.do(putUnder("even more", lease)); r.Status != wire.OpLimited {
+	if r := s.do(putWithLease("even more", lease)); r.Status != wire.OpLimited {
 		t.Errorf("key %d: %+v", wire.LeaseKeysMax+1, r)
 	}
 	key := strings.Repeat("k", wire.KeyMax-4)
 	for i := range wire.LeaseBytesMax / wire.KeyMax {
 		s.put(fmt.Sprintf("%s%04d", key, i), long)
 	}
-	if r := s.do(putUnder("k", long)); r.Status != wire.OpLimited {
+	if r := s.do(putWithLease("k", long)); r.Status != wire.OpLimited {
 		t.Errorf("a byte more: %+v", r)
 	}
-	if r := s.operate(long, wire.SessionOp{Kind: wire.SessionClose}, s.attached(long)); !r.Gone {
+	if r := s.leaseOp(long, wire.SessionOp{Kind: wire.SessionClose}, s.attached(long)); !r.Gone {
 		t.Errorf("a lease with long keys does not end: %+v", r)
 	}
 }
 
 func TestCompareLease(t *testing.T) {
-	s := newSessions(t)
+	s := newSessionTest(t)
 	lease, other := s.grant(), s.grant()
 	s.put("leased", lease)
 	s.put("free", epaxos.SessionID{})
@@ -281,7 +281,7 @@ func TestCompareLease(t *testing.T) {
 
 // A key can only be attached if the footprint of the request contains the key and the lease (rule T1).
 func TestAttachOutsideTheFootprint(t *testing.T) {
-	op := putUnder("k", sessionOf(0, 1))
+	op := putWithLease("k", sessionOf(0, 1))
 	payload := wire.AppendOp(nil, &op)
 	full, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
@@ -296,12 +296,12 @@ func TestAttachOutsideTheFootprint(t *testing.T) {
 	}{
 		"all": {kv.Machine{}, full, false}, "no lease": {kv.Machine{}, full[:1], true},
 		"no key": {kv.Machine{}, full[1:], true}, "lease to be read": {kv.Machine{}, reading, true},
-		"machine without leases": {leaseless{}, full, true},
+		"machine without leases": {nonLeaser{}, full, true},
 	} {
-		s := newSessions(t)
+		s := newSessionTest(t)
 		s.grant()
 		command := &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: c.footprint}
-		_, err := s.state.Execute(c.machine, &graph.Vertex{ID: s.next(), Command: command})
+		_, err := s.state.Execute(c.machine, &graph.Vertex{ID: s.nextInstance(), Command: command})
 		if (err != nil) != c.stops {
 			t.Errorf("violation of integrity: %s: %v", name, err)
 		}
@@ -311,14 +311,14 @@ func TestAttachOutsideTheFootprint(t *testing.T) {
 	}
 }
 
-// leaseless is a key-value store that does not implement Leaser.
-type leaseless struct{}
+// nonLeaser is a key-value store that does not implement Leaser.
+type nonLeaser struct{}
 
-func (leaseless) Footprint(payload []byte) (epaxos.Footprint, error) {
+func (nonLeaser) Footprint(payload []byte) (epaxos.Footprint, error) {
 	return kv.Machine{}.Footprint(payload)
 }
 
-func (leaseless) Apply(view execution.View, payload []byte) ([]byte, error) {
+func (nonLeaser) Apply(view execution.View, payload []byte) ([]byte, error) {
 	return kv.Machine{}.Apply(view, payload)
 }
 
@@ -329,7 +329,7 @@ func TestLeaseFootprint(t *testing.T) {
 	op := wire.Op{
 		Kind:     wire.OpTxn,
 		Compares: []wire.Compare{{Key: []byte("z"), Target: wire.CompareCount, Relation: wire.Equal}},
-		Then:     []wire.Op{putUnder("b", other), putUnder("a", lease)}, Else: []wire.Op{putUnder("a", lease)},
+		Then:     []wire.Op{putWithLease("b", other), putWithLease("a", lease)}, Else: []wire.Op{putWithLease("a", lease)},
 	}
 	got, err := kv.Machine{}.Footprint(wire.AppendOp(nil, &op))
 	write := func(space epaxos.Space, key string) epaxos.Access {

@@ -6,23 +6,23 @@ import (
 )
 
 // Unsaved contains the writes that had not been saved at a certain time. It is immutable.
-type Unsaved []cell
+type Unsaved []cacheEntry
 
 // Unsaved returns the writes that have not been saved yet. Together with the state that is currently saved, they can
 // be used to read the current state in another goroutine, see Query.
 func (s *State) Unsaved() Unsaved {
-	if s.frozen == nil {
-		s.frozen = make(Unsaved, 0, len(s.dirty)+len(s.taken))
+	if s.unsavedCopy == nil {
+		s.unsavedCopy = make(Unsaved, 0, len(s.dirty)+len(s.saving))
 		for _, c := range s.dirty {
-			s.frozen = append(s.frozen, cell{key: c.key, value: c.value, length: c.length, found: c.found})
+			s.unsavedCopy = append(s.unsavedCopy, cacheEntry{key: c.key, value: c.value, length: c.length, found: c.found})
 		}
-		for _, c := range s.taken {
+		for _, c := range s.saving {
 			if !c.dirty {
-				s.frozen = append(s.frozen, cell{key: c.key, value: c.value, length: c.length, found: c.found})
+				s.unsavedCopy = append(s.unsavedCopy, cacheEntry{key: c.key, value: c.value, length: c.length, found: c.found})
 			}
 		}
 	}
-	return s.frozen
+	return s.unsavedCopy
 }
 
 // Same reports whether u and other share their memory.
@@ -46,17 +46,17 @@ func Query(
 	s.LimitCache(0) // several queries run at a time
 	for i := range unsaved {
 		c := unsaved[i]
-		if named(footprint, epaxos.Space(c.key[0]), c.key[1:]) {
+		if inFootprint(footprint, epaxos.Space(c.key[0]), c.key[1:]) {
 			c.dirty = true
-			s.cells[c.key] = &c
+			s.entries[c.key] = &c
 			s.dirty = append(s.dirty, &c)
 		}
 	}
 	return s.Run(m, footprint, payload)
 }
 
-// named reports whether a key is included in a footprint. The last version of a deleted key belongs to that key.
-func named(footprint epaxos.Footprint, space epaxos.Space, key string) bool {
+// inFootprint reports whether a key is included in a footprint. The last version of a deleted key belongs to that key.
+func inFootprint(footprint epaxos.Footprint, space epaxos.Space, key string) bool {
 	if space == epaxos.SpaceRemains {
 		if space = epaxos.SpaceState; key == floorKey {
 			return true

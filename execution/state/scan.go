@@ -15,19 +15,19 @@ const (
 	loadWork = 8
 )
 
-// errScanned stops a scan of the store early.
-var errScanned = errors.New("enough was read")
+// errStopScan stops a scan of the store early.
+var errStopScan = errors.New("enough was read")
 
 // Scan calls visit for each key of a space in [from, to) in ascending order, until visit returns false. If to is
 // empty, there is no upper bound. Values are only valid during the call and must not be modified. visit must not
 // change the state.
 func (s *State) Scan(space epaxos.Space, from, to string, visit func(key string, value []byte) bool) (err error) {
-	fault := s.scanHeads(space, from, to, func(e scanEntry) bool {
+	accessErr := s.scanHeads(space, from, to, func(e scanEntry) bool {
 		var value []byte
 		value, err = s.loadEntry(e)
 		return err == nil && visit(e.key, value)
 	})
-	return cmp.Or(fault, err)
+	return cmp.Or(accessErr, err)
 }
 
 // scanEntry is a key that a scan visits.
@@ -57,12 +57,12 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 	if to == "" {
 		last = string([]byte{byte(space) + 1})
 	}
-	over := s.unsaved(first, last)
+	unsaved := s.unsavedInRange(first, last)
 	s.work += scanWork + uint64(len(s.dirty))/32
 	// before visits the unsaved writes below a key. It returns false if the scan should stop.
 	before := func(key string) bool {
-		for len(over) > 0 && over[0].key < key {
-			c := heap.Pop(&over).(*cell)
+		for len(unsaved) > 0 && unsaved[0].key < key {
+			c := heap.Pop(&unsaved).(*cacheEntry)
 			s.work++
 			if c.found && !visit(scanEntry{c.key[1:], c.value, c.length, nil}) {
 				return false
@@ -74,18 +74,18 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 		key := string(saved)
 		s.work++
 		if !before(key) {
-			return errScanned
+			return errStopScan
 		}
-		if len(over) > 0 && over[0].key == key {
+		if len(unsaved) > 0 && unsaved[0].key == key {
 			return nil // it was written since; before visits the new value
 		}
 		if !visit(scanEntry{key[1:], head, length, load}) {
-			return errScanned
+			return errStopScan
 		}
 		return nil
 	}
 	switch err := s.reader.ScanHeads([]byte(first), []byte(last), merge); {
-	case errors.Is(err, errScanned):
+	case errors.Is(err, errStopScan):
 		return nil
 	case err != nil:
 		return fmt.Errorf("read the keys from %q on: %w", from, err)
@@ -94,32 +94,32 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 	return nil
 }
 
-// unsaved returns the cells in [first, last) whose current value has not been saved.
-func (s *State) unsaved(first, last string) cellHeap {
-	var over cellHeap
+// unsavedInRange returns the cells in [first, last) whose current value has not been saved.
+func (s *State) unsavedInRange(first, last string) entryHeap {
+	var unsaved entryHeap
 	for _, c := range s.dirty {
 		if first <= c.key && c.key < last {
-			over = append(over, c)
+			unsaved = append(unsaved, c)
 		}
 	}
-	for _, c := range s.taken {
+	for _, c := range s.saving {
 		if !c.dirty && first <= c.key && c.key < last { // dirty cells are already in the list
-			over = append(over, c)
+			unsaved = append(unsaved, c)
 		}
 	}
-	heap.Init(&over)
-	return over
+	heap.Init(&unsaved)
+	return unsaved
 }
 
-// cellHeap is a heap for container/heap, with the lowest key first.
-type cellHeap []*cell
+// entryHeap is a heap for container/heap, with the lowest key first.
+type entryHeap []*cacheEntry
 
-func (h cellHeap) Len() int           { return len(h) }
-func (h cellHeap) Less(i, j int) bool { return h[i].key < h[j].key }
-func (h cellHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
-func (h *cellHeap) Push(c any)        { *h = append(*h, c.(*cell)) }
+func (h entryHeap) Len() int           { return len(h) }
+func (h entryHeap) Less(i, j int) bool { return h[i].key < h[j].key }
+func (h entryHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (h *entryHeap) Push(c any)        { *h = append(*h, c.(*cacheEntry)) }
 
-func (h *cellHeap) Pop() any {
+func (h *entryHeap) Pop() any {
 	last := len(*h) - 1
 	c := (*h)[last]
 	*h = (*h)[:last]

@@ -110,34 +110,34 @@ func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) ([]Result, er
 		case u.None():
 			results[i].Status = Forbidden
 		case request.Session.IsZero():
-			results[i], err = s.permitted(m, a)
+			results[i], err = s.executeIfPermitted(m, a)
 		case request.Number == 0:
-			results[i], err = s.changeSession(m, a)
+			results[i], err = s.executeSessionOp(m, a)
 		default:
-			results[i], err = s.once(m, a)
+			results[i], err = s.executeOnce(m, a)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("apply request %d of %d: %w", i+1, len(results), err)
 		}
-		results[i].RecordedBytes, s.recorded = s.recorded, 0
+		results[i].RecordedBytes, s.recordedBytes = s.recordedBytes, 0
 	}
 	return results, nil
 }
 
-// permitted executes a request if the user is allowed to do this.
-func (s *State) permitted(m execution.StateMachine, request attempt) (r Result, err error) {
+// executeIfPermitted executes a request if the user is allowed to do this.
+func (s *State) executeIfPermitted(m execution.StateMachine, request attempt) (r Result, err error) {
 	if denied, err := s.DeniesRequest(m, request.User, request.Payload); err != nil || denied {
 		return Result{Status: Forbidden}, err
 	}
 	r.Value, err = s.RunWithin(m, request.footprint, request.Payload, request.budget)
 	if errors.Is(err, OverBudget) {
-		return s.budgets.exceeded(request.Request, s.view.used), nil
+		return s.budgets.exceededResult(request.Request, s.view.used), nil
 	}
 	return r, err
 }
 
-// once executes a request, unless it is possible that another copy has already been executed (rule O2).
-func (s *State) once(m execution.StateMachine, request attempt) (Result, error) {
+// executeOnce executes a request, unless it is possible that another copy has already been executed (rule O2).
+func (s *State) executeOnce(m execution.StateMachine, request attempt) (Result, error) {
 	u, err := s.User(request.User)
 	if err != nil {
 		return Result{}, err
@@ -147,14 +147,14 @@ func (s *State) once(m execution.StateMachine, request attempt) (Result, error) 
 		return Result{}, err
 	}
 	switch {
-	case !found || !owns(u, &session):
+	case !found || !mayUseSession(u, &session):
 		return Result{Status: SessionGone}, nil
 	case request.Number < session.Floor:
 		return Result{Status: BelowFloor}, nil
 	case request.Number-session.Floor >= SessionWindow:
 		return Result{Status: BeyondWindow}, nil
 	}
-	if r, err := s.affordRecord(request, request.Number); err != nil || r.Status == Deferred {
+	if r, err := s.checkRecordBudget(request, request.Number); err != nil || r.Status == Deferred {
 		return r, err
 	}
 	record, found, err := s.record(request.Session, request.Number)
@@ -165,12 +165,12 @@ func (s *State) once(m execution.StateMachine, request attempt) (Result, error) 
 		return Result{Status: OverBudget}, nil
 	case found && !record.Executed:
 		return Result{Status: NeverApplied}, nil
-	case found && record.Sum != sumOf(m, request.Payload):
+	case found && record.Sum != requestChecksum(m, request.Payload):
 		return Result{Status: RequestIDReused}, nil
 	case found:
 		return Result{Value: record.Result}, nil
 	}
-	result, err := s.permitted(m, request)
+	result, err := s.executeIfPermitted(m, request)
 	if err != nil || result.Status == Deferred {
 		return result, err
 	}
@@ -181,7 +181,7 @@ func (s *State) once(m execution.StateMachine, request attempt) (Result, error) 
 	case OverBudget:
 		record.Result = []byte(overBudgetMark)
 	case Executed:
-		record = wire.SessionRecord{Executed: true, Sum: sumOf(m, request.Payload), Result: result.Value}
+		record = wire.SessionRecord{Executed: true, Sum: requestChecksum(m, request.Payload), Result: result.Value}
 	}
 	return result, s.putRecord(request.Request, record)
 }
@@ -189,26 +189,26 @@ func (s *State) once(m execution.StateMachine, request attempt) (Result, error) 
 // overBudgetMark is the recorded result of a request that has exceeded the largest budget.
 const overBudgetMark = "B"
 
-// affordRecord returns Deferred if an attempt needs a larger budget to return a recorded result.
-func (s *State) affordRecord(request attempt, number uint64) (Result, error) {
+// checkRecordBudget returns Deferred if an attempt needs a larger budget to return a recorded result.
+func (s *State) checkRecordBudget(request attempt, number uint64) (Result, error) {
 	w, err := s.window(request.Session)
-	if err != nil || w == nil || !w.covers(number) || !w.apart.has(number) {
+	if err != nil || w == nil || !w.covers(number) || !w.standalone.has(number) {
 		return Result{}, err
 	}
 	c, err := s.load(epaxos.SpaceSession, recordKey(request.Session, number))
 	if err != nil {
 		return Result{}, err
 	}
-	return s.afford(request, c.length), nil
+	return s.checkBudget(request, c.length), nil
 }
 
-// affordOperation returns Deferred if an operation on a session needs a larger budget for the record that it returns,
+// checkSessionOpBudget returns Deferred if an operation on a session needs a larger budget for the record that it returns,
 // or for those that it deletes. Packs are free, because a session has few of them.
-func (s *State) affordOperation(request attempt, op *wire.SessionOp) (Result, error) {
+func (s *State) checkSessionOpBudget(request attempt, op *wire.SessionOp) (Result, error) {
 	below := uint64(math.MaxUint64)
 	switch op.Kind {
 	case wire.SessionSettle:
-		return s.affordRecord(request, op.Number)
+		return s.checkRecordBudget(request, op.Number)
 	case wire.SessionCheckpoint:
 		below = op.Number
 	case wire.SessionClose, wire.SessionExpire:
@@ -221,40 +221,40 @@ func (s *State) affordOperation(request attempt, op *wire.SessionOp) (Result, er
 	}
 	needs := 0
 	for number := w.session.Floor; number < below && w.covers(number); number++ {
-		if w.apart.has(number) {
+		if w.standalone.has(number) {
 			needs += recordCost
 		}
 	}
-	return s.afford(request, needs), nil
+	return s.checkBudget(request, needs), nil
 }
 
 // dropRecords deletes a key that holds a record or a pack.
 func (s *State) dropRecords(key string) error {
 	c, err := s.load(epaxos.SpaceSession, key)
 	if err == nil {
-		s.recorded -= c.length
+		s.recordedBytes -= c.length
 		s.Delete(epaxos.SpaceSession, key)
 	}
 	return err
 }
 
-// sumOf returns a checksum that is the same for all copies of a request.
-func sumOf(m execution.StateMachine, payload []byte) uint32 {
+// requestChecksum returns a checksum that is the same for all copies of a request.
+func requestChecksum(m execution.StateMachine, payload []byte) uint32 {
 	if s, ok := m.(execution.Checksummer); ok {
 		return s.RequestChecksum(payload)
 	}
 	return wire.PayloadSum(payload)
 }
 
-// changeSession executes an operation on a session. A session that is not usable can only be ended, and
+// executeSessionOp executes an operation on a session. A session that is not usable can only be ended, and
 // inspected by those who may still see its keys (rules O8 and U13).
-func (s *State) changeSession(m execution.StateMachine, request attempt) (Result, error) {
+func (s *State) executeSessionOp(m execution.StateMachine, request attempt) (Result, error) {
 	u, err := s.User(request.User)
 	if err != nil {
 		return Result{}, err
 	}
 	session, found, err := s.Session(request.Session)
-	if err != nil || found && !owns(u, &session) {
+	if err != nil || found && !mayUseSession(u, &session) {
 		return Result{Status: Forbidden}, err
 	}
 	usable, err := s.SessionUsable(request.Session, &session)
@@ -271,14 +271,14 @@ func (s *State) changeSession(m execution.StateMachine, request attempt) (Result
 			Generation: u.Generation,
 		}}
 		s.putSession(request.Session, &result.Session)
-	case op.Kind.Opens() || !found || !outlives(op.Kind) && !usable:
+	case op.Kind.Opens() || !found || !endsOrInspects(op.Kind) && !usable:
 	case op.Kind == wire.SessionInspect && !u.Admin && session.Generation != u.Generation:
 	default:
-		if r, err := s.affordOperation(request, &op); err != nil || r.Status == Deferred {
+		if r, err := s.checkSessionOpBudget(request, &op); err != nil || r.Status == Deferred {
 			return r, err
 		}
-		change := operation{State: s, machine: m, footprint: request.footprint, id: request.Session, session: &session}
-		if result, err = change.perform(&op); err != nil {
+		change := sessionOperation{State: s, machine: m, footprint: request.footprint, id: request.Session, session: &session}
+		if result, err = change.execute(&op); err != nil {
 			return Result{}, err
 		}
 		result.Session = session
@@ -286,7 +286,7 @@ func (s *State) changeSession(m execution.StateMachine, request attempt) (Result
 	return Result{Value: wire.AppendSessionResult(nil, &result)}, nil
 }
 
-func (o *operation) perform(op *wire.SessionOp) (r wire.SessionResult, err error) {
+func (o *sessionOperation) execute(op *wire.SessionOp) (r wire.SessionResult, err error) {
 	s, id, session := o.State, o.id, o.session
 	switch op.Kind {
 	case wire.SessionKeep:
@@ -310,8 +310,8 @@ func (o *operation) perform(op *wire.SessionOp) (r wire.SessionResult, err error
 	return r, err
 }
 
-// outlives reports whether an operation is allowed for a session that is not usable.
-func outlives(kind wire.SessionKind) bool {
+// endsOrInspects reports whether an operation is allowed for a session that is not usable.
+func endsOrInspects(kind wire.SessionKind) bool {
 	return kind == wire.SessionExpire || kind == wire.SessionClose || kind == wire.SessionInspect
 }
 
@@ -325,11 +325,11 @@ func (s *State) checkpoint(id epaxos.SessionID, session *wire.Session, floor uin
 	}
 	before := session.Floor
 	for ; session.Floor < floor; session.Floor++ {
-		record, found := w.recorded(session.Floor)
+		record, found := w.lookup(session.Floor)
 		if !found || !record.Executed {
 			missing = append(missing, session.Floor)
 		}
-		if w.apart.has(session.Floor) {
+		if w.standalone.has(session.Floor) {
 			if err := s.dropRecords(recordKey(id, session.Floor)); err != nil {
 				return nil, err
 			}
@@ -361,8 +361,8 @@ func (s *State) settle(id epaxos.SessionID, session *wire.Session, number uint64
 // thousand reads.
 func (s *State) dropSession(id epaxos.SessionID) error {
 	var keys []string
-	behind := recordKey(id, math.MaxUint64) + "\x00"
-	err := s.scanHeads(epaxos.SpaceSession, id.Key(), behind, func(e scanEntry) bool {
+	end := recordKey(id, math.MaxUint64) + "\x00"
+	err := s.scanHeads(epaxos.SpaceSession, id.Key(), end, func(e scanEntry) bool {
 		keys = append(keys, e.key)
 		return true
 	})
@@ -394,7 +394,7 @@ func (s *State) putSession(id epaxos.SessionID, session *wire.Session) {
 // IsRecorded reports whether the outcome of a request is recorded, so that no further copy takes effect (rule O2).
 func (s *State) IsRecorded(r *epaxos.Request) (bool, error) {
 	w, err := s.window(r.Session)
-	return w != nil && w.covers(r.Number) && (w.packed.has(r.Number) || w.apart.has(r.Number)), err
+	return w != nil && w.covers(r.Number) && (w.packed.has(r.Number) || w.standalone.has(r.Number)), err
 }
 
 // record returns the record of a request within the window of a session.
@@ -405,14 +405,14 @@ func (s *State) record(id epaxos.SessionID, number uint64) (record wire.SessionR
 	}
 	switch {
 	case w.packed.has(number):
-		record, found, err = s.packed(id, number)
-	case w.apart.has(number):
-		record, found, err = s.apart(id, number)
+		record, found, err = s.packedRecord(id, number)
+	case w.standalone.has(number):
+		record, found, err = s.standaloneRecord(id, number)
 	default:
 		return record, false, nil
 	}
 	if err == nil && !found { // we must not continue, or we would execute the request again
-		err = errPack
+		err = errMalformedPack
 	}
 	if err != nil {
 		return record, false, fmt.Errorf("saved record %d of session %v: %w", number, id, err)
@@ -420,8 +420,8 @@ func (s *State) record(id epaxos.SessionID, number uint64) (record wire.SessionR
 	return record, true, nil
 }
 
-// apart returns a record that has its own key.
-func (s *State) apart(id epaxos.SessionID, number uint64) (record wire.SessionRecord, found bool, err error) {
+// standaloneRecord returns a record that has its own key.
+func (s *State) standaloneRecord(id epaxos.SessionID, number uint64) (record wire.SessionRecord, found bool, err error) {
 	body, found, err := s.Get(epaxos.SpaceSession, recordKey(id, number))
 	if err != nil || !found {
 		return record, false, err
@@ -432,10 +432,10 @@ func (s *State) apart(id epaxos.SessionID, number uint64) (record wire.SessionRe
 
 func (s *State) putRecord(request *epaxos.Request, record wire.SessionRecord) error {
 	if len(record.Result) <= packedResultMax {
-		return s.pack(request.Session, request.Number, record)
+		return s.putPackedRecord(request.Session, request.Number, record)
 	}
 	body := wire.AppendSessionRecord(nil, &record)
-	s.recorded += len(body)
+	s.recordedBytes += len(body)
 	s.Put(epaxos.SpaceSession, recordKey(request.Session, request.Number), body)
 	return nil
 }

@@ -16,25 +16,25 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-type sessions struct {
+type sessionTest struct {
 	t     *testing.T
 	state *state.State
 	slot  epaxos.Slot
 }
 
-func newSessions(t *testing.T) *sessions {
-	return &sessions{t: t, state: state.New(nowhere{})}
+func newSessionTest(t *testing.T) *sessionTest {
+	return &sessionTest{t: t, state: state.New(emptyReader{})}
 }
 
-// nowhere is an empty store.
-type nowhere struct{}
+// emptyReader is an empty store.
+type emptyReader struct{}
 
-func (nowhere) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
-func (nowhere) Scan(_, _ []byte, _ func(key, value []byte) error) error {
+func (emptyReader) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
+func (emptyReader) Scan(_, _ []byte, _ func(key, value []byte) error) error {
 	return nil
 }
 
-func (s *sessions) perform(id epaxos.InstanceID, command *epaxos.Command) state.Result {
+func (s *sessionTest) execute(id epaxos.InstanceID, command *epaxos.Command) state.Result {
 	s.t.Helper()
 	results, err := s.state.Execute(kv.Machine{}, &graph.Vertex{ID: id, Command: command})
 	if err != nil {
@@ -43,7 +43,7 @@ func (s *sessions) perform(id epaxos.InstanceID, command *epaxos.Command) state.
 	return results[0]
 }
 
-func (s *sessions) next() epaxos.InstanceID {
+func (s *sessionTest) nextInstance() epaxos.InstanceID {
 	s.slot++
 	return epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: s.slot}
 }
@@ -55,7 +55,7 @@ func sessionOf(history epaxos.History, number uint64) epaxos.SessionID {
 	return epaxos.NewSessionID(history, random)
 }
 
-func numbered(t *testing.T, session epaxos.SessionID, number uint64, op wire.Op) *epaxos.Command {
+func requestCommand(t *testing.T, session epaxos.SessionID, number uint64, op wire.Op) *epaxos.Command {
 	t.Helper()
 	request := epaxos.Request{Session: session, Number: number, Payload: wire.AppendOp(nil, &op)}
 	own, err := kv.Machine{}.Footprint(request.Payload)
@@ -67,7 +67,7 @@ func numbered(t *testing.T, session epaxos.SessionID, number uint64, op wire.Op)
 	}
 }
 
-func changing(session epaxos.SessionID, op wire.SessionOp) *epaxos.Command {
+func sessionCommand(session epaxos.SessionID, op wire.SessionOp) *epaxos.Command {
 	request := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &op)}
 	return &epaxos.Command{
 		Requests: []epaxos.Request{request}, Footprint: state.SessionFootprint(&request, nil),
@@ -78,33 +78,33 @@ func increment(key string) wire.Op {
 	return wire.Op{Kind: wire.OpIncrement, Key: []byte(key), Delta: 1}
 }
 
-func (s *sessions) open() epaxos.SessionID  { return s.begin(wire.SessionOpen) }
-func (s *sessions) grant() epaxos.SessionID { return s.begin(wire.SessionGrant) }
+func (s *sessionTest) open() epaxos.SessionID  { return s.begin(wire.SessionOpen) }
+func (s *sessionTest) grant() epaxos.SessionID { return s.begin(wire.SessionGrant) }
 
-func (s *sessions) begin(kind wire.SessionKind) epaxos.SessionID {
+func (s *sessionTest) begin(kind wire.SessionKind) epaxos.SessionID {
 	s.t.Helper()
 	id := sessionOf(0, uint64(s.slot)+1)
-	if r := s.change(id, wire.SessionOp{Kind: kind, TTL: 1000}); r.Gone || r.ID != id {
+	if r := s.sessionOp(id, wire.SessionOp{Kind: kind, TTL: 1000}); r.Gone || r.ID != id {
 		s.t.Fatalf("open a session: %+v", r)
 	}
 	return id
 }
 
-func (s *sessions) change(session epaxos.SessionID, op wire.SessionOp) wire.SessionResult {
+func (s *sessionTest) sessionOp(session epaxos.SessionID, op wire.SessionOp) wire.SessionResult {
 	s.t.Helper()
-	result, err := wire.DecodeSessionResult(s.perform(s.next(), changing(session, op)).Value)
+	result, err := wire.DecodeSessionResult(s.execute(s.nextInstance(), sessionCommand(session, op)).Value)
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	return result
 }
 
-func (s *sessions) increment(session epaxos.SessionID, number uint64) state.Result {
+func (s *sessionTest) increment(session epaxos.SessionID, number uint64) state.Result {
 	s.t.Helper()
-	return s.perform(s.next(), numbered(s.t, session, number, increment("k")))
+	return s.execute(s.nextInstance(), requestCommand(s.t, session, number, increment("k")))
 }
 
-func (s *sessions) count() string {
+func (s *sessionTest) counterValue() string {
 	s.t.Helper()
 	v, _, err := s.state.Get(epaxos.SpaceState, "k")
 	if err != nil {
@@ -115,51 +115,51 @@ func (s *sessions) count() string {
 
 // If there are several copies of a request, only one of them should take effect (rule O2).
 func TestRequestTakesEffectOnce(t *testing.T) {
-	s := newSessions(t)
+	s := newSessionTest(t)
 	id := s.open()
 	first := s.increment(id, 1)
-	once := s.count()
-	if again := s.increment(id, 1); !bytes.Equal(again.Value, first.Value) || again.Status != state.Executed || s.count() != once {
+	once := s.counterValue()
+	if again := s.increment(id, 1); !bytes.Equal(again.Value, first.Value) || again.Status != state.Executed || s.counterValue() != once {
 		t.Errorf("violation of once: a copy answers %+v, the first %+v", again, first)
 	}
 	if other := s.increment(id, 2); bytes.Equal(other.Value, first.Value) {
 		t.Errorf("another number answers like the first: %+v", other)
 	}
-	twice := s.count()
-	if r := s.change(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 5}); r.Session.Floor != 5 || fmt.Sprint(r.Missing) != "[3 4]" {
+	twice := s.counterValue()
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 5}); r.Session.Floor != 5 || fmt.Sprint(r.Missing) != "[3 4]" {
 		t.Errorf("the checkpoint returned %+v", r)
 	}
 	for number, want := range map[uint64]state.Status{
 		2: state.BelowFloor, 4: state.BelowFloor, 5 + state.SessionWindow: state.BeyondWindow,
 	} {
-		if r := s.increment(id, number); r.Status != want || s.count() != twice {
+		if r := s.increment(id, number); r.Status != want || s.counterValue() != twice {
 			t.Errorf("number %d: %+v, want verdict %d", number, r, want)
 		}
 	}
-	if r := s.change(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 2}); r.Session.Floor != 5 {
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 2}); r.Session.Floor != 5 {
 		t.Errorf("the floor went back to %d", r.Session.Floor)
 	}
 }
 
 // After a request has been settled, its outcome must not change (rule O5).
-func TestSettle(t *testing.T) {
-	s := newSessions(t)
+func TestSettledOutcomeIsFinal(t *testing.T) {
+	s := newSessionTest(t)
 	id := s.open()
 	done := s.increment(id, 1)
-	if r := s.change(id, wire.SessionOp{Kind: wire.SessionSettle, Number: 1}); r.Outcome != wire.OutcomeApplied || !bytes.Equal(r.Result, done.Value) {
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionSettle, Number: 1}); r.Outcome != wire.OutcomeApplied || !bytes.Equal(r.Result, done.Value) {
 		t.Errorf("of a request that was executed: %+v", r)
 	}
-	before := s.count()
+	before := s.counterValue()
 	for range 2 {
-		if r := s.change(id, wire.SessionOp{Kind: wire.SessionSettle, Number: 2}); r.Outcome != wire.OutcomeNotApplied {
+		if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionSettle, Number: 2}); r.Outcome != wire.OutcomeNotApplied {
 			t.Errorf("of one that was not: %+v", r)
 		}
 	}
-	if r := s.increment(id, 2); r.Status != state.NeverApplied || s.count() != before {
+	if r := s.increment(id, 2); r.Status != state.NeverApplied || s.counterValue() != before {
 		t.Errorf("violation of once: settled as not applied, and then %+v", r)
 	}
-	s.change(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 3})
-	if r := s.change(id, wire.SessionOp{Kind: wire.SessionSettle, Number: 1}); r.Outcome != wire.OutcomeUnknown {
+	s.sessionOp(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 3})
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionSettle, Number: 1}); r.Outcome != wire.OutcomeUnknown {
 		t.Errorf("below the floor: %+v", r)
 	}
 }
@@ -167,21 +167,21 @@ func TestSettle(t *testing.T) {
 // After the end of a session, late copies of its requests should have no effect. Their result must not claim that no
 // earlier copy had one (rule O4).
 func TestSessionEnds(t *testing.T) {
-	s := newSessions(t)
+	s := newSessionTest(t)
 	id := s.open()
 	s.increment(id, 1)
-	before := s.count()
-	s.change(id, wire.SessionOp{Kind: wire.SessionKeep})
-	if r := s.change(id, wire.SessionOp{Kind: wire.SessionExpire, Version: 0}); r.Gone {
+	before := s.counterValue()
+	s.sessionOp(id, wire.SessionOp{Kind: wire.SessionKeep})
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionExpire, Version: 0}); r.Gone {
 		t.Error("it expired after a keep-alive")
 	}
-	if r := s.change(id, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}); !r.Gone {
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}); !r.Gone {
 		t.Errorf("it does not expire: %+v", r)
 	}
-	if r := s.increment(id, 1); r.Status != state.SessionGone || s.count() != before {
+	if r := s.increment(id, 1); r.Status != state.SessionGone || s.counterValue() != before {
 		t.Errorf("violation of once: a copy after the end: %+v", r)
 	}
-	if r := s.change(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); !r.Gone {
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); !r.Gone {
 		t.Errorf("a checkpoint after the end: %+v", r)
 	}
 	for _, w := range s.state.TakeWrites() {
@@ -204,14 +204,14 @@ func TestCopiesInAnyOrder(t *testing.T) {
 				other[i], other[i+1] = other[i+1], other[i]
 			}
 		}
-		a, b := newSessions(t), newSessions(t)
+		a, b := newSessionTest(t), newSessionTest(t)
 		answers := map[epaxos.InstanceID]state.Result{}
 		effects := map[uint64]int{}
 		for i := range commands {
 			v := &commands[i]
-			before := a.count()
-			answers[v.ID] = a.perform(v.ID, v.Command)
-			if request := v.Command.Requests[0]; a.count() != before {
+			before := a.counterValue()
+			answers[v.ID] = a.execute(v.ID, v.Command)
+			if request := v.Command.Requests[0]; a.counterValue() != before {
 				if effects[request.Number]++; effects[request.Number] > 1 {
 					t.Fatalf("seed %d: violation of once: number %d", seed, request.Number)
 				}
@@ -219,7 +219,7 @@ func TestCopiesInAnyOrder(t *testing.T) {
 		}
 		for i := range other {
 			v := &other[i]
-			got, want := b.perform(v.ID, v.Command), answers[v.ID]
+			got, want := b.execute(v.ID, v.Command), answers[v.ID]
 			if got.Status != want.Status || !bytes.Equal(got.Value, want.Value) {
 				t.Fatalf("seed %d: violation of order: %v answers %+v in one order and %+v in the other", seed, v.ID, want, got)
 			}
@@ -236,21 +236,21 @@ func drawCopies(t *testing.T, r *rand.Rand) []graph.Vertex {
 	session := sessionOf(0, 1)
 	commands := []graph.Vertex{{
 		ID:      epaxos.InstanceID{Epoch: 1, Replica: 9, Slot: 1},
-		Command: changing(session, wire.SessionOp{Kind: wire.SessionOpen, TTL: 10}),
+		Command: sessionCommand(session, wire.SessionOp{Kind: wire.SessionOpen, TTL: 10}),
 	}}
 	for i := range 4 + r.IntN(12) {
 		id := epaxos.InstanceID{Epoch: 1, Replica: epaxos.ReplicaID(1 + r.IntN(3)), Slot: epaxos.Slot(i + 2)}
 		number := uint64(1 + r.IntN(4))
-		command := numbered(t, session, number, increment([]string{"k", "l"}[number%2]))
+		command := requestCommand(t, session, number, increment([]string{"k", "l"}[number%2]))
 		switch r.IntN(10) {
 		case 0:
-			command = changing(session, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: number})
+			command = sessionCommand(session, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: number})
 		case 1:
-			command = changing(session, wire.SessionOp{Kind: wire.SessionSettle, Number: number})
+			command = sessionCommand(session, wire.SessionOp{Kind: wire.SessionSettle, Number: number})
 		case 2:
-			command = changing(session, wire.SessionOp{Kind: wire.SessionKeep})
+			command = sessionCommand(session, wire.SessionOp{Kind: wire.SessionKeep})
 		case 3:
-			command = changing(session, wire.SessionOp{Kind: wire.SessionExpire, Version: uint64(r.IntN(2))})
+			command = sessionCommand(session, wire.SessionOp{Kind: wire.SessionExpire, Version: uint64(r.IntN(2))})
 		}
 		commands = append(commands, graph.Vertex{ID: id, Command: command})
 	}
@@ -258,16 +258,16 @@ func drawCopies(t *testing.T, r *rand.Rand) []graph.Vertex {
 }
 
 // If a request reuses the number of another one, the result should say so (rule O2).
-func TestReusedName(t *testing.T) {
-	s := newSessions(t)
+func TestReusedRequestIDIsRejected(t *testing.T) {
+	s := newSessionTest(t)
 	id := s.open()
 	s.increment(id, 1)
-	before := s.count()
-	other := s.perform(s.next(), numbered(t, id, 1, increment("other")))
-	if other.Status != state.RequestIDReused || other.Value != nil || s.count() != before {
+	before := s.counterValue()
+	other := s.execute(s.nextInstance(), requestCommand(t, id, 1, increment("other")))
+	if other.Status != state.RequestIDReused || other.Value != nil || s.counterValue() != before {
 		t.Errorf("violation of once: another request under the same name: %+v", other)
 	}
-	if r := s.perform(s.next(), numbered(t, id, 2, increment("other"))); r.Status != state.Executed {
+	if r := s.execute(s.nextInstance(), requestCommand(t, id, 2, increment("other"))); r.Status != state.Executed {
 		t.Errorf("under a name of its own: %+v", r)
 	}
 }
@@ -275,50 +275,50 @@ func TestReusedName(t *testing.T) {
 // Clients of the old cluster might still use the sessions in a restored state. They must not be able to execute
 // requests, but it should be possible to end these sessions (rule O8).
 func TestSessionOfAnotherHistory(t *testing.T) {
-	s := newSessions(t)
+	s := newSessionTest(t)
 	id, lease := s.open(), s.grant()
 	s.put("leased", lease)
 	s.increment(id, 1)
-	before := s.count()
+	before := s.counterValue()
 	s.state.SetHistory(1)
 	if r := s.increment(id, 1); r.Status != state.SessionGone {
 		t.Errorf("a copy of a request: %+v", r)
 	}
-	if r := s.increment(id, 2); r.Status != state.SessionGone || s.count() != before {
+	if r := s.increment(id, 2); r.Status != state.SessionGone || s.counterValue() != before {
 		t.Errorf("violation of once: a new request: %+v", r)
 	}
 	for _, kind := range []wire.SessionKind{
 		wire.SessionKeep, wire.SessionSettle, wire.SessionCheckpoint, wire.SessionOpen, wire.SessionGrant,
 	} {
-		if r := s.operate(lease, wire.SessionOp{Kind: kind, Number: 1, TTL: 1}, s.attached(lease)); !r.Gone || r.Outcome != 0 {
+		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind, Number: 1, TTL: 1}, s.attached(lease)); !r.Gone || r.Outcome != 0 {
 			t.Errorf("operation %d: %+v", kind, r)
 		}
 	}
-	if r := s.operate(sessionOf(0, 99), wire.SessionOp{Kind: wire.SessionOpen, TTL: 1}, nil); !r.Gone {
+	if r := s.leaseOp(sessionOf(0, 99), wire.SessionOp{Kind: wire.SessionOpen, TTL: 1}, nil); !r.Gone {
 		t.Errorf("a session of the history before can be opened: %+v", r)
 	}
-	if r := s.do(putUnder("late", lease)); r.Status != wire.OpLeaseGone || s.look("late").Found {
+	if r := s.do(putWithLease("late", lease)); r.Status != wire.OpLeaseGone || s.get("late").Found {
 		t.Errorf("a put under the lease: %+v", r)
 	}
-	if r := s.operate(lease, wire.SessionOp{Kind: wire.SessionInspect}, s.attached(lease)); fmt.Sprint(r.Keys) != "[leased]" {
+	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionInspect}, s.attached(lease)); fmt.Sprint(r.Keys) != "[leased]" {
 		t.Errorf("inspected: %+v", r)
 	}
-	if r := s.operate(lease, wire.SessionOp{Kind: wire.SessionExpire}, s.attached(lease)); !r.Gone || s.look("leased").Found {
+	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire}, s.attached(lease)); !r.Gone || s.get("leased").Found {
 		t.Errorf("the end of the lease: %+v", r)
 	}
 }
 
 // Keys can be attached to leases but not to other sessions, because they are listed and counted separately.
 func TestSessionsHoldNoKeys(t *testing.T) {
-	s := newSessions(t)
-	if r := s.do(putUnder("k", s.open())); r.Status != wire.OpLeaseGone || s.look("k").Found {
+	s := newSessionTest(t)
+	if r := s.do(putWithLease("k", s.open())); r.Status != wire.OpLeaseGone || s.get("k").Found {
 		t.Errorf("a put under a session: %+v", r)
 	}
 }
 
-// TestUsers changes rights, and checks that each request is executed with the rights at its position.
-func TestUsers(t *testing.T) {
-	s := state.New(nowhere{})
+// TestRequestsUseCurrentRights changes rights, and checks that each request is executed with the rights at its position.
+func TestRequestsUseCurrentRights(t *testing.T) {
+	s := state.New(emptyReader{})
 	put := func(user, key string) state.Status {
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte("x")})
 		footprint, err := kv.Machine{}.Footprint(payload)

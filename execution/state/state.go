@@ -28,15 +28,15 @@ type headReader interface {
 
 type headVisitor = func(key, head []byte, size int, load func() ([]byte, error)) error
 
-// wholeValues is a headReader whose heads are the whole values.
-type wholeValues struct{ Reader }
+// wholeValueReader is a headReader whose heads are the whole values.
+type wholeValueReader struct{ Reader }
 
-func (r wholeValues) Head(key []byte) ([]byte, int, bool, error) {
+func (r wholeValueReader) Head(key []byte) ([]byte, int, bool, error) {
 	value, found, err := r.Get(key)
 	return value, len(value), found, err
 }
 
-func (r wholeValues) ScanHeads(from, to []byte, visit headVisitor) error {
+func (r wholeValueReader) ScanHeads(from, to []byte, visit headVisitor) error {
 	return r.Scan(from, to, func(key, value []byte) error { return visit(key, value, len(value), nil) })
 }
 
@@ -64,74 +64,74 @@ const CacheBytesDefault = 16 << 20
 // Between Take and Saved, the writes are still visible to reads. A State is not safe for concurrent use. If any
 // method returns an error, the state is undefined and the replica has to be stopped.
 type State struct {
-	reader  headReader
-	budgets Budgets
-	undo    undoLog
-	view    view
-	cells   map[string]*cell // by storage key
-	key     []byte           // buffer
+	reader    headReader
+	budgets   Budgets
+	undo      undoLog
+	view      view
+	entries   map[string]*cacheEntry // by storage key
+	keyBuffer []byte                 // buffer
 
-	windows map[epaxos.SessionID]*window // of the sessions that we have used
-	history epaxos.History               // see Continue
-	users   map[string]*wire.User        // whose rights we have read
+	windows map[epaxos.SessionID]*recordWindow // of the sessions that we have used
+	history epaxos.History                     // see Continue
+	users   map[string]*wire.User              // whose rights we have read
 	usage   usage
 
-	dirty        []*cell // in the order of their first write
+	dirty        []*cacheEntry // in the order of their first write
 	pendingBytes int
-	taken        []*cell
-	frozen       Unsaved // copies of dirty and taken; nil after a change
+	saving       []*cacheEntry
+	unsavedCopy  Unsaved // copies of dirty and taken; nil after a change
 
-	clean      cell // ring of clean cells, most recently used first
-	cleanBytes int
-	cleanMax   int
+	lru           cacheEntry // ring of clean cells, most recently used first
+	cacheBytes    int
+	cacheBytesMax int
 
-	recording bool
-	changes   []execution.Change              // since the last TakeChanges
-	retimed   func(user string, t wire.Timer) // see OnTimer
-	sender    string                          // see OnTimer
+	recordsChanges bool
+	changes        []execution.Change              // since the last TakeChanges
+	onTimer        func(user string, t wire.Timer) // see OnTimer
+	sender         string                          // see OnTimer
 
-	recorded int // by how many bytes the current request has grown the records of its session
-	work     uint64
-	buried   uint64
-	intact   bool // no key has remains, see DetectTombstones
+	recordedBytes     int // by how many bytes the current request has grown the records of its session
+	work              uint64
+	tombstonesWritten uint64
+	noTombstones      bool // no key has remains, see DetectTombstones
 }
 
-// cell is a key of the state in memory.
+// cacheEntry is a key of the state in memory.
 //
 // Invariant: a cell is in dirty, in taken, or in both. Otherwise it is in the ring of clean cells.
-type cell struct {
+type cacheEntry struct {
 	key          string // including the space
 	value        []byte // in a clean cell, this may be only the head
 	length       int    // of the whole value
 	found        bool
 	dirty        bool // written since the last Take
-	taken        bool // not saved yet
-	older, newer *cell
+	saving       bool // not saved yet
+	older, newer *cacheEntry
 }
 
-// cellBytes is the approximate memory overhead of a cell.
-const cellBytes = 128
+// cacheEntryBytes is the approximate memory overhead of a cell.
+const cacheEntryBytes = 128
 
-func (c *cell) size() int { return cellBytes + len(c.key) + len(c.value) }
+func (c *cacheEntry) size() int { return cacheEntryBytes + len(c.key) + len(c.value) }
 
 // New returns a State that is based on a saved state.
 func New(reader Reader) *State {
 	heads, ok := reader.(headReader)
 	if !ok {
-		heads = wholeValues{reader}
+		heads = wholeValueReader{reader}
 	}
 	s := &State{
-		reader: heads, budgets: DefaultBudgets(), cleanMax: CacheBytesDefault,
-		cells: map[string]*cell{}, users: map[string]*wire.User{},
+		reader: heads, budgets: DefaultBudgets(), cacheBytesMax: CacheBytesDefault,
+		entries: map[string]*cacheEntry{}, users: map[string]*wire.User{},
 	}
-	s.clean.older, s.clean.newer = &s.clean, &s.clean
+	s.lru.older, s.lru.newer = &s.lru, &s.lru
 	s.view.state = s
 	return s
 }
 
 // LimitCache sets the size of the cache for saved keys in bytes. Use 0 to disable it.
 func (s *State) LimitCache(bytes int) {
-	s.cleanMax = bytes
+	s.cacheBytesMax = bytes
 	s.evict()
 }
 
@@ -153,8 +153,8 @@ func (s *State) Apply(m execution.StateMachine, cmd *epaxos.Command) (results []
 // microsecond.
 func (s *State) Work() uint64 { return s.work }
 
-// worked adds the cost of reading or writing one key.
-func (s *State) worked(value []byte) { s.work += 1 + uint64(len(value))>>10 }
+// countWork adds the cost of reading or writing one key.
+func (s *State) countWork(value []byte) { s.work += 1 + uint64(len(value))>>10 }
 
 // Get returns a value of the applied state. The caller must not modify it.
 func (s *State) Get(space epaxos.Space, key string) (value []byte, found bool, err error) {
@@ -167,7 +167,7 @@ func (s *State) Get(space epaxos.Space, key string) (value []byte, found bool, e
 }
 
 // valueOf returns the whole value of a cell that load has just returned.
-func (s *State) valueOf(c *cell) ([]byte, error) {
+func (s *State) valueOf(c *cacheEntry) ([]byte, error) {
 	value := c.value
 	if len(value) < c.length {
 		var err error
@@ -175,12 +175,12 @@ func (s *State) valueOf(c *cell) ([]byte, error) {
 			return nil, fmt.Errorf("read key %q: %w", c.key[1:], err)
 		}
 		if c.newer != nil { // it is in the cache
-			s.cleanBytes += len(value) - len(c.value)
+			s.cacheBytes += len(value) - len(c.value)
 			c.value = value
 			s.evict()
 		}
 	}
-	s.worked(value)
+	s.countWork(value)
 	return value, nil
 }
 
@@ -190,7 +190,7 @@ func headOf(value []byte) []byte { return value[:min(len(value), execution.HeadB
 // Put sets a value. The caller must not modify the slice afterwards.
 func (s *State) Put(space epaxos.Space, key string, value []byte) {
 	if space == epaxos.SpaceState {
-		s.note(key, execution.ChangePut, value)
+		s.recordChange(key, execution.ChangePut, value)
 	}
 	s.write(space, key, value, true)
 }
@@ -198,7 +198,7 @@ func (s *State) Put(space epaxos.Space, key string, value []byte) {
 // Delete removes a key.
 func (s *State) Delete(space epaxos.Space, key string) {
 	if space == epaxos.SpaceState {
-		s.note(key, execution.ChangeDelete, nil)
+		s.recordChange(key, execution.ChangeDelete, nil)
 	}
 	s.write(space, key, nil, false)
 }
@@ -214,46 +214,46 @@ func (s *State) TakeWrites() []Write {
 	if len(s.dirty) == 0 {
 		return nil
 	}
-	slices.SortFunc(s.dirty, func(a, b *cell) int { return strings.Compare(a.key, b.key) })
+	slices.SortFunc(s.dirty, func(a, b *cacheEntry) int { return strings.Compare(a.key, b.key) })
 	writes := make([]Write, len(s.dirty))
 	for i, c := range s.dirty {
 		writes[i] = Write{Key: []byte(c.key), Value: c.value, Delete: !c.found}
-		c.dirty, c.taken = false, true
+		c.dirty, c.saving = false, true
 	}
-	s.taken, s.dirty = s.dirty, s.taken[:0]
+	s.saving, s.dirty = s.dirty, s.saving[:0]
 	s.pendingBytes = 0
 	return writes
 }
 
 // MarkSaved must be called when the writes returned by Take have been saved.
 func (s *State) MarkSaved() {
-	if len(s.taken) > 0 {
-		s.frozen = nil
+	if len(s.saving) > 0 {
+		s.unsavedCopy = nil
 	}
-	for i, c := range s.taken {
-		c.taken = false
+	for i, c := range s.saving {
+		c.saving = false
 		if !c.dirty {
-			s.cache(c)
+			s.addToLRU(c)
 		}
-		s.taken[i] = nil
+		s.saving[i] = nil
 	}
-	s.taken = s.taken[:0]
+	s.saving = s.saving[:0]
 	s.evict()
 }
 
 // storageKey returns the key in the store. It is valid until the next call.
 func (s *State) storageKey(space epaxos.Space, key string) []byte {
-	s.key = append(append(s.key[:0], byte(space)), key...)
-	return s.key
+	s.keyBuffer = append(append(s.keyBuffer[:0], byte(space)), key...)
+	return s.keyBuffer
 }
 
 // load returns the cell of a key. If necessary, the head of its value is read from the store.
-func (s *State) load(space epaxos.Space, key string) (*cell, error) {
+func (s *State) load(space epaxos.Space, key string) (*cacheEntry, error) {
 	name := s.storageKey(space, key)
-	if c := s.cells[string(name)]; c != nil {
-		if !c.dirty && !c.taken {
-			s.uncache(c)
-			s.cache(c)
+	if c := s.entries[string(name)]; c != nil {
+		if !c.dirty && !c.saving {
+			s.removeFromLRU(c)
+			s.addToLRU(c)
 		}
 		return c, nil
 	}
@@ -262,31 +262,31 @@ func (s *State) load(space epaxos.Space, key string) (*cell, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read key %q: %w", key, err)
 	}
-	c := &cell{key: string(name), value: value, length: length, found: found}
-	s.cells[c.key] = c
-	s.cache(c)
+	c := &cacheEntry{key: string(name), value: value, length: length, found: found}
+	s.entries[c.key] = c
+	s.addToLRU(c)
 	s.evict()
 	return c, nil
 }
 
 func (s *State) write(space epaxos.Space, key string, value []byte, found bool) {
-	s.worked(value)
+	s.countWork(value)
 	if space == epaxos.SpaceState {
 		s.countWrite(key, value, found)
 	}
 	if space == epaxos.SpaceSession {
-		s.learn(key, value, found)
+		s.updateWindow(key, value, found)
 	}
 	name := s.storageKey(space, key)
-	c := s.cells[string(name)]
+	c := s.entries[string(name)]
 	switch {
 	case c == nil:
-		c = &cell{key: string(name)}
-		s.cells[c.key] = c
+		c = &cacheEntry{key: string(name)}
+		s.entries[c.key] = c
 	case c.dirty:
 		s.pendingBytes -= len(c.key) + len(c.value)
-	case !c.taken:
-		s.uncache(c)
+	case !c.saving:
+		s.removeFromLRU(c)
 	}
 	if s.undo.active {
 		s.undo.writes = append(s.undo.writes, undoRecord{c, c.value, c.found, c.dirty})
@@ -296,35 +296,35 @@ func (s *State) write(space epaxos.Space, key string, value []byte, found bool) 
 		s.dirty = append(s.dirty, c)
 	}
 	c.value, c.length, c.found = value, len(value), found
-	s.frozen = nil
+	s.unsavedCopy = nil
 	s.pendingBytes += len(c.key) + len(c.value)
 }
 
-// cache makes a clean cell the most recently used one.
-func (s *State) cache(c *cell) {
-	c.newer, c.older = &s.clean, s.clean.older
-	c.older.newer, s.clean.older = c, c
-	s.cleanBytes += c.size()
+// addToLRU makes a clean cell the most recently used one.
+func (s *State) addToLRU(c *cacheEntry) {
+	c.newer, c.older = &s.lru, s.lru.older
+	c.older.newer, s.lru.older = c, c
+	s.cacheBytes += c.size()
 }
 
-func (s *State) uncache(c *cell) {
+func (s *State) removeFromLRU(c *cacheEntry) {
 	c.newer.older, c.older.newer = c.older, c.newer
 	c.newer, c.older = nil, nil
-	s.cleanBytes -= c.size()
+	s.cacheBytes -= c.size()
 }
 
 // evict drops the least recently used clean cells. This must only depend on the requests, to ensure that a run can be
 // reproduced exactly by tests.
 func (s *State) evict() {
-	for s.cleanBytes > s.cleanMax && s.clean.newer != &s.clean {
-		c := s.clean.newer
-		s.uncache(c)
-		delete(s.cells, c.key)
+	for s.cacheBytes > s.cacheBytesMax && s.lru.newer != &s.lru {
+		c := s.lru.newer
+		s.removeFromLRU(c)
+		delete(s.entries, c.key)
 	}
 }
 
 // RecordChanges starts to record changes. From now on, TakeChanges needs to be called regularly.
-func (s *State) RecordChanges() { s.recording = true }
+func (s *State) RecordChanges() { s.recordsChanges = true }
 
 // TakeChanges returns the changes since the last call, in order. The slice is valid until the next change, whereas
 // the keys and values can be kept.
@@ -334,8 +334,8 @@ func (s *State) TakeChanges() []execution.Change {
 	return changes
 }
 
-func (s *State) note(key string, kind execution.ChangeKind, value []byte) {
-	if s.recording {
+func (s *State) recordChange(key string, kind execution.ChangeKind, value []byte) {
+	if s.recordsChanges {
 		s.changes = append(s.changes, execution.Change{Key: key, Kind: kind, Value: value})
 	}
 }

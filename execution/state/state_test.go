@@ -13,21 +13,21 @@ import (
 	"github.com/epaxos/epaxos/execution"
 )
 
-type memory struct {
+type fakeStore struct {
 	values map[string]string
 	reads  int
 	err    error
 }
 
-func newMemory() *memory { return &memory{values: make(map[string]string)} }
+func newFakeStore() *fakeStore { return &fakeStore{values: make(map[string]string)} }
 
-func (m *memory) Get(key []byte) ([]byte, bool, error) {
+func (m *fakeStore) Get(key []byte) ([]byte, bool, error) {
 	m.reads++
 	value, found := m.values[string(key)]
 	return []byte(value), found, m.err
 }
 
-func (m *memory) Scan(from, to []byte, visit func(key, value []byte) error) error {
+func (m *fakeStore) Scan(from, to []byte, visit func(key, value []byte) error) error {
 	if m.err != nil {
 		return m.err
 	}
@@ -49,7 +49,7 @@ func (m *memory) Scan(from, to []byte, visit func(key, value []byte) error) erro
 	return nil
 }
 
-func (m *memory) save(writes []Write) {
+func (m *fakeStore) save(writes []Write) {
 	for _, w := range writes {
 		if w.Delete {
 			delete(m.values, string(w.Key))
@@ -59,12 +59,12 @@ func (m *memory) save(writes []Write) {
 	}
 }
 
-// script is a state machine with payloads like "get k", "put k v", "delete k", "merge k v" and "scan from to", one
+// scriptMachine is a state machine with payloads like "get k", "put k v", "delete k", "merge k v" and "scan from to", one
 // per line.
-type script struct{}
+type scriptMachine struct{}
 
 // Merge adds bytes to a set of bytes, unless the value is "fixed".
-func (script) Merge(value []byte, _ bool, operand []byte) ([]byte, bool, error) {
+func (scriptMachine) Merge(value []byte, _ bool, operand []byte) ([]byte, bool, error) {
 	switch {
 	case string(value) == "broken":
 		return nil, false, errors.New("as told")
@@ -76,9 +76,9 @@ func (script) Merge(value []byte, _ bool, operand []byte) ([]byte, bool, error) 
 	return set, true, nil
 }
 
-func (script) Footprint([]byte) (epaxos.Footprint, error) { return nil, nil }
+func (scriptMachine) Footprint([]byte) (epaxos.Footprint, error) { return nil, nil }
 
-func (script) Apply(view execution.View, payload []byte) ([]byte, error) {
+func (scriptMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
 	var answers []string
 	for line := range strings.Lines(string(payload)) {
 		words := strings.Fields(line)
@@ -104,7 +104,7 @@ func (script) Apply(view execution.View, payload []byte) ([]byte, error) {
 	return []byte(strings.Join(answers, ",")), nil
 }
 
-func scripted(footprint epaxos.Footprint, lines ...string) *epaxos.Command {
+func scriptCommand(footprint epaxos.Footprint, lines ...string) *epaxos.Command {
 	cmd := &epaxos.Command{Footprint: footprint}
 	for _, line := range lines {
 		cmd.Requests = append(cmd.Requests, epaxos.Request{Payload: []byte(line)})
@@ -121,7 +121,7 @@ func accesses(mode epaxos.Mode, keys ...string) (f epaxos.Footprint) {
 
 func mustApply(t *testing.T, s *State, cmd *epaxos.Command) []string {
 	t.Helper()
-	results, err := s.Apply(script{}, cmd)
+	results, err := s.Apply(scriptMachine{}, cmd)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,32 +135,32 @@ func mustApply(t *testing.T, s *State, cmd *epaxos.Command) []string {
 // Requests should see the effects of earlier requests before they are saved, whether these belong to the same command
 // or not.
 func TestRequestsSeeEachOther(t *testing.T) {
-	store := newMemory()
+	store := newFakeStore()
 	store.values["\x00a"] = "old"
 	s := New(store)
 	f := accesses(epaxos.Write, "a", "b")
-	got := mustApply(t, s, scripted(f, "get a\nput a 1", "get a\ndelete a\nget a", "put b 2"))
+	got := mustApply(t, s, scriptCommand(f, "get a\nput a 1", "get a\ndelete a\nget a", "put b 2"))
 	if want := []string{"old true", "1 true, false", ""}; fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got := mustApply(t, s, scripted(f, "get b")); got[0] != "2 true" {
+	if got := mustApply(t, s, scriptCommand(f, "get b")); got[0] != "2 true" {
 		t.Errorf("got %q", got)
 	}
 }
 
 // For deleted keys, a query should return the same remains as the state itself, regardless of whether they have been
 // saved.
-func TestQueryShowsWhatIsLeft(t *testing.T) {
-	saved := newMemory()
+func TestQueryReturnsTombstones(t *testing.T) {
+	saved := newFakeStore()
 	s := New(saved)
 	get := func(want string) {
 		t.Helper()
-		got, err := Query(saved, s.Unsaved(), script{}, accesses(epaxos.Read, "k"), []byte("get k"))
+		got, err := Query(saved, s.Unsaved(), scriptMachine{}, accesses(epaxos.Read, "k"), []byte("get k"))
 		if err != nil || string(got) != want {
 			t.Errorf("got %s, %v, want %s", got, err, want)
 		}
 	}
-	if err := s.bury("k", []byte("1")); err != nil {
+	if err := s.deleteWithTombstone("k", []byte("1")); err != nil {
 		t.Fatal(err)
 	}
 	get("1 true")
@@ -177,7 +177,7 @@ func TestQueryShowsWhatIsLeft(t *testing.T) {
 func TestFootprintIsEnforced(t *testing.T) {
 	const write, read = epaxos.Write, epaxos.Read
 	many := accesses(write, "k")
-	for i := range 2 * scanMax {
+	for i := range 2 * linearSearchMax {
 		many = append(many, epaxos.Access{Mode: read, Key: fmt.Sprintf("many-%d", i)})
 	}
 	ranged := append(many[:len(many):len(many)], epaxos.Access{Mode: write, Range: true, Key: "r", End: "s"})
@@ -223,8 +223,8 @@ func TestFootprintIsEnforced(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			s := New(newMemory())
-			_, err := s.Apply(script{}, scripted(test.footprint, test.script))
+			s := New(newFakeStore())
+			_, err := s.Apply(scriptMachine{}, scriptCommand(test.footprint, test.script))
 			if test.allowed != (err == nil) || err != nil && !errors.Is(err, ErrFootprint) {
 				t.Fatalf("error %v, allowed %t", err, test.allowed)
 			}
@@ -236,27 +236,27 @@ func TestFootprintIsEnforced(t *testing.T) {
 }
 
 // If an error stops the replica, it should include the request that was being executed.
-func TestFaultsStop(t *testing.T) {
+func TestApplyReturnsErrors(t *testing.T) {
 	broken := errors.New("broken disk")
-	store := newMemory()
+	store := newFakeStore()
 	store.err = broken
-	_, err := New(newMemory()).Apply(script{}, scripted(accesses(epaxos.Write, "k"), "put k 1\nget k", "get j"))
+	_, err := New(newFakeStore()).Apply(scriptMachine{}, scriptCommand(accesses(epaxos.Write, "k"), "put k 1\nget k", "get j"))
 	if !errors.Is(err, ErrFootprint) || !strings.Contains(err.Error(), "request 2 of 2") {
 		t.Errorf("got %v", err)
 	}
-	_, err = New(store).Apply(script{}, scripted(accesses(epaxos.Read, "k"), "get k"))
+	_, err = New(store).Apply(scriptMachine{}, scriptCommand(accesses(epaxos.Read, "k"), "get k"))
 	if !errors.Is(err, broken) {
 		t.Errorf("got %v", err)
 	}
-	if _, err := New(newMemory()).Apply(script{}, scripted(nil, "fail")); err == nil {
+	if _, err := New(newFakeStore()).Apply(scriptMachine{}, scriptCommand(nil, "fail")); err == nil {
 		t.Error("the machine's own fault got lost")
 	}
 }
 
 // A view cannot be used after Apply has returned.
 func TestViewAfterApply(t *testing.T) {
-	s := New(newMemory())
-	mustApply(t, s, scripted(accesses(epaxos.Write, "k"), "put k 1"))
+	s := New(newFakeStore())
+	mustApply(t, s, scriptCommand(accesses(epaxos.Write, "k"), "put k 1"))
 	if _, found := s.view.Get("k"); found {
 		t.Error("a view answers after Apply returned")
 	}
@@ -268,18 +268,18 @@ func TestViewAfterApply(t *testing.T) {
 
 // Take should return the last write of each key in sorted order. The writes should be visible to reads until they are
 // saved.
-func TestTake(t *testing.T) {
-	store := newMemory()
+func TestTakeWrites(t *testing.T) {
+	store := newFakeStore()
 	s := New(store)
 	s.LimitCache(0)
 	s.Put(epaxos.SpaceSession, "a", []byte("session"))
-	mustApply(t, s, scripted(accesses(epaxos.Write, "a", "b"), "put b long-value", "put a 1", "put a 2", "delete b"))
+	mustApply(t, s, scriptCommand(accesses(epaxos.Write, "a", "b"), "put b long-value", "put a 1", "put a 2", "delete b"))
 	store.reads = 0 // ignore the reads of remains
 	if got, want := s.PendingBytes(), len("\x01asession")+len("\x00a2")+len("\x00b"); got != want {
 		t.Errorf("%d bytes pending, want %d", got, want)
 	}
 	writes := s.TakeWrites()
-	if got, want := listing(writes), `put "\x00a" "2", delete "\x00b", put "\x01a" "session"`; got != want {
+	if got, want := formatWrites(writes), `put "\x00a" "2", delete "\x00b", put "\x01a" "session"`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if s.PendingBytes() != 0 {
@@ -297,12 +297,12 @@ func TestTake(t *testing.T) {
 	if got, _, _ := s.Get(epaxos.SpaceSession, "a"); string(got) != "session" || store.reads != 1 {
 		t.Errorf("%q with %d reads: saved and not cached, so it comes from the store", got, store.reads)
 	}
-	if got, want := listing(s.TakeWrites()), `put "\x00a" "3"`; got != want {
+	if got, want := formatWrites(s.TakeWrites()), `put "\x00a" "3"`; got != want {
 		t.Errorf("second take: got %s, want %s", got, want)
 	}
 }
 
-func listing(writes []Write) string {
+func formatWrites(writes []Write) string {
 	var texts []string
 	for _, w := range writes {
 		if w.Delete {
@@ -316,10 +316,10 @@ func listing(writes []Write) string {
 
 // When a key is read again, the cache should be used, even if the key does not exist, until newer keys have replaced
 // it.
-func TestCache(t *testing.T) {
-	store := newMemory()
+func TestCacheEvictsLeastRecentlyUsed(t *testing.T) {
+	store := newFakeStore()
 	s := New(store)
-	s.LimitCache(4 * (cellBytes + 4))
+	s.LimitCache(4 * (cacheEntryBytes + 4))
 	get := func(key string) {
 		if _, _, err := s.Get(epaxos.SpaceState, key); err != nil {
 			t.Fatal(err)
@@ -334,15 +334,15 @@ func TestCache(t *testing.T) {
 	if get("b"); store.reads != 6 {
 		t.Error("b was the least recently used and is still there")
 	}
-	if len(s.cells) > 4 {
-		t.Errorf("%d cells cached", len(s.cells))
+	if len(s.entries) > 4 {
+		t.Errorf("%d cells cached", len(s.entries))
 	}
 }
 
 // State should behave like a map with any cache size, even if it is saved and restarted in between.
 func TestStateAgreesWithAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		store, model := newMemory(), make(map[string]string)
+		store, model := newFakeStore(), make(map[string]string)
 		s := New(store)
 		limit := rapid.IntRange(0, 1000).Draw(t, "cache")
 		s.LimitCache(limit)
@@ -371,39 +371,39 @@ func TestStateAgreesWithAMap(t *testing.T) {
 				}
 			}
 		}
-		checkCells(t, s)
+		checkCacheEntries(t, s)
 	})
 }
 
-// checkCells checks the invariant of cell, and the sizes.
-func checkCells(t *rapid.T, s *State) {
+// checkCacheEntries checks the invariant of cell, and the sizes.
+func checkCacheEntries(t *rapid.T, s *State) {
 	clean, pending, known := 0, 0, len(s.dirty)
-	for c := s.clean.older; c != &s.clean; c = c.older {
+	for c := s.lru.older; c != &s.lru; c = c.older {
 		clean += c.size()
 		known++
-		if c.dirty || c.taken || s.cells[c.key] != c {
+		if c.dirty || c.saving || s.entries[c.key] != c {
 			t.Fatalf("cell %q is cached and pending", c.key)
 		}
 	}
 	for _, c := range s.dirty {
 		pending += len(c.key) + len(c.value)
 	}
-	for _, c := range s.taken {
+	for _, c := range s.saving {
 		if !c.dirty {
 			known++
 		}
 	}
-	if clean != s.cleanBytes || pending != s.pendingBytes || known != len(s.cells) {
+	if clean != s.cacheBytes || pending != s.pendingBytes || known != len(s.entries) {
 		t.Fatalf("clean %d as %d, pending %d as %d, %d cells of %d",
-			clean, s.cleanBytes, pending, s.pendingBytes, known, len(s.cells))
+			clean, s.cacheBytes, pending, s.pendingBytes, known, len(s.entries))
 	}
 }
 
 // Scan and Get should return the same values, regardless of whether they have been saved.
-func TestScanMergesWhatIsNotSaved(t *testing.T) {
+func TestScanIncludesUnsavedWrites(t *testing.T) {
 	keys := []string{"a", "b", "ba", "c", "\xff", "\xff\xff"}
 	rapid.Check(t, func(t *rapid.T) {
-		store := newMemory()
+		store := newFakeStore()
 		s := New(store)
 		s.LimitCache(rapid.IntRange(0, 500).Draw(t, "cache"))
 		for range rapid.IntRange(0, 30).Draw(t, "steps") {
@@ -446,38 +446,38 @@ func TestScanMergesWhatIsNotSaved(t *testing.T) {
 
 // The replica should be stopped if the store returns an error during a scan.
 func TestScanOfABrokenStore(t *testing.T) {
-	store := newMemory()
+	store := newFakeStore()
 	store.err = errors.New("the disk is gone")
 	f := epaxos.Footprint{{Mode: epaxos.Read, Range: true}}
-	if _, err := New(store).Run(script{}, f, []byte("scan a")); !errors.Is(err, store.err) {
+	if _, err := New(store).Run(scriptMachine{}, f, []byte("scan a")); !errors.Is(err, store.err) {
 		t.Errorf("got %v", err)
 	}
 }
 
 // The replica should be stopped if the state machine has no Merge, or if there is an error in Merge or in the store.
 func TestMergeFaults(t *testing.T) {
-	s := New(newMemory())
+	s := New(newFakeStore())
 	f := accesses(epaxos.Add, "k")
-	if _, err := s.Run(mergeless{}, f, nil); err == nil {
+	if _, err := s.Run(nonMerger{}, f, nil); err == nil {
 		t.Error("a machine without Merge merged")
 	}
 	s.Put(epaxos.SpaceState, "k", []byte("broken"))
-	if _, err := s.Run(script{}, f, []byte("merge k x")); err == nil {
+	if _, err := s.Run(scriptMachine{}, f, []byte("merge k x")); err == nil {
 		t.Error("a fault of Merge passed")
 	}
-	store := newMemory()
+	store := newFakeStore()
 	store.err = errors.New("the disk is gone")
-	if _, err := New(store).Run(script{}, f, []byte("merge k x")); !errors.Is(err, store.err) {
+	if _, err := New(store).Run(scriptMachine{}, f, []byte("merge k x")); !errors.Is(err, store.err) {
 		t.Errorf("got %v", err)
 	}
 }
 
-// mergeless is a state machine that calls View.Merge but has no Merge method.
-type mergeless struct{}
+// nonMerger is a state machine that calls View.Merge but has no Merge method.
+type nonMerger struct{}
 
-func (mergeless) Footprint([]byte) (epaxos.Footprint, error) { return nil, nil }
+func (nonMerger) Footprint([]byte) (epaxos.Footprint, error) { return nil, nil }
 
-func (mergeless) Apply(view execution.View, _ []byte) ([]byte, error) {
+func (nonMerger) Apply(view execution.View, _ []byte) ([]byte, error) {
 	view.Merge("k", nil)
 	return nil, nil
 }

@@ -14,11 +14,11 @@ const KeyOverhead = 32
 // usage counts the bytes under the prefixes that users with a quota may write (rule U9). It is only kept in memory,
 // and no result depends on it.
 type usage struct {
-	current  bool // the counters match the users
-	byPrefix map[string]*prefixUsage
-	byUser   map[string][]*prefixUsage
-	lengths  []int          // of the prefixes, ascending
-	partial  []*prefixUsage // those that are not complete
+	upToDate      bool // the counters match the users
+	byPrefix      map[string]*prefixUsage
+	byUser        map[string][]*prefixUsage
+	prefixLengths []int          // of the prefixes, ascending
+	incomplete    []*prefixUsage // those that are not complete
 }
 
 // prefixUsage counts the bytes under one prefix. Until it is complete, it only covers the keys before next.
@@ -45,7 +45,7 @@ func storedBytes(key string, length int, found bool) int64 {
 // Usage returns the bytes of all keys and values that a user with a quota may write. It is too low until MeasureUsage
 // has returned true.
 func (s *State) Usage(user string) (bytes uint64) {
-	if !s.usage.current { // the user may have lost a prefix
+	if !s.usage.upToDate { // the user may have lost a prefix
 		return 0
 	}
 	for _, p := range s.usage.byUser[user] {
@@ -58,15 +58,15 @@ func (s *State) Usage(user string) (bytes uint64) {
 // are none left. There are new ones after a start, and when a user gets a quota or another prefix.
 func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
 	u := &s.usage
-	if !u.current {
+	if !u.upToDate {
 		users, err := s.Users()
 		if err != nil {
 			return false, err
 		}
 		*u = newUsage(users, u.byPrefix)
 	}
-	for until := s.work + work; len(u.partial) > 0 && s.work < until && err == nil; {
-		p := u.partial[0]
+	for until := s.work + work; len(u.incomplete) > 0 && s.work < until && err == nil; {
+		p := u.incomplete[0]
 		p.complete = true
 		err = s.scanHeads(epaxos.SpaceState, p.next, wire.PrefixEnd(p.prefix), func(e scanEntry) bool {
 			p.bytes += storedBytes(e.key, e.length, true)
@@ -76,15 +76,15 @@ func (s *State) MeasureUsage(work uint64) (complete bool, err error) {
 			return p.complete
 		})
 		if p.complete {
-			u.partial = u.partial[1:]
+			u.incomplete = u.incomplete[1:]
 		}
 	}
-	return len(u.partial) == 0, err
+	return len(u.incomplete) == 0, err
 }
 
 // newUsage returns the counters for these users. It reuses the old ones.
 func newUsage(users []wire.User, old map[string]*prefixUsage) usage {
-	u := usage{current: true, byPrefix: map[string]*prefixUsage{}, byUser: map[string][]*prefixUsage{}}
+	u := usage{upToDate: true, byPrefix: map[string]*prefixUsage{}, byUser: map[string][]*prefixUsage{}}
 	for i := range users {
 		if users[i].Quota == 0 {
 			continue
@@ -100,22 +100,22 @@ func newUsage(users []wire.User, old map[string]*prefixUsage) usage {
 					p = &prefixUsage{prefix: prefix, next: prefix}
 				}
 				if !p.complete {
-					u.partial = append(u.partial, p)
+					u.incomplete = append(u.incomplete, p)
 				}
-				u.byPrefix[prefix], u.lengths = p, append(u.lengths, len(prefix))
+				u.byPrefix[prefix], u.prefixLengths = p, append(u.prefixLengths, len(prefix))
 			}
 			own = append(own, u.byPrefix[prefix])
 		}
 		u.byUser[users[i].Name] = own
 	}
-	slices.Sort(u.lengths)
-	u.lengths = slices.Compact(u.lengths)
+	slices.Sort(u.prefixLengths)
+	u.prefixLengths = slices.Compact(u.prefixLengths)
 	return u
 }
 
 // countWrite updates the usage before a key of the state machine is written.
 func (s *State) countWrite(key string, value []byte, found bool) {
-	for _, n := range s.usage.lengths {
+	for _, n := range s.usage.prefixLengths {
 		if n > len(key) {
 			return
 		}

@@ -47,7 +47,7 @@ func (s *State) User(name string) (*wire.User, error) {
 func (s *State) Users() (all []wire.User, err error) {
 	first := wire.User{Name: wire.FirstUser, Admin: true}
 	end := wire.PrefixEnd(wire.UserPrefix)
-	fault := s.Scan(epaxos.SpaceControl, wire.UserPrefix, end, func(_ string, body []byte) bool {
+	accessErr := s.Scan(epaxos.SpaceControl, wire.UserPrefix, end, func(_ string, body []byte) bool {
 		var u wire.User
 		if u, err = wire.DecodeUser(body); u.Name == wire.FirstUser {
 			first = u
@@ -56,7 +56,7 @@ func (s *State) Users() (all []wire.User, err error) {
 		}
 		return err == nil
 	})
-	if err = cmp.Or(fault, err); err != nil {
+	if err = cmp.Or(accessErr, err); err != nil {
 		return nil, fmt.Errorf("rights of users: %w", err)
 	}
 	if !first.None() {
@@ -93,7 +93,7 @@ func (s *State) SetUser(u *wire.User) (refused string, err error) {
 	}
 	s.Put(epaxos.SpaceControl, wire.UserPrefix+u.Name, wire.AppendUser(nil, u))
 	clear(s.users)
-	s.usage.current = false
+	s.usage.upToDate = false
 	return "", nil
 }
 
@@ -176,15 +176,17 @@ func (s *State) DeniesFootprint(u *wire.User, footprint epaxos.Footprint) (bool,
 			continue
 		}
 		session, found, err := s.Session(lease)
-		if err != nil || found && !owns(u, &session) {
+		if err != nil || found && !mayUseSession(u, &session) {
 			return true, err
 		}
 	}
 	return false, nil
 }
 
-// owns reports whether a user is allowed to use a session or lease (rule U6).
-func owns(u *wire.User, session *wire.Session) bool { return u.Admin || u.Name == session.User }
+// mayUseSession reports whether a user is allowed to use a session or lease (rule U6).
+func mayUseSession(u *wire.User, session *wire.Session) bool {
+	return u.Admin || u.Name == session.User
+}
 
 // MayRead reports whether a user is allowed to read all keys in [from, end). If end is empty, there is no upper
 // bound.
@@ -200,7 +202,7 @@ func (s *State) MayRead(user, from, end string) (bool, error) {
 func permits(u *wire.User, footprint epaxos.Footprint) bool {
 	for i := range footprint {
 		a := &footprint[i]
-		includes := func(prefix string) bool { return within(a, prefix) }
+		includes := func(prefix string) bool { return withinPrefix(a, prefix) }
 		switch {
 		case a.Space != epaxos.SpaceState: // a lease, see Forbids
 		case slices.ContainsFunc(u.Write, includes):
@@ -212,8 +214,8 @@ func permits(u *wire.User, footprint epaxos.Footprint) bool {
 	return true
 }
 
-// within reports whether all keys of an access have a prefix.
-func within(a *epaxos.Access, prefix string) bool {
+// withinPrefix reports whether all keys of an access have a prefix.
+func withinPrefix(a *epaxos.Access, prefix string) bool {
 	switch {
 	case prefix == "":
 		return true

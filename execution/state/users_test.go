@@ -14,8 +14,8 @@ import (
 // TestPermits compares the check of rights with a simple one that tries all keys.
 func TestPermits(t *testing.T) {
 	// Prefixes and bounds only use some letters, so there are other keys between them.
-	keys := words("\x00\x01abc\xff", 4)
-	key := rapid.SampledFrom(words("\x00ab\xff", 3))
+	keys := allStrings("\x00\x01abc\xff", 4)
+	key := rapid.SampledFrom(allStrings("\x00ab\xff", 3))
 	rapid.Check(t, func(t *rapid.T) {
 		u := wire.User{Read: rapid.SliceOfN(key, 0, 2).Draw(t, "read"), Write: rapid.SliceOfN(key, 0, 2).Draw(t, "write")}
 		a := epaxos.Access{
@@ -47,10 +47,10 @@ func TestPermits(t *testing.T) {
 	})
 }
 
-// words returns all words of up to most letters.
-func words(letters string, most int) []string {
+// allStrings returns all words of up to most letters.
+func allStrings(letters string, maxLength int) []string {
 	all := []string{""}
-	for from := 0; len(all[from]) < most; from++ {
+	for from := 0; len(all[from]) < maxLength; from++ {
 		for _, letter := range []byte(letters) {
 			all = append(all, all[from]+string([]byte{letter}))
 		}

@@ -22,48 +22,48 @@ type view struct {
 	machine      execution.StateMachine
 	expirer      execution.Expirer // machine, if its keys can expire
 	footprint    epaxos.Footprint
-	points       []epaxos.Access // the keys of the state machine in a large footprint, sorted
+	sortedKeys   []epaxos.Access // the keys of the state machine in a large footprint, sorted
 	budget, used int             // bytes
-	fault        error           // the first error; all later accesses are ignored
+	err          error           // the first error; all later accesses are ignored
 }
 
 var _ execution.View = (*view)(nil)
 
-// scanMax is the size up to which a linear search through the footprint is faster than sorting it.
-const scanMax = 16
+// linearSearchMax is the size up to which a linear search through the footprint is faster than sorting it.
+const linearSearchMax = 16
 
 func (v *view) open(m execution.StateMachine, footprint epaxos.Footprint) {
 	v.machine, v.budget, v.used = m, math.MaxInt, 0
 	v.expirer, _ = m.(execution.Expirer)
 	// The requests of a command have the same footprint, so it should be sorted only once.
 	same := len(v.footprint) == len(footprint) && len(footprint) > 0 && &v.footprint[0] == &footprint[0]
-	v.footprint, v.fault = footprint, nil
-	if same || len(footprint) <= scanMax {
+	v.footprint, v.err = footprint, nil
+	if same || len(footprint) <= linearSearchMax {
 		return
 	}
-	v.points = v.points[:0]
+	v.sortedKeys = v.sortedKeys[:0]
 	for i := range footprint {
 		if a := &footprint[i]; a.Space == epaxos.SpaceState && a.Mode != epaxos.Everything && !a.Range {
-			v.points = append(v.points, footprint[i])
+			v.sortedKeys = append(v.sortedKeys, footprint[i])
 		}
 	}
-	slices.SortFunc(v.points, byName)
+	slices.SortFunc(v.sortedKeys, compareKeys)
 }
 
-func byName(a, b epaxos.Access) int {
+func compareKeys(a, b epaxos.Access) int {
 	return cmp.Or(cmp.Compare(a.Space, b.Space), strings.Compare(a.Key, b.Key))
 }
 
 func (v *view) close() error {
-	fault := v.fault
-	v.fault = errClosed
-	return fault
+	accessErr := v.err
+	v.err = errClosed
+	return accessErr
 }
 
 var errClosed = errors.New("execution: view used after Apply returned")
 
 func (v *view) Get(key string) (value []byte, found bool) {
-	c := v.load(key, reading)
+	c := v.load(key, accessRead)
 	if c == nil {
 		return nil, false
 	}
@@ -72,7 +72,7 @@ func (v *view) Get(key string) (value []byte, found bool) {
 }
 
 func (v *view) Head(key string) (head []byte, size int, found bool) {
-	switch c := v.load(key, reading); {
+	switch c := v.load(key, accessRead); {
 	case c == nil:
 		return nil, 0, false
 	case c.found:
@@ -84,58 +84,58 @@ func (v *view) Head(key string) (head []byte, size int, found bool) {
 }
 
 // load checks and charges an access to a key, and returns its cell. It returns nil after a fault.
-func (v *view) load(key string, a act) (c *cell) {
-	if v.allow(key, a) {
+func (v *view) load(key string, a accessKind) (c *cacheEntry) {
+	if v.checkAccess(key, a) {
 		v.charge(len(key))
 		v.state.work++
-		c, v.fault = v.state.load(epaxos.SpaceState, key)
+		c, v.err = v.state.load(epaxos.SpaceState, key)
 	}
 	return c
 }
 
 // valueOf returns the value of a key, or what remains of it.
-func (v *view) valueOf(key string, c *cell) (value []byte, found bool) {
+func (v *view) valueOf(key string, c *cacheEntry) (value []byte, found bool) {
 	if !c.found {
-		value, found, v.fault = v.state.absentValue(key)
+		value, found, v.err = v.state.tombstoneOrFloor(key)
 		return value, found
 	}
-	value, v.fault = v.state.valueOf(c)
-	return value, v.fault == nil
+	value, v.err = v.state.valueOf(c)
+	return value, v.err == nil
 }
 
 func (v *view) Put(key string, value []byte) {
-	if v.allow(key, writing) {
+	if v.checkAccess(key, accessWrite) {
 		v.chargeOutput(key, value)
-		v.state.note(key, execution.ChangePut, value)
-		v.fault = cmp.Or(v.retime(key, value), v.state.set(key, value))
+		v.state.recordChange(key, execution.ChangePut, value)
+		v.err = cmp.Or(v.updateTimer(key, value), v.state.set(key, value))
 	}
 }
 
 func (v *view) Delete(key string) {
-	if v.allow(key, writing) {
+	if v.checkAccess(key, accessWrite) {
 		v.chargeOutput(key, nil)
-		v.fault = cmp.Or(v.retime(key, nil), v.state.dig(key))
+		v.err = cmp.Or(v.updateTimer(key, nil), v.state.removeTombstone(key))
 		v.state.Delete(epaxos.SpaceState, key)
 	}
 }
 
-func (v *view) DeleteWithTombstone(key string, remains []byte) {
-	if v.allow(key, writing) {
-		v.chargeOutput(key, remains)
-		v.state.note(key, execution.ChangePut, remains)
-		v.fault = cmp.Or(v.retime(key, nil), v.state.bury(key, remains))
+func (v *view) DeleteWithTombstone(key string, tombstone []byte) {
+	if v.checkAccess(key, accessWrite) {
+		v.chargeOutput(key, tombstone)
+		v.state.recordChange(key, execution.ChangePut, tombstone)
+		v.err = cmp.Or(v.updateTimer(key, nil), v.state.deleteWithTombstone(key, tombstone))
 	}
 }
 
 // Merge does not charge the value, because its size depends on the order of the changes (rule X7).
 func (v *view) Merge(key string, operand []byte) (ok bool) {
-	c := v.load(key, merging)
+	c := v.load(key, accessMerge)
 	if c == nil {
 		return false
 	}
-	m, able := v.machine.(execution.Merger)
-	if !able {
-		v.fault = fmt.Errorf("merge into key %q: the state machine has no Merge", key)
+	m, implements := v.machine.(execution.Merger)
+	if !implements {
+		v.err = fmt.Errorf("merge into key %q: the state machine has no Merge", key)
 		return false
 	}
 	v.chargeOutput(key, operand)
@@ -143,19 +143,19 @@ func (v *view) Merge(key string, operand []byte) (ok bool) {
 		return false
 	}
 	value, found := v.valueOf(key, c)
-	if v.fault != nil {
+	if v.err != nil {
 		return false
 	}
 	merged, ok, err := m.Merge(value, found, operand)
 	switch {
 	case err != nil:
-		v.fault = fmt.Errorf("merge into key %q: %w", key, err)
+		v.err = fmt.Errorf("merge into key %q: %w", key, err)
 		return false
 	case ok:
-		if v.state.recording {
-			v.state.note(key, execution.ChangeMerge, slices.Clone(operand))
+		if v.state.recordsChanges {
+			v.state.recordChange(key, execution.ChangeMerge, slices.Clone(operand))
 		}
-		v.fault = cmp.Or(v.retime(key, merged), v.state.set(key, merged))
+		v.err = cmp.Or(v.updateTimer(key, merged), v.state.set(key, merged))
 	}
 	return ok
 }
@@ -166,7 +166,7 @@ func (v *view) Scan(from, to string, visit func(key string, value []byte) bool) 
 			return false
 		}
 		value, err := v.state.loadEntry(e)
-		v.fault = cmp.Or(v.fault, err)
+		v.err = cmp.Or(v.err, err)
 		return err == nil && visit(e.key, value)
 	})
 }
@@ -176,11 +176,11 @@ func (v *view) ScanHeads(from, to string, visit func(key string, head []byte) bo
 }
 
 func (v *view) scan(from, to string, visit func(scanEntry) bool) {
-	if v.fault != nil {
+	if v.err != nil {
 		return
 	}
-	if !v.spans(from, to) {
-		v.fault = fmt.Errorf("scan from key %q to %q: %w", from, to, ErrFootprint)
+	if !v.permitsScan(from, to) {
+		v.err = fmt.Errorf("scan from key %q to %q: %w", from, to, ErrFootprint)
 		return
 	}
 	v.charge(scanCost)
@@ -188,17 +188,17 @@ func (v *view) scan(from, to string, visit func(scanEntry) bool) {
 		v.used += scanKeyCost + len(e.key)
 		return v.Remaining() >= 0 && visit(e)
 	})
-	v.fault = cmp.Or(v.fault, err)
+	v.err = cmp.Or(v.err, err)
 	v.charge(0) // not earlier, because a panic must not pass through the store
 }
 
-// spans reports whether the footprint contains a single entry that allows to read all of [from, to).
-func (v *view) spans(from, to string) bool {
+// permitsScan reports whether the footprint contains a single entry that allows to read all of [from, to).
+func (v *view) permitsScan(from, to string) bool {
 	for i := range v.footprint {
 		switch a := &v.footprint[i]; {
 		case a.Mode == epaxos.Everything:
 			return true
-		case !a.Range || a.Space != epaxos.SpaceState || !reading.within(a.Mode):
+		case !a.Range || a.Space != epaxos.SpaceState || !accessRead.allowedBy(a.Mode):
 		case a.Key <= from && (a.End == "" || to != "" && to <= a.End):
 			return true
 		}
@@ -206,60 +206,60 @@ func (v *view) spans(from, to string) bool {
 	return false
 }
 
-// act is a kind of access.
-type act uint8
+// accessKind is a kind of access.
+type accessKind uint8
 
 const (
-	reading act = iota
-	writing
-	merging
+	accessRead accessKind = iota
+	accessWrite
+	accessMerge
 )
 
-var actNames = [...]string{reading: "read of", writing: "write to", merging: "merge into"}
+var accessKindNames = [...]string{accessRead: "read of", accessWrite: "write to", accessMerge: "merge into"}
 
-// within reports whether a mode allows an access. A request must not read a key that other requests might be adding
+// allowedBy reports whether a mode allows an access. A request must not read a key that other requests might be adding
 // to, because additions are executed in different orders.
-func (a act) within(mode epaxos.Mode) bool {
+func (a accessKind) allowedBy(mode epaxos.Mode) bool {
 	switch mode {
 	case epaxos.Read:
-		return a == reading
+		return a == accessRead
 	case epaxos.Add:
-		return a == merging
+		return a == accessMerge
 	default:
 		return true
 	}
 }
 
-// allow reports whether the footprint allows an access. If it isn't, fault is set.
-func (v *view) allow(key string, a act) bool {
-	if v.fault != nil {
+// checkAccess reports whether the footprint allows an access. If it isn't, fault is set.
+func (v *view) checkAccess(key string, a accessKind) bool {
+	if v.err != nil {
 		return false
 	}
 	if v.permits(epaxos.SpaceState, key, a) {
 		return true
 	}
-	v.fault = fmt.Errorf("%s key %q: %w", actNames[a], key, ErrFootprint)
+	v.err = fmt.Errorf("%s key %q: %w", accessKindNames[a], key, ErrFootprint)
 	return false
 }
 
-func (v *view) permits(space epaxos.Space, key string, by act) bool {
-	if len(v.footprint) <= scanMax || space != epaxos.SpaceState {
+func (v *view) permits(space epaxos.Space, key string, kind accessKind) bool {
+	if len(v.footprint) <= linearSearchMax || space != epaxos.SpaceState {
 		for i := range v.footprint {
-			if a := &v.footprint[i]; covers(a, space, key) && by.within(a.Mode) {
+			if a := &v.footprint[i]; covers(a, space, key) && kind.allowedBy(a.Mode) {
 				return true
 			}
 		}
 		return false
 	}
-	at, _ := slices.BinarySearchFunc(v.points, epaxos.Access{Space: space, Key: key}, byName)
-	for ; at < len(v.points) && v.points[at].Key == key && v.points[at].Space == space; at++ {
-		if by.within(v.points[at].Mode) {
+	at, _ := slices.BinarySearchFunc(v.sortedKeys, epaxos.Access{Space: space, Key: key}, compareKeys)
+	for ; at < len(v.sortedKeys) && v.sortedKeys[at].Key == key && v.sortedKeys[at].Space == space; at++ {
+		if kind.allowedBy(v.sortedKeys[at].Mode) {
 			return true
 		}
 	}
 	for i := range v.footprint {
 		a := &v.footprint[i]
-		if (a.Range || a.Mode == epaxos.Everything) && covers(a, space, key) && by.within(a.Mode) {
+		if (a.Range || a.Mode == epaxos.Everything) && covers(a, space, key) && kind.allowedBy(a.Mode) {
 			return true
 		}
 	}

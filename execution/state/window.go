@@ -8,29 +8,29 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// window caches which request numbers of a session have a record. Without it, each new request would have to read
+// recordWindow caches which request numbers of a session have a record. Without it, each new request would have to read
 // from the store.
 //
 // Invariant: the window matches the applied state. It is loaded from there, and learn has to update it after each
 // write to the keys of the session.
-type window struct {
-	session wire.Session
-	apart   numbers // with a record in its own key
-	packed  numbers // with a record in a pack
-	never   numbers // subset of both: settled before they were executed
+type recordWindow struct {
+	session     wire.Session
+	standalone  numberSet // with a record in its own key
+	packed      numberSet // with a record in a pack
+	notExecuted numberSet // subset of both: settled before they were executed
 }
 
 // windowsMax limits the number of windows in memory. A window takes about 450 bytes. It is rare for a cluster to have
 // more sessions.
 const windowsMax = 1 << 16
 
-// numbers is a set of request numbers within the window of a session. It is a bitmap indexed by the number modulo
+// numberSet is a set of request numbers within the window of a session. It is a bitmap indexed by the number modulo
 // SessionWindow.
-type numbers [SessionWindow / 64]uint64
+type numberSet [SessionWindow / 64]uint64
 
-func (n *numbers) has(number uint64) bool { return n[number/64%uint64(len(n))]>>(number%64)&1 == 1 }
+func (n *numberSet) has(number uint64) bool { return n[number/64%uint64(len(n))]>>(number%64)&1 == 1 }
 
-func (n *numbers) put(number uint64, in bool) {
+func (n *numberSet) set(number uint64, in bool) {
 	word := &n[number/64%uint64(len(n))]
 	if *word &^= 1 << (number % 64); in {
 		*word |= 1 << (number % 64)
@@ -38,23 +38,23 @@ func (n *numbers) put(number uint64, in bool) {
 }
 
 // covers reports whether a number is within the window.
-func (w *window) covers(number uint64) bool {
+func (w *recordWindow) covers(number uint64) bool {
 	return number >= w.session.Floor && number-w.session.Floor < SessionWindow
 }
 
-// recorded returns the record of a number without its result.
-func (w *window) recorded(number uint64) (record wire.SessionRecord, found bool) {
-	return wire.SessionRecord{Executed: !w.never.has(number)}, w.apart.has(number) || w.packed.has(number)
+// lookup returns the record of a number without its result.
+func (w *recordWindow) lookup(number uint64) (record wire.SessionRecord, found bool) {
+	return wire.SessionRecord{Executed: !w.notExecuted.has(number)}, w.standalone.has(number) || w.packed.has(number)
 }
 
-func (w *window) clear(number uint64) {
-	w.apart.put(number, false)
-	w.packed.put(number, false)
-	w.never.put(number, false)
+func (w *recordWindow) clear(number uint64) {
+	w.standalone.set(number, false)
+	w.packed.set(number, false)
+	w.notExecuted.set(number, false)
 }
 
 // window returns the window of a session, which is loaded if necessary. It returns nil if the session does not exist.
-func (s *State) window(id epaxos.SessionID) (*window, error) {
+func (s *State) window(id epaxos.SessionID) (*recordWindow, error) {
 	if w := s.windows[id]; w != nil {
 		return w, nil
 	}
@@ -62,17 +62,17 @@ func (s *State) window(id epaxos.SessionID) (*window, error) {
 	if err != nil || !found {
 		return nil, err
 	}
-	w := &window{session: session}
+	w := &recordWindow{session: session}
 	var malformed error
-	see := func(key string, value []byte) bool {
-		malformed = w.learn(key[sessionKeyBytes:], value, true)
+	visit := func(key string, value []byte) bool {
+		malformed = w.applyWrite(key[sessionKeyBytes:], value, true)
 		return malformed == nil
 	}
-	seeHead := func(e scanEntry) bool { return see(e.key, e.head) }
-	floor, behind := session.Floor, session.Floor+SessionWindow
-	err = s.scanHeads(epaxos.SpaceSession, recordKey(id, floor), recordKey(id, behind), seeHead)
+	visitHead := func(e scanEntry) bool { return visit(e.key, e.head) }
+	floor, end := session.Floor, session.Floor+SessionWindow
+	err = s.scanHeads(epaxos.SpaceSession, recordKey(id, floor), recordKey(id, end), visitHead)
 	if err == nil && malformed == nil {
-		err = s.Scan(epaxos.SpaceSession, packKey(id, floor), packKey(id, behind+packNumbers-1), see)
+		err = s.Scan(epaxos.SpaceSession, packKey(id, floor), packKey(id, end+recordsPerPack-1), visit)
 	}
 	if err == nil {
 		err = malformed
@@ -84,7 +84,7 @@ func (s *State) window(id epaxos.SessionID) (*window, error) {
 		clear(s.windows)
 	}
 	if s.windows == nil {
-		s.windows = map[epaxos.SessionID]*window{}
+		s.windows = map[epaxos.SessionID]*recordWindow{}
 	}
 	s.windows[id] = w
 	return w, nil
@@ -93,9 +93,9 @@ func (s *State) window(id epaxos.SessionID) (*window, error) {
 // sessionKeyBytes is the length of SessionID.Key.
 const sessionKeyBytes = 16
 
-// learn updates the window of a session after a write. If the value cannot be decoded, the window is dropped and will
+// updateWindow updates the window of a session after a write. If the value cannot be decoded, the window is dropped and will
 // be loaded again.
-func (s *State) learn(key string, value []byte, found bool) {
+func (s *State) updateWindow(key string, value []byte, found bool) {
 	if len(s.windows) == 0 || len(key) < sessionKeyBytes {
 		return
 	}
@@ -105,7 +105,7 @@ func (s *State) learn(key string, value []byte, found bool) {
 		return
 	}
 	if len(key) > sessionKeyBytes {
-		if w.learn(key[sessionKeyBytes:], value, found) != nil {
+		if w.applyWrite(key[sessionKeyBytes:], value, found) != nil {
 			delete(s.windows, id)
 		}
 		return
@@ -124,32 +124,32 @@ func (s *State) learn(key string, value []byte, found bool) {
 	w.session = session
 }
 
-// learn updates the window after a write. rest is the key without the session ID.
-func (w *window) learn(rest string, value []byte, found bool) error {
+// applyWrite updates the window after a write. rest is the key without the session ID.
+func (w *recordWindow) applyWrite(rest string, value []byte, found bool) error {
 	switch {
-	case len(rest) == 8 && rest[0] < packMark[0]:
+	case len(rest) == 8 && rest[0] < packSeparator[0]:
 		number := binary.BigEndian.Uint64([]byte(rest))
 		if !w.covers(number) {
-			return errPack
+			return errMalformedPack
 		}
-		w.apart.put(number, found)
+		w.standalone.set(number, found)
 		if !found {
-			w.never.put(number, false)
+			w.notExecuted.set(number, false)
 			return nil
 		}
 		executed, err := wire.SessionRecordExecuted(value)
-		w.never.put(number, !executed)
+		w.notExecuted.set(number, !executed)
 		return err
-	case len(rest) == 9 && rest[0] == packMark[0]:
-		return w.learnPack(binary.BigEndian.Uint64([]byte(rest[1:]))*packNumbers, value)
+	case len(rest) == 9 && rest[0] == packSeparator[0]:
+		return w.applyPack(binary.BigEndian.Uint64([]byte(rest[1:]))*recordsPerPack, value)
 	default:
 		return nil // a key attached to a lease
 	}
 }
 
-// learnPack updates the numbers of a pack that starts at first. If it is empty, the pack was deleted.
-func (w *window) learnPack(first uint64, pack []byte) error {
-	for offset := range uint64(packNumbers) {
+// applyPack updates the numbers of a pack that starts at first. If it is empty, the pack was deleted.
+func (w *recordWindow) applyPack(first uint64, pack []byte) error {
+	for offset := range uint64(recordsPerPack) {
 		number := first + offset
 		if !w.covers(number) {
 			continue // below the floor
@@ -158,9 +158,9 @@ func (w *window) learnPack(first uint64, pack []byte) error {
 		if err != nil {
 			return err
 		}
-		w.packed.put(number, found)
-		if !w.apart.has(number) {
-			w.never.put(number, found && end > at && pack[at]&packExecuted == 0)
+		w.packed.set(number, found)
+		if !w.standalone.has(number) {
+			w.notExecuted.set(number, found && end > at && pack[at]&packedExecutedBit == 0)
 		}
 		pack = pack[end:]
 	}

@@ -13,14 +13,14 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-type shelf map[string][]byte
+type mapStore map[string][]byte
 
-func (s shelf) Get(key []byte) ([]byte, bool, error) {
+func (s mapStore) Get(key []byte) ([]byte, bool, error) {
 	value, found := s[string(key)]
 	return bytes.Clone(value), found, nil
 }
 
-func (s shelf) Scan(from, to []byte, visit func(key, value []byte) error) error {
+func (s mapStore) Scan(from, to []byte, visit func(key, value []byte) error) error {
 	var keys []string
 	for key := range s {
 		if key >= string(from) && (to == nil || key < string(to)) {
@@ -36,8 +36,8 @@ func (s shelf) Scan(from, to []byte, visit func(key, value []byte) error) error 
 	return nil
 }
 
-// take saves the pending writes of a state.
-func (s shelf) take(st *state.State) {
+// saveWrites saves the pending writes of a state.
+func (s mapStore) saveWrites(st *state.State) {
 	for _, w := range st.TakeWrites() {
 		if w.Delete {
 			delete(s, string(w.Key))
@@ -47,56 +47,56 @@ func (s shelf) take(st *state.State) {
 	}
 }
 
-// memo is the expected content of a session.
-type memo struct {
+// sessionModel is the expected content of a session.
+type sessionModel struct {
 	id      epaxos.SessionID
 	floor   uint64
 	records map[uint64]wire.SessionRecord
 	values  map[uint64]string // written by its requests
 }
 
-// memos is used to test several sessions. Each request swaps the value of the same key, using values of different
+// modelTest is used to test several sessions. Each request swaps the value of the same key, using values of different
 // sizes.
-type memos struct {
-	*sessions
-	r    *rand.Rand
-	disk shelf
-	all  []*memo
-	ids  []epaxos.SessionID // including ended sessions
-	now  string             // the current value of the key
+type modelTest struct {
+	*sessionTest
+	r      *rand.Rand
+	disk   mapStore
+	models []*sessionModel
+	ids    []epaxos.SessionID // including ended sessions
+	value  string             // the current value of the key
 }
 
-// number draws a request number, usually one that was used before.
-func (m *memos) number(one *memo) uint64 {
+// drawNumber draws a request number, usually one that was used before.
+func (m *modelTest) drawNumber(session *sessionModel) uint64 {
 	switch k := m.r.IntN(100); {
 	case k < 3:
-		return max(one.floor, 3) - uint64(m.r.IntN(3))
+		return max(session.floor, 3) - uint64(m.r.IntN(3))
 	case k < 6:
-		return one.floor + state.SessionWindow - 2 + uint64(m.r.IntN(4))
+		return session.floor + state.SessionWindow - 2 + uint64(m.r.IntN(4))
 	case k < 20:
-		return one.floor + uint64(m.r.IntN(state.SessionWindow))
+		return session.floor + uint64(m.r.IntN(state.SessionWindow))
 	default:
-		return one.floor + uint64(m.r.IntN(50))
+		return session.floor + uint64(m.r.IntN(50))
 	}
 }
 
 // request executes a swap and compares the result with the model.
-func (m *memos) request(one *memo) {
+func (m *modelTest) request(session *sessionModel) {
 	m.t.Helper()
-	number := m.number(one)
+	number := m.drawNumber(session)
 	value := strings.Repeat("v", m.r.IntN(90)) + fmt.Sprint(m.slot)
-	record, known := one.records[number]
+	record, known := session.records[number]
 	copied := known && m.r.IntN(4) > 0
 	if copied {
-		value = one.values[number]
+		value = session.values[number]
 	}
 	swap := wire.Op{Kind: wire.OpSwap, Key: []byte("k"), Value: []byte(value)}
-	got := m.perform(m.next(), numbered(m.t, one.id, number, swap))
+	got := m.execute(m.nextInstance(), requestCommand(m.t, session.id, number, swap))
 	want := state.Result{Value: got.Value}
 	switch {
-	case number < one.floor:
+	case number < session.floor:
 		want = state.Result{Status: state.BelowFloor}
-	case number >= one.floor+state.SessionWindow:
+	case number >= session.floor+state.SessionWindow:
 		want = state.Result{Status: state.BeyondWindow}
 	case known && !record.Executed:
 		want = state.Result{Status: state.NeverApplied}
@@ -105,48 +105,48 @@ func (m *memos) request(one *memo) {
 	case known:
 		want = state.Result{Value: record.Result}
 	default:
-		one.values[number] = value
-		one.records[number] = wire.SessionRecord{Executed: true, Result: bytes.Clone(got.Value)}
-		if result, err := wire.DecodeResult(got.Value); err != nil || string(result.Value) != m.now {
-			m.t.Fatalf("violation of once: a swap returns %q, %v, want %q", result.Value, err, m.now)
+		session.values[number] = value
+		session.records[number] = wire.SessionRecord{Executed: true, Result: bytes.Clone(got.Value)}
+		if result, err := wire.DecodeResult(got.Value); err != nil || string(result.Value) != m.value {
+			m.t.Fatalf("violation of once: a swap returns %q, %v, want %q", result.Value, err, m.value)
 		}
-		m.now = value
+		m.value = value
 	}
 	if got.Status != want.Status || !bytes.Equal(got.Value, want.Value) {
-		m.t.Fatalf("violation of once: request %d of %v, floor %d: %+v, want %+v", number, one.id, one.floor, got, want)
+		m.t.Fatalf("violation of once: request %d of %v, floor %d: %+v, want %+v", number, session.id, session.floor, got, want)
 	}
 }
 
-func (m *memos) checkpoint(one *memo) {
+func (m *modelTest) checkpoint(session *sessionModel) {
 	m.t.Helper()
-	to := one.floor + uint64(m.r.IntN(60))
+	to := session.floor + uint64(m.r.IntN(60))
 	if m.r.IntN(8) == 0 {
 		to += state.SessionWindow
 	}
-	got := m.change(one.id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: to})
+	got := m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: to})
 	var missing []uint64
-	for to = min(to, one.floor+state.SessionWindow); one.floor < to; one.floor++ {
-		if record := one.records[one.floor]; !record.Executed {
-			missing = append(missing, one.floor)
+	for to = min(to, session.floor+state.SessionWindow); session.floor < to; session.floor++ {
+		if record := session.records[session.floor]; !record.Executed {
+			missing = append(missing, session.floor)
 		}
-		delete(one.records, one.floor)
+		delete(session.records, session.floor)
 	}
-	if got.Session.Floor != one.floor || !slices.Equal(got.Missing, missing) {
-		m.t.Fatalf("violation of once: a checkpoint returned %+v, want floor %d, missing %d", got, one.floor, missing)
+	if got.Session.Floor != session.floor || !slices.Equal(got.Missing, missing) {
+		m.t.Fatalf("violation of once: a checkpoint returned %+v, want floor %d, missing %d", got, session.floor, missing)
 	}
 }
 
-func (m *memos) settle(one *memo) {
+func (m *modelTest) settle(session *sessionModel) {
 	m.t.Helper()
-	number := m.number(one)
-	got := m.change(one.id, wire.SessionOp{Kind: wire.SessionSettle, Number: number})
-	record, known := one.records[number]
+	number := m.drawNumber(session)
+	got := m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionSettle, Number: number})
+	record, known := session.records[number]
 	want := wire.SessionResult{Outcome: wire.OutcomeNotApplied}
 	switch {
-	case number < one.floor || number >= one.floor+state.SessionWindow:
+	case number < session.floor || number >= session.floor+state.SessionWindow:
 		want.Outcome = wire.OutcomeUnknown
 	case !known:
-		one.records[number] = wire.SessionRecord{}
+		session.records[number] = wire.SessionRecord{}
 	case record.Executed:
 		want = wire.SessionResult{Outcome: wire.OutcomeApplied, Result: record.Result}
 	}
@@ -155,40 +155,40 @@ func (m *memos) settle(one *memo) {
 	}
 }
 
-func (m *memos) step() {
-	at := m.r.IntN(len(m.all))
-	one := m.all[at]
+func (m *modelTest) step() {
+	at := m.r.IntN(len(m.models))
+	session := m.models[at]
 	switch k := m.r.IntN(100); {
 	case k < 70:
-		m.request(one)
+		m.request(session)
 	case k < 76:
-		m.settle(one)
+		m.settle(session)
 	case k < 84:
-		m.checkpoint(one)
+		m.checkpoint(session)
 	case k < 88:
-		m.disk.take(m.state)
+		m.disk.saveWrites(m.state)
 		m.state.MarkSaved()
 	case k < 92:
-		m.disk.take(m.state) // more requests may follow before it is saved
+		m.disk.saveWrites(m.state) // more requests may follow before it is saved
 	case k < 94: // restart
-		m.disk.take(m.state)
+		m.disk.saveWrites(m.state)
 		m.state = state.New(m.disk)
 	case k < 96:
-		m.change(one.id, wire.SessionOp{Kind: wire.SessionKeep})
+		m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionKeep})
 	case k < 97:
-		m.change(one.id, wire.SessionOp{Kind: wire.SessionClose})
-		m.all = slices.Delete(m.all, at, at+1)
+		m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionClose})
+		m.models = slices.Delete(m.models, at, at+1)
 		m.open()
 	default:
-		if err := m.state.WindowsAgree(m.ids); err != nil {
+		if err := m.state.CheckWindows(m.ids); err != nil {
 			m.t.Fatal(err)
 		}
 	}
 }
 
-func (m *memos) open() {
-	id := m.sessions.open()
-	m.all = append(m.all, &memo{id: id, floor: 1, records: map[uint64]wire.SessionRecord{}, values: map[uint64]string{}})
+func (m *modelTest) open() {
+	id := m.sessionTest.open()
+	m.models = append(m.models, &sessionModel{id: id, floor: 1, records: map[uint64]wire.SessionRecord{}, values: map[uint64]string{}})
 	m.ids = append(m.ids, id)
 }
 
@@ -196,7 +196,7 @@ func (m *memos) open() {
 // and ends. No copy of a request can be executed twice.
 func TestSessionsAgreeWithAModel(t *testing.T) {
 	for seed := range uint64(30) {
-		m := &memos{sessions: newSessions(t), r: rand.New(rand.NewPCG(seed, 5)), disk: shelf{}}
+		m := &modelTest{sessionTest: newSessionTest(t), r: rand.New(rand.NewPCG(seed, 5)), disk: mapStore{}}
 		m.state = state.New(m.disk)
 		for range 3 {
 			m.open()
@@ -204,10 +204,10 @@ func TestSessionsAgreeWithAModel(t *testing.T) {
 		for range 1500 {
 			m.step()
 		}
-		for _, one := range m.all {
-			m.change(one.id, wire.SessionOp{Kind: wire.SessionClose})
+		for _, session := range m.models {
+			m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionClose})
 		}
-		m.disk.take(m.state)
+		m.disk.saveWrites(m.state)
 		for key := range m.disk {
 			if key[0] == byte(epaxos.SpaceSession) {
 				t.Fatalf("violation of boundedness: after all sessions have ended there is key %q", key)
@@ -220,20 +220,20 @@ func TestSessionsAgreeWithAModel(t *testing.T) {
 // same.
 func TestPacksDoNotDependOnOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	var first shelf
+	var first mapStore
 	for range 20 {
-		disk := shelf{}
-		s := &sessions{t: t, state: state.New(disk)}
+		disk := mapStore{}
+		s := &sessionTest{t: t, state: state.New(disk)}
 		id := s.open()
 		for _, number := range r.Perm(40) {
 			put := wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, number), Value: []byte("v")}
-			s.perform(s.next(), numbered(t, id, uint64(number)+1, put))
+			s.execute(s.nextInstance(), requestCommand(t, id, uint64(number)+1, put))
 			if r.IntN(10) == 0 {
-				disk.take(s.state)
+				disk.saveWrites(s.state)
 			}
 		}
-		s.change(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 20})
-		disk.take(s.state)
+		s.sessionOp(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 20})
+		disk.saveWrites(s.state)
 		if first == nil {
 			first = disk
 		}

@@ -11,18 +11,18 @@ import (
 )
 
 // Changes implements Versions. Since it reads the versions up to that of the group, it doesn't block Save.
-func (b *Store) Changes(since, at uint64, after []byte, visit func(storage.Write) error) error {
-	if err := b.gate.enter(); err != nil {
+func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write) error) error {
+	if err := s.readers.enter(); err != nil {
 		return err
 	}
-	defer b.gate.leave()
-	if err := b.holds.PinAt(at); err != nil { // otherwise collect could delete values
+	defer s.readers.leave()
+	if err := s.retention.PinAt(at); err != nil { // otherwise collect could delete values
 		return err
 	}
-	defer b.Unpin(at)
-	txn := b.db.NewTransactionAt(lastVersion(at), false)
+	defer s.Unpin(at)
+	txn := s.db.NewTransactionAt(lastVersion(at), false)
 	defer txn.Discard()
-	it, prefix, err := b.changes(txn, since, at, since > 0)
+	it, prefix, err := s.newStateIterator(txn, since, at, since > 0)
 	if err != nil {
 		return err
 	}
@@ -32,10 +32,10 @@ func (b *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 		first = append(append(first, after...), 0) // the next possible key
 	}
 	var newest []byte // the last visited key; its older versions follow
-	reader := valueReader{log: b.values.log}
+	reader := valueReader{log: s.values.log}
 	defer reader.close()
 	err = walk(it, first, func(item *badger.Item, stored []byte) error {
-		if err := b.gate.err(); err != nil {
+		if err := s.readers.err(); err != nil {
 			return err
 		}
 		if since > 0 && bytes.Equal(item.Key(), newest) {
@@ -52,35 +52,35 @@ func (b *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 		return visit(w)
 	})
 	if errors.Is(err, storage.ErrDamaged) {
-		return cmp.Or(b.holds.CheckAvailable(at), err)
+		return cmp.Or(s.retention.CheckAvailable(at), err)
 	}
 	return err
 }
 
-// changes creates an iterator. The lock is required to ensure that the floor does not rise before the iterator
+// newStateIterator creates an iterator. The lock is required to ensure that the floor does not rise before the iterator
 // exists. After that, the iterator keeps the tables that it needs. Unless all is set, it skips deleted keys and old
 // versions.
-func (b *Store) changes(txn *badger.Txn, since, at uint64, all bool) (it *badger.Iterator, prefix []byte, err error) {
-	err = b.holds.WhileAvailable(since, at, func(generation byte) (err error) {
+func (s *Store) newStateIterator(txn *badger.Txn, since, at uint64, all bool) (it *badger.Iterator, prefix []byte, err error) {
+	err = s.retention.WhileAvailable(since, at, func(generation byte) (err error) {
 		prefix = appendStateKey(nil, generation, nil)
 		o := badger.IteratorOptions{Prefix: prefix, AllVersions: all}
 		if since > 0 {
 			o.SinceTs = lastVersion(since)
 		}
-		it, err = b.newIterator(txn, o)
+		it, err = s.newIterator(txn, o)
 		return err
 	})
 	return it, prefix, err
 }
 
 // Pin implements Versions.
-func (b *Store) Pin() (group uint64) { return b.holds.Pin() }
+func (s *Store) Pin() (group uint64) { return s.retention.Pin() }
 
 // Unpin implements Versions.
-func (b *Store) Unpin(group uint64) { b.discard(b.holds.Unpin(group)) }
+func (s *Store) Unpin(group uint64) { s.discardVersionsBefore(s.retention.Unpin(group)) }
 
 // Held implements Versions.
-func (b *Store) Held() (group uint64) { return b.holds.Held() }
+func (s *Store) Held() (group uint64) { return s.retention.Held() }
 
-// discard allows compaction to delete versions that were replaced before this group.
-func (b *Store) discard(floor uint64) { b.db.SetDiscardTs(lastVersion(floor)) }
+// discardVersionsBefore allows compaction to delete versions that were replaced before this group.
+func (s *Store) discardVersionsBefore(floor uint64) { s.db.SetDiscardTs(lastVersion(floor)) }

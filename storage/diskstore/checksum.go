@@ -33,7 +33,7 @@ func summarize(storedKey, value []byte, isPointer bool) summary {
 	}
 	p := parsePointer(value)
 	return summary{
-		checksum:   storage.EntryHashFromCRC(storedKey[2:], int(p.length), crc32.Checksum(storedKey, crcState), p.sum),
+		checksum:   storage.EntryHashFromCRC(storedKey[2:], int(p.length), crc32.Checksum(storedKey, castagnoli), p.checksum),
 		largeBytes: uint64(entryBytes(storedKey, int(p.length))),
 	}
 }
@@ -68,35 +68,35 @@ func (c *summaryCache) find(storedKey []byte) (slot *summarySlot, tag uint64) {
 }
 
 // load returns what Badger stores for a key of the state, and caches its summary.
-func (b *Store) load(storedKey []byte) (stored []byte, found bool, err error) {
-	var s summary
-	if stored, found, err = b.read(storedKey); found {
-		s, err = summarizeStored(storedKey, stored)
+func (s *Store) load(storedKey []byte) (stored []byte, found bool, err error) {
+	var entry summary
+	if stored, found, err = s.read(storedKey); found {
+		entry, err = summarizeStored(storedKey, stored)
 	}
 	if err != nil {
 		return nil, false, err
 	}
-	slot, tag := b.summaries.find(storedKey)
-	*slot = summarySlot{tag, s}
+	slot, tag := s.summaries.find(storedKey)
+	*slot = summarySlot{tag, entry}
 	return stored, found, nil
 }
 
-// account returns the summary of a state after writes to distinct keys. It updates the cache, so the store must
+// updateSummaries returns the summary of a state after writes to distinct keys. It updates the cache, so the store must
 // either commit the writes or fail.
-func (b *Store) account(total summary, generation byte, writes []storedWrite) (summary, error) {
+func (s *Store) updateSummaries(total summary, generation byte, writes []storedWrite) (summary, error) {
 	var key []byte
 	for i := range writes {
 		w := &writes[i]
 		key = appendStateKey(key[:0], generation, w.Key)
-		slot, tag := b.summaries.find(key)
+		slot, tag := s.summaries.find(key)
 		if slot.tag != tag {
-			if _, _, err := b.load(key); err != nil {
+			if _, _, err := s.load(key); err != nil {
 				return total, err
 			}
 		}
 		var next summary
 		if !w.Delete {
-			next = summarize(key, w.Value, w.pointer)
+			next = summarize(key, w.Value, w.isPointer)
 		}
 		total, slot.summary = total.minus(slot.summary).plus(next), next
 	}
@@ -128,27 +128,27 @@ func parseRecord(tag uint64, body []byte) (group []byte, c *checksums, err error
 }
 
 // Checksum implements Store.
-func (b *Store) Checksum() uint64 { return b.checksums.state }
+func (s *Store) Checksum() uint64 { return s.checksums.state }
 
 // verifyChecksums computes the checksums from the data, and compares them with those of the newest group.
-func (b *Store) verifyChecksums() (err error) {
-	last, found := b.last.Load(), &b.checksums
-	if found.state, err = b.computeChecksum(last); err != nil {
+func (s *Store) verifyChecksums() (err error) {
+	last, found := s.lastGroup.Load(), &s.checksums
+	if found.state, err = s.computeChecksum(last); err != nil {
 		return err
 	}
-	b.holds.RestoreChecksum(found.state)
-	if b.meta.held > 0 {
-		if found.held, err = b.computeChecksum(b.meta.held); err != nil {
+	s.retention.RestoreChecksum(found.state)
+	if s.meta.held > 0 {
+		if found.held, err = s.computeChecksum(s.meta.held); err != nil {
 			return err
 		}
 	}
-	return logError(b.log.ReadTagged(last, func(_, tag uint64, body []byte) error {
+	return translateLogError(s.log.ReadTagged(last, func(_, tag uint64, body []byte) error {
 		_, saved, err := parseRecord(tag, body)
 		switch {
 		case saved == nil:
 			return err
-		case b.meta.held > 0 && found.held != saved.held:
-			return checksumError(b.meta.held, found.held, saved.held)
+		case s.meta.held > 0 && found.held != saved.held:
+			return checksumError(s.meta.held, found.held, saved.held)
 		case found.state != saved.state:
 			return checksumError(last, found.state, saved.state)
 		}
@@ -165,23 +165,23 @@ func checksumError(group, found, saved uint64) error {
 const yieldKeys = 256
 
 // computeChecksum reads all keys of the state at a group. It does not read the value log.
-func (b *Store) computeChecksum(group uint64) (checksum uint64, err error) {
-	txn := b.db.NewTransactionAt(lastVersion(group), false)
+func (s *Store) computeChecksum(group uint64) (checksum uint64, err error) {
+	txn := s.db.NewTransactionAt(lastVersion(group), false)
 	defer txn.Discard()
-	it, prefix, err := b.changes(txn, 0, group, false)
+	it, prefix, err := s.newStateIterator(txn, 0, group, false)
 	if err != nil {
 		return 0, err
 	}
 	defer it.Close()
 	keys := 0
 	err = walk(it, prefix, func(item *badger.Item, stored []byte) error {
-		s, err := summarizeStored(item.Key(), stored)
-		checksum += s.checksum
+		entry, err := summarizeStored(item.Key(), stored)
+		checksum += entry.checksum
 		if keys++; err != nil || keys%yieldKeys != 0 {
 			return err
 		}
 		runtime.Gosched()
-		return b.gate.err()
+		return s.readers.err()
 	})
 	return checksum, err
 }

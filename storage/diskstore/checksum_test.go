@@ -69,8 +69,8 @@ func TestChecksumFindsChangedState(t *testing.T) {
 			mustSave(t, b, storage.Batch{Writes: []storage.Write{{Key: []byte("a")}, {Key: []byte("b"), Delete: true}}})
 			mustSave(t, b, storage.Batch{})
 			writes := []storedWrite{{Write: test.write}}
-			must(t, b.transactAt(lastVersion(test.group), writes, func(w *writer) error {
-				return w.states(b.meta.generation, writes)
+			must(t, b.transactAt(lastVersion(test.group), writes, func(w *txnWriter) error {
+				return w.writeAll(b.meta.generation, writes)
 			}))
 			if _, _, err := b.Scrub(storage.ScrubPosition{}, 1<<30); test.group != b.Held() && !errors.Is(err, storage.ErrDamaged) {
 				t.Errorf("violation of integrity: Scrub returns %v, want ErrDamaged", err)

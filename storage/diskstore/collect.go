@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// passed records that the part of the value log before first is no longer needed for the states from a group on.
-type passed struct {
+// collectedPrefix records that the part of the value log before first is no longer needed for the states from a group on.
+type collectedPrefix struct {
 	first uint64
 	group uint64
 }
@@ -18,68 +18,68 @@ type passed struct {
 // much garbage.
 const collectBytesMin = 256 << 10
 
-// collect deletes the oldest part of the value log if more than half of it is garbage. Values that are still needed
+// collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still needed
 // are copied to the end. To keep the steps small, each one only reads a small multiple of the size of the group that
 // was just saved. It has to be called before other goroutines learn of this group, because the state is changed in
 // its version. If eager is set, a ninth of garbage is enough, and the steps are larger.
-func (b *Store) collect(number uint64, written int, eager bool) error {
-	v := &b.values
-	for len(v.passed) > 0 && v.passed[0].first <= b.meta.values.first { // no earlier state needs the old values
-		if err := v.log.Drop(v.passed[0].first); err != nil {
+func (s *Store) collectValues(number uint64, written int, eager bool) error {
+	v := &s.values
+	for len(v.collected) > 0 && v.collected[0].first <= s.meta.values.first { // no earlier state needs the old values
+		if err := v.log.Drop(v.collected[0].first); err != nil {
 			return err
 		}
-		v.passed = v.passed[1:]
+		v.collected = v.collected[1:]
 	}
-	live := b.meta.values.live + b.staged.total.largeBytes
+	live := s.meta.values.live + s.staged.total.largeBytes
 	tolerated := live
 	if eager {
-		tolerated, written = live/8, max(written, int(b.opts.MemTableBytes/2))
+		tolerated, written = live/8, max(written, int(s.opts.MemTableBytes/2))
 	}
-	if uint64(v.log.BytesFrom(v.next)) <= live+tolerated+uint64(8*b.opts.MemTableBytes) {
+	if uint64(v.log.BytesFrom(v.collectFrom)) <= live+tolerated+uint64(8*s.opts.MemTableBytes) {
 		return nil
 	}
-	moves := map[byte][]storage.Write{} // by generation
-	next, _, err := v.log.Scrub(v.next, int64(2*written+collectBytesMin), func(at segment.Place, body []byte) error {
-		return eachValue(at, body, func(storedKey []byte, at segment.Place, value []byte) error {
+	rewrites := map[byte][]storage.Write{} // by generation
+	next, _, err := v.log.Scrub(v.collectFrom, int64(2*written+collectBytesMin), func(at segment.Location, body []byte) error {
+		return eachValue(at, body, func(storedKey []byte, at segment.Location, value []byte) error {
 			generation := storedKey[1]
-			if generation != b.meta.generation && (!b.staged.record.active || generation != b.staged.record.generation) {
+			if generation != s.meta.generation && (!s.staged.record.active || generation != s.staged.record.generation) {
 				return nil
 			}
-			p, found, err := b.pointerOf(storedKey)
-			if found && p.place == at {
+			p, found, err := s.pointerOf(storedKey)
+			if found && p.location == at {
 				moved := storage.Write{Key: bytes.Clone(storedKey[2:]), Value: bytes.Clone(value)}
-				moves[generation] = append(moves[generation], moved)
+				rewrites[generation] = append(rewrites[generation], moved)
 			}
 			return err
 		})
 	})
 	if err != nil {
-		return logError(err)
+		return translateLogError(err)
 	}
-	for _, generation := range []byte{b.meta.generation, b.staged.record.generation} { // may be the same
-		err := b.move(number, generation, moves[generation])
+	for _, generation := range []byte{s.meta.generation, s.staged.record.generation} { // may be the same
+		err := s.rewriteValues(number, generation, rewrites[generation])
 		if errors.Is(err, storage.ErrNoSpace) {
 			return nil // the next call tries again
 		}
 		if err != nil {
 			return err
 		}
-		delete(moves, generation)
+		delete(rewrites, generation)
 	}
-	if !next.SameSegment(v.next) { // otherwise there is nothing more to delete
-		v.passed = append(v.passed, passed{next.Number(), number})
+	if !next.SameSegment(v.collectFrom) { // otherwise there is nothing more to delete
+		v.collected = append(v.collected, collectedPrefix{next.Number(), number})
 	}
-	v.next = next
+	v.collectFrom = next
 	return nil
 }
 
-// move saves values again, at the end of the value log.
-func (b *Store) move(number uint64, generation byte, writes []storage.Write) error {
-	rest, err := b.saveValues(generation, writes)
+// rewriteValues saves values again, at the end of the value log.
+func (s *Store) rewriteValues(number uint64, generation byte, writes []storage.Write) error {
+	rest, err := s.saveValues(generation, writes)
 	for len(rest) > 0 && err == nil {
-		part := rest[:fitting(rest, b.BatchBytesMax()/2)]
+		part := rest[:countFitting(rest, s.BatchBytesMax()/2)]
 		rest = rest[len(part):]
-		err = b.transactAt(lastVersion(number), part, func(w *writer) error { return w.states(generation, part) })
+		err = s.transactAt(lastVersion(number), part, func(w *txnWriter) error { return w.writeAll(generation, part) })
 	}
 	return err
 }

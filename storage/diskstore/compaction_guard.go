@@ -48,14 +48,14 @@ type compactionGuard struct {
 
 // compaction is a running compaction.
 type compaction struct {
-	compactor int
-	built     int              // tables with keys
-	inputs    *badger.Iterator // Badger does not delete the tables of an open iterator
+	compactor   int
+	tablesBuilt int              // tables with keys
+	inputs      *badger.Iterator // Badger does not delete the tables of an open iterator
 
-	manifest *os.File
-	seen     os.FileInfo // the manifest when we last read it
-	offset   int64       // of its next record
-	tables   tableSet    // after the records before offset
+	manifest     *os.File
+	manifestInfo os.FileInfo // the manifest when we last read it
+	offset       int64       // of its next record
+	tables       tableSet    // after the records before offset
 }
 
 func newCompactionGuard(dir string, log *badgerLog) *compactionGuard {
@@ -108,7 +108,7 @@ func (g *compactionGuard) admit(compactor int, keys uint64) {
 		}
 	}
 	if keys > 0 {
-		g.running.built++
+		g.running.tablesBuilt++
 	}
 }
 
@@ -158,9 +158,9 @@ func (g *compactionGuard) verify() {
 	switch created, committed, err := g.running.findCommit(g.path); {
 	case err != nil:
 		g.Errorf("verify a compaction: %v", err)
-	case committed && created < g.running.built:
+	case committed && created < g.running.tablesBuilt:
 		g.Errorf("a compaction wrote only %d of %d tables; check the disk and the limit of open files, and start again",
-			created, g.running.built)
+			created, g.running.tablesBuilt)
 	case committed:
 		g.unverified.Store(false)
 	}
@@ -172,7 +172,7 @@ func (c *compaction) findCommit(path string) (created int, committed bool, err e
 	if err != nil {
 		return 0, false, err
 	}
-	replaced := !os.SameFile(now, c.seen)
+	replaced := !os.SameFile(now, c.manifestInfo)
 	if !replaced && now.Size() == c.offset {
 		return 0, false, nil
 	}
@@ -195,10 +195,10 @@ func (c *compaction) findCommit(path string) (created int, committed bool, err e
 
 // read returns the complete records that were appended since the last call.
 func (c *compaction) read() (records []manifestRecord, err error) {
-	if c.seen, err = c.manifest.Stat(); err != nil {
+	if c.manifestInfo, err = c.manifest.Stat(); err != nil {
 		return nil, err
 	}
-	data, err := io.ReadAll(io.NewSectionReader(c.manifest, c.offset, c.seen.Size()-c.offset))
+	data, err := io.ReadAll(io.NewSectionReader(c.manifest, c.offset, c.manifestInfo.Size()-c.offset))
 	if err != nil {
 		return nil, err
 	}
@@ -298,7 +298,7 @@ func parseManifestRecords(data []byte) (records []manifestRecord, rest []byte) {
 		}
 		var set pb.ManifestChangeSet
 		body := data[manifestRecordHeaderBytes:end]
-		if crc32.Checksum(body, crcState) != binary.BigEndian.Uint32(data[4:]) || proto.Unmarshal(body, &set) != nil {
+		if crc32.Checksum(body, castagnoli) != binary.BigEndian.Uint32(data[4:]) || proto.Unmarshal(body, &set) != nil {
 			break
 		}
 		records, data = append(records, set.Changes), data[end:]
@@ -309,7 +309,7 @@ func parseManifestRecords(data []byte) (records []manifestRecord, rest []byte) {
 func (r manifestRecord) encode() ([]byte, error) {
 	body, err := proto.Marshal(&pb.ManifestChangeSet{Changes: r})
 	b := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
-	return append(binary.BigEndian.AppendUint32(b, crc32.Checksum(body, crcState)), body...), err
+	return append(binary.BigEndian.AppendUint32(b, crc32.Checksum(body, castagnoli)), body...), err
 }
 
 // writeManifest replaces the manifest with a single record that has the effect of these.

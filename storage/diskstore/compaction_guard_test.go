@@ -25,13 +25,13 @@ func TestBadgerLosesFailedCompaction(t *testing.T) {
 }
 
 func TestFailedCompactionLosesNothing(t *testing.T) {
-	o := twoLevels(t)
+	o := storeWithTwoLevels(t)
 	b := mustOpen(t, o)
 	defer b.Abandon()
 	last := b.LastGroup()
 	past, err := b.At(last)
 	must(t, err, b.Stage([]storage.Write{{Key: []byte("staged")}}, nil))
-	next := slices.Max((&scrub{b: b}).tableIDs()) + 1
+	next := slices.Max((&scrubber{store: b}).tableIDs()) + 1
 	must(t, os.WriteFile(table.NewFilename(next, o.Dir), nil, 0o600), b.db.Flatten(1))
 
 	visit := func(_, _ []byte) error { return nil }
@@ -53,8 +53,8 @@ func TestFailedCompactionLosesNothing(t *testing.T) {
 	}
 }
 
-// changed returns a record that creates the tables with positive IDs, and deletes those with negative ones.
-func changed(ids ...int) (r manifestRecord) {
+// manifestChanges returns a record that creates the tables with positive IDs, and deletes those with negative ones.
+func manifestChanges(ids ...int) (r manifestRecord) {
 	for _, id := range ids {
 		if id > 0 {
 			r = append(r, &pb.ManifestChange{Id: uint64(id)})
@@ -85,7 +85,7 @@ func testGuard(t *testing.T) (g *compactionGuard, commit func(r manifestRecord, 
 			must(t, err)
 		}
 	}
-	commit(changed(1, 2), true)
+	commit(manifestChanges(1, 2), true)
 	return g, commit
 }
 
@@ -96,17 +96,17 @@ func TestGuardReadsTheManifest(t *testing.T) {
 		record        manifestRecord
 		replace, lost bool
 	}{
-		"complete":           {changed(4, 5, -1, -2), false, false},
-		"one lost":           {changed(5, -1, -2), false, true},
-		"all lost":           {changed(-1, -2), false, true},
-		"replaced, complete": {changed(3, 4, 5), true, false},
-		"replaced, one lost": {changed(3, 5), true, true},
+		"complete":           {manifestChanges(4, 5, -1, -2), false, false},
+		"one lost":           {manifestChanges(5, -1, -2), false, true},
+		"all lost":           {manifestChanges(-1, -2), false, true},
+		"replaced, complete": {manifestChanges(3, 4, 5), true, false},
+		"replaced, one lost": {manifestChanges(3, 5), true, true},
 	} {
 		g, commit := testGuard(t)
 		for _, keys := range []uint64{7, 0, 1} {
 			g.admit(0, keys)
 		}
-		commit(changed(3), false)
+		commit(manifestChanges(3), false)
 		commit(test.record, test.replace)
 		if err := g.check(); (err != nil) != test.lost {
 			t.Errorf("%s: check returns %v", name, err)
@@ -119,10 +119,10 @@ func TestGuardAdmitsOneCompaction(t *testing.T) {
 		g, commit := testGuard(t)
 		g.admit(0, 1)
 		go g.admit(1, 1)
-		for compactor, r := range []manifestRecord{changed(3, -1), changed(4, -2)} {
+		for compactor, r := range []manifestRecord{manifestChanges(3, -1), manifestChanges(4, -2)} {
 			synctest.Wait()
-			if c := g.running; c.compactor != compactor || c.built != 1 {
-				t.Fatalf("compactor %d has built %d tables, want compactor %d with 1", c.compactor, c.built, compactor)
+			if c := g.running; c.compactor != compactor || c.tablesBuilt != 1 {
+				t.Fatalf("compactor %d has built %d tables, want compactor %d with 1", c.compactor, c.tablesBuilt, compactor)
 			}
 			commit(r, false)
 			g.finish(compactor)
@@ -133,7 +133,7 @@ func TestGuardAdmitsOneCompaction(t *testing.T) {
 
 // Badger keeps running after the Close of a failed store. If Open replaced its manifest, its next flush would be lost.
 func TestOpenLeavesRunningDatabaseAlone(t *testing.T) {
-	o := twoLevels(t)
+	o := storeWithTwoLevels(t)
 	b := mustOpen(t, o)
 	must(t, b.db.Flatten(1), b.Save(workloadBatch(preparedGroups+1)))
 	_ = b.fail(ErrStopped)

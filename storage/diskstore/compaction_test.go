@@ -34,8 +34,8 @@ func compact(t *testing.T, b *Store) *Store {
 	return b
 }
 
-// stored counts the versions of all keys of the state, including deletions.
-func stored(t *testing.T, b *Store) (versions, deletions int) {
+// countVersions counts the versions of all keys of the state, including deletions.
+func countVersions(t *testing.T, b *Store) (versions, deletions int) {
 	t.Helper()
 	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: []byte{prefixState}, AllVersions: true})
 	if err != nil {
@@ -128,18 +128,18 @@ func TestCompactionKeepsWhatIsHeld(t *testing.T) {
 		since[string(key(i))] = "deleted"
 	}
 	wantChanges(t, b, at, b.LastGroup(), since)
-	if _, deletions := stored(t, b); deletions < keys/3 {
+	if _, deletions := countVersions(t, b); deletions < keys/3 {
 		t.Fatalf("%d deletions are stored, want all of at least %d", deletions, keys/3)
 	}
-	kept, _ := stored(t, b)
+	kept, _ := countVersions(t, b)
 	mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
 	// When nothing is held, old versions should disappear. Otherwise, this test would be useless.
 	for range 3 {
 		_, _ = turn("last", storage.HoldKeep, none)
 		b = compact(t, b)
 	}
-	if left, deletions := stored(t, b); left >= kept || deletions > 0 {
-		t.Fatalf("%d versions are left of %d, %d of them deletions", left, kept, deletions)
+	if crashedDir, deletions := countVersions(t, b); crashedDir >= kept || deletions > 0 {
+		t.Fatalf("%d versions are left of %d, %d of them deletions", crashedDir, kept, deletions)
 	}
 }
 
@@ -195,11 +195,11 @@ func TestCompactionKeepsWhatIsPinned(t *testing.T) {
 // that was dropped, or that was incomplete when the process crashed.
 func TestLeftOverGenerationsAreDeleted(t *testing.T) {
 	for _, reopened := range []bool{false, true} {
-		t.Run(fmt.Sprint("reopened=", reopened), func(t *testing.T) { leftOver(t, reopened) })
+		t.Run(fmt.Sprint("reopened=", reopened), func(t *testing.T) { testStaleGenerations(t, reopened) })
 	}
 }
 
-func leftOver(t *testing.T, reopened bool) {
+func testStaleGenerations(t *testing.T, reopened bool) {
 	b := testStore(t, 0)
 	const keys = 3 * sweepKeysMax / 2
 	many := func(name string) (writes []storage.Write) {
@@ -278,7 +278,7 @@ func TestGenerationsWrapAround(t *testing.T) {
 }
 
 // If the process crashes during the first call to Stage, there are keys without a note.
-func TestHalfStagedIsGarbage(t *testing.T) {
+func TestPartlyStagedKeysAreDiscarded(t *testing.T) {
 	b := testStore(t, 1)
 	overwrite(t, b, func(txn *badger.Txn) error {
 		return txn.Set(appendStateKey(nil, b.meta.generation+1, []byte("half")), []byte("????v"))

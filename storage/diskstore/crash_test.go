@@ -18,7 +18,7 @@ const (
 	killedGroups = 600
 )
 
-// TestKilledProcess runs in the process that TestKill will kill. It saves groups, and prints a line for each
+// TestKilledProcess runs in the process that TestKillLosesNoGroup will kill. It saves groups, and prints a line for each
 // acknowledged one.
 func TestKilledProcess(t *testing.T) {
 	dir := os.Getenv(killedDirEnv)
@@ -39,14 +39,14 @@ func TestKilledProcess(t *testing.T) {
 
 // No acknowledged group should be lost if a process is killed. This can happen between groups, during a flush or a
 // compaction, or during the start.
-func TestKill(t *testing.T) {
+func TestKillLosesNoGroup(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := diskstore.Create(damageOptions(dir)); err != nil {
 		t.Fatal(err)
 	}
 	for _, until := range []int{1, 190, 230, 470} {
 		acked := runUntilSaved(t, "TestKilledProcess", killedDirEnv+"="+dir, until)
-		s := openBadger(t, damageOptions(dir))
+		s := openStore(t, damageOptions(dir))
 		if s.LastGroup() < uint64(acked) {
 			t.Fatalf("group %d was acknowledged, the log ends at %d", acked, s.LastGroup())
 		}
@@ -74,10 +74,10 @@ func runUntilSaved(t *testing.T, test, env string, until int) (acked int) {
 	if err := process.Start(); err != nil {
 		t.Fatal(err)
 	}
-	var said []string
+	var logged []string
 	killed := false
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		said = append(said, lines.Text())
+		logged = append(logged, lines.Text())
 		if n, _ := fmt.Sscanf(lines.Text(), "saved %d", &acked); n == 1 && acked >= until && !killed {
 			killed = true
 			if err := process.Process.Kill(); err != nil {
@@ -86,19 +86,19 @@ func runUntilSaved(t *testing.T, test, env string, until int) (acked int) {
 		}
 	}
 	if err := process.Wait(); err == nil || !killed {
-		t.Fatalf("the process ended by itself (%v):\n%s", err, strings.Join(said, "\n"))
+		t.Fatalf("the process ended by itself (%v):\n%s", err, strings.Join(logged, "\n"))
 	}
 	return acked
 }
 
 // If the reserve is large, the disk should be considered full even though there is space.
-func TestReserve(t *testing.T) {
+func TestOpenRequiresFreeReserve(t *testing.T) {
 	o := testOptions(filepath.Join(t.TempDir(), "data"))
-	if err := createBadger(t, o).Close(); err != nil {
+	if err := createStore(t, o).Close(); err != nil {
 		t.Fatal(err)
 	}
 	o.FreeReserveBytes = 1 << 60
 	wantError(t, openError(t, o), storage.ErrNoSpace, o.Dir)
 	o.FreeReserveBytes = 1
-	openBadger(t, o)
+	openStore(t, o)
 }

@@ -50,8 +50,8 @@ func newHistory(groups int) history {
 	return h
 }
 
-// noise contains the data of groups. No two parts of it are equal.
-var noise = func() []byte {
+// randomBytes contains the data of groups. No two parts of it are equal.
+var randomBytes = func() []byte {
 	b := make([]byte, 4096+12000)
 	rand.NewChaCha8([32]byte{1}).Read(b)
 	return b
@@ -62,8 +62,8 @@ var noise = func() []byte {
 func historyBatch(number int) storage.Batch {
 	r := rand.New(rand.NewPCG(uint64(number), 1))
 	at := r.IntN(4096)
-	b := storage.Batch{Group: noise[at : at+r.IntN(6000)]}
-	value := fmt.Appendf(nil, "%d-%s", number, noise[at:at+number*37%3000])
+	b := storage.Batch{Group: randomBytes[at : at+r.IntN(6000)]}
+	value := fmt.Appendf(nil, "%d-%s", number, randomBytes[at:at+number*37%3000])
 	for _, i := range [...]int{1, 7, 13} {
 		b.Writes = append(b.Writes, storage.Write{Key: historyKey(number * i), Value: value})
 	}
@@ -92,7 +92,7 @@ func (h history) save(t *testing.T, s storage.Store) {
 func (h history) write(t *testing.T) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "data")
-	h.save(t, createBadger(t, damageOptions(dir)))
+	h.save(t, createStore(t, damageOptions(dir)))
 	return copyDir(t, dir)
 }
 
@@ -170,9 +170,9 @@ func (d damage) apply(dir string) error {
 	return os.WriteFile(path, content, 0o600)
 }
 
-// damages returns a sample of possible damages. It includes all files and all kinds, and a number of flips that
+// sampleDamages returns a sample of possible damages. It includes all files and all kinds, and a number of flips that
 // depends on the size.
-func damages(t *testing.T, dir string) []damage {
+func sampleDamages(t *testing.T, dir string) []damage {
 	t.Helper()
 	r := rand.New(rand.NewPCG(3, 4))
 	var all []damage
@@ -207,9 +207,9 @@ func damages(t *testing.T, dir string) []damage {
 	return all
 }
 
-// mustBeNoticed reports whether the damage affects data or checksums, so that it has to be detected. Other damage
+// mustBeDetected reports whether the damage affects data or checksums, so that it has to be detected. Other damage
 // might be harmless, for example in the zeros at the end of a log.
-func (d damage) mustBeNoticed() bool {
+func (d damage) mustBeDetected() bool {
 	switch filepath.Ext(d.file) {
 	case ".sst":
 		return true
@@ -222,21 +222,21 @@ func (d damage) mustBeNoticed() bool {
 }
 
 // Damage should either be detected or be harmless. It must never change data or lose acknowledged groups.
-func TestDamageIsNeverTakenForData(t *testing.T) {
+func TestDamageIsDetectedOrHarmless(t *testing.T) {
 	acked := newHistory(560)
 	dir := acked.write(t)
 	if tables, _ := filepath.Glob(filepath.Join(dir, "*.sst")); len(tables) == 0 {
 		t.Fatal("no table was flushed")
 	}
-	for _, d := range damages(t, dir) {
+	for _, d := range sampleDamages(t, dir) {
 		t.Run(d.String(), func(t *testing.T) {
 			t.Parallel()
-			spoilt := copyDir(t, dir)
-			if err := d.apply(spoilt); err != nil {
+			damaged := copyDir(t, dir)
+			if err := d.apply(damaged); err != nil {
 				t.Fatal(err)
 			}
-			err := openAndCheck(spoilt, acked)
-			if err == nil && d.mustBeNoticed() {
+			err := openAndCheck(damaged, acked)
+			if err == nil && d.mustBeDetected() {
 				t.Fatal("the damage went unnoticed")
 			}
 			if err != nil && !errors.Is(err, storage.ErrDamaged) {

@@ -19,7 +19,7 @@ func TestFullDisk(t *testing.T) {
 	t.Cleanup(func() { _ = unix.Unmount(mount, unix.MNT_DETACH) })
 	o := damageOptions(filepath.Join(mount, "data"))
 	o.FreeReserveBytes = 7 << 20
-	s := createBadger(t, o)
+	s := createStore(t, o)
 	saved, err := saveUntilError(s, 0)
 	wantError(t, err, storage.ErrNoSpace, "MiB are free", o.Dir)
 	if saved < 100 {
@@ -40,7 +40,7 @@ func TestFullDisk(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := newHistory(saved + 1).check(openBadger(t, o)); err != nil {
+	if err := newHistory(saved + 1).check(openStore(t, o)); err != nil {
 		t.Fatalf("after reopening: %v", err)
 	}
 }

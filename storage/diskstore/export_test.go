@@ -8,7 +8,7 @@ var ErrStopped = errors.New("stopped")
 // StopAfter makes a store with these options fail after this number of transactions, as if the process had been
 // killed.
 func StopAfter(o *Options, transactions int) {
-	o.step = func() error {
+	o.stepHook = func() error {
 		if transactions--; transactions < 0 {
 			return ErrStopped
 		}
@@ -17,14 +17,14 @@ func StopAfter(o *Options, transactions int) {
 }
 
 // StopAfter does the same for an open store.
-func (b *Store) StopAfter(transactions int) { StopAfter(&b.opts, transactions) }
+func (s *Store) StopAfter(transactions int) { StopAfter(&s.opts, transactions) }
 
 // Abandon ends the goroutines of a stopped store. It might still write to the directory, so the test should use a
 // copy.
-func (b *Store) Abandon() { _ = b.db.Close() }
+func (s *Store) Abandon() { _ = s.db.Close() }
 
 // Dir returns the data directory.
-func (b *Store) Dir() string { return b.opts.Dir }
+func (s *Store) Dir() string { return s.opts.Dir }
 
-// Impatient disables the retries of a scrub.
-func (b *Store) Impatient() { b.patience = 2 }
+// ShortenScrubRetries disables the retries of a scrub.
+func (s *Store) ShortenScrubRetries() { s.scrubRetries = 2 }

@@ -23,7 +23,7 @@ func listDir(dir string) ([]string, error) {
 	var names []string
 	for _, e := range entries {
 		switch e.Name() {
-		case "lost+found", identityName + ".tmp", condemnedName + ".tmp":
+		case "lost+found", identityName + ".tmp", retiredName + ".tmp":
 		default:
 			names = append(names, e.Name())
 		}
@@ -79,9 +79,9 @@ func lockDir(dir string) (*os.File, error) {
 	return nil, errors.Join(err, file.Close())
 }
 
-// refuseRunning returns an error if Badger holds its own lock, which is on the directory itself. After the Close of a
+// checkBadgerStopped returns an error if Badger holds its own lock, which is on the directory itself. After the Close of a
 // failed store, Badger may still flush and compact, so we must not change its files.
-func refuseRunning(dir string) error {
+func checkBadgerStopped(dir string) error {
 	file, err := os.Open(dir)
 	if err != nil {
 		return fmt.Errorf("storage: open the data directory: %w", err)

@@ -23,8 +23,8 @@ var (
 	flipSeed = flag.Uint64("storage.flipseed", 1, "where TestFlippedBits flips them")
 )
 
-// flip is a flipped bit and its outcome.
-type flip struct {
+// bitFlip is a flipped bit and its outcome.
+type bitFlip struct {
 	file    string
 	offset  int64
 	bit     int
@@ -41,8 +41,8 @@ const (
 	harmless        = "harmless"
 )
 
-// flippable returns the files of a directory with their sizes, including and excluding the zeros at the end.
-func flippable(t *testing.T, dir string) (files []flippableFile) {
+// flippableFiles returns the files of a directory with their sizes, including and excluding the zeros at the end.
+func flippableFiles(t *testing.T, dir string) (files []flippableFile) {
 	t.Helper()
 	for _, name := range filesIn(t, dir) {
 		content, err := os.ReadFile(filepath.Join(dir, name))
@@ -62,10 +62,10 @@ type flippableFile struct {
 }
 
 // randomFlips chooses the same number of bits for each kind of file. Most of them are not among the zeros at the end.
-func randomFlips(r *rand.Rand, files []flippableFile) (all []flip) {
+func randomFlips(r *rand.Rand, files []flippableFile) (all []bitFlip) {
 	kinds := map[string][]flippableFile{}
 	for _, f := range files {
-		kinds[kind(f.name)] = append(kinds[kind(f.name)], f)
+		kinds[fileKind(f.name)] = append(kinds[fileKind(f.name)], f)
 	}
 	for _, name := range slices.Sorted(maps.Keys(kinds)) {
 		for range *flips {
@@ -73,13 +73,13 @@ func randomFlips(r *rand.Rand, files []flippableFile) (all []flip) {
 			if r.IntN(4) == 0 {
 				f.data = f.size
 			}
-			all = append(all, flip{file: f.name, offset: r.Int64N(f.data), bit: r.IntN(8)})
+			all = append(all, bitFlip{file: f.name, offset: r.Int64N(f.data), bit: r.IntN(8)})
 		}
 	}
 	return all
 }
 
-func (f *flip) apply(dir string) error {
+func (f *bitFlip) apply(dir string) error {
 	file, err := os.OpenFile(filepath.Join(dir, f.file), os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -93,15 +93,15 @@ func (f *flip) apply(dir string) error {
 	return errors.Join(err, file.Close())
 }
 
-// judge opens the directory, reads all data, and saves more. If the store can be opened, all acknowledged data must
+// classify opens the directory, reads all data, and saves more. If the store can be opened, all acknowledged data must
 // be there.
-func (f *flip) judge(t *testing.T, dir string, want func(storage.Store) error) {
+func (f *bitFlip) classify(t *testing.T, dir string, want func(storage.Store) error) {
 	t.Helper()
 	s, err := diskstore.Open(damageOptions(dir))
 	if err != nil {
 		f.outcome, f.err = refusedAtOpen, err
 	} else {
-		s.Impatient()
+		s.ShortenScrubRetries()
 		f.outcome = harmless
 		if err = want(s); err != nil {
 			f.outcome, f.err = detectedAtRead, err
@@ -131,20 +131,20 @@ func TestFlippedBits(t *testing.T) {
 	longtest.Only(t, "opens a store for each bit")
 	for _, d := range flipDirectories(t) {
 		t.Run(d.name, func(t *testing.T) {
-			files := flippable(t, d.dir)
+			files := flippableFiles(t, d.dir)
 			r := rand.New(rand.NewPCG(*flipSeed, 5))
 			table := map[string]int{}
 			for _, f := range randomFlips(r, files) {
-				spoilt := copyDir(t, d.dir)
-				if err := f.apply(spoilt); err != nil {
+				damaged := copyDir(t, d.dir)
+				if err := f.apply(damaged); err != nil {
 					t.Fatal(err)
 				}
-				f.judge(t, spoilt, d.want)
-				table[fmt.Sprintf("%-12s %s", kind(f.file), f.outcome)]++
+				f.classify(t, damaged, d.want)
+				table[fmt.Sprintf("%-12s %s", fileKind(f.file), f.outcome)]++
 				if f.outcome == harmless {
 					t.Logf("harmless: bit %d of byte %d of %s", f.bit, f.offset, f.file)
 				}
-				if err := os.RemoveAll(spoilt); err != nil {
+				if err := os.RemoveAll(damaged); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -161,7 +161,7 @@ func TestFlippedBits(t *testing.T) {
 	}
 }
 
-func kind(file string) string {
+func fileKind(file string) string {
 	if ext := filepath.Ext(file); ext != "" {
 		return filepath.Join(filepath.Dir(file), "*"+ext)
 	}
@@ -180,21 +180,21 @@ func flipDirectories(t *testing.T) []flipDirectory {
 	acked := newHistory(560)
 	killed := acked.write(t)
 	closed := copyDir(t, killed)
-	if err := openBadger(t, damageOptions(closed)).Close(); err != nil {
+	if err := openStore(t, damageOptions(closed)).Close(); err != nil {
 		t.Fatal(err)
 	}
-	two, want := twoLogs(t)
-	large, before := inLargeSave(t)
+	two, want := dirWithTwoLogs(t)
+	large, before := dirKilledInLargeSave(t)
 	return []flipDirectory{
 		{"killed", killed, acked.check}, {"closed", closed, acked.check},
 		{"killed with two logs", two, want.check}, {"killed in a large save", large, before},
 	}
 }
 
-// twoLogs returns a directory in which the older of two memory tables was being flushed when the process was killed.
+// dirWithTwoLogs returns a directory in which the older of two memory tables was being flushed when the process was killed.
 // All groups of the older log had already been deleted. Thus, the log of groups has no gap that would reveal that
 // writes of the state are missing.
-func twoLogs(t *testing.T) (dir string, want history) {
+func dirWithTwoLogs(t *testing.T) (dir string, want history) {
 	t.Helper()
 	const older, all = 40, 60
 	want = newHistory(all)
@@ -203,7 +203,7 @@ func twoLogs(t *testing.T) (dir string, want history) {
 	}
 	want.batches[all-10].DropGroups, want.dropped = older+5, older+5
 	first := filepath.Join(t.TempDir(), "first")
-	s := createBadger(t, damageOptions(first))
+	s := createStore(t, damageOptions(first))
 	for _, b := range want.batches[:older] {
 		if err := s.Save(b); err != nil {
 			t.Fatal(err)
@@ -211,7 +211,7 @@ func twoLogs(t *testing.T) (dir string, want history) {
 	}
 	first = copyDir(t, first)
 	dir = copyDir(t, first)
-	s = openBadger(t, damageOptions(dir))
+	s = openStore(t, damageOptions(dir))
 	for _, b := range want.batches[older:] {
 		if err := s.Save(b); err != nil {
 			t.Fatal(err)
@@ -240,24 +240,24 @@ func twoLogs(t *testing.T) (dir string, want history) {
 	return dir, want
 }
 
-// inLargeSave returns a directory whose process was killed during a large change, so the group should not be there.
+// dirKilledInLargeSave returns a directory whose process was killed during a large change, so the group should not be there.
 // There is also a staged state.
-func inLargeSave(t *testing.T) (dir string, check func(storage.Store) error) {
+func dirKilledInLargeSave(t *testing.T) (dir string, check func(storage.Store) error) {
 	t.Helper()
 	const groups = 40
 	want := newHistory(groups)
 	dir = want.write(t)
 	staged := largeBatch(groups).Writes
-	s := openBadger(t, damageOptions(dir))
+	s := openStore(t, damageOptions(dir))
 	if err := errors.Join(s.Stage(staged, []byte("all")), s.Close()); err != nil {
 		t.Fatal(err)
 	}
-	s = openBadger(t, damageOptions(dir))
-	left, stopped := stopAfter(t, s, dir, 4, func() error { return s.Save(largeBatch(groups + 1)) })
+	s = openStore(t, damageOptions(dir))
+	crashedDir, stopped := stopAfter(t, s, dir, 4, func() error { return s.Save(largeBatch(groups + 1)) })
 	if !stopped {
 		t.Fatal("the batch took fewer than five steps")
 	}
-	return left, func(s storage.Store) error {
+	return crashedDir, func(s storage.Store) error {
 		if err := want.check(s); err != nil {
 			return err
 		}
@@ -281,7 +281,7 @@ func inLargeSave(t *testing.T) (dir string, check func(storage.Store) error) {
 func TestFlippedWhileRunning(t *testing.T) {
 	acked := newHistory(60)
 	dir := filepath.Join(t.TempDir(), "data")
-	s := createBadger(t, damageOptions(dir))
+	s := createStore(t, damageOptions(dir))
 	for _, b := range acked.batches[:40] {
 		if err := s.Save(b); err != nil {
 			t.Fatal(err)
@@ -290,20 +290,20 @@ func TestFlippedWhileRunning(t *testing.T) {
 	if err := s.Close(); err != nil { // now there is one table, and nothing to compact
 		t.Fatal(err)
 	}
-	s = openBadger(t, damageOptions(dir))
+	s = openStore(t, damageOptions(dir))
 	for _, b := range acked.batches[40:] {
 		if err := s.Save(b); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s.Impatient()
-	files := flippable(t, dir)
+	s.ShortenScrubRetries()
+	files := flippableFiles(t, dir)
 	r := rand.New(rand.NewPCG(*flipSeed, 6))
 	if err := scrubAll(s, 64<<10); err != nil {
 		t.Fatal(err)
 	}
 	table := map[string]int{}
-	format := flip{file: "identity", offset: int64(len("epaxos-storage "))} // looks like another version
+	format := bitFlip{file: "identity", offset: int64(len("epaxos-storage "))} // looks like another version
 	for _, f := range append(randomFlips(r, files), format) {
 		if err := f.apply(dir); err != nil {
 			t.Fatal(err)
@@ -316,9 +316,9 @@ func TestFlippedWhileRunning(t *testing.T) {
 		case err == nil && refused != nil:
 			t.Errorf("bit %d of byte %d of %s is not detected until the next start: %v", f.bit, f.offset, f.file, refused)
 		case err == nil:
-			table[kind(f.file)+" harmless"]++
+			table[fileKind(f.file)+" harmless"]++
 		default:
-			table[kind(f.file)+" detected by scrub"]++
+			table[fileKind(f.file)+" detected by scrub"]++
 		}
 		if err := f.apply(dir); err != nil {
 			t.Fatal(err)

@@ -27,7 +27,7 @@ const (
 	metaBytes        = 1 + 1 + 6*8 + 16 + 4 + 8 + 4
 )
 
-var crcState = crc32.MakeTable(crc32.Castagnoli)
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // The version of a commit to Badger contains the group in the upper bits. The lower ones contain a step, which is
 // incremented if several attempts are required for the changes of one group (see large.go). To see the state at a
@@ -44,7 +44,7 @@ func appendStateKey(b []byte, generation byte, key []byte) []byte {
 }
 
 func stateChecksum(storedKey, value []byte) uint32 {
-	return crc32.Update(crc32.Checksum(storedKey, crcState), crcState, value)
+	return crc32.Update(crc32.Checksum(storedKey, castagnoli), castagnoli, value)
 }
 
 // parseStateValue verifies the checksum of what is stored in Badger for a key: the value, or a pointer to it. The
@@ -99,14 +99,14 @@ func (m meta) encode() []byte {
 	b = append(b, m.identity.Cluster[:]...)
 	b = binary.BigEndian.AppendUint32(b, m.identity.Replica)
 	b = binary.BigEndian.AppendUint64(b, m.identity.Incarnation)
-	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crcState))
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 func parseMeta(b []byte) (m meta, err error) {
 	if len(b) > 0 && b[0] != metaVersion {
 		return m, fmt.Errorf("%w: the database has format %d, this program reads %d", storage.ErrFormat, b[0], metaVersion)
 	}
-	if len(b) != metaBytes || binary.BigEndian.Uint32(b[metaBytes-4:]) != crc32.Checksum(b[:metaBytes-4], crcState) {
+	if len(b) != metaBytes || binary.BigEndian.Uint32(b[metaBytes-4:]) != crc32.Checksum(b[:metaBytes-4], castagnoli) {
 		return m, fmt.Errorf("%w: the meta record does not fit its checksum", storage.ErrDamaged)
 	}
 	m.generation = b[1]

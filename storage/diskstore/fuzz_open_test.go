@@ -14,7 +14,7 @@ import (
 // FuzzOpen changes or truncates a file of a data directory, including those of Badger. The store must either contain
 // all acknowledged data, or return an error about the damage.
 func FuzzOpen(f *testing.F) {
-	dir, acked := directory(f)
+	dir, acked := killedStoreDir(f)
 	var names []string
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() {
@@ -31,8 +31,8 @@ func FuzzOpen(f *testing.F) {
 		f.Add(file, uint32(200), []byte{1, 2, 3, 4}, false)
 	}
 	f.Fuzz(func(t *testing.T, file byte, offset uint32, change []byte, cut bool) {
-		spoilt := copyDir(t, dir)
-		path := filepath.Join(spoilt, names[int(file)%len(names)])
+		damaged := copyDir(t, dir)
+		path := filepath.Join(damaged, names[int(file)%len(names)])
 		content, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
@@ -50,7 +50,7 @@ func FuzzOpen(f *testing.F) {
 		if err := os.WriteFile(path, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := openAndCheck(spoilt, acked); err != nil && !errors.Is(err, storage.ErrDamaged) &&
+		if err := openAndCheck(damaged, acked); err != nil && !errors.Is(err, storage.ErrDamaged) &&
 			!errors.Is(err, storage.ErrFormat) {
 			t.Errorf("violation of durability: %s changed at %d: %v, want ErrDamaged, ErrFormat or no error",
 				filepath.Base(path), at, err)
@@ -58,9 +58,9 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// directory returns the directory of a killed store with a table and an unflushed log, and the data that it should
+// killedStoreDir returns the directory of a killed store with a table and an unflushed log, and the data that it should
 // contain.
-func directory(f *testing.F) (string, history) {
+func killedStoreDir(f *testing.F) (string, history) {
 	f.Helper()
 	o := damageOptions(filepath.Join(f.TempDir(), "data"))
 	if err := diskstore.Create(o); err != nil {

@@ -28,8 +28,8 @@ func wantDamageOrNil(t *testing.T, err error) {
 
 // FuzzIdentity checks that an identity is only accepted if it is encoded exactly as we would write it.
 func FuzzIdentity(f *testing.F) {
-	for _, ran := range []started{false, true} {
-		whole := encodeIdentity(goldenIdentity, ran, 1)
+	for _, started := range []hasStarted{false, true} {
+		whole := encodeIdentity(goldenIdentity, started, 1)
 		f.Add(whole, false)
 		f.Add(whole[:bytes.LastIndex(whole, []byte("checksum"))], true)
 	}
@@ -37,13 +37,13 @@ func FuzzIdentity(f *testing.F) {
 	f.Add([]byte("epaxos-storage 1\ncluster 00\nreplica -1\nincarnation 99999999999999999999\nstate ?\n"), true)
 	f.Fuzz(func(t *testing.T, b []byte, seal bool) {
 		if seal {
-			b = fmt.Appendf(bytes.Clone(b), "checksum %08x\n", crc32.Checksum(b, crcState))
+			b = fmt.Appendf(bytes.Clone(b), "checksum %08x\n", crc32.Checksum(b, castagnoli))
 		}
 		hostile.Cheap(t, hostile.Factor, len(b), func() { _, _, _ = parseIdentity(b) })
-		id, ran, err := parseIdentity(b)
+		id, started, err := parseIdentity(b)
 		wantDamageOrNil(t, err)
-		if err == nil && !bytes.Equal(encodeIdentity(id, ran, 1), b) && !bytes.Equal(encodeIdentity(id, ran, 2), b) {
-			t.Errorf("violation of integrity: %q was read as %v, started %v", b, id, ran)
+		if err == nil && !bytes.Equal(encodeIdentity(id, started, 1), b) && !bytes.Equal(encodeIdentity(id, started, 2), b) {
+			t.Errorf("violation of integrity: %q was read as %v, started %v", b, id, started)
 		}
 		if err != nil && id != (Identity{}) && errors.Is(err, storage.ErrDamaged) {
 			t.Errorf("violation of integrity: a damaged identity was read as %v", id)
@@ -61,7 +61,7 @@ func FuzzMeta(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, seal bool) {
 		if seal && len(b) >= 4 {
 			b = bytes.Clone(b)
-			binary.BigEndian.PutUint32(b[len(b)-4:], crc32.Checksum(b[:len(b)-4], crcState))
+			binary.BigEndian.PutUint32(b[len(b)-4:], crc32.Checksum(b[:len(b)-4], castagnoli))
 		}
 		hostile.Cheap(t, hostile.Factor, len(b), func() { _, _ = parseMeta(b) })
 		m, err := parseMeta(b)
@@ -83,19 +83,19 @@ func FuzzMark(f *testing.F) {
 			b := file[at : at+markSlotBytes]
 			copy(b, content)
 			if seal {
-				binary.BigEndian.PutUint32(b[16:], crc32.Checksum(b[:16], crcState))
+				binary.BigEndian.PutUint32(b[16:], crc32.Checksum(b[:16], castagnoli))
 			}
 		}
 		slot(0, first, sealFirst)
 		slot(markSlotSpacing, second, sealSecond)
 		for _, size := range []int{markFileBytes, markSlotSpacing, markSlotBytes, 3} {
-			sound := sealFirst && size >= markSlotBytes || sealSecond && size == markFileBytes
-			number, moves, err := readMark(bytes.NewReader(file[:size]))
+			valid := sealFirst && size >= markSlotBytes || sealSecond && size == markFileBytes
+			number, sequence, err := readMark(bytes.NewReader(file[:size]))
 			wantDamageOrNil(t, err)
-			if sound && err != nil {
+			if valid && err != nil {
 				t.Fatalf("violation of integrity: a sound slot was not read: %v", err)
 			}
-			if sealFirst && err == nil && moves == binary.BigEndian.Uint64(file[8:]) &&
+			if sealFirst && err == nil && sequence == binary.BigEndian.Uint64(file[8:]) &&
 				number < binary.BigEndian.Uint64(file) && size < markFileBytes {
 				t.Fatalf("violation of durability: the mark went back to %d", number)
 			}
@@ -158,8 +158,8 @@ func FuzzVerifyTable(f *testing.F) {
 	if err := verifyTableData(data); err != nil {
 		f.Fatalf("a sound table is refused: %v", err)
 	}
-	rest, _, _ := cutTail(data)
-	blocks, index, _ := cutTail(rest)
+	rest, _, _ := cutLastField(data)
+	blocks, index, _ := cutLastField(rest)
 	f.Add(blocks, index, true)
 	f.Add(blocks, index, false)
 	f.Add(blocks[:len(blocks)/2], index, true)
@@ -169,7 +169,7 @@ func FuzzVerifyTable(f *testing.F) {
 		if seal {
 			table = binary.BigEndian.AppendUint32(table, uint32(len(index)))
 			var sum []byte
-			if s := crc32.Checksum(index, crcState); s != 0 {
+			if s := crc32.Checksum(index, castagnoli); s != 0 {
 				sum = binary.AppendUvarint([]byte{2 << 3}, uint64(s))
 			}
 			table = binary.BigEndian.AppendUint32(append(table, sum...), uint32(len(sum)))
@@ -180,7 +180,7 @@ func FuzzVerifyTable(f *testing.F) {
 
 // FuzzAttempt checks that an attempt is only accepted if it is encoded exactly as we would write it.
 func FuzzAttempt(f *testing.F) {
-	f.Add(attempt{group: 7, step: 2, undone: true}.encode(), false)
+	f.Add(commitAttempt{group: 7, step: 2, undone: true}.encode(), false)
 	f.Add(make([]byte, attemptBytes), true)
 	f.Fuzz(func(t *testing.T, b []byte, seal bool) {
 		if seal && len(b) >= 4 {
@@ -199,7 +199,7 @@ func FuzzAttempt(f *testing.F) {
 func FuzzStaged(f *testing.F) {
 	r := stagedRecord{seq: 258, active: true, generation: 2, note: []byte("note")}
 	f.Add(r.key(), r.encode(), false)
-	f.Add(r.key(), r.ended().encode(), true)
+	f.Add(r.key(), r.deactivated().encode(), true)
 	f.Add([]byte("n"), []byte{}, true)
 	f.Fuzz(func(t *testing.T, key, value []byte, seal bool) {
 		if seal && len(value) >= 4 {
@@ -220,7 +220,7 @@ func FuzzValues(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x0d\x00\x03\x00\x00\x00\x05s\x01kabcd"))
 	f.Add([]byte("\x00\x00\x00\x03"))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		err := eachValue(segment.Place{Offset: 40}, body, func(key []byte, at segment.Place, value []byte) error {
+		err := eachValue(segment.Location{Offset: 40}, body, func(key []byte, at segment.Location, value []byte) error {
 			if from := at.Offset - 40; len(key) < 2 || !bytes.Equal(body[from:from+int64(len(value))], value) {
 				t.Errorf("the value of key %q is not at %d", key, from)
 			}

@@ -11,45 +11,45 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// gaps is used to remember ranges of the state that don't contain any key. Badger keeps deleted keys until they are
+// gapCache is used to remember ranges of the state that don't contain any key. Badger keeps deleted keys until they are
 // compacted, and a scan has to skip them one by one. If a queue once had a hundred thousand items, each scan of it
 // would take a tenth of a second without gaps.
-type gaps struct {
-	mu     sync.Mutex
-	known  []gap  // in the newest group, ascending and disjoint; replaced on each change, never modified
-	newest uint64 // the group that is saved, or is being saved
-	puts   []put  // the latest ones, so that we can learn gaps that were found in an earlier group
-	bytes  int    // of puts
-	since  uint64 // puts contains the keys of all later groups
+type gapCache struct {
+	mu         sync.Mutex
+	known      []gap       // in the newest group, ascending and disjoint; replaced on each change, never modified
+	newest     uint64      // the group that is saved, or is being saved
+	recentPuts []recentPut // the latest ones, so that we can learn gaps that were found in an earlier group
+	putsBytes  int         // of puts
+	since      uint64      // puts contains the keys of all later groups
 }
 
 // gap is a range [from, to) without keys. If to is empty, there is no upper bound.
 type gap struct{ from, to string }
 
-type put struct {
+type recentPut struct {
 	group uint64
 	key   string
 }
 
 const (
 	gapsMax = 1 << 10
-	// putsBytesMax limits the memory for puts, each of which takes putBytes and its key.
-	putsBytesMax = 1 << 20
-	putBytes     = 32
+	// putsBytesMax limits the memory for puts, each of which takes recentPutBytes and its key.
+	putsBytesMax   = 1 << 20
+	recentPutBytes = 32
 )
 
-// gapAfter is the number of deleted keys and old versions from which a scan remembers the gap that they are in.
-var gapAfter = 64
+// gapSkippedMin is the number of deleted keys and old versions from which a scan remembers the gap that they are in.
+var gapSkippedMin = 64
 
-// seekAfter is the number of old versions of a key from which it is faster to seek the next key.
-const seekAfter = 8
+// seekVersionsMin is the number of old versions of a key from which it is faster to seek the next key.
+const seekVersionsMin = 8
 
-// skip returns the first place at or after this one that is not in a gap. If ended is true, no key follows.
-func skip(known []gap, place []byte) (next []byte, ended bool) {
-	at := sort.Search(len(known), func(i int) bool { return known[i].from > string(place) }) - 1
+// skipGaps returns the first place at or after this one that is not in a gap. If ended is true, no key follows.
+func skipGaps(known []gap, pos []byte) (next []byte, ended bool) {
+	at := sort.Search(len(known), func(i int) bool { return known[i].from > string(pos) }) - 1
 	switch {
-	case at < 0 || known[at].to != "" && known[at].to <= string(place):
-		return place, false
+	case at < 0 || known[at].to != "" && known[at].to <= string(pos):
+		return pos, false
 	case known[at].to == "":
 		return nil, true
 	default:
@@ -57,35 +57,35 @@ func skip(known []gap, place []byte) (next []byte, ended bool) {
 	}
 }
 
-// save updates the gaps before a group is saved.
-func (g *gaps) save(group uint64, batch *storage.Batch) {
+// applyBatch updates the gaps before a group is saved.
+func (g *gapCache) applyBatch(group uint64, batch *storage.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.newest = group
 	if batch.Adopt {
-		g.known, g.puts, g.bytes, g.since = nil, nil, 0, group
+		g.known, g.recentPuts, g.putsBytes, g.since = nil, nil, 0, group
 		return
 	}
-	before := len(g.puts)
+	before := len(g.recentPuts)
 	for i := range batch.Writes {
 		if w := &batch.Writes[i]; !w.Delete {
-			g.puts = append(g.puts, put{group, string(w.Key)})
-			g.bytes += putBytes + len(w.Key)
+			g.recentPuts = append(g.recentPuts, recentPut{group, string(w.Key)})
+			g.putsBytes += recentPutBytes + len(w.Key)
 		}
 	}
-	g.cut(g.puts[before:])
-	if g.bytes <= putsBytesMax {
+	g.splitAt(g.recentPuts[before:])
+	if g.putsBytes <= putsBytesMax {
 		return
 	}
-	for ; g.bytes > putsBytesMax/2; g.puts = g.puts[1:] {
-		g.since = g.puts[0].group
-		g.bytes -= putBytes + len(g.puts[0].key)
+	for ; g.putsBytes > putsBytesMax/2; g.recentPuts = g.recentPuts[1:] {
+		g.since = g.recentPuts[0].group
+		g.putsBytes -= recentPutBytes + len(g.recentPuts[0].key)
 	}
-	g.puts = slices.Clone(g.puts)
+	g.recentPuts = slices.Clone(g.recentPuts)
 }
 
-// of returns the gaps if group is the newest one.
-func (g *gaps) of(group uint64) []gap {
+// atGroup returns the gaps if group is the newest one.
+func (g *gapCache) atGroup(group uint64) []gap {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if group != g.newest {
@@ -94,42 +94,42 @@ func (g *gaps) of(group uint64) []gap {
 	return g.known
 }
 
-// learn adds gaps that a scan found in the state at a group.
-func (g *gaps) learn(group uint64, found []gap) {
+// addFound adds gaps that a scan found in the state at a group.
+func (g *gapCache) addFound(group uint64, found []gap) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(found) == 0 || group < g.since {
 		return
 	}
-	for _, one := range found {
-		if one.from != one.to || one.to == "" {
-			g.add(one)
+	for _, entry := range found {
+		if entry.from != entry.to || entry.to == "" {
+			g.add(entry)
 		}
 	}
-	later := sort.Search(len(g.puts), func(i int) bool { return g.puts[i].group > group })
-	g.cut(g.puts[later:])
+	later := sort.Search(len(g.recentPuts), func(i int) bool { return g.recentPuts[i].group > group })
+	g.splitAt(g.recentPuts[later:])
 }
 
 // add adds a gap. If it touches existing ones, they are merged.
-func (g *gaps) add(one gap) {
-	first := sort.Search(len(g.known), func(i int) bool { return g.known[i].to == "" || g.known[i].to >= one.from })
-	behind := first
-	for ; behind < len(g.known) && (one.to == "" || g.known[behind].from <= one.to); behind++ {
-		one.from = min(one.from, g.known[behind].from)
-		if to := g.known[behind].to; to == "" || one.to != "" && to > one.to {
-			one.to = to
+func (g *gapCache) add(entry gap) {
+	first := sort.Search(len(g.known), func(i int) bool { return g.known[i].to == "" || g.known[i].to >= entry.from })
+	end := first
+	for ; end < len(g.known) && (entry.to == "" || g.known[end].from <= entry.to); end++ {
+		entry.from = min(entry.from, g.known[end].from)
+		if to := g.known[end].to; to == "" || entry.to != "" && to > entry.to {
+			entry.to = to
 		}
 	}
 	if len(g.known) >= gapsMax {
-		g.known = []gap{one} // scans will find the other ones again if necessary
+		g.known = []gap{entry} // scans will find the other ones again if necessary
 		return
 	}
-	g.known = slices.Concat(g.known[:first], []gap{one}, g.known[behind:])
+	g.known = slices.Concat(g.known[:first], []gap{entry}, g.known[end:])
 }
 
-// cut removes keys from the gaps that contain them. If there are many gaps, it only keeps what is behind the last key.
+// splitAt removes keys from the gaps that contain them. If there are many gaps, it only keeps what is behind the last key.
 // Scans will find the rest again if necessary.
-func (g *gaps) cut(puts []put) {
+func (g *gapCache) splitAt(puts []recentPut) {
 	if len(puts) == 0 || len(g.known) == 0 {
 		return
 	}
@@ -140,80 +140,80 @@ func (g *gaps) cut(puts []put) {
 	slices.Sort(keys)
 	full := len(g.known) >= gapsMax
 	known := make([]gap, 0, len(g.known)+len(keys))
-	for _, one := range g.known {
-		at, _ := slices.BinarySearch(keys, one.from)
-		for keys = keys[at:]; len(keys) > 0 && (one.to == "" || keys[0] < one.to); keys = keys[1:] {
-			if one.from < keys[0] && !full {
-				known = append(known, gap{one.from, keys[0]})
+	for _, entry := range g.known {
+		at, _ := slices.BinarySearch(keys, entry.from)
+		for keys = keys[at:]; len(keys) > 0 && (entry.to == "" || keys[0] < entry.to); keys = keys[1:] {
+			if entry.from < keys[0] && !full {
+				known = append(known, gap{entry.from, keys[0]})
 			}
-			one.from = keys[0] + "\x00"
+			entry.from = keys[0] + "\x00"
 		}
-		if one.to == "" || one.from < one.to {
-			known = append(known, one)
+		if entry.to == "" || entry.from < entry.to {
+			known = append(known, entry)
 		}
 	}
 	g.known = known
 }
 
-// scan visits the keys of a state.
+// scanner visits the keys of a state.
 //
 // Its iterator must return all versions. Otherwise, Badger skips deleted keys and old versions itself, one by one. It
 // also reads two keys ahead, so it would do that within known gaps and beyond the end of the range.
-type scan struct {
-	it     *badger.Iterator
-	prefix []byte // of the state keys
-	values valueReader
-	known  []gap
-	found  []gap // new ones
+type scanner struct {
+	it        *badger.Iterator
+	prefix    []byte // of the state keys
+	values    valueReader
+	knownGaps []gap
+	foundGaps []gap // new ones
 
-	place   []byte // all keys before it are done
-	gapFrom []byte // after the last key that exists
-	skipped int    // entries since gapFrom
+	position []byte // all keys before it are done
+	gapFrom  []byte // after the last key that exists
+	skipped  int    // entries since gapFrom
 }
 
 // run visits the keys in [from, to), ascending.
-func (s *scan) run(from, to []byte, visit storage.HeadVisitor) error {
-	s.place, s.gapFrom = slices.Clone(from), slices.Clone(from)
+func (s *scanner) run(from, to []byte, visit storage.HeadVisitor) error {
+	s.position, s.gapFrom = slices.Clone(from), slices.Clone(from)
 	for {
-		next, ended := skip(s.known, s.place)
+		next, ended := skipGaps(s.knownGaps, s.position)
 		if ended || to != nil && bytes.Compare(next, to) >= 0 {
-			s.note(next, ended)
+			s.recordGap(next, ended)
 			return nil
 		}
-		s.place = slices.Clone(next)
-		jumps, err := s.on(to, visit)
-		if err != nil || !jumps {
+		s.position = slices.Clone(next)
+		needsSeek, err := s.visitUntilSeek(to, visit)
+		if err != nil || !needsSeek {
 			return err
 		}
 	}
 }
 
-// on visits keys until it is faster to seek, and reports whether that is why it stopped.
-func (s *scan) on(to []byte, visit storage.HeadVisitor) (jumps bool, err error) {
+// visitUntilSeek visits keys until it is faster to seek, and reports whether that is why it stopped.
+func (s *scanner) visitUntilSeek(to []byte, visit storage.HeadVisitor) (needsSeek bool, err error) {
 	ended, versions := true, 0
 	var storedKey, storedValue []byte
 	load := func() ([]byte, error) { return s.values.value(storedKey, storedValue) }
 	step := func(item *badger.Item, stored []byte) error {
 		key := item.Key()[len(s.prefix):]
 		switch {
-		case bytes.Compare(key, s.place) < 0: // an old version
+		case bytes.Compare(key, s.position) < 0: // an old version
 			s.skipped++
 			versions++
-			jumps = versions >= seekAfter
+			needsSeek = versions >= seekVersionsMin
 			return nil
 		case to != nil && bytes.Compare(key, to) >= 0:
-			s.note(key, false)
+			s.recordGap(key, false)
 			return errStop
 		}
-		s.place, versions = append(append(s.place[:0], key...), 0), 0
-		next, none := skip(s.known, s.place)
-		jumps = none || !bytes.Equal(next, s.place)
+		s.position, versions = append(append(s.position[:0], key...), 0), 0
+		next, none := skipGaps(s.knownGaps, s.position)
+		needsSeek = none || !bytes.Equal(next, s.position)
 		if item.IsDeletedOrExpired() {
 			s.skipped++
 			return nil
 		}
-		s.note(key, false)
-		s.gapFrom, s.skipped = append(s.gapFrom[:0], s.place...), 0
+		s.recordGap(key, false)
+		s.gapFrom, s.skipped = append(s.gapFrom[:0], s.position...), 0
 		storedKey, storedValue = item.Key(), stored
 		head, size, err := s.values.prefix(storedKey, stored, storage.HeadBytes)
 		if err != nil {
@@ -221,24 +221,24 @@ func (s *scan) on(to []byte, visit storage.HeadVisitor) (jumps bool, err error) 
 		}
 		return visit(key, head, size, load)
 	}
-	err = walk(s.it, slices.Concat(s.prefix, s.place), func(item *badger.Item, stored []byte) error {
+	err = walk(s.it, slices.Concat(s.prefix, s.position), func(item *badger.Item, stored []byte) error {
 		err := step(item, stored)
-		if jumps = jumps && err == nil; jumps {
+		if needsSeek = needsSeek && err == nil; needsSeek {
 			err = errStop
 		}
 		ended = err == nil
 		return err
 	})
 	if ended && err == nil {
-		s.note(nil, true)
+		s.recordGap(nil, true)
 	}
-	return jumps, err
+	return needsSeek, err
 }
 
-// note remembers the gap before a key, or up to the end of the state, if the scan has skipped many entries in it.
-func (s *scan) note(key []byte, ended bool) {
+// recordGap remembers the gap before a key, or up to the end of the state, if the scan has skipped many entries in it.
+func (s *scanner) recordGap(key []byte, ended bool) {
 	// A gap must not end with the empty key, because an empty end means that there is no upper bound.
-	if s.skipped >= gapAfter && (ended || len(key) > 0) {
-		s.found = append(s.found, gap{string(s.gapFrom), string(key)})
+	if s.skipped >= gapSkippedMin && (ended || len(key) > 0) {
+		s.foundGaps = append(s.foundGaps, gap{string(s.gapFrom), string(key)})
 	}
 }

@@ -12,13 +12,13 @@ import (
 )
 
 // In the tests of this package, scans remember every gap.
-func init() { gapAfter = 0 }
+func init() { gapSkippedMin = 0 }
 
 // TestGapsHoldNoKey checks that a gap never contains an existing key, regardless of when it was learned. It also
 // checks that gaps are not lost if they would be found again by a scan.
 func TestGapsHoldNoKey(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var g gaps
+		var g gapCache
 		states := []map[string]bool{{}} // by group
 		key := func(what string) string {
 			return fmt.Sprintf("%02d", rapid.IntRange(0, 30).Draw(t, what))
@@ -35,11 +35,11 @@ func TestGapsHoldNoKey(t *testing.T) {
 						state[string(w.Key)] = true
 					}
 				}
-				g.save(uint64(newest+1), &batch)
+				g.applyBatch(uint64(newest+1), &batch)
 				states = append(states, state)
 			} else {
 				group := rapid.IntRange(0, newest).Draw(t, "group")
-				g.learn(uint64(group), []gap{gapAt(states[group], key("place"))})
+				g.addFound(uint64(group), []gap{gapAt(states[group], key("place"))})
 			}
 			checkGaps(t, &g, states[len(states)-1])
 		}
@@ -59,8 +59,8 @@ func TestGapsOfAnEarlierRun(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer b.Close()                     //nolint:errcheck // nothing was written
-	b.gaps.learn(held, []gap{{"", ""}}) // like a slow scan of this state
+	defer b.Close()                        //nolint:errcheck // nothing was written
+	b.gaps.addFound(held, []gap{{"", ""}}) // like a slow scan of this state
 	keys := 0
 	err = b.Scan(nil, nil, func([]byte, []byte) error {
 		keys++
@@ -72,31 +72,31 @@ func TestGapsOfAnEarlierRun(t *testing.T) {
 }
 
 // gapAt returns the range from a place to the next key.
-func gapAt(state map[string]bool, place string) gap {
+func gapAt(state map[string]bool, pos string) gap {
 	for _, key := range slices.Sorted(maps.Keys(state)) {
-		if key >= place {
-			return gap{place, key}
+		if key >= pos {
+			return gap{pos, key}
 		}
 	}
-	return gap{place, ""}
+	return gap{pos, ""}
 }
 
-func checkGaps(t *rapid.T, g *gaps, state map[string]bool) {
+func checkGaps(t *rapid.T, g *gapCache, state map[string]bool) {
 	for key := range state {
-		if next, ended := skip(g.known, []byte(key)); ended || string(next) != key {
+		if next, ended := skipGaps(g.known, []byte(key)); ended || string(next) != key {
 			t.Fatalf("violation of integrity: key %q is in a gap: %q", key, g.known)
 		}
 	}
-	for i, one := range g.known {
-		if one.to != "" && one.from >= one.to || i > 0 && (g.known[i-1].to == "" || g.known[i-1].to > one.from) {
+	for i, entry := range g.known {
+		if entry.to != "" && entry.from >= entry.to || i > 0 && (g.known[i-1].to == "" || g.known[i-1].to > entry.from) {
 			t.Fatalf("violation of integrity: gaps %q", g.known)
 		}
 	}
 }
 
-// TestScansPassOverDeletedKeys checks that the result of a scan does not depend on gaps, for the current state and an
+// TestScansSkipDeletedKeys checks that the result of a scan does not depend on gaps, for the current state and an
 // earlier one.
-func TestScansPassOverDeletedKeys(t *testing.T) {
+func TestScansSkipDeletedKeys(t *testing.T) {
 	o := Options{Dir: t.TempDir(), Identity: Identity{Cluster: [16]byte{1}, Replica: 1, Incarnation: 1}}
 	if err := Create(o); err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ func TestScansPassOverDeletedKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	shows := func(from interface {
+	scanKeys := func(from interface {
 		Scan(from, to []byte, visit func(key, value []byte) error) error
 	}) (keys []string) {
 		t.Helper()
@@ -137,18 +137,18 @@ func TestScansPassOverDeletedKeys(t *testing.T) {
 		save(false, many...)
 		save(true, many...)
 	}
-	for range 2 * seekAfter {
+	for range 2 * seekVersionsMin {
 		save(false, "b", "x")
 	}
 	// The gaps show how far a scan has looked.
 	if err := s.Scan([]byte("a"), []byte("c"), func(_, _ []byte) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	if next, _ := skip(s.gaps.known, []byte("c")); string(next) > "k00000" {
+	if next, _ := skipGaps(s.gaps.known, []byte("c")); string(next) > "k00000" {
 		t.Errorf("a scan has skipped the deleted keys behind its range, up to %q", next)
 	}
 	for range 2 {
-		if got := shows(s); !slices.Equal(got, []string{"b", "x"}) {
+		if got := scanKeys(s); !slices.Equal(got, []string{"b", "x"}) {
 			t.Fatalf("violation of integrity: a scan shows %q", got)
 		}
 	}
@@ -159,24 +159,24 @@ func TestScansPassOverDeletedKeys(t *testing.T) {
 	defer past.Close()
 	save(false, "k10000")
 	save(true, "x")
-	if got := shows(s); !slices.Equal(got, []string{"b", "k10000"}) {
+	if got := scanKeys(s); !slices.Equal(got, []string{"b", "k10000"}) {
 		t.Errorf("violation of integrity: a scan shows %q", got)
 	}
-	if got := shows(past); !slices.Equal(got, []string{"b", "x"}) {
+	if got := scanKeys(past); !slices.Equal(got, []string{"b", "x"}) {
 		t.Errorf("violation of integrity: an earlier state shows %q", got)
 	}
-	if got := shows(s); !slices.Equal(got, []string{"b", "k10000"}) {
+	if got := scanKeys(s); !slices.Equal(got, []string{"b", "k10000"}) {
 		t.Errorf("violation of integrity: then a scan shows %q", got)
 	}
 }
 
 func TestGapsKeepFewLongKeys(t *testing.T) {
-	var g gaps
+	var g gapCache
 	batch := storage.Batch{Writes: []storage.Write{{Key: make([]byte, 4096)}}}
 	for group := range uint64(1000) {
-		g.save(group+1, &batch)
+		g.applyBatch(group+1, &batch)
 	}
-	if len(g.puts)*4096 > putsBytesMax || g.since != g.puts[0].group-1 {
-		t.Errorf("%d keys are kept since group %d", len(g.puts), g.since)
+	if len(g.recentPuts)*4096 > putsBytesMax || g.since != g.recentPuts[0].group-1 {
+		t.Errorf("%d keys are kept since group %d", len(g.recentPuts), g.since)
 	}
 }

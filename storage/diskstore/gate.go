@@ -6,57 +6,57 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// gate counts the goroutines that are reading, so that Close can wait for them. If a goroutine tried to read after
+// readerGate counts the goroutines that are reading, so that Close can wait for them. If a goroutine tried to read after
 // Badger has unmapped its files, the process would crash.
-type gate struct {
-	mu     sync.Mutex
-	shut   error // the reason if the gate is closed
-	inside int
-	empty  chan struct{} // closed when the last goroutine leaves; nil if nothing waits for this
+type readerGate struct {
+	mu       sync.Mutex
+	closeErr error // the reason if the gate is closed
+	active   int
+	drained  chan struct{} // closed when the last goroutine leaves; nil if nothing waits for this
 }
 
-func (g *gate) enter() error {
+func (g *readerGate) enter() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.shut == nil {
-		g.inside++
+	if g.closeErr == nil {
+		g.active++
 	}
-	return storage.StoppedError(g.shut)
+	return storage.StoppedError(g.closeErr)
 }
 
-func (g *gate) leave() {
+func (g *readerGate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.inside--; g.inside == 0 && g.empty != nil {
-		close(g.empty)
-		g.empty = nil
+	if g.active--; g.active == 0 && g.drained != nil {
+		close(g.drained)
+		g.drained = nil
 	}
 }
 
 // err returns an error if the gate has been closed. Goroutines should then stop reading.
-func (g *gate) err() error {
+func (g *readerGate) err() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return storage.StoppedError(g.shut)
+	return storage.StoppedError(g.closeErr)
 }
 
-func (g *gate) close(why error) {
+func (g *readerGate) close(cause error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.shut = why
+	g.closeErr = cause
 }
 
 // wait returns when all goroutines have stopped reading.
-func (g *gate) wait() {
+func (g *readerGate) wait() {
 	g.mu.Lock()
-	if g.inside == 0 {
+	if g.active == 0 {
 		g.mu.Unlock()
 		return
 	}
-	if g.empty == nil {
-		g.empty = make(chan struct{})
+	if g.drained == nil {
+		g.drained = make(chan struct{})
 	}
-	empty := g.empty
+	empty := g.drained
 	g.mu.Unlock()
 	<-empty
 }

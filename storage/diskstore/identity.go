@@ -19,9 +19,9 @@ const (
 	identityMagic    = "epaxos-storage"
 )
 
-// started reports whether the replica has ever been started with this directory. If it hasn't, there is no database
+// hasStarted reports whether the replica has ever been started with this directory. If it hasn't, there is no database
 // yet. Otherwise, a missing database means that data was lost.
-type started bool
+type hasStarted bool
 
 // Create initializes the data directory of a new replica. The directory must be empty or missing. Since Open only
 // accepts directories that were created in this way, an unmounted disk will not be mistaken for a new replica.
@@ -53,17 +53,17 @@ func ReadIdentity(dir string) (Identity, error) {
 	return id, err
 }
 
-func encodeIdentity(id Identity, ran started, format uint32) []byte {
+func encodeIdentity(id Identity, started hasStarted, format uint32) []byte {
 	state := "created"
-	if ran {
+	if started {
 		state = "started"
 	}
 	b := fmt.Appendf(nil, "%s %d\ncluster %s\nreplica %d\nincarnation %d\nstate %s\n", identityMagic,
 		format, hex.EncodeToString(id.Cluster[:]), id.Replica, id.Incarnation, state)
-	return fmt.Appendf(b, "checksum %08x\n", crc32.Checksum(b, crcState))
+	return fmt.Appendf(b, "checksum %08x\n", crc32.Checksum(b, castagnoli))
 }
 
-func parseIdentity(b []byte) (id Identity, ran started, err error) {
+func parseIdentity(b []byte) (id Identity, started hasStarted, err error) {
 	var format, sum uint32
 	var cluster []byte
 	var state string
@@ -74,21 +74,21 @@ func parseIdentity(b []byte) (id Identity, ran started, err error) {
 	}
 	n, _ = fmt.Sscanf(string(b), identityMagic+" %d\ncluster %x\nreplica %d\nincarnation %d\nstate %s\nchecksum %x\n",
 		&format, &cluster, &id.Replica, &id.Incarnation, &state, &sum)
-	ran = state == "started"
+	started = state == "started"
 	if n == 6 && len(cluster) == len(id.Cluster) {
 		copy(id.Cluster[:], cluster)
 	}
 	// To ensure that every change is noticed, we only accept exactly the bytes that we would write.
-	if n != 6 || !bytes.Equal(b, encodeIdentity(id, ran, format)) {
+	if n != 6 || !bytes.Equal(b, encodeIdentity(id, started, format)) {
 		return Identity{}, false, fmt.Errorf("%w: file %s does not fit its checksum", storage.ErrDamaged, identityName)
 	}
-	return id, ran, nil
+	return id, started, nil
 }
 
-func readIdentity(dir string) (Identity, started, error) {
+func readIdentity(dir string) (Identity, hasStarted, error) {
 	file, err := os.Open(filepath.Join(dir, identityName))
 	if errors.Is(err, os.ErrNotExist) {
-		return Identity{}, false, missingIdentity(dir)
+		return Identity{}, false, missingIdentityError(dir)
 	}
 	if err != nil {
 		return Identity{}, false, fmt.Errorf("storage: read the identity of %s: %w", dir, err)
@@ -101,8 +101,8 @@ func readIdentity(dir string) (Identity, started, error) {
 	return parseIdentity(b)
 }
 
-// missingIdentity returns ErrEmpty, or ErrDamaged if the directory contains other files.
-func missingIdentity(dir string) error {
+// missingIdentityError returns ErrEmpty, or ErrDamaged if the directory contains other files.
+func missingIdentityError(dir string) error {
 	names, err := listDir(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -113,8 +113,8 @@ func missingIdentity(dir string) error {
 	return fmt.Errorf("%w: %s; create the replica first, or mount the disk that holds it", storage.ErrEmpty, dir)
 }
 
-func writeIdentity(dir string, id Identity, ran started) error {
-	if err := writeFileDurably(dir, identityName, encodeIdentity(id, ran, formatVersion)); err != nil {
+func writeIdentity(dir string, id Identity, started hasStarted) error {
+	if err := writeFileDurably(dir, identityName, encodeIdentity(id, started, formatVersion)); err != nil {
 		return fmt.Errorf("storage: write the identity of %s: %w", dir, err)
 	}
 	return nil

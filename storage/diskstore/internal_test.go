@@ -31,7 +31,7 @@ func TestGoldenBytes(t *testing.T) {
 		"meta": {fmt.Sprintf("%x", newMeta(goldenIdentity).encode()), "0101000000000000000100000000000000000000000000000000" +
 			"000000000000000100000000000000000000000000000000" +
 			"000102030405060708090a0b0c0d0e0f0000000300000000000000072e01c6c6"},
-		"attempt":    {fmt.Sprintf("%x", attempt{258, 3, true}.encode()), "000000000000010200030177cb8531"},
+		"attempt":    {fmt.Sprintf("%x", commitAttempt{258, 3, true}.encode()), "000000000000010200030177cb8531"},
 		"staged key": {fmt.Sprintf("%x", golden.key()), "6e0000000000000102"},
 		"staged":     {fmt.Sprintf("%x", golden.encode()), "ecb344f301026e6f7465"},
 		"identity": {string(encodeIdentity(goldenIdentity, true, 1)), "epaxos-storage 1\n" +
@@ -48,13 +48,13 @@ func TestMetaAndIdentityAreReadAsWritten(t *testing.T) {
 	if got, err := parseMeta(m.encode()); err != nil || got != m {
 		t.Errorf("meta: got %+v, %v, want %+v", got, err, m)
 	}
-	a := attempt{group: 7, step: 3, undone: true}
+	a := commitAttempt{group: 7, step: 3, undone: true}
 	if got, err := parseAttempt(a.encode()); err != nil || got != a {
 		t.Errorf("attempt: got %+v, %v, want %+v", got, err, a)
 	}
-	for _, ran := range []started{false, true} {
-		id, gotRan, err := parseIdentity(encodeIdentity(goldenIdentity, ran, 1))
-		if err != nil || id != goldenIdentity || gotRan != ran {
+	for _, started := range []hasStarted{false, true} {
+		id, gotRan, err := parseIdentity(encodeIdentity(goldenIdentity, started, 1))
+		if err != nil || id != goldenIdentity || gotRan != started {
 			t.Errorf("identity: got %v, %v, %v", id, gotRan, err)
 		}
 	}
@@ -71,7 +71,7 @@ func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
 		parse func([]byte) error
 	}{
 		"meta":    {newMeta(goldenIdentity).encode(), func(b []byte) error { _, err := parseMeta(b); return err }},
-		"attempt": {attempt{group: 7}.encode(), func(b []byte) error { _, err := parseAttempt(b); return err }},
+		"attempt": {commitAttempt{group: 7}.encode(), func(b []byte) error { _, err := parseAttempt(b); return err }},
 		"staged": {stagedNote.encode(), func(b []byte) error {
 			_, err := parseStaged(stagedNote.key(), b)
 			return err
@@ -86,9 +86,9 @@ func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		for i := range record.bytes {
-			spoilt := bytes.Clone(record.bytes)
-			spoilt[i] ^= 0x10
-			for what, b := range map[string][]byte{"flipped": spoilt, "cut": record.bytes[:i]} {
+			damaged := bytes.Clone(record.bytes)
+			damaged[i] ^= 0x10
+			for what, b := range map[string][]byte{"flipped": damaged, "cut": record.bytes[:i]} {
 				if err := record.parse(b); !errors.Is(err, storage.ErrDamaged) && !errors.Is(err, storage.ErrFormat) {
 					t.Errorf("%s %s at %d: %v", name, what, i, err)
 				}
@@ -100,7 +100,7 @@ func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
 	}
 }
 
-func TestMark(t *testing.T) {
+func TestMarkSurvivesTornSlot(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := openMark(dir); !errors.Is(err, storage.ErrDamaged) {
 		t.Fatalf("a missing mark: %v", err)
@@ -110,7 +110,7 @@ func TestMark(t *testing.T) {
 		t.Fatal(err)
 	}
 	for number := uint64(1); number <= 5; number++ {
-		if err := m.move(number); err != nil {
+		if err := m.set(number); err != nil {
 			t.Fatal(err)
 		}
 		if got := reopenMark(t, dir); got != number {
@@ -126,7 +126,7 @@ func TestMark(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newest := int(m.moves%2) * markSlotSpacing
+	newest := int(m.sequence%2) * markSlotSpacing
 	for i := range markSlotBytes {
 		torn := bytes.Clone(content)
 		torn[newest+i] ^= 4
@@ -151,7 +151,7 @@ func reopenMark(t *testing.T, dir string) uint64 {
 	if err := m.close(); err != nil {
 		t.Fatal(err)
 	}
-	return m.number
+	return m.group
 }
 
 func writeTestFile(t *testing.T, path string, content []byte) {
@@ -161,21 +161,21 @@ func writeTestFile(t *testing.T, path string, content []byte) {
 	}
 }
 
-func TestMarkIsSyncedNowAndThen(t *testing.T) {
+func TestMarkIsSyncedPeriodically(t *testing.T) {
 	m, err := createMark(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer m.close()
 	for range markSyncEvery - 1 {
-		if err := m.move(m.number + 1); err != nil {
+		if err := m.set(m.group + 1); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if m.unsynced != markSyncEvery-1 {
 		t.Fatalf("%d moves are unsynced, want %d", m.unsynced, markSyncEvery-1)
 	}
-	if err := m.move(m.number + 1); err != nil || m.unsynced != 0 {
+	if err := m.set(m.group + 1); err != nil || m.unsynced != 0 {
 		t.Fatalf("%d moves are unsynced after the sync, %v", m.unsynced, err)
 	}
 }
@@ -205,12 +205,12 @@ func overwrite(t *testing.T, b *Store, change func(txn *badger.Txn) error) {
 	t.Helper()
 	txn := b.db.NewTransactionAt(newestVersion, true)
 	defer txn.Discard()
-	if err := errors.Join(change(txn), txn.CommitAt(versionOf(b.last.Load()+1, 1000), nil)); err != nil {
+	if err := errors.Join(change(txn), txn.CommitAt(versionOf(b.lastGroup.Load()+1, 1000), nil)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestChangedState(t *testing.T) {
+func TestReadsDetectChangedValue(t *testing.T) {
 	b := testStore(t, 2)
 	key := appendStateKey(nil, b.meta.generation, []byte("k"))
 	overwrite(t, b, func(txn *badger.Txn) error { return txn.Set(key, []byte("\x00\x00\x00\x00w")) })
@@ -223,7 +223,7 @@ func TestChangedState(t *testing.T) {
 }
 
 // Keys of another generation should not be visible.
-func TestGenerationsAreApart(t *testing.T) {
+func TestOtherGenerationsAreInvisible(t *testing.T) {
 	b := testStore(t, 1)
 	overwrite(t, b, func(txn *badger.Txn) error {
 		return txn.Set(appendStateKey(nil, b.meta.generation+1, []byte("other")), []byte("????v"))
@@ -243,10 +243,10 @@ func TestGenerationsAreApart(t *testing.T) {
 
 func TestMarkAheadOfTheLog(t *testing.T) {
 	b := testStore(t, 3)
-	if err := errors.Join(b.mark.move(9), b.mark.sync()); err != nil {
+	if err := errors.Join(b.mark.set(9), b.mark.sync()); err != nil {
 		t.Fatal(err)
 	}
-	b.last.Store(9) // so that Close leaves the mark there
+	b.lastGroup.Store(9) // so that Close leaves the mark there
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -263,10 +263,10 @@ func TestMarkAheadOfTheLog(t *testing.T) {
 func TestFailureIsFinal(t *testing.T) {
 	for name, breakIt := range map[string]func(b *Store){
 		"the mark cannot be moved": func(b *Store) { _ = b.mark.file.Close() },
-		"badger reports a failure": func(b *Store) { b.messages.Errorf("Error while curlf sync: %v", os.ErrInvalid) },
-		"a compaction failed":      func(b *Store) { b.messages.Warningf("While running doCompact: %v", os.ErrInvalid) },
+		"badger reports a failure": func(b *Store) { b.badgerLog.Errorf("Error while curlf sync: %v", os.ErrInvalid) },
+		"a compaction failed":      func(b *Store) { b.badgerLog.Warningf("While running doCompact: %v", os.ErrInvalid) },
 		"the commit failed":        func(b *Store) { _ = b.db.Close() },
-		"free space is unknown":    func(b *Store) { b.free = func() (uint64, error) { return 0, os.ErrInvalid } },
+		"free space is unknown":    func(b *Store) { b.freeBytes = func() (uint64, error) { return 0, os.ErrInvalid } },
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := testStore(t, 2)
@@ -276,14 +276,14 @@ func TestFailureIsFinal(t *testing.T) {
 				t.Fatalf("the save succeeded, or counts: %v, last group %d", first, b.LastGroup())
 			}
 			_, _, getErr := b.Get([]byte("k"))
-			for act, err := range map[string]error{
+			for action, err := range map[string]error{
 				"save":   b.Save(storage.Batch{}),
 				"get":    getErr,
 				"scan":   b.Scan(nil, nil, nil),
 				"groups": b.Groups(nil),
 			} {
 				if err == nil || !strings.Contains(err.Error(), "earlier failure") {
-					t.Errorf("%s goes on: %v", act, err)
+					t.Errorf("%s goes on: %v", action, err)
 				}
 			}
 			_ = b.db.Close() // Close leaves it alone, and the test has no process to end
@@ -293,20 +293,20 @@ func TestFailureIsFinal(t *testing.T) {
 
 func TestNoSpaceIsNotFinal(t *testing.T) {
 	b := testStore(t, 2)
-	real := b.free
-	b.free = func() (uint64, error) { return 0, nil }
+	real := b.freeBytes
+	b.freeBytes = func() (uint64, error) { return 0, nil }
 	if err := b.Save(storage.Batch{Group: []byte("refused")}); !errors.Is(err, storage.ErrNoSpace) {
 		t.Fatalf("got %v, want ErrNoSpace", err)
 	}
 	b.opts.FreeReserveBytes = 1 << 20
-	b.free = func() (uint64, error) { return 3 << 18, nil }
+	b.freeBytes = func() (uint64, error) { return 3 << 18, nil }
 	for hold, want := range []error{storage.HoldKeep: storage.ErrNoSpace, storage.HoldThis: storage.ErrNoSpace, storage.HoldNone: nil} {
 		batch := storage.Batch{Group: []byte("group 3"), Hold: storage.HoldAction(hold)}
 		if err := b.Save(batch); !errors.Is(err, want) {
 			t.Fatalf("save with hold action %d within half of the reserve: %v, want %v", hold, err, want)
 		}
 	}
-	b.free, b.opts.FreeReserveBytes = real, 1
+	b.freeBytes, b.opts.FreeReserveBytes = real, 1
 	if err := b.Save(storage.Batch{Group: []byte("group 4")}); err != nil {
 		t.Fatal(err)
 	}
@@ -338,8 +338,8 @@ func TestWarningsAreOnlyLogged(t *testing.T) {
 }
 
 // A panic of Badger should be reported as damage. A panic of the caller's function should be passed on.
-func TestPanics(t *testing.T) {
-	if err := guard("read", func() error { panic("index out of range") }); !errors.Is(err, storage.ErrDamaged) ||
+func TestOnlyBadgerPanicsAreRecovered(t *testing.T) {
+	if err := catchPanic("read", func() error { panic("index out of range") }); !errors.Is(err, storage.ErrDamaged) ||
 		!strings.Contains(err.Error(), "index out of range") {
 		t.Errorf("got %v", err)
 	}
@@ -352,8 +352,8 @@ func TestPanics(t *testing.T) {
 	_ = b.Groups(func(uint64, []byte) error { panic("the caller's own") })
 }
 
-// TestSyncedLog checks that we sync the log that Badger is writing to, even after it has created a new one.
-func TestSyncedLog(t *testing.T) {
+// TestNewestBadgerLogIsSynced checks that we sync the log that Badger is writing to, even after it has created a new one.
+func TestNewestBadgerLogIsSynced(t *testing.T) {
 	b := testStore(t, 0)
 	first := b.wal.number
 	for b.wal.number < first+3 {

@@ -16,9 +16,9 @@ import (
 // changes. It sets each key of this version back to its previous value. If the group is saved again, this is a new
 // attempt.
 
-// attempt specifies which step of the versions of a group the next commit should use. It is also the content of a
+// commitAttempt specifies which step of the versions of a group the next commit should use. It is also the content of a
 // record that is written before the first transaction of a large change, and again after it has been undone.
-type attempt struct {
+type commitAttempt struct {
 	group  uint64
 	step   uint64
 	undone bool
@@ -26,7 +26,7 @@ type attempt struct {
 
 const attemptBytes = 8 + 2 + 1 + 4
 
-func (a attempt) encode() []byte {
+func (a commitAttempt) encode() []byte {
 	b := binary.BigEndian.AppendUint64(nil, a.group)
 	b = binary.BigEndian.AppendUint16(b, uint16(a.step))
 	if a.undone {
@@ -37,7 +37,7 @@ func (a attempt) encode() []byte {
 	return binary.BigEndian.AppendUint32(b, stateChecksum([]byte{prefixLarge}, b))
 }
 
-func parseAttempt(b []byte) (a attempt, err error) {
+func parseAttempt(b []byte) (a commitAttempt, err error) {
 	if len(b) != attemptBytes ||
 		binary.BigEndian.Uint32(b[attemptBytes-4:]) != stateChecksum([]byte{prefixLarge}, b[:attemptBytes-4]) {
 		return a, fmt.Errorf("%w: the record of a large change does not fit its checksum", storage.ErrDamaged)
@@ -45,36 +45,36 @@ func parseAttempt(b []byte) (a attempt, err error) {
 	if b[10] > 1 {
 		return a, fmt.Errorf("%w: the record of a large change has state %d", storage.ErrDamaged, b[10])
 	}
-	return attempt{binary.BigEndian.Uint64(b), uint64(binary.BigEndian.Uint16(b[8:])), b[10] == 1}, nil
+	return commitAttempt{binary.BigEndian.Uint64(b), uint64(binary.BigEndian.Uint16(b[8:])), b[10] == 1}, nil
 }
 
 // applyLarge commits all but the last part of the writes, which is returned.
-func (b *Store) applyLarge(number uint64, generation byte, writes []storedWrite) (rest []storedWrite, err error) {
-	limit := b.BatchBytesMax()
+func (s *Store) applyLarge(number uint64, generation byte, writes []storedWrite) (rest []storedWrite, err error) {
+	limit := s.BatchBytesMax()
 	if storage.BatchBytesOverhead+sizeOf(writes) <= limit {
 		return writes, nil
 	}
 	rest = writes
-	b.attempt = attempt{group: number, step: b.attempt.step} // not undone, even if the one before was
-	version := versionOf(number, b.attempt.step)
-	err = b.transactAt(version, nil, func(w *writer) error {
-		return w.txn.Set([]byte{prefixLarge}, b.attempt.encode())
+	s.attempt = commitAttempt{group: number, step: s.attempt.step} // not undone, even if the one before was
+	version := versionOf(number, s.attempt.step)
+	err = s.transactAt(version, nil, func(w *txnWriter) error {
+		return w.txn.Set([]byte{prefixLarge}, s.attempt.encode())
 	})
 	for err == nil {
-		n := fitting(rest, limit/2)
+		n := countFitting(rest, limit/2)
 		if n == len(rest) {
 			return rest, nil
 		}
 		part := rest[:n]
 		rest = rest[n:]
-		err = b.transactAt(version, part, func(w *writer) error { return w.states(generation, part) })
+		err = s.transactAt(version, part, func(w *txnWriter) error { return w.writeAll(generation, part) })
 	}
 	return nil, err
 }
 
-// lastWrites removes each write that a later one replaces. If a key were written twice in the same version, Badger
+// lastWritePerKey removes each write that a later one replaces. If a key were written twice in the same version, Badger
 // might apply the writes in any order.
-func lastWrites(writes []storage.Write) []storage.Write {
+func lastWritePerKey(writes []storage.Write) []storage.Write {
 	sorted := true // then there are none
 	for i := 1; i < len(writes) && sorted; i++ {
 		sorted = bytes.Compare(writes[i-1].Key, writes[i].Key) < 0
@@ -98,8 +98,8 @@ func lastWrites(writes []storage.Write) []storage.Write {
 	return kept
 }
 
-// fitting returns the number of writes that fit into this size. It is at least one.
-func fitting(writes []storedWrite, bytesMax int) (n int) {
+// countFitting returns the number of writes that fit into this size. It is at least one.
+func countFitting(writes []storedWrite, bytesMax int) (n int) {
 	for size := 0; n < len(writes); n++ {
 		if size += writes[n].Bytes(); size > bytesMax && n > 0 {
 			break
@@ -109,38 +109,38 @@ func fitting(writes []storedWrite, bytesMax int) (n int) {
 }
 
 // undoLarge undoes a large change that was interrupted. It can be interrupted as well, and will then be repeated.
-func (b *Store) undoLarge() error {
-	value, found, err := b.read([]byte{prefixLarge})
+func (s *Store) undoLarge() error {
+	value, found, err := s.read([]byte{prefixLarge})
 	if err != nil || !found {
 		return err
 	}
 	a, err := parseAttempt(value)
-	if err != nil || a.group <= b.meta.applied {
+	if err != nil || a.group <= s.meta.applied {
 		return err
 	}
 	if !a.undone {
 		version := versionOf(a.group, a.step)
 		a.step++
-		if err := b.undo(version); err != nil {
+		if err := s.undo(version); err != nil {
 			return fmt.Errorf("undo an interrupted change of group %d: %w", a.group, err)
 		}
 		a.undone = true
-		err := b.transactAt(version+1, nil, func(w *writer) error { return w.txn.Set([]byte{prefixLarge}, a.encode()) })
+		err := s.transactAt(version+1, nil, func(w *txnWriter) error { return w.txn.Set([]byte{prefixLarge}, a.encode()) })
 		if err != nil {
 			return err
 		}
 	}
 	a.step++
-	b.attempt = a
+	s.attempt = a
 	return nil
 }
 
 // undo sets all keys of the state that were written in this version back to their previous values, using the next
 // version.
-func (b *Store) undo(version uint64) error {
-	before := b.db.NewTransactionAt(version-1, false)
+func (s *Store) undo(version uint64) error {
+	before := s.db.NewTransactionAt(version-1, false)
 	defer before.Discard()
-	it, err := b.newIterator(b.reader, badger.IteratorOptions{
+	it, err := s.newIterator(s.reader, badger.IteratorOptions{
 		Prefix: []byte{prefixState}, AllVersions: true, SinceTs: version - 1,
 	})
 	if err != nil {
@@ -150,7 +150,7 @@ func (b *Store) undo(version uint64) error {
 	var keys []badger.Entry // without a value if the key is to be deleted
 	size := 0
 	flush := func() error {
-		err := b.transactAt(version+1, nil, func(w *writer) error {
+		err := s.transactAt(version+1, nil, func(w *txnWriter) error {
 			for i := range keys {
 				var err error
 				if keys[i].Value == nil {
@@ -172,12 +172,12 @@ func (b *Store) undo(version uint64) error {
 			return nil
 		}
 		key := item.KeyCopy(nil)
-		value, _, err := b.readKey(before, key)
+		value, _, err := s.readKey(before, key)
 		if err != nil {
 			return err
 		}
 		keys = append(keys, badger.Entry{Key: key, Value: value})
-		if size += storage.WriteBytesOverhead + len(key) + len(value); size > b.BatchBytesMax()/2 {
+		if size += storage.WriteBytesOverhead + len(key) + len(value); size > s.BatchBytesMax()/2 {
 			return flush()
 		}
 		return nil

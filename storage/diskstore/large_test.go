@@ -19,7 +19,7 @@ const largeKeys = 300
 func largeBatch(number int) storage.Batch {
 	b := storage.Batch{Group: []byte(strings.Repeat(fmt.Sprintf("%09d;", number), 17_000))}
 	for i := range largeKeys {
-		w := storage.Write{Key: fmt.Appendf(nil, "key-%03d", i), Value: fmt.Appendf(nil, "%d %s", number, noise[:500])}
+		w := storage.Write{Key: fmt.Appendf(nil, "key-%03d", i), Value: fmt.Appendf(nil, "%d %s", number, randomBytes[:500])}
 		b.Writes = append(b.Writes, w)
 	}
 	return b
@@ -50,27 +50,27 @@ func wantLarge(t *testing.T, s storage.Store, number int) {
 
 // stopAfter runs act, stops the store after this number of transactions, and returns the directory. If act ends
 // before that, stopped is false.
-func stopAfter(t *testing.T, s *diskstore.Store, dir string, n int, act func() error) (left string, stopped bool) {
+func stopAfter(t *testing.T, s *diskstore.Store, dir string, n int, action func() error) (crashedDir string, stopped bool) {
 	t.Helper()
 	s.StopAfter(n)
-	err := act()
+	err := action()
 	if err == nil {
 		return dir, false
 	}
 	if !errors.Is(err, diskstore.ErrStopped) {
 		t.Fatal(err)
 	}
-	left = copyDir(t, dir)
+	crashedDir = copyDir(t, dir)
 	s.Abandon()
-	return left, true
+	return crashedDir, true
 }
 
 // If a save is interrupted, the group should be saved either completely or not at all. This should also be true if
 // Open is interrupted while undoing the changes.
-func TestLargeSaveStopsAnywhere(t *testing.T) {
+func TestLargeSaveIsAtomic(t *testing.T) {
 	longtest.Only(t, "opens a store for each step")
 	dir := filepath.Join(t.TempDir(), "data")
-	s := createBadger(t, damageOptions(dir))
+	s := createStore(t, damageOptions(dir))
 	for i := range 3 {
 		if err := s.Save(largeBatch(i + 1)); err != nil {
 			t.Fatal(err)
@@ -82,8 +82,8 @@ func TestLargeSaveStopsAnywhere(t *testing.T) {
 	batch.DropGroups, batch.Hold = 2, storage.HoldThis
 	for n := 0; ; n++ {
 		dir := copyDir(t, start)
-		s := openBadger(t, damageOptions(dir))
-		left, stopped := stopAfter(t, s, dir, n, func() error { return s.Save(batch) })
+		s := openStore(t, damageOptions(dir))
+		crashedDir, stopped := stopAfter(t, s, dir, n, func() error { return s.Save(batch) })
 		if !stopped {
 			wantLarge(t, s, 4)
 			if n < 5 {
@@ -91,8 +91,8 @@ func TestLargeSaveStopsAnywhere(t *testing.T) {
 			}
 			return
 		}
-		openStopsAnywhere(t, copyDir(t, left))
-		again := openBadger(t, damageOptions(left))
+		interruptOpenAtEachStep(t, copyDir(t, crashedDir))
+		again := openStore(t, damageOptions(crashedDir))
 		wantLarge(t, again, 3)
 		if again.Held() != 0 || again.Usage().GroupFirst != 1 {
 			t.Fatalf("violation of durability: group %d is held, %+v", again.Held(), again.Usage())
@@ -115,11 +115,11 @@ func TestLargeSaveStopsAnywhere(t *testing.T) {
 	}
 }
 
-// TestOlderLog replaces the log with an older copy while a change of a later group is incomplete. The number of this
+// TestOlderCopyOfLogIsDetected replaces the log with an older copy while a change of a later group is incomplete. The number of this
 // group will be used again, so its traces could hide newer values.
-func TestOlderLog(t *testing.T) {
+func TestOlderCopyOfLogIsDetected(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	s := createBadger(t, damageOptions(dir))
+	s := createStore(t, damageOptions(dir))
 	if err := s.Save(largeBatch(1)); err != nil {
 		t.Fatal(err)
 	}
@@ -127,31 +127,31 @@ func TestOlderLog(t *testing.T) {
 	if err := errors.Join(s.Save(storage.Batch{}), s.Save(storage.Batch{})); err != nil {
 		t.Fatal(err)
 	}
-	left, stopped := stopAfter(t, s, dir, 3, func() error { return s.Save(largeBatch(4)) })
+	crashedDir, stopped := stopAfter(t, s, dir, 3, func() error { return s.Save(largeBatch(4)) })
 	if !stopped {
 		t.Fatal("the change was complete")
 	}
 	for _, name := range filesIn(t, older) {
 		if name == "mark" || filepath.Dir(name) == "log" {
-			copyFile(t, filepath.Join(older, name), filepath.Join(left, name))
+			copyFile(t, filepath.Join(older, name), filepath.Join(crashedDir, name))
 		}
 	}
-	wantError(t, openError(t, damageOptions(left)), storage.ErrDamaged, "group 3", "group 1")
+	wantError(t, openError(t, damageOptions(crashedDir)), storage.ErrDamaged, "group 3", "group 1")
 }
 
-// TestLargeSaveStopsTwice also interrupts the second attempt.
-func TestLargeSaveStopsTwice(t *testing.T) {
+// TestLargeSaveInterruptedTwice also interrupts the second attempt.
+func TestLargeSaveInterruptedTwice(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	s := createBadger(t, damageOptions(dir))
+	s := createStore(t, damageOptions(dir))
 	if err := s.Save(largeBatch(1)); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 {
-		left, stopped := stopAfter(t, s, dir, 3, func() error { return s.Save(largeBatch(2)) })
+		crashedDir, stopped := stopAfter(t, s, dir, 3, func() error { return s.Save(largeBatch(2)) })
 		if !stopped {
 			t.Fatal("the change was complete")
 		}
-		dir, s = left, openBadger(t, damageOptions(left))
+		dir, s = crashedDir, openStore(t, damageOptions(crashedDir))
 		wantLarge(t, s, 1)
 	}
 }
@@ -166,8 +166,8 @@ func closeAll(t *testing.T, stores ...*diskstore.Store) {
 	}
 }
 
-// openStopsAnywhere opens a directory after an interrupted save. This is also interrupted after each transaction.
-func openStopsAnywhere(t *testing.T, interrupted string) {
+// interruptOpenAtEachStep opens a directory after an interrupted save. This is also interrupted after each transaction.
+func interruptOpenAtEachStep(t *testing.T, interrupted string) {
 	t.Helper()
 	for n := 0; ; n++ {
 		dir := copyDir(t, interrupted)
@@ -182,7 +182,7 @@ func openStopsAnywhere(t *testing.T, interrupted string) {
 			closeAll(t, s)
 			return
 		}
-		again := openBadger(t, damageOptions(dir))
+		again := openStore(t, damageOptions(dir))
 		wantLarge(t, again, 3)
 		closeAll(t, again)
 	}
@@ -190,18 +190,18 @@ func openStopsAnywhere(t *testing.T, interrupted string) {
 
 // If Stage is interrupted, the old note should remain. If DropStaged is interrupted, nothing should be left. If the
 // staged state is adopted after an interruption, it should be complete.
-func TestStagingStopsAnywhere(t *testing.T) {
+func TestStagingInterruptedAtEachStep(t *testing.T) {
 	longtest.Only(t, "opens a store for each step")
 	start := filepath.Join(t.TempDir(), "data")
-	s := createBadger(t, damageOptions(start))
+	s := createStore(t, damageOptions(start))
 	old := largeBatch(1)
 	if err := errors.Join(s.Save(old), s.Stage(old.Writes[:1], []byte("old")), s.Close()); err != nil {
 		t.Fatal(err)
 	}
 	for n := 0; ; n++ {
 		dir := copyDir(t, start)
-		s := openBadger(t, damageOptions(dir))
-		left, stopped := stopAfter(t, s, dir, n, func() error {
+		s := openStore(t, damageOptions(dir))
+		crashedDir, stopped := stopAfter(t, s, dir, n, func() error {
 			next := largeBatch(2)
 			adopted := storage.Batch{Group: next.Group, Adopt: true}
 			return errors.Join(s.Stage(old.Writes[:1], []byte("old")), s.DropStaged(),
@@ -211,7 +211,7 @@ func TestStagingStopsAnywhere(t *testing.T) {
 			wantLarge(t, s, 2)
 			return
 		}
-		again := openBadger(t, damageOptions(left))
+		again := openStore(t, damageOptions(crashedDir))
 		note, err := again.Staged()
 		if err != nil || again.LastGroup() == 2 && note != nil {
 			t.Fatalf("violation of durability: the note is %q, %v", note, err)
@@ -260,7 +260,7 @@ func TestKillInLargeSave(t *testing.T) {
 	}
 	for _, until := range []int{1, 4, 9, 11} {
 		acked := runUntilSaved(t, "TestLargeProcess", largeDirEnv+"="+dir, until)
-		s := openBadger(t, damageOptions(dir))
+		s := openStore(t, damageOptions(dir))
 		last := int(s.LastGroup())
 		if last != acked && last != acked+1 {
 			t.Fatalf("violation of durability: group %d was acknowledged, the log ends at %d", acked, last)

@@ -20,7 +20,7 @@ func newBadgerLog(log *slog.Logger) *badgerLog {
 }
 
 func (l *badgerLog) Errorf(format string, args ...any) {
-	text := line(format, args)
+	text := formatMessage(format, args)
 	l.log.Error(text)
 	l.fail(text)
 }
@@ -28,7 +28,7 @@ func (l *badgerLog) Errorf(format string, args ...any) {
 // Warningf treats a warning as a failure if it contains an error, because this is how Badger reports failed
 // compactions.
 func (l *badgerLog) Warningf(format string, args ...any) {
-	text := line(format, args)
+	text := formatMessage(format, args)
 	l.log.Warn(text)
 	for _, arg := range args {
 		if err, ok := arg.(error); ok && err != nil {
@@ -37,7 +37,7 @@ func (l *badgerLog) Warningf(format string, args ...any) {
 	}
 }
 
-func (l *badgerLog) Infof(format string, args ...any)  { l.log.Debug(line(format, args)) }
+func (l *badgerLog) Infof(format string, args ...any)  { l.log.Debug(formatMessage(format, args)) }
 func (l *badgerLog) Debugf(format string, args ...any) {}
 
 func (l *badgerLog) fail(text string) {
@@ -54,6 +54,6 @@ func (l *badgerLog) err() error {
 	return nil
 }
 
-func line(format string, args []any) string {
+func formatMessage(format string, args []any) string {
 	return strings.TrimSpace(fmt.Sprintf(format, args...))
 }

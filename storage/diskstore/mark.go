@@ -23,30 +23,30 @@ const (
 	markFileBytes   = markSlotSpacing + markSlotBytes
 )
 
-// mark is a file that contains the number of the newest durable group. It is used to detect that the end of the log
+// durableMark is a file that contains the number of the newest durable group. It is used to detect that the end of the log
 // has been lost. There are two slots, and the older one is always overwritten, so that the previous mark remains if a
 // write is interrupted.
-type mark struct {
+type durableMark struct {
 	file     *os.File
-	number   uint64
-	moves    uint64 // determines the next slot
+	group    uint64
+	sequence uint64 // determines the next slot
 	unsynced int
 }
 
 // createMark creates or resets the mark of a directory without groups.
-func createMark(dir string) (*mark, error) {
+func createMark(dir string) (*durableMark, error) {
 	file, err := os.OpenFile(filepath.Join(dir, markName), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("storage: create the mark: %w", err)
 	}
-	m := &mark{file: file}
-	if err := errors.Join(m.move(0), m.move(0), m.sync()); err != nil {
+	m := &durableMark{file: file}
+	if err := errors.Join(m.set(0), m.set(0), m.sync()); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
 	return m, nil
 }
 
-func openMark(dir string) (*mark, error) {
+func openMark(dir string) (*durableMark, error) {
 	file, err := os.OpenFile(filepath.Join(dir, markName), os.O_RDWR, 0)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("%w: file %s is missing", storage.ErrDamaged, markName)
@@ -54,20 +54,20 @@ func openMark(dir string) (*mark, error) {
 	if err != nil {
 		return nil, fmt.Errorf("storage: open the mark: %w", err)
 	}
-	m := &mark{file: file}
+	m := &durableMark{file: file}
 	if err := m.read(); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
 	return m, nil
 }
 
-func (m *mark) read() (err error) {
-	m.number, m.moves, err = readMark(m.file)
+func (m *durableMark) read() (err error) {
+	m.group, m.sequence, err = readMark(m.file)
 	return err
 }
 
 // readMark returns the newer one of the slots with a valid checksum.
-func readMark(file io.ReaderAt) (number, moves uint64, err error) {
+func readMark(file io.ReaderAt) (number, sequence uint64, err error) {
 	valid := false
 	for slot := range int64(2) {
 		var b [markSlotBytes]byte
@@ -76,39 +76,39 @@ func readMark(file io.ReaderAt) (number, moves uint64, err error) {
 		} else if err != nil {
 			return 0, 0, fmt.Errorf("storage: read the mark: %w", err)
 		}
-		if binary.BigEndian.Uint32(b[16:]) != crc32.Checksum(b[:16], crcState) {
+		if binary.BigEndian.Uint32(b[16:]) != crc32.Checksum(b[:16], castagnoli) {
 			continue
 		}
-		if m := binary.BigEndian.Uint64(b[8:]); !valid || m > moves {
-			number, moves = binary.BigEndian.Uint64(b[:]), m
+		if m := binary.BigEndian.Uint64(b[8:]); !valid || m > sequence {
+			number, sequence = binary.BigEndian.Uint64(b[:]), m
 		}
 		valid = true
 	}
 	if !valid {
 		return 0, 0, fmt.Errorf("%w: neither slot of file %s fits its checksum", storage.ErrDamaged, markName)
 	}
-	return number, moves, nil
+	return number, sequence, nil
 }
 
-// move sets the mark to a group, which must already be durable. Otherwise, it might look as if a group had been lost
+// set sets the mark to a group, which must already be durable. Otherwise, it might look as if a group had been lost
 // from a healthy directory. The new mark survives a crash of the process. After it has been synced, it also survives
 // a power failure.
-func (m *mark) move(number uint64) error {
+func (m *durableMark) set(number uint64) error {
 	var b [markSlotBytes]byte
 	binary.BigEndian.PutUint64(b[:], number)
-	binary.BigEndian.PutUint64(b[8:], m.moves+1)
-	binary.BigEndian.PutUint32(b[16:], crc32.Checksum(b[:16], crcState))
-	if _, err := m.file.WriteAt(b[:], int64((m.moves+1)%2)*markSlotSpacing); err != nil {
+	binary.BigEndian.PutUint64(b[8:], m.sequence+1)
+	binary.BigEndian.PutUint32(b[16:], crc32.Checksum(b[:16], castagnoli))
+	if _, err := m.file.WriteAt(b[:], int64((m.sequence+1)%2)*markSlotSpacing); err != nil {
 		return fmt.Errorf("storage: move the mark to group %d: %w", number, err)
 	}
-	m.number, m.moves = number, m.moves+1
+	m.group, m.sequence = number, m.sequence+1
 	if m.unsynced++; m.unsynced < markSyncEvery {
 		return nil
 	}
 	return m.sync()
 }
 
-func (m *mark) sync() error {
+func (m *durableMark) sync() error {
 	if err := m.file.Sync(); err != nil {
 		return fmt.Errorf("storage: sync the mark: %w", err)
 	}
@@ -116,6 +116,6 @@ func (m *mark) sync() error {
 	return nil
 }
 
-func (m *mark) close() error {
+func (m *durableMark) close() error {
 	return errors.Join(m.sync(), m.file.Close())
 }

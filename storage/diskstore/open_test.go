@@ -54,14 +54,14 @@ func TestOpenRefusesWhatWasNotCreated(t *testing.T) {
 
 func TestWipedDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	s := createBadger(t, testOptions(dir))
+	s := createStore(t, testOptions(dir))
 	if err := errors.Join(s.Save(storage.Batch{}), s.Close(), os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	wantError(t, openError(t, testOptions(dir)), storage.ErrEmpty)
 }
 
-func TestCreateWantsADirectoryOfItsOwn(t *testing.T) {
+func TestCreateRequiresEmptyDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "b")
 	if err := diskstore.Create(testOptions(dir)); err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestCreateWantsADirectoryOfItsOwn(t *testing.T) {
 
 func TestForeignDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	if err := createBadger(t, testOptions(dir)).Close(); err != nil {
+	if err := createStore(t, testOptions(dir)).Close(); err != nil {
 		t.Fatal(err)
 	}
 	for name, change := range map[string]func(*diskstore.Identity){
@@ -91,7 +91,7 @@ func TestForeignDirectory(t *testing.T) {
 			wantError(t, openError(t, o), storage.ErrForeign, testIdentity.String(), o.Identity.String())
 		})
 	}
-	openBadger(t, testOptions(dir)) // the owner can still open it
+	openStore(t, testOptions(dir)) // the owner can still open it
 }
 
 // This test uses the identity of another replica, for example because files were copied by mistake.
@@ -99,7 +99,7 @@ func TestMixedDirectories(t *testing.T) {
 	mine, theirs := filepath.Join(t.TempDir(), "mine"), filepath.Join(t.TempDir(), "theirs")
 	foreign := testOptions(theirs)
 	foreign.Identity.Replica = 4
-	if err := errors.Join(createBadger(t, testOptions(mine)).Close(), createBadger(t, foreign).Close()); err != nil {
+	if err := errors.Join(createStore(t, testOptions(mine)).Close(), createStore(t, foreign).Close()); err != nil {
 		t.Fatal(err)
 	}
 	copyFile(t, filepath.Join(mine, "identity"), filepath.Join(theirs, "identity"))
@@ -108,7 +108,7 @@ func TestMixedDirectories(t *testing.T) {
 
 func TestOtherFormat(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	if err := createBadger(t, testOptions(dir)).Close(); err != nil {
+	if err := createStore(t, testOptions(dir)).Close(); err != nil {
 		t.Fatal(err)
 	}
 	path := filepath.Join(dir, "identity")
@@ -128,7 +128,7 @@ func TestOtherFormat(t *testing.T) {
 
 func TestOneProcessAtATime(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	s := createBadger(t, testOptions(dir))
+	s := createStore(t, testOptions(dir))
 	if err := openError(t, testOptions(dir)); !strings.Contains(err.Error(), "another process uses "+dir) {
 		t.Fatalf("got %v", err)
 	}
@@ -139,12 +139,12 @@ func TestOneProcessAtATime(t *testing.T) {
 
 // If there is a log even though the replica was never started according to the identity, somebody must have restored
 // the identity file. If this were treated as a first start, the replica would forget all promises.
-func TestBootstrapRecordOverALog(t *testing.T) {
+func TestUnstartedIdentityWithLogIsDamage(t *testing.T) {
 	dir, fresh := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "fresh")
 	if err := diskstore.Create(testOptions(fresh)); err != nil {
 		t.Fatal(err)
 	}
-	s := createBadger(t, testOptions(dir))
+	s := createStore(t, testOptions(dir))
 	if err := errors.Join(s.Save(storage.Batch{Group: []byte("promise")}), s.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ func TestFirstStartIsRepeated(t *testing.T) {
 	if err := diskstore.Create(testOptions(fresh)); err != nil {
 		t.Fatal(err)
 	}
-	s := createBadger(t, testOptions(dir))
+	s := createStore(t, testOptions(dir))
 	half := copyDir(t, dir)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -173,13 +173,13 @@ func TestFirstStartIsRepeated(t *testing.T) {
 		if err := os.Truncate(filepath.Join(earlier, name), 0); err != nil {
 			t.Fatal(err)
 		}
-		openBadger(t, testOptions(earlier))
+		openStore(t, testOptions(earlier))
 	}
-	s = openBadger(t, testOptions(half))
+	s = openStore(t, testOptions(half))
 	if err := errors.Join(s.Save(storage.Batch{}), s.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if got := openBadger(t, testOptions(half)).LastGroup(); got != 1 {
+	if got := openStore(t, testOptions(half)).LastGroup(); got != 1 {
 		t.Fatalf("the last group is %d, want 1", got)
 	}
 }
@@ -196,7 +196,7 @@ func TestEmptyLogsAreMovedAside(t *testing.T) {
 	var log bytes.Buffer
 	o := damageOptions(dir)
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	if err := acked.check(openBadger(t, o)); err != nil {
+	if err := acked.check(openStore(t, o)); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"00099.mem", "000099.vlog"} {
@@ -228,12 +228,12 @@ func TestLoweredMemTableAfterACrash(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	large := damageOptions(dir)
 	large.MemTableBytes = 8 << 20
-	acked.save(t, createBadger(t, large))
+	acked.save(t, createStore(t, large))
 	for _, step := range []string{"after a crash", "after a crash during that", "after a close"} {
 		if step != "after a close" {
 			dir = copyDir(t, dir)
 		}
-		s := openBadger(t, damageOptions(dir))
+		s := openStore(t, damageOptions(dir))
 		if err := acked.check(s); err != nil {
 			t.Fatalf("%s: %v", step, err)
 		}
@@ -244,7 +244,7 @@ func TestLoweredMemTableAfterACrash(t *testing.T) {
 		}
 	}
 	want := storage.BatchBytesMax(damageMemTable)
-	if got := openBadger(t, damageOptions(dir)).BatchBytesMax(); got != want {
+	if got := openStore(t, damageOptions(dir)).BatchBytesMax(); got != want {
 		t.Fatalf("once all is flushed batches may have %d bytes, want %d as configured", got, want)
 	}
 }
@@ -266,7 +266,7 @@ func TestOptionsAreChecked(t *testing.T) {
 
 func TestCloseLeavesNothingRunning(t *testing.T) {
 	before := goleak.IgnoreCurrent()
-	s := createBadger(t, testOptions(filepath.Join(t.TempDir(), "data")))
+	s := createStore(t, testOptions(filepath.Join(t.TempDir(), "data")))
 	if err := errors.Join(s.Save(storage.Batch{}), s.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -277,12 +277,12 @@ func TestCloseLeavesNothingRunning(t *testing.T) {
 // compaction, so this limit always applies.
 func TestOverwritesAreReclaimed(t *testing.T) {
 	longtest.Only(t, "writes until tables are compacted")
-	s := createBadger(t, damageOptions(filepath.Join(t.TempDir(), "data")))
+	s := createStore(t, damageOptions(filepath.Join(t.TempDir(), "data")))
 	var written uint64
 	for written < 45<<20 {
 		b := storage.Batch{}
 		for i := range 30 {
-			b.Writes = append(b.Writes, storage.Write{Key: historyKey(i), Value: noise[:4000]})
+			b.Writes = append(b.Writes, storage.Write{Key: historyKey(i), Value: randomBytes[:4000]})
 		}
 		if err := s.Save(b); err != nil {
 			t.Fatal(err)

@@ -50,7 +50,7 @@ type Options struct {
 	// Logger receives the messages of Badger; nil discards them.
 	Logger *slog.Logger
 
-	step func() error // called before each transaction of Save and Stage, for tests
+	stepHook func() error // called before each transaction of Save and Stage, for tests
 }
 
 func (o Options) withDefaults() (Options, error) {

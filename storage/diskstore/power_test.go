@@ -19,12 +19,12 @@ import (
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
-type disk map[string][]byte
+type diskImage map[string][]byte
 
-func readDisk(t *testing.T, dir string) disk {
+func readDisk(t *testing.T, dir string) diskImage {
 	t.Helper()
 	for {
-		before, d, whole := manifestOf(t, dir), disk{}, true
+		before, d, whole := manifestOf(t, dir), diskImage{}, true
 		err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 			if err != nil || e.IsDir() {
 				whole = whole && err == nil
@@ -55,10 +55,10 @@ func manifestOf(t *testing.T, dir string) []byte {
 	return append(content, strings.Join(names, " ")...)
 }
 
-func (d disk) write(t *testing.T) (dir string) {
+func (d diskImage) write(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	if err := errors.Join(os.Mkdir(filepath.Join(dir, logName), 0o700), os.Mkdir(filepath.Join(dir, valuesName), 0o700)); err != nil {
+	if err := errors.Join(os.Mkdir(filepath.Join(dir, logDirName), 0o700), os.Mkdir(filepath.Join(dir, valuesDirName), 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	for name, content := range d {
@@ -79,9 +79,9 @@ func (d disk) write(t *testing.T) (dir string) {
 	return dir
 }
 
-// tear returns a disk as it might be after a power failure between d and after. Each of the changed pages might have
+// simulatePowerLoss returns a disk as it might be after a power failure between d and after. Each of the changed pages might have
 // been written or not. The mark was last synced in opened.
-func (d disk) tear(r *rand.Rand, opened, after disk) disk {
+func (d diskImage) simulatePowerLoss(r *rand.Rand, opened, after diskImage) diskImage {
 	torn := maps.Clone(after)
 	keep := r.Float64()
 	synced := r.IntN(4) == 0 // the mark moves only then
@@ -128,23 +128,23 @@ func (d disk) tear(r *rand.Rand, opened, after disk) disk {
 	return torn
 }
 
-// powerModel is what a store should contain.
-type powerModel struct {
-	first  uint64
-	groups []string
-	state  map[string]string
-	held   uint64
-	was    map[string]string // the held state
-	note   string
-	staged map[string]string
+// storeModel is what a store should contain.
+type storeModel struct {
+	first     uint64
+	groups    []string
+	state     map[string]string
+	held      uint64
+	heldState map[string]string // the held state
+	note      string
+	staged    map[string]string
 }
 
-func (m powerModel) save(b storage.Batch) powerModel {
+func (m storeModel) save(b storage.Batch) storeModel {
 	m.groups = append(slices.Clip(m.groups), string(b.Group))
 	m.first += uint64(b.DropGroups)
 	m.state = maps.Clone(m.state)
 	if b.Adopt {
-		m.state, m.staged, m.note, m.held, m.was = maps.Clone(m.staged), nil, "", 0, nil
+		m.state, m.staged, m.note, m.held, m.heldState = maps.Clone(m.staged), nil, "", 0, nil
 	}
 	for _, w := range b.Writes {
 		if delete(m.state, string(w.Key)); !w.Delete {
@@ -153,24 +153,24 @@ func (m powerModel) save(b storage.Batch) powerModel {
 	}
 	switch b.Hold {
 	case storage.HoldThis:
-		m.held, m.was = uint64(len(m.groups)), m.state
+		m.held, m.heldState = uint64(len(m.groups)), m.state
 	case storage.HoldNone:
-		m.held, m.was = 0, nil
+		m.held, m.heldState = 0, nil
 	}
 	return m
 }
 
-func scanned(scan func(from, to []byte, visit func(key, value []byte) error) error) (map[string]string, error) {
+func scanToMap(scan func(from, to []byte, visit func(key, value []byte) error) error) (map[string]string, error) {
 	got := map[string]string{}
 	err := scan(nil, nil, func(key, value []byte) error { got[string(key)] = string(value); return nil })
 	return got, err
 }
 
-func stagedIn(b *Store) (map[string]string, error) {
-	return scanned(func(_, _ []byte, visit func(key, value []byte) error) error { return b.ScanStaged(nil, visit) })
+func stagedKeys(b *Store) (map[string]string, error) {
+	return scanToMap(func(_, _ []byte, visit func(key, value []byte) error) error { return b.ScanStaged(nil, visit) })
 }
 
-func (m powerModel) check(b *Store) error {
+func (m storeModel) check(b *Store) error {
 	next := m.first
 	err := b.Groups(func(number uint64, group []byte) error {
 		if number != next || number > uint64(len(m.groups)) || string(group) != m.groups[number-1] {
@@ -194,8 +194,8 @@ func (m powerModel) check(b *Store) error {
 			return err
 		}
 		defer past.Close()
-		if was, err := scanned(past.Scan); err != nil || !maps.Equal(was, m.was) {
-			return fmt.Errorf("held state of %d keys, want %d: %v", len(was), len(m.was), err)
+		if was, err := scanToMap(past.Scan); err != nil || !maps.Equal(was, m.heldState) {
+			return fmt.Errorf("held state of %d keys, want %d: %v", len(was), len(m.heldState), err)
 		}
 	}
 	note, err := b.Staged()
@@ -203,7 +203,7 @@ func (m powerModel) check(b *Store) error {
 		return fmt.Errorf("note %q, want %q: %v", note, m.note, err)
 	}
 	if m.note != "" {
-		staged, err := stagedIn(b)
+		staged, err := stagedKeys(b)
 		for k, v := range m.staged {
 			if staged[k] != v {
 				return fmt.Errorf("staged %q is wrong", k)
@@ -216,15 +216,15 @@ func (m powerModel) check(b *Store) error {
 	return nil
 }
 
-func (m powerModel) checkState(b *Store) error {
-	state, err := scanned(b.Scan)
+func (m storeModel) checkState(b *Store) error {
+	state, err := scanToMap(b.Scan)
 	if err != nil || !maps.Equal(state, m.state) {
 		return fmt.Errorf("state of %d keys, want %d: %v", len(state), len(m.state), err)
 	}
 	return nil
 }
 
-func randomBatch(r *rand.Rand, m powerModel) storage.Batch {
+func randomBatch(r *rand.Rand, m storeModel) storage.Batch {
 	b := storage.Batch{Group: bytes.Repeat([]byte{byte(r.Uint32())}, r.IntN(1<<r.IntN(17)))}
 	size := 0
 	switch r.IntN(6) {
@@ -252,8 +252,8 @@ func randomBatch(r *rand.Rand, m powerModel) storage.Batch {
 	return b
 }
 
-// op returns a random operation and the state after it.
-func (m powerModel) op(r *rand.Rand, b *Store) (func() error, powerModel) {
+// randomOp returns a random operation and the state after it.
+func (m storeModel) randomOp(r *rand.Rand, b *Store) (func() error, storeModel) {
 	switch r.IntN(8) {
 	case 0:
 		if m.note == "" {
@@ -298,7 +298,7 @@ func testPowerFailures(t *testing.T, r *rand.Rand) {
 	if err := Create(o); err != nil {
 		t.Fatal(err)
 	}
-	m := powerModel{first: 1, state: map[string]string{}}
+	m := storeModel{first: 1, state: map[string]string{}}
 	next := m
 	for round := range 30 {
 		b, err := Open(o)
@@ -312,12 +312,12 @@ func testPowerFailures(t *testing.T, r *rand.Rand) {
 			m = next
 		}
 		if m.note != "" { // some of an interrupted staging may be there
-			m.staged, _ = stagedIn(b)
+			m.staged, _ = stagedKeys(b)
 		}
 		opened := readDisk(t, o.Dir)
 		for range r.IntN(6) {
-			act, after := m.op(r, b)
-			if err := act(); err != nil {
+			action, after := m.randomOp(r, b)
+			if err := action(); err != nil {
 				t.Fatal(err)
 			}
 			m = after
@@ -325,37 +325,37 @@ func testPowerFailures(t *testing.T, r *rand.Rand) {
 				t.Fatalf("round %d, before the crash: %v", round, err)
 			}
 		}
-		var act func() error
-		act, next = m.op(r, b)
-		images := record(t, &b.opts, act)
+		var action func() error
+		action, next = m.randomOp(r, b)
+		images := captureImages(t, &b.opts, action)
 		_ = b.Close()
 		at := r.IntN(len(images) - 1)
-		left := images[at].tear(r, opened, images[at+1])
+		crashedDir := images[at].simulatePowerLoss(r, opened, images[at+1])
 		for r.IntN(2) == 0 { // and again, while it recovers
-			o.Dir = left.write(t)
+			o.Dir = crashedDir.write(t)
 			var b *Store
-			images := record(t, &o, func() (err error) { b, err = Open(o); return err })
-			o.step = nil
+			images := captureImages(t, &o, func() (err error) { b, err = Open(o); return err })
+			o.stepHook = nil
 			_ = b.Close()
 			if len(images) > 2 {
 				at := 1 + r.IntN(len(images)-2)
-				left = images[at].tear(r, left, images[at+1])
+				crashedDir = images[at].simulatePowerLoss(r, crashedDir, images[at+1])
 			}
 		}
-		o.Dir = left.write(t)
+		o.Dir = crashedDir.write(t)
 	}
 }
 
-// record returns the content of the directory before an act, at each of its steps, and after it.
-func record(t *testing.T, o *Options, act func() error) (images []disk) {
+// captureImages returns the content of the directory before an act, at each of its steps, and after it.
+func captureImages(t *testing.T, o *Options, action func() error) (images []diskImage) {
 	t.Helper()
-	look := func() error { images = append(images, readDisk(t, o.Dir)); return nil }
-	_ = look()
-	o.step = look
-	if err := act(); err != nil {
+	capture := func() error { images = append(images, readDisk(t, o.Dir)); return nil }
+	_ = capture()
+	o.stepHook = capture
+	if err := action(); err != nil {
 		t.Fatal(err)
 	}
-	o.step = nil
-	_ = look()
+	o.stepHook = nil
+	_ = capture()
 	return images
 }

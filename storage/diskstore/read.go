@@ -10,12 +10,12 @@ import (
 )
 
 // read returns a copy of the value of a key in Badger.
-func (b *Store) read(key []byte) (value []byte, found bool, err error) {
-	return b.readKey(b.reader, key)
+func (s *Store) read(key []byte) (value []byte, found bool, err error) {
+	return s.readKey(s.reader, key)
 }
 
-func (b *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, err error) {
-	err = guard("read", func() error {
+func (s *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, err error) {
+	err = catchPanic("read", func() error {
 		item, err := txn.Get(key)
 		if err != nil {
 			return err
@@ -23,7 +23,7 @@ func (b *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, 
 		value, err = item.ValueCopy(nil)
 		return err
 	})
-	if err := b.compactions.check(); err != nil {
+	if err := s.compactions.check(); err != nil {
 		return nil, false, err
 	}
 	if errors.Is(err, badger.ErrKeyNotFound) {
@@ -36,52 +36,52 @@ func (b *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, 
 }
 
 // Get implements Store.
-func (b *Store) Get(key []byte) (value []byte, found bool, err error) {
-	value, _, found, err = b.getPrefix(key, storage.ValueBytesMax)
+func (s *Store) Get(key []byte) (value []byte, found bool, err error) {
+	value, _, found, err = s.getPrefix(key, storage.ValueBytesMax)
 	return value, found, err
 }
 
 // Head implements Heads.
-func (b *Store) Head(key []byte) ([]byte, int, bool, error) {
-	return b.getPrefix(key, storage.HeadBytes)
+func (s *Store) Head(key []byte) ([]byte, int, bool, error) {
+	return s.getPrefix(key, storage.HeadBytes)
 }
 
-func (b *Store) getPrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
-	if err := b.alive(); err != nil {
+func (s *Store) getPrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
+	if err := s.checkRunning(); err != nil {
 		return nil, 0, false, err
 	}
-	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), b.meta.generation, key)
-	stored, found, err := b.load(storedKey)
+	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), s.meta.generation, key)
+	stored, found, err := s.load(storedKey)
 	if err != nil || !found {
 		return nil, 0, false, err
 	}
-	reader := valueReader{log: b.values.log}
+	reader := valueReader{log: s.values.log}
 	defer reader.close()
 	value, size, err = reader.prefix(storedKey, stored, n)
 	return value, size, err == nil, err
 }
 
 // Scan implements Store.
-func (b *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
-	return b.ScanHeads(from, to, loadValues(visit))
+func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	return s.ScanHeads(from, to, loadValues(visit))
 }
 
 // ScanHeads implements Heads.
-func (b *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
-	if err := b.alive(); err != nil {
+func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	if err := s.checkRunning(); err != nil {
 		return err
 	}
-	prefix := appendStateKey(nil, b.meta.generation, nil)
-	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
+	prefix := appendStateKey(nil, s.meta.generation, nil)
+	it, err := s.newIterator(s.reader, badger.IteratorOptions{Prefix: prefix, AllVersions: true})
 	if err != nil {
 		return err
 	}
 	defer it.Close()
-	group := b.last.Load()
-	s := scan{it: it, prefix: prefix, known: b.gaps.of(group), values: valueReader{log: b.values.log}}
-	defer s.values.close()
-	err = s.run(from, to, visit)
-	b.gaps.learn(group, s.found)
+	group := s.lastGroup.Load()
+	scan := scanner{it: it, prefix: prefix, knownGaps: s.gaps.atGroup(group), values: valueReader{log: s.values.log}}
+	defer scan.values.close()
+	err = scan.run(from, to, visit)
+	s.gaps.addFound(group, scan.foundGaps)
 	return err
 }
 
@@ -89,8 +89,8 @@ func (b *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 var errStop = errors.New("stop")
 
 // iterate visits the newest keys and values with a prefix, beginning with first.
-func (b *Store) iterate(prefix, first []byte, visit func(key, value []byte) error) error {
-	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: prefix})
+func (s *Store) iterate(prefix, first []byte, visit func(key, value []byte) error) error {
+	it, err := s.newIterator(s.reader, badger.IteratorOptions{Prefix: prefix})
 	if err != nil {
 		return err
 	}
@@ -98,15 +98,15 @@ func (b *Store) iterate(prefix, first []byte, visit func(key, value []byte) erro
 	return walk(it, first, func(item *badger.Item, value []byte) error { return visit(item.Key(), value) })
 }
 
-func (b *Store) newIterator(txn *badger.Txn, o badger.IteratorOptions) (it *badger.Iterator, err error) {
-	err = guard("begin to iterate", func() error {
+func (s *Store) newIterator(txn *badger.Txn, o badger.IteratorOptions) (it *badger.Iterator, err error) {
+	err = catchPanic("begin to iterate", func() error {
 		it = txn.NewIterator(o)
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	if err := b.compactions.check(); err != nil { // the iterator keeps the tables that it has now
+	if err := s.compactions.check(); err != nil { // the iterator keeps the tables that it has now
 		it.Close()
 		return nil, err
 	}
@@ -119,12 +119,12 @@ func walk(it *badger.Iterator, first []byte, visit func(item *badger.Item, value
 	advance := func() error { it.Seek(first); return nil }
 	next := func() error { it.Next(); return nil }
 	for {
-		if err := guard("iterate", advance); err != nil {
+		if err := catchPanic("iterate", advance); err != nil {
 			return err
 		}
 		var item *badger.Item
 		var value []byte
-		err := guard("iterate", func() error {
+		err := catchPanic("iterate", func() error {
 			if !it.Valid() {
 				return nil
 			}
@@ -149,11 +149,11 @@ func walk(it *badger.Iterator, first []byte, visit func(item *badger.Item, value
 
 // Groups implements Store. If all groups can be read without an error, this proves that no group is missing, changed
 // or from a different log.
-func (b *Store) Groups(visit func(number uint64, group []byte) error) error {
-	if err := b.alive(); err != nil {
+func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
+	if err := s.checkRunning(); err != nil {
 		return err
 	}
-	return logError(b.log.ReadTagged(b.meta.first, func(number, tag uint64, body []byte) error {
+	return translateLogError(s.log.ReadTagged(s.meta.first, func(number, tag uint64, body []byte) error {
 		group, _, err := parseRecord(tag, body)
 		if err != nil {
 			return err

@@ -14,62 +14,62 @@ import (
 // Save implements Store. Large values are appended to the value log and the group to the log, before the changes of
 // the state are committed to Badger. If the process is killed before that, Open will remove the group. This is safe
 // because it hasn't been acknowledged to anyone yet. The values are then garbage.
-func (b *Store) Save(batch storage.Batch) error {
-	if err := b.alive(); err != nil {
+func (s *Store) Save(batch storage.Batch) error {
+	if err := s.checkRunning(); err != nil {
 		return err
 	}
-	number := b.last.Load() + 1
-	if err := batch.Validate(b.opts.SaveBytesMax, number-b.meta.first); err != nil {
+	number := s.lastGroup.Load() + 1
+	if err := batch.Validate(s.opts.SaveBytesMax, number-s.meta.first); err != nil {
 		return err
 	}
-	if batch.Adopt && !b.staged.record.active {
+	if batch.Adopt && !s.staged.record.active {
 		return storage.ErrNotStaged
 	}
-	reserve := b.opts.FreeReserveBytes
-	if passed := b.values.passed; batch.Hold == storage.HoldNone || len(passed) > 0 && b.holds.FloorReached(passed[0].group) {
+	reserve := s.opts.FreeReserveBytes
+	if collected := s.values.collected; batch.Hold == storage.HoldNone || len(collected) > 0 && s.retention.FloorReached(collected[0].group) {
 		reserve /= 2 // otherwise a held state, or what remains of it, could keep the disk full forever
 	}
-	if err := b.spaceWithin(reserve, batch.Bytes()); err != nil {
+	if err := s.requireSpaceAbove(reserve, batch.Bytes()); err != nil {
 		return err
 	}
-	if err := cmp.Or(b.messages.err(), b.step()); err != nil {
-		return b.fail(err)
+	if err := cmp.Or(s.badgerLog.err(), s.runStepHook()); err != nil {
+		return s.fail(err)
 	}
-	changes, c := batch.ChangesState(), change{checksums: b.checksums}
-	err := b.log.Reserve(int64(len(batch.Group) + checksumsBytes))
+	changes, c := batch.ChangesState(), preparedBatch{checksums: s.checksums}
+	err := s.log.Reserve(int64(len(batch.Group) + checksumsBytes))
 	if err == nil && changes {
-		c, err = b.prepare(&batch)
+		c, err = s.prepare(&batch)
 	}
 	if err == nil {
-		err = b.appendGroup(logTag{b.meta.applied, changes}, batch.Group, c.checksums)
+		err = s.appendGroup(logTag{s.meta.applied, changes}, batch.Group, c.checksums)
 	}
-	if err = logError(err); errors.Is(err, storage.ErrNoSpace) {
+	if err = translateLogError(err); errors.Is(err, storage.ErrNoSpace) {
 		return err
 	}
 	if err != nil {
-		return b.fail(fmt.Errorf("storage: save group %d: %w", number, err))
+		return s.fail(fmt.Errorf("storage: save group %d: %w", number, err))
 	}
-	b.gaps.save(number, &batch)
+	s.gaps.applyBatch(number, &batch)
 	if changes {
-		err := b.apply(number, &batch, c)
+		err := s.apply(number, &batch, c)
 		if err == nil {
-			err = b.collect(number, batch.Bytes(), batch.Collect)
+			err = s.collectValues(number, batch.Bytes(), batch.Collect)
 		}
 		if err != nil {
-			return b.fail(fmt.Errorf("storage: save the changes of group %d: %w", number, err))
+			return s.fail(fmt.Errorf("storage: save the changes of group %d: %w", number, err))
 		}
 	}
 	// The mark has to be written after the group, to ensure that it is never ahead of what is durable.
-	if err := b.mark.move(number); err != nil {
-		return b.fail(err)
+	if err := s.mark.set(number); err != nil {
+		return s.fail(err)
 	}
-	b.last.Store(number)
+	s.lastGroup.Store(number)
 	if batch.DropGroups > 0 {
-		if err := b.log.Drop(b.meta.first); err != nil {
-			return b.fail(fmt.Errorf("storage: delete old groups: %w", err))
+		if err := s.log.Drop(s.meta.first); err != nil {
+			return s.fail(fmt.Errorf("storage: delete old groups: %w", err))
 		}
 	}
-	b.discard(b.holds.Publish(number, batch, b.meta.generation, b.checksums.state))
+	s.discardVersionsBefore(s.retention.Publish(number, batch, s.meta.generation, s.checksums.state))
 	return nil
 }
 
@@ -77,18 +77,18 @@ func (b *Store) Save(batch storage.Batch) error {
 const copyBytesMax = 64 << 10
 
 // appendGroup makes a group and its checksums durable.
-func (b *Store) appendGroup(tag logTag, group []byte, c checksums) (err error) {
+func (s *Store) appendGroup(tag logTag, group []byte, c checksums) (err error) {
 	if len(group) > copyBytesMax {
-		_, err = b.log.Append(tag.encode(), group, c.append(nil))
+		_, err = s.log.Append(tag.encode(), group, c.append(nil))
 		return err
 	}
-	b.record = c.append(append(b.record[:0], group...))
-	_, err = b.log.Append(tag.encode(), b.record)
+	s.record = c.append(append(s.record[:0], group...))
+	_, err = s.log.Append(tag.encode(), s.record)
 	return err
 }
 
-// change contains the changes to be made in Badger for a batch.
-type change struct {
+// preparedBatch contains the changes to be made in Badger for a batch.
+type preparedBatch struct {
 	generation byte
 	writes     []storedWrite
 	values     valuesMeta
@@ -96,24 +96,24 @@ type change struct {
 }
 
 // prepare saves the large values of a batch, and computes the checksums.
-func (b *Store) prepare(batch *storage.Batch) (c change, err error) {
-	c.generation, c.values, c.checksums = b.meta.generation, b.meta.values, b.checksums
+func (s *Store) prepare(batch *storage.Batch) (c preparedBatch, err error) {
+	c.generation, c.values, c.checksums = s.meta.generation, s.meta.values, s.checksums
 	total := summary{c.checksums.state, c.values.live}
 	if batch.Adopt {
-		c.generation, total = b.staged.record.generation, b.staged.total
-		clear(b.summaries.slots) // the numbers of generations are reused
+		c.generation, total = s.staged.record.generation, s.staged.total
+		clear(s.summaries.slots) // the numbers of generations are reused
 	}
-	if c.writes, err = b.saveValues(c.generation, lastWrites(batch.Writes)); err != nil {
+	if c.writes, err = s.saveValues(c.generation, lastWritePerKey(batch.Writes)); err != nil {
 		return c, err
 	}
-	total, err = b.account(total, c.generation, c.writes)
+	total, err = s.updateSummaries(total, c.generation, c.writes)
 	c.checksums.state, c.values.live = total.checksum, total.largeBytes
 	if batch.Hold == storage.HoldThis {
 		c.checksums.held = total.checksum
 	}
-	c.values.last = b.values.log.Last()
-	for _, p := range b.values.passed {
-		if !b.holds.FloorReached(p.group) {
+	c.values.last = s.values.log.Last()
+	for _, p := range s.values.collected {
+		if !s.retention.FloorReached(p.group) {
 			break
 		}
 		c.values.first = p.first
@@ -140,13 +140,15 @@ func (t logTag) encode() uint64 {
 
 func parseLogTag(tag uint64) logTag { return logTag{(tag &^ tagChecksums) >> 1, tag&1 == 1} }
 
-// spaceFor returns ErrNoSpace if there isn't enough space to write this much. The store can still be used.
-func (b *Store) spaceFor(bytes int) error { return b.spaceWithin(b.opts.FreeReserveBytes, bytes) }
+// requireSpace returns ErrNoSpace if there isn't enough space to write this much. The store can still be used.
+func (s *Store) requireSpace(bytes int) error {
+	return s.requireSpaceAbove(s.opts.FreeReserveBytes, bytes)
+}
 
-func (b *Store) spaceWithin(reserve uint64, bytes int) error {
-	err := b.checkSpace(reserve, bytes)
+func (s *Store) requireSpaceAbove(reserve uint64, bytes int) error {
+	err := s.checkSpace(reserve, bytes)
 	if err != nil && !errors.Is(err, storage.ErrNoSpace) {
-		return b.fail(err)
+		return s.fail(err)
 	}
 	return err
 }
@@ -157,93 +159,93 @@ const spaceFactor = 3
 
 // checkSpace returns an error before anything is written. Badger maps sparse files into memory, so on a full disk it
 // would be killed by SIGBUS instead of returning an error.
-func (b *Store) checkSpace(reserve uint64, bytes int) error {
-	free, err := b.free()
+func (s *Store) checkSpace(reserve uint64, bytes int) error {
+	free, err := s.freeBytes()
 	if err != nil {
 		return err
 	}
-	b.usage.free.Store(free)
+	s.usage.free.Store(free)
 	if need := reserve + spaceFactor*uint64(bytes); free < need {
 		return fmt.Errorf("%w: %d MiB are free for %s, %d MiB must be; make room", storage.ErrNoSpace,
-			free>>20, b.opts.Dir, need>>20)
+			free>>20, s.opts.Dir, need>>20)
 	}
 	return nil
 }
 
 // apply commits the changes of a group to Badger. If they don't fit into one transaction, large.go describes how this
 // is done.
-func (b *Store) apply(number uint64, batch *storage.Batch, c change) error {
-	writes, err := b.applyLarge(number, c.generation, c.writes)
+func (s *Store) apply(number uint64, batch *storage.Batch, c preparedBatch) error {
+	writes, err := s.applyLarge(number, c.generation, c.writes)
 	if err != nil {
 		return err
 	}
-	after, staged := b.meta, b.staged.record
+	after, staged := s.meta, s.staged.record
 	after.first += uint64(batch.DropGroups)
 	after.applied, after.values = number, c.values
 	after.held = batch.Hold.HeldAfter(after.held, number, batch.Adopt)
 	if batch.Adopt {
-		after.generation, staged = c.generation, staged.ended()
+		after.generation, staged = c.generation, staged.deactivated()
 	}
-	var swept sweep
-	err = b.transactAt(versionOf(number, b.attempt.step), writes, func(w *writer) error {
-		if err := w.states(after.generation, writes); err != nil {
+	var swept sweepResult
+	err = s.transactAt(versionOf(number, s.attempt.step), writes, func(w *txnWriter) error {
+		if err := w.writeAll(after.generation, writes); err != nil {
 			return err
 		}
 		if batch.Adopt {
-			if err := b.noteStaged(w.txn, staged); err != nil {
+			if err := s.writeStagedRecord(w.txn, staged); err != nil {
 				return err
 			}
 		}
 		if err := w.txn.Set([]byte{prefixMeta}, after.encode()); err != nil {
 			return err
 		}
-		swept, err = b.sweep(w.txn, b.BatchBytesMax()-storage.BatchBytesOverhead-sizeOf(writes))
+		swept, err = s.sweep(w.txn, s.BatchBytesMax()-storage.BatchBytesOverhead-sizeOf(writes))
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	b.garbage.swept(swept)
+	s.garbage.applySweep(swept)
 	if batch.Adopt {
-		b.garbage.add(b.meta.generation)
-		b.staged.set(staged)
+		s.garbage.add(s.meta.generation)
+		s.staged.set(staged)
 	}
-	b.meta, b.attempt = after, attempt{}
-	b.checksums = c.checksums
-	b.first.Store(after.first)
+	s.meta, s.attempt = after, commitAttempt{}
+	s.checksums = c.checksums
+	s.firstGroup.Store(after.first)
 	return nil
 }
 
 // transact makes the writes of fill durable without a group. They get the highest version of the newest group, so
 // that they are part of its state if a later group adopts them. fill must not write more than the size of writes.
-func (b *Store) transact(writes []storedWrite, fill func(w *writer) error) error {
-	return b.transactAt(lastVersion(b.last.Load()), writes, fill)
+func (s *Store) transact(writes []storedWrite, fill func(w *txnWriter) error) error {
+	return s.transactAt(lastVersion(s.lastGroup.Load()), writes, fill)
 }
 
-func (b *Store) transactAt(version uint64, writes []storedWrite, fill func(w *writer) error) error {
-	if err := b.step(); err != nil {
+func (s *Store) transactAt(version uint64, writes []storedWrite, fill func(w *txnWriter) error) error {
+	if err := s.runStepHook(); err != nil {
 		return err
 	}
-	txn := b.db.NewTransactionAt(newestVersion, true)
+	txn := s.db.NewTransactionAt(newestVersion, true)
 	defer txn.Discard()
-	if err := fill(b.newWriter(txn, writes)); err != nil {
+	if err := fill(s.newWriter(txn, writes)); err != nil {
 		return err
 	}
-	return b.commitSynced(txn, version)
+	return s.commitSynced(txn, version)
 }
 
-func (b *Store) step() error {
-	if b.opts.step == nil {
+func (s *Store) runStepHook() error {
+	if s.opts.stepHook == nil {
 		return nil
 	}
-	return b.opts.step()
+	return s.opts.stepHook()
 }
 
 // commitSynced returns when the transaction is durable, or as soon as Badger reports a failure in the background. If
 // its flushes fail, a commit would wait forever.
-func (b *Store) commitSynced(txn *badger.Txn, version uint64) error {
+func (s *Store) commitSynced(txn *badger.Txn, version uint64) error {
 	committed := make(chan error, 1)
-	err := guard("commit", func() error {
+	err := catchPanic("commit", func() error {
 		return txn.CommitAt(version, func(err error) { committed <- err })
 	})
 	if err != nil {
@@ -251,47 +253,47 @@ func (b *Store) commitSynced(txn *badger.Txn, version uint64) error {
 	}
 	select {
 	case err = <-committed:
-	case <-b.messages.failed:
+	case <-s.badgerLog.failed:
 	}
-	if err := errors.Join(err, b.messages.err()); err != nil {
+	if err := errors.Join(err, s.badgerLog.err()); err != nil {
 		return err
 	}
-	if err := b.wal.sync(); err != nil {
+	if err := s.wal.sync(); err != nil {
 		return err
 	}
-	b.committed.Store(version)
+	s.committedVersion.Store(version)
 	return nil
 }
 
-// writer is used to fill a transaction. Keys, values and entries are stored in buffers that the next Save will reuse.
+// txnWriter is used to fill a transaction. Keys, values and entries are stored in buffers that the next Save will reuse.
 // This is safe because Badger doesn't need them after the commit.
-type writer struct {
+type txnWriter struct {
 	txn     *badger.Txn
 	buffer  []byte
 	entries []badger.Entry
 }
 
 // newWriter allocates buffers that are large enough from the beginning, because entries must not move.
-func (b *Store) newWriter(txn *badger.Txn, writes []storedWrite) *writer {
-	if need := sizeOf(writes); cap(b.buffer) < need {
-		b.buffer = make([]byte, 0, need)
+func (s *Store) newWriter(txn *badger.Txn, writes []storedWrite) *txnWriter {
+	if need := sizeOf(writes); cap(s.buffer) < need {
+		s.buffer = make([]byte, 0, need)
 	}
-	if cap(b.entries) < len(writes) {
-		b.entries = make([]badger.Entry, 0, len(writes))
+	if cap(s.entries) < len(writes) {
+		s.entries = make([]badger.Entry, 0, len(writes))
 	}
-	return &writer{txn: txn, buffer: b.buffer[:0], entries: b.entries[:0]}
+	return &txnWriter{txn: txn, buffer: s.buffer[:0], entries: s.entries[:0]}
 }
 
-func (w *writer) states(generation byte, writes []storedWrite) error {
+func (w *txnWriter) writeAll(generation byte, writes []storedWrite) error {
 	for i := range writes {
-		if err := w.state(generation, &writes[i]); err != nil {
+		if err := w.write(generation, &writes[i]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *writer) state(generation byte, write *storedWrite) error {
+func (w *txnWriter) write(generation byte, write *storedWrite) error {
 	start := len(w.buffer)
 	w.buffer = appendStateKey(w.buffer, generation, write.Key)
 	keyEnd := len(w.buffer)
@@ -299,7 +301,7 @@ func (w *writer) state(generation byte, write *storedWrite) error {
 		return w.txn.Delete(w.buffer[start:keyEnd:keyEnd])
 	}
 	kind := byte(kindValue)
-	if write.pointer {
+	if write.isPointer {
 		kind = kindPointer
 	}
 	w.buffer = append(append(w.buffer, 0, 0, 0, 0, kind), write.Value...)

@@ -37,86 +37,86 @@ const (
 
 // Scrub implements Store. The files are read through the cache of the operating system, so damage on the disk itself
 // might not be noticed.
-func (b *Store) Scrub(from storage.ScrubPosition, budget int) (next storage.ScrubPosition, done bool, err error) {
-	if err := b.gate.enter(); err != nil {
+func (s *Store) Scrub(from storage.ScrubPosition, budget int) (next storage.ScrubPosition, done bool, err error) {
+	if err := s.readers.enter(); err != nil {
 		return from, false, err
 	}
-	defer b.gate.leave()
-	pinned, checksum := b.holds.PinWithChecksum() // otherwise compaction could remove what we are reading
-	defer b.Unpin(pinned)
+	defer s.readers.leave()
+	pinned, checksum := s.retention.PinWithChecksum() // otherwise compaction could remove what we are reading
+	defer s.Unpin(pinned)
 	at, _ := from.Cursor.(scrubCursor)
-	s := scrub{b: b, at: at, last: pinned, checksum: checksum, budget: max(1, budget)}
-	for s.budget > 0 && s.at.stage < scrubDone && err == nil {
-		switch s.at.stage {
+	scrub := scrubber{store: s, cursor: at, last: pinned, checksum: checksum, budget: max(1, budget)}
+	for scrub.budget > 0 && scrub.cursor.stage < scrubDone && err == nil {
+		switch scrub.cursor.stage {
 		case scrubFiles:
-			err = s.files()
+			err = scrub.checkFiles()
 		case scrubTables:
-			err = s.tables()
+			err = scrub.checkNextTable()
 		case scrubGroups:
-			err = s.log(s.b.log)
+			err = scrub.checkLog(scrub.store.log)
 		case scrubValues:
-			err = s.log(s.b.values.log)
+			err = scrub.checkLog(scrub.store.values.log)
 		default:
-			err = s.state()
+			err = scrub.checkState()
 		}
-		err = cmp.Or(err, b.gate.err())
+		err = cmp.Or(err, s.readers.err())
 	}
 	if err != nil {
 		return from, false, fmt.Errorf("scrub: %w", err)
 	}
-	return storage.ScrubPosition{Cursor: s.at}, s.at.stage == scrubDone, nil
+	return storage.ScrubPosition{Cursor: scrub.cursor}, scrub.cursor.stage == scrubDone, nil
 }
 
-// scrub is one call of Scrub.
-type scrub struct {
-	b        *Store
-	at       scrubCursor
+// scrubber is one call of Scrub.
+type scrubber struct {
+	store    *Store
+	cursor   scrubCursor
 	last     uint64 // the newest group, which is pinned
 	checksum uint64 // of its state
 	budget   int    // bytes still to be read
 }
 
-func (s *scrub) files() error {
-	for _, check := range []func() error{s.identity, s.mark, s.registry, s.manifest, s.logs} {
-		if err := s.lasting(check); err != nil {
+func (s *scrubber) checkFiles() error {
+	for _, check := range []func() error{s.checkIdentity, s.checkMark, s.checkKeyRegistry, s.checkManifest, s.checkMemTableLogs} {
+		if err := s.retryOnDamage(check); err != nil {
 			return err
 		}
 	}
-	s.at.stage = scrubTables
+	s.cursor.stage = scrubTables
 	return nil
 }
 
-// scrubPatience is the number of times that a check should be repeated if it has found damage. The pauses are 1 ms, 2
+// scrubRetriesDefault is the number of times that a check should be repeated if it has found damage. The pauses are 1 ms, 2
 // ms and so on. In total, we have to wait for at least one second, because Badger might be slow on a busy machine.
-const scrubPatience = 10
+const scrubRetriesDefault = 10
 
-// lasting repeats a check that has found damage, because a file might look damaged while it is being written,
+// retryOnDamage repeats a check that has found damage, because a file might look damaged while it is being written,
 // replaced or deleted.
-func (s *scrub) lasting(check func() error) error {
+func (s *scrubber) retryOnDamage(check func() error) error {
 	for attempt := 0; ; attempt++ {
 		err := check()
-		if !errors.Is(err, storage.ErrDamaged) || attempt == s.b.patience {
+		if !errors.Is(err, storage.ErrDamaged) || attempt == s.store.scrubRetries {
 			return err
 		}
 		time.Sleep(time.Millisecond << attempt)
 	}
 }
 
-func (s *scrub) identity() error {
-	id, ran, err := readIdentity(s.b.opts.Dir)
+func (s *scrubber) checkIdentity() error {
+	id, started, err := readIdentity(s.store.opts.Dir)
 	if errors.Is(err, storage.ErrFormat) { // it was correct at the start
 		return fmt.Errorf("%w: the format in file %s has changed", storage.ErrDamaged, identityName)
 	}
-	if err == nil && (id != s.b.opts.Identity || !bool(ran)) {
+	if err == nil && (id != s.store.opts.Identity || !bool(started)) {
 		err = fmt.Errorf("%w: file %s is of %v", storage.ErrDamaged, identityName, id)
 	}
 	return err
 }
 
-// mark checks that the mark on disk is not older than the newest group. One of its slots might be written at the same
+// checkMark checks that the mark on disk is not older than the newest group. One of its slots might be written at the same
 // time.
-func (s *scrub) mark() error {
-	file, err := os.Open(filepath.Join(s.b.opts.Dir, markName))
+func (s *scrubber) checkMark() error {
+	file, err := os.Open(filepath.Join(s.store.opts.Dir, markName))
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("%w: file %s is missing", storage.ErrDamaged, markName)
 	}
@@ -131,20 +131,20 @@ func (s *scrub) mark() error {
 	return err
 }
 
-func (s *scrub) registry() error {
-	now, err := os.ReadFile(filepath.Join(s.b.opts.Dir, badger.KeyRegistryFileName))
-	if errors.Is(err, os.ErrNotExist) || err == nil && !bytes.Equal(now, s.b.registry) {
+func (s *scrubber) checkKeyRegistry() error {
+	now, err := os.ReadFile(filepath.Join(s.store.opts.Dir, badger.KeyRegistryFileName))
+	if errors.Is(err, os.ErrNotExist) || err == nil && !bytes.Equal(now, s.store.keyRegistry) {
 		err = fmt.Errorf("%w: file %s has changed", storage.ErrDamaged, badger.KeyRegistryFileName)
 	}
 	return err
 }
 
-// manifest checks that all tables in use are contained in the manifest on disk. A table is always added to the
+// checkManifest checks that all tables in use are contained in the manifest on disk. A table is always added to the
 // manifest before it is used. To ignore tables that are being added or deleted, we only look at those that are in use
 // both before and after the manifest is read.
-func (s *scrub) manifest() error {
+func (s *scrubber) checkManifest() error {
 	before := s.tableIDs()
-	m, err := readManifest(s.b.opts, s.b.messages)
+	m, err := readManifest(s.store.opts, s.store.badgerLog)
 	if err != nil {
 		return err
 	}
@@ -157,49 +157,49 @@ func (s *scrub) manifest() error {
 	return nil
 }
 
-func (s *scrub) tableIDs() (ids []uint64) {
-	for _, t := range s.b.db.Tables() {
+func (s *scrubber) tableIDs() (ids []uint64) {
+	for _, t := range s.store.db.Tables() {
 		ids = append(ids, t.ID)
 	}
 	slices.Sort(ids)
 	return ids
 }
 
-// logs checks the logs of the memory tables. Their content is still in memory, but it will be needed after a restart.
-func (s *scrub) logs() error {
-	last := s.b.committed.Load()
-	if err := verifyLogHeaders(s.b.opts.Dir); err != nil {
+// checkMemTableLogs checks the logs of the memory tables. Their content is still in memory, but it will be needed after a restart.
+func (s *scrubber) checkMemTableLogs() error {
+	last := s.store.committedVersion.Load()
+	if err := verifyLogHeaders(s.store.opts.Dir); err != nil {
 		return err
 	}
-	v, err := verifyLogs(s.b.opts.Dir)
+	v, err := verifyLogs(s.store.opts.Dir)
 	s.budget -= v.bytes
 	switch {
 	case err != nil:
 	case v.files == 0:
 		err = fmt.Errorf("%w: the log of the memory table is missing", storage.ErrDamaged)
-	case v.unread != "":
-		err = fmt.Errorf("%w: log %s ends at a record that does not fit its checksum", storage.ErrDamaged, v.unread)
+	case v.tornLog != "":
+		err = fmt.Errorf("%w: log %s ends at a record that does not fit its checksum", storage.ErrDamaged, v.tornLog)
 	case v.last > 0 && v.last < last:
 		err = fmt.Errorf("%w: the newest log has lost its end", storage.ErrDamaged)
 	}
 	return err
 }
 
-// tables verifies the next table, if there is one.
-func (s *scrub) tables() error {
+// checkNextTable verifies the next table, if there is one.
+func (s *scrubber) checkNextTable() error {
 	ids := s.tableIDs()
-	at, found := slices.BinarySearch(ids, s.at.table)
+	at, found := slices.BinarySearch(ids, s.cursor.table)
 	if found {
 		at++
 	}
 	if at == len(ids) {
-		s.at.stage = scrubGroups
+		s.cursor.stage = scrubGroups
 		return nil
 	}
 	id := ids[at]
-	s.at.table = id
-	path := table.NewFilename(id, s.b.opts.Dir)
-	err := s.lasting(func() error {
+	s.cursor.table = id
+	path := table.NewFilename(id, s.store.opts.Dir)
+	err := s.retryOnDamage(func() error {
 		if !slices.Contains(s.tableIDs(), id) {
 			return nil // compaction has replaced the table
 		}
@@ -213,25 +213,25 @@ func (s *scrub) tables() error {
 	return nil
 }
 
-// log verifies the next part of one of the logs.
-func (s *scrub) log(log *segment.Log) error {
-	next, done, err := log.Scrub(s.at.log, int64(s.budget), func(segment.Place, []byte) error { return nil })
+// checkLog verifies the next part of one of the logs.
+func (s *scrubber) checkLog(log *segment.Log) error {
+	next, done, err := log.Scrub(s.cursor.log, int64(s.budget), func(segment.Location, []byte) error { return nil })
 	if err != nil {
-		return logError(err)
+		return translateLogError(err)
 	}
-	if s.at.log = next; done {
-		s.at.log = segment.Position{}
-		s.at.stage++
+	if s.cursor.log = next; done {
+		s.cursor.log = segment.Position{}
+		s.cursor.stage++
 	} else {
 		s.budget = 0
 	}
 	return nil
 }
 
-// state compares the state with its checksum. It takes a single step, because the state must stay pinned, and a pin
+// checkState compares the state with its checksum. It takes a single step, because the state must stay pinned, and a pin
 // that lasts for hours could fill the disk.
-func (s *scrub) state() error {
-	found, err := s.b.computeChecksum(s.last)
+func (s *scrubber) checkState() error {
+	found, err := s.store.computeChecksum(s.last)
 	switch {
 	case errors.Is(err, storage.ErrGone): // another state was adopted, which the next step verifies
 		s.budget = 0
@@ -241,6 +241,6 @@ func (s *scrub) state() error {
 	case found != s.checksum:
 		return checksumError(s.last, found, s.checksum)
 	}
-	s.at = scrubCursor{stage: scrubDone}
+	s.cursor = scrubCursor{stage: scrubDone}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 // A scrub should not report damage while tables are being flushed, compacted and deleted.
 func TestScrubWhileCompacting(t *testing.T) {
 	longtest.Only(t, "writes until tables are compacted")
-	s := createBadger(t, damageOptions(filepath.Join(t.TempDir(), "data")))
+	s := createStore(t, damageOptions(filepath.Join(t.TempDir(), "data")))
 	var scrubbing sync.WaitGroup
 	stop := make(chan struct{})
 	passes := 0
@@ -49,12 +49,12 @@ func TestScrubMissesNoFile(t *testing.T) {
 	for _, name := range []string{"identity", "mark", "MANIFEST", "KEYREGISTRY", "*.sst", "*.mem"} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
-			s := createBadger(t, damageOptions(dir))
+			s := createStore(t, damageOptions(dir))
 			newHistory(20).save(t, s)
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			s = openBadger(t, damageOptions(dir))
+			s = openStore(t, damageOptions(dir))
 			newHistory(2).save(t, s)
 			if err := scrubAll(s, 1000); err != nil {
 				t.Fatal(err)
@@ -66,7 +66,7 @@ func TestScrubMissesNoFile(t *testing.T) {
 			if err := os.Remove(files[len(files)-1]); err != nil {
 				t.Fatal(err)
 			}
-			s.Impatient()
+			s.ShortenScrubRetries()
 			wantError(t, scrubAll(s, 1000), storage.ErrDamaged)
 		})
 	}

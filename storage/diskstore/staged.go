@@ -29,8 +29,8 @@ const (
 	stagedHeaderBytes = 4 + 1 + 1
 )
 
-// ended returns the record to be written after the staged state has been adopted or dropped.
-func (r stagedRecord) ended() stagedRecord {
+// deactivated returns the record to be written after the staged state has been adopted or dropped.
+func (r stagedRecord) deactivated() stagedRecord {
 	return stagedRecord{seq: r.seq + 1, generation: r.generation}
 }
 
@@ -52,7 +52,7 @@ func (r stagedRecord) encode() []byte {
 
 func parseStaged(key, value []byte) (r stagedRecord, err error) {
 	if len(key) != stagedKeyBytes || key[0] != prefixStaged || len(value) < stagedHeaderBytes ||
-		binary.BigEndian.Uint32(value) != crc32.Update(crc32.Checksum(key, crcState), crcState, value[4:]) ||
+		binary.BigEndian.Uint32(value) != crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value[4:]) ||
 		value[4] > 1 {
 		return r, fmt.Errorf("%w: the record of the staged state does not fit its checksum", storage.ErrDamaged)
 	}
@@ -62,9 +62,9 @@ func parseStaged(key, value []byte) (r stagedRecord, err error) {
 	}, nil
 }
 
-// staged contains the newest record. Only the goroutine that saves changes it, which can thus read it without the
+// stagedState contains the newest record. Only the goroutine that saves changes it, which can thus read it without the
 // lock.
-type staged struct {
+type stagedState struct {
 	mu     sync.Mutex
 	record stagedRecord
 
@@ -74,14 +74,14 @@ type staged struct {
 }
 
 // add accounts for a new staged key.
-func (s *staged) add(storedKey []byte, one summary) {
-	s.total = s.total.plus(one)
+func (s *stagedState) add(storedKey []byte, entry summary) {
+	s.total = s.total.plus(entry)
 	if bytes.Compare(storedKey, s.highest) > 0 {
 		s.highest = append(s.highest[:0], storedKey...)
 	}
 }
 
-func (s *staged) set(r stagedRecord) {
+func (s *stagedState) set(r stagedRecord) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.record = r
@@ -90,86 +90,86 @@ func (s *staged) set(r stagedRecord) {
 	}
 }
 
-func (s *staged) get() stagedRecord {
+func (s *stagedState) get() stagedRecord {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.record
 }
 
 // loadStaged reads the newest record and the staged keys.
-func (b *Store) loadStaged() error {
-	r := stagedRecord{generation: b.meta.generation}
-	err := b.iterate([]byte{prefixStaged}, []byte{prefixStaged}, func(key, value []byte) (err error) {
+func (s *Store) loadStaged() error {
+	r := stagedRecord{generation: s.meta.generation}
+	err := s.iterate([]byte{prefixStaged}, []byte{prefixStaged}, func(key, value []byte) (err error) {
 		r, err = parseStaged(key, value)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	b.staged.set(r)
+	s.staged.set(r)
 	if !r.active {
 		return nil
 	}
 	prefix := appendStateKey(nil, r.generation, nil)
-	return b.iterate(prefix, prefix, func(key, stored []byte) error {
-		one, err := summarizeStored(key, stored)
-		b.staged.add(key, one)
+	return s.iterate(prefix, prefix, func(key, stored []byte) error {
+		entry, err := summarizeStored(key, stored)
+		s.staged.add(key, entry)
 		return err
 	})
 }
 
 // Stage implements Staging. If several transactions are required, the last one writes the note.
-func (b *Store) Stage(writes []storage.Write, note []byte) error {
-	if err := b.alive(); err != nil {
+func (s *Store) Stage(writes []storage.Write, note []byte) error {
+	if err := s.checkRunning(); err != nil {
 		return err
 	}
 	if err := storage.ValidateStaged(writes); err != nil {
 		return err
 	}
-	if limit := b.BatchBytesMax() / 4; len(note) > limit {
+	if limit := s.BatchBytesMax() / 4; len(note) > limit {
 		return fmt.Errorf("%w: a note has %d of %d bytes", storage.ErrBatchTooLarge, len(note), limit)
 	}
-	if err := b.spaceFor(len(note) + storage.Batch{Writes: writes}.Bytes()); err != nil {
+	if err := s.requireSpace(len(note) + storage.Batch{Writes: writes}.Bytes()); err != nil {
 		return err
 	}
-	err := b.stage(writes, note)
+	err := s.stage(writes, note)
 	if err == nil || errors.Is(err, storage.ErrNoSpace) {
 		return err
 	}
-	return b.fail(fmt.Errorf("storage: stage: %w", err))
+	return s.fail(fmt.Errorf("storage: stage: %w", err))
 }
 
-func (b *Store) stage(writes []storage.Write, note []byte) error {
-	r := b.staged.record
+func (s *Store) stage(writes []storage.Write, note []byte) error {
+	r := s.staged.record
 	r.seq++
 	if !r.active {
-		generation, err := b.freshGeneration()
+		generation, err := s.emptyGeneration()
 		if err != nil {
 			return err
 		}
 		r.active, r.generation = true, generation
 	}
 	r.note = append([]byte{}, note...)
-	rest, err := b.stageValues(r.generation, writes)
+	rest, err := s.stageValues(r.generation, writes)
 	if err != nil {
 		return err
 	}
 	for {
-		n := fitting(rest, b.BatchBytesMax()/2)
+		n := countFitting(rest, s.BatchBytesMax()/2)
 		part := rest[:n]
 		last := n == len(rest)
-		err := b.transact(part, func(w *writer) error {
-			err := w.states(r.generation, part)
+		err := s.transact(part, func(w *txnWriter) error {
+			err := w.writeAll(r.generation, part)
 			if err != nil || !last {
 				return err
 			}
-			return b.noteStaged(w.txn, r)
+			return s.writeStagedRecord(w.txn, r)
 		})
 		if err != nil {
 			return err
 		}
 		if rest = rest[n:]; last {
-			b.staged.set(r)
+			s.staged.set(r)
 			return nil
 		}
 	}
@@ -177,12 +177,12 @@ func (b *Store) stage(writes []storage.Write, note []byte) error {
 
 // stageValues saves the large values, and returns the writes whose keys are not staged yet. A key must neither count
 // twice in the checksum, nor be written twice in the same version with different pointers.
-func (b *Store) stageValues(generation byte, writes []storage.Write) ([]storedWrite, error) {
+func (s *Store) stageValues(generation byte, writes []storage.Write) ([]storedWrite, error) {
 	var key []byte
 	fresh := make([]storage.Write, 0, len(writes))
-	for _, w := range lastWrites(writes) {
-		if key = appendStateKey(key[:0], generation, w.Key); bytes.Compare(key, b.staged.highest) <= 0 {
-			_, found, err := b.read(key)
+	for _, w := range lastWritePerKey(writes) {
+		if key = appendStateKey(key[:0], generation, w.Key); bytes.Compare(key, s.staged.highest) <= 0 {
+			_, found, err := s.read(key)
 			if err != nil {
 				return nil, err
 			}
@@ -192,51 +192,51 @@ func (b *Store) stageValues(generation byte, writes []storage.Write) ([]storedWr
 		}
 		fresh = append(fresh, w)
 	}
-	all, err := b.saveValues(generation, fresh)
+	all, err := s.saveValues(generation, fresh)
 	for i := range all {
 		key = appendStateKey(key[:0], generation, all[i].Key)
-		b.staged.add(key, summarize(key, all[i].Value, all[i].pointer))
+		s.staged.add(key, summarize(key, all[i].Value, all[i].isPointer))
 	}
 	return all, err
 }
 
-// noteStaged replaces the record.
-func (b *Store) noteStaged(txn *badger.Txn, r stagedRecord) error {
-	if err := txn.Delete(b.staged.record.key()); err != nil {
+// writeStagedRecord replaces the record.
+func (s *Store) writeStagedRecord(txn *badger.Txn, r stagedRecord) error {
+	if err := txn.Delete(s.staged.record.key()); err != nil {
 		return err
 	}
 	return txn.Set(r.key(), r.encode())
 }
 
 // Staged implements Staging.
-func (b *Store) Staged() (note []byte, err error) {
-	if err := b.gate.err(); err != nil {
+func (s *Store) Staged() (note []byte, err error) {
+	if err := s.readers.err(); err != nil {
 		return nil, err
 	}
-	if r := b.staged.get(); r.active {
+	if r := s.staged.get(); r.active {
 		return append([]byte{}, r.note...), nil
 	}
 	return nil, nil
 }
 
 // ScanStaged implements Staging.
-func (b *Store) ScanStaged(after []byte, visit func(key, value []byte) error) error {
-	if err := b.gate.enter(); err != nil {
+func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) error {
+	if err := s.readers.enter(); err != nil {
 		return err
 	}
-	defer b.gate.leave()
-	r := b.staged.get()
+	defer s.readers.leave()
+	r := s.staged.get()
 	if !r.active {
 		return nil
 	}
-	pinned := b.Pin() // otherwise collect could delete values
-	defer b.Unpin(pinned)
-	txn := b.db.NewTransactionAt(newestVersion, false)
+	pinned := s.Pin() // otherwise collect could delete values
+	defer s.Unpin(pinned)
+	txn := s.db.NewTransactionAt(newestVersion, false)
 	defer txn.Discard()
-	reader := valueReader{log: b.values.log}
+	reader := valueReader{log: s.values.log}
 	defer reader.close()
 	prefix := appendStateKey(nil, r.generation, nil)
-	it, err := b.newIterator(txn, badger.IteratorOptions{Prefix: prefix})
+	it, err := s.newIterator(txn, badger.IteratorOptions{Prefix: prefix})
 	if err != nil {
 		return err
 	}
@@ -246,7 +246,7 @@ func (b *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 		first = append(append(first, after...), 0) // the next possible key
 	}
 	err = walk(it, first, func(item *badger.Item, stored []byte) error {
-		if err := b.gate.err(); err != nil {
+		if err := s.readers.err(); err != nil {
 			return err
 		}
 		value, err := reader.value(item.Key(), stored)
@@ -256,27 +256,27 @@ func (b *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 		return visit(item.Key()[len(prefix):], value)
 	})
 	if errors.Is(err, storage.ErrDamaged) { // adopting the staged state ends the pin
-		return cmp.Or(b.holds.CheckAvailable(pinned), err)
+		return cmp.Or(s.retention.CheckAvailable(pinned), err)
 	}
 	return err
 }
 
 // DropStaged implements Staging. The keys will be deleted in small steps by later calls to Save.
-func (b *Store) DropStaged() error {
-	if err := b.alive(); err != nil {
+func (s *Store) DropStaged() error {
+	if err := s.checkRunning(); err != nil {
 		return err
 	}
-	old := b.staged.record
+	old := s.staged.record
 	if !old.active {
 		return nil
 	}
-	if err := b.spaceFor(storage.Batch{}.Bytes()); err != nil {
+	if err := s.requireSpace(storage.Batch{}.Bytes()); err != nil {
 		return err
 	}
-	if err := b.transact(nil, func(w *writer) error { return b.noteStaged(w.txn, old.ended()) }); err != nil {
-		return b.fail(fmt.Errorf("storage: drop the staged state: %w", err))
+	if err := s.transact(nil, func(w *txnWriter) error { return s.writeStagedRecord(w.txn, old.deactivated()) }); err != nil {
+		return s.fail(fmt.Errorf("storage: drop the staged state: %w", err))
 	}
-	b.staged.set(old.ended())
-	b.garbage.add(old.generation)
+	s.staged.set(old.deactivated())
+	s.garbage.add(old.generation)
 	return nil
 }

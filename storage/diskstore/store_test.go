@@ -27,7 +27,7 @@ func testOptions(dir string) diskstore.Options {
 		SaveBytesMax: testSaveBytesMax}
 }
 
-func openBadger(t *testing.T, o diskstore.Options) *diskstore.Store {
+func openStore(t *testing.T, o diskstore.Options) *diskstore.Store {
 	t.Helper()
 	s, err := diskstore.Open(o)
 	if err != nil {
@@ -37,12 +37,12 @@ func openBadger(t *testing.T, o diskstore.Options) *diskstore.Store {
 	return s
 }
 
-func createBadger(t *testing.T, o diskstore.Options) *diskstore.Store {
+func createStore(t *testing.T, o diskstore.Options) *diskstore.Store {
 	t.Helper()
 	if err := diskstore.Create(o); err != nil {
 		t.Fatal(err)
 	}
-	return openBadger(t, o)
+	return openStore(t, o)
 }
 
 // copyDir copies a data directory, as if its process had been killed. This works because other readers also see what
@@ -52,7 +52,7 @@ func copyDir(t *testing.T, from string) string {
 	t.Helper()
 	for {
 		to := filepath.Join(t.TempDir(), "copy")
-		before := listing(t, from)
+		before := readListing(t, from)
 		for _, log := range []string{"log", "values"} {
 			if err := os.MkdirAll(filepath.Join(to, log), 0o700); err != nil {
 				t.Fatal(err)
@@ -62,7 +62,7 @@ func copyDir(t *testing.T, from string) string {
 		for _, name := range before.names {
 			whole = whole && copyFile(t, filepath.Join(from, name), filepath.Join(to, name))
 		}
-		if whole && reflect.DeepEqual(listing(t, from), before) {
+		if whole && reflect.DeepEqual(readListing(t, from), before) {
 			return to
 		}
 	}
@@ -92,7 +92,7 @@ type dirListing struct {
 	manifest []byte
 }
 
-func listing(t *testing.T, dir string) (l dirListing) {
+func readListing(t *testing.T, dir string) (l dirListing) {
 	t.Helper()
 	l.names = filesIn(t, dir)
 	var err error
@@ -141,19 +141,19 @@ func copyFile(t *testing.T, from, to string) (found bool) {
 	}
 }
 
-func TestBadgerKeepsTheContract(t *testing.T) {
+func TestStoreContract(t *testing.T) {
 	storetest.Run(t, func(t *testing.T) storetest.Factory {
 		dir := filepath.Join(t.TempDir(), "data")
 		return storetest.Factory{
 			BatchBytesMax: storage.BatchBytesMax(testMemTable),
 			SaveBytesMax:  testSaveBytesMax,
-			Open:          func(t *testing.T) storage.Store { return createBadger(t, testOptions(dir)) },
+			Open:          func(t *testing.T) storage.Store { return createStore(t, testOptions(dir)) },
 			Reopen: func(t *testing.T, _ storage.Store) storage.Store {
-				return openBadger(t, testOptions(dir))
+				return openStore(t, testOptions(dir))
 			},
 			Crash: func(t *testing.T, _ storage.Store) storage.Store {
 				dir = copyDir(t, dir)
-				return openBadger(t, testOptions(dir))
+				return openStore(t, testOptions(dir))
 			},
 		}
 	})

@@ -61,12 +61,12 @@ var scenarios = map[string]func(b *Store) error{
 		select {
 		case err := <-done:
 			return err
-		case <-b.messages.failed:
-			return b.messages.err()
+		case <-b.badgerLog.failed:
+			return b.badgerLog.err()
 		}
 	},
 	"scrub": func(b *Store) (err error) {
-		b.patience = 0 // a failure may last
+		b.scrubRetries = 0 // a failure may last
 		for at, done := (storage.ScrubPosition{}), false; !done && err == nil; {
 			at, done, err = b.Scrub(at, 1<<30)
 		}
@@ -127,14 +127,14 @@ func runTraced(t *testing.T, o Options, scenario string, flags ...string) (outpu
 	tracer := exec.CommandContext(ctx, "strace", append(flags, "-fy", "-s8", "-o", file, "-p", fmt.Sprint(process.Process.Pid))...)
 	messages, err := tracer.StderrPipe()
 	must(t, err, tracer.Start())
-	said := ""
-	for lines := bufio.NewScanner(messages); !strings.Contains(said, "attached") && lines.Scan(); {
-		said += lines.Text()
+	logged := ""
+	for lines := bufio.NewScanner(messages); !strings.Contains(logged, "attached") && lines.Scan(); {
+		logged += lines.Text()
 	}
 	must(t, in.Close())
 	all, err := io.ReadAll(out)
-	if err := tracer.Wait(); err != nil && strings.Contains(said, "not permitted") {
-		t.Skipf("needs ptrace: %s", said)
+	if err := tracer.Wait(); err != nil && strings.Contains(logged, "not permitted") {
+		t.Skipf("needs ptrace: %s", logged)
 	}
 	calls, readErr := os.ReadFile(file)
 	must(t, err, readErr, ctx.Err())
@@ -182,7 +182,7 @@ func (c systemCall) kind() string { return fileNumber.ReplaceAllString(c.path, "
 // Before Save or Stage returns, each file that it has written must be synced, and so must the name of this file.
 // Badger writes its log through a mapping, so we only see that the newest one is synced after our own files.
 func TestSyncPrecedesAcknowledgement(t *testing.T) {
-	o := twoLevels(t)
+	o := storeWithTwoLevels(t)
 	for scenario, want := range map[string]int{"save": tracedSaves, "stage": 1} {
 		calls := recordCalls(t, o, scenario)
 		acknowledges := func(c systemCall) bool { return c.name == "write" && strings.Contains(c.text, `"`+scenario+"d") }
@@ -267,7 +267,7 @@ func TestFailedSystemCalls(t *testing.T) {
 	longtest.Only(t, "starts a process for each kind of call and file")
 	for _, scenario := range slices.Sorted(maps.Keys(scenarios)) {
 		t.Run(scenario, func(t *testing.T) {
-			o := twoLevels(t)
+			o := storeWithTwoLevels(t)
 			if scenario == "open" { // with a compaction to undo and a log to replay
 				runTraced(t, o, "compact", "-e", "trace=msync", "-e", "inject=msync:error=EIO")
 			}

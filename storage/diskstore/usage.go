@@ -22,21 +22,21 @@ type usageCache struct {
 
 // Usage implements Store. The disk usage and the free space might be up to a second old. If they cannot be measured,
 // the last known values are returned.
-func (b *Store) Usage() storage.Usage {
-	u := &b.usage
+func (s *Store) Usage() storage.Usage {
+	u := &s.usage
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if now := time.Now(); u.measured.IsZero() || now.Sub(u.measured) >= usageMaxAge {
 		u.measured = now
-		logs := [...]string{filepath.Join(b.opts.Dir, logName), filepath.Join(b.opts.Dir, valuesName)}
-		if disk, err := allocatedBytes(b.opts.Dir, logs[0], logs[1]); err == nil {
+		logs := [...]string{filepath.Join(s.opts.Dir, logDirName), filepath.Join(s.opts.Dir, valuesDirName)}
+		if disk, err := allocatedBytes(s.opts.Dir, logs[0], logs[1]); err == nil {
 			u.disk = disk
 		}
-		if free, err := b.free(); err == nil {
+		if free, err := s.freeBytes(); err == nil {
 			u.free.Store(free)
 		}
 	}
-	return b.holds.FillUsage(storage.Usage{
-		DiskBytes: u.disk, FreeBytes: u.free.Load(), GroupFirst: b.first.Load(), GroupLast: b.last.Load(),
+	return s.retention.FillUsage(storage.Usage{
+		DiskBytes: u.disk, FreeBytes: u.free.Load(), GroupFirst: s.firstGroup.Load(), GroupLast: s.lastGroup.Load(),
 	})
 }

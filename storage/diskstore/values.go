@@ -13,60 +13,60 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// valuesName is the folder with the value log.
-const valuesName = "values"
+// valuesDirName is the folder with the value log.
+const valuesDirName = "values"
 
 // largeBytesMin is the size from which a value is stored in the value log.
 const largeBytesMin = 2 << 10
 
-// values is the value log. It contains the large values of the state, to avoid that they are copied again and again
+// valueLog is the value log. It contains the large values of the state, to avoid that they are copied again and again
 // by Badger, which just contains pointers to them. A record of the value log consists of several values and their
 // keys.
-type values struct {
+type valueLog struct {
 	log         *segment.Log
 	recordBytes int // a record does not grow beyond this size, unless a single value is larger
 
-	next   segment.Position // where collect continues
-	passed []passed         // ascending; their segments are not deleted yet
+	collectFrom segment.Position  // where collect continues
+	collected   []collectedPrefix // ascending; their segments are not deleted yet
 }
 
-// pointer specifies where a value is stored.
-type pointer struct {
-	place  segment.Place
-	length uint32
-	sum    uint32 // of key and value
+// valuePointer specifies where a value is stored.
+type valuePointer struct {
+	location segment.Location
+	length   uint32
+	checksum uint32 // of key and value
 }
 
 const pointerBytes = 8 + 8 + 4 + 4
 
 // encode returns the pointer, followed by the head of its value. Format 1 has no head.
-func (p pointer) encode(value []byte) []byte {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, pointerBytes+storage.HeadBytes), p.place.Segment)
-	b = binary.BigEndian.AppendUint64(b, uint64(p.place.Offset))
-	b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, p.length), p.sum)
+func (p valuePointer) encode(value []byte) []byte {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, pointerBytes+storage.HeadBytes), p.location.Segment)
+	b = binary.BigEndian.AppendUint64(b, uint64(p.location.Offset))
+	b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, p.length), p.checksum)
 	return append(b, value[:storage.HeadBytes]...)
 }
 
 // parsePointer decodes a pointer that parseStateValue returned.
-func parsePointer(b []byte) pointer {
-	place := segment.Place{Segment: binary.BigEndian.Uint64(b), Offset: int64(binary.BigEndian.Uint64(b[8:]))}
-	return pointer{place, binary.BigEndian.Uint32(b[16:]), binary.BigEndian.Uint32(b[20:])}
+func parsePointer(b []byte) valuePointer {
+	pos := segment.Location{Segment: binary.BigEndian.Uint64(b), Offset: int64(binary.BigEndian.Uint64(b[8:]))}
+	return valuePointer{pos, binary.BigEndian.Uint32(b[16:]), binary.BigEndian.Uint32(b[20:])}
 }
 
 func valueOptions(o Options) segment.Options {
 	l := logOptions(o)
-	l.Dir, l.Identity = filepath.Join(o.Dir, valuesName), append(l.Identity, valuesName...)
+	l.Dir, l.Identity = filepath.Join(o.Dir, valuesDirName), append(l.Identity, valuesDirName...)
 	l.SegmentBytes, l.Sparse = 2*o.MemTableBytes, true
 	return l
 }
 
 // openValues opens the value log of a replica that has started before.
-func (b *Store) openValues() (err error) {
-	v := &b.values
-	v.recordBytes = int(b.opts.MemTableBytes / 2)
+func (s *Store) openValues() (err error) {
+	v := &s.values
+	v.recordBytes = int(s.opts.MemTableBytes / 2)
 	if v.log == nil { // otherwise it was created just now
-		if v.log, err = segment.Open(valueOptions(b.opts), b.meta.values.first, b.meta.values.last); err != nil {
-			return logError(err)
+		if v.log, err = segment.Open(valueOptions(s.opts), s.meta.values.first, s.meta.values.last); err != nil {
+			return translateLogError(err)
 		}
 	}
 	return nil
@@ -76,8 +76,8 @@ func (b *Store) openValues() (err error) {
 func entryBytes(storedKey []byte, length int) int { return entryHeaderBytes + len(storedKey) + length }
 
 // pointerOf returns the pointer that is stored in Badger for a key of the state, if there is one.
-func (b *Store) pointerOf(storedKey []byte) (p pointer, found bool, err error) {
-	stored, found, err := b.read(storedKey)
+func (s *Store) pointerOf(storedKey []byte) (p valuePointer, found bool, err error) {
+	stored, found, err := s.read(storedKey)
 	if !found {
 		return p, false, err
 	}
@@ -98,7 +98,7 @@ const (
 // storedWrite is a write as it will be passed to Badger.
 type storedWrite struct {
 	storage.Write
-	pointer bool // Value is a pointer to the value
+	isPointer bool // Value is a pointer to the value
 }
 
 // sizeOf returns the space that is required for these writes in a transaction.
@@ -111,7 +111,7 @@ func sizeOf(writes []storedWrite) (bytes int) {
 
 // saveValues makes the large values durable. It returns the writes with pointers instead of these values. If the
 // disk is full, nothing has been changed.
-func (b *Store) saveValues(generation byte, writes []storage.Write) (all []storedWrite, err error) {
+func (s *Store) saveValues(generation byte, writes []storage.Write) (all []storedWrite, err error) {
 	var large []*storedWrite
 	all = make([]storedWrite, len(writes))
 	for i := range writes {
@@ -120,10 +120,10 @@ func (b *Store) saveValues(generation byte, writes []storage.Write) (all []store
 		}
 	}
 	for len(large) > 0 {
-		if err := b.step(); err != nil {
+		if err := s.runStepHook(); err != nil {
 			return nil, err
 		}
-		n, err := b.values.append(generation, large)
+		n, err := s.values.append(generation, large)
 		if err != nil {
 			return nil, err
 		}
@@ -133,10 +133,10 @@ func (b *Store) saveValues(generation byte, writes []storage.Write) (all []store
 }
 
 // append saves the first n of some values in one record, and replaces them with pointers.
-func (v *values) append(generation byte, large []*storedWrite) (n int, err error) {
+func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err error) {
 	header := make([]byte, recordHeaderBytes)
 	parts := [][]byte{nil} // the header, and the values
-	pointers := make([]pointer, 0, len(large))
+	pointers := make([]valuePointer, 0, len(large))
 	for size := 0; n < len(large); n++ {
 		w := large[n]
 		if size += entryHeaderBytes + len(w.Key) + len(w.Value); size > v.recordBytes && n > 0 {
@@ -147,25 +147,25 @@ func (v *values) append(generation byte, large []*storedWrite) (n int, err error
 		start := len(header)
 		header = appendStateKey(header, generation, w.Key)
 		parts = append(parts, w.Value)
-		pointers = append(pointers, pointer{length: uint32(len(w.Value)), sum: stateChecksum(header[start:], w.Value)})
+		pointers = append(pointers, valuePointer{length: uint32(len(w.Value)), checksum: stateChecksum(header[start:], w.Value)})
 	}
 	binary.BigEndian.PutUint32(header, uint32(len(header)))
 	parts[0] = header
 	if _, err := v.log.Append(0, parts...); err != nil {
-		return 0, logError(err)
+		return 0, translateLogError(err)
 	}
-	place := v.log.Place()
-	place.Offset += int64(len(header))
+	pos := v.log.LastLocation()
+	pos.Offset += int64(len(header))
 	for i, w := range large[:n] {
-		pointers[i].place = place
-		place.Offset += int64(len(w.Value))
-		w.Value, w.pointer = pointers[i].encode(w.Value), true
+		pointers[i].location = pos
+		pos.Offset += int64(len(w.Value))
+		w.Value, w.isPointer = pointers[i].encode(w.Value), true
 	}
 	return n, nil
 }
 
 // eachValue visits the values of a record. The place is the beginning of its body.
-func eachValue(at segment.Place, body []byte, visit func(storedKey []byte, p segment.Place, value []byte) error) error {
+func eachValue(at segment.Location, body []byte, visit func(storedKey []byte, p segment.Location, value []byte) error) error {
 	malformed := fmt.Errorf("%w: a record of the value log is malformed", storage.ErrDamaged)
 	if len(body) < recordHeaderBytes {
 		return malformed
@@ -197,10 +197,10 @@ func eachValue(at segment.Place, body []byte, visit func(storedKey []byte, p seg
 // valueReader is used to read values of the state. The buffer is reused for each value from the value log, and the
 // file stays open until close is called.
 type valueReader struct {
-	log    *segment.Log
-	buffer []byte
-	file   *os.File
-	opened uint64 // its segment
+	log         *segment.Log
+	buffer      []byte
+	file        *os.File
+	openSegment uint64 // its segment
 }
 
 func (r *valueReader) close() {
@@ -210,10 +210,10 @@ func (r *valueReader) close() {
 }
 
 // read fills the buffer.
-func (r *valueReader) read(from segment.Place) (err error) {
-	if r.file == nil || r.opened != from.Segment {
+func (r *valueReader) read(from segment.Location) (err error) {
+	if r.file == nil || r.openSegment != from.Segment {
 		r.close()
-		r.opened = from.Segment
+		r.openSegment = from.Segment
 		if r.file, err = r.log.OpenSegment(from); err != nil {
 			return err
 		}
@@ -236,24 +236,24 @@ func (r *valueReader) prefix(storedKey, stored []byte, n int) (value []byte, siz
 	}
 	p := parsePointer(value)
 	if value = value[pointerBytes:]; len(value) < n {
-		value, err = r.follow(storedKey, p)
+		value, err = r.dereference(storedKey, p)
 	}
 	return value, int(p.length), err
 }
 
-// follow reads and verifies the value that a pointer refers to.
-func (r *valueReader) follow(storedKey []byte, p pointer) ([]byte, error) {
+// dereference reads and verifies the value that a pointer refers to.
+func (r *valueReader) dereference(storedKey []byte, p valuePointer) ([]byte, error) {
 	if p.length > storage.ValueBytesMax {
 		return nil, fmt.Errorf("%w: the value of key %q has %d bytes", storage.ErrDamaged, storedKey[2:], p.length)
 	}
 	r.buffer = slices.Grow(r.buffer[:0], int(p.length))[:p.length]
-	err := r.read(p.place)
+	err := r.read(p.location)
 	switch {
 	case errors.Is(err, os.ErrNotExist), errors.Is(err, io.EOF):
 		return nil, fmt.Errorf("%w: the value of key %q is missing: %w", storage.ErrDamaged, storedKey[2:], err)
 	case err != nil:
 		return nil, fmt.Errorf("storage: read the value of key %q: %w", storedKey[2:], err)
-	case stateChecksum(storedKey, r.buffer) != p.sum:
+	case stateChecksum(storedKey, r.buffer) != p.checksum:
 		return nil, fmt.Errorf("%w: the value of key %q does not fit its checksum", storage.ErrDamaged, storedKey[2:])
 	}
 	return r.buffer, nil

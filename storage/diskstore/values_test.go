@@ -36,15 +36,15 @@ func TestValueLogStaysSmall(t *testing.T) {
 	if err := Create(o); err != nil {
 		t.Fatal(err)
 	}
-	m := powerModel{first: 1, state: map[string]string{}}
+	m := storeModel{first: 1, state: map[string]string{}}
 	for round := range 12 {
 		b, err := Open(o)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 60 {
-			act, after := m.op(r, b)
-			if err := act(); err != nil {
+			action, after := m.randomOp(r, b)
+			if err := action(); err != nil {
 				t.Fatal(err)
 			}
 			m = after
@@ -56,8 +56,8 @@ func TestValueLogStaysSmall(t *testing.T) {
 			t.Fatalf("round %d: %v", round, err)
 		}
 		live := int64(b.meta.values.live + b.staged.total.largeBytes)
-		if size, most := b.values.log.Bytes(), 2*live+12*o.MemTableBytes; m.held == 0 && size > most {
-			t.Errorf("round %d: the value log has %d bytes, want at most %d", round, size, most)
+		if size, limit := b.values.log.Bytes(), 2*live+12*o.MemTableBytes; m.held == 0 && size > limit {
+			t.Errorf("round %d: the value log has %d bytes, want at most %d", round, size, limit)
 		}
 		t.Logf("round %d: %d of %d bytes are live, held %d of %d", round, live, b.values.log.Bytes(), m.held, len(m.groups))
 		if err := b.Close(); err != nil {
@@ -66,9 +66,9 @@ func TestValueLogStaysSmall(t *testing.T) {
 	}
 }
 
-// TestConstantValuesMove overwrites some values until the ones that never change have been copied to the end of the
+// TestCollectionRewritesLiveValues overwrites some values until the ones that never change have been copied to the end of the
 // value log. While an earlier state is held or pinned, its values must remain.
-func TestConstantValuesMove(t *testing.T) {
+func TestCollectionRewritesLiveValues(t *testing.T) {
 	b := testStore(t, 0)
 	constant, want := storage.Batch{Hold: storage.HoldThis}, map[string]string{}
 	for i := range 300 {
@@ -106,7 +106,7 @@ func TestConstantValuesMove(t *testing.T) {
 	if size := b.values.log.Bytes(); size > 20e6 {
 		t.Errorf("the value log still has %d bytes", size)
 	}
-	if now, found, err := b.pointerOf(key); !found || now.place == before.place {
+	if now, found, err := b.pointerOf(key); !found || now.location == before.location {
 		t.Errorf("the values that never change were not copied: %v", err)
 	}
 }
@@ -131,7 +131,7 @@ func TestValueLogStaysSmallWithReaders(t *testing.T) {
 func TestReleasedStateMakesRoom(t *testing.T) {
 	b := testStore(t, 0)
 	b.opts.FreeReserveBytes = 16 << 20
-	b.free = func() (uint64, error) { return uint64(max(0, 80<<20-b.values.log.Bytes())), nil }
+	b.freeBytes = func() (uint64, error) { return uint64(max(0, 80<<20-b.values.log.Bytes())), nil }
 	change := storage.Batch{Writes: []storage.Write{{Key: []byte("key"), Value: make([]byte, 100_000)}}}
 	held := change
 	held.Hold = storage.HoldThis
@@ -174,7 +174,7 @@ func TestScanStagedWhileAdopting(t *testing.T) {
 // value log.
 func TestCrashWhileCollecting(t *testing.T) {
 	b := testStore(t, 0)
-	m := powerModel{first: 1, state: map[string]string{}}
+	m := storeModel{first: 1, state: map[string]string{}}
 	save := func(batch storage.Batch) {
 		t.Helper()
 		mustSave(t, b, batch)
@@ -194,14 +194,14 @@ func TestCrashWhileCollecting(t *testing.T) {
 	}
 	opened := readDisk(t, b.opts.Dir)
 	change.Writes[0].Value = bytes.Repeat([]byte("d"), 100_000)
-	images := record(t, &b.opts, func() error { return b.Save(change) })
-	if now, _, _ := b.pointerOf(key); now.place == first.place || len(images) < 5 {
+	images := captureImages(t, &b.opts, func() error { return b.Save(change) })
+	if now, _, _ := b.pointerOf(key); now.location == first.location || len(images) < 5 {
 		t.Fatal("nothing was copied")
 	}
 	after, r := m.save(change), rand.New(rand.NewPCG(1, 11))
 	for at := range len(images) - 1 {
 		o := b.opts
-		o.Dir = images[at].tear(r, opened, images[at+1]).write(t)
+		o.Dir = images[at].simulatePowerLoss(r, opened, images[at+1]).write(t)
 		restarted, err := Open(o)
 		if err != nil {
 			t.Fatalf("step %d: %v", at, err)

@@ -28,7 +28,7 @@ func verifyLogs(dir string) (v verifiedLogs, err error) {
 		return v, err
 	}
 	for _, name := range names {
-		data, err := readStanding(filepath.Join(dir, name))
+		data, err := readUnlessTruncated(filepath.Join(dir, name))
 		if errors.Is(err, os.ErrNotExist) {
 			continue // its memory table has been flushed
 		}
@@ -37,12 +37,12 @@ func verifyLogs(dir string) (v verifiedLogs, err error) {
 		}
 		log := scanLog(data)
 		v.files, v.bytes, v.last = v.files+1, v.bytes+log.bytes, max(v.last, log.last)
-		if v.unread != "" && (log.last > 0 || !log.whole) {
+		if v.tornLog != "" && (log.last > 0 || !log.intact) {
 			return v, fmt.Errorf("%w: log %s ends at a record that does not fit its checksum, but %s follows",
-				storage.ErrDamaged, v.unread, name)
+				storage.ErrDamaged, v.tornLog, name)
 		}
-		if !log.whole {
-			v.unread = name
+		if !log.intact {
+			v.tornLog = name
 		}
 	}
 	return v, nil
@@ -68,9 +68,9 @@ func removeFlushedLogs(dir string, flushed uint64) error {
 	return nil
 }
 
-// readStanding reads a file. Since Badger truncates a file before deleting it, a file that has become shorter is
+// readUnlessTruncated reads a file. Since Badger truncates a file before deleting it, a file that has become shorter is
 // considered deleted.
-func readStanding(path string) ([]byte, error) {
+func readUnlessTruncated(path string) ([]byte, error) {
 	before, err := os.Stat(path)
 	if err != nil {
 		return nil, err
@@ -83,10 +83,10 @@ func readStanding(path string) ([]byte, error) {
 }
 
 type verifiedLogs struct {
-	last   uint64 // the highest version in them, 0 if they are empty
-	unread string // the newest log, if it ends at a record that cannot be read
-	files  int
-	bytes  int
+	last    uint64 // the highest version in them, 0 if they are empty
+	tornLog string // the newest log, if it ends at a record that cannot be read
+	files   int
+	bytes   int
 }
 
 // verifyLogHeaders checks that no log claims to be encrypted, including the value log. Otherwise, Badger would refuse
@@ -150,9 +150,9 @@ func listLogs(dir string) (names []string, err error) {
 
 // scannedLog describes the part of a log that Badger would read.
 type scannedLog struct {
-	last  uint64 // the highest version of a complete transaction
-	whole bool   // only zeros follow
-	bytes int    // size of this part
+	last   uint64 // the highest version of a complete transaction
+	intact bool   // only zeros follow
+	bytes  int    // size of this part
 }
 
 const (
@@ -165,7 +165,7 @@ const (
 // same version, which is contained in its last record.
 func scanLog(data []byte) (s scannedLog) {
 	if len(data) < logHeaderBytes {
-		s.whole = true
+		s.intact = true
 		return s
 	}
 	var open uint64               // version of the current transaction, or 0
@@ -175,7 +175,7 @@ func scanLog(data []byte) (s scannedLog) {
 		at = at[n:]
 		switch version := e.version(); {
 		case n == 0 || open != 0 && open != version:
-			s.whole = onlyZeros(rest)
+			s.intact = onlyZeros(rest)
 			s.bytes = len(data) - len(rest)
 			return s
 		case e.meta&logTransaction > 0:
@@ -227,7 +227,7 @@ func parseLogEntry(b []byte) (e logEntry, n int) {
 		return e, 0
 	}
 	end := at + int(key+value)
-	if binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], crcState) {
+	if binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
 		return e, 0
 	}
 	e.key, e.value = b[at:at+int(key)], b[at+int(key):end]

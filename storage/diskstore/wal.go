@@ -11,9 +11,9 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// wal makes the commits of Badger durable. Badger could do this itself, but it would also sync its value log, which
+// walSyncer makes the commits of Badger durable. Badger could do this itself, but it would also sync its value log, which
 // we don't use, and it never syncs its directory.
-type wal struct {
+type walSyncer struct {
 	dir    string
 	number int      // of the log that Badger writes to
 	file   *os.File // this log
@@ -21,7 +21,7 @@ type wal struct {
 
 // sync makes a commit durable and has to be called after each of them. Before Badger writes a transaction, it creates
 // the next log, whose number is higher by one. This ensures that the whole commit is in the newest log.
-func (w *wal) sync() error {
+func (w *walSyncer) sync() error {
 	next := w.number + 1
 	if w.file == nil {
 		names, err := listLogs(w.dir)
@@ -52,7 +52,7 @@ func (w *wal) sync() error {
 	return nil
 }
 
-func (w *wal) close() error {
+func (w *walSyncer) close() error {
 	if w.file == nil {
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// preparedGroups is the number of groups that twoLevels saves.
+// preparedGroups is the number of groups that storeWithTwoLevels saves.
 const preparedGroups = 2
 
 // workloadBatch returns the batch of a group. A dozen of them fill a memory table and segments of both logs, and start
@@ -43,8 +43,8 @@ func compactClosed(t *testing.T, o Options) {
 	must(t, db.Close())
 }
 
-// twoLevels returns a closed store with tables in two levels, which Flatten merges in one compaction.
-func twoLevels(t *testing.T) Options {
+// storeWithTwoLevels returns a closed store with tables in two levels, which Flatten merges in one compaction.
+func storeWithTwoLevels(t *testing.T) Options {
 	t.Helper()
 	b := testStore(t, 0)
 	must(t, b.Save(workloadBatch(1)), b.Close())

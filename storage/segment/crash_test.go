@@ -13,12 +13,12 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// image is the content of a directory.
-type image map[string][]byte
+// dirImage is the content of a directory.
+type dirImage map[string][]byte
 
-func snapshot(t testing.TB, dir string) image {
+func captureImage(t testing.TB, dir string) dirImage {
 	t.Helper()
-	files := image{}
+	files := dirImage{}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func snapshot(t testing.TB, dir string) image {
 	return files
 }
 
-func (i image) restore(t testing.TB, dir string) {
+func (i dirImage) restore(t testing.TB, dir string) {
 	t.Helper()
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
@@ -46,9 +46,9 @@ func (i image) restore(t testing.TB, dir string) {
 	}
 }
 
-// tear returns a directory as it might be after a power failure between i and after. Each of the changed sectors
+// simulatePowerLoss returns a directory as it might be after a power failure between i and after. Each of the changed sectors
 // might have been written or not, and names might be missing if they are not required for a record yet.
-func (i image) tear(random *rand.Rand, after image) image {
+func (i dirImage) simulatePowerLoss(random *rand.Rand, after dirImage) dirImage {
 	torn := maps.Clone(after)
 	keep := random.Float64() // the part of the sectors that reached the disk
 	var gone []string
@@ -85,9 +85,9 @@ func (i image) tear(random *rand.Rand, after image) image {
 	return torn
 }
 
-// TestCrashes simulates a power failure during one Append after the other. All acknowledged records must be there
+// TestPowerLossKeepsAcknowledgedRecords simulates a power failure during one Append after the other. All acknowledged records must be there
 // afterwards, and at most the one that was being written.
-func TestCrashes(t *testing.T) {
+func TestPowerLossKeepsAcknowledgedRecords(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel() // it mostly waits for the disk
@@ -104,7 +104,7 @@ func testCrashes(t *testing.T, random *rand.Rand) {
 		bodies  [][]byte // acknowledged
 		pending []byte
 		first   uint64
-		whole   int
+		intact  int
 	)
 	write := func(l *segment.Log) {
 		pending = make([]byte, random.IntN(1+3000>>random.IntN(8)))
@@ -122,7 +122,7 @@ func testCrashes(t *testing.T, random *rand.Rand) {
 		l := open(t, o, first, uint64(len(bodies))*random.Uint64N(2))
 		if l.Last() == uint64(len(bodies))+1 && step > 0 {
 			bodies = append(bodies, pending)
-			whole++
+			intact++
 		}
 		if len(bodies) > int(first)+1 && random.IntN(10) == 0 {
 			if err := l.RemoveLast(); err != nil {
@@ -154,20 +154,20 @@ func testCrashes(t *testing.T, random *rand.Rand) {
 			}
 		}
 		closeLog(t, l) // this also completes the spare segment
-		before := snapshot(t, o.Dir)
+		before := captureImage(t, o.Dir)
 		l = open(t, o, first, uint64(len(bodies)))
 		write(l)
 		closeLog(t, l)
-		before.tear(random, snapshot(t, o.Dir)).restore(t, o.Dir)
+		before.simulatePowerLoss(random, captureImage(t, o.Dir)).restore(t, o.Dir)
 	}
-	if whole < 10 || whole > 90 {
-		t.Errorf("%d of 100 interrupted records were whole", whole)
+	if intact < 10 || intact > 90 {
+		t.Errorf("%d of 100 interrupted records were whole", intact)
 	}
 }
 
 // TestInterruptedCreate repeats Create after a power failure at any point.
 func TestInterruptedCreate(t *testing.T) {
-	for _, left := range []image{
+	for _, left := range []dirImage{
 		nil, {}, {"0000000000000001.log": nil}, {"0000000000000001.log": make([]byte, 1000)},
 		{"0000000000000001.log": make([]byte, 64<<10)},
 	} {

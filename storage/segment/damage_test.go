@@ -12,12 +12,12 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// TestDamage changes the files of a log in many ways. Open or Read should report this, unless no record is affected.
+// TestDamageIsDetected changes the files of a log in many ways. Open or Read should report this, unless no record is affected.
 // If the caller doesn't know which record was durable, the last record might also be mistaken for one that was being
 // written.
-func TestDamage(t *testing.T) {
+func TestDamageIsDetected(t *testing.T) {
 	const first, last = 101, 190
-	logs := make([]image, 2)
+	logs := make([]dirImage, 2)
 	for i := range logs {
 		o := options(t)
 		o.Identity, o.SegmentBytes = []byte{byte(i)}, 24<<10
@@ -28,7 +28,7 @@ func TestDamage(t *testing.T) {
 		}
 		appendTo(t, l, last)
 		closeLog(t, l)
-		logs[i] = snapshot(t, o.Dir)
+		logs[i] = captureImage(t, o.Dir)
 	}
 	intact, foreign := logs[0], logs[1]
 	names := slices.Sorted(maps.Keys(intact))
@@ -38,23 +38,23 @@ func TestDamage(t *testing.T) {
 	o := options(t)
 	o.Dir, o.Identity = filepath.Join(t.TempDir(), "damaged"), []byte{0}
 	found, total := 0, 0
-	try := func(what string, damage func(image)) {
+	try := func(what string, damage func(dirImage)) {
 		t.Helper()
-		files := image{}
+		files := dirImage{}
 		for name, content := range intact {
 			files[name] = bytes.Clone(content)
 		}
 		damage(files)
-		for _, known := range []uint64{last, 0} {
+		for _, durable := range []uint64{last, 0} {
 			files.restore(t, o.Dir)
 			total++
-			l, err := segment.Open(o, first, known)
+			l, err := segment.Open(o, first, durable)
 			if err == nil {
 				end := l.Last()
-				if end != last && (known != 0 || end != last-1) {
+				if end != last && (durable != 0 || end != last-1) {
 					t.Errorf("%s: opened with last record %d", what, end)
 				}
-				err = check(l, first, end)
+				err = checkRecords(l, first, end)
 				closeLog(t, l)
 			}
 			if err != nil {
@@ -69,26 +69,26 @@ func TestDamage(t *testing.T) {
 	for range 200 {
 		name := names[random.IntN(len(names))]
 		at, bit := random.IntN(len(intact[name])), random.IntN(8)
-		try("flip a bit of "+name, func(i image) { i[name][at] ^= 1 << bit })
+		try("flip a bit of "+name, func(i dirImage) { i[name][at] ^= 1 << bit })
 	}
 	for i, name := range names {
-		try("remove "+name, func(i image) { delete(i, name) })
-		try("empty "+name, func(i image) { i[name] = nil })
-		try("replace with zeros "+name, func(i image) { clear(i[name]) })
-		try("foreign "+name, func(i image) { i[name] = foreign[name] })
+		try("remove "+name, func(i dirImage) { delete(i, name) })
+		try("empty "+name, func(i dirImage) { i[name] = nil })
+		try("replace with zeros "+name, func(i dirImage) { clear(i[name]) })
+		try("foreign "+name, func(i dirImage) { i[name] = foreign[name] })
 		for range 5 {
 			size := random.IntN(len(intact[name]))
-			try("truncate "+name, func(i image) { i[name] = i[name][:size] })
+			try("truncate "+name, func(i dirImage) { i[name] = i[name][:size] })
 			page := size / 4096 * 4096
-			try("lose a page of "+name, func(i image) { clear(i[name][page:min(page+4096, len(i[name]))]) })
+			try("lose a page of "+name, func(i dirImage) { clear(i[name][page:min(page+4096, len(i[name]))]) })
 		}
 		for _, other := range names[i+1:] {
-			try("exchange "+name+" and "+other, func(i image) { i[name], i[other] = i[other], i[name] })
-			try("copy "+name+" to "+other, func(i image) { i[other] = bytes.Clone(i[name]) })
-			try("copy "+other+" to "+name, func(i image) { i[name] = bytes.Clone(i[other]) })
+			try("exchange "+name+" and "+other, func(i dirImage) { i[name], i[other] = i[other], i[name] })
+			try("copy "+name+" to "+other, func(i dirImage) { i[other] = bytes.Clone(i[name]) })
+			try("copy "+other+" to "+name, func(i dirImage) { i[name] = bytes.Clone(i[other]) })
 		}
 	}
-	try("foreign log", func(i image) { clear(i); maps.Copy(i, foreign) })
+	try("foreign log", func(i dirImage) { clear(i); maps.Copy(i, foreign) })
 	if found < total/3 {
 		t.Errorf("only %d of %d were found", found, total)
 	}
@@ -106,7 +106,7 @@ func FuzzOpen(f *testing.F) {
 		}
 	}
 	closeLog(f, l)
-	files := snapshot(f, o.Dir)
+	files := captureImage(f, o.Dir)
 	names := slices.Sorted(maps.Keys(files))
 	f.Add(files[names[0]], files[names[1]], uint64(0))
 	f.Add(files[names[1]], files[names[2]], uint64(20))
@@ -114,7 +114,7 @@ func FuzzOpen(f *testing.F) {
 	f.Fuzz(func(t *testing.T, one, two []byte, first uint64) {
 		o := options(t)
 		o.SegmentBytes = 1 << 10
-		image{names[0]: one, names[1]: two}.restore(t, o.Dir)
+		dirImage{names[0]: one, names[1]: two}.restore(t, o.Dir)
 		l, err := segment.Open(o, first, 0)
 		if err != nil {
 			return

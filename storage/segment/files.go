@@ -20,26 +20,26 @@ func (l *Log) path(sequence uint64) string {
 	return filepath.Join(l.options.Dir, fmt.Sprintf("%016x.log", sequence))
 }
 
-// spare is a segment without records, or the reason if there is none.
-type spare struct {
+// spareSegment is a segment without records, or the reason if there is none.
+type spareSegment struct {
 	segment
 	file *os.File
 	err  error
 }
 
-// prepare creates the next segment in the background. If possible, an unused one is reused.
-func (l *Log) prepare() {
+// prepareSpare creates the next segment in the background. If possible, an unused one is reused.
+func (l *Log) prepareSpare() {
 	sequence := l.segments[len(l.segments)-1].sequence + 1
 	var unused *segment
 	if last := len(l.unused) - 1; last >= 0 {
 		s := l.unused[last] // a copy, because discard may overwrite the element
 		unused, l.unused = &s, l.unused[:last]
 	}
-	l.spare = make(chan spare, 1)
-	go func(result chan<- spare) { result <- l.makeSpare(sequence, unused) }(l.spare)
+	l.spare = make(chan spareSegment, 1)
+	go func(result chan<- spareSegment) { result <- l.makeSpare(sequence, unused) }(l.spare)
 }
 
-func (l *Log) makeSpare(sequence uint64, unused *segment) spare {
+func (l *Log) makeSpare(sequence uint64, unused *segment) spareSegment {
 	path := l.path(sequence)
 	if unused != nil {
 		err := os.Rename(l.path(unused.sequence), path)
@@ -47,25 +47,25 @@ func (l *Log) makeSpare(sequence uint64, unused *segment) spare {
 			err = os.Truncate(path, l.options.SegmentBytes)
 		}
 		if err != nil {
-			return spare{err: err}
+			return spareSegment{err: err}
 		}
 	}
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return spare{err: err}
+		return spareSegment{err: err}
 	}
-	s := spare{segment: segment{sequence: sequence}, file: file}
+	s := spareSegment{segment: segment{sequence: sequence}, file: file}
 	s.size, err = file.Seek(0, io.SeekEnd)
 	if err = errors.Join(err, SyncDir(l.options.Dir)); err != nil {
-		return spare{err: errors.Join(err, file.Close())}
+		return spareSegment{err: errors.Join(err, file.Close())}
 	}
-	s.fill(l.options.SegmentBytes, l.options.Sparse)
+	s.preallocate(l.options.SegmentBytes, l.options.Sparse)
 	return s
 }
 
-// fill appends zeros until the file has a size, or deletes it. It syncs often, to ensure that there is no long queue
+// preallocate appends zeros until the file has a size, or deletes it. It syncs often, to ensure that there is no long queue
 // on the disk when Append needs to sync.
-func (s *spare) fill(size int64, sparse bool) {
+func (s *spareSegment) preallocate(size int64, sparse bool) {
 	if sparse && s.size < size {
 		s.err = s.file.Truncate(size)
 		s.size = size
@@ -81,28 +81,28 @@ func (s *spare) fill(size int64, sparse bool) {
 	}
 }
 
-// extend continues the log in the next segment, which will have enough space for a record of this size. If the disk
+// rotate continues the log in the next segment, which will have enough space for a record of this size. If the disk
 // is full, nothing is changed.
-func (l *Log) extend(size int64) error {
+func (l *Log) rotate(size int64) error {
 	s := <-l.spare
-	if noSpace(s.err) { // there may be room in the meantime
-		l.prepare()
+	if isNoSpace(s.err) { // there may be room in the meantime
+		l.prepareSpare()
 		s = <-l.spare
 	}
 	l.spare = nil
 	if s.err == nil {
-		s.fill(size, l.options.Sparse)
+		s.preallocate(size, l.options.Sparse)
 	}
 	if s.err != nil {
 		err := fmt.Errorf("segment: prepare the next segment: %w", s.err)
-		if !noSpace(err) {
-			l.failed = err
+		if !isNoSpace(err) {
+			l.stopErr = err
 		}
 		return err
 	}
 	if err := l.file.Close(); err != nil {
-		l.failed = errors.Join(fmt.Errorf("segment: %w", err), s.file.Close())
-		return l.failed
+		l.stopErr = errors.Join(fmt.Errorf("segment: %w", err), s.file.Close())
+		return l.stopErr
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -118,12 +118,12 @@ const unusedMax = 4
 
 // discard deletes segments, but keeps some of them for reuse.
 func (l *Log) discard(segments []segment) error {
-	most := unusedMax
+	limit := unusedMax
 	if l.options.Sparse {
-		most = 1 // new ones are almost as good
+		limit = 1 // new ones are almost as good
 	}
 	for _, s := range segments {
-		if len(l.unused) < most {
+		if len(l.unused) < limit {
 			l.unused = append(l.unused, s)
 		} else if err := os.Remove(l.path(s.sequence)); err != nil {
 			return fmt.Errorf("segment: %w", err)
@@ -132,7 +132,9 @@ func (l *Log) discard(segments []segment) error {
 	return nil
 }
 
-func noSpace(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+func isNoSpace(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
 
 // SyncDir makes the names in a directory durable.
 func SyncDir(dir string) error {

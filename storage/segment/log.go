@@ -33,12 +33,12 @@ type Log struct {
 	options  Options
 	identity uint64 // its sum
 
-	file   *os.File   // the last segment
-	newest int64      // where the last record is in this file
-	tag    uint64     // of the last record
-	spare  chan spare // receives the next segment, if it is being prepared
-	unused []segment  // files that can become the next segments
-	failed error      // why the log cannot be used any more
+	file       *os.File          // the last segment
+	lastOffset int64             // where the last record is in this file
+	lastTag    uint64            // of the last record
+	spare      chan spareSegment // receives the next segment, if it is being prepared
+	unused     []segment         // files that can become the next segments
+	stopErr    error             // why the log cannot be used any more
 
 	mu       sync.Mutex // guards what other goroutines read
 	segments []segment  // in use, never empty
@@ -53,10 +53,10 @@ type Log struct {
 // be called again. After any other error, we don't know whether the record is durable, and the log can no longer be
 // used.
 func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
-	if l.failed != nil {
-		return 0, l.failed
+	if l.stopErr != nil {
+		return 0, l.stopErr
 	}
-	h := header{number: l.end.number, tag: tag, previous: l.end.chain}
+	h := header{number: l.end.number, tag: tag, previousSum: l.end.previousSum}
 	for _, part := range body {
 		h.length += int64(len(part))
 	}
@@ -64,17 +64,17 @@ func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
 		return 0, err
 	}
 	err := l.writeBody(body)
-	if l.options.Sparse && noSpace(err) {
+	if l.options.Sparse && isNoSpace(err) {
 		return 0, fmt.Errorf("segment: write record %d: %w", h.number, err)
 	}
 	if err == nil {
 		err = l.writeHeader(&h, body)
 	}
 	if err != nil {
-		l.failed = fmt.Errorf("segment: write record %d: %v", h.number, err) // no %w: a full disk is final here
-		return 0, l.failed
+		l.stopErr = fmt.Errorf("segment: write record %d: %v", h.number, err) // no %w: a full disk is final here
+		return 0, l.stopErr
 	}
-	l.newest, l.tag = l.end.offset, tag
+	l.lastOffset, l.lastTag = l.end.offset, tag
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.end = Position{h.number + 1, l.end.sequence, l.end.offset + h.size(), h.sum}
@@ -84,8 +84,8 @@ func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
 // Reserve allocates space for a record with a body of this size. It ensures that the next Append with such a body
 // will not fail because of a full disk, unless the segments are sparse.
 func (l *Log) Reserve(length int64) error {
-	if l.failed != nil {
-		return l.failed
+	if l.stopErr != nil {
+		return l.stopErr
 	}
 	if length > MaxBodyBytes {
 		return fmt.Errorf("segment: a record of %d bytes is larger than %d", length, MaxBodyBytes)
@@ -93,10 +93,10 @@ func (l *Log) Reserve(length int64) error {
 	size := header{length: length}.size()
 	tail := l.segments[len(l.segments)-1]
 	if l.spare == nil && l.end.offset+size > tail.size/2 {
-		l.prepare()
+		l.prepareSpare()
 	}
 	if l.end.offset+size > tail.size {
-		return l.extend(size)
+		return l.rotate(size)
 	}
 	return nil
 }
@@ -121,19 +121,19 @@ func (l *Log) writeHeader(h *header, body [][]byte) error {
 	return SyncData(l.file)
 }
 
-// Place is a position in the log. It is valid until the record is dropped.
-type Place struct {
+// Location is a position in the log. It is valid until the record is dropped.
+type Location struct {
 	Segment uint64 // its file
 	Offset  int64
 }
 
-// Place returns the beginning of the body of the newest record. It must not be called concurrently with Append, or
+// LastLocation returns the beginning of the body of the newest record. It must not be called concurrently with Append, or
 // before the first record.
-func (l *Log) Place() Place { return Place{l.end.sequence, l.newest + headerBytes} }
+func (l *Log) LastLocation() Location { return Location{l.end.sequence, l.lastOffset + headerBytes} }
 
 // OpenSegment opens the file of a place for reading. If the segment has been dropped, the error wraps os.ErrNotExist,
 // or the file contains something else. This is also possible if the file was opened before.
-func (l *Log) OpenSegment(p Place) (*os.File, error) {
+func (l *Log) OpenSegment(p Location) (*os.File, error) {
 	file, err := os.Open(l.path(p.Segment))
 	if err != nil {
 		return nil, fmt.Errorf("segment: %w", err)
@@ -148,8 +148,8 @@ func (l *Log) RemoveLast() error {
 	if last == 0 || last == first && first > 1 {
 		return fmt.Errorf("segment: there is no record before record %d", last)
 	}
-	if err := errors.Join(l.erase(l.newest), l.file.Close()); err != nil {
-		l.failed = err
+	if err := errors.Join(l.eraseHeader(l.lastOffset), l.file.Close()); err != nil {
+		l.stopErr = err
 		return err
 	}
 	return l.load(first, last-1)
@@ -158,8 +158,8 @@ func (l *Log) RemoveLast() error {
 // Drop should be called when the records before first are no longer needed. Segments that only contain such records
 // will be deleted or reused. The last record is always kept, so that its number isn't lost.
 func (l *Log) Drop(first uint64) error {
-	if l.failed != nil {
-		return l.failed
+	if l.stopErr != nil {
+		return l.stopErr
 	}
 	first = min(first, l.Last())
 	l.mu.Lock()
@@ -188,7 +188,7 @@ func (l *Log) Last() uint64 {
 }
 
 // Tag returns the tag of the newest record, or 0 if there is none. It must not be called concurrently with Append.
-func (l *Log) Tag() uint64 { return l.tag }
+func (l *Log) Tag() uint64 { return l.lastTag }
 
 // Bytes returns the size of the segments in use.
 func (l *Log) Bytes() int64 {
@@ -222,6 +222,6 @@ func (l *Log) Close() error {
 			err = errors.Join(err, s.file.Close())
 		}
 	}
-	l.failed = cmp.Or(l.failed, os.ErrClosed)
+	l.stopErr = cmp.Or(l.stopErr, os.ErrClosed)
 	return err
 }

@@ -44,9 +44,9 @@ func create(t testing.TB, o segment.Options) *segment.Log {
 	return l
 }
 
-func open(t testing.TB, o segment.Options, first, known uint64) *segment.Log {
+func open(t testing.TB, o segment.Options, first, durable uint64) *segment.Log {
 	t.Helper()
-	l, err := segment.Open(o, first, known)
+	l, err := segment.Open(o, first, durable)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,8 +71,8 @@ func appendTo(t testing.TB, l *segment.Log, last uint64) {
 	}
 }
 
-// check reads the log from a number on and compares the bodies.
-func check(l *segment.Log, from, last uint64) error {
+// checkRecords reads the log from a number on and compares the bodies.
+func checkRecords(l *segment.Log, from, last uint64) error {
 	next := from
 	err := l.Read(from, func(number uint64, b []byte) error {
 		if number != next {
@@ -92,12 +92,12 @@ func check(l *segment.Log, from, last uint64) error {
 
 func mustCheck(t testing.TB, l *segment.Log, from, last uint64) {
 	t.Helper()
-	if err := check(l, from, last); err != nil {
+	if err := checkRecords(l, from, last); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestLog(t *testing.T) {
+func TestAppendDropAndReopen(t *testing.T) {
 	o := options(t)
 	l := create(t, o)
 	mustCheck(t, l, 1, 0)
@@ -134,26 +134,26 @@ func TestLog(t *testing.T) {
 	}
 }
 
-// TestPlace reads records directly, also after opening the log and from sparse segments.
-func TestPlace(t *testing.T) {
+// TestReadAtLocation reads records directly, also after opening the log and from sparse segments.
+func TestReadAtLocation(t *testing.T) {
 	o := options(t)
 	o.Sparse = true
 	l := create(t, o)
-	places := map[uint64]segment.Place{}
+	locations := map[uint64]segment.Location{}
 	for last := uint64(1); last <= 200; last++ {
 		appendTo(t, l, last)
-		places[last] = l.Place()
+		locations[last] = l.LastLocation()
 	}
 	wantBodies := func(first uint64) {
 		t.Helper()
 		for number := first; number <= 200; number++ {
 			want := body(number)
 			got := make([]byte, len(want))
-			file, err := l.OpenSegment(places[number])
+			file, err := l.OpenSegment(locations[number])
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = file.ReadAt(got, places[number].Offset)
+			_, err = file.ReadAt(got, locations[number].Offset)
 			if err = errors.Join(err, file.Close()); err != nil || !bytes.Equal(got, want) {
 				t.Fatalf("record %d: %v, or it has a wrong body", number, err)
 			}
@@ -167,9 +167,9 @@ func TestPlace(t *testing.T) {
 	number, at := uint64(0), segment.Position{}
 	for done := false; !done; {
 		var err error
-		at, done, err = l.Scrub(at, 10<<10, func(p segment.Place, b []byte) error {
-			if number++; p != places[number] || !bytes.Equal(b, body(number)) {
-				return fmt.Errorf("record %d is at %v, want %v, or it has a wrong body", number, p, places[number])
+		at, done, err = l.Scrub(at, 10<<10, func(p segment.Location, b []byte) error {
+			if number++; p != locations[number] || !bytes.Equal(b, body(number)) {
+				return fmt.Errorf("record %d is at %v, want %v, or it has a wrong body", number, p, locations[number])
 			}
 			return nil
 		})
@@ -181,7 +181,7 @@ func TestPlace(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantBodies(190)
-	if _, err := l.OpenSegment(places[100]); !errors.Is(err, os.ErrNotExist) {
+	if _, err := l.OpenSegment(locations[100]); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a dropped record: %v", err)
 	}
 }
@@ -255,7 +255,7 @@ func TestScrub(t *testing.T) {
 	appendTo(t, l, 300)
 	var at segment.Position
 	for calls := 1; ; calls++ {
-		next, done, err := l.Scrub(at, 10<<10, func(segment.Place, []byte) error { return nil })
+		next, done, err := l.Scrub(at, 10<<10, func(segment.Location, []byte) error { return nil })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,7 +15,7 @@ func newLog(o Options) *Log {
 	if o.SegmentBytes <= 0 {
 		o.SegmentBytes = 16 << 20
 	}
-	return &Log{options: o, identity: sum(0, o.Identity)}
+	return &Log{options: o, identity: checksum64(0, o.Identity)}
 }
 
 // Create creates an empty log, and the directory if it does not exist. Both are durable when it returns. It can be
@@ -51,17 +51,17 @@ func Create(o Options) (*Log, error) {
 //
 // first should be the argument of the last Drop, or 0 if there was none. known should be the newest record that is
 // known to be durable, or 0. If one of the records from first to known is missing, ErrDamaged is returned.
-func Open(o Options, first, known uint64) (*Log, error) {
+func Open(o Options, first, durable uint64) (*Log, error) {
 	l := newLog(o)
-	if err := l.load(first, known); err != nil {
+	if err := l.load(first, durable); err != nil {
 		return nil, err
 	}
 	return l, nil
 }
 
 // load reads the directory and sets the fields of the log.
-func (l *Log) load(first, known uint64) error {
-	segments, tail, err := l.list()
+func (l *Log) load(first, durable uint64) error {
+	segments, tail, err := l.listSegments()
 	if err != nil {
 		return err
 	}
@@ -75,20 +75,20 @@ func (l *Log) load(first, known uint64) error {
 	if oldest := segments[begin].first; first != 0 && oldest > first {
 		return fmt.Errorf("%w: it begins with record %d, but record %d was durable", ErrDamaged, oldest, first)
 	} else if oldest > 1 {
-		known = max(known, oldest) // Drop keeps the last record
+		durable = max(durable, oldest) // Drop keeps the last record
 	}
 	torn, err := l.findEnd(segments[tail:])
 	if err != nil {
 		return err
 	}
-	if known = max(known, first-min(first, 1)); l.Last() < known {
-		return fmt.Errorf("%w: it ends with record %d, but record %d was durable", ErrDamaged, l.Last(), known)
+	if durable = max(durable, first-min(first, 1)); l.Last() < durable {
+		return fmt.Errorf("%w: it ends with record %d, but record %d was durable", ErrDamaged, l.Last(), durable)
 	}
 	if torn { // we remove its header, because there must be none behind the end of the log
-		if err := l.erase(l.end.offset); err != nil {
+		if err := l.eraseHeader(l.end.offset); err != nil {
 			return err
 		}
-		return l.load(first, known)
+		return l.load(first, durable)
 	}
 	l.segments, l.unused = slices.Clone(segments[begin:tail+1]), nil
 	if err := l.discard(segments[:begin]); err != nil {
@@ -109,9 +109,9 @@ func (l *Log) load(first, known uint64) error {
 	return nil
 }
 
-// list returns the segments of the directory in order, and the last one that contains records of the log. The ones
+// listSegments returns the segments of the directory in order, and the last one that contains records of the log. The ones
 // after it are not in use. If they contain records, these are older.
-func (l *Log) list() (segments []segment, tail int, err error) {
+func (l *Log) listSegments() (segments []segment, tail int, err error) {
 	files, err := os.ReadDir(l.options.Dir) // sorted by name
 	if err != nil {
 		return nil, 0, fmt.Errorf("segment: %w", err)
@@ -122,7 +122,7 @@ func (l *Log) list() (segments []segment, tail int, err error) {
 		if err != nil {
 			continue // not ours
 		}
-		r, err := l.open(sequence, 0)
+		r, err := l.openReader(sequence, 0)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -147,10 +147,10 @@ func (l *Log) list() (segments []segment, tail int, err error) {
 // findEnd finds the end of the log in the first of these segments. torn means that there is a valid header, but its
 // record was still being written. If there is a record after it, even in another segment, the log is damaged.
 func (l *Log) findEnd(segments []segment) (torn bool, err error) {
-	l.tag = 0
+	l.lastTag = 0
 	begin := Position{number: segments[0].first, sequence: segments[0].sequence}
 	l.end, _, err = l.readSegment(begin, math.MaxUint64, math.MaxInt64, func(r *reader) error {
-		l.newest, l.tag = r.start, r.tag
+		l.lastOffset, l.lastTag = r.start, r.tag
 		return nil
 	})
 	if err != nil {
@@ -158,13 +158,13 @@ func (l *Log) findEnd(segments []segment) (torn bool, err error) {
 	}
 	from := l.end.offset
 	for i, s := range segments {
-		r, err := l.open(s.sequence, from)
+		r, err := l.openReader(s.sequence, from)
 		if err != nil {
 			return false, err
 		}
 		if i == 0 {
 			err = r.readHeader()
-			torn = r.continues(l.end)
+			torn = r.isNextRecord(l.end)
 			from += alignment
 			if torn {
 				from = r.offset // we do not search its body, which may contain anything
@@ -172,7 +172,7 @@ func (l *Log) findEnd(segments []segment) (torn bool, err error) {
 		}
 		later := uint64(0)
 		if err == nil {
-			later, err = r.find(from, l.end.number)
+			later, err = r.findLaterRecord(from, l.end.number)
 		}
 		r.close()
 		if err != nil {
@@ -186,8 +186,8 @@ func (l *Log) findEnd(segments []segment) (torn bool, err error) {
 	return torn, nil
 }
 
-// erase removes a record of the last segment durably, by overwriting its header.
-func (l *Log) erase(offset int64) error {
+// eraseHeader removes a record of the last segment durably, by overwriting its header.
+func (l *Log) eraseHeader(offset int64) error {
 	file, err := os.OpenFile(l.path(l.end.sequence), os.O_RDWR, 0)
 	if err == nil {
 		_, err = file.WriteAt(make([]byte, headerBytes), offset)

@@ -9,10 +9,10 @@ import (
 
 // Position is used to continue a Scrub. The zero value is the beginning.
 type Position struct {
-	number   uint64 // of the next record
-	sequence uint64 // of its segment
-	offset   int64
-	chain    uint64 // the sum of the record before, or 0 if it was not read
+	number      uint64 // of the next record
+	sequence    uint64 // of its segment
+	offset      int64
+	previousSum uint64 // the sum of the record before, or 0 if it was not read
 }
 
 // Read calls visit for each record in order, starting with the given number, or with the oldest record if it is 0.
@@ -45,8 +45,8 @@ func (l *Log) ReadTagged(from uint64, visit func(number, tag uint64, body []byte
 // Scrub is like Read, but only reads about this many bytes. It returns where to continue and whether the end has been
 // reached. The data might come from the cache of the operating system instead of the disk. visit receives the
 // beginning of the body as well.
-func (l *Log) Scrub(from Position, bytes int64, visit func(at Place, body []byte) error) (Position, bool, error) {
-	return l.read(from, bytes, func(r *reader) error { return visit(Place{r.sequence, r.start + headerBytes}, r.body) })
+func (l *Log) Scrub(from Position, bytes int64, visit func(at Location, body []byte) error) (Position, bool, error) {
+	return l.read(from, bytes, func(r *reader) error { return visit(Location{r.sequence, r.start + headerBytes}, r.body) })
 }
 
 // Number returns the number of the next record.
@@ -60,12 +60,12 @@ func (l *Log) read(at Position, bytes int64, visit func(*reader) error) (Positio
 	s, end, last := l.locate(at.number)
 	if s.sequence != at.sequence {
 		if s.first != at.number {
-			at.chain = 0
+			at.previousSum = 0
 		}
 		at.number, at.sequence, at.offset = s.first, s.sequence, 0
 	}
-	next, whole, err := l.readSegment(at, end, bytes, visit)
-	if whole || err != nil {
+	next, intact, err := l.readSegment(at, end, bytes, visit)
+	if intact || err != nil {
 		return next, next.number > last, err
 	}
 	if first := l.First(); first > next.number { // the segment was dropped, and may have been used again
@@ -90,8 +90,8 @@ func (l *Log) locate(number uint64) (s segment, end, last uint64) {
 // readSegment reads up to the record end. If whole is false, the next record is missing or has been changed.
 func (l *Log) readSegment(
 	at Position, end uint64, bytes int64, visit func(*reader) error,
-) (next Position, whole bool, err error) {
-	r, err := l.open(at.sequence, at.offset)
+) (next Position, intact bool, err error) {
+	r, err := l.openReader(at.sequence, at.offset)
 	if errors.Is(err, os.ErrNotExist) {
 		return at, false, nil
 	}
@@ -100,13 +100,13 @@ func (l *Log) readSegment(
 	}
 	defer r.close()
 	for begin := at.offset; at.number < end && at.offset-begin < bytes; {
-		if whole, err := r.next(at); !whole || err != nil {
+		if intact, err := r.next(at); !intact || err != nil {
 			return at, false, err
 		}
 		if err := visit(r); err != nil {
 			return at, true, err
 		}
-		at.number, at.offset, at.chain = r.number+1, r.offset, r.sum
+		at.number, at.offset, at.previousSum = r.number+1, r.offset, r.sum
 	}
 	return at, true, nil
 }

@@ -22,8 +22,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sum continues a checksum of 64 bits.
-func sum(from uint64, parts ...[]byte) uint64 {
+// checksum64 continues a checksum of 64 bits.
+func checksum64(from uint64, parts ...[]byte) uint64 {
 	high, low := uint32(from>>32), uint32(from)
 	for _, part := range parts {
 		high, low = crc32.Update(high, castagnoli, part), crc32.Update(low, crc32.IEEETable, part)
@@ -32,11 +32,11 @@ func sum(from uint64, parts ...[]byte) uint64 {
 }
 
 type header struct {
-	length   int64
-	number   uint64 // never 0
-	tag      uint64
-	previous uint64
-	sum      uint64
+	length      int64
+	number      uint64 // never 0
+	tag         uint64
+	previousSum uint64
+	sum         uint64
 }
 
 // size returns the number of bytes that the record uses, including the gap before the next one.
@@ -50,24 +50,24 @@ func (h *header) encode(identity uint64, body [][]byte) []byte {
 	binary.LittleEndian.PutUint32(b[4:], uint32(h.length))
 	binary.LittleEndian.PutUint64(b[8:], h.number)
 	binary.LittleEndian.PutUint64(b[16:], h.tag)
-	binary.LittleEndian.PutUint64(b[24:], h.previous)
-	h.sum = sum(sum(identity, b[4:32]), body...)
+	binary.LittleEndian.PutUint64(b[24:], h.previousSum)
+	h.sum = checksum64(checksum64(identity, b[4:32]), body...)
 	binary.LittleEndian.PutUint64(b[32:], h.sum)
 	binary.LittleEndian.PutUint32(b, crc32.Update(uint32(identity), castagnoli, b[4:]))
 	return b
 }
 
-// decode decodes a header. If b doesn't begin with a valid one, an empty header is returned.
-func decode(identity uint64, b []byte) header {
+// decodeHeader decodes a header. If b doesn't begin with a valid one, an empty header is returned.
+func decodeHeader(identity uint64, b []byte) header {
 	if binary.LittleEndian.Uint32(b) != crc32.Update(uint32(identity), castagnoli, b[4:headerBytes]) {
 		return header{}
 	}
 	return header{
-		length:   int64(binary.LittleEndian.Uint32(b[4:])),
-		number:   binary.LittleEndian.Uint64(b[8:]),
-		tag:      binary.LittleEndian.Uint64(b[16:]),
-		previous: binary.LittleEndian.Uint64(b[24:]),
-		sum:      binary.LittleEndian.Uint64(b[32:]),
+		length:      int64(binary.LittleEndian.Uint32(b[4:])),
+		number:      binary.LittleEndian.Uint64(b[8:]),
+		tag:         binary.LittleEndian.Uint64(b[16:]),
+		previousSum: binary.LittleEndian.Uint64(b[24:]),
+		sum:         binary.LittleEndian.Uint64(b[32:]),
 	}
 }
 
@@ -85,7 +85,7 @@ type reader struct {
 	start, offset int64 // of the current record and the next one
 }
 
-func (l *Log) open(sequence uint64, offset int64) (*reader, error) {
+func (l *Log) openReader(sequence uint64, offset int64) (*reader, error) {
 	file, err := os.Open(l.path(sequence))
 	if err != nil {
 		return nil, fmt.Errorf("segment: %w", err)
@@ -105,30 +105,30 @@ func (l *Log) open(sequence uint64, offset int64) (*reader, error) {
 
 func (r *reader) readHeader() error {
 	err := r.read(r.raw[:])
-	r.header = decode(r.identity, r.raw[:])
+	r.header = decodeHeader(r.identity, r.raw[:])
 	r.start, r.offset = r.offset, r.offset+r.header.size()
 	return err
 }
 
-// continues reports whether the header belongs to the next record.
-func (r *reader) continues(p Position) bool {
-	return r.number == p.number && (r.previous == p.chain || p.chain == 0)
+// isNextRecord reports whether the header belongs to the next record.
+func (r *reader) isNextRecord(p Position) bool {
+	return r.number == p.number && (r.previousSum == p.previousSum || p.previousSum == 0)
 }
 
 // next reads the next record. If whole is true, the record is complete and continues the log, and its body is valid
 // until the next call.
-func (r *reader) next(p Position) (whole bool, err error) {
+func (r *reader) next(p Position) (intact bool, err error) {
 	if err := r.readHeader(); err != nil {
 		return false, err
 	}
-	if !r.continues(p) || r.length > r.size-r.start-headerBytes {
+	if !r.isNextRecord(p) || r.length > r.size-r.start-headerBytes {
 		return false, nil // we do not allocate more than the file has
 	}
 	size := int(r.offset - r.start - headerBytes) // with the gap behind the body
 	r.body = slices.Grow(r.body[:0], size)[:size]
 	err = r.read(r.body)
 	r.body = r.body[:r.length]
-	return sum(sum(r.identity, r.raw[4:32]), r.body) == r.sum, err
+	return checksum64(checksum64(r.identity, r.raw[4:32]), r.body) == r.sum, err
 }
 
 // read fills b. Zeros are used after the end of the file.
@@ -141,9 +141,9 @@ func (r *reader) read(b []byte) error {
 	return nil
 }
 
-// find searches the file for a header with a number above the given one, starting at an offset. It returns this
+// findLaterRecord searches the file for a header with a number above the given one, starting at an offset. It returns this
 // number, or 0 if there is none. Each position that might be the beginning of a record is tried.
-func (r *reader) find(from int64, above uint64) (uint64, error) {
+func (r *reader) findLaterRecord(from int64, above uint64) (uint64, error) {
 	b := make([]byte, bufferBytes)
 	for ; from < r.size; from += bufferBytes - headerBytes {
 		n, err := r.file.ReadAt(b, from)
@@ -154,7 +154,7 @@ func (r *reader) find(from int64, above uint64) (uint64, error) {
 			if binary.LittleEndian.Uint64(b[at+8:])-above-1 >= 1<<32 {
 				continue // not above, or too far: this saves us most of the checksums
 			}
-			if h := decode(r.identity, b[at:]); h.number != 0 {
+			if h := decodeHeader(r.identity, b[at:]); h.number != 0 {
 				return h.number, nil
 			}
 		}

@@ -15,7 +15,7 @@ func TestOpenSyncs(t *testing.T) {
 	l := create(t, o)
 	appendTo(t, l, 5)
 	closeLog(t, l)
-	snapshot(t, o.Dir).restore(t, o.Dir) // does not sync
+	captureImage(t, o.Dir).restore(t, o.Dir) // does not sync
 	file, err := os.Open(filepath.Join(o.Dir, "0000000000000001.log"))
 	if err != nil {
 		t.Fatal(err)

@@ -25,7 +25,7 @@ func testDrop(t *testing.T, f Factory) {
 		save(t, s, fmt.Sprint(i), set("k", fmt.Sprint(i)))
 	}
 	saveAndDrop(t, s, 2, "5", set("k", "5"))
-	wantStrings(t, "groups", groups(t, s), "2", "3", "4", "5")
+	wantStrings(t, "groups", readGroups(t, s), "2", "3", "4", "5")
 	wantValue(t, s, "k", "5")
 	for _, many := range []int{5, -1} {
 		err := s.Save(storage.Batch{Group: []byte("6"), Writes: []storage.Write{set("k", "6")}, DropGroups: many})
@@ -33,19 +33,19 @@ func testDrop(t *testing.T, f Factory) {
 			t.Fatalf("drop %d of 4 groups: %v, want ErrBatchTooLarge", many, err)
 		}
 	}
-	wantStrings(t, "groups", groups(t, s), "2", "3", "4", "5")
+	wantStrings(t, "groups", readGroups(t, s), "2", "3", "4", "5")
 	saveAndDrop(t, s, 4, "6")
-	wantStrings(t, "groups when all earlier ones are dropped", groups(t, s), "6")
+	wantStrings(t, "groups when all earlier ones are dropped", readGroups(t, s), "6")
 	saveAndDrop(t, s, 1, "7")
 	saveAndDrop(t, s, 0, "8")
-	wantStrings(t, "groups", groups(t, s), "7", "8")
+	wantStrings(t, "groups", readGroups(t, s), "7", "8")
 	wantValue(t, s, "k", "5")
 }
 
 // testDropSurvives drops groups, and closes or crashes the store repeatedly.
-func testDropSurvives(t *testing.T, f Factory, leave func(*testing.T, storage.Store) storage.Store) {
-	if leave == nil {
-		leave = func(t *testing.T, s storage.Store) storage.Store { return reopen(t, f, s) }
+func testDropSurvives(t *testing.T, f Factory, restart func(*testing.T, storage.Store) storage.Store) {
+	if restart == nil {
+		restart = func(t *testing.T, s storage.Store) storage.Store { return reopen(t, f, s) }
 	}
 	s := open(t, f)
 	var want []string
@@ -54,12 +54,12 @@ func testDropSurvives(t *testing.T, f Factory, leave func(*testing.T, storage.St
 		if i%4 == 3 {
 			drop = min(len(want), i%7)
 		}
-		group := pattern(10*i, i)
+		group := randomString(10*i, i)
 		saveAndDrop(t, s, drop, group, set(fmt.Sprint(i%9), group))
 		want = append(want[drop:], group)
 		if i%10 == 9 {
-			s = leave(t, s)
-			wantStrings(t, "groups", groups(t, s), want...)
+			s = restart(t, s)
+			wantStrings(t, "groups", readGroups(t, s), want...)
 			wantValue(t, s, fmt.Sprint(i%9), group)
 		}
 	}
@@ -69,9 +69,9 @@ func testDropLarge(t *testing.T, f Factory) {
 	s := open(t, f)
 	room := f.BatchBytesMax - storage.Batch{DropGroups: 3}.Bytes()
 	for i, size := range []int{room, 1, room} {
-		save(t, s, pattern(size, i))
+		save(t, s, randomString(size, i))
 	}
-	saveAndDrop(t, s, 3, pattern(room, 4))
+	saveAndDrop(t, s, 3, randomString(room, 4))
 	s = reopen(t, f, s)
-	wantStrings(t, "groups", groups(t, s), pattern(room, 4))
+	wantStrings(t, "groups", readGroups(t, s), randomString(room, 4))
 }

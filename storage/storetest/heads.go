@@ -13,17 +13,17 @@ func testHeads(t *testing.T, f Factory) {
 	for key, value := range values {
 		save(t, s, key, set(key, value))
 	}
-	past, err := s.At(s.LastGroup())
+	snapshot, err := s.At(s.LastGroup())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer past.Close()
+	defer snapshot.Close()
 	check := func(key, head []byte, size int) {
 		if want := values[string(key)]; size != len(want) || string(head) != want[:min(size, storage.HeadBytes)] {
 			t.Errorf("%s has %d bytes and the head %q", key, size, head)
 		}
 	}
-	for _, state := range []storage.HeadReader{s, past} {
+	for _, state := range []storage.HeadReader{s, snapshot} {
 		visited := 0
 		err := state.ScanHeads(nil, nil, func(key, head []byte, size int, load func() ([]byte, error)) error {
 			visited++

@@ -14,16 +14,16 @@ import (
 
 // versionsModel is the expected content of a store.
 type versionsModel struct {
-	states  []map[string]string // at each group
-	staged  map[string]string   // nil if nothing is staged
-	pins    []uint64
-	pasts   []openPast
-	held    uint64
-	adopted uint64
+	states    []map[string]string // at each group
+	staged    map[string]string   // nil if nothing is staged
+	pins      []uint64
+	snapshots []openSnapshot
+	held      uint64
+	adopted   uint64
 }
 
-// openPast is a state that the test reads.
-type openPast struct {
+// openSnapshot is a state that the test reads.
+type openSnapshot struct {
 	storage.Snapshot
 	group uint64
 }
@@ -56,7 +56,7 @@ func (m *versionsModel) save(b storage.Batch) {
 func (m *versionsModel) readable() []uint64 {
 	groups := []uint64{m.last()}
 	pinned := slices.Clone(m.pins)
-	for _, p := range m.pasts {
+	for _, p := range m.snapshots {
 		pinned = append(pinned, p.group)
 	}
 	for _, group := range append(pinned, m.held) {
@@ -83,7 +83,7 @@ func (m *versionsModel) check(t *testing.T, s storage.Store) {
 		t.Fatalf(wrong+"the checksum is %x, want %x", s.Checksum(), fresh.Checksum())
 	}
 	for _, at := range m.readable() {
-		wantStrings(t, fmt.Sprint(wrong, "as of ", at), changes(t, s, 0, at), sorted(m.states[at])...)
+		wantStrings(t, fmt.Sprint(wrong, "as of ", at), readChanges(t, s, 0, at), sortedPairs(m.states[at])...)
 		for _, since := range m.readable() {
 			if since == 0 || since > at {
 				continue
@@ -99,26 +99,26 @@ func (m *versionsModel) check(t *testing.T, s storage.Store) {
 				return nil
 			})
 			what := fmt.Sprintf(wrong+"what changed since %d as of %d, %v", since, at, err)
-			wantStrings(t, what, sorted(applied), sorted(m.states[at])...)
+			wantStrings(t, what, sortedPairs(applied), sortedPairs(m.states[at])...)
 		}
 	}
-	for _, p := range m.pasts {
-		m.checkPast(t, p)
+	for _, p := range m.snapshots {
+		m.checkSnapshot(t, p)
 	}
 	if m.staged == nil {
 		wantNoneStaged(t, s)
 	} else {
-		wantStrings(t, wrong+"staged", staged(t, s), sorted(m.staged)...)
+		wantStrings(t, wrong+"staged", readStaged(t, s), sortedPairs(m.staged)...)
 	}
-	wantStrings(t, wrong+"state", state(t, s, "", ""), sorted(m.states[m.last()])...)
+	wantStrings(t, wrong+"state", readState(t, s, "", ""), sortedPairs(m.states[m.last()])...)
 }
 
-// checkPast compares an earlier state with the model.
-func (m *versionsModel) checkPast(t *testing.T, p openPast) {
+// checkSnapshot compares an earlier state with the model.
+func (m *versionsModel) checkSnapshot(t *testing.T, p openSnapshot) {
 	t.Helper()
-	shown := map[string]string{}
+	scanned := map[string]string{}
 	err := p.Scan([]byte("k1"), []byte("k3"), func(key, value []byte) error {
-		shown[string(key)] = string(value)
+		scanned[string(key)] = string(value)
 		return nil
 	})
 	for i := 0; i < 40 && err == nil; i += 3 {
@@ -137,23 +137,23 @@ func (m *versionsModel) checkPast(t *testing.T, p openPast) {
 	}
 	want := maps.Clone(m.states[p.group])
 	maps.DeleteFunc(want, func(key, _ string) bool { return key < "k1" || key >= "k3" })
-	wantStrings(t, fmt.Sprint("violation of durability: read as of ", p.group, ", ", err), sorted(shown), sorted(want)...)
+	wantStrings(t, fmt.Sprint("violation of durability: read as of ", p.group, ", ", err), sortedPairs(scanned), sortedPairs(want)...)
 }
 
-// leave removes the data that should not survive the end of a process.
-func (m *versionsModel) leave() {
-	for _, p := range m.pasts {
+// releasePins removes the data that should not survive the end of a process.
+func (m *versionsModel) releasePins() {
+	for _, p := range m.snapshots {
 		p.Close()
 	}
-	m.pins, m.pasts = nil, nil
+	m.pins, m.snapshots = nil, nil
 }
 
-// look opens or closes an earlier state.
-func (m *versionsModel) look(t *testing.T, s storage.Store, r *rand.Rand) {
+// openOrCloseSnapshot opens or closes an earlier state.
+func (m *versionsModel) openOrCloseSnapshot(t *testing.T, s storage.Store, r *rand.Rand) {
 	t.Helper()
-	if i := r.IntN(4); i < len(m.pasts) {
-		m.pasts[i].Close()
-		m.pasts = slices.Delete(m.pasts, i, i+1)
+	if i := r.IntN(4); i < len(m.snapshots) {
+		m.snapshots[i].Close()
+		m.snapshots = slices.Delete(m.snapshots, i, i+1)
 		return
 	}
 	readable := m.readable()
@@ -162,10 +162,10 @@ func (m *versionsModel) look(t *testing.T, s storage.Store, r *rand.Rand) {
 	if err != nil {
 		t.Fatalf("violation of durability: read the state at %d: %v", group, err)
 	}
-	m.pasts = append(m.pasts, openPast{p, group})
+	m.snapshots = append(m.snapshots, openSnapshot{p, group})
 }
 
-func sorted(state map[string]string) (lines []string) {
+func sortedPairs(state map[string]string) (lines []string) {
 	for _, key := range slices.Sorted(maps.Keys(state)) {
 		lines = append(lines, key+"="+state[key])
 	}
@@ -177,7 +177,7 @@ func testRandomVersions(t *testing.T, f Factory) {
 	r := rand.New(rand.NewPCG(20, 27))
 	s := open(t, f)
 	m := &versionsModel{states: []map[string]string{{}}}
-	defer m.leave()
+	defer m.releasePins()
 	for step := range 400 {
 		switch act := r.IntN(33); {
 		case act < 3:
@@ -185,7 +185,7 @@ func testRandomVersions(t *testing.T, f Factory) {
 				func() storage.Store { return reopen(t, f, s) },
 				func() storage.Store { return f.Crash(t, s) },
 			}[r.IntN(2)]()
-			m.leave()
+			m.releasePins()
 		case act < 6:
 			m.pins = append(m.pins, s.Pin())
 		case act < 8 && len(m.pins) > 0:
@@ -202,7 +202,7 @@ func testRandomVersions(t *testing.T, f Factory) {
 				m.staged[string(w.Key)] = string(w.Value)
 			}
 		case act < 13:
-			m.look(t, s, r)
+			m.openOrCloseSnapshot(t, s, r)
 		case act == 13:
 			if err := s.DropStaged(); err != nil {
 				t.Fatal(err)
@@ -232,8 +232,52 @@ func randomWrites(r *rand.Rand, n, deletions int) (writes []storage.Write) {
 		case r.IntN(deletions) == 0:
 			writes = append(writes, del(key))
 		default:
-			writes = append(writes, set(key, pattern(r.IntN(50), r.Int())))
+			writes = append(writes, set(key, randomString(r.IntN(50), r.Int())))
 		}
 	}
 	return writes
+}
+
+// testRandom compares the store with a sorted map, using random batches, crashes and restarts.
+func testRandom(t *testing.T, f Factory) {
+	r := rand.New(rand.NewPCG(20, 26))
+	s := open(t, f)
+	model := map[string]string{}
+	var wantGroups []string
+	randomKey := func() string { return randomString(r.IntN(3), r.IntN(40)) }
+	for range 250 {
+		switch r.IntN(40) {
+		case 0:
+			s = reopen(t, f, s)
+		case 1:
+			s = f.Crash(t, s)
+		}
+		group := randomString(r.IntN(100), r.Int())
+		var writes []storage.Write
+		for range r.IntN(6) {
+			if key := randomKey(); r.IntN(3) == 0 {
+				writes = append(writes, del(key))
+				delete(model, key)
+			} else {
+				value := randomString(r.IntN(50), r.Int())
+				writes = append(writes, set(key, value))
+				model[key] = value
+			}
+		}
+		dropped := 0
+		if r.IntN(8) == 0 {
+			dropped = r.IntN(len(wantGroups) + 1)
+		}
+		saveAndDrop(t, s, dropped, group, writes...)
+		wantGroups = append(wantGroups[dropped:], group)
+		from, to := randomKey(), randomKey()
+		var want []string
+		for _, key := range slices.Sorted(maps.Keys(model)) {
+			if key >= from && (key < to || to == "") {
+				want = append(want, key+"="+model[key])
+			}
+		}
+		wantStrings(t, fmt.Sprintf("scan from %q to %q", from, to), readState(t, s, from, to), want...)
+	}
+	wantStrings(t, "groups", readGroups(t, s), wantGroups...)
 }

@@ -14,7 +14,7 @@ func testScrub(t *testing.T, f Factory) {
 		t.Fatalf("scrub an empty store: %v, %v", done, err)
 	}
 	for i := range 100 {
-		save(t, s, pattern(i*20, i), set(fmt.Sprint(i%30), pattern(i*10, i)))
+		save(t, s, randomString(i*20, i), set(fmt.Sprint(i%30), randomString(i*10, i)))
 	}
 	stage(t, s, "", set("staged", "staged"))
 	saving, stop := sync.WaitGroup{}, make(chan struct{})
@@ -25,7 +25,7 @@ func testScrub(t *testing.T, f Factory) {
 				return
 			default:
 			}
-			b := storage.Batch{Group: []byte(pattern(i*7%900, i)), Writes: []storage.Write{set(fmt.Sprint(i%40), "v")}}
+			b := storage.Batch{Group: []byte(randomString(i*7%900, i)), Writes: []storage.Write{set(fmt.Sprint(i%40), "v")}}
 			b.DropGroups, b.Adopt, b.Hold = i%3, i == 20, storage.HoldAction(i%3)
 			if err := s.Save(b); err != nil {
 				t.Error(err)

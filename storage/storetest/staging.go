@@ -30,10 +30,10 @@ func wantNoneStaged(t *testing.T, s storage.Store) {
 	if note, err := s.Staged(); note != nil || err != nil {
 		t.Fatalf("something is staged: note %q, %v", note, err)
 	}
-	wantStrings(t, "staged", staged(t, s))
+	wantStrings(t, "staged", readStaged(t, s))
 }
 
-func staged(t *testing.T, s storage.Store) []string {
+func readStaged(t *testing.T, s storage.Store) []string {
 	t.Helper()
 	var got []string
 	err := s.ScanStaged(nil, func(key, value []byte) error {
@@ -55,23 +55,23 @@ func testStage(t *testing.T, f Factory) {
 	stage(t, s, "half", set("b", "new"), set("", "new"))
 	save(t, s, "3", set("a", "older"))
 	stage(t, s, "", set("c", "new"), set("d", "new"), set("", "new"))
-	wantStrings(t, "staged", staged(t, s), "=new", "b=new", "c=new", "d=new")
-	wantStrings(t, "state", state(t, s, "", ""), "a=older", "b=old")
-	wantStrings(t, "held", changes(t, s, 0, held), "a=old", "b=old")
+	wantStrings(t, "staged", readStaged(t, s), "=new", "b=new", "c=new", "d=new")
+	wantStrings(t, "state", readState(t, s, "", ""), "a=older", "b=old")
+	wantStrings(t, "held", readChanges(t, s, 0, held), "a=old", "b=old")
 	group := saveBatch(t, s, storage.Batch{
 		Adopt: true, Hold: storage.HoldThis, Writes: []storage.Write{set("c", "on top"), del("d"), set("e", "on top")},
 	})
 	want := []string{"=new", "b=new", "c=on top", "e=on top"}
-	wantStrings(t, "state", state(t, s, "", ""), want...)
+	wantStrings(t, "state", readState(t, s, "", ""), want...)
 	wantNoneStaged(t, s)
 	save(t, s, "5", set("b", "later"), del("c"))
 	for range 3 {
 		if s.Held() != group {
 			t.Fatalf("group %d is held, want %d", s.Held(), group)
 		}
-		wantStrings(t, "held", changes(t, s, 0, group), want...)
-		wantStrings(t, "since", changes(t, s, group, group+1), "b=later", "c deleted")
-		wantStrings(t, "state", state(t, s, "", ""), "=new", "b=later", "e=on top")
+		wantStrings(t, "held", readChanges(t, s, 0, group), want...)
+		wantStrings(t, "since", readChanges(t, s, group, group+1), "b=later", "c deleted")
+		wantStrings(t, "state", readState(t, s, "", ""), "=new", "b=later", "e=on top")
 		wantGone(t, s, 0, held) // not available, because it belongs to the previous state
 		wantGone(t, s, held, group)
 		wantAbsent(t, s, "a")
@@ -93,16 +93,16 @@ func testStageSurvives(t *testing.T, f Factory) {
 			save(t, s, "", set("own", key))
 		}
 		wantStaged(t, s, key)
-		wantStrings(t, "staged", staged(t, s), want...)
+		wantStrings(t, "staged", readStaged(t, s), want...)
 	}
-	wantStrings(t, "state", state(t, s, "", ""), "own=k5")
+	wantStrings(t, "state", readState(t, s, "", ""), "own=k5")
 	saveBatch(t, s, storage.Batch{Adopt: true})
 	s = f.Crash(t, s)
 	wantNoneStaged(t, s)
-	wantStrings(t, "state", state(t, s, "", ""), want...)
+	wantStrings(t, "state", readState(t, s, "", ""), want...)
 	for range 3 { // until the old state is deleted, and longer
 		save(t, s, "", set("own", "again"))
-		wantStrings(t, "state", state(t, s, "", ""), append(want, "own=again")...)
+		wantStrings(t, "state", readState(t, s, "", ""), append(want, "own=again")...)
 		s = reopen(t, f, s)
 	}
 }
@@ -113,7 +113,7 @@ func testStageLarge(t *testing.T, f Factory) {
 	var writes []storage.Write
 	var want []string
 	for size, i := 0, 0; size < 3*f.BatchBytesMax; i++ {
-		w := set(fmt.Sprintf("%05d", i), pattern(i%5000, i))
+		w := set(fmt.Sprintf("%05d", i), randomString(i%5000, i))
 		size += w.Bytes()
 		writes = append(writes, w)
 		want = append(want, string(w.Key)+"="+string(w.Value))
@@ -121,11 +121,11 @@ func testStageLarge(t *testing.T, f Factory) {
 	stage(t, s, "large", writes...)
 	s = f.Crash(t, s)
 	wantStaged(t, s, "large")
-	wantStrings(t, "staged", staged(t, s), want...)
+	wantStrings(t, "staged", readStaged(t, s), want...)
 	saveBatch(t, s, storage.Batch{Adopt: true})
-	wantStrings(t, "state", state(t, s, "", ""), want...)
+	wantStrings(t, "state", readState(t, s, "", ""), want...)
 	s = f.Crash(t, s)
-	wantStrings(t, "state", state(t, s, "", ""), want...)
+	wantStrings(t, "state", readState(t, s, "", ""), want...)
 }
 
 func testDropStaged(t *testing.T, f Factory) {
@@ -145,14 +145,14 @@ func testDropStaged(t *testing.T, f Factory) {
 			save(t, s, "")
 		}
 		stage(t, s, "kept", set(fmt.Sprint("kept", i), ""))
-		wantStrings(t, "staged", staged(t, s), fmt.Sprintf("kept%d=", i))
+		wantStrings(t, "staged", readStaged(t, s), fmt.Sprintf("kept%d=", i))
 		if err := s.DropStaged(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	stage(t, s, "kept", set("kept", ""))
 	saveBatch(t, s, storage.Batch{Adopt: true})
-	wantStrings(t, "state", state(t, s, "", ""), "kept=")
+	wantStrings(t, "state", readState(t, s, "", ""), "kept=")
 }
 
 func testNotStaged(t *testing.T, f Factory) {
@@ -168,8 +168,8 @@ func testNotStaged(t *testing.T, f Factory) {
 	refused()
 	for name, w := range map[string]storage.Write{
 		"deletion": del("a"),
-		"key":      set(pattern(storage.KeyBytesMax+1, 1), ""),
-		"value":    set("a", pattern(storage.ValueBytesMax+1, 1)),
+		"key":      set(randomString(storage.KeyBytesMax+1, 1), ""),
+		"value":    set("a", randomString(storage.ValueBytesMax+1, 1)),
 	} {
 		if err := s.Stage([]storage.Write{w}, nil); !errors.Is(err, storage.ErrBatchTooLarge) {
 			t.Fatalf("stage a forbidden %s: %v", name, err)
@@ -181,5 +181,5 @@ func testNotStaged(t *testing.T, f Factory) {
 	if err := s.Save(storage.Batch{Adopt: true}); err != nil {
 		t.Fatal(err)
 	}
-	wantStrings(t, "state", state(t, s, "", ""))
+	wantStrings(t, "state", readState(t, s, "", ""))
 }

@@ -42,23 +42,23 @@ func Run(t *testing.T, newFactory func(t *testing.T) Factory) {
 		{"a value may be empty, and of any size within the limit", testValueSizes},
 		{"an oversized batch leaves everything as it was", testTooLarge},
 		{"a full batch of small writes is within every limit", testManyWrites},
-		{"the caller may change its bytes after Save", testNoAliasIn},
-		{"the caller may keep and change what Get returns", testNoAliasOut},
-		{"what is saved survives closing", func(t *testing.T, f Factory) { testSurvives(t, f, nil) }},
-		{"what is saved survives a crash", func(t *testing.T, f Factory) { testSurvives(t, f, f.Crash) }},
+		{"the caller may change its bytes after Save", testSaveCopiesInput},
+		{"the caller may keep and change what Get returns", testGetReturnsCopy},
+		{"what is saved survives closing", func(t *testing.T, f Factory) { testSurvivesRestart(t, f, nil) }},
+		{"what is saved survives a crash", func(t *testing.T, f Factory) { testSurvivesRestart(t, f, f.Crash) }},
 		{"a closed store says so", testClosed},
-		{"reading may be nested in reading", testNested},
+		{"reading may be nested in reading", testNestedReads},
 		{"usage tells the groups", testUsage},
 		{"the oldest groups can be dropped", testDrop},
 		{"what was dropped stays dropped after a crash", func(t *testing.T, f Factory) { testDropSurvives(t, f, f.Crash) }},
 		{"what was dropped stays dropped after closing", func(t *testing.T, f Factory) { testDropSurvives(t, f, nil) }},
 		{"large groups can be dropped", testDropLarge},
 		{"a pinned state stays readable", testPin},
-		{"an earlier state is read as it was", testAt},
+		{"an earlier state is read as it was", testSnapshot},
 		{"a held state stays readable, after a crash too", func(t *testing.T, f Factory) { testHold(t, f, f.Crash) }},
 		{"a held state stays readable, after closing too", func(t *testing.T, f Factory) { testHold(t, f, nil) }},
 		{"changes are what was set or deleted between two groups", testChanges},
-		{"what is no longer kept is said to be gone", testGone},
+		{"what is no longer kept is said to be gone", testDiscardedStateIsGone},
 		{"changes are read while others are saved", testChangesConcurrently},
 		{"what is staged is hidden until it is adopted", testStage},
 		{"what is staged survives a crash", testStageSurvives},
@@ -69,7 +69,7 @@ func Run(t *testing.T, newFactory func(t *testing.T) Factory) {
 		{"a batch may be more than a transaction", testLargeBatch},
 		{"what is adopted may be too", testLargeAdopt},
 		{"more groups than a transaction takes can be dropped", testManyGroups},
-		{"there is a limit to a batch", testTooLargeAtAll},
+		{"there is a limit to a batch", testBatchAboveSaveLimit},
 		{"a scrub comes to an end, and finds nothing wrong, while others are saved", testScrub},
 		{"LastGroup and Usage are for any goroutine", testConcurrent},
 		{"a random life agrees with a model", testRandom},
@@ -113,8 +113,8 @@ func set(key, value string) storage.Write {
 
 func del(key string) storage.Write { return storage.Write{Key: []byte(key), Delete: true} }
 
-// groups reads the log. It checks that the numbers of the groups go from Usage().GroupFirst to LastGroup.
-func groups(t *testing.T, s storage.Store) []string {
+// readGroups reads the log. It checks that the numbers of the groups go from Usage().GroupFirst to LastGroup.
+func readGroups(t *testing.T, s storage.Store) []string {
 	t.Helper()
 	var got []string
 	first := s.Usage().GroupFirst
@@ -134,8 +134,8 @@ func groups(t *testing.T, s storage.Store) []string {
 	return got
 }
 
-// state returns the keys in [from, to) as "key=value". If to is empty, there is no upper bound.
-func state(t *testing.T, s storage.Store, from, to string) []string {
+// readState returns the keys in [from, to) as "key=value". If to is empty, there is no upper bound.
+func readState(t *testing.T, s storage.Store, from, to string) []string {
 	t.Helper()
 	var bound []byte
 	if to != "" {
@@ -179,12 +179,12 @@ func testEmpty(t *testing.T, f Factory) {
 	if got := s.LastGroup(); got != 0 {
 		t.Fatalf("the last group of an empty store is %d", got)
 	}
-	wantStrings(t, "groups", groups(t, s))
-	wantStrings(t, "state", state(t, s, "", ""))
+	wantStrings(t, "groups", readGroups(t, s))
+	wantStrings(t, "state", readState(t, s, "", ""))
 	wantAbsent(t, s, "a")
 	s = reopen(t, f, s)
-	wantStrings(t, "groups after reopening", groups(t, s))
-	wantStrings(t, "state after reopening", state(t, s, "", ""))
+	wantStrings(t, "groups after reopening", readGroups(t, s))
+	wantStrings(t, "state after reopening", readState(t, s, "", ""))
 }
 
 func testSaveAndRead(t *testing.T, f Factory) {
@@ -192,7 +192,7 @@ func testSaveAndRead(t *testing.T, f Factory) {
 	save(t, s, "one", set("a", "1"), set("b", "2"))
 	save(t, s, "two")
 	save(t, s, "three", set("a", "3"))
-	wantStrings(t, "groups", groups(t, s), "one", "two", "three")
+	wantStrings(t, "groups", readGroups(t, s), "one", "two", "three")
 	wantValue(t, s, "a", "3")
 	wantValue(t, s, "b", "2")
 	wantAbsent(t, s, "c")
@@ -202,7 +202,7 @@ func testSaveAndRead(t *testing.T, f Factory) {
 func testOrderInBatch(t *testing.T, f Factory) {
 	s := open(t, f)
 	save(t, s, "g", set("a", "1"), set("a", "2"), set("b", "1"), del("b"), del("c"), set("c", "3"))
-	wantStrings(t, "state", state(t, s, "", ""), "a=2", "c=3")
+	wantStrings(t, "state", readState(t, s, "", ""), "a=2", "c=3")
 }
 
 func testDelete(t *testing.T, f Factory) {
@@ -210,26 +210,26 @@ func testDelete(t *testing.T, f Factory) {
 	save(t, s, "1", set("a", "1"), set("b", "1"))
 	save(t, s, "2", del("a"), del("never there"))
 	wantAbsent(t, s, "a")
-	wantStrings(t, "state", state(t, s, "", ""), "b=1")
+	wantStrings(t, "state", readState(t, s, "", ""), "b=1")
 	s = reopen(t, f, s)
 	wantAbsent(t, s, "a")
 	save(t, s, "3", set("a", "2"))
 	wantValue(t, s, "a", "2")
-	wantStrings(t, "groups", groups(t, s), "1", "2", "3")
+	wantStrings(t, "groups", readGroups(t, s), "1", "2", "3")
 }
 
 func testScan(t *testing.T, f Factory) {
 	s := open(t, f)
 	save(t, s, "1", set("b", "2"), set("\xff", "6"), set("a", "1"), set("ab", "1.5"), set("", "0"))
 	save(t, s, "2", set("c\x00", "4"), set("c", "3"), set("\xff\xff", "7"), set("d", "5"))
-	wantStrings(t, "all", state(t, s, "", ""),
+	wantStrings(t, "all", readState(t, s, "", ""),
 		"=0", "a=1", "ab=1.5", "b=2", "c=3", "c\x00=4", "d=5", "\xff=6", "\xff\xff=7")
-	wantStrings(t, "from inclusive, to exclusive", state(t, s, "a", "c"), "a=1", "ab=1.5", "b=2")
-	wantStrings(t, "bounds between keys", state(t, s, "aa", "cc"), "ab=1.5", "b=2", "c=3", "c\x00=4")
-	wantStrings(t, "empty range", state(t, s, "c", "c"))
-	wantStrings(t, "reversed range", state(t, s, "d", "a"))
-	wantStrings(t, "open end", state(t, s, "d", ""), "d=5", "\xff=6", "\xff\xff=7")
-	wantStrings(t, "behind the last key", state(t, s, "\xff\xff\xff", ""))
+	wantStrings(t, "from inclusive, to exclusive", readState(t, s, "a", "c"), "a=1", "ab=1.5", "b=2")
+	wantStrings(t, "bounds between keys", readState(t, s, "aa", "cc"), "ab=1.5", "b=2", "c=3", "c\x00=4")
+	wantStrings(t, "empty range", readState(t, s, "c", "c"))
+	wantStrings(t, "reversed range", readState(t, s, "d", "a"))
+	wantStrings(t, "open end", readState(t, s, "d", ""), "d=5", "\xff=6", "\xff\xff=7")
+	wantStrings(t, "behind the last key", readState(t, s, "\xff\xff\xff", ""))
 	if err := s.Scan(nil, []byte{}, func(_, _ []byte) error { return errors.New("visited") }); err != nil {
 		t.Fatalf("a scan up to the empty key, which is before all keys: %v", err)
 	}
@@ -240,26 +240,26 @@ func testVisitError(t *testing.T, f Factory) {
 	for i := range 3 {
 		save(t, s, fmt.Sprint(i), set(fmt.Sprint(i), "v"))
 	}
-	enough := errors.New("enough")
+	errStop := errors.New("enough")
 	visits := 0
 	visit := func() error {
 		if visits++; visits == 2 {
-			return enough
+			return errStop
 		}
 		return nil
 	}
-	if err := s.Groups(func(uint64, []byte) error { return visit() }); !errors.Is(err, enough) || visits != 2 {
+	if err := s.Groups(func(uint64, []byte) error { return visit() }); !errors.Is(err, errStop) || visits != 2 {
 		t.Fatalf("groups: %v after %d visits, want the visitor's error after 2", err, visits)
 	}
 	visits = 0
-	if err := s.Scan(nil, nil, func(_, _ []byte) error { return visit() }); !errors.Is(err, enough) || visits != 2 {
+	if err := s.Scan(nil, nil, func(_, _ []byte) error { return visit() }); !errors.Is(err, errStop) || visits != 2 {
 		t.Fatalf("scan: %v after %d visits, want the visitor's error after 2", err, visits)
 	}
 	save(t, s, "the store goes on")
 }
 
-// pattern returns n bytes that differ from each of their parts.
-func pattern(n, seed int) string {
+// randomString returns n bytes that differ from each of their parts.
+func randomString(n, seed int) string {
 	b := make([]byte, n)
 	x := uint32(seed)*2654435761 + 1
 	for i := range b {
@@ -276,32 +276,32 @@ func testGroupSizes(t *testing.T, f Factory) {
 	room := f.BatchBytesMax - storage.Batch{}.Bytes()
 	var want []string
 	for i, size := range []int{0, 1, 17, 4096, room / 2, 0, room} {
-		group := pattern(min(size, room), i)
+		group := randomString(min(size, room), i)
 		want = append(want, group)
 		save(t, s, group)
 	}
-	wantStrings(t, "groups", groups(t, s), want...)
+	wantStrings(t, "groups", readGroups(t, s), want...)
 	s = reopen(t, f, s)
-	wantStrings(t, "groups after reopening", groups(t, s), want...)
+	wantStrings(t, "groups after reopening", readGroups(t, s), want...)
 	save(t, s, "and on")
-	wantStrings(t, "groups with one more", groups(t, s), append(want, "and on")...)
+	wantStrings(t, "groups with one more", readGroups(t, s), append(want, "and on")...)
 }
 
 func testValueSizes(t *testing.T, f Factory) {
 	s := open(t, f)
 	var want []string
 	for i, size := range []int{0, 1, 5, 2047, 2048, 2049, 100_000, storage.ValueBytesMax - 1, storage.ValueBytesMax} {
-		key, value := fmt.Sprintf("v%d", i), pattern(size, i)
+		key, value := fmt.Sprintf("v%d", i), randomString(size, i)
 		want = append(want, key+"="+value)
 		save(t, s, "", set(key, value))
 	}
-	wantStrings(t, "state", state(t, s, "", ""), want...)
-	long := pattern(storage.KeyBytesMax, 1)
+	wantStrings(t, "state", readState(t, s, "", ""), want...)
+	long := randomString(storage.KeyBytesMax, 1)
 	save(t, s, "", set(long, "long"))
 	s = reopen(t, f, s)
-	wantStrings(t, "state after reopening", state(t, s, "v", "w"), want...)
+	wantStrings(t, "state after reopening", readState(t, s, "v", "w"), want...)
 	wantValue(t, s, long, "long")
-	wantValue(t, s, "v8", pattern(storage.ValueBytesMax, 8))
+	wantValue(t, s, "v8", randomString(storage.ValueBytesMax, 8))
 }
 
 func testTooLarge(t *testing.T, f Factory) {
@@ -309,19 +309,19 @@ func testTooLarge(t *testing.T, f Factory) {
 	save(t, s, "kept", set("a", "1"))
 	for name, batch := range map[string]storage.Batch{
 		"group": {Group: make([]byte, f.SaveBytesMax+1), Writes: []storage.Write{set("a", "2")}},
-		"key":   {Group: []byte("g"), Writes: []storage.Write{set("a", "2"), set(pattern(storage.KeyBytesMax+1, 1), "")}},
-		"value": {Group: []byte("g"), Writes: []storage.Write{set("a", "2"), set("b", pattern(storage.ValueBytesMax+1, 1))}},
+		"key":   {Group: []byte("g"), Writes: []storage.Write{set("a", "2"), set(randomString(storage.KeyBytesMax+1, 1), "")}},
+		"value": {Group: []byte("g"), Writes: []storage.Write{set("a", "2"), set("b", randomString(storage.ValueBytesMax+1, 1))}},
 	} {
 		if err := s.Save(batch); !errors.Is(err, storage.ErrBatchTooLarge) {
 			t.Fatalf("save with an oversized %s: %v, want ErrBatchTooLarge", name, err)
 		}
 	}
-	wantStrings(t, "groups", groups(t, s), "kept")
-	wantStrings(t, "state", state(t, s, "", ""), "a=1")
+	wantStrings(t, "groups", readGroups(t, s), "kept")
+	wantStrings(t, "state", readState(t, s, "", ""), "a=1")
 	save(t, s, "next", set("a", "2"))
 	s = reopen(t, f, s)
-	wantStrings(t, "groups after reopening", groups(t, s), "kept", "next")
-	wantStrings(t, "state after reopening", state(t, s, "", ""), "a=2")
+	wantStrings(t, "groups after reopening", readGroups(t, s), "kept", "next")
+	wantStrings(t, "state after reopening", readState(t, s, "", ""), "a=2")
 }
 
 func testManyWrites(t *testing.T, f Factory) {
@@ -337,12 +337,12 @@ func testManyWrites(t *testing.T, f Factory) {
 	if err := s.Save(batch); err != nil {
 		t.Fatalf("save %d small writes, %d of %d bytes: %v", len(batch.Writes), batch.Bytes(), f.BatchBytesMax, err)
 	}
-	if got := state(t, s, "", ""); len(got) != len(batch.Writes) {
+	if got := readState(t, s, "", ""); len(got) != len(batch.Writes) {
 		t.Fatalf("%d of %d writes are there", len(got), len(batch.Writes))
 	}
 }
 
-func testNoAliasIn(t *testing.T, f Factory) {
+func testSaveCopiesInput(t *testing.T, f Factory) {
 	s := open(t, f)
 	group, key, value := []byte("group"), []byte("key"), []byte("value")
 	if err := s.Save(storage.Batch{Group: group, Writes: []storage.Write{{Key: key, Value: value}}}); err != nil {
@@ -352,11 +352,11 @@ func testNoAliasIn(t *testing.T, f Factory) {
 		clear(b)
 	}
 	save(t, s, "other")
-	wantStrings(t, "groups", groups(t, s), "group", "other")
-	wantStrings(t, "state", state(t, s, "", ""), "key=value")
+	wantStrings(t, "groups", readGroups(t, s), "group", "other")
+	wantStrings(t, "state", readState(t, s, "", ""), "key=value")
 }
 
-func testNoAliasOut(t *testing.T, f Factory) {
+func testGetReturnsCopy(t *testing.T, f Factory) {
 	s := open(t, f)
 	save(t, s, "group", set("key", "value"))
 	got, _, err := s.Get([]byte("key"))
@@ -372,17 +372,17 @@ func testNoAliasOut(t *testing.T, f Factory) {
 	wantValue(t, s, "key", "changed")
 }
 
-// testSurvives saves groups, closes or crashes the store repeatedly, and compares it with a model.
-func testSurvives(t *testing.T, f Factory, leave func(*testing.T, storage.Store) storage.Store) {
-	if leave == nil {
-		leave = func(t *testing.T, s storage.Store) storage.Store { return reopen(t, f, s) }
+// testSurvivesRestart saves groups, closes or crashes the store repeatedly, and compares it with a model.
+func testSurvivesRestart(t *testing.T, f Factory, restart func(*testing.T, storage.Store) storage.Store) {
+	if restart == nil {
+		restart = func(t *testing.T, s storage.Store) storage.Store { return reopen(t, f, s) }
 	}
 	s := open(t, f)
 	model := map[string]string{}
 	var wantGroups []string
 	for round := range 4 {
 		for i := range 12 {
-			group := pattern(37*i, round*100+i)
+			group := randomString(37*i, round*100+i)
 			key := fmt.Sprintf("k%d", (round*12+i)%17)
 			writes := []storage.Write{set(key, group), set("latest", fmt.Sprint(round, i))}
 			model[key], model["latest"] = group, fmt.Sprint(round, i)
@@ -394,14 +394,14 @@ func testSurvives(t *testing.T, f Factory, leave func(*testing.T, storage.Store)
 			save(t, s, group, writes...)
 			wantGroups = append(wantGroups, group)
 		}
-		s = leave(t, s)
-		wantStrings(t, "groups", groups(t, s), wantGroups...)
+		s = restart(t, s)
+		wantStrings(t, "groups", readGroups(t, s), wantGroups...)
 		var wantState []string
 		for key, value := range model {
 			wantState = append(wantState, key+"="+value)
 		}
 		slices.Sort(wantState)
-		got := state(t, s, "", "")
+		got := readState(t, s, "", "")
 		slices.Sort(got)
 		wantStrings(t, "state", got, wantState...)
 	}
@@ -434,7 +434,7 @@ func testClosed(t *testing.T, f Factory) {
 	}
 }
 
-func testNested(t *testing.T, f Factory) {
+func testNestedReads(t *testing.T, f Factory) {
 	s := open(t, f)
 	save(t, s, "1", set("a", "1"), set("b", "2"))
 	save(t, s, "2", set("c", "3"))

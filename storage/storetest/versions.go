@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// changes returns the changes as "key=value" or "key deleted".
-func changes(t *testing.T, s storage.Store, since, at uint64) []string {
+// readChanges returns the changes as "key=value" or "key deleted".
+func readChanges(t *testing.T, s storage.Store, since, at uint64) []string {
 	t.Helper()
 	got, err := changesAfter(s, since, at, nil)
 	if err != nil {
@@ -51,7 +51,7 @@ func testPin(t *testing.T, f Factory) {
 	if group := s.Pin(); group != 0 {
 		t.Fatalf("pinned group %d of an empty store", group)
 	}
-	wantStrings(t, "an empty store", changes(t, s, 0, 0))
+	wantStrings(t, "an empty store", readChanges(t, s, 0, 0))
 	s.Unpin(0)
 	save(t, s, "1", set("a", "1"), set("b", "1"))
 	for range 2 {
@@ -61,23 +61,23 @@ func testPin(t *testing.T, f Factory) {
 	}
 	save(t, s, "2", set("a", "2"), del("b"), set("c", "2"))
 	save(t, s, "3", set("b", "3"))
-	wantStrings(t, "pinned", changes(t, s, 0, 1), "a=1", "b=1")
-	wantStrings(t, "newest", changes(t, s, 0, 3), "a=2", "b=3", "c=2")
+	wantStrings(t, "pinned", readChanges(t, s, 0, 1), "a=1", "b=1")
+	wantStrings(t, "newest", readChanges(t, s, 0, 3), "a=2", "b=3", "c=2")
 	s.Unpin(1)
-	wantStrings(t, "still pinned", changes(t, s, 0, 1), "a=1", "b=1")
+	wantStrings(t, "still pinned", readChanges(t, s, 0, 1), "a=1", "b=1")
 	got, err := changesAfter(s, 0, 1, []byte("a"))
 	wantStrings(t, fmt.Sprint("after a key, ", err), got, "b=1")
 	got, err = changesAfter(s, 0, 1, []byte("aa"))
 	wantStrings(t, fmt.Sprint("after no key, ", err), got, "b=1")
 	s.Unpin(1)
 	wantGone(t, s, 0, 1)
-	wantStrings(t, "newest", changes(t, s, 0, 3), "a=2", "b=3", "c=2")
+	wantStrings(t, "newest", readChanges(t, s, 0, 3), "a=2", "b=3", "c=2")
 	if s.Held() != 0 {
 		t.Fatalf("group %d is held", s.Held())
 	}
 }
 
-func testAt(t *testing.T, f Factory) {
+func testSnapshot(t *testing.T, f Factory) {
 	s := open(t, f)
 	at := func(group uint64) storage.Snapshot {
 		t.Helper()
@@ -118,8 +118,8 @@ func testAt(t *testing.T, f Factory) {
 	if value, found, err := again.Get([]byte("aa")); found || err != nil {
 		t.Fatalf("violation of durability: aa is %q, %v, %v, want nothing", value, found, err)
 	}
-	enough := errors.New("enough")
-	if err := again.Scan(nil, nil, func(_, _ []byte) error { return enough }); !errors.Is(err, enough) {
+	errStop := errors.New("enough")
+	if err := again.Scan(nil, nil, func(_, _ []byte) error { return errStop }); !errors.Is(err, errStop) {
 		t.Fatalf("the error of visit is returned as %v", err)
 	}
 	again.Close()
@@ -139,9 +139,9 @@ func testAt(t *testing.T, f Factory) {
 	newest.Close()
 }
 
-func testHold(t *testing.T, f Factory, leave func(*testing.T, storage.Store) storage.Store) {
-	if leave == nil {
-		leave = func(t *testing.T, s storage.Store) storage.Store { return reopen(t, f, s) }
+func testHold(t *testing.T, f Factory, restart func(*testing.T, storage.Store) storage.Store) {
+	if restart == nil {
+		restart = func(t *testing.T, s storage.Store) storage.Store { return reopen(t, f, s) }
 	}
 	s := open(t, f)
 	want := func(group uint64, state ...string) {
@@ -151,7 +151,7 @@ func testHold(t *testing.T, f Factory, leave func(*testing.T, storage.Store) sto
 			t.Fatalf("group %d is held, want %d; %+v", s.Held(), group, u)
 		}
 		if group > 0 {
-			wantStrings(t, "held", changes(t, s, 0, group), state...)
+			wantStrings(t, "held", readChanges(t, s, 0, group), state...)
 		}
 	}
 	save(t, s, "1", set("a", "1"), set("b", "1"))
@@ -159,16 +159,16 @@ func testHold(t *testing.T, f Factory, leave func(*testing.T, storage.Store) sto
 	want(2, "=2", "a=2", "b=1")
 	for i := range 5 {
 		save(t, s, "", set("a", fmt.Sprint("later", i)), del("b"), set(fmt.Sprint("new", i), ""))
-		s = leave(t, s)
+		s = restart(t, s)
 		want(2, "=2", "a=2", "b=1")
 	}
 	saveBatch(t, s, storage.Batch{Hold: storage.HoldThis, DropGroups: 3, Writes: []storage.Write{set("a", "8"), del("")}})
 	want(8, "a=8", "new0=", "new1=", "new2=", "new3=", "new4=")
 	wantGone(t, s, 0, 2)
 	save(t, s, "", set("a", "9"))
-	s = leave(t, s)
+	s = restart(t, s)
 	want(8, "a=8", "new0=", "new1=", "new2=", "new3=", "new4=")
-	saveBatch(t, s, storage.Batch{Group: []byte(pattern(5000, 1))})
+	saveBatch(t, s, storage.Batch{Group: []byte(randomString(5000, 1))})
 	if held := s.Usage().HeldBytes; held < 5000 || held > 6000 {
 		t.Fatalf("%d bytes are held, want a bit more than 5000", held)
 	}
@@ -176,7 +176,7 @@ func testHold(t *testing.T, f Factory, leave func(*testing.T, storage.Store) sto
 	want(0)
 	save(t, s, "", set("a", "10"))
 	wantGone(t, s, 0, 8)
-	s = leave(t, s)
+	s = restart(t, s)
 	want(0)
 	wantGone(t, s, 0, 8)
 	wantValue(t, s, "a", "10")
@@ -190,28 +190,28 @@ func testChanges(t *testing.T, f Factory) {
 	save(t, s, "4", set("a", "4"), del("e"), set("f", "4"))
 	at := s.Pin()
 	save(t, s, "5", set("a", "5"), set("d", "5"), del("f"))
-	wantStrings(t, "since 2 as of 4", changes(t, s, 2, 4), "a=4", "c deleted", "e deleted", "f=4")
-	wantStrings(t, "since 2 as of 5", changes(t, s, 2, 5), "a=5", "c deleted", "d=5", "e deleted", "f deleted")
-	wantStrings(t, "since 4 as of 5", changes(t, s, 4, 5), "a=5", "d=5", "f deleted")
-	wantStrings(t, "since 4 as of 4", changes(t, s, 4, 4))
-	wantStrings(t, "since 0 as of 4", changes(t, s, 0, 4), "a=4", "b=2", "d=1", "f=4")
+	wantStrings(t, "since 2 as of 4", readChanges(t, s, 2, 4), "a=4", "c deleted", "e deleted", "f=4")
+	wantStrings(t, "since 2 as of 5", readChanges(t, s, 2, 5), "a=5", "c deleted", "d=5", "e deleted", "f deleted")
+	wantStrings(t, "since 4 as of 5", readChanges(t, s, 4, 5), "a=5", "d=5", "f deleted")
+	wantStrings(t, "since 4 as of 4", readChanges(t, s, 4, 4))
+	wantStrings(t, "since 0 as of 4", readChanges(t, s, 0, 4), "a=4", "b=2", "d=1", "f=4")
 	got, err := changesAfter(s, 2, 4, []byte("c"))
 	wantStrings(t, fmt.Sprint("since 2 as of 4 after c, ", err), got, "e deleted", "f=4")
-	enough := errors.New("enough")
+	errStop := errors.New("enough")
 	visits := 0
 	err = s.Changes(2, 5, nil, func(w storage.Write) error {
 		if visits++; visits == 2 {
-			return enough
+			return errStop
 		}
 		return nil
 	})
-	if !errors.Is(err, enough) || visits != 2 {
+	if !errors.Is(err, errStop) || visits != 2 {
 		t.Fatalf("changes: %v after %d visits, want the visitor's error after 2", err, visits)
 	}
 	s.Unpin(at)
 }
 
-func testGone(t *testing.T, f Factory) {
+func testDiscardedStateIsGone(t *testing.T, f Factory) {
 	s := open(t, f)
 	for i := range 4 {
 		save(t, s, "", set("k", fmt.Sprint(i)))
@@ -222,7 +222,7 @@ func testGone(t *testing.T, f Factory) {
 	wantGone(t, s, 4, 3)
 	pinned := s.Pin()
 	save(t, s, "", set("k", "5"), del("l"))
-	wantStrings(t, "since the pin", changes(t, s, pinned, 5), "k=5", "l deleted")
+	wantStrings(t, "since the pin", readChanges(t, s, pinned, 5), "k=5", "l deleted")
 	s = reopen(t, f, s)
 	wantGone(t, s, 0, pinned) // pins do not survive a restart
 	wantGone(t, s, pinned, 5)

@@ -16,22 +16,22 @@ import (
 // empty.
 const floorKey = ""
 
-// absentValue returns what a request sees of a key without a value: what remains of it, or the floor.
-func (s *State) absentValue(key string) (value []byte, found bool, err error) {
-	remains, left, err := s.left(key)
+// tombstoneOrFloor returns what a request sees of a key without a value: what remains of it, or the floor.
+func (s *State) tombstoneOrFloor(key string) (value []byte, found bool, err error) {
+	tombstone, hasTombstone, err := s.tombstone(key)
 	if err != nil {
 		return nil, false, err
 	}
 	floor, raised, err := s.Get(epaxos.SpaceRemains, floorKey)
-	if bytes.Compare(floor, remains) > 0 {
-		remains = floor
+	if bytes.Compare(floor, tombstone) > 0 {
+		tombstone = floor
 	}
-	return remains, left || raised, err
+	return tombstone, hasTombstone || raised, err
 }
 
-// left returns what remains of a key.
-func (s *State) left(key string) (remains []byte, found bool, err error) {
-	if s.intact {
+// tombstone returns what remains of a key.
+func (s *State) tombstone(key string) (tombstone []byte, found bool, err error) {
+	if s.noTombstones {
 		return nil, false, nil
 	}
 	return s.Get(epaxos.SpaceRemains, key)
@@ -39,51 +39,51 @@ func (s *State) left(key string) (remains []byte, found bool, err error) {
 
 // DetectTombstones finds out whether there are any remains. Otherwise we need not look for those of each new key.
 func (s *State) DetectTombstones() error {
-	s.intact = true
+	s.noTombstones = true
 	return s.ScanTombstones("", "", func(string, []byte) bool {
-		s.intact = false
+		s.noTombstones = false
 		return false
 	})
 }
 
 // set sets the value of a key, and deletes its remains.
 func (s *State) set(key string, value []byte) error {
-	if err := s.dig(key); err != nil {
+	if err := s.removeTombstone(key); err != nil {
 		return err
 	}
 	s.write(epaxos.SpaceState, key, value, true)
 	return nil
 }
 
-// bury removes a key. Its remains are stored, unless the floor is at least as high.
-func (s *State) bury(key string, remains []byte) error {
+// deleteWithTombstone removes a key. Its remains are stored, unless the floor is at least as high.
+func (s *State) deleteWithTombstone(key string, tombstone []byte) error {
 	floor, _, err := s.Get(epaxos.SpaceRemains, floorKey)
 	if err != nil {
 		return err
 	}
 	s.write(epaxos.SpaceState, key, nil, false)
-	if bytes.Compare(remains, floor) > 0 {
-		s.write(epaxos.SpaceRemains, key, remains, true)
-		s.intact = false
-		s.buried++
+	if bytes.Compare(tombstone, floor) > 0 {
+		s.write(epaxos.SpaceRemains, key, tombstone, true)
+		s.noTombstones = false
+		s.tombstonesWritten++
 	}
 	return nil
 }
 
-// dig deletes the remains of a key. This has to be done when the key is set, since a key with a value has no remains.
-func (s *State) dig(key string) error {
-	if c := s.cells[string(s.storageKey(epaxos.SpaceState, key))]; c != nil && c.found {
+// removeTombstone deletes the remains of a key. This has to be done when the key is set, since a key with a value has no remains.
+func (s *State) removeTombstone(key string) error {
+	if c := s.entries[string(s.storageKey(epaxos.SpaceState, key))]; c != nil && c.found {
 		return nil
 	}
-	_, left, err := s.left(key)
-	if left {
+	_, hasTombstone, err := s.tombstone(key)
+	if hasTombstone {
 		s.write(epaxos.SpaceRemains, key, nil, false)
 	}
 	return err
 }
 
 // TombstonesWritten returns how often a key has left remains so far. Some of them might have been deleted since.
-func (s *State) TombstonesWritten() uint64 { return s.buried }
+func (s *State) TombstonesWritten() uint64 { return s.tombstonesWritten }
 
 // TombstoneFloor returns the minimum of what remains of any key without a value, or nil if there is no floor.
 func (s *State) TombstoneFloor() ([]byte, error) {
@@ -102,7 +102,7 @@ func (s *State) RaiseTombstoneFloor(to []byte) error {
 
 // ScanTombstones visits the remains of the keys in [from, to) in ascending order, until visit returns false. If to is empty,
 // there is no upper bound.
-func (s *State) ScanTombstones(from, to string, visit func(key string, remains []byte) bool) error {
+func (s *State) ScanTombstones(from, to string, visit func(key string, tombstone []byte) bool) error {
 	return s.Scan(epaxos.SpaceRemains, max(from, floorKey+"\x00"), to, visit)
 }
 
@@ -117,8 +117,8 @@ func (s *State) CollectTombstones(from, to string, floor []byte) error {
 		return fmt.Errorf("collect what is left of keys up to %x: the floor is %x", floor, raised)
 	}
 	var keys []string
-	err = s.ScanTombstones(from, to, func(key string, remains []byte) bool {
-		if bytes.Compare(remains, floor) <= 0 {
+	err = s.ScanTombstones(from, to, func(key string, tombstone []byte) bool {
+		if bytes.Compare(tombstone, floor) <= 0 {
 			keys = append(keys, key)
 		}
 		return true

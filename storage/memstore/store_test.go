@@ -14,7 +14,7 @@ func batch(group, key, value string) storage.Batch {
 	return storage.Batch{Group: []byte(group), Writes: []storage.Write{{Key: []byte(key), Value: []byte(value)}}}
 }
 
-func wantMemory(t *testing.T, m *memstore.Store, last uint64, value string) {
+func wantContent(t *testing.T, m *memstore.Store, last uint64, value string) {
 	t.Helper()
 	if got := m.LastGroup(); got != last {
 		t.Errorf("the last group is %d, want %d", got, last)
@@ -24,7 +24,7 @@ func wantMemory(t *testing.T, m *memstore.Store, last uint64, value string) {
 	}
 }
 
-func TestMemoryCrash(t *testing.T) {
+func TestCrashMayLoseUnsyncedBatches(t *testing.T) {
 	for name, test := range map[string]struct {
 		keep  bool
 		last  uint64
@@ -39,29 +39,29 @@ func TestMemoryCrash(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			wantMemory(t, m, 1, "1") // unsynced batches are not visible
+			wantContent(t, m, 1, "1") // unsynced batches are not visible
 			next := m.Crash(test.keep)
-			wantMemory(t, next, test.last, test.value)
+			wantContent(t, next, test.last, test.value)
 			if err := m.Save(batch("d", "k", "4")); !errors.Is(err, storage.ErrClosed) {
 				t.Errorf("the crashed store saves: %v", err)
 			}
 			if err := next.Save(batch("d", "k", "4")); err != nil {
 				t.Fatal(err)
 			}
-			wantMemory(t, next, test.last+1, "4")
+			wantContent(t, next, test.last+1, "4")
 		})
 	}
 }
 
-func TestMemorySync(t *testing.T) {
+func TestSyncedBatchesSurviveCrash(t *testing.T) {
 	m := memstore.New(memstore.Options{})
 	if err := errors.Join(m.Begin(batch("a", "k", "1")), m.Begin(batch("b", "k", "2")), m.Sync()); err != nil {
 		t.Fatal(err)
 	}
-	wantMemory(t, m.Crash(false), 2, "2")
+	wantContent(t, m.Crash(false), 2, "2")
 }
 
-func TestMemoryFailedSaveKills(t *testing.T) {
+func TestFailedSaveStopsTheStore(t *testing.T) {
 	m := memstore.New(memstore.Options{})
 	broken := errors.New("the disk is broken")
 	if err := m.Save(batch("a", "k", "1")); err != nil {
@@ -72,10 +72,10 @@ func TestMemoryFailedSaveKills(t *testing.T) {
 	wantError(t, m.Save(batch("b", "k", "2")), broken, "earlier failure")
 	_, _, err := m.Get([]byte("k"))
 	wantError(t, err, broken)
-	wantMemory(t, m.Crash(true), 1, "1")
+	wantContent(t, m.Crash(true), 1, "1")
 }
 
-func TestMemoryFull(t *testing.T) {
+func TestFullDiskRejectsSaves(t *testing.T) {
 	m := memstore.New(memstore.Options{})
 	m.SetFull(true)
 	wantError(t, m.Save(batch("a", "k", "1")), storage.ErrNoSpace)
@@ -88,10 +88,10 @@ func TestMemoryFull(t *testing.T) {
 	if err := m.Save(batch("a", "k", "1")); err != nil {
 		t.Fatal(err)
 	}
-	wantMemory(t, m, 1, "1")
+	wantContent(t, m, 1, "1")
 }
 
-func TestMemoryCorrupt(t *testing.T) {
+func TestCorruptGroupIsDetected(t *testing.T) {
 	m := memstore.New(memstore.Options{})
 	for _, group := range []string{"a", "b", "c"} {
 		if err := m.Save(batch(group, "k", group)); err != nil {
@@ -112,7 +112,7 @@ func TestMemoryCorrupt(t *testing.T) {
 	}
 }
 
-func TestMemoryClone(t *testing.T) {
+func TestCloneIsIndependent(t *testing.T) {
 	m := memstore.New(memstore.Options{})
 	if err := m.Save(batch("a", "k", "1")); err != nil {
 		t.Fatal(err)
@@ -121,15 +121,15 @@ func TestMemoryClone(t *testing.T) {
 	if err := m.Save(batch("b", "k", "2")); err != nil {
 		t.Fatal(err)
 	}
-	wantMemory(t, old, 1, "1")
+	wantContent(t, old, 1, "1")
 	if err := old.Save(batch("other", "k", "3")); err != nil {
 		t.Fatal(err)
 	}
-	wantMemory(t, m, 2, "2")
-	wantMemory(t, old, 2, "3")
+	wantContent(t, m, 2, "2")
+	wantContent(t, old, 2, "3")
 }
 
-func TestMemoryKeepsTheContract(t *testing.T) {
+func TestStoreContract(t *testing.T) {
 	storetest.Run(t, func(t *testing.T) storetest.Factory {
 		o := memstore.Options{
 			BatchBytesMax: storage.BatchBytesMax(2 << 20),

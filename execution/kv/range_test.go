@@ -18,7 +18,7 @@ func TestRanges(t *testing.T) {
 		op.Limit, op.Options = limit, options
 		return op
 	}
-	b := newKV(t)
+	b := newKVTest(t)
 	for _, key := range []string{"a1", "a2", "a3", "b"} {
 		b.do(put(key, "of "+key))
 	}
@@ -43,14 +43,14 @@ func TestRanges(t *testing.T) {
 		{put("a1", "second life"), `ok v3 ""`},
 		{put("a2", "goes on"), `ok v5 ""`},
 	} {
-		if got := short(b.do(step.op)); got != step.want {
+		if got := formatResult(b.do(step.op)); got != step.want {
 			t.Errorf("step %d: got %s, want %s", i, got, step.want)
 		}
 	}
 }
 
 func TestConditionsOnRanges(t *testing.T) {
-	b := newKV(t)
+	b := newKVTest(t)
 	b.do(put("q/1", ""))
 	b.do(put("q/2", ""))
 	b.do(put("q/3", ""))
@@ -59,17 +59,17 @@ func TestConditionsOnRanges(t *testing.T) {
 		compare wire.Compare
 		want    bool
 	}{
-		{count("q/", "q0", wire.Equal, 2), true},
-		{count("q/", "q0", wire.Equal, 1), false},
-		{count("q/", "q0", wire.NotEqual, 2), false},
-		{count("q/", "q0", wire.NotEqual, 3), true},
-		{count("q/", "q0", wire.Less, 3), true},
-		{count("q/", "q0", wire.Less, 2), false},
-		{count("q/", "q0", wire.Greater, 1), true},
-		{count("q/", "q0", wire.Greater, 2), false},
-		{count("r/", "", wire.Equal, 0), true},
-		{count("", "", wire.Equal, 0), false},
-		{count("q/", "q0", wire.Less, math.MaxUint64), true},
+		{countIs("q/", "q0", wire.Equal, 2), true},
+		{countIs("q/", "q0", wire.Equal, 1), false},
+		{countIs("q/", "q0", wire.NotEqual, 2), false},
+		{countIs("q/", "q0", wire.NotEqual, 3), true},
+		{countIs("q/", "q0", wire.Less, 3), true},
+		{countIs("q/", "q0", wire.Less, 2), false},
+		{countIs("q/", "q0", wire.Greater, 1), true},
+		{countIs("q/", "q0", wire.Greater, 2), false},
+		{countIs("r/", "", wire.Equal, 0), true},
+		{countIs("", "", wire.Equal, 0), false},
+		{countIs("q/", "q0", wire.Less, math.MaxUint64), true},
 	} {
 		txn := wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{c.compare}, Then: []wire.Op{get("q/1")}}
 		if got := b.do(txn); got.Succeeded != c.want {
@@ -80,7 +80,7 @@ func TestConditionsOnRanges(t *testing.T) {
 
 // In a transaction, range operations should see the effects of the previous operations.
 func TestRangesInTransactions(t *testing.T) {
-	b := newKV(t)
+	b := newKVTest(t)
 	b.do(put("a", "1"))
 	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{
 		put("b", "2"), readRange("", ""), deleteRange("a", "b"), put("c", "3"), readRange("a", ""),
@@ -91,7 +91,7 @@ func TestRangesInTransactions(t *testing.T) {
 		`ok v0 "" none b=2@1 c=3@1 2 keys`, `ok v0 ""`, `ok v0 "" none n=2@1 1 keys`,
 	}
 	for i := range got.Results {
-		if text := short(got.Results[i]); text != want[i] {
+		if text := formatResult(got.Results[i]); text != want[i] {
 			t.Errorf("operation %d: got %s, want %s", i, text, want[i])
 		}
 	}
@@ -99,7 +99,7 @@ func TestRangesInTransactions(t *testing.T) {
 
 // If a range is read in several pages, each key should be returned once, and each page should fit into a frame.
 func TestRangeAnswersAreBounded(t *testing.T) {
-	b := newKV(t)
+	b := newKVTest(t)
 	value := strings.Repeat("x", wire.ResultMax/2)
 	for i := range 5 {
 		b.do(put(fmt.Sprintf("k%d", i), value))
@@ -137,17 +137,17 @@ func TestRangeAnswersAreBounded(t *testing.T) {
 // The number of keys that a request can read is limited. The limit is lower for requests that write, because all
 // replicas have to execute them.
 func TestRangeWorkIsBounded(t *testing.T) {
-	b := newKV(t)
+	b := newKVTest(t)
 	for i := range wire.ScanMax + 2 {
-		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&record{found: true, version: 1}).saved())
+		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&record{found: true, version: 1}).encode())
 	}
 	counting := readRange("", "")
 	counting.Options = wire.RangeCount
-	if got, want := short(b.do(counting)), fmt.Sprintf(`ok v0 "" none %d keys next k%05d`, wire.ScanMax, wire.ScanMax); got != want {
+	if got, want := formatResult(b.do(counting)), fmt.Sprintf(`ok v0 "" none %d keys next k%05d`, wire.ScanMax, wire.ScanMax); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	txn := wire.Op{
-		Kind: wire.OpTxn, Compares: []wire.Compare{count("", "", wire.Less, wire.ScanWriteMax+1)},
+		Kind: wire.OpTxn, Compares: []wire.Compare{countIs("", "", wire.Less, wire.ScanWriteMax+1)},
 		Then: []wire.Op{put("then", "")}, Else: []wire.Op{put("else", "")},
 	}
 	if got := b.do(txn); got.Status != wire.OpLimited || got.Results != nil {
@@ -162,19 +162,19 @@ func TestRangeWorkIsBounded(t *testing.T) {
 
 // Range reads and conditions should not become slower or fail because of keys that were deleted, or whose lease has
 // ended.
-func TestDeletedKeysAreNotInTheWay(t *testing.T) {
-	b := newKV(t)
+func TestRangesSkipTombstones(t *testing.T) {
+	b := newKVTest(t)
 	for i := range 2 * wire.ScanMax {
 		key := fmt.Sprintf("k%05d", i)
 		b.do(put(key, ""))
 		b.do(remove(key))
 	}
 	b.do(put("last", ""))
-	if got, want := short(b.do(readRange("", ""))), `ok v0 "" none last=@1 1 keys`; got != want {
+	if got, want := formatResult(b.do(readRange("", ""))), `ok v0 "" none last=@1 1 keys`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	txn := wire.Op{
-		Kind: wire.OpTxn, Compares: []wire.Compare{count("", "", wire.Less, 5)}, Then: []wire.Op{put("next", "")},
+		Kind: wire.OpTxn, Compares: []wire.Compare{countIs("", "", wire.Less, 5)}, Then: []wire.Op{put("next", "")},
 	}
 	if got := b.do(txn); !got.Succeeded {
 		t.Errorf("a condition on a range of one key: %+v", got)
@@ -183,23 +183,23 @@ func TestDeletedKeysAreNotInTheWay(t *testing.T) {
 
 // A short request must not be able to write more than fits into a batch of the store.
 func TestGrowthIsBounded(t *testing.T) {
-	b := newKV(t)
+	b := newKVTest(t)
 	half := strings.Repeat("x", wire.GrowthMax/2)
 	b.do(put("a", half))
 	b.do(put("b", half))
-	if got, want := short(b.do(appendTo("a", half+"x"))), `limited v1 ""`; got != want {
+	if got, want := formatResult(b.do(appendTo("a", half+"x"))), `limited v1 ""`; got != want {
 		t.Errorf("beyond a value's limit: got %s, want %s", got, want)
 	}
 	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{appendTo("a", "x"), appendTo("b", "x"), appendTo("c", "x")}})
 	want := []string{`ok v2 ""`, `limited v1 ""`, `ok v1 ""`}
 	for i := range want {
-		if text := short(got.Results[i]); text != want[i] {
+		if text := formatResult(got.Results[i]); text != want[i] {
 			t.Errorf("append %d: got %s, want %s", i, text, want[i])
 		}
 	}
 	many := 2 * wire.GrowthMax / deleteBytes
 	for i := range many {
-		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&record{found: true, version: 1}).saved())
+		b.state.Put(epaxos.SpaceState, fmt.Sprintf("k%05d", i), (&record{found: true, version: 1}).encode())
 	}
 	left := uint64(many)
 	for op := deleteRange("k", "l"); ; {
@@ -219,18 +219,18 @@ func TestGrowthIsBounded(t *testing.T) {
 
 // An addition must not return a result that depends on the execution order. To ensure this, a request that only adds
 // is not allowed to do anything else.
-func TestAddTellsNothing(t *testing.T) {
-	b := newKV(t)
+func TestAddDoesNotReturnTheSum(t *testing.T) {
+	b := newKVTest(t)
 	b.do(put("n", "40"))
-	if got, want := short(b.do(add("n", 2))), `ok v0 ""`; got != want {
+	if got, want := formatResult(b.do(add("n", 2))), `ok v0 ""`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if got, want := short(b.do(get("n"))), `ok v2 "42"`; got != want {
+	if got, want := formatResult(b.do(get("n"))), `ok v2 "42"`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	b.do(put("n", fmt.Sprint(math.MaxInt64)))
 	b.do(add("n", 1))
-	if got, want := short(b.do(get("n"))), fmt.Sprintf("ok v4 %q", fmt.Sprint(math.MinInt64)); got != want {
+	if got, want := formatResult(b.do(get("n"))), fmt.Sprintf("ok v4 %q", fmt.Sprint(math.MinInt64)); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if _, _, err := (Machine{}).Merge(nil, false, []byte("short")); err == nil {

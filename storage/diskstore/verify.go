@@ -20,47 +20,47 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// inspect checks the directory before Badger opens it. It finds damage that Badger would ignore, and fixes harmless
+// checkAndRepairDir checks the directory before Badger opens it. It finds damage that Badger would ignore, and fixes harmless
 // problems that would prevent it from starting.
-func (b *Store) inspect(ran started) error {
-	if err := refuseRunning(b.opts.Dir); err != nil {
+func (s *Store) checkAndRepairDir(started hasStarted) error {
+	if err := checkBadgerStopped(s.opts.Dir); err != nil {
 		return err
 	}
-	if err := b.checkSpace(b.opts.FreeReserveBytes, 0); err != nil {
+	if err := s.checkSpace(s.opts.FreeReserveBytes, 0); err != nil {
 		return err
 	}
-	if err := moveAsideEmpty(b.messages.log.Warn, b.opts.Dir); err != nil || !ran {
+	if err := renameEmptyLogs(s.badgerLog.log.Warn, s.opts.Dir); err != nil || !started {
 		return err
 	}
-	if err := syncLogs(b.opts.Dir); err != nil {
+	if err := syncLogs(s.opts.Dir); err != nil {
 		return err
 	}
-	if _, err := verifyLogs(b.opts.Dir); err != nil {
+	if _, err := verifyLogs(s.opts.Dir); err != nil {
 		return err
 	}
-	need, err := memTableNeed(b.opts)
+	need, err := requiredMemTableBytes(s.opts)
 	if err != nil {
 		return err
 	}
-	if need > b.opts.MemTableBytes {
-		b.messages.log.Warn("the memory tables are larger than configured until an old log is flushed",
-			"configured_bytes", b.opts.MemTableBytes, "bytes", need)
-		b.opts.MemTableBytes = need
+	if need > s.opts.MemTableBytes {
+		s.badgerLog.log.Warn("the memory tables are larger than configured until an old log is flushed",
+			"configured_bytes", s.opts.MemTableBytes, "bytes", need)
+		s.opts.MemTableBytes = need
 	}
-	if err := undoCompaction(b.opts, b.messages); err != nil {
+	if err := undoCompaction(s.opts, s.badgerLog); err != nil {
 		return err
 	}
-	flushed, err := verifyTables(b.opts, b.messages)
+	flushed, err := verifyTables(s.opts, s.badgerLog)
 	if err != nil {
 		return err
 	}
-	return removeFlushedLogs(b.opts.Dir, flushed)
+	return removeFlushedLogs(s.opts.Dir, flushed)
 }
 
-// moveAsideEmpty renames empty logs, because Badger refuses to open them. They are left behind if the process is
+// renameEmptyLogs renames empty logs, because Badger refuses to open them. They are left behind if the process is
 // killed right after creating them. If such a file has lost its content, this will be noticed because of the mark or
 // a missing number.
-func moveAsideEmpty(warn func(string, ...any), dir string) error {
+func renameEmptyLogs(warn func(string, ...any), dir string) error {
 	return eachFile(dir, func(info os.FileInfo) error {
 		name := info.Name()
 		if info.Size() > 0 || !(strings.HasSuffix(name, ".mem") || strings.HasSuffix(name, ".vlog")) {
@@ -75,9 +75,9 @@ func moveAsideEmpty(warn func(string, ...any), dir string) error {
 	})
 }
 
-// memTableNeed returns the size of memory tables that the logs of the previous run require. Badger crashes if a log
+// requiredMemTableBytes returns the size of memory tables that the logs of the previous run require. Badger crashes if a log
 // doesn't fit. If the configured size was reduced, the old one must thus be used until the logs have been flushed.
-func memTableNeed(o Options) (need int64, err error) {
+func requiredMemTableBytes(o Options) (need int64, err error) {
 	err = eachFile(o.Dir, func(info os.FileInfo) error {
 		if !strings.HasSuffix(info.Name(), ".mem") || info.Size() <= o.MemTableBytes {
 			return nil
@@ -141,8 +141,8 @@ func verifyTables(o Options, log badger.Logger) (newest uint64, err error) {
 		if err != nil {
 			return 0, fmt.Errorf("table %s: %w", filepath.Base(path), err)
 		}
-		rest, _, _ := cutTail(data)
-		_, index, _ := cutTail(rest)
+		rest, _, _ := cutLastField(data)
+		_, index, _ := cutLastField(rest)
 		newest = max(newest, fb.GetRootAsTableIndex(index, 0).MaxVersion())
 	}
 	return newest, nil
@@ -174,14 +174,14 @@ func readManifest(o Options, log badger.Logger) (manifest badger.Manifest, err e
 		}
 		return err
 	}
-	if guard("read the manifest", replay) == nil {
+	if catchPanic("read the manifest", replay) == nil {
 		return manifest, nil
 	}
 	// Badger reports a failed read as a wrong header. It is only damage if the file can be read, and is still wrong.
 	if _, err = os.ReadFile(file.Name()); err != nil {
 		return manifest, fmt.Errorf("storage: read the manifest: %w", err)
 	}
-	switch err := guard("read the manifest", replay); {
+	switch err := catchPanic("read the manifest", replay); {
 	case err != nil && isSystemError(err):
 		return manifest, fmt.Errorf("storage: read the manifest: %w", err)
 	case err != nil:
@@ -205,15 +205,15 @@ func verifyTable(path string) ([]byte, error) {
 // verifyTableData verifies the index of a table, and each block in the index. A table consists of the blocks, the
 // index, the length of the index (4 bytes), the checksum of the index, and the length of this checksum (4 bytes).
 func verifyTableData(data []byte) error {
-	rest, sum, ok := cutTail(data)
+	rest, sum, ok := cutLastField(data)
 	if !ok {
 		return fmt.Errorf("%w: it is cut short", storage.ErrDamaged)
 	}
-	blocks, index, ok := cutTail(rest)
-	if !ok || !fits(index, sum) {
+	blocks, index, ok := cutLastField(rest)
+	if !ok || !checksumMatches(index, sum) {
 		return fmt.Errorf("%w: the index does not fit its checksum", storage.ErrDamaged)
 	}
-	return guard("read the index", func() error { return verifyBlocks(blocks, fb.GetRootAsTableIndex(index, 0)) })
+	return catchPanic("read the index", func() error { return verifyBlocks(blocks, fb.GetRootAsTableIndex(index, 0)) })
 }
 
 // verifyBlocks verifies each block. It consists of entries, their checksum, and the length of the checksum (4 bytes).
@@ -227,16 +227,16 @@ func verifyBlocks(blocks []byte, index *fb.TableIndex) error {
 		if from+size > uint64(len(blocks)) {
 			return fmt.Errorf("%w: block %d is outside of the file", storage.ErrDamaged, i)
 		}
-		entries, sum, ok := cutTail(blocks[from : from+size])
-		if !ok || !fits(entries, sum) {
+		entries, sum, ok := cutLastField(blocks[from : from+size])
+		if !ok || !checksumMatches(entries, sum) {
 			return fmt.Errorf("%w: block %d does not fit its checksum", storage.ErrDamaged, i)
 		}
 	}
 	return nil
 }
 
-// cutTail splits off the last field of b. The last four bytes contain its length.
-func cutTail(b []byte) (rest, field []byte, ok bool) {
+// cutLastField splits off the last field of b. The last four bytes contain its length.
+func cutLastField(b []byte) (rest, field []byte, ok bool) {
 	if len(b) < 4 {
 		return nil, nil, false
 	}
@@ -249,9 +249,9 @@ func cutTail(b []byte) (rest, field []byte, ok bool) {
 	return b[:start], b[start:end], true
 }
 
-// fits compares the CRC-32C of data with Badger's encoding: field 2 of a protocol buffer, or nothing if it is 0.
-func fits(data, encoded []byte) bool {
-	sum := crc32.Checksum(data, crcState)
+// checksumMatches compares the CRC-32C of data with Badger's encoding: field 2 of a protocol buffer, or nothing if it is 0.
+func checksumMatches(data, encoded []byte) bool {
+	sum := crc32.Checksum(data, castagnoli)
 	if sum == 0 {
 		return len(encoded) == 0
 	}

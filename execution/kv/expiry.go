@@ -11,10 +11,10 @@ import (
 type expiry struct {
 	// stamp is the version that the key had when its expiry was set. Additions have no agreed order, so for them it is
 	// the version after the first one, whether or not that one had a TTL (rule E3).
-	stamp uint64
-	ttl   uint64 // in milliseconds; 0 if the key does not expire
-	at    uint64 // see wire.Expiry
-	added bool   // ttl is from an addition
+	stamp    uint64
+	ttl      uint64 // in milliseconds; 0 if the key does not expire
+	deadline uint64 // see wire.Expiry
+	fromAdd  bool   // ttl is from an addition
 }
 
 // expiryBytes is the maximum size of an encoded expiry.
@@ -22,10 +22,10 @@ const expiryBytes = 3 * binary.MaxVarintLen64
 
 func (e *expiry) append(dst []byte) []byte {
 	ttl := e.ttl << 1
-	if e.added {
+	if e.fromAdd {
 		ttl |= 1
 	}
-	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, e.stamp), ttl), e.at)
+	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, e.stamp), ttl), e.deadline)
 }
 
 func parseExpiry(b []byte) (e expiry, rest []byte, ok bool) {
@@ -37,7 +37,7 @@ func parseExpiry(b []byte) (e expiry, rest []byte, ok bool) {
 		}
 		b = b[n:]
 	}
-	e = expiry{stamp: fields[0], ttl: fields[1] >> 1, at: fields[2], added: fields[1]&1 == 1}
+	e = expiry{stamp: fields[0], ttl: fields[1] >> 1, deadline: fields[2], fromAdd: fields[1]&1 == 1}
 	return e, b, e.ttl <= wire.TTLMax
 }
 
@@ -48,50 +48,50 @@ func (e *expiry) set(to *wire.Expiry, version uint64) {
 	case to.TTL == 0:
 		*e = expiry{}
 	default:
-		*e = expiry{stamp: version, ttl: to.TTL, at: to.At}
+		*e = expiry{stamp: version, ttl: to.TTL, deadline: to.At}
 	}
 }
 
 // merge changes the expiry for an addition that creates the given version. The result must not depend on the order of
 // additions, so the longest TTL wins, and then the earliest end.
-func (e *expiry) merge(with *expiry, version uint64) {
+func (e *expiry) merge(other *expiry, version uint64) {
 	if e.stamp == 0 {
 		e.stamp = version
 	}
-	if with.ttl == 0 || e.ttl > 0 && !e.added {
+	if other.ttl == 0 || e.ttl > 0 && !e.fromAdd {
 		return
 	}
-	if with.ttl > e.ttl || with.ttl == e.ttl && with.at < e.at {
-		e.ttl, e.at, e.added = with.ttl, with.at, true
+	if other.ttl > e.ttl || other.ttl == e.ttl && other.deadline < e.deadline {
+		e.ttl, e.deadline, e.fromAdd = other.ttl, other.deadline, true
 	}
 }
 
 // expire sets or removes the expiry of an existing key. The result contains the previous one.
-func (r *kvRun) expire(op *wire.Op) wire.Result {
-	now := r.head(op.Key)
-	result := wire.Result{Status: wire.OpOK, Found: now.found, Version: now.shown(), Expires: now.expiry.at}
+func (e *executor) expire(op *wire.Op) wire.Result {
+	rec := e.getHead(op.Key)
+	result := wire.Result{Status: wire.OpOK, Found: rec.found, Version: rec.visibleVersion(), Expires: rec.expiry.deadline}
 	switch {
-	case !now.found || op.Expiry.TTL == 0 && now.expiry.ttl == 0:
-	case r.grown+now.size > wire.GrowthMax: // the value is written again
+	case !rec.found || op.Expiry.TTL == 0 && rec.expiry.ttl == 0:
+	case e.grownBytes+rec.size > wire.GrowthMax: // the value is written again
 		result.Status = wire.OpLimited
 	default:
-		r.grown += now.size
-		now.expiry.set(&op.Expiry, now.version+1)
-		result.Version = r.put(op.Key, now, r.get(op.Key).value).Version
+		e.grownBytes += rec.size
+		rec.expiry.set(&op.Expiry, rec.version+1)
+		result.Version = e.put(op.Key, rec, e.get(op.Key).value).Version
 	}
 	return result
 }
 
 // Expiry implements Expirer.
 func (Machine) Expiry(value []byte) (ttl time.Duration, stamp uint64) {
-	now, _ := parseRecord(value) // Apply reports damaged values
-	return time.Duration(now.expiry.ttl) * time.Millisecond, now.expiry.stamp
+	rec, _ := parseRecord(value) // Apply reports damaged values
+	return time.Duration(rec.expiry.ttl) * time.Millisecond, rec.expiry.stamp
 }
 
 // Expired implements Expirer. An expired key is deleted in the same way as by a normal delete.
-func (Machine) Expired(value []byte) (remains []byte) {
-	now, _ := parseRecord(value) // Expiry has accepted it
-	return deletedRecord(now.version + 1)
+func (Machine) Expired(value []byte) (tombstone []byte) {
+	rec, _ := parseRecord(value) // Expiry has accepted it
+	return encodeTombstone(rec.version + 1)
 }
 
 // SetsTTL implements Expirer.

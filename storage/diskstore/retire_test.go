@@ -11,22 +11,22 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
-func TestCondemn(t *testing.T) {
+func TestRetiredDirectoryCannotBeOpened(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := diskstore.Retire(dir, "no directory"); err == nil {
 		t.Fatal("a missing directory was condemned")
 	}
-	s := createBadger(t, testOptions(dir))
-	if reason, condemned, err := diskstore.Retired(dir); condemned || err != nil || reason != "" {
-		t.Fatalf("condemned: %q, %v, %v", reason, condemned, err)
+	s := createStore(t, testOptions(dir))
+	if reason, retired, err := diskstore.Retired(dir); retired || err != nil || reason != "" {
+		t.Fatalf("condemned: %q, %v, %v", reason, retired, err)
 	}
 	reason := "group 7 was heard of by replica 2, but the log ends at group 5 \"\n\xff"
 	err := errors.Join(diskstore.Retire(dir, reason), diskstore.Retire(dir, "another"), s.Save(storage.Batch{}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, condemned, err := diskstore.Retired(dir); !condemned || err != nil || got != reason {
-		t.Fatalf("condemned: %q, %v, %v; want the first reason", got, condemned, err)
+	if got, retired, err := diskstore.Retired(dir); !retired || err != nil || got != reason {
+		t.Fatalf("condemned: %q, %v, %v; want the first reason", got, retired, err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -42,8 +42,8 @@ func TestCondemn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, spoilt := range []string{"", "x", string(content[:len(content)/2]), strings.Replace(string(content), "7", "8", 1)} {
-		if err := os.WriteFile(path, []byte(spoilt), 0o600); err != nil {
+	for _, damaged := range []string{"", "x", string(content[:len(content)/2]), strings.Replace(string(content), "7", "8", 1)} {
+		if err := os.WriteFile(path, []byte(damaged), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "cannot be read")
@@ -55,18 +55,18 @@ func TestCondemn(t *testing.T) {
 	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired)
 }
 
-func TestLongReason(t *testing.T) {
+func TestLongRetireReasonIsTruncated(t *testing.T) {
 	dir := t.TempDir()
 	if err := diskstore.Retire(dir, strings.Repeat("\x00", 1<<20)); err != nil {
 		t.Fatal(err)
 	}
-	if reason, condemned, err := diskstore.Retired(dir); !condemned || err != nil || len(reason) != 2<<10 {
-		t.Fatalf("%d bytes of reason, %v, %v", len(reason), condemned, err)
+	if reason, retired, err := diskstore.Retired(dir); !retired || err != nil || len(reason) != 2<<10 {
+		t.Fatalf("%d bytes of reason, %v, %v", len(reason), retired, err)
 	}
 }
 
 // If the process crashes while writing the file, the directory should not be condemned.
-func TestHalfAVerdict(t *testing.T) {
+func TestInterruptedRetireHasNoEffect(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := diskstore.Create(testOptions(dir)); err != nil {
 		t.Fatal(err)
@@ -74,7 +74,7 @@ func TestHalfAVerdict(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "condemned.tmp"), []byte("epaxos"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := openBadger(t, testOptions(dir)).Close(); err != nil {
+	if err := openStore(t, testOptions(dir)).Close(); err != nil {
 		t.Fatal(err)
 	}
 	if err := diskstore.Retire(dir, "now"); err != nil {

@@ -14,31 +14,31 @@ import (
 )
 
 const (
-	condemnedName     = "condemned"
-	condemnedMagic    = "epaxos-condemned 1\n"
-	condemnedBytesMax = 16 << 10
+	retiredName     = "condemned"
+	retiredMagic    = "epaxos-condemned 1\n"
+	retiredBytesMax = 16 << 10
 )
 
 // Retire marks a directory that has lost data which its replica should have kept. From then on, Open returns
 // ErrRetired, including the reason. This cannot be undone, because the replica might already have been replaced. If
 // the directory has already been marked, the first reason is kept. The directory can be open in a store.
 func Retire(dir, reason string) error {
-	_, condemned, err := Retired(dir)
-	if condemned || err != nil {
+	_, retired, err := Retired(dir)
+	if retired || err != nil {
 		return err
 	}
-	reason = reason[:min(len(reason), condemnedBytesMax/8)]
-	b := fmt.Appendf(nil, "%sreason %q\n", condemnedMagic, reason)
-	b = fmt.Appendf(b, "checksum %08x\n", crc32.Checksum(b, crcState))
-	if err := writeFileDurably(dir, condemnedName, b); err != nil {
+	reason = reason[:min(len(reason), retiredBytesMax/8)]
+	b := fmt.Appendf(nil, "%sreason %q\n", retiredMagic, reason)
+	b = fmt.Appendf(b, "checksum %08x\n", crc32.Checksum(b, castagnoli))
+	if err := writeFileDurably(dir, retiredName, b); err != nil {
 		return fmt.Errorf("storage: condemn %s: %w; do not start this replica again", dir, err)
 	}
 	return nil
 }
 
 // Retired reports whether Condemn was called for a directory, and returns the reason.
-func Retired(dir string) (reason string, condemned bool, err error) {
-	file, err := os.Open(filepath.Join(dir, condemnedName))
+func Retired(dir string) (reason string, retired bool, err error) {
+	file, err := os.Open(filepath.Join(dir, retiredName))
 	if errors.Is(err, os.ErrNotExist) {
 		return "", false, nil
 	}
@@ -46,21 +46,21 @@ func Retired(dir string) (reason string, condemned bool, err error) {
 		return "", false, fmt.Errorf("storage: check whether %s is condemned: %w", dir, err)
 	}
 	defer file.Close()
-	b, err := io.ReadAll(io.LimitReader(file, condemnedBytesMax))
+	b, err := io.ReadAll(io.LimitReader(file, retiredBytesMax))
 	if err != nil {
 		return "", false, fmt.Errorf("storage: read why %s is condemned: %w", dir, err)
 	}
-	return parseCondemned(b), true, nil
+	return parseRetireReason(b), true, nil
 }
 
-// parseCondemned returns the reason. The directory is condemned even if it cannot be read.
-func parseCondemned(b []byte) (reason string) {
+// parseRetireReason returns the reason. The directory is condemned even if it cannot be read.
+func parseRetireReason(b []byte) (reason string) {
 	const unreadable = "the reason cannot be read"
 	end := bytes.LastIndex(b, []byte("checksum "))
-	if end < 0 || string(b[end:]) != fmt.Sprintf("checksum %08x\n", crc32.Checksum(b[:end], crcState)) {
+	if end < 0 || string(b[end:]) != fmt.Sprintf("checksum %08x\n", crc32.Checksum(b[:end], castagnoli)) {
 		return unreadable
 	}
-	line, ok := bytes.CutPrefix(b[:end], []byte(condemnedMagic+"reason "))
+	line, ok := bytes.CutPrefix(b[:end], []byte(retiredMagic+"reason "))
 	reason, err := strconv.Unquote(string(bytes.TrimSuffix(line, []byte("\n"))))
 	if !ok || err != nil {
 		return unreadable
@@ -68,10 +68,10 @@ func parseCondemned(b []byte) (reason string) {
 	return reason
 }
 
-// refuseCondemned returns ErrRetired if the directory is condemned.
-func refuseCondemned(dir string) error {
-	reason, condemned, err := Retired(dir)
-	if err != nil || !condemned {
+// checkNotRetired returns ErrRetired if the directory is condemned.
+func checkNotRetired(dir string) error {
+	reason, retired, err := Retired(dir)
+	if err != nil || !retired {
 		return err
 	}
 	return fmt.Errorf("%w: %s; remove this member from the cluster and add a new one with a directory of its own, "+

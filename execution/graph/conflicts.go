@@ -8,15 +8,15 @@ import "github.com/epaxos/epaxos/epaxos"
 // number of other commands.
 func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	for i := range g.columns { // first, because reads with a token from the future ask again in every turn
-		if at(upTo, i) > g.columns[i].known {
+		if slotAt(upTo, i) > g.columns[i].known {
 			return false // an unknown command may interfere
 		}
 	}
 	behind := false
 	for i := range g.columns {
-		c, limit := &g.columns[i], at(upTo, i)
+		c, limit := &g.columns[i], slotAt(upTo, i)
 		behind = behind || limit > c.executed
-		if !behind || g.wide == 0 {
+		if !behind || g.wideCount == 0 {
 			continue
 		}
 		for _, v := range c.wide.vertices[c.wide.head:] {
@@ -29,9 +29,9 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 		return true
 	}
 	if isWide(footprint) {
-		return g.passedWide(footprint, upTo)
+		return g.wideConflictsExecuted(footprint, upTo)
 	}
-	if len(g.sizes)+len(g.rest) > 0 { // ordered commands are no longer in the lists of their keys
+	if len(g.componentSizes)+len(g.current) > 0 { // ordered commands are no longer in the lists of their keys
 		return false
 	}
 	for i := range footprint {
@@ -39,12 +39,12 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 		if k == nil {
 			continue
 		}
-		for j := range k.tracks {
-			t := &k.tracks[j]
+		for j := range k.lists {
+			t := &k.lists[j]
 			if t.mode.CommutesWith(footprint[i].Mode) || t.head == len(t.vertices) {
 				continue
 			}
-			if t.vertices[t.head].id.Slot <= at(upTo, t.column) {
+			if t.vertices[t.head].id.Slot <= slotAt(upTo, t.column) {
 				return false
 			}
 		}
@@ -52,12 +52,12 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 	return true
 }
 
-// passedWide has to check all pending commands, because those that interfere with a range cannot be found by key.
-func (g *Graph) passedWide(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
+// wideConflictsExecuted has to check all pending commands, because those that interfere with a range cannot be found by key.
+func (g *Graph) wideConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	for i := range g.columns {
 		c := &g.columns[i]
-		for slot := c.executed + 1; slot <= at(upTo, i); slot++ {
-			if v := c.at(slot); v.state < done && v.command.Footprint.Interferes(footprint) {
+		for slot := c.executed + 1; slot <= slotAt(upTo, i); slot++ {
+			if v := c.vertexAt(slot); v.state < done && v.command.Footprint.Interferes(footprint) {
 				return false
 			}
 		}

@@ -29,54 +29,54 @@ type modelValue struct {
 
 func (m modelKV) do(op *wire.Op) (text string) {
 	key := string(op.Key)
-	now := m[key]
-	found := now.version > 0 && !now.deleted
+	rec := m[key]
+	found := rec.version > 0 && !rec.deleted
 	if !found {
-		now.version = max(now.version, m[modelFloor].version)
+		rec.version = max(rec.version, m[modelFloor].version)
 	}
-	shown := now.version
+	shown := rec.version
 	suffix := ""
 	if !found {
 		shown, suffix = 0, " none"
 	}
 	set := func(value, answer, suffix string) string {
 		keeps := op.Expiry.Keep || op.Kind == wire.OpAdd || !op.Kind.Expirable()
-		m[key] = modelValue{value: value, version: now.version + 1, expires: op.Expiry.TTL > 0 || keeps && now.expires}
-		return fmt.Sprintf("ok v%d %q%s", now.version+1, answer, suffix)
+		m[key] = modelValue{value: value, version: rec.version + 1, expires: op.Expiry.TTL > 0 || keeps && rec.expires}
+		return fmt.Sprintf("ok v%d %q%s", rec.version+1, answer, suffix)
 	}
-	number, err := strconv.ParseInt(now.value, 10, 64)
+	number, err := strconv.ParseInt(rec.value, 10, 64)
 	sum := strconv.FormatInt(number+op.Delta, 10)
 	switch op.Kind {
 	case wire.OpGet:
-		return fmt.Sprintf("ok v%d %q%s", shown, now.value, suffix)
+		return fmt.Sprintf("ok v%d %q%s", shown, rec.value, suffix)
 	case wire.OpPut:
 		return set(string(op.Value), "", "")
 	case wire.OpExpire:
-		if !found || op.Expiry.TTL == 0 && !now.expires {
+		if !found || op.Expiry.TTL == 0 && !rec.expires {
 			return fmt.Sprintf("ok v%d %q%s", shown, "", suffix)
 		}
-		return set(now.value, "", "")
+		return set(rec.value, "", "")
 	case wire.OpAppend:
-		return set(now.value+string(op.Value), "", "")
+		return set(rec.value+string(op.Value), "", "")
 	case wire.OpSwap:
-		return set(string(op.Value), now.value, suffix)
+		return set(string(op.Value), rec.value, suffix)
 	case wire.OpDelete, wire.OpTake:
 		if !found {
 			return `ok v0 "" none`
 		}
-		m[key] = modelValue{version: now.version + 1, deleted: true}
+		m[key] = modelValue{version: rec.version + 1, deleted: true}
 		if op.Kind == wire.OpDelete {
-			now.value = ""
+			rec.value = ""
 		}
-		return fmt.Sprintf("ok v%d %q", now.version+1, now.value)
+		return fmt.Sprintf("ok v%d %q", rec.version+1, rec.value)
 	case wire.OpCompareAndSet:
 		if shown == op.Compares[0].Version {
 			return set(string(op.Value), "", "")
 		}
-		return fmt.Sprintf("failed v%d %q%s", shown, now.value, suffix)
+		return fmt.Sprintf("failed v%d %q%s", shown, rec.value, suffix)
 	case wire.OpIncrement:
 		if found && err != nil {
-			return fmt.Sprintf("wrong-type v%d %q", now.version, "")
+			return fmt.Sprintf("wrong-type v%d %q", rec.version, "")
 		}
 		return set(sum, sum, "")
 	case wire.OpAdd:
@@ -92,8 +92,8 @@ func (m modelKV) do(op *wire.Op) (text string) {
 
 func (m modelKV) doRange(op *wire.Op) (text string) {
 	var keys []string
-	for key, now := range m {
-		if key != modelFloor && now.version > 0 && !now.deleted && key >= string(op.Key) && (len(op.End) == 0 || key < string(op.End)) {
+	for key, rec := range m {
+		if key != modelFloor && rec.version > 0 && !rec.deleted && key >= string(op.Key) && (len(op.End) == 0 || key < string(op.End)) {
 			keys = append(keys, key)
 		}
 	}
@@ -105,14 +105,14 @@ func (m modelKV) doRange(op *wire.Op) (text string) {
 	}
 	text = `ok v0 "" none`
 	for _, key := range keys[:count] {
-		now := m[key]
+		rec := m[key]
 		switch {
 		case op.Kind == wire.OpDeleteRange:
-			m[key] = modelValue{version: now.version + 1, deleted: true}
+			m[key] = modelValue{version: rec.version + 1, deleted: true}
 		case op.Options == wire.RangeKeys:
-			text += fmt.Sprintf(" %s=@%d", key, now.version)
+			text += fmt.Sprintf(" %s=@%d", key, rec.version)
 		case op.Options == 0:
-			text += fmt.Sprintf(" %s=%s@%d", key, now.value, now.version)
+			text += fmt.Sprintf(" %s=%s@%d", key, rec.value, rec.version)
 		}
 	}
 	if count > 0 {
@@ -128,7 +128,7 @@ func drawOp(t *rapid.T) wire.Op {
 	case wire.OpTxn:
 		return get(key)
 	case wire.OpCompareAndSet:
-		return compareAndSet(key, "set", version(key, wire.Equal, rapid.Uint64Range(0, 3).Draw(t, "version")))
+		return compareAndSet(key, "set", versionIs(key, wire.Equal, rapid.Uint64Range(0, 3).Draw(t, "version")))
 	case wire.OpRange, wire.OpDeleteRange:
 		op := wire.Op{Kind: kind, Limit: rapid.Uint64Range(0, 3).Draw(t, "limit")}
 		op.Key = []byte(rapid.SampledFrom([]string{"", "a", "aa", "b"}).Draw(t, "from"))
@@ -161,8 +161,8 @@ func (m modelKV) checkTimers(t *rapid.T, s *state.State) {
 	}
 }
 
-// drawPeaceful draws an operation that is likely to commute with other operations.
-func drawPeaceful(t *rapid.T) wire.Op {
+// drawCommuting draws an operation that is likely to commute with other operations.
+func drawCommuting(t *rapid.T) wire.Op {
 	key := rapid.SampledFrom([]string{"a", "b"}).Draw(t, "key")
 	switch rapid.IntRange(0, 5).Draw(t, "peaceful") {
 	case 0:
@@ -179,26 +179,26 @@ func drawPeaceful(t *rapid.T) wire.Op {
 // drawRequest draws an operation or a transaction.
 func drawRequest(t *rapid.T) wire.Op {
 	if rapid.IntRange(0, 2).Draw(t, "alone") > 0 {
-		return drawPeaceful(t)
+		return drawCommuting(t)
 	}
 	op := wire.Op{Kind: wire.OpTxn}
 	for range rapid.IntRange(0, 2).Draw(t, "compares") {
-		c := version(rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "compared"), wire.Greater, 0)
+		c := versionIs(rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "compared"), wire.Greater, 0)
 		if rapid.Bool().Draw(t, "count") {
-			c = count("a", "c", wire.Less, rapid.Uint64Range(0, 2).Draw(t, "keys"))
+			c = countIs("a", "c", wire.Less, rapid.Uint64Range(0, 2).Draw(t, "keys"))
 		}
 		op.Compares = append(op.Compares, c)
 	}
-	op.Then = rapid.SliceOfN(rapid.Custom(drawPeaceful), 0, 3).Draw(t, "then")
-	op.Else = rapid.SliceOfN(rapid.Custom(drawPeaceful), 0, 3).Draw(t, "else")
+	op.Then = rapid.SliceOfN(rapid.Custom(drawCommuting), 0, 3).Draw(t, "then")
+	op.Else = rapid.SliceOfN(rapid.Custom(drawCommuting), 0, 3).Draw(t, "else")
 	return op
 }
 
 // For random requests, KV and the model should return the same results. There are random turns in between.
 func TestKVAgreesWithAModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		store, model := newMemory(), make(modelKV)
-		b := &kvBench{t: t, state: state.New(store)}
+		store, model := newTestStore(), make(modelKV)
+		b := &kvTest{t: t, state: state.New(store)}
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			ops := rapid.SliceOfN(rapid.Custom(drawOp), 1, 4).Draw(t, "ops")
 			results := []wire.Result{b.do(ops[0])}
@@ -206,7 +206,7 @@ func TestKVAgreesWithAModel(t *testing.T) {
 				results = append(results, b.do(wire.Op{Kind: wire.OpTxn, Then: ops[1:]}).Results...)
 			}
 			for i := range ops {
-				if got, want := short(results[i]), model.do(&ops[i]); got != want {
+				if got, want := formatResult(results[i]), model.do(&ops[i]); got != want {
 					t.Fatalf("operation %d of %+v: got %s, want %s", i, ops, got, want)
 				}
 			}
@@ -219,25 +219,25 @@ func TestKVAgreesWithAModel(t *testing.T) {
 				store.save(b.state.TakeWrites())
 			case 2:
 				floor := rapid.Uint64Range(1, 9).Draw(t, "floor")
-				if err := b.state.RaiseTombstoneFloor(deletedRecord(floor)); err != nil {
+				if err := b.state.RaiseTombstoneFloor(encodeTombstone(floor)); err != nil {
 					t.Fatal(err)
 				}
 				model[modelFloor] = modelValue{version: max(floor, model[modelFloor].version), deleted: true}
 			case 3: // must not have a visible effect
-				collect(t, b.state)
+				collectTombstones(t, b.state)
 			}
 		}
 	})
 }
 
-// collect deletes some or all remains below the floor.
-func collect(t *rapid.T, s *state.State) {
+// collectTombstones deletes some or all remains below the floor.
+func collectTombstones(t *rapid.T, s *state.State) {
 	floor, err := s.TombstoneFloor()
 	if err != nil {
 		t.Fatal(err)
 	}
 	if len(floor) > 0 && rapid.Bool().Draw(t, "less") {
-		floor = deletedRecord(1)
+		floor = encodeTombstone(1)
 	}
 	from, to := rapid.SampledFrom([]string{"", "b"}).Draw(t, "first"), rapid.SampledFrom([]string{"", "c"}).Draw(t, "last")
 	if err := s.CollectTombstones(from, to, floor); err != nil {
@@ -252,11 +252,11 @@ func TestCollectingCommutes(t *testing.T) {
 		floor, between := rapid.Uint64Range(1, 5).Draw(t, "floor"), rapid.SliceOfN(rapid.Custom(drawOp), 0, 4).Draw(t, "between")
 		after := rapid.SliceOfN(rapid.Custom(drawOp), 1, 6).Draw(t, "after")
 		run := func(at int) (answers []string, st []state.Write) {
-			b := &kvBench{t: t, state: state.New(newMemory())}
+			b := &kvTest{t: t, state: state.New(newTestStore())}
 			for _, op := range before {
 				b.do(op)
 			}
-			if err := b.state.RaiseTombstoneFloor(deletedRecord(floor)); err != nil {
+			if err := b.state.RaiseTombstoneFloor(encodeTombstone(floor)); err != nil {
 				t.Fatal(err)
 			}
 			for _, op := range between {
@@ -264,12 +264,12 @@ func TestCollectingCommutes(t *testing.T) {
 			}
 			for i := range len(after) + 1 {
 				if i == at {
-					if err := b.state.CollectTombstones("", "", deletedRecord(floor)); err != nil {
+					if err := b.state.CollectTombstones("", "", encodeTombstone(floor)); err != nil {
 						t.Fatal(err)
 					}
 				}
 				if i < len(after) {
-					answers = append(answers, short(b.do(after[i])))
+					answers = append(answers, formatResult(b.do(after[i])))
 				}
 			}
 			return answers, slices.DeleteFunc(b.state.TakeWrites(), func(w state.Write) bool { return w.Delete })
@@ -285,7 +285,7 @@ func TestCollectingCommutes(t *testing.T) {
 
 // If requests do not interfere, it must be possible to execute them in any order. The state and the results must be
 // identical, for any initial state.
-func TestWhatDoesNotInterfereCommutes(t *testing.T) {
+func TestNonInterferingRequestsCommute(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var payloads [][]byte
 		var footprints []epaxos.Footprint
@@ -303,7 +303,7 @@ func TestWhatDoesNotInterfereCommutes(t *testing.T) {
 		}
 		before := rapid.SliceOfN(rapid.Custom(drawOp), 0, 6).Draw(t, "before")
 		run := func(order ...int) (answers [2][]byte, st []state.Write) {
-			b := &kvBench{t: t, state: state.New(newMemory())}
+			b := &kvTest{t: t, state: state.New(newTestStore())}
 			for _, op := range before {
 				b.do(op)
 			}

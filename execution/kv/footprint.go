@@ -177,18 +177,18 @@ func footprint(op *wire.Op) epaxos.Footprint {
 			}
 		}
 	}
-	return compact(all)
+	return mergeAccesses(all)
 }
 
-// compact merges all accesses to the same key or range. If their modes differ, the result has to be a write, because
+// mergeAccesses merges all accesses to the same key or range. If their modes differ, the result has to be a write, because
 // a request that reads a key and adds to it must not be reordered with other additions.
-func compact(all epaxos.Footprint) epaxos.Footprint {
-	slices.SortFunc(all, place)
+func mergeAccesses(all epaxos.Footprint) epaxos.Footprint {
+	slices.SortFunc(all, compareAccesses)
 	kept := all[:0]
 	for _, a := range all {
 		n := len(kept)
 		switch {
-		case n == 0 || place(kept[n-1], a) != 0:
+		case n == 0 || compareAccesses(kept[n-1], a) != 0:
 			kept = append(kept, a)
 		case kept[n-1].Mode != a.Mode:
 			kept[n-1].Mode = epaxos.Write
@@ -197,8 +197,8 @@ func compact(all epaxos.Footprint) epaxos.Footprint {
 	return kept
 }
 
-// place defines the order of a footprint: single keys, then ranges, then leases.
-func place(a, b epaxos.Access) int {
+// compareAccesses defines the order of a footprint: single keys, then ranges, then leases.
+func compareAccesses(a, b epaxos.Access) int {
 	switch {
 	case a.Space != b.Space:
 		return cmp.Compare(a.Space, b.Space)

@@ -26,15 +26,15 @@ const (
 	leaseBytes   = 16
 )
 
-// errValue is returned if the saved state contains a value that KV did not write.
-var errValue = errors.New("kv: saved value has an invalid version; restore the replica from its peers")
+// errMalformedRecord is returned if the saved state contains a value that KV did not write.
+var errMalformedRecord = errors.New("kv: saved value has an invalid version; restore the replica from its peers")
 
 // record is the current state of a key.
 type record struct {
 	found   bool
 	version uint64 // 0 if the key never existed
 	value   []byte
-	size    int              // of the value; only set by kvRun.head
+	size    int              // of the value; only set by executor.head
 	lease   epaxos.SessionID // zero if there is none
 	expiry  expiry
 }
@@ -42,114 +42,114 @@ type record struct {
 // parseRecord decodes a saved value. The result shares its memory.
 func parseRecord(saved []byte) (record, error) {
 	if len(saved) < versionBytes {
-		return record{}, errValue
+		return record{}, errMalformedRecord
 	}
 	version, rest := binary.BigEndian.Uint64(saved), saved[versionBytes:]
-	now := record{found: version&deletedBit == 0, version: version &^ (deletedBit | leasedBit | expiryBit)}
-	if !now.found {
+	rec := record{found: version&deletedBit == 0, version: version &^ (deletedBit | leasedBit | expiryBit)}
+	if !rec.found {
 		if len(rest) > 0 || version&(leasedBit|expiryBit) != 0 {
-			return record{}, errValue
+			return record{}, errMalformedRecord
 		}
-		return now, nil
+		return rec, nil
 	}
 	if version&leasedBit != 0 {
 		if len(rest) < leaseBytes {
-			return record{}, errValue
+			return record{}, errMalformedRecord
 		}
-		now.lease, rest = epaxos.SessionID(rest[:leaseBytes]), rest[leaseBytes:]
+		rec.lease, rest = epaxos.SessionID(rest[:leaseBytes]), rest[leaseBytes:]
 	}
 	if version&expiryBit != 0 {
 		var ok bool
-		if now.expiry, rest, ok = parseExpiry(rest); !ok {
-			return record{}, errValue
+		if rec.expiry, rest, ok = parseExpiry(rest); !ok {
+			return record{}, errMalformedRecord
 		}
 	}
-	now.value = rest
-	return now, nil
+	rec.value = rest
+	return rec, nil
 }
 
-// saved encodes a key that exists.
-func (now *record) saved() []byte {
-	version, head := now.version, make([]byte, versionBytes, versionBytes+leaseBytes+expiryBytes)
-	if !now.lease.IsZero() {
-		version, head = version|leasedBit, append(head, now.lease[:]...)
+// encode encodes a key that exists.
+func (rec *record) encode() []byte {
+	version, head := rec.version, make([]byte, versionBytes, versionBytes+leaseBytes+expiryBytes)
+	if !rec.lease.IsZero() {
+		version, head = version|leasedBit, append(head, rec.lease[:]...)
 	}
-	if now.expiry.stamp != 0 {
-		version, head = version|expiryBit, now.expiry.append(head)
+	if rec.expiry.stamp != 0 {
+		version, head = version|expiryBit, rec.expiry.append(head)
 	}
 	binary.BigEndian.PutUint64(head, version)
-	return append(append(make([]byte, 0, len(head)+len(now.value)), head...), now.value...)
+	return append(append(make([]byte, 0, len(head)+len(rec.value)), head...), rec.value...)
 }
 
 // LeaseEnded implements Leaser. When a lease ends, its keys should be deleted in the same way as by a normal delete.
 func (Machine) LeaseEnded(value []byte, lease epaxos.SessionID) (after []byte, attached bool, err error) {
-	now, err := parseRecord(value)
-	if err != nil || !now.found || now.lease != lease {
+	rec, err := parseRecord(value)
+	if err != nil || !rec.found || rec.lease != lease {
 		return nil, false, err
 	}
-	return deletedRecord(now.version + 1), true, nil
+	return encodeTombstone(rec.version + 1), true, nil
 }
 
-// versionsAhead is added to all versions when a cluster is restored from a snapshot. It is larger than the number of
+// restoreVersionGap is added to all versions when a cluster is restored from a snapshot. It is larger than the number of
 // times that a key might have been changed between the snapshot and the restore.
-const versionsAhead = 1_000_000_000_000
+const restoreVersionGap = 1_000_000_000_000
 
 // AdvanceVersion converts a saved value, or what remains of a deleted key, for a restored cluster. The version is increased
 // so much that it will be higher than all versions that clients have seen since the snapshot. To get the floor, above
 // which the versions of new keys start, pass nil.
 func (Machine) AdvanceVersion(saved []byte) (after []byte, err error) {
 	if saved == nil {
-		return deletedRecord(versionsAhead), nil
+		return encodeTombstone(restoreVersionGap), nil
 	}
-	now, err := parseRecord(saved)
+	rec, err := parseRecord(saved)
 	if err != nil {
 		return nil, err
 	}
-	if now.version += versionsAhead; !now.found {
-		return deletedRecord(now.version), nil
+	if rec.version += restoreVersionGap; !rec.found {
+		return encodeTombstone(rec.version), nil
 	}
-	return now.saved(), nil
+	return rec.encode(), nil
 }
 
-// deletedRecord encodes the version of a deleted key.
-func deletedRecord(version uint64) []byte {
+// encodeTombstone encodes the version of a deleted key.
+func encodeTombstone(version uint64) []byte {
 	return binary.BigEndian.AppendUint64(nil, version|deletedBit)
 }
 
-// shown returns the version that is visible to clients.
-func (now *record) shown() uint64 {
-	if !now.found {
+// visibleVersion returns the version that is visible to clients.
+func (rec *record) visibleVersion() uint64 {
+	if !rec.found {
 		return 0
 	}
-	return now.version
+	return rec.version
 }
 
-// seen returns a result with the state of the key.
-func (now record) seen(status wire.OpStatus) wire.Result {
+// result returns a result with the state of the key.
+func (rec record) result(status wire.OpStatus) wire.Result {
 	return wire.Result{
-		Status: status, Found: now.found, Value: now.value, Version: now.shown(), Lease: now.lease,
-		Expires: now.expiry.at,
+		Status: status, Found: rec.found, Value: rec.value, Version: rec.visibleVersion(), Lease: rec.lease,
+		Expires: rec.expiry.deadline,
 	}
 }
 
-// holds reports whether a comparison is true. If the key does not exist, its version and its number are 0, and its
+// satisfies reports whether a comparison is true. If the key does not exist, its version and its number are 0, and its
 // value is not equal to, less than or greater than any other.
-func (now *record) holds(c *wire.Compare) bool {
-	order := cmp.Compare(now.shown(), c.Version)
+func (rec *record) satisfies(c *wire.Compare) bool {
+	order := cmp.Compare(rec.visibleVersion(), c.Version)
 	switch c.Target {
 	case wire.CompareValue:
-		if !now.found {
+		if !rec.found {
 			return c.Relation == wire.NotEqual
 		}
-		order = bytes.Compare(now.value, c.Value)
+		order = bytes.Compare(rec.value, c.Value)
 	case wire.CompareLease:
 		lease := ""
-		if !now.lease.IsZero() {
-			lease = now.lease.Key()
+		if !rec.lease.IsZero() {
+			lease = rec.lease.Key()
 		}
 		order = cmp.Compare(lease, string(c.Value))
 	case wire.CompareNumber:
-		number, ok := now.number()
+		number, ok := rec.number()
 		if !ok {
 			return c.Relation == wire.NotEqual
 		}
@@ -158,9 +158,9 @@ func (now *record) holds(c *wire.Compare) bool {
 	return c.Relation.Holds(order)
 }
 
-// plus returns the sum as a decimal number, modulo 2^64. It returns false if the key does not contain a number.
-func (now *record) plus(delta int64) (sum []byte, ok bool) {
-	number, ok := now.number()
+// addDelta returns the sum as a decimal number, modulo 2^64. It returns false if the key does not contain a number.
+func (rec *record) addDelta(delta int64) (sum []byte, ok bool) {
+	number, ok := rec.number()
 	if !ok {
 		return nil, false
 	}
@@ -168,14 +168,14 @@ func (now *record) plus(delta int64) (sum []byte, ok bool) {
 }
 
 // number returns the decimal number in the key, or 0 if the key does not exist. It returns false if it is not a number.
-func (now *record) number() (number int64, ok bool) {
-	if !now.found {
+func (rec *record) number() (number int64, ok bool) {
+	if !rec.found {
 		return 0, true
 	}
-	if len(now.value) > numberBytesMax {
+	if len(rec.value) > numberBytesMax {
 		return 0, false
 	}
-	number, err := strconv.ParseInt(string(now.value), 10, 64)
+	number, err := strconv.ParseInt(string(rec.value), 10, 64)
 	return number, err == nil
 }
 
@@ -192,25 +192,25 @@ func (Machine) Merge(value []byte, found bool, operand []byte) (merged []byte, o
 	if !valid {
 		return nil, false, fmt.Errorf("kv: invalid operand %x", operand)
 	}
-	var now record
+	var rec record
 	if found {
-		if now, err = parseRecord(value); err != nil {
+		if rec, err = parseRecord(value); err != nil {
 			return nil, false, err
 		}
 	}
-	sum, ok := now.plus(int64(binary.BigEndian.Uint64(operand)))
+	sum, ok := rec.addDelta(int64(binary.BigEndian.Uint64(operand)))
 	if !ok {
 		return nil, false, nil
 	}
-	after := record{found: true, version: now.version + 1, value: sum, lease: now.lease, expiry: now.expiry}
+	after := record{found: true, version: rec.version + 1, value: sum, lease: rec.lease, expiry: rec.expiry}
 	after.expiry.merge(&wanted, after.version)
-	return after.saved(), true, nil
+	return after.encode(), true, nil
 }
 
 const deltaBytes = 8
 
-// addOperand encodes the delta and the expiry of an addition.
-func addOperand(op *wire.Op) []byte {
-	wanted := expiry{ttl: op.Expiry.TTL, at: op.Expiry.At}
+// encodeAddOperand encodes the delta and the expiry of an addition.
+func encodeAddOperand(op *wire.Op) []byte {
+	wanted := expiry{ttl: op.Expiry.TTL, deadline: op.Expiry.At}
 	return wanted.append(binary.BigEndian.AppendUint64(make([]byte, 0, 3*deltaBytes), uint64(op.Delta)))
 }

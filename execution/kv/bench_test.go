@@ -11,11 +11,11 @@ import (
 
 // BenchmarkRange reads 100 of 100,000 keys, while 1,000 of them are not saved yet.
 func BenchmarkRange(b *testing.B) {
-	store := newMemory()
+	store := newTestStore()
 	st := state.New(store)
 	for i := range 100_000 {
 		key := fmt.Sprintf("key-%06d", i*7919%100_000)
-		st.Put(epaxos.SpaceState, key, (&record{found: true, version: 1, value: []byte("value")}).saved())
+		st.Put(epaxos.SpaceState, key, (&record{found: true, version: 1, value: []byte("value")}).encode())
 		if i == 99_000 {
 			store.save(st.TakeWrites())
 			st.MarkSaved()

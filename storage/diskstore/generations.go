@@ -12,18 +12,18 @@ import (
 // will be gone after four thousand groups.
 const sweepKeysMax = 256
 
-// garbage contains the generations of state keys that are no longer used. This can be a state that was replaced or
+// staleGenerations contains the generations of state keys that are no longer used. This can be a state that was replaced or
 // dropped, or one that had only been staged in part before a crash. Each Save deletes some of their keys. Badger
 // would be able to drop a whole prefix, but it would block all writes in the meantime.
-type garbage struct {
+type staleGenerations struct {
 	generations [256]bool
 	next        []byte // the stored key to continue from, or nil to begin with a generation
 }
 
-func (g *garbage) add(generation byte) { g.generations[generation] = true }
+func (g *staleGenerations) add(generation byte) { g.generations[generation] = true }
 
 // first returns the generation to be deleted next.
-func (g *garbage) first() (generation byte, found bool) {
+func (g *staleGenerations) first() (generation byte, found bool) {
 	for i, has := range g.generations {
 		if has {
 			return byte(i), true
@@ -32,37 +32,37 @@ func (g *garbage) first() (generation byte, found bool) {
 	return 0, false
 }
 
-// sweep describes what a transaction will delete. It takes effect when the transaction is committed.
-type sweep struct {
+// sweepResult describes what a transaction will delete. It takes effect when the transaction is committed.
+type sweepResult struct {
 	generation byte
 	keys       int
 	next       []byte
 	done       bool // no keys of the generation remain
 }
 
-func (g *garbage) swept(s sweep) {
+func (g *staleGenerations) applySweep(s sweepResult) {
 	if g.next = s.next; s.done {
 		g.generations[s.generation] = false
 	}
 }
 
 // sweep deletes old keys in a transaction, which is allowed to grow by this many bytes.
-func (b *Store) sweep(txn *badger.Txn, spare int) (s sweep, err error) {
-	generation, found := b.garbage.first()
-	s = sweep{generation: generation, next: b.garbage.next}
+func (s *Store) sweep(txn *badger.Txn, spare int) (result sweepResult, err error) {
+	generation, found := s.garbage.first()
+	result = sweepResult{generation: generation, next: s.garbage.next}
 	if !found {
-		return sweep{}, nil
+		return sweepResult{}, nil
 	}
 	prefix := appendStateKey(nil, generation, nil)
-	from := s.next
+	from := result.next
 	if !bytes.HasPrefix(from, prefix) {
 		from = prefix // it belongs to a later generation
 	}
-	s.done = true
+	result.done = true
 	var keys [][]byte
-	err = b.iterate(prefix, from, func(key, _ []byte) error {
+	err = s.iterate(prefix, from, func(key, _ []byte) error {
 		if spare -= storage.WriteBytesOverhead + len(key); spare < 0 || len(keys) == sweepKeysMax {
-			s.done = false
+			result.done = false
 			return errStop
 		}
 		keys = append(keys, bytes.Clone(key))
@@ -72,25 +72,25 @@ func (b *Store) sweep(txn *badger.Txn, spare int) (s sweep, err error) {
 		err = txn.Delete(keys[i])
 	}
 	switch {
-	case s.done:
-		s.next = nil
+	case result.done:
+		result.next = nil
 	case len(keys) > 0:
-		s.next = append(keys[len(keys)-1], 0)
+		result.next = append(keys[len(keys)-1], 0)
 	}
-	s.keys = len(keys)
-	return s, err
+	result.keys = len(keys)
+	return result, err
 }
 
 // findGarbage finds the generations that have keys but are not used.
-func (b *Store) findGarbage() error {
-	staged := b.staged.record
+func (s *Store) findGarbage() error {
+	staged := s.staged.record
 	for from := []byte{prefixState}; from != nil; {
 		start := from
 		from = nil
-		err := b.iterate([]byte{prefixState}, start, func(key, _ []byte) error {
+		err := s.iterate([]byte{prefixState}, start, func(key, _ []byte) error {
 			generation := key[1]
-			if generation != b.meta.generation && (!staged.active || generation != staged.generation) {
-				b.garbage.add(generation)
+			if generation != s.meta.generation && (!staged.active || generation != staged.generation) {
+				s.garbage.add(generation)
 			}
 			if generation < 255 {
 				from = appendStateKey(nil, generation+1, nil)
@@ -104,22 +104,22 @@ func (b *Store) findGarbage() error {
 	return nil
 }
 
-// freshGeneration returns a generation that doesn't contain any keys.
-func (b *Store) freshGeneration() (byte, error) {
-	next := b.staged.record.generation
+// emptyGeneration returns a generation that doesn't contain any keys.
+func (s *Store) emptyGeneration() (byte, error) {
+	next := s.staged.record.generation
 	for range 256 {
-		if next++; next != b.meta.generation && !b.garbage.generations[next] {
+		if next++; next != s.meta.generation && !s.garbage.generations[next] {
 			return next, nil
 		}
 	}
 	// All other generations contain keys. This requires 255 transfers without a Save in between.
-	if next++; next == b.meta.generation {
+	if next++; next == s.meta.generation {
 		next++
 	}
-	for b.garbage.generations[next] {
-		err := b.transact(nil, func(w *writer) error {
-			swept, err := b.sweep(w.txn, b.BatchBytesMax()/2)
-			b.garbage.swept(swept)
+	for s.garbage.generations[next] {
+		err := s.transact(nil, func(w *txnWriter) error {
+			swept, err := s.sweep(w.txn, s.BatchBytesMax()/2)
+			s.garbage.applySweep(swept)
 			return err
 		})
 		if err != nil {

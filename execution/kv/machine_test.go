@@ -17,15 +17,15 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-// kvBench is a key-value store with an empty state.
-type kvBench struct {
+// kvTest is a key-value store with an empty state.
+type kvTest struct {
 	t     failer
 	state *state.State
 }
 
-func newKV(t failer) *kvBench { return &kvBench{t: t, state: state.New(newMemory())} }
+func newKVTest(t failer) *kvTest { return &kvTest{t: t, state: state.New(newTestStore())} }
 
-func (b *kvBench) do(op wire.Op) wire.Result {
+func (b *kvTest) do(op wire.Op) wire.Result {
 	payload := wire.AppendOp(nil, &op)
 	footprint, err := Machine{}.Footprint(payload)
 	if err != nil {
@@ -82,18 +82,18 @@ func deleteRange(from, end string) wire.Op {
 	return wire.Op{Kind: wire.OpDeleteRange, Key: []byte(from), End: []byte(end)}
 }
 
-func count(from, end string, relation wire.CompareRelation, count uint64) wire.Compare {
+func countIs(from, end string, relation wire.CompareRelation, count uint64) wire.Compare {
 	return wire.Compare{
 		Key: []byte(from), End: []byte(end), Target: wire.CompareCount, Relation: relation, Version: count,
 	}
 }
 
-func version(key string, relation wire.CompareRelation, version uint64) wire.Compare {
+func versionIs(key string, relation wire.CompareRelation, version uint64) wire.Compare {
 	return wire.Compare{Key: []byte(key), Target: wire.CompareVersion, Relation: relation, Version: version}
 }
 
-// short formats a result for the tests.
-func short(r wire.Result) string {
+// formatResult formats a result for the tests.
+func formatResult(r wire.Result) string {
 	statuses := []string{"?", "ok", "failed", "wrong-type", "too-large", "limited"}
 	text := fmt.Sprintf("%s v%d %q", statuses[r.Status], r.Version, r.Value)
 	if !r.Found {
@@ -122,26 +122,26 @@ func TestOperations(t *testing.T) {
 		{get("k"), `ok v2 "b"`},
 		{compareAndSet("k", "c", valueIs("k", "x")), `failed v2 "b"`},
 		{compareAndSet("k", "c", valueIs("k", "b")), `ok v3 ""`},
-		{compareAndSet("k", "d", version("k", wire.Greater, 3)), `failed v3 "c"`},
-		{compareAndSet("k", "d", version("k", wire.Less, 4)), `ok v4 ""`},
+		{compareAndSet("k", "d", versionIs("k", wire.Greater, 3)), `failed v3 "c"`},
+		{compareAndSet("k", "d", versionIs("k", wire.Less, 4)), `ok v4 ""`},
 		{increment("k", 1), `wrong-type v4 ""`},
 		{get("k"), `ok v4 "d"`},
 		{remove("k"), `ok v5 ""`}, // existed before
 		{get("k"), `ok v0 "" none`},
 		{remove("k"), `ok v0 "" none`},
-		{compareAndSet("k", "x", version("k", wire.Equal, 5)), `failed v0 "" none`},
+		{compareAndSet("k", "x", versionIs("k", wire.Equal, 5)), `failed v0 "" none`},
 		{put("k", ""), `ok v6 ""`}, // versions are not used again
 		{get("k"), `ok v6 ""`},
 		{remove("k"), `ok v7 ""`},
-		{compareAndSet("k", "x", version("k", wire.Equal, 0)), `ok v8 ""`},
+		{compareAndSet("k", "x", versionIs("k", wire.Equal, 0)), `ok v8 ""`},
 		{increment("n", -5), `ok v1 "-5"`},
 		{increment("n", 7), `ok v2 "2"`},
 		{compareAndSet("absent", "x", valueIs("absent", "")), `failed v0 "" none`},
-		{compareAndSet("absent", "x", version("absent", wire.Equal, 0)), `ok v1 ""`},
+		{compareAndSet("absent", "x", versionIs("absent", wire.Equal, 0)), `ok v1 ""`},
 	}
-	b := newKV(t)
+	b := newKVTest(t)
 	for i, step := range steps {
-		if got := short(b.do(step.op)); got != step.want {
+		if got := formatResult(b.do(step.op)); got != step.want {
 			t.Errorf("step %d: got %s, want %s", i, got, step.want)
 		}
 	}
@@ -149,7 +149,7 @@ func TestOperations(t *testing.T) {
 
 // Increments should wrap around in both directions, modulo 2^64.
 func TestIncrementWrapsAround(t *testing.T) {
-	b := newKV(t)
+	b := newKVTest(t)
 	b.do(put("n", strconv.FormatInt(math.MaxInt64, 10)))
 	if got := b.do(increment("n", 1)); string(got.Value) != strconv.FormatInt(math.MinInt64, 10) {
 		t.Errorf("got %s", got.Value)
@@ -159,34 +159,34 @@ func TestIncrementWrapsAround(t *testing.T) {
 	}
 }
 
-func TestIncrementOfWhatIsNoNumber(t *testing.T) {
+func TestIncrementRejectsNonNumbers(t *testing.T) {
 	for _, value := range []string{"", "x", "1.5", " 1", "0x10", "1_000", "9223372036854775808"} {
-		b := newKV(t)
+		b := newKVTest(t)
 		b.do(put("n", value))
 		if got := b.do(increment("n", 1)); got.Status != wire.OpWrongType {
-			t.Errorf("increment of %q: %s", value, short(got))
+			t.Errorf("increment of %q: %s", value, formatResult(got))
 		}
 		if got := b.do(get("n")); string(got.Value) != value || got.Version != 1 {
-			t.Errorf("a refused increment of %q wrote %s", value, short(got))
+			t.Errorf("a refused increment of %q wrote %s", value, formatResult(got))
 		}
 	}
 }
 
 // If a key is missing, only the relation NotEqual should be true.
-func TestAbsentValueComparesWithNothing(t *testing.T) {
+func TestMissingKeyIsOnlyNotEqual(t *testing.T) {
 	for relation := wire.Equal; relation <= wire.GreaterOrEqual; relation++ {
-		b := newKV(t)
+		b := newKVTest(t)
 		c := wire.Compare{Target: wire.CompareValue, Relation: relation, Value: []byte("m")}
 		want := relation == wire.NotEqual
 		if got := b.do(compareAndSet("k", "v", c)); (got.Status == wire.OpOK) != want {
-			t.Errorf("relation %d: %s", relation, short(got))
+			t.Errorf("relation %d: %s", relation, formatResult(got))
 		}
 	}
 }
 
 // Numbers should be compared by value and not bytewise. A missing key counts as 0, like for additions.
 func TestCompareNumber(t *testing.T) {
-	b := newKV(t)
+	b := newKVTest(t)
 	b.do(put("ten", "10"))
 	b.do(put("word", "ten"))
 	for _, c := range []struct {
@@ -214,28 +214,28 @@ func TestCompareNumber(t *testing.T) {
 // Then should be executed only if all comparisons are true. Its operations see each other's effects, and the other
 // branch must have no effect.
 func TestTransactionBranches(t *testing.T) {
-	b := newKV(t)
+	b := newKVTest(t)
 	b.do(put("a", "1"))
 	txn := wire.Op{
 		Kind:     wire.OpTxn,
-		Compares: []wire.Compare{valueIs("a", "1"), version("b", wire.Equal, 0)},
+		Compares: []wire.Compare{valueIs("a", "1"), versionIs("b", wire.Equal, 0)},
 		Then:     []wire.Op{increment("a", 1), put("b", "new"), get("a"), get("b"), remove("a"), get("a")},
 		Else:     []wire.Op{get("b"), increment("b", 1), put("c", "else")},
 	}
 	got := b.do(txn)
 	var texts []string
 	for _, r := range got.Results {
-		texts = append(texts, short(r))
+		texts = append(texts, formatResult(r))
 	}
 	want := []string{`ok v2 "2"`, `ok v1 ""`, `ok v2 "2"`, `ok v1 "new"`, `ok v3 ""`, `ok v0 "" none`}
 	if !got.Succeeded || !reflect.DeepEqual(texts, want) {
 		t.Errorf("succeeded %t: %q, want %q", got.Succeeded, texts, want)
 	}
 	got = b.do(txn)
-	if got.Succeeded || len(got.Results) != 3 || short(got.Results[1]) != `wrong-type v1 ""` {
+	if got.Succeeded || len(got.Results) != 3 || formatResult(got.Results[1]) != `wrong-type v1 ""` {
 		t.Errorf("second run: %+v", got)
 	}
-	if got := short(b.do(get("c"))); got != `ok v1 "else"` {
+	if got := formatResult(b.do(get("c"))); got != `ok v1 "else"` {
 		t.Errorf("a wrong type in the branch must leave the other operations as they are: c is %s", got)
 	}
 }
@@ -251,7 +251,7 @@ func TestFootprints(t *testing.T) {
 		{"put", put("k", "v"), accesses(write, "k")},
 		{"delete", remove("k"), accesses(write, "k")},
 		{"increment", increment("k", 1), accesses(write, "k")},
-		{"compare and set", compareAndSet("k", "v", version("k", wire.Equal, 0)), accesses(write, "k")},
+		{"compare and set", compareAndSet("k", "v", versionIs("k", wire.Equal, 0)), accesses(write, "k")},
 		{"transaction", wire.Op{
 			Kind:     wire.OpTxn,
 			Compares: []wire.Compare{valueIs("z", "1"), valueIs("b", "1"), valueIs("z", "2")},
@@ -266,11 +266,11 @@ func TestFootprints(t *testing.T) {
 		{"all", readRange("", ""), epaxos.Footprint{{Mode: read, Range: true}}},
 		{"delete range", deleteRange("a", ""), epaxos.Footprint{{Mode: write, Range: true, Key: "a"}}},
 		{"adds in a transaction", wire.Op{
-			Kind: wire.OpTxn, Compares: []wire.Compare{version("v", wire.Equal, 1)},
+			Kind: wire.OpTxn, Compares: []wire.Compare{versionIs("v", wire.Equal, 1)},
 			Then: []wire.Op{add("a", 1), add("b", 1), add("a", 2), get("b")}, Else: []wire.Op{add("v", 1)},
 		}, append(accesses(epaxos.Add, "a"), accesses(write, "b", "v")...)},
 		{"ranges in a transaction", wire.Op{
-			Kind: wire.OpTxn, Compares: []wire.Compare{count("a", "c", wire.Equal, 0), count("a", "b", wire.Less, 9)},
+			Kind: wire.OpTxn, Compares: []wire.Compare{countIs("a", "c", wire.Equal, 0), countIs("a", "b", wire.Less, 9)},
 			Then: []wire.Op{readRange("a", "c"), put("x", "")}, Else: []wire.Op{deleteRange("a", "b"), get("a")},
 		}, append(append(accesses(read, "a"), accesses(write, "x")...),
 			epaxos.Access{Mode: write, Range: true, Key: "a", End: "b"},
@@ -287,7 +287,7 @@ func TestFootprints(t *testing.T) {
 }
 
 // Footprint should reject operations that are invalid or exceed a limit.
-func TestAdmission(t *testing.T) {
+func TestFootprintRejectsInvalidOperations(t *testing.T) {
 	long := strings.Repeat("x", wire.KeyMax+1)
 	tests := []struct {
 		name string
@@ -316,7 +316,7 @@ func TestAdmission(t *testing.T) {
 		{"range from a long key", readRange(long, "")},
 		{"range to a long key", readRange("", long)},
 		{"range options", wire.Op{Kind: wire.OpRange, Options: 3}},
-		{"count of an empty range", wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{count("b", "a", wire.Equal, 0)}}},
+		{"count of an empty range", wire.Op{Kind: wire.OpTxn, Compares: []wire.Compare{countIs("b", "a", wire.Equal, 0)}}},
 		{"count outside a transaction", compareAndSet("k", "v", wire.Compare{
 			Target: wire.CompareCount, Relation: wire.Equal,
 		})},
@@ -344,8 +344,8 @@ func TestAdmission(t *testing.T) {
 }
 
 // A damaged value should stop the replica and must never be returned as a result.
-func TestDamagedValue(t *testing.T) {
-	b := newKV(t)
+func TestDamagedValueIsAnError(t *testing.T) {
+	b := newKVTest(t)
 	b.state.Put(epaxos.SpaceState, "k", []byte("short"))
 	op := get("k")
 	if _, err := b.state.Run(Machine{}, accesses(epaxos.Read, "k"), wire.AppendOp(nil, &op)); err == nil {
@@ -353,25 +353,25 @@ func TestDamagedValue(t *testing.T) {
 	}
 	both := binary.BigEndian.AppendUint64(nil, deletedBit|leasedBit|1)
 	for name, saved := range map[string][]byte{
-		"deleted, with a value": append(deletedRecord(1), "value"...), "deleted, with a lease": append(both, make([]byte, 16)...),
+		"deleted, with a value": append(encodeTombstone(1), "value"...), "deleted, with a lease": append(both, make([]byte, 16)...),
 		"with a part of a lease": append(binary.BigEndian.AppendUint64(nil, leasedBit|1), "fifteen bytes.."...),
 	} {
 		b.state.Put(epaxos.SpaceState, "k", saved)
 		for _, op := range []wire.Op{get("k"), add("k", 1), readRange("", "")} {
 			payload := wire.AppendOp(nil, &op)
-			if _, err := b.state.Run(Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, payload); !errors.Is(err, errValue) {
+			if _, err := b.state.Run(Machine{}, epaxos.Footprint{{Mode: epaxos.Everything}}, payload); !errors.Is(err, errMalformedRecord) {
 				t.Errorf("%+v of a key that is saved as %s: %v", op, name, err)
 			}
 		}
-		if _, _, err := (Machine{}).LeaseEnded(saved, epaxos.SessionID{}); !errors.Is(err, errValue) {
+		if _, _, err := (Machine{}).LeaseEnded(saved, epaxos.SessionID{}); !errors.Is(err, errMalformedRecord) {
 			t.Errorf("end of a lease of a key that is saved as %s: %v", name, err)
 		}
 	}
 }
 
 // The format of saved values must not change.
-func TestSavedForm(t *testing.T) {
-	b := newKV(t)
+func TestRecordEncodingIsStable(t *testing.T) {
+	b := newKVTest(t)
 	b.do(put("k", "old"))
 	b.do(put("k", "new"))
 	saved, _, _ := b.state.Get(epaxos.SpaceState, "k")
@@ -384,19 +384,19 @@ func TestSavedForm(t *testing.T) {
 		t.Errorf("deleted: got %q, want %q", saved, want)
 	}
 	lease := epaxos.NewSessionID(1, [12]byte{2, 3})
-	now := record{found: true, version: 5, value: []byte("v"), lease: lease}
+	rec := record{found: true, version: 5, value: []byte("v"), lease: lease}
 	want := string(binary.BigEndian.AppendUint64(nil, 1<<62+5)) + lease.Key() + "v"
-	if string(now.saved()) != want {
-		t.Errorf("leased: got %q, want %q", now.saved(), want)
+	if string(rec.encode()) != want {
+		t.Errorf("leased: got %q, want %q", rec.encode(), want)
 	}
-	if read, err := parseRecord([]byte(want)); err != nil || !reflect.DeepEqual(read, now) {
-		t.Errorf("leased: %+v, %v, want %+v", read, err, now)
+	if read, err := parseRecord([]byte(want)); err != nil || !reflect.DeepEqual(read, rec) {
+		t.Errorf("leased: %+v, %v, want %+v", read, err, rec)
 	}
 }
 
 // BenchmarkPut executes puts on 100,000 keys, and saves after every 1,000.
 func BenchmarkPut(b *testing.B) {
-	store := newMemory()
+	store := newTestStore()
 	st := state.New(store)
 	commands := make([]*epaxos.Command, 100_000)
 	for i := range commands {
@@ -423,7 +423,7 @@ func BenchmarkPut(b *testing.B) {
 // If the results of a transaction don't fit into a frame, the largest ones should be omitted, with a status that says
 // so. The effects must be the same.
 func TestTransactionResultIsBounded(t *testing.T) {
-	b := newKV(t)
+	b := newKVTest(t)
 	value := strings.Repeat("x", wire.ResultMax/2)
 	var ops []wire.Op
 	for _, key := range []string{"a", "b", "c", "d"} {
@@ -445,28 +445,28 @@ func TestTransactionResultIsBounded(t *testing.T) {
 }
 
 // A restored cluster must never reuse a version that clients of the old cluster might have seen.
-func TestResumed(t *testing.T) {
+func TestAdvanceVersion(t *testing.T) {
 	lease := epaxos.SessionID{1}
-	for _, now := range []record{
+	for _, rec := range []record{
 		{found: true, version: 5, value: []byte("v"), lease: lease}, {found: true, version: 5, value: []byte{}}, {version: 5}, {},
 	} {
-		saved := deletedRecord(now.version)
+		saved := encodeTombstone(rec.version)
 		switch {
-		case now.found:
-			saved = now.saved()
-		case now.version == 0:
+		case rec.found:
+			saved = rec.encode()
+		case rec.version == 0:
 			saved = nil
 		}
 		after, err := Machine{}.AdvanceVersion(saved)
 		if err != nil {
 			t.Fatal(err)
 		}
-		now.version += versionsAhead
-		if got, err := parseRecord(after); err != nil || !reflect.DeepEqual(got, now) {
-			t.Errorf("%+v became %+v, %v", now, got, err)
+		rec.version += restoreVersionGap
+		if got, err := parseRecord(after); err != nil || !reflect.DeepEqual(got, rec) {
+			t.Errorf("%+v became %+v, %v", rec, got, err)
 		}
 	}
-	if _, err := (Machine{}).AdvanceVersion([]byte("short")); !errors.Is(err, errValue) {
+	if _, err := (Machine{}).AdvanceVersion([]byte("short")); !errors.Is(err, errMalformedRecord) {
 		t.Errorf("nonsense: %v", err)
 	}
 }
@@ -479,7 +479,7 @@ type failer interface {
 // testStore holds the saved state of a test.
 type testStore struct{ *memstore.Store }
 
-func newMemory() testStore { return testStore{memstore.New(memstore.Options{})} }
+func newTestStore() testStore { return testStore{memstore.New(memstore.Options{})} }
 
 func (s testStore) save(writes []state.Write) {
 	var batch storage.Batch

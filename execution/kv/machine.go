@@ -1,0 +1,285 @@
+package kv
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// Machine is the built-in key-value store. Requests are encoded as wire.Op, and results as wire.Result. The version of a
+// key is incremented by each change. It is not reset when the key is deleted, to ensure that two changes of a key
+// never have the same version (docs/decisions/0027-deleted-keys.md).
+type Machine struct{}
+
+var (
+	_ execution.StateMachine = Machine{}
+	_ execution.Merger       = Machine{}
+	_ execution.MergeLimiter = Machine{}
+	_ execution.Checksummer  = Machine{}
+	_ execution.Leaser       = Machine{}
+	_ execution.Expirer      = Machine{}
+	_ execution.Grower       = Machine{}
+	_ execution.Watchable    = Machine{}
+)
+
+// Apply executes an operation. An error is only returned if Footprint would have rejected the operation, or if the
+// state is damaged.
+func (Machine) Apply(view execution.View, payload []byte) ([]byte, error) {
+	op, err := wire.DecodeOp(payload)
+	if err != nil {
+		return nil, fmt.Errorf("decode operation: %w", err)
+	}
+	run := executor{view: view, scanKeysLeft: wire.ScanWriteMax, resultBytesMax: wire.ResultMax}
+	if op.ReadsOnly() {
+		run.scanKeysLeft, run.resultBytesMax = wire.ScanMax, wire.ReadMax
+	}
+	result := run.apply(&op)
+	if run.err != nil {
+		return nil, run.err
+	}
+	size := 64 + len(result.Value) + run.resultBytes + wire.PairOverhead*len(result.Pairs)
+	return wire.AppendResult(make([]byte, 0, size), &result), nil
+}
+
+// executor is the execution of one request.
+type executor struct {
+	view execution.View
+	err  error // the first error
+
+	copyBuffer []byte // keys and values in the result of a range
+
+	// Limits for the whole request, including all operations of a transaction.
+	resultBytes    int // bytes of values and pairs
+	resultBytesMax int // limit of answered
+	scanKeysLeft   int // keys of ranges that it can still read
+	grownBytes     int // bytes written that are not in the payload: at most wire.GrowthMax
+}
+
+func (e *executor) fail(err error) {
+	if e.err == nil {
+		e.err = err
+	}
+}
+
+func (e *executor) apply(op *wire.Op) wire.Result {
+	switch op.Kind {
+	case wire.OpGet:
+		if e.resultBytes+wire.ValueMax <= e.resultBytesMax { // it fits for sure
+			return e.get(op.Key).result(wire.OpOK)
+		}
+		return e.resultWithValue(op.Key, e.getHead(op.Key), wire.OpOK)
+	case wire.OpPut:
+		return e.set(op, e.getHead(op.Key))
+	case wire.OpAppend:
+		return e.append(op)
+	case wire.OpDelete, wire.OpSwap, wire.OpTake:
+		return e.replace(op)
+	case wire.OpCompareAndSet:
+		return e.compareAndSet(op)
+	case wire.OpIncrement:
+		return e.increment(op)
+	case wire.OpAdd:
+		return e.add(op)
+	case wire.OpExpire:
+		return e.expire(op)
+	case wire.OpRange, wire.OpDeleteRange:
+		return e.applyRange(op)
+	case wire.OpTxn:
+		return e.transaction(op)
+	default:
+		e.fail(fmt.Errorf("kv: operation kind %d was admitted but is unknown", op.Kind))
+		return wire.Result{}
+	}
+}
+
+func (e *executor) get(key []byte) record {
+	saved, exists := e.view.Get(string(key))
+	if !exists {
+		return record{}
+	}
+	rec, err := parseRecord(saved)
+	if err != nil {
+		e.fail(fmt.Errorf("key %q: %w", key, err))
+	}
+	return rec
+}
+
+// getHead is like get, but leaves out the value.
+func (e *executor) getHead(key []byte) record {
+	head, size, exists := e.view.Head(string(key))
+	if !exists {
+		return record{}
+	}
+	rec, err := parseRecord(head)
+	if err != nil {
+		e.fail(fmt.Errorf("key %q: %w", key, err))
+	}
+	rec.value, rec.size = nil, size-len(head)+len(rec.value)
+	return rec
+}
+
+// resultWithValue returns a result with the state of a key, given its head. The value is only read if it fits.
+func (e *executor) resultWithValue(key []byte, rec record, status wire.OpStatus) wire.Result {
+	switch {
+	case !rec.found:
+		return rec.result(status)
+	case e.resultBytes+rec.size > e.resultBytesMax:
+		return rec.result(wire.OpTooLarge)
+	default:
+		return e.get(key).result(status)
+	}
+}
+
+// loadForCompare returns as much of a key as a comparison needs.
+func (e *executor) loadForCompare(key []byte, c *wire.Compare) record {
+	if c.Target == wire.CompareValue || c.Target == wire.CompareNumber {
+		return e.get(key)
+	}
+	return e.getHead(key)
+}
+
+// put writes the next version of a key, which keeps its lease and its expiry.
+func (e *executor) put(key []byte, before record, value []byte) wire.Result {
+	after := record{found: true, version: before.version + 1, value: value, lease: before.lease, expiry: before.expiry}
+	e.view.Put(string(key), after.encode())
+	return wire.Result{Status: wire.OpOK, Found: true, Version: after.version}
+}
+
+// set changes the value of a key. It also replaces the lease and the expiry with those of the operation.
+func (e *executor) set(op *wire.Op, before record) wire.Result {
+	if before.lease = op.Lease; !op.Lease.IsZero() {
+		switch e.view.Attach(op.Lease, string(op.Key)) {
+		case execution.LeaseGone:
+			return wire.Result{Status: wire.OpLeaseGone, Found: before.found, Version: before.visibleVersion()}
+		case execution.LeaseFull:
+			return wire.Result{Status: wire.OpLimited, Found: before.found, Version: before.visibleVersion()}
+		case execution.Attached:
+		}
+	}
+	before.expiry.set(&op.Expiry, before.version+1)
+	return e.put(op.Key, before, op.Value)
+}
+
+// replace executes the operations with a result that depends on the previous value: delete, swap and take.
+func (e *executor) replace(op *wire.Op) wire.Result {
+	before := e.getHead(op.Key)
+	result := wire.Result{Status: wire.OpOK, Found: before.found}
+	if op.Kind != wire.OpDelete {
+		old := e.resultWithValue(op.Key, before, wire.OpOK)
+		result.Status, result.Value, result.Expires = old.Status, old.Value, old.Expires
+	}
+	switch {
+	case op.Kind == wire.OpSwap:
+		after := e.set(op, before)
+		if after.Status != wire.OpOK {
+			return after
+		}
+		result.Version = after.Version
+	case before.found:
+		result.Version = before.version + 1
+		e.view.DeleteWithTombstone(string(op.Key), encodeTombstone(result.Version))
+	}
+	return result
+}
+
+func (e *executor) append(op *wire.Op) wire.Result {
+	rec := e.getHead(op.Key)
+	length := rec.size + len(op.Value)
+	if length > wire.ValueMax || e.grownBytes+length > wire.GrowthMax {
+		return wire.Result{Status: wire.OpLimited, Found: rec.found, Version: rec.visibleVersion()}
+	}
+	e.grownBytes += length
+	value := append(make([]byte, 0, length), e.get(op.Key).value...)
+	return e.put(op.Key, rec, append(value, op.Value...))
+}
+
+func (e *executor) compareAndSet(op *wire.Op) wire.Result {
+	c := &op.Compares[0] // DecodeOp returns exactly one
+	if rec := e.loadForCompare(op.Key, c); rec.satisfies(c) {
+		return e.set(op, rec)
+	}
+	if op.NoValue {
+		return e.getHead(op.Key).result(wire.OpCompareFailed)
+	}
+	return e.resultWithValue(op.Key, e.getHead(op.Key), wire.OpCompareFailed)
+}
+
+func (e *executor) increment(op *wire.Op) wire.Result {
+	rec := e.get(op.Key)
+	sum, ok := rec.addDelta(op.Delta)
+	if !ok {
+		return wire.Result{Status: wire.OpWrongType, Found: true, Version: rec.version}
+	}
+	result := e.put(op.Key, rec, sum)
+	result.Value = sum
+	return result
+}
+
+// add must only return the part of the result that does not depend on the order of concurrent additions.
+func (e *executor) add(op *wire.Op) wire.Result {
+	if !e.view.Merge(string(op.Key), encodeAddOperand(op)) {
+		return wire.Result{Status: wire.OpWrongType, Found: true}
+	}
+	return wire.Result{Status: wire.OpOK, Found: true}
+}
+
+// transaction executes one of the two branches. An operation sees the effects of the previous ones. If it fails, the
+// other operations will still take effect.
+func (e *executor) transaction(op *wire.Op) wire.Result {
+	result := wire.Result{Status: wire.OpOK, Succeeded: true}
+	for i := 0; i < len(op.Compares) && result.Succeeded; i++ {
+		holds, known := e.evaluate(&op.Compares[i])
+		if !known {
+			return wire.Result{Status: wire.OpLimited}
+		}
+		result.Succeeded = holds
+	}
+	branch := op.Then
+	if !result.Succeeded {
+		branch = op.Else
+	}
+	if !e.attachToLeases(branch) {
+		return wire.Result{Status: wire.OpLimited}
+	}
+	for i := range branch {
+		if branch[i].Kind == wire.OpTxn {
+			e.fail(errors.New("kv: a transaction inside a transaction was admitted"))
+			break
+		}
+		opResult := e.apply(&branch[i])
+		if e.resultBytes+len(opResult.Value) > e.resultBytesMax {
+			// The operation has taken effect, but the result is too large for a frame.
+			opResult.Status, opResult.Value = wire.OpTooLarge, nil
+		}
+		e.resultBytes += len(opResult.Value)
+		result.Results = append(result.Results, opResult)
+	}
+	return result
+}
+
+// attachToLeases adds the keys of all unconditional puts to the lists of their leases. It returns false if a lease is full. A
+// transaction cannot check this with a condition, and might otherwise write without the lock that it wants to take.
+// Additional keys in a list are harmless (rule T2).
+func (e *executor) attachToLeases(ops []wire.Op) bool {
+	for i := range ops {
+		op := &ops[i]
+		if !op.Lease.IsZero() && op.Kind != wire.OpCompareAndSet && e.view.Attach(op.Lease, string(op.Key)) == execution.LeaseFull {
+			return false
+		}
+	}
+	return true
+}
+
+// evaluate reports whether a condition is true. known is false if it could not be determined within the limits.
+func (e *executor) evaluate(c *wire.Compare) (holds, known bool) {
+	if c.Target == wire.CompareCount {
+		escaping, compare := *e, *c // see ranged
+		holds, known = escaping.evaluateCount(&compare)
+		*e = escaping
+		return holds, known
+	}
+	rec := e.loadForCompare(c.Key, c)
+	return rec.satisfies(c), true
+}

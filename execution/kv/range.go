@@ -1,0 +1,145 @@
+package kv
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/epaxos/epaxos/internal/wire"
+)
+
+// deleteBytes counts towards wire.GrowthMax for each deleted key of a range, in addition to twice its length. It
+// covers the version that remains and the overhead of two writes.
+const deleteBytes = versionBytes + 2*128
+
+// scanKeyBytes is the length for which a key counts once more towards wire.ScanMax. A page of long keys thus ends
+// before it exceeds the budget.
+const scanKeyBytes = 256
+
+// copyBufferBytes is how much memory we allocate at once for copies of keys and values.
+const copyBufferBytes = 32 << 10
+
+// scan visits the keys in [from, end) in ascending order, until visit returns false. If the request has read too many
+// keys, the next key is returned. Otherwise, scan returns nil. The values are incomplete unless values is set.
+func (e *executor) scan(from, end []byte, values bool, visit func(key string, rec record) bool) (next []byte) {
+	scan := e.view.ScanHeads
+	if values {
+		scan = e.view.Scan
+	}
+	scan(string(from), string(end), func(key string, saved []byte) bool {
+		if e.scanKeysLeft == 0 {
+			next = []byte(key)
+			return false
+		}
+		e.scanKeysLeft = max(0, e.scanKeysLeft-1-len(key)/scanKeyBytes)
+		rec, err := parseRecord(saved)
+		if err != nil {
+			e.fail(fmt.Errorf("key %q: %w", key, err))
+			return false
+		}
+		return visit(key, rec)
+	})
+	return next
+}
+
+// applyRange executes a range operation. It has to use copies of r and op, because they are moved to the heap by the
+// closures. Without the copies, operations on single keys would have to pay for this as well.
+func (e *executor) applyRange(op *wire.Op) (result wire.Result) {
+	escaping, copied := *e, *op
+	if op.Kind == wire.OpRange {
+		result = escaping.readRange(&copied)
+	} else {
+		result = escaping.deleteRange(&copied)
+	}
+	*e = escaping
+	return result
+}
+
+// readRange returns as many keys as possible within the limits, and where to continue.
+func (e *executor) readRange(op *wire.Op) wire.Result {
+	result := wire.Result{Status: wire.OpOK}
+	var firstOmitted []byte
+	next := e.scan(op.Key, op.End, op.Options == 0, func(key string, rec record) bool {
+		if op.Limit > 0 && result.Count == op.Limit || !e.appendPair(&result, op.Options, key, &rec) {
+			firstOmitted = []byte(key)
+			return false
+		}
+		result.Count++
+		return true
+	})
+	result.Next = next
+	if firstOmitted != nil {
+		result.Next = firstOmitted
+	}
+	return result
+}
+
+// appendPair adds a key to the result. It returns false if there isn't enough space.
+func (e *executor) appendPair(result *wire.Result, options wire.RangeOptions, key string, rec *record) bool {
+	if options == wire.RangeCount {
+		return true
+	}
+	value := rec.value
+	if options == wire.RangeKeys {
+		value = nil
+	}
+	size := len(key) + len(value)
+	if e.resultBytes+size+wire.PairOverhead > e.resultBytesMax {
+		return false
+	}
+	e.resultBytes += size + wire.PairOverhead
+	if len(e.copyBuffer)+size > cap(e.copyBuffer) {
+		e.copyBuffer = make([]byte, 0, max(size, copyBufferBytes))
+	}
+	e.copyBuffer = append(append(e.copyBuffer, key...), value...)
+	both := e.copyBuffer[len(e.copyBuffer)-size:]
+	pair := wire.Pair{Key: both[:len(key):len(key)], Version: rec.version}
+	if value != nil {
+		pair.Value = both[len(key):]
+	}
+	if n := len(result.Pairs); n == cap(result.Pairs) {
+		result.Pairs = slices.Grow(result.Pairs, min(3*n, e.scanKeysLeft+1)) // append would copy a long page five times
+	}
+	result.Pairs = append(result.Pairs, pair)
+	return true
+}
+
+// deleteRange deletes as many keys as possible within the limits.
+func (e *executor) deleteRange(op *wire.Op) wire.Result {
+	type deletion struct {
+		key     string
+		version uint64
+	}
+	var deletions []deletion
+	var firstOmitted []byte
+	next := e.scan(op.Key, op.End, false, func(key string, rec record) bool {
+		size := 2*len(key) + deleteBytes
+		if op.Limit > 0 && uint64(len(deletions)) == op.Limit || e.grownBytes+size > wire.GrowthMax {
+			firstOmitted = []byte(key)
+			return false
+		}
+		e.grownBytes += size
+		deletions = append(deletions, deletion{key, rec.version + 1})
+		return true
+	})
+	for _, v := range deletions {
+		e.view.DeleteWithTombstone(v.key, encodeTombstone(v.version))
+	}
+	if firstOmitted != nil {
+		next = firstOmitted
+	}
+	return wire.Result{Status: wire.OpOK, Count: uint64(len(deletions)), Next: next}
+}
+
+// evaluateCount compares the number of keys in a range. It stops as soon as the result is certain.
+func (e *executor) evaluateCount(c *wire.Compare) (holds, known bool) {
+	var count uint64
+	next := e.scan(c.Key, c.End, false, func(string, record) bool {
+		count++
+		return count <= c.Version
+	})
+	if next != nil {
+		return false, false
+	}
+	return c.Relation.Holds(cmp.Compare(count, c.Version)), true
+}

@@ -1,0 +1,118 @@
+package diskstore
+
+import (
+	"cmp"
+	"errors"
+
+	badger "github.com/dgraph-io/badger/v4"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// snapshot is used to read the versions up to that of a pinned group.
+type snapshot struct {
+	store      *Store
+	group      uint64
+	generation byte // of the state keys at this group
+	gaps       []gap
+	txn        *badger.Txn
+}
+
+// At implements Versions.
+func (s *Store) At(group uint64) (storage.Snapshot, error) {
+	if err := s.readers.enter(); err != nil {
+		return nil, err
+	}
+	defer s.readers.leave()
+	if err := s.retention.PinAt(group); err != nil {
+		return nil, err
+	}
+	p := &snapshot{store: s, group: group, gaps: s.gaps.atGroup(group), txn: s.db.NewTransactionAt(lastVersion(group), false)}
+	err := s.retention.WhileAvailable(0, group, func(generation byte) error {
+		p.generation = generation
+		return nil
+	})
+	if err != nil {
+		p.Close()
+		return nil, err
+	}
+	return p, nil
+}
+
+// Get implements Past.
+func (snap *snapshot) Get(key []byte) (value []byte, found bool, err error) {
+	value, _, found, err = snap.getPrefix(key, storage.ValueBytesMax)
+	return value, found, err
+}
+
+// Head implements Heads.
+func (snap *snapshot) Head(key []byte) ([]byte, int, bool, error) {
+	return snap.getPrefix(key, storage.HeadBytes)
+}
+
+func (snap *snapshot) getPrefix(key []byte, n int) (value []byte, size int, found bool, err error) {
+	s := snap.store
+	if err := s.readers.enter(); err != nil {
+		return nil, 0, false, err
+	}
+	defer s.readers.leave()
+	storedKey := appendStateKey(make([]byte, 0, 2+len(key)), snap.generation, key)
+	stored, found, err := s.readKey(snap.txn, storedKey)
+	if err == nil && found {
+		reader := valueReader{log: s.values.log}
+		defer reader.close()
+		value, size, err = reader.prefix(storedKey, stored, n)
+	}
+	// This has to be checked after the read, because versions and values might be discarded while we are reading.
+	if err = cmp.Or(s.retention.CheckAvailable(snap.group), err); err != nil || !found {
+		return nil, 0, false, err
+	}
+	return value, size, true, nil
+}
+
+// Scan implements Past.
+func (snap *snapshot) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	return snap.ScanHeads(from, to, loadValues(visit))
+}
+
+// ScanHeads implements Heads.
+func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	s := snap.store
+	if err := s.readers.enter(); err != nil {
+		return err
+	}
+	defer s.readers.leave()
+	it, prefix, err := s.newStateIterator(snap.txn, 0, snap.group, true)
+	if err != nil {
+		return err
+	}
+	defer it.Close()
+	scan := scanner{it: it, prefix: prefix, knownGaps: snap.gaps, values: valueReader{log: s.values.log}}
+	defer scan.values.close()
+	err = scan.run(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+		if err := s.readers.err(); err != nil {
+			return err
+		}
+		if len(head) == size {
+			return visit(key, head, size, load)
+		}
+		return visit(key, head, size, func() ([]byte, error) {
+			value, err := load()
+			return value, cmp.Or(s.retention.CheckAvailable(snap.group), err) // see getPrefix
+		})
+	})
+	s.gaps.addFound(snap.group, scan.foundGaps)
+	if errors.Is(err, storage.ErrDamaged) {
+		return cmp.Or(s.retention.CheckAvailable(snap.group), err)
+	}
+	return err
+}
+
+// Close implements Past.
+func (snap *snapshot) Close() {
+	snap.txn.Discard()
+	if snap.store.readers.enter() == nil { // if the store is closed, there is nothing to discard
+		defer snap.store.readers.leave()
+		snap.store.Unpin(snap.group)
+	}
+}

@@ -1,0 +1,362 @@
+package diskstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+
+	badger "github.com/dgraph-io/badger/v4"
+	"golang.org/x/sys/unix"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/internal/retention"
+	"github.com/epaxos/epaxos/storage/segment"
+)
+
+// newestVersion is used to read the latest version of every key. We choose the versions (managed mode, see
+// versionOf), so that Badger doesn't have to keep track of running transactions.
+const newestVersion = math.MaxUint64
+
+// logDirName is the folder with the log of groups.
+const logDirName = "log"
+
+// Store is the Store that is used in production. Use Open to create one.
+type Store struct {
+	opts      Options
+	log       *segment.Log
+	db        *badger.DB
+	wal       walSyncer // of db
+	badgerLog *badgerLog
+	lock      *os.File
+	mark      *durableMark
+	reader    *badger.Txn // reads the newest version, so it serves for the life of the store
+
+	compactions *compactionGuard
+
+	meta      meta
+	attempt   commitAttempt // of the next group
+	staged    stagedState
+	garbage   staleGenerations
+	values    valueLog
+	lastGroup atomic.Uint64
+
+	checksums checksums // of the newest group
+	summaries summaryCache
+
+	committedVersion atomic.Uint64 // the version of the newest durable transaction
+	firstGroup       atomic.Uint64 // meta.first, for any goroutine
+	stopErr          error         // why nothing more is saved or read; only the goroutine that saves touches it
+	retention        retention.Tracker
+	gaps             gapCache
+	readers          readerGate // for the goroutines that do not save
+
+	freeBytes func() (uint64, error) // a test makes a disk run full
+	buffer    []byte                 // keys and values of one Save
+	record    []byte                 // likewise, the record of the log
+	entries   []badger.Entry         // likewise
+
+	usage usageCache
+
+	keyRegistry  []byte // what Badger's file of that name holds, which never changes
+	scrubRetries int    // of a scrub
+}
+
+var _ storage.Store = (*Store)(nil)
+
+// Open opens and locks the data directory of the replica specified in the options. Only the end of the log is
+// checked. Groups checks the rest. A replica must not vote before it has read all groups.
+//
+// Open returns ErrEmpty if no replica has been created in the directory, and ErrForeign if it belongs to a different
+// one. It might also return ErrFormat, ErrDamaged, ErrRetired, ErrNoSpace, or an error of the operating system.
+// It reads every table and every key, so it takes time in proportion to the size of the database.
+func Open(o Options) (*Store, error) {
+	o, err := o.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	if err := checkNotRetired(o.Dir); err != nil {
+		return nil, fmt.Errorf("open %s: %w", o.Dir, err)
+	}
+	found, _, err := readIdentity(o.Dir)
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", o.Dir, err)
+	}
+	if found != o.Identity {
+		return nil, fmt.Errorf("open %s: %w: it belongs to %v, but this is %v", o.Dir, storage.ErrForeign, found, o.Identity)
+	}
+	lock, err := lockDir(o.Dir)
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{opts: o, lock: lock, badgerLog: newBadgerLog(o.Logger), wal: walSyncer{dir: o.Dir}, scrubRetries: scrubRetriesDefault}
+	s.freeBytes = func() (uint64, error) { return freeBytes(o.Dir) }
+	s.compactions = newCompactionGuard(o.Dir, s.badgerLog)
+	s.summaries = newSummaryCache(o.MemTableBytes / 64) // about as many keys as a memory table holds
+	if err := s.start(); err != nil {
+		err = fmt.Errorf("open %s: %w", o.Dir, err)
+		if s.db != nil {
+			err = errors.Join(err, s.closeBadger())
+		}
+		return nil, errors.Join(err, s.release())
+	}
+	return s, nil
+}
+
+func (s *Store) start() error {
+	// This has to be checked after locking the directory, because it might just have been started for the first time or
+	// condemned by another process.
+	if err := checkNotRetired(s.opts.Dir); err != nil {
+		return err
+	}
+	_, started, err := readIdentity(s.opts.Dir)
+	if err != nil {
+		return err
+	}
+	if err := s.checkAndRepairDir(started); err != nil {
+		return err
+	}
+	if err := s.openBadger(); err != nil {
+		return err
+	}
+	if !started {
+		if err := s.initialize(); err != nil {
+			return err
+		}
+	}
+	if err := s.loadMeta(); err != nil {
+		return err
+	}
+	for _, step := range []func() error{s.openLog, s.undoLarge, s.loadStaged, s.openValues, s.findGarbage} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	s.retention.Restore(s.lastGroup.Load(), s.meta.held, s.meta.generation)
+	if err := s.verifyChecksums(); err != nil {
+		return err
+	}
+	if err := upgradeIdentity(s.opts.Dir, s.opts.Identity); err != nil {
+		return err
+	}
+	s.gaps.newest, s.gaps.since = s.lastGroup.Load(), s.lastGroup.Load()
+	s.discardVersionsBefore(s.retention.Floor()) // before this, compaction discards nothing
+	return s.mark.set(s.lastGroup.Load())        // a crash may have come between the group and the mark
+}
+
+// openLog opens the log of a replica that has started before, and compares it with the state and the mark.
+func (s *Store) openLog() (err error) {
+	if s.log != nil { // created just now
+		return nil
+	}
+	if s.mark, err = openMark(s.opts.Dir); err != nil {
+		return err
+	}
+	known := s.mark.group
+	if s.log, err = segment.Open(logOptions(s.opts), s.meta.first, known); err != nil {
+		return translateLogError(err)
+	}
+	tag, last := parseLogTag(s.log.Tag()), s.log.Last()
+	switch {
+	case s.meta.applied < tag.applied || s.meta.applied > last || tag.changes && last == known && s.meta.applied < last:
+		return fmt.Errorf("%w: the state is as of group %d, but the log ends at group %d, and says that group %d has "+
+			"changed the state", storage.ErrDamaged, s.meta.applied, last, tag.applied)
+	case tag.changes && s.meta.applied < last: // the process died within Save
+		if err := s.log.RemoveLast(); err != nil {
+			return fmt.Errorf("storage: remove group %d, whose changes are missing: %w", last, err)
+		}
+	}
+	last = s.log.Last()
+	if newest := s.db.MaxVersion(); newest >= lastVersion(last+1) { // an interrupted large change has smaller ones
+		return fmt.Errorf("%w: the database was changed after group %d, but the log ends at group %d", storage.ErrDamaged,
+			newest>>stepBits-1, last)
+	}
+	s.lastGroup.Store(last)
+	return nil
+}
+
+func logOptions(o Options) segment.Options {
+	id := binary.BigEndian.AppendUint32(bytes.Clone(o.Identity.Cluster[:]), o.Identity.Replica)
+	return segment.Options{
+		Dir: filepath.Join(o.Dir, logDirName), SegmentBytes: o.MemTableBytes / 2,
+		Identity: binary.BigEndian.AppendUint64(id, o.Identity.Incarnation),
+	}
+}
+
+// translateLogError translates an error of the log or the value log.
+func translateLogError(err error) error {
+	switch {
+	case errors.Is(err, segment.ErrDamaged):
+		return fmt.Errorf("%w: %w", storage.ErrDamaged, err)
+	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
+		return fmt.Errorf("%w: %w", storage.ErrNoSpace, err)
+	}
+	return err
+}
+
+func (s *Store) openBadger() error {
+	err := catchPanic("open the database", func() error {
+		db, err := badger.OpenManaged(badgerOptions(s.opts, s.compactions))
+		if err == nil {
+			s.db = db // what comes with an error cannot even be closed
+			s.compactions.setDB(db)
+		}
+		return err
+	})
+	if err == nil {
+		err = s.badgerLog.err()
+	}
+	switch {
+	case err == nil:
+	case errors.Is(err, storage.ErrDamaged):
+		return err
+	case isSystemError(err), strings.Contains(err.Error(), "manifest has bad magic"): // a failed read; see readManifest
+		return fmt.Errorf("storage: open the database: %w; it may be healthy, remove the cause and start again", err)
+	default:
+		return fmt.Errorf("%w: the database cannot be opened: %w", storage.ErrDamaged, err)
+	}
+	s.reader = s.db.NewTransactionAt(newestVersion, false)
+	if s.keyRegistry, err = os.ReadFile(filepath.Join(s.opts.Dir, badger.KeyRegistryFileName)); err != nil {
+		return fmt.Errorf("storage: read the key registry: %w", err)
+	}
+	return nil
+}
+
+// initialize makes the first start of a replica durable. The identity has to be written last. If the process crashes
+// before that, the directory still counts as never started, and the next start will repeat all of this.
+func (s *Store) initialize() error {
+	txn := s.db.NewTransactionAt(newestVersion, true)
+	defer txn.Discard()
+	err := txn.Set([]byte{prefixMeta}, newMeta(s.opts.Identity).encode())
+	if err == nil {
+		err = s.commitSynced(txn, lastVersion(0))
+	}
+	if err != nil {
+		return fmt.Errorf("storage: write the meta record: %w", err)
+	}
+	if s.values.log, err = segment.Create(valueOptions(s.opts)); err == nil {
+		s.log, err = segment.Create(logOptions(s.opts))
+	}
+	if errors.Is(err, os.ErrExist) {
+		return fmt.Errorf("%w: %w, but file %s says that the replica never started", storage.ErrDamaged, err, identityName)
+	}
+	if err != nil {
+		return err
+	}
+	if s.mark, err = createMark(s.opts.Dir); err != nil {
+		return err
+	}
+	return writeIdentity(s.opts.Dir, s.opts.Identity, true)
+}
+
+func (s *Store) loadMeta() error {
+	value, found, err := s.read([]byte{prefixMeta})
+	if err != nil {
+		return err
+	}
+	if !found {
+		return fmt.Errorf("%w: the database has no meta record", storage.ErrDamaged)
+	}
+	if s.meta, err = parseMeta(value); err != nil {
+		return err
+	}
+	s.firstGroup.Store(s.meta.first)
+	if s.meta.identity != s.opts.Identity {
+		return fmt.Errorf("%w: its database belongs to %v, but this is %v", storage.ErrForeign, s.meta.identity, s.opts.Identity)
+	}
+	return nil
+}
+
+// LastGroup implements Store.
+func (s *Store) LastGroup() uint64 { return s.lastGroup.Load() }
+
+// BatchBytesMax returns the maximum of Batch.Bytes, not counting the group, that can be saved in a single
+// transaction.
+func (s *Store) BatchBytesMax() int { return storage.BatchBytesMax(s.opts.MemTableBytes) }
+
+// Close implements Store. It waits for readers in other goroutines, whose next step will fail. Badger's memory tables
+// are flushed and the mark is moved to the last group, to ensure that a lost group will be noticed even if the store
+// was closed. If the store has failed before, nothing may be written any more. We just release it, and its memory is
+// freed when the process ends. Until then, Open may refuse the directory.
+func (s *Store) Close() error {
+	if errors.Is(s.stopErr, storage.ErrClosed) {
+		return nil
+	}
+	failed := s.stopErr != nil
+	s.stopErr = storage.ErrClosed
+	s.readers.close(storage.ErrClosed)
+	s.readers.wait()
+	if failed {
+		return s.release()
+	}
+	s.reader.Discard()
+	err := s.closeBadger()
+	if err == nil {
+		err = s.mark.set(s.lastGroup.Load())
+	}
+	return errors.Join(err, s.release())
+}
+
+// closeBadger returns as soon as Badger reports a failure, because a failed flush would be retried forever.
+func (s *Store) closeBadger() error {
+	s.compactions.setDB(nil)
+	closed := make(chan error, 1)
+	go func() { closed <- catchPanic("close the database", s.db.Close) }()
+	select {
+	case err := <-closed:
+		return errors.Join(err, s.badgerLog.err())
+	case <-s.badgerLog.failed:
+		return s.badgerLog.err()
+	}
+}
+
+// release releases all resources that do not belong to Badger.
+func (s *Store) release() error {
+	var err error
+	if s.mark != nil {
+		err = s.mark.close()
+	}
+	for _, log := range []*segment.Log{s.log, s.values.log} {
+		if log != nil {
+			err = errors.Join(err, log.Close())
+		}
+	}
+	return errors.Join(err, s.wal.close(), s.lock.Close())
+}
+
+func (s *Store) checkRunning() error { return storage.StoppedError(s.stopErr) }
+
+// fail ensures that the store can no longer be used.
+func (s *Store) fail(err error) error {
+	s.stopErr = err
+	s.readers.close(err)
+	return err
+}
+
+// catchPanic is used for calls into Badger, because some kinds of damage cause a panic there.
+func catchPanic(action string, call func() error) (err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("%w: %s: %v", storage.ErrDamaged, action, r)
+		}
+	}()
+	return call()
+}
+
+// isSystemError reports whether an error comes from the operating system, and not from a damaged directory. We have
+// to compare the text, because Badger doesn't preserve wrapped errors.
+func isSystemError(err error) bool {
+	text := err.Error()
+	for _, code := range []unix.Errno{unix.EACCES, unix.EPERM, unix.EROFS, unix.ENOSPC, unix.EDQUOT, unix.EMFILE,
+		unix.ENFILE, unix.ENOMEM, unix.EWOULDBLOCK, unix.EIO} {
+		if strings.Contains(text, code.Error()) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,188 @@
+// Package retention tracks which earlier states of a store must remain readable.
+package retention
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/epaxos/epaxos/storage"
+)
+
+// Tracker keeps track of the earlier states that must remain readable. The floor is the oldest group with a state that
+// can still be read. A compaction might already have deleted values that were replaced before the floor. Thus, the
+// floor never decreases, and only states above it can be held or pinned.
+type Tracker struct {
+	mu        sync.Mutex
+	last      uint64 // the newest group
+	checksum  uint64 // of its state
+	held      uint64 // the group whose state is held durably, or 0
+	heldBytes uint64 // saved since then
+	adopted   uint64 // the group that has replaced the whole state; earlier states are no longer available
+	// generation is the current generation of the state keys. Goroutines that do not save also use it.
+	generation byte
+	floor      uint64
+	pins       []pinCount // ascending by group
+}
+
+type pinCount struct {
+	group uint64
+	count int
+}
+
+// Restore initializes holds after a start. States before the held one might be gone.
+func (t *Tracker) Restore(last, held uint64, generation byte) {
+	t.last, t.held, t.generation = last, held, generation
+	t.raiseFloor()
+}
+
+// RestoreChecksum sets the checksum of the newest state. Like Restore, it must precede all concurrent calls.
+func (t *Tracker) RestoreChecksum(checksum uint64) { t.checksum = checksum }
+
+// Held returns the group whose state is held durably, or 0.
+func (t *Tracker) Held() (group uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.held
+}
+
+// Floor returns the oldest group whose state can be read.
+func (t *Tracker) Floor() (group uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.floor
+}
+
+// WhileAvailable calls f with the generation of the state at group at, or returns storage.ErrGone if the changes
+// between the two groups are not available. The floor does not rise during the call. f must not use the tracker.
+func (t *Tracker) WhileAvailable(since, at uint64, f func(generation byte) error) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.check(since, at); err != nil {
+		return err
+	}
+	return f(t.generation)
+}
+
+// Publish makes a group the newest one, and returns the new floor. The group must already be durable.
+func (t *Tracker) Publish(number uint64, batch storage.Batch, generation byte, checksum uint64) (floor uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.last, t.generation, t.checksum = number, generation, checksum
+	t.held = batch.Hold.HeldAfter(t.held, number, batch.Adopt)
+	t.heldBytes += uint64(batch.Bytes())
+	if t.held == 0 || t.held == number {
+		t.heldBytes = 0
+	}
+	if batch.Adopt {
+		t.adopted = number
+	}
+	return t.raiseFloor()
+}
+
+// raiseFloor raises the floor to the oldest state that is held or pinned.
+func (t *Tracker) raiseFloor() uint64 {
+	to := t.last
+	if t.held > 0 {
+		to = min(to, t.held)
+	}
+	for _, p := range t.pins {
+		if p.group >= t.adopted {
+			to = min(to, p.group)
+			break
+		}
+	}
+	t.floor = max(t.floor, to)
+	return t.floor
+}
+
+// FloorReached reports whether states before a group can no longer be read.
+func (t *Tracker) FloorReached(group uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.floor >= group
+}
+
+// Pin pins the newest state, and returns its group.
+func (t *Tracker) Pin() (group uint64) {
+	group, _ = t.PinWithChecksum()
+	return group
+}
+
+// PinWithChecksum is like Pin, but also returns the checksum of the state.
+func (t *Tracker) PinWithChecksum() (group, checksum uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if n := len(t.pins); n == 0 || t.pins[n-1].group != t.last {
+		t.pins = append(t.pins, pinCount{group: t.last})
+	}
+	t.pins[len(t.pins)-1].count++
+	return t.last, t.checksum
+}
+
+// PinAt pins the state of an earlier group, provided that it can still be read.
+func (t *Tracker) PinAt(group uint64) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.check(0, group); err != nil {
+		return err
+	}
+	at, found := t.findPin(group)
+	if !found {
+		t.pins = slices.Insert(t.pins, at, pinCount{group: group})
+	}
+	t.pins[at].count++
+	return nil
+}
+
+// findPin returns the index of the pin of a group, or where to insert it.
+func (t *Tracker) findPin(group uint64) (at int, found bool) {
+	return slices.BinarySearchFunc(t.pins, group, func(p pinCount, group uint64) int { return cmp.Compare(p.group, group) })
+}
+
+// CheckAvailable returns an error if a pinned state is no longer available, because another state has been adopted. It should
+// be called after reading. If it returns nil, the result was correct.
+func (t *Tracker) CheckAvailable(group uint64) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.check(0, group)
+}
+
+// Unpin removes one pin of a group, and returns the new floor.
+func (t *Tracker) Unpin(group uint64) (floor uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	at, found := t.findPin(group)
+	if !found {
+		panic(fmt.Sprintf("storage: unpin of group %d, which is not pinned", group))
+	}
+	if t.pins[at].count--; t.pins[at].count == 0 {
+		t.pins = slices.Delete(t.pins, at, at+1)
+	}
+	return t.raiseFloor()
+}
+
+// check returns an error if the changes between two groups are not available. mu must be held.
+func (t *Tracker) check(since, at uint64) error {
+	switch {
+	case at > t.last:
+		return fmt.Errorf("%w: group %d does not exist yet, the newest is %d", storage.ErrGone, at, t.last)
+	case at < t.floor || at < t.adopted:
+		return fmt.Errorf("%w: group %d is no longer available, the oldest is %d", storage.ErrGone, at, t.floor)
+	case since > at:
+		return fmt.Errorf("%w: changes since group %d as of group %d", storage.ErrGone, since, at)
+	case since > 0 && since < t.floor:
+		return fmt.Errorf("%w: the changes since group %d are no longer available, the oldest group is %d",
+			storage.ErrGone, since, t.floor)
+	}
+	return nil
+}
+
+// FillUsage returns u with the fields about the held state.
+func (t *Tracker) FillUsage(u storage.Usage) storage.Usage {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	u.Held, u.HeldBytes = t.held, t.heldBytes
+	return u
+}

@@ -1,0 +1,307 @@
+// Package memstore implements storage.Store in memory, with simulated crashes and disk failures. It is not a stable
+// API.
+package memstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/internal/retention"
+)
+
+// Options configures a Memory. Zero values mean the defaults.
+type Options struct {
+	// The method of the same name returns BatchBytesMax. The default is that of a Badger with default options.
+	BatchBytesMax int
+	// SaveBytesMax is the size of the largest batch.
+	SaveBytesMax int
+}
+
+// Store is a deterministic Store without a disk, which is used for simulations. It can also simulate crashes and
+// disk failures. In addition to Save, there is Begin, which writes a batch, and Sync, which makes it durable. This
+// allows a crash to happen in between. A batch cannot be read before Sync.
+//
+// Unless the documentation of Store says otherwise, only one goroutine should use a Memory.
+type Store struct {
+	opts        Options
+	unsynced    []storage.Batch // written, not synced
+	damaged     map[uint64]bool
+	injectedErr error // returned by the next Save
+	stopErr     error
+
+	mu            sync.Mutex // protects what other goroutines read; the goroutine that saves only locks it to write
+	first         uint64     // the oldest group kept
+	groups        [][]byte   // group n is at n-first
+	keys          []string   // keys of state, ascending
+	state         map[string][]byte
+	full          bool
+	sharedStopErr error // dead, for other goroutines
+	retention     retention.Tracker
+	oldValues     []oldValue
+	staged        *stagedState // nil if nothing is staged
+}
+
+var _ storage.Store = (*Store)(nil)
+
+// New returns an empty store.
+func New(o Options) *Store {
+	if o.BatchBytesMax == 0 {
+		o.BatchBytesMax = storage.BatchBytesMax(0)
+	}
+	if o.SaveBytesMax == 0 {
+		o.SaveBytesMax = storage.SaveBytesMax
+	}
+	return &Store{opts: o, first: 1, state: map[string][]byte{}, damaged: map[uint64]bool{}}
+}
+
+// BatchBytesMax returns the size up to which a store on disk would save a batch in one transaction.
+func (s *Store) BatchBytesMax() int { return s.opts.BatchBytesMax }
+
+// Save implements Store.
+func (s *Store) Save(batch storage.Batch) error {
+	if err := s.Begin(batch); err != nil {
+		return err
+	}
+	return s.Sync()
+}
+
+// Begin writes a batch without making it durable. It returns the same errors as Save.
+func (s *Store) Begin(batch storage.Batch) error {
+	if err := s.checkRunning(); err != nil {
+		return err
+	}
+	kept := len(s.groups)
+	for i := range s.unsynced {
+		kept += 1 - s.unsynced[i].DropGroups
+	}
+	if err := batch.Validate(s.opts.SaveBytesMax, uint64(kept)); err != nil {
+		return err
+	}
+	if batch.Adopt && !s.canAdopt() {
+		return storage.ErrNotStaged
+	}
+	if err := s.checkSpace(); err != nil {
+		return err
+	}
+	if s.injectedErr != nil {
+		return s.fail(fmt.Errorf("storage: save group %d: %w", s.LastGroup()+1, s.injectedErr))
+	}
+	s.unsynced = append(s.unsynced, batch.Clone())
+	return nil
+}
+
+// canAdopt reports whether there is a staged state that no unsynced batch is adopting.
+func (s *Store) canAdopt() bool {
+	return s.staged != nil && !slices.ContainsFunc(s.unsynced, func(b storage.Batch) bool { return b.Adopt })
+}
+
+func (s *Store) checkSpace() error {
+	if s.full {
+		return fmt.Errorf("%w: the simulated disk is full", storage.ErrNoSpace)
+	}
+	return nil
+}
+
+// fail ensures that all later calls will fail.
+func (s *Store) fail(err error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.stopErr, s.sharedStopErr = err, err
+	return err
+}
+
+// Sync makes all written batches durable, in order.
+func (s *Store) Sync() error {
+	if err := s.checkRunning(); err != nil {
+		return err
+	}
+	s.applyUnsynced()
+	return nil
+}
+
+func (s *Store) applyUnsynced() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, batch := range s.unsynced {
+		s.groups = append(s.groups[batch.DropGroups:], batch.Group)
+		s.first += uint64(batch.DropGroups)
+		number := s.lastGroup()
+		if batch.Adopt {
+			s.keys, s.state = s.staged.keys, s.staged.state
+			s.staged, s.oldValues = nil, nil
+		}
+		for _, w := range batch.Writes {
+			s.write(number, w)
+		}
+		s.discardOldValues(s.retention.Publish(number, batch, 0, 0))
+	}
+	s.unsynced = nil
+}
+
+func (s *Store) write(number uint64, w storage.Write) {
+	key := string(w.Key)
+	at, found := slices.BinarySearch(s.keys, key)
+	s.oldValues = append(s.oldValues, oldValue{group: number, key: key, value: s.state[key], found: found})
+	switch {
+	case w.Delete && found:
+		s.keys = slices.Delete(s.keys, at, at+1)
+		delete(s.state, key)
+	case !w.Delete:
+		if !found {
+			s.keys = slices.Insert(s.keys, at, key)
+		}
+		s.state[key] = w.Value
+	}
+}
+
+// Get implements Store.
+func (s *Store) Get(key []byte) (value []byte, found bool, err error) {
+	if err := s.checkRunning(); err != nil {
+		return nil, false, err
+	}
+	value, found = s.state[string(key)]
+	return bytes.Clone(value), found, nil
+}
+
+// Scan implements Store.
+func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	if err := s.checkRunning(); err != nil {
+		return err
+	}
+	at, _ := slices.BinarySearch(s.keys, string(from))
+	for _, key := range s.keys[at:] {
+		if to != nil && key >= string(to) {
+			return nil
+		}
+		if err := visit([]byte(key), bytes.Clone(s.state[key])); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Checksum implements Store. It reads the whole state.
+func (s *Store) Checksum() (checksum uint64) {
+	for _, key := range s.keys {
+		checksum += storage.EntryHash([]byte(key), s.state[key])
+	}
+	return checksum
+}
+
+// Groups implements Store.
+func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
+	if err := s.checkRunning(); err != nil {
+		return err
+	}
+	for i, group := range s.groups {
+		number := s.first + uint64(i)
+		if s.damaged[number] {
+			return fmt.Errorf("%w: group %d does not fit its checksum", storage.ErrDamaged, number)
+		}
+		if err := visit(number, bytes.Clone(group)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// LastGroup implements Store.
+func (s *Store) LastGroup() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lastGroup()
+}
+
+func (s *Store) lastGroup() uint64 { return s.first + uint64(len(s.groups)) - 1 }
+
+// Usage implements Store. Sizes do not include any overhead, and the free space is either unlimited or 0.
+func (s *Store) Usage() storage.Usage {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	u := storage.Usage{GroupFirst: s.first, GroupLast: s.lastGroup(), FreeBytes: math.MaxUint64}
+	if s.full {
+		u.FreeBytes = 0
+	}
+	for _, group := range s.groups {
+		u.DiskBytes += uint64(len(group))
+	}
+	for _, key := range s.keys {
+		u.DiskBytes += uint64(len(key) + len(s.state[key]))
+	}
+	return s.retention.FillUsage(u)
+}
+
+// Close implements Store. Batches that were not synced are lost.
+func (s *Store) Close() error {
+	_ = s.fail(storage.ErrClosed)
+	return nil
+}
+
+// Crash simulates a crash of the process, and returns the store that will be found after a restart. It contains the
+// data that was synced. If keepUnsynced is true, it also contains what was only written, since both can happen. The
+// store might still be damaged or full. From now on, the old store returns ErrClosed.
+func (s *Store) Crash(keepUnsynced bool) *Store {
+	if keepUnsynced {
+		s.applyUnsynced()
+	}
+	successor := &Store{
+		opts: s.opts, first: s.first, groups: s.groups, keys: s.keys, state: s.state,
+		damaged: s.damaged, full: s.full, staged: s.staged, oldValues: s.oldValues,
+	}
+	successor.restart(s.retention.Held())
+	_ = s.fail(storage.ErrClosed)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.groups, s.keys, s.state, s.damaged, s.unsynced = nil, nil, nil, map[uint64]bool{}, nil
+	s.staged, s.oldValues = nil, nil
+	return successor
+}
+
+// Clone returns a copy of the durable data, like a backup of the disk.
+func (s *Store) Clone() *Store {
+	c := New(s.opts)
+	c.full, c.first = s.full, s.first
+	c.keys = slices.Clone(s.keys)
+	c.groups = slices.Clone(s.groups) // groups and values are never modified
+	for _, key := range s.keys {
+		c.state[key] = s.state[key]
+	}
+	c.oldValues = slices.Clone(s.oldValues)
+	c.restart(s.retention.Held())
+	if s.staged != nil {
+		c.staged = s.staged.clone()
+	}
+	for number := s.first; number <= s.LastGroup(); number++ {
+		if s.damaged[number] {
+			c.damaged[number] = true
+		}
+	}
+	return c
+}
+
+// FailNextSave makes the next call to Save or Begin return err. The store can no longer be used after that, as after
+// a failed sync.
+func (s *Store) FailNextSave(err error) {
+	if err == nil {
+		err = errors.New("injected failure")
+	}
+	s.injectedErr = err
+}
+
+// SetFull makes Save return ErrNoSpace until Full is called with false.
+func (s *Store) SetFull(full bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.full = full
+}
+
+// Corrupt damages a group, so that Groups will return ErrDamaged when it reaches it. The damage remains after a
+// Crash.
+func (s *Store) Corrupt(number uint64) { s.damaged[number] = true }
+
+func (s *Store) checkRunning() error { return storage.StoppedError(s.stopErr) }
