@@ -43,7 +43,7 @@ type CommandInfo struct {
 	Limit        string      `json:"limit,omitempty"`        // the setting that has delayed it in the queue
 	Stalled      int64       `json:"stalled_us,omitempty"`   // how long its leader did nothing: no disk, or no CPU time
 	Fast         bool        `json:"fast,omitempty"`         // it was committed on the fast path
-	Disputed     bool        `json:"disputed,omitempty"`     // another write to the same key has made it take the slow path
+	Disputed     bool        `json:"disputed,omitempty"`     // another write to the same key has forced the slow path
 	LastVote     ReplicaID   `json:"last_vote,omitempty"`    // the replica that completed the quorum
 	MissingVotes []ReplicaID `json:"silent,omitempty"`       // replicas that have not voted yet
 	Recovered    ReplicaID   `json:"recovered_by,omitempty"` // the replica that continued it after the leader

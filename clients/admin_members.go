@@ -61,7 +61,8 @@ func (m *Members) Remove(id ReplicaID) {
 	m.Voters, m.Learners = slices.DeleteFunc(m.Voters, is), slices.DeleteFunc(m.Learners, is)
 }
 
-// SetFaultTolerance sets F and E. If they are negative, they become the largest possible values for the number of voters.
+// SetFaultTolerance sets F and E. If they are negative, they become the largest possible values for the number of
+// voters.
 func (m *Members) SetFaultTolerance(f, e int) {
 	if m.F, m.E = f, e; f < 0 {
 		m.F = (len(m.Voters) - 1) / 2
@@ -132,7 +133,7 @@ func (a Admin) Members(ctx context.Context) (Members, error) {
 	}
 }
 
-// statusTimeout is how long to wait for the status of a replica that might be down.
+// statusTimeout is how long to wait for the status of a replica that may be down.
 const statusTimeout = 3 * time.Second
 
 // fetchStatuses requests the status of members until enough have responded.
@@ -166,9 +167,9 @@ type changeOptions struct{ force bool }
 // remain.
 func Force() ChangeOption { return func(o *changeOptions) { o.force = true } }
 
-// ChangeMembers begins the next epoch with different members, and returns them. next should be a changed copy of the
-// result of Members. If someone else has changed the members since then, nothing happens and ErrSuperseded is
-// returned. For most programs, AddMember, PromoteMember, UpdateMember and RemoveMember are sufficient.
+// ChangeMembers begins the next epoch with different members, and returns them. next must be a changed copy of the
+// result of Members. If someone else has changed the members since then, nothing happens and ErrSuperseded is returned.
+// For most programs, AddMember, PromoteMember, UpdateMember and RemoveMember are sufficient.
 func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...ChangeOption) (Members, error) {
 	next = next.Clone()
 	next.Epoch++
@@ -196,7 +197,8 @@ func (a Admin) ChangeMembers(ctx context.Context, next Members, options ...Chang
 	requestCtx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	control := wire.Control{Kind: wire.ControlReconfigure, Members: &record}
-	reply, err := a.client.start(requestCtx, Request{Payload: wire.AppendControl(nil, &control)}, wire.RequestControl).Wait()
+	request := Request{Payload: wire.AppendControl(nil, &control)}
+	reply, err := a.client.start(requestCtx, request, wire.RequestControl).Wait()
 	if err != nil {
 		if OutcomeOf(err) != Unknown {
 			return Members{}, err
@@ -223,8 +225,8 @@ func changeRefusedError(reason string, causes ...error) error {
 	return &Error{Code: CodeInvalid, Outcome: NotApplied, Detail: reason, causes: causes}
 }
 
-// checkMembers returns an error if the running replicas would not be able to form a quorum after the change, or if
-// only one of several voters would remain.
+// checkMembers returns an error if the running replicas could not form a quorum after the change, or if only one of
+// several voters would remain.
 func (a Admin) checkMembers(ctx context.Context, next *Members) error {
 	need := len(next.Voters) - next.F
 	running := a.fetchStatuses(ctx, next.Voters, need)
@@ -241,8 +243,8 @@ func (a Admin) checkMembers(ctx context.Context, next *Members) error {
 	return nil
 }
 
-// sameQuorums reports whether only addresses, names, learners or e differ. If a quorum is running now, it will also be
-// one after the change. We need this when all replicas have moved, because we cannot reach them at their old addresses.
+// sameQuorums reports whether only addresses, names, learners or e differ. If a quorum is running now, it is also one
+// after the change. We need this when all replicas have moved, because we cannot reach them at their old addresses.
 func sameQuorums(now, next *Members) bool {
 	return now.F == next.F && slices.EqualFunc(now.Voters, next.Voters, func(a, b Member) bool {
 		return a.Replica == b.Replica
@@ -289,8 +291,8 @@ func (a Admin) AddMember(ctx context.Context, member Member, options ...ChangeOp
 	return a.ChangeMembers(ctx, next, options...)
 }
 
-// PromoteMember waits until a learner has caught up, makes it a voter, and waits until it is able to vote. If only
-// the last step fails, the new members are returned together with the error.
+// PromoteMember waits until a learner has caught up, makes it a voter, and waits until it can vote. If only the last
+// step fails, the new members are returned together with the error.
 func (a Admin) PromoteMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
 	if err := a.AwaitMember(ctx, id, RoleLearner, nil); err != nil {
 		return Members{}, err
@@ -335,7 +337,7 @@ func (m *Members) Update(id ReplicaID, addr, name string) {
 	}
 }
 
-// RemoveMember removes a replica. If it is running, it will stop by itself. Its directory must never be used again.
+// RemoveMember removes a replica. If it is running, it stops by itself. Its directory must never be used again.
 func (a Admin) RemoveMember(ctx context.Context, id ReplicaID, options ...ChangeOption) (Members, error) {
 	next, _, isVoter, err := a.findMember(ctx, id)
 	if err != nil {

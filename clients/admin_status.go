@@ -178,8 +178,8 @@ type TransferStatus struct {
 	Source    ReplicaID `json:"source,omitempty"` // the replica that sends its state to this one at present
 	Whole     bool      `json:"whole,omitempty"`  // a full transfer, not only the changes
 	Bytes     uint64    `json:"bytes,omitempty"`  // of the current transfer, or else of the last one
-	Keys      uint64    `json:"keys,omitempty"`   // the same
-	Rate      uint64    `json:"rate,omitempty"`   // bytes per second, the same
+	Keys      uint64    `json:"keys,omitempty"`   // like the previous field
+	Rate      uint64    `json:"rate,omitempty"`   // bytes per second of that transfer
 	Rounds    uint64    `json:"rounds,omitempty"` // number of finished transfers since the start
 	Failed    string    `json:"failed,omitempty"` // why the last transfer failed
 	LagGroups uint64    `json:"lag_groups"`       // for learners: number of log groups that the source is ahead,

@@ -14,7 +14,7 @@ type User struct {
 	Name  string   `json:"name"`
 	Admin bool     `json:"admin"`           // everything, also changes of members and users, and backups
 	Read  []string `json:"read,omitempty"`  // prefixes of keys; an empty string means all keys
-	Write []string `json:"write,omitempty"` // the same
+	Write []string `json:"write,omitempty"` // like the previous field
 
 	// Quota limits the bytes of all keys and values with a prefix of Write, see ErrQuota. Writes in flight may exceed it.
 	// Zero means no limit. Administrators cannot have one.
@@ -36,8 +36,8 @@ var ErrQuota = errors.New("storage quota exceeded")
 func (a Admin) Users(ctx context.Context) ([]User, error) { return a.changeUser(ctx, nil) }
 
 // SetUser sets the rights of a user. A user without any rights is removed. When SetUser has returned, the new rights
-// apply to all linearizable reads and all writes. Stale reads, session reads and watches will use them as soon as
-// their replica has executed the change.
+// apply to all linearizable reads and all writes. Stale reads, session reads and watches use them as soon as their
+// replica has executed the change.
 //
 // If the user loses any right, all sessions, leases and snapshots of this user end. The keys of the leases are deleted
 // about ten seconds after their last renewal, which may be at once. A removal also disconnects the user and revokes all

@@ -44,8 +44,8 @@ func TestOnARealSocket(t *testing.T) {
 	}
 }
 
-// BenchmarkEcho measures the client, the gateway and two QUIC stacks in one process, using loopback. The proposer
-// doesn't do any work.
+// BenchmarkEcho measures the client, the gateway and two QUIC stacks in one process, using loopback. The proposer does
+// not do any work.
 func BenchmarkEcho(b *testing.B) {
 	for _, inFlight := range []int{1, 16, 128} {
 		b.Run(fmt.Sprintf("inflight=%d", inFlight), func(b *testing.B) {

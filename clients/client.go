@@ -34,7 +34,7 @@ type Client struct {
 	timerIdle atomic.Bool          // the timer loop only waits for the next probe
 	timerWake chan struct{}        // wakes the timer loop
 
-	// mu must be locked before a session's mu. Neither of them is held while an operation is being finished.
+	// mu must be locked before the mu of a conn. Neither of them is held while an operation is being finished.
 	mu            sync.Mutex
 	closed        bool
 	cluster       [16]byte // all zero until known
@@ -45,10 +45,10 @@ type Client struct {
 	epoch         epaxos.Epoch   // of members, the newest we know of; 0 if unknown
 	history       epaxos.History // the newest we know of; we do not use replicas of earlier ones
 	selector      selector
-	waiting       []*Future // queued operations without a session
+	waiting       []*Future // queued operations without a connection
 	forbiddenErr  *Error    // why a replica has rejected the user; nil if one has accepted the user since
 
-	session    *session     // the client's session
+	session    *session     // makes writes take effect exactly once
 	sessionOps atomic.Int32 // session operations in flight; they take no slots
 
 	changedEpoch atomic.Uint64 // the last epoch that ChangeMembers has begun

@@ -180,7 +180,7 @@ func TestClose(t *testing.T) {
 }
 
 // TestUnsentRequestsMoveToAnotherReplica uses a replica that stops reading. Requests that were still in the client's
-// queue should be sent to another replica. An unknown outcome should be reported for those that might have been read.
+// queue must be sent to another replica. An unknown outcome must be reported for those that may have been read.
 func TestUnsentRequestsMoveToAnotherReplica(t *testing.T) {
 	for name, policy := range map[string]clients.Policy{
 		"when the replica is suspected": {},

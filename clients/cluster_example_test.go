@@ -35,7 +35,7 @@ func exampleEndpoints() (endpoints []string, config *tls.Config) {
 	return c.access.Endpoints, c.access.TLS
 }
 
-// withExamples stops the examples' cluster after the tests, to ensure that goleak only finds leaked goroutines.
+// withExamples stops the examples' cluster after the tests, so that goleak only finds leaked goroutines.
 type withExamples struct{ *testing.M }
 
 func (w withExamples) Run() int {
@@ -55,7 +55,7 @@ func dialExample(options ...clients.Option) *clients.Client {
 	return must(clients.Dial(context.Background(), endpoints, append(options, clients.WithTLS(config))...))
 }
 
-// A single endpoint is sufficient, because the replicas will announce the other ones.
+// A single endpoint is sufficient, because the replicas announce the other ones.
 func ExampleDial() {
 	endpoints, config := exampleEndpoints() // the addresses of the replicas, the client's certificate and the cluster's authority
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -152,7 +152,7 @@ func ExampleConsistency() {
 	for _, readOptions := range []clients.ReadOption{clients.Linearizable, clients.SessionConsistent} {
 		fmt.Printf("%s\n", must(client.Get(ctx, "choice", readOptions)).Value)
 	}
-	// The last write of this client might not be included in a stale read. Every write that was acknowledged before the
+	// The last write of this client may be missing from a stale read. Every write that was acknowledged before the
 	// returned age is included. The age is negative if the replica cannot determine it.
 	if result := must(client.Get(ctx, "choice", clients.Stale)); result.Age > time.Minute {
 		fmt.Println("too old")

@@ -23,21 +23,21 @@ const (
 	flushBytes = 12 << 10
 	// readBufferBytes is the size of the read buffer.
 	readBufferBytes = 32 << 10
-	// Probes have to be padded, because a restarted replica will only respond to longer packets with a stateless reset.
-	// This allows us to detect a restart with the next probe.
+	// Probes are padded, because a restarted replica only responds to longer packets with a stateless reset. Thus, the
+	// next probe detects a restart.
 	probePadding = 64
 	// frameOverhead is an upper bound for the size of a request's frame without its payload.
 	frameOverhead = 128
 )
 
-// PayloadMax is the largest payload of a request, in bytes. The largest possible payload might be slightly smaller,
+// PayloadMax is the largest payload of a request, in bytes. The largest possible payload may be slightly smaller,
 // because the keys of the request count against the same limit.
 const PayloadMax = wire.CommandMax
 
 // connection is a stream to one replica, with a queue and two goroutines, one for writing and one for reading.
 //
-// Invariants, under mu: queue contains the operations that have not been sent yet, in order; open contains those in
-// flight, by ID; both are empty if the connection is dead.
+// Invariants, under mu: queue contains the operations that have not been sent yet, in order; inFlight contains those in
+// flight, by ID; both are empty if the connection is closed.
 type conn struct {
 	client   *Client
 	quicConn *quic.Conn
@@ -48,7 +48,7 @@ type conn struct {
 	helloRTT time.Duration    // round trip of the hello
 
 	wake chan struct{} // wakes the writer
-	done chan struct{} // closed when the connection is dead
+	done chan struct{} // closed when the connection is closed
 
 	mu               sync.Mutex
 	closed           bool
@@ -56,7 +56,7 @@ type conn struct {
 	inFlight         map[uint64]attempt
 	hedged           map[uint64]attempt // sent here, but another connection is now responsible for them
 	lastProgress     time.Time          // of the last result that needed a quorum
-	watchPolls       int                // number of watches in open; they normally stay open for long
+	watchPolls       int                // number of watches in inFlight; they normally stay open for long
 	lastID           uint64
 	probe            probe
 	earliestDeadline time.Time // no operation of this connection has an earlier deadline; zero if there is none
@@ -85,7 +85,7 @@ const (
 	probeSent
 )
 
-// enqueue adds operations that will be sent together. It returns false if the connection is dead.
+// enqueue adds operations that are sent together. It returns false if the connection is closed.
 func (cn *conn) enqueue(futures ...*Future) bool {
 	cn.mu.Lock()
 	if cn.closed {
@@ -103,7 +103,7 @@ func (cn *conn) enqueue(futures ...*Future) bool {
 	return true
 }
 
-// wakeWriter wakes the writer. Since the channel holds one token, no wake-up will be lost.
+// wakeWriter wakes the writer. Since the channel holds one token, no wake-up is lost.
 func (cn *conn) wakeWriter() {
 	select {
 	case cn.wake <- struct{}{}:
@@ -125,8 +125,8 @@ func (cn *conn) startProbe() {
 	}
 }
 
-// writeLoop sends the queue to the stream until the connection ends. All waiting operations are sent in as few writes as
-// possible. This makes batches grow under load, without causing a delay when there is no load.
+// writeLoop sends the queue to the stream until the connection ends. All waiting operations are sent in as few writes
+// as possible. This makes batches grow under load, without causing a delay when there is no load.
 func (cn *conn) writeLoop() {
 	defer cn.client.wg.Done()
 	var buf []byte
@@ -162,8 +162,8 @@ type outgoingRequest struct {
 	future *Future // nil for a probe
 }
 
-// takeBatch moves queued operations, up to flushBytes, to open. Since they might take effect from now on, their state has
-// to be set to stateSent here.
+// takeBatch moves queued operations, up to flushBytes, to inFlight. Since they may take effect from now on, their state
+// becomes stateSent here.
 func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
@@ -202,8 +202,8 @@ func (cn *conn) takeBatch(batch []outgoingRequest) ([]outgoingRequest, bool) {
 
 var padding [probePadding]byte
 
-// appendRequests appends the frames of a batch. The remaining time is sent instead of the deadline, because the replica's
-// clock might be different.
+// appendRequests appends the frames of a batch. The remaining time is sent instead of the deadline, because the
+// replica's clock may be different.
 func appendRequests(buf []byte, batch []outgoingRequest, history epaxos.History) []byte {
 	now := time.Now()
 	for _, b := range batch {
@@ -235,8 +235,8 @@ func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.History)
 	request.Consistency = wire.Consistency(cmp.Or(f.request.Consistency, Linearizable))
 	if f.request.Consistency == SessionConsistent {
 		token := f.request.Token.clone()
-		// It is impossible for the replica to include what the client saw in an earlier history. If the caller's token
-		// belongs to another history, the replica will reject it.
+		// The replica cannot include what the client saw in an earlier history. If the caller's token belongs to another
+		// history, the replica rejects it.
 		if seen := f.client.ReadToken(); seen.token.History == history && (token.isZero() || token.token.History == history) {
 			token.merge(seen.token)
 		}
@@ -261,8 +261,8 @@ func (cn *conn) readLoop() error {
 	}
 }
 
-// handleMessage handles one message. Any message except a response or a hello is an error, because the rest of the stream
-// can't be trusted after a malformed message.
+// handleMessage handles one message. Any message except a response or a hello is an error, because the rest of the
+// stream can't be trusted after a malformed message.
 func (cn *conn) handleMessage(kind wire.MessageType, body []byte) error {
 	switch kind {
 	case wire.TypeClientResponse:
@@ -287,7 +287,8 @@ func (cn *conn) handleMessage(kind wire.MessageType, body []byte) error {
 	}
 }
 
-// handleResponse finds the operation for a response. If it doesn't exist, the operation ended before the response arrived.
+// handleResponse finds the operation for a response. If it does not exist, the operation ended before the response
+// arrived.
 func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	cn.mu.Lock()
 	if cn.probe.state == probeSent && cn.probe.id == response.ID {
@@ -323,7 +324,7 @@ func (cn *conn) handleResponse(response *wire.ClientResponse) {
 	}
 }
 
-// removeInFlight removes an operation from open. mu must be held.
+// removeInFlight removes an operation from inFlight. mu must be held.
 func (cn *conn) removeInFlight(id uint64, f *Future) {
 	delete(cn.inFlight, id)
 	if f.isWatchPoll() {
@@ -340,14 +341,16 @@ type connStats struct {
 }
 
 // expireOverdue fails the operations that have passed their deadline. If full is set, all contexts are checked as well.
-// Otherwise, the operations are only checked if a deadline might have passed.
+// Otherwise, the operations are only checked if a deadline may have passed.
 func (cn *conn) expireOverdue(now time.Time, full bool) connStats {
 	var ended []expiredOp
 	cn.mu.Lock()
 	if full || !cn.earliestDeadline.IsZero() && !now.Before(cn.earliestDeadline) {
 		ended = cn.collectExpired(now)
 	}
-	stats := connStats{inFlight: len(cn.inFlight) + len(cn.hedged) - cn.watchPolls, answered: cn.answered, failed: cn.failed}
+	stats := connStats{
+		inFlight: len(cn.inFlight) + len(cn.hedged) - cn.watchPolls, answered: cn.answered, failed: cn.failed,
+	}
 	if cn.probe.state != probeIdle {
 		stats.probeAge = now.Sub(cn.probe.since)
 	}
@@ -363,8 +366,8 @@ type expiredOp struct {
 	cause  error
 }
 
-// collectExpired removes finished and overdue operations, returns the overdue ones, and updates earliest. mu must be
-// held.
+// collectExpired removes finished and overdue operations, returns the overdue ones, and updates earliestDeadline. mu
+// must be held.
 func (cn *conn) collectExpired(now time.Time) []expiredOp {
 	var ended []expiredOp
 	cn.earliestDeadline = time.Time{}
@@ -401,8 +404,8 @@ func (cn *conn) collectExpired(now time.Time) []expiredOp {
 	return ended
 }
 
-// takeReroutable returns the operations that can be sent to another replica without doing any harm. These are the ones that
-// have not been sent yet and those that can be repeated.
+// takeReroutable returns the operations that can be sent to another replica without doing any harm. These are the ones
+// that have not been sent yet and those that can be repeated.
 func (cn *conn) takeReroutable() []*Future {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()

@@ -33,7 +33,7 @@ type dialer struct {
 	endpoint string
 	isSeed   bool // passed to Dial, not announced by a replica
 	attempts int
-	wakeup   chan struct{} // signals that the result of prospect may have changed
+	wakeup   chan struct{} // signals that the result of dialStateOf may have changed
 
 	// Under the client's mu.
 	refused bool      // the last attempt failed permanently
@@ -106,7 +106,7 @@ func (d *dialer) sleep(pause time.Duration) bool {
 	}
 }
 
-// awaitWakeup waits until the dialer might be needed. It returns false if the client is closed.
+// awaitWakeup waits until the dialer may be needed. It returns false if the client is closed.
 func (d *dialer) awaitWakeup() bool {
 	select {
 	case <-d.wakeup:
@@ -167,8 +167,10 @@ func (d *dialer) connect() (*conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", d.endpoint, explainDialError(err))
 	}
-	// The handshake does not end before the connection. Close must not have to wait for a silent replica.
-	stop := context.AfterFunc(c.ctx, func() { clientproto.Close(quicConn, clientproto.CloseDone, "the client was closed") })
+	// Closing the connection interrupts the handshake, so that Client.Close does not wait for a silent replica.
+	stop := context.AfterFunc(c.ctx, func() {
+		clientproto.Close(quicConn, clientproto.CloseDone, "the client was closed")
+	})
 	cn, err := d.handshake(quicConn)
 	stop()
 	if err != nil {
@@ -240,8 +242,8 @@ func helloFrame(c *Client) []byte {
 	})
 }
 
-// explainDialError adds advice to TLS errors, because with TLS, the rejected side does not learn the reason. It turns the
-// rejection of a user into an *Error.
+// explainDialError adds advice to TLS errors, because with TLS, the rejected side does not learn the reason. It turns
+// the rejection of a user into an *Error.
 func explainDialError(err error) error {
 	if closed, ok := errors.AsType[*quic.ApplicationError](err); ok && closed.ErrorCode == clientproto.CloseForbidden {
 		return &Error{Code: CodeForbidden, Outcome: NotApplied, Detail: closed.ErrorMessage, causes: []error{err}}
@@ -270,8 +272,8 @@ func isPermanent(err error) bool {
 	return ok && closed.Remote && clientproto.Permanent(closed.ErrorCode)
 }
 
-// resolveEndpoint returns the address of an endpoint, and the host name to be used for the certificate check. Since it might
-// not be possible to reach some addresses of the host, they are used in turn, IPv4 first.
+// resolveEndpoint returns the address of an endpoint, and the host name for the certificate check. Since some addresses
+// of the host may be unreachable, they are used in turn, IPv4 first.
 func resolveEndpoint(ctx context.Context, endpoint string, attempt int) (*net.UDPAddr, string, error) {
 	host, service, err := net.SplitHostPort(endpoint)
 	if err != nil {

@@ -9,14 +9,14 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// errNotMember is used to end the connection to a replica that is not a member, or is no longer one.
+// errNotMember ends the connection to a replica that is not a member, or is no longer one.
 var errNotMember = errors.New("the replica is not a member of the cluster")
 
-// updateMembers applies the members that a replica announced, unless they are outdated. It connects to new members, forgets
-// the endpoints of removed ones and returns the connections of removed members, which will not get any new operations.
-// mu must be held. After unlocking it, relieve should be called with the result.
+// updateMembers applies the members that a replica announced, unless they are outdated. It connects to new members,
+// forgets the endpoints of removed ones and returns the connections of removed members, which get no new operations. mu
+// must be held. After unlocking it, the caller must pass the result to rerouteAll.
 //
-// Hellos without an epoch might be of any age, so they can only be used to add members.
+// Hellos without an epoch may be of any age, so they only add members.
 func (c *Client) updateMembers(hello *wire.ServerHello) (removed []*conn) {
 	if hello.History > c.history {
 		removed = c.switchHistory(hello.History)
@@ -39,8 +39,8 @@ func (c *Client) updateMembers(hello *wire.ServerHello) (removed []*conn) {
 	return removed
 }
 
-// switchHistory starts a new history of the cluster, which was restored or continued by one replica. Its epochs might start
-// from the beginning, so the members have to be forgotten. The connections with replicas in the old history are
+// switchHistory starts a new history of the cluster, which was restored or continued by one replica. Its epochs may
+// start from the beginning, so the members are forgotten. The connections with replicas in the old history are
 // returned. mu must be held.
 func (c *Client) switchHistory(history epaxos.History) (removed []*conn) {
 	if c.history != 0 {
@@ -66,8 +66,8 @@ func (c *Client) drainConns(match func(*conn) bool) (removed []*conn) {
 	return removed
 }
 
-// rerouteAll moves operations from removed members to other replicas if this is safe. The removed members will still
-// respond to the rest. The timer loop closes their connections when nothing is in flight.
+// rerouteAll moves operations from removed members to other replicas if this is safe. The removed members still respond
+// to the rest. The timer loop closes their connections when nothing is in flight.
 func (c *Client) rerouteAll(removed []*conn) {
 	for _, cn := range removed {
 		for _, f := range cn.takeReroutable() {
@@ -79,12 +79,12 @@ func (c *Client) rerouteAll(removed []*conn) {
 	}
 }
 
-// isMember reports whether a replica might be a member, as far as we know. mu must be held.
+// isMember reports whether a replica may be a member, as far as we know. mu must be held.
 func (c *Client) isMember(replica ReplicaID) bool {
 	return c.epoch == 0 || slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool { return m.Replica == replica })
 }
 
-// isVoter reports whether a replica might be a voter, as far as we know. mu must be held.
+// isVoter reports whether a replica may be a voter, as far as we know. mu must be held.
 func (c *Client) isVoter(replica ReplicaID) bool {
 	return !slices.ContainsFunc(c.members, func(m wire.MemberInfo) bool {
 		return m.Replica == replica && m.Role != wire.RoleVoter
@@ -100,9 +100,9 @@ const (
 	dialObsolete
 )
 
-// dialStateOf decides whether a dialer is needed. If an endpoint was passed to Dial but belongs to a removed member, it is
-// a last resort. It should only be used if no other replica is connected, since its name might refer to a different
-// replica by now.
+// dialStateOf decides whether a dialer is needed. If an endpoint was passed to Dial but belongs to a removed member, it
+// is a last resort. It is only used if no other replica is connected, since its name may refer to a different replica
+// by now.
 func (c *Client) dialStateOf(d *dialer) dialState {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -111,7 +111,7 @@ func TestClientLeavesRemovedMembers(t *testing.T) {
 		time.Sleep(100 * ms)
 		before := w.replicas[3].proposer.count()
 
-		// Another replica announces the new epoch first. The client should use the newest epoch.
+		// Another replica announces the new epoch first. The client must use the newest epoch.
 		w.replicas[1].gateway.SetMembers(2, w.memberInfos(1, 2))
 		if reply, err := read.Wait(); err != nil || reply.Replica == 3 {
 			t.Errorf("what only reads went on at the former member: %+v, %v", reply, err)
@@ -183,8 +183,8 @@ func (l *executionCounter) execute(request gateway.Request, done func(gateway.An
 	echo(request, done)
 }
 
-// TestAClusterIsReplacedUnderLoad replaces all members one by one under load, including the one that the client
-// dialed. No operation should fail or be executed twice.
+// TestAClusterIsReplacedUnderLoad replaces all members one by one under load, including the one that the client dialed.
+// No operation must fail or be executed twice.
 func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 10*ms, 20*ms, 30*ms, 40*ms, 50*ms, 60*ms)
@@ -213,7 +213,7 @@ func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 			draining, next := w.replicas[epaxos.ReplicaID(step+1)], epaxos.Epoch(2*step+2)
 			w.announceMembers(next, step+1, step+2, step+3, step+4)
 			time.Sleep(3 * time.Second)
-			// The leaving replica should reject the requests that it has not executed, and all new ones.
+			// The leaving replica must reject the requests that it has not executed, and all new ones.
 			draining.proposer.set(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
 			time.Sleep(50 * ms)
 			w.announceMembers(next+1, step+2, step+3, step+4)
@@ -278,7 +278,7 @@ func TestLearnersGetNoWrites(t *testing.T) {
 }
 
 // TestDialedEndpointIsTheLastResort checks that a client without connections dials the endpoint that was passed to
-// Dial, even if it last belonged to a removed member. Another replica might use it by now.
+// Dial, even if it last belonged to a removed member. Another replica may use it by now.
 func TestDialedEndpointIsTheLastResort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 10*ms, 20*ms)

@@ -16,8 +16,8 @@ import (
 
 const ms = time.Millisecond
 
-// dialThreeReplicas returns a world with replicas at 10, 30 and 60 ms, and a client that is connected to all of them and has
-// already finished its first probes.
+// dialThreeReplicas returns a fake cluster with replicas at 10, 30 and 60 ms, and a client that is connected to all of
+// them and has already finished its first probes.
 func dialThreeReplicas(t *testing.T, opts ...clients.Option) (*fakeCluster, *clients.Client) {
 	t.Helper()
 	w := newFakeCluster(t, 10*ms, 30*ms, 60*ms)
@@ -179,8 +179,8 @@ func TestOnlyReadsAreRepeated(t *testing.T) {
 	})
 }
 
-// TestAStalledReplicaIsLeft checks that a client moves away from a replica that responds to probes but doesn't
-// execute any requests, for example because it is unable to reach a quorum.
+// TestAStalledReplicaIsLeft checks that a client moves away from a replica that responds to probes but does not execute
+// any requests, for example because it cannot reach a quorum.
 func TestAStalledReplicaIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := dialThreeReplicas(t)

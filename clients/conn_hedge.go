@@ -18,8 +18,8 @@ const (
 	hedgeFactor = 3
 	// hedgeDelayInitial is used instead until the first response.
 	hedgeDelayInitial = time.Second
-	// A new client can send hedgeBurstInitial copies. It earns another one for every resultsPerHedge results, and saves up to
-	// hedgeBurstMax of them.
+	// A new client can send hedgeBurstInitial copies. It earns another one for every resultsPerHedge results, and saves up
+	// to hedgeBurstMax of them.
 	hedgeBurstInitial = 32
 	resultsPerHedge   = 10
 	hedgeBurstMax     = inFlightDefault
@@ -76,7 +76,7 @@ func (h *hedger) trySpend() bool {
 	return true
 }
 
-// isHedgeable reports whether any healthy replica should complete the operation in about the usual time.
+// isHedgeable reports whether any healthy replica completes the operation in about the usual time.
 func (f *Future) isHedgeable() bool {
 	r := &f.request
 	return (f.kind == wire.RequestCommand || f.kind == wire.RequestRead || f.sessionUpkeep) &&
@@ -123,7 +123,7 @@ func (cn *conn) hasLargeRequest() bool {
 	return false
 }
 
-// takeHedgeable returns the operations that should be sent to another replica: those that have not been sent yet, and those for
+// takeHedgeable returns the operations to send to another replica: those that have not been sent yet, and those for
 // which the budget allows a copy. There is at most one such copy of each operation.
 func (cn *conn) takeHedgeable() []*Future {
 	cn.mu.Lock()
@@ -155,7 +155,7 @@ func (c *Client) hedgeIfLate(cn *conn, health *connHealth, now time.Time) {
 	}
 	c.mu.Lock()
 	if !health.almostLate {
-		// This replica might be waiting for one that has crashed. We must not choose that one instead.
+		// This replica may be waiting for one that has crashed. We must not choose that one instead.
 		for _, other := range c.conns {
 			other.startProbe()
 		}

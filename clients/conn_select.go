@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// Policy determines when a client should move from one replica to another. Zero fields are set to their defaults.
+// Policy determines when a client moves from one replica to another. Zero fields are set to their defaults.
 type Policy struct {
-	// Ratio and Margin define when another replica is clearly nearer: its round trip must be less than Ratio times that
-	// of the current one, and shorter by at least Margin. The defaults are 0.7 and 2 ms, which ensures that clients do
-	// not move within a site.
+	// Ratio and Margin define when another replica is clearly nearer: its round trip must be less than Ratio times that of
+	// the current one, and shorter by at least Margin. The defaults are 0.7 and 2 ms, so clients do not move within a
+	// site.
 	Ratio  float64
 	Margin time.Duration
 	// Rounds is the number of consecutive probes for which a replica must be clearly nearer before the client moves to
 	// it. The default is 3.
 	Rounds int
-	// SuspectAfter is the time after which a replica should no longer be used if it has not responded to a probe. The
-	// default is 1.5 s.
+	// SuspectAfter is the time after which the client avoids a replica that has not responded to a probe. The default is
+	// 1.5 s.
 	SuspectAfter time.Duration
-	// StallAfter is used for replicas that respond to probes but do not execute operations, for example because they are
-	// unable to reach a quorum. If there is no progress for StallAfter, the replica is avoided for AvoidFor, and longer
-	// each time, up to 16 times AvoidFor. The defaults are 3 s and 2 s.
+	// StallAfter applies to replicas that respond to probes but do not execute operations, for example because they cannot
+	// reach a quorum. If there is no progress for StallAfter, the replica is avoided for AvoidFor, and longer each time,
+	// up to 16 times AvoidFor. The defaults are 3 s and 2 s.
 	StallAfter time.Duration
 	AvoidFor   time.Duration
 	// HedgeAfter is the shortest time without progress after which the client uses another replica until the first one
@@ -43,13 +43,13 @@ func (p Policy) withDefaults() Policy {
 	return p
 }
 
-// penaltyDoublingsMax limits how long a stalled replica will be avoided.
+// penaltyDoublingsMax limits how long a stalled replica is avoided.
 const penaltyDoublingsMax = 4
 
 // selector chooses the replica to be used. It is deterministic, because it only depends on the events and times that
 // are passed to it. It is not safe for concurrent use.
 //
-// Invariants: standings are sorted by replica, and current is 0 or the replica of a standing.
+// Invariants: replicas is sorted by ID, and current is 0 or one of these IDs.
 type selector struct {
 	policy   Policy
 	current  ReplicaID
@@ -68,7 +68,7 @@ type replicaHealth struct {
 	isolated     bool      // does not reach a quorum
 	learner      bool      // never chosen
 	avoidUntil   time.Time // do not use the replica before, because requests failed
-	penalties    int       // number of consecutive holds
+	penalties    int       // number of consecutive penalties
 	nearerStreak int       // number of consecutive probes for which it was clearly nearer than current
 }
 
@@ -103,14 +103,14 @@ func (s *selector) remove(replica ReplicaID) {
 	}
 }
 
-// setDraining records whether the replica is shutting down and clients should no longer use it.
+// setDraining records whether the replica is shutting down.
 func (s *selector) setDraining(replica ReplicaID, draining bool) {
 	if r := s.lookup(replica); r != nil {
 		r.draining = draining
 	}
 }
 
-// setIsolated records whether the replica is able to reach a quorum. It reports whether the quorum has just been lost.
+// setIsolated records whether the replica can reach a quorum. It reports whether the quorum has just been lost.
 func (s *selector) setIsolated(replica ReplicaID, isolated bool) (lost bool) {
 	r := s.lookup(replica)
 	if r == nil {
@@ -145,7 +145,7 @@ func (s *selector) setVoter(replica ReplicaID, isVoter bool) {
 }
 
 // penalize stops using a replica for a while because it does not execute requests. If more requests fail during that
-// time, it isn't extended, because they were sent before.
+// time, it is not extended, because they were sent before.
 func (s *selector) penalize(replica ReplicaID, now time.Time) {
 	r := s.lookup(replica)
 	if r == nil || now.Before(r.avoidUntil) {
@@ -155,7 +155,7 @@ func (s *selector) penalize(replica ReplicaID, now time.Time) {
 	r.penalties++
 }
 
-// resetPenalty records that the replica is executing requests, so that the next hold will be short again.
+// resetPenalty records that the replica is executing requests, so that the next penalty is short again.
 func (s *selector) resetPenalty(replica ReplicaID) {
 	if r := s.lookup(replica); r != nil {
 		r.penalties = 0
@@ -185,8 +185,9 @@ func (s *selector) recordRTT(replica ReplicaID, rtt time.Duration) {
 	s.updateStreaks(r)
 }
 
-// updateStreaks updates the runs of "clearly nearer". A probe of another replica extends or ends that replica's run. A probe
-// of the current replica can only end runs, to ensure that a fast probe of another replica is not counted twice.
+// updateStreaks updates the streaks of "clearly nearer". A probe of another replica extends or ends that replica's
+// streak. A probe of the current replica can only end streaks, so that a fast probe of another replica is not counted
+// twice.
 func (s *selector) updateStreaks(probed *replicaHealth) {
 	current := s.lookup(s.current)
 	if current == nil {
@@ -216,11 +217,11 @@ func (s *selector) clearlyNearer(r, current *replicaHealth) bool {
 // counts as farther away.
 func (r *replicaHealth) distance() time.Duration { return max(r.rtt, r.probeAge) + r.slowness }
 
-// choose returns the replica that should be used now, or 0 if no voter is connected.
+// choose returns the replica to use now, or 0 if no voter is connected.
 //
 // If the current replica is unhealthy, another one is used immediately. If it is healthy, another one must have been
 // clearly nearer for Rounds probes. If there is no healthy replica, the least bad one is used, because the suspicion
-// might be wrong.
+// may be wrong.
 func (s *selector) choose(now time.Time) ReplicaID {
 	current := s.lookup(s.current)
 	currentHealthy := current != nil && s.faultRank(current, now) == 0
@@ -263,8 +264,8 @@ func (s *selector) alternative(avoid ReplicaID, now time.Time) ReplicaID {
 	return best.replica
 }
 
-// fallbackIfLate returns a replica, or its stand-in while it is late. Since current does not change, the client returns as
-// soon as the replica responds.
+// fallbackIfLate returns a replica, or the fallback while it is late. Since current does not change, the client returns
+// as soon as the replica responds.
 func (s *selector) fallbackIfLate(replica ReplicaID, now time.Time) ReplicaID {
 	if r := s.lookup(replica); r != nil && r.late {
 		return cmp.Or(s.fallback(now), replica)
@@ -337,7 +338,7 @@ func (s *selector) moveTo(replica ReplicaID) {
 }
 
 // faultRank ranks the reasons for not using a replica. 0 means that it is healthy. Silence is the worst, because other
-// replicas are at least able to reject a request.
+// replicas can at least reject a request.
 func (s *selector) faultRank(r *replicaHealth, now time.Time) int {
 	switch {
 	case r.probeAge >= s.policy.SuspectAfter:
@@ -351,8 +352,8 @@ func (s *selector) faultRank(r *replicaHealth, now time.Time) int {
 	}
 }
 
-// less orders replicas by badness, then by distance, with unmeasured ones last. If two are equal, the current one
-// comes first, because the client should not move without a reason.
+// less orders replicas by faultRank, then by distance, with unmeasured ones last. If two are equal, the current one
+// comes first, so that the client does not move without a reason.
 func (s *selector) less(a, b *replicaHealth, now time.Time) bool {
 	badness := s.faultRank(a, now)
 	if d := cmp.Compare(badness, s.faultRank(b, now)); d != 0 {

@@ -12,8 +12,8 @@ const ms = time.Millisecond
 // testTime returns a time for the selector.
 func testTime(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }
 
-// selectorWithRTTs returns a selector for replicas 1, 2, … with the given round trip times, which is currently using replica
-// 1.
+// selectorWithRTTs returns a selector for replicas 1, 2, … with the given round trip times, which is currently using
+// replica 1.
 func selectorWithRTTs(rtts ...time.Duration) *selector {
 	s := newSelector(Policy{})
 	for i, rtt := range rtts {

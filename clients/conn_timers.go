@@ -12,9 +12,9 @@ import (
 const (
 	// busyTickInterval is the resolution of deadlines, retries and suspicion while operations are in flight.
 	busyTickInterval = 10 * time.Millisecond
-	// sweepInterval is how often contexts should be checked if there is no goroutine waiting for the operation.
+	// sweepInterval is how often contexts are checked if there is no goroutine waiting for the operation.
 	sweepInterval = 100 * time.Millisecond
-	// The first probes of a connection, settling of them, are sent ten times as often as later ones. This allows a
+	// The first probes of a connection, initialProbes of them, are sent ten times as often as later ones. This allows a
 	// client to find its nearest replica within a second.
 	initialProbes = 5
 	// A replica that the client does not need only gets one in standbyProbeFactor probes. An isolated probe costs about as
@@ -22,7 +22,7 @@ const (
 	standbyProbeFactor = 4
 )
 
-// connHealth is the timer loop's state for one connection. Only the timer loop should use it.
+// connHealth is the timer loop's state for one connection. Only the timer loop may use it.
 type connHealth struct {
 	packets      uint64    // received so far
 	lastPacketAt time.Time // when packets last changed
@@ -34,8 +34,8 @@ type connHealth struct {
 	unresponsive bool      // a probe is overdue, and the operations were moved to other replicas
 }
 
-// timerLoop runs the timer loop, which is responsible for all timers of the client: deadlines, retries, probes, suspicion and
-// the choice of the replica.
+// timerLoop runs the timer loop, which is responsible for all timers of the client: deadlines, retries, probes,
+// suspicion and the choice of the replica.
 func (c *Client) timerLoop() {
 	defer c.wg.Done()
 	timer := time.NewTimer(0)
@@ -66,8 +66,8 @@ func (c *Client) wakeTimerLoop() {
 	}
 }
 
-// nextWakeup returns how long the timer loop can sleep. This is until the next probe, or until the next tick if operations are
-// in flight. If the timer loop is asleep, Start wakes it.
+// nextWakeup returns how long the timer loop can sleep. This is until the next probe, or until the next tick if
+// operations are in flight. If the timer loop is idle, Start wakes it.
 func (c *Client) nextWakeup(healthByConn map[*conn]*connHealth, now time.Time) time.Duration {
 	c.timerIdle.Store(true)
 	c.mu.Lock()
@@ -139,7 +139,7 @@ func (c *Client) scheduleProbe(health *connHealth, now time.Time) {
 	health.nextProbe = now.Add(interval)
 }
 
-// checkHealth detects replicas that don't respond to probes, and replicas that respond to probes but don't execute
+// checkHealth detects replicas that do not respond to probes, and replicas that respond to probes but do not execute
 // operations.
 func (c *Client) checkHealth(cn *conn, health *connHealth, stats connStats, now time.Time) {
 	answered, failed := stats.answered != health.lastStats.answered, stats.failed != health.lastStats.failed
@@ -170,8 +170,8 @@ func (c *Client) checkHealth(cn *conn, health *connHealth, stats connStats, now 
 	if stalled {
 		c.selector.penalize(replica, now)
 	}
-	// Move the operations that another replica can serve, but only once. If there is no other replica, they should not
-	// be sent here again, because that would just make things worse.
+	// Move the operations that another replica can serve, but only once. If there is no other replica, they stay, because
+	// resending them here only adds load.
 	reroute := (stalled || silent && !health.unresponsive) && c.selector.alternative(replica, now) != 0
 	health.unresponsive = silent && (health.unresponsive || reroute)
 	if reroute {
@@ -184,8 +184,7 @@ func (c *Client) checkHealth(cn *conn, health *connHealth, stats connStats, now 
 	}
 }
 
-// routeWaiting fails the queued operations that have passed their deadline, and places those that should be retried
-// now.
+// routeWaiting fails the queued operations that have passed their deadline, and routes those whose retry is due.
 func (c *Client) routeWaiting(now time.Time) {
 	var due []*Future
 	var ended []expiredOp
@@ -228,8 +227,8 @@ func (c *Client) reselect(now time.Time) {
 	}
 }
 
-// addConn starts using a connection. If there is already a connection with the replica, that one is returned. An error is
-// returned if the replica cannot be used.
+// addConn starts using a connection. If there is already a connection with the replica, that one is returned. An error
+// is returned if the replica cannot be used.
 func (c *Client) addConn(d *dialer, cn *conn) (other *conn, err error) {
 	now := time.Now()
 	replica := cn.hello.Replica
@@ -279,7 +278,7 @@ func (c *Client) removeConn(cn *conn) {
 	}
 	if len(c.conns) == 0 {
 		for _, d := range c.dialers {
-			d.wake() // we need resting dialers again
+			d.wake() // we need paused dialers again
 		}
 	}
 	c.mu.Unlock()
@@ -324,7 +323,7 @@ func (c *Client) rerouteOperations(cn *conn) {
 	}
 }
 
-// penalizeReplica records that a replica could not serve an operation, so that the next operations will avoid it.
+// penalizeReplica records that a replica could not serve an operation, so that the next operations avoid it.
 func (c *Client) penalizeReplica(replica ReplicaID) {
 	now := time.Now()
 	c.mu.Lock()

@@ -93,7 +93,7 @@ func TestCertificatesOfTheCluster(t *testing.T) {
 	if reply, err := c.Raw().Do(t.Context(), []byte("command")); err != nil || reply.Replica != 1 {
 		t.Errorf("%+v, %v", reply, err)
 	}
-	// A replica that joins later is not included in any profile. The client should trust it because of the authority.
+	// A replica that joins later is not included in any profile. The client must trust it because of the authority.
 	late, err := secrets.Authority.IssueReplica(9, time.Now())
 	if err != nil {
 		t.Fatal(err)

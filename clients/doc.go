@@ -1,5 +1,25 @@
 // Package clients is the Go client of epaxos, a replicated key-value store.
 //
+// Connect with profile.Dial or [Dial], and share the [Client] between goroutines:
+//
+//	client.Put(ctx, "colour", []byte("blue"))
+//	client.Get(ctx, "colour")
+//	client.Txn(ctx).If(clients.Absent("owner")).Then(clients.OpPut("owner", me)).Commit()
+//	client.Watch(ctx, clients.Prefix("config/"))
+//	recipes.NewMutex(session, "reports").Lock(ctx)
+//
+// Where to find what:
+//
+//   - Keys: [Client.Put], [Client.Get], [Client.Delete], [Client.Range], [Client.Add].
+//   - Transactions: [Client.Txn], [Client.CompareAndSet].
+//   - Watches: [Client.Watch].
+//   - Locks, elections, barriers and queues: package recipes.
+//   - Keys that expire: [WithTTL], [Client.GrantLease].
+//   - Members, users and diagnostics: [Client.Admin].
+//   - Your own state machine: [Client.Raw].
+//
+// # Getting started
+//
 // Use `epaxos init` or server.Init to create a cluster and a client profile. The following program writes a key and
 // reads it back:
 //
@@ -31,9 +51,7 @@
 //	}
 //
 // If your program has its own certificates and endpoints, use Dial instead. A single endpoint is sufficient, because
-// the replicas will announce the other ones.
-//
-// Locks, elections, barriers and queues are in package recipes.
+// the replicas announce the other ones.
 //
 // # Operations
 //
@@ -44,18 +62,15 @@
 // Pending to wait for; or Batch, which sends independent operations together. To execute several operations
 // atomically, and under conditions, use Txn.
 //
-// Each key has a version that every change increments, even if the key is deleted and created again. Since a version
-// is never used twice, CompareVersionAndSet can be used to ensure that nothing is written if the key has been changed
-// in the meantime.
+// Each key has a version that every change increments, even if the key is deleted and created again. Since a version is
+// never used twice, CompareVersionAndSet writes nothing if the key has been changed in the meantime.
 //
-// If the same key is written from several regions at the same time, one replica leads these writes (Result.Home),
-// which adds a round trip to it. A write and a range that contains the key have to wait for each other. Reads do
-// not delay each other, and neither do additions (Client.Add).
+// If the same key is written from several regions at the same time, one replica leads these writes (Result.Home), which
+// adds a round trip to it. A write and a range that contains the key wait for each other. Reads do not delay each
+// other, and neither do additions (Client.Add).
 //
 // A key can have up to 4 KiB and a value up to 1 MiB. A transaction can have up to 4 MiB, 128 conditions, and 128
 // operations in each branch. One operation returns at most 1,280 KiB. Longer ranges are returned in pages.
-//
-// If the cluster uses a different state machine, use Do, Query, Submit and Start, which accept any payload.
 //
 // # Timeouts and errors
 //
@@ -66,24 +81,23 @@
 //   - Applied: it took effect, but the client could not read the result.
 //   - Unknown: no replica has confirmed it in time. It may have taken effect, or may still do so.
 //
-// If the outcome is Unknown, you can pass Error.Request to Client.Outcome to find out whether the write took effect.
-// If it hasn't taken effect by then, Outcome ensures that it never will. Any client can do this, even in another
-// process.
+// If the outcome is Unknown, you can pass Error.Request to Client.Outcome to find out whether the write took effect. If
+// it has not taken effect by then, Outcome rules that out for good. Any client can do this, even in another process.
 //
 // # Sessions
 //
-// Every write takes effect at most once, even if it has to be sent several times. To ensure this, the client opens a
-// session with its first write, which requires one more round trip, and then numbers its writes. If a response is
-// lost or a replica does not respond, a copy of the write is sent to another replica until the deadline. The cluster
-// executes the first copy it receives, and returns the same result for further copies.
+// Every write takes effect at most once, even if it has to be sent several times. For this, the client opens a session
+// with its first write, which requires one more round trip, and then numbers its writes. If a response is lost or a
+// replica does not respond, a copy of the write is sent to another replica until the deadline. The cluster executes the
+// first copy it receives, and returns the same result for further copies.
 //
 // The session is kept alive in the background. If the cluster receives nothing for a minute (WithSessionTTL), the
-// session expires. Writes in flight then fail with ErrSessionExpired if they might have taken effect. The next write
-// will open a new session.
+// session expires. Writes in flight then fail with ErrSessionExpired if they may have taken effect. The next write
+// opens a new session.
 //
 // Because of the session, a small record is stored on disk for each write until the next checkpoint. At saturation,
 // with small values, writes need about 1.4 times the CPU. If you use WithoutSession, a write is only repeated if it
-// cannot have taken effect, and it isn't possible to look up unknown outcomes.
+// cannot have taken effect, and it is not possible to look up unknown outcomes.
 //
 // # Consistency
 //
@@ -91,20 +105,20 @@
 //
 //   - Linearizable, the default: every write that was acknowledged before the read began. A Get takes one round trip
 //     between the replica and the nearest majority. Ranges and transactions cost as much as a write.
-//   - Session: everything that this client has written and read. The replica responds at once, unless it is behind. To
-//     include what another client has seen, pass its Client.Token as an option.
+//   - SessionConsistent: everything that this client has written and read. The replica responds at once, unless it is
+//     behind. To include what another client has seen, pass its Client.ReadToken as an option.
 //   - Stale: the current state of the nearest replica, which may be a learner. Result.Age limits how old it is. The age
 //     is not available in the first response of a replica, and never from a learner.
 //   - Snapshot: the state at one moment, see below.
 //
-// A read never returns a write that might still be undone.
+// A read never returns a write that may still be undone.
 //
 // # Snapshots
 //
 // Client.CreateSnapshot creates a snapshot, which is the state of the whole cluster at one moment. It contains every
 // write that was acknowledged before the call, but no write that started after the call returned. You can choose how
-// long the replicas should keep it. Its reads return the same state at every replica, for every page and in every
-// process that has its ID. They don't have to wait for writes, and writes don't have to wait for them.
+// long the replicas keep it. Its reads return the same state at every replica, for every page and in every process that
+// has its ID. They do not wait for writes, and writes do not wait for them.
 //
 // To create a backup, use Snapshot.Save, which writes the whole state to a file.
 //
@@ -121,24 +135,17 @@
 // To continue a watch later, or in another process, save Watch.Token and pass it to FromToken. The replicas keep only
 // the most recent changes. If a watch is too far behind, it returns EventResync and then the current state.
 //
-// A watch doesn't use any resources between two calls to Next.
+// A watch does not use any resources between two calls to Next.
 //
 // # Leases
 //
-// Client.Grant creates a lease, which is kept alive by the client until you close or revoke it. Keys that are written
-// with WithLease are deleted together when the lease ends. This happens when it is revoked, or when it has not been
-// kept alive for its time to live. Thus, other processes will notice if the holder of a key has crashed.
+// Client.GrantLease creates a lease, which is kept alive by the client until you close or revoke it. Keys that are
+// written with WithLease are deleted together when the lease ends. This happens when it is revoked, or when it has not
+// been kept alive for its time to live. Thus, other processes notice if the holder of a key has crashed.
 //
-// Lease.Done is closed as soon as the lease might have ended. A process that was suspended will notice this too late.
-// To protect a resource from such a process, include the version of a leased key in each request and reject smaller
-// ones. In package recipes, this is called a fencing token.
-//
-// # Members
-//
-// Client.Members returns the members of the cluster. They can be changed with AddMember, PromoteMember, UpdateMember
-// and RemoveMember, which are as safe as `epaxos member`: a change has no effect if the running replicas would be
-// unable to form a quorum afterwards, or if there was another change first. Use server.Join to create the directory
-// of a new replica and to add it.
+// Lease.Done is closed as soon as the lease may have ended. A process that was suspended notices this too late. To
+// protect a resource from such a process, include the version of a leased key in each request and reject smaller ones.
+// In package recipes, this is called a fencing token.
 //
 // # The choice of the replica
 //
@@ -152,15 +159,15 @@
 // copies of the open ones there (Policy.HedgeAfter). Thus, a crash usually causes a short delay and no error. A replica
 // with a slow disk or processor counts as farther away.
 //
-// When the members of the cluster change, the client connects to the new ones and disconnects from the removed ones.
-// No operation will fail because of that, provided that the removed replica is still running.
+// When the members of the cluster change, the client connects to the new ones and disconnects from the removed ones. No
+// operation fails because of that, provided that the removed replica is still running.
 //
 // # Concurrency
 //
 // A Client is safe for concurrent use, and a single one is sufficient for a process. It uses two goroutines per
 // replica, one for timeouts, one for its session and one for each Lease. Client.Close ends all of them. Operations of
 // all goroutines share one connection per replica and are sent in batches under load. Up to 1024 operations can be in
-// flight (WithInFlight). Further ones have to wait in Start and Begin, and nothing else is queued.
+// flight (WithInFlight). Further ones wait in the call that starts them, and nothing else is queued.
 //
 // # Logs, traces and metrics
 //

@@ -98,7 +98,7 @@ const (
 	Applied = Outcome(wire.OutcomeApplied)
 	// NotApplied means that the operation had no effect and never will.
 	NotApplied = Outcome(wire.OutcomeNotApplied)
-	// Unknown means that the operation might have taken effect, or might still do so. Use Client.Outcome to find out.
+	// Unknown means that the operation may have taken effect, or may still do so. Use Client.Outcome to find out.
 	Unknown = Outcome(wire.OutcomeUnknown)
 )
 
@@ -126,7 +126,7 @@ type Error struct {
 	// Request identifies the operation and can be passed to Client.Outcome. It is zero if the operation has no request
 	// ID.
 	Request RequestID
-	// Detail is an explanation for humans. Programs should not parse it.
+	// Detail is an explanation for humans. Programs must not parse it.
 	Detail string
 
 	causes []error
@@ -134,14 +134,14 @@ type Error struct {
 
 // These errors can be used with errors.Is. Each of them matches every *Error of its kind.
 var (
-	// ErrOutcomeUnknown means that the operation might have taken effect. Use Client.Outcome to find out.
+	// ErrOutcomeUnknown means that the operation may have taken effect. Use Client.Outcome to find out.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 	// ErrOverloaded means that a limit of the replica was reached, or that its response would have been too late. Send
 	// less, or try again later. The client has repeated the request, unless the replicas refuse most of its requests.
 	ErrOverloaded = errors.New("overloaded")
 	// ErrUnavailable means that no replica could serve the operation, or that the connection was lost.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrInvalid means that the request itself is wrong. It doesn't help to repeat it.
+	// ErrInvalid means that the request itself is wrong. It does not help to repeat it.
 	ErrInvalid = errors.New("invalid request")
 	// ErrOverBudget means that the request had no effect, because it would read, write and return more than 8 MiB of
 	// keys and values. Split it. Such an error also matches ErrInvalid.
@@ -150,7 +150,8 @@ var (
 	ErrClosed = errors.New("client closed")
 	// ErrSessionExpired means that the session ended before the operation did.
 	ErrSessionExpired = errors.New("session expired")
-	// ErrRequestIDReused means that the request ID has already been used for a different request. This request had no effect.
+	// ErrRequestIDReused means that the request ID has already been used for a different request. This request had no
+	// effect.
 	ErrRequestIDReused = errors.New("name used by another request")
 	// ErrOutcomeForgotten means that the outcome of a request can no longer be looked up, because a checkpoint of its
 	// session covers it.
@@ -158,7 +159,7 @@ var (
 	// ErrSnapshotGone means that the snapshot is no longer available at any replica that can be reached.
 	ErrSnapshotGone = errors.New("snapshot gone")
 	// ErrHistory means that a token or snapshot belongs to an earlier history: the cluster was restored from a snapshot,
-	// or was continued by a single replica. Writes that the token or snapshot covers might be lost.
+	// or was continued by a single replica. Writes that the token or snapshot covers may be lost.
 	ErrHistory = errors.New("of another history of the cluster")
 	// ErrWrongType means that an Increment or Add didn't write anything, because the value is not a decimal number.
 	ErrWrongType = errors.New("the value is not a decimal number")

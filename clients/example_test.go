@@ -95,8 +95,7 @@ func ExampleClient_Txn() {
 	// bob must wait for ann
 }
 
-// A compare-and-set with a version can safely be repeated after an unknown outcome, because at most one copy will
-// succeed.
+// A compare-and-set with a version can safely be repeated after an unknown outcome, because at most one copy succeeds.
 func ExampleClient_CompareVersionAndSet() {
 	endpoint, stop := serveKV()
 	defer stop()

@@ -99,7 +99,7 @@ func refuseWith(code wire.Code, outcome wire.Outcome, retry bool) func(gateway.R
 	}
 }
 
-// fakeCluster is a simulated network with one client and replicas at the given distances. It has to run in a synctest
+// fakeCluster is a simulated network with one client and replicas at the given distances. It must run in a synctest
 // bubble, so that all time is virtual.
 type fakeCluster struct {
 	t        *testing.T
@@ -128,7 +128,7 @@ func newFakeCluster(t *testing.T, rtts ...time.Duration) *fakeCluster {
 	return newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.History{}, rtts...)
 }
 
-// newFakeClusterWithHistories creates a world with replicas that might be in different histories of the cluster.
+// newFakeClusterWithHistories creates a fake cluster with replicas that may be in different histories of the cluster.
 func newFakeClusterWithHistories(t *testing.T, histories map[epaxos.ReplicaID]epaxos.History, rtts ...time.Duration) *fakeCluster {
 	t.Helper()
 	w := &fakeCluster{
@@ -191,7 +191,7 @@ func (w *fakeCluster) members() []wire.MemberInfo {
 	return members
 }
 
-// dial connects a client without a session to replica 1. The client will be closed at the end of the test.
+// dial connects a client without a session to replica 1. The client is closed at the end of the test.
 func (w *fakeCluster) dial(opts ...clients.Option) *clients.Client {
 	w.t.Helper()
 	c, err := w.tryDial(opts...)

@@ -14,17 +14,16 @@ import (
 // Request is an operation on the replicated state machine.
 type Request struct {
 	// Payload is passed to the state machine unchanged. It must not be modified after Start, not even when the operation
-	// has ended, because it might still be in the process of being sent.
+	// has ended, because it may still be in the process of being sent.
 	Payload []byte
-	// ReadOnly declares that the payload doesn't change anything. This allows the client to send it several times.
+	// ReadOnly declares that the payload does not change anything. This allows the client to send it several times.
 	ReadOnly bool
 	// Consistency applies to requests that only read. The default is Linearizable.
 	Consistency Consistency
-	// Token is a state that has to be included in a read with Session consistency, in addition to what this client has
-	// seen.
+	// Token is a state that a SessionConsistent read must include, in addition to what this client has seen.
 	Token ReadToken
-	// Snapshot selects the snapshot that should be used for a read-only request. If it is set, Consistency is ignored.
-	// See Client.CreateSnapshot.
+	// Snapshot selects the snapshot for a read-only request. If it is set, Consistency is ignored. See
+	// Client.CreateSnapshot.
 	Snapshot SnapshotID
 	// ID identifies a write in a session that the caller manages, see Raw.OpenSession. It must never be used for
 	// another request. If it is zero, the client's own session assigns an ID.
@@ -48,7 +47,7 @@ type Reply struct {
 }
 
 // These are the states of an operation. The goroutine that moves it to stateFinished delivers the result. This can be
-// the session's reader, the timer loop at the deadline, or the caller when its context ends.
+// the connection's read loop, the timer loop at the deadline, or the caller when its context ends.
 //
 //	queued ⇄ sent
 //	   ↘     ↙
@@ -69,7 +68,7 @@ type Future struct {
 	deadline      time.Time
 	id            atomic.Pointer[RequestID] // the request ID; nil if there is none
 
-	// maybeApplied is set if an earlier copy was sent that might have taken effect.
+	// maybeApplied is set if an earlier copy was sent that may have taken effect.
 	maybeApplied atomic.Bool
 
 	state   atomic.Uint32
@@ -87,7 +86,7 @@ type Future struct {
 	avoid           ReplicaID
 	notBefore       time.Time
 	lackSnapshot    []ReplicaID           // replicas that do not have the snapshot that it reads
-	allLackSnapshot bool                  // all connected replicas are in without
+	allLackSnapshot bool                  // all connected replicas are in lackSnapshot
 	lastRefusal     atomic.Pointer[Error] // the last rejection that had no effect
 }
 
@@ -110,7 +109,7 @@ func (f *Future) Wait() (Reply, error) {
 }
 
 // RequestID returns the ID that can be passed to Client.Outcome. It is zero for reads, for clients without a session,
-// and until the session has been opened. It might change until the operation is sent.
+// and until the session has been opened. It may change until the operation is sent.
 func (f *Future) RequestID() RequestID {
 	if id := f.id.Load(); id != nil {
 		return *id
@@ -137,7 +136,7 @@ func (f *Future) useCallerRequestID() *Error {
 	return nil
 }
 
-// usesClientSession reports whether the operation should get an ID from the client's session.
+// usesClientSession reports whether the operation gets an ID from the client's session.
 func (f *Future) usesClientSession() bool {
 	return f.kind == wire.RequestCommand && f.client.options.sessionTTL > 0 && f.request.ID.IsZero()
 }
@@ -145,8 +144,8 @@ func (f *Future) usesClientSession() bool {
 // isWatchPoll reports whether the operation is a poll of a watch, which is expected to stay open for a long time.
 func (f *Future) isWatchPoll() bool { return f.kind == wire.RequestWatch }
 
-// isThrottleable reports whether the throttle applies to the operation. It does not apply to the few operations that keep
-// sessions, leases and watches alive.
+// isThrottleable reports whether the throttle applies to the operation. It does not apply to the few operations that
+// keep sessions, leases and watches alive.
 func (f *Future) isThrottleable() bool {
 	return f.kind == wire.RequestCommand || f.kind == wire.RequestRead
 }
@@ -244,7 +243,7 @@ func (f *Future) unsentError(cause error) *Error {
 	return f.newError(stateQueued, code, detail+" before the request was sent", []error{cause})
 }
 
-// reject finishes an operation that was not admitted and doesn't hold a slot.
+// reject finishes an operation that was not admitted and does not hold a slot.
 func (f *Future) reject(err *Error) {
 	f.state.Store(stateFinished)
 	f.err = err
@@ -349,7 +348,7 @@ func describeContextError(cause error) (Code, string) {
 	return CodeTimeout, "the deadline passed"
 }
 
-// contextErr returns the reason if the operation has to end now, or nil.
+// contextErr returns the reason if the operation must end now, or nil.
 func (f *Future) contextErr(now time.Time) error {
 	if err := f.ctx.Err(); err != nil {
 		return err

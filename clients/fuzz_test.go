@@ -14,7 +14,7 @@ import (
 )
 
 // newFuzzedConn returns a connection with three requests in flight, the second of which only reads, and a probe. Its
-// client has the maximum number of endpoints, which ensures that it does not dial other endpoints.
+// client has the maximum number of endpoints, so it does not dial other endpoints.
 func newFuzzedConn(stream []byte) (*conn, []*Future) {
 	const futures = 3
 	c := &Client{
@@ -47,8 +47,8 @@ func newFuzzedConn(stream []byte) (*conn, []*Future) {
 	return cn, all
 }
 
-// FuzzRead passes the bytes from a replica after its hello to a client. Each operation should end at most once and
-// with an outcome, and the error should explain why the stream has ended.
+// FuzzRead passes the bytes from a replica after its hello to a client. Each operation must end at most once and with
+// an outcome, and the error must explain why the stream has ended.
 func FuzzRead(f *testing.F) {
 	answer := func(r wire.ClientResponse) func([]byte) []byte {
 		return func(b []byte) []byte { return wire.AppendClientResponse(b, &r) }

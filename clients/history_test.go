@@ -13,9 +13,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// TestClientSwitchesToANewerHistory checks that a client disconnects from the replicas of an old history when it finds a
-// newer one, even though the epochs of the new one start again. What the client saw in the old history should no
-// longer affect its reads, but a token of the old history should still be an error.
+// TestClientSwitchesToANewerHistory checks that a client disconnects from the replicas of an old history when it finds
+// a newer one, even though the epochs of the new one start again. What the client saw in the old history must no longer
+// affect its reads, but a token of the old history must still be an error.
 func TestClientSwitchesToANewerHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeClusterWithHistories(t, map[epaxos.ReplicaID]epaxos.History{1: 1, 2: 1, 3: 2}, 10*ms, 20*ms, 300*ms)

@@ -21,8 +21,8 @@ type Result struct {
 	// Value is the value after the operation for Get and Increment, and for a failed condition with
 	// WithCurrentValue. For Swap and Take, it is the value before the operation.
 	Value []byte
-	// Omitted is set if the operation was executed, but the values that the transaction should return exceed 1,088 KiB,
-	// or 1,280 KiB if it only reads. The key should then be read separately.
+	// Omitted is set if the operation was executed, but the values that the transaction returns exceed 1,088 KiB, or 1,280
+	// KiB if it only reads. Read the key separately in that case.
 	Omitted bool
 	// Version is the version of the key after the operation. Each change increments it, including deletes. A key that is
 	// created, or created again after a delete, can start at any version that it has never had. Version is 0 if the key
@@ -55,8 +55,8 @@ func (r Result) Int() (int64, error) {
 }
 
 // Get returns the value of a key. If the key does not exist, Found is false and the error is nil. The read is
-// linearizable, unless an option is used: Session, Stale, a Token or a Snapshot. Reads do not delay writes or other
-// reads.
+// linearizable, unless an option is used: SessionConsistent, Stale, a ReadToken or a Snapshot. Reads do not delay
+// writes or other reads.
 func (c *Client) Get(ctx context.Context, key string, options ...ReadOption) (Result, error) {
 	return c.apply(ctx, wire.Op{Kind: wire.OpGet, Key: []byte(key)}, options...)
 }
@@ -106,12 +106,12 @@ func (c *Client) Delete(ctx context.Context, key string) (Result, error) {
 // Increment adds delta to the decimal value of a key, modulo 2^64, and returns the sum in Result.Value. If the key
 // does not exist, it counts as 0. If the value is not a number, nothing is written and ErrWrongType is returned.
 //
-// Increments of the same key have to wait for each other. If you don't need the sum, use Add.
+// Increments of the same key wait for each other. If you do not need the sum, use Add.
 func (c *Client) Increment(ctx context.Context, key string, delta int64) (Result, error) {
 	return c.apply(ctx, OpIncrement(key, delta).op)
 }
 
-// Add is like Increment but returns neither the sum nor the version. As a result, additions to the same key don't
+// Add is like Increment but returns neither the sum nor the version. As a result, additions to the same key do not
 // interfere with each other, but only with reads and other writes of the key. An addition takes one round trip to the
 // nearest quorum, even if there are many regions that add to the same key at the same time.
 func (c *Client) Add(ctx context.Context, key string, delta int64) (Result, error) {
@@ -127,8 +127,8 @@ func (c *Client) CompareAndSet(
 }
 
 // CompareVersionAndSet sets the value of a key, provided that it has the given version. Version 0 means that the key
-// does not exist. Since a version is never used twice, at most one of all calls with the same version will succeed,
-// except for version 0.
+// does not exist. Since a version is never used twice, at most one of all calls with the same version succeeds, except
+// for version 0.
 func (c *Client) CompareVersionAndSet(
 	ctx context.Context, key string, version uint64, value []byte, options ...PutOption,
 ) (Result, error) {
@@ -201,7 +201,7 @@ func decodeResult(reply *Reply) (wire.Result, error) {
 var ErrLimit = errors.New("an append or a change of the TTL would write more than 256 KiB, " +
 	"a condition would have to count too many keys, or a lease already has 512 keys or 64 KiB of key names")
 
-// isReadOnly reports whether an operation doesn't change anything, so that the client can repeat it.
+// isReadOnly reports whether an operation does not change anything, so that the client can repeat it.
 func isReadOnly(op *wire.Op) bool { return op.Kind == wire.OpGet || op.Kind == wire.OpRange }
 
 func publicResult(r *wire.Result, reply Reply) Result {

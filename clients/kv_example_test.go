@@ -85,8 +85,8 @@ func ExampleClient_Take() {
 	// false ""
 }
 
-// Additions don't have to wait for each other, even if many regions add to the same key. A read waits for the
-// additions before it.
+// Additions do not wait for each other, even if many regions add to the same key. A read waits for the additions before
+// it.
 func ExampleClient_Add() {
 	client, stop := dialKV()
 	defer stop()
@@ -157,7 +157,7 @@ func ExampleClient_DeleteRange() {
 	// Output: 3 deleted, more to do: false
 }
 
-// A condition can be used to compare numbers. Here, money should only be transferred if there is enough of it.
+// A condition can compare numbers. Here, money must only be transferred if there is enough of it.
 func ExampleCompareNumber() {
 	client, stop := dialKV()
 	defer stop()
@@ -181,7 +181,7 @@ func ExampleCompareNumber() {
 	// ann has only 50
 }
 
-// A condition can also refer to a range. Here, a leader should only be elected if there is no leader yet.
+// A condition can also refer to a range. Here, a leader must only be elected if there is no leader yet.
 func ExampleEmpty() {
 	client, stop := dialKV()
 	defer stop()
@@ -205,7 +205,7 @@ func ExampleEmpty() {
 	// bob sees leader/ann
 }
 
-// A worker can use a leased key to register itself. The key will be deleted if the worker crashes.
+// A worker can use a leased key to register itself. The key is deleted if the worker crashes.
 func ExampleClient_GrantLease() {
 	client, stop := dialKV()
 	defer stop()

@@ -69,8 +69,8 @@ func rangeOp(kind wire.OpKind, span Span, request *Request, options []RangeOptio
 // between the call and its return. A page ends after the given Limit, after 1,280 KiB of keys and values, or after
 // 16,384 keys. Page.Next then contains the key to continue with.
 //
-// A range interferes with all writes in the whole span, even beyond the limit. Thus, you should use narrow spans if
-// there are many writes by other clients.
+// A range interferes with all writes in the whole span, even beyond the limit. Thus, use narrow spans if there are many
+// writes by other clients.
 func (c *Client) Range(ctx context.Context, span Span, options ...RangeOption) (Page, error) {
 	var readOptions Request
 	op := rangeOp(wire.OpRange, span, &readOptions, options)
@@ -78,9 +78,9 @@ func (c *Client) Range(ctx context.Context, span Span, options ...RangeOption) (
 	return result.Page, err
 }
 
-// Scan iterates over the keys of a span, page by page. Each page is linearizable, but writes between two pages might
-// be visible in part. To read all pages at one moment, use a Snapshot. The iteration ends after an error. Limit
-// applies to each page, not to the whole iteration. CountOnly doesn't yield anything.
+// Scan iterates over the keys of a span, page by page. Each page is linearizable, but writes between two pages may be
+// visible in part. To read all pages at one moment, use a Snapshot. The iteration ends after an error. Limit applies to
+// each page, not to the whole iteration. CountOnly does not yield anything.
 func (c *Client) Scan(ctx context.Context, span Span, options ...RangeOption) iter.Seq2[Pair, error] {
 	return func(yield func(Pair, error) bool) {
 		for {

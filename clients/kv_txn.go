@@ -105,7 +105,7 @@ func OpSwap(key string, value []byte, options ...PutOption) Op {
 // OpTake deletes a key and returns its last value.
 func OpTake(key string) Op { return Op{wire.Op{Kind: wire.OpTake, Key: []byte(key)}} }
 
-// OpAdd adds delta to the decimal value of a key, like Client.Add. Transactions that only add to this key don't
+// OpAdd adds delta to the decimal value of a key, like Client.Add. Transactions that only add to this key do not
 // interfere with each other there.
 func OpAdd(key string, delta int64) Op {
 	return Op{wire.Op{Kind: wire.OpAdd, Key: []byte(key), Delta: delta}}
@@ -119,8 +119,8 @@ func OpRange(span Span, options ...RangeOption) Op {
 // OpDeleteRange deletes a range, like Client.DeleteRange. The number of keys is in Result.Page.
 func OpDeleteRange(span Span) Op { return Op{rangeOp(wire.OpDeleteRange, span, nil, nil)} }
 
-// Txn is used to build a transaction. If all conditions are true, the operations of Then are executed, otherwise
-// those of Else. All of this is a single atomic step.
+// Txn builds a transaction. If all conditions are true, the operations of Then are executed, otherwise those of Else.
+// All of this is a single atomic step.
 type Txn struct {
 	client   *Client
 	ctx      context.Context

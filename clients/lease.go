@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// LeaseID identifies a lease. It should be kept secret, because it allows any client to use the lease. The zero value
-// means no lease.
+// LeaseID identifies a lease. Keep it secret, because it allows any client to use the lease. The zero value means no
+// lease.
 type LeaseID [16]byte
 
 // IsZero reports whether id is the zero value.
@@ -38,8 +38,7 @@ const (
 	LeaseKeysMax  = wire.LeaseKeysMax
 	LeaseBytesMax = wire.LeaseBytesMax
 
-	// Clocks might run at different rates. Therefore, a lease has to be considered lost when 1/leaseMargin of its time
-	// to live is left.
+	// Clocks may run at different rates. Therefore, a lease counts as lost when 1/leaseMargin of its time to live is left.
 	leaseMargin = 10
 	// keepAlivesPerTTL is the number of keep-alives per time to live.
 	keepAlivesPerTTL = 3
@@ -49,7 +48,7 @@ var (
 	// ErrLeaseGone means that the lease does not exist: it expired, was revoked, or never existed. If it was used for a
 	// put, nothing was written.
 	ErrLeaseGone = errors.New("the lease is gone: it expired, was revoked, or never existed")
-	// ErrLeaseUnconfirmed means that the lease might have expired, because no keep-alive was acknowledged in time.
+	// ErrLeaseUnconfirmed means that the lease may have expired, because no keep-alive was acknowledged in time.
 	ErrLeaseUnconfirmed = errors.New("no keep-alive of the lease was acknowledged in time: it may have expired")
 	// ErrLeaseClosed means that the lease was closed or revoked by this process.
 	ErrLeaseClosed = errors.New("this process has closed the lease")
@@ -58,10 +57,10 @@ var (
 // Lease is a lease that is kept alive by this process. When it ends, all keys that were written with WithLease are
 // deleted together. It is safe for concurrent use.
 //
-// A lease ends at the same point in the order of commands on every replica. This process has to use its own clock to
-// predict that point. The prediction is safe as long as the rates of all clocks differ by less than a tenth. However,
-// a process that was suspended will notice the end too late. To protect a resource from such a process, use the
-// version of a leased key as a fencing token. It will be greater for each new holder.
+// A lease ends at the same point in the order of commands on every replica. This process uses its own clock to predict
+// that point. The prediction is safe as long as the rates of all clocks differ by less than a tenth. However, a process
+// that was suspended notices the end too late. To protect a resource from such a process, use the version of a leased
+// key as a fencing token. It is greater for each new holder.
 type Lease struct {
 	client *Client
 	id     LeaseID
@@ -76,9 +75,9 @@ type Lease struct {
 	err         error // the reason if done is closed
 }
 
-// GrantLease creates a lease with a time to live from 1 ms to LeaseTTLMax. It is kept alive in the background until it is
-// closed, revoked or lost, or until the client is closed. If the outcome of Grant is unknown, there might be a lease
-// that will expire after ttl.
+// GrantLease creates a lease with a time to live from 1 ms to LeaseTTLMax. It is kept alive in the background until it
+// is closed, revoked or lost, or until the client is closed. If the outcome of GrantLease is unknown, there may be a
+// lease that expires after ttl.
 func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	if ttl < time.Millisecond || ttl > LeaseTTLMax {
 		return nil, &Error{
@@ -99,7 +98,7 @@ func (c *Client) grant(ctx context.Context, ttl time.Duration) (wire.SessionResu
 	return c.createSession(ctx, &op)
 }
 
-// ResumeLease keeps an existing lease alive. It can be used to continue with the lease of a process that has ended.
+// ResumeLease keeps an existing lease alive, for example that of a process that has ended.
 func (c *Client) ResumeLease(ctx context.Context, id LeaseID) (*Lease, error) {
 	sent := time.Now()
 	result, err := c.leaseOp(ctx, id, wire.SessionKeep)
@@ -109,8 +108,8 @@ func (c *Client) ResumeLease(ctx context.Context, id LeaseID) (*Lease, error) {
 	return c.startLease(id, &result.Session, sent)
 }
 
-// KeepAliveOnce keeps a lease alive once, but not in the background. The lease will exist for at least the returned
-// time, counted from the call.
+// KeepAliveOnce keeps a lease alive once, but not in the background. The lease exists for at least the returned time,
+// counted from the call.
 func (c *Client) KeepAliveOnce(ctx context.Context, id LeaseID) (ttl time.Duration, err error) {
 	result, err := c.leaseOp(ctx, id, wire.SessionKeep)
 	if err != nil {
@@ -124,8 +123,7 @@ func (c *Client) RevokeLease(ctx context.Context, id LeaseID) error {
 	return c.Raw().CloseSession(ctx, SessionID(id))
 }
 
-// LeaseInfo describes a lease. Keys is not set by Client.Leases, and Holder and Silent are not set by
-// Client.LeaseInfo.
+// LeaseInfo describes a lease. Keys is not set by Client.Leases, and Holder and Idle are not set by Client.LeaseInfo.
 type LeaseInfo struct {
 	ID     LeaseID
 	Holder string // name (WithName) and address of the client that created it
@@ -136,7 +134,7 @@ type LeaseInfo struct {
 }
 
 // Leases iterates over the leases of the cluster in the order of their IDs. It reads the current state of the nearest
-// replica, which might be slightly behind. The iteration ends after an error.
+// replica, which may be slightly behind. The iteration ends after an error.
 func (c *Client) Leases(ctx context.Context) iter.Seq2[LeaseInfo, error] {
 	return c.listSessions(ctx, true)
 }
@@ -231,44 +229,44 @@ func (c *Client) startLease(id LeaseID, s *wire.Session, sent time.Time) (*Lease
 // ID returns the ID of the lease, which can be passed to WithLease and to other processes.
 func (l *Lease) ID() LeaseID { return l.id }
 
-// TTL returns how long the lease will exist after a keep-alive.
+// TTL returns how long the lease exists after a keep-alive.
 func (l *Lease) TTL() time.Duration { return l.ttl }
 
-// Done returns a channel that is closed when the lease has ended, might have ended, or was closed by this process.
+// Done returns a channel that is closed when the lease has ended, may have ended, or was closed by this process.
 // According to the clock of this process, this is never later than any replica could end the lease.
 func (l *Lease) Done() <-chan struct{} { return l.done }
 
-// Err returns nil until Done is closed, and then the reason: ErrLeaseGone, ErrLeaseUnconfirmed, ErrLeaseClosed, or ErrClosed
-// if the client was closed.
+// Err returns nil until Done is closed, and then the reason: ErrLeaseGone, ErrLeaseUnconfirmed, ErrLeaseClosed, or
+// ErrClosed if the client was closed.
 func (l *Lease) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.err
 }
 
-// ValidUntil returns the time at which Done will be closed if no further keep-alive is acknowledged.
+// ValidUntil returns the time at which Done is closed if no further keep-alive is acknowledged.
 func (l *Lease) ValidUntil() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.validUntil
 }
 
-// Close closes Done and stops the keep-alives. The keys will not be deleted until the lease expires, unless another
-// process resumes it.
+// Close closes Done and stops the keep-alives. The keys stay until the lease expires, unless another process resumes
+// it.
 func (l *Lease) Close() { l.end(ErrLeaseClosed) }
 
-// Revoke closes the lease, ends it on the cluster and atomically deletes its keys. If there is an error, the lease
-// might exist until it expires, and Revoke can be called again.
+// Revoke closes the lease, ends it on the cluster and atomically deletes its keys. If there is an error, the lease may
+// exist until it expires, and Revoke can be called again.
 func (l *Lease) Revoke(ctx context.Context) error {
 	l.Close() // before another process can take what the lease protects
 	return l.client.RevokeLease(ctx, l.id)
 }
 
-// safeTTL returns how long the lease will exist for certain after a keep-alive was sent, provided that it is
-// acknowledged. Replicas start to count later, when they execute the keep-alive.
+// safeTTL returns how long the lease exists for certain after a keep-alive was sent, provided that it is acknowledged.
+// Replicas start to count later, when they execute the keep-alive.
 func (l *Lease) safeTTL() time.Duration { return l.ttl - l.ttl/leaseMargin }
 
-// checkExpiry closes Done if the lease might have expired.
+// checkExpiry closes Done if the lease may have expired.
 func (l *Lease) checkExpiry() {
 	l.mu.Lock()
 	left := time.Until(l.validUntil)
@@ -343,8 +341,8 @@ type withLease LeaseID
 
 func (l withLease) applyPut(op *wire.Op) { op.Lease = SessionID(l) }
 
-// WithLease attaches the key to a lease, which means that it will be deleted when the lease ends. A later put without
-// this option detaches the key. Append, Increment and Add do not change the lease of a key.
+// WithLease attaches the key to a lease, which means that it is deleted when the lease ends. A later put without this
+// option detaches the key. Append, Increment and Add do not change the lease of a key.
 //
 // If the lease does not exist, nothing is written and ErrLeaseGone is returned. In a transaction, only this operation
 // has no effect, and LeaseGone is set in its result. A lease can have up to LeaseKeysMax keys, whose names must not

@@ -15,7 +15,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// keepAliveRecorder is a state machine that is able to delay or lose keep-alives. It records when it has last executed one.
+// keepAliveRecorder is a state machine that can delay or lose keep-alives. It records when it has last executed one.
 type keepAliveRecorder struct {
 	*machine
 
@@ -78,7 +78,7 @@ func (l *keepAliveRecorder) count() int {
 	return l.keepAlives
 }
 
-// setHandler makes all replicas of a world return the same responses.
+// setHandler makes all replicas of a fake cluster return the same responses.
 func (w *fakeCluster) setHandler(answer func(gateway.Request, func(gateway.Answer))) {
 	for _, r := range w.replicas {
 		r.proposer.set(answer)
@@ -94,7 +94,7 @@ func newLease(t *testing.T, c *clients.Client, ttl time.Duration) *clients.Lease
 	return lease
 }
 
-// TestLeaseIsKeptAlive checks that a lease survives as long as replicas respond, and that this doesn't require many
+// TestLeaseIsKeptAlive checks that a lease survives as long as replicas respond, and that this does not require many
 // requests.
 func TestLeaseIsKeptAlive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -126,9 +126,9 @@ func TestLeaseIsKeptAlive(t *testing.T) {
 	})
 }
 
-// TestLeaseDoneClosesBeforeExpiry checks that a holder is notified that its lease might have ended before any replica
-// can end it. The replicas delay or lose keep-alives and their responses, stop responding at random times, and have
-// clocks that are up to 9 % fast.
+// TestLeaseDoneClosesBeforeExpiry checks that a holder is notified that its lease may have ended before any replica can
+// end it. The replicas delay or lose keep-alives and their responses, stop responding at random times, and have clocks
+// that are up to 9 % fast.
 func TestLeaseDoneClosesBeforeExpiry(t *testing.T) {
 	for seed := range uint64(24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -151,7 +151,7 @@ func TestLeaseDoneClosesBeforeExpiry(t *testing.T) {
 				if !errors.Is(lease.Err(), clients.ErrLeaseUnconfirmed) {
 					t.Errorf("the reason is %v", lease.Err())
 				}
-				time.Sleep(10 * ttl) // let the packets arrive before the world ends
+				time.Sleep(10 * ttl) // let the packets arrive before the fake cluster ends
 			})
 		})
 	}

@@ -18,7 +18,7 @@ const (
 	KindWatch                   // a poll of a watch, which stays open until something changes or 10 s have passed
 )
 
-// String returns a word that can be used for labels.
+// String returns a word for labels.
 func (k Kind) String() string {
 	switch k {
 	case KindCommand:
@@ -38,16 +38,15 @@ func (k Kind) String() string {
 type Report struct {
 	Kind    Kind
 	Copies  int           // how often it was sent; 0 if it never was
-	Took    time.Duration // from Start to the response
+	Took    time.Duration // from the call to the response
 	Request RequestID     // zero if there is no request ID
 	Reply   Reply         // without the result
 	Err     error         // nil or an *Error
 }
 
 // Observer is called when an operation starts, on the goroutine and with the context of the caller. If the returned
-// function is not nil, it will be called once when the operation ends. It might be called on any goroutine, and must
-// not block or call the client. An Observer can be used to create a span for each operation, or to count and measure
-// operations.
+// function is not nil, it is called once when the operation ends. It may be called on any goroutine, and must not block
+// or call the client. An Observer can create a span for each operation, or count and measure operations.
 type Observer func(ctx context.Context, kind Kind) func(Report)
 
 // WithObserver calls an observer for every operation. This requires two clock readings per operation.

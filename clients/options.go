@@ -54,39 +54,39 @@ func WithPacketConn(open func() (net.PacketConn, error)) Option {
 	return func(o *options) { o.packetConn = open }
 }
 
-// WithProbeInterval sets how often the round trip to each replica should be measured. The default is 500 ms, the
-// minimum 10 ms. For replicas that are not in use and not nearer, the interval is four times as long.
+// WithProbeInterval sets how often the round trip to each replica is measured. The default is 500 ms, the minimum 10
+// ms. For replicas that are not in use and not nearer, the interval is four times as long.
 func WithProbeInterval(interval time.Duration) Option {
 	return func(o *options) { o.probeInterval = interval }
 }
 
-// WithName sets the client's name that will be used in the logs of replicas, up to 64 bytes.
+// WithName sets the client's name in the logs of replicas, up to 64 bytes.
 func WithName(name string) Option { return func(o *options) { o.name = name } }
 
 // WithCluster makes the client reject replicas of other clusters. By default, the cluster of the first replica that
 // it reaches is accepted.
 func WithCluster(id [16]byte) Option { return func(o *options) { o.cluster = id } }
 
-// WithHistory makes the client reject replicas of earlier histories, which might still be running beside a restored
+// WithHistory makes the client reject replicas of earlier histories, which may still be running beside a restored
 // cluster. By default, they are only rejected after a replica of a later one has been found.
 func WithHistory(history History) Option { return func(o *options) { o.history = history } }
 
-// WithPolicy sets when the client should move to another replica.
+// WithPolicy sets when the client moves to another replica.
 func WithPolicy(policy Policy) Option { return func(o *options) { o.policy = policy } }
 
-// WithInFlight limits the operations in flight. Further ones have to wait. The default is 1024.
+// WithInFlight limits the operations in flight. Further ones wait. The default is 1024.
 func WithInFlight(limit int) Option { return func(o *options) { o.inFlight = limit } }
 
 // WithTimeout sets the timeout of operations if their context has no deadline. The default is 10 s.
 func WithTimeout(timeout time.Duration) Option { return func(o *options) { o.timeout = timeout } }
 
-// WithSessionTTL sets how long the client's session should survive without a connection to the cluster. When the
-// session has expired, the outcomes of its requests can no longer be looked up. The default is 1 min; it can be
-// between 100 ms and a day.
+// WithSessionTTL sets how long the client's session survives without a connection to the cluster. When the session has
+// expired, the outcomes of its requests can no longer be looked up. The default is 1 min; it can be between 100 ms and
+// a day.
 func WithSessionTTL(ttl time.Duration) Option { return func(o *options) { o.sessionTTL = ttl } }
 
 // WithoutSession makes the client write without a session. Writes still take effect at most once, because a write is
-// not repeated if it might have taken effect. However, unknown outcomes stay unknown. It saves the round trip that is
+// not repeated if it may have taken effect. However, unknown outcomes stay unknown. It saves the round trip that is
 // required to open the session.
 func WithoutSession() Option { return func(o *options) { o.sessionTTL = 0 } }
 

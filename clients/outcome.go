@@ -26,8 +26,8 @@ func (r Resolution) Value() (Result, error) {
 }
 
 // Outcome determines whether a request took effect. The ID can be taken from Error.Request, Future.RequestID or
-// Pending.RequestID, even if they belong to another client. If the request has not been executed yet, Outcome ensures
-// that it never will be. A client that is still waiting for it will receive an error. Thus, the result is final.
+// Pending.RequestID, even if they belong to another client. If the request has not been executed yet, Outcome prevents
+// its execution for good. A client that is still waiting for it receives an error. Thus, the result is final.
 //
 // Outcome is as expensive as a write. If the outcome can no longer be determined, ErrSessionExpired or
 // ErrOutcomeForgotten is returned. After other errors, you can try again. For requests of other clients, the outcome
@@ -52,9 +52,10 @@ func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) 
 			c.session.markResolved(id)
 			return Resolution{Outcome: Outcome(result.Outcome), Result: result.Result}, nil
 		case checkpointed == nil:
-			return Resolution{Outcome: Unknown}, unknownOutcomeError(id, CodeSessionCovered, "the session has forgotten the request")
+			return Resolution{Outcome: Unknown}, unknownOutcomeError(id, CodeSessionCovered,
+				"the session has forgotten the request")
 		}
-		select { // a checkpoint that is in flight will return the outcome
+		select { // a checkpoint that is in flight returns the outcome
 		case <-checkpointed:
 		case <-ctx.Done():
 			return Resolution{Outcome: Unknown}, ctx.Err()
@@ -62,7 +63,7 @@ func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) 
 	}
 }
 
-// sessionGoneReason explains why a session doesn't exist on the cluster.
+// sessionGoneReason explains why a session does not exist on the cluster.
 func (c *Client) sessionGoneReason(id SessionID) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,8 +78,10 @@ func unknownOutcomeError(id RequestID, code Code, detail string) *Error {
 	return &Error{Code: code, Outcome: Unknown, Request: id, Detail: detail}
 }
 
-// doSessionOp executes an operation on a session. It might be executed more than once.
-func (c *Client) doSessionOp(ctx context.Context, id SessionID, op *wire.SessionOp) (*Future, wire.SessionResult, error) {
+// doSessionOp executes an operation on a session. It may be executed more than once.
+func (c *Client) doSessionOp(
+	ctx context.Context, id SessionID, op *wire.SessionOp,
+) (*Future, wire.SessionResult, error) {
 	f := &Future{
 		client: c, ctx: ctx, request: Request{Payload: wire.AppendSessionOp(nil, op)}, kind: wire.RequestSession,
 		sessionUpkeep: op.Kind == wire.SessionKeep || op.Kind == wire.SessionCheckpoint,
@@ -123,14 +126,15 @@ func (c *Client) ReadToken() ReadToken {
 	return c.readToken.clone()
 }
 
-// AdvanceReadToken ensures that session reads of this client include all writes that a token covers.
+// AdvanceReadToken makes session reads of this client include all writes that a token covers.
 func (c *Client) AdvanceReadToken(t ReadToken) {
 	c.readTokenMu.Lock()
 	c.readToken.merge(t.token)
 	c.readTokenMu.Unlock()
 }
 
-// mergeResponseToken records the token of a response. A malformed token is ignored, because the response is still valid.
+// mergeResponseToken records the token of a response. A malformed token is ignored, because the response is still
+// valid.
 func (c *Client) mergeResponseToken(token []byte) {
 	if len(token) == 0 {
 		return

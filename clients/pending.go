@@ -10,9 +10,9 @@ import (
 type Pending struct{ future *Future }
 
 // Begin starts an operation and returns without waiting for the result. It only blocks if WithInFlight operations are
-// already in flight, to ensure that a fast caller cannot use up all memory. The options only apply to reads.
+// already in flight, so that a fast caller cannot use up all memory. The options only apply to reads.
 //
-// Operations in flight might take effect in any order.
+// Operations in flight may take effect in any order.
 func (c *Client) Begin(ctx context.Context, op Op, options ...ReadOption) *Pending {
 	request := Request{Payload: wire.AppendOp(nil, &op.op), ReadOnly: isReadOnly(&op.op)}
 	if request.ReadOnly {
@@ -39,5 +39,5 @@ func (p *Pending) Wait() (Result, error) {
 	return publicResult(&result, reply), nil
 }
 
-// RequestID returns the ID that can be passed to Client.Outcome. It is zero if the operation doesn't have one.
+// RequestID returns the ID that can be passed to Client.Outcome. It is zero if the operation does not have one.
 func (p *Pending) RequestID() RequestID { return p.future.RequestID() }

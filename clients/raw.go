@@ -17,7 +17,7 @@ type Raw struct{ client *Client }
 // Raw returns the methods for opaque payloads and for sessions that the caller manages.
 func (c *Client) Raw() Raw { return Raw{c} }
 
-// Do sends a payload that might change the state and waits for the response.
+// Do sends a payload that may change the state and waits for the response.
 func (r Raw) Do(ctx context.Context, payload []byte) (Reply, error) {
 	return r.Start(ctx, Request{Payload: payload}).Wait()
 }
@@ -50,8 +50,8 @@ func (r Raw) KeepSession(ctx context.Context, id SessionID) error {
 	return r.sessionOp(ctx, id, wire.SessionOp{Kind: wire.SessionKeep})
 }
 
-// CheckpointSession allows the cluster to forget the requests of a session below a number. It should be called when
-// their results are known or not needed. A session remembers at most 1024 requests and rejects further ones.
+// CheckpointSession allows the cluster to forget the requests of a session below a number. Call it when their results
+// are known or not needed. A session remembers at most 1024 requests and rejects further ones.
 func (r Raw) CheckpointSession(ctx context.Context, id SessionID, number uint64) error {
 	return r.sessionOp(ctx, id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: number})
 }

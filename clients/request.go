@@ -12,7 +12,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// SessionID identifies a session. It should be kept secret, because it allows any client to use the session.
+// SessionID identifies a session. Keep it secret, because it allows any client to use the session.
 type SessionID = epaxos.SessionID
 
 // ParseSessionID parses the result of SessionID.String.
@@ -69,14 +69,14 @@ func WithRequestID(ctx context.Context, id RequestID) context.Context {
 
 type requestIDKey struct{}
 
-// callerRequestID is the request ID of one write. If it were used for a second write, the result of the first one would be
-// returned.
+// callerRequestID is the request ID of one write. If it were used for a second write, the result of the first one would
+// be returned.
 type callerRequestID struct {
 	id   RequestID
 	used atomic.Bool
 }
 
-// Consistency determines what a read will return. It is a ReadOption.
+// Consistency determines what a read returns. It is a ReadOption.
 type Consistency uint8
 
 const (
@@ -84,15 +84,15 @@ const (
 	// single key, one round trip between the replica and the nearest majority is required, without disk access. Reads of
 	// several keys or a range are as expensive as a write.
 	Linearizable = Consistency(wire.Linearizable)
-	// SessionConsistent reads include all writes that this client has sent or seen, and those that a given Token covers. The
-	// replica can respond immediately, unless it is behind the client.
+	// SessionConsistent reads include all writes that this client has sent or seen, and those that a given ReadToken
+	// covers. The replica can respond immediately, unless it is behind the client.
 	SessionConsistent = Consistency(wire.SessionConsistency)
-	// Stale reads return the current state of the nearest replica, which might be a learner. If the client moves to
-	// another replica, a later read might return an older state. Result.Age contains the maximum age of the state.
+	// Stale reads return the current state of the nearest replica, which may be a learner. If the client moves to another
+	// replica, a later read may return an older state. Result.Age contains the maximum age of the state.
 	Stale = Consistency(wire.Stale)
 )
 
-// ReadOption is an option of a read. It can be a Consistency, a Token, a Snapshot, or At.
+// ReadOption is an option of a read. It can be a Consistency, a ReadToken, a Snapshot, or AtReplica.
 type ReadOption interface {
 	RangeOption
 	applyRead(request *Request)
@@ -114,7 +114,7 @@ type ReplicaID = epaxos.ReplicaID
 // History identifies the data of a cluster. Each restore creates a new history.
 type History = epaxos.History
 
-// AtReplica selects the replica that should serve the read. It can be a learner.
+// AtReplica selects the replica that serves the read. It can be a learner.
 func AtReplica(replica ReplicaID) ReadOption { return atReplica(replica) }
 
 type atReplica ReplicaID
@@ -132,9 +132,9 @@ func (l copyReadOptions) applyRead(request *Request) {
 	request.Consistency, request.Token, request.Replica, request.Snapshot = l.Consistency, l.Token, l.Replica, l.Snapshot
 }
 
-// ReadToken identifies a state of the cluster: everything that has been written and read by a client. If it is passed to
-// another client, even in another process, this state will be included in that client's session reads. The zero Token
-// does not cover anything. A Token is a ReadOption that implies Session.
+// ReadToken identifies a state of the cluster: everything that has been written and read by a client. If it is passed
+// to another client, even in another process, this state is included in that client's session reads. The zero ReadToken
+// does not cover anything. A ReadToken is a ReadOption that implies SessionConsistent.
 type ReadToken struct{ token wire.Token }
 
 // String returns a text that ParseReadToken can parse.
@@ -147,23 +147,23 @@ func (t ReadToken) String() string {
 	return text.String()
 }
 
-// ParseReadToken parses the result of Token.String.
+// ParseReadToken parses the result of ReadToken.String.
 func ParseReadToken(text string) (ReadToken, error) {
 	parts := strings.Split(text, ".")
 	var t ReadToken
 	err := t.token.History.UnmarshalText([]byte(parts[0]))
 	if err != nil || len(parts) < 2 || len(parts)-2 > epaxos.VotersMax {
-		return ReadToken{}, fmt.Errorf("token %q: want the output of Token.String", text)
+		return ReadToken{}, fmt.Errorf("token %q: want the output of ReadToken.String", text)
 	}
 	epoch, err := strconv.ParseUint(parts[1], 10, 32)
 	if err != nil {
-		return ReadToken{}, fmt.Errorf("token %q: want the output of Token.String", text)
+		return ReadToken{}, fmt.Errorf("token %q: want the output of ReadToken.String", text)
 	}
 	t.token.Epoch = epaxos.Epoch(epoch)
 	for _, part := range parts[2:] {
 		slot, err := strconv.ParseUint(part, 10, 64)
 		if err != nil {
-			return ReadToken{}, fmt.Errorf("token %q: want the output of Token.String", text)
+			return ReadToken{}, fmt.Errorf("token %q: want the output of ReadToken.String", text)
 		}
 		t.token.Deps = append(t.token.Deps, epaxos.Slot(slot))
 	}

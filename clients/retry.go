@@ -9,12 +9,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// assignRequestID ensures that an operation has a request ID if it needs one. It returns false if no ID is available yet.
+// assignRequestID gives an operation a request ID if it needs one. It returns false if no ID is available yet.
 func (c *Client) assignRequestID(f *Future) bool {
 	return !f.usesClientSession() || f.id.Load() != nil || c.session.assignID(f)
 }
 
-// enqueueWaiting queues an operation until the timer loop can place it.
+// enqueueWaiting queues an operation until the timer loop can route it.
 func (c *Client) enqueueWaiting(f *Future) {
 	c.mu.Lock()
 	closed := c.closed
@@ -30,7 +30,7 @@ func (c *Client) enqueueWaiting(f *Future) {
 	}
 }
 
-// route passes an operation to a session, or queues it until there is one.
+// route passes an operation to a connection, or queues it until there is one.
 func (c *Client) route(f *Future) {
 	if !c.assignRequestID(f) {
 		c.enqueueWaiting(f)
@@ -64,7 +64,7 @@ func (c *Client) route(f *Future) {
 	}
 }
 
-// pickConn returns the session that should serve an operation, or nil. mu must be held.
+// pickConn returns the connection for an operation, or nil. mu must be held.
 func (c *Client) pickConn(f *Future, now time.Time) *conn {
 	switch {
 	case f.request.Replica != 0:
@@ -92,7 +92,7 @@ func (c *Client) connTo(replica ReplicaID) *conn {
 	return nil
 }
 
-// reroute places an operation that a session returned. It should not be sent to the same replica again.
+// reroute routes an operation that a connection has returned, to another replica if possible.
 func (c *Client) reroute(f *Future, from ReplicaID) {
 	f.avoid = from
 	c.route(f)
@@ -103,7 +103,7 @@ const (
 	retryMax = time.Second
 )
 
-// handleResponse delivers a response. If a retry is safe and might help, the operation is retried instead.
+// handleResponse delivers a response. If a retry is safe and may help, the operation is retried instead.
 func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 	c.mergeResponseToken(response.Token)
 	if f.isThrottleable() {
@@ -127,7 +127,7 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 	switch {
 	case f.request.ReadOnly, f.kind == wire.RequestSession: // watches are ReadOnly
 		if err.Outcome == Unknown {
-			f.maybeApplied.Store(true) // the result of a repeated checkpoint is incomplete, see ledger.perform
+			f.maybeApplied.Store(true) // the result of a repeated checkpoint is incomplete, see session.execute
 		}
 		err.Outcome = NotApplied
 		err.Retryable = !err.Is(ErrInvalid) && err.Code != CodeHistory && err.Code != CodeForbidden
@@ -145,8 +145,8 @@ func (c *Client) handleResponse(f *Future, response *wire.ClientResponse) {
 	c.retry(f, err)
 }
 
-// classifyError determines the outcome of the request from the outcome of one copy, and decides whether another copy should
-// be sent.
+// classifyError determines the outcome of the request from the outcome of one copy, and decides whether to send another
+// copy.
 func (c *Client) classifyError(f *Future, err *Error) {
 	if err.Code == CodeSettled || err.Code == CodeRequestIDReused || err.Code == CodeOverBudget || err.Outcome == Applied {
 		return
@@ -178,8 +178,8 @@ func ageOf(age uint64) time.Duration {
 	return time.Duration(age) * time.Microsecond
 }
 
-// retry queues a rejected operation with exponential backoff. The replica that has rejected it should be avoided,
-// except after the first "overloaded", since queues are drained quickly and the other replicas are farther away.
+// retry queues a rejected operation with exponential backoff. The retry avoids the replica that has rejected it, except
+// after the first "overloaded", since queues are drained quickly and the other replicas are farther away.
 func (c *Client) retry(f *Future, refusal *Error) {
 	if !f.state.CompareAndSwap(stateSent, stateQueued) {
 		return
@@ -227,7 +227,7 @@ type throttle struct {
 	decayedAt time.Time
 }
 
-// reject decides whether the client should refuse a request itself. chance is a random number between 0 and 1.
+// reject decides whether to reject a request locally. chance is a random number between 0 and 1.
 func (t *throttle) reject(now time.Time, chance float64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -13,56 +13,58 @@ import (
 )
 
 const (
-	// windowHalf is the number of remembered requests at which checkpoints should be created, to allow the cluster to
-	// forget them.
+	// windowHalf is the number of remembered requests at which a checkpoint is due, so that the cluster can forget them.
 	windowHalf = wire.SessionWindow / 2
-	// checkpointRequestsMin is the minimum number of requests that a checkpoint should cover, unless the window is full.
+	// checkpointRequestsMin is the minimum number of requests that a checkpoint covers, unless the window is full.
 	checkpointRequestsMin = wire.SessionWindow / 4
-	// windowHighWater is the number of remembered requests at which checkpoints should also cover those with an unknown
-	// outcome.
+	// windowHighWater is the number of remembered requests at which checkpoints also cover those with an unknown outcome.
 	windowHighWater = wire.SessionWindow * 3 / 4
 	// The cluster records results until a checkpoint covers them, and limits their size (rule O10). A checkpoint is due
-	// when they reach checkpointBytes, or checkpointAge after they have reached checkpointBytesMin. From highWaterBytes on,
-	// it also covers requests with an unknown outcome.
+	// when they reach checkpointBytes, or checkpointAge after they have reached checkpointBytesMin. From highWaterBytes
+	// on, it also covers requests with an unknown outcome.
 	checkpointBytes    = 256 << 10
 	checkpointBytesMin = 1 << 10
 	checkpointAge      = 5 * time.Second
 	highWaterBytes     = 8 << 20
-	// sessionCloseTimeout limits how long Close will wait until the session has been closed. If that fails, the session will
-	// expire.
+	// sessionCloseTimeout limits how long Close waits until the session has been closed. If that fails, the session
+	// expires.
 	sessionCloseTimeout = time.Second
 )
 
-// session manages the client's session on the cluster. It numbers the writes, to ensure that they take effect only
-// once even if several copies are sent (docs/protocol.md, section O). The session is opened when it is needed for the
-// first request, and replaced with a new one if it has expired.
+// session manages the client's session on the cluster. It numbers the writes, so that they take effect only once even
+// if several copies are sent (docs/protocol.md, section O). The session is opened when it is needed for the first
+// request, and replaced with a new one if it has expired.
 //
 // Invariants, under mu: states has an entry for each number in [floor, next), which are at most SessionWindow; all
-// numbers below low have a response.
+// numbers below firstUnresolved have a response.
 type session struct {
 	client  *Client
 	ttl     time.Duration
 	wake    chan struct{}
 	openErr atomic.Pointer[Error] // why the last attempt to open a session failed
 
-	mu                    sync.Mutex
-	closing               bool
-	openRequested         bool // requests are waiting for a session
-	id                    SessionID
-	floor                 uint64
-	firstUnresolved       uint64
-	next                  uint64
-	states                [wire.SessionWindow]numberState
-	resultSizes           [wire.SessionWindow]int32 // of the results, like states
-	recordedBytes         int                       // sum of sizes
-	checkpointAt          time.Time                 // when the results are too old; zero if they are small
-	unknownCount          int                       // how many numbers are in numberUnknown
-	forcedFloor           uint64                    // a checkpoint must reach this number, see forceCheckpoint
-	checkpointUnconfirmed bool                      // a checkpoint failed that may have been executed
-	keepAliveAt           time.Time                 // time of the next keep-alive
-	checkpointed          chan struct{}             // closed and replaced after each checkpoint, and when the session is gone
-	resolved              map[RequestID]Outcome
-	resolvedOrder         []RequestID // the keys of resolved, oldest first
+	mu            sync.Mutex
+	id            SessionID // zero if no session is open
+	closing       bool
+	openRequested bool      // requests are waiting for a session
+	keepAliveAt   time.Time // time of the next keep-alive
+
+	// The window of request numbers: floor <= firstUnresolved <= next.
+	floor           uint64 // a checkpoint covers all lower numbers
+	firstUnresolved uint64 // all lower numbers have a response
+	next            uint64 // the number of the next request
+	states          [wire.SessionWindow]numberState
+	resultSizes     [wire.SessionWindow]int32 // indexed like states
+	recordedBytes   int                       // sum of resultSizes
+	unknownCount    int                       // how many numbers are in numberUnknown
+
+	checkpointAt          time.Time     // when the results are too old; zero if they are small
+	forcedFloor           uint64        // a checkpoint must reach this number, see forceCheckpoint
+	checkpointUnconfirmed bool          // a checkpoint failed that may have been executed
+	checkpointed          chan struct{} // closed and replaced after each checkpoint, and when the session is gone
+
+	resolved      map[RequestID]Outcome // outcomes that were unknown until a checkpoint reported them
+	resolvedOrder []RequestID           // the keys of resolved, oldest first
 }
 
 type numberState uint8
@@ -90,8 +92,8 @@ func (s *session) wakeLoop() {
 
 func (s *session) state(number uint64) *numberState { return &s.states[number%wire.SessionWindow] }
 
-// assignID assigns a request ID. It returns false if there is no session or its window is full. In this case, the
-// timer loop will try again.
+// assignID assigns a request ID. It returns false if there is no session or its window is full. In this case, the timer
+// loop tries again.
 func (s *session) assignID(f *Future) bool {
 	s.mu.Lock()
 	if s.closing || s.id.IsZero() || s.next-s.floor >= wire.SessionWindow {
@@ -132,7 +134,7 @@ func (s *session) finishRequest(id RequestID, unknown bool, resultBytes int) {
 	s.recordedBytes += resultBytes
 	_, due := s.checkpointTarget()
 	if s.recordedBytes >= checkpointBytesMin && s.checkpointAt.IsZero() {
-		s.checkpointAt, due = time.Now().Add(checkpointAge), true // tend must set its timer
+		s.checkpointAt, due = time.Now().Add(checkpointAge), true // maintainLoop must set its timer
 	}
 	s.mu.Unlock()
 	if due {
@@ -146,8 +148,8 @@ func (s *session) skipResolved() {
 	}
 }
 
-// checkpointTarget returns the number below which the cluster can forget requests, and whether a checkpoint should be
-// created now. As long as there is space, requests with an unknown outcome are kept, to be able to look it up.
+// checkpointTarget returns the number below which the cluster can forget requests, and whether a checkpoint is due. As
+// long as there is space, requests with an unknown outcome are kept, so that the caller can look it up.
 func (s *session) checkpointTarget() (to uint64, due bool) {
 	used := s.next - s.floor
 	to = max(s.firstUnresolved, s.forcedFloor)
@@ -256,7 +258,7 @@ func (s *session) execute(op wire.SessionOp, id SessionID) error {
 			if forbidden {
 				s.failWaiting(failed)
 			}
-		case forbidden: // the user was removed, so the session will expire
+		case forbidden: // the user was removed, so the session expires
 			s.markExpired(id)
 		}
 		if op.Kind == wire.SessionCheckpoint && OutcomeOf(err) != NotApplied {
@@ -278,7 +280,7 @@ func (s *session) execute(op wire.SessionOp, id SessionID) error {
 	case op.Kind == wire.SessionKeep && id == s.id:
 		s.keepAliveAt = began.Add(s.ttl / 3)
 	case op.Kind == wire.SessionCheckpoint && id == s.id:
-		// If the checkpoint was sent twice, it might have been executed twice. The outcomes are only contained in the first
+		// If the checkpoint was sent twice, it may have been executed twice. The outcomes are only contained in the first
 		// result, which is lost.
 		s.applyCheckpoint(result.Session.Floor, result.Missing, !f.maybeApplied.Load() && !s.checkpointUnconfirmed)
 		s.checkpointUnconfirmed = false // this one covers at least as much, so a late copy of the other has no effect
@@ -303,8 +305,8 @@ func (s *session) failWaiting(reason *Error) {
 	}
 }
 
-// applyCheckpoint applies a checkpoint: the cluster has forgotten all numbers below floor. If complete is set, missing contains
-// all requests below floor that were never executed, which resolves the unknown outcomes. mu must be held.
+// applyCheckpoint applies a checkpoint: the cluster has forgotten all numbers below floor. If complete is set, missing
+// contains all requests below floor that were never executed, which resolves the unknown outcomes. mu must be held.
 func (s *session) applyCheckpoint(floor uint64, missing []uint64, complete bool) {
 	never := make(map[uint64]bool, len(missing))
 	for _, number := range missing {
@@ -369,8 +371,8 @@ func (s *session) markExpiredLocked(id SessionID) {
 	s.client.log.Warn("the session has expired", "session", id)
 }
 
-// close closes the session, so that the cluster can forget it immediately. If the outcome of a request is unknown,
-// the session is left open until it expires, because the outcome might be looked up by another client.
+// close closes the session, so that the cluster can forget it immediately. If the outcome of a request is unknown, the
+// session is left open until it expires, because the outcome may be looked up by another client.
 func (s *session) close() {
 	s.mu.Lock()
 	id, idle := s.id, s.unknownCount == 0 && s.firstUnresolved == s.next
@@ -381,12 +383,12 @@ func (s *session) close() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), sessionCloseTimeout)
 	defer cancel()
-	//nolint:errcheck // it will expire
+	//nolint:errcheck // otherwise it expires
 	s.client.doSessionOp(ctx, id, &wire.SessionOp{Kind: wire.SessionClose})
 }
 
-// lookupOutcome returns the outcome of a request if a checkpoint returned it. If a later checkpoint might return it, recall
-// returns a channel that is closed after the next one.
+// lookupOutcome returns the outcome of a request if a checkpoint returned it. If a later checkpoint may return it,
+// recall returns a channel that is closed after the next one.
 func (s *session) lookupOutcome(id RequestID) (Outcome, chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -399,8 +401,8 @@ func (s *session) lookupOutcome(id RequestID) (Outcome, chan struct{}) {
 	return 0, s.checkpointed
 }
 
-// markResolved records that the outcome of a request has been returned to the caller, so that the session doesn't have to
-// remember it.
+// markResolved records that the outcome of a request has been returned to the caller, so that the session does not have
+// to remember it.
 func (s *session) markResolved(id RequestID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

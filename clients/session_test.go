@@ -19,7 +19,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// shareMachine makes all replicas of a world use the same state machine.
+// shareMachine makes all replicas of a fake cluster use the same state machine.
 func (w *fakeCluster) shareMachine(m *machine) {
 	for _, r := range w.replicas {
 		r.proposer.set(m.Propose)
@@ -55,7 +55,7 @@ func requestIDOf(t *testing.T, err error) clients.RequestID {
 }
 
 // TestExactlyOnceAcrossFailover checks that a write takes effect only once if a replica crashes before it responds. The
-// request is sent to another replica, and the same result should be returned.
+// request is sent to another replica, and the same result must be returned.
 func TestExactlyOnceAcrossFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms, 20*ms, 30*ms), newMachine()
@@ -78,8 +78,8 @@ func TestExactlyOnceAcrossFailover(t *testing.T) {
 	})
 }
 
-// TestExactlyOnceAcrossLostConnections checks that writes take effect only once if the connection breaks while they are in
-// flight.
+// TestExactlyOnceAcrossLostConnections checks that writes take effect only once if the connection breaks while they are
+// in flight.
 func TestExactlyOnceAcrossLostConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms, 20*ms, 30*ms), newMachine()
@@ -271,8 +271,8 @@ func TestCheckpointsWaitForSlowRequests(t *testing.T) {
 	})
 }
 
-// TestRequestsAfterSessionExpiry checks that requests continue in the next session if they have not been executed at the end of the
-// current one, and that an unknown outcome is reported for the other requests.
+// TestRequestsAfterSessionExpiry checks that requests continue in the next session if they have not been executed at
+// the end of the current one, and that an unknown outcome is reported for the other requests.
 func TestRequestsAfterSessionExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms, 20*ms), newMachine()
@@ -335,7 +335,8 @@ func TestSessionKeepAliveAndClose(t *testing.T) {
 	})
 }
 
-// TestRemovedUserStopsKeepAlives checks that a client does not try to keep a session alive if its user has been removed.
+// TestRemovedUserStopsKeepAlives checks that a client does not try to keep a session alive if its user has been
+// removed.
 func TestRemovedUserStopsKeepAlives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
@@ -359,8 +360,8 @@ func TestRemovedUserStopsKeepAlives(t *testing.T) {
 	})
 }
 
-// TestExactlyOnceUnderFaults checks that a counter is equal to the number of increments that were acknowledged or turned out
-// to be applied. Replicas fail, reject requests, and lose or delay responses, and sessions expire.
+// TestExactlyOnceUnderFaults checks that a counter is equal to the number of increments that were acknowledged or
+// turned out to be applied. Replicas fail, reject requests, and lose or delay responses, and sessions expire.
 func TestExactlyOnceUnderFaults(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {

@@ -41,14 +41,13 @@ func ParseSnapshotID(text string) (SnapshotID, error) {
 // SnapshotTTLMax is the longest time for which a snapshot can be kept.
 const SnapshotTTLMax = wire.SnapshotTTLMax * time.Millisecond
 
-// Snapshot is the state of the cluster at one moment. It contains every write that was acknowledged before the call
-// to Client.CreateSnapshot, and no write that started after the call returned. Reads of a snapshot return the same
-// state at every replica and for every page, and don't have to wait for other commands. It is safe for concurrent
-// use.
+// Snapshot is the state of the cluster at one moment. It contains every write that was acknowledged before the call to
+// Client.CreateSnapshot, and no write that started after the call returned. Reads of a snapshot return the same state
+// at every replica and for every page, and do not wait for other commands. It is safe for concurrent use.
 //
 // A replica drops the snapshot when its TTL has passed, when the replica is restarted or installs a state transfer,
-// when its disk is nearly full, after it has saved 1 GiB of new data, or when Release is called. Reads will succeed
-// as long as there is a replica with the snapshot. After that, they return ErrSnapshotGone.
+// when its disk is nearly full, after it has saved 1 GiB of new data, or when Release is called. Reads succeed as long
+// as there is a replica with the snapshot. After that, they return ErrSnapshotGone.
 //
 // A Snapshot can be used as a ReadOption.
 type Snapshot struct {
@@ -56,17 +55,17 @@ type Snapshot struct {
 	id     SnapshotID
 }
 
-// CreateSnapshot creates a snapshot that each replica will keep for ttl, from 1 ms to SnapshotTTLMax. A replica can
-// have at most 16 snapshots, and old values stay on its disk as long as a snapshot needs them.
+// CreateSnapshot creates a snapshot that each replica keeps for ttl, from 1 ms to SnapshotTTLMax. A replica can have at
+// most 16 snapshots, and old values stay on its disk as long as a snapshot needs them.
 //
 // It takes as long to create a snapshot as to execute a command that interferes with all commands in flight, and
-// requires one sync on each replica. Thus, you should create one per report, not one per read.
+// requires one sync on each replica. Thus, create one per report, not one per read.
 func (c *Client) CreateSnapshot(ctx context.Context, ttl time.Duration) (*Snapshot, error) {
 	if err := checkSnapshotTTL(ttl); err != nil {
 		return nil, err
 	}
 	control := wire.Control{Kind: wire.ControlSnapshot, TTL: uint64(ttl.Milliseconds())}
-	// If a response is lost, the retry will create a second snapshot. This doesn't do any harm.
+	// If a response is lost, the retry creates a second snapshot. This does not do any harm.
 	request := Request{Payload: wire.AppendControl(nil, &control), ReadOnly: true}
 	reply, err := c.start(ctx, request, wire.RequestControl).Wait()
 	if err != nil {
@@ -92,8 +91,8 @@ func checkSnapshotTTL(ttl time.Duration) error {
 	return nil
 }
 
-// OpenSnapshot returns an existing snapshot, which might have been created by another client. It doesn't send a
-// request. If the snapshot is no longer available at any replica, reads will return ErrSnapshotGone.
+// OpenSnapshot returns an existing snapshot, which may have been created by another client. It does not send a request.
+// If the snapshot is no longer available at any replica, reads return ErrSnapshotGone.
 func (c *Client) OpenSnapshot(id SnapshotID) *Snapshot { return &Snapshot{client: c, id: id} }
 
 // ID returns the ID of the snapshot, which can be passed to Client.OpenSnapshot.
@@ -135,7 +134,7 @@ func (s *Snapshot) Query(ctx context.Context, payload []byte) (Reply, error) {
 
 // Save writes the state of the snapshot to w as a backup, which `epaxos snapshot verify` and `restore` can read. It
 // works for any state machine. The snapshot is kept as long as Save is running. If a replica fails, Save continues at
-// another one. The only useful option is At, which makes Save read from a single replica.
+// another one. The only useful option is AtReplica, which makes Save read from a single replica.
 func (s *Snapshot) Save(ctx context.Context, w io.Writer, options ...ReadOption) error {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -177,13 +176,13 @@ func (s *Snapshot) readPart(ctx context.Context, request Request) (Reply, error)
 	return s.client.start(ctx, request, wire.RequestCopy).Wait()
 }
 
-// partTimeout is how long Save should try to read a part from any replica.
+// partTimeout is how long Save tries to read a part from any replica.
 const partTimeout = time.Minute
 
 // saveTTL is how long a snapshot is kept after a client last extended it.
 const saveTTL = time.Minute
 
-// extendLoop extends the snapshot until ctx ends. Errors are ignored, because reads will return them if they matter.
+// extendLoop extends the snapshot until ctx ends. Errors are ignored, because reads return them if they matter.
 func (s *Snapshot) extendLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		_ = s.Extend(ctx, saveTTL)
@@ -194,8 +193,8 @@ func (s *Snapshot) extendLoop(ctx context.Context) {
 	}
 }
 
-// Extend ensures that the snapshot is kept for at least ttl from now, and for another 1 GiB of new data, by all
-// replicas that still have it. If no replica confirms this within 2 s, an error is returned.
+// Extend makes all replicas that still have the snapshot keep it for at least ttl from now, and for another 1 GiB of
+// new data. If no replica confirms this within 2 s, an error is returned.
 func (s *Snapshot) Extend(ctx context.Context, ttl time.Duration) error {
 	if err := checkSnapshotTTL(ttl); err != nil {
 		return err
@@ -207,7 +206,7 @@ func (s *Snapshot) Extend(ctx context.Context, ttl time.Duration) error {
 }
 
 // Release drops the snapshot at all replicas. It waits for at most 2 s. If some replicas did not respond, they are
-// listed in the error, and will drop the snapshot when its TTL has passed.
+// listed in the error, and drop the snapshot when its TTL has passed.
 func (s *Snapshot) Release(ctx context.Context) error {
 	_, err := s.extend(ctx, 0)
 	return err
@@ -255,11 +254,11 @@ func (c *Client) voters() (voters []ReplicaID) {
 	return voters
 }
 
-// snapshotConnectTimeout is how long a read should wait for another replica to connect if its snapshot isn't available at
+// snapshotConnectTimeout is how long a read waits for another replica to connect if its snapshot is not available at
 // any connected replica.
 const snapshotConnectTimeout = 500 * time.Millisecond
 
-// retrySnapshotRead sends a read to a different replica that might have its snapshot.
+// retrySnapshotRead sends a read to a different replica that may have its snapshot.
 func (c *Client) retrySnapshotRead(f *Future, refusal *Error) {
 	if f.request.Replica != 0 {
 		refusal.Outcome, refusal.Retryable = NotApplied, false

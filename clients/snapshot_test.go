@@ -32,7 +32,7 @@ func serveSnapshotRead(request gateway.Request, done func(gateway.Answer)) {
 var refuseSnapshotGone = refuseWith(wire.CodeSnapshotGone, wire.OutcomeNotApplied, false)
 
 // TestSnapshotReadsTryAllReplicas checks that a read at a snapshot is sent to all replicas until one of them has the
-// snapshot. If no replica has it, an error should be returned.
+// snapshot. If no replica has it, an error must be returned.
 func TestSnapshotReadsTryAllReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 10*time.Millisecond, 20*time.Millisecond, 30*time.Millisecond)
@@ -117,7 +117,8 @@ func TestReleaseReachesAllReplicas(t *testing.T) {
 	})
 }
 
-// serveSnapshotParts serves the parts of a snapshot with the keys a, b and c. Only those after the given key are included.
+// serveSnapshotParts serves the parts of a snapshot with the keys a, b and c. Only those after the given key are
+// included.
 func serveSnapshotParts(t *testing.T, since string) func(gateway.Request, func(gateway.Answer)) {
 	return func(request gateway.Request, done func(gateway.Answer)) {
 		answer := gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}

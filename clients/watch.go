@@ -27,9 +27,9 @@ const (
 	// EventCurrent follows the last EventState. It means that the events so far describe the state of the whole span at
 	// one moment. It has no key.
 	EventCurrent EventType = 128
-	// EventResync means that some changes since the last event are no longer available at any replica, usually because
-	// the consumer was too slow or the cluster was restored from a snapshot. You should discard your copy of the state.
-	// The new state follows, up to EventCurrent.
+	// EventResync means that some changes since the last event are no longer available at any replica, usually because the
+	// consumer was too slow or the cluster was restored from a snapshot. Discard your copy of the state. The new state
+	// follows, up to EventCurrent.
 	EventResync EventType = 129
 )
 
@@ -78,36 +78,36 @@ type watchOption func(*Watch)
 func (o watchOption) applyWatch(w *Watch) { o(w) }
 
 // WithState makes a watch begin with the current state: an EventState for each key in ascending order, then
-// EventCurrent, then the changes. Before EventCurrent, there might also be changes of keys whose state has already
-// been returned.
+// EventCurrent, then the changes. Before EventCurrent, there may also be changes of keys whose state has already been
+// returned.
 func WithState() WatchOption { return watchOption(func(w *Watch) { w.withState = true }) }
 
-// FromToken continues another watch, which might belong to a different client. The new watch returns exactly the
-// events that the other one has not returned. The span must be the same.
+// FromToken continues another watch, which may belong to a different client. The new watch returns exactly the events
+// that the other one has not returned. The span must be the same.
 func FromToken(token WatchToken) WatchOption {
 	return watchOption(func(w *Watch) { w.token, w.started = token.clone(), true })
 }
 
 const (
-	// watchPollDuration is how long a poll should stay open if nothing changes.
+	// watchPollDuration is how long a poll stays open if nothing changes.
 	watchPollDuration = 10 * time.Second
-	// watchSlack is the additional time that the client should wait for the response.
+	// watchSlack is the additional time that the client waits for the response.
 	watchSlack = 5 * time.Second
-	// watchFallbackTimeout limits each request for changes that another replica has forgotten.
+	// watchFallbackTimeout limits each request for changes that another replica has discarded.
 	watchFallbackTimeout = 2 * time.Second
 )
 
 // Watch returns the changes of a span of keys. Each change is returned once. It is not safe for concurrent use.
 //
 // The changes of one key are returned in the order of their versions. The only gaps are caused by additions: between
-// two events, the number of missing versions is equal to the number of EventAdd events. The changes of one command
-// are returned together and in order. There is no order between the changes of different keys by different commands,
-// and the store has no global revision. This is because such commands do not interfere, so each replica might execute
-// them in a different order.
+// two events, the number of missing versions is equal to the number of EventAdd events. The changes of one command are
+// returned together and in order. There is no order between the changes of different keys by different commands, and
+// the store has no global revision. This is because such commands do not interfere, so each replica may execute them in
+// a different order.
 //
 // No change is lost or repeated if connections or replicas fail, or if the members change.
 //
-// A Watch doesn't use any resources between two calls to Next, neither a goroutine nor memory on a replica. A slow
+// A Watch does not use any resources between two calls to Next, neither a goroutine nor memory on a replica. A slow
 // consumer is thus harmless. The replicas keep the most recent changes, 16 MiB by default. If the consumer is farther
 // behind, EventResync is returned.
 type Watch struct {
@@ -123,11 +123,10 @@ type Watch struct {
 	endToken WatchToken
 }
 
-// Watch starts to watch a span of keys. It returns as soon as a replica has determined the beginning of the watch.
-// The watch will return every change that a client sends after that, and the earlier ones are included in every
-// linearizable read that begins after that. Thus, a caller that first starts a watch and then reads the state does
-// not miss any changes. All states that this client has read or written before are older than the beginning of the
-// watch.
+// Watch starts to watch a span of keys. It returns as soon as a replica has determined the beginning of the watch. The
+// watch returns every change that a client sends after that, and the earlier ones are included in every linearizable
+// read that begins after that. Thus, a caller that first starts a watch and then reads the state does not miss any
+// changes. All states that this client has read or written before are older than the beginning of the watch.
 //
 // The context only applies to this call, not to the watch.
 func (c *Client) Watch(ctx context.Context, span Span, options ...WatchOption) (*Watch, error) {
@@ -267,8 +266,8 @@ func protocolError(replica ReplicaID, err error) error {
 	}
 }
 
-// pollOtherReplicas requests the changes that one replica has forgotten from the other replicas. It returns the first result
-// that continues the watch, or forgot if there is none.
+// pollOtherReplicas requests the changes that one replica has discarded from the other replicas. It returns the first
+// result that continues the watch, or resync if there is none.
 func (w *Watch) pollOtherReplicas(
 	ctx context.Context, replica ReplicaID, resync wire.WatchResult,
 ) (wire.WatchResult, error) {

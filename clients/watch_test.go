@@ -65,7 +65,7 @@ func (s *watchReplica) restart(behind epaxos.Slot) {
 	s.execute()
 }
 
-// execute continues with the log, unless the replica is late.
+// execute continues with the log, unless the replica is lagging.
 func (s *watchReplica) execute() {
 	for ; !s.lagging && s.executed < len(s.cluster.log); s.executed++ {
 		s.watches.Executed(1, epaxos.Slot(s.executed)+1, s.cluster.log[s.executed])

@@ -6,17 +6,16 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// WithValues makes a watch return the current value of a key after an addition, as EventState, instead of EventAdd.
-// It should be used to maintain a copy of the state. Since additions are executed in different orders, the events
-// don't contain the resulting value, so the client has to read it. If a key changes quickly, one event might
-// represent several changes.
+// WithValues makes a watch return the current value of a key after an addition, as EventState, instead of EventAdd. Use
+// it to maintain a copy of the state. Since additions are executed in different orders, the events do not contain the
+// resulting value, so the client has to read it. If a key changes quickly, one event may represent several changes.
 func WithValues() WatchOption { return watchOption(func(w *Watch) { w.values = new(watchedValues) }) }
 
 // watchedValues contains the values that a watch read because of additions.
 type watchedValues struct {
 	fetched map[string]Result // for the EventAdd events that have arrived and were not returned yet
-	// deliveredVersions contains the versions of values that the watch has returned. They might be newer than the next events of the
-	// same key, which then have to be skipped.
+	// deliveredVersions contains the versions of values that the watch has returned. They may be newer than the next
+	// events of the same key, which then must be skipped.
 	deliveredVersions map[string]uint64
 }
 
@@ -71,7 +70,7 @@ func (w *Watch) fetchAddedValues(ctx context.Context) error {
 	return failed
 }
 
-// fillValue replaces an addition with the value that was read. It returns false if the event has to be skipped.
+// fillValue replaces an addition with the value that was read. It returns false if the event must be skipped.
 func (v *watchedValues) fillValue(e *Event) bool {
 	switch e.Type {
 	case EventResync:

@@ -49,7 +49,7 @@ func TestWatchWithValues(t *testing.T) {
 		put(t, c, "n", "8")
 		wantEvents(t, w, "put n=8@7")
 
-		// No event should be lost if a read fails.
+		// No event must be lost if a read fails.
 		add(1)
 		wc.replicas[1].proposer.set(func(request gateway.Request, done func(gateway.Answer)) {
 			if request.Kind == wire.RequestRead {

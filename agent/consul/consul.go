@@ -31,7 +31,8 @@ import (
 const (
 	// valueMax is Consul's limit for a value, and for the body of a transaction.
 	valueMax = 512 << 10
-	// bufferCopies is how often we hold what passes through the agent: as it has arrived, and converted for the other side.
+	// bufferCopies is the number of copies of the data in the agent's memory: one as received, and one converted for the
+	// other side.
 	bufferCopies = 2
 	// fieldOverhead is what we count for a header or query parameter, in addition to its length.
 	fieldOverhead = 48
@@ -59,12 +60,14 @@ type Handler struct {
 	largeReadSlots sync.Map // a semaphore for each user, which limits the responses that need more than one page
 }
 
-// NewHandler returns a handler for the given users. A token selects a user, see agent.Users.Login. The handler should
-// not be wrapped in an http.ServeMux, which redirects keys that contain "//" or "..".
+// NewHandler returns a handler for the given users. A token selects a user, see agent.Users.Login. The handler must not
+// be wrapped in an http.ServeMux, which redirects keys that contain "//" or "..".
 func NewHandler(users *agent.Users) *Handler {
 	node, _ := os.Hostname()
 	pool := memory.NewPool()
-	return &Handler{users: users, node: cmp.Or(node, "epaxos"), pool: pool, watches: newWatchRegistry(pool), indexes: newIndexTable()}
+	return &Handler{
+		users: users, node: cmp.Or(node, "epaxos"), pool: pool, watches: newWatchRegistry(pool), indexes: newIndexTable(),
+	}
 }
 
 // Close ends all blocking queries and their watches. Other requests are not affected.
@@ -80,7 +83,7 @@ type request struct {
 	user  *agent.User
 
 	memory        *memory.Reservation // all that the request holds; nil until the user is known
-	largeReadSlot chan struct{}       // a semaphore of Handler.large, or nil
+	largeReadSlot chan struct{}       // a semaphore of Handler.largeReadSlots, or nil
 }
 
 // ServeHTTP implements http.Handler.
@@ -108,7 +111,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // authenticate determines the user.
 func (r *request) authenticate(req *http.Request) (err error) {
 	if req.ContentLength != 0 { // net/http clears the deadline at the end of the body
-		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTimeout)) // optional
+		_ = http.NewResponseController(r.w).SetReadDeadline(time.Now().Add(transferTimeout)) // best effort
 	}
 	if isDNSRebinding(req) {
 		return errorf(http.StatusForbidden, "Host %q is not allowed on loopback: use localhost or an IP address", req.Host)
@@ -171,7 +174,8 @@ func (r *request) readBody(req *http.Request) (err error) {
 	return nil
 }
 
-// isDNSRebinding reports whether a request reached loopback under a foreign name. A web page can do this with DNS rebinding.
+// isDNSRebinding reports whether a request reached loopback under a foreign name. A web page can do this with DNS
+// rebinding.
 func isDNSRebinding(req *http.Request) bool {
 	local, ok := req.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	return ok && local.IP.IsLoopback() && httpguard.ForeignHost(req)
@@ -226,8 +230,8 @@ func (r *request) agentSelf(string) error {
 	})
 }
 
-// statusLeader returns the address of a replica that can reach a quorum. Programs use this as a health check, and expect an
-// empty string if writes are impossible.
+// statusLeader returns the address of a replica that can reach a quorum. Programs use this as a health check, and
+// expect an empty string if writes are impossible.
 func (r *request) statusLeader(string) error {
 	ctx, cancel := context.WithTimeout(r.ctx, 3*time.Second)
 	defer cancel()
@@ -286,7 +290,7 @@ func (r *request) replyWith(code int, value any) (err error) {
 }
 
 func (r *request) send(code int, contentType string, body []byte) {
-	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTimeout)) // optional
+	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTimeout)) // best effort
 	r.w.Header().Set("Content-Type", contentType)
 	r.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	r.w.WriteHeader(code)

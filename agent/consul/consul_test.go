@@ -46,8 +46,8 @@ func startAgent(t *testing.T, profile string, accounts ...agent.Account) testAge
 	return testAgent{t, web.URL, http.Header{}, handler, users.Default().Client}
 }
 
-// startTwoAgents returns two agents of one cluster. To check that the tests named TestLikeConsul... expect the right thing, set
-// REAL_CONSUL to the URL of "consul agent -dev". They delete all its keys.
+// startTwoAgents returns two agents of one cluster. To check that the tests named TestLikeConsul... expect the right
+// thing, set REAL_CONSUL to the URL of "consul agent -dev". They delete all its keys.
 func startTwoAgents(t *testing.T) (a, b testAgent) {
 	if url := os.Getenv("REAL_CONSUL"); url != "" && strings.HasPrefix(t.Name(), "TestLikeConsul") {
 		a = testAgent{T: t, url: url, header: http.Header{}}
@@ -252,7 +252,7 @@ func TestConcurrentTransactions(t *testing.T) {
 	a.want("GET kv/n?raw", "200 40")
 }
 
-// Whether a session expires or is destroyed, only the released key should be left after the lock delay.
+// Whether a session expires or is destroyed, only the released key must be left after the lock delay.
 func TestEndedSessionsLeakNoKeys(t *testing.T) {
 	a, _ := startTwoAgents(t)
 	a.do("PUT kv/k?acquire=" + a.session(`{"TTL": "2s", "LockDelay": "50ms"}`))
@@ -269,7 +269,7 @@ func TestEndedSessionsLeakNoKeys(t *testing.T) {
 	t.Fatal(err)
 }
 
-// The names of 16 such keys fill a lease.
+// Sixteen keys of 4,000 bytes reach the limit for the key names of one lease.
 func TestLockFailsWhenTheLeaseIsFull(t *testing.T) {
 	a, _ := startTwoAgents(t)
 	session := a.session("")
@@ -284,7 +284,7 @@ func TestLockFailsWhenTheLeaseIsFull(t *testing.T) {
 	a.want(guarded, "200 ")
 }
 
-// The main client is unusable.
+// Renewing and destroying a session must work even if the user's main client is closed.
 func TestSessionsWorkWithoutTheMainClient(t *testing.T) {
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")

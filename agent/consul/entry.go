@@ -46,8 +46,8 @@ type entry struct {
 	key   string
 	value []byte
 	index uint64 // ModifyIndex; 0 if the key does not exist
-	// holderExpired is set if the holder has ended since the key was written. This counts as a change, so index is one more
-	// than the version. The next write has to skip that version.
+	// holderExpired is set if the holder has ended since the key was written. This counts as a change, so index is one
+	// more than the version. The next write must skip that version.
 	holderExpired bool
 }
 
@@ -72,7 +72,8 @@ func (e *entry) encode() []byte {
 // usesLockMarker reports whether only the lock marker can tell if the holder is still alive.
 func (e *entry) usesLockMarker() bool { return !e.Holder.IsZero() && !e.Ephemeral }
 
-// applyLockMarker releases the key if its holder has ended. The marker must have been read at the same moment as the key.
+// applyLockMarker releases the key if its holder has ended. The marker must have been read at the same moment as the
+// key.
 func (e *entry) applyLockMarker(marker []byte) {
 	if e.usesLockMarker() && !bytes.Equal(marker, e.Holder[:]) {
 		e.Holder, e.holderExpired = clients.LeaseID{}, true

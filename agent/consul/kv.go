@@ -71,7 +71,7 @@ func (r *request) readTree(client *clients.Client, span clients.Span) (entries [
 	if err != nil {
 		return nil, 0, err
 	}
-	pairs = slices.DeleteFunc(pairs, func(p clients.Pair) bool { // these should not end a blocking query
+	pairs = slices.DeleteFunc(pairs, func(p clients.Pair) bool { // these must not end a blocking query
 		return isHiddenKey(p.Key) && !strings.HasSuffix(p.Key, lockMarker)
 	})
 	return entriesOf(pairs), r.indexes.indexOf(r.user.Name, span, pairs), nil
@@ -92,7 +92,8 @@ func keyNames(entries []entry, prefix, separator string) []string {
 func (r *request) putKV(key string) error {
 	flags, badFlags := r.uintParam("flags")
 	index, badIndex := r.uintParam("cas")
-	if err := cmp.Or(checkKey(key, false), r.checkExclusiveParams("cas", "acquire", "release"), badFlags, badIndex); err != nil {
+	conflict := r.checkExclusiveParams("cas", "acquire", "release")
+	if err := cmp.Or(checkKey(key, false), conflict, badFlags, badIndex); err != nil {
 		return err
 	}
 	op := kvOp{Verb: "set", Key: key, Value: r.body, Flags: flags, Index: index}

@@ -17,7 +17,7 @@ const (
 	waitMax     = 10 * time.Minute
 
 	largeReadsMax     = 4        // of one user at a time; each one needs a snapshot
-	largeReadBytesMax = 64 << 20 // of one
+	largeReadBytesMax = 64 << 20 // of one large read
 	pairOverhead      = 256      // counted towards these bytes for each key
 	indexesMax        = 1 << 16  // of one user
 )
@@ -25,7 +25,8 @@ const (
 // spanReader returns the content of a span, and its index.
 type spanReader[T any] func(*clients.Client, clients.Span) (content []T, index uint64, err error)
 
-// runBlockingQuery executes a query. If the program already has the current index, it first waits for a change of the span.
+// runBlockingQuery executes a query. If the program already has the current index, it first waits for a change of the
+// span.
 func runBlockingQuery[T any](r *request, span clients.Span, read spanReader[T]) ([]T, error) {
 	known, wait, err := r.parseBlockingParams()
 	if err != nil {
@@ -45,7 +46,7 @@ func runBlockingQuery[T any](r *request, span clients.Span, read spanReader[T]) 
 		if f != nil {
 			watch = *f.state.Load() // before the read, so that we miss no change after it
 		}
-		// A stale read should use the replica of the watch. Others may not have the change yet.
+		// A stale read must use the replica of the watch. Others may not have the change yet.
 		content, index, err := read(cmp.Or(watch.client, r.user.Client), span)
 		switch {
 		case err != nil:
@@ -85,7 +86,7 @@ func (r *request) consistency() clients.Consistency {
 	return clients.Linearizable
 }
 
-// setAge tells the program how old a stale result can be. It has to be a number, so an unknown age is a day.
+// setAge reports to the program how old a stale result can be. It must be a number, so an unknown age is a day.
 func (r *request) setAge(age time.Duration) {
 	if age < 0 {
 		age = 24 * time.Hour
@@ -93,7 +94,7 @@ func (r *request) setAge(age time.Duration) {
 	r.w.Header().Set("X-Consul-LastContact", strconv.FormatInt(age.Milliseconds(), 10))
 }
 
-// readRange reads all keys of a span at one moment. If they don't fit into a page, it uses a snapshot.
+// readRange reads all keys of a span at one moment. If they do not fit into a page, it uses a snapshot.
 func (r *request) readRange(
 	client *clients.Client, span clients.Span, options ...clients.RangeOption,
 ) (pairs []clients.Pair, err error) {
@@ -161,9 +162,9 @@ func (r *request) releaseLargeReadSlot() {
 	}
 }
 
-// indexTable issues the indexes of prefixes and missing keys, for which the cluster has no version. A span gets a higher
-// index whenever we see a different content. Indexes follow the clock, so they also grow across restarts, and two
-// agents are unlikely to use the same one.
+// indexTable issues the indexes of prefixes and missing keys, for which the cluster has no version. A span gets a
+// higher index whenever we see a different content. Indexes follow the clock, so they also grow across restarts, and
+// two agents are unlikely to use the same one.
 type indexTable struct {
 	seed maphash.Seed
 

@@ -200,8 +200,8 @@ func (r *request) reserveUntil(ended <-chan struct{}) error {
 	return nil
 }
 
-// withPriorityClient runs a change of a session with the user's spare client, so that a flood of other requests cannot cost a
-// lock.
+// withPriorityClient runs a change of a session with the user's priority client, so that a flood of other requests
+// cannot cost a lock.
 func withPriorityClient(serve func(*request, *clients.Client, string) error) func(*request, string) error {
 	return func(r *request, id string) error {
 		err := serve(r, r.user.PriorityClient, id)
@@ -286,13 +286,14 @@ func (r *request) listSessions(node string) error {
 
 // replySessions returns the sessions in a span. If node is not empty, it only returns those of that node.
 func (r *request) replySessions(span clients.Span, node string) error {
-	pairs, err := runBlockingQuery(r, span, func(client *clients.Client, span clients.Span) ([]clients.Pair, uint64, error) {
+	read := func(client *clients.Client, span clients.Span) ([]clients.Pair, uint64, error) {
 		pairs, err := r.readRange(client, span)
 		if err != nil {
 			return nil, 0, err
 		}
 		return pairs, r.indexes.indexOf(r.user.Name, span, pairs), nil
-	})
+	}
+	pairs, err := runBlockingQuery(r, span, read)
 	if err != nil {
 		return r.explainRights(err)
 	}

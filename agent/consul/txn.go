@@ -23,7 +23,7 @@ const (
 	txnOpsMax = 64
 	// commitOpsMax is the limit of clients.Txn for conditions and for operations.
 	commitOpsMax = 128
-	// These limits for all trees of a transaction ensure that one command can read or delete them.
+	// Within these limits for all trees of a transaction, one command can read or delete them.
 	treeReadBytes   = 768 << 10
 	treeDeleteBytes = 120 << 10
 	// retryTimeout is how long we repeat a transaction that loses against other writes.
@@ -142,7 +142,7 @@ func (r *request) transact(ops []kvOp) (*transaction, error) {
 	return nil, errors.New("nothing was written, because other programs kept changing the same keys: try again")
 }
 
-// prepare reads what the operations need, and executes them on drafts.
+// prepare reads what the operations need, and executes them on staged entries.
 func (t *transaction) prepare(ops []kvOp) error {
 	var keys []string
 	for _, op := range ops {
@@ -171,7 +171,7 @@ func (t *transaction) prepare(ops []kvOp) error {
 
 // readKeys reads keys concurrently. A clients.Batch would collect all values before we could reserve the first.
 func (t *transaction) readKeys(keys []string) error {
-	const keysOfOneOp = 4 // a single lock must work without room
+	const keysOfOneOp = 4 // a single lock must work when the user's memory is exhausted
 	if err := t.reserve(max(len(keys)-keysOfOneOp, 0) * goroutineBytes); err != nil {
 		return err
 	}
@@ -232,7 +232,7 @@ func (t *transaction) checkSize(ops []kvOp) error {
 var errTxnSize = errorf(http.StatusRequestEntityTooLarge,
 	"Transaction too large: it reads, deletes or locks too many keys; split it")
 
-// commit returns false if the transaction has to be repeated. It also checks the versions after a failed operation,
+// commit returns false if the transaction must be repeated. It also checks the versions after a failed operation,
 // because the failure may be due to reads from different moments.
 func (t *transaction) commit() (done bool, err error) {
 	guards := t.countGuards

@@ -13,10 +13,10 @@ import (
 // stagedEntry is an entry with the changes that a transaction has made so far.
 type stagedEntry struct {
 	entry
-	putIndex int // if index is uncommitted: the position of its put in transaction.writes
+	putIndex int // if index is uncommittedIndex: the position of its put in transaction.writes
 }
 
-// uncommittedIndex is the index of a draft that has been written. The cluster chooses the real one.
+// uncommittedIndex is the index of a staged entry that has been written. The cluster chooses the real one.
 const uncommittedIndex = math.MaxUint64
 
 // readGuarded returns a key that prepare has read, and makes the commit depend on it.
@@ -41,7 +41,7 @@ func (t *transaction) stage(key string) *stagedEntry {
 	return d
 }
 
-// apply executes one operation on the drafts. The error is what Consul reports if the operation fails.
+// apply executes one operation on the staged entries. The error is what Consul reports if the operation fails.
 func (t *transaction) apply(op *kvOp) error {
 	if op.Verb == "get-tree" || op.Verb == "delete-tree" {
 		t.applyTree(op)
@@ -151,8 +151,8 @@ func (t *transaction) unlock(d *stagedEntry) {
 	}
 }
 
-// inLockDelay reports whether a key was in its lock delay before this transaction: it had a delay marker, but the session
-// in the marker no longer held it.
+// inLockDelay reports whether a key was in its lock delay before this transaction: it had a delay marker, but the
+// session in the marker no longer held it.
 func (t *transaction) inLockDelay(key string) bool {
 	marker := t.readGuarded(key + delayMarker)
 	if !marker.Found {
@@ -163,7 +163,7 @@ func (t *transaction) inLockDelay(key string) bool {
 	return !bytes.Equal(marker.Value, before.Holder[:])
 }
 
-// addResult adds the current state of a draft to the results.
+// addResult adds the current state of a staged entry to the results.
 func (t *transaction) addResult(d stagedEntry, withValue bool) {
 	if !withValue {
 		d.value = nil
@@ -182,7 +182,9 @@ func (t *transaction) applyTree(op *kvOp) {
 		for _, span := range treeSpans(op.Key) {
 			at := len(t.writes)
 			t.writes = append(t.writes, clients.OpRange(span))
-			t.resultBuilders = append(t.resultBuilders, func(results []clients.Result) []entry { return entriesOf(results[at].Page.Pairs) })
+			t.resultBuilders = append(t.resultBuilders, func(results []clients.Result) []entry {
+				return entriesOf(results[at].Page.Pairs)
+			})
 		}
 		return
 	}

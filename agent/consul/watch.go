@@ -19,7 +19,7 @@ const (
 	sharedWatchesMax = 12_000
 	// watchesPerClient is well below the number of open requests that a replica allows on one connection by default.
 	watchesPerClient = 1500
-	// watchIdleTimeout is how long we keep an unused feed. Programs usually send the next query at once.
+	// watchIdleTimeout is how long we keep an unused shared watch. Programs usually send the next query at once.
 	watchIdleTimeout = 15 * time.Second
 )
 
@@ -31,7 +31,7 @@ type sharedWatch struct {
 	state atomic.Pointer[watchState]
 	stop  context.CancelFunc
 
-	// These are protected by feeds.mu.
+	// These are protected by watchRegistry.mu.
 	queries   int
 	idleTimer *time.Timer
 }
@@ -41,7 +41,7 @@ type watchKey struct {
 	span clients.Span
 }
 
-// watchState is the state of a feed between two changes.
+// watchState is the state of a shared watch between two changes.
 type watchState struct {
 	changed chan struct{}   // closed when there is a new state
 	client  *clients.Client // of the watch, while it is running
@@ -65,14 +65,15 @@ func (f *sharedWatch) watch(ctx context.Context, client *clients.Client) error {
 	return err
 }
 
-// watchClient is a client for watches. They stay open for long, and must not use up the requests of the user's main client.
+// watchClient is a client for watches. They stay open for long, and must not use up the requests of the user's main
+// client.
 type watchClient struct {
 	user    *agent.User
-	dial    func() (*clients.Client, error) // always returns the same
+	dial    func() (*clients.Client, error) // dials once, and caches the result
 	watches int
 }
 
-// watchRegistry contains the feeds of a handler.
+// watchRegistry contains the shared watches of a handler.
 type watchRegistry struct {
 	ctx  context.Context
 	stop context.CancelFunc
@@ -89,7 +90,7 @@ func newWatchRegistry(pool *memory.Pool) *watchRegistry {
 	return &watchRegistry{ctx: ctx, stop: stop, pool: pool, byKey: map[watchKey]*sharedWatch{}}
 }
 
-// acquire returns the feed for a span. The caller must pass it to leave.
+// acquire returns the shared watch for a span. The caller must pass it to release.
 func (reg *watchRegistry) acquire(user *agent.User, span clients.Span) (*sharedWatch, error) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
@@ -135,7 +136,7 @@ func (reg *watchRegistry) release(f *sharedWatch) {
 	}
 }
 
-// count returns the number of feeds of a user. The caller must hold mu.
+// count returns the number of shared watches of a user. The caller must hold mu.
 func (reg *watchRegistry) count(user *agent.User) (n int) {
 	for _, l := range reg.clients {
 		if l.user == user {
@@ -145,7 +146,7 @@ func (reg *watchRegistry) count(user *agent.User) (n int) {
 	return n
 }
 
-// clientFor returns a link with room for another feed. The caller must hold mu.
+// clientFor returns a client with room for another shared watch. The caller must hold mu.
 func (reg *watchRegistry) clientFor(user *agent.User) *watchClient {
 	for _, l := range reg.clients {
 		if l.user == user && l.watches < watchesPerClient {
@@ -157,7 +158,7 @@ func (reg *watchRegistry) clientFor(user *agent.User) *watchClient {
 	return l
 }
 
-// remove stops a feed. The caller must hold mu.
+// remove stops a shared watch. The caller must hold mu.
 func (reg *watchRegistry) remove(f *sharedWatch) {
 	f.stop()
 	f.idleTimer.Stop()
@@ -166,7 +167,7 @@ func (reg *watchRegistry) remove(f *sharedWatch) {
 	}
 }
 
-// run runs a feed until it fails or is stopped.
+// run runs a shared watch until it fails or is stopped.
 func (reg *watchRegistry) run(ctx context.Context, f *sharedWatch, l *watchClient) {
 	client, err := l.dial()
 	if err == nil {

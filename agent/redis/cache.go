@@ -7,7 +7,7 @@ const (
 	cacheOverhead = 128 // bytes that we count for each entry
 )
 
-// cache is a map that forgets its oldest entries. The zero value is empty, and safe for concurrent use.
+// cache is a map that evicts its oldest entries. The zero value is empty, and safe for concurrent use.
 type cache[V any] struct {
 	mu     sync.Mutex
 	values map[string]V
@@ -27,7 +27,7 @@ func (c *cache[V]) get(key string) (V, bool) {
 	return value, ok
 }
 
-// add has no effect if the key exists.
+// add inserts an entry and evicts the oldest ones. It has no effect if the key exists.
 func (c *cache[V]) add(key string, value V, bytes int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

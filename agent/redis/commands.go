@@ -161,8 +161,8 @@ func (r request) errSubcommand() respError {
 	return respErrorf("ERR unknown subcommand or wrong number of arguments for '%.128s'", r.args[1])
 }
 
-// immediate defines a command that is executed when it is parsed. If it uses the cluster, it needs the flag alone. Of what it
-// reserves, only its reply stays reserved.
+// immediate defines a command that is executed when it is parsed. If it uses the cluster, it needs flagBarrier. Of what
+// it reserves, only its reply stays reserved.
 func immediate(run func(request) reply) func(request) step {
 	return func(r request) step {
 		before := r.conn.workMemory.Held()
@@ -205,7 +205,7 @@ func executeInChunks(cmd *command, r request) reply {
 	return sum
 }
 
-// partialErrorReply is like explain, for a command that may already have deleted some keys.
+// partialErrorReply is like errorReply, for a command that may already have deleted some keys.
 func partialErrorReply(err error, deleted int64) respError {
 	if deleted > 0 {
 		return respErrorf("ERR the command failed after it had deleted %d keys: %v", deleted, err)

@@ -33,7 +33,7 @@ type conn struct {
 	out    encoder
 
 	user           *userState
-	assignedToUser bool // for user, in Server.sockets
+	assignedToUser bool // Server.sockets counts the connection for user
 	db             int
 	multi          *multiState       // nil outside of MULTI
 	watched        map[string]uint64 // the version of each key at WATCH
@@ -80,7 +80,7 @@ func (c *conn) setUser(user *agent.User) error {
 func (c *conn) serve() {
 	in := bufio.NewReader(c)
 	for !c.closing {
-		// A large transaction holds a part of Server.memory, so it has to arrive in time, like a single command.
+		// A large transaction holds a part of Server.memory, so it must arrive in time, like a single command.
 		if c.midCommand, c.readBytes = c.multi != nil && c.multi.bytes > allowanceBytes, 0; !c.midCommand {
 			c.waited = 0
 		}
@@ -162,7 +162,8 @@ func (c *conn) handle(args []string) {
 	}
 	next := c.dispatch(args)
 	c.pending = append(c.pending, next)
-	if c.pendingBytes += sizeOfArgs(args); max(c.pendingBytes, c.workMemory.Held()) >= pendingBytesMax || !c.reserveInput() {
+	c.pendingBytes += sizeOfArgs(args)
+	if max(c.pendingBytes, c.workMemory.Held()) >= pendingBytesMax || !c.reserveInput() {
 		c.flush()
 	}
 }

@@ -111,7 +111,7 @@ func hello(r request) reply {
 	}
 }
 
-// clientLabels is what a client has said about itself.
+// clientLabels contains the values of CLIENT SETNAME and CLIENT SETINFO.
 type clientLabels struct{ name, library, version string }
 
 func (c *conn) setLabel(field *string, text string) reply {
@@ -127,7 +127,7 @@ func (c *conn) setLabel(field *string, text string) reply {
 	return statusOK
 }
 
-// describe can be called by any goroutine.
+// describe returns the connection's line in CLIENT LIST. Any goroutine may call it.
 func (c *conn) describe() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

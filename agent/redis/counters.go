@@ -36,8 +36,8 @@ func increment(sign int64) func(request) step {
 	}
 }
 
-// epaxosAdd implements EPAXOS.ADD key delta [EX seconds | PX milliseconds]. It does not return the sum, so additions from
-// different regions commute.
+// epaxosAdd implements EPAXOS.ADD key delta [EX seconds | PX milliseconds]. It does not return the sum, so additions
+// from different regions commute.
 func epaxosAdd(r request) step {
 	delta, ok := parseInt(r.args[2])
 	if !ok {
@@ -62,8 +62,8 @@ func epaxosAdd(r request) step {
 	})
 }
 
-// epaxosPeek implements EPAXOS.PEEK key. Unlike GET, it only asks the nearest replica. The value includes the user's writes
-// through this agent, but may lack the latest ones of others.
+// epaxosPeek implements EPAXOS.PEEK key. Unlike GET, it only asks the nearest replica. The value includes the user's
+// writes through this agent, but may lack the latest ones of others.
 func epaxosPeek(r request) reply {
 	ctx, cancel := r.conn.commandContext()
 	defer cancel()

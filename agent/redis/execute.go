@@ -19,12 +19,12 @@ const (
 	errSplit          = respError("NOTAPPLIED the pipeline has to be split") // only executeAll sees it
 	errTooManyKeys    = respError("ERR a transaction or script can use at most 128 keys; nothing was written")
 	errContended      = respError("NOTAPPLIED other clients kept changing the keys; nothing was written")
-	errOmitted        = respError("ERR the command was executed, but its reply was too large: read fewer values together " +
-		"with writes")
+	errOmitted        = respError("ERR the command was executed, but its reply was too large: read fewer values " +
+		"together with writes")
 )
 
-// errorReply converts an error to a reply. We avoid the code TRYAGAIN of Redis: if the first command of a pipeline fails
-// with it, go-redis repeats the whole pipeline, including the commands that have succeeded.
+// errorReply converts an error to a reply. We avoid the code TRYAGAIN of Redis: if the first command of a pipeline
+// fails with it, go-redis repeats the whole pipeline, including the commands that have succeeded.
 func errorReply(err error) respError {
 	if f, ok := errors.AsType[respError](err); ok {
 		return f
@@ -92,7 +92,7 @@ func hasOmittedValue(r reply) bool {
 }
 
 // execute executes a step atomically. If a watched key has another version, it has no effect and the reply is
-// nullArray. If the error is a failure, nothing was written.
+// nullArray. If the error is a respError, nothing was written.
 func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 	if s.run == nil && len(s.ops)+len(watched) == 0 {
 		return s.reply(nil), nil
@@ -113,7 +113,8 @@ func (c *conn) execute(s step, watched map[string]uint64) (reply, error) {
 		v.read(keys)
 		return c.executeOnView(v, s, watched)
 	}
-	if slices.ContainsFunc(p.ops, func(o op) bool { return o.needsOldValue && o.isWrite() }) && !c.workMemory.Fits(valueBytesMax) {
+	if slices.ContainsFunc(p.ops, func(o op) bool { return o.needsOldValue && o.isWrite() }) &&
+		!c.workMemory.Fits(valueBytesMax) {
 		return nil, errOutOfMemory // the old value would be lost
 	}
 	result, err := p.commit(ctx, v.client, keys)
@@ -186,8 +187,8 @@ func (c *conn) reserveValue(r *clients.Result) {
 	}
 }
 
-// fetchOmittedValues reserves memory for the results, and reads the values that did not fit into them. It returns false if some
-// have changed since, or if there is no room.
+// fetchOmittedValues reserves memory for the results, and reads the values that did not fit into them. It returns false
+// if some have changed since, or if there is no room.
 func (c *conn) fetchOmittedValues(ctx context.Context, ops []op, results []clients.Result) bool {
 	missing := map[string][]int{}
 	for i, o := range ops {

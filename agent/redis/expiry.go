@@ -106,7 +106,9 @@ func expire(u timeUnit) func(request) step {
 		case err != nil:
 			return errorStep(err)
 		case len(conditions) == 0:
-			return singleOpStep(o, func(result clients.Result) reply { return replyIfExpirySet(result, boolToInt(result.Found)) })
+			return singleOpStep(o, func(result clients.Result) reply {
+				return replyIfExpirySet(result, boolToInt(result.Found))
+			})
 		}
 		return viewStep(func(v *view) reply {
 			old := v.get(o.key).expiry.at

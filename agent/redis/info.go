@@ -58,7 +58,7 @@ func config(r request) reply {
 	return found
 }
 
-// describeCommands does not know COMMAND DOCS. redis-cli then uses its own help texts.
+// describeCommands implements COMMAND, except for COMMAND DOCS. redis-cli then uses its own help texts.
 func describeCommands(r request) reply {
 	all := r.conn.server.commands
 	names := slices.Sorted(maps.Keys(all))

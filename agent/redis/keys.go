@@ -61,8 +61,8 @@ func rename(r request) step {
 	}, from, to)
 }
 
-// readKeyPage reads up to limit keys, or as many as possible for 0, and returns those that match. It starts at the key from,
-// and next is empty after the last page. Both include the prefix.
+// readKeyPage reads up to limit keys, or as many as possible for 0, and returns those that match. It starts at the key
+// from, and next is empty after the last page. Both include the prefix.
 func (r request) readKeyPage(pattern, from string, limit int) (names []reply, next string, err error) {
 	if len(pattern) > patternBytesMax {
 		return nil, "", errPattern
@@ -87,8 +87,8 @@ func (r request) readKeyPage(pattern, from string, limit int) (names []reply, ne
 	return names, page.Next, err
 }
 
-// scan keeps its positions in the agent, because clients expect a cursor to be a number. The numbers are random, so
-// that the cursors of other agents are rejected. They have 52 bits for the sake of JavaScript.
+// scan implements SCAN. It keeps its positions in the agent, because clients expect a cursor to be a number. The
+// numbers are random, so that the cursors of other agents are rejected. They have 52 bits for the sake of JavaScript.
 func scan(r request) reply {
 	cursors := &r.conn.user.cursors
 	from, ok := cursors.get(r.args[1])
@@ -160,7 +160,9 @@ func (r request) applyToAllPages(db int, operation func(clients.Span) clients.Op
 }
 
 func dbSize(r request) reply {
-	count, err := r.applyToAllPages(*r.db, func(span clients.Span) clients.Op { return clients.OpRange(span, clients.CountOnly()) })
+	count, err := r.applyToAllPages(*r.db, func(span clients.Span) clients.Op {
+		return clients.OpRange(span, clients.CountOnly())
+	})
 	if err != nil {
 		return errorReply(err)
 	}

@@ -25,7 +25,7 @@ type outbox struct {
 	mu     sync.Mutex
 	sent   sync.Cond // unsent has decreased
 	queue  []byte
-	unsent int // bytes in the queue or being written; send runs as long as there are any
+	unsent int // bytes in the queue or being written; sendLoop runs as long as there are any
 	err    error
 }
 

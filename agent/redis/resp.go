@@ -51,7 +51,7 @@ func parseInt(text string) (int64, bool) {
 }
 
 // readCommand returns the arguments of the next command. There are none if the client sent an empty line. Memory is
-// allocated as the bytes arrive, whatever lengths the client has announced. Invalid input returns a failure.
+// allocated as the bytes arrive, whatever lengths the client has announced. Invalid input returns a respError.
 func readCommand(r *bufio.Reader) ([]string, error) {
 	line, err := readLine(r)
 	if err != nil {

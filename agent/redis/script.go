@@ -168,7 +168,8 @@ type scriptRun struct {
 	readOnly bool
 }
 
-// run keeps the writes of a script that raises an error, as Redis does. It discards them if a limit is reached.
+// run executes a script. It keeps the writes of a script that raises an error, as Redis does. It discards them if a
+// limit is reached.
 func (e *scriptRun) run(s *script, keys, args []string) reply {
 	v := e.view
 	box := sandbox.New(v.ctx, v.charge)

@@ -454,7 +454,7 @@ func TestUnknownOutcome(t *testing.T) {
 	await("get n", "1")
 }
 
-// TestReplicaKilled kills each replica in one of three clusters, because we don't know which one an agent chooses.
+// TestReplicaKilled kills each replica in one of three clusters, because we do not know which one an agent chooses.
 func TestReplicaKilled(t *testing.T) {
 	const writers, rounds = 8, 30
 	for victim := range epaxos.ReplicaID(3) {

@@ -12,7 +12,7 @@ const keysMax = 128
 
 // step is a parsed command. It has either ops and reply, or run. The functions may be called several times.
 type step struct {
-	keys []string // that it is known to use
+	keys []string // the keys that are known before it runs
 
 	ops   []op
 	reply func([]clients.Result) reply // receives a result for each operation
@@ -90,7 +90,7 @@ type op struct {
 	needsOldValue bool // the reply needs the value that the key had before
 }
 
-// toClientOp converts the operation for the cluster. Some operations also need the conditions of plan.add.
+// toClientOp converts the operation for the cluster. Some operations also need the conditions of txnPlan.add.
 func (o op) toClientOp() clients.Op {
 	switch o.kind {
 	case opPut, opPutIfPresent:
@@ -129,7 +129,7 @@ const (
 )
 
 // txnPlan is a transaction that executes operations without reading their keys first. Its conditions describe the usual
-// case. If one of them is false, the operations have to run on a view.
+// case. If one of them is false, the operations must run on a view.
 type txnPlan struct {
 	conditions    []clients.Compare
 	ops           []op
@@ -196,7 +196,7 @@ func isNearOverflow(value []byte) bool {
 // viewStepsMax limits the steps of a pipeline that share a view. A conflict repeats all of them.
 const viewStepsMax = 16
 
-// batchLength returns how many steps at the start of a pipeline should be one transaction. This keeps their order.
+// batchLength returns how many steps at the start of a pipeline form one transaction. This keeps their order.
 func batchLength(steps []step) int {
 	n := 1
 	if len(steps) == 1 || steps[0].run != nil {

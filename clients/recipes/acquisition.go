@@ -10,22 +10,22 @@ import (
 
 // acquisition is one attempt to hold a lock, for writing or reading, or to win an election.
 //
-// To succeed, the attempt has to write the key mine in a transaction, on the condition that there is no obstacle
-// (rule F1). This ensures that the order of commands determines the holder, and not what this process believes. If an
-// attempt has to wait, it takes a ticket and a place in a queue, but this is only required for fairness. It waits
-// until the one ahead of it has left. The first one in the queue waits for the holder.
+// To succeed, the attempt must write holderKey in a transaction, on the condition that there is no blocker (rule F1).
+// Thus, the order of commands determines the holder, and not what this process believes. If an attempt has to wait, it
+// takes a ticket and a place in a queue, but this is only required for fairness. It waits until the one ahead of it has
+// left. The first one in the queue waits for the holder.
 //
-// All keys are attached to the lease (rule F6), so the locks and queue places of a crashed process will be deleted
-// with it. They contain the unique ID of the attempt. It is used to detect whether an earlier copy of a step was
-// executed (rule F5), and ensures that an attempt never removes the keys of another one (rule F3).
+// All keys are attached to the lease (rule F6), so the locks and queue places of a crashed process are deleted with it.
+// They contain the unique ID of the attempt. The ID shows whether an earlier copy of a step was executed (rule F5), and
+// keeps an attempt from removing the keys of another one (rule F3).
 type acquisition struct {
 	session *Session
 	name    string // prefix of all keys
 	id      string
 
 	holderKey      string     // exists as long as the attempt holds the lock
-	extraKeys      []keyValue // additional keys that exist together with mine
-	tokenKey       string     // a key that is written on success, and whose version is the token; if empty, mine is used
+	extraKeys      []keyValue // additional keys that exist together with holderKey
+	tokenKey       string     // written on success; its version is the token; if empty, holderKey is used
 	blockers       []blocker  // these must not exist
 	blockingQueues []string   // earlier waiters in these queues go first
 	queue          string     // the attempt's own queue
@@ -84,7 +84,7 @@ func (a *acquisition) acquire(ctx context.Context, wait bool) (token uint64, err
 const (
 	resultHolder       = 0
 	resultTicket       = 1 // or the key in the queue
-	resultPredecessors = 2 // first the queues, then the obstacles
+	resultPredecessors = 2 // first the queues, then the blockers
 )
 
 // acquireOrTakeTicket acquires the lock if it is free and nobody is waiting. Otherwise, it takes a ticket.
@@ -183,7 +183,7 @@ func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token 
 	if r.Succeeded {
 		for _, one := range r.Results[:len(a.acquireOps())] {
 			if err := leasedPutError(one); err != nil {
-				return 0, err // enter removes the rest
+				return 0, err // acquire removes the rest
 			}
 		}
 	}
@@ -195,7 +195,7 @@ func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token 
 	case r.Succeeded:
 		return r.Results[resultHolder+1].Version, nil
 	}
-	// An earlier copy acquired the lock, and other processes might have written to stamp since. We can use a new token
+	// An earlier copy acquired the lock, and other processes may have written to tokenKey since. We can use a new token
 	// instead, as long as we hold the lock.
 	again, err := commit(ctx, a.session.store, txn{
 		conditions: []clients.Compare{clients.CompareValue(a.holderKey, clients.Equal, []byte(a.id))},
@@ -210,8 +210,8 @@ func (a *acquisition) acquiredToken(ctx context.Context, r commitResult) (token 
 	return again.Results[0].Version, nil
 }
 
-// awaitPredecessor waits for the last waiter ahead of the attempt, or if there is none, for an obstacle. The key existed in the
-// result r, which ensures that no change after that is missed (rule F7).
+// awaitPredecessor waits for the last waiter ahead of the attempt, or if there is none, for a blocker. The key existed
+// in the result r, so no change after that is missed (rule F7).
 func (a *acquisition) awaitPredecessor(ctx context.Context, r commitResult) error {
 	for i := range a.blockingQueues {
 		if before := r.Results[resultPredecessors+i].Page.Pairs; len(before) > 0 {

@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// Barrier blocks all goroutines and processes that call Wait until its holder opens it. It can then be held again,
-// but those that were waiting before will still continue. It is safe for concurrent use.
+// Barrier blocks all goroutines and processes that call Wait until its holder opens it. It can then be held again, but
+// those that were waiting before still continue. It is safe for concurrent use.
 //
 //	NAME/holder  the ID of the holder; leased
 //	NAME/opened  the version of the holder that has opened it last; never deleted
@@ -41,7 +41,7 @@ func (b *Barrier) Hold(ctx context.Context) (*Hold, error) {
 type Hold struct{ lock *Lock }
 
 // Open opens the barrier. If the lease has already been lost, the error matches ErrLost. If the outcome is unknown,
-// Open should be called again.
+// call Open again.
 func (h *Hold) Open(ctx context.Context) error {
 	if err := h.open(ctx); err != nil {
 		return fmt.Errorf("open barrier %q: %w", h.lock.acquisition.name, err)
@@ -67,11 +67,11 @@ func (h *Hold) open(ctx context.Context) error {
 	return nil
 }
 
-// Lost returns a channel that is closed when the barrier might no longer be held, see Lock.Lost.
+// Lost returns a channel that is closed when the barrier may no longer be held, see Lock.Lost.
 func (h *Hold) Lost() <-chan struct{} { return h.lock.Lost() }
 
-// Wait waits until the barrier is open. It returns immediately if the barrier isn't held. If the holder lost its
-// lease without opening the barrier, the error matches ErrAbandoned.
+// Wait waits until the barrier is open. It returns immediately if the barrier is not held. If the holder lost its lease
+// without opening the barrier, the error matches ErrAbandoned.
 func (b *Barrier) Wait(ctx context.Context) error {
 	if err := b.wait(ctx); err != nil {
 		return fmt.Errorf("wait at barrier %q: %w", b.name, err)

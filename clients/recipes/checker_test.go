@@ -11,8 +11,8 @@ import (
 // checker checks a run. It is only based on the documented guarantees of the recipes.
 type checker struct {
 	sim *simulation
-	// noTimingFaults is set if no process is suspended and all clocks are correct. In this case, two holders must never believe
-	// at the same time that they have the lock, even without a fence.
+	// noTimingFaults is set if no process is suspended and all clocks are correct. In this case, two holders must never
+	// believe at the same time that they have the lock, even without a fence.
 	noTimingFaults bool
 
 	mu              sync.Mutex
@@ -26,7 +26,7 @@ type checker struct {
 	coverage        coverage
 }
 
-// coverage counts events, to ensure that a run has covered what it should.
+// coverage counts events, so that the test fails if the runs never reach them.
 type coverage struct {
 	acquired, waited, cancelled, lost, busy int
 	stale                                   int // accesses that a fence has rejected
@@ -111,7 +111,7 @@ func (b *checker) recordRelease(one *holder) {
 	b.mu.Unlock()
 }
 
-// resource is a number that a lock and a fence protect. It is also used to check the fence.
+// resource is a number that a lock and a fence protect. It also checks the fence.
 type resource struct {
 	fence       Fence
 	value       int
@@ -138,7 +138,7 @@ type access struct {
 	value  int
 }
 
-// accessResource sends a request to a resource and returns the response. Both might take a long time.
+// accessResource sends a request to a resource and returns the response. Both may take a long time.
 func (b *checker) accessResource(p *process, r *rand.Rand, a access) (value int, err error) {
 	p.waitWhilePaused([]byte(a.lock))
 	time.Sleep(time.Duration(r.Int64N(int64(3 * time.Millisecond))))
@@ -194,7 +194,7 @@ func (b *checker) recordTerm(token uint64, candidate string) {
 type item struct {
 	value        string
 	began, ended time.Duration
-	enqueued     bool // certainly
+	enqueued     bool // Enqueue has returned nil
 	dequeues     int
 }
 

@@ -10,13 +10,13 @@
 //	err = archive.Store(report, lock.Token()) // the archive rejects old tokens
 //
 // Mutex, RWMutex, Election, Barrier and Queue belong to a Session, which keeps a lease alive. If the process crashes,
-// its locks will be free when the lease expires. A session can have any number of them.
+// its locks are free when the lease expires. A session can have any number of them.
 //
 // # What a lock guarantees
 //
 // A Mutex is never given to two holders at the same time by the cluster. However, a process that was suspended or
-// disconnected might not notice that its lease has expired, and might continue to work while another process holds
-// the lock. No lock service is able to prevent that. There are two remedies:
+// disconnected may fail to notice that its lease has expired, and may continue to work while another process holds the
+// lock. No lock service can prevent that. There are two remedies:
 //
 //   - Lock.Lost is closed before the cluster can give the lock to another process, if clocks run at about the same
 //     rate and the process is not suspended. Use it to stop early.
@@ -24,7 +24,7 @@
 //     smaller than the largest one it has seen (see Fence), a previous holder can never interfere with a later one.
 //     This does not depend on any clock. Use it to be safe.
 //
-// If the resource is unable to check tokens, a lock can be used to avoid duplicate work but not to rule it out.
+// If the resource cannot check tokens, a lock avoids duplicate work but does not rule it out.
 //
 // # Failures
 //
@@ -61,6 +61,6 @@
 // # Limitations
 //
 // A Mutex is not reentrant, an RWMutex cannot be upgraded, and there is no deadlock detection. If a process crashes
-// after taking an item from a Queue, the item is lost. To avoid that, lock a Mutex for the item and don't remove the
+// after taking an item from a Queue, the item is lost. To avoid that, lock a Mutex for the item and do not remove the
 // item until it has been processed.
 package recipes

@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// Election elects one of its candidates as leader until it resigns or loses its lease. The other candidates have to
-// wait in order. An Election is a Mutex whose holder publishes a value. It is safe for concurrent use.
+// Election elects one of its candidates as leader until it resigns or loses its lease. The other candidates wait in
+// order. An Election is a Mutex whose holder publishes a value. It is safe for concurrent use.
 //
 //	NAME/holder              the ID of the leader; its version is the token of the term
 //	NAME/value               the value of the leader; exists as long as NAME/holder does
@@ -19,8 +19,8 @@ type Election struct{ mutex Mutex }
 // NewElection returns the election with the given name. It uses all keys that begin with the name and a slash.
 func NewElection(s *Session, name string) *Election { return &Election{Mutex{session: s, name: name}} }
 
-// Campaign waits until the caller is the leader. Observers can read the value, which might be an address for example.
-// The errors are the same as for Mutex.Lock.
+// Campaign waits until the caller is the leader. Observers can read the value, which may be an address for example. The
+// errors are the same as for Mutex.Lock.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
 	l, err := e.mutex.newAcquisition(keyValue{e.mutex.name + "/value", value}).lock(ctx, "campaign for", true)
 	if err != nil {
@@ -35,7 +35,7 @@ type Leadership struct{ lock *Lock }
 // Token returns the fencing token of the term, which is greater than those of all earlier terms. See Lock.Token.
 func (l *Leadership) Token() uint64 { return l.lock.Token() }
 
-// Lost returns a channel that is closed when another candidate might be the leader, see Lock.Lost.
+// Lost returns a channel that is closed when another candidate may be the leader, see Lock.Lost.
 func (l *Leadership) Lost() <-chan struct{} { return l.lock.Lost() }
 
 // Proclaim changes the value. If the term is over, the error matches ErrLost and the value is not changed.
@@ -77,7 +77,7 @@ type Leader struct {
 	Value []byte
 }
 
-// Leader returns the current leader. It might have changed by the time the result is received.
+// Leader returns the current leader. It may have changed by the time the result is received.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	o := observer{store: e.mutex.session.store, name: e.mutex.name}
 	leader, _, err := o.read(ctx)
@@ -85,8 +85,8 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 }
 
 // Observe yields the current leader and then every change until ctx ends. The error is yielded last. Short terms and
-// values might be skipped, but tokens never decrease. If there is no leader, the token is 0. Observe does not depend
-// on the session.
+// values may be skipped, but tokens never decrease. If there is no leader, the token is 0. Observe does not depend on
+// the session.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return observer{store: e.mutex.session.store, name: e.mutex.name}.leaders(ctx)
 }

@@ -4,8 +4,7 @@ import "errors"
 
 // These errors can be used with errors.Is.
 var (
-	// ErrLost means that the lease of the session has ended or might have ended. The caller might have lost all its
-	// locks.
+	// ErrLost means that the lease of the session has ended or may have ended. The caller may have lost all its locks.
 	ErrLost = errors.New("the lease was lost")
 	// ErrClosed means that the session was closed.
 	ErrClosed = errors.New("the session was closed")

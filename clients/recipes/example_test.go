@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/clients/recipes"
 )
 
-// A lock should always be used together with its token. Here, the archive rejects requests of an earlier holder.
+// Always use a lock together with its token. Here, the archive rejects requests of an earlier holder.
 func Example() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -55,7 +55,7 @@ func Example() {
 	// monday, once more refused: true
 }
 
-// We use Lost to stop the work, because the lock might be given to another process.
+// We use Lost to stop the work, because the lock may be given to another process.
 func ExampleLock_Lost() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Fence protects a resource from previous lock holders by rejecting old tokens. It should be stored together with the
+// Fence protects a resource from previous lock holders by rejecting old tokens. It must be stored together with the
 // data of the resource and checked atomically with each access. The zero Fence accepts any token. It is safe for
 // concurrent use.
 type Fence struct {

@@ -22,7 +22,7 @@ var (
 	exampleClusterStarted bool
 )
 
-// connect returns a client of it.
+// connect returns a client of exampleCluster.
 func connect(ctx context.Context) *clients.Client {
 	cluster, err := exampleCluster()
 	if err != nil {

@@ -58,7 +58,7 @@ func (l *simLease) end(err error) {
 	})
 }
 
-// keepAliveLoop sends keep-alives for the lease, and for the session that is used to number the requests.
+// keepAliveLoop sends keep-alives for the lease, and for the session that numbers the requests.
 func (l *simLease) keepAliveLoop() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -100,7 +100,7 @@ func (l *simLease) keepAliveLoop() {
 	}
 }
 
-// expiryLoop ends the lease when it might have expired. A suspended process will not notice this.
+// expiryLoop ends the lease when it may have expired. A suspended process does not notice this.
 func (l *simLease) expiryLoop() {
 	for {
 		l.mu.Lock()

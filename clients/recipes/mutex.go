@@ -7,7 +7,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// Mutex is a distributed lock with at most one holder. Waiters will get it in their order of arrival. It is safe for
+// Mutex is a distributed lock with at most one holder. Waiters get it in their order of arrival. It is safe for
 // concurrent use. It also excludes goroutines of the same process, and even two calls to Lock on the same Mutex.
 //
 //	NAME/holder              the ID of the holder; its version is the fencing token
@@ -57,25 +57,25 @@ func (a *acquisition) lock(ctx context.Context, action string, wait bool) (*Lock
 	return &Lock{acquisition: a, token: token}, nil
 }
 
-// Token returns the fencing token, which is greater than those of all earlier holders. It should be included in every
-// access to the protected resource. The resource should reject tokens that are smaller than the largest one it has
-// seen, for example using a Fence. This is the only way to protect it from a holder that was suspended until its
-// lease had expired.
+// Token returns the fencing token, which is greater than those of all earlier holders. Include it in every access to
+// the protected resource. The resource must reject tokens that are smaller than the largest one it has seen, for
+// example using a Fence. This is the only way to protect it from a holder that was suspended until its lease had
+// expired.
 func (l *Lock) Token() uint64 { return l.token }
 
-// Lost returns a channel that is closed when another process might hold the lock, because the session has ended. If
-// this process was suspended, it will notice this too late. To be safe, use Token.
+// Lost returns a channel that is closed when another process may hold the lock, because the session has ended. If this
+// process was suspended, it notices this too late. To be safe, use Token.
 func (l *Lock) Lost() <-chan struct{} { return l.acquisition.session.Done() }
 
-// Held returns a condition that is true as long as the caller holds the lock. Add it to transactions that write to
-// the cluster, to ensure that they have no effect after the lock was lost.
+// Held returns a condition that is true as long as the caller holds the lock. Add it to transactions that write to the
+// cluster, so that they have no effect after the lock was lost.
 func (l *Lock) Held() clients.Compare {
 	return clients.CompareValue(l.acquisition.holderKey, clients.Equal, []byte(l.acquisition.id))
 }
 
-// Unlock releases the lock. If the lock has already been lost, the error matches ErrLost, and another process might
-// have been working at the same time. If ctx ends first, the session continues in the background. Unlock should be
-// called only once.
+// Unlock releases the lock. If the lock has already been lost, the error matches ErrLost, and another process may have
+// been working at the same time. If ctx ends first, the session continues in the background. Unlock must be called only
+// once.
 func (l *Lock) Unlock(ctx context.Context) error {
 	if err := l.acquisition.release(ctx); err != nil {
 		return fmt.Errorf("unlock %q: %w", l.acquisition.name, err)

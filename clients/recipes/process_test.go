@@ -14,7 +14,7 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// process is a client process in a world. Like clients.Client, it sends copies of a request until there is a
+// process is a client process in a simulation. Like clients.Client, it sends copies of a request until there is a
 // response, and reports unknown outcomes. It can be suspended, disconnected and killed.
 type process struct {
 	sim  *simulation
@@ -31,7 +31,7 @@ type process struct {
 	floor       uint64
 	unknowns    int
 	pauses      int
-	// chooseFault, if set, decides what should happen to the next copy of a request.
+	// chooseFault, if set, decides what happens to the next copy of a request.
 	chooseFault func(op *wire.Op) messageFault
 }
 
@@ -44,7 +44,7 @@ const (
 	requestDelayed // by requestDelay
 )
 
-// requestDelay is longer than any process will wait for a response.
+// requestDelay is longer than any process waits for a response.
 const requestDelay = 20 * time.Second
 
 func (w *simulation) newProcess(seed uint64) *process {
@@ -60,16 +60,16 @@ const (
 	clientSessionTTL = 5 * time.Second // of the session that numbers the requests
 )
 
-// randFor returns the random numbers for one message. They only depend on its content and the time, to ensure that
-// goroutines that send at the same time do not affect each other.
+// randFor returns the random numbers for one message. They only depend on its content and the time, so that goroutines
+// that send at the same time do not affect each other.
 func (p *process) randFor(message []byte) *rand.Rand {
 	digest := fnv.New64a()
 	_, _ = digest.Write(message)
 	return rand.New(rand.NewPCG(p.seed^digest.Sum64(), uint64(p.sim.now())))
 }
 
-// waitWhilePaused blocks while the process is suspended. After that, its goroutines continue one after the other, in an order
-// that depends on what they are doing.
+// waitWhilePaused blocks while the process is suspended. After that, its goroutines continue one after the other, in an
+// order that depends on what they are doing.
 func (p *process) waitWhilePaused(key []byte) {
 	for {
 		p.sim.mu.Lock()
@@ -221,7 +221,7 @@ func (w *simulation) sendResponse(p *process, arrives func()) {
 	})
 }
 
-// encoder is only used to encode payloads.
+// encoder is a nil client, which suffices to encode transactions.
 var encoder *clients.Client
 
 func (p *process) commit(ctx context.Context, t txn) (clients.TxnResult, error) {
@@ -362,7 +362,7 @@ func (p *process) dropSession(id epaxos.SessionID) {
 	p.sim.mu.Unlock()
 }
 
-// doSessionOp executes an operation on a session, which might happen more than once.
+// doSessionOp executes an operation on a session, which may happen more than once.
 func (p *process) doSessionOp(
 	ctx context.Context, id epaxos.SessionID, op wire.SessionOp,
 ) (wire.SessionResult, error) {

@@ -30,8 +30,8 @@ type Queue struct {
 func NewQueue(s *Session, name string) *Queue { return &Queue{session: s, name: name} }
 
 // Enqueue adds an item exactly once. It takes two commands, and one more for the first call. If the error matches
-// clients.ErrOutcomeUnknown, because ctx or the session ended, the item might have been added or might still be.
-// After any other error, it was not added.
+// clients.ErrOutcomeUnknown, because ctx or the session ended, the item may have been added or may still be. After any
+// other error, it was not added.
 func (q *Queue) Enqueue(ctx context.Context, value []byte) error {
 	err := q.withReceipt(ctx, func(ctx context.Context, r *receipt) error { return q.enqueue(ctx, r, value) })
 	if err != nil {
@@ -64,8 +64,8 @@ func stripUnknownOutcome(err error) error {
 }
 
 // Dequeue removes and returns the first item. If the queue is empty, it waits for an item. If the error matches
-// clients.ErrOutcomeUnknown, an item might have been removed, or might still be, without being returned to any
-// caller. After any other error, no item was removed.
+// clients.ErrOutcomeUnknown, an item may have been removed, or may still be, without being returned to any caller.
+// After any other error, no item was removed.
 func (q *Queue) Dequeue(ctx context.Context) ([]byte, error) { return q.take(ctx, true) }
 
 // TryDequeue removes and returns the first item. If the queue is empty, ErrEmpty is returned.
@@ -121,9 +121,9 @@ func (q *Queue) itemKey(number uint64) string {
 }
 
 // receipt is a leased key that one caller uses at a time. It contains the ID of the caller's last change. A change is
-// only executed if the receipt has the previous value, which is then updated. This ensures that a second copy of a
-// change has no effect, and can be used to find out that the first one was executed. When the lease ends, the receipt
-// is deleted and no further changes will be executed.
+// only executed if the receipt has the previous value, which is then updated. Thus, a second copy of a change has no
+// effect, and the caller learns that the first one was executed. When the lease ends, the receipt is deleted and no
+// further changes are executed.
 type receipt struct {
 	key     string
 	value   string
@@ -165,13 +165,14 @@ func (q *Queue) acquireReceipt(ctx context.Context) (receipt, error) {
 		then: []clients.Op{q.session.leasedPut(rcpt.key, []byte(rcpt.value))},
 	})
 	if err != nil {
-		return receipt{}, stripUnknownOutcome(q.session.cleanUp(ctx, err, txn{then: []clients.Op{clients.OpDelete(rcpt.key)}}))
+		cleanup := txn{then: []clients.Op{clients.OpDelete(rcpt.key)}}
+		return receipt{}, stripUnknownOutcome(q.session.cleanUp(ctx, err, cleanup))
 	}
 	return rcpt, leasedPutError(r.Results[0])
 }
 
-// commitOnce executes t.then at most once, and reports whether it was executed. If it wasn't, the results of t.other are
-// returned.
+// commitOnce executes t.then at most once, and reports whether it was executed. If it wasn't, the results of
+// t.otherwise are returned.
 func (q *Queue) commitOnce(ctx context.Context, rcpt *receipt, t txn) (done bool, results []clients.Result, err error) {
 	id := q.session.newID()
 	t.conditions = append(t.conditions, clients.CompareValue(rcpt.key, clients.Equal, []byte(rcpt.value)))

@@ -39,9 +39,9 @@ const (
 	keyPrefix       = "sim/"
 )
 
-// TestRecipesUnderFaults checks the recipes under random faults. A token must have only one holder, a resource with a fence must
-// never see an older token after a newer one, processes with correct clocks must exclude each other, every waiter
-// should get the lock eventually, and no keys should be left behind.
+// TestRecipesUnderFaults checks the recipes under random faults. A token must have only one holder, a resource with a
+// fence must never see an older token after a newer one, processes with correct clocks must exclude each other, every
+// waiter must get the lock eventually, and no keys must be left behind.
 func TestRecipesUnderFaults(t *testing.T) {
 	var sum coverage
 	if testing.Short() {
@@ -94,7 +94,7 @@ func (w *simulation) failed() error {
 	return w.failure
 }
 
-// isStopping reports whether new operations should no longer be started.
+// isStopping reports whether processes must start no more operations.
 func (a *workload) isStopping() bool {
 	a.simulation.mu.Lock()
 	defer a.simulation.mu.Unlock()
@@ -222,8 +222,8 @@ type lockResult struct {
 	writes       bool
 }
 
-// runCriticalSection reads and writes a resource under a lock, with pauses. It reports whether the process has forgotten to
-// release the lock.
+// runCriticalSection reads and writes a resource under a lock, with pauses. It reports whether the process has
+// forgotten to release the lock.
 func (a *workload) runCriticalSection(h lockResult, p *process, r *rand.Rand) (forgotten bool) {
 	if h.err != nil {
 		a.count(func(t *coverage) {
@@ -433,7 +433,7 @@ func (a *workload) useEveryLock(ctx context.Context, s *Session, p *process, r *
 	}
 }
 
-// checkFinalState empties the queue and searches for keys that should have been removed.
+// checkFinalState empties the queue and searches for keys that have outlived their leases.
 func (a *workload) checkFinalState(ctx context.Context) {
 	p := a.newProcess(a.seed*1000 + 999)
 	defer close(p.dead)
@@ -464,7 +464,7 @@ func (a *workload) checkFinalState(ctx context.Context) {
 	a.checkNoLeakedKeys()
 }
 
-// checkNoLeakedKeys searches for keys that should have been deleted with their leases.
+// checkNoLeakedKeys searches for keys that have outlived their leases.
 func (a *workload) checkNoLeakedKeys() {
 	span := clients.Prefix(keyPrefix)
 	result, err := a.read(&wire.Op{Kind: wire.OpRange, Key: []byte(span.From), End: []byte(span.End)})

@@ -15,7 +15,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// scenario is a world without random faults, and some processes with one session each.
+// scenario is a simulation without random faults, and some processes with one session each.
 type scenario struct {
 	*simulation
 	t         *testing.T
@@ -24,8 +24,8 @@ type scenario struct {
 	sessions  []*Session
 }
 
-// runScenario runs a test. At the end, it closes all sessions and checks that no keys are left, except for those that are
-// never deleted.
+// runScenario runs a test. At the end, it closes all sessions and checks that no keys are left, except for those that
+// are never deleted.
 func runScenario(t *testing.T, processes int, test func(s *scenario)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -72,7 +72,7 @@ func (s *scenario) stopAll() {
 	_ = s.stop()
 }
 
-// leasedKeys returns the keys that should be deleted with their leases.
+// leasedKeys returns the keys that must be deleted with their leases.
 func (s *scenario) leasedKeys() (left []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -190,8 +190,8 @@ func TestCancelledWaiter(t *testing.T) {
 	}
 }
 
-// TestCrashedWaitersLeaveTheQueue checks that the queue places of crashed processes are deleted with their leases, even in the middle
-// of the queue.
+// TestCrashedWaitersLeaveTheQueue checks that the queue places of crashed processes are deleted with their leases, even
+// in the middle of the queue.
 func TestCrashedWaitersLeaveTheQueue(t *testing.T) {
 	runScenario(t, 4, func(s *scenario) {
 		held := s.lock(0)
@@ -342,7 +342,8 @@ func (s *scenario) runWithLostStep(fault messageFault, step, copies int) {
 	}
 }
 
-// TestLateCopiesAcquireNoLock checks that late copies of a step don't acquire a lock if the caller has already given up.
+// TestLateCopiesAcquireNoLock checks that late copies of a step do not acquire a lock if the caller has already given
+// up.
 func TestLateCopiesAcquireNoLock(t *testing.T) {
 	for _, sessionless := range []bool{false, true} {
 		for step := range 3 {
@@ -389,8 +390,8 @@ func (s *scenario) runWithDelayedStep(step int, sessionless bool, deadlineAfter 
 	s.unlock(l)
 }
 
-// TestReadersGetDistinctTokens checks that a reader which learns too late that it has the lock gets its own token, even if there
-// is already a writer waiting.
+// TestReadersGetDistinctTokens checks that a reader which learns too late that it has the lock gets its own token, even
+// if there is already a writer waiting.
 func TestReadersGetDistinctTokens(t *testing.T) {
 	runScenario(t, 3, func(s *scenario) {
 		lost := 0
@@ -419,8 +420,8 @@ func TestReadersGetDistinctTokens(t *testing.T) {
 	})
 }
 
-// TestUnknownOutcomeWithoutSessionEndsTheLease checks that a client without a session gives up its lease if an outcome is unknown, because a
-// request that is still in flight might acquire the lock at any time.
+// TestUnknownOutcomeWithoutSessionEndsTheLease checks that a client without a session gives up its lease if an outcome
+// is unknown, because a request that is still in flight may acquire the lock at any time.
 func TestUnknownOutcomeWithoutSessionEndsTheLease(t *testing.T) {
 	runScenario(t, 1, func(s *scenario) {
 		s.processes[0].sessionless = true
@@ -434,8 +435,8 @@ func TestUnknownOutcomeWithoutSessionEndsTheLease(t *testing.T) {
 	})
 }
 
-// TestWriterIsNotStarved checks that readers which arrive after a writer have to wait for it, and that earlier ones
-// share the lock.
+// TestWriterIsNotStarved checks that readers which arrive after a writer wait for it, and that earlier ones share the
+// lock.
 func TestWriterIsNotStarved(t *testing.T) {
 	runScenario(t, 4, func(s *scenario) {
 		rw := func(i int) *RWMutex { return NewRWMutex(s.sessions[i], "rw") }
@@ -598,8 +599,8 @@ func TestEnqueueWakesWaitingConsumers(t *testing.T) {
 	})
 }
 
-// TestEnqueueRetryAfterDequeueAddsNothing checks that an item is added only once, even if another process takes it before the
-// first process repeats its request.
+// TestEnqueueRetryAfterDequeueAddsNothing checks that an item is added only once, even if another process takes it
+// before the first process repeats its request.
 func TestEnqueueRetryAfterDequeueAddsNothing(t *testing.T) {
 	runScenario(t, 2, func(s *scenario) {
 		puts, lost := NewQueue(s.sessions[0], "q"), 0

@@ -3,7 +3,7 @@ package recipes
 import "context"
 
 // RWMutex is a distributed lock with either one writer or any number of readers. Readers cannot overtake a waiting
-// writer, and writers cannot overtake any waiter. This ensures that all of them will get the lock eventually.
+// writer, and writers cannot overtake any waiter. Thus, all of them get the lock eventually.
 //
 //	NAME/writer             the ID of the writer
 //	NAME/readers/ID         one for each reader
@@ -31,8 +31,8 @@ func (m *RWMutex) Lock(ctx context.Context) (*Lock, error) {
 	return m.lock(ctx, a, "lock")
 }
 
-// RLock waits until there is no writer and it is the caller's turn, and then acquires the lock for reading. The
-// errors are the same as for Mutex.Lock. The token should be passed to Fence.Read.
+// RLock waits until there is no writer and it is the caller's turn, and then acquires the lock for reading. The errors
+// are the same as for Mutex.Lock. Pass the token to Fence.Read.
 func (m *RWMutex) RLock(ctx context.Context) (*Lock, error) {
 	a := m.newAcquisition("reading")
 	a.holderKey = m.name + "/readers/" + a.id

@@ -84,8 +84,8 @@ func TestRealServers(t *testing.T) {
 	}
 }
 
-// TestCancelledCallsLeakNoKeys checks that no keys are left behind if contexts end at random times and sessions end while they are
-// holding locks.
+// TestCancelledCallsLeakNoKeys checks that no keys are left behind if contexts end at random times and sessions end
+// while they are holding locks.
 func TestCancelledCallsLeakNoKeys(t *testing.T) {
 	ctx := contextWithTimeout(t, 60*time.Second)
 	client := connect(ctx)
@@ -141,7 +141,8 @@ func TestCancelledCallsLeakNoKeys(t *testing.T) {
 	}
 }
 
-// TestHeldGuardsTransactions checks that a transaction with the condition Lock.Held only succeeds while the lock is held.
+// TestHeldGuardsTransactions checks that a transaction with the condition Lock.Held only succeeds while the lock is
+// held.
 func TestHeldGuardsTransactions(t *testing.T) {
 	ctx := t.Context()
 	client := servertest.Start(t)

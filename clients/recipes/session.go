@@ -23,7 +23,7 @@ type Session struct {
 
 	mu     sync.Mutex
 	closed bool
-	lastID uint64 // number of identities so far
+	lastID uint64 // the number in the last result of newID
 }
 
 func newSession(ctx context.Context, s store, ttl time.Duration) (*Session, error) {
@@ -44,14 +44,14 @@ func newSession(ctx context.Context, s store, ttl time.Duration) (*Session, erro
 }
 
 // Done returns a channel that is closed when the session has ended. This is the case if Close was called, or if the
-// lease has ended or might have ended. From then on, other sessions might hold its locks.
+// lease has ended or may have ended. From then on, other sessions may hold its locks.
 func (s *Session) Done() <-chan struct{} { return s.ctx.Done() }
 
 // Err returns nil until the session has ended. Then the error matches ErrLost or ErrClosed.
 func (s *Session) Err() error { return context.Cause(s.ctx) }
 
 // Close ends the session and atomically releases all its locks. Operations in flight fail with ErrClosed. If an error
-// is returned, the locks will be released when the lease expires.
+// is returned, the locks are released when the lease expires.
 func (s *Session) Close(ctx context.Context) error {
 	s.mu.Lock()
 	first := !s.closed
@@ -62,7 +62,7 @@ func (s *Session) Close(ctx context.Context) error {
 	if !first {
 		return nil
 	}
-	// Writes that are still in flight will have no effect without the lease, so they cannot leave any keys behind.
+	// Writes that are still in flight have no effect without the lease, so they cannot leave any keys behind.
 	if err := s.lease.Revoke(ctx); err != nil {
 		return fmt.Errorf("close the session: %w", err)
 	}
@@ -74,7 +74,7 @@ func (s *Session) markLost(reason error) { s.stop(errors.Join(ErrLost, reason)) 
 // nameMax leaves enough space for the suffixes that are appended to a name by recipes. A key can have 4 KiB.
 const nameMax = 3 << 10
 
-// checkUsable returns an error if it isn't possible to start an operation with this name.
+// checkUsable returns an error if it is not possible to start an operation with this name.
 func (s *Session) checkUsable(ctx context.Context, name string) error {
 	if name == "" || len(name) > nameMax {
 		return fmt.Errorf("name of %d bytes: need 1 to %d", len(name), nameMax)
@@ -105,7 +105,7 @@ func (s *Session) leasedPut(key string, value []byte) clients.Op {
 	return clients.OpPut(key, value, clients.WithLease(s.lease.ID()))
 }
 
-// leasedPutError returns the reason if an operation created by put had no effect.
+// leasedPutError returns the reason if an operation created by leasedPut had no effect.
 func leasedPutError(r clients.Result) error {
 	switch {
 	case r.Succeeded:
@@ -143,8 +143,8 @@ func (s *Session) cleanUp(ctx context.Context, end error, t txn) error {
 	return end
 }
 
-// abandonLease ends the lease of a session that is unable to determine the outcome of a write. This ensures that a write
-// that is still in flight will have no effect. If the session has already ended, there is nothing to do.
+// abandonLease ends the lease of a session that cannot determine the outcome of a write. Thus, a write that is still in
+// flight has no effect. If the session has already ended, there is nothing to do.
 func (s *Session) abandonLease(cause error) {
 	if s.ctx.Err() == nil {
 		s.markLost(fmt.Errorf("the outcome of a write cannot be found: %w", cause))
@@ -152,8 +152,8 @@ func (s *Session) abandonLease(cause error) {
 	}
 }
 
-// revoke revokes the lease of a lost session in the background. If this fails, the lease will expire, because it is
-// no longer kept alive.
+// revoke revokes the lease of a lost session in the background. If this fails, the lease expires, because it is no
+// longer kept alive.
 func (s *Session) revoke() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

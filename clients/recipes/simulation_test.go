@@ -21,9 +21,9 @@ import (
 )
 
 // simulation is one replica without peers, and processes that use the recipes. The simulator and the tests of clients
-// ensure that a cluster behaves in the same way. A world has to run in a synctest bubble, so that the replica and the
-// recipes share a virtual clock. Events never happen at the same time, so that a seed (almost) always leads to the
-// same run.
+// check that a cluster behaves in the same way. A simulation must run in a synctest bubble, so that the replica and the
+// recipes share a virtual clock. Events never happen at the same time, so that a seed (almost) always leads to the same
+// run.
 type simulation struct {
 	t     testing.TB
 	began time.Time
@@ -101,7 +101,7 @@ func (w *simulation) now() time.Duration { return time.Since(w.began) }
 // after calls a function later, at a time that no other event uses.
 func (w *simulation) after(d time.Duration, do func()) { w.afterWithRand(w.rand, d, do) }
 
-// afterWithRand is like after but uses different random numbers. Only events should use w.rand.
+// afterWithRand is like after but uses different random numbers. Only events must use w.rand.
 func (w *simulation) afterWithRand(r *rand.Rand, d time.Duration, do func()) {
 	jitter := time.Duration(r.IntN(int(time.Millisecond)))
 	time.AfterFunc(d+jitter, func() { w.events <- do })
@@ -129,7 +129,7 @@ func (w *simulation) fail(name, format string, args ...any) {
 	w.stopped = true
 }
 
-// stop ends the world.
+// stop ends the simulation.
 func (w *simulation) stop() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -248,11 +248,11 @@ func (w *simulation) read(op *wire.Op) (wire.Result, error) {
 	return wire.DecodeResult(body)
 }
 
-// openSessionNumber is used as the request number for opening a session. The replica will choose the session ID when it receives
-// a copy of the request.
+// openSessionNumber is used as the request number for opening a session. The replica chooses the session ID when it
+// receives a copy of the request.
 const openSessionNumber = math.MaxUint64
 
-// propose passes a request to the replica. done will be called with the result, or never.
+// propose passes a request to the replica. done is called with the result, or never.
 func (w *simulation) propose(request epaxos.Request, done func(replica.Answer)) error {
 	if w.node == nil {
 		return errors.New("the replica is down")

@@ -9,13 +9,13 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// store is the part of a cluster that recipes require. The type cluster implements it, using a client. Most tests use
-// a single replica in virtual time instead.
+// store is the part of a cluster that recipes require. clientStore implements it, using a client. Most tests use a
+// single replica in virtual time instead.
 type store interface {
-	// commit executes a transaction. It might return an *clients.Error with any outcome.
+	// commit executes a transaction. It may return an *clients.Error with any outcome.
 	commit(ctx context.Context, t txn) (clients.TxnResult, error)
-	// resolveOutcome determines the outcome of a write. If there is no error, no copy of the write can take effect any more.
-	// This is true even if the outcome is Unknown because the cluster has forgotten it.
+	// resolveOutcome determines the outcome of a write. If there is no error, no copy of the write can take effect any
+	// more. This is true even if the outcome is Unknown because the cluster has forgotten it.
 	resolveOutcome(ctx context.Context, id clients.RequestID) (clients.Outcome, error)
 	// awaitChange waits until the version of the key differs from the given one, which is 0 if the key does not exist.
 	awaitChange(ctx context.Context, key string, version uint64) error
@@ -26,14 +26,14 @@ type store interface {
 // lease is implemented by *clients.Lease.
 type lease interface {
 	ID() clients.LeaseID
-	// Done is closed when the lease has ended or might have ended. Err returns the reason.
+	// Done is closed when the lease has ended or may have ended. Err returns the reason.
 	Done() <-chan struct{}
 	Err() error
-	// Revoke ends the lease and atomically deletes its keys. If there is an error, the lease will expire by itself.
+	// Revoke ends the lease and atomically deletes its keys. If there is an error, the lease expires by itself.
 	Revoke(ctx context.Context) error
 }
 
-// txn is a transaction. If all conditions are true, then is executed. Otherwise, other is executed.
+// txn is a transaction. It executes the branch "then" if all conditions are true, and "otherwise" if not.
 type txn struct {
 	conditions []clients.Compare
 	then       []clients.Op
@@ -49,13 +49,13 @@ const (
 // commitResult is the result of a transaction with a known outcome.
 type commitResult struct {
 	clients.TxnResult
-	// earlierCopy is set if an earlier copy might have taken effect before this one.
+	// earlierCopy is set if an earlier copy may have taken effect before this one.
 	earlierCopy *unknownOutcomeError
 }
 
 // commit executes a transaction that can take effect twice in a row without doing any harm. When it returns a result,
-// no copy is in flight any more (rule F4). It retries until the context ends. The error is *unknown if a copy might
-// have taken effect or might still do so. After any other error, no copy has taken effect, and none will.
+// no copy is in flight any more (rule F4). It retries until the context ends. The error is *unknownOutcomeError if a
+// copy may have taken effect or may still do so. After any other error, no copy has taken effect, and none will.
 func commit(ctx context.Context, s store, t txn) (commitResult, error) {
 	var open *unknownOutcomeError
 	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
@@ -88,7 +88,7 @@ func commit(ctx context.Context, s store, t txn) (commitResult, error) {
 // errNoRequestID means that the outcome of a write cannot be determined, because it had no request ID.
 var errNoRequestID = errors.New("the outcome cannot be found, because the client has no session")
 
-// resolveOutcome ensures that a write with an unknown outcome cannot take effect any more, and returns its outcome if
+// resolveOutcome prevents a write with an unknown outcome from taking effect later, and returns its outcome if
 // possible.
 func resolveOutcome(ctx context.Context, s store, cause error) (clients.Outcome, error) {
 	e, ok := errors.AsType[*clients.Error](cause)
@@ -106,7 +106,7 @@ func resolveOutcome(ctx context.Context, s store, cause error) (clients.Outcome,
 	}
 }
 
-// unknownOutcomeError is the error of a write that might have taken effect or might still do so.
+// unknownOutcomeError is the error of a write that may have taken effect or may still do so.
 type unknownOutcomeError struct {
 	cause  error // contains the request ID
 	reason error // why the outcome was not found
@@ -124,7 +124,7 @@ func (u *unknownOutcomeError) withReason(reason error) error {
 	return &unknownOutcomeError{cause: u.cause, reason: reason}
 }
 
-// awaitChange waits until the version of a key has changed. It might return too early or too late.
+// awaitChange waits until the version of a key has changed. It may return too early or too late.
 func awaitChange(ctx context.Context, s store, r keyVersion) error {
 	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
 		err := s.awaitChange(ctx, r.key, r.version)
@@ -137,7 +137,7 @@ func awaitChange(ctx context.Context, s store, r keyVersion) error {
 	}
 }
 
-// keyVersion is an obstacle, with the version that was last seen.
+// keyVersion is a key with the version that was last seen.
 type keyVersion struct {
 	key     string
 	version uint64

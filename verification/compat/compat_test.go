@@ -1,5 +1,6 @@
 // Package compat runs unmodified third-party programs and libraries against `epaxos agent`. It is a module of its own,
-// so that they are not dependencies of epaxos. `.ci/run compat` runs the quick tests, and make has targets for the rest.
+// so that they are not dependencies of epaxos. `.ci/run compat` runs the quick tests, and make has targets for the
+// rest.
 package compat
 
 import (

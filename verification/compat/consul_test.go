@@ -92,7 +92,7 @@ func TestConsulSemaphore(t *testing.T) {
 	})
 }
 
-// A killed agent should lose no acknowledged write, and its program should lose its lock to another one.
+// A killed agent must lose no acknowledged write, and its program must lose its lock to another one.
 func TestConsulAgentIsKilled(t *testing.T) {
 	cluster := startCluster(t)
 	agent := startAgent(t, cluster, "--http")
@@ -193,7 +193,8 @@ func TestConsulLatency(t *testing.T) {
 	}
 }
 
-// writeDocumentedConfig writes the first YAML after a heading of docs/agent.md to a file, with pairs of old and new strings.
+// writeDocumentedConfig writes the first YAML after a heading of docs/agent.md to a file, with pairs of old and new
+// strings.
 func writeDocumentedConfig(t *testing.T, dir, heading string, replace ...string) (file string) {
 	doc, err := os.ReadFile("../../docs/agent.md")
 	check(t, err)

@@ -1,6 +1,6 @@
-// Command embed is an example of a replicated state machine: a ledger on three replicas in one process. It opens accounts
-// and transfers money through all replicas concurrently. Then it crashes a replica, restarts it, and checks that the total
-// amount of money is correct.
+// Command embed is an example of a replicated state machine: a ledger on three replicas in one process. It opens
+// accounts and transfers money through all replicas concurrently. Then it crashes a replica, restarts it, and checks
+// that the total amount of money is correct.
 //
 //	go run .
 package main

@@ -31,7 +31,7 @@ const (
 	hookLength  = "(length)"
 )
 
-// Program is a compiled script. Several boxes can run it at the same time.
+// Program is a compiled script. Several interpreters can run it at the same time.
 type Program struct {
 	Bytes int // an estimate of its memory
 	proto *lua.FunctionProto
@@ -68,7 +68,7 @@ func Compile(name, source string) (program *Program, err error) {
 	return &Program{Bytes: 16*len(source) + (w.functions+1)*(16<<10), proto: proto}, nil
 }
 
-// removeArg removes the table "arg" of Lua 5.0, which each call would allocate without paying for it.
+// removeArg removes the table "arg" of Lua 5.0, which each call would allocate without being charged.
 func removeArg(proto *lua.FunctionProto) (removed bool) {
 	removed = proto.IsVarArg&lua.VarArgNeedsArg != 0
 	proto.IsVarArg &^= lua.VarArgNeedsArg
@@ -83,8 +83,8 @@ type rewriter struct {
 	functions   int
 	tooDeep     bool
 	nodes       int
-	constants   map[string]bool // and names
-	longestList int             // list; each index in a table becomes a constant
+	constants   map[string]bool // string constants and identifiers
+	longestList int             // each index in a table becomes a constant
 }
 
 // walk rewrites a tree from the leaves up. Package ast has no visitor, and reflection cannot miss a type of node.
@@ -184,7 +184,9 @@ func rewrite(node any) any {
 	case *ast.FuncDefStmt:
 		target := n.Name.Func
 		if target == nil {
-			target = withPosition(n, &ast.AttrGetExpr{Object: n.Name.Receiver, Key: withPosition(n, &ast.StringExpr{Value: n.Name.Method})})
+			target = withPosition(n, &ast.AttrGetExpr{
+				Object: n.Name.Receiver, Key: withPosition(n, &ast.StringExpr{Value: n.Name.Method}),
+			})
 			n.Func.ParList.Names = slices.Insert(n.Func.ParList.Names, 0, "self")
 		}
 		closure := hookCall(n, hookClosure, n.Func)
@@ -238,7 +240,9 @@ func rewriteAssignment(n *ast.AssignStmt) ast.Stmt {
 }
 
 func hookCall(where ast.PositionHolder, hook string, args ...ast.Expr) ast.Expr {
-	return withPosition(where, &ast.FuncCallExpr{Func: withPosition(where, &ast.IdentExpr{Value: hook}), Args: args, AdjustRet: true})
+	return withPosition(where, &ast.FuncCallExpr{
+		Func: withPosition(where, &ast.IdentExpr{Value: hook}), Args: args, AdjustRet: true,
+	})
 }
 
 func withPosition[T ast.PositionHolder](where ast.PositionHolder, node T) T {

@@ -10,7 +10,7 @@ import (
 	lua "github.com/yuin/gopher-lua"
 )
 
-// missingGlobals exist in Redis.
+// missingGlobals are the globals that Redis provides and the sandbox does not.
 var missingGlobals = strings.Fields("cmsgpack struct coroutine load loadstring collectgarbage gcinfo getfenv setfenv")
 
 // parameterKinds says which arguments of a library function are converted to a number (n) or a string (s). The last
@@ -104,7 +104,8 @@ func toString(l *lua.LState) lua.LValue {
 	return l.ToStringMeta(l.Get(1))
 }
 
-// patchMath also gives the script its own random numbers. The generator is lrand48, as in Redis.
+// patchMath makes the math library match that of Redis, and gives the script its own random numbers. The generator is
+// lrand48, as in Redis.
 func (vm *Interpreter) patchMath(library *lua.LTable) {
 	const degree = math.Pi / 180
 	seed := rand.Uint64()

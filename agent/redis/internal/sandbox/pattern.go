@@ -21,7 +21,8 @@ var characterClasses = [256]string{
 	'w': "azAZ09", 'x': "afAF09", 'z': "\x00\x00",
 }
 
-// matcher matches the patterns of Lua 5.1, and pays for each step. The interpreter's matcher cannot be stopped.
+// matcher matches the patterns of Lua 5.1, and charges the budget for each step. The interpreter's matcher cannot be
+// stopped.
 type matcher struct {
 	interp           *Interpreter
 	state            *lua.LState

@@ -1,8 +1,8 @@
 // Package sandbox runs Lua scripts with limited time and memory, and without access to the machine.
 //
-// The interpreter, gopher-lua, has no limit on memory. So a script pays from a budget for each instruction, and for
-// all strings and tables that it creates. Compile turns concatenations and changes of tables into calls, and we wrap
-// or replace the library functions that allocate. The prices are estimates, and nothing is refunded.
+// The interpreter, gopher-lua, has no limit on memory. So we charge a script's budget for each instruction, and for all
+// strings and tables that it creates. Compile turns concatenations and changes of tables into calls, and we wrap or
+// replace the library functions that allocate. The prices are estimates, and nothing is refunded.
 //
 // We also replace the parts of gopher-lua that compute other results than the Lua of Redis. TestRedisLua in
 // verification/compat compares the two.
@@ -54,13 +54,15 @@ func (m *meteredContext) Done() <-chan struct{} {
 	return m.Context.Done()
 }
 
-// New returns an interpreter that stops when the context ends or spend returns false. Scripts cannot prevent this.
+// New returns an interpreter that stops when the context ends or charge returns false. Scripts cannot prevent this.
 func New(ctx context.Context, charge func(bytes int) bool) *Interpreter {
 	l := lua.NewState(lua.Options{
 		SkipOpenLibs: true, MinimizeStackMemory: true, CallStackSize: 200,
 		RegistrySize: 256, RegistryGrowStep: 1024, RegistryMaxSize: 4 * valuesMax,
 	})
-	vm := &Interpreter{state: l, meter: &meteredContext{charge: charge}, globals: l.NewTable(), readOnly: map[*lua.LTable]bool{}}
+	vm := &Interpreter{
+		state: l, meter: &meteredContext{charge: charge}, globals: l.NewTable(), readOnly: map[*lua.LTable]bool{},
+	}
 	vm.meter.Context, vm.meter.cancel = context.WithCancel(ctx)
 	vm.sparse = map[*lua.LTable]bool{}
 	vm.openLibraries()
@@ -100,7 +102,7 @@ func (vm *Interpreter) defineHooks() {
 	})
 }
 
-// Abort stops a script that Redis might have completed. It does not return, and the script cannot catch the error.
+// Abort stops a script that Redis may have completed. It does not return, and the script cannot catch the error.
 func (vm *Interpreter) Abort(l *lua.LState, reason string) {
 	vm.stop(reason)
 	l.RaiseError("%s", reason)
@@ -131,7 +133,7 @@ func (vm *Interpreter) Close() {
 	vm.state.Close()
 }
 
-// Function is a Go function with one result that scripts can call. It has to pay for what it allocates.
+// Function is a Go function with one result that scripts can call. It must charge the budget for what it allocates.
 type Function func(*lua.LState) lua.LValue
 
 // DefineLibrary defines a global table of functions, which scripts cannot change.
@@ -204,14 +206,15 @@ func (vm *Interpreter) errorValue(err error) lua.LValue {
 	return api.Object
 }
 
-// charge raises an error if the script has to stop.
+// charge deducts bytes from the budget. It raises an error if the script must stop.
 func (vm *Interpreter) charge(l *lua.LState, bytes int) {
 	if !vm.meter.charge(bytes) || vm.meter.Err() != nil {
 		l.RaiseError("the script was stopped")
 	}
 }
 
-// chargeForKey pays for a new key in a table of this length. The interpreter extends the array up to an integer key.
+// chargeForKey charges the budget for a new key in a table of this length. The interpreter extends the array up to an
+// integer key.
 func (vm *Interpreter) chargeForKey(l *lua.LState, length int, key lua.LValue) {
 	if n, ok := key.(lua.LNumber); ok && n >= 1 && n < lua.LNumber(lua.MaxArrayIndex) && n == lua.LNumber(int(n)) {
 		vm.charge(l, elementBytes*max(int(n)-length, 1))

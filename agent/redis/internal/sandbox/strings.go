@@ -11,7 +11,7 @@ import (
 
 const caseBit = 'a' - 'A'
 
-// meteredBuilder pays for a string while it grows.
+// meteredBuilder charges the budget for a string while it grows.
 type meteredBuilder struct {
 	interp *Interpreter
 	state  *lua.LState
@@ -216,7 +216,8 @@ func (vm *Interpreter) formatArgument(l *lua.LState, arg int, options, verb stri
 		return pad(options, truncateAtNUL(s))
 	}
 	switch n := checkNumber(l, arg); {
-	case strings.Contains(options, "#"), !isFinite(n), strings.Contains("ouxX", verb) && strings.ContainsAny(options, "+ "):
+	case strings.Contains(options, "#"), !isFinite(n),
+		strings.Contains("ouxX", verb) && strings.ContainsAny(options, "+ "):
 		vm.Abort(l, "the format "+options+verb+" is not supported for "+Text(n))
 		return ""
 	case verb == "c":

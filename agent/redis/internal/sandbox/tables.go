@@ -2,7 +2,8 @@ package sandbox
 
 import lua "github.com/yuin/gopher-lua"
 
-// length aborts the script if the array has holes. In Redis, the result would depend on the layout of the table.
+// length returns the length of an array. It aborts the script if the array has holes. In Redis, the result would depend
+// on the layout of the table.
 func (vm *Interpreter) length(l *lua.LState, table *lua.LTable) int {
 	n := table.Len()
 	if vm.sparse[table] {
