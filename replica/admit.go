@@ -2,11 +2,8 @@ package replica
 
 import (
 	"cmp"
-	"fmt"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/internal/share"
-	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // admit returns an error if the user of a request has no room for what the request would add to the state (rule U7).
@@ -19,11 +16,11 @@ func (n *Node) admit(request *epaxos.Request, f epaxos.Footprint) error {
 	case !u.Admin && (n.space == spaceCritical || n.space == spaceLow && f.Controls()):
 		return ErrDiskLow
 	case request.Number == 0 && !request.Session.IsZero():
-		return n.sessions.admit(u, request)
-	case asksSnapshot(request, f):
-		return n.snapshots.admit(u)
+		return n.sessions.Admit(u, request)
+	case createsSnapshot(request, f):
+		return n.snapshots.Admit(u)
 	}
-	full := cmp.Or(n.checkStorage(u, request.Payload, f), n.timers.admit(u, n.config.Machine, request.Payload, f))
+	full := cmp.Or(n.checkStorage(u, request.Payload, f), n.timers.Admit(u, n.config.Machine, request.Payload, f))
 	if full == nil {
 		return nil
 	}
@@ -33,12 +30,4 @@ func (n *Node) admit(request *epaxos.Request, f epaxos.Footprint) error {
 		return err
 	}
 	return full
-}
-
-// checkShare returns an error that wraps full if a user has no room in a pool.
-func checkShare(p *share.Pool, u *wire.User, full error) error {
-	if p.Room(u.Name, u.Admin) > 0 {
-		return nil
-	}
-	return fmt.Errorf("user %q has %d, and all users have %d: %w", u.Name, p.Held(u.Name), p.Total(), full)
 }

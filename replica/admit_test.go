@@ -10,6 +10,8 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/snapshots"
+	"github.com/epaxos/epaxos/replica/ttl"
 )
 
 func TestReadsOfOneUserDoNotDelayOthers(t *testing.T) {
@@ -40,7 +42,7 @@ func (c *testCluster) try(user string, op wire.Op) error {
 }
 
 func TestTimersAreShared(t *testing.T) {
-	c := newExpiryCluster(t, replica.Expiry{Bytes: 2000})
+	c := newExpiryCluster(t, ttl.Config{Bytes: 2000})
 	for _, user := range []string{"greedy", "modest"} {
 		c.setUser(wire.User{Name: user, Write: []string{user}})
 		var err error
@@ -48,7 +50,7 @@ func TestTimersAreShared(t *testing.T) {
 		for ; err == nil && accepted < 100; accepted++ {
 			err = c.try(user, withTTL(wire.OpPut, fmt.Sprint(user, accepted), time.Hour))
 		}
-		if accepted == 0 || !errors.Is(err, replica.ErrTimers) {
+		if accepted == 0 || !errors.Is(err, ttl.ErrTooMany) {
 			t.Errorf("user %s has %d timers: %v", user, accepted, err)
 		}
 	}
@@ -88,7 +90,7 @@ func TestUsersCannotPinUnlimitedData(t *testing.T) {
 	for range 20 {
 		c.put(0, "k", string(make([]byte, 10<<10)))
 		c.settle(200 * time.Millisecond)
-		if errors.Is(c.nodes[0].ExtendSnapshot(c.now, c.snapshotID(id), time.Minute), replica.ErrSnapshotGone) {
+		if errors.Is(c.nodes[0].ExtendSnapshot(c.now, c.snapshotID(id), time.Minute), snapshots.ErrGone) {
 			return
 		}
 	}

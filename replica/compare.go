@@ -38,7 +38,7 @@ func (n *Node) compare() error {
 	if period == 0 {
 		return nil
 	}
-	if own := n.snapshots.checksum; own != c.reported {
+	if own := n.snapshots.Checksum(); own != c.reported {
 		c.reported, c.reportedAt = own, n.now
 		n.peers.find(n.config.ID).checksum = own
 		for _, id := range n.membership.Voters {

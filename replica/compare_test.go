@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/snapshots"
 )
 
 const comparePeriod = 4 * time.Second
@@ -68,7 +69,7 @@ func TestCompare(t *testing.T) {
 // prevent a comparison.
 func TestCompareOnlyAtTheSameSnapshot(t *testing.T) {
 	c := comparingCluster(t, "aaa")
-	for range replica.SnapshotsMax {
+	for range snapshots.DefaultMax {
 		c.snapshot(0, time.Hour)
 		c.settle(0)
 	}

@@ -8,6 +8,8 @@ import (
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/snapshots"
+	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -28,15 +30,15 @@ type Config struct {
 	WriteBack     time.Duration    // the longest time that a record waits if no message or decision relies on it
 	Compaction    CompactionConfig // zero values are defaults
 	Transfer      TransferConfig   // zero values are defaults
-	Snapshots     Snapshots        // zero values are defaults
+	Snapshots     snapshots.Config // zero values are defaults
 	Watches       WatchConfig      // zero values are defaults
-	Expiry        Expiry           // zero values are defaults
+	Expiry        ttl.Config       // zero values are defaults
 	CacheBytes    int              // for saved keys; 0 is execution.CacheBytesDefault
 	FormatMax     uint32           // the highest format level that this replica supports; 0 is wire.Format
 	TombstonesMax int              // deleted keys whose versions we keep before we collect them; 0 is TombstonesMax
 	TurnWork      uint64           // limits the work of a turn, in units of execution.State.Work; 0 is TurnWork
 	SaveBytes     int              // unsaved writes at which execution stops for a save; 0 is SaveBytes
-	RecordBytes   int              // recorded results of one user; 0 is RecordBytes
+	RecordBytes   int              // recorded results of one user; 0 is sessions.RecordBytes
 	// Budgets must be the same on all replicas. The zero value is execution.DefaultBudgets.
 	Budgets state.Budgets
 	// ComparePeriod is the time between two comparisons of the voters' states. With 0, this replica takes no part.

@@ -117,7 +117,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 			full[user] = true
 			return false
 		}
-		if err := n.sessions.admitRecord(&r.request); err != nil {
+		if err := n.sessions.AdmitRecord(&r.request); err != nil {
 			answers = n.refuseDeferred(r, err, answers)
 			return true
 		}
@@ -131,13 +131,13 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 
 // refuseDeferred ends a deferred request. A home drops a forwarded one silently. Its sender then leads a copy (rule
 // N4), and responds when it refuses that.
-func (n *Node) refuseDeferred(r *deferredRequest, why error, answers []Answer) []Answer {
+func (n *Node) refuseDeferred(r *deferredRequest, reason error, answers []Answer) []Answer {
 	n.deferred.remove(r.proposal)
 	if r.proposal&ownProposal == 0 {
-		return append(answers, Answer{Proposal: r.proposal, Aborted: true, Cause: why})
+		return append(answers, Answer{Proposal: r.proposal, Aborted: true, Cause: reason})
 	}
 	if id, forwarded := n.epaxos.Abandon(&r.request); forwarded {
-		return append(answers, Answer{Proposal: id, Unknown: true, Cause: why})
+		return append(answers, Answer{Proposal: id, Unknown: true, Cause: reason})
 	}
 	return answers
 }

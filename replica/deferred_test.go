@@ -12,6 +12,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/sessions"
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
@@ -111,7 +112,7 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 	c.settle(time.Second)
 	answered := 0
 	for id := c.last - burst + 1; id <= c.last; id++ {
-		if a := c.want(id); !a.Aborted || !errors.Is(a.Cause, replica.ErrRecords) {
+		if a := c.want(id); !a.Aborted || !errors.Is(a.Cause, sessions.ErrTooManyRecords) {
 			answered++
 		}
 	}
@@ -121,7 +122,7 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 	c.crash(1)
 	c.meet()
 	for i := range 2 {
-		if _, err := c.visit(i, session, burst+2); !errors.Is(err, replica.ErrRecords) {
+		if _, err := c.visit(i, session, burst+2); !errors.Is(err, sessions.ErrTooManyRecords) {
 			t.Errorf("violation of boundedness: replica %d: %v", i+1, err)
 		}
 	}
@@ -177,7 +178,7 @@ func TestForwardedRequestsAtTheRecordLimit(t *testing.T) {
 	c.settle(10 * time.Second)
 	unknown := 0
 	for id := first; id <= c.last; id++ {
-		if a := c.want(id); a.Unknown && errors.Is(a.Cause, replica.ErrRecords) {
+		if a := c.want(id); a.Unknown && errors.Is(a.Cause, sessions.ErrTooManyRecords) {
 			unknown++
 		}
 	}

@@ -162,8 +162,8 @@ func (n *Node) begin(members wire.Members) error {
 	// The history is changed at the same command by all replicas, because a Reconfigure is totally ordered.
 	n.state.SetHistory(members.History)
 	n.compactor.restart(e.membership)
-	n.timers.abort()
-	n.sessions.history, n.sessions.voters = members.History, e.membership.N()
+	n.timers.AbortProposals()
+	n.sessions.BeginEpoch(members.History, e.membership.N())
 	n.peers.begin(&n.members, &n.membership)
 	if n.admitted {
 		n.forwardSuspicions()
@@ -189,14 +189,17 @@ func (n *Node) control(v *graph.Vertex, request *epaxos.Request) state.Result {
 	case !user.Admin && (c.Kind != wire.ControlSnapshot || user.None()):
 		return state.Result{Status: state.Forbidden}
 	case c.Kind == wire.ControlSnapshot:
-		n.snapshots.owe(v.ID, user, c.TTL)
+		n.snapshots.AddPending(v.ID, user, c.TTL)
 		return state.Result{
 			Value: wire.AppendSnapshotID(nil, wire.SnapshotID{History: n.members.History, Instance: v.ID}),
 		}
 	case c.Kind == wire.ControlUser:
 		return state.Result{Value: n.changeUser(c.User)}
 	case c.Kind == wire.ControlExpire:
-		n.fault = cmp.Or(n.fault, n.expire(v, c.Timers))
+		if v.ID.Replica != n.config.ID {
+			n.timers.NotePeerExpiry(n.now, c.Timers)
+		}
+		n.fault = cmp.Or(n.fault, n.state.Expire(n.config.Machine, v.Command.Footprint, c.Timers))
 	case c.Kind == wire.ControlRaise:
 		n.fault = cmp.Or(n.fault, n.state.RaiseTombstoneFloor(c.Floor))
 	case c.Kind == wire.ControlCollect:

@@ -28,7 +28,7 @@ type Answer struct {
 	Cause error
 	// Snapshot and Unsaved are set for a read of several keys or of a snapshot. They contain the state to be read (see
 	// execution.Query), and the receiver must close Past. If the state at a snapshot is not available, Gone is set to
-	// ErrSnapshotGone or ErrSnapshotAwaited.
+	// snapshots.ErrGone or snapshots.ErrNotExecuted.
 	Snapshot    storage.Snapshot
 	Unsaved     state.Unsaved
 	SnapshotErr error
@@ -74,7 +74,7 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 	}
 	n.mark()
 	answers = n.proposeDeferred(answers)
-	if err := n.sessions.cleanUp(n.operate); err != nil {
+	if err := n.sessions.CleanUpLeases(n.operate); err != nil {
 		n.fault = err
 		return answers, err
 	}
@@ -129,7 +129,7 @@ func (n *Node) execute(v *graph.Vertex, answers []Answer) ([]Answer, error) {
 	n.watches.Executed(v.ID.Replica, v.ID.Slot, n.state.TakeChanges())
 	n.reads.executed(v.Command.Footprint)
 	_, led := n.led[v.ID]
-	if err := n.sessions.executed(n.now, v.Command, results, led); err != nil {
+	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {
 		n.fault = err
 		return nil, err
 	}
@@ -142,21 +142,6 @@ func (n *Node) execute(v *graph.Vertex, answers []Answer) ([]Answer, error) {
 	}
 	n.mark()
 	return answers, n.pinSnapshot()
-}
-
-// pinSnapshot saves and pins the state if the last command was a snapshot (rule Q6).
-func (n *Node) pinSnapshot() error {
-	switch {
-	case len(n.snapshots.owed) == 0:
-	case !n.admitted:
-		n.snapshots.refuseOwed(errSnapshotStart) // we cannot save on probation
-	default:
-		if err := n.flush(true); err != nil {
-			return n.handleSaveError(err)
-		}
-		n.snapshots.pin(n.now)
-	}
-	return nil
 }
 
 // apply executes the requests of one command. It returns nil for a command that only reads. Only the leader needs its
@@ -214,7 +199,7 @@ func (n *Node) answer(v *graph.Vertex, results []state.Result, answers []Answer)
 			continue
 		}
 		if proposal&ownProposal != 0 {
-			n.timers.executed(proposal)
+			n.timers.NoteExecuted(proposal)
 			continue
 		}
 		answer := Answer{Proposal: proposal, Led: led, Delay: v.Delay}

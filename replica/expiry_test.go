@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/ttl"
 )
 
 func withTTL(kind wire.OpKind, key string, ttl time.Duration) wire.Op {
@@ -19,7 +19,7 @@ func withTTL(kind wire.OpKind, key string, ttl time.Duration) wire.Op {
 	}
 }
 
-func newExpiryCluster(t *testing.T, config replica.Expiry) *testCluster {
+func newExpiryCluster(t *testing.T, config ttl.Config) *testCluster {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
 		c.configs[i].Expiry = config
@@ -68,7 +68,7 @@ func TestExpiry(t *testing.T) {
 		}, 3},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := newExpiryCluster(t, replica.Expiry{})
+			c := newExpiryCluster(t, ttl.Config{})
 			c.carry(1, withTTL(test.first, "k", 5*time.Second))
 			c.settle(2 * time.Second)
 			if test.then(c); test.left > 0 {
@@ -85,7 +85,7 @@ func TestExpiry(t *testing.T) {
 
 // A key should expire even if no replica runs for as long as its TTL (rule E5).
 func TestExpirySurvivesRestarts(t *testing.T) {
-	c := newExpiryCluster(t, replica.Expiry{Checkpoint: 4 * time.Second})
+	c := newExpiryCluster(t, ttl.Config{Checkpoint: 4 * time.Second})
 	c.carry(1, withTTL(wire.OpPut, "k", 10*time.Second))
 	for range 2 {
 		c.settle(5 * time.Second)
@@ -99,7 +99,7 @@ func TestExpirySurvivesRestarts(t *testing.T) {
 
 // Many keys should expire in a few commands of one replica, also if it needs several ticks to read their timers.
 func TestExpiryIsBatched(t *testing.T) {
-	c := newExpiryCluster(t, replica.Expiry{})
+	c := newExpiryCluster(t, ttl.Config{})
 	const keys = 40 * wire.OpsMax
 	for first := 0; first < keys; first += wire.OpsMax {
 		txn := wire.Op{Kind: wire.OpTxn}
@@ -117,15 +117,15 @@ func TestExpiryIsBatched(t *testing.T) {
 }
 
 func TestExpiryLimitsItsMemory(t *testing.T) {
-	c := newExpiryCluster(t, replica.Expiry{Bytes: 1})
+	c := newExpiryCluster(t, ttl.Config{Bytes: 1})
 	c.carry(0, withTTL(wire.OpPut, "first", time.Second))
 	c.carry(0, withTTL(wire.OpPut, "first", time.Second))
 	c.carry(0, withTTL(wire.OpPut, "forever", 0))
 	second := withTTL(wire.OpPut, "second", time.Second)
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &second)}
 	footprint, _ := kv.Machine{}.Footprint(request.Payload)
-	if err := c.nodes[0].Propose(c.now, 1000, request, footprint); !errors.Is(err, replica.ErrTimers) {
-		t.Fatalf("a second key with a TTL: got %v, want ErrTimers", err)
+	if err := c.nodes[0].Propose(c.now, 1000, request, footprint); !errors.Is(err, ttl.ErrTooMany) {
+		t.Fatalf("a second key with a TTL: got %v, want ttl.ErrTooMany", err)
 	}
 	c.expiresIn("first", time.Second)
 	c.carry(0, second)
@@ -133,7 +133,7 @@ func TestExpiryLimitsItsMemory(t *testing.T) {
 
 // A client that repeats a request builds it again, with a later time in its expiry.
 func TestExpiryOfARepeatedRequest(t *testing.T) {
-	c := newExpiryCluster(t, replica.Expiry{})
+	c := newExpiryCluster(t, ttl.Config{})
 	session := c.openSession(0, time.Hour)
 	for at := range uint64(2) {
 		op := withTTL(wire.OpAdd, "k", time.Minute)

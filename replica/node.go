@@ -12,6 +12,9 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/watch"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/sessions"
+	"github.com/epaxos/epaxos/replica/snapshots"
+	"github.com/epaxos/epaxos/replica/ttl"
 )
 
 var (
@@ -40,10 +43,10 @@ type Node struct {
 	held       bool   // the store keeps the state at the beginning of this epoch
 	unsaved    unsaved
 	compactor  compactor
-	sessions   sessions
+	sessions   *sessions.Tracker
 	begun      []epaxos.Proposed // what the last turn has proposed
 	proposed   epaxos.ProposalID // number of requests that this replica has proposed itself
-	snapshots  snapshots
+	snapshots  *snapshots.Registry
 	reads      reads
 	more       bool   // the last turn reached its limit, so decisions or reads are left
 	turns      uint64 // multiple of TurnWork for executing commands, see Paused
@@ -59,7 +62,7 @@ type Node struct {
 	deferred  deferredRequests
 	collector collector
 	comparer  comparer
-	timers    timers
+	timers    *ttl.Timers
 	sender    sender
 	receiver  receiver
 
@@ -86,7 +89,7 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 			return err
 		}
 	}
-	if err := n.sessions.admitRecord(&request); err != nil {
+	if err := n.sessions.AdmitRecord(&request); err != nil {
 		return err
 	}
 	return n.core.Propose(n.now, id, request, f)
@@ -223,7 +226,7 @@ func (n *Node) Tick(now time.Duration) {
 		return
 	}
 	n.trackQuorum()
-	n.snapshots.expire(n.now)
+	n.snapshots.Expire(n.now)
 	n.releaseFormer()
 	n.sender.releaseRecipients(n.now, false)
 	n.tickReceiver()
@@ -237,14 +240,14 @@ func (n *Node) Tick(now time.Duration) {
 		}
 		n.core.Tick(n.now)
 		n.deferred.due = true // the queue of the core may have room again
-		n.sessions.expire(n.now, n.rank(), n.operate)
+		n.sessions.ProposeExpiry(n.now, n.rank(), n.operate)
 		if err := n.compare(); err != nil {
 			n.fault = err
 		}
 		if err := n.collect(); err != nil {
 			n.fault = fmt.Errorf("collect what is left of deleted keys: %w", err)
 		}
-		if err := n.proposeExpiry(); err != nil {
+		if err := n.timers.ProposeExpiry(n.now, n.state, n.rank(), n.proposeControl); err != nil {
 			n.fault = fmt.Errorf("read the timers of keys: %w", err)
 		}
 	}
@@ -255,7 +258,7 @@ func (n *Node) Tick(now time.Duration) {
 
 // Sessions returns one page of the sessions or leases that are known to this replica.
 func (n *Node) Sessions(r *wire.SessionsRequest) (wire.SessionsPage, error) {
-	return n.sessions.page(n.now, r)
+	return n.sessions.Page(n.now, r)
 }
 
 // LeaseSize returns the number of keys in the list of a lease, and the bytes of their names.
@@ -306,7 +309,7 @@ func (n *Node) Queued() int {
 
 // Quiet reports whether there is nothing to do until the next input. Ticks can then be less frequent.
 func (n *Node) Quiet() bool {
-	return (n.core == nil || n.core.Quiet() && n.timers.quiet(n.now) && !n.sessions.ending) &&
+	return (n.core == nil || n.core.Quiet() && n.timers.Quiet(n.now) && n.sessions.Quiet()) &&
 		!n.unsaved.dirty && n.unsaved.batch == nil && n.noRoom == nil &&
 		n.compactor.plan == nil && !n.transferring() && !n.watches.Due() && n.collector.next == "" && !n.measuring
 }

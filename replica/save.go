@@ -8,6 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -117,7 +118,7 @@ func (n *Node) DiskFull() error { return n.noRoom }
 func (n *Node) handleSaveError(err error) error {
 	if errors.Is(err, storage.ErrNoSpace) {
 		n.noRoom = err
-		n.snapshots.dropAll(errSnapshotNoRoom) // the snapshots may be what fills the disk
+		n.snapshots.DropAll(snapshots.ErrDiskFull) // the snapshots may be what fills the disk
 		p := &n.pending
 		p.Messages, p.Led = slices.Clone(p.Messages), slices.Clone(p.Led)
 		p.Learned, p.Committed = slices.Clone(p.Learned), slices.Clone(p.Committed)
@@ -225,7 +226,7 @@ func (n *Node) saveBatch() error {
 		return fmt.Errorf("save group %d: %w", n.config.Store.LastGroup()+1, err)
 	}
 	n.compactor.add(n.config.Store.LastGroup(), len(u.batch.Group), u.batch.DropGroups)
-	n.snapshots.saved += uint64(u.batch.Bytes())
+	n.snapshots.NoteSaved(u.batch.Bytes())
 	u.buffer, u.batch = u.batch.Group, nil
 	if u.prefix != nil {
 		n.state.MarkSaved()

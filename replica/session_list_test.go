@@ -7,7 +7,8 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/sessions"
+	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/memstore"
 )
@@ -38,7 +39,7 @@ func begun(t *testing.T, store *memstore.Store, count int, session wire.Session)
 // should be able to find the client.
 func TestLeasesLeaveRoomForSessions(t *testing.T) {
 	c := newTestCluster(t, 1)
-	leaked := begun(t, c.stores[0], replica.LeasesMax, wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, Holder: "leaky"})
+	leaked := begun(t, c.stores[0], sessions.LeasesMax, wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, Holder: "leaky"})
 	c.crash(0)
 	propose := func(kind wire.SessionKind) error {
 		op := wire.SessionOp{Kind: kind, TTL: 1000}
@@ -46,7 +47,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 		c.last++
 		return c.nodes[0].Propose(c.now, c.last, request, nil)
 	}
-	if err := propose(wire.SessionGrant); !errors.Is(err, replica.ErrLeases) {
+	if err := propose(wire.SessionGrant); !errors.Is(err, sessions.ErrTooManyLeases) {
 		t.Errorf("a lease more: %v", err)
 	}
 	if err := propose(wire.SessionOpen); err != nil {
@@ -83,7 +84,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 // No user can take the last quarter of the leases, or of the sessions.
 func TestOneUserCannotTakeAllLeases(t *testing.T) {
 	c := newTestCluster(t, 1)
-	begun(t, c.stores[0], replica.LeasesMax*3/4, wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, User: "leaky"})
+	begun(t, c.stores[0], sessions.LeasesMax*3/4, wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, User: "leaky"})
 	c.crash(0)
 	for _, test := range []struct {
 		user    string
@@ -96,7 +97,7 @@ func TestOneUserCannotTakeAllLeases(t *testing.T) {
 		c.last++
 		request := epaxos.Request{User: test.user, Session: sessionOf(c.last), Payload: wire.AppendSessionOp(nil, &op)}
 		err := c.nodes[0].Propose(c.now, c.last, request, nil)
-		if test.refused != errors.Is(err, replica.ErrLeases) || !test.refused && err != nil {
+		if test.refused != errors.Is(err, sessions.ErrTooManyLeases) || !test.refused && err != nil {
 			t.Errorf("user %q, operation %d: %v", test.user, test.kind, err)
 		}
 	}
@@ -112,12 +113,12 @@ func TestOneUserCannotTakeAllSnapshots(t *testing.T) {
 		c.settle(0)
 		return err
 	}
-	for range replica.SnapshotsMax * 3 / 4 {
+	for range snapshots.DefaultMax * 3 / 4 {
 		if err := create(wire.FirstUser); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := create(wire.FirstUser); !errors.Is(err, replica.ErrSnapshots) {
+	if err := create(wire.FirstUser); !errors.Is(err, snapshots.ErrTooMany) {
 		t.Errorf("a snapshot more: %v", err)
 	}
 	if err := create("other"); err != nil {

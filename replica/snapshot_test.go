@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -65,11 +66,11 @@ func (c *testCluster) shownAt(i int, snapshot epaxos.InstanceID) (string, error)
 	return wholeState(c.t, a.Snapshot), nil
 }
 
-func (c *testCluster) wantGone(i int, snapshot epaxos.InstanceID, why string) {
+func (c *testCluster) wantGone(i int, snapshot epaxos.InstanceID, reason string) {
 	c.t.Helper()
 	shown, err := c.shownAt(i, snapshot)
-	if !errors.Is(err, replica.ErrSnapshotGone) || !strings.Contains(err.Error(), why) {
-		c.t.Errorf("replica %d shows %q, %v; want it gone: %s", i+1, shown, err, why)
+	if !errors.Is(err, snapshots.ErrGone) || !strings.Contains(err.Error(), reason) {
+		c.t.Errorf("replica %d shows %q, %v; want it gone: %s", i+1, shown, err, reason)
 	}
 }
 
@@ -161,7 +162,7 @@ func TestSnapshotIsAwaited(t *testing.T) {
 	c.lost = func(e epaxos.Envelope) bool { return e.To == 3 }
 	if a, answered := c.answers[read]; !answered {
 		c.settle(2 * time.Second)
-		if a = c.want(read); !errors.Is(a.SnapshotErr, replica.ErrSnapshotAwaited) {
+		if a = c.want(read); !errors.Is(a.SnapshotErr, snapshots.ErrNotExecuted) {
 			t.Errorf("it is answered with %+v", a)
 		}
 	} else if a.Snapshot != nil {
@@ -171,7 +172,7 @@ func TestSnapshotIsAwaited(t *testing.T) {
 	c.settle(0)
 	read = c.readSnapshot(2, c.snapshotID(again))
 	c.settle(3 * time.Second)
-	if a := c.want(read); !errors.Is(a.SnapshotErr, replica.ErrSnapshotAwaited) {
+	if a := c.want(read); !errors.Is(a.SnapshotErr, snapshots.ErrNotExecuted) {
 		t.Errorf("replica 3 cannot know of the snapshot, and answers %+v", a)
 	}
 	if err := c.nodes[2].Read(c.now, replica.Read{
@@ -246,7 +247,7 @@ func TestSnapshotBeforeTheEndOfAnEpoch(t *testing.T) {
 func TestExtendSnapshot(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
-		c.configs[i].Snapshots = replica.Snapshots{Bytes: 200 << 10}
+		c.configs[i].Snapshots = snapshots.Config{Bytes: 200 << 10}
 		c.crash(i)
 	}
 	c.meet()
@@ -265,7 +266,7 @@ func TestExtendSnapshot(t *testing.T) {
 		t.Errorf("a snapshot that was extended: %v", err)
 	}
 	c.wantGone(1, snapshot, "too much has been written")
-	if err := c.nodes[1].ExtendSnapshot(c.now, snapshot, time.Second); !errors.Is(err, replica.ErrSnapshotGone) {
+	if err := c.nodes[1].ExtendSnapshot(c.now, snapshot, time.Second); !errors.Is(err, snapshots.ErrGone) {
 		t.Errorf("a snapshot that is gone is extended: %v", err)
 	}
 	c.settle(2 * time.Second)
@@ -276,7 +277,7 @@ func TestExtendSnapshot(t *testing.T) {
 func TestSnapshotsAreBounded(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
-		c.configs[i].Snapshots = replica.Snapshots{Max: 2, Bytes: 200 << 10}
+		c.configs[i].Snapshots = snapshots.Config{Max: 2, Bytes: 200 << 10}
 		c.crash(i)
 	}
 	c.configs[1].Snapshots.Max = 1
@@ -298,7 +299,7 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	}
 	control := wire.Control{Kind: wire.ControlSnapshot, TTL: 1000}
 	request := epaxos.Request{Payload: wire.AppendControl(nil, &control)}
-	if err := c.nodes[0].Propose(c.now, 1<<40, request, control.Footprint()); !errors.Is(err, replica.ErrSnapshots) {
+	if err := c.nodes[0].Propose(c.now, 1<<40, request, control.Footprint()); !errors.Is(err, snapshots.ErrTooMany) {
 		t.Errorf("a third snapshot: %v", err)
 	}
 	c.stores[2].SetFull(true)

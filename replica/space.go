@@ -7,6 +7,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/snapshots"
 )
 
 // Quotas and nearly full disks (rules U9 and U10 of docs/protocol.md).
@@ -48,7 +49,7 @@ func (n *Node) measureStorage() {
 	default:
 		n.space = spaceCritical
 	}
-	n.snapshots.drop(errSnapshotNoRoom, func(one *snapshot) bool { return !one.user.Admin })
+	n.snapshots.DropNonAdmin(snapshots.ErrDiskFull)
 	n.unsaved.touch(n.now) // the store only collects garbage when it saves
 }
 

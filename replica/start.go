@@ -3,29 +3,30 @@ package replica
 import (
 	"cmp"
 	"fmt"
-	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/sessions"
+	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 )
 
 // New creates a node and replays the log into a new core.
 func New(config Config) (*Node, error) {
 	n := &Node{config: config, reads: reads{cancelled: map[epaxos.ProposalID]struct{}{}}}
-	n.peers.self, n.sessions.machine = config.ID, config.Machine
+	n.peers.self = config.ID
 	n.config.TombstonesMax = cmp.Or(config.TombstonesMax, TombstonesMax)
 	n.config.SaveBytes = cmp.Or(config.SaveBytes, SaveBytes)
 	n.config.Budgets = cmp.Or(config.Budgets, state.DefaultBudgets())
-	n.deferred, n.sessions.recordBytes = newDeferredRequests(n.config.Budgets), cmp.Or(config.RecordBytes, RecordBytes)
+	n.deferred = newDeferredRequests(n.config.Budgets)
+	n.sessions = sessions.NewTracker(config.Machine, config.RecordBytes)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
-	n.config.Expiry = Expiry{cmp.Or(config.Expiry.Bytes, ExpiryBytes), cmp.Or(config.Expiry.Checkpoint, time.Hour)}
 	n.collector.due = true
 	n.initWatches()
 	n.openState()
 	n.compactor = newCompactor(config.Store, config.Compaction)
-	n.snapshots.config, n.snapshots.store = config.Snapshots.withDefaults(), config.Store
+	n.snapshots = snapshots.NewRegistry(config.Store, config.Snapshots)
 	n.sender = newSender(config.Store, &n.epoch, config.Transfer)
 	n.held = config.Store.Held() != 0
 	members, err := n.savedMembers()
@@ -35,7 +36,7 @@ func New(config Config) (*Node, error) {
 	if err := n.begin(members); err != nil {
 		return nil, err
 	}
-	if err := n.sessions.load(config.Store); err != nil {
+	if err := n.sessions.Load(config.Store); err != nil {
 		return nil, err
 	}
 	if err := n.replay(); err != nil {

@@ -6,6 +6,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/snapshots"
 )
 
 // Status is the state of a replica for operators.
@@ -27,7 +28,7 @@ type Status struct {
 	ObsoleteGroups int    // groups that we can delete now
 	Comparison     Comparison
 	Transfer       TransferStatus
-	Snapshots      []SnapshotStatus
+	Snapshots      []snapshots.Status
 	Watches        int // polls that wait for a change
 	JournalBytes   int // bytes of recent changes kept for watches
 	Sessions       int // open sessions, not including leases
@@ -41,10 +42,11 @@ func (n *Node) Status() Status {
 	s := Status{
 		Role: n.role, Members: n.members, Admitted: n.admitted, Group: n.config.Store.LastGroup(),
 		Executed: n.executedPrefix(), Transfer: n.transferStatus(), DiskLow: n.space != spaceAmple,
-		Snapshots: n.snapshots.status(n.now), Comparison: n.comparer.result,
+		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
 		Watches: n.watches.Waiting(), JournalBytes: n.watches.Bytes(),
-		Sessions: n.sessions.sessions.Total(), Leases: n.sessions.leases.Total(), ExpiringKeys: len(n.timers.byKey),
+		ExpiringKeys: n.timers.Len(),
 	}
+	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.core != nil {
 		s.HighestSlots, s.Stats, s.Watermarks = n.core.Tops(), n.core.Stats(), n.epaxos.Watermarks()
 		s.Pending = n.graph.Pending()

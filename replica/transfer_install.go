@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -163,7 +164,7 @@ func (n *Node) saveReceived(votes bool) error {
 	}
 	if batch.Adopt {
 		n.sender.releaseRecipients(n.now, true)
-		n.snapshots.dropAll(errSnapshotAdopted)
+		n.snapshots.DropAll(snapshots.ErrStateReplaced)
 	}
 	if err := n.config.Store.Save(batch); err != nil {
 		return fmt.Errorf("install the state of replica %d: %w", origin.Replica, err)
@@ -217,7 +218,7 @@ func (n *Node) enterEpoch(members wire.Members, votes bool, answers []Answer) ([
 	if n.role != Learner {
 		n.receiver.position = nil
 	}
-	if err := n.sessions.load(n.config.Store); err != nil {
+	if err := n.sessions.Load(n.config.Store); err != nil {
 		n.fault = fmt.Errorf("read the sessions: %w", err)
 		return answers, n.fault
 	}

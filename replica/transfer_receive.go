@@ -271,10 +271,10 @@ func (n *Node) retryChunk() {
 }
 
 // startOver cancels the current transfer. The next one will prefer a different source.
-func (n *Node) startOver(why string) {
+func (n *Node) startOver(reason string) {
 	r := &n.receiver
-	if why != "" {
-		r.failed = why
+	if reason != "" {
+		r.failed = reason
 	}
 	r.avoid, r.next, r.ended = r.source, n.now+transferRetry, n.now
 	r.discard = r.discard || r.staged

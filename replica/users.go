@@ -33,7 +33,7 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 		n.fault = cmp.Or(n.fault, err)
 		return false
 	case f.Controls():
-		return u.None() || !asksSnapshot(request, f)
+		return u.None() || !createsSnapshot(request, f)
 	case request.Number == 0 && !request.Session.IsZero():
 		f = state.SessionFootprint(request, nil)
 	}
@@ -61,8 +61,8 @@ func (n *Node) CheckSnapshot(user string, id epaxos.InstanceID) error {
 		n.fault = err
 		return err
 	}
-	at := n.snapshots.find(id)
-	if !u.Admin && (u.None() || at >= 0 && n.snapshots.kept[at].user.Name != user) {
+	_, owner, found := n.snapshots.Lookup(id)
+	if !u.Admin && (u.None() || found && owner != user) {
 		return state.Forbidden
 	}
 	return nil
@@ -105,8 +105,8 @@ func (n *Node) setUser(u *wire.User) (refused string, err error) {
 	}
 	after, err := n.state.User(u.Name)
 	if err == nil && after.Generation != before.Generation {
-		n.sessions.revoke(u.Name)
-		n.snapshots.revoke(u.Name)
+		n.sessions.Revoke(u.Name)
+		n.snapshots.Revoke(u.Name)
 	}
 	return refused, err
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/snapshots"
 )
 
 // setUser changes the rights of a user.
@@ -106,7 +106,7 @@ func TestSnapshotsOfUsers(t *testing.T) {
 	if kept := len(c.nodes[0].Status().Snapshots); kept != 3 {
 		t.Errorf("the user has %d snapshots, want 3", kept)
 	}
-	if err := c.nodes[0].Propose(c.now, 1<<40, request, control.Footprint()); !errors.Is(err, replica.ErrSnapshots) {
+	if err := c.nodes[0].Propose(c.now, 1<<40, request, control.Footprint()); !errors.Is(err, snapshots.ErrTooMany) {
 		t.Errorf("a further snapshot of the user: %v", err)
 	}
 	backup := c.snapshot(0, time.Minute)

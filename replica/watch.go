@@ -9,9 +9,9 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/state"
-	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/watch"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica/ttl"
 )
 
 // Watches (section H of docs/protocol.md).
@@ -55,9 +55,10 @@ func (n *Node) openState() {
 	n.state.LimitCache(cmp.Or(n.config.CacheBytes, state.CacheBytesDefault))
 	n.state.SetBudgets(n.config.Budgets)
 	n.state.SetHistory(n.members.History)
-	n.sessions.state, n.newUsers = n.state, true
-	n.timers = timers{Expiry: n.config.Expiry, bytes: share.NewPool(n.config.Expiry.Bytes)}
-	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.update(n.now, user, t) })
+	n.sessions.SetState(n.state)
+	n.newUsers = true
+	n.timers = ttl.NewTimers(n.config.Expiry)
+	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.Update(n.now, user, t) })
 	n.fault = cmp.Or(n.fault, n.state.DetectTombstones())
 	if n.watched != nil {
 		n.state.RecordChanges()

@@ -9,6 +9,9 @@ import (
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/sessions"
+	"github.com/epaxos/epaxos/replica/snapshots"
+	"github.com/epaxos/epaxos/replica/ttl"
 )
 
 // proposer implements gateway.Proposer.
@@ -106,21 +109,21 @@ var codes = []struct {
 	{replica.ErrOtherHistory, wire.CodeHistory, false},
 	{ErrInvalid, wire.CodeInvalid, false},
 	{replica.ErrInvalidWatch, wire.CodeInvalid, false},
-	{replica.ErrSnapshotGone, wire.CodeSnapshotGone, false},
+	{snapshots.ErrGone, wire.CodeSnapshotGone, false},
 	{state.OverBudget, wire.CodeOverBudget, false},
-	{replica.ErrRecords, wire.CodeRecords, true},
+	{sessions.ErrTooManyRecords, wire.CodeRecords, true},
 	{gateway.ErrShare, wire.CodeOverloaded, true},
 	{epaxos.ErrOverloaded, wire.CodeOverloaded, true},
 	{replica.ErrTooManyReads, wire.CodeOverloaded, true},
-	{replica.ErrSessions, wire.CodeOverloaded, true},
-	{replica.ErrTimers, wire.CodeOverloaded, true},
-	{replica.ErrLeases, wire.CodeOverloaded, true},
+	{sessions.ErrTooMany, wire.CodeOverloaded, true},
+	{ttl.ErrTooMany, wire.CodeOverloaded, true},
+	{sessions.ErrTooManyLeases, wire.CodeOverloaded, true},
 	{replica.ErrTooManyPolls, wire.CodeOverloaded, true},
-	{replica.ErrSnapshots, wire.CodeOverloaded, true},
+	{snapshots.ErrTooMany, wire.CodeOverloaded, true},
 	{errBusyLease, wire.CodeOverloaded, true},
 	{errUnread, wire.CodeOverloaded, true},
 	{ErrDeadline, wire.CodeTimeout, false},
-	{replica.ErrSnapshotAwaited, wire.CodeTimeout, true},
+	{snapshots.ErrNotExecuted, wire.CodeTimeout, true},
 	{replica.ErrProbation, wire.CodeUnavailable, true},
 	{replica.ErrDiskFull, wire.CodeUnavailable, true},
 	{replica.ErrDiskLow, wire.CodeUnavailable, true},

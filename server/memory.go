@@ -7,6 +7,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/transport"
 )
 
@@ -31,7 +32,7 @@ func (c *Config) memory() memory {
 	return memory{
 		cache:   share(state.CacheBytesDefault, 16),
 		journal: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
-		timers:  share(cmp.Or(c.ExpiryBytes, replica.ExpiryBytes), 8),
+		timers:  share(cmp.Or(c.ExpiryBytes, ttl.DefaultBytes), 8),
 		clients: max(share(clientBytesMax, 8), 2*PayloadBytesMax),
 
 		connections: share(transport.DefaultClientsMax*gateway.ConnBytes, 8),

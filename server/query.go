@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/snapshots"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -177,7 +178,7 @@ func queryError(err error, c *call) error {
 	case errors.Is(err, errUnread):
 		return c.whyVoid()
 	case errors.Is(err, storage.ErrGone) && c.read != nil && c.read.Consistency == wire.SnapshotConsistency:
-		return fmt.Errorf("%w: %w", replica.ErrSnapshotGone, err)
+		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
 	case errors.Is(err, storage.ErrGone):
 		return errAdopted
 	case errors.Is(err, storage.ErrClosed):

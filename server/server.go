@@ -20,6 +20,7 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/transport"
 )
@@ -150,7 +151,7 @@ func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
 		Store: store, Machine: s.machine, WriteBack: s.config.Timing.WriteBack, Trace: s.config.Trace,
 		FormatMax: s.config.formatMax(), Transfer: replica.TransferConfig{BytesPerSecond: s.config.TransferRate},
 		Awaited: s.calls.awaited, ComparePeriod: s.config.ComparePeriod,
-		Expiry: replica.Expiry{Bytes: memory.timers}, CacheBytes: memory.cache,
+		Expiry: ttl.Config{Bytes: memory.timers}, CacheBytes: memory.cache,
 		Watches:      replica.WatchConfig{JournalBytes: memory.journal, PollsMax: s.config.Watches},
 		ReserveBytes: cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault),
 	}

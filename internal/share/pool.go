@@ -4,6 +4,8 @@
 // docs/limits.md lists the resources. The types are deterministic, and not safe for concurrent use.
 package share
 
+import "fmt"
+
 // Pool counts how much of one resource each user holds.
 //
 // A user may hold three quarters of what the other users have left, so there is room for the next user without knowing
@@ -32,6 +34,14 @@ func (p *Pool) Room(user string, admin bool) int {
 		keep = max(keep, p.capacity/16)
 	}
 	return free - keep
+}
+
+// CheckRoom returns an error that wraps full if a user has no room.
+func (p *Pool) CheckRoom(user string, admin bool, full error) error {
+	if p.Room(user, admin) > 0 {
+		return nil
+	}
+	return fmt.Errorf("user %q has %d, and all users have %d: %w", user, p.Held(user), p.Total(), full)
 }
 
 // Take adds n to what a user holds if there is room for it, and reports whether there was.

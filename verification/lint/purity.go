@@ -15,6 +15,7 @@ import (
 var purePackages = []string{
 	"epaxos", "deps", "execution", "execution/graph", "execution/kv", "execution/state",
 	"internal/wire", "internal/watch", "internal/share", "replica", "experiments/paxos",
+	"replica/sessions", "replica/snapshots", "replica/ttl",
 }
 
 // impureImports lists packages that perform I/O or whose results depend on the environment. If a path ends in "/", it

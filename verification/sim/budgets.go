@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/sessions"
 )
 
 // The budgets of requests and the bounds of execution (rules X10 to X12). Before any replica executes a command, a dry
@@ -144,7 +145,7 @@ func (b *bounds) checkBudgets(h *hostBounds, r *epaxos.Record) *Violation {
 
 // checkRecordLimit compares the response to a proposal with the records in the state of the replica (rule O10).
 func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
-	refused := errors.Is(err, replica.ErrRecords)
+	refused := errors.Is(err, sessions.ErrTooManyRecords)
 	if sim.setup.recordBytes == 0 || r.Number == 0 || err != nil && !refused {
 		return
 	}

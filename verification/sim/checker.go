@@ -31,7 +31,7 @@ type checker struct {
 	diskEpoch         []epaxos.Epoch                        // by host: the epoch of its disk; 0 without a state
 	diskStates        []diskState                           // by host
 	voterStates       map[uint64]bool                       // hashes of all states that a voter has had
-	sessions          *sessions
+	sessions          *sessionModel
 	access            *accessModel
 	attempts          map[epaxos.InstanceID][]attemptKind // by request
 	keys              *keyHistories

@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/sessions"
 )
 
 // Clients with a session (docs/protocol.md, O) behave like real ones: they retry requests at other replicas under the
@@ -124,7 +125,7 @@ func (s *clientSession) send(i int, e *sessionRequest) bool {
 	id := epaxos.ProposalID(sim.seq)
 	err := sim.hosts[i].node.Propose(sim.localTime(i), id, request, own)
 	sim.checkRecordLimit(i, &request, err)
-	if errors.Is(err, replica.ErrRecords) && e.session == s.id && s.lowestOpen() > s.floor {
+	if errors.Is(err, sessions.ErrTooManyRecords) && e.session == s.id && s.lowestOpen() > s.floor {
 		s.checkpoint(i, s.lowestOpen())
 	}
 	if err != nil {

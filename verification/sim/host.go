@@ -12,6 +12,7 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/memstore"
 )
@@ -142,7 +143,7 @@ func (sim *simulator) start(i int) {
 			h.core = core
 			return sim.newCheckedCore(i, core, graph), order, nil
 		},
-		TombstonesMax: sim.setup.remains, TurnWork: sim.setup.turnWork, Expiry: replica.Expiry{Checkpoint: checkpointEvery},
+		TombstonesMax: sim.setup.remains, TurnWork: sim.setup.turnWork, Expiry: ttl.Config{Checkpoint: checkpointEvery},
 		Store: h.disk, Machine: &checkedMachine{order: order}, WriteBack: sim.setup.writeBack, Trace: sim.tracer(),
 		Compaction: sim.setup.compaction, Transfer: sim.setup.transfer, Watches: sim.setup.watching,
 		SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets, RecordBytes: sim.setup.recordBytes,

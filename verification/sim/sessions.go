@@ -11,13 +11,13 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// sessions is a model of the rules O. We use it to decide whether a request should take effect, and to check the
+// sessionModel is a model of the rules O. We use it to decide whether a request should take effect, and to check the
 // responses of replicas.
 //
 // We only need one model for all replicas, since the changes of a session are executed in the same order everywhere,
 // and so are its requests relative to these changes and to their own copies. When a request is executed for the first
 // time by any replica, the model is therefore in the state that is needed to judge it.
-type sessions struct {
+type sessionModel struct {
 	known    map[epaxos.SessionID]*session
 	opened   []epaxos.SessionID
 	verdicts map[place]bool // by request: whether it takes effect
@@ -40,14 +40,14 @@ type outcome struct {
 // briefTTL is the longest TTL, in milliseconds, of sessions that must have ended at the end of a run.
 const briefTTL = 3000
 
-func newSessions() *sessions {
-	return &sessions{
+func newSessions() *sessionModel {
+	return &sessionModel{
 		known: map[epaxos.SessionID]*session{}, given: map[epaxos.SessionID]bool{}, verdicts: map[place]bool{},
 	}
 }
 
 // applies reports whether a request must take effect, or be skipped.
-func (s *sessions) applies(v *graph.Vertex, i int) bool {
+func (s *sessionModel) applies(v *graph.Vertex, i int) bool {
 	request := &v.Command.Requests[i]
 	if request.Session.IsZero() {
 		return true
@@ -62,7 +62,7 @@ func (s *sessions) applies(v *graph.Vertex, i int) bool {
 }
 
 // judge updates the model when any replica executes a request for the first time.
-func (s *sessions) judge(at place, request *epaxos.Request) (applied bool) {
+func (s *sessionModel) judge(at place, request *epaxos.Request) (applied bool) {
 	of := s.known[request.Session]
 	if request.Number == 0 {
 		op, err := wire.DecodeSessionOp(request.Payload)
@@ -190,7 +190,7 @@ func (c *checker) checkNewSession(host int, r *wire.SessionResult) {
 }
 
 // lingering returns a session that should have ended but has not.
-func (s *sessions) lingering() (epaxos.SessionID, bool) {
+func (s *sessionModel) lingering() (epaxos.SessionID, bool) {
 	for _, id := range s.opened {
 		if of := s.known[id]; of.brief && !of.gone {
 			return id, true

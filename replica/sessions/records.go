@@ -1,0 +1,47 @@
+package sessions
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// RecordBytes limits the recorded results in all sessions of one user (rule O10).
+const RecordBytes = 128 << 20
+
+// ErrTooManyRecords means that the sessions of a user hold too many results.
+var ErrTooManyRecords = errors.New("too many results are recorded; make checkpoints, or close sessions that are not in use")
+
+// addRecords counts bytes of records towards a session and its user. A negative number releases them.
+func (t *Tracker) addRecords(timer *sessionTimer, bytes int) {
+	if timer == nil || bytes == 0 {
+		return
+	}
+	timer.recordedBytes += bytes
+	if t.recordedBytes[timer.user] += bytes; t.recordedBytes[timer.user] == 0 {
+		delete(t.recordedBytes, timer.user)
+	}
+}
+
+// AdmitRecord returns ErrTooManyRecords if the result of a request must not be recorded now. A client can only make a
+// checkpoint once it has the result of its oldest request, so this one may exceed the limit: up to twice, and without
+// a limit for an administrator, who must be able to clean up.
+func (t *Tracker) AdmitRecord(r *epaxos.Request) error {
+	recorded := t.recordedBytes[r.User]
+	if recorded < t.recordBytesMax || r.Number == 0 {
+		return nil
+	}
+	session, found, err := t.state.Session(r.Session)
+	if err != nil || !found || r.Number < session.Floor { // it gets no record
+		return err
+	}
+	if retry, err := t.state.IsRecorded(r); err != nil || retry { // it has its record already
+		return err
+	}
+	u, err := t.state.User(r.User)
+	if err != nil || r.Number == session.Floor && (u.Admin || recorded < 2*t.recordBytesMax) {
+		return err
+	}
+	return fmt.Errorf("user %q: %w", r.User, ErrTooManyRecords)
+}

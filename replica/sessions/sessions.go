@@ -1,0 +1,364 @@
+// Package sessions tracks the sessions and leases of a cluster on one replica. It limits their number and their
+// recorded results, and proposes to end those that are silent. The sessions themselves are in the applied state.
+package sessions
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/share"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// Max and LeasesMax limit the number of sessions and leases. They are counted separately, to ensure that
+// clients can still write if leases are never revoked. Since a replica can only count what it has executed, there
+// might be a few more in the cluster.
+const (
+	Max       = 1 << 16
+	LeasesMax = 1 << 16
+)
+
+var (
+	// ErrTooMany means that the cluster has the maximum number of sessions.
+	ErrTooMany = errors.New("too many sessions are open; close some, or wait until silent ones expire")
+	// ErrTooManyLeases means that the cluster has the maximum number of leases.
+	ErrTooManyLeases = errors.New("there are too many leases; \"epaxos lease list\" shows their owners, and \"epaxos lease " +
+		"revoke\" ends them")
+)
+
+const (
+	// scanInterval is the interval at which we look for silent sessions. If one is about to end, we look again after
+	// scanIntervalMin.
+	scanInterval    = time.Second
+	scanIntervalMin = 100 * time.Millisecond
+	// otherHistoryTTL is how long a session of an earlier history will exist after a start. It cannot be kept alive by a
+	// client (rule O8).
+	otherHistoryTTL = time.Second
+	// revokedTTL limits the TTL of a session whose user has lost a right (rule U13). It is the default TTL of locks, so
+	// their holders stop before anybody else can take them (rule T6).
+	revokedTTL = 10 * time.Second
+	// expiryRetryDelay is the time after which the end of a session should be proposed again, because the first proposal might
+	// have been lost.
+	expiryRetryDelay = 5 * time.Second
+	// takeoverDelayMax limits the delay per rank before a voter proposes to end a session.
+	takeoverDelayMax = time.Second
+	// expiriesInFlightMax limits the sessions of one user whose end we have proposed. If thousands expire at once, they must
+	// neither fill the queue nor delay the end of other users' leases.
+	expiriesInFlightMax = 256
+	// cleanUpKeysMin and detachedKeysMin determine when the list of keys that are attached to a lease should be cleaned up. It must
+	// be half full and contain at least detachedKeysMin keys that are no longer attached.
+	cleanUpKeysMin  = wire.LeaseKeysMax / 2
+	detachedKeysMin = wire.LeaseKeysMax / 16
+)
+
+// Tracker keeps track of when each session was last active on this replica. If a client has been silent for too
+// long, the end of the session is proposed, including the last known version of the session. Clocks only determine
+// when this is proposed. Whether the session ends depends on the order of the commands alone (section O of
+// docs/protocol.md).
+type Tracker struct {
+	state   *state.State
+	machine execution.StateMachine
+	history epaxos.History // of the epoch
+	voters  int            // in the epoch
+
+	recordBytesMax int            // see RecordBytes
+	recordedBytes  map[string]int // bytes of records by user
+
+	open          map[epaxos.SessionID]*sessionTimer
+	sessions      *share.Pool // those of open that are not leases
+	leases        *share.Pool
+	scannedAt     time.Duration      // when we last looked for silent sessions; 0 after a start
+	expiryNear    bool               // we found one that is about to end
+	leasesToCheck []epaxos.SessionID // leases whose lists of keys we should examine
+}
+
+// sessionTimer contains the time when a session was last active, using the clock of this replica.
+type sessionTimer struct {
+	user     string
+	lease    bool
+	ttl      time.Duration
+	version  uint64
+	activeAt time.Duration
+	retryAt  time.Duration // we do not propose to end the session again before this time
+
+	recordedBytes int // bytes of its records
+	attachedKeys  int // keys that we have attached since we last examined the list
+}
+
+// ProposeFunc proposes an operation on a session. It returns false if the replica is overloaded.
+type ProposeFunc func(id epaxos.SessionID, op wire.SessionOp) bool
+
+// NewTracker returns a tracker that limits the recorded results of each user to recordBytes, or to RecordBytes if that
+// is 0. The caller must call SetState, BeginEpoch and Load before any other method.
+func NewTracker(machine execution.StateMachine, recordBytes int) *Tracker {
+	return &Tracker{machine: machine, recordBytesMax: cmp.Or(recordBytes, RecordBytes)}
+}
+
+// SetState sets the applied state that contains the sessions.
+func (t *Tracker) SetState(applied *state.State) { t.state = applied }
+
+// BeginEpoch sets the history and the number of voters of a new epoch.
+func (t *Tracker) BeginEpoch(history epaxos.History, voters int) {
+	t.history, t.voters = history, voters
+}
+
+// Counts returns the number of open sessions, not including leases, and the number of leases.
+func (t *Tracker) Counts() (sessions, leases int) { return t.sessions.Total(), t.leases.Total() }
+
+// Quiet reports whether no session is about to end, so that ticks may be less frequent.
+func (t *Tracker) Quiet() bool { return !t.expiryNear }
+
+// Load reads all sessions from the store. Their timeouts will start again with the next tick (rule T6).
+func (t *Tracker) Load(store storage.Store) error {
+	t.open, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
+	t.sessions, t.leases = share.NewPool(Max), share.NewPool(LeasesMax)
+	from, to := []byte{byte(epaxos.SpaceSession)}, []byte{byte(epaxos.SpaceSession) + 1}
+	t.recordedBytes = map[string]int{}
+	var last *sessionTimer // its records follow its own key
+	return store.ScanHeads(from, to, func(key, _ []byte, size int, _ func() ([]byte, error)) error {
+		if id, is := epaxos.ParseSessionKey(string(key[1:])); is {
+			err := t.update(0, id, wire.SessionOpen)
+			last = t.open[id]
+			return err
+		}
+		t.addRecords(last, size)
+		return nil
+	})
+}
+
+// Admit returns an error if an operation on a session should not be proposed.
+func (t *Tracker) Admit(u *wire.User, request *epaxos.Request) error {
+	op, err := wire.DecodeSessionOp(request.Payload)
+	switch {
+	case err != nil:
+		return fmt.Errorf("operation on session %v: %w", request.Session, err)
+	case op.Kind == wire.SessionOpen:
+		return t.sessions.CheckRoom(u.Name, u.Admin, ErrTooMany)
+	case op.Kind == wire.SessionGrant:
+		return t.leases.CheckRoom(u.Name, u.Admin, ErrTooManyLeases)
+	default:
+		return nil
+	}
+}
+
+// NoteExecuted updates the sessions that the requests of a command use. If this replica proposed the command, the keys
+// that it attaches to leases are counted as well. The results are nil if the command only reads.
+func (t *Tracker) NoteExecuted(
+	now time.Duration, command *epaxos.Command, results []state.Result, led bool,
+) error {
+	if results == nil {
+		return nil
+	}
+	for i := range command.Requests {
+		request, status := &command.Requests[i], results[i].Status
+		t.addRecords(t.open[request.Session], results[i].RecordedBytes)
+		switch {
+		case request.Session.IsZero() || status == state.Deferred:
+		case status == state.Forbidden || status == state.SessionGone: // see rule U6
+		case request.Number == 0:
+			op, _ := wire.DecodeSessionOp(request.Payload)
+			if err := t.update(now, request.Session, op.Kind); err != nil {
+				return err
+			}
+		default:
+			if timer := t.open[request.Session]; timer != nil {
+				t.renew(now, timer)
+			}
+		}
+	}
+	if led {
+		t.countAttached(command.Footprint)
+	}
+	return nil
+}
+
+// update updates a session after an operation on it was executed.
+func (t *Tracker) update(now time.Duration, id epaxos.SessionID, kind wire.SessionKind) error {
+	session, found, err := t.state.Session(id)
+	if err != nil {
+		return err
+	}
+	timer, known := t.open[id]
+	switch {
+	case !found && known:
+		t.addToPool(timer, -1)
+		t.addRecords(timer, -timer.recordedBytes)
+		delete(t.open, id)
+		return nil
+	case !found:
+		return nil
+	case !known:
+		timer = &sessionTimer{user: session.User, lease: session.Lease}
+		t.addToPool(timer, 1)
+		t.open[id] = timer
+	}
+	timer.ttl = time.Duration(min(session.TTL, wire.LeaseTTLMax)) * time.Millisecond
+	if !id.Of(t.history) {
+		timer.ttl = min(timer.ttl, otherHistoryTTL)
+	}
+	usable, err := t.state.SessionUsable(id, &session)
+	if err != nil {
+		return err
+	}
+	if !usable {
+		timer.ttl = min(timer.ttl, revokedTTL)
+	}
+	timer.version = session.Version
+	switch {
+	case kind == wire.SessionExpire && known:
+		timer.retryAt = min(timer.retryAt, now) // we proposed to end it too early, or without one of its keys
+	case kind == wire.SessionInspect && known: // anyone can inspect a session, so this is not a sign of life
+	case !usable && known:
+	default:
+		t.renew(now, timer)
+	}
+	return nil
+}
+
+// Revoke lets all sessions of a user expire soon (rule U13).
+func (t *Tracker) Revoke(user string) {
+	//lint:ordered each for itself
+	for _, timer := range t.open {
+		if timer.user == user {
+			timer.ttl = min(timer.ttl, revokedTTL)
+		}
+	}
+}
+
+func (t *Tracker) addToPool(timer *sessionTimer, more int) {
+	if timer.lease {
+		t.leases.Add(timer.user, more)
+	} else {
+		t.sessions.Add(timer.user, more)
+	}
+}
+
+// renew postpones the end of a session.
+func (t *Tracker) renew(now time.Duration, timer *sessionTimer) {
+	timer.activeAt, timer.retryAt = now, now
+}
+
+// ProposeExpiry proposes to end the sessions that have been silent for too long. Replicas do this in the order of their
+// rank, so that usually only one of them has to.
+func (t *Tracker) ProposeExpiry(now time.Duration, rank int, propose ProposeFunc) {
+	if since := now - t.scannedAt; t.scannedAt > 0 && (since < scanIntervalMin || since < scanInterval && !t.expiryNear) {
+		return
+	}
+	if t.scannedAt == 0 {
+		//lint:ordered each for itself
+		for _, timer := range t.open {
+			t.renew(now, timer)
+		}
+	}
+	t.scannedAt, t.expiryNear = now, false
+	var silent []epaxos.SessionID
+	proposed := map[string]int{}
+	//lint:ordered they are sorted below
+	for id, timer := range t.open {
+		if timer.retryAt > now {
+			proposed[timer.user]++
+		}
+		ends := max(timer.retryAt, timer.activeAt+timer.ttl+time.Duration(rank)*min(timer.ttl/4, takeoverDelayMax))
+		if now > ends {
+			silent = append(silent, id)
+		} else if ends-now < 2*scanInterval {
+			t.expiryNear = true
+		}
+	}
+	slices.SortFunc(silent, epaxos.SessionID.Compare)
+	for _, id := range silent {
+		timer := t.open[id]
+		if proposed[timer.user]++; proposed[timer.user] > expiriesInFlightMax {
+			t.expiryNear = true
+			continue
+		}
+		if !propose(id, wire.SessionOp{Kind: wire.SessionExpire, Version: timer.version}) {
+			return // we try again in the next interval
+		}
+		timer.retryAt = now + max(timer.ttl/4*time.Duration(t.voters), expiryRetryDelay)
+	}
+}
+
+// countAttached counts the keys that a command of this replica attaches to leases.
+func (t *Tracker) countAttached(footprint epaxos.Footprint) {
+	for i := range footprint {
+		a := &footprint[i]
+		if a.Space != epaxos.SpaceSession || a.Mode != epaxos.Write {
+			continue
+		}
+		id, _ := epaxos.ParseSessionKey(a.Key) // zero for the record of a request
+		timer := t.open[id]
+		if timer == nil {
+			continue
+		}
+		if timer.attachedKeys++; timer.attachedKeys >= detachedKeysMin {
+			timer.attachedKeys = 0
+			t.leasesToCheck = append(t.leasesToCheck, id)
+		}
+	}
+}
+
+// CleanUpLeases removes keys that are no longer attached from the lists of the leases in crowded. Otherwise, a lease would
+// become full if its keys are created and deleted all the time.
+func (t *Tracker) CleanUpLeases(propose ProposeFunc) error {
+	crowded := t.leasesToCheck
+	t.leasesToCheck = crowded[:0]
+	for _, id := range crowded {
+		session, _, err := t.state.Session(id)
+		if err != nil {
+			return err
+		}
+		if session.Keys < cleanUpKeysMin && session.KeyBytes < wire.LeaseBytesMax/2 {
+			continue
+		}
+		detached, err := t.state.CountDetached(t.machine, id)
+		if err != nil {
+			return err
+		}
+		if detached >= detachedKeysMin {
+			propose(id, wire.SessionOp{Kind: wire.SessionInspect}) // if this fails, the next puts trigger it again
+		}
+	}
+	return nil
+}
+
+// Page returns a page of the sessions or leases. It is small enough to be created within one turn.
+func (t *Tracker) Page(now time.Duration, r *wire.SessionsRequest) (page wire.SessionsPage, err error) {
+	next := make([]epaxos.SessionID, 0, wire.SessionsPageMax+1)
+	//lint:ordered the lowest are kept, in their order
+	for id, timer := range t.open {
+		if timer.lease != r.Leases || id.Compare(r.After) <= 0 {
+			continue
+		}
+		at, _ := slices.BinarySearchFunc(next, id, epaxos.SessionID.Compare)
+		if len(next) == cap(next) {
+			if at == len(next) {
+				continue
+			}
+			next = next[:len(next)-1]
+		}
+		next = slices.Insert(next, at, id)
+	}
+	if page.More = len(next) > wire.SessionsPageMax; page.More {
+		next = next[:wire.SessionsPageMax]
+	}
+	for _, id := range next {
+		session, _, err := t.state.Session(id)
+		if err != nil {
+			return page, err
+		}
+		silent := now - t.open[id].activeAt
+		page.Sessions = append(page.Sessions, wire.SessionInfo{
+			ID: id, Holder: session.Holder, TTL: session.TTL, Keys: session.Keys,
+			Silent: uint64(silent.Milliseconds()),
+		})
+	}
+	return page, nil
+}

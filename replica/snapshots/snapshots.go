@@ -1,0 +1,250 @@
+// Package snapshots keeps earlier states of a replica readable. A snapshot is a command that interferes with all
+// others, so it identifies a single state. Each replica that executes it pins this state in its store for some time
+// (rules Q5 to Q7 in docs/protocol.md).
+package snapshots
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/share"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/storage"
+)
+
+// Config limits the states that can be kept for reads by a replica. Zero values mean the defaults.
+type Config struct {
+	Max int // number of snapshots; default DefaultMax
+	// Bytes limits how much can be saved after a snapshot was created, or after that of an administrator was extended.
+	// If it is exceeded, the snapshot is dropped. While a snapshot exists, the store cannot free the space of any data
+	// written since, even if it was overwritten. The default is DefaultBytes.
+	Bytes uint64
+}
+
+const (
+	// DefaultMax is the maximum number of snapshots per replica.
+	DefaultMax = 16
+	// DefaultBytes is how much can be saved before a snapshot is dropped: 1 GiB.
+	DefaultBytes = 1 << 30
+	// droppedMax is the number of dropped snapshots for which the reason is remembered.
+	droppedMax = 64
+)
+
+var (
+	// ErrTooMany means that this replica cannot keep another snapshot.
+	ErrTooMany = errors.New("the replica cannot keep more snapshots; release some, or wait until they expire")
+	// ErrGone means that this replica does not have the state at a snapshot. It might still be available at
+	// other replicas.
+	ErrGone = errors.New("the replica does not have the state at this snapshot")
+	// ErrNotExecuted means that the replica has not executed the snapshot yet.
+	ErrNotExecuted = errors.New("the replica has not executed this snapshot yet, or it does not exist")
+)
+
+// These are the reasons for which the replica drops snapshots.
+var (
+	ErrDiskFull      = fmt.Errorf("%w: the disk is too full to keep it", ErrGone)
+	ErrStateReplaced = fmt.Errorf("%w: the replica has received a new state since", ErrGone)
+	ErrProbation     = fmt.Errorf("%w: it was executed while the replica started", ErrGone)
+)
+
+var (
+	errUnknown    = fmt.Errorf("%w: it does not exist, or the replica has restarted since", ErrGone)
+	errExpired    = fmt.Errorf("%w: it has expired", ErrGone)
+	errReleased   = fmt.Errorf("%w: it was released", ErrGone)
+	errRevoked    = fmt.Errorf("%w: the user who created it has lost a right", ErrGone)
+	errWriteLimit = fmt.Errorf("%w: too much has been written since", ErrGone)
+	errCountLimit = fmt.Errorf("%w: the replica already has the maximum number of snapshots", ErrGone)
+)
+
+// Registry contains the snapshots that this replica keeps.
+//
+// Invariant: the store has one pin for each element of pinned.
+type Registry struct {
+	config     Config
+	store      storage.Store
+	pinned     []snapshot
+	pending    []snapshot // executed by the last command, whose state is not saved yet
+	dropped    []droppedSnapshot
+	savedBytes uint64 // total bytes saved since the start
+
+	checksum epaxos.Checksum // at the last snapshot that the voters compare
+}
+
+type snapshot struct {
+	id         epaxos.InstanceID
+	user       *wire.User // who created it, with the rights at that time
+	group      uint64
+	ttl        time.Duration
+	expiresAt  time.Duration
+	savedAtPin uint64 // Registry.savedBytes when the snapshot was made
+	savedLimit uint64 // value of Registry.savedBytes at which we drop it
+}
+
+type droppedSnapshot struct {
+	id     epaxos.InstanceID
+	reason error
+}
+
+// NewRegistry returns an empty registry that pins states in store.
+func NewRegistry(store storage.Store, c Config) *Registry {
+	c.Max, c.Bytes = cmp.Or(c.Max, DefaultMax), cmp.Or(c.Bytes, DefaultBytes)
+	return &Registry{config: c, store: store}
+}
+
+// Lookup returns the log group whose state a snapshot pins, and the user who created the snapshot.
+func (r *Registry) Lookup(id epaxos.InstanceID) (group uint64, user string, found bool) {
+	i := r.find(id)
+	if i < 0 {
+		return 0, "", false
+	}
+	return r.pinned[i].group, r.pinned[i].user.Name, true
+}
+
+// Checksum returns the checksum of the state at the last snapshot of an administrator.
+func (r *Registry) Checksum() epaxos.Checksum { return r.checksum }
+
+// NoteSaved counts saved bytes towards Config.Bytes.
+func (r *Registry) NoteSaved(bytes int) { r.savedBytes += uint64(bytes) }
+
+// HasPending reports whether an executed snapshot waits for PinPending.
+func (r *Registry) HasPending() bool { return len(r.pending) > 0 }
+
+func (r *Registry) find(id epaxos.InstanceID) int {
+	return slices.IndexFunc(r.pinned, func(s snapshot) bool { return s.id == id })
+}
+
+// DropReason returns the reason why a snapshot is missing.
+func (r *Registry) DropReason(id epaxos.InstanceID) error {
+	for _, g := range slices.Backward(r.dropped) {
+		if g.id == id {
+			return g.reason
+		}
+	}
+	return errUnknown
+}
+
+func (r *Registry) recordDrop(id epaxos.InstanceID, reason error) {
+	if len(r.dropped) == droppedMax {
+		r.dropped = slices.Delete(r.dropped, 0, 1)
+	}
+	r.dropped = append(r.dropped, droppedSnapshot{id, reason})
+}
+
+// Admit returns an error if a user may not create another snapshot now.
+func (r *Registry) Admit(u *wire.User) error {
+	pool := share.NewPool(r.config.Max)
+	for i := range r.pinned {
+		pool.Add(r.pinned[i].user.Name, 1)
+	}
+	return pool.CheckRoom(u.Name, u.Admin, ErrTooMany)
+}
+
+// AddPending is called when a snapshot was executed. Its state will be pinned after it has been saved.
+func (r *Registry) AddPending(id epaxos.InstanceID, user *wire.User, ttl uint64) {
+	s := snapshot{id: id, user: user}
+	s.ttl = time.Duration(min(ttl, wire.SnapshotTTLMax)) * time.Millisecond
+	if n := len(r.pending); n > 0 && r.pending[n-1].id == id { // several in one command
+		r.pending[n-1].ttl = max(r.pending[n-1].ttl, s.ttl)
+		return
+	}
+	r.pending = append(r.pending, s)
+}
+
+// DropPending drops the snapshots that were executed but have not been pinned yet.
+func (r *Registry) DropPending(reason error) {
+	for _, s := range r.pending {
+		r.recordDrop(s.id, reason)
+	}
+	r.pending = r.pending[:0]
+}
+
+// drop drops all snapshots that match a condition.
+func (r *Registry) drop(reason error, matches func(*snapshot) bool) {
+	r.pinned = slices.DeleteFunc(r.pinned, func(s snapshot) bool {
+		if !matches(&s) {
+			return false
+		}
+		r.store.Unpin(s.group)
+		r.recordDrop(s.id, reason)
+		return true
+	})
+}
+
+// DropNonAdmin drops the snapshots of all users who are not administrators.
+func (r *Registry) DropNonAdmin(reason error) {
+	r.drop(reason, func(s *snapshot) bool { return !s.user.Admin })
+}
+
+// DropAll drops all snapshots, including pending ones.
+func (r *Registry) DropAll(reason error) {
+	r.DropPending(reason)
+	r.drop(reason, func(*snapshot) bool { return true })
+}
+
+// Revoke drops the snapshots of a user (rule U13).
+func (r *Registry) Revoke(user string) {
+	r.pending = slices.DeleteFunc(r.pending, func(s snapshot) bool { return s.user.Name == user })
+	r.drop(errRevoked, func(s *snapshot) bool { return s.user.Name == user })
+}
+
+// Expire drops the snapshots whose time or space is used up.
+func (r *Registry) Expire(now time.Duration) {
+	r.drop(errExpired, func(s *snapshot) bool { return now >= s.expiresAt })
+	r.drop(errWriteLimit, func(s *snapshot) bool { return r.savedBytes > s.savedLimit })
+}
+
+// Extend keeps a snapshot for at least ttl from now, or drops it if ttl is 0.
+func (r *Registry) Extend(now time.Duration, id epaxos.InstanceID, ttl time.Duration) error {
+	if ttl == 0 {
+		r.drop(errReleased, func(s *snapshot) bool { return s.id == id })
+		return nil
+	}
+	i := r.find(id)
+	if i < 0 {
+		return r.DropReason(id)
+	}
+	s := &r.pinned[i]
+	s.expiresAt = max(s.expiresAt, now+ttl)
+	if s.user.Admin { // any reader could otherwise fill the disk with what others overwrite
+		s.savedLimit = r.savedBytes + r.config.Bytes
+	}
+	return nil
+}
+
+// PinPending keeps the state that was just saved, for the snapshot that was executed last. It is the same state on all
+// replicas, because a snapshot interferes with every other command.
+func (r *Registry) PinPending(now time.Duration) {
+	for _, s := range r.pending {
+		if s.user.Admin { // otherwise any user could replace each report before it is compared
+			r.checksum = epaxos.Checksum{Snapshot: s.id, Sum: r.store.Checksum()}
+		}
+		if r.Admit(s.user) != nil { // many might have been proposed at the same time
+			r.recordDrop(s.id, errCountLimit)
+			continue
+		}
+		s.group, s.expiresAt = r.store.Pin(), now+s.ttl
+		s.savedAtPin, s.savedLimit = r.savedBytes, r.savedBytes+r.config.Bytes
+		r.pinned = append(r.pinned, s)
+	}
+	r.pending = r.pending[:0]
+}
+
+// Status describes a snapshot for operators.
+type Status struct {
+	ID    epaxos.InstanceID
+	Left  time.Duration // time until the snapshot expires
+	Bytes uint64        // saved since; the store cannot free this space while the snapshot exists
+}
+
+// Status describes the pinned snapshots.
+func (r *Registry) Status(now time.Duration) []Status {
+	all := make([]Status, len(r.pinned))
+	for i, s := range r.pinned {
+		all[i] = Status{ID: s.id, Left: s.expiresAt - now, Bytes: r.savedBytes - s.savedAtPin}
+	}
+	return all
+}
