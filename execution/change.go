@@ -12,7 +12,7 @@ const (
 )
 
 // Change is a change of one key by a request. It is the same on all replicas. This isn't true for the value of a key
-// after a Merge, since merges might be executed in different orders.
+// after a Merge, since merges may be executed in different orders.
 type Change struct {
 	Key   string
 	Kind  ChangeKind
@@ -25,9 +25,9 @@ func (c *Change) Size() int { return len(c.Key) + len(c.Value) }
 // Watchable is a StateMachine that allows clients to watch its keys.
 type Watchable interface {
 	StateMachine
-	// Event converts a change to the event that will be sent to clients. It returns false if the change should not be
-	// visible to them. It must be pure. To report the current value of a key, it is called with a ChangePut of the saved
-	// value. If an error is returned, the replica will be stopped.
+	// Event converts a change to the event that clients receive. It returns false to hide the change from them. It must be
+	// pure. To report the current value of a key, the replica calls it with a ChangePut of the saved value. An error stops
+	// the replica.
 	Event(c *Change) (e Event, ok bool, err error)
 }
 

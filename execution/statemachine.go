@@ -9,8 +9,8 @@ import (
 // StateMachine is the replicated service. All replicas execute the same requests. If requests interfere, they are
 // executed in the same order.
 //
-// Concurrency: Footprint must be pure, because many goroutines might call it at the same time. Apply is called by one
-// goroutine at a time, except for read requests, which other goroutines might execute with a separate view.
+// Concurrency: Footprint must be pure, because many goroutines may call it at the same time. Apply is called by one
+// goroutine at a time, except for read requests, which other goroutines may execute with a separate view.
 //
 // Determinism: Apply must only use the view and the payload to compute the result and the writes. It must not use
 // clocks, randomness, the order of maps, or state in memory. If a request cannot be executed, for example because a
@@ -23,27 +23,26 @@ import (
 // recovers. Apply must not use the view in other goroutines. Since reads count, too, all replicas must run a version of
 // Apply that makes the same calls to its view.
 type StateMachine interface {
-	// Footprint returns the keys that the request might access, and how. If it returns an error, the request is rejected
-	// before it is proposed, and the text is returned to the client. Concurrency is reduced if a footprint is larger
-	// than necessary. If Apply accesses other keys, the replica will be stopped.
+	// Footprint returns the keys that the request may access, and how. If it returns an error, the request is rejected
+	// before it is proposed, and the text is returned to the client. Concurrency is reduced if a footprint is larger than
+	// necessary. If Apply accesses other keys, the replica stops.
 	Footprint(payload []byte) (epaxos.Footprint, error)
-	// Apply executes a request. It should only return an error if there is a problem with this replica, and not with the
-	// request. The replica will then be stopped, to ensure that its state does not differ from that of the other
-	// replicas. When it is started again, the same request will be executed again. If the request caused the error, all
-	// replicas will be stopped, and cannot be started until the state machine has been corrected.
+	// Apply executes a request. It must only return an error for a problem with this replica, never for one with the
+	// request. An error stops the replica, so that its state does not diverge, and a restart executes the same request
+	// again. If the request causes the error, all replicas stop, and cannot start until the state machine is corrected.
 	Apply(view View, payload []byte) (result []byte, err error)
 }
 
-// Merger is a StateMachine with changes that commute, such as adding to a counter. The footprint should contain such
-// a key with mode epaxos.Add, which interferes with reads and writes but not with other additions. To change the key,
-// Apply has to use View.Merge.
+// Merger is a StateMachine with changes that commute, such as adding to a counter. The footprint must contain such a
+// key with mode epaxos.Add, which interferes with reads and writes but not with other additions. To change the key,
+// Apply must use View.Merge.
 type Merger interface {
 	StateMachine
-	// Merge returns the value of a key after a change. It returns false if the change is impossible and the value should
-	// not be changed. It must be pure. Any two changes must commute, i.e. both orders must result in the same value and
-	// the same two values of ok. Therefore, if one change of a key is impossible, all others must be impossible as well,
-	// until the key is written. No budget covers the value, so Merge must keep it small: an error, or a value above
-	// ValueBytesMax, stops the replica.
+	// Merge returns the value of a key after a change. It returns false if the change is impossible and the value stays as
+	// it is. It must be pure. Any two changes must commute, i.e. both orders must result in the same value and the same
+	// two values of ok. Therefore, if one change of a key is impossible, all others must be impossible as well, until the
+	// key is written. No budget covers the value, so Merge must keep it small: an error, or a value above ValueBytesMax,
+	// stops the replica.
 	Merge(value []byte, found bool, operand []byte) (merged []byte, ok bool, err error)
 }
 
@@ -54,14 +53,14 @@ type MergeLimiter interface {
 	MergeBytesMax() int
 }
 
-// Leaser is a StateMachine that is able to attach keys to leases. These keys are deleted when the lease ends. The
-// footprint of such a request should contain the lease, with mode epaxos.Write, space epaxos.SpaceSession and key
-// SessionID.Key. Apply must call View.Attach, and store the lease within the first HeadBytes of the value.
+// Leaser is a StateMachine that can attach keys to leases. These keys are deleted when the lease ends. The footprint of
+// such a request must contain the lease, with mode epaxos.Write, space epaxos.SpaceSession and key SessionID.Key. Apply
+// must call View.Attach, and store the lease within the first HeadBytes of the value.
 type Leaser interface {
 	StateMachine
-	// LeaseEnded is called for a key when its lease ends. It returns what should remain of the deleted key, see View.DeleteWithTombstone. If
-	// the key is no longer attached to this lease, it must return false, to ensure that the key isn't deleted. It must
-	// be pure. If an error is returned, the replica will be stopped.
+	// LeaseEnded is called for each key of a lease that ends. It returns the tombstone of the key, see
+	// View.DeleteWithTombstone. If the key is no longer attached to this lease, it must return false, which keeps the key.
+	// It must be pure. An error stops the replica.
 	LeaseEnded(head []byte, lease epaxos.SessionID) (tombstone []byte, attached bool, err error)
 }
 
@@ -72,7 +71,8 @@ type Expirer interface {
 	// Expiry returns the TTL in a value, or 0 if it does not expire. The time starts again whenever a write changes the
 	// TTL or the stamp. A key must never return to a TTL and stamp that it had before, even after a delete.
 	Expiry(head []byte) (ttl time.Duration, stamp uint64)
-	// Expired is called when the TTL of a value has passed. It returns what should remain of the key, see View.DeleteWithTombstone.
+	// Expired is called when the TTL of a value has passed. It returns the tombstone of the key, see
+	// View.DeleteWithTombstone.
 	Expired(head []byte) (tombstone []byte)
 	// SetsTTL reports whether a request can write a value with a TTL. A replica rejects such requests if too many keys
 	// have one.
@@ -100,7 +100,7 @@ type Checksummer interface {
 type Attachment uint8
 
 const (
-	// Attached means that the key will be deleted when the lease ends, unless it is detached before.
+	// Attached means that the key is deleted when the lease ends, unless it is detached before.
 	Attached Attachment = iota
 	// LeaseGone means that the lease does not exist, or no longer exists.
 	LeaseGone
@@ -110,11 +110,11 @@ const (
 
 // View is the state that can be read and changed by a request. It includes the writes of all earlier requests. It is
 // only valid during the call to Apply. The following accesses are errors: a key outside of the footprint, a write if
-// the mode is Read, and anything except Merge if the mode is Add. They have no effect, and the replica will be
-// stopped when Apply returns.
+// the mode is Read, and anything except Merge if the mode is Add. They have no effect, and the replica stops when Apply
+// returns.
 type View interface {
 	// Get returns the value of a key and whether it exists. The value must not be modified. If the key was removed with
-	// DeleteWithTombstone, what remains of it is returned, or a greater value that remained of another key. In byte order, this value
+	// DeleteWithTombstone, Get returns its tombstone, or a greater tombstone of another key. In byte order, this value
 	// never decreases.
 	Get(key string) (value []byte, found bool)
 	// Head is like Get, but returns at most the first HeadBytes of the value, and the size of all of it. Only the key
@@ -124,9 +124,9 @@ type View interface {
 	Put(key string, value []byte)
 	// Delete removes a key. It has no effect if the key does not exist.
 	Delete(key string)
-	// DeleteWithTombstone removes a key, but keeps a small value that Get will still return and that is passed to Merge. These values
-	// will be deleted later. The greatest of them is then used for all keys without a value, including those that never
-	// existed.
+	// DeleteWithTombstone removes a key, but keeps a small value, the tombstone, which Get still returns and Merge
+	// receives. Tombstones are collected later. The greatest of them then stands for all keys without a value, including
+	// those that never existed.
 	DeleteWithTombstone(key string, tombstone []byte)
 	// Scan visits the keys in [from, to) in ascending order, until visit returns false. If to is empty, there is no
 	// upper bound. The footprint must contain a single range that includes all of [from, to). Values are only valid
@@ -137,7 +137,7 @@ type View interface {
 	// Remaining returns what is left of the budget in bytes. A long read can use it to end a page in time.
 	Remaining() int
 	// Merge changes a key using Merger.Merge. The value isn't returned, because it depends on the order of the changes,
-	// which might be different on other replicas. The caller can reuse operand.
+	// which may be different on other replicas. The caller can reuse operand.
 	Merge(key string, operand []byte) (ok bool)
 	// Attach adds a key to the list of keys of a lease. The state machine itself is responsible for storing the lease in
 	// the value of the key.

@@ -36,8 +36,8 @@ func BatchBytesMax(memTableBytes int64) int {
 	return int(memTableBytes * 15 / 100)
 }
 
-// Bytes returns the size to be compared with BatchBytesMax or SaveBytesMax. It includes some overhead, to ensure that
-// a batch within these limits does not exceed those of Badger.
+// Bytes returns the size to be compared with BatchBytesMax or SaveBytesMax. It includes some overhead, so that a batch
+// within these limits does not exceed those of Badger.
 func (b Batch) Bytes() int {
 	size := BatchBytesOverhead + len(b.Group)
 	for i := range b.Writes {
@@ -93,7 +93,7 @@ func (b *Batch) ChangesState() bool {
 	return len(b.Writes) > 0 || b.DropGroups > 0 || b.Hold != HoldKeep || b.Adopt || b.Collect
 }
 
-// Clone copies a batch, because the caller might reuse its slices.
+// Clone copies a batch, because the caller may reuse its slices.
 func (b Batch) Clone() Batch {
 	c := b
 	c.Group, c.Writes = bytes.Clone(b.Group), slices.Clone(b.Writes)

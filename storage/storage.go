@@ -5,12 +5,12 @@ import (
 	"fmt"
 )
 
-// Store is used to save the log and the applied state of one replica. The groups of the log are opaque bytes, and the
-// state consists of keys and values. Unless stated otherwise, only one goroutine may use a Store.
+// Store saves the log and the applied state of one replica. The groups of the log are opaque bytes, and the state
+// consists of keys and values. Unless stated otherwise, only one goroutine may use a Store.
 type Store interface {
 	// Save makes a batch durable. The batch is saved either completely or not at all. If ErrNoSpace, ErrBatchTooLarge or
-	// ErrNotStaged is returned, nothing has been changed. Any other error is final. All later calls will fail, and the
-	// process should be stopped, because a second sync might succeed even though the first one has lost data.
+	// ErrNotStaged is returned, nothing has been changed. Any other error is final. All later calls fail, and the process
+	// must stop, because a second sync may succeed even though the first one has lost data.
 	Save(batch Batch) error
 	// Get returns the value of a key of the state. The caller can keep the value.
 	Get(key []byte) (value []byte, found bool, err error)
@@ -31,8 +31,8 @@ type Store interface {
 	Staging
 
 	// Scrub verifies the next part of the store, about budget bytes. The zero position is the beginning, and done is
-	// returned when the end has been reached. If ErrDamaged is returned, the replica must be stopped. Scrub can be
-	// called from any goroutine, but not concurrently with itself.
+	// returned when the end has been reached. If ErrDamaged is returned, the replica must stop. Scrub can be called from
+	// any goroutine, but not concurrently with itself.
 	//
 	// The last step of a pass compares all keys with Checksum, whatever the budget is.
 	Scrub(from ScrubPosition, budget int) (next ScrubPosition, done bool, err error)
@@ -42,8 +42,8 @@ type Store interface {
 	Close() error
 }
 
-// Versions is used to read earlier versions of the state while later ones are being saved. Its methods can be called
-// from any goroutine.
+// Versions reads earlier versions of the state while later ones are being saved. Its methods can be called from any
+// goroutine.
 type Versions interface {
 	// Changes calls visit for each key that was written after group since, with its value at group at. Keys are visited
 	// in ascending order, starting after the given one, or with the first one if after is nil. If since is 0, all keys
@@ -52,20 +52,19 @@ type Versions interface {
 	// The state at a group is available if it is held or pinned, or if it is the newest one. Otherwise, ErrGone is
 	// returned. Key and value are only valid during the call. An error of visit is returned.
 	Changes(since, at uint64, after []byte, visit func(Write) error) error
-	// Pin ensures that the newest state remains available until Unpin has been called for its group. If a group is
-	// pinned several times, it has to be unpinned as often. Pins are lost when the process ends, and when another state
-	// is adopted.
+	// Pin keeps the newest state available until Unpin has been called for its group. If a group is pinned several times,
+	// it must be unpinned as often. Pins are lost when the process ends, and when another state is adopted.
 	Pin() (group uint64)
 	Unpin(group uint64)
-	// At opens the state at a group, which will remain available until the Past is closed. Like Changes, it might return
+	// At opens the state at a group, which remains available until the Snapshot is closed. Like Changes, it may return
 	// ErrGone.
 	At(group uint64) (Snapshot, error)
 	// Held returns the group whose state is held durably, or 0 if there is none.
 	Held() (group uint64)
 }
 
-// Snapshot is the state at one group. Its methods work like those of Store, but will return ErrGone once another state
-// has been adopted. Only one goroutine may use it at a time.
+// Snapshot is the state at one group. Its methods work like those of Store, but returns ErrGone once another state has
+// been adopted. Only one goroutine may use it at a time.
 type Snapshot interface {
 	Get(key []byte) (value []byte, found bool, err error)
 	Scan(from, to []byte, visit func(key, value []byte) error) error
@@ -74,13 +73,12 @@ type Snapshot interface {
 	Close()
 }
 
-// Staging is used to receive the state of another replica. It is stored next to the current one until a Batch adopts
-// it. A staged state survives a restart.
+// Staging receives the state of another replica. It is stored next to the current one until a Batch adopts it. A staged
+// state survives a restart.
 type Staging interface {
-	// Stage adds keys and values, and replaces the note, which might contain the position to continue from. Both are
-	// durable when Stage returns. After a crash within Stage, the old note is still there, and some of the writes might
-	// be as well, so they should be staged again. If a key is staged again, it must have the same value. Errors are
-	// final, as for Save.
+	// Stage adds keys and values, and replaces the note, which may contain the position to continue from. Both are durable
+	// when Stage returns. After a crash within Stage, the old note is still there, and some of the writes may be as well,
+	// so they must be staged again. If a key is staged again, it must have the same value. Errors are final, as for Save.
 	Stage(writes []Write, note []byte) error
 	// Staged returns the newest note, or nil if nothing has been staged. It can be called from any goroutine.
 	Staged() (note []byte, err error)
@@ -90,18 +88,17 @@ type Staging interface {
 	DropStaged() error
 }
 
-// Batch contains all data that a turn has to save. The number of the group will be LastGroup()+1. The slices can be
-// reused when Save returns.
+// Batch contains all data that a turn has to save. The number of the group is LastGroup()+1. The slices can be reused
+// when Save returns.
 type Batch struct {
 	Group  []byte
 	Writes []Write
 	// DropGroups is the number of groups to be deleted, starting with the oldest. The group of this batch does not
 	// count.
 	DropGroups int
-	// Hold changes which earlier state should remain available.
+	// Hold changes which earlier state remains available.
 	Hold HoldAction
-	// Adopt replaces the state with the staged one before Writes are applied. Earlier states will no longer be
-	// available.
+	// Adopt replaces the state with the staged one before Writes are applied. Earlier states are no longer available.
 	Adopt bool
 	// Collect asks the store to free the space of deleted values sooner than usual, at the cost of more disk writes.
 	Collect bool
@@ -140,16 +137,16 @@ var (
 	ErrBatchTooLarge = errors.New("storage: batch is too large")
 	ErrNoSpace       = errors.New("storage: free disk space is below the reserve")
 	// ErrDamaged means that data in the directory has been lost or changed. The replica must not vote with it. Call
-	// Condemn, and replace the replica.
+	// Retire, and replace the replica.
 	ErrDamaged = errors.New("storage: data directory is damaged")
-	// ErrRetired means that Condemn was called for this directory.
+	// ErrRetired means that Retire was called for this directory.
 	ErrRetired = errors.New("storage: data directory is condemned")
 	// ErrForeign means that the directory belongs to a different replica, cluster or incarnation.
 	ErrForeign = errors.New("storage: data directory belongs to another replica")
 	ErrFormat  = errors.New("storage: data directory has an unsupported format")
 	// ErrEmpty means that no replica has been created in the directory.
 	ErrEmpty = errors.New("storage: data directory is empty")
-	// ErrGone means that an earlier state is no longer available. The caller should start again with a newer one.
+	// ErrGone means that an earlier state is no longer available. The caller may start again with a newer one.
 	ErrGone      = errors.New("storage: the state of that group is not kept")
 	ErrNotStaged = errors.New("storage: there is no staged state to adopt")
 	ErrClosed    = errors.New("storage: store is closed")
@@ -177,7 +174,7 @@ type ScrubPosition struct {
 	Cursor any
 }
 
-// StoppedError returns the error for all calls if the store has failed, or nil if it can still be used.
+// StoppedError returns the error with which a stopped store answers all calls. It returns nil if cause is nil.
 func StoppedError(cause error) error {
 	if cause == nil || errors.Is(cause, ErrClosed) {
 		return cause

@@ -51,8 +51,8 @@ func (c *column) set(slot epaxos.Slot, v *vertex) {
 	p[slot%pageSlots] = v
 }
 
-// pageNumbers returns the numbers of all pages in ascending order. There will only be a few, even if peers use slots
-// that are far apart.
+// pageNumbers returns the numbers of all pages in ascending order. There are only a few, even if peers use slots that
+// are far apart.
 func (c *column) pageNumbers() []epaxos.Slot {
 	numbers := make([]epaxos.Slot, 0, len(c.pages))
 	//lint:ordered they are sorted below

@@ -94,7 +94,7 @@ func (g *Graph) Delay(id epaxos.InstanceID) *Delay {
 			break
 		}
 		current = v.delay.Current
-		if 2*(g.now-v.delay.since) > g.now-d.since { // see inherit
+		if 2*(g.now-v.delay.since) > g.now-d.since { // see inheritCause
 			d.Current = current
 		}
 	}

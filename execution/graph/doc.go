@@ -14,22 +14,22 @@
 //
 // # Execution order
 //
-// The dependencies of a command are a vector with one slot for each column. The command depends on all instances up
-// to these slots that interfere with it. It has to wait for them, and also for unknown instances, because they might
+// The dependencies of a command are a vector with one slot for each column. The command depends on all instances up to
+// these slots that interfere with it. It has to wait for them, and also for unknown instances, because they may
 // interfere. There is no need to wait for committed no-ops or for instances that do not interfere.
 //
-// Commands might depend on each other. Such a cycle is a strongly connected component of the dependency graph.
-// Components are executed in dependency order, and the commands of a component in the order of their instance IDs.
+// Commands may depend on each other. Such a cycle is a strongly connected component of the dependency graph. Components
+// are executed in dependency order, and the commands of a component in the order of their instance IDs.
 //
-// The edges of the graph are not stored. Instead, there is a list of unexecuted vertices for each key, column and
-// mode, and the dependencies of a vertex are a prefix of these lists. To find the components, we use Tarjan's
-// algorithm without recursion. It traverses a list only once for all vertices of a component. If ten thousand
-// commands on the same key depend on each other, this will take ten thousand steps and not the square of that.
-// Commands that access ranges or everything are rare, so they are kept in a separate list and compared one by one.
+// The edges of the graph are not stored. Instead, there is a list of unexecuted vertices for each key, column and mode,
+// and the dependencies of a vertex are a prefix of these lists. To find the components, we use Tarjan's algorithm
+// without recursion. It traverses a list only once for all vertices of a component. If ten thousand commands on the
+// same key depend on each other, this takes ten thousand steps and not the square of that. Commands that access ranges
+// or everything are rare, so they are kept in a separate list and compared one by one.
 //
 // If something is missing, all vertices on the stack of the search have to wait for it. This can be an undecided
-// instance, an unknown slot, or a committed vertex that is waiting itself. The search will be repeated once it is
-// known or executed.
+// instance, an unknown slot, or a committed vertex that is waiting itself. The search is repeated once it is known or
+// executed.
 //
 // # Invariants
 //

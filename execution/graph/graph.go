@@ -15,9 +15,9 @@ type Vertex struct {
 	Delay   *Delay // nil if it did not have to wait
 }
 
-// Graph determines the execution order of the committed instances of one epoch. Any two interfering commands will be
-// in the same order on all replicas. A Graph is not safe for concurrent use. It doesn't perform I/O, and only
-// requires memory for instances that have not been executed yet.
+// Graph determines the execution order of the committed instances of one epoch. Any two interfering commands are in the
+// same order on all replicas. A Graph is not safe for concurrent use. It doesn't perform I/O, and only requires memory
+// for instances that have not been executed yet.
 //
 // Instances of other epochs, and of replicas that are not voters in this one, are ignored.
 type Graph struct {
@@ -26,20 +26,20 @@ type Graph struct {
 	keys       keyTable
 	wideCount  int // number of unexecuted vertices that access ranges or everything
 
-	queue    vertexQueue // committed vertices that we should search from
+	queue    vertexQueue // committed vertices from which a search has yet to start
 	blockers []*vertex   // undecided vertices that others wait for; may also contain committed ones
 	pending  int
 
 	current        []Vertex // what is left of the component that is being executed
 	ready          []Vertex // the ordered components after it
-	componentSizes []int    // size of each component in ready, starting at index next
+	componentSizes []int    // size of each component in ready, starting at index nextComponent
 	nextComponent  int
 	newlyExecuted  []epaxos.InstanceID
 
-	searchID uint64        // number of the current search; data that a search stores in a vertex is only valid in the same round
+	searchID uint64        // number of the current search; data that a search stores in a vertex is only valid in the same search
 	path     []searchFrame // the depth-first path of the current search
 	stack    []*vertex     // visited vertices whose component is not complete yet
-	chain    []*vertex     // buffer of stuck
+	chain    []*vertex     // buffer of isBlocked
 	now      time.Duration
 }
 
@@ -56,10 +56,10 @@ type vertex struct {
 	awaitsUnknownSlot bool // waits for an unknown slot of some column
 	isBlocker         bool // is in Graph.blockers
 
-	waitsFor          *vertex   // the vertex that this one waits for, if state is waiting and gap is false
+	waitsFor          *vertex   // the vertex that this one waits for, if state is waiting and awaitsUnknownSlot is false
 	root              waitRoot  // the last known end of the chain of waiting vertices
 	waiters           []*vertex // may contain vertices that no longer wait for this one
-	unblockedInSearch uint64    // the last round in which we found that this vertex is not stuck
+	unblockedInSearch uint64    // the last search that found this vertex not to be blocked
 
 	resolvedCount int // how often the vertex has stopped being missing
 	delay         *Delay
@@ -74,7 +74,7 @@ const (
 	queued                           // committed, and in Graph.queue
 	visiting                         // on the stack of the current search
 	waiting                          // committed, but a dependency is missing
-	ordered                          // in Graph.ready or Graph.rest
+	ordered                          // in Graph.ready or Graph.current
 	done                             // executed, or a no-op
 )
 
@@ -114,7 +114,7 @@ func (g *Graph) RestorePrefix(prefix epaxos.Dependencies) {
 	}
 }
 
-// Learn adds the initial command of an instance, which might still be undecided. Repeated calls have no effect.
+// Learn adds the initial command of an instance, which may still be undecided. Repeated calls have no effect.
 func (g *Graph) Learn(id epaxos.InstanceID, cmd *epaxos.Command) {
 	column, ok := g.columnOf(id)
 	if !ok || cmd == nil {
@@ -147,8 +147,7 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 	v.deps, v.state = deps, queued
 	v.resolvedCount++
 	g.pending++
-	// The vertices that are waiting for this one should not be woken yet, because they have to wait until it has been
-	// executed.
+	// Its waiters are not woken yet, because they must wait until it has been executed.
 	g.queue.push(v)
 }
 
@@ -182,7 +181,7 @@ func (g *Graph) PopComponent() []Vertex {
 	return component
 }
 
-// beginComponent moves the next component to rest, unless one is being executed. It returns false if there is none.
+// beginComponent moves the next component to current, unless one is being executed. It returns false if there is none.
 func (g *Graph) beginComponent() bool {
 	if len(g.current) > 0 {
 		return true
@@ -282,12 +281,12 @@ func (g *Graph) IsExecuted(id epaxos.InstanceID) bool {
 // Pending returns the number of committed commands that have not been executed yet.
 func (g *Graph) Pending() int { return g.pending }
 
-// unknownBlockersMax limits the number of unknown instances per column that Blocked returns.
+// unknownBlockersMax limits the number of unknown instances per column that Blockers returns.
 const unknownBlockersMax = 1024
 
 // Blockers returns the unknown or undecided instances that committed ones are waiting for, sorted and without
-// duplicates. They should be fetched, or recovered if that fails. If a command is waiting for several instances, it
-// is possible that only one of them is returned now, and the rest later. For a long gap in a column, only the
+// duplicates. The caller must fetch them, or recover them if that fails. If a command is waiting for several instances,
+// it is possible that only one of them is returned now, and the rest later. For a long gap in a column, only the
 // beginning is returned.
 func (g *Graph) Blockers() []epaxos.InstanceID {
 	var blocked []epaxos.InstanceID
@@ -357,7 +356,7 @@ func (g *Graph) advance(c *column) {
 	}
 }
 
-// addToIndex adds a vertex to the lists that are used to find dependencies.
+// addToIndex adds a vertex to the lists in which searches find dependencies.
 func (g *Graph) addToIndex(v *vertex) {
 	v.wide = isWide(v.command.Footprint)
 	if v.wide {

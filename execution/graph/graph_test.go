@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// graphTest is used to test a graph. It records the executed commands, with components in brackets. Most of these tests
-// are scripts in testdata, except for those with generated numbers.
+// graphTest tests a graph. It records the executed commands, with components in brackets. Most of these tests are
+// scripts in testdata, except for those with generated numbers.
 type graphTest struct {
 	t     *testing.T
 	graph *Graph
@@ -46,8 +46,8 @@ func (s *graphTest) expect(want string) {
 	}
 }
 
-// If a vertex in the middle of a visited list is ordered, its low index has to be removed as well, to ensure that the
-// later ones still belong to their prefixes.
+// If a vertex in the middle of a visited list is ordered, its low link must be removed as well, so that the later ones
+// still belong to their prefixes.
 func TestSlotListRemovesFromTheMiddle(t *testing.T) {
 	var l slotList
 	indexes := []int32{5, 9, 2, 7}
@@ -73,7 +73,7 @@ func TestSlotListRemovesFromTheMiddle(t *testing.T) {
 	}
 }
 
-// Instances of other epochs and of other replicas should be ignored, as well as slot 0.
+// Instances of other epochs and of other replicas must be ignored, as well as slot 0.
 func TestForeignInstancesAreIgnored(t *testing.T) {
 	g := New(threeVoters())
 	for _, foreign := range []epaxos.InstanceID{
@@ -88,8 +88,7 @@ func TestForeignInstancesAreIgnored(t *testing.T) {
 	}
 }
 
-// The memory of executed instances should be released, even if they span several pages and are executed in reverse
-// order.
+// The memory of executed instances must be released, even if they span several pages and are executed in reverse order.
 func TestMemoryIsReleased(t *testing.T) {
 	const length = 5 * pageSlots
 	s := newGraphTest(t)
@@ -115,7 +114,7 @@ func TestMemoryIsReleased(t *testing.T) {
 	s.expect("")
 }
 
-// RestorePrefix should remove the individual marks below the prefix.
+// RestorePrefix must remove the individual marks below the prefix.
 func TestRestorePrefix(t *testing.T) {
 	g := New(threeVoters())
 	for _, slot := range []int{1, 2, pageSlots - 1, pageSlots, 3*pageSlots + 1, 3*pageSlots + 3} {
@@ -130,7 +129,7 @@ func TestRestorePrefix(t *testing.T) {
 	}
 }
 
-// The number of instances returned by Blocked should be limited, even if a vector contains a very high slot.
+// The number of instances returned by Blockers must be limited, even if a vector contains a very high slot.
 func TestBlockedIsBounded(t *testing.T) {
 	s := newGraphTest(t)
 	s.commit(2, 1, epaxos.Dependencies{1 << 40, 0, 0}, "k")
@@ -141,7 +140,7 @@ func TestBlockedIsBounded(t *testing.T) {
 	}
 }
 
-// If every second command on a hot key is late, a late one should only cause a limited number of searches, even if
+// If every second command on a hot key is late, a late one must only cause a limited number of searches, even if
 // thousands of commands are waiting.
 func TestBacklogIsLinear(t *testing.T) {
 	const size = 4000

@@ -8,8 +8,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// keyTable is used to find the unexecuted vertices that access a key. Vertices that access ranges or everything are
-// not included.
+// keyTable finds the unexecuted vertices that access a key. Vertices that access ranges or everything are not included.
 type keyTable struct {
 	spaces []map[string]*keyEntry // indexed by epaxos.Space
 	free   []*keyEntry            // unused keys whose memory we reuse
@@ -20,7 +19,7 @@ type keyEntry struct {
 	name        string
 	space       epaxos.Space
 	lists       []accessList
-	vertexCount int // number of entries in tracks
+	vertexCount int // number of vertices in lists
 }
 
 // accessList contains the vertices of one column that access a key in the same mode.
@@ -32,7 +31,7 @@ type accessList struct {
 
 const (
 	freeKeysMax    = 4096 // unused keys that we keep
-	freeListCapMax = 64   // maximum capacity of a track in an unused key
+	freeListCapMax = 64   // maximum capacity of a list in an unused key
 )
 
 func (t *keyTable) add(v *vertex, access *epaxos.Access) *keyEntry {
@@ -107,13 +106,12 @@ func (k *keyEntry) listFor(column int, mode epaxos.Mode) *accessList {
 	return t
 }
 
-// slotList contains vertices of one column, sorted by slot. The position of a search is stored in the list, to ensure
-// that it will be traversed only once for all vertices of a component. This works because the dependencies of a
-// vertex are a prefix of the list. For a prefix that has already been visited, we only need the lowest index on the
-// stack.
+// slotList contains vertices of one column, sorted by slot. The position of a search is stored in the list, so that it
+// is traversed only once for all vertices of a component. This works because the dependencies of a vertex are a prefix
+// of the list. For a prefix that has already been visited, we only need the lowest index on the stack.
 //
-// Invariants: the list is vertices[head:]. If round is the current search, all vertices before visited are on its
-// stack, and lows[i-base] is the lowest index among those in [head, i].
+// Invariants: the list is vertices[head:]. If searchID is the current search, all vertices before visited are on its
+// stack, and prefixMins[i-base] is the lowest index among those in [head, i].
 type slotList struct {
 	vertices []*vertex
 	head     int
@@ -206,8 +204,7 @@ func (l *slotList) firstUnvisited(upTo epaxos.Slot, searchID uint64) *vertex {
 	return nil
 }
 
-// minStackIndex returns the lowest stack index of the vertices up to a slot. It should only be called if all of them have
-// been visited.
+// minStackIndex returns the lowest stack index of the vertices up to a slot. All of them must have been visited.
 func (l *slotList) minStackIndex(upTo epaxos.Slot) int32 {
 	end := l.visited
 	if end > l.head && l.vertices[end-1].id.Slot > upTo {

@@ -49,8 +49,8 @@ type workload struct {
 	cycleOneIn int // if set, commands depend on earlier ones, and one in this many pairs also depends on each other
 }
 
-// randomSource is used to generate random choices. It is either rapid, which is able to minimize a failure, or a plain
-// generator for large histories.
+// randomSource generates random choices. It is either rapid, which is able to minimize a failure, or a plain generator
+// for large histories.
 type randomSource interface {
 	pick(label string, low, high int) int
 }
@@ -112,8 +112,8 @@ func (w workload) footprint(from randomSource) epaxos.Footprint {
 	return footprint
 }
 
-// drawDependencies draws the dependencies of all interfering pairs. Random ones are added, because voters might have
-// seen more commands.
+// drawDependencies draws the dependencies of all interfering pairs. Random ones are added, because voters may have seen
+// more commands.
 func (w workload) drawDependencies(from randomSource, h *history) {
 	for i := range h.instances {
 		v := &h.instances[i]
@@ -205,7 +205,7 @@ func (h *history) mustPrecede(reach [][]bool, i, j int) bool {
 	return h.instances[i].id.Compare(h.instances[j].id) < 0
 }
 
-// executable returns the instances that should have been executed if only some instances are known and some are
+// executable returns the instances that must have been executed if only some instances are known and some are
 // committed. This is the largest set of committed instances that contains all its dependencies.
 func (h *history) executable(known, committed []bool) []bool {
 	in := slices.Clone(committed)
@@ -359,8 +359,8 @@ type failer interface {
 	Fatalf(format string, args ...any)
 }
 
-// Commands and decisions can arrive in any order. After each step, exactly the expected set should have been
-// executed. In the end, the order of interfering commands must depend only on their decisions.
+// Commands and decisions can arrive in any order. After each step, exactly the expected set must have been executed. In
+// the end, the order of interfering commands must depend only on their decisions.
 func TestOrderDoesNotDependOnArrival(t *testing.T) {
 	workloads := []workload{
 		{keys: 1, perReplica: 4},
@@ -436,7 +436,7 @@ func (r *orderChecker) checkReleased(t failer) {
 	}
 }
 
-// If a graph is restored after a restart, it should continue with the same order.
+// If a graph is restored after a restart, it must continue with the same order.
 func TestOrderSurvivesRestart(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := workload{keys: 3, perReplica: 6, noops: true, ranges: true}.draw(rapidSource{t})

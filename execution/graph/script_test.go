@@ -280,8 +280,7 @@ func (p *scriptRunner) depends(d decision, dependency epaxos.InstanceID) bool {
 		!p.decided[dependency].noop && d.initial.Footprint.Interferes(command.Footprint)
 }
 
-// checkExecutedSet checks that exactly the expected set has been executed. It is slow, so it should only be used for small
-// graphs.
+// checkExecutedSet checks that exactly the expected set has been executed. It is slow, so it skips large graphs.
 func (p *scriptRunner) checkExecutedSet(t *testing.T) {
 	if p.paused || len(p.arrivals) > 100 {
 		return

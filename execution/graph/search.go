@@ -10,14 +10,14 @@ import (
 type searchFrame struct {
 	v      *vertex
 	key    int         // current element of v.keys
-	list   int         // current track of that key
+	list   int         // current list of that key
 	column int         // after the keys, the current column of wide vertices
 	slot   epaxos.Slot // current slot in that column
 }
 
-// search orders root and all vertices that it depends on, component by component. If something is missing, all
-// visited vertices that depend on it have to wait. This is Tarjan's algorithm without recursion, because the chains
-// might be too long for the stack of a goroutine.
+// search orders root and all vertices that it depends on, component by component. If something is missing, all visited
+// vertices that depend on it have to wait. This is Tarjan's algorithm without recursion, because the chains may be too
+// long for the stack of a goroutine.
 func (g *Graph) search(root *vertex) {
 	g.searchID++
 	if g.depsOrdered(root) {
@@ -51,7 +51,7 @@ func (g *Graph) depsOrdered(v *vertex) bool {
 	return true
 }
 
-// visit adds a vertex to the path. It returns true if the search has to be stopped because something is missing.
+// visit adds a vertex to the path. It returns true if the search must be stopped because something is missing.
 func (g *Graph) visit(v *vertex) (stopped bool) {
 	if v.waitsFor != nil {
 		v.delay.inheritCause(v.waitsFor.delay, g.now)
@@ -78,9 +78,9 @@ func (g *Graph) visit(v *vertex) (stopped bool) {
 	return false
 }
 
-// latestBlockedDependency only checks the latest dependency in each track, and returns one that is stuck. If we always started with
-// the oldest dependency, thousands of vertices of a hot key might be waiting for the same instance. All of them would
-// be woken as soon as it is executed, just to find that they have to wait for the next one.
+// latestBlockedDependency only checks the latest dependency in each list, and returns one that is blocked. If we always
+// started with the oldest dependency, thousands of vertices of a hot key could be waiting for the same instance. All of
+// them would be woken as soon as it is executed, just to find that they have to wait for the next one.
 func (g *Graph) latestBlockedDependency(v *vertex) *vertex {
 	for i, k := range v.keys {
 		for j := range k.lists {
@@ -97,7 +97,7 @@ func (g *Graph) latestBlockedDependency(v *vertex) *vertex {
 }
 
 // nextDependency returns the next dependency of the last vertex on the path that has not been visited yet, or nil if
-// there is none. The low index of the vertex is updated with the dependencies that have already been visited.
+// there is none. The low link of the vertex is updated with the dependencies that have already been visited.
 func (g *Graph) nextDependency(f *searchFrame) *vertex {
 	v := f.v
 	for ; f.key < len(v.keys); f.key, f.list = f.key+1, 0 {
@@ -121,7 +121,7 @@ func (g *Graph) nextDependency(f *searchFrame) *vertex {
 }
 
 // nextWideDependency checks the dependencies that cannot be found by key. These are the vertices with a wide footprint.
-// If v itself has a wide footprint, all vertices have to be checked.
+// If v itself has a wide footprint, all vertices must be checked.
 func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 	v := f.v
 	for ; f.column < len(g.columns); f.column, f.slot = f.column+1, 0 {
@@ -135,7 +135,7 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 				continue
 			}
 			if w.state != visiting {
-				return w // leave will update v.low
+				return w // finishVisit updates v.lowLink
 			}
 			v.lowLink = min(v.lowLink, w.index)
 		}
@@ -143,7 +143,7 @@ func (g *Graph) nextWideDependency(f *searchFrame) *vertex {
 	return nil
 }
 
-// nextWideCandidate returns the next vertex after f.slot that might interfere, or nil if there are no more dependencies.
+// nextWideCandidate returns the next vertex after f.slot that may interfere, or nil if there are no more dependencies.
 func (g *Graph) nextWideCandidate(f *searchFrame) *vertex {
 	c := &g.columns[f.column]
 	limit := slotAt(f.v.deps, f.column)
@@ -196,8 +196,8 @@ func (g *Graph) orderComponent(begin int) {
 	g.stack = g.stack[:begin]
 }
 
-// blockStackOn makes all vertices on the stack wait for on, which is stuck. They all lead to the vertex that depends on it,
-// so they cannot be executed before it.
+// blockStackOn makes all vertices on the stack wait for a blocked dependency. They all lead to the vertex that depends
+// on it, so they cannot be executed before it.
 func (g *Graph) blockStackOn(dependency *vertex) {
 	end := dependency.root
 	if dependency.isMissing() {
@@ -235,8 +235,8 @@ func (g *Graph) wakeWaiters(v *vertex) {
 	v.waiters = nil
 }
 
-// waitRoot is the missing vertex at the end of a chain. A vertex can be missing twice: first because it is undecided, and
-// later because there is a gap in its dependencies. In between, the vertices that were waiting for it might have
+// waitRoot is the missing vertex at the end of a chain. A vertex can be missing twice: first because it is undecided,
+// and later because there is a gap in its dependencies. In between, the vertices that were waiting for it may have
 // started to wait for something else. We must not confuse the two cases, because vertices could then wait for each
 // other forever.
 type waitRoot struct {
@@ -251,11 +251,11 @@ func (r waitRoot) isMissing() bool { return r.v != nil && r.v.resolvedCount == r
 func (v *vertex) isMissing() bool { return v.state == undecided || v.awaitsUnknownSlot }
 
 // isBlocked reports whether v is waiting for something missing, directly or through other vertices. A waiting vertex is
-// not always stuck. The vertex that it is waiting for might be in the queue or on the current path by now, and might
-// even depend on it. In this case, the search has to continue through it.
+// not always blocked. The vertex that it is waiting for may be in the queue or on the current path by now, and may even
+// depend on it. In this case, the search has to continue through it.
 //
-// The loop will end because waiting vertices form trees: a vertex only starts to wait for a stuck one, and the chain
-// of a stuck vertex never contains a vertex of the current search.
+// The loop ends because waiting vertices form trees: a vertex only starts to wait for a blocked one, and the chain of a
+// blocked vertex never contains a vertex of the current search.
 func (g *Graph) isBlocked(v *vertex) bool {
 	g.chain = g.chain[:0]
 	for v.unblockedInSearch != g.searchID {

@@ -7,7 +7,7 @@ import (
 	"github.com/epaxos/epaxos/execution"
 )
 
-// Event implements Watched.
+// Event implements execution.Watchable.
 func (Machine) Event(c *execution.Change) (e execution.Event, ok bool, err error) {
 	switch c.Kind {
 	case execution.ChangePut:

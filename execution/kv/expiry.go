@@ -82,19 +82,19 @@ func (e *executor) expire(op *wire.Op) wire.Result {
 	return result
 }
 
-// Expiry implements Expirer.
+// Expiry implements execution.Expirer.
 func (Machine) Expiry(value []byte) (ttl time.Duration, stamp uint64) {
 	rec, _ := parseRecord(value) // Apply reports damaged values
 	return time.Duration(rec.expiry.ttl) * time.Millisecond, rec.expiry.stamp
 }
 
-// Expired implements Expirer. An expired key is deleted in the same way as by a normal delete.
+// Expired implements execution.Expirer. An expired key is deleted in the same way as by a normal delete.
 func (Machine) Expired(value []byte) (tombstone []byte) {
 	rec, _ := parseRecord(value) // Expiry has accepted it
 	return encodeTombstone(rec.version + 1)
 }
 
-// SetsTTL implements Expirer.
+// SetsTTL implements execution.Expirer.
 func (Machine) SetsTTL(payload []byte) bool {
 	op, err := wire.DecodeOp(payload)
 	return err == nil && maskTTLs(&op)

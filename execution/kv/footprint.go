@@ -36,7 +36,7 @@ func (Machine) Operations(payload []byte) int {
 	return len(op.Compares) + max(len(op.Then), len(op.Else))
 }
 
-// Grows implements Grower. It returns false for operations that only read and delete.
+// Grows implements execution.Grower. It returns false for operations that only read and delete.
 func (Machine) Grows(payload []byte) bool {
 	op, err := wire.DecodeOp(payload)
 	return err != nil || grows(op)
@@ -154,7 +154,7 @@ func validateRange(from, end []byte) error {
 	return nil
 }
 
-// footprint returns the keys and ranges that an operation might access in either branch.
+// footprint returns the keys and ranges that an operation may access in either branch.
 func footprint(op *wire.Op) epaxos.Footprint {
 	if op.Kind != wire.OpTxn {
 		if op.Lease.IsZero() {

@@ -8,9 +8,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Machine is the built-in key-value store. Requests are encoded as wire.Op, and results as wire.Result. The version of a
-// key is incremented by each change. It is not reset when the key is deleted, to ensure that two changes of a key
-// never have the same version (docs/decisions/0027-deleted-keys.md).
+// Machine is the built-in key-value store. Requests are encoded as wire.Op, and results as wire.Result. The version of
+// a key is incremented by each change. It is not reset when the key is deleted, so that two changes of a key never have
+// the same version (docs/decisions/0027-deleted-keys.md).
 type Machine struct{}
 
 var (
@@ -52,7 +52,7 @@ type executor struct {
 
 	// Limits for the whole request, including all operations of a transaction.
 	resultBytes    int // bytes of values and pairs
-	resultBytesMax int // limit of answered
+	resultBytesMax int // limit of resultBytes
 	scanKeysLeft   int // keys of ranges that it can still read
 	grownBytes     int // bytes written that are not in the payload: at most wire.GrowthMax
 }
@@ -226,7 +226,7 @@ func (e *executor) add(op *wire.Op) wire.Result {
 }
 
 // transaction executes one of the two branches. An operation sees the effects of the previous ones. If it fails, the
-// other operations will still take effect.
+// other operations still take effect.
 func (e *executor) transaction(op *wire.Op) wire.Result {
 	result := wire.Result{Status: wire.OpOK, Succeeded: true}
 	for i := 0; i < len(op.Compares) && result.Succeeded; i++ {
@@ -259,9 +259,9 @@ func (e *executor) transaction(op *wire.Op) wire.Result {
 	return result
 }
 
-// attachToLeases adds the keys of all unconditional puts to the lists of their leases. It returns false if a lease is full. A
-// transaction cannot check this with a condition, and might otherwise write without the lock that it wants to take.
-// Additional keys in a list are harmless (rule T2).
+// attachToLeases adds the keys of all unconditional puts to the lists of their leases. It returns false if a lease is
+// full. A transaction cannot check this with a condition, and could otherwise write without the lock that it wants to
+// take. Additional keys in a list are harmless (rule T2).
 func (e *executor) attachToLeases(ops []wire.Op) bool {
 	for i := range ops {
 		op := &ops[i]
@@ -275,7 +275,7 @@ func (e *executor) attachToLeases(ops []wire.Op) bool {
 // evaluate reports whether a condition is true. known is false if it could not be determined within the limits.
 func (e *executor) evaluate(c *wire.Compare) (holds, known bool) {
 	if c.Target == wire.CompareCount {
-		escaping, compare := *e, *c // see ranged
+		escaping, compare := *e, *c // see applyRange
 		holds, known = escaping.evaluateCount(&compare)
 		*e = escaping
 		return holds, known

@@ -147,7 +147,7 @@ func TestOperations(t *testing.T) {
 	}
 }
 
-// Increments should wrap around in both directions, modulo 2^64.
+// Increments must wrap around in both directions, modulo 2^64.
 func TestIncrementWrapsAround(t *testing.T) {
 	b := newKVTest(t)
 	b.do(put("n", strconv.FormatInt(math.MaxInt64, 10)))
@@ -172,7 +172,7 @@ func TestIncrementRejectsNonNumbers(t *testing.T) {
 	}
 }
 
-// If a key is missing, only the relation NotEqual should be true.
+// If a key is missing, only the relation NotEqual must be true.
 func TestMissingKeyIsOnlyNotEqual(t *testing.T) {
 	for relation := wire.Equal; relation <= wire.GreaterOrEqual; relation++ {
 		b := newKVTest(t)
@@ -184,7 +184,7 @@ func TestMissingKeyIsOnlyNotEqual(t *testing.T) {
 	}
 }
 
-// Numbers should be compared by value and not bytewise. A missing key counts as 0, like for additions.
+// Numbers must be compared by value and not bytewise. A missing key counts as 0, like for additions.
 func TestCompareNumber(t *testing.T) {
 	b := newKVTest(t)
 	b.do(put("ten", "10"))
@@ -211,8 +211,8 @@ func TestCompareNumber(t *testing.T) {
 	}
 }
 
-// Then should be executed only if all comparisons are true. Its operations see each other's effects, and the other
-// branch must have no effect.
+// Then must be executed only if all comparisons are true. Its operations see each other's effects, and the other branch
+// must have no effect.
 func TestTransactionBranches(t *testing.T) {
 	b := newKVTest(t)
 	b.do(put("a", "1"))
@@ -286,7 +286,7 @@ func TestFootprints(t *testing.T) {
 	}
 }
 
-// Footprint should reject operations that are invalid or exceed a limit.
+// Footprint must reject operations that are invalid or exceed a limit.
 func TestFootprintRejectsInvalidOperations(t *testing.T) {
 	long := strings.Repeat("x", wire.KeyMax+1)
 	tests := []struct {
@@ -326,7 +326,7 @@ func TestFootprintRejectsInvalidOperations(t *testing.T) {
 			if err := validate(&test.op); err == nil {
 				t.Error("valid")
 			}
-			// Some of these cannot even be encoded. The others should be rejected.
+			// Some of these cannot even be encoded. The others must be rejected.
 			if test.name == "compares another key" {
 				return
 			}
@@ -343,7 +343,7 @@ func TestFootprintRejectsInvalidOperations(t *testing.T) {
 	}
 }
 
-// A damaged value should stop the replica and must never be returned as a result.
+// A damaged value must stop the replica and must never be returned as a result.
 func TestDamagedValueIsAnError(t *testing.T) {
 	b := newKVTest(t)
 	b.state.Put(epaxos.SpaceState, "k", []byte("short"))
@@ -420,8 +420,8 @@ func BenchmarkPut(b *testing.B) {
 	}
 }
 
-// If the results of a transaction don't fit into a frame, the largest ones should be omitted, with a status that says
-// so. The effects must be the same.
+// If the results of a transaction don't fit into a frame, the largest ones must be omitted, with a status that says so.
+// The effects must be the same.
 func TestTransactionResultIsBounded(t *testing.T) {
 	b := newKVTest(t)
 	value := strings.Repeat("x", wire.ResultMax/2)
@@ -444,7 +444,7 @@ func TestTransactionResultIsBounded(t *testing.T) {
 	}
 }
 
-// A restored cluster must never reuse a version that clients of the old cluster might have seen.
+// A restored cluster must never reuse a version that clients of the old cluster may have seen.
 func TestAdvanceVersion(t *testing.T) {
 	lease := epaxos.SessionID{1}
 	for _, rec := range []record{

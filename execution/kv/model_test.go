@@ -194,7 +194,7 @@ func drawRequest(t *rapid.T) wire.Op {
 	return op
 }
 
-// For random requests, KV and the model should return the same results. There are random turns in between.
+// For random requests, Machine and the model must return the same results. There are random turns in between.
 func TestKVAgreesWithAModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store, model := newTestStore(), make(modelKV)
@@ -215,7 +215,7 @@ func TestKVAgreesWithAModel(t *testing.T) {
 			case 0:
 				store.save(b.state.TakeWrites())
 				b.state.MarkSaved()
-			case 1: // taken, but Saved was not called yet
+			case 1: // MarkSaved is not called yet
 				store.save(b.state.TakeWrites())
 			case 2:
 				floor := rapid.Uint64Range(1, 9).Draw(t, "floor")
@@ -230,7 +230,7 @@ func TestKVAgreesWithAModel(t *testing.T) {
 	})
 }
 
-// collectTombstones deletes some or all remains below the floor.
+// collectTombstones deletes some or all tombstones below the floor.
 func collectTombstones(t *rapid.T, s *state.State) {
 	floor, err := s.TombstoneFloor()
 	if err != nil {
@@ -245,7 +245,7 @@ func collectTombstones(t *rapid.T, s *state.State) {
 	}
 }
 
-// There should be no visible difference if replicas collect remains at different times (rule X9).
+// There must be no visible difference if replicas collect tombstones at different times (rule X9).
 func TestCollectingCommutes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		before := rapid.SliceOfN(rapid.Custom(drawOp), 0, 8).Draw(t, "before")

@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// deleteBytes counts towards wire.GrowthMax for each deleted key of a range, in addition to twice its length. It
-// covers the version that remains and the overhead of two writes.
+// deleteBytes counts towards wire.GrowthMax for each deleted key of a range, in addition to twice its length. It covers
+// the tombstone and the overhead of two writes.
 const deleteBytes = versionBytes + 2*128
 
 // scanKeyBytes is the length for which a key counts once more towards wire.ScanMax. A page of long keys thus ends
@@ -42,7 +42,7 @@ func (e *executor) scan(from, end []byte, values bool, visit func(key string, re
 	return next
 }
 
-// applyRange executes a range operation. It has to use copies of r and op, because they are moved to the heap by the
+// applyRange executes a range operation. It has to use copies of e and op, because they are moved to the heap by the
 // closures. Without the copies, operations on single keys would have to pay for this as well.
 func (e *executor) applyRange(op *wire.Op) (result wire.Result) {
 	escaping, copied := *e, *op

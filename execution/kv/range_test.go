@@ -78,7 +78,7 @@ func TestConditionsOnRanges(t *testing.T) {
 	}
 }
 
-// In a transaction, range operations should see the effects of the previous operations.
+// In a transaction, range operations must see the effects of the previous operations.
 func TestRangesInTransactions(t *testing.T) {
 	b := newKVTest(t)
 	b.do(put("a", "1"))
@@ -97,7 +97,7 @@ func TestRangesInTransactions(t *testing.T) {
 	}
 }
 
-// If a range is read in several pages, each key should be returned once, and each page should fit into a frame.
+// If a range is read in several pages, each key must be returned once, and each page must fit into a frame.
 func TestRangeAnswersAreBounded(t *testing.T) {
 	b := newKVTest(t)
 	value := strings.Repeat("x", wire.ResultMax/2)
@@ -124,7 +124,7 @@ func TestRangeAnswersAreBounded(t *testing.T) {
 	if want := []string{"k0", "k1", "k2", "k3", "k4"}; !slices.Equal(keys, want) || pages < 1 {
 		t.Errorf("got %q in %d pages", keys, pages+1)
 	}
-	// There should be a single limit for all operations of a transaction.
+	// There must be a single limit for all operations of a transaction.
 	got := b.do(wire.Op{Kind: wire.OpTxn, Then: []wire.Op{get("k0"), readRange("k", "l"), get("k1"), put("m", "")}})
 	first, pairs, last := got.Results[0], got.Results[1], got.Results[2]
 	if len(first.Value) != len(value) || len(pairs.Pairs) != 0 || string(pairs.Next) != "k0" ||
@@ -160,7 +160,7 @@ func TestRangeWorkIsBounded(t *testing.T) {
 	}
 }
 
-// Range reads and conditions should not become slower or fail because of keys that were deleted, or whose lease has
+// Range reads and conditions must not become slower or fail because of keys that were deleted, or whose lease has
 // ended.
 func TestRangesSkipTombstones(t *testing.T) {
 	b := newKVTest(t)
@@ -217,8 +217,8 @@ func TestGrowthIsBounded(t *testing.T) {
 	}
 }
 
-// An addition must not return a result that depends on the execution order. To ensure this, a request that only adds
-// is not allowed to do anything else.
+// An addition must not return a result that depends on the execution order. Therefore, a request that only adds must
+// not do anything else.
 func TestAddDoesNotReturnTheSum(t *testing.T) {
 	b := newKVTest(t)
 	b.do(put("n", "40"))

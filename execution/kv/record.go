@@ -14,9 +14,10 @@ import (
 )
 
 // A saved value consists of the version (8 bytes, big endian) and the value of the key. When a key is deleted, its
-// version remains, with deletedBit set (View.DeleteWithTombstone). If versions started again, a client that compares them might
-// mistake a new key for the one that it has read. If the key is attached to a lease, leasedBit is set and the lease
-// ID is stored between the version and the value. If expiryBit is set, an expiry comes right before the value.
+// tombstone is the version, with deletedBit set (View.DeleteWithTombstone). If versions started again, a client that
+// compares them could mistake a new key for the one that it has read. If the key is attached to a lease, leasedBit is
+// set and the lease ID is stored between the version and the value. If expiryBit is set, an expiry comes right before
+// the value.
 
 const (
 	versionBytes = 8
@@ -26,7 +27,7 @@ const (
 	leaseBytes   = 16
 )
 
-// errMalformedRecord is returned if the saved state contains a value that KV did not write.
+// errMalformedRecord is returned if the saved state contains a value that Machine did not write.
 var errMalformedRecord = errors.New("kv: saved value has an invalid version; restore the replica from its peers")
 
 // record is the current state of a key.
@@ -81,7 +82,8 @@ func (rec *record) encode() []byte {
 	return append(append(make([]byte, 0, len(head)+len(rec.value)), head...), rec.value...)
 }
 
-// LeaseEnded implements Leaser. When a lease ends, its keys should be deleted in the same way as by a normal delete.
+// LeaseEnded implements execution.Leaser. When a lease ends, its keys are deleted in the same way as by a normal
+// delete.
 func (Machine) LeaseEnded(value []byte, lease epaxos.SessionID) (after []byte, attached bool, err error) {
 	rec, err := parseRecord(value)
 	if err != nil || !rec.found || rec.lease != lease {
@@ -90,13 +92,13 @@ func (Machine) LeaseEnded(value []byte, lease epaxos.SessionID) (after []byte, a
 	return encodeTombstone(rec.version + 1), true, nil
 }
 
-// restoreVersionGap is added to all versions when a cluster is restored from a snapshot. It is larger than the number of
-// times that a key might have been changed between the snapshot and the restore.
+// restoreVersionGap is added to all versions when a cluster is restored from a snapshot. It is larger than the number
+// of times that a key may have been changed between the snapshot and the restore.
 const restoreVersionGap = 1_000_000_000_000
 
-// AdvanceVersion converts a saved value, or what remains of a deleted key, for a restored cluster. The version is increased
-// so much that it will be higher than all versions that clients have seen since the snapshot. To get the floor, above
-// which the versions of new keys start, pass nil.
+// AdvanceVersion converts a saved value, or a tombstone, for a restored cluster. The version is increased so much that
+// it is higher than all versions that clients have seen since the snapshot. To get the floor, above which the versions
+// of new keys start, pass nil.
 func (Machine) AdvanceVersion(saved []byte) (after []byte, err error) {
 	if saved == nil {
 		return encodeTombstone(restoreVersionGap), nil
@@ -182,11 +184,11 @@ func (rec *record) number() (number int64, ok bool) {
 // numberBytesMax limits the length of a number, with its leading zeros.
 const numberBytesMax = 64
 
-// MergeBytesMax implements MergeLimiter.
+// MergeBytesMax implements execution.MergeLimiter.
 func (Machine) MergeBytesMax() int { return execution.HeadBytes + numberBytesMax }
 
-// Merge adds to a counter. Two additions commute, because the sum will be the same and the version will be
-// incremented by two. If the key does not contain a number, both are rejected and the key isn't changed.
+// Merge adds to a counter. Two additions commute, because the sum is the same and the version is incremented by two. If
+// the key does not contain a number, both are rejected and the key isn't changed.
 func (Machine) Merge(value []byte, found bool, operand []byte) (merged []byte, ok bool, err error) {
 	wanted, _, valid := parseExpiry(operand[min(len(operand), deltaBytes):])
 	if !valid {

@@ -99,7 +99,7 @@ func (v *view) apply(payload []byte) (result []byte, err error) {
 	return result, err
 }
 
-// Remaining implements View.
+// Remaining implements execution.View.
 func (v *view) Remaining() int { return v.budget - v.used }
 
 // charge adds to the bytes that the request has used. Above the budget, it unwinds Apply. If we returned instead, the
@@ -128,7 +128,7 @@ type undoLog struct {
 	dirty, pendingBytes, changes int // before the request
 }
 
-// undoRecord is a cell before a write.
+// undoRecord is an entry before a write.
 type undoRecord struct {
 	entry        *cacheEntry
 	value        []byte

@@ -10,18 +10,18 @@ import (
 )
 
 // A lease (section T of docs/protocol.md) is a session with attached keys. The state contains a list of these keys.
-// However, the value of a key determines the lease that it currently belongs to. Thus, an entry of the list should be
-// ignored if its key was deleted or belongs to another lease.
+// However, the value of a key determines the lease that it currently belongs to. Thus, an entry of the list is ignored
+// if its key was deleted or belongs to another lease.
 
 // attachedSeparator separates the session ID from an attached key. A lower byte is used in the keys of records.
 const attachedSeparator = "\xfe"
 
-// attachedKey returns the key that is used to store that a key is attached to a lease.
+// attachedKey returns the key whose existence records that a key is attached to a lease.
 func attachedKey(lease epaxos.SessionID, key string) string {
 	return lease.Key() + attachedSeparator + key
 }
 
-// Attach implements View.
+// Attach implements execution.View.
 func (v *view) Attach(lease epaxos.SessionID, key string) execution.Attachment {
 	if !v.checkAccess(key, accessWrite) {
 		return execution.LeaseGone
@@ -60,7 +60,7 @@ func (s *State) attach(id epaxos.SessionID, key string) (execution.Attachment, e
 	return execution.Attached, nil
 }
 
-// AttachedKeys returns the keys in the list of a lease in ascending order. Some of them might no longer be attached.
+// AttachedKeys returns the keys in the list of a lease in ascending order. Some of them may no longer be attached.
 func (s *State) AttachedKeys(id epaxos.SessionID) (keys []string, err error) {
 	prefix := id.Key() + attachedSeparator
 	err = s.Scan(epaxos.SpaceSession, prefix, wire.PrefixEnd(prefix), func(key string, _ []byte) bool {
@@ -96,9 +96,8 @@ func (s *State) CountDetached(m execution.StateMachine, id epaxos.SessionID) (de
 	return detached, nil
 }
 
-// OperationFootprint returns the footprint of an operation on a session, based on the current state. If another
-// command attaches more keys in the meantime, the operation might have no effect and will have to be proposed again
-// (rule T3).
+// OperationFootprint returns the footprint of an operation on a session, based on the current state. If another command
+// attaches more keys in the meantime, the operation may have no effect and must then be proposed again (rule T3).
 func (s *State) OperationFootprint(request *epaxos.Request) (epaxos.Footprint, error) {
 	op, err := wire.DecodeSessionOp(request.Payload)
 	if err != nil {
@@ -112,8 +111,8 @@ func (s *State) OperationFootprint(request *epaxos.Request) (epaxos.Footprint, e
 	return SessionFootprint(request, keysFootprint(op.Kind, keys)), err
 }
 
-// keysFootprint returns the additional footprint of an operation on a session with these keys. They will be written
-// when a lease ends, and read by an inspection.
+// keysFootprint returns the additional footprint of an operation on a session with these keys. They are written when a
+// lease ends, and read by an inspection.
 func keysFootprint(kind wire.SessionKind, keys []string) epaxos.Footprint {
 	mode := epaxos.Read
 	switch kind {
@@ -208,7 +207,7 @@ func (o *sessionOperation) keys() ([]string, error) {
 	return o.AttachedKeys(o.id)
 }
 
-// checkAttached reports whether a key is attached to the session, and what will remain of it if the session ends.
+// checkAttached reports whether a key is attached to the session, and its tombstone if the session ends.
 func (o *sessionOperation) checkAttached(key string) (after []byte, isAttached bool, err error) {
 	m, implements := o.machine.(execution.Leaser)
 	if !implements {

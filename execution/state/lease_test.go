@@ -70,8 +70,7 @@ func (s *sessionTest) attached(lease epaxos.SessionID) []string {
 	return keys
 }
 
-// When a lease ends, its keys should be deleted (rule T2). The cases show how each operation changes the lease of a
-// key.
+// When a lease ends, its keys must be deleted (rule T2). The cases show how each operation changes the lease of a key.
 func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 	for _, kind := range []wire.SessionKind{wire.SessionExpire, wire.SessionClose} {
 		s := newSessionTest(t)
@@ -152,8 +151,8 @@ func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 	}
 }
 
-// An expiry should have no effect if it was proposed without being aware of a keep-alive or of an attached key (rules
-// T3 and T4).
+// An expiry must have no effect if it was proposed without being aware of a keep-alive or of an attached key (rules T3
+// and T4).
 func TestStaleExpiryHasNoEffect(t *testing.T) {
 	s := newSessionTest(t)
 	lease := s.grant()
@@ -184,7 +183,7 @@ func TestStaleExpiryHasNoEffect(t *testing.T) {
 	}
 }
 
-// A put should have no effect if its lease does not exist.
+// A put must have no effect if its lease does not exist.
 func TestPutWithMissingLeaseHasNoEffect(t *testing.T) {
 	s := newSessionTest(t)
 	lease := s.grant()
@@ -213,7 +212,7 @@ func TestPutWithMissingLeaseHasNoEffect(t *testing.T) {
 	}
 }
 
-// The number of keys of a lease is limited. An inspection should remove keys that are no longer attached.
+// The number of keys of a lease is limited. An inspection must remove keys that are no longer attached.
 func TestLeaseLimits(t *testing.T) {
 	s := newSessionTest(t)
 	lease, long := s.grant(), s.grant()
@@ -322,8 +321,8 @@ func (nonLeaser) Apply(view execution.View, payload []byte) ([]byte, error) {
 	return kv.Machine{}.Apply(view, payload)
 }
 
-// In a footprint, leases should follow the keys, without duplicates. This ensures that a command on a single key is
-// still recognized as such.
+// In a footprint, leases must follow the keys, without duplicates. Thus, a command on a single key is still recognized
+// as such.
 func TestLeaseFootprint(t *testing.T) {
 	lease, other := sessionOf(0, 1), sessionOf(0, 2)
 	op := wire.Op{

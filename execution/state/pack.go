@@ -11,9 +11,9 @@ import (
 
 // The records of a session are small and usually have consecutive numbers. To reduce the number of writes, and of
 // deletions at a checkpoint, the records of recordsPerPack consecutive numbers are stored in a single key, called a
-// pack. They are sorted by number, which ensures that a pack is the same on all replicas, even if the requests were
-// executed in different orders. A record consists of the offset of its number and whether it was executed, the length
-// of the result, the checksum of the payload, and the result.
+// pack. They are sorted by number, so that a pack is the same on all replicas, even if the requests were executed in
+// different orders. A record consists of the offset of its number and whether it was executed, the length of the
+// result, the checksum of the payload, and the result.
 
 const (
 	// recordsPerPack is the number of records in a pack. If it were larger, each request of a slow session would have to
@@ -38,8 +38,7 @@ func packKey(session epaxos.SessionID, number uint64) string {
 	return string(binary.BigEndian.AppendUint64([]byte(session.Key()+packSeparator), number/recordsPerPack))
 }
 
-// findPacked returns the position of a record in a pack. If there is no such record, the position where it should be
-// inserted is returned.
+// findPacked returns the position of a record in a pack. If there is no such record, it returns where to insert it.
 func findPacked(pack []byte, offset byte) (at, end int, found bool, err error) {
 	for at < len(pack) {
 		if len(pack)-at < packedHeaderBytes || len(pack)-at-packedHeaderBytes < int(pack[at+1]) || pack[at] >= packedExecutedBit<<1 {
@@ -91,7 +90,7 @@ func (s *State) putPackedRecord(id epaxos.SessionID, number uint64, record wire.
 	}
 	binary.BigEndian.PutUint32(head[2:], record.Sum)
 	s.recordedBytes += packedHeaderBytes + len(record.Result) - (end - at)
-	// The pack has to be copied, because the slice might belong to the store or to a reader of an earlier state.
+	// The pack must be copied, because the slice may belong to the store or to a reader of an earlier state.
 	s.Put(epaxos.SpaceSession, key, slices.Concat(pack[:at], head[:], record.Result, pack[end:]))
 	return nil
 }

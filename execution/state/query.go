@@ -8,8 +8,8 @@ import (
 // Unsaved contains the writes that had not been saved at a certain time. It is immutable.
 type Unsaved []cacheEntry
 
-// Unsaved returns the writes that have not been saved yet. Together with the state that is currently saved, they can
-// be used to read the current state in another goroutine, see Query.
+// Unsaved returns the writes that have not been saved yet. Together with the state that is currently saved, they let
+// another goroutine read the current state, see Query.
 func (s *State) Unsaved() Unsaved {
 	if s.unsavedCopy == nil {
 		s.unsavedCopy = make(Unsaved, 0, len(s.dirty)+len(s.saving))
@@ -36,8 +36,8 @@ func (u Unsaved) Bytes() (bytes int) {
 	return bytes
 }
 
-// Query executes a read request on an immutable saved state, such as a storage.Snapshot, together with later writes. The
-// footprint must be the one that the state machine returned for this payload. Other goroutines might use the state
+// Query executes a read request on an immutable saved state, such as a storage.Snapshot, together with later writes.
+// The footprint must be the one that the state machine returned for this payload. Other goroutines may use the state
 // machine at the same time, see StateMachine. The error is OverBudget if the request exceeds RequestBytesMax.
 func Query(
 	saved Reader, unsaved Unsaved, m execution.StateMachine, footprint epaxos.Footprint, payload []byte,

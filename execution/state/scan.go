@@ -59,7 +59,7 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 	}
 	unsaved := s.unsavedInRange(first, last)
 	s.work += scanWork + uint64(len(s.dirty))/32
-	// before visits the unsaved writes below a key. It returns false if the scan should stop.
+	// before visits the unsaved writes below a key. It returns false if the scan must stop.
 	before := func(key string) bool {
 		for len(unsaved) > 0 && unsaved[0].key < key {
 			c := heap.Pop(&unsaved).(*cacheEntry)
@@ -94,7 +94,7 @@ func (s *State) scanHeads(space epaxos.Space, from, to string, visit func(scanEn
 	return nil
 }
 
-// unsavedInRange returns the cells in [first, last) whose current value has not been saved.
+// unsavedInRange returns the entries in [first, last) whose current value has not been saved.
 func (s *State) unsavedInRange(first, last string) entryHeap {
 	var unsaved entryHeap
 	for _, c := range s.dirty {
@@ -103,7 +103,7 @@ func (s *State) unsavedInRange(first, last string) entryHeap {
 		}
 	}
 	for _, c := range s.saving {
-		if !c.dirty && first <= c.key && c.key < last { // dirty cells are already in the list
+		if !c.dirty && first <= c.key && c.key < last { // dirty entries are already in the list
 			unsaved = append(unsaved, c)
 		}
 	}

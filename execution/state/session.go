@@ -12,12 +12,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Sessions (section O of docs/protocol.md) ensure that a request takes effect only once, even if several replicas
-// propose copies of it. The records of a session are part of the applied state. They are thus saved together with the
-// effects of the requests, and are included in snapshots and in the next epoch.
+// Sessions (section O of docs/protocol.md) make a request take effect only once, even if several replicas propose
+// copies of it. The records of a session are part of the applied state. They are thus saved together with the effects
+// of the requests, and are included in snapshots and in the next epoch.
 
-// SessionWindow is the number of request numbers that a session will accept, starting with its floor. It limits the
-// number of records.
+// SessionWindow is the number of request numbers that a session accepts, starting with its floor. It limits the number
+// of records.
 const SessionWindow = wire.SessionWindow
 
 // Status is the outcome of a request of a session.
@@ -26,9 +26,9 @@ type Status uint8
 const (
 	// Executed means that this copy or an earlier one was executed. The result of the first copy is returned.
 	Executed Status = iota
-	// SessionGone means that the session does not exist, or no longer exists. Another copy might have been executed.
+	// SessionGone means that the session does not exist, or no longer exists. Another copy may have been executed.
 	SessionGone
-	// BelowFloor means that a checkpoint has deleted the record of this request. Another copy might have been executed.
+	// BelowFloor means that a checkpoint has deleted the record of this request. Another copy may have been executed.
 	BelowFloor
 	// BeyondWindow means that the number is too high, so this copy was not executed.
 	BeyondWindow
@@ -60,7 +60,7 @@ var statusMessages = [...]string{
 	Forbidden: "permission denied: an administrator can change this with \"epaxos access\"",
 }
 
-// Error returns an explanation, which allows a verdict to be used as an error.
+// Error returns an explanation, which allows a status to be used as an error.
 func (v Status) Error() string { return statusMessages[v] }
 
 // Result is the result of one request.
@@ -79,7 +79,7 @@ type attempt struct {
 }
 
 // SessionFootprint returns the footprint of a request of a session, including the footprint of its payload. For an
-// operation on the session itself, own should contain the keys that are attached to it (rule O1).
+// operation on the session itself, own must contain the keys that are attached to it (rule O1).
 func SessionFootprint(request *epaxos.Request, own epaxos.Footprint) epaxos.Footprint {
 	session := epaxos.Access{Mode: epaxos.Write, Space: epaxos.SpaceSession, Key: request.Session.Key()}
 	if request.Number == 0 {
@@ -96,8 +96,7 @@ func recordKey(session epaxos.SessionID, number uint64) string {
 	return string(binary.BigEndian.AppendUint64([]byte(session.Key()), number))
 }
 
-// Execute executes a command and returns one result for each request. If an error is returned, the replica has to be
-// stopped.
+// Execute executes a command and returns one result for each request. If an error is returned, the replica must stop.
 func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) ([]Result, error) {
 	results := make([]Result, len(v.Command.Requests))
 	for i := range v.Command.Requests {
@@ -174,8 +173,7 @@ func (s *State) executeOnce(m execution.StateMachine, request attempt) (Result, 
 	if err != nil || result.Status == Deferred {
 		return result, err
 	}
-	// Failures have to be recorded as well. Otherwise, a later copy might succeed after the client has received the
-	// failure.
+	// Failures must be recorded as well. Otherwise, a later copy may succeed after the client has received the failure.
 	record = wire.SessionRecord{}
 	switch result.Status {
 	case OverBudget:
@@ -338,7 +336,7 @@ func (s *State) checkpoint(id epaxos.SessionID, session *wire.Session, floor uin
 	return missing, s.dropPacks(id, w, before, session.Floor)
 }
 
-// settle returns whether a request was executed. If it wasn't, settle ensures that it never will be (rule O5).
+// settle returns whether a request was executed. If it wasn't, settle prevents its execution for good (rule O5).
 func (s *State) settle(id epaxos.SessionID, session *wire.Session, number uint64) (wire.Outcome, []byte, error) {
 	if number < session.Floor || number-session.Floor >= SessionWindow {
 		return wire.OutcomeUnknown, nil, nil

@@ -113,7 +113,7 @@ func (s *sessionTest) counterValue() string {
 	return string(v)
 }
 
-// If there are several copies of a request, only one of them should take effect (rule O2).
+// If there are several copies of a request, only one of them must take effect (rule O2).
 func TestRequestTakesEffectOnce(t *testing.T) {
 	s := newSessionTest(t)
 	id := s.open()
@@ -164,7 +164,7 @@ func TestSettledOutcomeIsFinal(t *testing.T) {
 	}
 }
 
-// After the end of a session, late copies of its requests should have no effect. Their result must not claim that no
+// After the end of a session, late copies of its requests must have no effect. Their result must not claim that no
 // earlier copy had one (rule O4).
 func TestSessionEnds(t *testing.T) {
 	s := newSessionTest(t)
@@ -257,7 +257,7 @@ func drawCopies(t *testing.T, r *rand.Rand) []graph.Vertex {
 	return commands
 }
 
-// If a request reuses the number of another one, the result should say so (rule O2).
+// If a request reuses the number of another one, the result must say so (rule O2).
 func TestReusedRequestIDIsRejected(t *testing.T) {
 	s := newSessionTest(t)
 	id := s.open()
@@ -272,8 +272,8 @@ func TestReusedRequestIDIsRejected(t *testing.T) {
 	}
 }
 
-// Clients of the old cluster might still use the sessions in a restored state. They must not be able to execute
-// requests, but it should be possible to end these sessions (rule O8).
+// Clients of the old cluster may still use the sessions in a restored state. They must not be able to execute requests,
+// but it must be possible to end these sessions (rule O8).
 func TestSessionOfAnotherHistory(t *testing.T) {
 	s := newSessionTest(t)
 	id, lease := s.open(), s.grant()

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Reader is used to read the saved state. In production, this is storage.Store.
+// Reader reads the saved state. In production, this is storage.Store.
 type Reader interface {
 	// Get returns the value of a key and whether it exists. The caller can keep the value.
 	Get(key []byte) (value []byte, found bool, err error)
@@ -50,19 +50,19 @@ type Write struct {
 // CacheBytesDefault is the default size of the cache for saved keys.
 const CacheBytesDefault = 16 << 20
 
-// State is the applied state of a replica. It consists of the saved state and the writes that have not been saved
-// yet. In the store, the first byte of each key is its epaxos.Space, which is used to separate the records of
-// sessions from the keys of the state machine.
+// State is the applied state of a replica. It consists of the saved state and the writes that have not been saved yet.
+// In the store, the first byte of each key is its epaxos.Space, which separates the records of sessions from the keys
+// of the state machine.
 //
 // In a turn, commands are applied first, and their writes are then saved with the next log group:
 //
-//	results, err := state.Perform(machine, &vertex)  // any number of times
-//	batch.Writes = state.Take()
+//	results, err := state.Execute(machine, &vertex)  // any number of times
+//	batch.Writes = state.TakeWrites()
 //	err = store.Save(batch)
-//	state.Saved()
+//	state.MarkSaved()
 //
-// Between Take and Saved, the writes are still visible to reads. A State is not safe for concurrent use. If any
-// method returns an error, the state is undefined and the replica has to be stopped.
+// Between TakeWrites and MarkSaved, the writes are still visible to reads. A State is not safe for concurrent use. If
+// any method returns an error, the state is undefined and the replica must stop.
 type State struct {
 	reader    headReader
 	budgets   Budgets
@@ -72,16 +72,16 @@ type State struct {
 	keyBuffer []byte                 // buffer
 
 	windows map[epaxos.SessionID]*recordWindow // of the sessions that we have used
-	history epaxos.History                     // see Continue
+	history epaxos.History                     // see SetHistory
 	users   map[string]*wire.User              // whose rights we have read
 	usage   usage
 
 	dirty        []*cacheEntry // in the order of their first write
 	pendingBytes int
 	saving       []*cacheEntry
-	unsavedCopy  Unsaved // copies of dirty and taken; nil after a change
+	unsavedCopy  Unsaved // copies of dirty and saving; nil after a change
 
-	lru           cacheEntry // ring of clean cells, most recently used first
+	lru           cacheEntry // ring of clean entries, most recently used first
 	cacheBytes    int
 	cacheBytesMax int
 
@@ -93,23 +93,23 @@ type State struct {
 	recordedBytes     int // by how many bytes the current request has grown the records of its session
 	work              uint64
 	tombstonesWritten uint64
-	noTombstones      bool // no key has remains, see DetectTombstones
+	noTombstones      bool // no key has a tombstone, see DetectTombstones
 }
 
 // cacheEntry is a key of the state in memory.
 //
-// Invariant: a cell is in dirty, in taken, or in both. Otherwise it is in the ring of clean cells.
+// Invariant: an entry is in dirty, in saving, or in both. Otherwise it is in the ring of clean entries.
 type cacheEntry struct {
 	key          string // including the space
-	value        []byte // in a clean cell, this may be only the head
+	value        []byte // in a clean entry, this may be only the head
 	length       int    // of the whole value
 	found        bool
-	dirty        bool // written since the last Take
+	dirty        bool // written since the last TakeWrites
 	saving       bool // not saved yet
 	older, newer *cacheEntry
 }
 
-// cacheEntryBytes is the approximate memory overhead of a cell.
+// cacheEntryBytes is the approximate memory overhead of an entry.
 const cacheEntryBytes = 128
 
 func (c *cacheEntry) size() int { return cacheEntryBytes + len(c.key) + len(c.value) }
@@ -135,8 +135,8 @@ func (s *State) LimitCache(bytes int) {
 	s.evict()
 }
 
-// Apply executes the requests of a command in order and returns their results. It ignores sessions and users, so only
-// experiments and tests should use it. Otherwise, use Perform.
+// Apply executes the requests of a command in order and returns their results. It ignores sessions and users, so it is
+// only for experiments and tests. Replicas call Execute.
 func (s *State) Apply(m execution.StateMachine, cmd *epaxos.Command) (results [][]byte, err error) {
 	results = make([][]byte, 0, len(cmd.Requests))
 	for i := range cmd.Requests {
@@ -166,7 +166,7 @@ func (s *State) Get(space epaxos.Space, key string) (value []byte, found bool, e
 	return value, c.found, err
 }
 
-// valueOf returns the whole value of a cell that load has just returned.
+// valueOf returns the whole value of an entry that load has just returned.
 func (s *State) valueOf(c *cacheEntry) ([]byte, error) {
 	value := c.value
 	if len(value) < c.length {
@@ -203,12 +203,12 @@ func (s *State) Delete(space epaxos.Space, key string) {
 	s.write(space, key, nil, false)
 }
 
-// PendingBytes returns the size of the writes that Take would return now.
+// PendingBytes returns the size of the writes that TakeWrites would return now.
 func (s *State) PendingBytes() int { return s.pendingBytes }
 
 // TakeWrites returns the writes since the last call, sorted by key, with at most one write per key. The caller must not
-// modify them. They have to be saved with the next group, and Saved should be called before the next call to Take. If
-// Take is called again without Saved, the writes of the first call are assumed to be saved.
+// modify them. It must save them with the next group, and then call MarkSaved. The next call to TakeWrites implies
+// MarkSaved.
 func (s *State) TakeWrites() []Write {
 	s.MarkSaved()
 	if len(s.dirty) == 0 {
@@ -225,7 +225,7 @@ func (s *State) TakeWrites() []Write {
 	return writes
 }
 
-// MarkSaved must be called when the writes returned by Take have been saved.
+// MarkSaved reports that the store has the writes that TakeWrites returned, so that the cache may evict them.
 func (s *State) MarkSaved() {
 	if len(s.saving) > 0 {
 		s.unsavedCopy = nil
@@ -247,7 +247,7 @@ func (s *State) storageKey(space epaxos.Space, key string) []byte {
 	return s.keyBuffer
 }
 
-// load returns the cell of a key. If necessary, the head of its value is read from the store.
+// load returns the entry of a key. If necessary, the head of its value is read from the store.
 func (s *State) load(space epaxos.Space, key string) (*cacheEntry, error) {
 	name := s.storageKey(space, key)
 	if c := s.entries[string(name)]; c != nil {
@@ -300,7 +300,7 @@ func (s *State) write(space epaxos.Space, key string, value []byte, found bool) 
 	s.pendingBytes += len(c.key) + len(c.value)
 }
 
-// addToLRU makes a clean cell the most recently used one.
+// addToLRU makes a clean entry the most recently used one.
 func (s *State) addToLRU(c *cacheEntry) {
 	c.newer, c.older = &s.lru, s.lru.older
 	c.older.newer, s.lru.older = c, c
@@ -313,8 +313,8 @@ func (s *State) removeFromLRU(c *cacheEntry) {
 	s.cacheBytes -= c.size()
 }
 
-// evict drops the least recently used clean cells. This must only depend on the requests, to ensure that a run can be
-// reproduced exactly by tests.
+// evict drops the least recently used clean entries. This must only depend on the requests, so that tests can reproduce
+// a run exactly.
 func (s *State) evict() {
 	for s.cacheBytes > s.cacheBytesMax && s.lru.newer != &s.lru {
 		c := s.lru.newer
@@ -323,7 +323,7 @@ func (s *State) evict() {
 	}
 }
 
-// RecordChanges starts to record changes. From now on, TakeChanges needs to be called regularly.
+// RecordChanges starts to record changes. From now on, the caller must call TakeChanges regularly.
 func (s *State) RecordChanges() { s.recordsChanges = true }
 
 // TakeChanges returns the changes since the last call, in order. The slice is valid until the next change, whereas

@@ -132,8 +132,8 @@ func mustApply(t *testing.T, s *State, cmd *epaxos.Command) []string {
 	return texts
 }
 
-// Requests should see the effects of earlier requests before they are saved, whether these belong to the same command
-// or not.
+// Requests must see the effects of earlier requests before they are saved, whether these belong to the same command or
+// not.
 func TestRequestsSeeEachOther(t *testing.T) {
 	store := newFakeStore()
 	store.values["\x00a"] = "old"
@@ -148,7 +148,7 @@ func TestRequestsSeeEachOther(t *testing.T) {
 	}
 }
 
-// For deleted keys, a query should return the same remains as the state itself, regardless of whether they have been
+// For deleted keys, a query must return the same tombstones as the state itself, regardless of whether they have been
 // saved.
 func TestQueryReturnsTombstones(t *testing.T) {
 	saved := newFakeStore()
@@ -173,7 +173,7 @@ func TestQueryReturnsTombstones(t *testing.T) {
 	get("2 true")
 }
 
-// An access outside of the footprint should stop the replica and must not have an effect.
+// An access outside of the footprint must stop the replica and must not have an effect.
 func TestFootprintIsEnforced(t *testing.T) {
 	const write, read = epaxos.Write, epaxos.Read
 	many := accesses(write, "k")
@@ -235,7 +235,7 @@ func TestFootprintIsEnforced(t *testing.T) {
 	}
 }
 
-// If an error stops the replica, it should include the request that was being executed.
+// If an error stops the replica, it must include the request that was being executed.
 func TestApplyReturnsErrors(t *testing.T) {
 	broken := errors.New("broken disk")
 	store := newFakeStore()
@@ -266,7 +266,7 @@ func TestViewAfterApply(t *testing.T) {
 	}
 }
 
-// Take should return the last write of each key in sorted order. The writes should be visible to reads until they are
+// TakeWrites must return the last write of each key in sorted order. The writes must be visible to reads until they are
 // saved.
 func TestTakeWrites(t *testing.T) {
 	store := newFakeStore()
@@ -274,7 +274,7 @@ func TestTakeWrites(t *testing.T) {
 	s.LimitCache(0)
 	s.Put(epaxos.SpaceSession, "a", []byte("session"))
 	mustApply(t, s, scriptCommand(accesses(epaxos.Write, "a", "b"), "put b long-value", "put a 1", "put a 2", "delete b"))
-	store.reads = 0 // ignore the reads of remains
+	store.reads = 0 // ignore the reads of tombstones
 	if got, want := s.PendingBytes(), len("\x01asession")+len("\x00a2")+len("\x00b"); got != want {
 		t.Errorf("%d bytes pending, want %d", got, want)
 	}
@@ -314,8 +314,7 @@ func formatWrites(writes []Write) string {
 	return strings.Join(texts, ", ")
 }
 
-// When a key is read again, the cache should be used, even if the key does not exist, until newer keys have replaced
-// it.
+// When a key is read again, the cache must be used, even if the key does not exist, until newer keys have replaced it.
 func TestCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	store := newFakeStore()
 	s := New(store)
@@ -339,7 +338,7 @@ func TestCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	}
 }
 
-// State should behave like a map with any cache size, even if it is saved and restarted in between.
+// State must behave like a map with any cache size, even if it is saved and restarted in between.
 func TestStateAgreesWithAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store, model := newFakeStore(), make(map[string]string)
@@ -375,7 +374,7 @@ func TestStateAgreesWithAMap(t *testing.T) {
 	})
 }
 
-// checkCacheEntries checks the invariant of cell, and the sizes.
+// checkCacheEntries checks the invariant of entry, and the sizes.
 func checkCacheEntries(t *rapid.T, s *State) {
 	clean, pending, known := 0, 0, len(s.dirty)
 	for c := s.lru.older; c != &s.lru; c = c.older {
@@ -399,7 +398,7 @@ func checkCacheEntries(t *rapid.T, s *State) {
 	}
 }
 
-// Scan and Get should return the same values, regardless of whether they have been saved.
+// Scan and Get must return the same values, regardless of whether they have been saved.
 func TestScanIncludesUnsavedWrites(t *testing.T) {
 	keys := []string{"a", "b", "ba", "c", "\xff", "\xff\xff"}
 	rapid.Check(t, func(t *rapid.T) {
@@ -444,7 +443,7 @@ func TestScanIncludesUnsavedWrites(t *testing.T) {
 	})
 }
 
-// The replica should be stopped if the store returns an error during a scan.
+// The replica must stop if the store returns an error during a scan.
 func TestScanOfABrokenStore(t *testing.T) {
 	store := newFakeStore()
 	store.err = errors.New("the disk is gone")
@@ -454,7 +453,7 @@ func TestScanOfABrokenStore(t *testing.T) {
 	}
 }
 
-// The replica should be stopped if the state machine has no Merge, or if there is an error in Merge or in the store.
+// The replica must stop if the state machine has no Merge, or if there is an error in Merge or in the store.
 func TestMergeFaults(t *testing.T) {
 	s := New(newFakeStore())
 	f := accesses(epaxos.Add, "k")

@@ -7,16 +7,15 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Remains (rules X8 and X9 in docs/protocol.md) are small values that can be kept when a key is removed, such as the
-// last version of the key. They are stored separately, so that they don't have to be skipped by range scans. Remains
-// are deleted later. They are then replaced by the floor, a single value that is used for all keys without a value
-// and without remains.
+// A tombstone (rules X8 and X9 in docs/protocol.md) is a small value that is kept when a key is deleted, such as its
+// last version. Tombstones have their own key space, so range scans need not skip them. They are collected later. The
+// floor then replaces them: a single value that stands for all keys with neither a value nor a tombstone.
 
 // floorKey is the key of the floor. It cannot conflict with a key of the state machine, because those are never
 // empty.
 const floorKey = ""
 
-// tombstoneOrFloor returns what a request sees of a key without a value: what remains of it, or the floor.
+// tombstoneOrFloor returns what a request sees of a key without a value: its tombstone, or the floor.
 func (s *State) tombstoneOrFloor(key string) (value []byte, found bool, err error) {
 	tombstone, hasTombstone, err := s.tombstone(key)
 	if err != nil {
@@ -29,7 +28,7 @@ func (s *State) tombstoneOrFloor(key string) (value []byte, found bool, err erro
 	return tombstone, hasTombstone || raised, err
 }
 
-// tombstone returns what remains of a key.
+// tombstone returns the tombstone of a key.
 func (s *State) tombstone(key string) (tombstone []byte, found bool, err error) {
 	if s.noTombstones {
 		return nil, false, nil
@@ -37,7 +36,7 @@ func (s *State) tombstone(key string) (tombstone []byte, found bool, err error) 
 	return s.Get(epaxos.SpaceRemains, key)
 }
 
-// DetectTombstones finds out whether there are any remains. Otherwise we need not look for those of each new key.
+// DetectTombstones finds out whether there are any tombstones. If not, each write of a new key saves a lookup.
 func (s *State) DetectTombstones() error {
 	s.noTombstones = true
 	return s.ScanTombstones("", "", func(string, []byte) bool {
@@ -46,7 +45,7 @@ func (s *State) DetectTombstones() error {
 	})
 }
 
-// set sets the value of a key, and deletes its remains.
+// set sets the value of a key, and deletes its tombstone.
 func (s *State) set(key string, value []byte) error {
 	if err := s.removeTombstone(key); err != nil {
 		return err
@@ -55,7 +54,7 @@ func (s *State) set(key string, value []byte) error {
 	return nil
 }
 
-// deleteWithTombstone removes a key. Its remains are stored, unless the floor is at least as high.
+// deleteWithTombstone removes a key. Its tombstone is stored, unless the floor is at least as high.
 func (s *State) deleteWithTombstone(key string, tombstone []byte) error {
 	floor, _, err := s.Get(epaxos.SpaceRemains, floorKey)
 	if err != nil {
@@ -70,7 +69,7 @@ func (s *State) deleteWithTombstone(key string, tombstone []byte) error {
 	return nil
 }
 
-// removeTombstone deletes the remains of a key. This has to be done when the key is set, since a key with a value has no remains.
+// removeTombstone deletes the tombstone of a key. A key with a value must not have one.
 func (s *State) removeTombstone(key string) error {
 	if c := s.entries[string(s.storageKey(epaxos.SpaceState, key))]; c != nil && c.found {
 		return nil
@@ -82,10 +81,11 @@ func (s *State) removeTombstone(key string) error {
 	return err
 }
 
-// TombstonesWritten returns how often a key has left remains so far. Some of them might have been deleted since.
+// TombstonesWritten returns how many tombstones this State has written. Some of them may have been deleted since.
 func (s *State) TombstonesWritten() uint64 { return s.tombstonesWritten }
 
-// TombstoneFloor returns the minimum of what remains of any key without a value, or nil if there is no floor.
+// TombstoneFloor returns the lowest tombstone that a request sees of any key without a value, or nil if there is no
+// floor.
 func (s *State) TombstoneFloor() ([]byte, error) {
 	floor, _, err := s.Get(epaxos.SpaceRemains, floorKey)
 	return floor, err
@@ -100,14 +100,14 @@ func (s *State) RaiseTombstoneFloor(to []byte) error {
 	return err
 }
 
-// ScanTombstones visits the remains of the keys in [from, to) in ascending order, until visit returns false. If to is empty,
-// there is no upper bound.
+// ScanTombstones visits the tombstones of the keys in [from, to) in ascending order, until visit returns false. If to
+// is empty, there is no upper bound.
 func (s *State) ScanTombstones(from, to string, visit func(key string, tombstone []byte) bool) error {
 	return s.Scan(epaxos.SpaceRemains, max(from, floorKey+"\x00"), to, visit)
 }
 
-// CollectTombstones deletes the remains of the keys in [from, to) that are not above floor. Requests will not notice this,
-// because the actual floor must be at least as high (rule X9).
+// CollectTombstones deletes the tombstones of the keys in [from, to) that are not above floor. Requests do not notice
+// this, because the actual floor must be at least as high (rule X9).
 func (s *State) CollectTombstones(from, to string, floor []byte) error {
 	raised, err := s.TombstoneFloor()
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 // usersBytesMax limits the size of all users and their rights.
 const usersBytesMax = 512 << 10
 
-// The rights of users (section U of docs/protocol.md) are part of the applied state. This ensures that all replicas
-// deny the same requests.
+// The rights of users (section U of docs/protocol.md) are part of the applied state, so all replicas deny the same
+// requests.
 
 // unrestricted is used for requests without a name, which the service itself sends.
 var unrestricted = wire.User{Admin: true}
@@ -204,7 +204,7 @@ func permits(u *wire.User, footprint epaxos.Footprint) bool {
 		a := &footprint[i]
 		includes := func(prefix string) bool { return withinPrefix(a, prefix) }
 		switch {
-		case a.Space != epaxos.SpaceState: // a lease, see Forbids
+		case a.Space != epaxos.SpaceState: // a lease, see DeniesFootprint
 		case slices.ContainsFunc(u.Write, includes):
 		case a.Mode == epaxos.Read && slices.ContainsFunc(u.Read, includes):
 		default:

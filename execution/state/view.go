@@ -12,11 +12,11 @@ import (
 	"github.com/epaxos/epaxos/execution"
 )
 
-// ErrFootprint is returned if the state machine accessed a key that its Footprint did not return. The replica has to
-// be stopped, because the order of commands is based on their footprints, so the states of the replicas might differ.
+// ErrFootprint is returned if the state machine accessed a key that its Footprint did not return. The replica must
+// stop, because the order of commands is based on their footprints, so the states of the replicas may differ.
 var ErrFootprint = errors.New("execution: access outside the footprint; fix the state machine's Footprint")
 
-// view implements View for one request. It ensures that only the footprint is accessed.
+// view implements execution.View for one request. It rejects accesses outside the footprint.
 type view struct {
 	state        *State
 	machine      execution.StateMachine
@@ -35,7 +35,7 @@ const linearSearchMax = 16
 func (v *view) open(m execution.StateMachine, footprint epaxos.Footprint) {
 	v.machine, v.budget, v.used = m, math.MaxInt, 0
 	v.expirer, _ = m.(execution.Expirer)
-	// The requests of a command have the same footprint, so it should be sorted only once.
+	// The requests of a command have the same footprint, so it is sorted only once.
 	same := len(v.footprint) == len(footprint) && len(footprint) > 0 && &v.footprint[0] == &footprint[0]
 	v.footprint, v.err = footprint, nil
 	if same || len(footprint) <= linearSearchMax {
@@ -83,7 +83,7 @@ func (v *view) Head(key string) (head []byte, size int, found bool) {
 	}
 }
 
-// load checks and charges an access to a key, and returns its cell. It returns nil after a fault.
+// load checks and charges an access to a key, and returns its entry. It returns nil after an error.
 func (v *view) load(key string, a accessKind) (c *cacheEntry) {
 	if v.checkAccess(key, a) {
 		v.charge(len(key))
@@ -93,7 +93,7 @@ func (v *view) load(key string, a accessKind) (c *cacheEntry) {
 	return c
 }
 
-// valueOf returns the value of a key, or what remains of it.
+// valueOf returns the value of a key, or its tombstone.
 func (v *view) valueOf(key string, c *cacheEntry) (value []byte, found bool) {
 	if !c.found {
 		value, found, v.err = v.state.tombstoneOrFloor(key)
@@ -217,7 +217,7 @@ const (
 
 var accessKindNames = [...]string{accessRead: "read of", accessWrite: "write to", accessMerge: "merge into"}
 
-// allowedBy reports whether a mode allows an access. A request must not read a key that other requests might be adding
+// allowedBy reports whether a mode allows an access. A request must not read a key that other requests may be adding
 // to, because additions are executed in different orders.
 func (a accessKind) allowedBy(mode epaxos.Mode) bool {
 	switch mode {
@@ -230,7 +230,7 @@ func (a accessKind) allowedBy(mode epaxos.Mode) bool {
 	}
 }
 
-// checkAccess reports whether the footprint allows an access. If it isn't, fault is set.
+// checkAccess reports whether the footprint allows an access. If not, it sets v.err.
 func (v *view) checkAccess(key string, a accessKind) bool {
 	if v.err != nil {
 		return false

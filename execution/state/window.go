@@ -11,7 +11,7 @@ import (
 // recordWindow caches which request numbers of a session have a record. Without it, each new request would have to read
 // from the store.
 //
-// Invariant: the window matches the applied state. It is loaded from there, and learn has to update it after each
+// Invariant: the window matches the applied state. It is loaded from there, and updateWindow must update it after each
 // write to the keys of the session.
 type recordWindow struct {
 	session     wire.Session
@@ -93,8 +93,8 @@ func (s *State) window(id epaxos.SessionID) (*recordWindow, error) {
 // sessionKeyBytes is the length of SessionID.Key.
 const sessionKeyBytes = 16
 
-// updateWindow updates the window of a session after a write. If the value cannot be decoded, the window is dropped and will
-// be loaded again.
+// updateWindow updates the window of a session after a write. If the value cannot be decoded, the window is dropped and
+// is loaded again.
 func (s *State) updateWindow(key string, value []byte, found bool) {
 	if len(s.windows) == 0 || len(key) < sessionKeyBytes {
 		return

@@ -55,8 +55,7 @@ type sessionModel struct {
 	values  map[uint64]string // written by its requests
 }
 
-// modelTest is used to test several sessions. Each request swaps the value of the same key, using values of different
-// sizes.
+// modelTest tests several sessions. Each request swaps the value of the same key, using values of different sizes.
 type modelTest struct {
 	*sessionTest
 	r      *rand.Rand
@@ -192,8 +191,8 @@ func (m *modelTest) open() {
 	m.ids = append(m.ids, id)
 }
 
-// The cached windows should always match the state, for all formats of records, after saves, restarts, checkpoints
-// and ends. No copy of a request can be executed twice.
+// The cached windows must always match the state, for all formats of records, after saves, restarts, checkpoints and
+// ends. No copy of a request can be executed twice.
 func TestSessionsAgreeWithAModel(t *testing.T) {
 	for seed := range uint64(30) {
 		m := &modelTest{sessionTest: newSessionTest(t), r: rand.New(rand.NewPCG(seed, 5)), disk: mapStore{}}
@@ -216,8 +215,7 @@ func TestSessionsAgreeWithAModel(t *testing.T) {
 	}
 }
 
-// Requests of one session on different keys might be executed in different orders. The resulting state must be the
-// same.
+// Requests of one session on different keys may be executed in different orders. The resulting state must be the same.
 func TestPacksDoNotDependOnOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var first mapStore

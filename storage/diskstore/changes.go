@@ -10,13 +10,13 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Changes implements Versions. Since it reads the versions up to that of the group, it doesn't block Save.
+// Changes implements storage.Versions. Since it reads the versions up to that of the group, it doesn't block Save.
 func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write) error) error {
 	if err := s.readers.enter(); err != nil {
 		return err
 	}
 	defer s.readers.leave()
-	if err := s.retention.PinAt(at); err != nil { // otherwise collect could delete values
+	if err := s.retention.PinAt(at); err != nil { // otherwise collectValues could delete values
 		return err
 	}
 	defer s.Unpin(at)
@@ -57,9 +57,8 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 	return err
 }
 
-// newStateIterator creates an iterator. The lock is required to ensure that the floor does not rise before the iterator
-// exists. After that, the iterator keeps the tables that it needs. Unless all is set, it skips deleted keys and old
-// versions.
+// newStateIterator creates an iterator. The floor must not rise before the iterator exists. After that, the iterator
+// keeps the tables that it needs. Unless all is set, it skips deleted keys and old versions.
 func (s *Store) newStateIterator(txn *badger.Txn, since, at uint64, all bool) (it *badger.Iterator, prefix []byte, err error) {
 	err = s.retention.WhileAvailable(since, at, func(generation byte) (err error) {
 		prefix = appendStateKey(nil, generation, nil)
@@ -73,13 +72,13 @@ func (s *Store) newStateIterator(txn *badger.Txn, since, at uint64, all bool) (i
 	return it, prefix, err
 }
 
-// Pin implements Versions.
+// Pin implements storage.Versions.
 func (s *Store) Pin() (group uint64) { return s.retention.Pin() }
 
-// Unpin implements Versions.
+// Unpin implements storage.Versions.
 func (s *Store) Unpin(group uint64) { s.discardVersionsBefore(s.retention.Unpin(group)) }
 
-// Held implements Versions.
+// Held implements storage.Versions.
 func (s *Store) Held() (group uint64) { return s.retention.Held() }
 
 // discardVersionsBefore allows compaction to delete versions that were replaced before this group.

@@ -127,7 +127,7 @@ func parseRecord(tag uint64, body []byte) (group []byte, c *checksums, err error
 	return body[:end], &checksums{binary.BigEndian.Uint64(body[end:]), binary.BigEndian.Uint64(body[end+8:])}, nil
 }
 
-// Checksum implements Store.
+// Checksum implements storage.Store.
 func (s *Store) Checksum() uint64 { return s.checksums.state }
 
 // verifyChecksums computes the checksums from the data, and compares them with those of the newest group.

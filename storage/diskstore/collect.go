@@ -18,9 +18,9 @@ type collectedPrefix struct {
 // much garbage.
 const collectBytesMin = 256 << 10
 
-// collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still needed
-// are copied to the end. To keep the steps small, each one only reads a small multiple of the size of the group that
-// was just saved. It has to be called before other goroutines learn of this group, because the state is changed in
+// collectValues deletes the oldest part of the value log if more than half of it is garbage. Values that are still
+// needed are copied to the end. To keep the steps small, each one only reads a small multiple of the size of the group
+// that was just saved. It must be called before other goroutines learn of this group, because the state is changed in
 // its version. If eager is set, a ninth of garbage is enough, and the steps are larger.
 func (s *Store) collectValues(number uint64, written int, eager bool) error {
 	v := &s.values

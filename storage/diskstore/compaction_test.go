@@ -78,7 +78,7 @@ func mustSave(t *testing.T, b *Store, batch storage.Batch) uint64 {
 	return b.LastGroup()
 }
 
-// A held state should survive compactions in this run and in the next one, in which they start immediately.
+// A held state must survive compactions in this run and in the next one, in which they start immediately.
 func TestCompactionKeepsWhatIsHeld(t *testing.T) {
 	longtest.Only(t, "writes until tables are compacted")
 	const keys = 300
@@ -133,7 +133,7 @@ func TestCompactionKeepsWhatIsHeld(t *testing.T) {
 	}
 	kept, _ := countVersions(t, b)
 	mustSave(t, b, storage.Batch{Hold: storage.HoldNone})
-	// When nothing is held, old versions should disappear. Otherwise, this test would be useless.
+	// When nothing is held, old versions must disappear. Otherwise, this test would be useless.
 	for range 3 {
 		_, _ = turn("last", storage.HoldKeep, none)
 		b = compact(t, b)
@@ -191,7 +191,7 @@ func TestCompactionKeepsWhatIsPinned(t *testing.T) {
 	}
 }
 
-// After another state has been adopted, the next groups should delete the old one. The same applies to a staged state
+// After another state has been adopted, the next groups must delete the old one. The same applies to a staged state
 // that was dropped, or that was incomplete when the process crashed.
 func TestLeftOverGenerationsAreDeleted(t *testing.T) {
 	for _, reopened := range []bool{false, true} {

@@ -18,7 +18,7 @@ const (
 	killedGroups = 600
 )
 
-// TestKilledProcess runs in the process that TestKillLosesNoGroup will kill. It saves groups, and prints a line for each
+// TestKilledProcess runs in the process that TestKillLosesNoGroup kills. It saves groups, and prints a line for each
 // acknowledged one.
 func TestKilledProcess(t *testing.T) {
 	dir := os.Getenv(killedDirEnv)
@@ -37,7 +37,7 @@ func TestKilledProcess(t *testing.T) {
 	}
 }
 
-// No acknowledged group should be lost if a process is killed. This can happen between groups, during a flush or a
+// No acknowledged group must be lost if a process is killed. This can happen between groups, during a flush or a
 // compaction, or during the start.
 func TestKillLosesNoGroup(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
@@ -53,7 +53,7 @@ func TestKillLosesNoGroup(t *testing.T) {
 		if err := newHistory(int(s.LastGroup())).check(s); err != nil {
 			t.Fatal(err)
 		}
-		// The next process should continue with the directory of the killed one, and not after a clean close.
+		// The next process must continue with the directory of the killed one, and not after a clean close.
 		dir = copyDir(t, dir)
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
@@ -91,7 +91,7 @@ func runUntilSaved(t *testing.T, test, env string, until int) (acked int) {
 	return acked
 }
 
-// If the reserve is large, the disk should be considered full even though there is space.
+// If the reserve is large, the disk must be considered full even though there is space.
 func TestOpenRequiresFreeReserve(t *testing.T) {
 	o := testOptions(filepath.Join(t.TempDir(), "data"))
 	if err := createStore(t, o).Close(); err != nil {

@@ -207,8 +207,8 @@ func sampleDamages(t *testing.T, dir string) []damage {
 	return all
 }
 
-// mustBeDetected reports whether the damage affects data or checksums, so that it has to be detected. Other damage
-// might be harmless, for example in the zeros at the end of a log.
+// mustBeDetected reports whether the damage affects data or checksums, so that it must be detected. Other damage may be
+// harmless, for example in the zeros at the end of a log.
 func (d damage) mustBeDetected() bool {
 	switch filepath.Ext(d.file) {
 	case ".sst":
@@ -221,7 +221,7 @@ func (d damage) mustBeDetected() bool {
 	return d.file == "MANIFEST" || d.file == "identity" || (d.file == "mark" && d.kind == "remove")
 }
 
-// Damage should either be detected or be harmless. It must never change data or lose acknowledged groups.
+// Damage must either be detected or be harmless. It must never change data or lose acknowledged groups.
 func TestDamageIsDetectedOrHarmless(t *testing.T) {
 	acked := newHistory(560)
 	dir := acked.write(t)

@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// This test uses a disk that is really full. The store should return an error before Badger crashes or data is lost,
-// and should continue when there is space.
+// This test uses a disk that is really full. The store must return an error before Badger crashes or data is lost, and
+// must continue when there is space.
 func TestFullDisk(t *testing.T) {
 	mount := t.TempDir()
 	if err := unix.Mount("tmpfs", mount, "tmpfs", 0, "size=16m"); err != nil {

@@ -14,7 +14,7 @@
 //	identity   text: format, cluster, replica, incarnation, and whether the replica has ever started
 //	mark       the highest group that is known to be durable, in two alternating slots with checksums
 //	lock       locked with flock(2) while a process uses the directory
-//	condemned  text: why this incarnation must never start again; see Condemn
+//	condemned  text: why this incarnation must never start again; see Retire
 //
 // The first byte of a key in Badger is its kind:
 //
@@ -26,19 +26,18 @@
 //
 // # Crashes
 //
-// Save first appends large values to the value log and the group to the log, and then commits the changes of the
-// state. If the process is killed in between, Open will remove the group. This ensures that a batch is saved either
-// completely or not at all. No other replica can be aware of this group, because Save has not returned yet. The
-// values are left as garbage.
+// Save first appends large values to the value log and the group to the log, and then commits the changes of the state.
+// If the process is killed in between, Open removes the group. Thus, a batch is saved either completely or not at all.
+// No other replica can be aware of this group, because Save has not returned yet. The values are left as garbage.
 //
-// After a crash, all groups that Save has acknowledged will be there, and at most one more.
+// After a crash, all groups that Save has acknowledged are there, and at most one more.
 //
 // # Versions
 //
-// We choose the versions of Badger's keys, so that they contain the number of the group. To see the state at a group,
-// a reader can use the version of this group, provided that compaction keeps the values that newer versions replaced.
-// A key must never be written twice in the same version with different values, because Badger might compact its
-// youngest tables in any order.
+// We choose the versions of Badger's keys, so that they contain the number of the group. To see the state at a group, a
+// reader can use the version of this group, provided that compaction keeps the values that newer versions replaced. A
+// key must never be written twice in the same version with different values, because Badger may compact its youngest
+// tables in any order.
 //
 // # Damage
 //
@@ -58,6 +57,6 @@
 // This cannot detect that the directory was erased or replaced with an older copy, because its mark would match. Only
 // the peers are able to notice this, because they remember how long the log was (rule S8 in docs/protocol.md).
 //
-// Some failures will kill the process instead of returning an error. Badger maps its files into memory, so a full
-// disk or a failed read raises SIGBUS. To avoid this, Save requires a reserve of free space.
+// Some failures kill the process instead of returning an error. Badger maps its files into memory, so a full disk or a
+// failed read raises SIGBUS. To avoid this, Save requires a reserve of free space.
 package diskstore

@@ -19,12 +19,11 @@ func StopAfter(o *Options, transactions int) {
 // StopAfter does the same for an open store.
 func (s *Store) StopAfter(transactions int) { StopAfter(&s.opts, transactions) }
 
-// Abandon ends the goroutines of a stopped store. It might still write to the directory, so the test should use a
-// copy.
+// Abandon ends the goroutines of a stopped store. It may still write to the directory, so the test must use a copy.
 func (s *Store) Abandon() { _ = s.db.Close() }
 
 // Dir returns the data directory.
 func (s *Store) Dir() string { return s.opts.Dir }
 
-// ShortenScrubRetries disables the retries of a scrub.
+// ShortenScrubRetries makes a scrub report damage sooner.
 func (s *Store) ShortenScrubRetries() { s.scrubRetries = 2 }

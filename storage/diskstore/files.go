@@ -60,8 +60,8 @@ func syncDir(dir string) error {
 	return nil
 }
 
-// lockDir locks the directory until the file is closed. This should be done before any other file is accessed,
-// although Badger has a lock of its own.
+// lockDir locks the directory until the file is closed. It must precede any access to other files, although Badger has
+// a lock of its own.
 func lockDir(dir string) (*os.File, error) {
 	file, err := os.OpenFile(filepath.Join(dir, lockName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -108,8 +108,8 @@ func freeBytes(dir string) (uint64, error) {
 	return st.Bavail * uint64(st.Bsize), nil
 }
 
-// allocatedBytes returns the allocated size of the files in some directories. It might be much smaller than their
-// length, because the files of Badger are sparse.
+// allocatedBytes returns the allocated size of the files in some directories. It may be much smaller than their length,
+// because the files of Badger are sparse.
 func allocatedBytes(dirs ...string) (uint64, error) {
 	var total uint64
 	for _, dir := range dirs {
@@ -119,7 +119,7 @@ func allocatedBytes(dirs ...string) (uint64, error) {
 		}
 		for _, e := range entries {
 			var st unix.Stat_t
-			// A compaction might have deleted the file since ReadDir.
+			// A compaction may have deleted the file since ReadDir.
 			if unix.Lstat(filepath.Join(dir, e.Name()), &st) == nil {
 				total += uint64(st.Blocks) * 512
 			}

@@ -125,8 +125,8 @@ func scrubAll(s storage.Store, budget int) error {
 	return nil
 }
 
-// TestFlippedBits flips random bits. A flipped bit should either be harmless, or be detected at the start or later.
-// Reads must never return wrong data. The test prints the outcomes for each kind of file.
+// TestFlippedBits flips random bits. A flipped bit must either be harmless, or be detected at the start or later. Reads
+// must never return wrong data. The test prints the outcomes for each kind of file.
 func TestFlippedBits(t *testing.T) {
 	longtest.Only(t, "opens a store for each bit")
 	for _, d := range flipDirectories(t) {
@@ -218,7 +218,7 @@ func dirWithTwoLogs(t *testing.T) (dir string, want history) {
 		}
 	}
 	dir = copyDir(t, dir)
-	// The older table will not be in the manifest until it has been flushed.
+	// The older table is not in the manifest until it has been flushed.
 	for _, pattern := range []string{"*.sst", "MANIFEST"} {
 		names, _ := filepath.Glob(filepath.Join(dir, pattern))
 		for _, name := range names {
@@ -240,8 +240,8 @@ func dirWithTwoLogs(t *testing.T) (dir string, want history) {
 	return dir, want
 }
 
-// dirKilledInLargeSave returns a directory whose process was killed during a large change, so the group should not be there.
-// There is also a staged state.
+// dirKilledInLargeSave returns a directory whose process was killed during a large change, so the group must not be
+// there. There is also a staged state.
 func dirKilledInLargeSave(t *testing.T) (dir string, check func(storage.Store) error) {
 	t.Helper()
 	const groups = 40
@@ -276,8 +276,8 @@ func dirKilledInLargeSave(t *testing.T) (dir string, check func(storage.Store) e
 	}
 }
 
-// TestFlippedWhileRunning flips bits in the files of a running store. A scrub should find the same damage as Open,
-// and nothing after the bit has been restored.
+// TestFlippedWhileRunning flips bits in the files of a running store. A scrub must find the same damage as Open, and
+// nothing after the bit has been restored.
 func TestFlippedWhileRunning(t *testing.T) {
 	acked := newHistory(60)
 	dir := filepath.Join(t.TempDir(), "data")

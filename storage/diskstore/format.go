@@ -31,7 +31,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // The version of a commit to Badger contains the group in the upper bits. The lower ones contain a step, which is
 // incremented if several attempts are required for the changes of one group (see large.go). To see the state at a
-// group, a reader should use its highest version.
+// group, a reader uses its highest version.
 const stepBits = 16
 
 func versionOf(group, step uint64) uint64 { return group<<stepBits | step }
@@ -48,7 +48,7 @@ func stateChecksum(storedKey, value []byte) uint32 {
 }
 
 // parseStateValue verifies the checksum of what is stored in Badger for a key: the value, or a pointer to it. The
-// checksum includes the key, so that we will notice if the value belongs to a different one.
+// checksum includes the key, so that we notice if the value belongs to a different one.
 func parseStateValue(storedKey, stored []byte) (value []byte, isPointer bool, err error) {
 	if len(stored) < stateHeaderBytes {
 		return nil, false, fmt.Errorf("%w: the value of key %q is cut short", storage.ErrDamaged, storedKey[2:])

@@ -58,7 +58,7 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// killedStoreDir returns the directory of a killed store with a table and an unflushed log, and the data that it should
+// killedStoreDir returns the directory of a killed store with a table and an unflushed log, and the data that it must
 // contain.
 func killedStoreDir(f *testing.F) (string, history) {
 	f.Helper()

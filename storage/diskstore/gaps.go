@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// gapCache is used to remember ranges of the state that don't contain any key. Badger keeps deleted keys until they are
+// gapCache remembers ranges of the state that don't contain any key. Badger keeps deleted keys until they are
 // compacted, and a scan has to skip them one by one. If a queue once had a hundred thousand items, each scan of it
 // would take a tenth of a second without gaps.
 type gapCache struct {
@@ -19,8 +19,8 @@ type gapCache struct {
 	known      []gap       // in the newest group, ascending and disjoint; replaced on each change, never modified
 	newest     uint64      // the group that is saved, or is being saved
 	recentPuts []recentPut // the latest ones, so that we can learn gaps that were found in an earlier group
-	putsBytes  int         // of puts
-	since      uint64      // puts contains the keys of all later groups
+	putsBytes  int         // of recentPuts
+	since      uint64      // recentPuts contains the keys of all later groups
 }
 
 // gap is a range [from, to) without keys. If to is empty, there is no upper bound.
@@ -33,7 +33,7 @@ type recentPut struct {
 
 const (
 	gapsMax = 1 << 10
-	// putsBytesMax limits the memory for puts, each of which takes recentPutBytes and its key.
+	// putsBytesMax limits the memory for recentPuts, each of which takes recentPutBytes and its key.
 	putsBytesMax   = 1 << 20
 	recentPutBytes = 32
 )
@@ -121,14 +121,14 @@ func (g *gapCache) add(entry gap) {
 		}
 	}
 	if len(g.known) >= gapsMax {
-		g.known = []gap{entry} // scans will find the other ones again if necessary
+		g.known = []gap{entry} // scans find the other ones again if necessary
 		return
 	}
 	g.known = slices.Concat(g.known[:first], []gap{entry}, g.known[end:])
 }
 
-// splitAt removes keys from the gaps that contain them. If there are many gaps, it only keeps what is behind the last key.
-// Scans will find the rest again if necessary.
+// splitAt removes keys from the gaps that contain them. If there are many gaps, it only keeps what is behind the last
+// key. Scans find the rest again if necessary.
 func (g *gapCache) splitAt(puts []recentPut) {
 	if len(puts) == 0 || len(g.known) == 0 {
 		return
@@ -164,7 +164,7 @@ type scanner struct {
 	prefix    []byte // of the state keys
 	values    valueReader
 	knownGaps []gap
-	foundGaps []gap // new ones
+	foundGaps []gap // gaps that this scan has found
 
 	position []byte // all keys before it are done
 	gapFrom  []byte // after the last key that exists

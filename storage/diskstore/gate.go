@@ -33,7 +33,7 @@ func (g *readerGate) leave() {
 	}
 }
 
-// err returns an error if the gate has been closed. Goroutines should then stop reading.
+// err returns an error if the gate has been closed. Goroutines must then stop reading.
 func (g *readerGate) err() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()

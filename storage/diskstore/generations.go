@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// sweepKeysMax is the maximum number of old keys that each Save deletes. This doesn't take long, and a million keys
-// will be gone after four thousand groups.
+// sweepKeysMax is the maximum number of old keys that each Save deletes. This doesn't take long, and a million keys are
+// gone after four thousand groups.
 const sweepKeysMax = 256
 
 // staleGenerations contains the generations of state keys that are no longer used. This can be a state that was replaced or
@@ -32,7 +32,7 @@ func (g *staleGenerations) first() (generation byte, found bool) {
 	return 0, false
 }
 
-// sweepResult describes what a transaction will delete. It takes effect when the transaction is committed.
+// sweepResult describes what a transaction deletes. It takes effect when the transaction is committed.
 type sweepResult struct {
 	generation byte
 	keys       int

@@ -24,7 +24,7 @@ const (
 type hasStarted bool
 
 // Create initializes the data directory of a new replica. The directory must be empty or missing. Since Open only
-// accepts directories that were created in this way, an unmounted disk will not be mistaken for a new replica.
+// accepts directories that were created in this way, an unmounted disk is not mistaken for a new replica.
 func Create(o Options) error {
 	if o.Dir == "" {
 		return errors.New("storage: no data directory is configured")
@@ -78,7 +78,7 @@ func parseIdentity(b []byte) (id Identity, started hasStarted, err error) {
 	if n == 6 && len(cluster) == len(id.Cluster) {
 		copy(id.Cluster[:], cluster)
 	}
-	// To ensure that every change is noticed, we only accept exactly the bytes that we would write.
+	// To notice every change, we only accept exactly the bytes that we would write.
 	if n != 6 || !bytes.Equal(b, encodeIdentity(id, started, format)) {
 		return Identity{}, false, fmt.Errorf("%w: file %s does not fit its checksum", storage.ErrDamaged, identityName)
 	}

@@ -60,7 +60,7 @@ func TestMetaAndIdentityAreReadAsWritten(t *testing.T) {
 	}
 }
 
-// If a byte of a small record is changed, or its end is missing, this should always be detected.
+// If a byte of a small record is changed, or its end is missing, this must always be detected.
 func TestSmallRecordsNoticeEveryFlip(t *testing.T) {
 	state := appendStateKey(nil, 1, []byte("key"))
 	stagedNote := stagedRecord{seq: 7, active: true, generation: 2, note: []byte("note")}
@@ -120,7 +120,7 @@ func TestMarkSurvivesTornSlot(t *testing.T) {
 	if err := m.close(); err != nil {
 		t.Fatal(err)
 	}
-	// If the newest slot is damaged, the mark before it should be used. If both slots are damaged, there is no mark.
+	// If the newest slot is damaged, the mark before it must be used. If both slots are damaged, there is no mark.
 	path := filepath.Join(dir, markName)
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -222,7 +222,7 @@ func TestReadsDetectChangedValue(t *testing.T) {
 	}
 }
 
-// Keys of another generation should not be visible.
+// Keys of another generation must not be visible.
 func TestOtherGenerationsAreInvisible(t *testing.T) {
 	b := testStore(t, 1)
 	overwrite(t, b, func(txn *badger.Txn) error {
@@ -259,7 +259,7 @@ func TestMarkAheadOfTheLog(t *testing.T) {
 	}
 }
 
-// Any failure after the first byte was written should make the store unusable.
+// Any failure after the first byte was written must make the store unusable.
 func TestFailureIsFinal(t *testing.T) {
 	for name, breakIt := range map[string]func(b *Store){
 		"the mark cannot be moved": func(b *Store) { _ = b.mark.file.Close() },
@@ -321,7 +321,7 @@ func TestNoSpaceIsNotFinal(t *testing.T) {
 	}
 }
 
-// A warning without an error must not be treated as a failure. Otherwise, a busy store might be stopped without a
+// A warning without an error must not be treated as a failure. Otherwise, a busy store could be stopped without a
 // reason.
 func TestWarningsAreOnlyLogged(t *testing.T) {
 	var out bytes.Buffer
@@ -337,7 +337,7 @@ func TestWarningsAreOnlyLogged(t *testing.T) {
 	}
 }
 
-// A panic of Badger should be reported as damage. A panic of the caller's function should be passed on.
+// A panic of Badger must be reported as damage. A panic of the caller's function must be passed on.
 func TestOnlyBadgerPanicsAreRecovered(t *testing.T) {
 	if err := catchPanic("read", func() error { panic("index out of range") }); !errors.Is(err, storage.ErrDamaged) ||
 		!strings.Contains(err.Error(), "index out of range") {

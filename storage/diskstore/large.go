@@ -12,11 +12,11 @@ import (
 )
 
 // If the changes of a group don't fit into one transaction of Badger, they are committed in several transactions with
-// the same version. The last of them writes the meta record. If the process is killed before that, Open will undo the
+// the same version. The last of them writes the meta record. If the process is killed before that, Open undoes the
 // changes. It sets each key of this version back to its previous value. If the group is saved again, this is a new
 // attempt.
 
-// commitAttempt specifies which step of the versions of a group the next commit should use. It is also the content of a
+// commitAttempt specifies which step of the versions of a group the next commit uses. It is also the content of a
 // record that is written before the first transaction of a large change, and again after it has been undone.
 type commitAttempt struct {
 	group  uint64
@@ -73,7 +73,7 @@ func (s *Store) applyLarge(number uint64, generation byte, writes []storedWrite)
 }
 
 // lastWritePerKey removes each write that a later one replaces. If a key were written twice in the same version, Badger
-// might apply the writes in any order.
+// could apply the writes in any order.
 func lastWritePerKey(writes []storage.Write) []storage.Write {
 	sorted := true // then there are none
 	for i := 1; i < len(writes) && sorted; i++ {
@@ -108,7 +108,7 @@ func countFitting(writes []storedWrite, bytesMax int) (n int) {
 	return n
 }
 
-// undoLarge undoes a large change that was interrupted. It can be interrupted as well, and will then be repeated.
+// undoLarge undoes a large change that was interrupted. It can be interrupted as well, and is then repeated.
 func (s *Store) undoLarge() error {
 	value, found, err := s.read([]byte{prefixLarge})
 	if err != nil || !found {

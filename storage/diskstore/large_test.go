@@ -48,7 +48,7 @@ func wantLarge(t *testing.T, s storage.Store, number int) {
 	}
 }
 
-// stopAfter runs act, stops the store after this number of transactions, and returns the directory. If act ends
+// stopAfter runs action, stops the store after this number of transactions, and returns the directory. If action ends
 // before that, stopped is false.
 func stopAfter(t *testing.T, s *diskstore.Store, dir string, n int, action func() error) (crashedDir string, stopped bool) {
 	t.Helper()
@@ -65,8 +65,8 @@ func stopAfter(t *testing.T, s *diskstore.Store, dir string, n int, action func(
 	return crashedDir, true
 }
 
-// If a save is interrupted, the group should be saved either completely or not at all. This should also be true if
-// Open is interrupted while undoing the changes.
+// If a save is interrupted, the group must be saved either completely or not at all. This must also be true if Open is
+// interrupted while undoing the changes.
 func TestLargeSaveIsAtomic(t *testing.T) {
 	longtest.Only(t, "opens a store for each step")
 	dir := filepath.Join(t.TempDir(), "data")
@@ -97,7 +97,7 @@ func TestLargeSaveIsAtomic(t *testing.T) {
 		if again.Held() != 0 || again.Usage().GroupFirst != 1 {
 			t.Fatalf("violation of durability: group %d is held, %+v", again.Held(), again.Usage())
 		}
-		// It should be possible to save the group again, and to read the state before it.
+		// It must be possible to save the group again, and to read the state before it.
 		pinned := again.Pin()
 		if err := again.Save(largeBatch(4)); err != nil {
 			t.Fatal(err)
@@ -115,8 +115,8 @@ func TestLargeSaveIsAtomic(t *testing.T) {
 	}
 }
 
-// TestOlderCopyOfLogIsDetected replaces the log with an older copy while a change of a later group is incomplete. The number of this
-// group will be used again, so its traces could hide newer values.
+// TestOlderCopyOfLogIsDetected replaces the log with an older copy while a change of a later group is incomplete. The
+// number of this group is used again, so its traces could hide newer values.
 func TestOlderCopyOfLogIsDetected(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	s := createStore(t, damageOptions(dir))
@@ -156,7 +156,7 @@ func TestLargeSaveInterruptedTwice(t *testing.T) {
 	}
 }
 
-// closeAll closes stores concurrently, because open ones use CPU time.
+// closeAll closes stores early, because open ones use CPU time.
 func closeAll(t *testing.T, stores ...*diskstore.Store) {
 	t.Helper()
 	for _, s := range stores {
@@ -188,8 +188,8 @@ func interruptOpenAtEachStep(t *testing.T, interrupted string) {
 	}
 }
 
-// If Stage is interrupted, the old note should remain. If DropStaged is interrupted, nothing should be left. If the
-// staged state is adopted after an interruption, it should be complete.
+// If Stage is interrupted, the old note must remain. If DropStaged is interrupted, nothing must be left. If the staged
+// state is adopted after an interruption, it must be complete.
 func TestStagingInterruptedAtEachStep(t *testing.T) {
 	longtest.Only(t, "opens a store for each step")
 	start := filepath.Join(t.TempDir(), "data")
@@ -229,7 +229,7 @@ func TestStagingInterruptedAtEachStep(t *testing.T) {
 
 const largeDirEnv = "STORAGE_TEST_LARGE_DIR"
 
-// TestLargeProcess runs in the process that TestKillInLargeSave will kill.
+// TestLargeProcess runs in the process that TestKillInLargeSave kills.
 func TestLargeProcess(t *testing.T) {
 	dir := os.Getenv(largeDirEnv)
 	if dir == "" {
@@ -251,7 +251,7 @@ func TestLargeProcess(t *testing.T) {
 	}
 }
 
-// If a process is killed during a large save, the last group should be saved either completely or not at all.
+// If a process is killed during a large save, the last group must be saved either completely or not at all.
 func TestKillInLargeSave(t *testing.T) {
 	longtest.Only(t, "kills processes while they write")
 	dir := filepath.Join(t.TempDir(), "data")

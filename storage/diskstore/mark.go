@@ -23,9 +23,9 @@ const (
 	markFileBytes   = markSlotSpacing + markSlotBytes
 )
 
-// durableMark is a file that contains the number of the newest durable group. It is used to detect that the end of the log
-// has been lost. There are two slots, and the older one is always overwritten, so that the previous mark remains if a
-// write is interrupted.
+// durableMark is a file that contains the number of the newest durable group. It reveals that the end of the log has
+// been lost. There are two slots, and the older one is always overwritten, so that the previous mark remains if a write
+// is interrupted.
 type durableMark struct {
 	file     *os.File
 	group    uint64
@@ -90,9 +90,9 @@ func readMark(file io.ReaderAt) (number, sequence uint64, err error) {
 	return number, sequence, nil
 }
 
-// set sets the mark to a group, which must already be durable. Otherwise, it might look as if a group had been lost
-// from a healthy directory. The new mark survives a crash of the process. After it has been synced, it also survives
-// a power failure.
+// set sets the mark to a group, which must already be durable. Otherwise, it could look as if a group had been lost
+// from a healthy directory. The new mark survives a crash of the process. After it has been synced, it also survives a
+// power failure.
 func (m *durableMark) set(number uint64) error {
 	var b [markSlotBytes]byte
 	binary.BigEndian.PutUint64(b[:], number)

@@ -273,8 +273,8 @@ func TestCloseLeavesNothingRunning(t *testing.T) {
 	goleak.VerifyNone(t, before)
 }
 
-// The space of overwritten values should be reclaimed. Badger keeps at most six tables that are waiting for
-// compaction, so this limit always applies.
+// The space of overwritten values must be reclaimed. Badger keeps at most six tables that are waiting for compaction,
+// so this limit always applies.
 func TestOverwritesAreReclaimed(t *testing.T) {
 	longtest.Only(t, "writes until tables are compacted")
 	s := createStore(t, damageOptions(filepath.Join(t.TempDir(), "data")))

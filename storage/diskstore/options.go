@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// FreeReserveBytesDefault is sufficient for the logs, flushes and compactions that might still be running when Save
+	// FreeReserveBytesDefault is sufficient for the logs, flushes and compactions that may still be running when Save
 	// returns ErrNoSpace.
 	FreeReserveBytesDefault = 256 << 20
 
@@ -41,11 +41,11 @@ type Options struct {
 	// FreeReserveBytes must remain free on the file system. Otherwise, Save returns ErrNoSpace.
 	FreeReserveBytes uint64
 	// MemTableBytes is the size of each of Badger's three memory tables. A batch of up to 15 % of it can be saved in one
-	// transaction. If the previous size was larger and a table has not been flushed, the larger one will be used until
-	// the next start.
+	// transaction. If the previous size was larger and a table has not been flushed, the larger one is used until the next
+	// start.
 	MemTableBytes int64
-	// SaveBytesMax is the size of the largest batch that Save will accept. To save it, this much memory might be
-	// required, and four times as much disk space.
+	// SaveBytesMax is the size of the largest batch that Save accepts. To save it, this much memory may be required, and
+	// four times as much disk space.
 	SaveBytesMax int
 	// Logger receives the messages of Badger; nil discards them.
 	Logger *slog.Logger
@@ -80,7 +80,7 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// valueBytesMax returns the size above which Badger would store a value in its own value log. This should be avoided,
+// valueBytesMax returns the size above which Badger would store a value in its own value log. This must be avoided,
 // because Badger just logs an error if it fails to sync its value log.
 func valueBytesMax(memTableBytes int64) int {
 	return int(min(1<<20, memTableBytes*15/100)) - 1
@@ -89,7 +89,7 @@ func valueBytesMax(memTableBytes int64) int {
 func badgerOptions(o Options, log badger.Logger) badger.Options {
 	b := badger.DefaultOptions(o.Dir)
 	b.Logger = log
-	b.SyncWrites = false // see wal
+	b.SyncWrites = false // see walSyncer
 	b.MemTableSize = o.MemTableBytes
 	b.NumMemtables = 3
 	// Use fewer compactions. With values of 16 KiB, two tables and a base level of 10 MiB would cost twice the disk

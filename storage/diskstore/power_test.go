@@ -79,8 +79,8 @@ func (d diskImage) write(t *testing.T) (dir string) {
 	return dir
 }
 
-// simulatePowerLoss returns a disk as it might be after a power failure between d and after. Each of the changed pages might have
-// been written or not. The mark was last synced in opened.
+// simulatePowerLoss returns a disk as it may be after a power failure between d and after. Each of the changed pages
+// may have been written or not. The mark was last synced in opened.
 func (d diskImage) simulatePowerLoss(r *rand.Rand, opened, after diskImage) diskImage {
 	torn := maps.Clone(after)
 	keep := r.Float64()
@@ -128,7 +128,7 @@ func (d diskImage) simulatePowerLoss(r *rand.Rand, opened, after diskImage) disk
 	return torn
 }
 
-// storeModel is what a store should contain.
+// storeModel is what a store must contain.
 type storeModel struct {
 	first     uint64
 	groups    []string
@@ -346,7 +346,7 @@ func testPowerFailures(t *testing.T, r *rand.Rand) {
 	}
 }
 
-// captureImages returns the content of the directory before an act, at each of its steps, and after it.
+// captureImages returns the content of the directory before an action, at each of its steps, and after it.
 func captureImages(t *testing.T, o *Options, action func() error) (images []diskImage) {
 	t.Helper()
 	capture := func() error { images = append(images, readDisk(t, o.Dir)); return nil }

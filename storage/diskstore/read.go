@@ -35,13 +35,13 @@ func (s *Store) readKey(txn *badger.Txn, key []byte) (value []byte, found bool, 
 	return value, true, nil
 }
 
-// Get implements Store.
+// Get implements storage.Store.
 func (s *Store) Get(key []byte) (value []byte, found bool, err error) {
 	value, _, found, err = s.getPrefix(key, storage.ValueBytesMax)
 	return value, found, err
 }
 
-// Head implements Heads.
+// Head implements storage.HeadReader.
 func (s *Store) Head(key []byte) ([]byte, int, bool, error) {
 	return s.getPrefix(key, storage.HeadBytes)
 }
@@ -61,12 +61,12 @@ func (s *Store) getPrefix(key []byte, n int) (value []byte, size int, found bool
 	return value, size, err == nil, err
 }
 
-// Scan implements Store.
+// Scan implements storage.Store.
 func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
 	return s.ScanHeads(from, to, loadValues(visit))
 }
 
-// ScanHeads implements Heads.
+// ScanHeads implements storage.HeadReader.
 func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	if err := s.checkRunning(); err != nil {
 		return err
@@ -147,8 +147,8 @@ func walk(it *badger.Iterator, first []byte, visit func(item *badger.Item, value
 	}
 }
 
-// Groups implements Store. If all groups can be read without an error, this proves that no group is missing, changed
-// or from a different log.
+// Groups implements storage.Store. If all groups can be read without an error, this proves that no group is missing,
+// changed or from a different log.
 func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
 	if err := s.checkRunning(); err != nil {
 		return err

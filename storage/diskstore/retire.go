@@ -19,9 +19,9 @@ const (
 	retiredBytesMax = 16 << 10
 )
 
-// Retire marks a directory that has lost data which its replica should have kept. From then on, Open returns
-// ErrRetired, including the reason. This cannot be undone, because the replica might already have been replaced. If
-// the directory has already been marked, the first reason is kept. The directory can be open in a store.
+// Retire marks a directory that has lost data which its replica was obliged to keep. From then on, Open returns
+// ErrRetired, including the reason. This cannot be undone, because the replica may already have been replaced. If the
+// directory has already been marked, the first reason is kept. The directory can be open in a store.
 func Retire(dir, reason string) error {
 	_, retired, err := Retired(dir)
 	if retired || err != nil {
@@ -36,7 +36,7 @@ func Retire(dir, reason string) error {
 	return nil
 }
 
-// Retired reports whether Condemn was called for a directory, and returns the reason.
+// Retired reports whether Retire was called for a directory, and returns the reason.
 func Retired(dir string) (reason string, retired bool, err error) {
 	file, err := os.Open(filepath.Join(dir, retiredName))
 	if errors.Is(err, os.ErrNotExist) {
@@ -53,7 +53,7 @@ func Retired(dir string) (reason string, retired bool, err error) {
 	return parseRetireReason(b), true, nil
 }
 
-// parseRetireReason returns the reason. The directory is condemned even if it cannot be read.
+// parseRetireReason returns the reason. The directory is retired even if it cannot be read.
 func parseRetireReason(b []byte) (reason string) {
 	const unreadable = "the reason cannot be read"
 	end := bytes.LastIndex(b, []byte("checksum "))
@@ -68,7 +68,7 @@ func parseRetireReason(b []byte) (reason string) {
 	return reason
 }
 
-// checkNotRetired returns ErrRetired if the directory is condemned.
+// checkNotRetired returns ErrRetired if the directory is retired.
 func checkNotRetired(dir string) error {
 	reason, retired, err := Retired(dir)
 	if err != nil || !retired {

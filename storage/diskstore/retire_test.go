@@ -36,7 +36,7 @@ func TestRetiredDirectoryCannotBeOpened(t *testing.T) {
 	if id, err := diskstore.ReadIdentity(dir); err != nil || id != testIdentity {
 		t.Fatalf("cannot read the identity: %v, %v", id, err)
 	}
-	// The result should be the same if the reason is damaged.
+	// The result must be the same if the reason is damaged.
 	path := filepath.Join(dir, "condemned")
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -48,7 +48,7 @@ func TestRetiredDirectoryCannotBeOpened(t *testing.T) {
 		}
 		wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "cannot be read")
 	}
-	// It should also be the same if the identity or another file is missing.
+	// It must also be the same if the identity or another file is missing.
 	if err := os.Remove(filepath.Join(dir, "identity")); err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestLongRetireReasonIsTruncated(t *testing.T) {
 	}
 }
 
-// If the process crashes while writing the file, the directory should not be condemned.
+// If the process crashes while writing the file, the directory must not be retired.
 func TestInterruptedRetireHasNoEffect(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := diskstore.Create(testOptions(dir)); err != nil {

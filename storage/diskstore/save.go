@@ -11,9 +11,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Save implements Store. Large values are appended to the value log and the group to the log, before the changes of
-// the state are committed to Badger. If the process is killed before that, Open will remove the group. This is safe
-// because it hasn't been acknowledged to anyone yet. The values are then garbage.
+// Save implements storage.Store. Large values are appended to the value log and the group to the log, before the
+// changes of the state are committed to Badger. If the process is killed before that, Open removes the group. This is
+// safe because it hasn't been acknowledged to anyone yet. The values are then garbage.
 func (s *Store) Save(batch storage.Batch) error {
 	if err := s.checkRunning(); err != nil {
 		return err
@@ -59,7 +59,7 @@ func (s *Store) Save(batch storage.Batch) error {
 			return s.fail(fmt.Errorf("storage: save the changes of group %d: %w", number, err))
 		}
 	}
-	// The mark has to be written after the group, to ensure that it is never ahead of what is durable.
+	// The mark must be written after the group, so that it is never ahead of what is durable.
 	if err := s.mark.set(number); err != nil {
 		return s.fail(err)
 	}
@@ -265,8 +265,8 @@ func (s *Store) commitSynced(txn *badger.Txn, version uint64) error {
 	return nil
 }
 
-// txnWriter is used to fill a transaction. Keys, values and entries are stored in buffers that the next Save will reuse.
-// This is safe because Badger doesn't need them after the commit.
+// txnWriter fills a transaction. Keys, values and entries are stored in buffers that the next Save reuses. This is safe
+// because Badger doesn't need them after the commit.
 type txnWriter struct {
 	txn     *badger.Txn
 	buffer  []byte

@@ -35,8 +35,8 @@ const (
 	scrubDone
 )
 
-// Scrub implements Store. The files are read through the cache of the operating system, so damage on the disk itself
-// might not be noticed.
+// Scrub implements storage.Store. The files are read through the cache of the operating system, so damage on the disk
+// itself may not be noticed.
 func (s *Store) Scrub(from storage.ScrubPosition, budget int) (next storage.ScrubPosition, done bool, err error) {
 	if err := s.readers.enter(); err != nil {
 		return from, false, err
@@ -86,11 +86,11 @@ func (s *scrubber) checkFiles() error {
 	return nil
 }
 
-// scrubRetriesDefault is the number of times that a check should be repeated if it has found damage. The pauses are 1 ms, 2
-// ms and so on. In total, we have to wait for at least one second, because Badger might be slow on a busy machine.
+// scrubRetriesDefault is how often a check is repeated if it finds damage. The pauses are 1 ms, 2 ms and so on. They
+// add up to a second, because Badger may be slow on a busy machine.
 const scrubRetriesDefault = 10
 
-// retryOnDamage repeats a check that has found damage, because a file might look damaged while it is being written,
+// retryOnDamage repeats a check that has found damage, because a file may look damaged while it is being written,
 // replaced or deleted.
 func (s *scrubber) retryOnDamage(check func() error) error {
 	for attempt := 0; ; attempt++ {
@@ -113,8 +113,8 @@ func (s *scrubber) checkIdentity() error {
 	return err
 }
 
-// checkMark checks that the mark on disk is not older than the newest group. One of its slots might be written at the same
-// time.
+// checkMark checks that the mark on disk is not older than the newest group. One of its slots may be written at the
+// same time.
 func (s *scrubber) checkMark() error {
 	file, err := os.Open(filepath.Join(s.store.opts.Dir, markName))
 	if errors.Is(err, os.ErrNotExist) {
@@ -165,7 +165,8 @@ func (s *scrubber) tableIDs() (ids []uint64) {
 	return ids
 }
 
-// checkMemTableLogs checks the logs of the memory tables. Their content is still in memory, but it will be needed after a restart.
+// checkMemTableLogs checks the logs of the memory tables. Their content is still in memory, but it is needed after a
+// restart.
 func (s *scrubber) checkMemTableLogs() error {
 	last := s.store.committedVersion.Load()
 	if err := verifyLogHeaders(s.store.opts.Dir); err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
-// A scrub should not report damage while tables are being flushed, compacted and deleted.
+// A scrub must not report damage while tables are being flushed, compacted and deleted.
 func TestScrubWhileCompacting(t *testing.T) {
 	longtest.Only(t, "writes until tables are compacted")
 	s := createStore(t, damageOptions(filepath.Join(t.TempDir(), "data")))
@@ -44,7 +44,7 @@ func TestScrubWhileCompacting(t *testing.T) {
 	}
 }
 
-// A scrub should detect files that were deleted or replaced while the store is running.
+// A scrub must detect files that were deleted or replaced while the store is running.
 func TestScrubMissesNoFile(t *testing.T) {
 	for _, name := range []string{"identity", "mark", "MANIFEST", "KEYREGISTRY", "*.sst", "*.mem"} {
 		t.Run(name, func(t *testing.T) {

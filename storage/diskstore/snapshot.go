@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// snapshot is used to read the versions up to that of a pinned group.
+// snapshot reads the versions up to that of a pinned group.
 type snapshot struct {
 	store      *Store
 	group      uint64
@@ -18,7 +18,7 @@ type snapshot struct {
 	txn        *badger.Txn
 }
 
-// At implements Versions.
+// At implements storage.Versions.
 func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	if err := s.readers.enter(); err != nil {
 		return nil, err
@@ -39,13 +39,13 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	return p, nil
 }
 
-// Get implements Past.
+// Get implements storage.Snapshot.
 func (snap *snapshot) Get(key []byte) (value []byte, found bool, err error) {
 	value, _, found, err = snap.getPrefix(key, storage.ValueBytesMax)
 	return value, found, err
 }
 
-// Head implements Heads.
+// Head implements storage.HeadReader.
 func (snap *snapshot) Head(key []byte) ([]byte, int, bool, error) {
 	return snap.getPrefix(key, storage.HeadBytes)
 }
@@ -63,19 +63,19 @@ func (snap *snapshot) getPrefix(key []byte, n int) (value []byte, size int, foun
 		defer reader.close()
 		value, size, err = reader.prefix(storedKey, stored, n)
 	}
-	// This has to be checked after the read, because versions and values might be discarded while we are reading.
+	// This must be checked after the read, because versions and values may be discarded while we are reading.
 	if err = cmp.Or(s.retention.CheckAvailable(snap.group), err); err != nil || !found {
 		return nil, 0, false, err
 	}
 	return value, size, true, nil
 }
 
-// Scan implements Past.
+// Scan implements storage.Snapshot.
 func (snap *snapshot) Scan(from, to []byte, visit func(key, value []byte) error) error {
 	return snap.ScanHeads(from, to, loadValues(visit))
 }
 
-// ScanHeads implements Heads.
+// ScanHeads implements storage.HeadReader.
 func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	s := snap.store
 	if err := s.readers.enter(); err != nil {
@@ -108,7 +108,7 @@ func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) erro
 	return err
 }
 
-// Close implements Past.
+// Close implements storage.Snapshot.
 func (snap *snapshot) Close() {
 	snap.txn.Discard()
 	if snap.store.readers.enter() == nil { // if the store is closed, there is nothing to discard

@@ -118,7 +118,7 @@ func (s *Store) loadStaged() error {
 	})
 }
 
-// Stage implements Staging. If several transactions are required, the last one writes the note.
+// Stage implements storage.Staging. If several transactions are required, the last one writes the note.
 func (s *Store) Stage(writes []storage.Write, note []byte) error {
 	if err := s.checkRunning(); err != nil {
 		return err
@@ -208,7 +208,7 @@ func (s *Store) writeStagedRecord(txn *badger.Txn, r stagedRecord) error {
 	return txn.Set(r.key(), r.encode())
 }
 
-// Staged implements Staging.
+// Staged implements storage.Staging.
 func (s *Store) Staged() (note []byte, err error) {
 	if err := s.readers.err(); err != nil {
 		return nil, err
@@ -219,7 +219,7 @@ func (s *Store) Staged() (note []byte, err error) {
 	return nil, nil
 }
 
-// ScanStaged implements Staging.
+// ScanStaged implements storage.Staging.
 func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) error {
 	if err := s.readers.enter(); err != nil {
 		return err
@@ -229,7 +229,7 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	if !r.active {
 		return nil
 	}
-	pinned := s.Pin() // otherwise collect could delete values
+	pinned := s.Pin() // otherwise collectValues could delete values
 	defer s.Unpin(pinned)
 	txn := s.db.NewTransactionAt(newestVersion, false)
 	defer txn.Discard()
@@ -261,7 +261,7 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	return err
 }
 
-// DropStaged implements Staging. The keys will be deleted in small steps by later calls to Save.
+// DropStaged implements storage.Staging. The keys are deleted in small steps by later calls to Save.
 func (s *Store) DropStaged() error {
 	if err := s.checkRunning(); err != nil {
 		return err

@@ -19,19 +19,19 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// newestVersion is used to read the latest version of every key. We choose the versions (managed mode, see
-// versionOf), so that Badger doesn't have to keep track of running transactions.
+// newestVersion reads the latest version of every key. We choose the versions (managed mode, see versionOf), so that
+// Badger doesn't have to keep track of running transactions.
 const newestVersion = math.MaxUint64
 
-// logDirName is the folder with the log of groups.
+// logDirName is the directory with the log of groups.
 const logDirName = "log"
 
-// Store is the Store that is used in production. Use Open to create one.
+// Store is the storage.Store of production. Use Open to create one.
 type Store struct {
 	opts      Options
 	log       *segment.Log
 	db        *badger.DB
-	wal       walSyncer // of db
+	wal       walSyncer // syncs the commits of db
 	badgerLog *badgerLog
 	lock      *os.File
 	mark      *durableMark
@@ -56,15 +56,15 @@ type Store struct {
 	gaps             gapCache
 	readers          readerGate // for the goroutines that do not save
 
-	freeBytes func() (uint64, error) // a test makes a disk run full
+	freeBytes func() (uint64, error) // tests replace it to simulate a full disk
 	buffer    []byte                 // keys and values of one Save
-	record    []byte                 // likewise, the record of the log
-	entries   []badger.Entry         // likewise
+	record    []byte                 // the log record of one Save
+	entries   []badger.Entry         // the entries of one transaction
 
 	usage usageCache
 
 	keyRegistry  []byte // what Badger's file of that name holds, which never changes
-	scrubRetries int    // of a scrub
+	scrubRetries int    // see scrubRetriesDefault
 }
 
 var _ storage.Store = (*Store)(nil)
@@ -73,8 +73,8 @@ var _ storage.Store = (*Store)(nil)
 // checked. Groups checks the rest. A replica must not vote before it has read all groups.
 //
 // Open returns ErrEmpty if no replica has been created in the directory, and ErrForeign if it belongs to a different
-// one. It might also return ErrFormat, ErrDamaged, ErrRetired, ErrNoSpace, or an error of the operating system.
-// It reads every table and every key, so it takes time in proportion to the size of the database.
+// one. It may also return ErrFormat, ErrDamaged, ErrRetired, ErrNoSpace, or an error of the operating system. It reads
+// every table and every key, so it takes time in proportion to the size of the database.
 func Open(o Options) (*Store, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -109,8 +109,8 @@ func Open(o Options) (*Store, error) {
 }
 
 func (s *Store) start() error {
-	// This has to be checked after locking the directory, because it might just have been started for the first time or
-	// condemned by another process.
+	// This must be checked after locking the directory, because it may just have been started for the first time or
+	// retired by another process.
 	if err := checkNotRetired(s.opts.Dir); err != nil {
 		return err
 	}
@@ -227,8 +227,8 @@ func (s *Store) openBadger() error {
 	return nil
 }
 
-// initialize makes the first start of a replica durable. The identity has to be written last. If the process crashes
-// before that, the directory still counts as never started, and the next start will repeat all of this.
+// initialize makes the first start of a replica durable. The identity must be written last. If the process crashes
+// before that, the directory still counts as never started, and the next start repeats all of this.
 func (s *Store) initialize() error {
 	txn := s.db.NewTransactionAt(newestVersion, true)
 	defer txn.Discard()
@@ -272,17 +272,17 @@ func (s *Store) loadMeta() error {
 	return nil
 }
 
-// LastGroup implements Store.
+// LastGroup implements storage.Store.
 func (s *Store) LastGroup() uint64 { return s.lastGroup.Load() }
 
 // BatchBytesMax returns the maximum of Batch.Bytes, not counting the group, that can be saved in a single
 // transaction.
 func (s *Store) BatchBytesMax() int { return storage.BatchBytesMax(s.opts.MemTableBytes) }
 
-// Close implements Store. It waits for readers in other goroutines, whose next step will fail. Badger's memory tables
-// are flushed and the mark is moved to the last group, to ensure that a lost group will be noticed even if the store
-// was closed. If the store has failed before, nothing may be written any more. We just release it, and its memory is
-// freed when the process ends. Until then, Open may refuse the directory.
+// Close implements storage.Store. It waits for readers in other goroutines, whose next step fails. Badger's memory
+// tables are flushed and the mark is moved to the last group, so that a lost group is noticed even if the store was
+// closed. If the store has failed before, nothing may be written any more. We just release it, and its memory is freed
+// when the process ends. Until then, Open may refuse the directory.
 func (s *Store) Close() error {
 	if errors.Is(s.stopErr, storage.ErrClosed) {
 		return nil
@@ -331,14 +331,14 @@ func (s *Store) release() error {
 
 func (s *Store) checkRunning() error { return storage.StoppedError(s.stopErr) }
 
-// fail ensures that the store can no longer be used.
+// fail stops the store for good.
 func (s *Store) fail(err error) error {
 	s.stopErr = err
 	s.readers.close(err)
 	return err
 }
 
-// catchPanic is used for calls into Badger, because some kinds of damage cause a panic there.
+// catchPanic calls into Badger, and turns a panic into ErrDamaged, because some kinds of damage cause one.
 func catchPanic(action string, call func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {

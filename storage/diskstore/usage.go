@@ -9,8 +9,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// usageMaxAge is the maximum age of a reported disk usage. Every file needs a stat to measure it, so this should not
-// be done too often.
+// usageMaxAge is how long a measured disk usage is reused. Measuring takes a stat of every file.
 const usageMaxAge = time.Second
 
 type usageCache struct {
@@ -20,8 +19,8 @@ type usageCache struct {
 	free     atomic.Uint64 // each Save updates it, too
 }
 
-// Usage implements Store. The disk usage and the free space might be up to a second old. If they cannot be measured,
-// the last known values are returned.
+// Usage implements storage.Store. The disk usage and the free space may be up to a second old. If they cannot be
+// measured, the last known values are returned.
 func (s *Store) Usage() storage.Usage {
 	u := &s.usage
 	u.mu.Lock()

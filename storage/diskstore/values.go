@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// valuesDirName is the folder with the value log.
+// valuesDirName is the directory with the value log.
 const valuesDirName = "values"
 
 // largeBytesMin is the size from which a value is stored in the value log.
@@ -26,7 +26,7 @@ type valueLog struct {
 	log         *segment.Log
 	recordBytes int // a record does not grow beyond this size, unless a single value is larger
 
-	collectFrom segment.Position  // where collect continues
+	collectFrom segment.Position  // where collectValues continues
 	collected   []collectedPrefix // ascending; their segments are not deleted yet
 }
 
@@ -95,7 +95,7 @@ const (
 	entryHeaderBytes  = 2 + 4
 )
 
-// storedWrite is a write as it will be passed to Badger.
+// storedWrite is a write as it is passed to Badger.
 type storedWrite struct {
 	storage.Write
 	isPointer bool // Value is a pointer to the value
@@ -164,7 +164,7 @@ func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err err
 	return n, nil
 }
 
-// eachValue visits the values of a record. The place is the beginning of its body.
+// eachValue visits the values of a record. The location is the beginning of its body.
 func eachValue(at segment.Location, body []byte, visit func(storedKey []byte, p segment.Location, value []byte) error) error {
 	malformed := fmt.Errorf("%w: a record of the value log is malformed", storage.ErrDamaged)
 	if len(body) < recordHeaderBytes {
@@ -194,8 +194,8 @@ func eachValue(at segment.Location, body []byte, visit func(storedKey []byte, p 
 	return nil
 }
 
-// valueReader is used to read values of the state. The buffer is reused for each value from the value log, and the
-// file stays open until close is called.
+// valueReader reads values of the state. The buffer is reused for each value from the value log, and the file stays
+// open until close is called.
 type valueReader struct {
 	log         *segment.Log
 	buffer      []byte

@@ -28,8 +28,8 @@ func checkLive(b *Store) error {
 	return err
 }
 
-// TestValueLogStaysSmall overwrites and deletes large values, and restarts the store now and then. The value log
-// should not become much larger than required.
+// TestValueLogStaysSmall overwrites and deletes large values, and restarts the store now and then. The value log must
+// not become much larger than required.
 func TestValueLogStaysSmall(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 9))
 	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
@@ -126,8 +126,8 @@ func TestValueLogStaysSmallWithReaders(t *testing.T) {
 	}
 }
 
-// TestReleasedStateMakesRoom fills the disk with values that are only required for a held state. It should be
-// possible to delete them after the state has been released.
+// TestReleasedStateMakesRoom fills the disk with values that are only required for a held state. It must be possible to
+// delete them after the state has been released.
 func TestReleasedStateMakesRoom(t *testing.T) {
 	b := testStore(t, 0)
 	b.opts.FreeReserveBytes = 16 << 20
@@ -148,8 +148,8 @@ func TestReleasedStateMakesRoom(t *testing.T) {
 	}
 }
 
-// TestScanStagedWhileAdopting adopts the staged state while it is being scanned. Its old values might disappear then,
-// but this must not be reported as damage.
+// TestScanStagedWhileAdopting adopts the staged state while it is being scanned. Its old values may disappear then, but
+// this must not be reported as damage.
 func TestScanStagedWhileAdopting(t *testing.T) {
 	b := testStore(t, 0)
 	large := func(i int) storage.Write {

@@ -58,8 +58,8 @@ func (s *Store) checkAndRepairDir(started hasStarted) error {
 }
 
 // renameEmptyLogs renames empty logs, because Badger refuses to open them. They are left behind if the process is
-// killed right after creating them. If such a file has lost its content, this will be noticed because of the mark or
-// a missing number.
+// killed right after creating them. If such a file has lost its content, this is noticed because of the mark or a
+// missing number.
 func renameEmptyLogs(warn func(string, ...any), dir string) error {
 	return eachFile(dir, func(info os.FileInfo) error {
 		name := info.Name()
@@ -128,8 +128,8 @@ func eachFile(dir string, visit func(os.FileInfo) error) error {
 }
 
 // verifyTables verifies every table in Badger's manifest. Badger ignores tables with a damaged index, and treats a
-// damaged block as the end of its table. Without this check, keys might disappear, or old values might return,
-// without an error. It returns the highest version in the tables.
+// damaged block as the end of its table. Without this check, keys could disappear, or old values could return, without
+// an error. It returns the highest version in the tables.
 func verifyTables(o Options, log badger.Logger) (newest uint64, err error) {
 	manifest, err := readManifest(o, log)
 	if err != nil {

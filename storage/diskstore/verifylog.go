@@ -20,8 +20,8 @@ import (
 // missing records can be detected using the meta record. All older logs were synced before the newest one was
 // created, so it must be possible to read every record in them.
 
-// verifyLogs verifies the logs of the memory tables. Before a start, this has to be done before Badger truncates
-// them. It can also be used while Badger is writing to the newest log.
+// verifyLogs verifies the logs of the memory tables. Before a start, this must be done before Badger truncates them. It
+// can also be used while Badger is writing to the newest log.
 func verifyLogs(dir string) (v verifiedLogs, err error) {
 	names, err := listLogs(dir)
 	if err != nil {
@@ -112,8 +112,8 @@ func verifyLogHeaders(dir string) error {
 	})
 }
 
-// syncLogs syncs the logs. If the process was killed, they might contain records that have not been synced, and we
-// are going to rely on what we read.
+// syncLogs syncs the logs. If the process was killed, they may contain records that have not been synced, and we are
+// going to rely on what we read.
 func syncLogs(dir string) error {
 	names, err := listLogs(dir)
 	for i := 0; i < len(names) && err == nil; i++ {
@@ -157,7 +157,7 @@ type scannedLog struct {
 
 const (
 	logHeaderBytes  = 20     // the ID of the encryption key, and a salt
-	logTransaction  = 1 << 7 // is complete
+	logTransaction  = 1 << 7 // flag of the entry that completes a transaction
 	logVersionBytes = 8
 )
 

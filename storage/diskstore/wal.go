@@ -16,11 +16,11 @@ import (
 type walSyncer struct {
 	dir    string
 	number int      // of the log that Badger writes to
-	file   *os.File // this log
+	file   *os.File // the log with that number
 }
 
-// sync makes a commit durable and has to be called after each of them. Before Badger writes a transaction, it creates
-// the next log, whose number is higher by one. This ensures that the whole commit is in the newest log.
+// sync makes a commit durable and must be called after each of them. Before Badger writes a transaction, it creates the
+// next log, whose number is higher by one. Thus, the whole commit is in the newest log.
 func (w *walSyncer) sync() error {
 	next := w.number + 1
 	if w.file == nil {

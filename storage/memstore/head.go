@@ -18,20 +18,20 @@ func visitHeads(visit storage.HeadVisitor) func(key, value []byte) error {
 	}
 }
 
-// Head implements Heads.
+// Head implements storage.HeadReader.
 func (s *Store) Head(key []byte) ([]byte, int, bool, error) { return truncateToHead(s.Get(key)) }
 
-// ScanHeads implements Heads.
+// ScanHeads implements storage.HeadReader.
 func (s *Store) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	return s.Scan(from, to, visitHeads(visit))
 }
 
-// Head implements Heads.
+// Head implements storage.HeadReader.
 func (snap *snapshot) Head(key []byte) ([]byte, int, bool, error) {
 	return truncateToHead(snap.Get(key))
 }
 
-// ScanHeads implements Heads.
+// ScanHeads implements storage.HeadReader.
 func (snap *snapshot) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 	return snap.Scan(from, to, visitHeads(visit))
 }

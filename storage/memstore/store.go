@@ -14,19 +14,19 @@ import (
 	"github.com/epaxos/epaxos/storage/internal/retention"
 )
 
-// Options configures a Memory. Zero values mean the defaults.
+// Options configures a Store. Zero values mean the defaults.
 type Options struct {
-	// The method of the same name returns BatchBytesMax. The default is that of a Badger with default options.
+	// BatchBytesMax is what Store.BatchBytesMax returns. The default is that of package diskstore.
 	BatchBytesMax int
 	// SaveBytesMax is the size of the largest batch.
 	SaveBytesMax int
 }
 
-// Store is a deterministic Store without a disk, which is used for simulations. It can also simulate crashes and
-// disk failures. In addition to Save, there is Begin, which writes a batch, and Sync, which makes it durable. This
-// allows a crash to happen in between. A batch cannot be read before Sync.
+// Store is a deterministic storage.Store without a disk, for simulations. It can also simulate crashes and disk
+// failures. In addition to Save, there is Begin, which writes a batch, and Sync, which makes it durable. This allows a
+// crash to happen in between. A batch cannot be read before Sync.
 //
-// Unless the documentation of Store says otherwise, only one goroutine should use a Memory.
+// Unless storage.Store says otherwise, only one goroutine may use a Store.
 type Store struct {
 	opts        Options
 	unsynced    []storage.Batch // written, not synced
@@ -40,7 +40,7 @@ type Store struct {
 	keys          []string   // keys of state, ascending
 	state         map[string][]byte
 	full          bool
-	sharedStopErr error // dead, for other goroutines
+	sharedStopErr error // stopErr, for other goroutines
 	retention     retention.Tracker
 	oldValues     []oldValue
 	staged        *stagedState // nil if nothing is staged
@@ -62,7 +62,7 @@ func New(o Options) *Store {
 // BatchBytesMax returns the size up to which a store on disk would save a batch in one transaction.
 func (s *Store) BatchBytesMax() int { return s.opts.BatchBytesMax }
 
-// Save implements Store.
+// Save implements storage.Store.
 func (s *Store) Save(batch storage.Batch) error {
 	if err := s.Begin(batch); err != nil {
 		return err
@@ -107,7 +107,7 @@ func (s *Store) checkSpace() error {
 	return nil
 }
 
-// fail ensures that all later calls will fail.
+// fail stops the store for good.
 func (s *Store) fail(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -159,7 +159,7 @@ func (s *Store) write(number uint64, w storage.Write) {
 	}
 }
 
-// Get implements Store.
+// Get implements storage.Store.
 func (s *Store) Get(key []byte) (value []byte, found bool, err error) {
 	if err := s.checkRunning(); err != nil {
 		return nil, false, err
@@ -168,7 +168,7 @@ func (s *Store) Get(key []byte) (value []byte, found bool, err error) {
 	return bytes.Clone(value), found, nil
 }
 
-// Scan implements Store.
+// Scan implements storage.Store.
 func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error {
 	if err := s.checkRunning(); err != nil {
 		return err
@@ -185,7 +185,7 @@ func (s *Store) Scan(from, to []byte, visit func(key, value []byte) error) error
 	return nil
 }
 
-// Checksum implements Store. It reads the whole state.
+// Checksum implements storage.Store. It reads the whole state.
 func (s *Store) Checksum() (checksum uint64) {
 	for _, key := range s.keys {
 		checksum += storage.EntryHash([]byte(key), s.state[key])
@@ -193,7 +193,7 @@ func (s *Store) Checksum() (checksum uint64) {
 	return checksum
 }
 
-// Groups implements Store.
+// Groups implements storage.Store.
 func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
 	if err := s.checkRunning(); err != nil {
 		return err
@@ -210,7 +210,7 @@ func (s *Store) Groups(visit func(number uint64, group []byte) error) error {
 	return nil
 }
 
-// LastGroup implements Store.
+// LastGroup implements storage.Store.
 func (s *Store) LastGroup() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -219,7 +219,7 @@ func (s *Store) LastGroup() uint64 {
 
 func (s *Store) lastGroup() uint64 { return s.first + uint64(len(s.groups)) - 1 }
 
-// Usage implements Store. Sizes do not include any overhead, and the free space is either unlimited or 0.
+// Usage implements storage.Store. Sizes do not include any overhead, and the free space is either unlimited or 0.
 func (s *Store) Usage() storage.Usage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -236,15 +236,15 @@ func (s *Store) Usage() storage.Usage {
 	return s.retention.FillUsage(u)
 }
 
-// Close implements Store. Batches that were not synced are lost.
+// Close implements storage.Store. Batches that were not synced are lost.
 func (s *Store) Close() error {
 	_ = s.fail(storage.ErrClosed)
 	return nil
 }
 
-// Crash simulates a crash of the process, and returns the store that will be found after a restart. It contains the
-// data that was synced. If keepUnsynced is true, it also contains what was only written, since both can happen. The
-// store might still be damaged or full. From now on, the old store returns ErrClosed.
+// Crash simulates a crash of the process, and returns the store that is found after a restart. It contains the data
+// that was synced. If keepUnsynced is true, it also contains what was only written, since both can happen. The store
+// may still be damaged or full. From now on, the old store returns ErrClosed.
 func (s *Store) Crash(keepUnsynced bool) *Store {
 	if keepUnsynced {
 		s.applyUnsynced()
@@ -300,8 +300,7 @@ func (s *Store) SetFull(full bool) {
 	s.full = full
 }
 
-// Corrupt damages a group, so that Groups will return ErrDamaged when it reaches it. The damage remains after a
-// Crash.
+// Corrupt damages a group, so that Groups returns ErrDamaged when it reaches it. The damage remains after a Crash.
 func (s *Store) Corrupt(number uint64) { s.damaged[number] = true }
 
 func (s *Store) checkRunning() error { return storage.StoppedError(s.stopErr) }

@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// oldValue is the previous value of a key that a group wrote. It is used to compute earlier states.
+// oldValue is the previous value of a key that a group wrote. Earlier states are computed from these.
 type oldValue struct {
 	group uint64
 	key   string
@@ -31,7 +31,7 @@ func (s *Store) restart(held uint64) {
 	s.discardOldValues(s.retention.Floor())
 }
 
-// Changes implements Versions.
+// Changes implements storage.Versions.
 func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write) error) error {
 	writes, err := s.changes(since, at, after)
 	if err != nil {
@@ -89,7 +89,7 @@ type snapshot struct {
 	group uint64
 }
 
-// At implements Versions.
+// At implements storage.Versions.
 func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,7 +102,7 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	return &snapshot{store: s, group: group}, nil
 }
 
-// Get implements Past.
+// Get implements storage.Snapshot.
 func (snap *snapshot) Get(key []byte) (value []byte, found bool, err error) {
 	s := snap.store
 	s.mu.Lock()
@@ -123,7 +123,7 @@ func (snap *snapshot) Get(key []byte) (value []byte, found bool, err error) {
 	return bytes.Clone(value), found, nil
 }
 
-// Scan implements Past.
+// Scan implements storage.Snapshot.
 func (snap *snapshot) Scan(from, to []byte, visit func(key, value []byte) error) error {
 	return snap.store.Changes(0, snap.group, nil, func(w storage.Write) error {
 		if bytes.Compare(w.Key, from) < 0 || to != nil && bytes.Compare(w.Key, to) >= 0 {
@@ -133,20 +133,20 @@ func (snap *snapshot) Scan(from, to []byte, visit func(key, value []byte) error)
 	})
 }
 
-// Close implements Past.
+// Close implements storage.Snapshot.
 func (snap *snapshot) Close() { snap.store.Unpin(snap.group) }
 
-// Pin implements Versions.
+// Pin implements storage.Versions.
 func (s *Store) Pin() (group uint64) { return s.retention.Pin() }
 
-// Unpin implements Versions.
+// Unpin implements storage.Versions.
 func (s *Store) Unpin(group uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.discardOldValues(s.retention.Unpin(group))
 }
 
-// Held implements Versions.
+// Held implements storage.Versions.
 func (s *Store) Held() (group uint64) { return s.retention.Held() }
 
 // stagedState is a staged state.
@@ -164,7 +164,7 @@ func (s *stagedState) clone() *stagedState {
 	return c
 }
 
-// Stage implements Staging. The writes are durable as soon as it returns.
+// Stage implements storage.Staging. The writes are durable as soon as it returns.
 func (s *Store) Stage(writes []storage.Write, note []byte) error {
 	if err := s.checkRunning(); err != nil {
 		return err
@@ -197,7 +197,7 @@ func (s *Store) Stage(writes []storage.Write, note []byte) error {
 	return nil
 }
 
-// Staged implements Staging.
+// Staged implements storage.Staging.
 func (s *Store) Staged() (note []byte, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,7 +207,7 @@ func (s *Store) Staged() (note []byte, err error) {
 	return append([]byte{}, s.staged.note...), nil
 }
 
-// ScanStaged implements Staging.
+// ScanStaged implements storage.Staging.
 func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) error {
 	s.mu.Lock()
 	var writes []storage.Write
@@ -227,7 +227,7 @@ func (s *Store) ScanStaged(after []byte, visit func(key, value []byte) error) er
 	return err
 }
 
-// DropStaged implements Staging.
+// DropStaged implements storage.Staging.
 func (s *Store) DropStaged() error {
 	if err := s.checkRunning(); err != nil {
 		return err
@@ -238,7 +238,7 @@ func (s *Store) DropStaged() error {
 	return nil
 }
 
-// Scrub implements Store.
+// Scrub implements storage.Store.
 func (s *Store) Scrub(from storage.ScrubPosition, budget int) (next storage.ScrubPosition, done bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -46,8 +46,8 @@ func (i dirImage) restore(t testing.TB, dir string) {
 	}
 }
 
-// simulatePowerLoss returns a directory as it might be after a power failure between i and after. Each of the changed sectors
-// might have been written or not, and names might be missing if they are not required for a record yet.
+// simulatePowerLoss returns a directory as it may be after a power failure between i and after. Each of the changed
+// sectors may have been written or not, and names may be missing if they are not required for a record yet.
 func (i dirImage) simulatePowerLoss(random *rand.Rand, after dirImage) dirImage {
 	torn := maps.Clone(after)
 	keep := random.Float64() // the part of the sectors that reached the disk

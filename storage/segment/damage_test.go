@@ -12,9 +12,9 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// TestDamageIsDetected changes the files of a log in many ways. Open or Read should report this, unless no record is affected.
-// If the caller doesn't know which record was durable, the last record might also be mistaken for one that was being
-// written.
+// TestDamageIsDetected changes the files of a log in many ways. Open or Read must report this, unless no record is
+// affected. If the caller doesn't know which record was durable, the last record may also be mistaken for one that was
+// being written.
 func TestDamageIsDetected(t *testing.T) {
 	const first, last = 101, 190
 	logs := make([]dirImage, 2)

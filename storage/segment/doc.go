@@ -1,7 +1,7 @@
 // Package segment stores a log in preallocated, append-only files.
 //
 // A log is a sequence of records with the numbers 1, 2, 3 and so on. Append writes one record and syncs it with a
-// single fdatasync. After a crash, all acknowledged records will be there, and at most one more.
+// single fdatasync. After a crash, all acknowledged records are there, and at most one more.
 //
 // # Files
 //
@@ -9,9 +9,9 @@
 // record never spans two segments. If it doesn't fit, it becomes the first record of the next segment, which is
 // larger if required.
 //
-// A sync is only fast if no metadata of the file system has to be written. To ensure this, each segment is filled
-// with zeros before it is used, or an old segment is renamed, which will then contain records with smaller numbers.
-// There is always one such spare segment after the last one. A goroutine prepares it.
+// A sync is only fast if no metadata of the file system must be written. Therefore, each segment is filled with zeros
+// before it is used, or an old segment is renamed, which then contains records with smaller numbers. There is always
+// one such spare segment after the last one. A goroutine prepares it.
 //
 // # Records
 //
@@ -30,14 +30,13 @@
 //
 // # The end of the log
 //
-// Record n+1 will not be written until record n is durable. If record n is invalid, but there is a header with a
-// larger number after it, record n must have been damaged. Otherwise, it was being written when the process or the
-// machine stopped, and the log ends before it. Damage to the very last record looks the same. To detect it, the
-// caller needs to remember elsewhere which record was durable, and pass this number to Open.
+// Record n+1 is not written until record n is durable. If record n is invalid, but there is a header with a larger
+// number after it, record n must have been damaged. Otherwise, it was being written when the process or the machine
+// stopped, and the log ends before it. Damage to the very last record looks the same. To detect it, the caller must
+// remember elsewhere which record was durable, and pass this number to Open.
 //
-// A body can contain any bytes, even copies of headers. The identity should therefore contain a random part that is
-// not known to anyone who can choose a body. Otherwise, they might be able to make a record that was being written
-// look like damage.
+// A body can contain any bytes, even copies of headers. The identity must therefore contain a random part that is not
+// known to anyone who can choose a body. Otherwise, they could make a record that was being written look like damage.
 //
 // Like SQLite and PostgreSQL, we assume that an interrupted write does not change other bytes of its sector.
 package segment

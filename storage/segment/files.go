@@ -11,7 +11,7 @@ import (
 
 // segment describes one file.
 type segment struct {
-	sequence uint64 // its name
+	sequence uint64 // the number in its file name
 	first    uint64 // number of the first record, or 0 if the file contains no valid header at its beginning
 	size     int64
 }
@@ -63,8 +63,8 @@ func (l *Log) makeSpare(sequence uint64, unused *segment) spareSegment {
 	return s
 }
 
-// preallocate appends zeros until the file has a size, or deletes it. It syncs often, to ensure that there is no long queue
-// on the disk when Append needs to sync.
+// preallocate appends zeros until the file has a size, or deletes it. It syncs often, so that there is no long queue on
+// the disk when Append needs to sync.
 func (s *spareSegment) preallocate(size int64, sparse bool) {
 	if sparse && s.size < size {
 		s.err = s.file.Truncate(size)
@@ -81,8 +81,8 @@ func (s *spareSegment) preallocate(size int64, sparse bool) {
 	}
 }
 
-// rotate continues the log in the next segment, which will have enough space for a record of this size. If the disk
-// is full, nothing is changed.
+// rotate continues the log in the next segment, which has enough space for a record of this size. If the disk is full,
+// nothing is changed.
 func (l *Log) rotate(size int64) error {
 	s := <-l.spare
 	if isNoSpace(s.err) { // there may be room in the meantime
@@ -112,8 +112,8 @@ func (l *Log) rotate(size int64) error {
 	return nil
 }
 
-// unusedMax is the number of old segments to be kept for reuse. If several segments are dropped at once, the same
-// number of new ones will be needed soon.
+// unusedMax is the number of old segments to be kept for reuse. If several segments are dropped at once, as many new
+// ones are needed soon.
 const unusedMax = 4
 
 // discard deletes segments, but keeps some of them for reuse.

@@ -10,8 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestFullDisk fills a real file system. Append should fail without consequences, and succeed when there is space
-// again.
+// TestFullDisk fills a real file system. Append must fail without consequences, and succeed when there is space again.
 func TestFullDisk(t *testing.T) {
 	mount := t.TempDir()
 	if err := unix.Mount("tmpfs", mount, "tmpfs", 0, "size=1m"); err != nil {
@@ -61,9 +60,9 @@ func TestFullDisk(t *testing.T) {
 	mustCheck(t, open(t, o, first, last), first, last)
 }
 
-// TestFullDiskWithinAppend uses a sparse copy of a log, so the disk can be full even though the segment is long
-// enough. A part of the record might then be written. This must be reported as a final error by Append, unless
-// Options.Sparse is set.
+// TestFullDiskWithinAppend uses a sparse copy of a log, so the disk can be full even though the segment is long enough.
+// A part of the record may then be written. This must be reported as a final error by Append, unless Options.Sparse is
+// set.
 func TestFullDiskWithinAppend(t *testing.T) {
 	for _, sparse := range []bool{false, true} {
 		t.Run(fmt.Sprint("sparse=", sparse), func(t *testing.T) { testFullDiskWithinAppend(t, sparse) })

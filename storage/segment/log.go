@@ -16,7 +16,7 @@ var ErrDamaged = errors.New("the log is damaged")
 type Options struct {
 	Dir string // contains only the log
 
-	// Identity is used to distinguish this log from other logs. Records with a different identity will not be accepted.
+	// Identity distinguishes this log from other logs. Records with a different identity are rejected.
 	Identity []byte
 
 	// SegmentBytes is the size of a segment. The default is 16 MiB. It can be changed whenever the log is opened.
@@ -31,7 +31,7 @@ type Options struct {
 // any goroutine at any time before Close.
 type Log struct {
 	options  Options
-	identity uint64 // its sum
+	identity uint64 // the checksum of Options.Identity
 
 	file       *os.File          // the last segment
 	lastOffset int64             // where the last record is in this file
@@ -81,8 +81,8 @@ func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
 	return h.number, nil
 }
 
-// Reserve allocates space for a record with a body of this size. It ensures that the next Append with such a body
-// will not fail because of a full disk, unless the segments are sparse.
+// Reserve allocates space for a record with a body of this size. The next Append with such a body cannot fail because
+// of a full disk, unless the segments are sparse.
 func (l *Log) Reserve(length int64) error {
 	if l.stopErr != nil {
 		return l.stopErr
@@ -112,8 +112,8 @@ func (l *Log) writeBody(body [][]byte) error {
 	return nil
 }
 
-// writeHeader makes a record durable. The header has to be written last, to ensure that a crash of the process does
-// not leave a partial record.
+// writeHeader makes a record durable. The header must be written last, so that a crash of the process does not leave a
+// partial record.
 func (l *Log) writeHeader(h *header, body [][]byte) error {
 	if _, err := l.file.WriteAt(h.encode(l.identity, body), l.end.offset); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (l *Log) writeHeader(h *header, body [][]byte) error {
 	return SyncData(l.file)
 }
 
-// Location is a position in the log. It is valid until the record is dropped.
+// Location is the address of a byte in the log. It is valid until the record is dropped.
 type Location struct {
 	Segment uint64 // its file
 	Offset  int64
@@ -131,8 +131,8 @@ type Location struct {
 // before the first record.
 func (l *Log) LastLocation() Location { return Location{l.end.sequence, l.lastOffset + headerBytes} }
 
-// OpenSegment opens the file of a place for reading. If the segment has been dropped, the error wraps os.ErrNotExist,
-// or the file contains something else. This is also possible if the file was opened before.
+// OpenSegment opens the file of a location for reading. If the segment has been dropped, the error wraps
+// os.ErrNotExist, or the file contains something else. This is also possible if the file was opened before.
 func (l *Log) OpenSegment(p Location) (*os.File, error) {
 	file, err := os.Open(l.path(p.Segment))
 	if err != nil {
@@ -155,8 +155,8 @@ func (l *Log) RemoveLast() error {
 	return l.load(first, last-1)
 }
 
-// Drop should be called when the records before first are no longer needed. Segments that only contain such records
-// will be deleted or reused. The last record is always kept, so that its number isn't lost.
+// Drop releases the records before first. Segments that only contain such records are deleted or reused. The last
+// record is always kept, so that its number isn't lost.
 func (l *Log) Drop(first uint64) error {
 	if l.stopErr != nil {
 		return l.stopErr

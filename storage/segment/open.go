@@ -47,10 +47,10 @@ func Create(o Options) (*Log, error) {
 	return l, err
 }
 
-// Open opens a log after checking the last segment. Read will check the other ones.
+// Open opens a log after checking the last segment. Read checks the other ones.
 //
-// first should be the argument of the last Drop, or 0 if there was none. known should be the newest record that is
-// known to be durable, or 0. If one of the records from first to known is missing, ErrDamaged is returned.
+// first must be the argument of the last Drop, or 0 if there was none. durable must be the newest record that is known
+// to be durable, or 0. If one of the records from first to durable is missing, ErrDamaged is returned.
 func Open(o Options, first, durable uint64) (*Log, error) {
 	l := newLog(o)
 	if err := l.load(first, durable); err != nil {
@@ -94,7 +94,7 @@ func (l *Log) load(first, durable uint64) error {
 	if err := l.discard(segments[:begin]); err != nil {
 		return err
 	}
-	for _, s := range segments[tail+1:] { // the log will need their names
+	for _, s := range segments[tail+1:] { // the log reuses their names
 		if err := os.Remove(l.path(s.sequence)); err != nil {
 			return fmt.Errorf("segment: %w", err)
 		}
@@ -102,7 +102,7 @@ func (l *Log) load(first, durable uint64) error {
 	if l.file, err = os.OpenFile(l.path(l.end.sequence), os.O_RDWR, 0); err != nil {
 		return fmt.Errorf("segment: %w", err)
 	}
-	// If the process was killed during Append, the last record might only be in memory.
+	// If the process was killed during Append, the last record may only be in memory.
 	if err := SyncData(l.file); err != nil {
 		return errors.Join(fmt.Errorf("segment: sync the last segment: %w", err), l.file.Close())
 	}

@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// Position is used to continue a Scrub. The zero value is the beginning.
+// Position is where a Scrub continues. The zero value is the beginning.
 type Position struct {
 	number      uint64 // of the next record
 	sequence    uint64 // of its segment
@@ -19,8 +19,7 @@ type Position struct {
 // ErrDamaged is returned if a record is missing or has been changed. The body is only valid during the call. If visit
 // returns an error, Read stops and returns it.
 //
-// Records can be appended and dropped during the call. If a record is dropped before it has been read, it will be
-// skipped.
+// Records can be appended and dropped during the call. If a record is dropped before it has been read, it is skipped.
 func (l *Log) Read(from uint64, visit func(number uint64, body []byte) error) error {
 	return l.ReadTagged(from, func(number, _ uint64, body []byte) error { return visit(number, body) })
 }
@@ -43,8 +42,8 @@ func (l *Log) ReadTagged(from uint64, visit func(number, tag uint64, body []byte
 }
 
 // Scrub is like Read, but only reads about this many bytes. It returns where to continue and whether the end has been
-// reached. The data might come from the cache of the operating system instead of the disk. visit receives the
-// beginning of the body as well.
+// reached. The data may come from the cache of the operating system instead of the disk. visit receives the beginning
+// of the body as well.
 func (l *Log) Scrub(from Position, bytes int64, visit func(at Location, body []byte) error) (Position, bool, error) {
 	return l.read(from, bytes, func(r *reader) error { return visit(Location{r.sequence, r.start + headerBytes}, r.body) })
 }
@@ -87,7 +86,7 @@ func (l *Log) locate(number uint64) (s segment, end, last uint64) {
 	return l.segments[i], end, l.end.number - 1
 }
 
-// readSegment reads up to the record end. If whole is false, the next record is missing or has been changed.
+// readSegment reads up to the record end. If intact is false, the next record is missing or has been changed.
 func (l *Log) readSegment(
 	at Position, end uint64, bytes int64, visit func(*reader) error,
 ) (next Position, intact bool, err error) {

@@ -115,7 +115,7 @@ func (r *reader) isNextRecord(p Position) bool {
 	return r.number == p.number && (r.previousSum == p.previousSum || p.previousSum == 0)
 }
 
-// next reads the next record. If whole is true, the record is complete and continues the log, and its body is valid
+// next reads the next record. If intact is true, the record is complete and continues the log, and its body is valid
 // until the next call.
 func (r *reader) next(p Position) (intact bool, err error) {
 	if err := r.readHeader(); err != nil {
@@ -141,8 +141,8 @@ func (r *reader) read(b []byte) error {
 	return nil
 }
 
-// findLaterRecord searches the file for a header with a number above the given one, starting at an offset. It returns this
-// number, or 0 if there is none. Each position that might be the beginning of a record is tried.
+// findLaterRecord searches the file for a header with a number above the given one, starting at an offset. It returns
+// this number, or 0 if there is none. Each position that may be the beginning of a record is tried.
 func (r *reader) findLaterRecord(from int64, above uint64) (uint64, error) {
 	b := make([]byte, bufferBytes)
 	for ; from < r.size; from += bufferBytes - headerBytes {

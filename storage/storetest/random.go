@@ -88,7 +88,7 @@ func (m *versionsModel) check(t *testing.T, s storage.Store) {
 			if since == 0 || since > at {
 				continue
 			}
-			// A write might not change the value. To find out whether the changes are complete, we have to apply them.
+			// A write may not change the value. To find out whether the changes are complete, we have to apply them.
 			applied := maps.Clone(m.states[since])
 			err := s.Changes(since, at, nil, func(w storage.Write) error {
 				if w.Delete {
@@ -140,7 +140,7 @@ func (m *versionsModel) checkSnapshot(t *testing.T, p openSnapshot) {
 	wantStrings(t, fmt.Sprint("violation of durability: read as of ", p.group, ", ", err), sortedPairs(scanned), sortedPairs(want)...)
 }
 
-// releasePins removes the data that should not survive the end of a process.
+// releasePins removes the data that does not survive the end of a process.
 func (m *versionsModel) releasePins() {
 	for _, p := range m.snapshots {
 		p.Close()

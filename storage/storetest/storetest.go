@@ -1,4 +1,4 @@
-// Package storetest contains the tests that every storage.Store has to pass.
+// Package storetest contains the tests that every storage.Store must pass.
 package storetest
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Factory is used to create the stores of a test. All of its functions use the same data directory.
+// Factory creates the stores of a test. All of its functions use the same data directory.
 type Factory struct {
 	// Open opens the directory for the first time.
 	Open func(t *testing.T) storage.Store

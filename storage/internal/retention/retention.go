@@ -11,8 +11,8 @@ import (
 )
 
 // Tracker keeps track of the earlier states that must remain readable. The floor is the oldest group with a state that
-// can still be read. A compaction might already have deleted values that were replaced before the floor. Thus, the
-// floor never decreases, and only states above it can be held or pinned.
+// can still be read. A compaction may already have deleted values that were replaced before the floor. Thus, the floor
+// never decreases, and only states above it can be held or pinned.
 type Tracker struct {
 	mu        sync.Mutex
 	last      uint64 // the newest group
@@ -31,7 +31,7 @@ type pinCount struct {
 	count int
 }
 
-// Restore initializes holds after a start. States before the held one might be gone.
+// Restore initializes the tracker after a start. States before the held one may be gone.
 func (t *Tracker) Restore(last, held uint64, generation byte) {
 	t.last, t.held, t.generation = last, held, generation
 	t.raiseFloor()
@@ -141,8 +141,8 @@ func (t *Tracker) findPin(group uint64) (at int, found bool) {
 	return slices.BinarySearchFunc(t.pins, group, func(p pinCount, group uint64) int { return cmp.Compare(p.group, group) })
 }
 
-// CheckAvailable returns an error if a pinned state is no longer available, because another state has been adopted. It should
-// be called after reading. If it returns nil, the result was correct.
+// CheckAvailable returns an error if a pinned state is no longer available, because another state has been adopted. A
+// reader must call it after reading. If it returns nil, the result was correct.
 func (t *Tracker) CheckAvailable(group uint64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
