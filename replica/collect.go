@@ -39,7 +39,7 @@ func (n *Node) collect() error {
 	c := &n.collector
 	if c.next == "" {
 		c.due = c.due || n.state.TombstonesWritten()-c.buried >= uint64(n.config.TombstonesMax)
-		if !c.due || n.now < c.begins || n.rank() > 0 {
+		if !c.due || n.now < c.begins || n.peers.rank() > 0 {
 			return nil
 		}
 		c.due, c.buried, c.count, c.most = false, n.state.TombstonesWritten(), 0, nil

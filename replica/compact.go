@@ -59,7 +59,6 @@ type compactor struct {
 	segments []segment           // the last one can still grow
 	pending  epaxos.Dependencies // highest slots of the records that are not in a group yet
 	bytes    int
-	replayed int // size of the group that we are replaying
 	plan     *plan
 }
 

@@ -47,8 +47,8 @@ func (n *Node) compare() error {
 		return nil // the reports must leave before this replica can stop
 	}
 	// Each snapshot postpones the next one everywhere, so only the first live voter proposes as a rule.
-	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.rank())*period/4
-	if n.now >= due && n.together == n.now && n.takesWork() == nil {
+	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.rank())*period/4
+	if n.now >= due && n.peers.quorumSeenAt == n.now && n.takesWork() == nil {
 		n.core.Cancel(c.proposed)
 		c.proposed, c.proposedAt = n.nextOwn(), n.now
 		control := wire.Control{Kind: wire.ControlSnapshot, TTL: 1}

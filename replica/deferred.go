@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/share"
 )
@@ -15,6 +16,8 @@ const DeferredBudgets = 4
 // deferredRequests holds the requests that need a larger budget, from their deferral until they are executed again
 // (rule X12). Their budgets bound the work that is committed and not executed, and thus how long other commands wait.
 type deferredRequests struct {
+	machine    execution.StateMachine
+	budgetMax  int // of one request
 	byProposal map[epaxos.ProposalID]*deferredRequest
 	waiting    []*deferredRequest // oldest first; some may have been removed from byProposal
 	inFlight   *share.Pool        // budgets in bytes
@@ -29,8 +32,9 @@ type deferredRequest struct {
 	proposed  bool // the core has it
 }
 
-func newDeferredRequests(b state.Budgets) deferredRequests {
+func newDeferredRequests(machine execution.StateMachine, b state.Budgets) deferredRequests {
 	return deferredRequests{
+		machine: machine, budgetMax: b.Max,
 		byProposal: map[epaxos.ProposalID]*deferredRequest{}, inFlight: share.NewPool(DeferredBudgets * b.Max),
 	}
 }
@@ -72,26 +76,25 @@ func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {
 	return answers
 }
 
-// deferRequest queues the i-th request of an executed command for another attempt.
-func (n *Node) deferRequest(id epaxos.ProposalID, c *epaxos.Command, i, budget int) {
+// add queues the i-th request of an executed command for another attempt.
+func (d *deferredRequests) add(id epaxos.ProposalID, c *epaxos.Command, i, budget int) {
 	r := &deferredRequest{proposal: id, request: c.Requests[i], footprint: c.Footprint}
 	r.request.Budget = uint64(budget)
 	if len(c.Requests) > 1 { // it must not interfere with the keys of the other requests
-		r.footprint = n.footprintOf(&r.request)
+		r.footprint = d.footprintOf(&r.request)
 	}
 	// A scan also spends time on deleted keys, which no budget can count.
 	scans := func(a epaxos.Access) bool { return a.Range && a.Space == epaxos.SpaceState }
 	if r.weight = budget; slices.ContainsFunc(r.footprint, scans) {
-		r.weight = n.config.Budgets.Max
+		r.weight = d.budgetMax
 	}
-	d := &n.deferred
 	d.byProposal[id], d.waiting, d.due = r, append(d.waiting, r), true
 }
 
 // footprintOf returns the footprint of a deferred request.
-func (n *Node) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
+func (d *deferredRequests) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
 	if r.Session.IsZero() || r.Number != 0 { // otherwise it only uses the session, or it would not have shared a command
-		f, _ = n.config.Machine.Footprint(r.Payload) // it is pure, and has accepted this payload before
+		f, _ = d.machine.Footprint(r.Payload) // it is pure, and has accepted this payload before
 	}
 	if !r.Session.IsZero() {
 		f = state.SessionFootprint(r, f)

@@ -16,22 +16,22 @@ const (
 	earlyBytesMax = 4 << 20
 )
 
-// keepEarly keeps a message until this replica begins the next epoch. Messages of later epochs are dropped, because a
+// add keeps a message until this replica begins the next epoch. Messages of later epochs are dropped, because a
 // replica that is so far behind will need a new state anyway.
-func (n *Node) keepEarly(p *peer, m epaxos.Message) {
-	w, e := &n.early, epaxos.EpochOf(m)
-	if e != n.members.Epoch+1 {
+func (b *early) add(current epaxos.Epoch, envelope epaxos.Envelope) {
+	e := epaxos.EpochOf(envelope.Message)
+	if e != current+1 {
 		return
 	}
-	if w.epoch != e {
-		*w = early{epoch: e}
+	if b.epoch != e {
+		*b = early{epoch: e}
 	}
-	size, asks := earlySize(m)
-	if !asks || len(w.messages) == earlyMax || w.bytes+size > earlyBytesMax {
+	size, asks := earlySize(envelope.Message)
+	if !asks || len(b.messages) == earlyMax || b.bytes+size > earlyBytesMax {
 		return
 	}
-	w.bytes += size
-	w.messages = append(w.messages, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
+	b.bytes += size
+	b.messages = append(b.messages, envelope)
 }
 
 // deliverEarly processes the messages that were received before this replica began the epoch.

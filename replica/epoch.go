@@ -125,9 +125,9 @@ func (n *Node) begin(members wire.Members) error {
 	if err := members.Validate(); err != nil {
 		return err
 	}
-	if members.Format < wire.FormatMin || members.Format > n.formatMax() {
+	if members.Format < wire.FormatMin || members.Format > n.config.FormatMax {
 		return fmt.Errorf("the cluster is at format level %d, but this version supports %d to %d: run one that supports "+
-			"it: %w", members.Format, wire.FormatMin, n.formatMax(), storage.ErrFormat)
+			"it: %w", members.Format, wire.FormatMin, n.config.FormatMax, storage.ErrFormat)
 	}
 	e := epoch{
 		members: members, membership: members.Membership(), since: n.now, led: map[epaxos.InstanceID]epaxos.Led{},
@@ -274,9 +274,9 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 }
 
 // stateEpoch returns the epoch of the applied state, or 0 if there is none yet.
-func (n *Node) stateEpoch() epaxos.Epoch {
-	if n.role == Joining {
+func (e *epoch) stateEpoch() epaxos.Epoch {
+	if e.role == Joining {
 		return 0
 	}
-	return n.members.Epoch
+	return e.members.Epoch
 }

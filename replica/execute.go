@@ -195,7 +195,7 @@ func (n *Node) answer(v *graph.Vertex, results []state.Result, answers []Answer)
 			n.deferred.remove(proposal)
 		}
 		if results != nil && results[i].Status == state.Deferred {
-			n.deferRequest(proposal, v.Command, i, results[i].NextBudget)
+			n.deferred.add(proposal, v.Command, i, results[i].NextBudget)
 			continue
 		}
 		if proposal&ownProposal != 0 {

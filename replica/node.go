@@ -67,7 +67,6 @@ type Node struct {
 	receiver  receiver
 
 	peers    peers
-	together time.Duration // when we could last reach a quorum of the epoch
 	position wire.Position // our last signed position
 	admitted bool          // probation is over
 }
@@ -114,20 +113,6 @@ func (n *Node) operate(id epaxos.SessionID, op wire.SessionOp) bool {
 func (n *Node) proposeControl(c *wire.Control) (id epaxos.ProposalID, ok bool) {
 	id, request := n.nextOwn(), epaxos.Request{Payload: wire.AppendControl(nil, c)}
 	return id, n.Propose(n.now, id, request, c.Footprint()) == nil
-}
-
-// rank returns the number of live voters before this one. Voters use it to take turns at work that only one of them
-// has to do.
-func (n *Node) rank() (rank int) {
-	for _, id := range n.membership.Voters {
-		if id == n.config.ID {
-			break
-		}
-		if p := n.peers.find(id); p != nil && !p.suspected {
-			rank++
-		}
-	}
-	return rank
 }
 
 // takesWork returns nil if requests are being accepted, or the reason why they are not.
@@ -199,7 +184,8 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 	switch {
 	case !n.admitted:
 	case e > n.members.Epoch:
-		n.keepEarly(p, m) // we do not respond: the peer reports its epoch when it receives our next message
+		// We do not respond: the peer reports its epoch when it receives our next message.
+		n.early.add(n.members.Epoch, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
 	case n.next != nil:
 	case e > 0 && e < n.members.Epoch:
 		n.answerEnded(p, m)
@@ -225,11 +211,11 @@ func (n *Node) Tick(now time.Duration) {
 	if n.noRoom != nil {
 		return
 	}
-	n.trackQuorum()
+	n.peers.trackQuorum(n.now, n.role == Joining)
 	n.snapshots.Expire(n.now)
 	n.releaseFormer()
 	n.sender.releaseRecipients(n.now, false)
-	n.tickReceiver()
+	n.receiver.tickReceiver(n.now)
 	if !n.admitted || n.next != nil {
 		return
 	}
@@ -240,14 +226,14 @@ func (n *Node) Tick(now time.Duration) {
 		}
 		n.core.Tick(n.now)
 		n.deferred.due = true // the queue of the core may have room again
-		n.sessions.ProposeExpiry(n.now, n.rank(), n.operate)
+		n.sessions.ProposeExpiry(n.now, n.peers.rank(), n.operate)
 		if err := n.compare(); err != nil {
 			n.fault = err
 		}
 		if err := n.collect(); err != nil {
 			n.fault = fmt.Errorf("collect what is left of deleted keys: %w", err)
 		}
-		if err := n.timers.ProposeExpiry(n.now, n.state, n.rank(), n.proposeControl); err != nil {
+		if err := n.timers.ProposeExpiry(n.now, n.state, n.peers.rank(), n.proposeControl); err != nil {
 			n.fault = fmt.Errorf("read the timers of keys: %w", err)
 		}
 	}

@@ -36,8 +36,11 @@ type peers struct {
 	changed int // how often all has changed
 
 	self   epaxos.ReplicaID
-	epoch  epaxos.Epoch // of this replica
-	quorum int          // in this epoch
+	epoch  epaxos.Epoch       // of this replica
+	voters []epaxos.ReplicaID // in this epoch
+	quorum int                // in this epoch
+
+	quorumSeenAt time.Duration // when we could last reach a quorum of the epoch
 }
 
 func (ps *peers) find(id epaxos.ReplicaID) *peer {
@@ -53,7 +56,7 @@ func (ps *peers) find(id epaxos.ReplicaID) *peer {
 // not have learned yet that it has ended. Newcomers that are ahead of us are kept as well.
 func (ps *peers) begin(members *wire.Members, m *epaxos.Membership) {
 	before := ps.all
-	ps.all, ps.epoch, ps.quorum = nil, m.Epoch, m.SlowQuorum()
+	ps.all, ps.epoch, ps.voters, ps.quorum = nil, m.Epoch, m.Voters, m.SlowQuorum()
 	for _, one := range members.All() {
 		p := &peer{}
 		if i := slices.IndexFunc(before, func(p *peer) bool {
@@ -148,4 +151,32 @@ func (ps *peers) takePositions() []wire.Heard {
 		}
 	}
 	return heard
+}
+
+// rank returns the number of live voters before this one. Voters use it to take turns at work that only one of them
+// has to do.
+func (ps *peers) rank() (rank int) {
+	for _, id := range ps.voters {
+		if id == ps.self {
+			break
+		}
+		if p := ps.find(id); p != nil && !p.suspected {
+			rank++
+		}
+	}
+	return rank
+}
+
+// trackQuorum records the time if a quorum of the epoch can be reached. For a joining replica, any member is
+// sufficient.
+func (ps *peers) trackQuorum(now time.Duration, joining bool) {
+	up := 0
+	for _, p := range ps.all {
+		if p.Replica == ps.self && p.votes || p.member && p.greeted && !p.suspected && (p.votes || joining) {
+			up++
+		}
+	}
+	if up >= ps.quorum || up > 0 && joining {
+		ps.quorumSeenAt = now
+	}
 }

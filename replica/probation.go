@@ -15,16 +15,16 @@ import (
 // Position returns the end of this replica's log. All peers will remember it.
 func (n *Node) Position() wire.Position {
 	if last := n.config.Store.LastGroup(); n.position.Group != last {
-		n.position = wire.Position{Group: last, Seal: n.sealOf(last)}
+		n.position = wire.Position{Group: last, Seal: n.config.sealOf(last)}
 	}
 	return n.position
 }
 
 // sealOf signs a position of our log. Since this requires the key of this replica, a peer with a wrong position
 // cannot make us stop.
-func (n *Node) sealOf(group uint64) uint64 {
-	mac := hmac.New(sha256.New, n.config.Key[:])
-	mac.Write(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, n.config.Incarnation), group))
+func (c *Config) sealOf(group uint64) uint64 {
+	mac := hmac.New(sha256.New, c.Key[:])
+	mac.Write(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, c.Incarnation), group))
 	return binary.BigEndian.Uint64(mac.Sum(nil))
 }
 
@@ -32,7 +32,7 @@ func (n *Node) sealOf(group uint64) uint64 {
 func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 	hello := wire.Hello{
 		Cluster: n.config.Cluster, History: n.members.History, Replica: n.config.ID, Incarnation: n.config.Incarnation,
-		FormatMin: wire.FormatMin, FormatMax: n.formatMax(), Position: n.Position(),
+		FormatMin: wire.FormatMin, FormatMax: n.config.FormatMax, Position: n.Position(),
 	}
 	if n.role != Joining {
 		members := n.members // another goroutine encodes the hello
@@ -54,7 +54,7 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 		return err
 	}
 	last := n.config.Store.LastGroup()
-	if h.Heard.Group > last && h.Heard.Seal == n.sealOf(h.Heard.Group) {
+	if h.Heard.Group > last && h.Heard.Seal == n.config.sealOf(h.Heard.Group) {
 		n.fault = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
 			h.Replica, h.Heard.Group, last, ErrDataLost)
 	}
@@ -79,7 +79,7 @@ func (n *Node) meetNewcomer(h *wire.Hello) {
 	m := h.Members
 	if m == nil || m.Epoch <= n.stateEpoch() || h.Replica < n.members.NextReplica || n.peers.find(h.Replica) != nil ||
 		h.Cluster != n.config.Cluster || h.History != n.members.History || m.Validate() != nil ||
-		n.now-n.together < newcomerPatience {
+		n.now-n.peers.quorumSeenAt < newcomerPatience {
 		return
 	}
 	self, _, _ := m.Find(n.config.ID)
@@ -88,28 +88,6 @@ func (n *Node) meetNewcomer(h *wire.Hello) {
 		return
 	}
 	n.peers.add(&peer{Member: sender, newcomer: true})
-}
-
-// trackQuorum records the time if a quorum of the epoch can be reached. For a joining replica, any member is
-// sufficient.
-func (n *Node) trackQuorum() {
-	up := 0
-	for _, p := range n.peers.all {
-		if p.Replica == n.config.ID && p.votes || p.member && p.greeted && !p.suspected && (p.votes || n.role == Joining) {
-			up++
-		}
-	}
-	if up >= n.membership.SlowQuorum() || up > 0 && n.role == Joining {
-		n.together = n.now
-	}
-}
-
-// formatMax returns the highest format level that this replica supports.
-func (n *Node) formatMax() uint32 {
-	if n.config.FormatMax != 0 {
-		return n.config.FormatMax
-	}
-	return wire.Format
 }
 
 func (n *Node) acceptable(h *wire.Hello) error {
@@ -128,9 +106,9 @@ func (n *Node) acceptable(h *wire.Hello) error {
 	case h.PeerIncarnation != 0 && h.PeerIncarnation != n.config.Incarnation:
 		return fmt.Errorf("replica %d expects incarnation %x of this replica, which has %x: restore its own "+
 			"directory and configuration, or replace it", h.Replica, h.PeerIncarnation, n.config.Incarnation)
-	case h.FormatMin > n.formatMax() || h.FormatMax < wire.FormatMin:
+	case h.FormatMin > n.config.FormatMax || h.FormatMax < wire.FormatMin:
 		return fmt.Errorf("replica %d supports formats %d to %d, this one %d to %d: upgrade the older of the two",
-			h.Replica, h.FormatMin, h.FormatMax, wire.FormatMin, n.formatMax())
+			h.Replica, h.FormatMin, h.FormatMax, wire.FormatMin, n.config.FormatMax)
 	case n.role != Joining && (h.FormatMin > n.members.Format || h.FormatMax < n.members.Format):
 		return fmt.Errorf("replica %d supports format levels %d to %d, and the cluster is at level %d: run a version there "+
 			"that supports it", h.Replica, h.FormatMin, h.FormatMax, n.members.Format)
@@ -142,8 +120,8 @@ func (n *Node) acceptable(h *wire.Hello) error {
 
 // sameMembers returns an error if a peer has different voters or quorums in the same epoch. This can only happen in
 // the first epoch, because its members come from the configurations (rule M4).
-func (n *Node) sameMembers(h *wire.Hello) error {
-	own, its := n.members.Membership(), h.Members.Membership()
+func (e *epoch) sameMembers(h *wire.Hello) error {
+	own, its := e.members.Membership(), h.Members.Membership()
 	switch {
 	case !slices.Equal(own.Voters, its.Voters):
 		return fmt.Errorf("replica %d is configured with the voters %v, this one with %v: correct members in one of the "+
@@ -151,9 +129,9 @@ func (n *Node) sameMembers(h *wire.Hello) error {
 	case own.F != its.F || own.E != its.E:
 		return fmt.Errorf("replica %d is configured with f=%d and e=%d, this one with f=%d and e=%d: set the same values in "+
 			"all configurations", h.Replica, its.F, its.E, own.F, own.E)
-	case h.Members.Format != n.members.Format:
+	case h.Members.Format != e.members.Format:
 		return fmt.Errorf("replica %d is configured with format level %d, this one with %d: set format to the same value in "+
-			"all configurations", h.Replica, h.Members.Format, n.members.Format)
+			"all configurations", h.Replica, h.Members.Format, e.members.Format)
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ var ErrOtherHistory = errors.New("it belongs to another history: the cluster was
 	"snapshot, or continued by a single replica")
 
 // foreign reports whether a token belongs to a different history (rule Q8).
-func (n *Node) foreign(t *wire.Token) bool { return t.Epoch != 0 && t.History != n.members.History }
+func (e *epoch) foreign(t *wire.Token) bool { return t.Epoch != 0 && t.History != e.members.History }
 
 // Read is a read request. It does not change the state.
 type Read struct {
@@ -93,7 +93,7 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		return ErrDiskFull
 	case r.Consistency == wire.SnapshotConsistency:
 		one := reading{Read: r}
-		if err := n.awaitSnapshot(&one); err != nil {
+		if err := n.awaitSnapshot(n.now, &one); err != nil {
 			return err
 		}
 		n.reads.waiting = append(n.reads.waiting, one)
@@ -138,7 +138,7 @@ func (n *Node) freshen() {
 }
 
 // covers reports whether this replica has executed all instances that a token might cover.
-func (n *Node) covers(t wire.Token) bool { return t.Epoch < n.members.Epoch }
+func (e *epoch) covers(t wire.Token) bool { return t.Epoch < e.members.Epoch }
 
 // CancelRead removes a read. Its result will not be returned.
 func (n *Node) CancelRead(id epaxos.ProposalID) { n.reads.cancelled[id] = struct{}{} }
@@ -306,11 +306,11 @@ func (n *Node) read(r *Read, answer *Answer) (err error) {
 
 // stamp adds a token to all answers, except for reads of a snapshot. It covers all instances that have been executed
 // here.
-func (n *Node) stamp(answers []Answer) {
-	if len(answers) == 0 || n.graph == nil {
+func (e *epoch) stamp(answers []Answer) {
+	if len(answers) == 0 || e.graph == nil {
 		return
 	}
-	token := wire.Token{History: n.members.History, Epoch: n.members.Epoch, Deps: n.graph.HighestExecuted()}
+	token := wire.Token{History: e.members.History, Epoch: e.members.Epoch, Deps: e.graph.HighestExecuted()}
 	for i := range answers {
 		if !answers[i].ofSnapshot {
 			answers[i].Token = token

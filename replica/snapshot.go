@@ -34,16 +34,16 @@ func (n *Node) ExtendSnapshot(now time.Duration, id epaxos.InstanceID, ttl time.
 var everything = epaxos.Footprint{{Mode: epaxos.Everything}}
 
 // awaitSnapshot lets a read wait until this replica has executed the snapshot.
-func (n *Node) awaitSnapshot(r *reading) error {
-	r.point, r.since = true, n.now
-	if r.Snapshot.Epoch > n.members.Epoch {
+func (e *epoch) awaitSnapshot(now time.Duration, r *reading) error {
+	r.point, r.since = true, now
+	if r.Snapshot.Epoch > e.members.Epoch {
 		return ErrBehind
 	}
-	column, votes := n.membership.Column(r.Snapshot.Replica)
-	if n.core == nil || !votes || r.Snapshot.Epoch < n.members.Epoch {
+	column, votes := e.membership.Column(r.Snapshot.Replica)
+	if e.core == nil || !votes || r.Snapshot.Epoch < e.members.Epoch {
 		return nil // there is nothing to wait for
 	}
-	r.Token = wire.Token{Epoch: r.Snapshot.Epoch, Deps: make(epaxos.Dependencies, n.membership.N())}
+	r.Token = wire.Token{Epoch: r.Snapshot.Epoch, Deps: make(epaxos.Dependencies, e.membership.N())}
 	r.Token.Deps[column] = r.Snapshot.Slot
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica/sessions"
 	"github.com/epaxos/epaxos/replica/snapshots"
+	"github.com/epaxos/epaxos/replica/ttl"
 	"github.com/epaxos/epaxos/storage"
 )
 
@@ -17,9 +18,10 @@ func New(config Config) (*Node, error) {
 	n := &Node{config: config, reads: reads{cancelled: map[epaxos.ProposalID]struct{}{}}}
 	n.peers.self = config.ID
 	n.config.TombstonesMax = cmp.Or(config.TombstonesMax, TombstonesMax)
+	n.config.FormatMax = cmp.Or(config.FormatMax, wire.Format)
 	n.config.SaveBytes = cmp.Or(config.SaveBytes, SaveBytes)
 	n.config.Budgets = cmp.Or(config.Budgets, state.DefaultBudgets())
-	n.deferred = newDeferredRequests(n.config.Budgets)
+	n.deferred = newDeferredRequests(config.Machine, n.config.Budgets)
 	n.sessions = sessions.NewTracker(config.Machine, config.RecordBytes)
 	n.config.TurnWork = cmp.Or(config.TurnWork, TurnWork)
 	n.collector.due = true
@@ -28,6 +30,10 @@ func New(config Config) (*Node, error) {
 	n.compactor = newCompactor(config.Store, config.Compaction)
 	n.snapshots = snapshots.NewRegistry(config.Store, config.Snapshots)
 	n.sender = newSender(config.Store, &n.epoch, config.Transfer)
+	n.receiver.receiverConfig = receiverConfig{
+		self: config.ID, incarnation: config.Incarnation, chunkBytes: n.sender.config.ChunkBytes, store: config.Store,
+		epoch: &n.epoch, peers: &n.peers, admitted: n.Admitted, send: n.send,
+	}
 	n.held = config.Store.Held() != 0
 	members, err := n.savedMembers()
 	if err != nil {
@@ -42,7 +48,7 @@ func New(config Config) (*Node, error) {
 	if err := n.replay(); err != nil {
 		return nil, err
 	}
-	if err := n.restoreTransfer(); err != nil {
+	if err := n.receiver.restoreTransfer(); err != nil {
 		return nil, err
 	}
 	n.checkProbation()
@@ -56,7 +62,7 @@ func (n *Node) replay() error {
 	}
 	floor := make(epaxos.Dependencies, n.membership.N())
 	var rest []epaxos.InstanceID
-	err := n.groups(func(_ uint64, g *wire.Group) error {
+	err := scanGroups(n.config.Store, func(_ uint64, _ int, g *wire.Group) error {
 		if len(g.Rest) > 0 {
 			rest = g.Rest
 		}
@@ -102,7 +108,7 @@ func (n *Node) replay() error {
 // replayHistory restores the records of the core and the log positions of the peers. Records of earlier epochs are
 // ignored (rule M7).
 func (n *Node) replayHistory() error {
-	err := n.groups(func(number uint64, g *wire.Group) error {
+	err := scanGroups(n.config.Store, func(number uint64, bytes int, g *wire.Group) error {
 		for _, record := range g.Records {
 			if record.ID.Epoch < n.members.Epoch {
 				continue
@@ -123,7 +129,7 @@ func (n *Node) replayHistory() error {
 			n.receiver.position = g.Origin
 		}
 		n.receiver.provisional = g.Origin != nil && g.Origin.Probation
-		n.compactor.add(number, n.compactor.replayed, 0)
+		n.compactor.add(number, bytes, 0)
 		n.compactor.close()
 		return nil
 	})
@@ -133,16 +139,32 @@ func (n *Node) replayHistory() error {
 	return err
 }
 
-func (n *Node) groups(visit func(uint64, *wire.Group) error) error {
-	return n.config.Store.Groups(func(number uint64, body []byte) error {
+// scanGroups decodes the groups of a log, oldest first. bytes is the encoded size of a group.
+func scanGroups(store storage.Store, visit func(number uint64, bytes int, g *wire.Group) error) error {
+	return store.Groups(func(number uint64, body []byte) error {
 		group, err := wire.DecodeGroup(body)
 		if err != nil { // the checksum is correct, so it was written like this
 			return fmt.Errorf("log group %d: %w: %w", number, storage.ErrFormat, err)
 		}
-		n.compactor.replayed = len(body)
-		if err := visit(number, &group); err != nil {
+		if err := visit(number, len(body), &group); err != nil {
 			return fmt.Errorf("log group %d: %w", number, err)
 		}
 		return nil
 	})
+}
+
+// openState opens the applied state in the store.
+func (n *Node) openState() {
+	n.state = state.New(n.config.Store)
+	n.state.LimitCache(cmp.Or(n.config.CacheBytes, state.CacheBytesDefault))
+	n.state.SetBudgets(n.config.Budgets)
+	n.state.SetHistory(n.members.History)
+	n.sessions.SetState(n.state)
+	n.newUsers = true
+	n.timers = ttl.NewTimers(n.config.Expiry)
+	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.Update(n.now, user, t) })
+	n.fault = cmp.Or(n.fault, n.state.DetectTombstones())
+	if n.watched != nil {
+		n.state.RecordChanges()
+	}
 }

@@ -41,11 +41,12 @@ type Status struct {
 func (n *Node) Status() Status {
 	s := Status{
 		Role: n.role, Members: n.members, Admitted: n.admitted, Group: n.config.Store.LastGroup(),
-		Executed: n.executedPrefix(), Transfer: n.transferStatus(), DiskLow: n.space != spaceAmple,
+		Executed: n.executedPrefix(), Transfer: n.receiver.transferStatus(n.now), DiskLow: n.space != spaceAmple,
 		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
 		Watches: n.watches.Waiting(), JournalBytes: n.watches.Bytes(),
 		ExpiringKeys: n.timers.Len(),
 	}
+	s.Transfer.SentBytes = n.sender.served
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.core != nil {
 		s.HighestSlots, s.Stats, s.Watermarks = n.core.Tops(), n.core.Stats(), n.epaxos.Watermarks()

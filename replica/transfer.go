@@ -39,20 +39,19 @@ type TransferStatus struct {
 	SentBytes uint64        // bytes of keys and values sent since the start
 }
 
-func (n *Node) transferStatus() TransferStatus {
-	r := &n.receiver
+func (r *receiver) transferStatus(now time.Duration) TransferStatus {
 	s := TransferStatus{
 		Source: r.source, Full: r.source != 0 && r.since == 0, Bytes: r.bytes, Keys: r.keys, Rounds: r.rounds,
-		LastError: r.failed, SentBytes: n.sender.served,
+		LastError: r.failed,
 	}
 	if took := r.ended - r.started; took > 0 && r.source == 0 {
 		s.Rate = r.bytes * uint64(time.Second) / uint64(took)
-	} else if took := n.now - r.started; took > 0 && r.source != 0 {
+	} else if took := now - r.started; took > 0 && r.source != 0 {
 		s.Rate = r.bytes * uint64(time.Second) / uint64(took)
 	}
-	if o := r.position; n.role == Learner && o != nil {
-		s.Lag = n.now - r.asOf
-		if p := n.peers.find(o.Replica); p != nil && p.heard.Group > o.Group {
+	if o := r.position; r.epoch.role == Learner && o != nil {
+		s.Lag = now - r.asOf
+		if p := r.peers.find(o.Replica); p != nil && p.heard.Group > o.Group {
 			s.LagGroups = p.heard.Group - o.Group
 		}
 	}
@@ -97,7 +96,7 @@ func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
 			n.sender.request(n.now, p.Replica, m)
 		}
 	case epaxos.StateChunk:
-		n.onStateChunk(p, m)
+		n.receiver.onStateChunk(n.now, p, m)
 	default:
 		return false
 	}
@@ -112,7 +111,7 @@ func (n *Node) transferring() bool {
 
 // transfer executes the part of Save that concerns state transfers.
 func (n *Node) transfer() error {
-	if err := n.receive(); err != nil {
+	if err := n.receiver.receive(n.now); err != nil {
 		return err
 	}
 	return n.sender.serve(n.now, n.send)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -18,15 +19,15 @@ var errUnfit = errors.New("the received state cannot be installed")
 // the state, and whether this replica still needs it. It returns the answers to proposals that end because of this.
 func (n *Node) install(answers []Answer) ([]Answer, error) {
 	r := &n.receiver
-	members, err := n.verifyReceived()
+	members, err := n.receiver.verifyReceived()
 	if err == nil {
-		err = n.fits(&members)
+		err = n.receiver.fits(&members)
 	}
 	switch {
 	case errors.Is(err, errEnough):
 		return answers, nil
 	case errors.Is(err, errUnfit):
-		n.startOver(err.Error())
+		n.receiver.startOver(n.now, err.Error())
 		return answers, nil
 	}
 	if err != nil {
@@ -40,7 +41,7 @@ func (n *Node) install(answers []Answer) ([]Answer, error) {
 			return answers, n.handleSaveError(err)
 		}
 	}
-	n.finishTransfer()
+	n.receiver.finishTransfer(n.now)
 	if changed {
 		return n.enterEpoch(members, votes, answers)
 	}
@@ -61,16 +62,15 @@ const checkChunks = 32
 
 // verifyReceived verifies the received state and returns the members that it contains. It returns errEnough if it has
 // to be continued in the next turn.
-func (n *Node) verifyReceived() (wire.Members, error) {
-	r := &n.receiver
+func (r *receiver) verifyReceived() (wire.Members, error) {
 	for _, w := range r.writes {
 		r.checked.see(w)
 	}
 	if r.since > 0 && r.checked.members == nil {
-		return n.members, nil
+		return r.epoch.members, nil
 	}
 	if r.since == 0 {
-		if err := n.readBack(); err != nil {
+		if err := r.readBack(); err != nil {
 			return wire.Members{}, err
 		}
 	}
@@ -91,13 +91,13 @@ func (c *checked) see(w storage.Write) {
 }
 
 // readBack reads the next part of the staged state. At the end, the checksum is compared with that of the source.
-func (n *Node) readBack() error {
-	note, c, size := &n.receiver.note, &n.receiver.checked, 0
+func (r *receiver) readBack() error {
+	note, c, size := &r.note, &r.checked, 0
 	if c.after == nil {
 		c.sum = chainStart(0, note.Origin.Group, note.Epoch, note.Boundary)
 	}
-	err := n.config.Store.ScanStaged(c.after, func(key, value []byte) error {
-		if size >= checkChunks*n.sender.config.ChunkBytes {
+	err := r.store.ScanStaged(c.after, func(key, value []byte) error {
+		if size >= checkChunks*r.chunkBytes {
 			return errEnough
 		}
 		w := storage.Write{Key: key, Value: value}
@@ -120,22 +120,21 @@ func (n *Node) readBack() error {
 
 // fits returns an error if this replica does not need the received state, or if the replica isn't the member that the
 // state describes.
-func (n *Node) fits(members *wire.Members) error {
-	r := &n.receiver
-	self, votes, found := members.Find(n.config.ID)
-	learns := n.role == Learner && n.admitted && !votes
+func (r *receiver) fits(members *wire.Members) error {
+	self, votes, found := members.Find(r.self)
+	learns := r.epoch.role == Learner && r.admitted() && !votes
 	switch {
 	case members.Epoch != r.note.Epoch:
 		return fmt.Errorf("%w: it should belong to epoch %d, but belongs to epoch %d", errUnfit, r.note.Epoch, members.Epoch)
-	case members.Epoch < n.stateEpoch(), members.Epoch == n.stateEpoch() && !learns:
-		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d", errUnfit, members.Epoch, n.stateEpoch())
-	case !n.admitted && r.provisional:
+	case members.Epoch < r.epoch.stateEpoch(), members.Epoch == r.epoch.stateEpoch() && !learns:
+		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d", errUnfit, members.Epoch, r.epoch.stateEpoch())
+	case !r.admitted() && r.provisional:
 		return fmt.Errorf("%w: this replica is still on probation and has already installed one", errUnfit)
-	case !found && n.role == Joining:
-		return fmt.Errorf("%w: replica %d is not a member of epoch %d", errUnfit, n.config.ID, members.Epoch)
-	case found && self.Incarnation != n.config.Incarnation:
+	case !found && r.epoch.role == Joining:
+		return fmt.Errorf("%w: replica %d is not a member of epoch %d", errUnfit, r.self, members.Epoch)
+	case found && self.Incarnation != r.incarnation:
 		return fmt.Errorf("%w: epoch %d contains incarnation %x of replica %d, but this directory has %x", errUnfit,
-			members.Epoch, self.Incarnation, n.config.ID, n.config.Incarnation)
+			members.Epoch, self.Incarnation, r.self, r.incarnation)
 	case votes && !r.note.Boundary:
 		return fmt.Errorf("%w: this replica votes in epoch %d, so it needs the state at the beginning of the epoch",
 			errUnfit, members.Epoch)
@@ -181,12 +180,11 @@ func (n *Node) saveReceived(votes bool) error {
 }
 
 // finishTransfer resets the receiver after a successful transfer.
-func (n *Node) finishTransfer() {
-	r := &n.receiver
-	r.asOf, r.ended = r.started, n.now
-	r.next = n.now + min(max(roundInterval, roundRest*(n.now-r.started)), roundIntervalMax)
-	if r.since == 0 || r.note.Boundary || n.peers.ahead() > r.note.Epoch { // there are more changes already
-		r.next = n.now
+func (r *receiver) finishTransfer(now time.Duration) {
+	r.asOf, r.ended = r.started, now
+	r.next = now + min(max(roundInterval, roundRest*(now-r.started)), roundIntervalMax)
+	if r.since == 0 || r.note.Boundary || r.peers.ahead() > r.note.Epoch { // there are more changes already
+		r.next = now
 	}
 	r.source, r.since, r.note, r.begun, r.waiting = 0, 0, wire.Note{}, false, false
 	r.writes, r.pending, r.staged, r.full, r.avoid, r.failed, r.checked = nil, 0, false, false, 0, "", checked{}

@@ -11,9 +11,23 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// receiver is used to install the state of a peer. A full state is staged in the store until it is complete. After
+// receiverConfig connects a receiver to its replica. The receiver does not change the epoch.
+type receiverConfig struct {
+	self        epaxos.ReplicaID
+	incarnation uint64
+	chunkBytes  int
+	store       storage.Store
+	epoch       *epoch
+	peers       *peers
+	admitted    func() bool // reports whether probation is over
+	send        func(epaxos.ReplicaID, epaxos.Message)
+}
+
+// receiver fetches and verifies the state of a peer. A full state is staged in the store until it is complete. After
 // that, a learner regularly requests the changes since, which are kept in memory until the round is complete.
 type receiver struct {
+	receiverConfig
+
 	source   epaxos.ReplicaID // 0 if there is no transfer
 	since    uint64           // we have the state up to this group of the source; 0 requests the full state
 	note     wire.Note        // origin and progress
@@ -61,12 +75,11 @@ const (
 )
 
 // restoreTransfer continues a transfer that a restart interrupted.
-func (n *Node) restoreTransfer() error {
-	body, err := n.config.Store.Staged()
+func (r *receiver) restoreTransfer() error {
+	body, err := r.store.Staged()
 	if err != nil || body == nil {
 		return err
 	}
-	r := &n.receiver
 	note, err := wire.DecodeNote(body)
 	if err != nil { // the checksum is correct, so it was written like this
 		return fmt.Errorf("note of the staged state: %w: %w", storage.ErrFormat, err)
@@ -76,133 +89,130 @@ func (n *Node) restoreTransfer() error {
 }
 
 // tickReceiver starts a transfer if necessary, and repeats requests that were lost.
-func (n *Node) tickReceiver() {
-	r := &n.receiver
+func (r *receiver) tickReceiver(now time.Duration) {
 	if r.source != 0 && r.started == 0 { // started before a restart
-		r.started, r.answered = n.now, n.now
+		r.started, r.answered = now, now
 	}
-	n.watchProgress()
+	r.watchProgress(now)
 	switch {
 	case r.source == 0:
-		if n.now >= r.next && n.wantsState() {
-			n.beginTransfer()
+		if now >= r.next && r.wantsState(now) {
+			r.beginTransfer(now)
 		}
-	case n.useless(r.note.Epoch):
-		n.startOver("")
-	case !r.note.Whole && r.chunk == nil && (!r.waiting || n.now-r.asked >= r.patience):
-		n.retryChunk()
-	case r.note.Whole && n.now-r.asked >= recipientPatience/4:
-		n.requestChunk() // keeps the state pinned at the source; we do not need the response
+	case r.useless(r.note.Epoch):
+		r.startOver(now, "")
+	case !r.note.Whole && r.chunk == nil && (!r.waiting || now-r.asked >= r.patience):
+		r.retryChunk(now)
+	case r.note.Whole && now-r.asked >= recipientPatience/4:
+		r.requestChunk(now) // keeps the state pinned at the source; we do not need the response
 		r.waiting = false
 	}
 }
 
 // watchProgress records when this replica last executed a command of an epoch that has already ended elsewhere.
-func (n *Node) watchProgress() {
-	r := &n.receiver
+func (r *receiver) watchProgress(now time.Duration) {
 	switch {
-	case n.peers.ahead() <= n.members.Epoch || n.role != Voter && n.role != Learner:
-		r.executed, r.moved = 0, n.now
+	case r.peers.ahead() <= r.epoch.members.Epoch || r.epoch.role != Voter && r.epoch.role != Learner:
+		r.executed, r.moved = 0, now
 		return
-	case n.role == Learner:
+	case r.epoch.role == Learner:
 		return // install updates moved
 	}
 	sum := epaxos.Slot(1)
-	for _, slot := range n.graph.Executed() {
+	for _, slot := range r.epoch.graph.Executed() {
 		sum += slot
 	}
 	if sum != r.executed {
-		r.executed, r.moved = sum, n.now
+		r.executed, r.moved = sum, now
 	}
 }
 
 // wantsState reports whether the state of another replica is required to make progress.
-func (n *Node) wantsState() bool {
-	behind := n.peers.ahead() > n.members.Epoch && (n.admitted || !n.receiver.provisional)
-	switch n.role {
+func (r *receiver) wantsState(now time.Duration) bool {
+	behind := r.peers.ahead() > r.epoch.members.Epoch && (r.admitted() || !r.provisional)
+	switch r.epoch.role {
 	case Joining:
 		return true
 	case Learner:
-		return n.admitted || behind
+		return r.admitted() || behind
 	case Voter:
 		patience := decisionsHeard
-		for _, p := range n.peers.all {
-			if p.decided && p.epoch == n.members.Epoch+1 && !p.suspected {
+		for _, p := range r.peers.all {
+			if p.decided && p.epoch == r.epoch.members.Epoch+1 && !p.suspected {
 				patience = decisionsPatience
 			}
 		}
-		return behind && n.now-n.receiver.moved >= patience
+		return behind && now-r.moved >= patience
 	default:
 		return false
 	}
 }
 
 // useless reports whether a state of an epoch is no longer needed by this replica.
-func (n *Node) useless(e epaxos.Epoch) bool {
-	switch n.role {
+func (r *receiver) useless(e epaxos.Epoch) bool {
+	switch r.epoch.role {
 	case Joining:
 		return false
 	case Learner:
-		return e > 0 && e < n.members.Epoch
+		return e > 0 && e < r.epoch.members.Epoch
 	case Voter:
 		if e == 0 { // the source has not chosen a state, and may have crashed
-			return n.peers.ahead() <= n.members.Epoch
+			return r.peers.ahead() <= r.epoch.members.Epoch
 		}
-		return e <= n.members.Epoch
+		return e <= r.epoch.members.Epoch
 	default:
 		return true
 	}
 }
 
 // beginTransfer chooses a source and sends the first request.
-func (n *Node) beginTransfer() {
-	r := &n.receiver
-	p := n.pickSource()
+func (r *receiver) beginTransfer(now time.Duration) {
+	p := r.pickSource(now)
 	if p == nil {
 		return
 	}
 	*r = receiver{
-		source: p.Replica, note: wire.Note{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
+		receiverConfig: r.receiverConfig,
+		source:         p.Replica, note: wire.Note{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
 		discard: r.discard, full: r.full, patience: max(r.patience, requestTimeout),
 		position: r.position, asOf: r.asOf, provisional: r.provisional,
-		executed: r.executed, moved: r.moved, started: n.now, answered: n.now, rounds: r.rounds, failed: r.failed,
+		executed: r.executed, moved: r.moved, started: now, answered: now, rounds: r.rounds, failed: r.failed,
 	}
-	if n.follows(p) {
+	if r.follows(p) {
 		r.since = r.position.Group
 	}
-	n.requestChunk()
+	r.requestChunk(now)
 }
 
 // follows reports whether this replica is a learner that just needs the changes of this peer.
-func (n *Node) follows(p *peer) bool {
-	o := n.receiver.position
-	return n.role == Learner && !n.receiver.full && o != nil && o.Replica == p.Replica && o.Incarnation == p.Incarnation
+func (r *receiver) follows(p *peer) bool {
+	o := r.position
+	return r.epoch.role == Learner && !r.full && o != nil && o.Replica == p.Replica && o.Incarnation == p.Incarnation
 }
 
 // pickSource chooses the peer from which the state should be requested. A learner prefers the source of its current
 // state. Otherwise, we use the first peer that is not suspected, starting after our own ID or after the source that
 // failed last. This ensures that different replicas use different sources.
-func (n *Node) pickSource() *peer {
-	r := &n.receiver
+func (r *receiver) pickSource(now time.Duration) *peer {
 	var best *peer
-	worth, first, behind := 0, 0, n.config.ID
+	worth, first, behind := 0, 0, r.self
 	if r.avoid > 0 {
 		behind = r.avoid
 	}
-	for first < len(n.peers.all) && n.peers.all[first].Replica <= behind {
+	for first < len(r.peers.all) && r.peers.all[first].Replica <= behind {
 		first++
 	}
-	for i := range n.peers.all {
-		p := n.peers.all[(first+i)%len(n.peers.all)]
-		if !n.mayHelp(p) {
+	for i := range r.peers.all {
+		p := r.peers.all[(first+i)%len(r.peers.all)]
+		if !r.mayHelp(p) {
 			continue
 		}
 		w := 1
 		if !p.suspected {
 			w += 4
 		}
-		late := n.role == Learner && n.peers.ahead() > n.members.Epoch && n.now-r.moved >= decisionsPatience
-		if !late && n.follows(p) || late && p.epoch > n.members.Epoch { // the followed source may never see the end
+		late := r.epoch.role == Learner && r.peers.ahead() > r.epoch.members.Epoch && now-r.moved >= decisionsPatience
+		if !late && r.follows(p) || late && p.epoch > r.epoch.members.Epoch { // the followed source may never see the end
 			w += 2
 		}
 		if p.Replica == r.avoid {
@@ -217,66 +227,63 @@ func (n *Node) pickSource() *peer {
 
 // mayHelp reports whether a peer might have a state that we need. A learner must never copy from another learner,
 // since the two might then copy from each other.
-func (n *Node) mayHelp(p *peer) bool {
+func (r *receiver) mayHelp(p *peer) bool {
 	switch {
-	case p.Replica == n.config.ID:
+	case p.Replica == r.self:
 		return false
-	case n.role == Joining:
+	case r.epoch.role == Joining:
 		return p.epoch > 0
-	case n.role == Learner:
-		return p.epoch > n.members.Epoch || p.votes && p.epoch == n.members.Epoch && n.admitted
+	case r.epoch.role == Learner:
+		return p.epoch > r.epoch.members.Epoch || p.votes && p.epoch == r.epoch.members.Epoch && r.admitted()
 	default:
-		return p.epoch > n.members.Epoch
+		return p.epoch > r.epoch.members.Epoch
 	}
 }
 
 // requestChunk requests the next chunk.
-func (n *Node) requestChunk() {
-	r := &n.receiver
-	r.waiting, r.asked = true, n.now
-	request := epaxos.StateRequest{Epoch: n.stateEpoch(), Since: r.since}
+func (r *receiver) requestChunk(now time.Duration) {
+	r.waiting, r.asked = true, now
+	request := epaxos.StateRequest{Epoch: r.epoch.stateEpoch(), Since: r.since}
 	if r.begun {
 		request.At, request.After, request.Sum = r.note.Origin.Group, r.note.After, r.note.Sum
 	}
-	n.send(r.source, request)
+	r.send(r.source, request)
 }
 
 // retryChunk repeats a request. If the source has been silent for too long, it is replaced with another one.
-func (n *Node) retryChunk() {
-	r := &n.receiver
-	p := n.peers.find(r.source)
+func (r *receiver) retryChunk(now time.Duration) {
+	p := r.peers.find(r.source)
 	if p == nil || p.Incarnation != r.note.Origin.Incarnation {
-		n.startOver(fmt.Sprintf("replica %d is no longer a peer", r.source))
+		r.startOver(now, fmt.Sprintf("replica %d is no longer a peer", r.source))
 		return
 	}
 	most := sourcePatience
 	if (r.begun || r.since > 0) && !p.suspected { // a new source means a new transfer
 		most = sourcePatienceBegun
 	}
-	if n.now-r.answered >= most {
-		p.epoch = min(p.epoch, n.members.Epoch) // ignore the epoch that it has claimed until it repeats the claim
+	if now-r.answered >= most {
+		p.epoch = min(p.epoch, r.epoch.members.Epoch) // ignore the epoch that it has claimed until it repeats the claim
 		avoid := r.avoid
 		r.avoid = r.source
-		other := n.pickSource()
+		other := r.pickSource(now)
 		r.avoid = avoid
 		if other != nil && other.Replica != r.source {
 			r.full = true
-			n.startOver(fmt.Sprintf("replica %d does not respond", r.source))
+			r.startOver(now, fmt.Sprintf("replica %d does not respond", r.source))
 			return
 		}
-		r.answered = n.now
+		r.answered = now
 	}
 	r.patience = min(2*r.patience, requestTimeoutMax)
-	n.requestChunk()
+	r.requestChunk(now)
 }
 
 // startOver cancels the current transfer. The next one will prefer a different source.
-func (n *Node) startOver(reason string) {
-	r := &n.receiver
+func (r *receiver) startOver(now time.Duration, reason string) {
 	if reason != "" {
 		r.failed = reason
 	}
-	r.avoid, r.next, r.ended = r.source, n.now+transferRetry, n.now
+	r.avoid, r.next, r.ended = r.source, now+transferRetry, now
 	r.discard = r.discard || r.staged
 	r.source, r.since, r.note, r.begun, r.waiting = 0, 0, wire.Note{}, false, false
 	r.chunk, r.writes, r.pending, r.staged, r.checked = nil, nil, 0, false, checked{}
@@ -285,14 +292,13 @@ func (n *Node) startOver(reason string) {
 // onStateChunk checks a received chunk. If it does not match the request, it is a duplicate or belongs to an earlier
 // transfer. If its checksum is wrong, it was corrupted. In both cases, it is ignored and will be requested again
 // later.
-func (n *Node) onStateChunk(p *peer, m epaxos.StateChunk) {
-	r := &n.receiver
+func (r *receiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateChunk) {
 	if r.source != p.Replica || !r.waiting || m.Since != r.since || !bytes.Equal(m.After, r.note.After) ||
 		r.begun && m.At != r.note.Origin.Group {
 		return
 	}
 	if m.Gone {
-		n.sourceGone(p)
+		r.sourceGone(now, p)
 		return
 	}
 	if m.At == 0 || m.Epoch == 0 || r.begun && (m.Epoch != r.note.Epoch || m.Boundary != r.note.Boundary) {
@@ -315,28 +321,26 @@ func (n *Node) onStateChunk(p *peer, m epaxos.StateChunk) {
 	if sum != m.Sum || len(m.Writes) == 0 && !m.Last {
 		return
 	}
-	n.peers.reached(p, m.Epoch)
-	r.patience = min(max(requestTimeout, 2*(n.now-r.asked)), requestTimeoutMax)
-	r.waiting, r.answered, r.chunk = false, n.now, &m
+	r.peers.reached(p, m.Epoch)
+	r.patience = min(max(requestTimeout, 2*(now-r.asked)), requestTimeoutMax)
+	r.waiting, r.answered, r.chunk = false, now, &m
 }
 
 // sourceGone is called if the source doesn't have the requested state. A learner then requests the full state from
 // the same source, because its own state is no longer kept there.
-func (n *Node) sourceGone(p *peer) {
-	r := &n.receiver
-	learns := r.since > 0 || n.role == Learner && r.begun
+func (r *receiver) sourceGone(now time.Duration, p *peer) {
+	learns := r.since > 0 || r.epoch.role == Learner && r.begun
 	r.full = r.full || r.since > 0
-	n.startOver(fmt.Sprintf("replica %d no longer has the state", p.Replica))
+	r.startOver(now, fmt.Sprintf("replica %d no longer has the state", p.Replica))
 	if learns {
-		r.avoid, r.next = 0, n.now
+		r.avoid, r.next = 0, now
 	}
 }
 
 // receive saves the received chunk and requests the next one. It is a part of Save.
-func (n *Node) receive() error {
-	r := &n.receiver
+func (r *receiver) receive(now time.Duration) error {
 	if r.discard {
-		if err := n.config.Store.DropStaged(); err != nil {
+		if err := r.store.DropStaged(); err != nil {
 			return fmt.Errorf("drop a staged state: %w", err)
 		}
 		r.discard = false
@@ -356,9 +360,9 @@ func (n *Node) receive() error {
 	}
 	switch {
 	case r.since == 0:
-		err := n.config.Store.Stage(writes, wire.AppendNote(nil, &note))
+		err := r.store.Stage(writes, wire.AppendNote(nil, &note))
 		if errors.Is(err, storage.ErrBatchTooLarge) {
-			n.startOver(fmt.Sprintf("replica %d: %v", r.source, err))
+			r.startOver(now, fmt.Sprintf("replica %d: %v", r.source, err))
 			return nil
 		}
 		if err != nil {
@@ -367,8 +371,8 @@ func (n *Node) receive() error {
 		r.staged = true
 	case r.pending+size > roundBytesMax:
 		r.full = true
-		n.startOver("there are too many changes for one round")
-		r.avoid, r.next = 0, n.now
+		r.startOver(now, "there are too many changes for one round")
+		r.avoid, r.next = 0, now
 		return nil
 	default:
 		r.writes, r.pending = append(r.writes, writes...), r.pending+size
@@ -376,7 +380,7 @@ func (n *Node) receive() error {
 	r.note, r.begun, r.chunk = note, true, nil
 	r.bytes, r.keys = r.bytes+uint64(size), r.keys+uint64(len(writes))
 	if !note.Whole {
-		n.requestChunk()
+		r.requestChunk(now)
 	}
 	return nil
 }

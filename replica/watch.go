@@ -11,7 +11,6 @@ import (
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/watch"
 	"github.com/epaxos/epaxos/internal/wire"
-	"github.com/epaxos/epaxos/replica/ttl"
 )
 
 // Watches (section H of docs/protocol.md).
@@ -47,22 +46,6 @@ func (n *Node) initWatches() {
 	w := n.config.Watches
 	n.watches = watch.New(cmp.Or(w.JournalBytes, JournalBytes), cmp.Or(w.PollsMax, pollsMaxDefault))
 	n.watched, _ = n.config.Machine.(execution.Watchable)
-}
-
-// openState opens the applied state in the store.
-func (n *Node) openState() {
-	n.state = state.New(n.config.Store)
-	n.state.LimitCache(cmp.Or(n.config.CacheBytes, state.CacheBytesDefault))
-	n.state.SetBudgets(n.config.Budgets)
-	n.state.SetHistory(n.members.History)
-	n.sessions.SetState(n.state)
-	n.newUsers = true
-	n.timers = ttl.NewTimers(n.config.Expiry)
-	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.Update(n.now, user, t) })
-	n.fault = cmp.Or(n.fault, n.state.DetectTombstones())
-	if n.watched != nil {
-		n.state.RecordChanges()
-	}
 }
 
 // Watch requests the changes that a watch token does not cover. Execute will return the answer, perhaps many turns
