@@ -11,7 +11,7 @@ func (n *Node) admit(request *epaxos.Request, f epaxos.Footprint) error {
 	u, err := n.state.User(request.User)
 	switch {
 	case err != nil:
-		n.fault = err
+		n.fatalErr = err
 		return err
 	case !u.Admin && (n.space == spaceCritical || n.space == spaceLow && f.Controls()):
 		return ErrDiskLow
@@ -26,7 +26,7 @@ func (n *Node) admit(request *epaxos.Request, f epaxos.Footprint) error {
 	}
 	// A retry of an executed request adds nothing. If we refused it, its client would not learn the outcome.
 	if recorded, err := n.state.IsRecorded(request); recorded || err != nil {
-		n.fault = cmp.Or(n.fault, err)
+		n.fatalErr = cmp.Or(n.fatalErr, err)
 		return err
 	}
 	return full

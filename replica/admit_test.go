@@ -17,27 +17,27 @@ import (
 func TestReadsOfOneUserDoNotDelayOthers(t *testing.T) {
 	c := newTestCluster(t, 1)
 	c.put(0, "k", string(make([]byte, 256<<10)))
-	c.settle(0)
+	c.runFor(0)
 	var read replica.Read
 	for range 100 {
-		_, read.Payload, read.Footprint = c.ask(0, wire.Op{Kind: wire.OpGet, Key: []byte("k")}, true)
+		_, read.Payload, read.Footprint = c.submit(0, wire.Op{Kind: wire.OpGet, Key: []byte("k")}, true)
 	}
 	read.Proposal, read.User, read.Consistency = epaxos.ProposalID(1000), wire.FirstUser, wire.Stale
 	if err := c.nodes[0].Read(c.now, read); err != nil {
 		t.Fatal(err)
 	}
 	c.turn(0)
-	c.want(read.Proposal)
+	c.mustAnswer(read.Proposal)
 }
 
-// try executes an operation of a user at the first replica, or returns why it was not proposed.
-func (c *testCluster) try(user string, op wire.Op) error {
+// executeAs executes an operation of a user at the first replica, or returns why it was not proposed.
+func (c *testCluster) executeAs(user string, op wire.Op) error {
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &op), User: user}
 	footprint, err := kv.Machine{}.Footprint(request.Payload)
-	if c.last++; err == nil {
-		err = c.nodes[0].Propose(c.now, c.last, request, footprint)
+	if c.lastProposal++; err == nil {
+		err = c.nodes[0].Propose(c.now, c.lastProposal, request, footprint)
 	}
-	c.settle(0)
+	c.runFor(0)
 	return err
 }
 
@@ -48,7 +48,7 @@ func TestTimersAreShared(t *testing.T) {
 		var err error
 		accepted := -1
 		for ; err == nil && accepted < 100; accepted++ {
-			err = c.try(user, withTTL(wire.OpPut, fmt.Sprint(user, accepted), time.Hour))
+			err = c.executeAs(user, withTTL(wire.OpPut, fmt.Sprint(user, accepted), time.Hour))
 		}
 		if accepted == 0 || !errors.Is(err, ttl.ErrTooMany) {
 			t.Errorf("user %s has %d timers: %v", user, accepted, err)
@@ -66,8 +66,8 @@ func TestExpiringLeasesDoNotDelayOthers(t *testing.T) {
 	for i := range epaxos.ProposalID(many) {
 		c.propose(0, epaxos.Request{Session: sessionOf(i + 1), Payload: grant, User: "greedy"}, nil)
 	}
-	for c.settle(0); c.nodes[0].Status().Leases > many; {
-		c.settle(10 * time.Millisecond)
+	for c.runFor(0); c.nodes[0].Status().Leases > many; {
+		c.runFor(10 * time.Millisecond)
 	}
 	for c.nodes[0].Busy() {
 		c.turn(0)
@@ -75,7 +75,7 @@ func TestExpiringLeasesDoNotDelayOthers(t *testing.T) {
 	if _, found, _ := c.nodes[0].State().Session(other); found || c.nodes[0].Status().Leases == 0 {
 		t.Errorf("%d leases are left after the first step; that of the other user: %v", c.nodes[0].Status().Leases, found)
 	}
-	if c.settle(time.Second); c.nodes[0].Status().Leases > 0 {
+	if c.runFor(time.Second); c.nodes[0].Status().Leases > 0 {
 		t.Error("violation of progress: leases are left")
 	}
 }
@@ -89,7 +89,7 @@ func TestUsersCannotPinUnlimitedData(t *testing.T) {
 	id := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &control), User: "reader"}, control.Footprint())
 	for range 20 {
 		c.put(0, "k", string(make([]byte, 10<<10)))
-		c.settle(200 * time.Millisecond)
+		c.runFor(200 * time.Millisecond)
 		if errors.Is(c.nodes[0].ExtendSnapshot(c.now, c.snapshotID(id), time.Minute), snapshots.ErrGone) {
 			return
 		}
@@ -100,7 +100,7 @@ func TestUsersCannotPinUnlimitedData(t *testing.T) {
 func TestCancelledReadsAreNotRepeated(t *testing.T) {
 	c := newTestCluster(t, 3)
 	var asked epaxos.Footprint
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		q, is := e.Message.(epaxos.ReadQuery)
 		if is {
 			asked = q.Footprint
@@ -113,11 +113,11 @@ func TestCancelledReadsAreNotRepeated(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c.settle(0)
+	c.runFor(0)
 	for id, want := range []int{1, 0} {
 		c.nodes[0].CancelRead(epaxos.ProposalID(id))
 		asked = nil
-		if c.settle(2 * time.Second); len(asked) != want {
+		if c.runFor(2 * time.Second); len(asked) != want {
 			t.Errorf("violation of boundedness: the replica asks for %d reads, want %d", len(asked), want)
 		}
 	}

@@ -26,19 +26,19 @@ func (s *nullStore) Held() uint64       { return 0 }
 
 func (s *nullStore) Staged() ([]byte, error) { return nil, nil }
 
-// pump is a cluster whose messages are delivered immediately.
-type pump struct {
+// benchCluster is a cluster whose messages are delivered immediately.
+type benchCluster struct {
 	nodes    []*replica.Node
 	proposal epaxos.ProposalID
 	answers  int
 }
 
-func newPump(tb testing.TB, replicas int) *pump {
+func newBenchCluster(tb testing.TB, replicas int) *benchCluster {
 	var ids []epaxos.ReplicaID
 	for i := range replicas {
 		ids = append(ids, epaxos.ReplicaID(i+1))
 	}
-	p := &pump{}
+	p := &benchCluster{}
 	for _, id := range ids {
 		config := configOf(id, &nullStore{state: map[string][]byte{}}, replicas)
 		config.WriteBack = 100 * time.Millisecond
@@ -61,7 +61,7 @@ func newPump(tb testing.TB, replicas int) *pump {
 }
 
 // round proposes a batch of puts at each node and runs turns until all of them have a result.
-func (p *pump) round(tb testing.TB, now time.Duration, batch int, value []byte) {
+func (p *benchCluster) round(tb testing.TB, now time.Duration, batch int, value []byte) {
 	want := p.answers + batch*len(p.nodes)
 	for i, n := range p.nodes {
 		for j := range batch {
@@ -82,7 +82,7 @@ func (p *pump) round(tb testing.TB, now time.Duration, batch int, value []byte) 
 }
 
 // turn runs one turn of each node and delivers its messages, using the same encoding as on the network.
-func (p *pump) turn(tb testing.TB, now time.Duration) {
+func (p *benchCluster) turn(tb testing.TB, now time.Duration) {
 	for i, n := range p.nodes {
 		messages, err := n.Save(now)
 		if err != nil {
@@ -115,7 +115,7 @@ func (p *pump) turn(tb testing.TB, now time.Duration) {
 func BenchmarkPut(b *testing.B) {
 	for _, replicas := range []int{3, 5} {
 		b.Run(fmt.Sprintf("replicas=%d", replicas), func(b *testing.B) {
-			p := newPump(b, replicas)
+			p := newBenchCluster(b, replicas)
 			value := make([]byte, 64)
 			now := time.Second
 			b.ReportAllocs()

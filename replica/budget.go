@@ -14,11 +14,11 @@ const (
 	turnBytes = 8 << 20
 )
 
-// budget contains the work that can still be done in a turn.
-type budget struct {
-	state *state.State
-	until uint64
-	bytes int
+// turnBudget contains the work that can still be done in a turn.
+type turnBudget struct {
+	state     *state.State
+	workLimit uint64
+	bytesLeft int
 }
 
 // NotePause reports how much time has passed since Execute last returned. If work was left, the next call executes
@@ -26,20 +26,20 @@ type budget struct {
 // leave a replica too little time for what the others commit.
 func (n *Node) NotePause(d time.Duration) {
 	const turnTime, turnsMax = 10 * time.Millisecond, 10
-	if n.turns = 1; n.more {
-		n.turns = uint64(min(d/turnTime, turnsMax))
+	if n.workFactor = 1; n.workLeft {
+		n.workFactor = uint64(min(d/turnTime, turnsMax))
 	}
 }
 
-func (n *Node) newBudget() budget {
-	return budget{n.state, n.state.Work() + max(n.turns, 1)*n.config.TurnWork, turnBytes}
+func (n *Node) newBudget() turnBudget {
+	return turnBudget{n.state, n.state.Work() + max(n.workFactor, 1)*n.config.TurnWork, turnBytes}
 }
 
-func (b *budget) spent() bool { return b.state.Work() >= b.until || b.bytes <= 0 }
+func (b *turnBudget) exhausted() bool { return b.state.Work() >= b.workLimit || b.bytesLeft <= 0 }
 
 // charge subtracts the size of the results.
-func (b *budget) charge(answers []Answer) {
+func (b *turnBudget) charge(answers []Answer) {
 	for i := range answers {
-		b.bytes -= len(answers[i].Result)
+		b.bytesLeft -= len(answers[i].Result)
 	}
 }

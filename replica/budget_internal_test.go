@@ -14,9 +14,9 @@ func TestBacklogGetsHalfOfTheTime(t *testing.T) {
 		pause   time.Duration
 		turns   uint64
 	}{{true, time.Millisecond, 1}, {true, 50 * time.Millisecond, 5}, {true, time.Hour, 10}, {false, time.Hour, 1}} {
-		n.more = test.backlog
+		n.workLeft = test.backlog
 		n.NotePause(test.pause)
-		if work := n.newBudget().until; work != test.turns*TurnWork {
+		if work := n.newBudget().workLimit; work != test.turns*TurnWork {
 			t.Errorf("%+v: the budget is %d", test, work)
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// ask sends an operation, as a command or as a stale read.
-func (c *testCluster) ask(i int, op wire.Op, stale bool) (id epaxos.ProposalID, payload []byte, f epaxos.Footprint) {
+// submit sends an operation, as a command or as a stale read.
+func (c *testCluster) submit(i int, op wire.Op, stale bool) (id epaxos.ProposalID, payload []byte, f epaxos.Footprint) {
 	c.t.Helper()
 	payload = wire.AppendOp(nil, &op)
 	f, err := kv.Machine{}.Footprint(payload)
@@ -23,13 +23,13 @@ func (c *testCluster) ask(i int, op wire.Op, stale bool) (id epaxos.ProposalID, 
 	if !stale {
 		return c.propose(i, epaxos.Request{Payload: payload}, f), payload, f
 	}
-	c.last++
+	c.lastProposal++
 	if err := c.nodes[i].Read(c.now, replica.Read{
-		Proposal: c.last, Payload: payload, Footprint: f, Consistency: wire.Stale,
+		Proposal: c.lastProposal, Payload: payload, Footprint: f, Consistency: wire.Stale,
 	}); err != nil {
 		c.t.Fatal(err)
 	}
-	return c.last, payload, f
+	return c.lastProposal, payload, f
 }
 
 // A range read should be executed outside of the turn, using the state at its place in the order. It should not
@@ -40,16 +40,16 @@ func TestRangeReadsDoNotBlock(t *testing.T) {
 			c := newTestCluster(t, 3)
 			c.put(0, "k1", "first")
 			c.put(0, "k2", "first")
-			c.settle(0)
+			c.runFor(0)
 			if saved {
-				c.settle(time.Second)
+				c.runFor(time.Second)
 			}
-			id, payload, f := c.ask(0, wire.Op{Kind: wire.OpRange, Key: []byte("k")}, stale)
-			c.settle(0)
+			id, payload, f := c.submit(0, wire.Op{Kind: wire.OpRange, Key: []byte("k")}, stale)
+			c.runFor(0)
 			c.put(0, "k1", "second")
 			c.put(0, "k3", "second")
-			c.settle(time.Second)
-			a := c.want(id)
+			c.runFor(time.Second)
+			a := c.mustAnswer(id)
 			if a.Snapshot == nil || len(a.Token.Deps) == 0 {
 				t.Fatalf("stale %t, saved %t: the replica itself has read the range: %+v", stale, saved, a)
 			}
@@ -58,16 +58,16 @@ func TestRangeReadsDoNotBlock(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			shown := ""
+			content := ""
 			if r, err := wire.DecodeResult(result); err != nil {
 				t.Fatal(err)
 			} else {
 				for _, p := range r.Pairs {
-					shown += fmt.Sprintf("%s=%s ", p.Key, p.Value)
+					content += fmt.Sprintf("%s=%s ", p.Key, p.Value)
 				}
 			}
-			if shown != "k1=first k2=first " {
-				t.Errorf("violation of linearizability: stale %t, saved %t: the range shows %s", stale, saved, shown)
+			if content != "k1=first k2=first " {
+				t.Errorf("violation of linearizability: stale %t, saved %t: the range shows %s", stale, saved, content)
 			}
 		}
 	}
@@ -80,9 +80,9 @@ func TestTurnsAreBounded(t *testing.T) {
 	for _, stale := range []bool{false, true} {
 		c := newTestCluster(t, 1)
 		c.put(0, "k", string(make([]byte, 256<<10)))
-		c.settle(time.Second)
+		c.runFor(time.Second)
 		for range many {
-			c.ask(0, wire.Op{Kind: wire.OpGet, Key: []byte("k")}, stale)
+			c.submit(0, wire.Op{Kind: wire.OpGet, Key: []byte("k")}, stale)
 		}
 		n, turns, answered := c.nodes[0], 0, 0
 		for ; answered < many && turns < 2*many; turns++ {
@@ -114,15 +114,15 @@ func TestTurnsAreBounded(t *testing.T) {
 func TestUnawaitedReadsAreSkipped(t *testing.T) {
 	c := newTestCluster(t, 1)
 	c.put(0, "k", "v")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	c.configs[0].Awaited = func(epaxos.ProposalID) bool { return false }
 	c.crash(0)
-	c.meet()
+	c.exchangeHellos()
 	for _, stale := range []bool{false, true} {
 		for _, op := range []wire.Op{{Kind: wire.OpGet, Key: []byte("k")}, {Kind: wire.OpRange}} {
-			id, _, _ := c.ask(0, op, stale)
-			c.settle(0)
-			if a := c.want(id); !a.Aborted || a.Snapshot != nil || a.Result != nil {
+			id, _, _ := c.submit(0, op, stale)
+			c.runFor(0)
+			if a := c.mustAnswer(id); !a.Aborted || a.Snapshot != nil || a.Result != nil {
 				t.Errorf("stale %t, kind %d: it is answered with %+v", stale, op.Kind, a)
 			}
 		}

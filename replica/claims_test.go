@@ -14,9 +14,9 @@ import (
 
 // A single peer should not be able to stop a replica or keep it from working by making wrong claims about logs and
 // epochs (rules S8 and M8).
-func TestFalseClaims(t *testing.T) {
+func TestFalsePeerClaimsAreHarmless(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(3, "before")
+	c.putKeys(3, "before")
 	honest := c.nodes[2].Hello(1)
 	far := honest
 	far.Heard.Group = 1 << 60
@@ -30,13 +30,13 @@ func TestFalseClaims(t *testing.T) {
 		c.nodes[0].Deliver(c.now, 3, wire.FrameHeader{}, []epaxos.Message{
 			epaxos.Ended{Epoch: math.MaxUint32}, epaxos.StateRequest{Epoch: math.MaxUint32},
 		})
-		c.settle(20 * time.Second)
+		c.runFor(20 * time.Second)
 		id := c.put(0, "a", name)
-		c.settle(time.Second)
-		c.want(id)
+		c.runFor(time.Second)
+		c.mustAnswer(id)
 	}
 	old, proven := c.stores[0].Clone(), honest
-	c.fill(3, "more")
+	c.putKeys(3, "more")
 	proven.Heard = c.nodes[0].Position()
 	c.stores[0], c.configs[0].Store = old, old
 	c.start(0)
@@ -48,8 +48,8 @@ func TestFalseClaims(t *testing.T) {
 // A removed replica should not receive later writes, and its messages should be ignored.
 func TestRemovedReplicasReceiveNothing(t *testing.T) {
 	c := newTestCluster(t, 4)
-	c.fill(3, "before")
-	c.want1(c.reconfigure(0, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:3], 1, 1 }))
+	c.putKeys(3, "before")
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:3], 1, 1 }))
 	hello := c.nodes[3].Hello(1)
 	members := hello.Members.Clone()
 	members.Epoch = 1000
@@ -71,7 +71,7 @@ func TestRemovedReplicasReceiveNothing(t *testing.T) {
 	if role := c.role(0); role != replica.Voter || c.nodes[0].Status().Transfer.Source != 0 {
 		t.Errorf("replica 1 is %v and follows replica %d", role, c.nodes[0].Status().Transfer.Source)
 	}
-	c.settle(2 * time.Minute)
+	c.runFor(2 * time.Minute)
 	for _, m := range c.nodes[0].Peers() {
 		if m.Replica == 4 {
 			t.Error("after two minutes it is still listened to")
@@ -80,42 +80,42 @@ func TestRemovedReplicasReceiveNothing(t *testing.T) {
 }
 
 // A voter should be able to return even if all members that it has seen were replaced while it was down (rule M13).
-func TestNewcomersBringALostVoterBack(t *testing.T) {
+func TestVoterRejoinsAfterAllPeersWereReplaced(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(9, "before")
+	c.putKeys(9, "before")
 	c.nodes[2] = nil
 	for _, leaves := range []epaxos.ReplicaID{2, 1} {
-		one := c.addReplica()
+		member := c.addReplica()
 		c.reconfigure(0, func(m *wire.Members) {
 			m.Voters = slices.DeleteFunc(m.Voters, func(v wire.Member) bool { return v.Replica == leaves })
-			grow(m, one)
+			addVoter(m, member)
 		})
 		for range 5 {
-			c.settle(4 * time.Second)
-			c.meet()
+			c.runFor(4 * time.Second)
+			c.exchangeHellos()
 		}
 	}
 	c.nodes[0], c.nodes[1] = nil, nil
 	c.start(2)
 	for range 5 {
-		c.meet()
-		c.settle(4 * time.Second)
+		c.exchangeHellos()
+		c.runFor(4 * time.Second)
 	}
 	if got := c.epochs(); got[2] != 3 || !c.nodes[2].Admitted() {
 		t.Fatalf("violation of progress: epochs %v; admitted: %v; %+v", got, c.nodes[2].Admitted(), c.nodes[2].Status().Transfer)
 	}
 	c.nodes[3] = nil // node 4 has to replace it
 	id := c.put(2, "a", "again")
-	c.settle(20 * time.Second)
-	c.want(id)
+	c.runFor(20 * time.Second)
+	c.mustAnswer(id)
 }
 
-// TestAnOldRefusalIsForgotten checks that a peer no longer counts as evidence that this replica was removed if it has
+// TestHelloClearsEarlierRejection checks that a peer no longer counts as evidence that this replica was removed if it has
 // refused the replica before, but accepts it again.
-func TestAnOldRefusalIsForgotten(t *testing.T) {
+func TestHelloClearsEarlierRejection(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	n := c.nodes[0]
 	n.Suspect(c.now, 3, true)
 	n.NoteRejectedBy(c.now, 2)

@@ -19,30 +19,30 @@ const TombstonesMax = 1 << 16
 const (
 	collectKeys  = 1 << 10 // examined in one step
 	collectBytes = 256 << 10
-	collectRest  = time.Second // pause between two rounds
+	collectPause = time.Second // pause between two rounds
 )
 
-// collector is the progress of this replica in its current round through the versions of deleted keys.
-type collector struct {
-	due    bool // there may be something to collect
-	next   string
-	begins time.Duration // earliest start of the next round
-	buried uint64        // State.Buried at the start of the last round
-	count  int           // versions above the floor seen in this round
-	most   []byte        // the largest of them
+// tombstoneCollector is the progress of this replica in its current round through the versions of deleted keys.
+type tombstoneCollector struct {
+	due               bool // there may be something to collect
+	cursor            string
+	nextRoundAt       time.Duration // earliest start of the next round
+	tombstonesAtStart uint64        // State.Buried at the start of the last round
+	aboveFloor        int           // versions above the floor seen in this round
+	highestVersion    []byte        // the largest of them
 
 	proposed []epaxos.ProposalID // in the last round
 }
 
-// collect executes the next step of a round.
-func (n *Node) collect() error {
+// collectTombstones executes the next step of a round.
+func (n *Node) collectTombstones() error {
 	c := &n.collector
-	if c.next == "" {
-		c.due = c.due || n.state.TombstonesWritten()-c.buried >= uint64(n.config.TombstonesMax)
-		if !c.due || n.now < c.begins || n.peers.rank() > 0 {
+	if c.cursor == "" {
+		c.due = c.due || n.state.TombstonesWritten()-c.tombstonesAtStart >= uint64(n.config.TombstonesMax)
+		if !c.due || n.now < c.nextRoundAt || n.peers.rank() > 0 {
 			return nil
 		}
-		c.due, c.buried, c.count, c.most = false, n.state.TombstonesWritten(), 0, nil
+		c.due, c.tombstonesAtStart, c.aboveFloor, c.highestVersion = false, n.state.TombstonesWritten(), 0, nil
 		for _, id := range c.proposed { // still waiting without a quorum; this round proposes them again
 			n.core.Cancel(id)
 		}
@@ -52,18 +52,18 @@ func (n *Node) collect() error {
 	if err != nil {
 		return err
 	}
-	from, seen, size, covered := c.next, 0, 0, false
-	c.next = ""
-	err = n.state.ScanTombstones(from, "", func(key string, remains []byte) bool {
+	from, seen, size, covered := c.cursor, 0, 0, false
+	c.cursor = ""
+	err = n.state.ScanTombstones(from, "", func(key string, tombstone []byte) bool {
 		size += len(key) + storage.WriteBytesOverhead
 		if seen++; seen > collectKeys || size > collectBytes {
-			c.next = key
+			c.cursor = key
 			return false
 		}
-		if bytes.Compare(remains, floor) <= 0 {
+		if bytes.Compare(tombstone, floor) <= 0 {
 			covered = true
-		} else if c.count++; bytes.Compare(remains, c.most) > 0 {
-			c.most = bytes.Clone(remains)
+		} else if c.aboveFloor++; bytes.Compare(tombstone, c.highestVersion) > 0 {
+			c.highestVersion = bytes.Clone(tombstone)
 		}
 		return true
 	})
@@ -72,13 +72,13 @@ func (n *Node) collect() error {
 	}
 	if covered {
 		c.due = true // until a round finds nothing to collect
-		n.proposeCleanup(&wire.Control{Kind: wire.ControlCollect, Floor: floor, From: []byte(from), End: []byte(c.next)})
+		n.proposeCleanup(&wire.Control{Kind: wire.ControlCollect, Floor: floor, From: []byte(from), End: []byte(c.cursor)})
 	}
-	if c.next == "" {
-		c.begins = n.now + collectRest
-		if c.count >= n.config.TombstonesMax {
+	if c.cursor == "" {
+		c.nextRoundAt = n.now + collectPause
+		if c.aboveFloor >= n.config.TombstonesMax {
 			c.due = true
-			n.proposeCleanup(&wire.Control{Kind: wire.ControlRaise, Floor: c.most})
+			n.proposeCleanup(&wire.Control{Kind: wire.ControlRaise, Floor: c.highestVersion})
 		}
 	}
 	return nil

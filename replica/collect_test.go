@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// remains counts the versions of deleted keys in a replica's state.
-func (c *testCluster) remains(i int) (count int) {
+// countTombstones counts the versions of deleted keys in a replica's state.
+func (c *testCluster) countTombstones(i int) (count int) {
 	c.t.Helper()
 	if err := c.nodes[i].State().ScanTombstones("", "", func(string, []byte) bool { count++; return true }); err != nil {
 		c.t.Fatal(err)
@@ -20,30 +20,30 @@ func (c *testCluster) remains(i int) (count int) {
 
 // The versions of deleted keys should be collected automatically, even if the replica that usually does this is down.
 // A version must never be used twice.
-func TestDeletedKeysLeaveNothingForever(t *testing.T) {
+func TestTombstonesAreCollected(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
 		c.configs[i].TombstonesMax = 50
 		c.crash(i)
 	}
-	c.meet()
-	c.settle(time.Second)
+	c.exchangeHellos()
+	c.runFor(time.Second)
 	version := func(id epaxos.ProposalID) uint64 {
-		result, err := wire.DecodeResult(c.want(id).Result)
+		result, err := wire.DecodeResult(c.mustAnswer(id).Result)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return result.Version
 	}
 	del := func(key string) epaxos.ProposalID {
-		id, _, _ := c.ask(1, wire.Op{Kind: wire.OpDelete, Key: []byte(key)}, false)
+		id, _, _ := c.submit(1, wire.Op{Kind: wire.OpDelete, Key: []byte(key)}, false)
 		return id
 	}
 	c.put(1, "old", "v")
 	c.put(1, "old", "v")
-	c.settle(0)
+	c.runFor(0)
 	last := del("old")
-	c.settle(0)
+	c.runFor(0)
 	for round, down := range []int{-1, 0} {
 		if down >= 0 {
 			c.nodes[down] = nil
@@ -54,24 +54,24 @@ func TestDeletedKeysLeaveNothingForever(t *testing.T) {
 		for i := range 60 {
 			c.put(1, fmt.Sprintf("job%d.%d", round, i), "v")
 		}
-		c.settle(0)
+		c.runFor(0)
 		for i := range 60 {
 			del(fmt.Sprintf("job%d.%d", round, i))
 		}
-		c.settle(0)
-		if left := c.remains(1); round == 0 && left < 60 {
+		c.runFor(0)
+		if left := c.countTombstones(1); round == 0 && left < 60 {
 			t.Fatalf("%d keys have left something: the test shows nothing", left)
 		}
-		c.settle(10 * time.Second)
+		c.runFor(10 * time.Second)
 		for i, n := range c.nodes {
-			if n != nil && c.remains(i) > 0 {
-				t.Errorf("violation of boundedness: round %d: replica %d keeps what is left of %d keys", round, i+1, c.remains(i))
+			if n != nil && c.countTombstones(i) > 0 {
+				t.Errorf("violation of boundedness: round %d: replica %d keeps what is left of %d keys", round, i+1, c.countTombstones(i))
 			}
 		}
 	}
 	again := c.put(1, "old", "v")
 	never := c.put(1, "job0.7", "v")
-	c.settle(0)
+	c.runFor(0)
 	if version(again) <= version(last) || version(never) <= 2 {
 		t.Errorf("violation of once: versions %d after %d, and %d after 2", version(again), version(last), version(never))
 	}
@@ -82,14 +82,14 @@ func TestCollectingWithoutAQuorum(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.configs[0].TombstonesMax = 10
 	c.crash(0)
-	c.meet()
+	c.exchangeHellos()
 	for i := range 20 {
 		c.put(0, fmt.Sprint(i), "v")
-		c.ask(0, wire.Op{Kind: wire.OpDelete, Key: fmt.Append(nil, i)}, false)
+		c.submit(0, wire.Op{Kind: wire.OpDelete, Key: fmt.Append(nil, i)}, false)
 	}
-	c.settle(0)
+	c.runFor(0)
 	c.nodes[1], c.nodes[2] = nil, nil
-	c.settle(2 * time.Minute)
+	c.runFor(2 * time.Minute)
 	stats := c.nodes[0].Status().Stats
 	if stats.InFlight == 0 {
 		t.Fatal("it proposes nothing: the test shows nothing")

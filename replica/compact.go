@@ -30,22 +30,22 @@ const (
 )
 
 const (
-	segmentBytes = 1 << 20 // a segment of this size is complete, even if it has fewer groups
-	rewriteMax   = 512     // records rewritten in one turn; a single group may exceed it
-	aboveMax     = 4096    // do not compact if more instances than this were executed above a gap
-	strayReach   = 1024    // how many segments we examine behind a stray record
+	segmentBytes        = 1 << 20 // a segment of this size is complete, even if it has fewer groups
+	rewriteMax          = 512     // records rewritten in one turn; a single group may exceed it
+	executedAboveGapMax = 4096    // do not compact if more instances than this were executed above a gap
+	rewriteLookahead    = 1024    // how many segments we examine behind a stray record
 )
 
-// segment is a number of consecutive log groups.
-type segment struct {
-	last   uint64
-	groups int
-	bytes  int
-	tops   epaxos.Dependencies // no record in the segment has a higher slot
+// logSegment is a number of consecutive log groups.
+type logSegment struct {
+	lastGroup    uint64
+	groups       int
+	bytes        int
+	highestSlots epaxos.Dependencies // no record in the segment has a higher slot
 }
 
-// plan describes the beginning of the log that the next group will delete with applied state.
-type plan struct {
+// truncationPlan describes the beginning of the log that the next group will delete with applied state.
+type truncationPlan struct {
 	groups int
 	floor  epaxos.Dependencies // we do not need the records up to here
 }
@@ -56,10 +56,10 @@ type compactor struct {
 	config   CompactionConfig
 	store    storage.Store
 	members  epaxos.Membership
-	segments []segment           // the last one can still grow
+	segments []logSegment        // the last one can still grow
 	pending  epaxos.Dependencies // highest slots of the records that are not in a group yet
 	bytes    int
-	plan     *plan
+	plan     *truncationPlan
 }
 
 func newCompactor(store storage.Store, c CompactionConfig) compactor {
@@ -69,33 +69,33 @@ func newCompactor(store storage.Store, c CompactionConfig) compactor {
 	}}
 }
 
-// restart is called when an epoch begins. The records in earlier groups are no longer needed.
-func (c *compactor) restart(m epaxos.Membership) {
+// beginEpoch is called when an epoch begins. The records in earlier groups are no longer needed.
+func (c *compactor) beginEpoch(m epaxos.Membership) {
 	c.members, c.pending, c.plan = m, make(epaxos.Dependencies, m.N()), nil
 	for i := range c.segments {
-		c.segments[i].tops = make(epaxos.Dependencies, m.N())
+		c.segments[i].highestSlots = make(epaxos.Dependencies, m.N())
 	}
 }
 
-// touch adds a record that will be part of the next group.
-func (c *compactor) touch(id epaxos.InstanceID) {
+// addRecord adds a record that will be part of the next group.
+func (c *compactor) addRecord(id epaxos.InstanceID) {
 	if column, votes := c.members.Column(id.Replica); votes {
 		c.pending[column] = max(c.pending[column], id.Slot)
 	}
 }
 
-// add adds a saved group. All groups of one flush get the same highest slots.
-func (c *compactor) add(number uint64, bytes, dropped int) {
+// addGroup adds a saved group. All groups of one flush get the same highest slots.
+func (c *compactor) addGroup(number uint64, bytes, dropped int) {
 	last := len(c.segments) - 1
 	if last < 0 || c.segments[last].groups >= c.config.Segment || c.segments[last].bytes >= segmentBytes {
-		c.segments = append(c.segments, segment{tops: make(epaxos.Dependencies, c.members.N())})
+		c.segments = append(c.segments, logSegment{highestSlots: make(epaxos.Dependencies, c.members.N())})
 		last++
 	}
 	s := &c.segments[last]
-	s.last = number
+	s.lastGroup = number
 	s.groups++
 	s.bytes += bytes
-	s.tops.Raise(c.pending)
+	s.highestSlots.Raise(c.pending)
 	c.bytes += bytes
 	if dropped > 0 {
 		c.drop(dropped)
@@ -103,8 +103,8 @@ func (c *compactor) add(number uint64, bytes, dropped int) {
 	}
 }
 
-// close ends a flush, after which no record is pending.
-func (c *compactor) close() { clear(c.pending) }
+// endFlush ends a flush, after which no record is pending.
+func (c *compactor) endFlush() { clear(c.pending) }
 
 // drop removes deleted groups. If only a part of a segment was deleted, the size of the rest is estimated.
 func (c *compactor) drop(groups int) {
@@ -122,11 +122,11 @@ func (c *compactor) drop(groups int) {
 	}
 }
 
-// covered returns the number of the oldest groups that can be deleted without having to rewrite a record.
-func (c *compactor) covered(floor epaxos.Dependencies) (groups, bytes int) {
+// obsoletePrefix returns the number of the oldest groups that can be deleted without having to rewrite a record.
+func (c *compactor) obsoletePrefix(floor epaxos.Dependencies) (groups, bytes int) {
 	for i := range c.segments[:max(0, len(c.segments)-1)] {
 		s := &c.segments[i]
-		if !floor.CoversAll(s.tops) {
+		if !floor.CoversAll(s.highestSlots) {
 			break
 		}
 		groups += s.groups
@@ -135,70 +135,70 @@ func (c *compactor) covered(floor epaxos.Dependencies) (groups, bytes int) {
 	return groups, bytes
 }
 
-// enough reports whether it is worth deleting this much.
-func (c *compactor) enough(groups, bytes int) bool {
+// worthTruncating reports whether it is worth deleting this much.
+func (c *compactor) worthTruncating(groups, bytes int) bool {
 	return groups >= c.config.Groups || groups > 0 && bytes >= c.config.Bytes
 }
 
-// strays reports whether there are only a few records in the oldest segment that prevent us from deleting enough of
+// worthRewriting reports whether there are only a few records in the oldest segment that prevent us from deleting enough of
 // the segments after it.
-func (c *compactor) strays(floor epaxos.Dependencies) bool {
+func (c *compactor) worthRewriting(floor epaxos.Dependencies) bool {
 	groups, bytes := 0, 0
-	for i := 1; i < min(len(c.segments)-1, strayReach); i++ {
-		if s := &c.segments[i]; floor.CoversAll(s.tops) {
+	for i := 1; i < min(len(c.segments)-1, rewriteLookahead); i++ {
+		if s := &c.segments[i]; floor.CoversAll(s.highestSlots) {
 			groups += s.groups
 			bytes += s.bytes
 		}
 	}
-	return c.enough(groups, bytes)
+	return c.worthTruncating(groups, bytes)
 }
 
-// consider checks whether enough of the log is obsolete, and plans to delete this part.
-func (c *compactor) consider(e *epoch) error {
+// planTruncation checks whether enough of the log is obsolete, and plans to delete this part.
+func (c *compactor) planTruncation(e *epoch) error {
 	if c.plan != nil {
 		return nil
 	}
-	floor := e.floor()
-	groups, bytes := c.covered(floor)
-	strays := groups == 0 && c.strays(floor)
-	if !strays && !c.enough(groups, bytes) {
+	floor := e.truncatedPrefix()
+	groups, bytes := c.obsoletePrefix(floor)
+	strays := groups == 0 && c.worthRewriting(floor)
+	if !strays && !c.worthTruncating(groups, bytes) {
 		return nil
 	}
-	if len(e.executedAbove()) > aboveMax {
+	if len(e.executedAbove()) > executedAboveGapMax {
 		// The gap will be filled soon. This has to be checked first, because records would otherwise be rewritten again in
 		// each tick.
 		return nil
 	}
 	if strays {
 		var err error
-		if groups, err = c.rewriteStrays(e, floor); err != nil {
+		if groups, err = c.rewriteLiveRecords(e, floor); err != nil {
 			return fmt.Errorf("read the beginning of the log: %w", err)
 		}
 	}
 	if groups > 0 {
-		c.plan = &plan{groups: groups, floor: floor.Clone()}
+		c.plan = &truncationPlan{groups: groups, floor: floor.Clone()}
 	}
 	return nil
 }
 
-// errEnough is used to stop an iteration early.
-var errEnough = errors.New("enough")
+// errStopIteration is used to stop an iteration early.
+var errStopIteration = errors.New("enough")
 
-// rewriteStrays finds records above the floor in the oldest groups, and saves them again. It returns the number of
+// rewriteLiveRecords finds records above the floor in the oldest groups, and saves them again. It returns the number of
 // groups that are obsolete after that.
-func (c *compactor) rewriteStrays(e *epoch, floor epaxos.Dependencies) (groups int, err error) {
-	last := c.segments[0].last
+func (c *compactor) rewriteLiveRecords(e *epoch, floor epaxos.Dependencies) (groups int, err error) {
+	last := c.segments[0].lastGroup
 	strays := map[epaxos.InstanceID]bool{}
 	err = c.store.Groups(func(number uint64, body []byte) error {
 		if number > last {
-			return errEnough
+			return errStopIteration
 		}
 		group, err := wire.DecodeGroup(body)
 		if err != nil {
 			return fmt.Errorf("log group %d: %w", number, err)
 		}
 		if groups > 0 && len(strays)+len(group.Records) > rewriteMax {
-			return errEnough
+			return errStopIteration
 		}
 		groups++
 		for i := range group.Records {
@@ -211,22 +211,22 @@ func (c *compactor) rewriteStrays(e *epoch, floor epaxos.Dependencies) (groups i
 		}
 		return nil
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errStopIteration) {
 		err = nil
 	}
 	return groups, err
 }
 
-// truncate returns the additional data that has to be saved with a group which deletes older ones (rule K7).
-func (n *Node) truncate() (rest wire.Group, drop int) {
+// takeTruncation returns the additional data that has to be saved with a group which deletes older ones (rule K7).
+func (n *Node) takeTruncation() (rest wire.Group, drop int) {
 	for _, p := range n.peers.all {
 		// If a group that contained the position of a peer is deleted, the position has to be saved again.
-		p.unsaved = p.unsaved || p.heard.Group > 0
+		p.positionUnsaved = p.positionUnsaved || p.position.Group > 0
 	}
 	plan := n.compactor.plan
 	n.compactor.plan = nil
 	return wire.Group{
 		Executed: n.executedAbove(), Prefix: n.executedPrefix(), Truncated: plan.floor, Epoch: n.members.Epoch,
-		Origin: n.receiver.position, Heard: n.peers.takePositions(),
+		Origin: n.receiver.origin, Heard: n.peers.takePositions(),
 	}, plan.groups
 }

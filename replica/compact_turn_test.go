@@ -11,9 +11,9 @@ import (
 // Groups cannot be deleted while many instances have been executed above a gap. Records must not be rewritten either.
 // Otherwise, this would be repeated in every tick until the gap is filled.
 func TestNoRewriteWithoutDeletion(t *testing.T) {
-	store := newCopied(t, nil)
-	n := replicaOfThree(t, 1, store)
-	if err := n.HandleHello(0, replicaOfThree(t, 2, newCopied(t, nil)).Hello(1)); err != nil {
+	store := newRecordingStore(t, nil)
+	n := newNodeOfThree(t, 1, store)
+	if err := n.HandleHello(0, newNodeOfThree(t, 2, newRecordingStore(t, nil)).Hello(1)); err != nil {
 		t.Fatal(err)
 	}
 	now := time.Second

@@ -23,8 +23,8 @@ type Comparison struct {
 	Majority        bool               // Equal is a majority of the voters
 }
 
-// comparer is the progress of the comparisons.
-type comparer struct {
+// stateComparer is the progress of the comparisons.
+type stateComparer struct {
 	reported   epaxos.Checksum
 	reportedAt time.Duration
 	proposed   epaxos.ProposalID
@@ -32,8 +32,8 @@ type comparer struct {
 	result     Comparison // the newest one with a majority or a difference
 }
 
-// compare reports a new checksum or evaluates the reports of the others, and proposes the next snapshot when it is due.
-func (n *Node) compare() error {
+// compareStates reports a new checksum or evaluates the reports of the others, and proposes the next snapshot when it is due.
+func (n *Node) compareStates() error {
 	c, period := &n.comparer, n.config.ComparePeriod
 	if period == 0 {
 		return nil
@@ -48,9 +48,9 @@ func (n *Node) compare() error {
 	}
 	// Each snapshot postpones the next one everywhere, so only the first live voter proposes as a rule.
 	due := max(c.reportedAt, c.proposedAt) + period + time.Duration(n.peers.rank())*period/4
-	if n.now >= due && n.peers.quorumSeenAt == n.now && n.takesWork() == nil {
+	if n.now >= due && n.peers.quorumSeenAt == n.now && n.checkAvailable() == nil {
 		n.core.Cancel(c.proposed)
-		c.proposed, c.proposedAt = n.nextOwn(), n.now
+		c.proposed, c.proposedAt = n.nextInternalID(), n.now
 		control := wire.Control{Kind: wire.ControlSnapshot, TTL: 1}
 		request := epaxos.Request{Payload: wire.AppendControl(nil, &control)}
 		// Node.Propose would refuse this while clients keep many snapshots. After an error, we wait for the next period.
@@ -60,7 +60,7 @@ func (n *Node) compare() error {
 }
 
 // evaluate updates the result if there are new reports about the snapshot that this replica has reported.
-func (c *comparer) evaluate(peers []*peer, voters int) error {
+func (c *stateComparer) evaluate(peers []*peer, voters int) error {
 	counts := func(p *peer) bool { return p.votes && p.checksum.Snapshot == c.reported.Snapshot }
 	reports := 0
 	for _, p := range peers {

@@ -13,21 +13,21 @@ import (
 
 const comparePeriod = 4 * time.Second
 
-// comparingCluster starts one replica for each letter. Replicas with the same letter have the same state.
-func comparingCluster(t *testing.T, states string) *testCluster {
+// newComparingCluster starts one replica for each letter. Replicas with the same letter have the same state.
+func newComparingCluster(t *testing.T, states string) *testCluster {
 	c := newTestCluster(t, len(states))
 	for i := range states {
 		c.configs[i].ComparePeriod = comparePeriod
 		c.crash(i)
 		c.nodes[i].State().Put(epaxos.SpaceControl, "letter", []byte{states[i]})
 	}
-	c.meet()
+	c.exchangeHellos()
 	return c
 }
 
-// compared lets time pass, and returns what each replica has concluded.
-func (c *testCluster) compared(d time.Duration) string {
-	verdicts := make([]string, len(c.nodes))
+// runComparison lets time pass, and returns what each replica has concluded.
+func (c *testCluster) runComparison(d time.Duration) string {
+	outcomes := make([]string, len(c.nodes))
 	for end := c.now + d; c.now < end; c.now += 50 * time.Millisecond {
 		for i, n := range c.nodes {
 			if n == nil {
@@ -36,21 +36,21 @@ func (c *testCluster) compared(d time.Duration) string {
 			n.Tick(c.now)
 			switch r := n.Status().Comparison; {
 			case errors.Is(n.Flush(), replica.ErrDiverged):
-				verdicts[i], c.nodes[i] = "retired", nil
+				outcomes[i], c.nodes[i] = "retired", nil
 			case r.Majority:
-				verdicts[i] = fmt.Sprintf("%d:%d", len(r.Equal), len(r.Different))
+				outcomes[i] = fmt.Sprintf("%d:%d", len(r.Equal), len(r.Different))
 			case len(r.Different) > 0:
-				verdicts[i] = "alarm"
+				outcomes[i] = "alarm"
 			default:
-				verdicts[i] = "none"
+				outcomes[i] = "none"
 			}
 		}
-		c.settle(0)
+		c.runFor(0)
 	}
-	return fmt.Sprint(verdicts)
+	return fmt.Sprint(outcomes)
 }
 
-func TestCompare(t *testing.T) {
+func TestDivergedMinorityRetires(t *testing.T) {
 	for _, test := range []struct{ states, want string }{
 		{"a", "[1:0]"},
 		{"aaa", "[3:0 3:0 3:0]"},
@@ -59,7 +59,7 @@ func TestCompare(t *testing.T) {
 		{"aabb", "[alarm alarm alarm alarm]"},
 		{"ababa", "[3:2 retired 3:2 retired 3:2]"},
 	} {
-		if got := comparingCluster(t, test.states).compared(comparePeriod); got != test.want {
+		if got := newComparingCluster(t, test.states).runComparison(comparePeriod); got != test.want {
 			t.Errorf("violation of agreement: states %s: got %s, want %s", test.states, got, test.want)
 		}
 	}
@@ -68,16 +68,16 @@ func TestCompare(t *testing.T) {
 // Replica 3 misses the second reports, and must not take the first ones for them. Snapshots that clients keep must not
 // prevent a comparison.
 func TestCompareOnlyAtTheSameSnapshot(t *testing.T) {
-	c := comparingCluster(t, "aaa")
+	c := newComparingCluster(t, "aaa")
 	for range snapshots.DefaultMax {
 		c.snapshot(0, time.Hour)
-		c.settle(0)
+		c.runFor(0)
 	}
-	c.compared(time.Second)
+	c.runComparison(time.Second)
 	first := c.nodes[0].Status().Comparison.Sum
 	c.put(0, "key", "value")
-	c.lost = func(e epaxos.Envelope) bool { _, is := e.Message.(epaxos.Checksum); return is && e.To == 3 }
-	if got := c.compared(comparePeriod); got != "[3:0 3:0 3:0]" {
+	c.drop = func(e epaxos.Envelope) bool { _, is := e.Message.(epaxos.Checksum); return is && e.To == 3 }
+	if got := c.runComparison(comparePeriod); got != "[3:0 3:0 3:0]" {
 		t.Fatalf("violation of agreement: got %s", got)
 	}
 	if c.nodes[0].Status().Comparison.Sum == first || c.nodes[2].Status().Comparison.Sum != first {

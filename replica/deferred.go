@@ -39,8 +39,8 @@ func newDeferredRequests(machine execution.StateMachine, b state.Budgets) deferr
 	}
 }
 
-// waits reports whether a request is deferred and not proposed again yet.
-func (d *deferredRequests) waits(id epaxos.ProposalID) bool {
+// isWaiting reports whether a request is deferred and not proposed again yet.
+func (d *deferredRequests) isWaiting(id epaxos.ProposalID) bool {
 	r := d.byProposal[id]
 	return r != nil && !r.proposed
 }
@@ -62,7 +62,7 @@ func (d *deferredRequests) remove(id epaxos.ProposalID) {
 func (d *deferredRequests) beginEpoch(votes bool, answers []Answer) []Answer {
 	//lint:ordered each for itself
 	for id := range d.byProposal {
-		if id&ownProposal != 0 {
+		if id&internalProposal != 0 {
 			d.remove(id)
 		}
 	}
@@ -106,7 +106,7 @@ func (d *deferredRequests) footprintOf(r *epaxos.Request) (f epaxos.Footprint) {
 // results must not be recorded.
 func (n *Node) proposeDeferred(answers []Answer) []Answer {
 	d := &n.deferred
-	if !d.due || len(d.waiting) == 0 || n.takesWork() != nil {
+	if !d.due || len(d.waiting) == 0 || n.checkAvailable() != nil {
 		return answers
 	}
 	d.due = false
@@ -136,7 +136,7 @@ func (n *Node) proposeDeferred(answers []Answer) []Answer {
 // N4), and responds when it refuses that.
 func (n *Node) refuseDeferred(r *deferredRequest, reason error, answers []Answer) []Answer {
 	n.deferred.remove(r.proposal)
-	if r.proposal&ownProposal == 0 {
+	if r.proposal&internalProposal == 0 {
 		return append(answers, Answer{Proposal: r.proposal, Aborted: true, Cause: reason})
 	}
 	if id, forwarded := n.epaxos.Abandon(&r.request); forwarded {

@@ -26,16 +26,16 @@ func newSmallCluster(t *testing.T, budgets state.Budgets, recordBytes int) *test
 		c.configs[i].Budgets, c.configs[i].RecordBytes, c.configs[i].SaveBytes = budgets, recordBytes, documentBytes
 		c.crash(i)
 	}
-	c.meet()
+	c.exchangeHellos()
 	c.put(0, "document", string(make([]byte, documentBytes)))
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	return c
 }
 
 var smallBudgets = state.Budgets{Command: 1 << 10, Max: 4 * documentBytes}
 
-// visit returns the document, adds to the counter of replica i, and reads that of another one.
-func (c *testCluster) visit(i int, session epaxos.SessionID, number uint64) (epaxos.ProposalID, error) {
+// proposeLargeTxn returns the document, adds to the counter of replica i, and reads that of another one.
+func (c *testCluster) proposeLargeTxn(i int, session epaxos.SessionID, number uint64) (epaxos.ProposalID, error) {
 	request := epaxos.Request{Session: session, Number: number, Payload: wire.AppendOp(nil, &wire.Op{
 		Kind: wire.OpTxn, Then: []wire.Op{
 			{Kind: wire.OpAdd, Key: fmt.Append(nil, i), Delta: 1}, {Kind: wire.OpGet, Key: fmt.Append(nil, 1-i)},
@@ -43,8 +43,8 @@ func (c *testCluster) visit(i int, session epaxos.SessionID, number uint64) (epa
 		},
 	})}
 	f, _ := kv.Machine{}.Footprint(request.Payload)
-	c.last++
-	return c.last, c.nodes[i].Propose(c.now, c.last, request, state.SessionFootprint(&request, f))
+	c.lastProposal++
+	return c.lastProposal, c.nodes[i].Propose(c.now, c.lastProposal, request, state.SessionFootprint(&request, f))
 }
 
 // Rules X10 and X12: the results of one cycle exceed what the store saves at once.
@@ -53,21 +53,21 @@ func TestCycleLargerThanABatch(t *testing.T) {
 	for _, budgets := range []state.Budgets{state.DefaultBudgets(), smallBudgets} {
 		c := newSmallCluster(t, budgets, 0)
 		session := c.openSession(0, time.Hour)
-		first := c.last
-		c.lost = func(e epaxos.Envelope) bool { return e.To == 3 }
+		first := c.lastProposal
+		c.drop = func(e epaxos.Envelope) bool { return e.To == 3 }
 		for n := range 2 * each {
-			if _, err := c.visit(n%2, session, uint64(n+1)); err != nil {
+			if _, err := c.proposeLargeTxn(n%2, session, uint64(n+1)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		c.atOnce(0, 1)
-		c.settle(3 * time.Second)
-		for id := first + 1; id <= c.last; id++ {
-			if a := c.want(id); len(a.Result) < documentBytes {
+		c.proposeConcurrently(0, 1)
+		c.runFor(3 * time.Second)
+		for id := first + 1; id <= c.lastProposal; id++ {
+			if a := c.mustAnswer(id); len(a.Result) < documentBytes {
 				t.Fatalf("violation of progress: %+v", a)
 			}
 		}
-		if r := c.carry(0, wire.Op{Kind: wire.OpGet, Key: []byte("1")}); string(r.Value) != fmt.Sprint(each) {
+		if r := c.execute(0, wire.Op{Kind: wire.OpGet, Key: []byte("1")}); string(r.Value) != fmt.Sprint(each) {
 			t.Errorf("violation of once: the counter is %s after %d additions", r.Value, each)
 		}
 	}
@@ -77,7 +77,7 @@ func TestCycleLargerThanABatch(t *testing.T) {
 func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
 	c := newSmallCluster(t, state.Budgets{Command: 1 << 10, Max: execution.RequestBytesMax}, 0)
 	inFlight := map[epaxos.InstanceID]bool{}
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		m, ok := e.Message.(epaxos.PreAccept)
 		if !ok || m.Command.Requests[0].Budget == 0 {
 			return false
@@ -88,12 +88,12 @@ func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
 	for i := range 3 * replica.DeferredBudgets {
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpDeleteRange, Key: []byte{byte(i)}, End: []byte{byte(i), 1}})
 		f, _ := kv.Machine{}.Footprint(payload)
-		c.last++
-		if err := c.nodes[0].Propose(c.now, c.last, epaxos.Request{Payload: payload}, f); err != nil {
+		c.lastProposal++
+		if err := c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{Payload: payload}, f); err != nil {
 			t.Fatal(err)
 		}
 	}
-	c.settle(100 * time.Millisecond)
+	c.runFor(100 * time.Millisecond)
 	if len(inFlight) != replica.DeferredBudgets {
 		t.Fatalf("violation of boundedness: %d deferred scans are in flight", len(inFlight))
 	}
@@ -105,14 +105,14 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 	c := newSmallCluster(t, smallBudgets, limit*documentBytes)
 	session := c.openSession(0, time.Hour)
 	for n := range uint64(burst) {
-		if _, err := c.visit(0, session, n+2); err != nil {
+		if _, err := c.proposeLargeTxn(0, session, n+2); err != nil {
 			t.Fatal(err)
 		}
 	}
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	answered := 0
-	for id := c.last - burst + 1; id <= c.last; id++ {
-		if a := c.want(id); !a.Aborted || !errors.Is(a.Cause, sessions.ErrTooManyRecords) {
+	for id := c.lastProposal - burst + 1; id <= c.lastProposal; id++ {
+		if a := c.mustAnswer(id); !a.Aborted || !errors.Is(a.Cause, sessions.ErrTooManyRecords) {
 			answered++
 		}
 	}
@@ -120,24 +120,24 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 		t.Fatalf("violation of boundedness: %d results are recorded", answered)
 	}
 	c.crash(1)
-	c.meet()
+	c.exchangeHellos()
 	for i := range 2 {
-		if _, err := c.visit(i, session, burst+2); !errors.Is(err, sessions.ErrTooManyRecords) {
+		if _, err := c.proposeLargeTxn(i, session, burst+2); !errors.Is(err, sessions.ErrTooManyRecords) {
 			t.Errorf("violation of boundedness: replica %d: %v", i+1, err)
 		}
 	}
-	if _, err := c.visit(0, session, 2); err != nil {
+	if _, err := c.proposeLargeTxn(0, session, 2); err != nil {
 		t.Errorf("violation of progress: the retry of a recorded request: %v", err)
 	}
-	oldest, err := c.visit(0, session, 1)
+	oldest, err := c.proposeLargeTxn(0, session, 1)
 	if err != nil {
 		t.Fatalf("violation of progress: the request at the floor: %v", err)
 	}
-	c.settle(time.Second)
-	c.want(oldest)
-	c.proposeOn(0, session, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: uint64(answered) + 2})
-	c.settle(time.Second)
-	if _, err := c.visit(0, session, burst+2); err != nil {
+	c.runFor(time.Second)
+	c.mustAnswer(oldest)
+	c.proposeSessionOp(0, session, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: uint64(answered) + 2})
+	c.runFor(time.Second)
+	if _, err := c.proposeLargeTxn(0, session, burst+2); err != nil {
 		t.Errorf("violation of progress: after a checkpoint: %v", err)
 	}
 }
@@ -146,12 +146,12 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 func TestDeferredExpiryOfASession(t *testing.T) {
 	c := newSmallCluster(t, state.Budgets{Command: 1, Max: smallBudgets.Max}, 0)
 	session := c.openSession(0, time.Second)
-	if _, err := c.visit(0, session, 1); err != nil {
+	if _, err := c.proposeLargeTxn(0, session, 1); err != nil {
 		t.Fatal(err)
 	}
-	c.settle(3 * time.Second)
+	c.runFor(3 * time.Second)
 	late := c.increment(1, session, 2)
-	if c.settle(0); c.want(late).Status != state.SessionGone {
+	if c.runFor(0); c.mustAnswer(late).Status != state.SessionGone {
 		t.Error("violation of progress: the session has not expired")
 	}
 }
@@ -160,14 +160,14 @@ func TestDeferredExpiryOfASession(t *testing.T) {
 func TestForwardedRequestsAtTheRecordLimit(t *testing.T) {
 	c := newSmallCluster(t, smallBudgets, 2*documentBytes)
 	session := c.openSession(0, time.Hour)
-	c.lost = func(epaxos.Envelope) bool { return false }
+	c.drop = func(epaxos.Envelope) bool { return false }
 	for range 20 {
 		c.put(0, "0", "0")
 		c.put(1, "0", "0")
-		c.atOnce(0, 1)
-		c.settle(100 * time.Millisecond)
+		c.proposeConcurrently(0, 1)
+		c.runFor(100 * time.Millisecond)
 	}
-	first := c.last + 1
+	first := c.lastProposal + 1
 	for n := range 30 {
 		request := epaxos.Request{Session: session, Number: uint64(n + 2), Payload: wire.AppendOp(nil, &wire.Op{
 			Kind: wire.OpTxn, Then: []wire.Op{{Kind: wire.OpPut, Key: []byte("0")}, {Kind: wire.OpGet, Key: []byte("document")}},
@@ -175,10 +175,10 @@ func TestForwardedRequestsAtTheRecordLimit(t *testing.T) {
 		f, _ := kv.Machine{}.Footprint(request.Payload)
 		c.propose(n%3, request, state.SessionFootprint(&request, f))
 	}
-	c.settle(10 * time.Second)
+	c.runFor(10 * time.Second)
 	unknown := 0
-	for id := first; id <= c.last; id++ {
-		if a := c.want(id); a.Unknown && errors.Is(a.Cause, sessions.ErrTooManyRecords) {
+	for id := first; id <= c.lastProposal; id++ {
+		if a := c.mustAnswer(id); a.Unknown && errors.Is(a.Cause, sessions.ErrTooManyRecords) {
 			unknown++
 		}
 	}
@@ -191,24 +191,24 @@ func TestForwardedRequestsAtTheRecordLimit(t *testing.T) {
 func TestDeferredRequestsEnd(t *testing.T) {
 	c := newSmallCluster(t, smallBudgets, 0)
 	session := c.openSession(0, time.Hour)
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		m, is := e.Message.(epaxos.PreAccept)
 		return is && m.Command.Requests[0].Budget > 0
 	}
 	for n := range uint64(10) {
-		if _, err := c.visit(0, session, n+1); err != nil {
+		if _, err := c.proposeLargeTxn(0, session, n+1); err != nil {
 			t.Fatal(err)
 		}
 	}
-	last := c.last
-	if c.settle(0); !c.nodes[0].Cancel(last) {
+	last := c.lastProposal
+	if c.runFor(0); !c.nodes[0].Cancel(last) {
 		t.Error("the last request cannot be cancelled")
 	}
 	c.reconfigure(1, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[1:], 0, 0 })
-	c.settle(0)
-	c.lost = nil
-	c.settle(5 * time.Second)
-	if _, answered := c.answers[last]; answered || !c.want(last-1).Aborted {
+	c.runFor(0)
+	c.drop = nil
+	c.runFor(5 * time.Second)
+	if _, answered := c.answers[last]; answered || !c.mustAnswer(last-1).Aborted {
 		t.Errorf("violation of once: %+v and %+v", c.answers[last], c.answers[last-1])
 	}
 }

@@ -2,42 +2,42 @@ package replica
 
 import "github.com/epaxos/epaxos/epaxos"
 
-// early keeps messages of the next epoch from peers that have already begun it (rule M15).
-type early struct {
+// nextEpochBuffer keeps messages of the next epoch from peers that have already begun it (rule M15).
+type nextEpochBuffer struct {
 	epoch    epaxos.Epoch // of all messages
 	messages []epaxos.Envelope
 	bytes    int
 }
 
 const (
-	// earlyMax limits the number of messages.
-	earlyMax = 4096
-	// earlyBytesMax limits the size of their commands.
-	earlyBytesMax = 4 << 20
+	// bufferedMessagesMax limits the number of messages.
+	bufferedMessagesMax = 4096
+	// bufferedBytesMax limits the size of their commands.
+	bufferedBytesMax = 4 << 20
 )
 
 // add keeps a message until this replica begins the next epoch. Messages of later epochs are dropped, because a
 // replica that is so far behind will need a new state anyway.
-func (b *early) add(current epaxos.Epoch, envelope epaxos.Envelope) {
+func (b *nextEpochBuffer) add(current epaxos.Epoch, envelope epaxos.Envelope) {
 	e := epaxos.EpochOf(envelope.Message)
 	if e != current+1 {
 		return
 	}
 	if b.epoch != e {
-		*b = early{epoch: e}
+		*b = nextEpochBuffer{epoch: e}
 	}
-	size, asks := earlySize(envelope.Message)
-	if !asks || len(b.messages) == earlyMax || b.bytes+size > earlyBytesMax {
+	size, ok := bufferedSize(envelope.Message)
+	if !ok || len(b.messages) == bufferedMessagesMax || b.bytes+size > bufferedBytesMax {
 		return
 	}
 	b.bytes += size
 	b.messages = append(b.messages, envelope)
 }
 
-// deliverEarly processes the messages that were received before this replica began the epoch.
-func (n *Node) deliverEarly() {
-	waiting := n.early
-	n.early = early{}
+// deliverBuffered processes the messages that were received before this replica began the epoch.
+func (n *Node) deliverBuffered() {
+	waiting := n.nextEpoch
+	n.nextEpoch = nextEpochBuffer{}
 	if waiting.epoch != n.members.Epoch {
 		return
 	}
@@ -48,8 +48,8 @@ func (n *Node) deliverEarly() {
 	}
 }
 
-// earlySize returns the size of the command in a message, and whether the message should be kept.
-func earlySize(m epaxos.Message) (bytes int, asks bool) {
+// bufferedSize returns the size of the command in a message, and whether the message should be kept.
+func bufferedSize(m epaxos.Message) (bytes int, ok bool) {
 	var command *epaxos.Command
 	switch m := m.(type) {
 	case epaxos.PreAccept:

@@ -53,16 +53,16 @@ type epoch struct {
 	epaxos *epaxos.Replica // for what only EPaxos* has
 	graph  *graph.Graph    // for everything else
 
-	next  *wire.Members       // set by an executed Reconfigure until the change is saved
-	ended []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
-	since time.Duration       // when this replica began the epoch, or started
+	nextMembers  *wire.Members       // set by an executed Reconfigure until the change is saved
+	lastExecuted []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet
+	startedAt    time.Duration       // when this replica began the epoch, or started
 }
 
 // membersKey is the key of the members in the applied state. The first Reconfigure creates it.
 const membersKey = "members"
 
-// floor returns the slots up to which records no longer have to be kept in the log.
-func (e *epoch) floor() epaxos.Dependencies {
+// truncatedPrefix returns the slots up to which records no longer have to be kept in the log.
+func (e *epoch) truncatedPrefix() epaxos.Dependencies {
 	if e.core == nil {
 		return make(epaxos.Dependencies, e.membership.N())
 	}
@@ -120,8 +120,8 @@ func MembersAt(state state.Reader, first wire.Members) (wire.Members, error) {
 	return wire.DecodeMembers(body)
 }
 
-// begin starts an epoch. If this replica is a voter in it, a new core is created.
-func (n *Node) begin(members wire.Members) error {
+// beginEpoch starts an epoch. If this replica is a voter in it, a new core is created.
+func (n *Node) beginEpoch(members wire.Members) error {
 	if err := members.Validate(); err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (n *Node) begin(members wire.Members) error {
 			"it: %w", members.Format, wire.FormatMin, n.config.FormatMax, storage.ErrFormat)
 	}
 	e := epoch{
-		members: members, membership: members.Membership(), since: n.now, led: map[epaxos.InstanceID]epaxos.Led{},
+		members: members, membership: members.Membership(), startedAt: n.now, led: map[epaxos.InstanceID]epaxos.Led{},
 	}
 	self, votes, found := members.Find(n.config.ID)
 	switch {
@@ -161,10 +161,10 @@ func (n *Node) begin(members wire.Members) error {
 	n.epoch = e
 	// The history is changed at the same command by all replicas, because a Reconfigure is totally ordered.
 	n.state.SetHistory(members.History)
-	n.compactor.restart(e.membership)
+	n.compactor.beginEpoch(e.membership)
 	n.timers.AbortProposals()
 	n.sessions.BeginEpoch(members.History, e.membership.N())
-	n.peers.begin(&n.members, &n.membership)
+	n.peers.beginEpoch(&n.members, &n.membership)
 	if n.admitted {
 		n.forwardSuspicions()
 	}
@@ -174,12 +174,12 @@ func (n *Node) begin(members wire.Members) error {
 // Members returns the members according to the state that has been executed, and the role of this replica.
 func (n *Node) Members() (members wire.Members, role Role) { return n.members, n.role }
 
-// control executes a control request. All replicas reject an invalid request.
-func (n *Node) control(v *graph.Vertex, request *epaxos.Request) state.Result {
+// executeControl executes a control request. All replicas reject an invalid request.
+func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) state.Result {
 	result := wire.ControlResult{Members: n.members}
 	user, fault := n.state.SenderRights(request)
 	if fault != nil {
-		n.fault = fault
+		n.fatalErr = fault
 		return state.Result{}
 	}
 	c, err := wire.DecodeControl(request.Payload)
@@ -199,12 +199,12 @@ func (n *Node) control(v *graph.Vertex, request *epaxos.Request) state.Result {
 		if v.ID.Replica != n.config.ID {
 			n.timers.NotePeerExpiry(n.now, c.Timers)
 		}
-		n.fault = cmp.Or(n.fault, n.state.Expire(n.config.Machine, v.Command.Footprint, c.Timers))
+		n.fatalErr = cmp.Or(n.fatalErr, n.state.Expire(n.config.Machine, v.Command.Footprint, c.Timers))
 	case c.Kind == wire.ControlRaise:
-		n.fault = cmp.Or(n.fault, n.state.RaiseTombstoneFloor(c.Floor))
+		n.fatalErr = cmp.Or(n.fatalErr, n.state.RaiseTombstoneFloor(c.Floor))
 	case c.Kind == wire.ControlCollect:
-		n.fault = cmp.Or(n.fault, n.state.CollectTombstones(string(c.From), string(c.End), c.Floor))
-	case n.next != nil || !v.Command.Footprint.EndsEpoch():
+		n.fatalErr = cmp.Or(n.fatalErr, n.state.CollectTombstones(string(c.From), string(c.End), c.Floor))
+	case n.nextMembers != nil || !v.Command.Footprint.EndsEpoch():
 		result.Refused = "a Reconfigure must be a command of its own"
 	default:
 		if err := n.members.Succeed(c.Members); err != nil {
@@ -212,43 +212,43 @@ func (n *Node) control(v *graph.Vertex, request *epaxos.Request) state.Result {
 			break
 		}
 		n.state.Put(epaxos.SpaceControl, membersKey, wire.AppendMembers(nil, c.Members))
-		n.next, result.Members = c.Members, *c.Members
+		n.nextMembers, result.Members = c.Members, *c.Members
 	}
 	return state.Result{Value: wire.AppendControlResult(nil, &result)}
 }
 
-// markEnd is mark for a Reconfigure that ends the epoch. The rest of its component is never executed (rule M3).
-func (n *Node) markEnd() {
-	n.ended = n.graph.TakeExecuted()
-	n.noteExecuted(n.ended)
-	n.unsaved.executed = append(n.unsaved.executed, n.ended...)
+// markEpochEnd is mark for a Reconfigure that ends the epoch. The rest of its component is never executed (rule M3).
+func (n *Node) markEpochEnd() {
+	n.lastExecuted = n.graph.TakeExecuted()
+	n.addToJournal(n.lastExecuted)
+	n.unsaved.executed = append(n.unsaved.executed, n.lastExecuted...)
 	n.unsaved.hold = storage.HoldThis // keep the state that we save with this (rule M9)
-	n.unsaved.touch(n.now)
+	n.unsaved.markDirty(n.now)
 	n.compactor.plan = nil // the next epoch does not need any of these records
 }
 
 // endEpoch saves the executed commands together with the new members, and begins their epoch. If the disk is full,
 // the next turn will repeat this.
 func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
-	n.stamp(answers) // before we save, because these answers are returned even if the disk is full
-	n.takeReady()    // we must save decisions before the former core sends them
+	n.setTokens(answers) // before we save, because these answers are returned even if the disk is full
+	n.takeReady()        // we must save decisions before the former core sends them
 	if err := n.flush(true); err != nil {
 		return answers, n.handleSaveError(err)
 	}
-	n.sender.pinBoundary(n.next.Epoch)
-	n.receiver.position = nil
+	n.sender.pinBoundary(n.nextMembers.Epoch)
+	n.receiver.origin = nil
 	old, marks := n.epaxos, n.epaxos.Watermarks()
-	left := old.End(n.now, n.ended)
-	n.former = former{
+	left := old.End(n.now, n.lastExecuted)
+	n.previous = previousEpoch{
 		core: old,
 		gossip: epaxos.Gossip{
 			Epoch: n.members.Epoch, Executed: marks.Executed, Tops: old.Tops(), Stable: marks.Stable,
 		},
 	}
-	n.pending, n.hasState, n.held = epaxos.Ready{}, true, true
-	if err := n.begin(*n.next); err != nil {
-		n.fault = fmt.Errorf("begin epoch %d: %w", n.next.Epoch, err)
-		return answers, n.fault
+	n.pending, n.hasState, n.holdsInitialState = epaxos.Ready{}, true, true
+	if err := n.beginEpoch(*n.nextMembers); err != nil {
+		n.fatalErr = fmt.Errorf("begin epoch %d: %w", n.nextMembers.Epoch, err)
+		return answers, n.fatalErr
 	}
 	for _, u := range left {
 		if n.core != nil && !u.Command.Footprint.EndsEpoch() {
@@ -256,7 +256,7 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 			continue
 		}
 		for _, proposal := range u.Proposals {
-			if proposal&ownProposal != 0 {
+			if proposal&internalProposal != 0 {
 				continue
 			}
 			n.deferred.remove(proposal)
@@ -264,12 +264,12 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 		}
 	}
 	answers = n.deferred.beginEpoch(n.core != nil, answers)
-	answers = append(answers, n.moveReads()...)
+	answers = append(answers, n.carryOverReads()...)
 	answers = n.continueWatches(answers)
 	for _, p := range n.peers.all {
 		n.sendEnded(p, true)
 	}
-	n.deliverEarly()
+	n.deliverBuffered()
 	return answers, nil
 }
 

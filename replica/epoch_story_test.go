@@ -15,50 +15,50 @@ import (
 func TestFirstReplicaOfAnEpochCrashes(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
-	c.settle(time.Second)
-	var beyond bool
-	c.lost = func(e epaxos.Envelope) bool {
+	c.runFor(time.Second)
+	var endSent bool
+	c.drop = func(e epaxos.Envelope) bool {
 		_, ended := e.Message.(epaxos.Ended)
-		beyond = beyond || ended
+		endSent = endSent || ended
 		_, commits := e.Message.(epaxos.Commit)
 		_, gossips := e.Message.(epaxos.Gossip)
 		return e.From == 1 && (commits || gossips)
 	}
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
-	for !beyond {
-		c.settle(0)
+	for !endSent {
+		c.runFor(0)
 	}
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 1, 1}) {
 		t.Fatalf("epochs %v", got)
 	}
-	c.nodes[0], c.lost = nil, nil
+	c.nodes[0], c.drop = nil, nil
 	for _, n := range c.nodes[1:] {
 		n.Suspect(c.now, 1, true)
 	}
-	c.settle(30 * time.Second)
+	c.runFor(30 * time.Second)
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{0, 2, 2}) {
 		t.Fatalf("violation of progress: two of three are alive, and their epochs are %v", got)
 	}
 	after := c.put(1, "a", "2")
-	c.settle(time.Second)
-	c.want(after)
+	c.runFor(time.Second)
+	c.mustAnswer(after)
 }
 
 // If a Reconfigure was committed before a crash, the replay executes it. The group that saves it at the end of
 // probation has to keep the state at the end of the epoch (rule M9).
-func TestHeldFromReplay(t *testing.T) {
+func TestReplayedReconfigureHoldsInitialState(t *testing.T) {
 	for _, flushed := range []bool{false, true} {
 		c := newTestCluster(t, 3)
 		c.put(0, "a", "1")
-		c.settle(time.Second)
-		c.lost = func(e epaxos.Envelope) bool {
+		c.runFor(time.Second)
+		c.drop = func(e epaxos.Envelope) bool {
 			_, commits := e.Message.(epaxos.Commit)
 			return commits
 		}
 		c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
-		c.leadToCommit()
+		c.runUntilCommitted()
 		c.crash(0)
-		c.meet()
+		c.exchangeHellos()
 		c.now += time.Second
 		if flushed {
 			if err := c.nodes[0].Flush(); err != nil {
@@ -83,7 +83,7 @@ func TestHeldFromReplay(t *testing.T) {
 // suspected after that, the replica must no longer make any promises in this epoch (rule M7).
 func TestSuspicionAfterTheEndOfAnEpoch(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.lost = func(e epaxos.Envelope) bool { return e.To == 2 }
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 2 }
 	c.reconfigure(2, func(m *wire.Members) { m.E = 0 })
 	c.turn(2)
 	c.put(1, "a", "1") // comes after the Reconfigure, and stays undecided
@@ -118,8 +118,8 @@ func TestSuspicionAfterTheEndOfAnEpoch(t *testing.T) {
 	}
 }
 
-// leadToCommit runs the first replica until its proposal has been committed and saved.
-func (c *testCluster) leadToCommit() {
+// runUntilCommitted runs the first replica until its proposal has been committed and saved.
+func (c *testCluster) runUntilCommitted() {
 	c.t.Helper()
 	// All votes arrive in one turn. The decision will be made durable by the next Save.
 	for range 2 {
@@ -138,18 +138,18 @@ func (c *testCluster) leadToCommit() {
 
 // A late replica contacts the leader of a column first. That leader has been restarted in the next epoch and has
 // forgotten this one. Any replica that still has the decision should respond instead (rule M7).
-func TestLateBehindALeaderThatRestarted(t *testing.T) {
+func TestLaggingReplicaCatchesUpAfterLeaderRestart(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
-	c.settle(time.Second)
-	c.lost = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
+	c.runFor(time.Second)
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
 	c.put(0, "a", "2")
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	c.crash(0)
-	c.lost = nil
-	c.meet()
-	c.settle(30 * time.Second)
+	c.drop = nil
+	c.exchangeHellos()
+	c.runFor(30 * time.Second)
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2}) {
 		t.Fatalf("violation of progress: replica 2 knows all that was decided, and the epochs are %v", got)
 	}
@@ -159,11 +159,11 @@ func TestLateBehindALeaderThatRestarted(t *testing.T) {
 // to each other forever.
 func TestEndedIsNotSentForever(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.lost = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	told := 0
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		if _, ended := e.Message.(epaxos.Ended); ended && e.To != 3 {
 			told++
 		}
@@ -172,7 +172,7 @@ func TestEndedIsNotSentForever(t *testing.T) {
 	for range 10 {
 		old := epaxos.Gossip{Epoch: 1}
 		c.nodes[0].Deliver(c.now, 2, wire.FrameHeader{}, []epaxos.Message{old})
-		c.settle(time.Second)
+		c.runFor(time.Second)
 	}
 	if told > 0 {
 		t.Errorf("%d times", told)
@@ -184,34 +184,34 @@ func TestEndedIsNotSentForever(t *testing.T) {
 func TestRemovedReplicasStayWhileNeeded(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	var fresh []wire.Member
 	for range 3 {
 		fresh = append(fresh, c.addReplica())
 	}
-	deaf := true
-	c.lost = func(e epaxos.Envelope) bool {
+	partitioned := true
+	c.drop = func(e epaxos.Envelope) bool {
 		_, ended := e.Message.(epaxos.Ended)
-		return deaf && (e.From > 3) != (e.To > 3) || ended && e.From > 3 && c.now < 40*time.Second
+		return partitioned && (e.From > 3) != (e.To > 3) || ended && e.From > 3 && c.now < 40*time.Second
 	}
 	c.reconfigure(0, func(m *wire.Members) { m.Voters, m.NextReplica, m.E = fresh, 7, 0 })
-	c.settle(10 * time.Second)
+	c.runFor(10 * time.Second)
 	for i, n := range c.nodes[:3] {
 		if c.role(i) != replica.Removed || n.MayRetire() {
 			t.Fatalf("replica %d is %v; dispensable: %v, though nobody else has the state", i+1, c.role(i), n.MayRetire())
 		}
 	}
-	deaf = false
+	partitioned = false
 	for c.now < 35*time.Second {
-		c.meet()
-		c.settle(time.Second)
+		c.exchangeHellos()
+		c.runFor(time.Second)
 	}
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2, 2, 2, 2}) {
 		t.Fatalf("epochs %v", got)
 	}
 	id := c.put(3, "a", "2")
-	c.settle(10 * time.Second)
-	c.want(id)
+	c.runFor(10 * time.Second)
+	c.mustAnswer(id)
 	for i, n := range c.nodes[:3] {
 		if !n.MayRetire() {
 			t.Errorf("replica %d would stay for ever", i+1)
@@ -225,13 +225,13 @@ func TestRemovedReplicasStayWhileNeeded(t *testing.T) {
 func TestRemovedReplicaCompletesAQuorum(t *testing.T) {
 	c := newTestCluster(t, 4)
 	c.put(0, "a", "1")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	c.nodes[3] = nil
 	for _, n := range c.nodes[:3] {
 		n.Suspect(c.now, 4, true)
 	}
 	cut, told := false, map[epaxos.ReplicaID]bool{}
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		_, commits := e.Message.(epaxos.Commit)
 		if _, ended := e.Message.(epaxos.Ended); ended && e.To == 1 && !told[e.From] {
 			told[e.From] = true
@@ -241,11 +241,11 @@ func TestRemovedReplicaCompletesAQuorum(t *testing.T) {
 	}
 	c.reconfigure(0, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[1:], 1, 0 })
 	for c.role(0) != replica.Removed {
-		c.settle(0)
+		c.runFor(0)
 		c.now += 10 * time.Millisecond
 	}
 	cut = true
-	c.settle(20 * time.Second)
+	c.runFor(20 * time.Second)
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 1, 1, 0}) {
 		t.Fatalf("epochs %v: the story is another", got)
 	}
@@ -253,7 +253,7 @@ func TestRemovedReplicaCompletesAQuorum(t *testing.T) {
 		t.Fatal("it leaves two of four behind, who need three")
 	}
 	cut = false
-	c.settle(20 * time.Second)
+	c.runFor(20 * time.Second)
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2, 0}) {
 		t.Fatalf("epochs %v", got)
 	}
@@ -267,11 +267,11 @@ func TestRemovedReplicaCompletesAQuorum(t *testing.T) {
 func TestUnneededTransferIsCancelled(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
-	c.settle(time.Second)
-	c.lost = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
+	c.runFor(time.Second)
+	c.drop = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
 	c.reconfigure(1, func(m *wire.Members) { m.E = 0 })
-	c.settle(2 * time.Second)
-	c.lost = func(e epaxos.Envelope) bool {
+	c.runFor(2 * time.Second)
+	c.drop = func(e epaxos.Envelope) bool {
 		switch e.Message.(type) {
 		case epaxos.StateChunk:
 			return true
@@ -282,11 +282,11 @@ func TestUnneededTransferIsCancelled(t *testing.T) {
 		}
 	}
 	for c.nodes[2].Status().Transfer.Source == 0 {
-		c.settle(100 * time.Millisecond)
+		c.runFor(100 * time.Millisecond)
 	}
 	dead := c.nodes[2].Status().Transfer.Source
-	c.lost = func(e epaxos.Envelope) bool { return e.From == dead || e.To == dead }
-	c.settle(10 * time.Second)
+	c.drop = func(e epaxos.Envelope) bool { return e.From == dead || e.To == dead }
+	c.runFor(10 * time.Second)
 	if got := c.epochs(); got[2] != 2 {
 		t.Fatalf("epochs %v", got)
 	}
@@ -297,10 +297,10 @@ func TestUnneededTransferIsCancelled(t *testing.T) {
 
 // The first replica to execute the end of an epoch continues immediately. The other replicas should keep its messages
 // until they begin the epoch, because clients would notice the time until they are repeated.
-func TestEarlyMessagesAreKept(t *testing.T) {
+func TestNextEpochMessagesAreBuffered(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
 	for i := range c.nodes {
 		c.turn(i) // the others vote
@@ -314,6 +314,6 @@ func TestEarlyMessagesAreKept(t *testing.T) {
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 1, 1}) {
 		t.Fatalf("epochs %v: the others should not have executed the end yet", got)
 	}
-	c.settle(100 * time.Millisecond) // before the messages are repeated
-	c.want(early)
+	c.runFor(100 * time.Millisecond) // before the messages are repeated
+	c.mustAnswer(early)
 }

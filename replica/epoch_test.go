@@ -15,15 +15,15 @@ import (
 
 // testCluster is a cluster in memory. Messages are always delivered in order.
 type testCluster struct {
-	t       *testing.T
-	now     time.Duration
-	nodes   []*replica.Node // by replica ID - 1; nil if it is down
-	stores  []*memstore.Store
-	configs []replica.Config
-	answers map[epaxos.ProposalID]replica.Answer
-	last    epaxos.ProposalID
-	lost    func(e epaxos.Envelope) bool // drops a message if it returns true; may be nil
-	rate    replica.TransferConfig
+	t            *testing.T
+	now          time.Duration
+	nodes        []*replica.Node // by replica ID - 1; nil if it is down
+	stores       []*memstore.Store
+	configs      []replica.Config
+	answers      map[epaxos.ProposalID]replica.Answer
+	lastProposal epaxos.ProposalID
+	drop         func(e epaxos.Envelope) bool // drops a message if it returns true; may be nil
+	transfer     replica.TransferConfig
 }
 
 func newTestCluster(t *testing.T, replicas int) *testCluster {
@@ -35,12 +35,12 @@ func newTestCluster(t *testing.T, replicas int) *testCluster {
 		c.stores, c.configs, c.nodes = append(c.stores, store), append(c.configs, config), append(c.nodes, nil)
 		c.start(i)
 	}
-	c.meet()
+	c.exchangeHellos()
 	return c
 }
 
 func (c *testCluster) start(i int) {
-	c.configs[i].Transfer = c.rate
+	c.configs[i].Transfer = c.transfer
 	n, err := replica.New(c.configs[i])
 	if err != nil {
 		c.t.Fatal(err)
@@ -55,8 +55,8 @@ func (c *testCluster) crash(i int) {
 	c.start(i)
 }
 
-// meet exchanges hellos between all replicas. Replicas that don't know each other reject them.
-func (c *testCluster) meet() {
+// exchangeHellos exchanges hellos between all replicas. Replicas that don't know each other reject them.
+func (c *testCluster) exchangeHellos() {
 	for i, a := range c.nodes {
 		for j, b := range c.nodes {
 			if i != j && a != nil && b != nil {
@@ -68,11 +68,11 @@ func (c *testCluster) meet() {
 
 func (c *testCluster) propose(i int, request epaxos.Request, footprint epaxos.Footprint) epaxos.ProposalID {
 	c.t.Helper()
-	c.last++
-	if err := c.nodes[i].Propose(c.now, c.last, request, footprint); err != nil {
+	c.lastProposal++
+	if err := c.nodes[i].Propose(c.now, c.lastProposal, request, footprint); err != nil {
 		c.t.Fatalf("violation of progress: propose at %d: %v", i+1, err)
 	}
-	return c.last
+	return c.lastProposal
 }
 
 func (c *testCluster) put(i int, key, value string) epaxos.ProposalID {
@@ -120,14 +120,14 @@ func (c *testCluster) turn(i int) (busy bool) {
 
 func (c *testCluster) send(i int, messages []epaxos.Envelope) {
 	for _, e := range messages {
-		if to := c.nodes[e.To-1]; to != nil && (c.lost == nil || !c.lost(e)) {
+		if to := c.nodes[e.To-1]; to != nil && (c.drop == nil || !c.drop(e)) {
 			to.Deliver(c.now, e.From, wire.FrameHeader(c.nodes[i].Position()), []epaxos.Message{e.Message})
 		}
 	}
 }
 
-// settle runs turns until there are no more messages, and then advances the time.
-func (c *testCluster) settle(d time.Duration) {
+// runFor runs turns until there are no more messages, and then advances the time.
+func (c *testCluster) runFor(d time.Duration) {
 	c.t.Helper()
 	for end := c.now + d; ; c.now += 50 * time.Millisecond {
 		for busy := true; busy; {
@@ -147,7 +147,7 @@ func (c *testCluster) settle(d time.Duration) {
 	}
 }
 
-func (c *testCluster) want(id epaxos.ProposalID) replica.Answer {
+func (c *testCluster) mustAnswer(id epaxos.ProposalID) replica.Answer {
 	c.t.Helper()
 	a, answered := c.answers[id]
 	if !answered {
@@ -168,7 +168,7 @@ func (c *testCluster) epochs() (epochs []epaxos.Epoch) {
 	return epochs
 }
 
-func (c *testCluster) value(i int, key string) string {
+func (c *testCluster) encodedValue(i int, key string) string {
 	c.t.Helper()
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte(key)})
 	footprint, err := kv.Machine{}.Footprint(payload)
@@ -176,8 +176,8 @@ func (c *testCluster) value(i int, key string) string {
 		c.t.Fatal(err)
 	}
 	id := c.propose(i, epaxos.Request{Payload: payload}, footprint)
-	c.settle(2 * time.Second)
-	return fmt.Sprintf("%q", c.want(id).Result)
+	c.runFor(2 * time.Second)
+	return fmt.Sprintf("%q", c.mustAnswer(id).Result)
 }
 
 // A hello must not be changed while another goroutine is sending it.
@@ -185,7 +185,7 @@ func TestHelloDoesNotChange(t *testing.T) {
 	c := newTestCluster(t, 3)
 	hello := c.nodes[0].Hello(2)
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
-	c.settle(2 * time.Second)
+	c.runFor(2 * time.Second)
 	if got := c.epochs(); got[0] != 2 || hello.Epoch() != 1 {
 		t.Errorf("in epoch %d, a hello from epoch 1 says %d", got[0], hello.Epoch())
 	}
@@ -195,35 +195,35 @@ func TestHelloDoesNotChange(t *testing.T) {
 func TestEpochEnds(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "before")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	id := c.reconfigure(1, func(m *wire.Members) { m.F, m.E = 0, 0 })
-	c.settle(2 * time.Second)
-	result, err := wire.DecodeControlResult(c.want(id).Result)
+	c.runFor(2 * time.Second)
+	result, err := wire.DecodeControlResult(c.mustAnswer(id).Result)
 	if err != nil || result.Refused != "" || result.Members.Epoch != 2 {
 		t.Fatalf("%+v, %v", result, err)
 	}
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2}) {
 		t.Fatalf("epochs %v", got)
 	}
-	before := c.value(0, "a")
+	before := c.encodedValue(0, "a")
 	after := c.put(2, "a", "after")
-	c.settle(time.Second)
-	c.want(after)
+	c.runFor(time.Second)
+	c.mustAnswer(after)
 	for i := range c.nodes {
 		c.crash(i)
 	}
-	c.meet()
+	c.exchangeHellos()
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2}) {
 		t.Fatalf("after a crash of all: epochs %v", got)
 	}
-	if after := c.value(1, "a"); after == before {
+	if after := c.encodedValue(1, "a"); after == before {
 		t.Errorf("the write of the second epoch is lost: %s", after)
 	}
 }
 
 // If a command has not been finished at the end of an epoch, it should be proposed again, provided that its leader is
 // still a member. Otherwise, it is aborted. It must take effect only once (rule M6).
-func TestUnfinishedIsProposedAgain(t *testing.T) {
+func TestUnfinishedCommandMovesToNextEpoch(t *testing.T) {
 	c := newTestCluster(t, 3)
 	change := c.reconfigure(0, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:2], 0, 0 })
 	var kept, left []epaxos.ProposalID
@@ -231,18 +231,18 @@ func TestUnfinishedIsProposedAgain(t *testing.T) {
 		kept = append(kept, c.put(1, "k", fmt.Sprint(k)))
 		left = append(left, c.put(2, "k", fmt.Sprint(10+k)))
 	}
-	c.settle(5 * time.Second)
-	c.want(change)
-	void := 0
+	c.runFor(5 * time.Second)
+	c.mustAnswer(change)
+	aborted := 0
 	for i := range kept {
-		if c.want(kept[i]).Aborted {
+		if c.mustAnswer(kept[i]).Aborted {
 			t.Errorf("void at a member")
 		}
-		if c.want(left[i]).Aborted {
-			void++
+		if c.mustAnswer(left[i]).Aborted {
+			aborted++
 		}
 	}
-	t.Logf("%d void", void)
+	t.Logf("%d void", aborted)
 	if _, role := c.nodes[2].Members(); role != replica.Removed {
 		t.Errorf("the third is %v", role)
 	}
@@ -257,10 +257,10 @@ func TestRacingReconfigures(t *testing.T) {
 	c := newTestCluster(t, 3)
 	a := c.reconfigure(0, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:2], 0, 0 })
 	b := c.reconfigure(1, func(m *wire.Members) { m.F, m.E = 0, 0 })
-	c.settle(5 * time.Second)
+	c.runFor(5 * time.Second)
 	won := 0
 	for _, id := range []epaxos.ProposalID{a, b} {
-		answer := c.want(id)
+		answer := c.mustAnswer(id)
 		if answer.Aborted {
 			continue
 		}
@@ -282,11 +282,11 @@ func TestRacingReconfigures(t *testing.T) {
 
 // After a membership change has been refused, it should no longer hold back proposals (rule M5), even if all replicas
 // are restarted and find it in their logs.
-func TestARefusedChangeHoldsNobodyBack(t *testing.T) {
+func TestRefusedReconfigureDoesNotBlockProposals(t *testing.T) {
 	c := newTestCluster(t, 3)
 	refused := c.reconfigure(0, func(m *wire.Members) { m.Epoch++ })
-	c.settle(time.Second)
-	if result, err := wire.DecodeControlResult(c.want(refused).Result); err != nil || result.Refused == "" {
+	c.runFor(time.Second)
+	if result, err := wire.DecodeControlResult(c.mustAnswer(refused).Result); err != nil || result.Refused == "" {
 		t.Fatalf("%+v, %v", result, err)
 	}
 	for _, restarted := range []bool{false, true} {
@@ -295,10 +295,10 @@ func TestARefusedChangeHoldsNobodyBack(t *testing.T) {
 				c.crash(i)
 			}
 		}
-		c.meet()
+		c.exchangeHellos()
 		for i := range c.nodes {
 			id := c.put(i, "a", "1")
-			c.settle(time.Second)
+			c.runFor(time.Second)
 			if _, answered := c.answers[id]; !answered {
 				t.Errorf("violation of progress: replica %d, restarted: %v, does not answer", i+1, restarted)
 			}
@@ -307,25 +307,25 @@ func TestARefusedChangeHoldsNobodyBack(t *testing.T) {
 }
 
 // If a replica was down at the end of an epoch, it should fetch the decisions from the replicas that still have them.
-func TestLateExecutesTheEndItself(t *testing.T) {
+func TestLaggingReplicaFetchesEndOfEpoch(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
-	c.settle(time.Second)
-	c.lost = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
+	c.runFor(time.Second)
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
 	c.put(0, "a", "2")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	change := c.reconfigure(1, func(m *wire.Members) { m.E = 0 })
-	c.settle(time.Second)
-	c.want(change)
+	c.runFor(time.Second)
+	c.mustAnswer(change)
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 1}) {
 		t.Fatalf("epochs %v", got)
 	}
-	c.lost = nil
-	c.settle(10 * time.Second)
+	c.drop = nil
+	c.runFor(10 * time.Second)
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2}) {
 		t.Fatalf("epochs %v", got)
 	}
-	if got := c.value(2, "a"); got == "" {
+	if got := c.encodedValue(2, "a"); got == "" {
 		t.Error(got)
 	}
 }

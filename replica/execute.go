@@ -36,20 +36,20 @@ type Answer struct {
 	Led   epaxos.Led   // the command that contained the request, if there was one
 	Delay *graph.Delay // what this command had to wait for
 
-	ofSnapshot bool // reads an earlier state, so it needs no token
+	readsSnapshot bool // reads an earlier state, so it needs no token
 }
 
 // Execute applies committed commands as soon as all their dependencies are known. It returns the results of requests
 // that were proposed here. It must only be called after Save has returned without an error. An error is final.
 func (n *Node) Execute(now time.Duration) ([]Answer, error) {
-	n.advance(now)
-	if n.fault != nil {
-		return nil, n.fault
+	n.advanceClock(now)
+	if n.fatalErr != nil {
+		return nil, n.fatalErr
 	}
-	if n.noRoom != nil {
+	if n.diskFullErr != nil {
 		return n.AbortWatches(), nil // the decisions may rely on records that we could not save
 	}
-	n.more = false
+	n.workLeft = false
 	if n.core == nil {
 		answers, err := n.serveReads(nil)
 		if err != nil {
@@ -62,20 +62,20 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 	if err != nil {
 		return answers, err
 	}
-	if n.noRoom != nil {
-		n.stamp(answers)
+	if n.diskFullErr != nil {
+		n.setTokens(answers)
 		return answers, nil
 	}
-	if n.next != nil {
+	if n.nextMembers != nil {
 		if !n.admitted { // on probation we only write a complete state that we received (rules S8 and M10)
 			return n.finishTurn(answers)
 		}
 		return n.endEpoch(answers)
 	}
-	n.mark()
+	n.markExecuted()
 	answers = n.proposeDeferred(answers)
-	if err := n.sessions.CleanUpLeases(n.operate); err != nil {
-		n.fault = err
+	if err := n.sessions.CleanUpLeases(n.proposeSessionOp); err != nil {
+		n.fatalErr = err
 		return answers, err
 	}
 	answers, err = n.serveReads(answers)
@@ -85,7 +85,7 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 	if err != nil {
 		return answers, err
 	}
-	n.stamp(answers)
+	n.setTokens(answers)
 	return n.finishTurn(answers)
 }
 
@@ -93,17 +93,17 @@ func (n *Node) Execute(now time.Duration) ([]Answer, error) {
 // writes cannot be saved. It may stop within a component (rule X10).
 func (n *Node) executeCommitted() (answers []Answer, err error) {
 	n.graph.SetTime(n.now)
-	for b := n.newBudget(); n.next == nil && n.noRoom == nil; {
+	for b := n.newBudget(); n.nextMembers == nil && n.diskFullErr == nil; {
 		if n.state.PendingBytes() >= n.config.SaveBytes {
 			if !n.admitted { // nothing may be saved on probation (rule S8)
 				break
 			}
-			n.mark() // the no-ops of this turn
+			n.markExecuted() // the no-ops of this turn
 			if err := n.flush(true); err != nil {
 				return answers, n.handleSaveError(err)
 			}
 		}
-		if n.more = b.spent(); n.more {
+		if n.workLeft = b.exhausted(); n.workLeft {
 			break
 		}
 		v := n.order.Pop()
@@ -111,7 +111,7 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 			break
 		}
 		first := len(answers)
-		if answers, err = n.execute(v, answers); err != nil {
+		if answers, err = n.executeCommand(v, answers); err != nil {
 			return answers, err
 		}
 		b.charge(answers[first:])
@@ -119,28 +119,28 @@ func (n *Node) executeCommitted() (answers []Answer, err error) {
 	return answers, nil
 }
 
-// execute applies one command.
-func (n *Node) execute(v *graph.Vertex, answers []Answer) ([]Answer, error) {
+// executeCommand applies one command.
+func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, error) {
 	results, err := n.apply(v)
 	if err != nil {
-		n.fault = fmt.Errorf("execute %v: %w", v.ID, err)
-		return nil, n.fault
+		n.fatalErr = fmt.Errorf("execute %v: %w", v.ID, err)
+		return nil, n.fatalErr
 	}
 	n.watches.Executed(v.ID.Replica, v.ID.Slot, n.state.TakeChanges())
-	n.reads.executed(v.Command.Footprint)
+	n.reads.noteExecuted(v.Command.Footprint)
 	_, led := n.led[v.ID]
 	if err := n.sessions.NoteExecuted(n.now, v.Command, results, led); err != nil {
-		n.fault = err
+		n.fatalErr = err
 		return nil, err
 	}
-	if answers, err = n.answer(v, results, answers); err != nil {
+	if answers, err = n.appendAnswers(v, results, answers); err != nil {
 		return answers, err
 	}
-	if n.next != nil {
-		n.markEnd()
+	if n.nextMembers != nil {
+		n.markEpochEnd()
 		return answers, nil
 	}
-	n.mark()
+	n.markExecuted()
 	return answers, n.pinSnapshot()
 }
 
@@ -155,9 +155,9 @@ func (n *Node) apply(v *graph.Vertex) ([]state.Result, error) {
 	}
 	results := make([]state.Result, len(v.Command.Requests))
 	for i := range v.Command.Requests {
-		results[i] = n.control(v, &v.Command.Requests[i])
+		results[i] = n.executeControl(v, &v.Command.Requests[i])
 	}
-	return results, n.fault
+	return results, n.fatalErr
 }
 
 // submitDecisions passes the decisions of this turn to the graph.
@@ -175,7 +175,7 @@ func (n *Node) submitDecisions() {
 	p.Learned, p.Committed, p.Led = nil, nil, nil
 }
 
-func (n *Node) answer(v *graph.Vertex, results []state.Result, answers []Answer) ([]Answer, error) {
+func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []Answer) ([]Answer, error) {
 	if results != nil {
 		deferred := func(i int) bool { return results[i].Status == state.Deferred }
 		for _, a := range n.epaxos.Attend(v.ID, v.Command, deferred) {
@@ -198,7 +198,7 @@ func (n *Node) answer(v *graph.Vertex, results []state.Result, answers []Answer)
 			n.deferred.add(proposal, v.Command, i, results[i].NextBudget)
 			continue
 		}
-		if proposal&ownProposal != 0 {
+		if proposal&internalProposal != 0 {
 			n.timers.NoteExecuted(proposal)
 			continue
 		}
@@ -207,7 +207,7 @@ func (n *Node) answer(v *graph.Vertex, results []state.Result, answers []Answer)
 			request := &v.Command.Requests[i]
 			read := Read{Payload: request.Payload, User: request.User, Footprint: v.Command.Footprint}
 			read.budget = n.config.Budgets.Of(v.Command, i)
-			if err := n.read(&read, &answer); err != nil {
+			if err := n.executeRead(&read, &answer); err != nil {
 				return answers, err
 			}
 		} else {
@@ -218,15 +218,15 @@ func (n *Node) answer(v *graph.Vertex, results []state.Result, answers []Answer)
 	return answers, nil
 }
 
-// mark adds the executed instances to the next group, and reports them to the core, which might be able to propose
+// markExecuted adds the executed instances to the next group, and reports them to the core, which might be able to propose
 // more commands now.
-func (n *Node) mark() {
+func (n *Node) markExecuted() {
 	executed := n.graph.TakeExecuted()
 	if len(executed) == 0 {
 		return
 	}
-	n.noteExecuted(executed)
+	n.addToJournal(executed)
 	n.unsaved.executed = append(n.unsaved.executed, executed...)
-	n.unsaved.touch(n.now)
+	n.unsaved.markDirty(n.now)
 	n.epaxos.Executed(n.now, executed)
 }

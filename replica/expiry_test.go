@@ -25,25 +25,25 @@ func newExpiryCluster(t *testing.T, config ttl.Config) *testCluster {
 		c.configs[i].Expiry = config
 		c.crash(i)
 	}
-	c.meet()
-	c.settle(time.Second)
+	c.exchangeHellos()
+	c.runFor(time.Second)
 	return c
 }
 
-// expiresIn checks that a key is deleted after the given simulated time, give or take a few ticks.
-func (c *testCluster) expiresIn(key string, d time.Duration) {
+// checkExpiresIn checks that a key is deleted after the given simulated time, give or take a few ticks.
+func (c *testCluster) checkExpiresIn(key string, d time.Duration) {
 	c.t.Helper()
-	if c.settle(d - 100*time.Millisecond); !c.find(2, key) {
+	if c.runFor(d - 100*time.Millisecond); !c.exists(2, key) {
 		c.t.Fatalf("violation of linearizability: key %q expired in less than %v", key, d)
 	}
-	if c.settle(300 * time.Millisecond); c.find(2, key) {
+	if c.runFor(300 * time.Millisecond); c.exists(2, key) {
 		c.t.Fatalf("violation of progress: key %q did not expire in %v", key, d)
 	}
 }
 
 // A key gets a TTL of 5 s. Something else happens 2 s later.
 func TestExpiry(t *testing.T) {
-	do := func(op wire.Op) func(*testCluster) { return func(c *testCluster) { c.carry(2, op) } }
+	do := func(op wire.Op) func(*testCluster) { return func(c *testCluster) { c.execute(2, op) } }
 	for _, test := range []struct {
 		name  string
 		first wire.OpKind
@@ -60,7 +60,7 @@ func TestExpiry(t *testing.T) {
 		{"add again", wire.OpAdd, do(withTTL(wire.OpAdd, "k", 5*time.Second)), 3},
 		{"add with a longer TTL", wire.OpAdd, do(withTTL(wire.OpAdd, "k", 6*time.Second)), 6},
 		{"new epoch", wire.OpPut, func(c *testCluster) { c.reconfigure(1, func(*wire.Members) {}) }, 3},
-		{"the first voter restarts", wire.OpPut, func(c *testCluster) { c.crash(0); c.meet() }, 4},
+		{"the first voter restarts", wire.OpPut, func(c *testCluster) { c.crash(0); c.exchangeHellos() }, 4},
 		{"the first voter is down", wire.OpPut, func(c *testCluster) {
 			c.nodes[0] = nil
 			c.nodes[1].Suspect(c.now, 1, true)
@@ -69,11 +69,11 @@ func TestExpiry(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newExpiryCluster(t, ttl.Config{})
-			c.carry(1, withTTL(test.first, "k", 5*time.Second))
-			c.settle(2 * time.Second)
+			c.execute(1, withTTL(test.first, "k", 5*time.Second))
+			c.runFor(2 * time.Second)
 			if test.then(c); test.left > 0 {
-				c.expiresIn("k", test.left*time.Second)
-			} else if c.settle(10 * time.Second); !c.find(2, "k") {
+				c.checkExpiresIn("k", test.left*time.Second)
+			} else if c.runFor(10 * time.Second); !c.exists(2, "k") {
 				t.Error("violation of linearizability: the key has expired")
 			}
 			if n := c.nodes[2].Status().ExpiringKeys; n > 0 {
@@ -86,15 +86,15 @@ func TestExpiry(t *testing.T) {
 // A key should expire even if no replica runs for as long as its TTL (rule E5).
 func TestExpirySurvivesRestarts(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{Checkpoint: 4 * time.Second})
-	c.carry(1, withTTL(wire.OpPut, "k", 10*time.Second))
+	c.execute(1, withTTL(wire.OpPut, "k", 10*time.Second))
 	for range 2 {
-		c.settle(5 * time.Second)
+		c.runFor(5 * time.Second)
 		for i := range c.nodes {
 			c.crash(i)
 		}
-		c.meet()
+		c.exchangeHellos()
 	}
-	c.expiresIn("k", 2*time.Second)
+	c.checkExpiresIn("k", 2*time.Second)
 }
 
 // Many keys should expire in a few commands of one replica, also if it needs several ticks to read their timers.
@@ -106,11 +106,11 @@ func TestExpiryIsBatched(t *testing.T) {
 		for i := range wire.OpsMax {
 			txn.Then = append(txn.Then, withTTL(wire.OpPut, fmt.Sprint(first+i), 2*time.Second))
 		}
-		c.carry(2, txn)
+		c.execute(2, txn)
 	}
 	c.crash(0)
-	c.meet()
-	c.settle(5 * time.Second)
+	c.exchangeHellos()
+	c.runFor(5 * time.Second)
 	if s := c.nodes[1].Status(); s.ExpiringKeys > 0 || s.HighestSlots[0] > keys/wire.TimersMax+1 || s.HighestSlots[1] > 0 {
 		t.Errorf("%d keys are left after the commands %v", s.ExpiringKeys, s.HighestSlots)
 	}
@@ -118,17 +118,17 @@ func TestExpiryIsBatched(t *testing.T) {
 
 func TestExpiryLimitsItsMemory(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{Bytes: 1})
-	c.carry(0, withTTL(wire.OpPut, "first", time.Second))
-	c.carry(0, withTTL(wire.OpPut, "first", time.Second))
-	c.carry(0, withTTL(wire.OpPut, "forever", 0))
+	c.execute(0, withTTL(wire.OpPut, "first", time.Second))
+	c.execute(0, withTTL(wire.OpPut, "first", time.Second))
+	c.execute(0, withTTL(wire.OpPut, "forever", 0))
 	second := withTTL(wire.OpPut, "second", time.Second)
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &second)}
 	footprint, _ := kv.Machine{}.Footprint(request.Payload)
 	if err := c.nodes[0].Propose(c.now, 1000, request, footprint); !errors.Is(err, ttl.ErrTooMany) {
 		t.Fatalf("a second key with a TTL: got %v, want ttl.ErrTooMany", err)
 	}
-	c.expiresIn("first", time.Second)
-	c.carry(0, second)
+	c.checkExpiresIn("first", time.Second)
+	c.execute(0, second)
 }
 
 // A client that repeats a request builds it again, with a later time in its expiry.
@@ -141,11 +141,11 @@ func TestExpiryOfARepeatedRequest(t *testing.T) {
 		request := epaxos.Request{Session: session, Number: 1, Payload: wire.AppendOp(nil, &op)}
 		footprint, _ := kv.Machine{}.Footprint(request.Payload)
 		id := c.propose(0, request, state.SessionFootprint(&request, footprint))
-		if c.settle(0); c.want(id).Status != state.Executed {
-			t.Fatal(c.want(id).Status)
+		if c.runFor(0); c.mustAnswer(id).Status != state.Executed {
+			t.Fatal(c.mustAnswer(id).Status)
 		}
 	}
-	if got := c.carry(0, wire.Op{Kind: wire.OpGet, Key: []byte("k")}).Value; string(got) != "1" {
+	if got := c.execute(0, wire.Op{Kind: wire.OpGet, Key: []byte("k")}).Value; string(got) != "1" {
 		t.Errorf("violation of once: got %q, want 1", got)
 	}
 }

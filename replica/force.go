@@ -40,10 +40,10 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 		return nil, err
 	}
 	s := &Survivor{node: n, Role: n.role, Members: n.members.Clone()}
-	if n.next != nil { // executed by the replay and not saved yet
-		s.Members = n.next.Clone()
+	if n.nextMembers != nil { // executed by the replay and not saved yet
+		s.Members = n.nextMembers.Clone()
 	}
-	s.NewestEpoch = max(n.peers.ahead(), s.Members.Epoch)
+	s.NewestEpoch = max(n.peers.newestEpoch(), s.Members.Epoch)
 	if n.role != Voter && n.role != Learner {
 		return nil, fmt.Errorf("%w: it belongs to a %v replica; use the directory of a voter", ErrNoSurvivor, n.role)
 	}
@@ -85,7 +85,7 @@ func (s *Survivor) Force(history epaxos.History) (wire.Members, error) {
 	}
 	n.state.Put(epaxos.SpaceControl, membersKey, wire.AppendMembers(nil, &next))
 	n.unsaved.hold = storage.HoldThis
-	n.unsaved.touch(n.now)
+	n.unsaved.markDirty(n.now)
 	if err := n.flush(true); err != nil {
 		return next, fmt.Errorf("begin epoch %d alone: %w", next.Epoch, err)
 	}

@@ -15,17 +15,17 @@ import (
 
 // One of three replicas should be able to continue alone with all commands that it has executed. It should report the
 // commands that it has seen but cannot execute.
-func TestForce(t *testing.T) {
+func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "kept")
-	c.settle(2 * time.Second)
+	c.runFor(2 * time.Second)
 	// The second replica should receive the PreAccept of a command, but never its decision.
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		_, proposal := e.Message.(epaxos.PreAccept)
 		return e.To == 2 && !proposal
 	}
 	c.put(0, "a", "lost")
-	c.settle(2 * time.Second)
+	c.runFor(2 * time.Second)
 	for i := range c.nodes {
 		c.stores[i] = c.stores[i].Crash(false)
 	}
@@ -55,11 +55,11 @@ func TestForce(t *testing.T) {
 	if m, role := c.nodes[1].Members(); m.Epoch != 2 || role != replica.Voter || !c.nodes[1].Admitted() {
 		t.Fatalf("alone: %+v, %v", m, role)
 	}
-	if got := c.value(1, "a"); got != c.valueOf("kept") {
+	if got := c.encodedValue(1, "a"); got != c.encodedFirstVersion("kept") {
 		t.Errorf("a is %s", got)
 	}
 	c.put(1, "a", "new")
-	if got := c.value(1, "a"); got == c.valueOf("kept") {
+	if got := c.encodedValue(1, "a"); got == c.encodedFirstVersion("kept") {
 		t.Errorf("a is still %s", got)
 	}
 }
@@ -69,8 +69,8 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for _, value := range []string{"first", "second", "third"} {
 		w := c.put(0, "a", value)
-		c.settle(0)
-		c.want(w)
+		c.runFor(0)
+		c.mustAnswer(w)
 	}
 	c.nodes = []*replica.Node{nil, nil, nil}
 	c.stores[0] = c.stores[0].Crash(false)
@@ -86,7 +86,7 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.start(0)
-	if got := c.shows(c.readServed(0, "a", wire.Stale, wire.Token{})); got != "third" {
+	if got := c.resultValue(c.readAndRun(0, "a", wire.Stale, wire.Token{})); got != "third" {
 		t.Errorf("violation of durability: a is %q", got)
 	}
 }
@@ -95,11 +95,11 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 // (rules H7, O8 and Q8).
 func TestForceBeginsAHistory(t *testing.T) {
 	c := newTestCluster(t, 3)
-	session, lease := c.openSession(0, time.Hour), c.grant(0, time.Hour)
-	c.carry(0, putUnder("leased", lease))
+	session, lease := c.openSession(0, time.Hour), c.grantLease(0, time.Hour)
+	c.execute(0, putWithLease("leased", lease))
 	before := c.put(0, "a", "1")
-	c.settle(time.Second)
-	token := c.want(before).Token
+	c.runFor(time.Second)
+	token := c.mustAnswer(before).Token
 	watched := c.poll(1, nil)
 	for i := range c.nodes {
 		c.stores[i] = c.stores[i].Crash(false)
@@ -140,15 +140,15 @@ func TestForceBeginsAHistory(t *testing.T) {
 		t.Errorf("after resync comes the state, not %+v", again)
 	}
 	late := c.increment(1, session, 1)
-	c.settle(0)
-	if a := c.want(late); a.Status != state.SessionGone {
+	c.runFor(0)
+	if a := c.mustAnswer(late); a.Status != state.SessionGone {
 		t.Errorf("a request of a session of the history before: %+v", a)
 	}
-	if !c.find(1, "leased") {
+	if !c.exists(1, "leased") {
 		t.Error("the key is gone before its lease")
 	}
-	c.settle(5 * time.Second)
-	if c.find(1, "leased") {
+	c.runFor(5 * time.Second)
+	if c.exists(1, "leased") {
 		t.Error("violation of progress: a lease of the history before does not end, and nobody can keep it alive")
 	}
 }
@@ -156,13 +156,13 @@ func TestForceBeginsAHistory(t *testing.T) {
 // poll requests the changes of all keys. If there are none yet, an empty result is returned.
 func (c *testCluster) poll(i int, token []byte) wire.WatchResult {
 	c.t.Helper()
-	c.last++
-	poll := replica.Poll{Proposal: c.last, Request: wire.WatchRequest{Token: token}}
+	c.lastProposal++
+	poll := replica.Poll{Proposal: c.lastProposal, Request: wire.WatchRequest{Token: token}}
 	if err := c.nodes[i].Watch(c.now, poll); err != nil {
 		c.t.Fatal(err)
 	}
-	c.settle(0)
-	answer, answered := c.answers[c.last]
+	c.runFor(0)
+	answer, answered := c.answers[c.lastProposal]
 	if !answered {
 		return wire.WatchResult{}
 	}
@@ -173,16 +173,16 @@ func (c *testCluster) poll(i int, token []byte) wire.WatchResult {
 	return result
 }
 
-// valueOf returns the result of value for the first version of a key.
-func (c *testCluster) valueOf(value string) string {
+// encodedFirstVersion returns the result of value for the first version of a key.
+func (c *testCluster) encodedFirstVersion(value string) string {
 	alone := newTestCluster(c.t, 1)
 	alone.put(0, "a", value)
-	alone.settle(time.Second)
-	return alone.value(0, "a")
+	alone.runFor(time.Second)
+	return alone.encodedValue(0, "a")
 }
 
 // A directory without a state should not be used to continue a cluster.
-func TestForceRefuses(t *testing.T) {
+func TestForceRefusesNonMembers(t *testing.T) {
 	config := configOf(9, memstore.New(memstore.Options{}), 3)
 	if _, err := replica.OpenSurvivor(config); !errors.Is(err, replica.ErrNoSurvivor) {
 		t.Errorf("a replica without a state: %v", err)
@@ -190,7 +190,7 @@ func TestForceRefuses(t *testing.T) {
 	// This replica was removed, so its state is outdated.
 	c := newTestCluster(t, 3)
 	c.reconfigure(0, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:2], 0, 0 })
-	c.settle(2 * time.Second)
+	c.runFor(2 * time.Second)
 	config = c.configs[2]
 	config.Store = c.stores[2].Crash(false)
 	if _, err := replica.OpenSurvivor(config); !errors.Is(err, replica.ErrNoSurvivor) {

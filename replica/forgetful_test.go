@@ -29,7 +29,7 @@ func (c *recordingStore) Save(batch storage.Batch) error {
 	return nil
 }
 
-func newCopied(t *testing.T, batches []storage.Batch) *recordingStore {
+func newRecordingStore(t *testing.T, batches []storage.Batch) *recordingStore {
 	t.Helper()
 	c := &recordingStore{Store: memstore.New(memstore.Options{})}
 	for _, b := range batches {
@@ -43,24 +43,24 @@ func newCopied(t *testing.T, batches []storage.Batch) *recordingStore {
 // If a replica is started with an old copy of its disk, it might have forgotten votes and promises. It must not send
 // anything until n-f replicas have greeted it, and has to stop as soon as a peer remembers a group that has been lost
 // (rule S8).
-func TestForgetfulReplicaIsSilent(t *testing.T) {
+func TestReplicaWithLostDataIsSilent(t *testing.T) {
 	var nodes []*replica.Node
 	var stores []*recordingStore
 	for id := epaxos.ReplicaID(1); id <= 3; id++ {
-		stores = append(stores, newCopied(t, nil))
-		nodes = append(nodes, replicaOfThree(t, id, stores[id-1]))
+		stores = append(stores, newRecordingStore(t, nil))
+		nodes = append(nodes, newNodeOfThree(t, id, stores[id-1]))
 	}
 	for _, a := range nodes {
-		greetAll(t, a, nodes)
+		broadcastHello(t, a, nodes)
 	}
-	run(t, nodes)
+	writeAtEachNode(t, nodes)
 	last := len(stores[1].batches)
 	told := 0
 	for kept := range last {
 		for _, peer := range []*replica.Node{nodes[0], nodes[2]} {
 			if hello := peer.Hello(2); int(hello.Heard.Group) > kept {
 				told++
-				forgetful(t, newCopied(t, stores[1].batches[:kept]), hello)
+				checkSilentAfterDataLoss(t, newRecordingStore(t, stores[1].batches[:kept]), hello)
 			}
 		}
 	}
@@ -69,7 +69,7 @@ func TestForgetfulReplicaIsSilent(t *testing.T) {
 	}
 }
 
-func replicaOfThree(t *testing.T, id epaxos.ReplicaID, store storage.Store) *replica.Node {
+func newNodeOfThree(t *testing.T, id epaxos.ReplicaID, store storage.Store) *replica.Node {
 	t.Helper()
 	n, err := replica.New(configOfThree(t, id, store))
 	if err != nil {
@@ -78,7 +78,7 @@ func replicaOfThree(t *testing.T, id epaxos.ReplicaID, store storage.Store) *rep
 	return n
 }
 
-func greetAll(t *testing.T, a *replica.Node, nodes []*replica.Node) {
+func broadcastHello(t *testing.T, a *replica.Node, nodes []*replica.Node) {
 	t.Helper()
 	for i, b := range nodes {
 		if a != b {
@@ -89,8 +89,8 @@ func greetAll(t *testing.T, a *replica.Node, nodes []*replica.Node) {
 	}
 }
 
-// run writes one key at each replica and waits until all writes are complete.
-func run(t *testing.T, nodes []*replica.Node) {
+// writeAtEachNode writes one key at each replica and waits until all writes are complete.
+func writeAtEachNode(t *testing.T, nodes []*replica.Node) {
 	t.Helper()
 	now := time.Second
 	for i, n := range nodes {
@@ -104,7 +104,7 @@ func run(t *testing.T, nodes []*replica.Node) {
 			if err := n.Propose(now, id, epaxos.Request{Payload: payload}, footprint); err != nil {
 				t.Fatal(err)
 			}
-			turns(t, nodes, now)
+			runUntilQuiet(t, nodes, now)
 		}
 	}
 	for range 20 {
@@ -112,17 +112,17 @@ func run(t *testing.T, nodes []*replica.Node) {
 		for _, n := range nodes {
 			n.Tick(now)
 		}
-		turns(t, nodes, now)
+		runUntilQuiet(t, nodes, now)
 	}
 }
 
-// turns runs turns of all replicas until there are no more messages.
-func turns(t *testing.T, nodes []*replica.Node, now time.Duration) {
+// runUntilQuiet runs turns of all replicas until there are no more messages.
+func runUntilQuiet(t *testing.T, nodes []*replica.Node, now time.Duration) {
 	t.Helper()
 	for busy := true; busy; {
 		busy = false
 		for _, n := range nodes {
-			for _, e := range save(t, n, now) {
+			for _, e := range runTurn(t, n, now) {
 				busy = true
 				header := wire.FrameHeader(n.Position())
 				nodes[e.To-1].Deliver(now, e.From, header, []epaxos.Message{e.Message})
@@ -131,10 +131,10 @@ func turns(t *testing.T, nodes []*replica.Node, now time.Duration) {
 	}
 }
 
-// forgetful restarts replica 2 with a copy of its disk, and then requests votes and promises from it.
-func forgetful(t *testing.T, disk *recordingStore, hello wire.Hello) {
+// checkSilentAfterDataLoss restarts replica 2 with a copy of its disk, and then requests votes and promises from it.
+func checkSilentAfterDataLoss(t *testing.T, disk *recordingStore, hello wire.Hello) {
 	t.Helper()
-	n := replicaOfThree(t, 2, disk)
+	n := newNodeOfThree(t, 2, disk)
 	ask := func(now time.Duration) ([]epaxos.Envelope, error) {
 		for slot := epaxos.Slot(1); slot <= 3; slot++ {
 			id := epaxos.InstanceID{Epoch: 1, Replica: hello.Replica, Slot: slot}

@@ -7,18 +7,18 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// former is the previous epoch. Its core is only used to send its decisions to peers.
-type former struct {
+// previousEpoch is the previous epoch. Its core is only used to send its decisions to peers.
+type previousEpoch struct {
 	core   *epaxos.Replica // nil if no peer needs the decisions
 	gossip epaxos.Gossip
 }
 
-// formerMax is how long the decisions of the previous epoch are kept, and messages are accepted from the members that
+// previousEpochRetention is how long the decisions of the previous epoch are kept, and messages are accepted from the members that
 // were removed with it. A member that is down for longer will have to install a state.
-const formerMax = time.Minute
+const previousEpochRetention = time.Minute
 
-// removedInterval is the time between two queries of a removed replica (see queryVoters).
-const removedInterval = time.Second
+// voterQueryInterval is the time between two queries of a removed replica (see queryVoters).
+const voterQueryInterval = time.Second
 
 // endedInterval is the shortest time between two Ended messages to the same peer.
 const endedInterval = 200 * time.Millisecond
@@ -26,20 +26,20 @@ const endedInterval = 200 * time.Millisecond
 // sendEnded informs a peer that all epochs before this one have ended. If decided is set, the progress of the
 // previous epoch is sent as well, so that the peer can fetch its decisions.
 func (n *Node) sendEnded(p *peer, decided bool) {
-	p.endedSent = n.now
+	p.endedSentAt = n.now
 	n.send(p.Replica, epaxos.Ended{Epoch: n.members.Epoch, Decided: decided})
 	if decided {
-		n.send(p.Replica, n.former.gossip)
+		n.send(p.Replica, n.previous.gossip)
 	}
 }
 
-// answerEnded responds to a message of an earlier epoch by sending decisions or Ended. We must not vote in that
+// answerEndedEpoch responds to a message of an earlier epoch by sending decisions or Ended. We must not vote in that
 // epoch, claim that an instance is unknown, or stay silent (rule M7).
-func (n *Node) answerEnded(p *peer, m epaxos.Message) {
+func (n *Node) answerEndedEpoch(p *peer, m epaxos.Message) {
 	if p.epoch >= n.members.Epoch {
 		return // an old message; if we responded, two replicas could respond to each other forever
 	}
-	f := &n.former
+	f := &n.previous
 	decided := f.core != nil && epaxos.EpochOf(m)+1 == n.members.Epoch
 	if ids := instancesIn(m); decided && len(ids) > 0 {
 		f.core.Step(n.now, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: epaxos.Fetch{IDs: ids}})
@@ -47,7 +47,7 @@ func (n *Node) answerEnded(p *peer, m epaxos.Message) {
 			n.send(e.To, e.Message)
 		}
 	}
-	if p.endedSent == 0 || n.now-p.endedSent >= endedInterval {
+	if p.endedSentAt == 0 || n.now-p.endedSentAt >= endedInterval {
 		n.sendEnded(p, decided)
 	}
 }
@@ -66,28 +66,28 @@ func instancesIn(m epaxos.Message) []epaxos.InstanceID {
 	}
 }
 
-// releaseFormer releases what is kept of the previous epoch. The decisions are no longer needed when all its voters
+// releasePreviousEpoch releases what is kept of the previous epoch. The decisions are no longer needed when all its voters
 // have left it. The state at its end is no longer needed when all voters of this epoch have begun (rule M9).
-func (n *Node) releaseFormer() {
+func (n *Node) releasePreviousEpoch() {
 	behind, absent := false, false
 	for _, p := range n.peers.all {
 		if p.Replica == n.config.ID || p.epoch >= n.members.Epoch {
 			continue
 		}
-		behind = behind || p.former
+		behind = behind || p.wasMember
 		absent = absent || p.votes
 	}
 	n.queryVoters()
-	late := n.now-n.since >= formerMax
-	if n.former.core != nil && (!behind || late) {
-		n.former = former{}
+	late := n.now-n.startedAt >= previousEpochRetention
+	if n.previous.core != nil && (!behind || late) {
+		n.previous = previousEpoch{}
 	}
 	if late {
 		n.peers.dropRemoved()
 	}
-	if n.held && !absent && n.admitted && n.next == nil {
-		n.held, n.unsaved.hold = false, storage.HoldNone
-		n.unsaved.touch(n.now)
+	if n.holdsInitialState && !absent && n.admitted && n.nextMembers == nil {
+		n.holdsInitialState, n.unsaved.hold = false, storage.HoldNone
+		n.unsaved.markDirty(n.now)
 	}
 }
 
@@ -98,22 +98,22 @@ func (n *Node) queryVoters() {
 		return
 	}
 	for _, p := range n.peers.all {
-		if p.votes && p.epoch < n.members.Epoch && n.now-p.endedSent >= removedInterval {
-			n.sendEnded(p, n.former.core != nil)
+		if p.votes && p.epoch < n.members.Epoch && n.now-p.endedSentAt >= voterQueryInterval {
+			n.sendEnded(p, n.previous.core != nil)
 		}
 	}
 }
 
 // NoteRejectedBy records that a peer rejected this replica because it was removed.
 func (n *Node) NoteRejectedBy(now time.Duration, by epaxos.ReplicaID) {
-	n.advance(now)
+	n.advanceClock(now)
 	p := n.peers.find(by)
 	if p == nil {
 		return
 	}
-	p.disowned = true
+	p.rejectedUs = true
 	if n.role == Removed {
-		n.peers.reached(p, n.members.Epoch)
+		n.peers.noteEpoch(p, n.members.Epoch)
 	}
 }
 
@@ -121,21 +121,21 @@ func (n *Node) NoteRejectedBy(now time.Duration, by epaxos.ReplicaID) {
 // next epoch must have been begun by a quorum (rule M12). Otherwise, there must not be enough voters that still
 // accept it to form a quorum with it, because they might need it to finish the epoch.
 func (n *Node) MayRetire() bool {
-	begun, left, disowned := 0, 0, false
+	begun, left, rejected := 0, 0, false
 	for _, p := range n.peers.all {
 		if !p.votes {
 			continue
 		}
-		disowned = disowned || p.disowned
+		rejected = rejected || p.rejectedUs
 		if p.epoch >= n.members.Epoch {
 			begun++
 		}
-		if p.Replica == n.config.ID || !p.disowned && !p.suspected {
+		if p.Replica == n.config.ID || !p.rejectedUs && !p.suspected {
 			left++
 		}
 	}
 	if n.role == Removed {
 		return begun >= n.membership.SlowQuorum()
 	}
-	return disowned && left < n.membership.SlowQuorum()
+	return rejected && left < n.membership.SlowQuorum()
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// anyPayload is a state machine that accepts any payload, because a peer might have proposed it.
-type anyPayload struct{}
+// echoMachine is a state machine that accepts any payload, because a peer might have proposed it.
+type echoMachine struct{}
 
-func (anyPayload) Footprint([]byte) (epaxos.Footprint, error) { return nil, nil }
+func (echoMachine) Footprint([]byte) (epaxos.Footprint, error) { return nil, nil }
 
-func (anyPayload) Apply(_ execution.View, payload []byte) ([]byte, error) { return payload, nil }
+func (echoMachine) Apply(_ execution.View, payload []byte) ([]byte, error) { return payload, nil }
 
 // checkedStore is a store that checks the saved data: a promise must not decrease, and a decision must not change.
 type checkedStore struct {
@@ -60,7 +60,7 @@ type fuzzNode struct {
 // sentMax is the number of messages of the node that a script can answer.
 const sentMax = 16
 
-func newVictim(t *testing.T) *fuzzNode {
+func newFuzzNode(t *testing.T) *fuzzNode {
 	v := &fuzzNode{t: t, m: epaxos.NewMembership(1, 1, 2, 3)}
 	v.store = &checkedStore{
 		Store: memstore.New(memstore.Options{}), t: t, saved: map[epaxos.InstanceID]epaxos.Record{},
@@ -72,7 +72,7 @@ func newVictim(t *testing.T) *fuzzNode {
 // boot starts a node with the content of the store.
 func (v *fuzzNode) boot() {
 	config := configOf(2, v.store, 3)
-	config.Machine, config.WriteBack = anyPayload{}, 100*time.Millisecond
+	config.Machine, config.WriteBack = echoMachine{}, 100*time.Millisecond
 	var err error
 	if v.node, err = replica.New(config); err != nil {
 		v.t.Fatalf("violation of integrity: the node refuses its own log: %v", err)
@@ -80,7 +80,9 @@ func (v *fuzzNode) boot() {
 	v.node.Tick(v.now)
 }
 
-func (v *fuzzNode) peer(h *hostile.Hose) epaxos.ReplicaID { return epaxos.ReplicaID(1 + 2*h.Below(2)) }
+func (v *fuzzNode) pickPeer(h *hostile.Hose) epaxos.ReplicaID {
+	return epaxos.ReplicaID(1 + 2*h.Below(2))
+}
 
 // deliver decodes a frame and passes it to the node. Invalid frames are ignored, since they would close the
 // connection.
@@ -90,9 +92,9 @@ func (v *fuzzNode) deliver(from epaxos.ReplicaID, frame []byte) {
 	}
 }
 
-// greet passes a hello to the node, which is accepted in most cases.
-func (v *fuzzNode) greet(h *hostile.Hose) {
-	hello := wire.Hello{Replica: v.peer(h), Incarnation: 1, FormatMin: wire.FormatMin, FormatMax: wire.Format}
+// sendHello passes a hello to the node, which is accepted in most cases.
+func (v *fuzzNode) sendHello(h *hostile.Hose) {
+	hello := wire.Hello{Replica: v.pickPeer(h), Incarnation: 1, FormatMin: wire.FormatMin, FormatMax: wire.Format}
 	switch h.Below(8) {
 	case 0:
 		hello.Incarnation = h.Slot()
@@ -114,8 +116,8 @@ func (v *fuzzNode) greet(h *hostile.Hose) {
 	_ = v.node.HandleHello(v.now, hello) // an error only closes the connection
 }
 
-// lead proposes commands at the node itself, so that its peers can be right about these slots.
-func (v *fuzzNode) lead(count int) {
+// propose proposes commands at the node itself, so that its peers can be right about these slots.
+func (v *fuzzNode) propose(count int) {
 	for i := range count {
 		v.next++
 		footprint := epaxos.Footprint{{Mode: epaxos.Write, Key: string(rune('a' + i))}}
@@ -124,10 +126,10 @@ func (v *fuzzNode) lead(count int) {
 	}
 }
 
-func (v *fuzzNode) input(h *hostile.Hose) {
+func (v *fuzzNode) applyInput(h *hostile.Hose) {
 	switch h.Below(14) {
 	case 0:
-		v.greet(h)
+		v.sendHello(h)
 	case 1:
 		v.now += time.Duration(h.Byte()) * 20 * time.Millisecond
 		v.node.Tick(v.now)
@@ -137,7 +139,7 @@ func (v *fuzzNode) input(h *hostile.Hose) {
 		v.next++
 		_ = v.node.Propose(v.now, v.next, epaxos.Request{Number: uint64(v.next)}, h.Command().Footprint)
 	case 4:
-		v.deliver(v.peer(h), h.Take(h.Below(80)))
+		v.deliver(v.pickPeer(h), h.Take(h.Below(80)))
 	case 5:
 		if h.Below(3) == 0 {
 			v.store.Store = v.store.Crash(h.Below(2) == 0)
@@ -152,17 +154,17 @@ func (v *fuzzNode) input(h *hostile.Hose) {
 		frame := wire.AppendFrameHeader(nil, wire.FrameHeader{Group: uint64(h.Byte())})
 		for range 1 + h.Below(4) {
 			if h.Below(8) == 0 {
-				frame = wire.AppendMessage(frame, betweenEpochs(h))
+				frame = wire.AppendMessage(frame, crossEpochMessage(h))
 			} else {
 				frame = wire.AppendMessage(frame, h.Message())
 			}
 		}
-		v.deliver(v.peer(h), frame)
+		v.deliver(v.pickPeer(h), frame)
 	}
 }
 
-// betweenEpochs creates a message that doesn't belong to the protocol of a single epoch.
-func betweenEpochs(h *hostile.Hose) epaxos.Message {
+// crossEpochMessage creates a message that doesn't belong to the protocol of a single epoch.
+func crossEpochMessage(h *hostile.Hose) epaxos.Message {
 	switch h.Below(3) {
 	case 0:
 		return epaxos.Ended{Epoch: epaxos.Epoch(1 + h.Below(3)), Decided: h.Below(2) == 0}
@@ -203,14 +205,14 @@ func FuzzDeliver(f *testing.F) {
 		f.Add(script)
 	}
 	f.Fuzz(func(t *testing.T, script []byte) {
-		v := newVictim(t)
+		v := newFuzzNode(t)
 		if len(script) > 0 && script[0]%4 > 0 { // in most scripts, probation is over
-			greet(t, v.node)
+			endProbation(t, v.node)
 		}
 		h := &hostile.Hose{Bytes: script, Members: v.m}
-		v.lead(6 - h.Below(3)*h.Below(3))
+		v.propose(6 - h.Below(3)*h.Below(3))
 		for !h.Empty() {
-			v.input(h)
+			v.applyInput(h)
 			if !v.turn() {
 				return
 			}

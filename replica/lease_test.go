@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// carry executes an operation on a replica without advancing the time.
-func (c *testCluster) carry(i int, op wire.Op) wire.Result {
+// execute executes an operation on a replica without advancing the time.
+func (c *testCluster) execute(i int, op wire.Op) wire.Result {
 	c.t.Helper()
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &op)}
 	footprint, err := kv.Machine{}.Footprint(request.Payload)
@@ -19,52 +19,52 @@ func (c *testCluster) carry(i int, op wire.Op) wire.Result {
 		c.t.Fatal(err)
 	}
 	id := c.propose(i, request, footprint)
-	c.settle(0)
-	result, err := wire.DecodeResult(c.want(id).Result)
+	c.runFor(0)
+	result, err := wire.DecodeResult(c.mustAnswer(id).Result)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	return result
 }
 
-func putUnder(key string, lease epaxos.SessionID) wire.Op {
+func putWithLease(key string, lease epaxos.SessionID) wire.Op {
 	return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte("v"), Lease: lease}
 }
 
-// proposeOn proposes an operation on a session, in the same way as a server.
-func (c *testCluster) proposeOn(i int, session epaxos.SessionID, op wire.SessionOp) epaxos.ProposalID {
+// proposeSessionOp proposes an operation on a session, in the same way as a server.
+func (c *testCluster) proposeSessionOp(i int, session epaxos.SessionID, op wire.SessionOp) epaxos.ProposalID {
 	c.t.Helper()
 	request := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &op)}
 	return c.propose(i, request, nil)
 }
 
-func (c *testCluster) find(i int, key string) bool {
+func (c *testCluster) exists(i int, key string) bool {
 	c.t.Helper()
-	return c.carry(i, wire.Op{Kind: wire.OpGet, Key: []byte(key)}).Found
+	return c.execute(i, wire.Op{Kind: wire.OpGet, Key: []byte(key)}).Found
 }
 
 // A lease should not become full if keys are attached to it and deleted all the time.
 func TestLeaseDoesNotBecomeFull(t *testing.T) {
 	c := newTestCluster(t, 3)
-	lease := c.grant(0, time.Hour)
+	lease := c.grantLease(0, time.Hour)
 	for i := range 2 * wire.LeaseKeysMax {
 		key := fmt.Sprintf("k%d", i)
-		if r := c.carry(i%2, putUnder(key, lease)); r.Status != wire.OpOK {
+		if r := c.execute(i%2, putWithLease(key, lease)); r.Status != wire.OpOK {
 			t.Fatalf("violation of boundedness: key %d under a lease that has few: %+v", i+1, r)
 		}
 		switch i % 3 {
 		case 0:
-			c.carry(1, wire.Op{Kind: wire.OpDelete, Key: []byte(key)})
+			c.execute(1, wire.Op{Kind: wire.OpDelete, Key: []byte(key)})
 		case 1:
-			c.carry(2, putUnder(key, epaxos.SessionID{}))
+			c.execute(2, putWithLease(key, epaxos.SessionID{}))
 		case 2:
 			if i > 90 { // thirty keys remain
-				c.carry(0, wire.Op{Kind: wire.OpTake, Key: []byte(key)})
+				c.execute(0, wire.Op{Kind: wire.OpTake, Key: []byte(key)})
 			}
 		}
 	}
-	id := c.proposeOn(2, lease, wire.SessionOp{Kind: wire.SessionInspect})
-	c.settle(0)
+	id := c.proposeSessionOp(2, lease, wire.SessionOp{Kind: wire.SessionInspect})
+	c.runFor(0)
 	if r := c.sessionResult(id); len(r.Keys) != 30 {
 		t.Errorf("%d keys are attached, want 30: %q", len(r.Keys), r.Keys)
 	}
@@ -72,29 +72,29 @@ func TestLeaseDoesNotBecomeFull(t *testing.T) {
 
 // One replica proposes to end a lease while another one attaches a key to it. Neither should take effect partially:
 // the key should be deleted after the end has been proposed again.
-func TestEndOfALeaseMeetsAnAttach(t *testing.T) {
+func TestLeaseCloseRacesWithAttach(t *testing.T) {
 	c := newTestCluster(t, 3)
-	lease := c.grant(0, time.Hour)
-	c.carry(0, putUnder("a", lease))
-	payload := wire.AppendOp(nil, new(putUnder("b", lease)))
+	lease := c.grantLease(0, time.Hour)
+	c.execute(0, putWithLease("a", lease))
+	payload := wire.AppendOp(nil, new(putWithLease("b", lease)))
 	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ends := c.proposeOn(1, lease, wire.SessionOp{Kind: wire.SessionClose}) // this replica knows of one key
+	ends := c.proposeSessionOp(1, lease, wire.SessionOp{Kind: wire.SessionClose}) // this replica knows of one key
 	put := c.propose(0, epaxos.Request{Payload: payload}, footprint)
-	c.settle(time.Second)
-	result, err := wire.DecodeResult(c.want(put).Result)
+	c.runFor(time.Second)
+	result, err := wire.DecodeResult(c.mustAnswer(put).Result)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ended, attached := c.sessionResult(ends).Gone, result.Status == wire.OpOK
-	if ended == attached || c.find(2, "a") == ended || c.find(2, "b") == ended {
-		t.Fatalf("violation of once: ended %v, attached %v, a %v, b %v", ended, attached, c.find(2, "a"), c.find(2, "b"))
+	if ended == attached || c.exists(2, "a") == ended || c.exists(2, "b") == ended {
+		t.Fatalf("violation of once: ended %v, attached %v, a %v, b %v", ended, attached, c.exists(2, "a"), c.exists(2, "b"))
 	}
-	again := c.proposeOn(1, lease, wire.SessionOp{Kind: wire.SessionClose})
-	c.settle(time.Second)
-	if !c.sessionResult(again).Gone || c.find(0, "a") || c.find(0, "b") {
+	again := c.proposeSessionOp(1, lease, wire.SessionOp{Kind: wire.SessionClose})
+	c.runFor(time.Second)
+	if !c.sessionResult(again).Gone || c.exists(0, "a") || c.exists(0, "b") {
 		t.Error("violation of once: a key outlives its lease")
 	}
 }
@@ -103,27 +103,27 @@ func TestEndOfALeaseMeetsAnAttach(t *testing.T) {
 // would be next. The lease should still end, although its timeout starts again with each restart.
 func TestLeaseExpiresDespiteCrashes(t *testing.T) {
 	c := newTestCluster(t, 3)
-	lease := c.grant(0, 4*time.Second)
-	c.carry(0, putUnder("k", lease))
+	lease := c.grantLease(0, 4*time.Second)
+	c.execute(0, putWithLease("k", lease))
 	for range 3 {
-		c.settle(3 * time.Second)
+		c.runFor(3 * time.Second)
 		for i := range c.nodes {
 			c.crash(i)
 		}
-		c.meet()
+		c.exchangeHellos()
 	}
-	c.settle(0)
-	if !c.find(1, "k") {
+	c.runFor(0)
+	if !c.exists(1, "k") {
 		t.Error("violation of leases: a lease ended, though no replica has seen it silent for its time")
 	}
-	c.lost = func(e epaxos.Envelope) bool { return e.From == 1 || e.To == 1 }
-	c.settle(9 * time.Second) // the first replica has proposed the end, but is disconnected
-	if c.find(1, "k") {
+	c.drop = func(e epaxos.Envelope) bool { return e.From == 1 || e.To == 1 }
+	c.runFor(9 * time.Second) // the first replica has proposed the end, but is disconnected
+	if c.exists(1, "k") {
 		t.Error("violation of progress: a lease waits for a replica that is cut off")
 	}
-	c.lost = nil
-	c.settle(5 * time.Second)
-	if c.find(0, "k") {
+	c.drop = nil
+	c.runFor(5 * time.Second)
+	if c.exists(0, "k") {
 		t.Error("violation of agreement: a key that is gone elsewhere")
 	}
 }
@@ -132,26 +132,26 @@ func TestLeaseExpiresDespiteCrashes(t *testing.T) {
 // program in the same region.
 func TestLeaseEndsOnTime(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.settle(1500 * time.Millisecond)
+	c.runFor(1500 * time.Millisecond)
 	granted := c.now
-	c.carry(1, putUnder("k", c.grant(1, 20*time.Second)))
+	c.execute(1, putWithLease("k", c.grantLease(1, 20*time.Second)))
 	c.nodes[0] = nil
 	for _, n := range c.nodes[1:] {
 		n.Suspect(c.now, 1, true)
 	}
-	c.expiresIn("k", granted+20*time.Second-c.now)
+	c.checkExpiresIn("k", granted+20*time.Second-c.now)
 }
 
 // Rule T6: an inspection is no sign that the holder of a lease is alive.
 func TestInspectionDoesNotRenewLease(t *testing.T) {
 	c := newTestCluster(t, 3)
-	lease := c.grant(0, 4*time.Second)
-	c.carry(0, putUnder("k", lease))
+	lease := c.grantLease(0, 4*time.Second)
+	c.execute(0, putWithLease("k", lease))
 	for i := range 6 {
-		c.proposeOn(i%3, lease, wire.SessionOp{Kind: wire.SessionInspect})
-		c.settle(time.Second)
+		c.proposeSessionOp(i%3, lease, wire.SessionOp{Kind: wire.SessionInspect})
+		c.runFor(time.Second)
 	}
-	if c.find(0, "k") {
+	if c.exists(0, "k") {
 		t.Error("violation of leases: inspections keep a lease alive")
 	}
 }

@@ -37,36 +37,36 @@ type Node struct {
 	now     time.Duration
 	pending epaxos.Ready // messages and decisions of the current turn
 	epoch
-	former     former // the previous epoch, while peers may still ask for its decisions
-	early      early  // requests of the next epoch
-	hasState   bool   // the applied state belongs to a later epoch than the first
-	held       bool   // the store keeps the state at the beginning of this epoch
-	unsaved    unsaved
-	compactor  compactor
-	sessions   *sessions.Tracker
-	begun      []epaxos.Proposed // what the last turn has proposed
-	proposed   epaxos.ProposalID // number of requests that this replica has proposed itself
-	snapshots  *snapshots.Registry
-	reads      reads
-	more       bool   // the last turn reached its limit, so decisions or reads are left
-	turns      uint64 // multiple of TurnWork for executing commands, see Paused
-	watches    *watch.Watches
-	watched    execution.Watchable // the state machine, or nil if it does not report changes
-	endWatches bool                // the rights of a user have changed
-	newUsers   bool                // see TakeUsers
-	fault      error               // why this replica must stop
-	noRoom     error               // why it accepts no work at the moment
-	space      diskSpace
-	measuring  bool // execution.State.MeasureUsage has more to do
+	previous          previousEpoch   // the previous epoch, while peers may still ask for its decisions
+	nextEpoch         nextEpochBuffer // requests of the next epoch
+	hasState          bool            // the applied state belongs to a later epoch than the first
+	holdsInitialState bool            // the store keeps the state at the beginning of this epoch
+	unsaved           unsavedChanges
+	compactor         compactor
+	sessions          *sessions.Tracker
+	proposed          []epaxos.Proposed // what the last turn has proposed
+	internalProposals epaxos.ProposalID // number of requests that this replica has proposed itself
+	snapshots         *snapshots.Registry
+	reads             readQueue
+	workLeft          bool   // the last turn reached its limit, so decisions or reads are left
+	workFactor        uint64 // multiple of TurnWork for executing commands, see Paused
+	watches           *watch.Watches
+	watchedMachine    execution.Watchable // the state machine, or nil if it does not report changes
+	mustAbortWatches  bool                // the rights of a user have changed
+	usersChanged      bool                // see TakeUsers
+	fatalErr          error               // why this replica must stop
+	diskFullErr       error               // why it accepts no work at the moment
+	space             diskSpace
+	measuringUsage    bool // execution.State.MeasureUsage has more to do
 
 	deferred  deferredRequests
-	collector collector
-	comparer  comparer
+	collector tombstoneCollector
+	comparer  stateComparer
 	timers    *ttl.Timers
-	sender    sender
-	receiver  receiver
+	sender    stateSender
+	receiver  stateReceiver
 
-	peers    peers
+	peers    peerSet
 	position wire.Position // our last signed position
 	admitted bool          // probation is over
 }
@@ -74,8 +74,8 @@ type Node struct {
 // Propose submits a request with its footprint. For an operation on a session, the node itself determines the
 // footprint. If an error is returned, the request has not been proposed and never will be.
 func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.Request, f epaxos.Footprint) error {
-	n.advance(now)
-	if err := n.takesWork(); err != nil {
+	n.advanceClock(now)
+	if err := n.checkAvailable(); err != nil {
 		return err
 	}
 	if err := n.admit(&request, f); err != nil {
@@ -84,7 +84,7 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 	if request.Number == 0 && !request.Session.IsZero() {
 		var err error
 		if f, err = n.state.OperationFootprint(&request); err != nil {
-			n.fault = err
+			n.fatalErr = err
 			return err
 		}
 	}
@@ -94,37 +94,37 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 	return n.core.Propose(n.now, id, request, f)
 }
 
-// ownProposal marks proposals that are made by the node itself. There is no client that is waiting for their results.
-const ownProposal = epaxos.Unattended
+// internalProposal marks proposals that are made by the node itself. There is no client that is waiting for their results.
+const internalProposal = epaxos.Unattended
 
-// nextOwn returns an ID for a proposal of the node itself.
-func (n *Node) nextOwn() epaxos.ProposalID {
-	n.proposed++
-	return ownProposal | n.proposed
+// nextInternalID returns an ID for a proposal of the node itself.
+func (n *Node) nextInternalID() epaxos.ProposalID {
+	n.internalProposals++
+	return internalProposal | n.internalProposals
 }
 
-// operate proposes an operation on a session without waiting for its result.
-func (n *Node) operate(id epaxos.SessionID, op wire.SessionOp) bool {
+// proposeSessionOp proposes an operation on a session without waiting for its result.
+func (n *Node) proposeSessionOp(id epaxos.SessionID, op wire.SessionOp) bool {
 	request := epaxos.Request{Session: id, Payload: wire.AppendSessionOp(nil, &op)}
-	return n.Propose(n.now, n.nextOwn(), request, nil) == nil
+	return n.Propose(n.now, n.nextInternalID(), request, nil) == nil
 }
 
 // proposeControl proposes a control request without waiting for its result.
 func (n *Node) proposeControl(c *wire.Control) (id epaxos.ProposalID, ok bool) {
-	id, request := n.nextOwn(), epaxos.Request{Payload: wire.AppendControl(nil, c)}
+	id, request := n.nextInternalID(), epaxos.Request{Payload: wire.AppendControl(nil, c)}
 	return id, n.Propose(n.now, id, request, c.Footprint()) == nil
 }
 
-// takesWork returns nil if requests are being accepted, or the reason why they are not.
-func (n *Node) takesWork() error {
+// checkAvailable returns nil if requests are being accepted, or the reason why they are not.
+func (n *Node) checkAvailable() error {
 	switch {
 	case n.core == nil:
 		return ErrNotVoter
 	case !n.admitted:
 		return ErrProbation
-	case n.noRoom != nil:
+	case n.diskFullErr != nil:
 		return ErrDiskFull
-	case n.peers.overtaken():
+	case n.peers.epochSuperseded():
 		return ErrBehind
 	default:
 		return nil
@@ -138,7 +138,7 @@ func (n *Node) Contended(request *epaxos.Request, f epaxos.Footprint) bool {
 
 // Cancel withdraws a proposal that has no instance yet. If it returns true, the request will never take effect.
 func (n *Node) Cancel(id epaxos.ProposalID) bool {
-	cancelled := n.deferred.waits(id) || n.core != nil && n.core.Cancel(id)
+	cancelled := n.deferred.isWaiting(id) || n.core != nil && n.core.Cancel(id)
 	if cancelled {
 		n.deferred.remove(id)
 	}
@@ -148,13 +148,13 @@ func (n *Node) Cancel(id epaxos.ProposalID) bool {
 // Deliver processes the messages of one frame from a peer. While the replica is on probation or the disk is full,
 // they are dropped. To the peer, this looks as if the frame had been lost.
 func (n *Node) Deliver(now time.Duration, from epaxos.ReplicaID, header wire.FrameHeader, messages []epaxos.Message) {
-	n.advance(now)
+	n.advanceClock(now)
 	peer := n.peers.find(from)
 	if peer == nil || from == n.config.ID {
 		return
 	}
 	n.peers.recordPosition(from, peer.Incarnation, wire.Position(header))
-	if n.noRoom != nil {
+	if n.diskFullErr != nil {
 		return
 	}
 	for _, m := range messages {
@@ -170,9 +170,9 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 		p.checksum = m
 		return
 	case epaxos.Ended:
-		n.peers.reached(p, m.Epoch)
-		p.decided = m.Decided
-		if p.former && !p.member && n.admitted && n.now-p.endedSent >= endedInterval {
+		n.peers.noteEpoch(p, m.Epoch)
+		p.hasDecisions = m.Decided
+		if p.wasMember && !p.member && n.admitted && n.now-p.endedSentAt >= endedInterval {
 			n.sendEnded(p, false) // the peer was removed and waits for this message (rule M12)
 		}
 		return
@@ -185,14 +185,14 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 	case !n.admitted:
 	case e > n.members.Epoch:
 		// We do not respond: the peer reports its epoch when it receives our next message.
-		n.early.add(n.members.Epoch, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
-	case n.next != nil:
+		n.nextEpoch.add(n.members.Epoch, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
+	case n.nextMembers != nil:
 	case e > 0 && e < n.members.Epoch:
-		n.answerEnded(p, m)
+		n.answerEndedEpoch(p, m)
 	case n.core == nil:
 	default: // we vote even if the epoch has ended elsewhere (rule M8)
 		if e == n.members.Epoch {
-			n.peers.reached(p, e)
+			n.peers.noteEpoch(p, e)
 		}
 		n.core.Step(n.now, epaxos.Envelope{From: p.Replica, To: n.config.ID, Message: m})
 	}
@@ -207,16 +207,16 @@ func (n *Node) send(to epaxos.ReplicaID, m epaxos.Message) {
 
 // Tick advances the time, and performs the work that is due.
 func (n *Node) Tick(now time.Duration) {
-	n.advance(now)
-	if n.noRoom != nil {
+	n.advanceClock(now)
+	if n.diskFullErr != nil {
 		return
 	}
 	n.peers.trackQuorum(n.now, n.role == Joining)
 	n.snapshots.Expire(n.now)
-	n.releaseFormer()
+	n.releasePreviousEpoch()
 	n.sender.releaseRecipients(n.now, false)
-	n.receiver.tickReceiver(n.now)
-	if !n.admitted || n.next != nil {
+	n.receiver.tick(n.now)
+	if !n.admitted || n.nextMembers != nil {
 		return
 	}
 	n.measureStorage()
@@ -226,19 +226,19 @@ func (n *Node) Tick(now time.Duration) {
 		}
 		n.core.Tick(n.now)
 		n.deferred.due = true // the queue of the core may have room again
-		n.sessions.ProposeExpiry(n.now, n.peers.rank(), n.operate)
-		if err := n.compare(); err != nil {
-			n.fault = err
+		n.sessions.ProposeExpiry(n.now, n.peers.rank(), n.proposeSessionOp)
+		if err := n.compareStates(); err != nil {
+			n.fatalErr = err
 		}
-		if err := n.collect(); err != nil {
-			n.fault = fmt.Errorf("collect what is left of deleted keys: %w", err)
+		if err := n.collectTombstones(); err != nil {
+			n.fatalErr = fmt.Errorf("collect what is left of deleted keys: %w", err)
 		}
 		if err := n.timers.ProposeExpiry(n.now, n.state, n.peers.rank(), n.proposeControl); err != nil {
-			n.fault = fmt.Errorf("read the timers of keys: %w", err)
+			n.fatalErr = fmt.Errorf("read the timers of keys: %w", err)
 		}
 	}
-	if n.fault == nil {
-		n.fault = n.compactor.consider(&n.epoch)
+	if n.fatalErr == nil {
+		n.fatalErr = n.compactor.planTruncation(&n.epoch)
 	}
 }
 
@@ -250,7 +250,7 @@ func (n *Node) Sessions(r *wire.SessionsRequest) (wire.SessionsPage, error) {
 // LeaseSize returns the number of keys in the list of a lease, and the bytes of their names.
 func (n *Node) LeaseSize(id epaxos.SessionID) (keys, bytes int) {
 	session, _, err := n.state.Session(id)
-	n.fault = cmp.Or(n.fault, err)
+	n.fatalErr = cmp.Or(n.fatalErr, err)
 	return int(session.Keys), int(session.KeyBytes)
 }
 
@@ -264,25 +264,25 @@ func (n *Node) Peers() []wire.Member {
 }
 
 // PeersVersion returns how often the result of Known has been changed.
-func (n *Node) PeersVersion() int { return n.peers.changed }
+func (n *Node) PeersVersion() int { return n.peers.version }
 
 // Suspect should be called if a member seems to have crashed, or to be alive again. This is not always forwarded to
 // the core, because it would start recoveries. On probation, it might use ballots that a lost disk has already used.
 // After the end of its epoch, it must not make any promises (rule M7).
 func (n *Node) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
-	n.advance(now)
+	n.advanceClock(now)
 	if p := n.peers.find(id); p != nil {
 		p.suspected = suspected
 	}
-	if n.admitted && n.core != nil && n.next == nil {
+	if n.admitted && n.core != nil && n.nextMembers == nil {
 		n.core.Suspect(n.now, id, suspected)
 	}
 }
 
 // Busy reports whether Save and Execute still have work to do without further input.
 func (n *Node) Busy() bool {
-	return n.core != nil && n.core.HasReady() || len(n.pending.Messages) > 0 || n.next != nil && n.admitted ||
-		n.more || n.receiver.note.Whole && n.receiver.checked.after == nil
+	return n.core != nil && n.core.HasReady() || len(n.pending.Messages) > 0 || n.nextMembers != nil && n.admitted ||
+		n.workLeft || n.receiver.note.Whole && n.receiver.verified.lastKey == nil
 }
 
 // Queued returns the number of requests that wait because a limit has been reached.
@@ -296,8 +296,8 @@ func (n *Node) Queued() int {
 // Quiet reports whether there is nothing to do until the next input. Ticks can then be less frequent.
 func (n *Node) Quiet() bool {
 	return (n.core == nil || n.core.Quiet() && n.timers.Quiet(n.now) && n.sessions.Quiet()) &&
-		!n.unsaved.dirty && n.unsaved.batch == nil && n.noRoom == nil &&
-		n.compactor.plan == nil && !n.transferring() && !n.watches.Due() && n.collector.next == "" && !n.measuring
+		!n.unsaved.dirty && n.unsaved.batch == nil && n.diskFullErr == nil &&
+		n.compactor.plan == nil && !n.transferring() && !n.watches.Due() && n.collector.cursor == "" && !n.measuringUsage
 }
 
-func (n *Node) advance(now time.Duration) { n.now = max(n.now, now) }
+func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }

@@ -13,27 +13,27 @@ import (
 // replica itself.
 type peer struct {
 	wire.Member
-	member    bool          // in this epoch
-	votes     bool          // in this epoch
-	former    bool          // was a member of the previous epoch
-	newcomer  bool          // claims to be a member of a later epoch, and is unknown in this one
-	disowned  bool          // claims that this replica was removed
-	decided   bool          // can still send the decisions of the epoch before its own
-	epoch     epaxos.Epoch  // the newest epoch that it has reported
-	endedSent time.Duration // when we last sent it Ended; 0 if never
-	heard     wire.Position // its newest log position that we know; we send it back in case the peer loses its log
-	unsaved   bool          // heard is newer than the position in our log
-	greeted   bool          // we have accepted its hello since this replica started
+	member          bool          // in this epoch
+	votes           bool          // in this epoch
+	wasMember       bool          // was a member of the previous epoch
+	newcomer        bool          // claims to be a member of a later epoch, and is unknown in this one
+	rejectedUs      bool          // claims that this replica was removed
+	hasDecisions    bool          // can still send the decisions of the epoch before its own
+	epoch           epaxos.Epoch  // the newest epoch that it has reported
+	endedSentAt     time.Duration // when we last sent it Ended; 0 if never
+	position        wire.Position // its newest log position that we know; we send it back in case the peer loses its log
+	positionUnsaved bool          // heard is newer than the position in our log
+	helloAccepted   bool          // we have accepted its hello since this replica started
 
 	suspected bool
 	checksum  epaxos.Checksum // the last one that it has reported
 }
 
-// peers contains the replicas that this one communicates with, ordered by ID. These are the members including itself,
+// peerSet contains the replicas that this one communicates with, ordered by ID. These are the members including itself,
 // newcomers, and for a while the members of the previous epoch.
-type peers struct {
+type peerSet struct {
 	all     []*peer
-	changed int // how often all has changed
+	version int // how often all has changed
 
 	self   epaxos.ReplicaID
 	epoch  epaxos.Epoch       // of this replica
@@ -43,7 +43,7 @@ type peers struct {
 	quorumSeenAt time.Duration // when we could last reach a quorum of the epoch
 }
 
-func (ps *peers) find(id epaxos.ReplicaID) *peer {
+func (ps *peerSet) find(id epaxos.ReplicaID) *peer {
 	for _, p := range ps.all {
 		if p.Replica == id {
 			return p
@@ -52,27 +52,27 @@ func (ps *peers) find(id epaxos.ReplicaID) *peer {
 	return nil
 }
 
-// begin updates the peers for a new epoch. The members of the previous epoch are kept for a while, because they might
+// beginEpoch updates the peers for a new epoch. The members of the previous epoch are kept for a while, because they might
 // not have learned yet that it has ended. Newcomers that are ahead of us are kept as well.
-func (ps *peers) begin(members *wire.Members, m *epaxos.Membership) {
+func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 	before := ps.all
 	ps.all, ps.epoch, ps.voters, ps.quorum = nil, m.Epoch, m.Voters, m.SlowQuorum()
-	for _, one := range members.All() {
+	for _, member := range members.All() {
 		p := &peer{}
 		if i := slices.IndexFunc(before, func(p *peer) bool {
-			return p.Replica == one.Replica && p.Incarnation == one.Incarnation
+			return p.Replica == member.Replica && p.Incarnation == member.Incarnation
 		}); i >= 0 {
 			p = before[i]
-			p.former = p.member
+			p.wasMember = p.member
 			before = slices.Delete(before, i, i+1)
 		}
-		_, votes := m.Column(one.Replica)
-		p.Member, p.votes, p.member, p.newcomer = one, votes, true, false
+		_, votes := m.Column(member.Replica)
+		p.Member, p.votes, p.member, p.newcomer = member, votes, true, false
 		ps.all = append(ps.all, p)
 	}
 	for _, p := range before {
 		if p.member {
-			p.former, p.member, p.votes = true, false, false
+			p.wasMember, p.member, p.votes = true, false, false
 			ps.all = append(ps.all, p)
 		} else if p.newcomer && p.epoch > ps.epoch {
 			ps.all = append(ps.all, p)
@@ -81,36 +81,36 @@ func (ps *peers) begin(members *wire.Members, m *epaxos.Membership) {
 	ps.sort()
 }
 
-func (ps *peers) add(p *peer) {
+func (ps *peerSet) add(p *peer) {
 	ps.all = append(ps.all, p)
 	ps.sort()
 }
 
-func (ps *peers) sort() {
+func (ps *peerSet) sort() {
 	slices.SortFunc(ps.all, func(a, b *peer) int { return cmp.Compare(a.Replica, b.Replica) })
-	ps.changed++
+	ps.version++
 }
 
 // dropRemoved drops the replicas that the last membership change removed.
-func (ps *peers) dropRemoved() {
+func (ps *peerSet) dropRemoved() {
 	removed := func(p *peer) bool { return !p.member && !p.newcomer }
 	if slices.ContainsFunc(ps.all, removed) {
 		ps.all = slices.DeleteFunc(ps.all, removed)
-		ps.changed++
+		ps.version++
 	}
 }
 
-// reached records that a peer has reached an epoch. If a replica was removed, it cannot have seen later epochs than
+// noteEpoch records that a peer has reached an epoch. If a replica was removed, it cannot have seen later epochs than
 // ours.
-func (ps *peers) reached(p *peer, e epaxos.Epoch) {
+func (ps *peerSet) noteEpoch(p *peer, e epaxos.Epoch) {
 	if !p.member && !p.newcomer {
 		e = min(e, ps.epoch)
 	}
 	p.epoch = max(p.epoch, e)
 }
 
-// ahead returns the newest epoch that this replica or one of its peers has reported.
-func (ps *peers) ahead() epaxos.Epoch {
+// newestEpoch returns the newest epoch that this replica or one of its peers has reported.
+func (ps *peerSet) newestEpoch() epaxos.Epoch {
 	e := ps.epoch
 	for _, p := range ps.all {
 		e = max(e, p.epoch)
@@ -118,10 +118,10 @@ func (ps *peers) ahead() epaxos.Epoch {
 	return e
 }
 
-// overtaken reports whether so many peers have reported a later epoch that the rest is unable to commit commands in
+// epochSuperseded reports whether so many peers have reported a later epoch that the rest is unable to commit commands in
 // this one. Until then we continue to work, to ensure that a single faulty peer cannot stop this replica (rule M8).
-func (ps *peers) overtaken() bool {
-	if ps.ahead() == ps.epoch {
+func (ps *peerSet) epochSuperseded() bool {
+	if ps.newestEpoch() == ps.epoch {
 		return false
 	}
 	left := 0
@@ -135,19 +135,19 @@ func (ps *peers) overtaken() bool {
 
 // recordPosition keeps the newest log position of a peer's current incarnation. Newcomers are ignored until we have
 // reached an epoch in which they are members.
-func (ps *peers) recordPosition(id epaxos.ReplicaID, incarnation uint64, position wire.Position) {
-	if p := ps.find(id); p != nil && !p.newcomer && p.Incarnation == incarnation && position.Group > p.heard.Group {
-		p.heard, p.unsaved = position, true
+func (ps *peerSet) recordPosition(id epaxos.ReplicaID, incarnation uint64, position wire.Position) {
+	if p := ps.find(id); p != nil && !p.newcomer && p.Incarnation == incarnation && position.Group > p.position.Group {
+		p.position, p.positionUnsaved = position, true
 	}
 }
 
 // takePositions returns the positions to be saved with the next group.
-func (ps *peers) takePositions() []wire.Heard {
+func (ps *peerSet) takePositions() []wire.Heard {
 	var heard []wire.Heard
 	for _, p := range ps.all {
-		if p.unsaved {
-			p.unsaved = false
-			heard = append(heard, wire.Heard{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.heard})
+		if p.positionUnsaved {
+			p.positionUnsaved = false
+			heard = append(heard, wire.Heard{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.position})
 		}
 	}
 	return heard
@@ -155,7 +155,7 @@ func (ps *peers) takePositions() []wire.Heard {
 
 // rank returns the number of live voters before this one. Voters use it to take turns at work that only one of them
 // has to do.
-func (ps *peers) rank() (rank int) {
+func (ps *peerSet) rank() (rank int) {
 	for _, id := range ps.voters {
 		if id == ps.self {
 			break
@@ -169,10 +169,10 @@ func (ps *peers) rank() (rank int) {
 
 // trackQuorum records the time if a quorum of the epoch can be reached. For a joining replica, any member is
 // sufficient.
-func (ps *peers) trackQuorum(now time.Duration, joining bool) {
+func (ps *peerSet) trackQuorum(now time.Duration, joining bool) {
 	up := 0
 	for _, p := range ps.all {
-		if p.Replica == ps.self && p.votes || p.member && p.greeted && !p.suspected && (p.votes || joining) {
+		if p.Replica == ps.self && p.votes || p.member && p.helloAccepted && !p.suspected && (p.votes || joining) {
 			up++
 		}
 	}

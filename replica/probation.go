@@ -15,14 +15,14 @@ import (
 // Position returns the end of this replica's log. All peers will remember it.
 func (n *Node) Position() wire.Position {
 	if last := n.config.Store.LastGroup(); n.position.Group != last {
-		n.position = wire.Position{Group: last, Seal: n.config.sealOf(last)}
+		n.position = wire.Position{Group: last, Seal: n.config.signPosition(last)}
 	}
 	return n.position
 }
 
-// sealOf signs a position of our log. Since this requires the key of this replica, a peer with a wrong position
+// signPosition signs a position of our log. Since this requires the key of this replica, a peer with a wrong position
 // cannot make us stop.
-func (c *Config) sealOf(group uint64) uint64 {
+func (c *Config) signPosition(group uint64) uint64 {
 	mac := hmac.New(sha256.New, c.Key[:])
 	mac.Write(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, c.Incarnation), group))
 	return binary.BigEndian.Uint64(mac.Sum(nil))
@@ -39,7 +39,7 @@ func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 		hello.Members = &members
 	}
 	if p := n.peers.find(to); p != nil {
-		hello.PeerIncarnation, hello.Heard = p.Incarnation, p.heard
+		hello.PeerIncarnation, hello.Heard = p.Incarnation, p.position
 	}
 	return hello
 }
@@ -48,38 +48,38 @@ func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 // position that this replica signed and that is beyond the end of its log, records have been lost. The replica has to
 // stop, and Save will return ErrDataLost. Positions without a valid signature are ignored.
 func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
-	n.advance(now)
-	n.meetNewcomer(&h)
-	if err := n.acceptable(&h); err != nil {
+	n.advanceClock(now)
+	n.addNewcomer(&h)
+	if err := n.validateHello(&h); err != nil {
 		return err
 	}
 	last := n.config.Store.LastGroup()
-	if h.Heard.Group > last && h.Heard.Seal == n.config.sealOf(h.Heard.Group) {
-		n.fault = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
+	if h.Heard.Group > last && h.Heard.Seal == n.config.signPosition(h.Heard.Group) {
+		n.fatalErr = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
 			h.Replica, h.Heard.Group, last, ErrDataLost)
 	}
-	if n.fault != nil {
-		return n.fault
+	if n.fatalErr != nil {
+		return n.fatalErr
 	}
 	n.peers.recordPosition(h.Replica, h.Incarnation, h.Position)
 	p := n.peers.find(h.Replica)
-	p.greeted, p.disowned = true, false
-	n.peers.reached(p, h.Epoch())
-	n.checkProbation()
+	p.helloAccepted, p.rejectedUs = true, false
+	n.peers.noteEpoch(p, h.Epoch())
+	n.maybeEndProbation()
 	return nil
 }
 
-// newcomerPatience is how long a replica should try to reach the known voters before it accepts newcomers.
-const newcomerPatience = 5 * time.Second
+// newcomerTimeout is how long a replica should try to reach the known voters before it accepts newcomers.
+const newcomerTimeout = 5 * time.Second
 
-// meetNewcomer adds a peer that became a member in a later epoch. This is required if all known members were replaced
+// addNewcomer adds a peer that became a member in a later epoch. This is required if all known members were replaced
 // while this replica was down (rule M13). As long as there is a quorum of known members, newcomers are not accepted.
 // Thus, a stolen key that never belonged to a member is useless.
-func (n *Node) meetNewcomer(h *wire.Hello) {
+func (n *Node) addNewcomer(h *wire.Hello) {
 	m := h.Members
 	if m == nil || m.Epoch <= n.stateEpoch() || h.Replica < n.members.NextReplica || n.peers.find(h.Replica) != nil ||
 		h.Cluster != n.config.Cluster || h.History != n.members.History || m.Validate() != nil ||
-		n.now-n.peers.quorumSeenAt < newcomerPatience {
+		n.now-n.peers.quorumSeenAt < newcomerTimeout {
 		return
 	}
 	self, _, _ := m.Find(n.config.ID)
@@ -90,7 +90,7 @@ func (n *Node) meetNewcomer(h *wire.Hello) {
 	n.peers.add(&peer{Member: sender, newcomer: true})
 }
 
-func (n *Node) acceptable(h *wire.Hello) error {
+func (n *Node) validateHello(h *wire.Hello) error {
 	p := n.peers.find(h.Replica)
 	switch {
 	case h.Cluster != n.config.Cluster:
@@ -113,22 +113,22 @@ func (n *Node) acceptable(h *wire.Hello) error {
 		return fmt.Errorf("replica %d supports format levels %d to %d, and the cluster is at level %d: run a version there "+
 			"that supports it", h.Replica, h.FormatMin, h.FormatMax, n.members.Format)
 	case n.role != Joining && h.Epoch() == n.members.Epoch:
-		return n.sameMembers(h)
+		return n.checkSameMembers(h)
 	}
 	return nil
 }
 
-// sameMembers returns an error if a peer has different voters or quorums in the same epoch. This can only happen in
+// checkSameMembers returns an error if a peer has different voters or quorums in the same epoch. This can only happen in
 // the first epoch, because its members come from the configurations (rule M4).
-func (e *epoch) sameMembers(h *wire.Hello) error {
-	own, its := e.members.Membership(), h.Members.Membership()
+func (e *epoch) checkSameMembers(h *wire.Hello) error {
+	own, theirs := e.members.Membership(), h.Members.Membership()
 	switch {
-	case !slices.Equal(own.Voters, its.Voters):
+	case !slices.Equal(own.Voters, theirs.Voters):
 		return fmt.Errorf("replica %d is configured with the voters %v, this one with %v: correct members in one of the "+
-			"configurations", h.Replica, its.Voters, own.Voters)
-	case own.F != its.F || own.E != its.E:
+			"configurations", h.Replica, theirs.Voters, own.Voters)
+	case own.F != theirs.F || own.E != theirs.E:
 		return fmt.Errorf("replica %d is configured with f=%d and e=%d, this one with f=%d and e=%d: set the same values in "+
-			"all configurations", h.Replica, its.F, its.E, own.F, own.E)
+			"all configurations", h.Replica, theirs.F, theirs.E, own.F, own.E)
 	case h.Members.Format != e.members.Format:
 		return fmt.Errorf("replica %d is configured with format level %d, this one with %d: set format to the same value in "+
 			"all configurations", h.Replica, h.Members.Format, e.members.Format)
@@ -136,19 +136,19 @@ func (e *epoch) sameMembers(h *wire.Hello) error {
 	return nil
 }
 
-// checkProbation ends probation as soon as a quorum has greeted this replica, provided that none of them remembers
+// maybeEndProbation ends probation as soon as a quorum has greeted this replica, provided that none of them remembers
 // more of its log than the replica itself.
-func (n *Node) checkProbation() {
-	greeted := 0
+func (n *Node) maybeEndProbation() {
+	hellos := 0
 	for _, p := range n.peers.all {
-		if p.votes && (p.greeted || p.Replica == n.config.ID) {
-			greeted++
+		if p.votes && (p.helloAccepted || p.Replica == n.config.ID) {
+			hellos++
 		}
 	}
 	switch {
 	case n.admitted || n.role == Joining:
 		return
-	case n.role != Removed && greeted < n.membership.SlowQuorum():
+	case n.role != Removed && hellos < n.membership.SlowQuorum():
 		return // a removed replica never votes, and may need to contact members that it does not know yet
 	}
 	n.admitted = true
@@ -157,7 +157,7 @@ func (n *Node) checkProbation() {
 
 // forwardSuspicions reports the suspected voters to a new core.
 func (n *Node) forwardSuspicions() {
-	if n.core == nil || n.next != nil {
+	if n.core == nil || n.nextMembers != nil {
 		return
 	}
 	for _, p := range n.peers.all {

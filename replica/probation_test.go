@@ -15,10 +15,10 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-// second starts replica 2 of 3.
-func second(t *testing.T, store storage.Store) *replica.Node {
+// newSecondNode starts replica 2 of 3.
+func newSecondNode(t *testing.T, store storage.Store) *replica.Node {
 	t.Helper()
-	return replicaOfThree(t, 2, store)
+	return newNodeOfThree(t, 2, store)
 }
 
 func configOfThree(t *testing.T, id epaxos.ReplicaID, store storage.Store) replica.Config {
@@ -49,7 +49,7 @@ func configOf(id epaxos.ReplicaID, store storage.Store, replicas int) replica.Co
 	}
 }
 
-func greet(t *testing.T, n *replica.Node) {
+func endProbation(t *testing.T, n *replica.Node) {
 	t.Helper()
 	hello := wire.Hello{Replica: 3, Incarnation: 1, FormatMin: wire.FormatMin, FormatMax: wire.Format}
 	if err := n.HandleHello(0, hello); err != nil {
@@ -57,7 +57,7 @@ func greet(t *testing.T, n *replica.Node) {
 	}
 }
 
-func save(t *testing.T, n *replica.Node, now time.Duration) []epaxos.Envelope {
+func runTurn(t *testing.T, n *replica.Node, now time.Duration) []epaxos.Envelope {
 	t.Helper()
 	messages, err := n.Save(now)
 	if err != nil {
@@ -73,24 +73,24 @@ func save(t *testing.T, n *replica.Node, now time.Duration) []epaxos.Envelope {
 // ballots are still known to the disk, so the suspicion should only be remembered for later (rule S8).
 func TestSuspicionWaitsForTheEndOfProbation(t *testing.T) {
 	store := memstore.New(memstore.Options{})
-	n := second(t, store)
-	greet(t, n)
+	n := newSecondNode(t, store)
+	endProbation(t, n)
 	command := &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Write, Key: "x"}}}
 	n.Deliver(0, 1, wire.FrameHeader{}, []epaxos.Message{epaxos.PreAccept{
 		ID: epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}, Command: command, Initial: make(epaxos.Dependencies, 3),
 	}})
-	if messages := save(t, n, 0); len(messages) != 1 {
+	if messages := runTurn(t, n, 0); len(messages) != 1 {
 		t.Fatalf("the vote: %v", messages)
 	}
 
-	n = second(t, store)
+	n = newSecondNode(t, store)
 	before := store.LastGroup()
 	n.Suspect(time.Second, 1, true)
-	if messages := save(t, n, time.Second); len(messages) != 0 || store.LastGroup() != before {
+	if messages := runTurn(t, n, time.Second); len(messages) != 0 || store.LastGroup() != before {
 		t.Fatalf("on probation it says %v and saves up to group %d", messages, store.LastGroup())
 	}
-	greet(t, n)
-	messages := save(t, n, time.Second)
+	endProbation(t, n)
+	messages := runTurn(t, n, time.Second)
 	if len(messages) != 2 {
 		t.Fatalf("after probation it says %v", messages)
 	}
@@ -113,7 +113,7 @@ func TestConfigurationsMustAgree(t *testing.T) {
 		return n
 	}
 	first := open(1, func(*wire.Members) {})
-	for says, change := range map[string]func(*wire.Members){
+	for wantText, change := range map[string]func(*wire.Members){
 		"":                      func(m *wire.Members) { m.Voters[0].Addr, m.Voters[0].Name = "elsewhere:1", "lima" },
 		"f=1 and e=1":           func(m *wire.Members) { m.F, m.E = 1, 1 },
 		"f=2 and e=1":           func(m *wire.Members) { m.E = 1 },
@@ -122,11 +122,11 @@ func TestConfigurationsMustAgree(t *testing.T) {
 	} {
 		second := open(2, change)
 		err := first.HandleHello(0, second.Hello(1))
-		if says == "" && err != nil || says != "" && (err == nil || !strings.Contains(err.Error(), says)) {
-			t.Errorf("greeted with %v, want %q", err, says)
+		if wantText == "" && err != nil || wantText != "" && (err == nil || !strings.Contains(err.Error(), wantText)) {
+			t.Errorf("greeted with %v, want %q", err, wantText)
 		}
-		if err := second.HandleHello(0, first.Hello(2)); (err == nil) != (says == "") {
-			t.Errorf("%q: the other one greets with %v", says, err)
+		if err := second.HandleHello(0, first.Hello(2)); (err == nil) != (wantText == "") {
+			t.Errorf("%q: the other one greets with %v", wantText, err)
 		}
 	}
 }

@@ -10,19 +10,19 @@ import (
 
 // Replica 3 proposes a write and then loses its network. A later write to the same key at replica 1 is committed, but
 // must wait until the first one is recovered. Replica 1 knows this while it waits, and reports it with the result.
-func TestProgress(t *testing.T) {
+func TestProgressReportsBlockingCommand(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		if _, proposal := e.Message.(epaxos.PreAccept); proposal {
 			return false
 		}
 		return e.From == 3 || e.To == 3
 	}
 	c.put(2, "k", "first")
-	c.settle(0)
+	c.runFor(0)
 	second := c.put(0, "k", "second")
 	other := c.put(0, "other", "")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 
 	key := epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}
 	lost := epaxos.InstanceID{Epoch: 1, Replica: 3, Slot: 1}
@@ -41,8 +41,8 @@ func TestProgress(t *testing.T) {
 		t.Errorf("the first write at its leader: %+v", p)
 	}
 
-	c.settle(20 * time.Second)
-	a := c.want(second)
+	c.runFor(20 * time.Second)
+	a := c.mustAnswer(second)
 	if a.Led.ID != own || !a.Led.Fast || a.Led.LastVote != 2 || a.Delay == nil || a.Delay.Longest[0].Instance != lost ||
 		a.Delay.Longest[0].Duration < time.Second {
 		t.Errorf("the second write reports %+v, delay %+v", a.Led, a.Delay)
@@ -50,7 +50,7 @@ func TestProgress(t *testing.T) {
 	if p, _ := c.nodes[0].Progress(lost); p.Recovered != 1 && p.Recovered != 2 {
 		t.Errorf("the first write after its recovery: %+v", p)
 	}
-	if a := c.want(other); a.Delay != nil {
+	if a := c.mustAnswer(other); a.Delay != nil {
 		t.Errorf("a write to another key had to wait: %+v", a.Delay)
 	}
 }
@@ -58,11 +58,11 @@ func TestProgress(t *testing.T) {
 // A request that waits because of a limit reports this limit, before and after it is proposed.
 func TestProgressOfQueuedRequests(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.lost = func(epaxos.Envelope) bool { return true }
+	c.drop = func(epaxos.Envelope) bool { return true }
 	perKey := epaxos.DefaultLimits().InFlightPerKey
 	for range perKey {
 		c.put(0, "k", "")
-		c.settle(0)
+		c.runFor(0)
 	}
 	queued := c.put(0, "k", "")
 	if got := c.nodes[0].DelayedBy(queued); got != epaxos.LimitPerKey {
@@ -72,7 +72,7 @@ func TestProgressOfQueuedRequests(t *testing.T) {
 		t.Error("a request for another key has to wait")
 	}
 	limits := map[epaxos.ProposalID]epaxos.Limit{}
-	c.lost = func(epaxos.Envelope) bool {
+	c.drop = func(epaxos.Envelope) bool {
 		for _, b := range c.nodes[0].Proposed() {
 			for _, id := range b.Proposals {
 				limits[id] = b.Limit
@@ -80,8 +80,8 @@ func TestProgressOfQueuedRequests(t *testing.T) {
 		}
 		return false
 	}
-	c.settle(5 * time.Second)
-	c.want(queued)
+	c.runFor(5 * time.Second)
+	c.mustAnswer(queued)
 	if limits[queued] != epaxos.LimitPerKey || limits[queued+1] != 0 {
 		t.Errorf("limits of the requests: %v", limits)
 	}

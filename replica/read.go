@@ -20,8 +20,10 @@ import (
 var ErrOtherHistory = errors.New("it belongs to another history: the cluster was restored from a " +
 	"snapshot, or continued by a single replica")
 
-// foreign reports whether a token belongs to a different history (rule Q8).
-func (e *epoch) foreign(t *wire.Token) bool { return t.Epoch != 0 && t.History != e.members.History }
+// fromOtherHistory reports whether a token belongs to a different history (rule Q8).
+func (e *epoch) fromOtherHistory(t *wire.Token) bool {
+	return t.Epoch != 0 && t.History != e.members.History
+}
 
 // Read is a read request. It does not change the state.
 type Read struct {
@@ -53,31 +55,31 @@ const readAttempts = 3
 // ErrTooManyReads means that too many reads are waiting.
 var ErrTooManyReads = errors.New("too many reads are under way; try again later")
 
-// reads contains the reads that are not commands and do not have a result yet.
-type reads struct {
-	waiting   []reading                      // in order of arrival
+// readQueue contains the reads that are not commands and do not have a result yet.
+type readQueue struct {
+	waiting   []pendingRead                  // in order of arrival
 	cancelled map[epaxos.ProposalID]struct{} // still in waiting
 	added     []epaxos.Access                // additions executed since we last served reads
 	asOf      time.Duration                  // our state includes every write acknowledged before; 0 if unknown
 	probing   bool                           // we are determining asOf
 }
 
-// reading is a read that is waiting for its read point, or until all instances up to it have been executed.
-type reading struct {
+// pendingRead is a read that is waiting for its read point, or until all instances up to it have been executed.
+type pendingRead struct {
 	Read
-	point bool          // Token contains what we have to execute first
-	since time.Duration // when a read of a snapshot arrived, or a probe began
-	probe bool          // reads nothing, see freshen
+	hasReadPoint bool          // Token contains what we have to execute first
+	startedAt    time.Duration // when a read of a snapshot arrived, or a probe began
+	probe        bool          // reads nothing, see freshen
 
-	attempts  int  // how often we have requested another read point
-	overtaken bool // an addition to its key was executed since its last request
+	attempts    int  // how often we have requested another read point
+	invalidated bool // an addition to its key was executed since its last request
 }
 
 // Read submits a read. Execute will return its answer, perhaps many turns later. If this replica is no longer able to
 // serve the read, the answer is Void, and the client can send the read to another replica. The caller must limit
 // the number of reads without an answer.
 func (n *Node) Read(now time.Duration, r Read) error {
-	n.advance(now)
+	n.advanceClock(now)
 	if r.Consistency != wire.SnapshotConsistency && !r.Footprint.ReadsOnly() {
 		return errors.New("a read must not write, and can only read keys of the state machine")
 	}
@@ -85,78 +87,78 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		return errors.New("a linearizable read of several keys must be a command")
 	}
 	switch {
-	case r.Consistency == wire.SessionConsistency && n.foreign(&r.Token):
+	case r.Consistency == wire.SessionConsistency && n.fromOtherHistory(&r.Token):
 		return fmt.Errorf("the token of the read: %w", ErrOtherHistory)
 	case n.role == Joining:
 		return ErrNotVoter
-	case r.Consistency == wire.SnapshotConsistency && n.noRoom != nil:
+	case r.Consistency == wire.SnapshotConsistency && n.diskFullErr != nil:
 		return ErrDiskFull
 	case r.Consistency == wire.SnapshotConsistency:
-		one := reading{Read: r}
-		if err := n.awaitSnapshot(n.now, &one); err != nil {
+		pending := pendingRead{Read: r}
+		if err := n.awaitSnapshot(n.now, &pending); err != nil {
 			return err
 		}
-		n.reads.waiting = append(n.reads.waiting, one)
+		n.reads.waiting = append(n.reads.waiting, pending)
 		return nil
 	// A learner is unable to create a token for its result. Without it, a session might go back in time with its next
 	// read.
-	case r.Consistency == wire.Stale, r.Consistency == wire.SessionConsistency && n.core != nil && n.covers(r.Token):
+	case r.Consistency == wire.Stale, r.Consistency == wire.SessionConsistency && n.core != nil && n.fromEarlierEpoch(r.Token):
 		if r.Consistency == wire.Stale {
-			n.freshen()
+			n.probeStaleness()
 		}
-		n.reads.waiting = append(n.reads.waiting, reading{Read: r, point: true})
+		n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, hasReadPoint: true})
 		return nil
 	case n.core == nil:
 		return ErrNotVoter
 	case !n.admitted:
 		return ErrProbation
-	case n.peers.overtaken():
+	case n.peers.epochSuperseded():
 		return ErrBehind
 	case r.Consistency == wire.Linearizable:
 		n.core.Read(n.now, r.Proposal, r.Footprint)
 	case r.Token.Epoch > n.members.Epoch || len(r.Token.Deps) != n.membership.N():
 		return ErrBehind
 	}
-	n.reads.waiting = append(n.reads.waiting, reading{Read: r, point: r.Consistency == wire.SessionConsistency})
+	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, hasReadPoint: r.Consistency == wire.SessionConsistency})
 	return nil
 }
 
-// freshEvery is the interval at which we determine the age of our state, as long as there are stale reads.
-const freshEvery = 100 * time.Millisecond
+// stalenessProbeInterval is the interval at which we determine the age of our state, as long as there are stale reads.
+const stalenessProbeInterval = 100 * time.Millisecond
 
-// freshen determines the age of our state, using a read point that interferes with all commands. As soon as all
+// probeStaleness determines the age of our state, using a read point that interferes with all commands. As soon as all
 // commands up to this point have been executed, our state includes every write that was acknowledged before the
 // request.
-func (n *Node) freshen() {
-	if n.reads.probing || n.reads.asOf > 0 && n.now-n.reads.asOf < freshEvery || n.takesWork() != nil {
+func (n *Node) probeStaleness() {
+	if n.reads.probing || n.reads.asOf > 0 && n.now-n.reads.asOf < stalenessProbeInterval || n.checkAvailable() != nil {
 		return
 	}
 	n.reads.probing = true
-	r := Read{Proposal: n.nextOwn(), Footprint: everything, Consistency: wire.Linearizable}
+	r := Read{Proposal: n.nextInternalID(), Footprint: globalFootprint, Consistency: wire.Linearizable}
 	n.core.Read(n.now, r.Proposal, r.Footprint)
-	n.reads.waiting = append(n.reads.waiting, reading{Read: r, since: n.now, probe: true})
+	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, startedAt: n.now, probe: true})
 }
 
-// covers reports whether this replica has executed all instances that a token might cover.
-func (e *epoch) covers(t wire.Token) bool { return t.Epoch < e.members.Epoch }
+// fromEarlierEpoch reports whether this replica has executed all instances that a token might cover.
+func (e *epoch) fromEarlierEpoch(t wire.Token) bool { return t.Epoch < e.members.Epoch }
 
 // CancelRead removes a read. Its result will not be returned.
 func (n *Node) CancelRead(id epaxos.ProposalID) { n.reads.cancelled[id] = struct{}{} }
 
 // dropCancelled removes the cancelled reads.
-func (rs *reads) dropCancelled() {
+func (rs *readQueue) dropCancelled() {
 	if len(rs.cancelled) == 0 {
 		return
 	}
-	rs.waiting = slices.DeleteFunc(rs.waiting, func(r reading) bool {
+	rs.waiting = slices.DeleteFunc(rs.waiting, func(r pendingRead) bool {
 		_, cancelled := rs.cancelled[r.Proposal]
 		return cancelled
 	})
 	clear(rs.cancelled)
 }
 
-// point stores the read points that the core has determined.
-func (rs *reads) point(m *wire.Members, points []epaxos.ReadPoint) {
+// setReadPoints stores the read points that the core has determined.
+func (rs *readQueue) setReadPoints(m *wire.Members, points []epaxos.ReadPoint) {
 	if len(points) == 0 {
 		return
 	}
@@ -166,7 +168,7 @@ func (rs *reads) point(m *wire.Members, points []epaxos.ReadPoint) {
 	}
 	for i := range rs.waiting {
 		if r := &rs.waiting[i]; deps[r.Proposal] != nil {
-			r.point, r.Token = true, wire.Token{History: m.History, Epoch: m.Epoch, Deps: deps[r.Proposal]}
+			r.hasReadPoint, r.Token = true, wire.Token{History: m.History, Epoch: m.Epoch, Deps: deps[r.Proposal]}
 		}
 	}
 }
@@ -177,25 +179,25 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 		n.epaxos.CancelReads(n.reads.cancelled)
 	}
 	n.reads.dropCancelled()
-	n.reads.markOvertaken()
+	n.reads.markInvalidated()
 	waiting := n.reads.waiting[:0]
 	var budget share.Budget
 	for _, r := range n.reads.waiting {
 		if !budget.Allows(r.User) {
-			n.more, waiting = true, append(waiting, r)
+			n.workLeft, waiting = true, append(waiting, r)
 			continue
 		}
-		answer, ready := n.readable(&r)
+		answer, ready := n.prepareRead(&r)
 		if !ready {
 			waiting = append(waiting, r)
 			continue
 		}
 		if r.probe {
-			n.reads.probing, n.reads.asOf = false, max(r.since, 1)
+			n.reads.probing, n.reads.asOf = false, max(r.startedAt, 1)
 			continue
 		}
-		if r.overtaken {
-			if !n.readAgain(&r) {
+		if r.invalidated {
+			if !n.retryRead(&r) {
 				waiting = append(waiting, r)
 			}
 			continue
@@ -204,7 +206,7 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 			answer.AsOf = n.reads.asOf
 		}
 		before := n.state.Work()
-		if err := n.read(&r.Read, &answer); err != nil {
+		if err := n.executeRead(&r.Read, &answer); err != nil {
 			return answers, err
 		}
 		answers = append(answers, answer)
@@ -213,11 +215,11 @@ func (n *Node) serveReads(answers []Answer) ([]Answer, error) {
 	}
 	clear(n.reads.waiting[len(waiting):])
 	n.reads.waiting = waiting
-	return answers, n.fault
+	return answers, n.fatalErr
 }
 
-// executed records the keys that were added to by a command, if there are reads that are waiting.
-func (rs *reads) executed(f epaxos.Footprint) {
+// noteExecuted records the keys that were added to by a command, if there are reads that are waiting.
+func (rs *readQueue) noteExecuted(f epaxos.Footprint) {
 	for i := range f {
 		if f[i].Mode == epaxos.Add && len(rs.waiting) > 0 {
 			rs.added = append(rs.added, f[i])
@@ -225,10 +227,10 @@ func (rs *reads) executed(f epaxos.Footprint) {
 	}
 }
 
-// markOvertaken marks the linearizable reads of keys that have been added to since the read point was requested.
+// markInvalidated marks the linearizable reads of keys that have been added to since the read point was requested.
 // Since additions are executed in different orders, our state might include one of them but not an earlier one that
 // has already been confirmed (rule Q2).
-func (rs *reads) markOvertaken() {
+func (rs *readQueue) markInvalidated() {
 	if len(rs.added) == 0 {
 		return
 	}
@@ -239,45 +241,45 @@ func (rs *reads) markOvertaken() {
 	for i := range rs.waiting {
 		if r := &rs.waiting[i]; r.Consistency == wire.Linearizable && !r.probe && !r.Admin {
 			_, added := keys[r.Footprint[0].Key]
-			r.overtaken = r.overtaken || added || wide
+			r.invalidated = r.invalidated || added || wide
 		}
 	}
 	clear(rs.added)
 	rs.added = rs.added[:0]
 }
 
-// readAgain requests a new read point. After several attempts, the read is proposed as a command instead, and
-// readAgain returns true.
-func (n *Node) readAgain(r *reading) bool {
+// retryRead requests a new read point. After several attempts, the read is proposed as a command instead, and
+// retryRead returns true.
+func (n *Node) retryRead(r *pendingRead) bool {
 	r.attempts++
-	if r.attempts >= readAttempts && n.takesWork() == nil &&
+	if r.attempts >= readAttempts && n.checkAvailable() == nil &&
 		n.core.Propose(n.now, r.Proposal, epaxos.Request{Payload: r.Payload, User: r.User}, r.Footprint) == nil {
 		return true
 	}
-	n.requestPoint(r)
+	n.requestReadPoint(r)
 	return false
 }
 
-// requestPoint requests the read point of a linearizable read.
-func (n *Node) requestPoint(r *reading) {
-	r.point, r.overtaken = false, false
+// requestReadPoint requests the read point of a linearizable read.
+func (n *Node) requestReadPoint(r *pendingRead) {
+	r.hasReadPoint, r.invalidated = false, false
 	n.core.Read(n.now, r.Proposal, r.Footprint)
 }
 
-// readable reports whether a read can be served now. For a snapshot, the answer is already complete.
-func (n *Node) readable(r *reading) (answer Answer, ready bool) {
+// prepareRead reports whether a read can be served now. For a snapshot, the answer is already complete.
+func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
 	if r.Consistency == wire.SnapshotConsistency {
-		return n.readsSnapshot(r)
+		return n.prepareSnapshotRead(r)
 	}
-	ready = r.point && (r.Consistency == wire.Stale || n.covers(r.Token) || n.graph.ConflictsExecuted(r.Footprint, r.Token.Deps))
+	ready = r.hasReadPoint && (r.Consistency == wire.Stale || n.fromEarlierEpoch(r.Token) || n.graph.ConflictsExecuted(r.Footprint, r.Token.Deps))
 	return Answer{Proposal: r.Proposal}, ready
 }
 
-// read executes a read of a few single keys. Other reads might take longer. For these, the applied state is added to
+// executeRead executes a read of a few single keys. Other reads might take longer. For these, the applied state is added to
 // the answer, so that another goroutine can execute them. For a snapshot, the answer already contains the state.
-func (n *Node) read(r *Read, answer *Answer) (err error) {
+func (n *Node) executeRead(r *Read, answer *Answer) (err error) {
 	wide := func(a epaxos.Access) bool { return a.Range }
-	denied, err := n.denies(r)
+	denied, err := n.deniesRead(r)
 	switch {
 	case err != nil:
 	case denied:
@@ -299,45 +301,45 @@ func (n *Node) read(r *Read, answer *Answer) (err error) {
 		answer.Snapshot, err = n.config.Store.At(n.config.Store.LastGroup())
 	}
 	if err != nil {
-		n.fault = fmt.Errorf("read: %w", err)
+		n.fatalErr = fmt.Errorf("read: %w", err)
 	}
-	return n.fault
+	return n.fatalErr
 }
 
-// stamp adds a token to all answers, except for reads of a snapshot. It covers all instances that have been executed
+// setTokens adds a token to all answers, except for reads of a snapshot. It covers all instances that have been executed
 // here.
-func (e *epoch) stamp(answers []Answer) {
+func (e *epoch) setTokens(answers []Answer) {
 	if len(answers) == 0 || e.graph == nil {
 		return
 	}
 	token := wire.Token{History: e.members.History, Epoch: e.members.Epoch, Deps: e.graph.HighestExecuted()}
 	for i := range answers {
-		if !answers[i].ofSnapshot {
+		if !answers[i].readsSnapshot {
 			answers[i].Token = token
 		}
 	}
 }
 
-// moveReads moves the waiting reads into the next epoch. If they can no longer be served, void answers are returned.
-func (n *Node) moveReads() (void []Answer) {
+// carryOverReads moves the waiting reads into the next epoch. If they can no longer be served, void answers are returned.
+func (n *Node) carryOverReads() (aborted []Answer) {
 	n.reads.dropCancelled()
 	waiting := n.reads.waiting[:0]
 	for _, r := range n.reads.waiting {
 		switch {
 		case r.Consistency == wire.SessionConsistency && n.core == nil:
-			void = append(void, Answer{Proposal: r.Proposal, Aborted: true})
+			aborted = append(aborted, Answer{Proposal: r.Proposal, Aborted: true})
 		case r.Consistency != wire.Linearizable:
 			waiting = append(waiting, r) // we have executed everything that its token covers
 		case n.core != nil:
 			// A read point of the previous epoch might not include writes that were confirmed in this one (rule Q3).
-			n.requestPoint(&r)
+			n.requestReadPoint(&r)
 			waiting = append(waiting, r)
 		case r.probe:
 			n.reads.probing = false
 		default:
-			void = append(void, Answer{Proposal: r.Proposal, Aborted: true})
+			aborted = append(aborted, Answer{Proposal: r.Proposal, Aborted: true})
 		}
 	}
 	n.reads.waiting = waiting
-	return void
+	return aborted
 }

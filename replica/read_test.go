@@ -20,18 +20,18 @@ func (c *testCluster) read(i int, key string, consistency wire.Consistency, toke
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.last++
+	c.lastProposal++
 	if err := c.nodes[i].Read(c.now, replica.Read{
-		Proposal: c.last, Payload: payload, Footprint: footprint, Consistency: consistency, Token: token,
+		Proposal: c.lastProposal, Payload: payload, Footprint: footprint, Consistency: consistency, Token: token,
 	}); err != nil {
 		c.t.Fatal(err)
 	}
-	return c.last
+	return c.lastProposal
 }
 
-func (c *testCluster) shows(id epaxos.ProposalID) string {
+func (c *testCluster) resultValue(id epaxos.ProposalID) string {
 	c.t.Helper()
-	result, err := wire.DecodeResult(c.want(id).Result)
+	result, err := wire.DecodeResult(c.mustAnswer(id).Result)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -42,62 +42,62 @@ func (c *testCluster) shows(id epaxos.ProposalID) string {
 // received the decision.
 func TestLinearizableRead(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		_, commit := e.Message.(epaxos.Commit)
 		return commit && e.To == 3
 	}
 	w := c.put(0, "k", "new")
-	c.settle(0)
-	c.want(w)
+	c.runFor(0)
+	c.mustAnswer(w)
 	stale, read := c.read(2, "k", wire.Stale, wire.Token{}), c.read(2, "k", wire.Linearizable, wire.Token{})
-	c.settle(0)
-	if got := c.shows(stale); got != "" {
+	c.runFor(0)
+	if got := c.resultValue(stale); got != "" {
 		t.Fatalf("the stale read shows %q: the test shows nothing", got)
 	}
 	if _, early := c.answers[read]; early {
-		t.Fatalf("violation of linearizability: the read shows %q before its replica has executed the write", c.shows(read))
+		t.Fatalf("violation of linearizability: the read shows %q before its replica has executed the write", c.resultValue(read))
 	}
-	c.lost = nil
-	c.settle(5 * time.Second)
-	if got := c.shows(read); got != "new" {
+	c.drop = nil
+	c.runFor(5 * time.Second)
+	if got := c.resultValue(read); got != "new" {
 		t.Errorf("violation of linearizability: the read shows %q", got)
 	}
 }
 
 // If a reply belongs to a query that was sent before a restart, it must not count for a new query (rule Q1).
-func TestReadIgnoresRepliesToAnEarlierLife(t *testing.T) {
+func TestReadIgnoresRepliesFromBeforeRestart(t *testing.T) {
 	c := newTestCluster(t, 3)
 	var late []epaxos.Envelope
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		if _, reply := e.Message.(epaxos.ReadReply); reply {
 			late = append(late, e)
 		}
 		return e.To == 3
 	}
 	c.read(2, "k", wire.Linearizable, wire.Token{})
-	c.settle(0)
+	c.runFor(0)
 	if len(late) != 2 {
 		t.Fatalf("%d replies, want 2", len(late))
 	}
 	c.nodes[2] = nil
 	w := c.put(0, "k", "new")
-	c.settle(0)
-	c.want(w)
+	c.runFor(0)
+	c.mustAnswer(w)
 	c.crash(2)
-	c.meet()
-	c.settle(0)
+	c.exchangeHellos()
+	c.runFor(0)
 	read := c.read(2, "k", wire.Linearizable, wire.Token{})
-	c.settle(0)
+	c.runFor(0)
 	for _, e := range late[:2] {
 		c.nodes[2].Deliver(c.now, e.From, wire.FrameHeader{}, []epaxos.Message{e.Message})
 	}
-	c.settle(0)
+	c.runFor(0)
 	if _, early := c.answers[read]; early {
-		t.Fatalf("violation of linearizability: the read shows %q", c.shows(read))
+		t.Fatalf("violation of linearizability: the read shows %q", c.resultValue(read))
 	}
-	c.lost = nil
-	c.settle(5 * time.Second)
-	if got := c.shows(read); got != "new" {
+	c.drop = nil
+	c.runFor(5 * time.Second)
+	if got := c.resultValue(read); got != "new" {
 		t.Errorf("violation of linearizability: the read shows %q", got)
 	}
 }
@@ -119,7 +119,7 @@ func TestReadShowsAddsInRealTimeOrder(t *testing.T) {
 	for _, busy := range []bool{false, true} {
 		c := newTestCluster(t, 3)
 		hidden := map[epaxos.ReplicaID]bool{2: true, 3: true} // replica 1 does not receive their commands
-		c.lost = func(e epaxos.Envelope) bool {
+		c.drop = func(e epaxos.Envelope) bool {
 			switch m := e.Message.(type) {
 			case epaxos.PreAccept:
 				return e.To == 1 && hidden[m.ID.Replica]
@@ -129,22 +129,22 @@ func TestReadShowsAddsInRealTimeOrder(t *testing.T) {
 			return false
 		}
 		first := c.add(1, "sum", 100)
-		c.settle(0)
-		c.want(first)
+		c.runFor(0)
+		c.mustAnswer(first)
 		read := c.read(0, "sum", wire.Linearizable, wire.Token{})
-		c.settle(0)
+		c.runFor(0)
 		if _, early := c.answers[read]; early {
 			t.Fatal("violation of linearizability: the read is served without the first add")
 		}
 		second := c.add(2, "sum", 1)
-		c.settle(0)
-		c.want(second)
+		c.runFor(0)
+		c.mustAnswer(second)
 		third := c.add(0, "sum", 10)
-		c.settle(0)
-		c.want(third)
+		c.runFor(0)
+		c.mustAnswer(third)
 		hidden[2] = false // the read point is reached, with the third add but without the second
 		for range 100 {
-			if c.settle(50 * time.Millisecond); c.answers[read].Proposal == read {
+			if c.runFor(50 * time.Millisecond); c.answers[read].Proposal == read {
 				break
 			}
 			hidden[3] = c.now < 4*time.Second
@@ -152,7 +152,7 @@ func TestReadShowsAddsInRealTimeOrder(t *testing.T) {
 				c.add(0, "sum", 1000)
 			}
 		}
-		if got := c.shows(read); !strings.HasSuffix(got, "111") {
+		if got := c.resultValue(read); !strings.HasSuffix(got, "111") {
 			t.Errorf("violation of linearizability: the read shows %s", got)
 		}
 	}
@@ -160,13 +160,13 @@ func TestReadShowsAddsInRealTimeOrder(t *testing.T) {
 
 // A turn might end when only some of the ordered commands have been executed. A read should wait for the rest (rule
 // Q2).
-func TestReadWaitsForWhatATurnHasLeft(t *testing.T) {
+func TestReadWaitsForExecutionBacklog(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.configs[2].TurnWork = 1
 	c.crash(2)
-	c.meet()
+	c.exchangeHellos()
 	var told, decided []epaxos.Message
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		switch e.Message.(type) {
 		case epaxos.PreAccept:
 			told = append(told, e.Message)
@@ -179,15 +179,15 @@ func TestReadWaitsForWhatATurnHasLeft(t *testing.T) {
 	}
 	for _, value := range []string{"old", "new"} {
 		w := c.put(0, "k", value)
-		c.settle(0)
-		c.want(w)
+		c.runFor(0)
+		c.mustAnswer(w)
 	}
 	read := c.read(2, "k", wire.Linearizable, wire.Token{})
-	c.settle(0)
+	c.runFor(0)
 	slices.Reverse(decided) // so that the replica can order both at the same time
 	c.nodes[2].Deliver(c.now, 1, wire.FrameHeader{}, append(told, decided...))
-	c.settle(0)
-	if got := c.shows(read); got != "new" {
+	c.runFor(0)
+	if got := c.resultValue(read); got != "new" {
 		t.Errorf("violation of linearizability: the read shows %q", got)
 	}
 }
@@ -196,11 +196,11 @@ func TestReadWaitsForWhatATurnHasLeft(t *testing.T) {
 func TestReadsDoNotWrite(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "k", "v")
-	c.settle(5 * time.Second)
+	c.runFor(5 * time.Second)
 	before := c.stores[1].LastGroup()
 	id := c.read(1, "k", wire.Linearizable, wire.Token{})
-	c.settle(0)
-	if got := c.shows(id); got != "v" || c.stores[1].LastGroup() != before {
+	c.runFor(0)
+	if got := c.resultValue(id); got != "v" || c.stores[1].LastGroup() != before {
 		t.Errorf("it shows %q, and the log goes from group %d to %d", got, before, c.stores[1].LastGroup())
 	}
 }
@@ -208,30 +208,30 @@ func TestReadsDoNotWrite(t *testing.T) {
 // With a token, a client should see its own writes at another replica.
 func TestSessionRead(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.lost = func(e epaxos.Envelope) bool {
+	c.drop = func(e epaxos.Envelope) bool {
 		_, commit := e.Message.(epaxos.Commit)
 		return commit && e.To == 2
 	}
 	w := c.put(0, "k", "mine")
-	c.settle(0)
-	token := c.want(w).Token
+	c.runFor(0)
+	token := c.mustAnswer(w).Token
 	read := c.read(1, "k", wire.SessionConsistency, token)
 	other := c.read(1, "other", wire.SessionConsistency, token)
-	c.settle(0)
+	c.runFor(0)
 	if _, early := c.answers[read]; early {
 		t.Fatal("violation of linearizability: the token is not awaited")
 	}
-	c.want(other) // does not interfere, so the read must not wait for it
-	c.lost = nil
-	c.settle(5 * time.Second)
-	if got := c.shows(read); got != "mine" {
+	c.mustAnswer(other) // does not interfere, so the read must not wait for it
+	c.drop = nil
+	c.runFor(5 * time.Second)
+	if got := c.resultValue(read); got != "mine" {
 		t.Errorf("violation of linearizability: after its own write the session reads %q", got)
 	}
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
-	c.settle(2 * time.Second)
+	c.runFor(2 * time.Second)
 	late := c.read(2, "k", wire.SessionConsistency, token) // of the previous epoch
-	c.settle(0)
-	if got := c.shows(late); got != "mine" {
+	c.runFor(0)
+	if got := c.resultValue(late); got != "mine" {
 		t.Errorf("violation of linearizability: in the next epoch the session reads %q", got)
 	}
 }
@@ -240,16 +240,16 @@ func TestSessionRead(t *testing.T) {
 // before the read is served.
 func TestReadAcrossEpochs(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.lost = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
 	read := c.read(2, "k", wire.Linearizable, wire.Token{})
-	c.settle(0)
+	c.runFor(0)
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
-	c.settle(2 * time.Second)
+	c.runFor(2 * time.Second)
 	c.put(1, "k", "later")
-	c.settle(time.Second)
-	c.lost = nil
-	c.settle(10 * time.Second)
-	if got := c.shows(read); got != "later" {
+	c.runFor(time.Second)
+	c.drop = nil
+	c.runFor(10 * time.Second)
+	if got := c.resultValue(read); got != "later" {
 		t.Errorf("violation of linearizability: it shows %q", got)
 	}
 }
@@ -273,17 +273,17 @@ func TestInvalidReadsAreRejected(t *testing.T) {
 
 // A replica that is not a voter is unable to create tokens, so it should reject session reads. Otherwise, the next
 // read might return an older value.
-func TestSessionReadWithoutAVote(t *testing.T) {
+func TestLearnerRejectsSessionRead(t *testing.T) {
 	c := newTestCluster(t, 3)
 	w := c.put(0, "k", "v")
-	c.settle(5 * time.Second)
-	token := c.want(w).Token
+	c.runFor(5 * time.Second)
+	token := c.mustAnswer(w).Token
 	c.reconfigure(0, func(m *wire.Members) {
 		m.Learners, m.Voters = m.Voters[2:], m.Voters[:2]
 		m.F, m.E = 0, 0
 	})
-	c.settle(5 * time.Second)
-	if got := c.shows(c.readServed(2, "k", wire.Stale, token)); got != "v" {
+	c.runFor(5 * time.Second)
+	if got := c.resultValue(c.readAndRun(2, "k", wire.Stale, token)); got != "v" {
 		t.Errorf("the stale read shows %q", got)
 	}
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
@@ -301,38 +301,38 @@ func TestLearnerBecomesIdle(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.configs[2].TurnWork = 1
 	c.crash(2)
-	c.meet()
+	c.exchangeHellos()
 	c.put(0, "k", "v")
 	c.reconfigure(0, func(m *wire.Members) {
 		m.Learners, m.Voters = m.Voters[2:], m.Voters[:2]
 		m.F, m.E = 0, 0
 	})
-	c.settle(5 * time.Second)
+	c.runFor(5 * time.Second)
 	first, second := c.read(2, "k", wire.Stale, wire.Token{}), c.read(2, "k", wire.Stale, wire.Token{})
 	c.turn(2)
-	c.want(first)
+	c.mustAnswer(first)
 	if _, answered := c.answers[second]; answered || !c.nodes[2].Busy() {
 		t.Fatal("one turn serves both: the test shows nothing")
 	}
 	c.turn(2)
-	c.want(second)
+	c.mustAnswer(second)
 	if c.nodes[2].Busy() {
 		t.Error("violation of progress: it begins one turn after the other with nothing to do")
 	}
 }
 
-func (c *testCluster) readServed(i int, key string, consistency wire.Consistency, token wire.Token) epaxos.ProposalID {
+func (c *testCluster) readAndRun(i int, key string, consistency wire.Consistency, token wire.Token) epaxos.ProposalID {
 	c.t.Helper()
 	id := c.read(i, key, consistency, token)
-	c.settle(0)
+	c.runFor(0)
 	return id
 }
 
 // The answers of the turn that ends an epoch should have tokens, even if the end cannot be saved because the disk is
 // full.
-func TestTokensWithoutRoom(t *testing.T) {
+func TestAnswersHaveTokensOnFullDisk(t *testing.T) {
 	c := newTestCluster(t, 1)
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	w := c.put(0, "k", "v")
 	c.reconfigure(0, func(*wire.Members) {})
 	n := c.nodes[0]
@@ -359,7 +359,7 @@ func TestTokensWithoutRoom(t *testing.T) {
 	case found.Token.Epoch != 1 || len(found.Token.Deps) != 1 || found.Token.Deps[0] == 0:
 		t.Errorf("violation of linearizability: the answer has the token %+v", found.Token)
 	}
-	c.settle(5 * time.Second)
+	c.runFor(5 * time.Second)
 	if members, _ := n.Members(); members.Epoch != 2 {
 		t.Errorf("the epoch is %d", members.Epoch)
 	}

@@ -16,41 +16,41 @@ import (
 // most those of one command.
 const SaveBytes = 4 << 20
 
-// unsaved contains the records and changes that have not been saved yet.
-type unsaved struct {
-	records  []byte // encoded, in order
-	count    int
-	executed []epaxos.InstanceID // marks of the commands whose writes are pending
-	since    time.Duration       // when the oldest unsaved data was added; valid if dirty
-	dirty    bool
-	batch    *storage.Batch      // could not be saved because the disk was full; comes before everything else
-	buffer   []byte              // of the previous group, to be used again
-	prefix   epaxos.Dependencies // the executed prefix that is durable once batch is saved; nil if unchanged
-	hold     storage.HoldAction  // what the next group with applied state does with the held state
+// unsavedChanges contains the records and changes that have not been saved yet.
+type unsavedChanges struct {
+	records     []byte // encoded, in order
+	recordCount int
+	executed    []epaxos.InstanceID // marks of the commands whose writes are pending
+	dirtySince  time.Duration       // when the oldest unsaved data was added; valid if dirty
+	dirty       bool
+	batch       *storage.Batch      // could not be saved because the disk was full; comes before everything else
+	buffer      []byte              // of the previous group, to be used again
+	prefix      epaxos.Dependencies // the executed prefix that is durable once batch is saved; nil if unchanged
+	hold        storage.HoldAction  // what the next group with applied state does with the held state
 }
 
-func (u *unsaved) touch(now time.Duration) {
+func (u *unsavedChanges) markDirty(now time.Duration) {
 	if !u.dirty {
-		u.dirty, u.since = true, now
+		u.dirty, u.dirtySince = true, now
 	}
 }
 
 // BeforeSave returns the messages of this turn that can be sent before Save: the PreAccepts of one instance (rule S9).
 // Save does not return them again. They are valid until Save returns.
 func (n *Node) BeforeSave(now time.Duration) []epaxos.Envelope {
-	n.advance(now)
+	n.advanceClock(now)
 	p := &n.pending
-	if n.fault != nil || n.next != nil || p.MustSync { // there are records of an earlier turn that are not synced
+	if n.fatalErr != nil || n.nextMembers != nil || p.MustSync { // there are records of an earlier turn that are not synced
 		return nil
 	}
 	p.Early = 0
 	n.takeReady()
-	if p.Early == 0 || n.fault != nil {
+	if p.Early == 0 || n.fatalErr != nil {
 		return nil
 	}
 	var early, rest []epaxos.Envelope
 	for _, e := range p.Messages {
-		if m, asks := e.Message.(epaxos.PreAccept); asks && m.ID.Slot == p.Early && m.ID.Replica == n.config.ID {
+		if m, ok := e.Message.(epaxos.PreAccept); ok && m.ID.Slot == p.Early && m.ID.Replica == n.config.ID {
 			early = append(early, e)
 		} else {
 			rest = append(rest, e)
@@ -65,31 +65,31 @@ func (n *Node) BeforeSave(now time.Duration) []epaxos.Envelope {
 // sent now, which are valid until the next call. While the disk is full, no messages are returned, and the turn is
 // kept for the next call. An error is final.
 func (n *Node) Save(now time.Duration) ([]epaxos.Envelope, error) {
-	n.advance(now)
+	n.advanceClock(now)
 	n.takeReady()
-	if n.fault != nil {
-		return nil, n.fault
+	if n.fatalErr != nil {
+		return nil, n.fatalErr
 	}
 	// Nothing must be written on probation. If the log has lost its end, it would otherwise grow again up to the
 	// position that a peer remembers, and the loss could no longer be detected (rule S8).
-	overdue := n.admitted && n.unsaved.dirty && n.now-n.unsaved.since >= n.config.WriteBack || n.compactor.plan != nil
+	overdue := n.admitted && n.unsaved.dirty && n.now-n.unsaved.dirtySince >= n.config.WriteBack || n.compactor.plan != nil
 	if n.pending.MustSync || overdue || n.unsaved.batch != nil {
 		if err := n.flush(overdue); err != nil {
 			return nil, n.handleSaveError(err)
 		}
 	}
-	if err := n.transfer(); err != nil {
+	if err := n.advanceTransfers(); err != nil {
 		return nil, n.handleSaveError(err)
 	}
-	n.noRoom = nil
+	n.diskFullErr = nil
 	messages := n.pending.Messages
-	if n.next != nil { // messages of an epoch must not be sent after its end, even if they are saved now (rule M7)
+	if n.nextMembers != nil { // messages of an epoch must not be sent after its end, even if they are saved now (rule M7)
 		messages = slices.DeleteFunc(slices.Clone(messages), func(e epaxos.Envelope) bool {
 			return epaxos.EpochOf(e.Message) == n.members.Epoch
 		})
 	}
 	n.pending.Messages, n.pending.MustSync = nil, false
-	n.begun, n.pending.Proposed = n.pending.Proposed, nil
+	n.proposed, n.pending.Proposed = n.pending.Proposed, nil
 	n.trace(messages)
 	return messages, nil
 }
@@ -105,19 +105,19 @@ func (n *Node) trace(messages []epaxos.Envelope) {
 // Flush saves the changes that are still in memory. The node can be used afterwards.
 func (n *Node) Flush() error {
 	n.takeReady()
-	if n.fault != nil || !n.admitted {
-		return n.fault // on probation a replay restores everything
+	if n.fatalErr != nil || !n.admitted {
+		return n.fatalErr // on probation a replay restores everything
 	}
 	return n.flush(true)
 }
 
 // DiskFull returns an error if requests are not being accepted because the disk is full.
-func (n *Node) DiskFull() error { return n.noRoom }
+func (n *Node) DiskFull() error { return n.diskFullErr }
 
 // handleSaveError keeps the turn for later if the disk was full. Any other error is final.
 func (n *Node) handleSaveError(err error) error {
 	if errors.Is(err, storage.ErrNoSpace) {
-		n.noRoom = err
+		n.diskFullErr = err
 		n.snapshots.DropAll(snapshots.ErrDiskFull) // the snapshots may be what fills the disk
 		p := &n.pending
 		p.Messages, p.Led = slices.Clone(p.Messages), slices.Clone(p.Led)
@@ -125,7 +125,7 @@ func (n *Node) handleSaveError(err error) error {
 		p.Proposed = slices.Clone(p.Proposed)
 		return nil
 	}
-	n.fault = err
+	n.fatalErr = err
 	return err
 }
 
@@ -134,8 +134,8 @@ func (n *Node) takeReady() {
 	if n.core == nil {
 		return
 	}
-	if id, forgot := n.epaxos.Forgotten(); forgot && n.fault == nil {
-		n.fault = fmt.Errorf("peers know instance %v of this replica: %w", id, ErrDataLost)
+	if id, forgot := n.epaxos.Forgotten(); forgot && n.fatalErr == nil {
+		n.fatalErr = fmt.Errorf("peers know instance %v of this replica: %w", id, ErrDataLost)
 	}
 	if !n.core.HasReady() {
 		return
@@ -146,23 +146,23 @@ func (n *Node) takeReady() {
 			n.config.Trace(n.membership.FormatRecord(n.config.ID, ready.Records[i]))
 		}
 		n.unsaved.records = wire.AppendRecord(n.unsaved.records, &ready.Records[i])
-		n.unsaved.count++
-		n.compactor.touch(ready.Records[i].ID)
-		n.unsaved.touch(n.now)
+		n.unsaved.recordCount++
+		n.compactor.addRecord(ready.Records[i].ID)
+		n.unsaved.markDirty(n.now)
 	}
 	p := &n.pending
 	p.MustSync = p.MustSync || ready.MustSync
-	p.Messages, p.Early = joined(p.Messages, ready.Messages), ready.Early
-	p.Learned = joined(p.Learned, ready.Learned)
-	p.Committed = joined(p.Committed, ready.Committed)
-	p.Proposed = joined(p.Proposed, ready.Proposed)
-	p.Led = joined(p.Led, ready.Led)
-	n.reads.point(&n.members, ready.Reads)
+	p.Messages, p.Early = concat(p.Messages, ready.Messages), ready.Early
+	p.Learned = concat(p.Learned, ready.Learned)
+	p.Committed = concat(p.Committed, ready.Committed)
+	p.Proposed = concat(p.Proposed, ready.Proposed)
+	p.Led = concat(p.Led, ready.Led)
+	n.reads.setReadPoints(&n.members, ready.Reads)
 }
 
-// joined appends b to a. In most cases, a is empty and the core's own slice can be used. If a turn is kept for later,
+// concat appends b to a. In most cases, a is empty and the core's own slice can be used. If a turn is kept for later,
 // the slice has to be copied.
-func joined[T any](a, b []T) []T {
+func concat[T any](a, b []T) []T {
 	switch {
 	case len(a) == 0:
 		return b
@@ -184,20 +184,20 @@ func (n *Node) flush(state bool) error {
 	state = state || n.state.PendingBytes() >= n.config.SaveBytes/2
 	state = state && (len(u.executed) > 0 || n.compactor.plan != nil || u.hold != storage.HoldKeep ||
 		n.space != spaceAmple)
-	if u.count > 0 || state {
-		n.seal(state)
+	if u.recordCount > 0 || state {
+		n.buildBatch(state)
 		if err := n.saveBatch(); err != nil {
 			return err
 		}
 	}
-	n.compactor.close()
+	n.compactor.endFlush()
 	u.dirty = len(u.executed) > 0 // marks that still wait keep their time
 	return nil
 }
 
-// seal moves all pending changes into one batch. Without the state, the marks of executed commands have to wait as
+// buildBatch moves all pending changes into one batch. Without the state, the marks of executed commands have to wait as
 // well, to ensure that the writes of a command are always in the same batch as its mark (rule S6).
-func (n *Node) seal(state bool) {
+func (n *Node) buildBatch(state bool) {
 	u := &n.unsaved
 	u.batch = &storage.Batch{}
 	rest := wire.Group{Heard: n.peers.takePositions()}
@@ -209,12 +209,12 @@ func (n *Node) seal(state bool) {
 		u.batch.Collect = n.space != spaceAmple
 		rest.Executed = u.executed
 		if n.compactor.plan != nil {
-			rest, u.batch.DropGroups = n.truncate()
+			rest, u.batch.DropGroups = n.takeTruncation()
 		}
 		u.prefix, rest.Rest = n.executedPrefix(), n.restOfComponent()
 	}
-	u.batch.Group = wire.AppendGroupRecords(u.buffer[:0], u.records, u.count, &rest)
-	u.records, u.count = u.records[:0], 0
+	u.batch.Group = wire.AppendGroupRecords(u.buffer[:0], u.records, u.recordCount, &rest)
+	u.records, u.recordCount = u.records[:0], 0
 	if state {
 		u.executed = u.executed[:0]
 	}
@@ -225,7 +225,7 @@ func (n *Node) saveBatch() error {
 	if err := n.config.Store.Save(*u.batch); err != nil {
 		return fmt.Errorf("save group %d: %w", n.config.Store.LastGroup()+1, err)
 	}
-	n.compactor.add(n.config.Store.LastGroup(), len(u.batch.Group), u.batch.DropGroups)
+	n.compactor.addGroup(n.config.Store.LastGroup(), len(u.batch.Group), u.batch.DropGroups)
 	n.snapshots.NoteSaved(u.batch.Bytes())
 	u.buffer, u.batch = u.batch.Group, nil
 	if u.prefix != nil {

@@ -26,7 +26,7 @@ func TestExecutedIsSavedUnderLoad(t *testing.T) {
 	}
 	for k := range steps {
 		c.put(k%3, fmt.Sprint(k), "v")
-		c.settle(0)
+		c.runFor(0)
 		c.now += step
 		for i, n := range c.nodes {
 			n.Tick(c.now)
@@ -39,10 +39,10 @@ func TestExecutedIsSavedUnderLoad(t *testing.T) {
 	}
 }
 
-// preAccepts returns the slots of the PreAccepts in these messages.
-func preAccepts(messages []epaxos.Envelope) (slots []epaxos.Slot) {
+// preAcceptSlots returns the slots of the PreAccepts in these messages.
+func preAcceptSlots(messages []epaxos.Envelope) (slots []epaxos.Slot) {
 	for _, e := range messages {
-		if m, asks := e.Message.(epaxos.PreAccept); asks {
+		if m, ok := e.Message.(epaxos.PreAccept); ok {
 			slots = append(slots, m.ID.Slot)
 		}
 	}
@@ -51,19 +51,19 @@ func preAccepts(messages []epaxos.Envelope) (slots []epaxos.Slot) {
 
 // Rule S9: in each turn, the PreAccepts of one instance leave before the save, but not those of the first instance. On a
 // full disk, all of them wait.
-func TestS9OneInstanceLeavesBeforeTheSave(t *testing.T) {
+func TestS9OneInstanceIsSentBeforeTheSave(t *testing.T) {
 	c := newTestCluster(t, 3)
 	n := c.nodes[0]
 	turn := func(before, after []epaxos.Slot) {
 		t.Helper()
-		if slots := preAccepts(n.BeforeSave(c.now)); !slices.Equal(slots, before) {
+		if slots := preAcceptSlots(n.BeforeSave(c.now)); !slices.Equal(slots, before) {
 			t.Errorf("violation of durability: slots %v leave before the save, want %v", slots, before)
 		}
 		messages, err := n.Save(c.now)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if slots := preAccepts(messages); !slices.Equal(slots, after) {
+		if slots := preAcceptSlots(messages); !slices.Equal(slots, after) {
 			t.Errorf("slots %v leave after the save, want %v", slots, after)
 		}
 	}
@@ -85,11 +85,11 @@ func TestS9OneInstanceLeavesBeforeTheSave(t *testing.T) {
 
 // Rule S9: a replica crashes after one other has received its PreAccept and before it has saved the instance. After the
 // restart, all replicas execute the same.
-func TestS9ForgottenInstance(t *testing.T) {
+func TestS9CrashLosesSentInstance(t *testing.T) {
 	for reached := range 3 {
 		c := newTestCluster(t, 3)
 		c.put(0, "k", "first")
-		c.settle(time.Second)
+		c.runFor(time.Second)
 		c.put(0, "k", "forgotten")
 		for _, e := range c.nodes[0].BeforeSave(c.now) {
 			if int(e.To) == reached+1 {
@@ -97,15 +97,15 @@ func TestS9ForgottenInstance(t *testing.T) {
 			}
 		}
 		c.crash(0)
-		c.meet()
+		c.exchangeHellos()
 		second := c.put(1, "k", "second")
-		c.settle(2 * time.Second)
-		c.want(second)
+		c.runFor(2 * time.Second)
+		c.mustAnswer(second)
 		last := c.put(0, "k", "last")
-		c.settle(2 * time.Second)
-		c.want(last)
+		c.runFor(2 * time.Second)
+		c.mustAnswer(last)
 		for i := range c.nodes {
-			if got, want := c.value(i, "k"), c.value(0, "k"); got != want {
+			if got, want := c.encodedValue(i, "k"), c.encodedValue(0, "k"); got != want {
 				t.Errorf("violation of agreement: replica %d has %s, replica 1 %s", i+1, got, want)
 			}
 		}
@@ -114,7 +114,7 @@ func TestS9ForgottenInstance(t *testing.T) {
 
 // Rule S9: on a full disk, a cancelled request can make room for the next one. Its PreAccept must wait, because the
 // previous instance is not saved, and a restarted replica only treats one slot as lost.
-func TestS9OnlyOneUnsavedInstanceLeaves(t *testing.T) {
+func TestS9OnlyOneUnsavedInstanceIsSent(t *testing.T) {
 	c := newTestCluster(t, 3)
 	config := c.configs[0]
 	config.NewCore = func(m epaxos.Membership) (*epaxos.Replica, error) {
@@ -127,7 +127,7 @@ func TestS9OnlyOneUnsavedInstanceLeaves(t *testing.T) {
 	}
 	c.configs[0] = config
 	c.start(0)
-	c.meet()
+	c.exchangeHellos()
 	n := c.nodes[0]
 	write := func(keys ...string) epaxos.ProposalID {
 		var f epaxos.Footprint
@@ -145,7 +145,7 @@ func TestS9OnlyOneUnsavedInstanceLeaves(t *testing.T) {
 	write("c")
 	c.stores[0].SetFull(true)
 	for turn := range 2 {
-		early := preAccepts(n.BeforeSave(c.now))
+		early := preAcceptSlots(n.BeforeSave(c.now))
 		if turn == 0 && len(early) == 0 || turn == 1 && len(early) > 0 {
 			t.Errorf("violation of durability: slots %v leave before save %d on a full disk", early, turn+1)
 		}
@@ -158,7 +158,7 @@ func TestS9OnlyOneUnsavedInstanceLeaves(t *testing.T) {
 	}
 	c.stores[0].SetFull(false)
 	messages, err := n.Save(c.now)
-	if slots := preAccepts(messages); err != nil || !slices.Equal(slots, []epaxos.Slot{3, 3}) {
+	if slots := preAcceptSlots(messages); err != nil || !slices.Equal(slots, []epaxos.Slot{3, 3}) {
 		t.Errorf("slots %v leave after the save, want slot 3: %v", slots, err)
 	}
 }

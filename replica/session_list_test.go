@@ -13,8 +13,8 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-// begun saves sessions directly, because it would take too long to open that many.
-func begun(t *testing.T, store *memstore.Store, count int, session wire.Session) (ids []epaxos.SessionID) {
+// storeSessions saves sessions directly, because it would take too long to open that many.
+func storeSessions(t *testing.T, store *memstore.Store, count int, session wire.Session) (ids []epaxos.SessionID) {
 	t.Helper()
 	value := wire.AppendSession(nil, &session)
 	for len(ids) < count {
@@ -39,13 +39,13 @@ func begun(t *testing.T, store *memstore.Store, count int, session wire.Session)
 // should be able to find the client.
 func TestLeasesLeaveRoomForSessions(t *testing.T) {
 	c := newTestCluster(t, 1)
-	leaked := begun(t, c.stores[0], sessions.LeasesMax, wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, Holder: "leaky"})
+	leaked := storeSessions(t, c.stores[0], sessions.LeasesMax, wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, Holder: "leaky"})
 	c.crash(0)
 	propose := func(kind wire.SessionKind) error {
 		op := wire.SessionOp{Kind: kind, TTL: 1000}
-		request := epaxos.Request{Session: sessionOf(c.last + 1), Payload: wire.AppendSessionOp(nil, &op)}
-		c.last++
-		return c.nodes[0].Propose(c.now, c.last, request, nil)
+		request := epaxos.Request{Session: sessionOf(c.lastProposal + 1), Payload: wire.AppendSessionOp(nil, &op)}
+		c.lastProposal++
+		return c.nodes[0].Propose(c.now, c.lastProposal, request, nil)
 	}
 	if err := propose(wire.SessionGrant); !errors.Is(err, sessions.ErrTooManyLeases) {
 		t.Errorf("a lease more: %v", err)
@@ -53,7 +53,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 	if err := propose(wire.SessionOpen); err != nil {
 		t.Errorf("violation of progress: a session beside the leases: %v", err)
 	}
-	c.settle(0)
+	c.runFor(0)
 	for _, leases := range []bool{true, false} {
 		var listed []epaxos.SessionID
 		request := wire.SessionsRequest{Leases: leases}
@@ -72,7 +72,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 		}
 		want := leaked
 		if !leases {
-			want = []epaxos.SessionID{sessionOf(c.last)}
+			want = []epaxos.SessionID{sessionOf(c.lastProposal)}
 		}
 		slices.SortFunc(want, epaxos.SessionID.Compare)
 		if !slices.Equal(listed, want) {
@@ -84,7 +84,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 // No user can take the last quarter of the leases, or of the sessions.
 func TestOneUserCannotTakeAllLeases(t *testing.T) {
 	c := newTestCluster(t, 1)
-	begun(t, c.stores[0], sessions.LeasesMax*3/4, wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, User: "leaky"})
+	storeSessions(t, c.stores[0], sessions.LeasesMax*3/4, wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, User: "leaky"})
 	c.crash(0)
 	for _, test := range []struct {
 		user    string
@@ -94,9 +94,9 @@ func TestOneUserCannotTakeAllLeases(t *testing.T) {
 		{"leaky", wire.SessionGrant, true}, {"leaky", wire.SessionOpen, false}, {"other", wire.SessionGrant, false},
 	} {
 		op := wire.SessionOp{Kind: test.kind, TTL: 1000}
-		c.last++
-		request := epaxos.Request{User: test.user, Session: sessionOf(c.last), Payload: wire.AppendSessionOp(nil, &op)}
-		err := c.nodes[0].Propose(c.now, c.last, request, nil)
+		c.lastProposal++
+		request := epaxos.Request{User: test.user, Session: sessionOf(c.lastProposal), Payload: wire.AppendSessionOp(nil, &op)}
+		err := c.nodes[0].Propose(c.now, c.lastProposal, request, nil)
 		if test.refused != errors.Is(err, sessions.ErrTooManyLeases) || !test.refused && err != nil {
 			t.Errorf("user %q, operation %d: %v", test.user, test.kind, err)
 		}
@@ -107,10 +107,10 @@ func TestOneUserCannotTakeAllSnapshots(t *testing.T) {
 	c := newTestCluster(t, 1)
 	control := wire.Control{Kind: wire.ControlSnapshot, TTL: 60_000}
 	create := func(user string) error {
-		c.last++
+		c.lastProposal++
 		request := epaxos.Request{User: user, Payload: wire.AppendControl(nil, &control)}
-		err := c.nodes[0].Propose(c.now, c.last, request, control.Footprint())
-		c.settle(0)
+		err := c.nodes[0].Propose(c.now, c.lastProposal, request, control.Footprint())
+		c.runFor(0)
 		return err
 	}
 	for range snapshots.DefaultMax * 3 / 4 {

@@ -20,25 +20,25 @@ func sessionOf(id epaxos.ProposalID) epaxos.SessionID {
 
 func (c *testCluster) openSession(i int, ttl time.Duration) epaxos.SessionID {
 	c.t.Helper()
-	return c.begin(i, wire.SessionOpen, ttl)
+	return c.createSession(i, wire.SessionOpen, ttl)
 }
 
-func (c *testCluster) grant(i int, ttl time.Duration) epaxos.SessionID {
+func (c *testCluster) grantLease(i int, ttl time.Duration) epaxos.SessionID {
 	c.t.Helper()
-	return c.begin(i, wire.SessionGrant, ttl)
+	return c.createSession(i, wire.SessionGrant, ttl)
 }
 
-func (c *testCluster) begin(i int, kind wire.SessionKind, ttl time.Duration) epaxos.SessionID {
+func (c *testCluster) createSession(i int, kind wire.SessionKind, ttl time.Duration) epaxos.SessionID {
 	c.t.Helper()
 	op := wire.SessionOp{Kind: kind, TTL: uint64(ttl.Milliseconds())}
-	id := c.proposeOn(i, sessionOf(c.last+1), op)
-	c.settle(time.Second)
+	id := c.proposeSessionOp(i, sessionOf(c.lastProposal+1), op)
+	c.runFor(time.Second)
 	return c.sessionResult(id).ID
 }
 
 func (c *testCluster) sessionResult(id epaxos.ProposalID) wire.SessionResult {
 	c.t.Helper()
-	result, err := wire.DecodeSessionResult(c.want(id).Result)
+	result, err := wire.DecodeSessionResult(c.mustAnswer(id).Result)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -58,31 +58,31 @@ func (c *testCluster) increment(i int, session epaxos.SessionID, number uint64) 
 
 // Copies of the same request are sent to three replicas. It should take effect only once, even if an epoch ends or
 // replicas are restarted.
-func TestSessionOutlivesReplicas(t *testing.T) {
+func TestSessionSurvivesRestartsAndEpochs(t *testing.T) {
 	c := newTestCluster(t, 3)
 	session := c.openSession(0, time.Hour)
 	var copies []epaxos.ProposalID
 	for i := range 3 {
 		copies = append(copies, c.increment(i, session, 1))
 	}
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	c.reconfigure(1, func(m *wire.Members) { m.E = 0 })
-	c.settle(2 * time.Second)
+	c.runFor(2 * time.Second)
 	for i := range c.nodes {
 		c.crash(i)
 	}
-	c.meet()
-	c.settle(time.Second)
+	c.exchangeHellos()
+	c.runFor(time.Second)
 	copies = append(copies, c.increment(2, session, 1))
 	other := c.increment(1, session, 2)
-	c.settle(2 * time.Second)
-	first := string(c.want(copies[0]).Result)
+	c.runFor(2 * time.Second)
+	first := string(c.mustAnswer(copies[0]).Result)
 	for _, id := range copies {
-		if got := string(c.want(id).Result); got != first {
+		if got := string(c.mustAnswer(id).Result); got != first {
 			t.Errorf("violation of once: copies answer %q and %q", first, got)
 		}
 	}
-	if got := string(c.want(other).Result); got == first {
+	if got := string(c.mustAnswer(other).Result); got == first {
 		t.Errorf("the next request answers %q too", got)
 	}
 }
@@ -93,14 +93,14 @@ func TestSilentSessionExpires(t *testing.T) {
 	silent, heard := c.openSession(0, 5*time.Second), c.openSession(1, 5*time.Second)
 	for n := range uint64(6) {
 		c.increment(2, heard, n+1)
-		c.settle(3 * time.Second)
+		c.runFor(3 * time.Second)
 	}
 	gone, alive := c.increment(1, silent, 1), c.increment(1, heard, 7)
-	c.settle(time.Second)
-	if a := c.want(gone); a.Status != state.SessionGone {
+	c.runFor(time.Second)
+	if a := c.mustAnswer(gone); a.Status != state.SessionGone {
 		t.Errorf("the silent one: %+v", a)
 	}
-	if a := c.want(alive); a.Status != state.Executed {
+	if a := c.mustAnswer(alive); a.Status != state.Executed {
 		t.Errorf("the one that was heard: %+v", a)
 	}
 }
@@ -112,11 +112,11 @@ func TestSessionsOpenedAcrossAnEpoch(t *testing.T) {
 	op := wire.SessionOp{Kind: wire.SessionOpen, TTL: 60_000}
 	var asked []epaxos.ProposalID
 	for range 3 {
-		asked = append(asked, c.proposeOn(1, sessionOf(c.last+1), op))
+		asked = append(asked, c.proposeSessionOp(1, sessionOf(c.lastProposal+1), op))
 	}
-	c.settle(5 * time.Second)
+	c.runFor(5 * time.Second)
 	for _, id := range asked {
-		a := c.want(id)
+		a := c.mustAnswer(id)
 		if a.Token.Epoch != 2 {
 			t.Fatalf("the session was opened in epoch %d: the story is another", a.Token.Epoch)
 		}

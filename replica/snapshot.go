@@ -26,16 +26,16 @@ func createsSnapshot(request *epaxos.Request, f epaxos.Footprint) bool {
 // ExtendSnapshot keeps a snapshot for at least ttl from now, or drops it if ttl is 0. It returns an error if this
 // replica does not have the snapshot.
 func (n *Node) ExtendSnapshot(now time.Duration, id epaxos.InstanceID, ttl time.Duration) error {
-	n.advance(now)
+	n.advanceClock(now)
 	return n.snapshots.Extend(n.now, id, ttl)
 }
 
-// everything is a footprint that interferes with all commands.
-var everything = epaxos.Footprint{{Mode: epaxos.Everything}}
+// globalFootprint is a footprint that interferes with all commands.
+var globalFootprint = epaxos.Footprint{{Mode: epaxos.Everything}}
 
 // awaitSnapshot lets a read wait until this replica has executed the snapshot.
-func (e *epoch) awaitSnapshot(now time.Duration, r *reading) error {
-	r.point, r.since = true, now
+func (e *epoch) awaitSnapshot(now time.Duration, r *pendingRead) error {
+	r.hasReadPoint, r.startedAt = true, now
 	if r.Snapshot.Epoch > e.members.Epoch {
 		return ErrBehind
 	}
@@ -48,21 +48,21 @@ func (e *epoch) awaitSnapshot(now time.Duration, r *reading) error {
 	return nil
 }
 
-// readsSnapshot returns the answer to a read of a snapshot. If ready is false, the read has to wait.
-func (n *Node) readsSnapshot(r *reading) (answer Answer, ready bool) {
-	answer = Answer{Proposal: r.Proposal, ofSnapshot: true}
+// prepareSnapshotRead returns the answer to a read of a snapshot. If ready is false, the read has to wait.
+func (n *Node) prepareSnapshotRead(r *pendingRead) (answer Answer, ready bool) {
+	answer = Answer{Proposal: r.Proposal, readsSnapshot: true}
 	group, _, pinned := n.snapshots.Lookup(r.Snapshot)
 	switch {
 	case pinned:
 		if answer.Snapshot, answer.SnapshotErr = n.config.Store.At(group); answer.SnapshotErr != nil {
 			if !errors.Is(answer.SnapshotErr, storage.ErrGone) {
-				n.fault = fmt.Errorf("read snapshot %v: %w", r.Snapshot, answer.SnapshotErr)
+				n.fatalErr = fmt.Errorf("read snapshot %v: %w", r.Snapshot, answer.SnapshotErr)
 			}
 			answer.Snapshot, answer.SnapshotErr = nil, fmt.Errorf("%w: %w", snapshots.ErrGone, answer.SnapshotErr)
 		}
-	case n.covers(r.Token) || n.graph.ConflictsExecuted(everything, r.Token.Deps):
+	case n.fromEarlierEpoch(r.Token) || n.graph.ConflictsExecuted(globalFootprint, r.Token.Deps):
 		answer.SnapshotErr = n.snapshots.DropReason(r.Snapshot)
-	case n.now-r.since >= snapshotReadTimeout:
+	case n.now-r.startedAt >= snapshotReadTimeout:
 		answer.SnapshotErr = snapshots.ErrNotExecuted
 	default:
 		return answer, false

@@ -23,7 +23,7 @@ func (c *testCluster) snapshot(i int, ttl time.Duration) epaxos.ProposalID {
 // snapshotID returns the ID of an executed snapshot.
 func (c *testCluster) snapshotID(id epaxos.ProposalID) epaxos.InstanceID {
 	c.t.Helper()
-	snapshot, err := wire.DecodeSnapshotID(c.want(id).Result)
+	snapshot, err := wire.DecodeSnapshotID(c.mustAnswer(id).Result)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -32,15 +32,15 @@ func (c *testCluster) snapshotID(id epaxos.ProposalID) epaxos.InstanceID {
 
 func (c *testCluster) readSnapshot(i int, snapshot epaxos.InstanceID) epaxos.ProposalID {
 	c.t.Helper()
-	c.last++
-	if err := c.nodes[i].Read(c.now, replica.Read{Proposal: c.last, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}); err != nil {
+	c.lastProposal++
+	if err := c.nodes[i].Read(c.now, replica.Read{Proposal: c.lastProposal, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}); err != nil {
 		c.t.Fatal(err)
 	}
-	return c.last
+	return c.lastProposal
 }
 
-// wholeState reads a complete state and closes it.
-func wholeState(t *testing.T, past storage.Snapshot) string {
+// dumpSnapshot reads a complete state and closes it.
+func dumpSnapshot(t *testing.T, past storage.Snapshot) string {
 	t.Helper()
 	defer past.Close()
 	var all strings.Builder
@@ -54,23 +54,23 @@ func wholeState(t *testing.T, past storage.Snapshot) string {
 	return all.String()
 }
 
-// shownAt reads the state at a snapshot from a replica.
-func (c *testCluster) shownAt(i int, snapshot epaxos.InstanceID) (string, error) {
+// stateAtSnapshot reads the state at a snapshot from a replica.
+func (c *testCluster) stateAtSnapshot(i int, snapshot epaxos.InstanceID) (string, error) {
 	c.t.Helper()
 	id := c.readSnapshot(i, snapshot)
-	c.settle(0)
-	a := c.want(id)
+	c.runFor(0)
+	a := c.mustAnswer(id)
 	if a.SnapshotErr != nil {
 		return "", a.SnapshotErr
 	}
-	return wholeState(c.t, a.Snapshot), nil
+	return dumpSnapshot(c.t, a.Snapshot), nil
 }
 
-func (c *testCluster) wantGone(i int, snapshot epaxos.InstanceID, reason string) {
+func (c *testCluster) checkSnapshotGone(i int, snapshot epaxos.InstanceID, reason string) {
 	c.t.Helper()
-	shown, err := c.shownAt(i, snapshot)
+	content, err := c.stateAtSnapshot(i, snapshot)
 	if !errors.Is(err, snapshots.ErrGone) || !strings.Contains(err.Error(), reason) {
-		c.t.Errorf("replica %d shows %q, %v; want it gone: %s", i+1, shown, err, reason)
+		c.t.Errorf("replica %d shows %q, %v; want it gone: %s", i+1, content, err, reason)
 	}
 }
 
@@ -79,38 +79,38 @@ func (c *testCluster) wantGone(i int, snapshot epaxos.InstanceID, reason string)
 func TestSnapshot(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "before")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	asked := c.snapshot(1, 10*time.Second)
-	c.settle(0)
+	c.runFor(0)
 	snapshot := c.snapshotID(asked)
 	c.put(2, "a", "after")
 	c.put(2, "b", "after")
-	c.settle(2 * time.Second)
-	first, err := c.shownAt(0, snapshot)
+	c.runFor(2 * time.Second)
+	first, err := c.stateAtSnapshot(0, snapshot)
 	if err != nil || !strings.Contains(first, "before") || strings.Contains(first, "after") {
 		t.Fatalf("violation of linearizability: the snapshot shows %s, %v", first, err)
 	}
 	for i := range c.nodes {
-		if shown, err := c.shownAt(i, snapshot); err != nil || shown != first {
-			t.Errorf("violation of agreement: replica %d shows %s, %v", i+1, shown, err)
+		if content, err := c.stateAtSnapshot(i, snapshot); err != nil || content != first {
+			t.Errorf("violation of agreement: replica %d shows %s, %v", i+1, content, err)
 		}
 		if s := c.nodes[i].Status().Snapshots; len(s) != 1 || s[0].ID != snapshot || s[0].Left <= 0 || s[0].Bytes == 0 {
 			t.Errorf("replica %d tells %+v", i+1, s)
 		}
 	}
-	c.release(2, snapshot)
-	c.release(2, snapshot)
-	c.wantGone(2, snapshot, "released")
+	c.releaseSnapshot(2, snapshot)
+	c.releaseSnapshot(2, snapshot)
+	c.checkSnapshotGone(2, snapshot, "released")
 	c.crash(0)
-	c.meet()
-	c.settle(time.Second)
-	c.wantGone(0, snapshot, "has restarted since")
-	if shown, err := c.shownAt(1, snapshot); err != nil || shown != first {
-		t.Errorf("violation of durability: it shows %s, %v", shown, err)
+	c.exchangeHellos()
+	c.runFor(time.Second)
+	c.checkSnapshotGone(0, snapshot, "has restarted since")
+	if content, err := c.stateAtSnapshot(1, snapshot); err != nil || content != first {
+		t.Errorf("violation of durability: it shows %s, %v", content, err)
 	}
-	c.settle(10 * time.Second)
-	c.wantGone(1, snapshot, "it has expired")
-	c.wantGone(1, epaxos.InstanceID{Epoch: 1, Replica: 9, Slot: 1}, "does not exist")
+	c.runFor(10 * time.Second)
+	c.checkSnapshotGone(1, snapshot, "it has expired")
+	c.checkSnapshotGone(1, epaxos.InstanceID{Epoch: 1, Replica: 9, Slot: 1}, "does not exist")
 }
 
 // If a read of a snapshot has to wait for another turn, it must not keep the state after the snapshot has expired.
@@ -119,19 +119,19 @@ func TestSnapshotIsReleased(t *testing.T) {
 	c.configs[0].TurnWork = 1
 	c.crash(0)
 	asked := c.snapshot(0, time.Minute)
-	c.settle(0)
+	c.runFor(0)
 	snapshot, group := c.snapshotID(asked), c.stores[0].LastGroup()
 	c.put(0, "a", "after")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	c.read(0, "a", wire.Stale, wire.Token{})
 	read := c.readSnapshot(0, snapshot)
 	c.turn(0)
 	if _, answered := c.answers[read]; answered {
 		t.Fatal("one turn serves both reads: the test shows nothing")
 	}
-	c.settle(0)
-	wholeState(t, c.want(read).Snapshot)
-	c.release(0, snapshot)
+	c.runFor(0)
+	dumpSnapshot(t, c.mustAnswer(read).Snapshot)
+	c.releaseSnapshot(0, snapshot)
 	if past, err := c.stores[0].At(group); !errors.Is(err, storage.ErrGone) {
 		past.Close()
 		t.Errorf("violation of bounds: the state at a snapshot that was released stays readable: %v", err)
@@ -140,39 +140,39 @@ func TestSnapshotIsReleased(t *testing.T) {
 
 // If a replica has not executed a snapshot yet, its reads should wait. After a while, the clients should be sent to
 // other replicas.
-func TestSnapshotIsAwaited(t *testing.T) {
+func TestReadWaitsForSnapshot(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "before")
-	c.settle(time.Second)
-	c.lost = func(e epaxos.Envelope) bool {
+	c.runFor(time.Second)
+	c.drop = func(e epaxos.Envelope) bool {
 		_, commit := e.Message.(epaxos.Commit)
 		_, gossip := e.Message.(epaxos.Gossip)
 		return (commit || gossip) && e.To == 3
 	}
 	asked := c.snapshot(0, time.Minute)
-	c.settle(0)
+	c.runFor(0)
 	snapshot := c.snapshotID(asked)
 	read := c.readSnapshot(2, snapshot)
-	c.settle(0)
+	c.runFor(0)
 	if a, early := c.answers[read]; early {
 		t.Fatalf("replica 3 answers %+v before it has executed the snapshot", a)
 	}
-	c.lost = nil
-	c.settle(time.Second / 2)
-	c.lost = func(e epaxos.Envelope) bool { return e.To == 3 }
+	c.drop = nil
+	c.runFor(time.Second / 2)
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 }
 	if a, answered := c.answers[read]; !answered {
-		c.settle(2 * time.Second)
-		if a = c.want(read); !errors.Is(a.SnapshotErr, snapshots.ErrNotExecuted) {
+		c.runFor(2 * time.Second)
+		if a = c.mustAnswer(read); !errors.Is(a.SnapshotErr, snapshots.ErrNotExecuted) {
 			t.Errorf("it is answered with %+v", a)
 		}
 	} else if a.Snapshot != nil {
 		a.Snapshot.Close()
 	}
 	again := c.snapshot(1, time.Minute)
-	c.settle(0)
+	c.runFor(0)
 	read = c.readSnapshot(2, c.snapshotID(again))
-	c.settle(3 * time.Second)
-	if a := c.want(read); !errors.Is(a.SnapshotErr, snapshots.ErrNotExecuted) {
+	c.runFor(3 * time.Second)
+	if a := c.mustAnswer(read); !errors.Is(a.SnapshotErr, snapshots.ErrNotExecuted) {
 		t.Errorf("replica 3 cannot know of the snapshot, and answers %+v", a)
 	}
 	if err := c.nodes[2].Read(c.now, replica.Read{
@@ -182,11 +182,11 @@ func TestSnapshotIsAwaited(t *testing.T) {
 	}
 }
 
-// atOnce lets two replicas propose their pending requests before either receives the other's messages.
-func (c *testCluster) atOnce(one, other int) {
+// proposeConcurrently lets two replicas propose their pending requests before either receives the other's messages.
+func (c *testCluster) proposeConcurrently(member, other int) {
 	c.t.Helper()
 	var sent []epaxos.Envelope
-	for _, i := range []int{one, other} {
+	for _, i := range []int{member, other} {
 		messages, err := c.nodes[i].Save(c.now)
 		if err != nil {
 			c.t.Fatal(err)
@@ -194,7 +194,7 @@ func (c *testCluster) atOnce(one, other int) {
 		sent = append(sent, slices.Clone(messages)...)
 	}
 	for _, e := range sent {
-		if !c.lost(e) {
+		if !c.drop(e) {
 			header := wire.FrameHeader(c.nodes[e.From-1].Position())
 			c.nodes[e.To-1].Deliver(c.now, e.From, header, []epaxos.Message{e.Message})
 		}
@@ -206,21 +206,21 @@ func TestSnapshotBeforeTheEndOfAnEpoch(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for range 5 { // the lowest slots of a component are executed first
 		c.put(1, "a", "before")
-		c.settle(0)
+		c.runFor(0)
 	}
-	c.settle(time.Second)
-	c.lost = func(e epaxos.Envelope) bool { // so that each fast quorum includes a voter that knows the other command
-		_, asks := e.Message.(epaxos.PreAccept)
-		return asks && e.To == 3
+	c.runFor(time.Second)
+	c.drop = func(e epaxos.Envelope) bool { // so that each fast quorum includes a voter that knows the other command
+		_, ok := e.Message.(epaxos.PreAccept)
+		return ok && e.To == 3
 	}
 	snapshot := c.snapshot(0, time.Minute)
 	end := c.reconfigure(1, func(m *wire.Members) { m.E = 0 })
-	c.atOnce(0, 1)
-	c.settle(time.Second)
-	c.lost = nil
+	c.proposeConcurrently(0, 1)
+	c.runFor(time.Second)
+	c.drop = nil
 	late := c.snapshot(2, time.Minute)
-	c.settle(2 * time.Second)
-	c.want(end)
+	c.runFor(2 * time.Second)
+	c.mustAnswer(end)
 	if got := c.epochs(); got[0] != 2 {
 		t.Fatalf("epochs %v", got)
 	}
@@ -229,15 +229,15 @@ func TestSnapshotBeforeTheEndOfAnEpoch(t *testing.T) {
 		t.Fatalf("the snapshots are %v and %v: the test shows nothing", first, second)
 	}
 	c.put(0, "a", "after")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	for _, snapshot := range []epaxos.InstanceID{first, second} {
-		want, err := c.shownAt(0, snapshot)
+		want, err := c.stateAtSnapshot(0, snapshot)
 		if err != nil || strings.Contains(want, "members") != (snapshot == second) || strings.Contains(want, "after") {
 			t.Fatalf("snapshot %v shows %s, %v", snapshot, want, err)
 		}
 		for i := range c.nodes {
-			if shown, err := c.shownAt(i, snapshot); err != nil || shown != want {
-				t.Errorf("violation of agreement: at %v replica %d shows %s, %v, want %s", snapshot, i+1, shown, err, want)
+			if content, err := c.stateAtSnapshot(i, snapshot); err != nil || content != want {
+				t.Errorf("violation of agreement: at %v replica %d shows %s, %v, want %s", snapshot, i+1, content, err, want)
 			}
 		}
 	}
@@ -250,27 +250,27 @@ func TestExtendSnapshot(t *testing.T) {
 		c.configs[i].Snapshots = snapshots.Config{Bytes: 200 << 10}
 		c.crash(i)
 	}
-	c.meet()
-	c.settle(time.Second)
+	c.exchangeHellos()
+	c.runFor(time.Second)
 	asked := c.snapshot(0, time.Second)
-	c.settle(0)
+	c.runFor(0)
 	snapshot := c.snapshotID(asked)
 	for range 10 {
 		c.put(0, "a", strings.Repeat("x", 60<<10))
-		c.settle(500 * time.Millisecond)
+		c.runFor(500 * time.Millisecond)
 		if err := c.nodes[0].ExtendSnapshot(c.now, snapshot, time.Second); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := c.shownAt(0, snapshot); err != nil {
+	if _, err := c.stateAtSnapshot(0, snapshot); err != nil {
 		t.Errorf("a snapshot that was extended: %v", err)
 	}
-	c.wantGone(1, snapshot, "too much has been written")
+	c.checkSnapshotGone(1, snapshot, "too much has been written")
 	if err := c.nodes[1].ExtendSnapshot(c.now, snapshot, time.Second); !errors.Is(err, snapshots.ErrGone) {
 		t.Errorf("a snapshot that is gone is extended: %v", err)
 	}
-	c.settle(2 * time.Second)
-	c.wantGone(0, snapshot, "it has expired")
+	c.runFor(2 * time.Second)
+	c.checkSnapshotGone(0, snapshot, "it has expired")
 }
 
 // The number of snapshots should be limited, as well as their size and the disk space that has to remain free.
@@ -282,18 +282,18 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	}
 	c.configs[1].Snapshots.Max = 1
 	c.crash(1)
-	c.meet()
-	c.settle(time.Second)
+	c.exchangeHellos()
+	c.runFor(time.Second)
 	ask := func() epaxos.InstanceID {
 		t.Helper()
 		asked := c.snapshot(0, time.Minute)
-		c.settle(0)
+		c.runFor(0)
 		return c.snapshotID(asked)
 	}
 	first, second := ask(), ask()
-	c.wantGone(1, second, "maximum number of snapshots")
+	c.checkSnapshotGone(1, second, "maximum number of snapshots")
 	for _, i := range []int{0, 2} {
-		if _, err := c.shownAt(i, second); err != nil {
+		if _, err := c.stateAtSnapshot(i, second); err != nil {
 			t.Errorf("replica %d: %v", i+1, err)
 		}
 	}
@@ -304,8 +304,8 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	}
 	c.stores[2].SetFull(true)
 	full := c.put(0, "a", strings.Repeat("x", 60<<10))
-	c.settle(time.Second)
-	c.want(full)
+	c.runFor(time.Second)
+	c.mustAnswer(full)
 	if c.nodes[2].DiskFull() == nil {
 		t.Fatal("the disk of replica 3 is not full: the test shows nothing")
 	}
@@ -313,42 +313,42 @@ func TestSnapshotsAreBounded(t *testing.T) {
 		t.Errorf("a read at a replica with a full disk: %v", err)
 	}
 	c.stores[2].SetFull(false)
-	c.settle(time.Second)
-	c.wantGone(2, first, "disk is too full")
-	if _, err := c.shownAt(0, first); err != nil {
+	c.runFor(time.Second)
+	c.checkSnapshotGone(2, first, "disk is too full")
+	if _, err := c.stateAtSnapshot(0, first); err != nil {
 		t.Errorf("replica 1: %v", err)
 	}
 	c.put(0, "a", strings.Repeat("y", 60<<10))
-	c.settle(2 * time.Second)
-	c.wantGone(0, first, "too much has been written")
+	c.runFor(2 * time.Second)
+	c.checkSnapshotGone(0, first, "too much has been written")
 }
 
 // If a replica installs another state, its snapshots should be dropped.
-func TestSnapshotsEndWithTheState(t *testing.T) {
+func TestStateTransferDropsSnapshots(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	asked := c.snapshot(0, time.Hour)
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	snapshot := c.snapshotID(asked)
-	c.apart(3)
+	c.isolate(3)
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
-	c.settle(2 * time.Second)
-	c.fill(40, "meanwhile")
+	c.runFor(2 * time.Second)
+	c.putKeys(40, "meanwhile")
 	c.crash(0) // with the former core, which could send the decisions to replica 3
 	c.crash(1)
-	c.meet()
-	c.settle(2 * time.Minute)
-	c.lost = nil
-	c.meet()
-	c.settle(time.Minute)
+	c.exchangeHellos()
+	c.runFor(2 * time.Minute)
+	c.drop = nil
+	c.exchangeHellos()
+	c.runFor(time.Minute)
 	if got := c.epochs(); got[2] != 2 || c.nodes[2].Status().Transfer.Rounds == 0 {
 		t.Fatalf("epochs %v, %+v: the test shows nothing", got, c.nodes[2].Status().Transfer)
 	}
-	c.wantGone(2, snapshot, "received a new state")
+	c.checkSnapshotGone(2, snapshot, "received a new state")
 }
 
-func (c *testCluster) release(i int, snapshot epaxos.InstanceID) {
+func (c *testCluster) releaseSnapshot(i int, snapshot epaxos.InstanceID) {
 	c.t.Helper()
 	if err := c.nodes[i].ExtendSnapshot(c.now, snapshot, 0); err != nil {
 		c.t.Fatal(err)

@@ -33,9 +33,9 @@ const (
 func (n *Node) measureStorage() {
 	complete, err := n.state.MeasureUsage(n.config.TurnWork/4 + 1)
 	if err != nil {
-		n.fault = fmt.Errorf("measure the data of users: %w", err)
+		n.fatalErr = fmt.Errorf("measure the data of users: %w", err)
 	}
-	n.measuring = !complete
+	n.measuringUsage = !complete
 	reserve := n.config.ReserveBytes
 	if reserve == 0 {
 		return
@@ -50,7 +50,7 @@ func (n *Node) measureStorage() {
 		n.space = spaceCritical
 	}
 	n.snapshots.DropNonAdmin(snapshots.ErrDiskFull)
-	n.unsaved.touch(n.now) // the store only collects garbage when it saves
+	n.unsaved.markDirty(n.now) // the store only collects garbage when it saves
 }
 
 // checkStorage returns an error if a request could add data for which there is no space.

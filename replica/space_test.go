@@ -24,15 +24,15 @@ func TestQuota(t *testing.T) {
 	c.put(1, "shop/a", string(make([]byte, 1000)))
 	c.put(1, "other", string(make([]byte, 1000)))
 	for _, op := range []wire.Op{shopPut, {Kind: wire.OpTxn, Else: []wire.Op{shopPut}}} {
-		c.settle(time.Second)
-		if err := c.try("shop", op); !errors.Is(err, replica.ErrQuotaExceeded) {
+		c.runFor(time.Second)
+		if err := c.executeAs("shop", op); !errors.Is(err, replica.ErrQuotaExceeded) {
 			t.Errorf("operation %d above the quota: %v", op.Kind, err)
 		}
 		c.crash(0)
-		c.meet()
+		c.exchangeHellos()
 	}
-	c.settle(time.Second)
-	if err := errors.Join(c.try("shop", shopDelete), c.try("shop", shopPut)); err != nil {
+	c.runFor(time.Second)
+	if err := errors.Join(c.executeAs("shop", shopDelete), c.executeAs("shop", shopPut)); err != nil {
 		t.Error(err)
 	}
 }
@@ -62,13 +62,13 @@ func TestNearlyFullDisk(t *testing.T) {
 		free        uint64
 		put, delete error // of a user who is not an administrator
 	}{{199, low, nil}, {149, low, low}, {200, nil, nil}} {
-		c.settle(time.Second)
+		c.runFor(time.Second)
 		disk.free, disk.collected = test.free, false
-		if c.settle(time.Second); disk.collected != (test.put != nil) {
+		if c.runFor(time.Second); disk.collected != (test.put != nil) {
 			t.Errorf("%d bytes are free, and the idle store collects garbage: %v", test.free, disk.collected)
 		}
 		got := [...]error{
-			c.try("shop", shopPut), c.try("shop", shopDelete), c.try(wire.FirstUser, shopPut), c.try(wire.FirstUser, shopDelete),
+			c.executeAs("shop", shopPut), c.executeAs("shop", shopDelete), c.executeAs(wire.FirstUser, shopPut), c.executeAs(wire.FirstUser, shopDelete),
 		}
 		if want := [...]error{test.put, test.delete, test.put, nil}; got != want {
 			t.Errorf("%d bytes are free: got %v, want %v", test.free, got, want)
@@ -84,20 +84,20 @@ func TestRetryAboveQuotaGetsItsResult(t *testing.T) {
 	open := wire.SessionOp{Kind: wire.SessionOpen, TTL: 60_000}
 	request := epaxos.Request{User: "shop", Session: sessionOf(1), Payload: wire.AppendSessionOp(nil, &open)}
 	c.propose(0, request, nil)
-	c.settle(time.Second)
+	c.runFor(time.Second)
 	request.Payload = wire.AppendOp(nil, &shopPut)
 	f, _ := kv.Machine{}.Footprint(request.Payload)
 	for _, test := range []struct {
 		number uint64
 		want   error
 	}{{1, nil}, {1, nil}, {2, replica.ErrQuotaExceeded}} {
-		c.last++
+		c.lastProposal++
 		request.Number = test.number
-		err := c.nodes[0].Propose(c.now, c.last, request, state.SessionFootprint(&request, f))
+		err := c.nodes[0].Propose(c.now, c.lastProposal, request, state.SessionFootprint(&request, f))
 		if !errors.Is(err, test.want) {
 			t.Fatalf("request %d: got %v, want %v", test.number, err, test.want)
 		}
-		if c.settle(time.Second); err == nil && len(c.want(c.last).Result) == 0 {
+		if c.runFor(time.Second); err == nil && len(c.mustAnswer(c.lastProposal).Result) == 0 {
 			t.Errorf("request %d has no result", test.number)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 
 // New creates a node and replays the log into a new core.
 func New(config Config) (*Node, error) {
-	n := &Node{config: config, reads: reads{cancelled: map[epaxos.ProposalID]struct{}{}}}
+	n := &Node{config: config, reads: readQueue{cancelled: map[epaxos.ProposalID]struct{}{}}}
 	n.peers.self = config.ID
 	n.config.TombstonesMax = cmp.Or(config.TombstonesMax, TombstonesMax)
 	n.config.FormatMax = cmp.Or(config.FormatMax, wire.Format)
@@ -29,17 +29,17 @@ func New(config Config) (*Node, error) {
 	n.openState()
 	n.compactor = newCompactor(config.Store, config.Compaction)
 	n.snapshots = snapshots.NewRegistry(config.Store, config.Snapshots)
-	n.sender = newSender(config.Store, &n.epoch, config.Transfer)
+	n.sender = newStateSender(config.Store, &n.epoch, config.Transfer)
 	n.receiver.receiverConfig = receiverConfig{
 		self: config.ID, incarnation: config.Incarnation, chunkBytes: n.sender.config.ChunkBytes, store: config.Store,
 		epoch: &n.epoch, peers: &n.peers, admitted: n.Admitted, send: n.send,
 	}
-	n.held = config.Store.Held() != 0
+	n.holdsInitialState = config.Store.Held() != 0
 	members, err := n.savedMembers()
 	if err != nil {
 		return nil, err
 	}
-	if err := n.begin(members); err != nil {
+	if err := n.beginEpoch(members); err != nil {
 		return nil, err
 	}
 	if err := n.sessions.Load(config.Store); err != nil {
@@ -51,14 +51,14 @@ func New(config Config) (*Node, error) {
 	if err := n.receiver.restoreTransfer(); err != nil {
 		return nil, err
 	}
-	n.checkProbation()
+	n.maybeEndProbation()
 	return n, nil
 }
 
 // replay restores the executed marks before the records, to ensure that no command will be executed again.
 func (n *Node) replay() error {
 	if n.core == nil {
-		return n.replayHistory()
+		return n.replayRecords()
 	}
 	floor := make(epaxos.Dependencies, n.membership.N())
 	var rest []epaxos.InstanceID
@@ -85,7 +85,7 @@ func (n *Node) replay() error {
 	if err := n.epaxos.RestoreTruncated(floor); err != nil {
 		return err
 	}
-	if err := n.replayHistory(); err != nil {
+	if err := n.replayRecords(); err != nil {
 		return err
 	}
 	if err := n.core.Restored(0); err != nil {
@@ -99,15 +99,15 @@ func (n *Node) replay() error {
 	if err := n.graph.Resume(rest); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrDamaged, err)
 	}
-	for n.more = true; n.more && err == nil; { // a Survivor has no further turns
+	for n.workLeft = true; n.workLeft && err == nil; { // a Survivor has no further turns
 		_, err = n.Execute(0)
 	}
 	return err
 }
 
-// replayHistory restores the records of the core and the log positions of the peers. Records of earlier epochs are
+// replayRecords restores the records of the core and the log positions of the peers. Records of earlier epochs are
 // ignored (rule M7).
-func (n *Node) replayHistory() error {
+func (n *Node) replayRecords() error {
 	err := scanGroups(n.config.Store, func(number uint64, bytes int, g *wire.Group) error {
 		for _, record := range g.Records {
 			if record.ID.Epoch < n.members.Epoch {
@@ -117,7 +117,7 @@ func (n *Node) replayHistory() error {
 				return fmt.Errorf("it holds a record of %v, and this replica does not vote in epoch %d",
 					record.ID, n.members.Epoch)
 			}
-			n.compactor.touch(record.ID)
+			n.compactor.addRecord(record.ID)
 			if err := n.core.Restore(record); err != nil {
 				return err
 			}
@@ -126,15 +126,15 @@ func (n *Node) replayHistory() error {
 			n.peers.recordPosition(h.Replica, h.Incarnation, h.Position)
 		}
 		if g.Origin != nil {
-			n.receiver.position = g.Origin
+			n.receiver.origin = g.Origin
 		}
-		n.receiver.provisional = g.Origin != nil && g.Origin.Probation
-		n.compactor.add(number, bytes, 0)
-		n.compactor.close()
+		n.receiver.installedOnProbation = g.Origin != nil && g.Origin.Probation
+		n.compactor.addGroup(number, bytes, 0)
+		n.compactor.endFlush()
 		return nil
 	})
 	for _, p := range n.peers.all {
-		p.unsaved = false
+		p.positionUnsaved = false
 	}
 	return err
 }
@@ -160,11 +160,11 @@ func (n *Node) openState() {
 	n.state.SetBudgets(n.config.Budgets)
 	n.state.SetHistory(n.members.History)
 	n.sessions.SetState(n.state)
-	n.newUsers = true
+	n.usersChanged = true
 	n.timers = ttl.NewTimers(n.config.Expiry)
 	n.state.OnTimer(func(user string, t wire.Timer) { n.timers.Update(n.now, user, t) })
-	n.fault = cmp.Or(n.fault, n.state.DetectTombstones())
-	if n.watched != nil {
+	n.fatalErr = cmp.Or(n.fatalErr, n.state.DetectTombstones())
+	if n.watchedMachine != nil {
 		n.state.RecordChanges()
 	}
 }

@@ -41,12 +41,12 @@ type Status struct {
 func (n *Node) Status() Status {
 	s := Status{
 		Role: n.role, Members: n.members, Admitted: n.admitted, Group: n.config.Store.LastGroup(),
-		Executed: n.executedPrefix(), Transfer: n.receiver.transferStatus(n.now), DiskLow: n.space != spaceAmple,
+		Executed: n.executedPrefix(), Transfer: n.receiver.status(n.now), DiskLow: n.space != spaceAmple,
 		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
 		Watches: n.watches.Waiting(), JournalBytes: n.watches.Bytes(),
 		ExpiringKeys: n.timers.Len(),
 	}
-	s.Transfer.SentBytes = n.sender.served
+	s.Transfer.SentBytes = n.sender.sentBytes
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.core != nil {
 		s.HighestSlots, s.Stats, s.Watermarks = n.core.Tops(), n.core.Stats(), n.epaxos.Watermarks()
@@ -57,14 +57,14 @@ func (n *Node) Status() Status {
 	for i := range c.segments {
 		s.GroupFirst -= uint64(c.segments[i].groups)
 	}
-	s.ObsoleteGroups, _ = c.covered(n.floor())
+	s.ObsoleteGroups, _ = c.obsoletePrefix(n.truncatedPrefix())
 	for _, lag := range s.Watermarks.Lags {
 		if lag.Instances > s.LargestLag.Instances {
 			s.LargestLag = lag
 		}
 	}
-	if n.noRoom != nil {
-		s.DiskFull = n.noRoom.Error()
+	if n.diskFullErr != nil {
+		s.DiskFull = n.diskFullErr.Error()
 	}
 	return s
 }
@@ -74,7 +74,7 @@ func (n *Node) State() *state.State { return n.state }
 
 // NoteStall should be called after each sync. See epaxos.Replica.Stalled.
 func (n *Node) NoteStall(now, d time.Duration) {
-	n.advance(now)
+	n.advanceClock(now)
 	if n.core != nil {
 		n.epaxos.Stalled(n.now, d)
 	}

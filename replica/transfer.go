@@ -39,29 +39,29 @@ type TransferStatus struct {
 	SentBytes uint64        // bytes of keys and values sent since the start
 }
 
-func (r *receiver) transferStatus(now time.Duration) TransferStatus {
+func (r *stateReceiver) status(now time.Duration) TransferStatus {
 	s := TransferStatus{
-		Source: r.source, Full: r.source != 0 && r.since == 0, Bytes: r.bytes, Keys: r.keys, Rounds: r.rounds,
-		LastError: r.failed,
+		Source: r.source, Full: r.source != 0 && r.baseGroup == 0, Bytes: r.bytes, Keys: r.keys, Rounds: r.rounds,
+		LastError: r.lastError,
 	}
-	if took := r.ended - r.started; took > 0 && r.source == 0 {
+	if took := r.endedAt - r.startedAt; took > 0 && r.source == 0 {
 		s.Rate = r.bytes * uint64(time.Second) / uint64(took)
-	} else if took := now - r.started; took > 0 && r.source != 0 {
+	} else if took := now - r.startedAt; took > 0 && r.source != 0 {
 		s.Rate = r.bytes * uint64(time.Second) / uint64(took)
 	}
-	if o := r.position; r.epoch.role == Learner && o != nil {
+	if o := r.origin; r.epoch.role == Learner && o != nil {
 		s.Lag = now - r.asOf
-		if p := r.peers.find(o.Replica); p != nil && p.heard.Group > o.Group {
-			s.LagGroups = p.heard.Group - o.Group
+		if p := r.peers.find(o.Replica); p != nil && p.position.Group > o.Group {
+			s.LagGroups = p.position.Group - o.Group
 		}
 	}
 	return s
 }
 
-var chainTable = crc64.MakeTable(crc64.ECMA)
+var checksumTable = crc64.MakeTable(crc64.ECMA)
 
-// chainStart returns the checksum of an empty transfer.
-func chainStart(since, at uint64, e epaxos.Epoch, boundary bool) uint64 {
+// initialChecksum returns the checksum of an empty transfer.
+func initialChecksum(since, at uint64, e epaxos.Epoch, boundary bool) uint64 {
 	var b [25]byte
 	binary.BigEndian.PutUint64(b[:], since)
 	binary.BigEndian.PutUint64(b[8:], at)
@@ -69,31 +69,31 @@ func chainStart(since, at uint64, e epaxos.Epoch, boundary bool) uint64 {
 	if boundary {
 		b[24] = 1
 	}
-	return crc64.Update(0, chainTable, b[:])
+	return crc64.Update(0, checksumTable, b[:])
 }
 
-// chain adds a key to the checksum. The result does not depend on how the state is divided into chunks.
-func chain(sum uint64, w epaxos.StateWrite) uint64 {
+// extendChecksum adds a key to the checksum. The result does not depend on how the state is divided into chunks.
+func extendChecksum(sum uint64, w epaxos.StateWrite) uint64 {
 	var b [9]byte
 	binary.BigEndian.PutUint32(b[:4], uint32(len(w.Key)))
 	binary.BigEndian.PutUint32(b[4:8], uint32(len(w.Value)))
 	if w.Delete {
 		b[8] = 1
 	}
-	sum = crc64.Update(sum, chainTable, b[:])
-	return crc64.Update(crc64.Update(sum, chainTable, w.Key), chainTable, w.Value)
+	sum = crc64.Update(sum, checksumTable, b[:])
+	return crc64.Update(crc64.Update(sum, checksumTable, w.Key), checksumTable, w.Value)
 }
 
-// chainEnd completes the checksum, to ensure that it differs from the checksum of any prefix of the state.
-func chainEnd(sum uint64) uint64 { return crc64.Update(sum, chainTable, []byte{1}) }
+// finalChecksum completes the checksum, to ensure that it differs from the checksum of any prefix of the state.
+func finalChecksum(sum uint64) uint64 { return crc64.Update(sum, checksumTable, []byte{1}) }
 
 // stepTransfer processes a message of a state transfer. It returns false for all other messages.
 func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
 	switch m := m.(type) {
 	case epaxos.StateRequest:
-		n.peers.reached(p, m.Epoch)
+		n.peers.noteEpoch(p, m.Epoch)
 		if n.admitted && n.role != Joining && p.member {
-			n.sender.request(n.now, p.Replica, m)
+			n.sender.enqueue(n.now, p.Replica, m)
 		}
 	case epaxos.StateChunk:
 		n.receiver.onStateChunk(n.now, p, m)
@@ -106,12 +106,12 @@ func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
 // transferring reports whether regular ticks are required for a transfer.
 func (n *Node) transferring() bool {
 	r := &n.receiver
-	return r.source != 0 || n.role == Joining || n.role == Learner || n.peers.ahead() > n.members.Epoch || n.sender.waits()
+	return r.source != 0 || n.role == Joining || n.role == Learner || n.peers.newestEpoch() > n.members.Epoch || n.sender.hasRequests()
 }
 
-// transfer executes the part of Save that concerns state transfers.
-func (n *Node) transfer() error {
-	if err := n.receiver.receive(n.now); err != nil {
+// advanceTransfers executes the part of Save that concerns state transfers.
+func (n *Node) advanceTransfers() error {
+	if err := n.receiver.saveChunk(n.now); err != nil {
 		return err
 	}
 	return n.sender.serve(n.now, n.send)
@@ -119,8 +119,8 @@ func (n *Node) transfer() error {
 
 // finishTurn installs a state that has been received completely. It is the last part of a turn.
 func (n *Node) finishTurn(answers []Answer) ([]Answer, error) {
-	if !n.receiver.note.Whole || n.noRoom != nil {
+	if !n.receiver.note.Whole || n.diskFullErr != nil {
 		return answers, nil
 	}
-	return n.install(answers)
+	return n.installState(answers)
 }

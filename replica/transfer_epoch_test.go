@@ -17,30 +17,30 @@ import (
 
 // If a replica missed the end of its epoch, and the decisions are no longer available at any peer, it should install
 // the state of the next epoch. Its own proposals might have taken effect (rule M6).
-func TestLateTakesTheState(t *testing.T) {
+func TestLaggingReplicaInstallsState(t *testing.T) {
 	for _, epochs := range []int{1, 2} {
 		c := newTestCluster(t, 3)
-		c.fill(9, "before")
-		c.apart(3)
+		c.putKeys(9, "before")
+		c.isolate(3)
 		lost := c.put(2, "lost", "value")
-		c.settle(500 * time.Millisecond)
+		c.runFor(500 * time.Millisecond)
 		for range epochs {
-			c.want1(c.reconfigure(1, func(m *wire.Members) { m.E = 0 }))
-			c.fill2(9, "missed")
+			c.awaitReconfigure(c.reconfigure(1, func(m *wire.Members) { m.E = 0 }))
+			c.putKeysAtTwoReplicas(9, "missed")
 		}
-		c.settle(70 * time.Second) // until the decisions of the epoch are dropped
-		c.lost = nil
-		c.settle(15 * time.Second)
+		c.runFor(70 * time.Second) // until the decisions of the epoch are dropped
+		c.drop = nil
+		c.runFor(15 * time.Second)
 		if got := c.epochs()[2]; got != epaxos.Epoch(1+epochs) {
 			t.Fatalf("violation of progress: epoch %d; %+v", got, c.nodes[2].Status().Transfer)
 		}
-		if !c.want(lost).Unknown {
-			t.Errorf("the end of what it had proposed is %+v", c.want(lost))
+		if !c.mustAnswer(lost).Unknown {
+			t.Errorf("the end of what it had proposed is %+v", c.mustAnswer(lost))
 		}
 		id := c.put(2, "found", "value")
-		c.settle(2 * time.Second)
-		c.want(id)
-		c.same(0, 1, 2)
+		c.runFor(2 * time.Second)
+		c.mustAnswer(id)
+		c.checkSameState(0, 1, 2)
 		if rounds := c.nodes[2].Status().Transfer.Rounds; rounds != 1 {
 			t.Errorf("%d states were taken over", rounds)
 		}
@@ -49,61 +49,61 @@ func TestLateTakesTheState(t *testing.T) {
 
 // The other replicas might have executed a proposal, even if its leader only receives the state at the end of the
 // epoch. The leader must not claim that the request did not take effect.
-func TestUnknownIsNotVoid(t *testing.T) {
+func TestUnknownOutcomeIsNotReportedAsAborted(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(9, "before")
-	c.lost = func(e epaxos.Envelope) bool { return e.To == 3 }
+	c.putKeys(9, "before")
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 }
 	lost := c.put(2, "lost", "value")
-	c.settle(500 * time.Millisecond)
-	c.apart(3)
+	c.runFor(500 * time.Millisecond)
+	c.isolate(3)
 	for i := range 2 {
 		c.nodes[i].Suspect(c.now, 3, true)
 	}
-	c.settle(5 * time.Second)
-	c.want1(c.reconfigure(1, func(m *wire.Members) { m.E = 0 }))
-	c.settle(70 * time.Second)
-	c.lost = nil
+	c.runFor(5 * time.Second)
+	c.awaitReconfigure(c.reconfigure(1, func(m *wire.Members) { m.E = 0 }))
+	c.runFor(70 * time.Second)
+	c.drop = nil
 	for i := range 2 {
 		c.nodes[i].Suspect(c.now, 3, false)
 	}
-	c.settle(15 * time.Second)
+	c.runFor(15 * time.Second)
 	id := c.read(2, "lost", wire.Stale, wire.Token{})
-	c.settle(0)
-	if c.shows(id) != "value" {
+	c.runFor(0)
+	if c.resultValue(id) != "value" {
 		t.Fatal("the test shows nothing: it did not happen")
 	}
-	if c.want(lost).Aborted || !c.want(lost).Unknown {
-		t.Errorf("violation of once: it happened, and is said to be void: %+v", c.want(lost))
+	if c.mustAnswer(lost).Aborted || !c.mustAnswer(lost).Unknown {
+		t.Errorf("violation of once: it happened, and is said to be void: %+v", c.mustAnswer(lost))
 	}
 }
 
 // A replica reaches the end of its epoch by itself while it is still receiving a state. The state must not be
 // installed, because other commands have been executed since.
-func TestOwnEndComesFirst(t *testing.T) {
+func TestExecutingEpochEndCancelsTransfer(t *testing.T) {
 	c := newTestCluster(t, 5)
-	away := func(e epaxos.Envelope) bool { return e.To == 5 || e.From == 5 } // so that the others keep the state at the beginning
-	c.rate = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 150}
+	isolated := func(e epaxos.Envelope) bool { return e.To == 5 || e.From == 5 } // so that the others keep the state at the beginning
+	c.transfer = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 150}
 	for i := range c.nodes {
 		c.crash(i)
 	}
-	c.meet()
-	c.fill(40, "some value that takes a few bytes")
-	c.lost = func(e epaxos.Envelope) bool { return away(e) || e.To == 3 || e.From == 3 }
-	c.want1(c.reconfigure(1, func(m *wire.Members) { m.E = 0 }))
-	c.lost = func(e epaxos.Envelope) bool { // drop everything that helps to execute the end
+	c.exchangeHellos()
+	c.putKeys(40, "some value that takes a few bytes")
+	c.drop = func(e epaxos.Envelope) bool { return isolated(e) || e.To == 3 || e.From == 3 }
+	c.awaitReconfigure(c.reconfigure(1, func(m *wire.Members) { m.E = 0 }))
+	c.drop = func(e epaxos.Envelope) bool { // drop everything that helps to execute the end
 		switch e.Message.(type) {
 		case epaxos.Ended, epaxos.StateRequest, epaxos.StateChunk:
-			return away(e)
+			return isolated(e)
 		default:
-			return away(e) || e.To == 3
+			return isolated(e) || e.To == 3
 		}
 	}
-	c.settle(5 * time.Second)
+	c.runFor(5 * time.Second)
 	if s := c.nodes[2].Status().Transfer; s.Source == 0 || s.Bytes == 0 {
 		t.Fatalf("the test shows nothing: %+v", s)
 	}
-	c.lost = away
-	c.settle(4 * time.Second)
+	c.drop = isolated
+	c.runFor(4 * time.Second)
 	if got := c.epochs()[2]; got != 2 {
 		t.Fatalf("the test shows nothing: it is in epoch %d", got)
 	}
@@ -111,38 +111,38 @@ func TestOwnEndComesFirst(t *testing.T) {
 	for k := range 20 {
 		own = append(own, c.put(2, fmt.Sprintf("own%d", k), "value"))
 	}
-	c.settle(40 * time.Second)
+	c.runFor(40 * time.Second)
 	for _, id := range own {
-		c.want(id)
+		c.mustAnswer(id)
 	}
-	c.same(0, 1, 2)
+	c.checkSameState(0, 1, 2)
 	if s := c.nodes[2].Status().Transfer; s.Source != 0 || s.Rounds != 0 {
 		t.Errorf("%+v", s)
 	}
 }
 
-// fill2 writes at two of three replicas.
-func (c *testCluster) fill2(count int, value string) {
+// putKeysAtTwoReplicas writes at two of three replicas.
+func (c *testCluster) putKeysAtTwoReplicas(count int, value string) {
 	for k := range count {
 		c.put(k%2, fmt.Sprintf("key%03d", k), value)
 	}
-	c.settle(time.Second)
+	c.runFor(time.Second)
 }
 
 // If a replica was removed while it was down, it should find out. It should then reject new proposals, and return the
 // results of the old ones.
-func TestLateLearnsThatItWasRemoved(t *testing.T) {
+func TestLaggingReplicaLearnsOfItsRemoval(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(9, "before")
-	c.apart(3)
+	c.putKeys(9, "before")
+	c.isolate(3)
 	lost := c.put(2, "lost", "value")
-	c.settle(500 * time.Millisecond)
-	c.want1(c.reconfigure(0, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:2], 0, 0 }))
-	c.settle(20 * time.Second)
-	c.lost = nil
-	c.settle(15 * time.Second)
-	if c.role(2) != replica.Removed || !c.want(lost).Aborted {
-		t.Fatalf("it is a %v; %+v", c.role(2), c.want(lost))
+	c.runFor(500 * time.Millisecond)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:2], 0, 0 }))
+	c.runFor(20 * time.Second)
+	c.drop = nil
+	c.runFor(15 * time.Second)
+	if c.role(2) != replica.Removed || !c.mustAnswer(lost).Aborted {
+		t.Fatalf("it is a %v; %+v", c.role(2), c.mustAnswer(lost))
 	}
 	if err := c.nodes[2].Propose(c.now, 1000, epaxos.Request{}, nil); !errors.Is(err, replica.ErrNotVoter) {
 		t.Errorf("it proposes: %v", err)
@@ -155,73 +155,73 @@ func TestLateLearnsThatItWasRemoved(t *testing.T) {
 
 // A learner should stop at the beginning of the epoch in which it becomes a voter, even if its source is far ahead
 // (rule M11). This ensures that it votes with the same initial state as all other voters.
-func TestLearnerStopsAtTheBeginning(t *testing.T) {
+func TestPromotedLearnerGetsInitialState(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(9, "before")
-	one := c.addReplica()
-	c.want1(c.reconfigure(0, func(m *wire.Members) { learn(m, one) }))
-	c.meet()
-	c.settle(5 * time.Second)
-	c.meet()
-	c.settle(time.Second)
+	c.putKeys(9, "before")
+	member := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, member) }))
+	c.exchangeHellos()
+	c.runFor(5 * time.Second)
+	c.exchangeHellos()
+	c.runFor(time.Second)
 	if c.role(3) != replica.Learner || !c.nodes[3].Admitted() {
 		t.Fatalf("it is a %v; %+v", c.role(3), c.nodes[3].Status().Transfer)
 	}
-	c.apart(4)
-	c.want1(c.reconfigure(0, func(m *wire.Members) { grow(m, one) }))
-	c.fill(60, "beyond")
-	c.lost = func(e epaxos.Envelope) bool { // the others continue, and it does not learn of it
+	c.isolate(4)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addVoter(m, member) }))
+	c.putKeys(60, "beyond")
+	c.drop = func(e epaxos.Envelope) bool { // the others continue, and it does not learn of it
 		_, transfer := e.Message.(epaxos.StateRequest)
 		_, answer := e.Message.(epaxos.StateChunk)
 		return (e.To == 4 || e.From == 4) && !transfer && !answer
 	}
 	for range 5 {
-		c.fill(10, "further")
+		c.putKeys(10, "further")
 	}
 	if c.role(3) != replica.Voter {
 		t.Fatalf("violation of progress: it is a %v; %+v", c.role(3), c.nodes[3].Status().Transfer)
 	}
-	want := beginning(t, c.stores[0])
+	want := dumpInitialState(t, c.stores[0])
 	for i := 1; i < 4; i++ {
-		if got := beginning(t, c.stores[i]); !slices.Equal(got, want) {
+		if got := dumpInitialState(t, c.stores[i]); !slices.Equal(got, want) {
 			t.Errorf("violation of order: replica %d began with\n%q, not\n%q", i+1, got, want)
 		}
 	}
-	c.lost = nil
-	c.settle(10 * time.Second)
-	c.same(0, 1, 2, 3)
+	c.drop = nil
+	c.runFor(10 * time.Second)
+	c.checkSameState(0, 1, 2, 3)
 }
 
 // The state at the beginning of an epoch should be kept until all voters have begun it, even if replicas are
 // restarted (rule M9).
-func TestBeginningIsKept(t *testing.T) {
+func TestInitialStateIsHeldForLaggingVoter(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(9, "before")
-	c.apart(3)
-	c.want1(c.reconfigure(0, func(m *wire.Members) { m.E = 0 }))
-	want := beginning(t, c.stores[0])
+	c.putKeys(9, "before")
+	c.isolate(3)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { m.E = 0 }))
+	want := dumpInitialState(t, c.stores[0])
 	for range 4 {
-		c.fill2(20, "after")
-		c.settle(40 * time.Second)
+		c.putKeysAtTwoReplicas(20, "after")
+		c.runFor(40 * time.Second)
 		c.crash(0)
 		c.crash(1)
-		c.meet2(0, 1)
-		c.settle(time.Second)
+		c.exchangeHellosBetween(0, 1)
+		c.runFor(time.Second)
 	}
-	if got := beginning(t, c.stores[0]); !slices.Equal(got, want) {
+	if got := dumpInitialState(t, c.stores[0]); !slices.Equal(got, want) {
 		t.Fatalf("violation of durability: the beginning is now %q", got)
 	}
-	c.lost = nil
-	c.settle(20 * time.Second)
+	c.drop = nil
+	c.runFor(20 * time.Second)
 	for i := range 3 {
 		if c.stores[i].Held() != 0 {
 			t.Errorf("replica %d holds it though all have begun", i+1)
 		}
 	}
-	c.same(0, 1, 2)
+	c.checkSameState(0, 1, 2)
 }
 
-func (c *testCluster) meet2(i, j int) {
+func (c *testCluster) exchangeHellosBetween(i, j int) {
 	for _, pair := range [][2]int{{i, j}, {j, i}} {
 		if err := c.nodes[pair[1]].HandleHello(c.now, c.nodes[pair[0]].Hello(epaxos.ReplicaID(pair[1]+1))); err != nil {
 			c.t.Fatal(err)
@@ -231,19 +231,19 @@ func (c *testCluster) meet2(i, j int) {
 
 // A learner must not write anything before a quorum has greeted it. It might have been a voter and lost its disk
 // since (rule M10).
-func TestForgetfulLearner(t *testing.T) {
+func TestLearnerWritesNothingOnProbation(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(9, "before")
-	one := c.addReplica()
-	c.want1(c.reconfigure(0, func(m *wire.Members) { learn(m, one) }))
-	c.meet()
-	c.settle(2 * time.Second)
-	c.meet()
+	c.putKeys(9, "before")
+	member := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, member) }))
+	c.exchangeHellos()
+	c.runFor(2 * time.Second)
+	c.exchangeHellos()
 	old := c.stores[3].Clone()
-	c.apart(3) // also in the epoch in which the fourth is a learner
-	c.want1(c.reconfigure(0, func(m *wire.Members) { grow(m, one) }))
-	c.fill2(30, "voted upon")
-	c.settle(2 * time.Second)
+	c.isolate(3) // also in the epoch in which the fourth is a learner
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addVoter(m, member) }))
+	c.putKeysAtTwoReplicas(30, "voted upon")
+	c.runFor(2 * time.Second)
 	if c.role(3) != replica.Voter || c.epochs()[2] != 2 {
 		t.Fatalf("it is a %v; epochs %v", c.role(3), c.epochs())
 	}
@@ -253,8 +253,8 @@ func TestForgetfulLearner(t *testing.T) {
 	if err := c.nodes[3].HandleHello(c.now, c.nodes[2].Hello(4)); err != nil {
 		t.Fatal(err)
 	}
-	c.lost = func(e epaxos.Envelope) bool { return e.From+e.To != 7 } // only between replicas 3 and 4
-	c.settle(20 * time.Second)
+	c.drop = func(e epaxos.Envelope) bool { return e.From+e.To != 7 } // only between replicas 3 and 4
+	c.runFor(20 * time.Second)
 	if last := old.LastGroup(); last > before {
 		t.Fatalf("violation of promise: on probation the log grows from group %d to %d", before, last)
 	}
@@ -265,18 +265,18 @@ func TestForgetfulLearner(t *testing.T) {
 
 // On probation, a replica must not install more than one state. With two, the log could become long enough to hide
 // that a vote was lost (rule M10).
-func TestOneStateOnProbation(t *testing.T) {
+func TestOnlyOneStateIsInstalledOnProbation(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(9, "before")
-	one := c.addReplica()
-	c.want1(c.reconfigure(0, func(m *wire.Members) { grow(m, one) }))
+	c.putKeys(9, "before")
+	member := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addVoter(m, member) }))
 	fresh := memstore.New(memstore.Options{})
 	c.stores[3], c.configs[3].Store = fresh, fresh
 	c.start(3)
 	if err := c.nodes[3].HandleHello(c.now, c.nodes[0].Hello(4)); err != nil {
 		t.Fatal(err)
 	}
-	c.settle(5 * time.Second)
+	c.runFor(5 * time.Second)
 	if c.role(3) != replica.Voter || c.nodes[3].Admitted() || fresh.LastGroup() != 1 {
 		t.Fatalf("it is a %v, admitted: %v, of %d groups", c.role(3), c.nodes[3].Admitted(), fresh.LastGroup())
 	}
@@ -284,8 +284,8 @@ func TestOneStateOnProbation(t *testing.T) {
 		if k == 1 {
 			c.crash(3)
 		}
-		c.want1(c.reconfigure(0, func(m *wire.Members) { m.E = 0 }))
-		c.settle(10 * time.Second)
+		c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { m.E = 0 }))
+		c.runFor(10 * time.Second)
 		if got := c.epochs()[3]; got != 2 {
 			t.Fatalf("violation of promise: it is in epoch %d", got)
 		}
@@ -293,17 +293,17 @@ func TestOneStateOnProbation(t *testing.T) {
 			t.Fatalf("violation of promise: on probation the log grows to group %d", last)
 		}
 	}
-	c.meet()
-	c.settle(20 * time.Second)
-	c.meet()
-	c.settle(5 * time.Second)
+	c.exchangeHellos()
+	c.runFor(20 * time.Second)
+	c.exchangeHellos()
+	c.runFor(5 * time.Second)
 	if got := c.epochs(); got[3] != got[0] || !c.nodes[3].Admitted() {
 		t.Fatalf("violation of progress: epochs %v; %+v", got, c.nodes[3].Status().Transfer)
 	}
 }
 
-// turns runs one turn of each replica.
-func (c *testCluster) turns() {
+// tickAll runs one turn of each replica.
+func (c *testCluster) tickAll() {
 	for i, n := range c.nodes {
 		n.Tick(c.now)
 		c.turn(i)
@@ -312,45 +312,45 @@ func (c *testCluster) turns() {
 
 // A learner should still be able to follow its source if verifying its first state takes longer than the source waits
 // for a silent recipient.
-func TestLongCheckLosesNoSource(t *testing.T) {
+func TestSlowVerificationKeepsSource(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.rate = replica.TransferConfig{ChunkBytes: 1}
+	c.transfer = replica.TransferConfig{ChunkBytes: 1}
 	for i := range c.nodes {
 		c.crash(i)
 	}
-	c.meet()
+	c.exchangeHellos()
 	for k := range 400 {
 		c.put(k%3, fmt.Sprintf("key%03d", k), "value")
 		if k%50 == 0 {
-			c.settle(0)
+			c.runFor(0)
 		}
 	}
-	c.settle(time.Second)
-	one := c.addReplica()
-	c.apart(4)
-	c.want1(c.reconfigure(0, func(m *wire.Members) { learn(m, one) }))
-	c.lost = nil
-	c.meet()
+	c.runFor(time.Second)
+	member := c.addReplica()
+	c.isolate(4)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, member) }))
+	c.drop = nil
+	c.exchangeHellos()
 	for range 1000 {
 		if c.nodes[3].Status().Transfer.Keys >= 400 {
 			break
 		}
-		c.turns()
+		c.tickAll()
 	}
 	for k := range 80 { // few turns in a long time
 		if k < 3 {
 			c.put(k, "key000", "meanwhile")
 		}
 		c.now += time.Second / 2
-		c.turns()
+		c.tickAll()
 	}
 	if c.role(3) != replica.Joining {
 		t.Fatal("the test shows nothing: the check is over")
 	}
-	c.settle(60 * time.Second)
-	c.meet()
-	c.fill(3, "later")
-	c.settle(10 * time.Second)
+	c.runFor(60 * time.Second)
+	c.exchangeHellos()
+	c.putKeys(3, "later")
+	c.runFor(10 * time.Second)
 	served := uint64(0)
 	for _, n := range c.nodes {
 		served += n.Status().Transfer.SentBytes
@@ -358,17 +358,17 @@ func TestLongCheckLosesNoSource(t *testing.T) {
 	if s := c.nodes[3].Status().Transfer; s.Rounds < 2 || served > 12_000 {
 		t.Errorf("it began anew: %d bytes were handed over; %+v", served, s)
 	}
-	c.same(0, 3)
+	c.checkSameState(0, 3)
 }
 
 // A voter must never receive a state from the middle of an epoch, or one that is no longer kept.
-func TestGone(t *testing.T) {
+func TestUnavailableStateIsReportedAsGone(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(9, "before")
-	one := c.addReplica()
-	c.want1(c.reconfigure(0, func(m *wire.Members) { learn(m, one) }))
-	c.meet()
-	c.settle(5 * time.Second)
+	c.putKeys(9, "before")
+	member := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, member) }))
+	c.exchangeHellos()
+	c.runFor(5 * time.Second)
 	if c.stores[0].Held() != 0 {
 		t.Fatal("the beginning is still kept")
 	}
@@ -411,15 +411,15 @@ func TestGone(t *testing.T) {
 // chunk to each peer.
 func TestRateOfTransfers(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.rate = replica.TransferConfig{ChunkBytes: 1000, BytesPerSecond: 10_000}
+	c.transfer = replica.TransferConfig{ChunkBytes: 1000, BytesPerSecond: 10_000}
 	for i := range c.nodes {
 		c.crash(i)
 	}
-	c.meet()
-	c.fill(60, string(make([]byte, 1000)))
-	one := c.addReplica()
-	c.apart(4)
-	c.want1(c.reconfigure(0, func(m *wire.Members) { learn(m, one) }))
+	c.exchangeHellos()
+	c.putKeys(60, string(make([]byte, 1000)))
+	member := c.addReplica()
+	c.isolate(4)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, member) }))
 	from, bytes := c.now, 0
 	for range 2000 {
 		c.now += 2 * time.Millisecond
@@ -428,20 +428,20 @@ func TestRateOfTransfers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		parts := 0
+		chunks := 0
 		for _, e := range messages {
 			if chunk, is := e.Message.(epaxos.StateChunk); is && e.To == 4 {
-				parts++
+				chunks++
 				for _, w := range chunk.Writes {
 					bytes += len(w.Key) + len(w.Value)
 				}
 			}
 		}
-		if parts > 1 {
-			t.Fatalf("violation of boundedness: %d parts in one turn", parts)
+		if chunks > 1 {
+			t.Fatalf("violation of boundedness: %d parts in one turn", chunks)
 		}
 	}
-	if most := int((c.now-from).Seconds()*10_000) + 3000; bytes > most || bytes < most/2 {
+	if limit := int((c.now-from).Seconds()*10_000) + 3000; bytes > limit || bytes < limit/2 {
 		t.Errorf("violation of boundedness: %d bytes in %v", bytes, c.now-from)
 	}
 }

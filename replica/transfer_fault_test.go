@@ -14,47 +14,47 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-// apart disconnects a replica from all other replicas.
-func (c *testCluster) apart(id epaxos.ReplicaID) {
-	c.lost = func(e epaxos.Envelope) bool { return e.To == id || e.From == id }
+// isolate disconnects a replica from all other replicas.
+func (c *testCluster) isolate(id epaxos.ReplicaID) {
+	c.drop = func(e epaxos.Envelope) bool { return e.To == id || e.From == id }
 }
 
-// joining creates a cluster whose fourth replica is about to join as a voter. It has to receive a large state in
+// newJoiningCluster creates a cluster whose fourth replica is about to join as a voter. It has to receive a large state in
 // small chunks.
-func joining(t *testing.T) *testCluster {
+func newJoiningCluster(t *testing.T) *testCluster {
 	t.Helper()
 	c := newTestCluster(t, 3)
-	c.rate = replica.TransferConfig{ChunkBytes: 300}
+	c.transfer = replica.TransferConfig{ChunkBytes: 300}
 	for i := range c.nodes {
 		c.crash(i)
 	}
-	c.meet()
-	c.fill(60, "some value that takes a few bytes")
-	one := c.addReplica()
-	c.apart(4)
-	c.want1(c.reconfigure(0, func(m *wire.Members) { grow(m, one) }))
-	c.lost = nil
+	c.exchangeHellos()
+	c.putKeys(60, "some value that takes a few bytes")
+	member := c.addReplica()
+	c.isolate(4)
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addVoter(m, member) }))
+	c.drop = nil
 	return c
 }
 
-// joined checks that the fourth replica has become a voter.
-func (c *testCluster) joined() {
+// checkJoined checks that the fourth replica has become a voter.
+func (c *testCluster) checkJoined() {
 	c.t.Helper()
 	for range 5 {
-		c.meet()
-		c.settle(4 * time.Second)
+		c.exchangeHellos()
+		c.runFor(4 * time.Second)
 	}
 	if c.role(3) != replica.Voter || !c.nodes[3].Admitted() {
 		c.t.Fatalf("violation of progress: it is a %v, admitted: %v; %+v", c.role(3), c.nodes[3].Admitted(),
 			c.nodes[3].Status().Transfer)
 	}
 	id := c.put(3, "own", "value")
-	c.settle(2 * time.Second)
-	c.want(id)
-	c.same(0, 1, 2, 3)
+	c.runFor(2 * time.Second)
+	c.mustAnswer(id)
+	c.checkSameState(0, 1, 2, 3)
 }
 
-var errDies = errors.New("it dies")
+var errCrash = errors.New("it dies")
 
 // crashingStore is used to crash a replica before or after one of the steps that change the store.
 type crashingStore struct {
@@ -68,13 +68,13 @@ func (m *crashingStore) step(change func() error) error {
 	*m.steps++
 	m.left--
 	if m.left == 0 && !m.after {
-		return errDies
+		return errCrash
 	}
 	if err := change(); err != nil {
 		return err
 	}
 	if m.left == 0 {
-		return errDies
+		return errCrash
 	}
 	return nil
 }
@@ -91,40 +91,40 @@ func (m *crashingStore) DropStaged() error { return m.step(m.Store.DropStaged) }
 
 // If a replica crashes at any step of an installation, it should have either the old state or the new one. It should
 // continue with the chunks that have already been staged (rule M10).
-func TestKilledWhileItInstalls(t *testing.T) {
+func TestCrashDuringInstall(t *testing.T) {
 	for _, after := range []bool{false, true} {
-		dies, steps := 1, 0
-		for ; ; dies++ {
-			c := joining(t)
-			c.configs[3].Store = &crashingStore{Store: c.stores[3], left: dies, after: after, steps: &steps}
+		crashStep, steps := 1, 0
+		for ; ; crashStep++ {
+			c := newJoiningCluster(t)
+			c.configs[3].Store = &crashingStore{Store: c.stores[3], left: crashStep, after: after, steps: &steps}
 			c.start(3)
-			if !c.dies(3) {
+			if !c.runUntilCrash(3) {
 				break
 			}
 			c.crash(3)
-			checkWhole(t, c, dies)
-			c.joined()
-			if took := c.nodes[3].Status().Transfer.Bytes; dies > 8 && took > 3000 {
-				t.Errorf("killed at step %d, it took %d bytes anew", dies, took)
+			checkAtomicInstall(t, c, crashStep)
+			c.checkJoined()
+			if took := c.nodes[3].Status().Transfer.Bytes; crashStep > 8 && took > 3000 {
+				t.Errorf("killed at step %d, it took %d bytes anew", crashStep, took)
 			}
 		}
-		if dies < 12 {
-			t.Errorf("only %d steps", dies)
+		if crashStep < 12 {
+			t.Errorf("only %d steps", crashStep)
 		}
 	}
 }
 
-// dies advances the time until a replica crashes.
-func (c *testCluster) dies(i int) (died bool) {
+// runUntilCrash advances the time until a replica crashes.
+func (c *testCluster) runUntilCrash(i int) (crashed bool) {
 	c.t.Helper()
 	for range 100 {
-		c.meet()
+		c.exchangeHellos()
 		for j, n := range c.nodes {
 			if j != i {
 				c.turn(j)
-			} else if messages, err := n.Save(c.now); errors.Is(err, errDies) {
+			} else if messages, err := n.Save(c.now); errors.Is(err, errCrash) {
 				return true
-			} else if _, err := n.Execute(c.now); errors.Is(err, errDies) {
+			} else if _, err := n.Execute(c.now); errors.Is(err, errCrash) {
 				return true
 			} else {
 				for _, e := range messages {
@@ -138,11 +138,11 @@ func (c *testCluster) dies(i int) (died bool) {
 	return false
 }
 
-// checkWhole checks that the replica has all keys or none.
-func checkWhole(t *testing.T, c *testCluster, step int) {
+// checkAtomicInstall checks that the replica has all keys or none.
+func checkAtomicInstall(t *testing.T, c *testCluster, step int) {
 	t.Helper()
-	got := dump(t, c.stores[3])
-	want := beginning(t, c.stores[0])
+	got := dumpStore(t, c.stores[3])
+	want := dumpInitialState(t, c.stores[0])
 	if len(got) > 0 && !slices.Equal(got, want) {
 		t.Fatalf("violation of durability: killed at step %d, it has %d keys of %d", step, len(got), len(want))
 	}
@@ -151,8 +151,8 @@ func checkWhole(t *testing.T, c *testCluster, step int) {
 	}
 }
 
-// beginning returns the state at the beginning of the epoch, from a replica that keeps it.
-func beginning(t *testing.T, s *memstore.Store) (all []string) {
+// dumpInitialState returns the state at the beginning of the epoch, from a replica that keeps it.
+func dumpInitialState(t *testing.T, s *memstore.Store) (all []string) {
 	t.Helper()
 	if s.Held() == 0 {
 		t.Fatal("violation of durability: the state with which the epoch began is not held")
@@ -169,7 +169,7 @@ func beginning(t *testing.T, s *memstore.Store) (all []string) {
 
 // If chunks are lost, duplicated or corrupted, the receiver must never install a state that differs from the one that
 // was sent.
-func TestDamagedPartsAreNotTaken(t *testing.T) {
+func TestCorruptChunksAreIgnored(t *testing.T) {
 	clone := func(c epaxos.StateChunk) epaxos.StateChunk {
 		c.Writes = slices.Clone(c.Writes)
 		for i := range c.Writes {
@@ -177,7 +177,7 @@ func TestDamagedPartsAreNotTaken(t *testing.T) {
 		}
 		return c
 	}
-	for name, spoil := range map[string]func(c *epaxos.StateChunk){
+	for name, corrupt := range map[string]func(c *epaxos.StateChunk){
 		"a value is changed":  func(c *epaxos.StateChunk) { c.Writes[0].Value = append(c.Writes[0].Value, 1) },
 		"a key is changed":    func(c *epaxos.StateChunk) { c.Writes[len(c.Writes)-1].Key[1] ^= 1 },
 		"a key is missing":    func(c *epaxos.StateChunk) { c.Writes = c.Writes[:len(c.Writes)-1] },
@@ -193,26 +193,26 @@ func TestDamagedPartsAreNotTaken(t *testing.T) {
 		"behind another key":  func(c *epaxos.StateChunk) { c.After = append(slices.Clone(c.After), 7) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := joining(t)
-			spoiled := 0
+			c := newJoiningCluster(t)
+			corrupted := 0
 			var seen []epaxos.StateChunk
-			c.lost = func(e epaxos.Envelope) bool {
+			c.drop = func(e epaxos.Envelope) bool {
 				chunk, is := e.Message.(epaxos.StateChunk)
-				if !is || len(chunk.Writes) == 0 || spoiled >= 40 {
+				if !is || len(chunk.Writes) == 0 || corrupted >= 40 {
 					return false
 				}
 				seen = append(seen, chunk)
-				spoiled++
+				corrupted++
 				bad := clone(chunk)
-				spoil(&bad)
-				for _, m := range []epaxos.StateChunk{bad, seen[spoiled/2]} { // and a copy of an older one
+				corrupt(&bad)
+				for _, m := range []epaxos.StateChunk{bad, seen[corrupted/2]} { // and a copy of an older one
 					c.nodes[3].Deliver(c.now, e.From, wire.FrameHeader{}, []epaxos.Message{m})
 				}
-				return spoiled%2 == 0
+				return corrupted%2 == 0
 			}
-			c.joined()
-			if spoiled < 10 {
-				t.Errorf("only %d were spoiled", spoiled)
+			c.checkJoined()
+			if corrupted < 10 {
+				t.Errorf("only %d were spoiled", corrupted)
 			}
 		})
 	}
@@ -220,11 +220,11 @@ func TestDamagedPartsAreNotTaken(t *testing.T) {
 
 // The staged state should be verified before it is installed, in case the disk has corrupted it.
 func TestStagedStateIsReadBack(t *testing.T) {
-	c := joining(t)
+	c := newJoiningCluster(t)
 	flips := 1
 	c.configs[3].Store = &corruptingStore{Store: c.stores[3], flips: &flips}
 	c.start(3)
-	c.joined()
+	c.checkJoined()
 	if flips != 0 {
 		t.Errorf("%d were not flipped", flips)
 	}
@@ -246,67 +246,67 @@ func (f *corruptingStore) Stage(writes []storage.Write, note []byte) error {
 }
 
 // If the source crashes during a transfer, it should be replaced with another one.
-func TestSourceDies(t *testing.T) {
-	c := joining(t)
-	c.rate = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 1000}
+func TestCrashedSourceIsReplaced(t *testing.T) {
+	c := newJoiningCluster(t)
+	c.transfer = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 1000}
 	for i := range 3 {
 		c.crash(i)
 	}
-	c.meet()
-	c.settle(time.Second)
-	c.meet()
-	c.settle(2 * time.Second)
+	c.exchangeHellos()
+	c.runFor(time.Second)
+	c.exchangeHellos()
+	c.runFor(2 * time.Second)
 	status := c.nodes[3].Status().Transfer
 	if status.Source == 0 || status.Bytes == 0 {
 		t.Fatalf("the test shows nothing: %+v", status)
 	}
 	c.nodes[status.Source-1] = nil
 	for range 30 {
-		c.meet()
-		c.settle(2 * time.Second)
+		c.exchangeHellos()
+		c.runFor(2 * time.Second)
 	}
 	if c.role(3) != replica.Voter {
 		t.Fatalf("violation of progress: a %v; %+v", c.role(3), c.nodes[3].Status().Transfer)
 	}
 	c.start(int(status.Source) - 1)
-	c.joined()
+	c.checkJoined()
 }
 
 // If the source is restarted, the transfer should continue, because the store still holds the state.
-func TestSourceRestarts(t *testing.T) {
-	c := joining(t)
-	c.rate = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 2000}
+func TestTransferResumesAfterSourceRestart(t *testing.T) {
+	c := newJoiningCluster(t)
+	c.transfer = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 2000}
 	for range 100 {
 		for i := range 3 {
 			c.crash(i)
 		}
-		c.meet()
-		c.settle(200 * time.Millisecond)
+		c.exchangeHellos()
+		c.runFor(200 * time.Millisecond)
 	}
 	if c.role(3) != replica.Voter {
 		t.Fatalf("violation of progress: a %v; %+v", c.role(3), c.nodes[3].Status().Transfer)
 	}
-	c.joined()
+	c.checkJoined()
 }
 
 // A full disk should delay an installation at any step, but have no other effect.
-func TestNoRoomToInstall(t *testing.T) {
-	c := joining(t)
+func TestFullDiskDelaysInstall(t *testing.T) {
+	c := newJoiningCluster(t)
 	for k := range 60 {
 		c.stores[3].SetFull(k%3 > 0)
-		c.meet()
-		c.settle(100 * time.Millisecond)
+		c.exchangeHellos()
+		c.runFor(100 * time.Millisecond)
 	}
 	c.stores[3].SetFull(false)
-	c.joined()
+	c.checkJoined()
 }
 
-// partsUpTo drops all chunks after the first ones.
-func partsUpTo(seen *int, most int) func(e epaxos.Envelope) bool {
+// dropChunksAfter drops all chunks after the first ones.
+func dropChunksAfter(seen *int, limit int) func(e epaxos.Envelope) bool {
 	return func(e epaxos.Envelope) bool {
 		if _, part := e.Message.(epaxos.StateChunk); part {
 			*seen++
-			return *seen > most
+			return *seen > limit
 		}
 		return false
 	}

@@ -12,132 +12,132 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Errors that wrap errUnfit explain why a received state cannot be used.
-var errUnfit = errors.New("the received state cannot be installed")
+// Errors that wrap errNotInstallable explain why a received state cannot be used.
+var errNotInstallable = errors.New("the received state cannot be installed")
 
-// install installs a state that has been received completely, using a single transaction (rule M10). It first checks
+// installState installs a state that has been received completely, using a single transaction (rule M10). It first checks
 // the state, and whether this replica still needs it. It returns the answers to proposals that end because of this.
-func (n *Node) install(answers []Answer) ([]Answer, error) {
+func (n *Node) installState(answers []Answer) ([]Answer, error) {
 	r := &n.receiver
 	members, err := n.receiver.verifyReceived()
 	if err == nil {
-		err = n.receiver.fits(&members)
+		err = n.receiver.checkInstallable(&members)
 	}
 	switch {
-	case errors.Is(err, errEnough):
+	case errors.Is(err, errStopIteration):
 		return answers, nil
-	case errors.Is(err, errUnfit):
-		n.receiver.startOver(n.now, err.Error())
+	case errors.Is(err, errNotInstallable):
+		n.receiver.abortTransfer(n.now, err.Error())
 		return answers, nil
 	}
 	if err != nil {
-		n.fault = err
+		n.fatalErr = err
 		return answers, err
 	}
 	_, votes, _ := members.Find(n.config.ID)
-	whole, changed := r.since == 0, r.since == 0 || members.Epoch != n.members.Epoch
-	if whole || len(r.writes) > 0 {
+	full, changed := r.baseGroup == 0, r.baseGroup == 0 || members.Epoch != n.members.Epoch
+	if full || len(r.writes) > 0 {
 		if err := n.saveReceived(votes); err != nil {
 			return answers, n.handleSaveError(err)
 		}
 	}
 	n.receiver.finishTransfer(n.now)
 	if changed {
-		return n.enterEpoch(members, votes, answers)
+		return n.beginInstalledEpoch(members, votes, answers)
 	}
 	n.openState()
 	return answers, nil
 }
 
-// checked is the part of a staged state that has been verified. Since the state might be large, each turn verifies
+// verifyProgress is the part of a staged state that has been verified. Since the state might be large, each turn verifies
 // only a part of it.
-type checked struct {
-	after   []byte
+type verifyProgress struct {
+	lastKey []byte
 	sum     uint64
 	members []byte
 }
 
-// checkChunks is the part of a staged state to be verified in one turn, in chunks. By default, this is 8 MiB.
-const checkChunks = 32
+// verifyChunksPerTurn is the part of a staged state to be verified in one turn, in chunks. By default, this is 8 MiB.
+const verifyChunksPerTurn = 32
 
-// verifyReceived verifies the received state and returns the members that it contains. It returns errEnough if it has
+// verifyReceived verifies the received state and returns the members that it contains. It returns errStopIteration if it has
 // to be continued in the next turn.
-func (r *receiver) verifyReceived() (wire.Members, error) {
+func (r *stateReceiver) verifyReceived() (wire.Members, error) {
 	for _, w := range r.writes {
-		r.checked.see(w)
+		r.verified.captureMembers(w)
 	}
-	if r.since > 0 && r.checked.members == nil {
+	if r.baseGroup > 0 && r.verified.members == nil {
 		return r.epoch.members, nil
 	}
-	if r.since == 0 {
-		if err := r.readBack(); err != nil {
+	if r.baseGroup == 0 {
+		if err := r.verifyStaged(); err != nil {
 			return wire.Members{}, err
 		}
 	}
-	members, err := wire.DecodeMembers(r.checked.members)
+	members, err := wire.DecodeMembers(r.verified.members)
 	if err == nil {
 		err = members.Validate()
 	}
 	if err != nil {
-		return members, fmt.Errorf("%w: its members: %w", errUnfit, err)
+		return members, fmt.Errorf("%w: its members: %w", errNotInstallable, err)
 	}
 	return members, nil
 }
 
-func (c *checked) see(w storage.Write) {
+func (c *verifyProgress) captureMembers(w storage.Write) {
 	if len(w.Key) == 1+len(membersKey) && w.Key[0] == byte(epaxos.SpaceControl) && string(w.Key[1:]) == membersKey {
 		c.members = bytes.Clone(w.Value)
 	}
 }
 
-// readBack reads the next part of the staged state. At the end, the checksum is compared with that of the source.
-func (r *receiver) readBack() error {
-	note, c, size := &r.note, &r.checked, 0
-	if c.after == nil {
-		c.sum = chainStart(0, note.Origin.Group, note.Epoch, note.Boundary)
+// verifyStaged reads the next part of the staged state. At the end, the checksum is compared with that of the source.
+func (r *stateReceiver) verifyStaged() error {
+	note, c, size := &r.note, &r.verified, 0
+	if c.lastKey == nil {
+		c.sum = initialChecksum(0, note.Origin.Group, note.Epoch, note.Boundary)
 	}
-	err := r.store.ScanStaged(c.after, func(key, value []byte) error {
-		if size >= checkChunks*r.chunkBytes {
-			return errEnough
+	err := r.store.ScanStaged(c.lastKey, func(key, value []byte) error {
+		if size >= verifyChunksPerTurn*r.chunkBytes {
+			return errStopIteration
 		}
 		w := storage.Write{Key: key, Value: value}
-		c.sum, c.after = chain(c.sum, epaxos.StateWrite(w)), append(c.after[:0], key...)
-		c.see(w)
+		c.sum, c.lastKey = extendChecksum(c.sum, epaxos.StateWrite(w)), append(c.lastKey[:0], key...)
+		c.captureMembers(w)
 		size += len(key) + len(value)
 		return nil
 	})
 	switch {
-	case errors.Is(err, errEnough):
-		return errEnough
+	case errors.Is(err, errStopIteration):
+		return errStopIteration
 	case err != nil:
 		return fmt.Errorf("read the staged state: %w", err)
-	case chainEnd(c.sum) != note.Sum:
-		return fmt.Errorf("%w: the staged state differs from the one that replica %d has sent", errUnfit, note.Origin.Replica)
+	case finalChecksum(c.sum) != note.Sum:
+		return fmt.Errorf("%w: the staged state differs from the one that replica %d has sent", errNotInstallable, note.Origin.Replica)
 	default:
 		return nil
 	}
 }
 
-// fits returns an error if this replica does not need the received state, or if the replica isn't the member that the
+// checkInstallable returns an error if this replica does not need the received state, or if the replica isn't the member that the
 // state describes.
-func (r *receiver) fits(members *wire.Members) error {
+func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	self, votes, found := members.Find(r.self)
 	learns := r.epoch.role == Learner && r.admitted() && !votes
 	switch {
 	case members.Epoch != r.note.Epoch:
-		return fmt.Errorf("%w: it should belong to epoch %d, but belongs to epoch %d", errUnfit, r.note.Epoch, members.Epoch)
+		return fmt.Errorf("%w: it should belong to epoch %d, but belongs to epoch %d", errNotInstallable, r.note.Epoch, members.Epoch)
 	case members.Epoch < r.epoch.stateEpoch(), members.Epoch == r.epoch.stateEpoch() && !learns:
-		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d", errUnfit, members.Epoch, r.epoch.stateEpoch())
-	case !r.admitted() && r.provisional:
-		return fmt.Errorf("%w: this replica is still on probation and has already installed one", errUnfit)
+		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d", errNotInstallable, members.Epoch, r.epoch.stateEpoch())
+	case !r.admitted() && r.installedOnProbation:
+		return fmt.Errorf("%w: this replica is still on probation and has already installed one", errNotInstallable)
 	case !found && r.epoch.role == Joining:
-		return fmt.Errorf("%w: replica %d is not a member of epoch %d", errUnfit, r.self, members.Epoch)
+		return fmt.Errorf("%w: replica %d is not a member of epoch %d", errNotInstallable, r.self, members.Epoch)
 	case found && self.Incarnation != r.incarnation:
-		return fmt.Errorf("%w: epoch %d contains incarnation %x of replica %d, but this directory has %x", errUnfit,
+		return fmt.Errorf("%w: epoch %d contains incarnation %x of replica %d, but this directory has %x", errNotInstallable,
 			members.Epoch, self.Incarnation, r.self, r.incarnation)
 	case votes && !r.note.Boundary:
 		return fmt.Errorf("%w: this replica votes in epoch %d, so it needs the state at the beginning of the epoch",
-			errUnfit, members.Epoch)
+			errNotInstallable, members.Epoch)
 	default:
 		return nil
 	}
@@ -150,15 +150,15 @@ func (n *Node) saveReceived(votes bool) error {
 	origin.Probation = !n.admitted
 	group := wire.Group{Origin: &origin}
 	for _, p := range n.peers.all {
-		if p.heard.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
-			group.Heard = append(group.Heard, wire.Heard{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.heard})
+		if p.position.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
+			group.Heard = append(group.Heard, wire.Heard{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.position})
 		}
 	}
-	batch := storage.Batch{Group: wire.AppendGroup(nil, &group), Writes: r.writes, Adopt: r.since == 0}
+	batch := storage.Batch{Group: wire.AppendGroup(nil, &group), Writes: r.writes, Adopt: r.baseGroup == 0}
 	switch {
 	case votes:
 		batch.Hold = storage.HoldThis
-	case n.held:
+	case n.holdsInitialState:
 		batch.Hold = storage.HoldNone // this replica no longer votes
 	}
 	if batch.Adopt {
@@ -168,66 +168,66 @@ func (n *Node) saveReceived(votes bool) error {
 	if err := n.config.Store.Save(batch); err != nil {
 		return fmt.Errorf("install the state of replica %d: %w", origin.Replica, err)
 	}
-	n.held = votes
+	n.holdsInitialState = votes
 	for _, p := range n.peers.all {
-		p.unsaved = false
+		p.positionUnsaved = false
 	}
-	n.compactor.add(n.config.Store.LastGroup(), len(batch.Group), 0)
-	r.provisional = origin.Probation
+	n.compactor.addGroup(n.config.Store.LastGroup(), len(batch.Group), 0)
+	r.installedOnProbation = origin.Probation
 	origin.Probation = false
-	r.position = &origin
+	r.origin = &origin
 	return nil
 }
 
 // finishTransfer resets the receiver after a successful transfer.
-func (r *receiver) finishTransfer(now time.Duration) {
-	r.asOf, r.ended = r.started, now
-	r.next = now + min(max(roundInterval, roundRest*(now-r.started)), roundIntervalMax)
-	if r.since == 0 || r.note.Boundary || r.peers.ahead() > r.note.Epoch { // there are more changes already
-		r.next = now
+func (r *stateReceiver) finishTransfer(now time.Duration) {
+	r.asOf, r.endedAt = r.startedAt, now
+	r.nextTransferAt = now + min(max(roundInterval, roundPauseFactor*(now-r.startedAt)), roundIntervalMax)
+	if r.baseGroup == 0 || r.note.Boundary || r.peers.newestEpoch() > r.note.Epoch { // there are more changes already
+		r.nextTransferAt = now
 	}
-	r.source, r.since, r.note, r.begun, r.waiting = 0, 0, wire.Note{}, false, false
-	r.writes, r.pending, r.staged, r.full, r.avoid, r.failed, r.checked = nil, 0, false, false, 0, "", checked{}
+	r.source, r.baseGroup, r.note, r.stateChosen, r.waiting = 0, 0, wire.Note{}, false, false
+	r.writes, r.writeBytes, r.staged, r.needsFullState, r.failedSource, r.lastError, r.verified = nil, 0, false, false, 0, "", verifyProgress{}
 	r.rounds++
 }
 
-// enterEpoch begins the epoch of an installed state. The proposals of the earlier epoch might have been executed in
+// beginInstalledEpoch begins the epoch of an installed state. The proposals of the earlier epoch might have been executed in
 // it. Only a replica that executed its end can determine this (rule M6).
-func (n *Node) enterEpoch(members wire.Members, votes bool, answers []Answer) ([]Answer, error) {
+func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []Answer) ([]Answer, error) {
 	if n.core != nil {
-		for _, u := range n.epaxos.End(n.now, n.ended) {
+		for _, u := range n.epaxos.End(n.now, n.lastExecuted) {
 			for _, proposal := range u.Proposals {
 				n.deferred.remove(proposal)
-				if proposal&ownProposal == 0 {
+				if proposal&internalProposal == 0 {
 					answers = append(answers, Answer{Proposal: proposal, Unknown: true})
 				}
 			}
 		}
 	}
 	n.openState()
-	n.pending, n.former = epaxos.Ready{}, former{}
-	n.unsaved = unsaved{}
-	n.hasState, n.held, n.receiver.moved = true, votes, n.now
-	if err := n.begin(members); err != nil {
-		n.fault = fmt.Errorf("begin epoch %d: %w", members.Epoch, err)
-		return answers, n.fault
+	n.pending, n.previous = epaxos.Ready{}, previousEpoch{}
+	n.unsaved = unsavedChanges{}
+	n.hasState, n.holdsInitialState, n.receiver.progressAt = true, votes, n.now
+	if err := n.beginEpoch(members); err != nil {
+		n.fatalErr = fmt.Errorf("begin epoch %d: %w", members.Epoch, err)
+		return answers, n.fatalErr
 	}
 	answers = n.deferred.beginEpoch(n.core != nil, answers)
 	if n.role != Learner {
-		n.receiver.position = nil
+		n.receiver.origin = nil
 	}
 	if err := n.sessions.Load(n.config.Store); err != nil {
-		n.fault = fmt.Errorf("read the sessions: %w", err)
-		return answers, n.fault
+		n.fatalErr = fmt.Errorf("read the sessions: %w", err)
+		return answers, n.fatalErr
 	}
-	answers = append(answers, n.moveReads()...)
+	answers = append(answers, n.carryOverReads()...)
 	answers = n.restartWatches(answers)
-	n.checkProbation()
+	n.maybeEndProbation()
 	if n.admitted {
 		for _, p := range n.peers.all {
 			n.sendEnded(p, false)
 		}
-		n.deliverEarly()
+		n.deliverBuffered()
 	}
 	return answers, nil
 }

@@ -18,64 +18,64 @@ type receiverConfig struct {
 	chunkBytes  int
 	store       storage.Store
 	epoch       *epoch
-	peers       *peers
+	peers       *peerSet
 	admitted    func() bool // reports whether probation is over
 	send        func(epaxos.ReplicaID, epaxos.Message)
 }
 
-// receiver fetches and verifies the state of a peer. A full state is staged in the store until it is complete. After
+// stateReceiver fetches and verifies the state of a peer. A full state is staged in the store until it is complete. After
 // that, a learner regularly requests the changes since, which are kept in memory until the round is complete.
-type receiver struct {
+type stateReceiver struct {
 	receiverConfig
 
-	source   epaxos.ReplicaID // 0 if there is no transfer
-	since    uint64           // we have the state up to this group of the source; 0 requests the full state
-	note     wire.Note        // origin and progress
-	begun    bool             // the source has chosen a state
-	waiting  bool             // for a response
-	asked    time.Duration
-	answered time.Duration      // when the source last responded
-	patience time.Duration      // how long we wait for a response
-	chunk    *epaxos.StateChunk // received, and not saved yet
-	writes   []storage.Write    // of a learner's round
-	pending  int                // size of writes
-	staged   bool               // the store contains a part of the state
-	discard  bool               // delete the staged state
-	checked  checked            // how much of the complete state we have verified
+	source         epaxos.ReplicaID // 0 if there is no transfer
+	baseGroup      uint64           // we have the state up to this group of the source; 0 requests the full state
+	note           wire.Note        // origin and progress
+	stateChosen    bool             // the source has chosen a state
+	waiting        bool             // for a response
+	requestedAt    time.Duration
+	answeredAt     time.Duration      // when the source last responded
+	timeout        time.Duration      // how long we wait for a response
+	chunk          *epaxos.StateChunk // received, and not saved yet
+	writes         []storage.Write    // of a learner's round
+	writeBytes     int                // size of writes
+	staged         bool               // the store contains a part of the state
+	mustDropStaged bool               // delete the staged state
+	verified       verifyProgress     // how much of the complete state we have verified
 
-	next  time.Duration    // earliest start of the next transfer
-	avoid epaxos.ReplicaID // the source that failed last
-	full  bool             // a learner needs the full state
+	nextTransferAt time.Duration    // earliest start of the next transfer
+	failedSource   epaxos.ReplicaID // the source that failed last
+	needsFullState bool             // a learner needs the full state
 
-	position    *wire.Origin  // of a learner: the origin of its state
-	asOf        time.Duration // when it requested that state
-	provisional bool          // the newest group was installed on probation
+	origin               *wire.Origin  // of a learner: the origin of its state
+	asOf                 time.Duration // when it requested that state
+	installedOnProbation bool          // the newest group was installed on probation
 
-	executed epaxos.Slot   // sum over all columns, in an epoch that has ended elsewhere
-	moved    time.Duration // when executed last increased
+	executedSlots epaxos.Slot   // sum over all columns, in an epoch that has ended elsewhere
+	progressAt    time.Duration // when executed last increased
 
-	started, ended time.Duration
-	bytes, keys    uint64
-	rounds         uint64
-	failed         string
+	startedAt, endedAt time.Duration
+	bytes, keys        uint64
+	rounds             uint64
+	lastError          string
 }
 
 const (
 	requestTimeout      = time.Second // minimum; we wait twice as long as for the last response
 	requestTimeoutMax   = 16 * time.Second
-	sourcePatience      = 3 * time.Second  // before we replace a source that does not respond
-	sourcePatienceBegun = 15 * time.Second // the same, if we already have a part of its state
-	transferRetry       = time.Second
+	sourceTimeout       = 3 * time.Second  // before we replace a source that does not respond
+	activeSourceTimeout = 15 * time.Second // the same, if we already have a part of its state
+	transferRetryDelay  = time.Second
 	roundInterval       = 250 * time.Millisecond
 	roundIntervalMax    = 10 * time.Second
-	roundRest           = 10       // a learner pauses for this many times the duration of its last round
+	roundPauseFactor    = 10       // a learner pauses for this many times the duration of its last round
 	roundBytesMax       = 64 << 20 // larger rounds are replaced by a full transfer
-	decisionsHeard      = time.Second
-	decisionsPatience   = 3 * time.Second
+	catchUpTimeout      = time.Second
+	catchUpTimeoutMax   = 3 * time.Second
 )
 
 // restoreTransfer continues a transfer that a restart interrupted.
-func (r *receiver) restoreTransfer() error {
+func (r *stateReceiver) restoreTransfer() error {
 	body, err := r.store.Staged()
 	if err != nil || body == nil {
 		return err
@@ -84,36 +84,36 @@ func (r *receiver) restoreTransfer() error {
 	if err != nil { // the checksum is correct, so it was written like this
 		return fmt.Errorf("note of the staged state: %w: %w", storage.ErrFormat, err)
 	}
-	r.staged, r.begun, r.source, r.note = true, true, note.Origin.Replica, note
+	r.staged, r.stateChosen, r.source, r.note = true, true, note.Origin.Replica, note
 	return nil
 }
 
-// tickReceiver starts a transfer if necessary, and repeats requests that were lost.
-func (r *receiver) tickReceiver(now time.Duration) {
-	if r.source != 0 && r.started == 0 { // started before a restart
-		r.started, r.answered = now, now
+// tick starts a transfer if necessary, and repeats requests that were lost.
+func (r *stateReceiver) tick(now time.Duration) {
+	if r.source != 0 && r.startedAt == 0 { // started before a restart
+		r.startedAt, r.answeredAt = now, now
 	}
-	r.watchProgress(now)
+	r.trackProgress(now)
 	switch {
 	case r.source == 0:
-		if now >= r.next && r.wantsState(now) {
+		if now >= r.nextTransferAt && r.needsState(now) {
 			r.beginTransfer(now)
 		}
-	case r.useless(r.note.Epoch):
-		r.startOver(now, "")
-	case !r.note.Whole && r.chunk == nil && (!r.waiting || now-r.asked >= r.patience):
+	case r.isObsolete(r.note.Epoch):
+		r.abortTransfer(now, "")
+	case !r.note.Whole && r.chunk == nil && (!r.waiting || now-r.requestedAt >= r.timeout):
 		r.retryChunk(now)
-	case r.note.Whole && now-r.asked >= recipientPatience/4:
+	case r.note.Whole && now-r.requestedAt >= recipientTimeout/4:
 		r.requestChunk(now) // keeps the state pinned at the source; we do not need the response
 		r.waiting = false
 	}
 }
 
-// watchProgress records when this replica last executed a command of an epoch that has already ended elsewhere.
-func (r *receiver) watchProgress(now time.Duration) {
+// trackProgress records when this replica last executed a command of an epoch that has already ended elsewhere.
+func (r *stateReceiver) trackProgress(now time.Duration) {
 	switch {
-	case r.peers.ahead() <= r.epoch.members.Epoch || r.epoch.role != Voter && r.epoch.role != Learner:
-		r.executed, r.moved = 0, now
+	case r.peers.newestEpoch() <= r.epoch.members.Epoch || r.epoch.role != Voter && r.epoch.role != Learner:
+		r.executedSlots, r.progressAt = 0, now
 		return
 	case r.epoch.role == Learner:
 		return // install updates moved
@@ -122,34 +122,34 @@ func (r *receiver) watchProgress(now time.Duration) {
 	for _, slot := range r.epoch.graph.Executed() {
 		sum += slot
 	}
-	if sum != r.executed {
-		r.executed, r.moved = sum, now
+	if sum != r.executedSlots {
+		r.executedSlots, r.progressAt = sum, now
 	}
 }
 
-// wantsState reports whether the state of another replica is required to make progress.
-func (r *receiver) wantsState(now time.Duration) bool {
-	behind := r.peers.ahead() > r.epoch.members.Epoch && (r.admitted() || !r.provisional)
+// needsState reports whether the state of another replica is required to make progress.
+func (r *stateReceiver) needsState(now time.Duration) bool {
+	behind := r.peers.newestEpoch() > r.epoch.members.Epoch && (r.admitted() || !r.installedOnProbation)
 	switch r.epoch.role {
 	case Joining:
 		return true
 	case Learner:
 		return r.admitted() || behind
 	case Voter:
-		patience := decisionsHeard
+		timeout := catchUpTimeout
 		for _, p := range r.peers.all {
-			if p.decided && p.epoch == r.epoch.members.Epoch+1 && !p.suspected {
-				patience = decisionsPatience
+			if p.hasDecisions && p.epoch == r.epoch.members.Epoch+1 && !p.suspected {
+				timeout = catchUpTimeoutMax
 			}
 		}
-		return behind && now-r.moved >= patience
+		return behind && now-r.progressAt >= timeout
 	default:
 		return false
 	}
 }
 
-// useless reports whether a state of an epoch is no longer needed by this replica.
-func (r *receiver) useless(e epaxos.Epoch) bool {
+// isObsolete reports whether a state of an epoch is no longer needed by this replica.
+func (r *stateReceiver) isObsolete(e epaxos.Epoch) bool {
 	switch r.epoch.role {
 	case Joining:
 		return false
@@ -157,7 +157,7 @@ func (r *receiver) useless(e epaxos.Epoch) bool {
 		return e > 0 && e < r.epoch.members.Epoch
 	case Voter:
 		if e == 0 { // the source has not chosen a state, and may have crashed
-			return r.peers.ahead() <= r.epoch.members.Epoch
+			return r.peers.newestEpoch() <= r.epoch.members.Epoch
 		}
 		return e <= r.epoch.members.Epoch
 	default:
@@ -166,68 +166,68 @@ func (r *receiver) useless(e epaxos.Epoch) bool {
 }
 
 // beginTransfer chooses a source and sends the first request.
-func (r *receiver) beginTransfer(now time.Duration) {
+func (r *stateReceiver) beginTransfer(now time.Duration) {
 	p := r.pickSource(now)
 	if p == nil {
 		return
 	}
-	*r = receiver{
+	*r = stateReceiver{
 		receiverConfig: r.receiverConfig,
 		source:         p.Replica, note: wire.Note{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
-		discard: r.discard, full: r.full, patience: max(r.patience, requestTimeout),
-		position: r.position, asOf: r.asOf, provisional: r.provisional,
-		executed: r.executed, moved: r.moved, started: now, answered: now, rounds: r.rounds, failed: r.failed,
+		mustDropStaged: r.mustDropStaged, needsFullState: r.needsFullState, timeout: max(r.timeout, requestTimeout),
+		origin: r.origin, asOf: r.asOf, installedOnProbation: r.installedOnProbation,
+		executedSlots: r.executedSlots, progressAt: r.progressAt, startedAt: now, answeredAt: now, rounds: r.rounds, lastError: r.lastError,
 	}
 	if r.follows(p) {
-		r.since = r.position.Group
+		r.baseGroup = r.origin.Group
 	}
 	r.requestChunk(now)
 }
 
 // follows reports whether this replica is a learner that just needs the changes of this peer.
-func (r *receiver) follows(p *peer) bool {
-	o := r.position
-	return r.epoch.role == Learner && !r.full && o != nil && o.Replica == p.Replica && o.Incarnation == p.Incarnation
+func (r *stateReceiver) follows(p *peer) bool {
+	o := r.origin
+	return r.epoch.role == Learner && !r.needsFullState && o != nil && o.Replica == p.Replica && o.Incarnation == p.Incarnation
 }
 
 // pickSource chooses the peer from which the state should be requested. A learner prefers the source of its current
 // state. Otherwise, we use the first peer that is not suspected, starting after our own ID or after the source that
 // failed last. This ensures that different replicas use different sources.
-func (r *receiver) pickSource(now time.Duration) *peer {
+func (r *stateReceiver) pickSource(now time.Duration) *peer {
 	var best *peer
-	worth, first, behind := 0, 0, r.self
-	if r.avoid > 0 {
-		behind = r.avoid
+	bestScore, first, behind := 0, 0, r.self
+	if r.failedSource > 0 {
+		behind = r.failedSource
 	}
 	for first < len(r.peers.all) && r.peers.all[first].Replica <= behind {
 		first++
 	}
 	for i := range r.peers.all {
 		p := r.peers.all[(first+i)%len(r.peers.all)]
-		if !r.mayHelp(p) {
+		if !r.isCandidate(p) {
 			continue
 		}
 		w := 1
 		if !p.suspected {
 			w += 4
 		}
-		late := r.epoch.role == Learner && r.peers.ahead() > r.epoch.members.Epoch && now-r.moved >= decisionsPatience
+		late := r.epoch.role == Learner && r.peers.newestEpoch() > r.epoch.members.Epoch && now-r.progressAt >= catchUpTimeoutMax
 		if !late && r.follows(p) || late && p.epoch > r.epoch.members.Epoch { // the followed source may never see the end
 			w += 2
 		}
-		if p.Replica == r.avoid {
+		if p.Replica == r.failedSource {
 			w = 1
 		}
-		if w > worth {
-			best, worth = p, w
+		if w > bestScore {
+			best, bestScore = p, w
 		}
 	}
 	return best
 }
 
-// mayHelp reports whether a peer might have a state that we need. A learner must never copy from another learner,
+// isCandidate reports whether a peer might have a state that we need. A learner must never copy from another learner,
 // since the two might then copy from each other.
-func (r *receiver) mayHelp(p *peer) bool {
+func (r *stateReceiver) isCandidate(p *peer) bool {
 	switch {
 	case p.Replica == r.self:
 		return false
@@ -241,109 +241,109 @@ func (r *receiver) mayHelp(p *peer) bool {
 }
 
 // requestChunk requests the next chunk.
-func (r *receiver) requestChunk(now time.Duration) {
-	r.waiting, r.asked = true, now
-	request := epaxos.StateRequest{Epoch: r.epoch.stateEpoch(), Since: r.since}
-	if r.begun {
+func (r *stateReceiver) requestChunk(now time.Duration) {
+	r.waiting, r.requestedAt = true, now
+	request := epaxos.StateRequest{Epoch: r.epoch.stateEpoch(), Since: r.baseGroup}
+	if r.stateChosen {
 		request.At, request.After, request.Sum = r.note.Origin.Group, r.note.After, r.note.Sum
 	}
 	r.send(r.source, request)
 }
 
 // retryChunk repeats a request. If the source has been silent for too long, it is replaced with another one.
-func (r *receiver) retryChunk(now time.Duration) {
+func (r *stateReceiver) retryChunk(now time.Duration) {
 	p := r.peers.find(r.source)
 	if p == nil || p.Incarnation != r.note.Origin.Incarnation {
-		r.startOver(now, fmt.Sprintf("replica %d is no longer a peer", r.source))
+		r.abortTransfer(now, fmt.Sprintf("replica %d is no longer a peer", r.source))
 		return
 	}
-	most := sourcePatience
-	if (r.begun || r.since > 0) && !p.suspected { // a new source means a new transfer
-		most = sourcePatienceBegun
+	limit := sourceTimeout
+	if (r.stateChosen || r.baseGroup > 0) && !p.suspected { // a new source means a new transfer
+		limit = activeSourceTimeout
 	}
-	if now-r.answered >= most {
+	if now-r.answeredAt >= limit {
 		p.epoch = min(p.epoch, r.epoch.members.Epoch) // ignore the epoch that it has claimed until it repeats the claim
-		avoid := r.avoid
-		r.avoid = r.source
+		avoid := r.failedSource
+		r.failedSource = r.source
 		other := r.pickSource(now)
-		r.avoid = avoid
+		r.failedSource = avoid
 		if other != nil && other.Replica != r.source {
-			r.full = true
-			r.startOver(now, fmt.Sprintf("replica %d does not respond", r.source))
+			r.needsFullState = true
+			r.abortTransfer(now, fmt.Sprintf("replica %d does not respond", r.source))
 			return
 		}
-		r.answered = now
+		r.answeredAt = now
 	}
-	r.patience = min(2*r.patience, requestTimeoutMax)
+	r.timeout = min(2*r.timeout, requestTimeoutMax)
 	r.requestChunk(now)
 }
 
-// startOver cancels the current transfer. The next one will prefer a different source.
-func (r *receiver) startOver(now time.Duration, reason string) {
+// abortTransfer cancels the current transfer. The next one will prefer a different source.
+func (r *stateReceiver) abortTransfer(now time.Duration, reason string) {
 	if reason != "" {
-		r.failed = reason
+		r.lastError = reason
 	}
-	r.avoid, r.next, r.ended = r.source, now+transferRetry, now
-	r.discard = r.discard || r.staged
-	r.source, r.since, r.note, r.begun, r.waiting = 0, 0, wire.Note{}, false, false
-	r.chunk, r.writes, r.pending, r.staged, r.checked = nil, nil, 0, false, checked{}
+	r.failedSource, r.nextTransferAt, r.endedAt = r.source, now+transferRetryDelay, now
+	r.mustDropStaged = r.mustDropStaged || r.staged
+	r.source, r.baseGroup, r.note, r.stateChosen, r.waiting = 0, 0, wire.Note{}, false, false
+	r.chunk, r.writes, r.writeBytes, r.staged, r.verified = nil, nil, 0, false, verifyProgress{}
 }
 
 // onStateChunk checks a received chunk. If it does not match the request, it is a duplicate or belongs to an earlier
 // transfer. If its checksum is wrong, it was corrupted. In both cases, it is ignored and will be requested again
 // later.
-func (r *receiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateChunk) {
-	if r.source != p.Replica || !r.waiting || m.Since != r.since || !bytes.Equal(m.After, r.note.After) ||
-		r.begun && m.At != r.note.Origin.Group {
+func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateChunk) {
+	if r.source != p.Replica || !r.waiting || m.Since != r.baseGroup || !bytes.Equal(m.After, r.note.After) ||
+		r.stateChosen && m.At != r.note.Origin.Group {
 		return
 	}
 	if m.Gone {
-		r.sourceGone(now, p)
+		r.onStateGone(now, p)
 		return
 	}
-	if m.At == 0 || m.Epoch == 0 || r.begun && (m.Epoch != r.note.Epoch || m.Boundary != r.note.Boundary) {
+	if m.At == 0 || m.Epoch == 0 || r.stateChosen && (m.Epoch != r.note.Epoch || m.Boundary != r.note.Boundary) {
 		return
 	}
 	sum := r.note.Sum
-	if !r.begun {
-		sum = chainStart(m.Since, m.At, m.Epoch, m.Boundary)
+	if !r.stateChosen {
+		sum = initialChecksum(m.Since, m.At, m.Epoch, m.Boundary)
 	}
 	after := r.note.After
 	for _, w := range m.Writes {
-		if after != nil && bytes.Compare(w.Key, after) <= 0 || w.Delete && r.since == 0 {
+		if after != nil && bytes.Compare(w.Key, after) <= 0 || w.Delete && r.baseGroup == 0 {
 			return
 		}
-		after, sum = w.Key, chain(sum, w)
+		after, sum = w.Key, extendChecksum(sum, w)
 	}
 	if m.Last {
-		sum = chainEnd(sum)
+		sum = finalChecksum(sum)
 	}
 	if sum != m.Sum || len(m.Writes) == 0 && !m.Last {
 		return
 	}
-	r.peers.reached(p, m.Epoch)
-	r.patience = min(max(requestTimeout, 2*(now-r.asked)), requestTimeoutMax)
-	r.waiting, r.answered, r.chunk = false, now, &m
+	r.peers.noteEpoch(p, m.Epoch)
+	r.timeout = min(max(requestTimeout, 2*(now-r.requestedAt)), requestTimeoutMax)
+	r.waiting, r.answeredAt, r.chunk = false, now, &m
 }
 
-// sourceGone is called if the source doesn't have the requested state. A learner then requests the full state from
+// onStateGone is called if the source doesn't have the requested state. A learner then requests the full state from
 // the same source, because its own state is no longer kept there.
-func (r *receiver) sourceGone(now time.Duration, p *peer) {
-	learns := r.since > 0 || r.epoch.role == Learner && r.begun
-	r.full = r.full || r.since > 0
-	r.startOver(now, fmt.Sprintf("replica %d no longer has the state", p.Replica))
+func (r *stateReceiver) onStateGone(now time.Duration, p *peer) {
+	learns := r.baseGroup > 0 || r.epoch.role == Learner && r.stateChosen
+	r.needsFullState = r.needsFullState || r.baseGroup > 0
+	r.abortTransfer(now, fmt.Sprintf("replica %d no longer has the state", p.Replica))
 	if learns {
-		r.avoid, r.next = 0, now
+		r.failedSource, r.nextTransferAt = 0, now
 	}
 }
 
-// receive saves the received chunk and requests the next one. It is a part of Save.
-func (r *receiver) receive(now time.Duration) error {
-	if r.discard {
+// saveChunk saves the received chunk and requests the next one. It is a part of Save.
+func (r *stateReceiver) saveChunk(now time.Duration) error {
+	if r.mustDropStaged {
 		if err := r.store.DropStaged(); err != nil {
 			return fmt.Errorf("drop a staged state: %w", err)
 		}
-		r.discard = false
+		r.mustDropStaged = false
 	}
 	if r.chunk == nil {
 		return nil
@@ -359,25 +359,25 @@ func (r *receiver) receive(now time.Duration) error {
 		note.After = w.Key
 	}
 	switch {
-	case r.since == 0:
+	case r.baseGroup == 0:
 		err := r.store.Stage(writes, wire.AppendNote(nil, &note))
 		if errors.Is(err, storage.ErrBatchTooLarge) {
-			r.startOver(now, fmt.Sprintf("replica %d: %v", r.source, err))
+			r.abortTransfer(now, fmt.Sprintf("replica %d: %v", r.source, err))
 			return nil
 		}
 		if err != nil {
 			return fmt.Errorf("stage a part of the state: %w", err)
 		}
 		r.staged = true
-	case r.pending+size > roundBytesMax:
-		r.full = true
-		r.startOver(now, "there are too many changes for one round")
-		r.avoid, r.next = 0, now
+	case r.writeBytes+size > roundBytesMax:
+		r.needsFullState = true
+		r.abortTransfer(now, "there are too many changes for one round")
+		r.failedSource, r.nextTransferAt = 0, now
 		return nil
 	default:
-		r.writes, r.pending = append(r.writes, writes...), r.pending+size
+		r.writes, r.writeBytes = append(r.writes, writes...), r.writeBytes+size
 	}
-	r.note, r.begun, r.chunk = note, true, nil
+	r.note, r.stateChosen, r.chunk = note, true, nil
 	r.bytes, r.keys = r.bytes+uint64(size), r.keys+uint64(len(writes))
 	if !note.Whole {
 		r.requestChunk(now)

@@ -12,29 +12,29 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-type sender struct {
+type stateSender struct {
 	config     TransferConfig
 	store      storage.Versions
 	epoch      *epoch       // of this replica
 	recipients []*recipient // ordered by replica
 	next       int          // index of the next recipient
 	credit     int          // bytes that we can send now; a single chunk may exceed it
-	counted    time.Duration
-	served     uint64
+	refilledAt time.Duration
+	sentBytes  uint64
 }
 
 // recipient is a peer that receives our state.
 type recipient struct {
-	replica  epaxos.ReplicaID
-	request  *epaxos.StateRequest // not answered yet
-	heard    time.Duration
-	base     view // the state that it has
-	target   view // the state that it is receiving
-	boundary view // the state at the beginning of a later epoch
+	replica     epaxos.ReplicaID
+	request     *epaxos.StateRequest // not answered yet
+	requestedAt time.Duration
+	base        stateView // the state that it has
+	target      stateView // the state that it is receiving
+	boundary    stateView // the state at the beginning of a later epoch
 }
 
-// view identifies a state by the log group that completed it.
-type view struct {
+// stateView identifies a state by the log group that completed it.
+type stateView struct {
 	group    uint64
 	epoch    epaxos.Epoch
 	boundary bool // the state at the beginning of the epoch
@@ -43,35 +43,35 @@ type view struct {
 }
 
 const (
-	recipientPatience = 30 * time.Second // how long we keep the views of a silent recipient
-	chunkWriteBytes   = 32               // overhead of a key in a chunk
-	transferBurst     = 8                // we can send 1/8 of a second's bytes at once
-	transferBytesMax  = 1 << 30          // limits the rate, so that the computation does not overflow
+	recipientTimeout = 30 * time.Second // how long we keep the views of a silent recipient
+	chunkWriteBytes  = 32               // overhead of a key in a chunk
+	transferBurst    = 8                // we can send 1/8 of a second's bytes at once
+	transferBytesMax = 1 << 30          // limits the rate, so that the computation does not overflow
 )
 
-func newSender(store storage.Versions, e *epoch, t TransferConfig) sender {
+func newStateSender(store storage.Versions, e *epoch, t TransferConfig) stateSender {
 	t.ChunkBytes = cmp.Or(t.ChunkBytes, transferChunkBytes)
 	t.BytesPerSecond = cmp.Or(t.BytesPerSecond, transferBytesPerSecond)
-	return sender{config: t, store: store, epoch: e, credit: t.ChunkBytes}
+	return stateSender{config: t, store: store, epoch: e, credit: t.ChunkBytes}
 }
 
-func (s *sender) waits() bool {
+func (s *stateSender) hasRequests() bool {
 	return slices.ContainsFunc(s.recipients, func(a *recipient) bool { return a.request != nil })
 }
 
-// request keeps the newest request of a replica until serve responds to it.
-func (s *sender) request(now time.Duration, from epaxos.ReplicaID, m epaxos.StateRequest) {
+// enqueue keeps the newest request of a replica until serve responds to it.
+func (s *stateSender) enqueue(now time.Duration, from epaxos.ReplicaID, m epaxos.StateRequest) {
 	at, found := slices.BinarySearchFunc(s.recipients, from, func(a *recipient, id epaxos.ReplicaID) int {
 		return int(int64(a.replica) - int64(id))
 	})
 	if !found {
 		s.recipients = slices.Insert(s.recipients, at, &recipient{replica: from})
 	}
-	s.recipients[at].request, s.recipients[at].heard = &m, now
+	s.recipients[at].request, s.recipients[at].requestedAt = &m, now
 }
 
 // serve sends at most one chunk to each recipient, without exceeding the configured rate.
-func (s *sender) serve(now time.Duration, send func(epaxos.ReplicaID, epaxos.Message)) error {
+func (s *stateSender) serve(now time.Duration, send func(epaxos.ReplicaID, epaxos.Message)) error {
 	s.refill(now)
 	for range s.recipients {
 		if s.credit <= 0 {
@@ -93,57 +93,57 @@ func (s *sender) serve(now time.Duration, send func(epaxos.ReplicaID, epaxos.Mes
 	return nil
 }
 
-func (s *sender) refill(now time.Duration) {
+func (s *stateSender) refill(now time.Duration) {
 	rate := min(s.config.BytesPerSecond, transferBytesMax)
-	elapsed := min(now-s.counted, time.Second)
+	elapsed := min(now-s.refilledAt, time.Second)
 	s.credit = min(s.credit+int(elapsed)*rate/int(time.Second), max(rate/transferBurst, s.config.ChunkBytes))
-	s.counted = now
+	s.refilledAt = now
 }
 
 // nextChunk reads the next chunk for a recipient.
-func (s *sender) nextChunk(a *recipient, r *epaxos.StateRequest) (epaxos.StateChunk, error) {
+func (s *stateSender) nextChunk(a *recipient, r *epaxos.StateRequest) (epaxos.StateChunk, error) {
 	c := epaxos.StateChunk{Since: r.Since, At: r.At, Epoch: s.epoch.members.Epoch, After: r.After}
-	if r.At == 0 && !s.choose(a, r) || r.At != 0 && !s.resume(a, r.At) {
+	if r.At == 0 && !s.chooseState(a, r) || r.At != 0 && !s.resume(a, r.At) {
 		c.Gone = true
 		return c, nil
 	}
 	v := &a.target
 	c.At, c.Epoch, c.Boundary, c.Executed, c.Sum = v.group, v.epoch, v.boundary, v.executed, r.Sum
 	if r.After == nil {
-		c.Sum = chainStart(r.Since, v.group, v.epoch, v.boundary)
+		c.Sum = initialChecksum(r.Since, v.group, v.epoch, v.boundary)
 	}
 	size := 0
 	err := s.store.Changes(r.Since, v.group, r.After, func(w storage.Write) error {
 		more := len(w.Key) + len(w.Value) + chunkWriteBytes
 		if len(c.Writes) > 0 && size+more > s.config.ChunkBytes {
-			return errEnough
+			return errStopIteration
 		}
 		size += more
 		write := epaxos.StateWrite{Key: bytes.Clone(w.Key), Value: bytes.Clone(w.Value), Delete: w.Delete}
-		c.Writes, c.Sum = append(c.Writes, write), chain(c.Sum, write)
-		s.served += uint64(len(w.Key) + len(w.Value))
+		c.Writes, c.Sum = append(c.Writes, write), extendChecksum(c.Sum, write)
+		s.sentBytes += uint64(len(w.Key) + len(w.Value))
 		return nil
 	})
 	switch {
-	case errors.Is(err, errEnough):
+	case errors.Is(err, errStopIteration):
 	case errors.Is(err, storage.ErrGone):
 		c = epaxos.StateChunk{Since: r.Since, At: r.At, Epoch: s.epoch.members.Epoch, After: r.After, Gone: true}
 	case err != nil:
 		return c, fmt.Errorf("read the state of group %d for replica %d: %w", v.group, a.replica, err)
 	default:
-		c.Last, c.Sum = true, chainEnd(c.Sum)
+		c.Last, c.Sum = true, finalChecksum(c.Sum)
 	}
 	s.credit -= size
 	return c, nil
 }
 
-// choose determines which state should be sent to a recipient. A voter always gets the state at the beginning of the
+// chooseState determines which state should be sent to a recipient. A voter always gets the state at the beginning of the
 // epoch (rule M9). A learner gets the newest state, but must not skip the beginning of an epoch (rule M11).
-func (s *sender) choose(a *recipient, r *epaxos.StateRequest) bool {
+func (s *stateSender) chooseState(a *recipient, r *epaxos.StateRequest) bool {
 	switch {
 	case r.Since > 0 && r.Since == a.target.group:
 		s.release(&a.base)
-		a.base, a.target = a.target, view{}
+		a.base, a.target = a.target, stateView{}
 	case r.Since == 0 || r.Since != a.base.group:
 		s.release(&a.base)
 	}
@@ -154,15 +154,15 @@ func (s *sender) choose(a *recipient, r *epaxos.StateRequest) bool {
 	case r.Epoch > s.epoch.members.Epoch, votes && r.Epoch == s.epoch.members.Epoch:
 		return false // it is ahead of us, or has already begun
 	case held > r.Since && (votes || r.Since > 0):
-		a.target = view{group: held, epoch: s.epoch.members.Epoch, boundary: true}
+		a.target = stateView{group: held, epoch: s.epoch.members.Epoch, boundary: true}
 		if a.boundary.group == held {
-			a.target, a.boundary = a.boundary, view{}
+			a.target, a.boundary = a.boundary, stateView{}
 		}
 		a.target.executed = make(epaxos.Dependencies, s.epoch.membership.N())
 	case votes:
 		return false
 	default:
-		a.target = view{
+		a.target = stateView{
 			group: s.store.Pin(), epoch: s.epoch.members.Epoch, pinned: true,
 		}
 		if s.epoch.core != nil {
@@ -176,7 +176,7 @@ func (s *sender) choose(a *recipient, r *epaxos.StateRequest) bool {
 }
 
 // resume continues to send a state that was chosen before, possibly before this replica was restarted.
-func (s *sender) resume(a *recipient, at uint64) bool {
+func (s *stateSender) resume(a *recipient, at uint64) bool {
 	if a.target.group == at {
 		return true
 	}
@@ -184,33 +184,33 @@ func (s *sender) resume(a *recipient, at uint64) bool {
 		return false
 	}
 	s.release(&a.target)
-	a.target = view{
+	a.target = stateView{
 		group: at, epoch: s.epoch.members.Epoch, boundary: true, executed: make(epaxos.Dependencies, s.epoch.membership.N()),
 	}
 	return true
 }
 
-func (s *sender) release(v *view) {
+func (s *stateSender) release(v *stateView) {
 	if v.pinned {
 		s.store.Unpin(v.group)
 	}
-	*v = view{}
+	*v = stateView{}
 }
 
 // pinBoundary keeps the state at the beginning of an epoch for all recipients. They would be unable to continue
 // without it, and the store might no longer hold it when they request it.
-func (s *sender) pinBoundary(e epaxos.Epoch) {
+func (s *stateSender) pinBoundary(e epaxos.Epoch) {
 	for _, a := range s.recipients {
 		s.release(&a.boundary)
-		a.boundary = view{group: s.store.Pin(), epoch: e, boundary: true, pinned: true}
+		a.boundary = stateView{group: s.store.Pin(), epoch: e, boundary: true, pinned: true}
 	}
 }
 
 // releaseRecipients releases the views of recipients that have been silent for too long. If all is set, all views are
 // released.
-func (s *sender) releaseRecipients(now time.Duration, all bool) {
+func (s *stateSender) releaseRecipients(now time.Duration, all bool) {
 	s.recipients = slices.DeleteFunc(s.recipients, func(a *recipient) bool {
-		if !all && now-a.heard < recipientPatience {
+		if !all && now-a.requestedAt < recipientTimeout {
 			return false
 		}
 		s.release(&a.base)

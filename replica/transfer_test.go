@@ -26,18 +26,18 @@ func (c *testCluster) addReplica() wire.Member {
 	return wire.Member{Replica: config.ID, Incarnation: 1}
 }
 
-// grow adds a voter and sets the largest possible quorums.
-func grow(m *wire.Members, one wire.Member) {
-	m.Learners = slices.DeleteFunc(slices.Clone(m.Learners), func(l wire.Member) bool { return l.Replica == one.Replica })
-	m.Voters = append(slices.Clone(m.Voters), one)
+// addVoter adds a voter and sets the largest possible quorums.
+func addVoter(m *wire.Members, member wire.Member) {
+	m.Learners = slices.DeleteFunc(slices.Clone(m.Learners), func(l wire.Member) bool { return l.Replica == member.Replica })
+	m.Voters = append(slices.Clone(m.Voters), member)
 	m.F = (len(m.Voters) - 1) / 2
 	m.E = epaxos.LargestE(len(m.Voters), m.F)
-	m.NextReplica = max(m.NextReplica, one.Replica+1)
+	m.NextReplica = max(m.NextReplica, member.Replica+1)
 }
 
-func learn(m *wire.Members, one wire.Member) {
-	m.Learners = append(slices.Clone(m.Learners), one)
-	m.NextReplica = max(m.NextReplica, one.Replica+1)
+func addLearner(m *wire.Members, member wire.Member) {
+	m.Learners = append(slices.Clone(m.Learners), member)
+	m.NextReplica = max(m.NextReplica, member.Replica+1)
 }
 
 func (c *testCluster) role(i int) replica.Role {
@@ -45,23 +45,23 @@ func (c *testCluster) role(i int) replica.Role {
 	return role
 }
 
-// same checks that all states are equal, byte for byte.
-func (c *testCluster) same(stores ...int) {
+// checkSameState checks that all states are equal, byte for byte.
+func (c *testCluster) checkSameState(stores ...int) {
 	c.t.Helper()
 	for _, i := range stores {
 		if err := c.nodes[i].Flush(); err != nil {
 			c.t.Fatal(err)
 		}
 	}
-	want := dump(c.t, c.stores[stores[0]])
+	want := dumpStore(c.t, c.stores[stores[0]])
 	for _, i := range stores[1:] {
-		if got := dump(c.t, c.stores[i]); !slices.Equal(got, want) {
+		if got := dumpStore(c.t, c.stores[i]); !slices.Equal(got, want) {
 			c.t.Fatalf("violation of order: the states of replicas %d and %d differ:\n%q\n%q", stores[0]+1, i+1, want, got)
 		}
 	}
 }
 
-func dump(t *testing.T, s *memstore.Store) (all []string) {
+func dumpStore(t *testing.T, s *memstore.Store) (all []string) {
 	t.Helper()
 	err := s.Scan(nil, nil, func(key, value []byte) error {
 		all = append(all, fmt.Sprintf("%q=%x", key, value))
@@ -73,35 +73,35 @@ func dump(t *testing.T, s *memstore.Store) (all []string) {
 	return all
 }
 
-// fill writes some keys at each voter.
-func (c *testCluster) fill(count int, value string) {
+// putKeys writes some keys at each voter.
+func (c *testCluster) putKeys(count int, value string) {
 	for k := range count {
 		c.put(k%3, fmt.Sprintf("key%03d", k), value)
 	}
-	c.settle(time.Second)
+	c.runFor(time.Second)
 }
 
 // If a replica is added as a voter, it should receive the state at the beginning of the epoch, and then be able to
 // vote.
 func TestJoinAsVoter(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(30, "before")
-	one := c.addReplica()
-	change := c.reconfigure(0, func(m *wire.Members) { grow(m, one) })
-	c.settle(time.Second)
-	c.want(change)
-	c.fill(30, "after")
-	c.meet()
-	c.settle(5 * time.Second)
-	c.meet()
-	c.settle(5 * time.Second)
+	c.putKeys(30, "before")
+	member := c.addReplica()
+	change := c.reconfigure(0, func(m *wire.Members) { addVoter(m, member) })
+	c.runFor(time.Second)
+	c.mustAnswer(change)
+	c.putKeys(30, "after")
+	c.exchangeHellos()
+	c.runFor(5 * time.Second)
+	c.exchangeHellos()
+	c.runFor(5 * time.Second)
 	if c.role(3) != replica.Voter || !c.nodes[3].Admitted() {
 		t.Fatalf("it is a %v, admitted: %v; %+v", c.role(3), c.nodes[3].Admitted(), c.nodes[3].Status().Transfer)
 	}
 	id := c.put(3, "own", "value")
-	c.settle(3 * time.Second)
-	c.want(id)
-	c.same(0, 1, 2, 3)
+	c.runFor(3 * time.Second)
+	c.mustAnswer(id)
+	c.checkSameState(0, 1, 2, 3)
 	for i, store := range c.stores {
 		if held := store.Held(); held > 0 {
 			t.Errorf("replica %d holds group %d though all have begun", i+1, held)
@@ -110,37 +110,37 @@ func TestJoinAsVoter(t *testing.T) {
 }
 
 // A learner should follow its source, stop at the beginning of the epoch that promotes it, and vote in it.
-func TestLearnAndBePromoted(t *testing.T) {
+func TestLearnerFollowsAndIsPromoted(t *testing.T) {
 	c := newTestCluster(t, 3)
-	c.fill(30, "before")
-	one := c.addReplica()
-	c.want1(c.reconfigure(0, func(m *wire.Members) { learn(m, one) }))
-	c.meet()
-	c.settle(3 * time.Second)
-	c.meet()
+	c.putKeys(30, "before")
+	member := c.addReplica()
+	c.awaitReconfigure(c.reconfigure(0, func(m *wire.Members) { addLearner(m, member) }))
+	c.exchangeHellos()
+	c.runFor(3 * time.Second)
+	c.exchangeHellos()
 	if c.role(3) != replica.Learner || !c.nodes[3].Admitted() {
 		t.Fatalf("it is a %v, admitted: %v; %+v", c.role(3), c.nodes[3].Admitted(), c.nodes[3].Status().Transfer)
 	}
-	c.fill(60, "later")
-	c.settle(3 * time.Second)
-	c.same(0, 3)
-	c.want1(c.reconfigure(1, func(m *wire.Members) { grow(m, one) }))
-	c.fill(20, "promoted")
-	c.settle(5 * time.Second)
+	c.putKeys(60, "later")
+	c.runFor(3 * time.Second)
+	c.checkSameState(0, 3)
+	c.awaitReconfigure(c.reconfigure(1, func(m *wire.Members) { addVoter(m, member) }))
+	c.putKeys(20, "promoted")
+	c.runFor(5 * time.Second)
 	if c.role(3) != replica.Voter {
 		t.Fatalf("it is a %v; %+v", c.role(3), c.nodes[3].Status().Transfer)
 	}
 	id := c.put(3, "own", "value")
-	c.settle(time.Second)
-	c.want(id)
-	c.same(0, 1, 2, 3)
+	c.runFor(time.Second)
+	c.mustAnswer(id)
+	c.checkSameState(0, 1, 2, 3)
 }
 
-// want1 waits until a change has taken effect.
-func (c *testCluster) want1(id epaxos.ProposalID) {
+// awaitReconfigure waits until a change has taken effect.
+func (c *testCluster) awaitReconfigure(id epaxos.ProposalID) {
 	c.t.Helper()
-	c.settle(time.Second)
-	result, err := wire.DecodeControlResult(c.want(id).Result)
+	c.runFor(time.Second)
+	result, err := wire.DecodeControlResult(c.mustAnswer(id).Result)
 	if err != nil || result.Refused != "" {
 		c.t.Fatalf("%+v, %v", result, err)
 	}

@@ -15,7 +15,7 @@ import (
 func (n *Node) CheckAdmin(user string) error {
 	u, err := n.state.User(user)
 	if err != nil {
-		n.fault = err
+		n.fatalErr = err
 		return err
 	}
 	if !u.Admin {
@@ -30,7 +30,7 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 	u, err := n.state.SenderRights(request)
 	switch {
 	case err != nil || u.Admin:
-		n.fault = cmp.Or(n.fault, err)
+		n.fatalErr = cmp.Or(n.fatalErr, err)
 		return false
 	case f.Controls():
 		return u.None() || !createsSnapshot(request, f)
@@ -38,7 +38,7 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 		f = state.SessionFootprint(request, nil)
 	}
 	forbids, err := n.state.DeniesFootprint(u, f)
-	n.fault = cmp.Or(n.fault, err)
+	n.fatalErr = cmp.Or(n.fatalErr, err)
 	return forbids
 }
 
@@ -49,7 +49,7 @@ func (n *Node) MayRead(user string, a *epaxos.Access) bool {
 		end = a.Key + "\x00"
 	}
 	may, err := n.state.MayRead(user, a.Key, end)
-	n.fault = cmp.Or(n.fault, err)
+	n.fatalErr = cmp.Or(n.fatalErr, err)
 	return may
 }
 
@@ -58,7 +58,7 @@ func (n *Node) MayRead(user string, a *epaxos.Access) bool {
 func (n *Node) CheckSnapshot(user string, id epaxos.InstanceID) error {
 	u, err := n.state.User(user)
 	if err != nil {
-		n.fault = err
+		n.fatalErr = err
 		return err
 	}
 	_, owner, found := n.snapshots.Lookup(id)
@@ -68,9 +68,9 @@ func (n *Node) CheckSnapshot(user string, id epaxos.InstanceID) error {
 	return nil
 }
 
-// denies reports whether the user is not allowed to perform a read. If there is no footprint, the read is for a part
+// deniesRead reports whether the user is not allowed to perform a read. If there is no footprint, the read is for a part
 // of a backup, which requires an administrator.
-func (n *Node) denies(r *Read) (bool, error) {
+func (n *Node) deniesRead(r *Read) (bool, error) {
 	if len(r.Footprint) == 0 || r.Admin {
 		u, err := n.state.User(r.User)
 		return err == nil && !u.Admin, err
@@ -84,13 +84,13 @@ func (n *Node) changeUser(u *wire.User) []byte {
 	var result wire.UsersResult
 	var err error
 	if u != nil {
-		n.endWatches, n.newUsers = true, true
+		n.mustAbortWatches, n.usersChanged = true, true
 		result.Refused, err = n.setUser(u)
 	}
 	if err == nil {
 		result.Users, err = n.state.Users()
 	}
-	n.fault = cmp.Or(n.fault, err)
+	n.fatalErr = cmp.Or(n.fatalErr, err)
 	return wire.AppendUsersResult(nil, &result)
 }
 
@@ -114,9 +114,9 @@ func (n *Node) setUser(u *wire.User) (refused string, err error) {
 // TakeUsers returns all users, sorted by name, as far as this replica has executed. It returns nil if they cannot have
 // changed since the last call. An error is final.
 func (n *Node) TakeUsers() ([]wire.User, error) {
-	if !n.newUsers {
+	if !n.usersChanged {
 		return nil, nil
 	}
-	n.newUsers = false
+	n.usersChanged = false
 	return n.state.Users()
 }

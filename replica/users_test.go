@@ -17,20 +17,20 @@ func (c *testCluster) setUser(u wire.User) {
 	c.t.Helper()
 	control := wire.Control{Kind: wire.ControlUser, User: &u}
 	id := c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &control)}, control.Footprint())
-	c.settle(0)
-	if r, err := wire.DecodeUsersResult(c.want(id).Result); err != nil || r.Refused != "" {
+	c.runFor(0)
+	if r, err := wire.DecodeUsersResult(c.mustAnswer(id).Result); err != nil || r.Refused != "" {
 		c.t.Fatal(r.Refused, err)
 	}
 }
 
-// operateAs executes an operation on a session as a user.
-func (c *testCluster) operateAs(user string, session epaxos.SessionID, kind wire.SessionKind) state.Status {
+// sessionOpAs executes an operation on a session as a user.
+func (c *testCluster) sessionOpAs(user string, session epaxos.SessionID, kind wire.SessionKind) state.Status {
 	c.t.Helper()
 	op := wire.SessionOp{Kind: kind, TTL: 5000}
 	request := epaxos.Request{Session: session, Payload: wire.AppendSessionOp(nil, &op), User: user}
 	id := c.propose(1, request, nil)
-	c.settle(0)
-	return c.want(id).Status
+	c.runFor(0)
+	return c.mustAnswer(id).Status
 }
 
 // putAs puts a key as a user. Session and lease may be zero.
@@ -47,8 +47,8 @@ func (c *testCluster) putAs(user, key string, session epaxos.SessionID, lease ep
 		footprint = state.SessionFootprint(&request, footprint)
 	}
 	id := c.propose(1, request, footprint)
-	c.settle(0)
-	return c.want(id).Status
+	c.runFor(0)
+	return c.mustAnswer(id).Status
 }
 
 // TestLeaseOfAnotherUser checks that only its owner can use a lease, although the ID is visible to everyone who can
@@ -58,14 +58,14 @@ func TestLeaseOfAnotherUser(t *testing.T) {
 	c.setUser(wire.User{Name: "eve", Read: []string{""}, Write: []string{"eve/"}})
 	c.setUser(wire.User{Name: "owner", Write: []string{"locks/"}})
 	lease := sessionOf(1)
-	if v := c.operateAs("owner", lease, wire.SessionGrant); v != state.Executed {
+	if v := c.sessionOpAs("owner", lease, wire.SessionGrant); v != state.Executed {
 		t.Fatalf("grant a lease: verdict %d", v)
 	}
 	if v := c.putAs("owner", "locks/a", epaxos.SessionID{}, lease); v != state.Executed {
 		t.Fatalf("put with a lease: verdict %d", v)
 	}
 	for _, kind := range []wire.SessionKind{wire.SessionKeep, wire.SessionInspect, wire.SessionSettle, wire.SessionClose} {
-		if v := c.operateAs("eve", lease, kind); v != state.Forbidden {
+		if v := c.sessionOpAs("eve", lease, kind); v != state.Forbidden {
 			t.Errorf("operation %d on the lease of another user: verdict %d", kind, v)
 		}
 	}
@@ -75,18 +75,18 @@ func TestLeaseOfAnotherUser(t *testing.T) {
 	if v := c.putAs("eve", "eve/a", lease, epaxos.SessionID{}); v != state.SessionGone {
 		t.Errorf("put in the session of another user: verdict %d", v)
 	}
-	if v := c.putAs("owner", "locks/b", lease, epaxos.SessionID{}); v != state.Executed || !c.find(0, "locks/a") {
+	if v := c.putAs("owner", "locks/b", lease, epaxos.SessionID{}); v != state.Executed || !c.exists(0, "locks/a") {
 		t.Errorf("the owner: verdict %d", v)
 	}
 
 	c.setUser(wire.User{Name: "owner"})
 	for range 6 {
-		c.operateAs("eve", lease, wire.SessionKeep)
-		c.operateAs("owner", lease, wire.SessionKeep)
+		c.sessionOpAs("eve", lease, wire.SessionKeep)
+		c.sessionOpAs("owner", lease, wire.SessionKeep)
 		c.putAs("owner", "locks/b", lease, epaxos.SessionID{}) // was executed before
-		c.settle(3 * time.Second)
+		c.runFor(3 * time.Second)
 	}
-	if c.find(0, "locks/a") {
+	if c.exists(0, "locks/a") {
 		t.Error("a removed user keeps a lock")
 	}
 }
@@ -102,7 +102,7 @@ func TestSnapshotsOfUsers(t *testing.T) {
 	for range 4 { // all at once, so that none is kept yet when the last one is proposed
 		c.propose(0, request, control.Footprint())
 	}
-	c.settle(0)
+	c.runFor(0)
 	if kept := len(c.nodes[0].Status().Snapshots); kept != 3 {
 		t.Errorf("the user has %d snapshots, want 3", kept)
 	}
@@ -110,14 +110,14 @@ func TestSnapshotsOfUsers(t *testing.T) {
 		t.Errorf("a further snapshot of the user: %v", err)
 	}
 	backup := c.snapshot(0, time.Minute)
-	c.settle(0)
-	if _, err := c.shownAt(0, c.snapshotID(backup)); err != nil {
+	c.runFor(0)
+	if _, err := c.stateAtSnapshot(0, c.snapshotID(backup)); err != nil {
 		t.Errorf("the snapshot of an administrator: %v", err)
 	}
 }
 
-// TestLostRight checks rule U13. Giving the right back must not revive anything.
-func TestLostRight(t *testing.T) {
+// TestRevokedRightEndsLeasesAndSnapshots checks rule U13. Giving the right back must not revive anything.
+func TestRevokedRightEndsLeasesAndSnapshots(t *testing.T) {
 	full := wire.User{Name: "shop", Read: []string{"config/"}, Write: []string{"locks/"}}
 	for name, tc := range map[string]struct {
 		user wire.User
@@ -136,7 +136,7 @@ func TestLostRight(t *testing.T) {
 			c.propose(1, epaxos.Request{Session: lease, Payload: wire.AppendSessionOp(nil, &grant), User: "shop"}, nil)
 			snapshot := wire.Control{Kind: wire.ControlSnapshot, TTL: 60_000}
 			c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &snapshot), User: "shop"}, snapshot.Footprint())
-			c.settle(0)
+			c.runFor(0)
 			c.putAs("shop", "locks/a", lease, lease)
 
 			tc.user.Name = "shop"
@@ -148,16 +148,16 @@ func TestLostRight(t *testing.T) {
 			if v := c.putAs("shop", "locks/a", lease, lease); (v == state.SessionGone) != tc.lost {
 				t.Errorf("a copy of a recorded request has verdict %d", v)
 			}
-			if c.putAs("shop", "locks/b", epaxos.SessionID{}, lease); c.find(0, "locks/b") == tc.lost {
+			if c.putAs("shop", "locks/b", epaxos.SessionID{}, lease); c.exists(0, "locks/b") == tc.lost {
 				t.Errorf("the lease takes another key: %v", tc.lost)
 			}
 			for range 5 {
 				if name != "removed" { // a silent lease must end, too
-					c.operateAs("shop", lease, wire.SessionKeep)
+					c.sessionOpAs("shop", lease, wire.SessionKeep)
 				}
-				c.settle(3 * time.Second)
+				c.runFor(3 * time.Second)
 			}
-			if c.find(0, "locks/a") == tc.lost {
+			if c.exists(0, "locks/a") == tc.lost {
 				t.Errorf("the lock is held: %v", tc.lost)
 			}
 		})
@@ -177,8 +177,8 @@ func TestRevokedCertificate(t *testing.T) {
 			list.Footprint())
 		write := c.propose(0, epaxos.Request{Payload: wire.AppendOp(nil, &put), User: "shop", Issued: issued},
 			epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}})
-		c.settle(0)
-		if a, b := c.want(control).Status, c.want(write).Status; a != want || b != want {
+		c.runFor(0)
+		if a, b := c.mustAnswer(control).Status, c.mustAnswer(write).Status; a != want || b != want {
 			t.Errorf("certificate of second %d: verdicts %d and %d, want %d", issued, a, b, want)
 		}
 	}

@@ -45,23 +45,23 @@ type Poll struct {
 func (n *Node) initWatches() {
 	w := n.config.Watches
 	n.watches = watch.New(cmp.Or(w.JournalBytes, JournalBytes), cmp.Or(w.PollsMax, pollsMaxDefault))
-	n.watched, _ = n.config.Machine.(execution.Watchable)
+	n.watchedMachine, _ = n.config.Machine.(execution.Watchable)
 }
 
 // Watch requests the changes that a watch token does not cover. Execute will return the answer, perhaps many turns
 // later. Its result is a wire.WatchResult. If this replica is no longer able to serve the watch, the answer is Void,
 // and the client can continue at another replica.
 func (n *Node) Watch(now time.Duration, p Poll) error {
-	n.advance(now)
-	if err := n.takesWork(); err != nil {
+	n.advanceClock(now)
+	if err := n.checkAvailable(); err != nil {
 		return err
 	}
-	poll, err := n.poll(&p)
+	poll, err := n.newPoll(&p)
 	if err != nil {
 		return err
 	}
 	if may, err := n.state.MayRead(p.User, poll.From, poll.End); err != nil || !may {
-		n.fault = cmp.Or(n.fault, err)
+		n.fatalErr = cmp.Or(n.fatalErr, err)
 		return cmp.Or(err, error(state.Forbidden))
 	}
 	err = n.watches.Open(poll)
@@ -71,7 +71,7 @@ func (n *Node) Watch(now time.Duration, p Poll) error {
 	return err
 }
 
-func (n *Node) poll(p *Poll) (watch.Poll, error) {
+func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 	r := &p.Request
 	poll := watch.Poll{
 		ID: p.Proposal, User: p.User, From: string(r.From), End: string(r.End), State: r.State,
@@ -79,7 +79,7 @@ func (n *Node) poll(p *Poll) (watch.Poll, error) {
 		History:  n.members.History,
 	}
 	switch {
-	case n.watched == nil:
+	case n.watchedMachine == nil:
 		return poll, fmt.Errorf("%w: the state machine does not report changes", ErrInvalidWatch)
 	case poll.End != "" && poll.End <= poll.From:
 		return poll, fmt.Errorf("%w: no key is between %q and %q", ErrInvalidWatch, poll.From, poll.End)
@@ -93,7 +93,7 @@ func (n *Node) poll(p *Poll) (watch.Poll, error) {
 		}
 		poll.Token = &token
 		return poll, nil
-	case n.foreign(&p.After):
+	case n.fromOtherHistory(&p.After):
 		return poll, fmt.Errorf("%w: the token of the previous request: %w", ErrInvalidWatch, ErrOtherHistory)
 	case p.After.Epoch > n.members.Epoch,
 		p.After.Epoch == n.members.Epoch && len(p.After.Deps) != n.membership.N():
@@ -102,7 +102,7 @@ func (n *Node) poll(p *Poll) (watch.Poll, error) {
 	footprint := epaxos.Footprint{{
 		Mode: epaxos.Read, Space: epaxos.SpaceState, Range: true, Key: poll.From, End: poll.End,
 	}}
-	poll.Ready = func() bool { return n.covers(p.After) || n.graph.ConflictsExecuted(footprint, p.After.Deps) }
+	poll.Ready = func() bool { return n.fromEarlierEpoch(p.After) || n.graph.ConflictsExecuted(footprint, p.After.Deps) }
 	return poll, nil
 }
 
@@ -111,9 +111,9 @@ func (n *Node) poll(p *Poll) (watch.Poll, error) {
 func (n *Node) EndWatch(id epaxos.ProposalID) (result []byte) { return n.watches.End(id) }
 
 // AbortWatches removes all polls, which causes the clients to continue at other replicas.
-func (n *Node) AbortWatches() []Answer { return voided(n.watches.Void(), nil) }
+func (n *Node) AbortWatches() []Answer { return appendAborted(n.watches.Void(), nil) }
 
-func voided(ids []epaxos.ProposalID, answers []Answer) []Answer {
+func appendAborted(ids []epaxos.ProposalID, answers []Answer) []Answer {
 	for _, id := range ids {
 		answers = append(answers, Answer{Proposal: id, Aborted: true})
 	}
@@ -122,36 +122,36 @@ func voided(ids []epaxos.ProposalID, answers []Answer) []Answer {
 
 // serveWatches responds to the polls that have been waiting for the new changes.
 func (n *Node) serveWatches(answers []Answer) ([]Answer, error) {
-	if n.endWatches {
-		n.endWatches = false
+	if n.mustAbortWatches {
+		n.mustAbortWatches = false
 		answers = append(answers, n.AbortWatches()...)
 	}
-	told, err := n.watches.Serve(site{n})
+	told, err := n.watches.Serve(watchSource{n})
 	if err != nil {
-		n.fault = fmt.Errorf("watch: %w", err)
+		n.fatalErr = fmt.Errorf("watch: %w", err)
 	}
-	n.more = n.more || n.watches.Due()
+	n.workLeft = n.workLeft || n.watches.Due()
 	for _, a := range told {
 		answers = append(answers, Answer{Proposal: a.ID, Result: a.Result})
 	}
-	return answers, n.fault
+	return answers, n.fatalErr
 }
 
-// site gives a poll access to the state.
-type site struct{ n *Node }
+// watchSource gives a poll access to the state.
+type watchSource struct{ n *Node }
 
-func (s site) Event(c *execution.Change) (e execution.Event, ok bool, err error) {
-	return s.n.watched.Event(c)
+func (s watchSource) Event(c *execution.Change) (e execution.Event, ok bool, err error) {
+	return s.n.watchedMachine.Event(c)
 }
 
-func (s site) Scan(from, to string, visit func(key string, value []byte) bool) error {
+func (s watchSource) Scan(from, to string, visit func(key string, value []byte) bool) error {
 	return s.n.state.Scan(epaxos.SpaceState, from, to, visit)
 }
 
-func (s site) Work() uint64 { return s.n.state.Work() }
+func (s watchSource) Work() uint64 { return s.n.state.Work() }
 
-// noteExecuted adds executed commands without changes to the journal.
-func (n *Node) noteExecuted(ids []epaxos.InstanceID) {
+// addToJournal adds executed commands without changes to the journal.
+func (n *Node) addToJournal(ids []epaxos.InstanceID) {
 	for _, id := range ids {
 		n.watches.Executed(id.Replica, id.Slot, nil)
 	}
@@ -169,7 +169,7 @@ func (n *Node) restartWatches(answers []Answer) []Answer {
 			executed.Add(id.Replica, id.Slot)
 		}
 	}
-	return voided(n.watches.Restart(executed), answers)
+	return appendAborted(n.watches.Restart(executed), answers)
 }
 
 // continueWatches continues the journal in the next epoch, provided that this replica is a voter in it.

@@ -39,7 +39,7 @@ var hunters = map[string]*hunter{
 		return []string{"-test.run=^TestExplore$", "-explore=" + h.where}
 	}},
 	"node": {folder: "replica", arguments: func(h hunt) []string {
-		return []string{"-test.run=^Test" + cmp.Or(h.where, "ForgetfulReplicaIsSilent") + "$"}
+		return []string{"-test.run=^Test" + cmp.Or(h.where, "ReplicaWithLostDataIsSilent") + "$"}
 	}},
 	"watch": {folder: "internal/watch", arguments: func(h hunt) []string {
 		return []string{"-test.run=^TestEveryChangeIsToldOnce$", "-runs=" + strconv.Itoa(h.runs), "-seed=1"}

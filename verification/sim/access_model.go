@@ -15,30 +15,30 @@ import (
 // accessModel is a model of the rules T and U, on top of that of sessions. Like that one, it judges each request when
 // the first replica executes it. It predicts all puts and deletes of the keys of tenants, so watchers check them, too.
 type accessModel struct {
-	sim      *simulator
-	rights   [][len(tenantNames)]rights // at the start, and after each change
-	changes  map[epaxos.InstanceID]int  // index in rights after the command
-	owners   map[epaxos.SessionID]*ownership
-	keys     map[string]leasedKey
-	verdicts map[place]bool   // whether the state machine gets the request
-	versions map[place]uint64 // that a put returns; 0 if its lease is gone
-	skewed   bool             // some clock has been wrong
+	sim         *simulator
+	rights      [][len(tenantNames)]userRights // at the start, and after each change
+	changes     map[epaxos.InstanceID]int      // index in rights after the command
+	owners      map[epaxos.SessionID]*sessionOwnership
+	keys        map[string]leasedKey
+	takesEffect map[requestPosition]bool   // whether the state machine gets the request
+	versions    map[requestPosition]uint64 // that a put returns; 0 if its lease is gone
+	clockSkewed bool                       // some clock has been wrong
 }
 
-// rights describes one user.
-type rights struct {
+// userRights describes one user.
+type userRights struct {
 	read, write uint // a bit for each of tenantPrefixes; read includes write
 	notBefore   uint64
-	losses      int
+	revocations int
 }
 
-// ownership is what rules T and U add to a session.
-type ownership struct {
-	user    string
-	losses  int // of the user when the session was opened
-	ttl     time.Duration
-	renewed time.Duration // no replica has executed its newest version earlier
-	listed  []string      // keys that were put with it
+// sessionOwnership is what rules T and U add to a session.
+type sessionOwnership struct {
+	user         string
+	revocations  int // of the user when the session was opened
+	ttl          time.Duration
+	renewedAt    time.Duration // no replica has executed its newest version earlier
+	attachedKeys []string      // keys that were put with it
 }
 
 type leasedKey struct {
@@ -48,13 +48,13 @@ type leasedKey struct {
 
 func newAccessModel(sim *simulator) *accessModel {
 	return &accessModel{
-		sim: sim, rights: make([][len(tenantNames)]rights, 1), changes: map[epaxos.InstanceID]int{},
-		owners: map[epaxos.SessionID]*ownership{}, keys: map[string]leasedKey{},
-		verdicts: map[place]bool{}, versions: map[place]uint64{},
+		sim: sim, rights: make([][len(tenantNames)]userRights, 1), changes: map[epaxos.InstanceID]int{},
+		owners: map[epaxos.SessionID]*sessionOwnership{}, keys: map[string]leasedKey{},
+		takesEffect: map[requestPosition]bool{}, versions: map[requestPosition]uint64{},
 	}
 }
 
-func (m *accessModel) current() [len(tenantNames)]rights { return m.rights[len(m.rights)-1] }
+func (m *accessModel) currentRights() [len(tenantNames)]userRights { return m.rights[len(m.rights)-1] }
 
 // tenantOf returns the index of a user, or -1 for one without restrictions.
 func tenantOf(user string) int { return slices.Index(tenantNames[:], user) }
@@ -69,8 +69,8 @@ func prefixBits(keys ...string) (bits uint) {
 	return bits
 }
 
-// control applies the changes of rights in a command (rules U1, U11 and U13).
-func (m *accessModel) control(v *graph.Vertex) {
+// applyControl applies the changes of rights in a command (rules U1, U11 and U13).
+func (m *accessModel) applyControl(v *graph.Vertex) {
 	if m.changes[v.ID] != 0 {
 		return
 	}
@@ -79,7 +79,7 @@ func (m *accessModel) control(v *graph.Vertex) {
 		if err != nil || c.User == nil {
 			continue
 		}
-		all := m.current()
+		all := m.currentRights()
 		r := &all[tenantOf(c.User.Name)]
 		old := *r
 		r.write = prefixBits(c.User.Write...)
@@ -87,10 +87,10 @@ func (m *accessModel) control(v *graph.Vertex) {
 			r.notBefore = max(c.User.NotBefore, old.notBefore+uint64(min(old.read, 1)))
 		}
 		if old.read&^r.read != 0 || old.write&^r.write != 0 {
-			r.losses++
+			r.revocations++
 			for id, o := range m.owners {
 				if o.user == c.User.Name {
-					o.ttl, m.sim.check.sessions.known[id].brief = min(o.ttl, 10*time.Second), true
+					o.ttl, m.sim.checker.sessions.byID[id].mustExpire = min(o.ttl, 10*time.Second), true
 				}
 			}
 		}
@@ -98,11 +98,11 @@ func (m *accessModel) control(v *graph.Vertex) {
 	}
 }
 
-// decide returns Executed if a request of a tenant is permitted with some rights, and otherwise its verdict. recorded
+// authorize returns Executed if a request of a tenant is permitted with some rights, and otherwise its verdict. recorded
 // reports whether a denial also rules out other copies (rule U4).
-func (m *accessModel) decide(request *epaxos.Request, r rights) (verdict state.Status, recorded bool) {
+func (m *accessModel) authorize(request *epaxos.Request, r userRights) (status state.Status, recorded bool) {
 	foreign := func(id epaxos.SessionID) bool {
-		return m.owners[id] != nil && m.owners[id].user != request.User && !m.sim.check.sessions.known[id].gone
+		return m.owners[id] != nil && m.owners[id].user != request.User && !m.sim.checker.sessions.byID[id].ended
 	}
 	operates := request.Number == 0 && !request.Session.IsZero()
 	switch o := m.owners[request.Session]; {
@@ -110,7 +110,7 @@ func (m *accessModel) decide(request *epaxos.Request, r rights) (verdict state.S
 		return state.Forbidden, false
 	case operates:
 		return state.Executed, false
-	case o != nil && (o.user != request.User || o.losses != r.losses):
+	case o != nil && (o.user != request.User || o.revocations != r.revocations):
 		return state.SessionGone, false
 	}
 	op, _ := wire.DecodeOp(request.Payload) // tenants only send valid ones
@@ -121,10 +121,10 @@ func (m *accessModel) decide(request *epaxos.Request, r rights) (verdict state.S
 	return state.Executed, false
 }
 
-// checkVerdict checks that a request only succeeds if the rights have permitted it at some time from the change with
+// checkStatus checks that a request only succeeds if the rights have permitted it at some time from the change with
 // the index since, and that a read is only denied if they have not (rules U1 and U5). Writes are checked exactly when
 // they execute.
-func (m *accessModel) checkVerdict(host int, request *epaxos.Request, since int, got state.Status) {
+func (m *accessModel) checkStatus(host int, request *epaxos.Request, since int, got state.Status) {
 	if got == state.Forbidden {
 		m.sim.report.Denied++
 	}
@@ -132,133 +132,133 @@ func (m *accessModel) checkVerdict(host int, request *epaxos.Request, since int,
 		return
 	}
 	for _, all := range m.rights[since:] {
-		if want, _ := m.decide(request, all[tenantOf(request.User)]); want == got {
+		if want, _ := m.authorize(request, all[tenantOf(request.User)]); want == got {
 			return
 		}
 	}
-	m.sim.violated("rights", "r%d answers %+v with verdict %d; the rights of %v were %+v",
+	m.sim.failf("rights", "r%d answers %+v with verdict %d; the rights of %v were %+v",
 		replicaOf(host), *request, got, tenantNames, m.rights[since:])
 }
 
 // applies reports whether the state machine must get a request.
 func (m *accessModel) applies(v *graph.Vertex, i int) bool {
-	request, at := &v.Command.Requests[i], place{v.ID, i}
+	request, at := &v.Command.Requests[i], requestPosition{v.ID, i}
 	if request.User == "" && (request.Number != 0 || request.Session.IsZero()) {
-		return m.sim.check.sessions.applies(v, i)
+		return m.sim.checker.sessions.applies(v, i)
 	}
-	if _, judged := m.verdicts[at]; !judged {
-		m.verdicts[at] = m.judge(v, i)
+	if _, cached := m.takesEffect[at]; !cached {
+		m.takesEffect[at] = m.applyRequest(v, i)
 	}
-	return m.verdicts[at]
+	return m.takesEffect[at]
 }
 
-func (m *accessModel) judge(v *graph.Vertex, i int) bool {
-	request, sessions := &v.Command.Requests[i], m.sim.check.sessions
+func (m *accessModel) applyRequest(v *graph.Vertex, i int) bool {
+	request, sessions := &v.Command.Requests[i], m.sim.checker.sessions
 	if user := tenantOf(request.User); user >= 0 {
-		verdict, recorded := m.decide(request, m.current()[user])
+		status, recorded := m.authorize(request, m.currentRights()[user])
 		if recorded {
-			sessions.known[request.Session].change(&wire.SessionOp{Kind: wire.SessionSettle, Number: request.Number})
+			sessions.byID[request.Session].apply(&wire.SessionOp{Kind: wire.SessionSettle, Number: request.Number})
 		}
-		if verdict != state.Executed {
+		if status != state.Executed {
 			return false
 		}
 	}
 	if request.Number == 0 && !request.Session.IsZero() {
-		m.operate(v, i)
+		m.applySessionOp(v, i)
 		return false
 	}
 	applies := sessions.applies(v, i)
 	if op, _ := wire.DecodeOp(request.Payload); applies && op.Kind == wire.OpPut {
-		m.put(place{v.ID, i}, &op)
+		m.applyPut(requestPosition{v.ID, i}, &op)
 	}
 	return applies
 }
 
-// losses returns how often a user has lost a right.
-func (m *accessModel) losses(user string) int {
+// revocations returns how often a user has lost a right.
+func (m *accessModel) revocations(user string) int {
 	if i := tenantOf(user); i >= 0 {
-		return m.current()[i].losses
+		return m.currentRights()[i].revocations
 	}
 	return 0
 }
 
-// put applies a permitted put (rules T1 and T2).
-func (m *accessModel) put(at place, op *wire.Op) {
-	check, key := &m.sim.check, string(op.Key)
+// applyPut applies a permitted put (rules T1 and T2).
+func (m *accessModel) applyPut(at requestPosition, op *wire.Op) {
+	check, key := &m.sim.checker, string(op.Key)
 	check.keys.recorded[at], m.versions[at] = true, 0
 	if o := m.owners[op.Lease]; o != nil {
-		if check.sessions.known[op.Lease].gone || o.losses != m.losses(o.user) {
+		if check.sessions.byID[op.Lease].ended || o.revocations != m.revocations(o.user) {
 			return
 		}
-		o.listed = append(o.listed, key)
+		o.attachedKeys = append(o.attachedKeys, key)
 	}
 	version := m.keys[key].version + 1
 	m.keys[key], m.versions[at] = leasedKey{version, op.Lease}, version
-	check.keys.add(key, keyWrite{id: at.id, kind: puts, value: string(op.Value), version: version})
+	check.keys.add(key, keyWrite{id: at.id, kind: writePut, value: string(op.Value), version: version})
 }
 
-// operate applies a permitted operation on a session or lease (rules T3 to T6).
-func (m *accessModel) operate(v *graph.Vertex, i int) {
-	request, sessions := &v.Command.Requests[i], m.sim.check.sessions
+// applySessionOp applies a permitted operation on a session or lease (rules T3 to T6).
+func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
+	request, sessions := &v.Command.Requests[i], m.sim.checker.sessions
 	op, _ := wire.DecodeSessionOp(request.Payload) // a malformed one has no effect
 	id, o := request.Session, m.owners[request.Session]
-	unnamed := func(key string) bool {
+	omitted := func(key string) bool {
 		return !v.Command.Footprint.Interferes(epaxos.Footprint{{Mode: epaxos.Read, Key: key}})
 	}
 	switch {
 	case o == nil && op.Kind.Opens():
-		o = &ownership{user: request.User, losses: m.losses(request.User), ttl: time.Duration(op.TTL) * time.Millisecond}
-		m.owners[id], o.renewed = o, m.sim.now
-	case o == nil, sessions.known[id].gone, op.Kind == wire.SessionKeep && o.losses != m.losses(o.user):
+		o = &sessionOwnership{user: request.User, revocations: m.revocations(request.User), ttl: time.Duration(op.TTL) * time.Millisecond}
+		m.owners[id], o.renewedAt = o, m.sim.now
+	case o == nil, sessions.byID[id].ended, op.Kind == wire.SessionKeep && o.revocations != m.revocations(o.user):
 		return
 	case op.Kind == wire.SessionKeep:
-		o.renewed = m.sim.now
-	case (op.Kind == wire.SessionClose || op.Kind == wire.SessionExpire) && slices.ContainsFunc(o.listed, unnamed):
+		o.renewedAt = m.sim.now
+	case (op.Kind == wire.SessionClose || op.Kind == wire.SessionExpire) && slices.ContainsFunc(o.attachedKeys, omitted):
 		return
 	}
-	if sessions.applies(v, i); !sessions.known[id].gone {
+	if sessions.applies(v, i); !sessions.byID[id].ended {
 		return
 	}
-	if silent := m.sim.now - o.renewed; op.Kind == wire.SessionExpire && silent < o.ttl && !m.skewed {
-		m.sim.violated("leases", "%v expires session %v after %v, but its TTL is %v", v.ID, id, silent, o.ttl)
+	if silent := m.sim.now - o.renewedAt; op.Kind == wire.SessionExpire && silent < o.ttl && !m.clockSkewed {
+		m.sim.failf("leases", "%v expires session %v after %v, but its TTL is %v", v.ID, id, silent, o.ttl)
 	}
-	for _, key := range o.listed {
+	for _, key := range o.attachedKeys {
 		if k := m.keys[key]; k.lease == id {
 			m.keys[key] = leasedKey{version: k.version + 1}
-			m.sim.check.keys.add(key, keyWrite{id: v.ID, kind: deletes, version: k.version + 1})
-			m.sim.report.Released++
+			m.sim.checker.keys.add(key, keyWrite{id: v.ID, kind: writeDelete, version: k.version + 1})
+			m.sim.report.LeasedKeysDeleted++
 		}
 	}
 }
 
 // checkResult checks the result of a tenant's put. Its version shows whether leases have deleted the key as often as
 // they must.
-func (m *accessModel) checkResult(host int, at place, body []byte) {
+func (m *accessModel) checkResult(host int, at requestPosition, body []byte) {
 	want, predicted := m.versions[at]
 	if !predicted {
 		return
 	}
 	got, err := wire.DecodeResult(body)
 	if err != nil || (want == 0) != (got.Status == wire.OpLeaseGone) || want != 0 && got.Version != want {
-		m.sim.violated("leases", "request %d of %v returns %+v at r%d, want version %d (0 if its lease is gone)",
+		m.sim.failf("leases", "request %d of %v returns %+v at r%d, want version %d (0 if its lease is gone)",
 			at.request, at.id, got, replicaOf(host), want)
 	}
 }
 
 // checkKeys compares the keys of tenants on an idle replica with the model.
 func (m *accessModel) checkKeys(host int) {
-	for _, key := range m.sim.check.keys.names {
+	for _, key := range m.sim.checker.keys.names {
 		want, predicted := m.keys[key]
 		if !predicted {
 			continue
 		}
-		op, f := getOf([]byte(key)), epaxos.Footprint{{Mode: epaxos.Read, Key: key}}
+		op, f := getOp([]byte(key)), epaxos.Footprint{{Mode: epaxos.Read, Key: key}}
 		body, err := state.Query(m.sim.hosts[host].disk.Store, nil, kv.Machine{}, f, wire.AppendOp(nil, &op))
 		got, _ := wire.DecodeResult(body)
-		writes := m.sim.check.keys.keys[key].writes
-		exists := writes[len(writes)-1].kind == puts
+		writes := m.sim.checker.keys.keys[key].writes
+		exists := writes[len(writes)-1].kind == writePut
 		if err != nil || got.Found != exists || exists && want != (leasedKey{got.Version, got.Lease}) {
-			m.sim.violated("leases", "r%d ends with %q as %+v, %v; want %+v, found %v",
+			m.sim.failf("leases", "r%d ends with %q as %+v, %v; want %+v, found %v",
 				replicaOf(host), key, got, err, want, exists)
 		}
 	}

@@ -28,8 +28,8 @@ type baseline struct {
 	kind      paxos.Kind
 	quorums   func(n int) paxos.Quorums
 	unchecked bool // the quorums need not intersect
-	forgetful bool // a restart loses everything
-	lazy      bool // votes are sent before they are synced
+	noRestore bool // a restart loses everything
+	noSync    bool // votes are sent before they are synced
 }
 
 func baselines() []baseline {
@@ -43,15 +43,15 @@ func baselines() []baseline {
 	}
 }
 
-// forgetful is a core that restores nothing after a restart.
-type forgetful struct{ *paxos.Seat }
+// noRestoreCore is a core that restores nothing after a restart.
+type noRestoreCore struct{ *paxos.Seat }
 
-func (forgetful) Restore(epaxos.Record) error { return nil }
+func (noRestoreCore) Restore(epaxos.Record) error { return nil }
 
-// lazy is a core that does not wait for its disk.
-type lazy struct{ *paxos.Seat }
+// noSyncCore is a core that does not wait for its disk.
+type noSyncCore struct{ *paxos.Seat }
 
-func (l lazy) Ready() epaxos.Ready {
+func (l noSyncCore) Ready() epaxos.Ready {
 	ready := l.Seat.Ready()
 	ready.MustSync = false
 	return ready
@@ -72,10 +72,10 @@ func (b baseline) protocol(n int) *protocol {
 				},
 			}, m)
 			switch {
-			case b.forgetful:
-				return forgetful{seat}, err
-			case b.lazy:
-				return lazy{seat}, err
+			case b.noRestore:
+				return noRestoreCore{seat}, err
+			case b.noSync:
+				return noSyncCore{seat}, err
 			default:
 				return seat, err
 			}
@@ -150,11 +150,11 @@ func TestBrokenBaselines(t *testing.T) {
 			quorums: quorums(func(q *paxos.Quorums) { q.Prepare, q.Accept = 3, 2 })}, 5, 46},
 		{baseline{name: "fast with majorities", kind: paxos.KindFast, unchecked: true,
 			quorums: quorums(func(q *paxos.Quorums) { q.Fast = 3 })}, 5, 20},
-		{baseline{name: "basic without memory", kind: paxos.KindBasic, quorums: paxos.Majority, forgetful: true}, 3, 5},
-		{baseline{name: "multi without memory", kind: paxos.KindMulti, quorums: paxos.Majority, forgetful: true}, 3, 2},
-		{baseline{name: "fast without memory", kind: paxos.KindFast, quorums: paxos.FastQuorums, forgetful: true}, 5, 5},
-		{baseline{name: "basic without syncs", kind: paxos.KindBasic, quorums: paxos.Majority, lazy: true}, 3, 5},
-		{baseline{name: "multi without syncs", kind: paxos.KindMulti, quorums: paxos.Majority, lazy: true}, 3, 5},
+		{baseline{name: "basic without memory", kind: paxos.KindBasic, quorums: paxos.Majority, noRestore: true}, 3, 5},
+		{baseline{name: "multi without memory", kind: paxos.KindMulti, quorums: paxos.Majority, noRestore: true}, 3, 2},
+		{baseline{name: "fast without memory", kind: paxos.KindFast, quorums: paxos.FastQuorums, noRestore: true}, 5, 5},
+		{baseline{name: "basic without syncs", kind: paxos.KindBasic, quorums: paxos.Majority, noSync: true}, 3, 5},
+		{baseline{name: "multi without syncs", kind: paxos.KindMulti, quorums: paxos.Majority, noSync: true}, 3, 5},
 	} {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()

@@ -4,49 +4,49 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// bounds checks after each turn that a replica observes its limits (docs/protocol.md, rule L5). We compare the counters
+// boundsChecker checks after each turn that a replica observes its limits (docs/protocol.md, rule L5). We compare the counters
 // of the replica with our own count of the commands that it leads.
-type bounds struct {
-	hosts     []*hostBounds
-	budgetMax int // of one request
-	windows   int // of all replicas since the start of the run: the largest possible component
+type boundsChecker struct {
+	hosts            []*hostBounds
+	budgetMax        int // of one request
+	componentSizeMax int // of all replicas since the start of the run: the largest possible component
 }
 
 // hostBounds covers one replica from a restart or a new epoch until the next one.
 type hostBounds struct {
-	limits  epaxos.Limits
-	open    map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
-	writers map[pointKey]int                      // open commands that write a key; adds do not count because they commute
-	last    epaxos.Stats
-	tops    epaxos.Dependencies
+	limits       epaxos.Limits
+	inFlight     map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
+	writers      map[pointKey]int                      // open commands that write a key; adds do not count because they commute
+	lastStats    epaxos.Stats
+	highestSlots epaxos.Dependencies
 }
 
-func newBounds() *bounds { return &bounds{} }
+func newBoundsChecker() *boundsChecker { return &boundsChecker{} }
 
-// started resets the counters when a replica starts or begins an epoch.
-func (b *bounds) started(host int, limits epaxos.Limits, m epaxos.Membership) {
-	b.windows += limits.InFlight
+// onStart resets the counters when a replica starts or begins an epoch.
+func (b *boundsChecker) onStart(host int, limits epaxos.Limits, m epaxos.Membership) {
+	b.componentSizeMax += limits.InFlight
 	for host >= len(b.hosts) {
 		b.hosts = append(b.hosts, nil)
 	}
 	b.hosts[host] = &hostBounds{
-		limits: limits, open: map[epaxos.InstanceID]*epaxos.Command{}, writers: map[pointKey]int{},
-		tops: make(epaxos.Dependencies, m.N()),
+		limits: limits, inFlight: map[epaxos.InstanceID]*epaxos.Command{}, writers: map[pointKey]int{},
+		highestSlots: make(epaxos.Dependencies, m.N()),
 	}
 }
 
-// led processes a saved record. If it is the first record of an own instance to contain the command, it is a new
+// onRecord processes a saved record. If it is the first record of an own instance to contain the command, it is a new
 // proposal. A replica can also learn a proposal that it has forgotten (rule S9), but only from a recovery.
-func (b *bounds) led(host int, r *epaxos.Record) *Violation {
+func (b *boundsChecker) onRecord(host int, r *epaxos.Record) *Violation {
 	h := b.hosts[host]
 	own := r.ID.Replica == replicaOf(host) && r.Promised.IsZero()
-	if h == nil || !own || r.Command == nil || h.open[r.ID] != nil {
+	if h == nil || !own || r.Command == nil || h.inFlight[r.ID] != nil {
 		return nil
 	}
-	h.open[r.ID] = r.Command
+	h.inFlight[r.ID] = r.Command
 	for key, mode := range modesOf(r.Command) {
 		if n := h.writers[key]; n >= h.limits.InFlightPerKey {
-			return found("boundedness", "r%d leads %d commands that write %q and are not executed; at most %d",
+			return violationf("boundedness", "r%d leads %d commands that write %q and are not executed; at most %d",
 				r.ID.Replica, n+1, key.key, h.limits.InFlightPerKey)
 		}
 		if mode == epaxos.Write {
@@ -56,21 +56,21 @@ func (b *bounds) led(host int, r *epaxos.Record) *Violation {
 	if v := b.checkBudgets(h, r); v != nil {
 		return v
 	}
-	if n := len(h.open); n > h.limits.InFlight {
-		return found("boundedness", "r%d leads %d commands that are not executed, at most %d",
+	if n := len(h.inFlight); n > h.limits.InFlight {
+		return violationf("boundedness", "r%d leads %d commands that are not executed, at most %d",
 			r.ID.Replica, n, h.limits.InFlight)
 	}
 	return nil
 }
 
-// executed processes an instance that a replica has executed, or skipped as a no-op.
-func (b *bounds) executed(host int, id epaxos.InstanceID) {
+// onExecute processes an instance that a replica has executed, or skipped as a no-op.
+func (b *boundsChecker) onExecute(host int, id epaxos.InstanceID) {
 	h := b.hosts[host]
-	command := h.open[id]
+	command := h.inFlight[id]
 	if command == nil {
 		return
 	}
-	delete(h.open, id)
+	delete(h.inFlight, id)
 	for key, mode := range modesOf(command) {
 		if mode == epaxos.Write {
 			h.writers[key]--
@@ -92,47 +92,47 @@ func modesOf(command *epaxos.Command) map[pointKey]epaxos.Mode {
 	return keys
 }
 
-// component checks the size of a strongly connected component.
-func (b *bounds) component(size int) *Violation {
-	if size > b.windows {
-		return found("boundedness", "a component has %d instances, all windows together have %d", size, b.windows)
+// checkComponent checks the size of a strongly connected component.
+func (b *boundsChecker) checkComponent(size int) *Violation {
+	if size > b.componentSizeMax {
+		return violationf("boundedness", "a component has %d instances, all windows together have %d", size, b.componentSizeMax)
 	}
 	return nil
 }
 
-// turned checks the counters of a replica after a turn.
-func (b *bounds) turned(host int, s epaxos.Stats, tops epaxos.Dependencies) *Violation {
+// checkTurn checks the counters of a replica after a turn.
+func (b *boundsChecker) checkTurn(host int, s epaxos.Stats, tops epaxos.Dependencies) *Violation {
 	h, id := b.hosts[host], replicaOf(host)
 	l := h.limits
 	// Requests are returned to the queue if their instance becomes a no-op, even if the queue is full.
 	queue := l.Queue + l.InFlight*max(l.Gather, l.Pack)
-	before := h.last
-	h.last = s
+	before := h.lastStats
+	h.lastStats = s
 	switch {
 	case s.InFlight > l.InFlight:
-		return found("boundedness", "r%d has %d instances in flight, at most %d", id, s.InFlight, l.InFlight)
+		return violationf("boundedness", "r%d has %d instances in flight, at most %d", id, s.InFlight, l.InFlight)
 	case s.Queued > queue:
-		return found("boundedness", "r%d has %d requests in its queues, at most %d", id, s.Queued, queue)
+		return violationf("boundedness", "r%d has %d requests in its queues, at most %d", id, s.Queued, queue)
 	case s.InFlight == 0 && s.InFlightBytes != 0 || s.InFlightBytes < 0 || s.Queued < 0:
-		return found("boundedness", "r%d accounts for %d instances of %d bytes in flight and %d requests queued",
+		return violationf("boundedness", "r%d accounts for %d instances of %d bytes in flight and %d requests queued",
 			id, s.InFlight, s.InFlightBytes, s.Queued)
 	case s.Led < before.Led || s.Led < s.Fast+s.Slow:
-		return found("boundedness", "r%d has led %d instances, decided %d fast and %d slowly; before %d",
+		return violationf("boundedness", "r%d has led %d instances, decided %d fast and %d slowly; before %d",
 			id, s.Led, s.Fast, s.Slow, before.Led)
-	case !tops.CoversAll(h.tops):
-		return found("promise", "r%d knew of slots up to %v and now up to %v", id, h.tops, tops)
+	case !tops.CoversAll(h.highestSlots):
+		return violationf("promise", "r%d knew of slots up to %v and now up to %v", id, h.highestSlots, tops)
 	}
-	h.tops = tops
+	h.highestSlots = tops
 	return nil
 }
 
-// atRest checks that no resources are in use when a replica has no open commands.
-func (b *bounds) atRest(host int, s epaxos.Stats) *Violation {
+// checkIdle checks that no resources are in use when a replica has no open commands.
+func (b *boundsChecker) checkIdle(host int, s epaxos.Stats) *Violation {
 	h, id := b.hosts[host], replicaOf(host)
-	if s.InFlight+s.InFlightBytes+s.Queued != 0 || len(h.open) != 0 {
-		return found("boundedness", "r%d is idle with %d instances of %d bytes in flight, %d queued; "+
+	if s.InFlight+s.InFlightBytes+s.Queued != 0 || len(h.inFlight) != 0 {
+		return violationf("boundedness", "r%d is idle with %d instances of %d bytes in flight, %d queued; "+
 			"%d led and not executed",
-			id, s.InFlight, s.InFlightBytes, s.Queued, len(h.open))
+			id, s.InFlight, s.InFlightBytes, s.Queued, len(h.inFlight))
 	}
 	return nil
 }

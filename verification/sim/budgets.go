@@ -32,8 +32,8 @@ const (
 	attemptSkipped             // the recorded result exceeds the budget
 )
 
-// padded sometimes makes the value of a put longer.
-func (c *client) padded(op wire.Op) wire.Op {
+// maybePad sometimes makes the value of a put longer.
+func (c *client) maybePad(op wire.Op) wire.Op {
 	if n := c.sim.setup.padding; n > 0 && c.rand.IntN(2+n>>12) == 0 {
 		op.Value = append(op.Value, bytes.Repeat([]byte{'.'}, n)...)
 	}
@@ -47,9 +47,9 @@ func (c *client) maybeExceedBudget(i int) {
 		return
 	}
 	scans := slices.Repeat([]wire.Op{{Kind: wire.OpRange, Key: []byte("0"), End: []byte("1")}}, 16)
-	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Then: append([]wire.Op{c.put(c.shared())}, scans...)})
+	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpTxn, Then: append([]wire.Op{c.put(c.sharedKey())}, scans...)})
 	footprint, _ := kv.Machine{}.Footprint(payload)
-	sim.check.cancelled[string(payload)] = true
+	sim.checker.cancelled[string(payload)] = true
 	for range 2*replica.DeferredBudgets + 1 {
 		sim.seq++
 		id := epaxos.ProposalID(sim.seq)
@@ -60,14 +60,14 @@ func (c *client) maybeExceedBudget(i int) {
 
 // attemptsOf returns the kind of each request of a command that is about to be executed.
 func (o *checkedOrder) attemptsOf(v *graph.Vertex) []attemptKind {
-	if known := o.sim.check.attempts[v.ID]; known != nil {
+	if known := o.sim.checker.attempts[v.ID]; known != nil {
 		return known
 	}
 	command := epaxos.Command{Requests: slices.Clone(v.Command.Requests), Footprint: v.Command.Footprint}
 	for i := range command.Requests {
 		command.Requests[i].Payload = bytes.Clone(command.Requests[i].Payload)
 	}
-	budgets, machine := o.sim.setup.budgets, &dryMachine{}
+	budgets, machine := o.sim.setup.budgets, &dryRunMachine{}
 	st := state.New(stateReader{o.state})
 	st.SetBudgets(budgets)
 	results, err := st.Execute(machine, &graph.Vertex{ID: v.ID, Command: &command})
@@ -85,20 +85,20 @@ func (o *checkedOrder) attemptsOf(v *graph.Vertex) []attemptKind {
 				kinds[i] = attemptUndone
 			}
 		case (called || request.Number > 0) && len(r.Value) > max(budgets.Of(&command, i), execution.HeadBytes):
-			o.sim.violated("boundedness", "request %d of %v returns %d bytes, above its budget", i, v.ID, len(r.Value))
+			o.sim.failf("boundedness", "request %d of %v returns %d bytes, above its budget", i, v.ID, len(r.Value))
 		}
 	}
-	o.sim.check.attempts[v.ID] = kinds
+	o.sim.checker.attempts[v.ID] = kinds
 	return kinds
 }
 
-// dryMachine records the addresses of the payloads that it is called with.
-type dryMachine struct {
+// dryRunMachine records the addresses of the payloads that it is called with.
+type dryRunMachine struct {
 	kv.Machine
 	payloads []*byte
 }
 
-func (m *dryMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
+func (m *dryRunMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
 	m.payloads = append(m.payloads, &payload[0])
 	return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
 }
@@ -121,24 +121,24 @@ func (r stateReader) Scan(from, to []byte, visit func(key, value []byte) error) 
 // checkUnsaved checks that a replica does not begin a command with too many unsaved writes.
 func (o *checkedOrder) checkUnsaved() {
 	if pending := o.state.PendingBytes(); pending >= o.sim.setup.saveBytes {
-		o.sim.violated("boundedness", "r%d executes a command with %d unsaved bytes", replicaOf(o.host), pending)
+		o.sim.failf("boundedness", "r%d executes a command with %d unsaved bytes", replicaOf(o.host), pending)
 	}
 }
 
 // checkBudgets checks the budgets that a leader has in flight for the user of a new command.
-func (b *bounds) checkBudgets(h *hostBounds, r *epaxos.Record) *Violation {
+func (b *boundsChecker) checkBudgets(h *hostBounds, r *epaxos.Record) *Violation {
 	if len(r.Command.Requests) == 0 || r.Command.Requests[0].Budget == 0 {
 		return nil
 	}
 	sum := 0
-	for _, c := range h.open {
+	for _, c := range h.inFlight {
 		if c.Requests[0].User == r.Command.Requests[0].User {
 			sum += int(c.Requests[0].Budget)
 		}
 	}
 	// A command that has become a no-op counts twice until the executor has seen this.
 	if sum > 2*replica.DeferredBudgets*b.budgetMax {
-		return found("boundedness", "r%d has budgets of %d bytes in flight", r.ID.Replica, sum)
+		return violationf("boundedness", "r%d has budgets of %d bytes in flight", r.ID.Replica, sum)
 	}
 	return nil
 }
@@ -161,15 +161,15 @@ func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
 	})
 	session, found, _ := state.Session(r.Session)
 	if refused != (recorded >= sim.setup.recordBytes && found && r.Number > session.Floor && !sim.isRetry(i, r)) {
-		sim.violated("boundedness", "r%d has %d bytes of records, and responds to a request: %v", replicaOf(i), recorded, err)
+		sim.failf("boundedness", "r%d has %d bytes of records, and responds to a request: %v", replicaOf(i), recorded, err)
 	}
 }
 
 // isRetry reports whether a replica has recorded a request. The model must agree that the request has an outcome.
 func (sim *simulator) isRetry(i int, r *epaxos.Request) bool {
 	recorded, _ := sim.hosts[i].node.State().IsRecorded(r) // a memory store does not fail
-	if session := sim.check.sessions.known[r.Session]; recorded && session != nil {
-		_, ended := session.ends[r.Number]
+	if session := sim.checker.sessions.byID[r.Session]; recorded && session != nil {
+		_, ended := session.outcomes[r.Number]
 		return ended
 	}
 	return false

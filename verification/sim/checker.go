@@ -19,13 +19,13 @@ import (
 type checker struct {
 	sim               *simulator
 	decisions         map[epaxos.InstanceID]*epaxos.Decision
-	results           map[place][]byte
-	executedAt        map[string]place                      // by payload: where a unique request was executed
+	results           map[requestPosition][]byte
+	executedAt        map[string]requestPosition            // by payload: where a unique request was executed
 	durable           []map[epaxos.InstanceID]epaxos.Record // by host: the newest record of each instance on its disk
 	cancelled         map[string]bool                       // payloads of cancelled requests, which must never be applied
-	prefix            []epaxos.Dependencies                 // by host: up to where it considers all instances decided
+	decidedPrefix     []epaxos.Dependencies                 // by host: up to where it considers all instances decided
 	positions         []map[epaxos.ReplicaID]uint64         // by host: the saved position of each peer's log
-	greeted           []map[int]bool                        // by host: peers that have greeted it; nil after probation
+	hellosFrom        []map[int]bool                        // by host: peers that have greeted it; nil after probation
 	idle              bool                                  // only gossip is allowed now
 	epochs            []*epochState                         // starting with epoch 1
 	diskEpoch         []epaxos.Epoch                        // by host: the epoch of its disk; 0 without a state
@@ -38,21 +38,21 @@ type checker struct {
 	checksums         map[epaxos.InstanceID]uint64      // by snapshot
 	snapshotStates    map[epaxos.InstanceID]fingerprint // by snapshot
 	statesAtSnapshots map[fingerprint]bool              // the same states as a set
-	effects           *effects
-	bounds            *bounds
+	effects           *effectsChecker
+	bounds            *boundsChecker
 }
 
-// place identifies one request of an instance.
-type place struct {
+// requestPosition identifies one request of an instance.
+type requestPosition struct {
 	id      epaxos.InstanceID
 	request int
 }
 
 func (c *checker) init(sim *simulator) {
 	*c = checker{
-		sim: sim, decisions: map[epaxos.InstanceID]*epaxos.Decision{}, results: map[place][]byte{},
-		executedAt: map[string]place{}, cancelled: map[string]bool{}, effects: newEffects(sim.members), bounds: newBounds(),
-		voterStates: map[uint64]bool{0: true}, sessions: newSessions(), keys: newLineages(),
+		sim: sim, decisions: map[epaxos.InstanceID]*epaxos.Decision{}, results: map[requestPosition][]byte{},
+		executedAt: map[string]requestPosition{}, cancelled: map[string]bool{}, effects: newEffectsChecker(sim.members), bounds: newBoundsChecker(),
+		voterStates: map[uint64]bool{0: true}, sessions: newSessionModel(), keys: newKeyHistories(),
 		checksums:      map[epaxos.InstanceID]uint64{},
 		access:         newAccessModel(sim),
 		snapshotStates: map[epaxos.InstanceID]fingerprint{}, statesAtSnapshots: map[fingerprint]bool{},
@@ -62,10 +62,10 @@ func (c *checker) init(sim *simulator) {
 	c.epochs = []*epochState{c.newEpoch(sim.firstMembers())}
 	for host := range max(sim.setup.machines, sim.members.N()) {
 		c.durable = append(c.durable, map[epaxos.InstanceID]epaxos.Record{})
-		c.prefix = append(c.prefix, make(epaxos.Dependencies, sim.members.N()))
+		c.decidedPrefix = append(c.decidedPrefix, make(epaxos.Dependencies, sim.members.N()))
 		c.positions = append(c.positions, map[epaxos.ReplicaID]uint64{})
 		c.diskStates = append(c.diskStates, diskState{})
-		c.greeted = append(c.greeted, map[int]bool{})
+		c.hellosFrom = append(c.hellosFrom, map[int]bool{})
 		var epoch epaxos.Epoch
 		if host < sim.members.N() {
 			epoch = 1
@@ -76,23 +76,23 @@ func (c *checker) init(sim *simulator) {
 
 func (c *checker) id(host int) epaxos.ReplicaID { return replicaOf(host) }
 
-// decided processes a decision when it is executed or sent by a replica. The decision should be the same on all
+// onDecision processes a decision when it is executed or sent by a replica. The decision should be the same on all
 // replicas (agreement). When we see it for the first time, we check that a quorum has voted for it (commit-votes) and
 // that there is a dependency between it and any interfering command (visibility).
-func (c *checker) decided(host int, d epaxos.Decision) {
+func (c *checker) onDecision(host int, d epaxos.Decision) {
 	known, seen := c.decisions[d.ID]
 	if !seen {
 		c.decisions[d.ID] = &d
 		epoch := c.epoch(d.ID.Epoch)
 		if c.sim.options.protocol == nil {
-			c.sim.failOn(epoch.votes.decided(&d))
+			c.sim.failOn(epoch.votes.onDecision(&d))
 		}
-		c.sim.failOn(epoch.visibility.decided(&d))
+		c.sim.failOn(epoch.visibility.onDecision(&d))
 		return
 	}
 	if !known.Deps.Equal(d.Deps) || !sameCommand(known.Command, d.Command) {
 		m := c.members(d.ID.Epoch)
-		c.sim.violated("agreement", "r%d commits %v deps=%s %v, other replicas commit deps=%s %v", c.id(host), d.ID,
+		c.sim.failf("agreement", "r%d commits %v deps=%s %v, other replicas commit deps=%s %v", c.id(host), d.ID,
 			m.FormatDeps(d.Deps), d.Command, m.FormatDeps(known.Deps), known.Command)
 	}
 }
@@ -118,15 +118,15 @@ func sameCommand(a, b *epaxos.Command) bool {
 	return true
 }
 
-// applied checks the result of a request, which should be the same on all replicas and after a restart. If the payload
+// onApply checks the result of a request, which should be the same on all replicas and after a restart. If the payload
 // is unique, the request should be executed in one place only.
-func (c *checker) applied(host int, at place, payload, result []byte) {
+func (c *checker) onApply(host int, at requestPosition, payload, result []byte) {
 	if c.cancelled[string(payload)] {
-		c.sim.violated("once", "r%d applies a request of %v that was cancelled", c.id(host), at.id)
+		c.sim.failf("once", "r%d applies a request of %v that was cancelled", c.id(host), at.id)
 	}
 	if other, unique := c.executedAt[string(payload)]; unique {
-		if other != (place{}) && other != at {
-			c.sim.violated("once", "r%d applies request %d of %v, which is also request %d of %v", c.id(host),
+		if other != (requestPosition{}) && other != at {
+			c.sim.failf("once", "r%d applies request %d of %v, which is also request %d of %v", c.id(host),
 				at.request, at.id, other.request, other.id)
 		}
 		c.executedAt[string(payload)] = at
@@ -138,70 +138,70 @@ func (c *checker) applied(host int, at place, payload, result []byte) {
 		return
 	}
 	if !bytes.Equal(known, result) {
-		c.sim.violated("order", "request %d of %v returns %x at r%d, but %x elsewhere",
+		c.sim.failf("order", "request %d of %v returns %x at r%d, but %x elsewhere",
 			at.request, at.id, result, c.id(host), known)
 	}
 }
 
-// synced checks a batch that is now durable.
-func (c *checker) synced(host int, batch storage.Batch) {
+// onSync checks a batch that is now durable.
+func (c *checker) onSync(host int, batch storage.Batch) {
 	group, err := wire.DecodeGroup(batch.Group)
 	if err != nil {
-		c.sim.violated("integrity", "r%d saved a group that does not decode: %v", c.id(host), err)
+		c.sim.failf("integrity", "r%d saved a group that does not decode: %v", c.id(host), err)
 		return
 	}
 	epoch := c.diskEpoch[host]
 	for i := range group.Records {
 		r := &group.Records[i]
-		if r.ID.Epoch != epoch || !c.votes(host, epoch) {
-			c.sim.violated("promise", "r%d saves a record of %v in epoch %d", c.id(host), r.ID, epoch)
+		if r.ID.Epoch != epoch || !c.isVoter(host, epoch) {
+			c.sim.failf("promise", "r%d saves a record of %v in epoch %d", c.id(host), r.ID, epoch)
 			return
 		}
 		known := c.durable[host][r.ID].Command != nil
-		c.record(host, *r)
+		c.checkRecord(host, *r)
 		if c.sim.options.protocol != nil {
 			continue
 		}
-		c.epoch(epoch).votes.recorded(host, r)
+		c.epoch(epoch).votes.onRecord(host, r)
 		if !known { // otherwise, compaction has saved it again
-			c.sim.failOn(c.bounds.led(host, r))
+			c.sim.failOn(c.bounds.onRecord(host, r))
 		}
 	}
 	c.sim.failOn(c.checkTruncation(host, &group, batch.DropGroups))
 	c.savePositions(host, group.Heard)
 	disk := c.sim.hosts[host].disk
 	c.sim.failOn(c.checkHold(host, &batch))
-	if c.votes(host, epoch) && !batch.Adopt {
-		marks := c.marks(host, newlyExecuted(c.effects.at(host), &group))
-		c.sim.failOn(c.effects.saved(host, marks, batch.Writes, func(key pointKey) string {
+	if c.isVoter(host, epoch) && !batch.Adopt {
+		marks := c.executedMarks(host, newlyExecuted(c.effects.forHost(host), &group))
+		c.sim.failOn(c.effects.onSave(host, marks, batch.Writes, func(key pointKey) string {
 			value, found, err := disk.Get(append([]byte{byte(key.space)}, key.key...))
 			if err != nil || !found {
-				return absent
+				return absentValue
 			}
 			return string(value)
 		}))
 		c.sim.failOn(c.checkEpochMarks(host, &group, &batch))
 	} else if len(group.Executed) > 0 {
-		c.sim.violated("durability", "r%d marks %v as executed, but it is not a voter", c.id(host), group.Executed)
+		c.sim.failf("durability", "r%d marks %v as executed, but it is not a voter", c.id(host), group.Executed)
 	}
 	if changesMembers(&batch) && c.sim.err == nil {
 		if after := c.epochOnDisk(host, disk); after != epoch {
-			c.epochChanged(host, after, batch.Adopt)
+			c.onDiskEpochChange(host, after, batch.Adopt)
 		}
 	}
 	c.checkState(host, epoch, &batch)
 }
 
-// marks returns the commands of instances that a group marks as executed.
-func (c *checker) marks(host int, executed []epaxos.InstanceID) []mark {
-	marks := make([]mark, len(executed))
+// executedMarks returns the commands of instances that a group marks as executed.
+func (c *checker) executedMarks(host int, executed []epaxos.InstanceID) []executedMark {
+	marks := make([]executedMark, len(executed))
 	for i, id := range executed {
 		d := c.decisions[id]
 		switch {
 		case d == nil:
-			c.sim.violated("durability", "r%d marks %v as executed, which is not decided", c.id(host), id)
-		case d.Command != nil && !c.epoch(id.Epoch).orders.at(host).done[id]:
-			c.sim.violated("durability", "r%d marks %v as executed, but has not executed it", c.id(host), id)
+			c.sim.failf("durability", "r%d marks %v as executed, which is not decided", c.id(host), id)
+		case d.Command != nil && !c.epoch(id.Epoch).orders.forHost(host).executed[id]:
+			c.sim.failf("durability", "r%d marks %v as executed, but has not executed it", c.id(host), id)
 		default:
 			marks[i].command = d.Command
 		}
@@ -210,8 +210,8 @@ func (c *checker) marks(host int, executed []epaxos.InstanceID) []mark {
 	return marks
 }
 
-// record checks a durable record against the previous one. A promise or vote must not be undone.
-func (c *checker) record(host int, r epaxos.Record) {
+// checkRecord checks a durable record against the previous one. A promise or vote must not be undone.
+func (c *checker) checkRecord(host int, r epaxos.Record) {
 	old, known := c.durable[host][r.ID]
 	if r.Initial == nil {
 		r.Initial = old.Initial
@@ -222,7 +222,7 @@ func (c *checker) record(host int, r epaxos.Record) {
 	c.durable[host][r.ID] = r
 	m := c.members(r.ID.Epoch)
 	broken := func(invariant, how string) {
-		c.sim.violated(invariant, "%s: r%d saved %v over %v", how, c.id(host),
+		c.sim.failf(invariant, "%s: r%d saved %v over %v", how, c.id(host),
 			m.FormatRecord(c.id(host), r), m.FormatRecord(c.id(host), old))
 	}
 	switch {
@@ -250,8 +250,8 @@ func (c *checker) reload(host int, d *disk) {
 	before, heard := c.durable[host], c.positions[host]
 	c.durable[host] = map[epaxos.InstanceID]epaxos.Record{}
 	c.positions[host] = map[epaxos.ReplicaID]uint64{}
-	old := c.effects.at(host)
-	log := newHostEffects(old.members, old.before)
+	old := c.effects.forHost(host)
+	log := newHostEffects(old.members, old.inherited)
 	installed := false // the newest group installs a state from another replica
 	err := d.Groups(func(_ uint64, body []byte) error {
 		group, err := wire.DecodeGroup(body)
@@ -259,58 +259,58 @@ func (c *checker) reload(host int, d *disk) {
 			return fmt.Errorf("decode a group: %w", err)
 		}
 		for i := range group.Records {
-			c.record(host, group.Records[i])
+			c.checkRecord(host, group.Records[i])
 			if b := c.epoch(group.Records[i].ID.Epoch); b != nil && c.sim.options.protocol == nil {
-				b.votes.recorded(host, &group.Records[i])
+				b.votes.onRecord(host, &group.Records[i])
 			}
 		}
-		log.read(&group)
+		log.replayGroup(&group)
 		installed = group.Origin != nil
 		c.savePositions(host, group.Heard)
 		return nil
 	})
 	if err != nil {
-		c.sim.violated("integrity", "the disk of r%d cannot be read: %v", c.id(host), err)
+		c.sim.failf("integrity", "the disk of r%d cannot be read: %v", c.id(host), err)
 		return
 	}
 	state, err := stateOf(d)
 	if err != nil {
-		c.sim.violated("integrity", "the disk of r%d: %v", c.id(host), err)
+		c.sim.failf("integrity", "the disk of r%d: %v", c.id(host), err)
 		return
 	}
 	c.sim.failOn(c.checkPositions(host, heard))
 	epoch := c.diskEpoch[host]
 	adopted := installed && c.epochOnDisk(host, d) != epoch
-	if c.votes(host, epoch) && !adopted {
+	if c.isVoter(host, epoch) && !adopted {
 		c.sim.failOn(c.checkLog(host, before, log))
-		c.reread(host, log, state)
+		c.restoreVoter(host, log, state)
 	}
 	if after := c.epochOnDisk(host, d); c.sim.err == nil && after != c.diskEpoch[host] {
-		c.epochChanged(host, after, adopted)
+		c.onDiskEpochChange(host, after, adopted)
 	}
 	c.checkState(host, epoch, nil)
-	d.synced = func(b storage.Batch) {
-		c.sim.note(noteSave, host, b.Group)
-		c.synced(host, b)
+	d.onSync = func(b storage.Batch) {
+		c.sim.hashEvent(eventSave, host, b.Group)
+		c.onSync(host, b)
 	}
 }
 
-// wiped resets what we know about a replica when its disk is emptied.
-func (c *checker) wiped(host int, d *disk) {
+// onWipe resets what we know about a replica when its disk is emptied.
+func (c *checker) onWipe(host int, d *disk) {
 	c.durable[host] = map[epaxos.InstanceID]epaxos.Record{}
 	c.positions[host] = map[epaxos.ReplicaID]uint64{}
 	c.diskEpoch[host] = 0
 	c.reload(host, d)
 }
 
-// reread restores the state of a voter in its epoch from its log.
-func (c *checker) reread(host int, log *hostEffects, state map[pointKey]string) {
-	c.sim.failOn(c.effects.restart(host, c.marks(host, log.order), state))
+// restoreVoter restores the state of a voter in its epoch from its log.
+func (c *checker) restoreVoter(host int, log *hostEffects, state map[pointKey]string) {
+	c.sim.failOn(c.effects.restart(host, c.executedMarks(host, log.order), state))
 	orders := c.epoch(c.diskEpoch[host]).orders
-	ended := orders.at(host).ended
+	ended := orders.forHost(host).endedBy
 	orders.restart(host, log.order)
 	if log.marked[ended] {
-		orders.at(host).ended = ended
+		orders.forHost(host).endedBy = ended
 	}
 }
 
@@ -318,22 +318,22 @@ func (c *checker) reread(host int, log *hostEffects, state map[pointKey]string) 
 func (c *checker) checkTurn(host int) {
 	h := c.sim.hosts[host]
 	c.checkProbation(host)
-	if !h.votes() || c.sim.options.protocol != nil {
+	if !h.isVoter() || c.sim.options.protocol != nil {
 		return
 	}
-	c.sim.failOn(c.bounds.turned(host, h.core.Stats(), h.core.Tops()))
+	c.sim.failOn(c.bounds.checkTurn(host, h.core.Stats(), h.core.Tops()))
 	if h.node.DiskFull() != nil || h.node.Busy() {
 		return // the decisions have not reached the executor yet
 	}
 	m := h.core.Membership()
 	decided := h.core.Decided()
 	for column, slot := range decided {
-		for seen := c.prefix[host][column] + 1; seen <= slot; seen++ {
+		for seen := c.decidedPrefix[host][column] + 1; seen <= slot; seen++ {
 			if id := m.ID(column, seen); c.decisions[id] == nil {
-				c.sim.violated("commit-votes", "r%d considers %v decided, but it is not", c.id(host), id)
+				c.sim.failf("commit-votes", "r%d considers %v decided, but it is not", c.id(host), id)
 			}
 		}
-		c.prefix[host][column] = max(c.prefix[host][column], slot)
+		c.decidedPrefix[host][column] = max(c.decidedPrefix[host][column], slot)
 	}
 }
 
@@ -343,47 +343,47 @@ func (c *checker) checkTurn(host int) {
 // restart.
 type checkedOrder struct {
 	*graph.Graph
-	state    *state.State
-	sim      *simulator
-	host     int
-	epoch    epaxos.Epoch
-	next     []expectedRequest
-	snapshot epaxos.InstanceID // the last command, if it was a snapshot
-	skipped  [][]byte          // payloads of this command that must not be applied
-	due      []dueTimer        // of this command
+	state     *state.State
+	sim       *simulator
+	host      int
+	epoch     epaxos.Epoch
+	expected  []expectedRequest
+	snapshot  epaxos.InstanceID // the last command, if it was a snapshot
+	skipped   [][]byte          // payloads of this command that must not be applied
+	dueTimers []dueTimer        // of this command
 }
 
 // expectedRequest is a request that the state machine must apply next.
 type expectedRequest struct {
-	place
+	requestPosition
 	payload []byte
 	undone  bool // it exceeds its budget
 }
 
 func (o *checkedOrder) Commit(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies) {
-	o.sim.check.decided(o.host, epaxos.Decision{ID: id, Command: command, Deps: deps})
+	o.sim.checker.onDecision(o.host, epaxos.Decision{ID: id, Command: command, Deps: deps})
 	o.Graph.Commit(id, command, deps)
 	if command == nil {
-		o.sim.check.bounds.executed(o.host, id)
+		o.sim.checker.bounds.onExecute(o.host, id)
 	}
 }
 
 func (o *checkedOrder) Pop() *graph.Vertex {
-	if len(o.next) > 0 {
-		at := o.next[0].place
-		o.sim.violated("once", "r%d skips request %d of %v, which must take effect", replicaOf(o.host), at.request, at.id)
+	if len(o.expected) > 0 {
+		at := o.expected[0].requestPosition
+		o.sim.failf("once", "r%d skips request %d of %v, which must take effect", replicaOf(o.host), at.request, at.id)
 	}
-	o.sim.check.checkSnapshot(o.host, o.snapshot)
+	o.sim.checker.checkSnapshot(o.host, o.snapshot)
 	o.snapshot = epaxos.InstanceID{}
 	v := o.Graph.Pop()
 	if v == nil {
 		return nil
 	}
 	o.checkUnsaved()
-	o.sim.check.bounds.executed(o.host, v.ID)
-	o.sim.failOn(o.sim.check.bounds.component(1 + len(o.RestOfComponent())))
-	o.skipped, o.due = o.skipped[:0], o.due[:0]
-	if o.sim.check.executed(o.host, o.epoch, v); o.sim.err == nil {
+	o.sim.checker.bounds.onExecute(o.host, v.ID)
+	o.sim.failOn(o.sim.checker.bounds.checkComponent(1 + len(o.RestOfComponent())))
+	o.skipped, o.dueTimers = o.skipped[:0], o.dueTimers[:0]
+	if o.sim.checker.onExecute(o.host, o.epoch, v); o.sim.err == nil {
 		o.expectRequests(v)
 	}
 	return v
@@ -397,10 +397,10 @@ func (o *checkedOrder) expectRequests(v *graph.Vertex) {
 		}
 		c, err := wire.DecodeControl(v.Command.Requests[0].Payload)
 		if err == nil && c.Kind == wire.ControlRaise && o.host == 0 {
-			o.sim.report.Raised++
+			o.sim.report.FloorsRaised++
 		}
-		o.sim.check.access.control(v)
-		o.expect(v.ID, c.Timers)
+		o.sim.checker.access.applyControl(v)
+		o.expectExpiries(v.ID, c.Timers)
 		return
 	}
 	if v.Command.Footprint.ReadsOnly() {
@@ -408,16 +408,16 @@ func (o *checkedOrder) expectRequests(v *graph.Vertex) {
 	}
 	for i, kind := range o.attemptsOf(v) {
 		if kind == attemptUndone {
-			o.next = append(o.next, expectedRequest{place{v.ID, i}, v.Command.Requests[i].Payload, true})
+			o.expected = append(o.expected, expectedRequest{requestPosition{v.ID, i}, v.Command.Requests[i].Payload, true})
 		}
 		if kind != attemptFits {
 			continue
 		}
-		if !o.sim.check.access.applies(v, i) {
+		if !o.sim.checker.access.applies(v, i) {
 			o.skipped = append(o.skipped, v.Command.Requests[i].Payload)
 			continue
 		}
-		o.next = append(o.next, expectedRequest{place{v.ID, i}, v.Command.Requests[i].Payload, false})
+		o.expected = append(o.expected, expectedRequest{requestPosition{v.ID, i}, v.Command.Requests[i].Payload, false})
 	}
 }
 
@@ -429,31 +429,31 @@ type checkedMachine struct {
 
 func (m *checkedMachine) Apply(view execution.View, payload []byte) ([]byte, error) {
 	o := m.order
-	due := len(o.next) > 0 && bytes.Equal(o.next[0].payload, payload)
-	if due && o.next[0].undone {
-		o.next = o.next[1:]
+	due := len(o.expected) > 0 && bytes.Equal(o.expected[0].payload, payload)
+	if due && o.expected[0].undone {
+		o.expected = o.expected[1:]
 		return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
 	}
 	if op, err := wire.DecodeOp(payload); !due && err == nil && op.ReadsOnly() {
 		return m.Machine.Apply(view, payload) //nolint:wrapcheck // it has a wrapper of its own
 	}
-	if len(o.next) > 0 {
-		view = o.sim.check.keys.recorder(o.next[0].place, view)
+	if len(o.expected) > 0 {
+		view = o.sim.checker.keys.recorder(o.expected[0].requestPosition, view)
 	}
 	result, err := m.Machine.Apply(view, payload)
 	if err != nil {
 		return nil, fmt.Errorf("apply %x: %w", payload, err)
 	}
-	if len(o.next) == 0 || !bytes.Equal(o.next[0].payload, payload) {
-		invariant, why := "order", "must not take effect"
+	if len(o.expected) == 0 || !bytes.Equal(o.expected[0].payload, payload) {
+		invariant, reason := "order", "must not take effect"
 		if slices.ContainsFunc(o.skipped, func(passed []byte) bool { return bytes.Equal(passed, payload) }) {
-			invariant, why = "once", "must be skipped"
+			invariant, reason = "once", "must be skipped"
 		}
-		o.sim.violated(invariant, "r%d applies %x, which %s", replicaOf(o.host), payload, why)
+		o.sim.failf(invariant, "r%d applies %x, which %s", replicaOf(o.host), payload, reason)
 		return result, nil
 	}
-	at := o.next[0].place
-	o.next = o.next[1:]
-	o.sim.check.applied(o.host, at, payload, result)
+	at := o.expected[0].requestPosition
+	o.expected = o.expected[1:]
+	o.sim.checker.onApply(o.host, at, payload, result)
 	return result, nil
 }

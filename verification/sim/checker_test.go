@@ -12,21 +12,21 @@ import (
 
 // idleSimulator returns a simulator without events. Tests plant violations in it.
 func idleSimulator(e int) *simulator {
-	sim := &simulator{options: Options{Seed: 1}, members: three}
+	sim := &simulator{options: Options{Seed: 1}, members: threeVoters}
 	sim.members.E = e
-	sim.check.init(sim)
+	sim.checker.init(sim)
 	for i := range sim.members.Voters {
 		sim.hosts = append(sim.hosts, &host{disk: newDisk(memstore.New(memstore.Options{}))})
-		sim.check.reload(i, sim.hosts[i].disk)
-		sim.check.bounds.started(i, epaxos.DefaultLimits(), three)
+		sim.checker.reload(i, sim.hosts[i].disk)
+		sim.checker.bounds.onStart(i, epaxos.DefaultLimits(), threeVoters)
 	}
 	return sim
 }
 
-func TestRecordsPlanted(t *testing.T) {
+func TestDetectsInvalidRecords(t *testing.T) {
 	id, none, other := instanceID(1, 1), epaxos.Dependencies{0, 0, 0}, epaxos.Dependencies{0, 1, 0}
 	low, high := epaxos.Ballot{Number: 1, Replica: 2}, epaxos.Ballot{Number: 2, Replica: 3}
-	voted := epaxos.Record{ID: id, Phase: epaxos.PreAccepted, Initial: none, Deps: none, Command: write("k")}
+	voted := epaxos.Record{ID: id, Phase: epaxos.PreAccepted, Initial: none, Deps: none, Command: writeCommand("k")}
 	promised := epaxos.Record{ID: id, Promised: high}
 	accepted := epaxos.Record{ID: id, Phase: epaxos.Accepted, Promised: low, Accepted: low, Deps: none}
 	decided := epaxos.Record{ID: id, Phase: epaxos.Committed, Promised: low, Accepted: low, Deps: none}
@@ -49,8 +49,8 @@ func TestRecordsPlanted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := idleSimulator(1)
-			sim.check.record(0, test.first)
-			sim.check.record(0, test.second)
+			sim.checker.checkRecord(0, test.first)
+			sim.checker.checkRecord(0, test.second)
 			if test.broken == "" {
 				wantNone(t, sim.err)
 				return
@@ -60,11 +60,11 @@ func TestRecordsPlanted(t *testing.T) {
 	}
 }
 
-func TestMessagesPlanted(t *testing.T) {
+func TestDetectsInvalidMessages(t *testing.T) {
 	id, none, other := instanceID(1, 1), epaxos.Dependencies{0, 0, 0}, epaxos.Dependencies{0, 1, 0}
 	ballot := epaxos.Ballot{Number: 1, Replica: 1}
 	nothing := epaxos.Record{ID: id}
-	voted := epaxos.Record{ID: id, Phase: epaxos.PreAccepted, Initial: none, Deps: none, Command: write("k")}
+	voted := epaxos.Record{ID: id, Phase: epaxos.PreAccepted, Initial: none, Deps: none, Command: writeCommand("k")}
 	promised := voted
 	promised.Promised = ballot
 	accepted := promised
@@ -111,19 +111,19 @@ func TestMessagesPlanted(t *testing.T) {
 		"waiting":               {nothing, epaxos.Waiting{ID: id}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if why := idleSimulator(1).check.unsupported(0, test.saved, test.message); (why == "") != test.fine {
-				t.Errorf("unsupported says %q", why)
+			if reason := idleSimulator(1).checker.notDurable(0, test.saved, test.message); (reason == "") != test.fine {
+				t.Errorf("unsupported says %q", reason)
 			}
 		})
 	}
-	if why := idleSimulator(0).check.unsupported(0, voted, epaxos.Commit{ID: id, Deps: none}); why != "" {
-		t.Errorf("the baseline rules allow to send a fast commit before it is saved: %s", why)
+	if reason := idleSimulator(0).checker.notDurable(0, voted, epaxos.Commit{ID: id, Deps: none}); reason != "" {
+		t.Errorf("the baseline rules allow to send a fast commit before it is saved: %s", reason)
 	}
 }
 
-// TestValidationsPlanted: a recovery must respect the conflicts in the first reply of each voter that reaches it. A
+// TestDetectsIgnoredConflicts: a recovery must respect the conflicts in the first reply of each voter that reaches it. A
 // later reply may list commands that the voter has learnt since, to which it reports the proposal.
-func TestValidationsPlanted(t *testing.T) {
+func TestDetectsIgnoredConflicts(t *testing.T) {
 	id, none := instanceID(1, 1), epaxos.Dependencies{0, 0, 0}
 	ballot := epaxos.Ballot{Number: 1, Replica: 2}
 	free := epaxos.ValidateReply{ID: id, Ballot: ballot}
@@ -139,9 +139,9 @@ func TestValidationsPlanted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := idleSimulator(1)
-			sim.check.delivered(2, test.replies)
-			broken := sim.check.checkValidated(0, &epaxos.Accept{ID: id, Ballot: ballot, Deps: none,
-				Value: epaxos.Value{Kind: epaxos.Full, Command: write("k")}})
+			sim.checker.onDeliver(2, test.replies)
+			broken := sim.checker.checkValidated(0, &epaxos.Accept{ID: id, Ballot: ballot, Deps: none,
+				Value: epaxos.Value{Kind: epaxos.Full, Command: writeCommand("k")}})
 			if test.fine {
 				wantNone(t, broken)
 				return
@@ -151,64 +151,64 @@ func TestValidationsPlanted(t *testing.T) {
 	}
 }
 
-func TestDecisionsPlanted(t *testing.T) {
+func TestDetectsInvalidDecisions(t *testing.T) {
 	id, none := instanceID(1, 1), epaxos.Dependencies{0, 0, 0}
-	command := write("k")
+	command := writeCommand("k")
 	proposed := func() *simulator {
 		sim := idleSimulator(1)
-		wantNone(t, proposes(sim.check.newest().votes, epaxos.PreAccept{ID: id, Command: command, Initial: none}))
-		wantNone(t, sim.check.newest().votes.sent(1, epaxos.PreAcceptReply{ID: id, Deps: none}))
-		sim.check.commitSent(0, &epaxos.Commit{ID: id, Value: epaxos.Value{Kind: epaxos.Known}, Deps: none})
+		wantNone(t, sendAndSaveProposal(sim.checker.newestEpoch().votes, epaxos.PreAccept{ID: id, Command: command, Initial: none}))
+		wantNone(t, sim.checker.newestEpoch().votes.onSend(1, epaxos.PreAcceptReply{ID: id, Deps: none}))
+		sim.checker.onCommitSent(0, &epaxos.Commit{ID: id, Value: epaxos.Value{Kind: epaxos.Known}, Deps: none})
 		wantNone(t, sim.err)
 		return sim
 	}
 	t.Run("agreement", func(t *testing.T) {
 		sim := proposed()
-		sim.check.decided(1, epaxos.Decision{ID: id, Deps: none})
+		sim.checker.onDecision(1, epaxos.Decision{ID: id, Deps: none})
 		wantViolation(t, sim.err, "agreement", "r2", "1.1")
 	})
 	t.Run("agreement in a message", func(t *testing.T) {
 		sim := proposed()
-		sim.check.commitSent(2, &epaxos.Commit{ID: id, Value: epaxos.Value{Kind: epaxos.NoOp}, Deps: none})
+		sim.checker.onCommitSent(2, &epaxos.Commit{ID: id, Value: epaxos.Value{Kind: epaxos.NoOp}, Deps: none})
 		wantViolation(t, sim.err, "agreement", "r3", "1.1")
 	})
 	t.Run("known without a proposal", func(t *testing.T) {
 		sim := idleSimulator(1)
-		sim.check.commitSent(2, &epaxos.Commit{ID: id, Value: epaxos.Value{Kind: epaxos.Known}, Deps: none})
+		sim.checker.onCommitSent(2, &epaxos.Commit{ID: id, Value: epaxos.Value{Kind: epaxos.Known}, Deps: none})
 		wantViolation(t, sim.err, "commit-votes", "r3", "1.1")
 	})
 	t.Run("marks without a decision", func(t *testing.T) {
 		sim := idleSimulator(1)
-		sim.check.synced(0, storage.Batch{Group: wire.AppendGroup(nil, &wire.Group{Executed: []epaxos.InstanceID{id}})})
+		sim.checker.onSync(0, storage.Batch{Group: wire.AppendGroup(nil, &wire.Group{Executed: []epaxos.InstanceID{id}})})
 		wantViolation(t, sim.err, "durability", "r1", "1.1", "not decided")
 	})
 	t.Run("marks without an execution", func(t *testing.T) {
 		sim := proposed()
-		sim.check.synced(0, storage.Batch{Group: wire.AppendGroup(nil, &wire.Group{Executed: []epaxos.InstanceID{id}})})
+		sim.checker.onSync(0, storage.Batch{Group: wire.AppendGroup(nil, &wire.Group{Executed: []epaxos.InstanceID{id}})})
 		wantViolation(t, sim.err, "durability", "r1", "1.1", "has not executed")
 	})
 	t.Run("a group that does not decode", func(t *testing.T) {
 		sim := idleSimulator(1)
-		sim.check.synced(0, storage.Batch{Group: []byte{0xc1}})
+		sim.checker.onSync(0, storage.Batch{Group: []byte{0xc1}})
 		wantViolation(t, sim.err, "integrity", "r1")
 	})
 }
 
-func TestResultsPlanted(t *testing.T) {
-	a, b := place{instanceID(1, 1), 0}, place{instanceID(2, 1), 0}
+func TestDetectsWrongResults(t *testing.T) {
+	a, b := requestPosition{instanceID(1, 1), 0}, requestPosition{instanceID(2, 1), 0}
 	t.Run("another result", func(t *testing.T) {
 		sim := idleSimulator(1)
-		sim.check.applied(0, a, []byte("x"), []byte("1"))
-		sim.check.applied(1, a, []byte("x"), []byte("2"))
+		sim.checker.onApply(0, a, []byte("x"), []byte("1"))
+		sim.checker.onApply(1, a, []byte("x"), []byte("2"))
 		wantViolation(t, sim.err, "order", "r2", "1.1")
 	})
 	t.Run("a request in two places", func(t *testing.T) {
 		sim := idleSimulator(1)
-		sim.check.executedAt["x"] = place{}
-		sim.check.applied(0, a, []byte("x"), nil)
-		sim.check.applied(1, a, []byte("x"), nil)
+		sim.checker.executedAt["x"] = requestPosition{}
+		sim.checker.onApply(0, a, []byte("x"), nil)
+		sim.checker.onApply(1, a, []byte("x"), nil)
 		wantNone(t, sim.err)
-		sim.check.applied(0, b, []byte("x"), nil)
+		sim.checker.onApply(0, b, []byte("x"), nil)
 		wantViolation(t, sim.err, "once", "r1", "2.1", "1.1")
 	})
 	t.Run("an unexpected answer", func(t *testing.T) {
@@ -219,36 +219,36 @@ func TestResultsPlanted(t *testing.T) {
 	})
 	t.Run("a cancelled request", func(t *testing.T) {
 		sim := idleSimulator(1)
-		sim.check.cancelled["x"] = true
-		sim.check.applied(0, a, []byte("x"), nil)
+		sim.checker.cancelled["x"] = true
+		sim.checker.onApply(0, a, []byte("x"), nil)
 		wantViolation(t, sim.err, "once", "r1", "1.1")
 	})
 }
 
-func TestHellosPlanted(t *testing.T) {
+func TestDetectsWrongHelloPositions(t *testing.T) {
 	sim := idleSimulator(1)
 	heard := wire.Group{Heard: []wire.Heard{{Replica: 2, Incarnation: 1, Position: wire.Position{Group: 5}}}}
-	sim.check.synced(0, storage.Batch{Group: wire.AppendGroup(nil, &heard)})
-	sim.check.checkHello(0, 1, &wire.Hello{Heard: wire.Position{Group: 6}})
-	sim.check.checkHello(0, 2, &wire.Hello{})
+	sim.checker.onSync(0, storage.Batch{Group: wire.AppendGroup(nil, &heard)})
+	sim.checker.checkHello(0, 1, &wire.Hello{Heard: wire.Position{Group: 6}})
+	sim.checker.checkHello(0, 2, &wire.Hello{})
 	wantNone(t, sim.err)
-	sim.check.checkHello(0, 1, &wire.Hello{Heard: wire.Position{Group: 4}})
+	sim.checker.checkHello(0, 1, &wire.Hello{Heard: wire.Position{Group: 4}})
 	wantViolation(t, sim.err, "durability", "r1", "r2", "4")
 	sim = idleSimulator(1)
-	sim.check.checkHello(0, 1, &wire.Hello{Position: wire.Position{Group: 1}})
+	sim.checker.checkHello(0, 1, &wire.Hello{Position: wire.Position{Group: 1}})
 	wantViolation(t, sim.err, "durability", "r1", "r2")
 }
 
-func TestRestPlanted(t *testing.T) {
+func TestDetectsRequestsWhileIdle(t *testing.T) {
 	sim := idleSimulator(1)
 	for _, h := range sim.hosts {
 		h.lost = true // so that no replica has unfinished work
 	}
 	fetch := epaxos.Envelope{From: 1, To: 2, Message: epaxos.Fetch{}}
-	sim.check.checkIdle(fetch)
-	sim.check.idle = true
-	sim.check.checkIdle(epaxos.Envelope{From: 1, To: 2, Message: epaxos.Gossip{}})
+	sim.checker.checkIdle(fetch)
+	sim.checker.idle = true
+	sim.checker.checkIdle(epaxos.Envelope{From: 1, To: 2, Message: epaxos.Gossip{}})
 	wantNone(t, sim.err)
-	sim.check.checkIdle(fetch)
+	sim.checker.checkIdle(fetch)
 	wantViolation(t, sim.err, "boundedness", "r1 -> r2 Fetch")
 }

@@ -45,38 +45,38 @@ type requestID struct {
 
 // sessionRequest is a message from a client to a replica, which waits for a response.
 type sessionRequest struct {
-	owner     *clientSession
-	session   epaxos.SessionID
-	operation *operation     // a copy of this request; nil for an operation on the session
-	op        wire.SessionOp // if operation is nil
-	alone     bool           // no other checkpoint was in flight
+	owner          *clientSession
+	session        epaxos.SessionID
+	operation      *operation     // a copy of this request; nil for an operation on the session
+	op             wire.SessionOp // if operation is nil
+	onlyCheckpoint bool           // no other checkpoint was in flight
 }
 
 // newSession decides if a client uses sessions.
 func (c *client) newSession() {
-	r := stream(c.sim.options.Seed, streamSessions, c.number+1)
+	r := randomStream(c.sim.options.Seed, streamSessions, c.number+1)
 	s := &clientSession{client: c, rand: r, window: 4 + r.Uint64N(20), ttl: uint64(time.Hour / time.Millisecond)}
-	if r.IntN(3) == 0 && !s.countsExactly() {
-		s.ttl = 400 + r.Uint64N(briefTTL-400)
+	if r.IntN(3) == 0 && !s.needsEveryOutcome() {
+		s.ttl = 400 + r.Uint64N(shortTTLMax-400)
 	}
-	if r.Float64() < c.sim.setup.sessions || c.number == 0 {
+	if r.Float64() < c.sim.setup.sessionShare || c.number == 0 {
 		c.session = s
 	}
 }
 
 // wantsID reports whether a request should belong to the session.
 func (s *clientSession) wantsID(op *wire.Op) bool {
-	return s != nil && !op.ReadsOnly() && (s.rand.IntN(8) > 0 || isTallyKey(string(op.Key)))
+	return s != nil && !op.ReadsOnly() && (s.rand.IntN(8) > 0 || isCounterKey(string(op.Key)))
 }
 
-// request sends a request with the next number. It returns false if the client should try again later.
-func (s *clientSession) request(i int, o *operation, footprint epaxos.Footprint) bool {
+// startRequest sends a request with the next number. It returns false if the client should try again later.
+func (s *clientSession) startRequest(i int, o *operation, footprint epaxos.Footprint) bool {
 	sim := s.client.sim
 	if s.id.IsZero() {
 		s.openSession(i)
 		return false
 	}
-	if s.client.open == 0 && s.rand.IntN(40) == 0 {
+	if s.client.inFlight == 0 && s.rand.IntN(40) == 0 {
 		s.closeSession(i)
 		return false
 	}
@@ -91,7 +91,7 @@ func (s *clientSession) request(i int, o *operation, footprint epaxos.Footprint)
 		return false
 	}
 	number := s.next
-	if s.rand.IntN(200) == 0 && !s.countsExactly() {
+	if s.rand.IntN(200) == 0 && !s.needsEveryOutcome() {
 		number += wire.SessionWindow // above the window, so that the session rejects it
 	}
 	o.id = &requestID{session: s.id, number: number, footprint: footprint}
@@ -102,8 +102,8 @@ func (s *clientSession) request(i int, o *operation, footprint epaxos.Footprint)
 		s.next++
 	}
 	s.open = append(s.open, o)
-	trip := 2*(sim.setup.far+sim.setup.jitter) + 20*time.Millisecond
-	s.retryUntilKnown(o, between(s.rand, trip, 3*trip+500*time.Millisecond))
+	trip := 2*(sim.setup.delayMax+sim.setup.jitter) + 20*time.Millisecond
+	s.retryUntilKnown(o, randomDuration(s.rand, trip, 3*trip+500*time.Millisecond))
 	return true
 }
 
@@ -111,7 +111,7 @@ func (s *clientSession) request(i int, o *operation, footprint epaxos.Footprint)
 func (s *clientSession) send(i int, e *sessionRequest) bool {
 	sim := s.client.sim
 	if e.op.Kind == wire.SessionOpen {
-		e.session = sim.newSession()
+		e.session = sim.newSessionID()
 	}
 	request := epaxos.Request{Session: e.session}
 	var own epaxos.Footprint
@@ -133,15 +133,15 @@ func (s *clientSession) send(i int, e *sessionRequest) bool {
 		return false
 	}
 	if e.op.Kind == wire.SessionCheckpoint {
-		e.alone = s.openCheckpoints == 0
+		e.onlyCheckpoint = s.openCheckpoints == 0
 		s.openCheckpoints++
 	}
 	sim.hosts[i].sessionRequests[id] = e
 	return true
 }
 
-// newSession creates a session ID like a server.
-func (sim *simulator) newSession() epaxos.SessionID {
+// newSessionID creates a session ID like a server.
+func (sim *simulator) newSessionID() epaxos.SessionID {
 	var random [12]byte
 	sim.seq++
 	binary.BigEndian.PutUint64(random[:], uint64(sim.seq))
@@ -157,16 +157,16 @@ func (s *clientSession) openSession(i int) {
 
 func (s *clientSession) closeSession(i int) {
 	s.send(i, &sessionRequest{owner: s, session: s.id, op: wire.SessionOp{Kind: wire.SessionClose}})
-	s.forget()
+	s.discard()
 }
 
-// forget drops the session without closing it.
-func (s *clientSession) forget() {
+// discard drops the session without closing it.
+func (s *clientSession) discard() {
 	s.id, s.next, s.floor, s.openCheckpoints = epaxos.SessionID{}, 0, 0, 0
 }
 
-// leave is the last step of a client. Half of the clients let their sessions expire.
-func (s *clientSession) leave() {
+// shutDown is the last step of a client. Half of the clients let their sessions expire.
+func (s *clientSession) shutDown() {
 	if s == nil || s.closed || s.id.IsZero() {
 		return
 	}
@@ -211,16 +211,16 @@ func (c *client) anyReplica(r *rand.Rand) (host int, ok bool) {
 const retryMax = 2 * time.Second
 
 // retryUntilKnown repeats a request until its outcome is known.
-func (s *clientSession) retryUntilKnown(o *operation, patience time.Duration) {
+func (s *clientSession) retryUntilKnown(o *operation, timeout time.Duration) {
 	sim := s.client.sim
-	sim.after(patience, func() {
+	sim.schedule(timeout, func() {
 		if o.id.done {
 			return
 		}
 		if i, ok := s.client.anyReplica(s.rand); ok {
 			s.retry(i, o)
 		}
-		s.retryUntilKnown(o, min(2*patience, retryMax))
+		s.retryUntilKnown(o, min(2*timeout, retryMax))
 	})
 }
 
@@ -229,7 +229,7 @@ func (s *clientSession) retry(i int, o *operation) {
 	case draw < 4 && s.client.sim.faultsActive:
 		s.restart()
 		return
-	case draw < 9 && !s.countsExactly() && o.id.session == s.id &&
+	case draw < 9 && !s.needsEveryOutcome() && o.id.session == s.id &&
 		o.id.number < s.next: // gives up all requests up to this one
 		s.checkpoint(i, o.id.number+1)
 	case o.id.abandoned || draw < 25:
@@ -243,26 +243,26 @@ func (s *clientSession) retry(i int, o *operation) {
 
 // restart simulates a client that crashes. Only half of the clients will remember their open requests.
 func (s *clientSession) restart() {
-	s.client.sim.report.Restarts++
-	if s.rand.IntN(2) == 0 || s.countsExactly() {
+	s.client.sim.report.ClientRestarts++
+	if s.rand.IntN(2) == 0 || s.needsEveryOutcome() {
 		for _, o := range s.open {
 			o.id.abandoned = true
 		}
 		return
 	}
-	s.forget()
+	s.discard()
 	for _, o := range slices.Clone(s.open) {
-		s.unknown(o)
+		s.finishUnknown(o)
 	}
 }
 
-// duplicate sends a copy of a request that is already done, as if the network had delayed it.
-func (s *clientSession) duplicate(o *operation) {
+// maybeDuplicate sends a copy of a request that is already done, as if the network had delayed it.
+func (s *clientSession) maybeDuplicate(o *operation) {
 	sim := s.client.sim
 	if s.rand.IntN(5) > 0 {
 		return
 	}
-	sim.after(between(s.rand, 0, 3*time.Second), func() {
+	sim.schedule(randomDuration(s.rand, 0, 3*time.Second), func() {
 		if i, ok := s.client.anyReplica(s.rand); ok && sim.faultsActive {
 			s.send(i, &sessionRequest{owner: s, session: o.id.session, operation: o})
 			sim.turn(i)
@@ -274,44 +274,44 @@ func (s *clientSession) duplicate(o *operation) {
 func (s *clientSession) finish(o *operation, rest time.Duration) {
 	o.id.done = true
 	s.open = slices.DeleteFunc(s.open, func(other *operation) bool { return other == o })
-	s.duplicate(o)
+	s.maybeDuplicate(o)
 	s.client.finish(o, rest)
 }
 
-// unknown ends a request whose outcome the client can never learn.
-func (s *clientSession) unknown(o *operation) {
+// finishUnknown ends a request whose outcome the client can never learn.
+func (s *clientSession) finishUnknown(o *operation) {
 	sim := s.client.sim
 	sim.report.Unknown++
 	sim.requestsLeft++
-	s.finish(o, sim.setup.think)
+	s.finish(o, sim.setup.thinkTime)
 }
 
-// notApplied ends a request that will never take effect.
-func (s *clientSession) notApplied(o *operation) {
+// finishNotApplied ends a request that will never take effect.
+func (s *clientSession) finishNotApplied(o *operation) {
 	sim := s.client.sim
 	sim.report.NotApplied++
 	sim.requestsLeft++
-	if isTallyKey(string(o.op.Key)) {
-		sim.report.Tally.Refuted++
+	if isCounterKey(string(o.op.Key)) {
+		sim.report.Increments.NotApplied++
 	}
-	s.client.forget(o)
+	s.client.removeFromHistory(o)
 	s.finish(o, 0)
 }
 
-// known ends a request with its result.
-func (s *clientSession) known(i int, o *operation, body []byte, token wire.Token) {
+// finishApplied ends a request with its result.
+func (s *clientSession) finishApplied(i int, o *operation, body []byte, token wire.Token) {
 	sim := s.client.sim
 	result, err := wire.DecodeResult(body)
 	if err != nil {
-		sim.violated("integrity", "a result does not decode: %v", err)
+		sim.failf("integrity", "a result does not decode: %v", err)
 		return
 	}
-	o.result, o.known, o.endedAt = result, true, sim.now
+	o.result, o.hasResult, o.endedAt = result, true, sim.now
 	sim.report.Answered++
-	sim.report.Named++
+	sim.report.SessionRequests++
 	s.client.observe(i, o, &result, token)
-	s.client.learn(&o.op, &result)
-	s.finish(o, sim.setup.think)
+	s.client.recordVersions(&o.op, &result)
+	s.finish(o, sim.setup.thinkTime)
 }
 
 // answerSessionRequest processes the response to a sessionRequest.
@@ -321,30 +321,30 @@ func (sim *simulator) answerSessionRequest(i int, e *sessionRequest, answer *rep
 		s.opening = s.opening && e.op.Kind != wire.SessionOpen
 		return
 	}
-	sim.note(noteAnswer, i, answer.Result)
+	sim.hashEvent(eventAnswer, i, answer.Result)
 	if e.operation != nil {
-		s.requestAnswered(i, e.operation, answer)
+		s.onRequestAnswer(i, e.operation, answer)
 		return
 	}
 	result, err := wire.DecodeSessionResult(answer.Result)
 	if err != nil {
-		sim.violated("integrity", "the result of %+v does not decode: %v", e.op, err)
+		sim.failf("integrity", "the result of %+v does not decode: %v", e.op, err)
 		return
 	}
 	if e.op.Kind == wire.SessionOpen {
-		sim.check.checkNewSession(i, &result)
+		sim.checker.checkNewSession(i, &result)
 	} else {
-		sim.check.checkSessionAnswer(i, e.session, &e.op, &result)
+		sim.checker.checkSessionAnswer(i, e.session, &e.op, &result)
 	}
-	s.operationAnswered(i, e, &result, answer.Token)
+	s.onSessionOpAnswer(i, e, &result, answer.Token)
 }
 
-// requestAnswered processes the response to one copy of a request.
-func (s *clientSession) requestAnswered(i int, o *operation, answer *replica.Answer) {
+// onRequestAnswer processes the response to one copy of a request.
+func (s *clientSession) onRequestAnswer(i int, o *operation, answer *replica.Answer) {
 	sim := s.client.sim
-	sim.check.checkAnswer(i, o.id.session, o.id.number, answer)
+	sim.checker.checkAnswer(i, o.id.session, o.id.number, answer)
 	if answer.Status == state.SessionGone {
-		s.sessionEnded(o.id.session)
+		s.onSessionEnd(o.id.session)
 	}
 	if o.id.done {
 		sim.report.Duplicates++
@@ -352,22 +352,22 @@ func (s *clientSession) requestAnswered(i int, o *operation, answer *replica.Ans
 	}
 	switch answer.Status {
 	case state.Executed:
-		s.known(i, o, answer.Result, answer.Token)
+		s.finishApplied(i, o, answer.Result, answer.Token)
 	case state.NeverApplied:
-		s.notApplied(o)
+		s.finishNotApplied(o)
 	default:
-		s.unknown(o)
+		s.finishUnknown(o)
 	}
 }
 
-func (s *clientSession) sessionEnded(id epaxos.SessionID) {
+func (s *clientSession) onSessionEnd(id epaxos.SessionID) {
 	if s.id == id {
-		s.forget()
+		s.discard()
 	}
 }
 
-// operationAnswered processes the response to an operation on the session.
-func (s *clientSession) operationAnswered(i int, e *sessionRequest, r *wire.SessionResult, token wire.Token) {
+// onSessionOpAnswer processes the response to an operation on the session.
+func (s *clientSession) onSessionOpAnswer(i int, e *sessionRequest, r *wire.SessionResult, token wire.Token) {
 	switch {
 	case e.op.Kind == wire.SessionOpen:
 		s.opening = false
@@ -376,17 +376,17 @@ func (s *clientSession) operationAnswered(i int, e *sessionRequest, r *wire.Sess
 		}
 		return
 	case e.op.Kind == wire.SessionSettle:
-		s.settled(i, e, r, token)
+		s.onSettle(i, e, r, token)
 	case e.op.Kind == wire.SessionCheckpoint && e.session == s.id && !r.Gone:
-		s.checkpointed(r, e.alone && s.openCheckpoints == 1)
+		s.onCheckpoint(r, e.onlyCheckpoint && s.openCheckpoints == 1)
 	}
 	if r.Gone {
-		s.sessionEnded(e.session)
+		s.onSessionEnd(e.session)
 	}
 }
 
-// settled processes the outcome of an abandoned request.
-func (s *clientSession) settled(i int, e *sessionRequest, r *wire.SessionResult, token wire.Token) {
+// onSettle processes the outcome of an abandoned request.
+func (s *clientSession) onSettle(i int, e *sessionRequest, r *wire.SessionResult, token wire.Token) {
 	for _, o := range slices.Clone(s.open) {
 		if o.id.session != e.session || o.id.number != e.op.Number {
 			continue
@@ -395,22 +395,22 @@ func (s *clientSession) settled(i int, e *sessionRequest, r *wire.SessionResult,
 		case wire.OutcomeApplied:
 			s.client.sim.report.Settled++
 			o.id.resolved = true
-			s.known(i, o, r.Result, token)
+			s.finishApplied(i, o, r.Result, token)
 		case wire.OutcomeNotApplied:
-			s.notApplied(o)
+			s.finishNotApplied(o)
 		default:
-			s.unknown(o)
+			s.finishUnknown(o)
 		}
 	}
 }
 
-// checkpointed processes a new floor and the requests below it that were not applied. If several checkpoints overlap,
+// onCheckpoint processes a new floor and the requests below it that were not applied. If several checkpoints overlap,
 // only the first one reports these requests, so we cannot check the list unless complete is true.
-func (s *clientSession) checkpointed(r *wire.SessionResult, complete bool) {
+func (s *clientSession) onCheckpoint(r *wire.SessionResult, complete bool) {
 	sim := s.client.sim
 	s.openCheckpoints--
 	if complete {
-		sim.check.checkMissing(s.id, s.floor, r)
+		sim.checker.checkMissing(s.id, s.floor, r)
 	}
 	s.floor = max(s.floor, r.Session.Floor)
 	for _, o := range slices.Clone(s.open) {
@@ -418,9 +418,9 @@ func (s *clientSession) checkpointed(r *wire.SessionResult, complete bool) {
 			continue
 		}
 		if slices.Contains(r.Missing, o.id.number) {
-			s.notApplied(o)
+			s.finishNotApplied(o)
 		} else {
-			s.unknown(o)
+			s.finishUnknown(o)
 		}
 	}
 }

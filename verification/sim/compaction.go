@@ -22,8 +22,8 @@ func (c *checker) executedByAll(id epaxos.InstanceID) bool {
 	return true
 }
 
-// covered reports whether every voter of an epoch has durably executed all instances up to a vector.
-func (c *checker) covered(e epaxos.Epoch, vector epaxos.Dependencies) bool {
+// prefixExecutedByAll reports whether every voter of an epoch has durably executed all instances up to a vector.
+func (c *checker) prefixExecutedByAll(e epaxos.Epoch, vector epaxos.Dependencies) bool {
 	none := make(epaxos.Dependencies, len(vector))
 	for _, voter := range c.members(e).Voters {
 		executed := c.durablyExecuted(hostOf(voter), e)
@@ -37,11 +37,11 @@ func (c *checker) covered(e epaxos.Epoch, vector epaxos.Dependencies) bool {
 	return true
 }
 
-func (c *checker) unsupportedGossip(host int, m *epaxos.Gossip) string {
+func (c *checker) gossipNotDurable(host int, m *epaxos.Gossip) string {
 	switch executed := c.durablyExecuted(host, m.Epoch); {
 	case !executed.CoversAll(m.Executed):
 		return "the sender has only durably executed " + c.members(m.Epoch).FormatDeps(executed)
-	case !c.covered(m.Epoch, m.Stable):
+	case !c.prefixExecutedByAll(m.Epoch, m.Stable):
 		return "some replicas have not executed its stable prefix"
 	}
 	return ""
@@ -49,12 +49,12 @@ func (c *checker) unsupportedGossip(host int, m *epaxos.Gossip) string {
 
 // checkTruncation checks a group that deletes older ones.
 func (c *checker) checkTruncation(host int, g *wire.Group, dropped int) *Violation {
-	c.sim.report.Dropped += dropped
+	c.sim.report.GroupsTruncated += dropped
 	switch {
 	case dropped > 0 != (g.Truncated != nil):
-		return found("durability", "r%d deletes %d groups, but records %v as truncated", c.id(host), dropped, g.Truncated)
-	case g.Truncated != nil && (g.Epoch != c.diskEpoch[host] || !c.covered(g.Epoch, g.Truncated)):
-		return found("durability", "r%d forgets %v, which some replicas have not durably executed", c.id(host), g.Truncated)
+		return violationf("durability", "r%d deletes %d groups, but records %v as truncated", c.id(host), dropped, g.Truncated)
+	case g.Truncated != nil && (g.Epoch != c.diskEpoch[host] || !c.prefixExecutedByAll(g.Epoch, g.Truncated)):
+		return violationf("durability", "r%d forgets %v, which some replicas have not durably executed", c.id(host), g.Truncated)
 	}
 	return nil
 }
@@ -82,14 +82,14 @@ func newlyExecuted(h *hostEffects, g *wire.Group) []epaxos.InstanceID {
 	return fresh
 }
 
-// read adds the marks of the next group of a log if it belongs to this epoch.
-func (h *hostEffects) read(g *wire.Group) {
+// replayGroup adds the marks of the next group of a log if it belongs to this epoch.
+func (h *hostEffects) replayGroup(g *wire.Group) {
 	if g.Truncated != nil && g.Epoch != h.members.Epoch {
 		return
 	}
 	for _, id := range newlyExecuted(h, g) {
 		if id.Epoch == h.members.Epoch {
-			h.enter(mark{id: id})
+			h.addMark(executedMark{id: id})
 		}
 	}
 	if g.Truncated != nil {
@@ -100,9 +100,9 @@ func (h *hostEffects) read(g *wire.Group) {
 // checkLog compares a log after a crash with the records that were durable before. All marks should still be there, and
 // all records above the truncated prefix should be complete.
 func (c *checker) checkLog(host int, before map[epaxos.InstanceID]epaxos.Record, log *hostEffects) *Violation {
-	for _, id := range c.effects.at(host).order {
+	for _, id := range c.effects.forHost(host).order {
 		if !log.marked[id] {
-			return found("durability", "r%d has lost the mark that it executed %v", c.id(host), id)
+			return violationf("durability", "r%d has lost the mark that it executed %v", c.id(host), id)
 		}
 	}
 	m := log.members
@@ -121,7 +121,7 @@ func (c *checker) checkLog(host int, before map[epaxos.InstanceID]epaxos.Record,
 	if lost == nil {
 		return nil
 	}
-	return found("durability", "r%d had %v on its disk, and now has %v", c.id(host),
+	return violationf("durability", "r%d had %v on its disk, and now has %v", c.id(host),
 		m.FormatRecord(c.id(host), *lost), m.FormatRecord(c.id(host), c.durable[host][lost.ID]))
 }
 
@@ -129,7 +129,7 @@ func (c *checker) checkLog(host int, before map[epaxos.InstanceID]epaxos.Record,
 func (c *checker) checkPositions(host int, heard map[epaxos.ReplicaID]uint64) *Violation {
 	for _, id := range c.members(c.diskEpoch[host]).Voters {
 		if now := c.positions[host][id]; now < heard[id] {
-			return found("durability", "r%d knew group %d of r%d, and now only %d", c.id(host), heard[id], id, now)
+			return violationf("durability", "r%d knew group %d of r%d, and now only %d", c.id(host), heard[id], id, now)
 		}
 	}
 	return nil
@@ -138,13 +138,13 @@ func (c *checker) checkPositions(host int, heard map[epaxos.ReplicaID]uint64) *V
 // checkHoldReleased checks that a replica has released the initial state of the epoch after all voters have begun it
 // (rule M9).
 func (c *checker) checkHoldReleased(host int) *Violation {
-	for _, voter := range c.newest().members.Voters {
-		if !c.sim.serves(hostOf(voter)) {
+	for _, voter := range c.newestEpoch().members.Voters {
+		if !c.sim.isCurrentVoter(hostOf(voter)) {
 			return nil
 		}
 	}
 	if group := c.sim.hosts[host].disk.Held(); group != 0 {
-		return found("boundedness", "r%d still keeps the initial state of its epoch, of group %d", c.id(host), group)
+		return violationf("boundedness", "r%d still keeps the initial state of its epoch, of group %d", c.id(host), group)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func (c *checker) checkHoldReleased(host int) *Violation {
 // checkCompacted checks that an idle replica has forgotten all executed instances, except for a short log that is not
 // worth a deletion.
 func (c *checker) checkCompacted(host int) *Violation {
-	for _, voter := range c.newest().members.Voters {
+	for _, voter := range c.newestEpoch().members.Voters {
 		if c.sim.hosts[hostOf(voter)].lost {
 			return nil // the others keep everything that it has missed
 		}
@@ -162,7 +162,7 @@ func (c *checker) checkCompacted(host int) *Violation {
 	setting := c.sim.setup.compaction
 	most := uint64(setting.Groups + 2*setting.Segment + 2)
 	if kept := usage.GroupLast + 1 - usage.GroupFirst; !w.Truncated.Equal(h.core.Tops()) || kept > most {
-		return found("boundedness", "r%d is idle with %v of %v truncated and %d groups, at most %d", c.id(host),
+		return violationf("boundedness", "r%d is idle with %v of %v truncated and %d groups, at most %d", c.id(host),
 			w.Truncated, h.core.Tops(), kept, most)
 	}
 	return nil

@@ -17,25 +17,25 @@ import (
 
 // The size of a run with Options.Counting.
 const (
-	countingClients  = 60
-	countingRequests = 1500
-	countingFaults   = 12 * time.Second
+	countingClients       = 60
+	countingRequests      = 1500
+	countingFaultDuration = 12 * time.Second
 )
 
-// tallyKey is the prefix of these counters: one for each client, one for all clients, and one with commuting
+// counterPrefix is the prefix of these counters: one for each client, one for all clients, and one with commuting
 // increments.
-const tallyKey = "tally"
+const counterPrefix = "tally"
 
-// isTallyKey reports whether a key is one of these counters.
-func isTallyKey(key string) bool { return strings.HasPrefix(key, tallyKey) }
+// isCounterKey reports whether a key is one of these counters.
+func isCounterKey(key string) bool { return strings.HasPrefix(key, counterPrefix) }
 
-// countsExactly reports whether the client should learn every outcome. To do so, it has to save its open requests and
+// needsEveryOutcome reports whether the client should learn every outcome. To do so, it has to save its open requests and
 // to keep its session alive.
-func (s *clientSession) countsExactly() bool { return s.client.sim.options.Counting }
+func (s *clientSession) needsEveryOutcome() bool { return s.client.sim.options.Counting }
 
-// shouldCount reports whether the next request should be an increment of these counters.
-func (s *clientSession) shouldCount() bool {
-	return s != nil && (s.countsExactly() || s.rand.IntN(6) == 0)
+// wantsIncrement reports whether the next request should be an increment of these counters.
+func (s *clientSession) wantsIncrement() bool {
+	return s != nil && (s.needsEveryOutcome() || s.rand.IntN(6) == 0)
 }
 
 // increment returns an increment of one of these counters.
@@ -43,55 +43,55 @@ func (s *clientSession) increment() wire.Op {
 	delta := int64(1 + s.rand.IntN(3))
 	switch draw := s.rand.IntN(40); {
 	case draw == 0: // these increments must wait for each other
-		return wire.Op{Kind: wire.OpIncrement, Key: []byte(tallyKey + ".all"), Delta: delta}
+		return wire.Op{Kind: wire.OpIncrement, Key: []byte(counterPrefix + ".all"), Delta: delta}
 	case draw < 18:
-		return wire.Op{Kind: wire.OpIncrement, Key: fmt.Appendf(nil, tallyKey+".%d", s.client.number), Delta: delta}
+		return wire.Op{Kind: wire.OpIncrement, Key: fmt.Appendf(nil, counterPrefix+".%d", s.client.number), Delta: delta}
 	default:
-		return wire.Op{Kind: wire.OpAdd, Key: []byte(tallyKey + ".sum"), Delta: delta}
+		return wire.Op{Kind: wire.OpAdd, Key: []byte(counterPrefix + ".sum"), Delta: delta}
 	}
 }
 
-// Tally counts the outcomes of these increments.
-type Tally struct {
+// IncrementOutcomes counts the outcomes of these increments.
+type IncrementOutcomes struct {
 	Acknowledged int // by a response to one of the copies
 	Resolved     int // by a settlement: applied
-	Refuted      int // by a settlement: not applied
+	NotApplied   int // by a settlement: not applied
 	Unresolved   int // the client can never learn the outcome
 	Commuting    int // increments that commute, among the applied ones
 }
 
-func (t *Tally) add(o Tally) {
+func (t *IncrementOutcomes) add(o IncrementOutcomes) {
 	t.Acknowledged += o.Acknowledged
 	t.Resolved += o.Resolved
-	t.Refuted += o.Refuted
+	t.NotApplied += o.NotApplied
 	t.Unresolved += o.Unresolved
 	t.Commuting += o.Commuting
 }
 
-// checkTallies compares the counters with the outcomes that are known to the clients. If a client could not learn an
+// checkCounters compares the counters with the outcomes that are known to the clients. If a client could not learn an
 // outcome, we use the one of the session model.
-func (sim *simulator) checkTallies(all []*operation) {
+func (sim *simulator) checkCounters(all []*operation) {
 	sums := map[string]int64{}
-	tally := &sim.report.Tally
+	outcomes := &sim.report.Increments
 	for _, o := range all {
-		if o.id == nil || !isTallyKey(string(o.op.Key)) {
+		if o.id == nil || !isCounterKey(string(o.op.Key)) {
 			continue
 		}
-		applied := o.known
+		applied := o.hasResult
 		switch {
 		case o.id.resolved:
-			tally.Resolved++
-		case o.known:
-			tally.Acknowledged++
+			outcomes.Resolved++
+		case o.hasResult:
+			outcomes.Acknowledged++
 		default:
-			tally.Unresolved++
-			applied = sim.check.sessions.known[o.id.session].ends[o.id.number].applied
+			outcomes.Unresolved++
+			applied = sim.checker.sessions.byID[o.id.session].outcomes[o.id.number].applied
 		}
 		if applied {
 			sums[string(o.op.Key)] += o.op.Delta
 		}
 		if applied && o.op.Kind == wire.OpAdd {
-			tally.Commuting++
+			outcomes.Commuting++
 		}
 	}
 	keys := make([]string, 0, len(sums))
@@ -100,25 +100,25 @@ func (sim *simulator) checkTallies(all []*operation) {
 	}
 	slices.Sort(keys)
 	for i, h := range sim.hosts {
-		if sim.err != nil || !sim.serves(i) {
+		if sim.err != nil || !sim.isCurrentVoter(i) {
 			continue
 		}
 		for _, key := range keys {
 			if got := h.counter(key); got != strconv.FormatInt(sums[key], 10) {
-				sim.violated("once", "%q is %s at r%d, but the sum of all applied increments is %d",
+				sim.failf("once", "%q is %s at r%d, but the sum of all applied increments is %d",
 					key, got, replicaOf(i), sums[key])
 			}
 		}
 	}
-	if n := tally.Unresolved; sim.options.Counting && n > 0 {
-		sim.violated("progress", "the outcomes of %d requests are unknown", n)
+	if n := outcomes.Unresolved; sim.options.Counting && n > 0 {
+		sim.failf("progress", "the outcomes of %d requests are unknown", n)
 	}
 }
 
 // counter returns the value of a counter on this host.
 func (h *host) counter(key string) string {
 	footprint := epaxos.Footprint{{Mode: epaxos.Read, Key: key}}
-	get := getOf([]byte(key))
+	get := getOp([]byte(key))
 	body, err := h.node.State().Run(kv.Machine{}, footprint, wire.AppendOp(nil, &get))
 	if err != nil {
 		return err.Error()

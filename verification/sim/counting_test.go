@@ -19,28 +19,28 @@ var increments = flag.Int("increments", 0, "how many increments TestCounting cou
 // applied.
 func TestCounting(t *testing.T) {
 	began := time.Now()
-	wanted := atLeast(*increments, 2500)
+	wanted := flagOrDefault(*increments, 2500)
 	var total sim.Report
-	done := func() int { return total.Tally.Acknowledged + total.Tally.Resolved }
+	done := func() int { return total.Increments.Acknowledged + total.Increments.Resolved }
 	summary := func() string {
-		tally := total.Tally
+		outcomes := total.Increments
 		return fmt.Sprintf("%d increments in %d clusters: %d acknowledged, %d resolved as applied, %d as not applied, "+
 			"%d unresolved; %d commute; %d further answers to copies, %d crashes of replicas, %d restarts of clients, "+
-			"%d frames lost; %v of simulated time, %v, %v of processor", done(), total.Seeds, tally.Acknowledged,
-			tally.Resolved, tally.Refuted, tally.Unresolved, tally.Commuting, total.Duplicates, total.Crashes, total.Restarts,
-			total.LostFrames, total.Elapsed.Round(time.Second), time.Since(began).Round(time.Second), processor())
+			"%d frames lost; %v of simulated time, %v, %v of processor", done(), total.Seeds, outcomes.Acknowledged,
+			outcomes.Resolved, outcomes.NotApplied, outcomes.Unresolved, outcomes.Commuting, total.Duplicates, total.Crashes, total.ClientRestarts,
+			total.LostFrames, total.Elapsed.Round(time.Second), time.Since(began).Round(time.Second), cpuTime())
 	}
-	prolong(t, &total, sim.Options{Counting: true}, func() bool { return done() >= wanted }, summary)
-	tally := total.Tally
-	if wanted > 1000 && (tally.Resolved == 0 || tally.Refuted == 0 || tally.Commuting == 0 || total.Restarts == 0 ||
+	runClustersUntil(t, &total, sim.Options{Counting: true}, func() bool { return done() >= wanted }, summary)
+	outcomes := total.Increments
+	if wanted > 1000 && (outcomes.Resolved == 0 || outcomes.NotApplied == 0 || outcomes.Commuting == 0 || total.ClientRestarts == 0 ||
 		total.Duplicates == 0) {
 		t.Errorf("too few outcomes of some kind")
 	}
 }
 
-// prolong runs clusters until enough returns true, and prints a summary every minute.
-func prolong(t *testing.T, total *sim.Report, options sim.Options, enough func() bool, summary func() string) {
-	options.Replicas, options.Commands, options.Keep, options.Epochs = *replicas, *commands, kept(t), epochsOf(*epochs)
+// runClustersUntil runs clusters until enough returns true, and prints a summary every minute.
+func runClustersUntil(t *testing.T, total *sim.Report, options sim.Options, enough func() bool, summary func() string) {
+	options.Replicas, options.Commands, options.KeepFaults, options.Epochs = *replicas, *commands, keptFaults(t), epochsOf(*epochs)
 	options.Contended = *contended
 	printed := time.Now()
 	for options.Seed = *seed; !enough(); options.Seed++ {
@@ -57,8 +57,8 @@ func prolong(t *testing.T, total *sim.Report, options sim.Options, enough func()
 	t.Log(summary())
 }
 
-// atLeast returns the value of a flag, or a default that is smaller with -short.
-func atLeast(value, usual int) int {
+// flagOrDefault returns the value of a flag, or a default that is smaller with -short.
+func flagOrDefault(value, usual int) int {
 	switch {
 	case value > 0:
 		return value
@@ -69,8 +69,8 @@ func atLeast(value, usual int) int {
 	}
 }
 
-// processor returns the CPU time of this process.
-func processor() time.Duration {
+// cpuTime returns the CPU time of this process.
+func cpuTime() time.Duration {
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
 		return 0

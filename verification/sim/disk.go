@@ -17,26 +17,26 @@ type disk struct {
 	*memstore.Store
 	fault   FaultKind // affects the next save if faulty is set
 	faulty  bool
-	saves   int                 // number of synced batches
-	pins    int                 // earlier states that the replica keeps
-	synced  func(storage.Batch) // called for each durable batch
-	crashAt func(moment) error  // returns an error if the replica should crash now
+	saves   int                    // number of synced batches
+	pins    int                    // earlier states that the replica keeps
+	onSync  func(storage.Batch)    // called for each durable batch
+	crashAt func(crashPoint) error // returns an error if the replica should crash now
 }
 
-// moment is a step of the change to a new epoch.
-type moment uint8
+// crashPoint is a step of the change to a new epoch.
+type crashPoint uint8
 
 const (
-	beforeSwitch moment = iota // the batch that begins an epoch is not written yet
-	withinSwitch               // written but not synced
-	behindSwitch               // synced
-	beforeStage                // the next part of a transferred state is not written yet
-	behindStage
-	moments
+	beforeSwitch crashPoint = iota // the batch that begins an epoch is not written yet
+	withinSwitch                   // written but not synced
+	afterSwitch                    // synced
+	beforeStage                    // the next part of a transferred state is not written yet
+	afterStage
+	crashPointCount
 )
 
 // crash returns an error if the replica should crash at this moment.
-func (d *disk) crash(at moment) error {
+func (d *disk) crash(at crashPoint) error {
 	if d.crashAt == nil {
 		return nil
 	}
@@ -49,12 +49,12 @@ func newDisk(m *memstore.Store) *disk { return &disk{Store: m} }
 func (d *disk) injectFault(kind FaultKind) { d.fault, d.faulty = kind, true }
 
 func (d *disk) Save(batch storage.Batch) error {
-	spoiled := d.faulty
+	faulty := d.faulty
 	d.faulty = false
-	if spoiled && d.fault == CrashBeforeSave {
+	if faulty && d.fault == CrashBeforeSave {
 		return errCrash
 	}
-	if spoiled && d.fault == FailedWrite {
+	if faulty && d.fault == FailedWrite {
 		return errDisk // the disk would accept the next batch, so the replica itself must stop
 	}
 	switches := changesMembers(&batch)
@@ -71,19 +71,19 @@ func (d *disk) Save(batch storage.Batch) error {
 			return err
 		}
 	}
-	if spoiled && d.fault == CrashUnsynced {
+	if faulty && d.fault == CrashUnsynced {
 		return errCrash
 	}
-	if spoiled && d.fault == FailedSync {
+	if faulty && d.fault == FailedSync {
 		return errDisk
 	}
 	if err := d.Store.Sync(); err != nil {
 		return err
 	}
 	d.saves++
-	d.synced(batch)
+	d.onSync(batch)
 	if switches {
-		return d.crash(behindSwitch)
+		return d.crash(afterSwitch)
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func (d *disk) Stage(writes []storage.Write, note []byte) error {
 	if err := d.Store.Stage(writes, note); err != nil {
 		return err
 	}
-	return d.crash(behindStage)
+	return d.crash(afterStage)
 }
 
 func (d *disk) Unpin(group uint64) {

@@ -10,19 +10,19 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// effects checks that the writes of a command are saved together with its executed mark, exactly once, and with the
+// effectsChecker checks that the writes of a command are saved together with its executed mark, exactly once, and with the
 // same values on all replicas (docs/protocol.md, rule S6). Since orders already checks the order of commands, the value
 // of a key should only depend on the set of marked commands that may write to it.
-type effects struct {
-	first  epaxos.Membership
-	values map[version]diskValue
-	hosts  []*hostEffects
+type effectsChecker struct {
+	firstMembers epaxos.Membership
+	values       map[keyVersion]diskValue
+	hosts        []*hostEffects
 }
 
-// version identifies a key after a set of commands.
-type version struct {
-	key pointKey
-	at  digest
+// keyVersion identifies a key after a set of commands.
+type keyVersion struct {
+	key     pointKey
+	writers digest
 }
 
 // diskValue is the value that the first replica had at a version.
@@ -31,47 +31,47 @@ type diskValue struct {
 	value string
 }
 
-const absent = "\x00absent"
+const absentValue = "\x00absent"
 
 // hostEffects is what one disk marks as executed in its current epoch and in all earlier ones.
 type hostEffects struct {
-	members epaxos.Membership
-	before  *basis
-	order   []epaxos.InstanceID
-	marked  map[epaxos.InstanceID]bool
-	prefix  epaxos.Dependencies
-	keys    map[pointKey]digest // marked accesses that may write a single key
-	wide    []executedAccess    // marked accesses that may write ranges
+	members   epaxos.Membership
+	inherited *inheritedEffects
+	order     []epaxos.InstanceID
+	marked    map[epaxos.InstanceID]bool
+	prefix    epaxos.Dependencies
+	keys      map[pointKey]digest // marked accesses that may write a single key
+	wide      []executedAccess    // marked accesses that may write ranges
 
 	truncated epaxos.Dependencies // the log may lack records up to here
 }
 
-// basis covers all earlier epochs. It is the same on all replicas.
-type basis struct {
+// inheritedEffects covers all earlier epochs. It is the same on all replicas.
+type inheritedEffects struct {
 	keys map[pointKey]digest
 	wide []executedAccess
 }
 
-func newEffects(m epaxos.Membership) *effects {
-	return &effects{first: m, values: map[version]diskValue{}}
+func newEffectsChecker(m epaxos.Membership) *effectsChecker {
+	return &effectsChecker{firstMembers: m, values: map[keyVersion]diskValue{}}
 }
 
-// at returns what a disk marks as executed.
-func (e *effects) at(host int) *hostEffects {
+// forHost returns what a disk marks as executed.
+func (e *effectsChecker) forHost(host int) *hostEffects {
 	for host >= len(e.hosts) {
-		e.hosts = append(e.hosts, newHostEffects(e.first, &basis{}))
+		e.hosts = append(e.hosts, newHostEffects(e.firstMembers, &inheritedEffects{}))
 	}
 	return e.hosts[host]
 }
 
-// begin starts a new epoch.
-func (e *effects) begin(host int, m epaxos.Membership, before *basis) {
-	*e.at(host) = *newHostEffects(m, before)
+// beginEpoch starts a new epoch.
+func (e *effectsChecker) beginEpoch(host int, m epaxos.Membership, before *inheritedEffects) {
+	*e.forHost(host) = *newHostEffects(m, before)
 }
 
-func newHostEffects(m epaxos.Membership, before *basis) *hostEffects {
+func newHostEffects(m epaxos.Membership, before *inheritedEffects) *hostEffects {
 	h := &hostEffects{
-		members: m, before: before, marked: map[epaxos.InstanceID]bool{}, prefix: make(epaxos.Dependencies, m.N()),
+		members: m, inherited: before, marked: map[epaxos.InstanceID]bool{}, prefix: make(epaxos.Dependencies, m.N()),
 		keys: maps.Clone(before.keys), wide: slices.Clip(before.wide),
 	}
 	if h.keys == nil {
@@ -80,24 +80,26 @@ func newHostEffects(m epaxos.Membership, before *basis) *hostEffects {
 	return h
 }
 
-// basis returns the basis of the next epoch.
-func (h *hostEffects) basis() *basis { return &basis{keys: h.keys, wide: h.wide} }
+// forNextEpoch returns the basis of the next epoch.
+func (h *hostEffects) forNextEpoch() *inheritedEffects {
+	return &inheritedEffects{keys: h.keys, wide: h.wide}
+}
 
-// mark is an instance that is marked as executed. Its command is nil for a no-op.
-type mark struct {
+// executedMark is an instance that is marked as executed. Its command is nil for a no-op.
+type executedMark struct {
 	id      epaxos.InstanceID
 	command *epaxos.Command
 }
 
-// saved checks a durable batch.
-func (e *effects) saved(host int, marks []mark, writes []storage.Write, get func(pointKey) string) *Violation {
-	h := e.at(host)
+// onSave checks a durable batch.
+func (e *effectsChecker) onSave(host int, marks []executedMark, writes []storage.Write, get func(pointKey) string) *Violation {
+	h := e.forHost(host)
 	var touched []pointKey
 	for _, m := range marks {
 		if h.marked[m.id] {
-			return found("once", "r%d marks %v as executed again", replicaOf(host), m.id)
+			return violationf("once", "r%d marks %v as executed again", replicaOf(host), m.id)
 		}
-		touched = append(touched, h.enter(m)...)
+		touched = append(touched, h.addMark(m)...)
 	}
 	for i := range writes {
 		if key, ok := keyOf(writes[i].Key); ok {
@@ -121,35 +123,35 @@ func keyOf(stored []byte) (pointKey, bool) {
 }
 
 // compare checks that a replica has the same value as the first one that executed the same commands.
-func (e *effects) compare(host int, key pointKey, value string) *Violation {
-	at := version{key, e.at(host).at(key)}
+func (e *effectsChecker) compare(host int, key pointKey, value string) *Violation {
+	at := keyVersion{key, e.forHost(host).writersOf(key)}
 	first, seen := e.values[at]
 	switch {
-	case !seen && at.at.count == 0 && value != absent:
-		return found("durability", "r%d has %q=%q on its disk, but no mark of a command that may write it",
+	case !seen && at.writers.count == 0 && value != absentValue:
+		return violationf("durability", "r%d has %q=%q on its disk, but no mark of a command that may write it",
 			replicaOf(host), key.key, value)
 	case !seen:
 		e.values[at] = diskValue{host, value}
 	case first.value != value:
-		return found("durability", "r%d has %q=%q on its disk, r%d has %q after the same %d commands that may write it",
-			replicaOf(host), key.key, value, replicaOf(first.host), first.value, at.at.count)
+		return violationf("durability", "r%d has %q=%q on its disk, r%d has %q after the same %d commands that may write it",
+			replicaOf(host), key.key, value, replicaOf(first.host), first.value, at.writers.count)
 	}
 	return nil
 }
 
 // restart checks a disk after a crash: its marks in their order, and the values of all keys.
-func (e *effects) restart(host int, marks []mark, state map[pointKey]string) *Violation {
-	h := e.at(host)
-	*h = *newHostEffects(h.members, h.before)
+func (e *effectsChecker) restart(host int, marks []executedMark, state map[pointKey]string) *Violation {
+	h := e.forHost(host)
+	*h = *newHostEffects(h.members, h.inherited)
 	for _, m := range marks {
 		if h.marked[m.id] {
-			return found("once", "the log of r%d marks %v as executed twice", replicaOf(host), m.id)
+			return violationf("once", "the log of r%d marks %v as executed twice", replicaOf(host), m.id)
 		}
-		h.enter(m)
+		h.addMark(m)
 	}
 	for key := range h.keys {
 		if _, exists := state[key]; !exists {
-			state[key] = absent
+			state[key] = absentValue
 		}
 	}
 	var worst *Violation
@@ -162,8 +164,8 @@ func (e *effects) restart(host int, marks []mark, state map[pointKey]string) *Vi
 	return worst
 }
 
-// enter adds a mark, and returns the single keys that its command may write.
-func (h *hostEffects) enter(m mark) []pointKey {
+// addMark adds a mark, and returns the single keys that its command may write.
+func (h *hostEffects) addMark(m executedMark) []pointKey {
 	h.marked[m.id] = true
 	h.order = append(h.order, m.id)
 	if column, votes := h.members.Column(m.id.Replica); votes {
@@ -193,11 +195,11 @@ func (h *hostEffects) enter(m mark) []pointKey {
 	return touched
 }
 
-// at returns the set of marked accesses that may have written a key.
-func (h *hostEffects) at(key pointKey) digest {
+// writersOf returns the set of marked accesses that may have written a key.
+func (h *hostEffects) writersOf(key pointKey) digest {
 	sum := h.keys[key]
 	if key.space == epaxos.SpaceRemains || key.space == epaxos.SpaceTimers { // both change together with their key
-		sum.add(h.at(pointKey{epaxos.SpaceState, key.key}))
+		sum.add(h.writersOf(pointKey{epaxos.SpaceState, key.key}))
 	}
 	if session, is := sessionOf(key); is { // a change of a session may delete its records
 		sum.add(h.keys[session])

@@ -19,15 +19,15 @@ import (
 type epochState struct {
 	record     wire.Members
 	members    epaxos.Membership
-	visibility *visibility
-	orders     *orders
+	visibility *visibilityChecker
+	orders     *orderChecker
 	votes      *voteChecker
 	usedIDs    map[epaxos.ReplicaID]bool // all IDs of former and current members
 
-	endedBy  epaxos.InstanceID           // the first Reconfigure that a replica accepted; zero if there is none
-	end      *epochEnd                   // the state of the first replica that saved the end; nil if there is none
-	final    map[int]epaxos.Dependencies // by host: what it had executed when it left the epoch
-	answered map[epaxos.InstanceID]bool  // instances with a request that was answered to a client
+	endedBy     epaxos.InstanceID           // the first Reconfigure that a replica accepted; zero if there is none
+	end         *epochEnd                   // the state of the first replica that saved the end; nil if there is none
+	finalPrefix map[int]epaxos.Dependencies // by host: what it had executed when it left the epoch
+	answered    map[epaxos.InstanceID]bool  // instances with a request that was answered to a client
 }
 
 // epochEnd is the state of a replica that has executed an epoch completely.
@@ -36,18 +36,18 @@ type epochEnd struct {
 	state   []byte
 	marked  map[epaxos.InstanceID]bool
 	prefix  epaxos.Dependencies
-	effects *basis
+	effects *inheritedEffects
 }
 
 func (c *checker) newEpoch(record wire.Members) *epochState {
 	m := record.Membership()
 	epoch := &epochState{
-		record: record, members: m, visibility: newVisibility(m), orders: newOrders(), votes: newVoteChecker(m),
-		final: map[int]epaxos.Dependencies{}, answered: map[epaxos.InstanceID]bool{}, usedIDs: map[epaxos.ReplicaID]bool{},
+		record: record, members: m, visibility: newVisibilityChecker(m), orders: newOrderChecker(), votes: newVoteChecker(m),
+		finalPrefix: map[int]epaxos.Dependencies{}, answered: map[epaxos.InstanceID]bool{}, usedIDs: map[epaxos.ReplicaID]bool{},
 	}
-	epoch.visibility.excused = c.executedByAll
+	epoch.visibility.exempt = c.executedByAll
 	if len(c.epochs) > 0 {
-		epoch.usedIDs = maps.Clone(c.newest().usedIDs)
+		epoch.usedIDs = maps.Clone(c.newestEpoch().usedIDs)
 	}
 	for _, member := range record.All() {
 		epoch.usedIDs[member.Replica] = true
@@ -79,11 +79,11 @@ func (c *checker) epoch(e epaxos.Epoch) *epochState {
 	return c.epochs[e-1]
 }
 
-// newest returns the last epoch that any replica has begun.
-func (c *checker) newest() *epochState { return c.epochs[len(c.epochs)-1] }
+// newestEpoch returns the last epoch that any replica has begun.
+func (c *checker) newestEpoch() *epochState { return c.epochs[len(c.epochs)-1] }
 
-// votes reports whether a host is a voter in an epoch.
-func (c *checker) votes(host int, e epaxos.Epoch) bool {
+// isVoter reports whether a host is a voter in an epoch.
+func (c *checker) isVoter(host int, e epaxos.Epoch) bool {
 	epoch := c.epoch(e)
 	if epoch == nil {
 		return false
@@ -104,24 +104,24 @@ func (c *checker) format(e epaxos.Envelope) string {
 	return c.members(epaxos.EpochOf(e.Message)).FormatEnvelope(e)
 }
 
-// executed checks a command that a replica is about to execute.
-func (c *checker) executed(host int, e epaxos.Epoch, v *graph.Vertex) {
+// onExecute checks a command that a replica is about to execute.
+func (c *checker) onExecute(host int, e epaxos.Epoch, v *graph.Vertex) {
 	epoch := c.epoch(e)
-	h := epoch.orders.at(host)
+	h := epoch.orders.forHost(host)
 	switch {
 	case v.ID.Epoch != e || c.diskEpoch[host] != e:
-		c.sim.violated("order", "r%d executes %v of epoch %d in its epoch %d, but its disk is in epoch %d",
+		c.sim.failf("order", "r%d executes %v of epoch %d in its epoch %d, but its disk is in epoch %d",
 			c.id(host), v.ID, v.ID.Epoch, e, c.diskEpoch[host])
-	case h.ended != epaxos.InstanceID{}:
-		c.sim.violated("order", "r%d executes %v after %v, which ended the epoch", c.id(host), v.ID, h.ended)
+	case h.endedBy != epaxos.InstanceID{}:
+		c.sim.failf("order", "r%d executes %v after %v, which ended the epoch", c.id(host), v.ID, h.endedBy)
 	}
 	if c.sim.err != nil {
 		return
 	}
-	c.sim.failOn(epoch.orders.executed(host, v.ID, v.Command))
+	c.sim.failOn(epoch.orders.onExecute(host, v.ID, v.Command))
 	if next := epoch.nextMembers(v.Command); next != nil {
-		h.ended = v.ID
-		c.reconfigured(host, epoch, next)
+		h.endedBy = v.ID
+		c.onReconfigure(host, epoch, next)
 	}
 }
 
@@ -139,9 +139,9 @@ func (epoch *epochState) nextMembers(command *epaxos.Command) *wire.Members {
 	return nil
 }
 
-// reconfigured begins the next epoch. If it has already begun, we check that the same instance ended the current one.
-func (c *checker) reconfigured(host int, epoch *epochState, next *wire.Members) {
-	by := epoch.orders.at(host).ended
+// onReconfigure begins the next epoch. If it has already begun, we check that the same instance ended the current one.
+func (c *checker) onReconfigure(host int, epoch *epochState, next *wire.Members) {
+	by := epoch.orders.forHost(host).endedBy
 	if epoch.endedBy == (epaxos.InstanceID{}) {
 		epoch.endedBy = by
 		c.epochs = append(c.epochs, c.newEpoch(next.Clone()))
@@ -149,23 +149,23 @@ func (c *checker) reconfigured(host int, epoch *epochState, next *wire.Members) 
 		return
 	}
 	if epoch.endedBy != by {
-		c.sim.violated("agreement", "r%d ends epoch %d with %v, other replicas end it with %v",
+		c.sim.failf("agreement", "r%d ends epoch %d with %v, other replicas end it with %v",
 			c.id(host), epoch.record.Epoch, by, epoch.endedBy)
 	}
 }
 
-// epochStarted checks the membership of a new core.
-func (c *checker) epochStarted(host int, m epaxos.Membership) {
+// onEpochStart checks the membership of a new core.
+func (c *checker) onEpochStart(host int, m epaxos.Membership) {
 	epoch := c.epoch(m.Epoch)
 	switch {
 	case epoch == nil || c.diskEpoch[host] != m.Epoch:
-		c.sim.violated("order", "r%d begins epoch %d, but its disk is in epoch %d", c.id(host), m.Epoch, c.diskEpoch[host])
+		c.sim.failf("order", "r%d begins epoch %d, but its disk is in epoch %d", c.id(host), m.Epoch, c.diskEpoch[host])
 	case !sameMembers(m, epoch.members):
-		c.sim.violated("agreement", "r%d begins epoch %d with %+v, other replicas with %+v", c.id(host), m.Epoch, m,
+		c.sim.failf("agreement", "r%d begins epoch %d with %+v, other replicas with %+v", c.id(host), m.Epoch, m,
 			epoch.members)
 	}
-	c.prefix[host] = make(epaxos.Dependencies, m.N())
-	c.bounds.started(host, c.sim.setup.limits, m)
+	c.decidedPrefix[host] = make(epaxos.Dependencies, m.N())
+	c.bounds.onStart(host, c.sim.setup.limits, m)
 }
 
 func sameMembers(a, b epaxos.Membership) bool {
@@ -197,52 +197,52 @@ func changesMembers(batch *storage.Batch) bool {
 func (c *checker) epochOnDisk(host int, d *disk) epaxos.Epoch {
 	body, found, err := d.Get(membersKey)
 	if err == nil && !found {
-		if c.votes(host, 1) {
+		if c.isVoter(host, 1) {
 			return 1
 		}
 		return 0
 	}
 	members, decodeErr := wire.DecodeMembers(body)
 	if err != nil || decodeErr != nil {
-		c.sim.violated("integrity", "the members on the disk of r%d: %v, %v", c.id(host), err, decodeErr)
+		c.sim.failf("integrity", "the members on the disk of r%d: %v, %v", c.id(host), err, decodeErr)
 	}
 	if epoch := c.epoch(members.Epoch); epoch != nil && !bytes.Equal(body, wire.AppendMembers(nil, &epoch.record)) {
-		c.sim.violated("agreement", "r%d has saved %+v, other replicas %+v", c.id(host), members, epoch.record)
+		c.sim.failf("agreement", "r%d has saved %+v, other replicas %+v", c.id(host), members, epoch.record)
 	}
 	return members.Epoch
 }
 
-// epochChanged checks a disk that has changed to another epoch. A replica can do this by executing the end of the
+// onDiskEpochChange checks a disk that has changed to another epoch. A replica can do this by executing the end of the
 // previous epoch or by installing the state of another replica, and the state should be the same in both cases.
-func (c *checker) epochChanged(host int, after epaxos.Epoch, adopted bool) {
+func (c *checker) onDiskEpochChange(host int, after epaxos.Epoch, adopted bool) {
 	before := c.diskEpoch[host]
 	epoch := c.epoch(after - 1)
 	if c.epoch(after) == nil || after < before {
-		c.sim.violated("order", "the disk of r%d changes from epoch %d to %d, which has not begun", c.id(host), before, after)
+		c.sim.failf("order", "the disk of r%d changes from epoch %d to %d, which has not begun", c.id(host), before, after)
 		return
 	}
-	state := dump(c.sim.hosts[host].disk)
+	state := dumpState(c.sim.hosts[host].disk)
 	switch {
-	case c.votes(host, before) && !adopted:
-		if ended := epoch.orders.at(host).ended; after != before+1 || ended == (epaxos.InstanceID{}) {
-			c.sim.violated("order", "r%d changes from epoch %d to %d without executing its end", c.id(host), before, after)
+	case c.isVoter(host, before) && !adopted:
+		if ended := epoch.orders.forHost(host).endedBy; after != before+1 || ended == (epaxos.InstanceID{}) {
+			c.sim.failf("order", "r%d changes from epoch %d to %d without executing its end", c.id(host), before, after)
 			return
 		}
-		c.epochExecuted(host, epoch, state)
+		c.onEpochEndSaved(host, epoch, state)
 	case epoch.end == nil:
-		c.sim.violated("durability", "r%d has a state of epoch %d, but no replica has saved the end of the previous epoch",
+		c.sim.failf("durability", "r%d has a state of epoch %d, but no replica has saved the end of the previous epoch",
 			c.id(host), after)
 		return
 	default:
-		c.sim.report.Installed++
+		c.sim.report.StatesInstalled++
 	}
-	if c.votes(host, after) && !bytes.Equal(state, epoch.end.state) {
-		c.sim.violated("order", "r%d begins epoch %d in another state than r%d:\n%s\n%s", c.id(host), after,
+	if c.isVoter(host, after) && !bytes.Equal(state, epoch.end.state) {
+		c.sim.failf("order", "r%d begins epoch %d in another state than r%d:\n%s\n%s", c.id(host), after,
 			c.id(epoch.end.host), state, epoch.end.state)
 	}
 	c.diskEpoch[host] = after
-	if c.votes(host, after) {
-		c.effects.begin(host, c.epoch(after).members, epoch.end.effects)
+	if c.isVoter(host, after) {
+		c.effects.beginEpoch(host, c.epoch(after).members, epoch.end.effects)
 	}
 }
 
@@ -250,7 +250,7 @@ func (c *checker) epochChanged(host int, after epaxos.Epoch, adopted bool) {
 func (c *checker) checkEpochMarks(host int, g *wire.Group, batch *storage.Batch) *Violation {
 	by := c.epoch(c.diskEpoch[host]).endedBy
 	if by != (epaxos.InstanceID{}) && slices.Contains(g.Executed, by) && !changesMembers(batch) {
-		return found("durability", "r%d marks %v as executed without saving the members of the next epoch", c.id(host), by)
+		return violationf("durability", "r%d marks %v as executed without saving the members of the next epoch", c.id(host), by)
 	}
 	return nil
 }
@@ -258,12 +258,12 @@ func (c *checker) checkEpochMarks(host int, g *wire.Group, batch *storage.Batch)
 // checkHold implements rule M9: the initial state of an epoch has to be kept until all voters have begun it.
 func (c *checker) checkHold(host int, batch *storage.Batch) *Violation {
 	epoch := c.diskEpoch[host]
-	if batch.Hold != storage.HoldNone || batch.Adopt || !c.votes(host, epoch) {
+	if batch.Hold != storage.HoldNone || batch.Adopt || !c.isVoter(host, epoch) {
 		return nil
 	}
 	for _, id := range c.epoch(epoch).members.Voters {
 		if c.diskEpoch[hostOf(id)] < epoch {
-			return found("durability", "r%d releases the initial state of epoch %d, but r%d has not begun it",
+			return violationf("durability", "r%d releases the initial state of epoch %d, but r%d has not begun it",
 				c.id(host), epoch, id)
 		}
 	}
@@ -276,43 +276,43 @@ func (c *checker) checkProbation(host int) {
 	if role == replica.Removed {
 		return // it has no vote
 	}
-	if c.greeted[host] == nil || !c.sim.hosts[host].node.Admitted() {
+	if c.hellosFrom[host] == nil || !c.sim.hosts[host].node.Admitted() {
 		return
 	}
 	n := 0
 	for _, m := range members.Voters {
-		if i := hostOf(m.Replica); i == host || c.greeted[host][i] {
+		if i := hostOf(m.Replica); i == host || c.hellosFrom[host][i] {
 			n++
 		}
 	}
 	if m := members.Membership(); n < m.SlowQuorum() {
-		c.sim.violated("durability", "r%d ends its probation after %d of %d greetings", c.id(host), n, m.SlowQuorum())
+		c.sim.failf("durability", "r%d ends its probation after %d of %d greetings", c.id(host), n, m.SlowQuorum())
 	}
-	c.greeted[host] = nil
+	c.hellosFrom[host] = nil
 }
 
-// epochExecuted checks a disk that has saved the end of an epoch after executing it.
-func (c *checker) epochExecuted(host int, epoch *epochState, state []byte) {
-	h := c.effects.at(host)
-	epoch.final[host] = h.prefix.Clone()
+// onEpochEndSaved checks a disk that has saved the end of an epoch after executing it.
+func (c *checker) onEpochEndSaved(host int, epoch *epochState, state []byte) {
+	h := c.effects.forHost(host)
+	epoch.finalPrefix[host] = h.prefix.Clone()
 	if epoch.end != nil {
 		return
 	}
-	epoch.end = &epochEnd{host: host, state: state, marked: h.marked, prefix: h.prefix.Clone(), effects: h.basis()}
+	epoch.end = &epochEnd{host: host, state: state, marked: h.marked, prefix: h.prefix.Clone(), effects: h.forNextEpoch()}
 	for id := range epoch.answered {
 		if !h.marked[id] {
-			c.sim.violated("durability", "%v was answered, but it was not executed in its epoch", id)
+			c.sim.failf("durability", "%v was answered, but it was not executed in its epoch", id)
 		}
 	}
 }
 
-// mustSurvive records that a client has received the result of this instance. The instance should then be executed
+// noteAcknowledged records that a client has received the result of this instance. The instance should then be executed
 // before the end of its epoch, or the write would be lost.
-func (c *checker) mustSurvive(id epaxos.InstanceID) {
+func (c *checker) noteAcknowledged(id epaxos.InstanceID) {
 	epoch := c.epoch(id.Epoch)
 	epoch.answered[id] = true
 	if epoch.end != nil && !epoch.end.marked[id] {
-		c.sim.violated("durability", "%v is answered, but it was not executed in its epoch", id)
+		c.sim.failf("durability", "%v is answered, but it was not executed in its epoch", id)
 	}
 }
 
@@ -320,11 +320,11 @@ func (c *checker) mustSurvive(id epaxos.InstanceID) {
 func (c *checker) durablyExecuted(host int, e epaxos.Epoch) epaxos.Dependencies {
 	switch epoch := c.epoch(e); {
 	case c.diskEpoch[host] == e:
-		return c.effects.at(host).prefix
+		return c.effects.forHost(host).prefix
 	case c.diskEpoch[host] < e:
 		return nil
-	case epoch.final[host] != nil:
-		return epoch.final[host]
+	case epoch.finalPrefix[host] != nil:
+		return epoch.finalPrefix[host]
 	default: // it has installed the state at the end of the epoch
 		return epoch.end.prefix
 	}

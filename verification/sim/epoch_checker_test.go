@@ -15,13 +15,13 @@ import (
 
 // idleSimulatorWithSpare returns a simulator without events, with a fourth machine that may join.
 func idleSimulatorWithSpare() *simulator {
-	sim := &simulator{options: Options{Seed: 1}, members: three}
-	sim.setup.machines, sim.setup.epochs = 4, true
-	sim.check.init(sim)
+	sim := &simulator{options: Options{Seed: 1}, members: threeVoters}
+	sim.setup.machines, sim.setup.changesMembers = 4, true
+	sim.checker.init(sim)
 	for i := range sim.setup.machines {
 		sim.hosts = append(sim.hosts, &host{disk: newDisk(memstore.New(memstore.Options{}))})
-		sim.check.reload(i, sim.hosts[i].disk)
-		sim.check.bounds.started(i, epaxos.DefaultLimits(), three)
+		sim.checker.reload(i, sim.hosts[i].disk)
+		sim.checker.bounds.onStart(i, epaxos.DefaultLimits(), threeVoters)
 	}
 	return sim
 }
@@ -43,12 +43,12 @@ func reconfigureVertex(id epaxos.InstanceID, next wire.Members) *graph.Vertex {
 	return &graph.Vertex{ID: id, Command: command}
 }
 
-// execute executes and saves a Reconfigure on some hosts.
-func (sim *simulator) execute(v *graph.Vertex, hosts ...int) {
-	sim.check.decisions[v.ID] = &epaxos.Decision{ID: v.ID, Command: v.Command, Deps: epaxos.Dependencies{0, 0, 0}}
+// executeReconfigure executes and saves a Reconfigure on some hosts.
+func (sim *simulator) executeReconfigure(v *graph.Vertex, hosts ...int) {
+	sim.checker.decisions[v.ID] = &epaxos.Decision{ID: v.ID, Command: v.Command, Deps: epaxos.Dependencies{0, 0, 0}}
 	control, _ := wire.DecodeControl(v.Command.Requests[0].Payload) //nolint:errcheck // it was encoded here
 	for _, host := range hosts {
-		sim.check.executed(host, 1, v)
+		sim.checker.onExecute(host, 1, v)
 		batch := storage.Batch{
 			Group:  wire.AppendGroup(nil, &wire.Group{Executed: []epaxos.InstanceID{v.ID}}),
 			Writes: []storage.Write{{Key: membersKey, Value: wire.AppendMembers(nil, control.Members)}},
@@ -60,66 +60,66 @@ func (sim *simulator) execute(v *graph.Vertex, hosts ...int) {
 	}
 }
 
-func TestEpochsPlanted(t *testing.T) {
+func TestDetectsInvalidEpochChanges(t *testing.T) {
 	first, second := instanceID(1, 1), instanceID(2, 1)
 	group := func(g wire.Group) []byte { return wire.AppendGroup(nil, &g) }
 	for name, test := range map[string]struct {
 		play   func(sim *simulator)
 		broken string
 	}{
-		"an epoch ends": {func(sim *simulator) { sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0, 1, 2) },
+		"an epoch ends": {func(sim *simulator) { sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0, 1, 2) },
 			""},
 		"by another": {func(sim *simulator) {
-			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
-			sim.execute(reconfigureVertex(second, withFourthMember(sim)), 1)
+			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0)
+			sim.executeReconfigure(reconfigureVertex(second, withFourthMember(sim)), 1)
 		}, "agreement"},
 		"executed behind the end": {func(sim *simulator) {
-			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
-			sim.check.executed(0, 1, &graph.Vertex{ID: second, Command: write("k")})
+			sim.checker.onExecute(0, 1, reconfigureVertex(first, withFourthMember(sim)))
+			sim.checker.onExecute(0, 1, &graph.Vertex{ID: second, Command: writeCommand("k")})
 		}, "order"},
 		"executed in the next too soon": {func(sim *simulator) {
-			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
+			sim.checker.onExecute(0, 1, reconfigureVertex(first, withFourthMember(sim)))
 			next := epaxos.InstanceID{Epoch: 2, Replica: 1, Slot: 1}
-			sim.check.executed(0, 2, &graph.Vertex{ID: next, Command: write("k")})
+			sim.checker.onExecute(0, 2, &graph.Vertex{ID: next, Command: writeCommand("k")})
 		}, "order"},
 		"another order before the end": {func(sim *simulator) {
-			sim.check.executed(0, 1, &graph.Vertex{ID: second, Command: write("k")})
-			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
-			sim.check.executed(1, 1, reconfigureVertex(first, withFourthMember(sim)))
+			sim.checker.onExecute(0, 1, &graph.Vertex{ID: second, Command: writeCommand("k")})
+			sim.checker.onExecute(0, 1, reconfigureVertex(first, withFourthMember(sim)))
+			sim.checker.onExecute(1, 1, reconfigureVertex(first, withFourthMember(sim)))
 		}, "order"},
 		"begun without its end": {func(sim *simulator) {
-			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
-			sim.check.epochs[0].orders.at(1).ended = epaxos.InstanceID{}
+			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0)
+			sim.checker.epochs[0].orders.forHost(1).endedBy = epaxos.InstanceID{}
 			next := withFourthMember(sim)
 			sim.hosts[1].disk.Save(storage.Batch{ //nolint:errcheck // it goes to memory
 				Group: group(wire.Group{}), Writes: []storage.Write{{Key: membersKey, Value: wire.AppendMembers(nil, &next)}},
 			})
 		}, "durability"},
 		"a core for members that are not saved": {func(sim *simulator) {
-			sim.check.executed(0, 1, reconfigureVertex(first, withFourthMember(sim)))
+			sim.checker.onExecute(0, 1, reconfigureVertex(first, withFourthMember(sim)))
 			next := withFourthMember(sim)
-			sim.check.epochStarted(0, next.Membership())
+			sim.checker.onEpochStart(0, next.Membership())
 		}, "order"},
 		"a core for other members": {func(sim *simulator) {
-			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
-			sim.check.epochStarted(0, epaxos.NewMembership(2, 1, 2))
+			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0)
+			sim.checker.onEpochStart(0, epaxos.NewMembership(2, 1, 2))
 		}, "agreement"},
 		"marks without the members": {func(sim *simulator) {
-			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
-			sim.check.executed(1, 1, reconfigureVertex(first, withFourthMember(sim)))
-			sim.check.synced(1, storage.Batch{Group: group(wire.Group{Executed: []epaxos.InstanceID{first}})})
+			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0)
+			sim.checker.onExecute(1, 1, reconfigureVertex(first, withFourthMember(sim)))
+			sim.checker.onSync(1, storage.Batch{Group: group(wire.Group{Executed: []epaxos.InstanceID{first}})})
 		}, "durability"},
 		"released too early": {func(sim *simulator) {
-			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0, 1)
-			sim.check.synced(0, storage.Batch{Group: group(wire.Group{}), Hold: storage.HoldNone})
+			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0, 1)
+			sim.checker.onSync(0, storage.Batch{Group: group(wire.Group{}), Hold: storage.HoldNone})
 		}, "durability"},
 		"an answer that was not executed": {func(sim *simulator) {
-			sim.check.mustSurvive(second)
-			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
+			sim.checker.noteAcknowledged(second)
+			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0)
 		}, "durability"},
 		"an answer too late": {func(sim *simulator) {
-			sim.execute(reconfigureVertex(first, withFourthMember(sim)), 0)
-			sim.check.mustSurvive(second)
+			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0)
+			sim.checker.noteAcknowledged(second)
 		}, "durability"},
 		"a state that no voter had": {func(sim *simulator) {
 			sim.hosts[3].disk.Save(storage.Batch{ //nolint:errcheck // it goes to memory
@@ -127,10 +127,10 @@ func TestEpochsPlanted(t *testing.T) {
 			})
 		}, "order"},
 		"marks of a learner": {func(sim *simulator) {
-			sim.check.synced(3, storage.Batch{Group: group(wire.Group{Executed: []epaxos.InstanceID{first}})})
+			sim.checker.onSync(3, storage.Batch{Group: group(wire.Group{Executed: []epaxos.InstanceID{first}})})
 		}, "durability"},
 		"a vote of a learner": {func(sim *simulator) {
-			sim.check.synced(3, storage.Batch{Group: group(wire.Group{Records: []epaxos.Record{{ID: first}}})})
+			sim.checker.onSync(3, storage.Batch{Group: group(wire.Group{Records: []epaxos.Record{{ID: first}}})})
 		}, "promise"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -138,8 +138,8 @@ func TestEpochsPlanted(t *testing.T) {
 			test.play(sim)
 			if test.broken == "" {
 				wantNone(t, sim.err)
-				if sim.check.newest().record.Epoch != 2 || sim.check.diskEpoch[2] != 2 {
-					t.Errorf("epochs %v", sim.check.diskEpoch)
+				if sim.checker.newestEpoch().record.Epoch != 2 || sim.checker.diskEpoch[2] != 2 {
+					t.Errorf("epochs %v", sim.checker.diskEpoch)
 				}
 				return
 			}
@@ -148,8 +148,8 @@ func TestEpochsPlanted(t *testing.T) {
 	}
 }
 
-// TestUntimelyPlanted checks that a message is rejected if it does not fit the epoch on the disk of its sender.
-func TestUntimelyPlanted(t *testing.T) {
+// TestDetectsMessagesOfWrongEpoch checks that a message is rejected if it does not fit the epoch on the disk of its sender.
+func TestDetectsMessagesOfWrongEpoch(t *testing.T) {
 	old := instanceID(1, 1)
 	next := epaxos.InstanceID{Epoch: 2, Replica: 1, Slot: 1}
 	for name, test := range map[string]struct {
@@ -173,10 +173,10 @@ func TestUntimelyPlanted(t *testing.T) {
 			shrunk := sim.firstMembers()
 			shrunk.Epoch, shrunk.F, shrunk.E, shrunk.NextReplica = 2, 0, 0, 5
 			shrunk.Learners = []wire.Member{{Replica: 4, Incarnation: incarnation(3)}}
-			sim.execute(reconfigureVertex(old, shrunk), 0)
-			sim.check.diskEpoch[3] = 2
+			sim.executeReconfigure(reconfigureVertex(old, shrunk), 0)
+			sim.checker.diskEpoch[3] = 2
 			wantNone(t, sim.err)
-			v := sim.check.checkMessageEpoch(test.host, test.message)
+			v := sim.checker.checkMessageEpoch(test.host, test.message)
 			if test.broken == "" {
 				wantNone(t, v)
 				return
@@ -186,18 +186,18 @@ func TestUntimelyPlanted(t *testing.T) {
 	}
 }
 
-// TestGreetingsPlanted checks that a quorum has to greet a replica before it can take part.
-func TestGreetingsPlanted(t *testing.T) {
+// TestDetectsEarlyEndOfProbation checks that a quorum has to greet a replica before it can take part.
+func TestDetectsEarlyEndOfProbation(t *testing.T) {
 	sim := newSimulator(Options{Seed: 1, Replicas: 3, Epochs: EpochsOne})
 	for i := range sim.members.Voters {
 		sim.start(i)
 	}
-	sim.runUntil(sim.now + 10*sim.setup.far + 10*helloInterval)
+	sim.runUntil(sim.now + 10*sim.setup.delayMax + 10*helloInterval)
 	wantNone(t, sim.err)
 	if !sim.hosts[0].node.Admitted() || sim.hosts[0].role() != replica.Voter {
 		t.Fatal("r1 is not admitted")
 	}
-	sim.check.greeted[0] = map[int]bool{}
-	sim.check.checkProbation(0)
+	sim.checker.hellosFrom[0] = map[int]bool{}
+	sim.checker.checkProbation(0)
 	wantViolation(t, sim.err, "durability", "r1", "probation")
 }

@@ -18,7 +18,7 @@ func newMembershipScenario(t *testing.T, replicas int) *scenario {
 	s := &scenario{drops: func(int, int, epaxos.Message) bool { return false }}
 	for seed := uint64(1); ; seed++ {
 		o := Options{Seed: seed, Replicas: replicas, Epochs: EpochsMany, Log: true}
-		if drawn := o.draw(); drawn.far > 20*time.Millisecond || drawn.machines < replicas+3 ||
+		if drawn := o.draw(); drawn.delayMax > 20*time.Millisecond || drawn.machines < replicas+3 ||
 			drawn.members.F != (replicas-1)/2 {
 			continue
 		}
@@ -36,19 +36,19 @@ func newMembershipScenario(t *testing.T, replicas int) *scenario {
 
 // put proposes a write at a host.
 func (s *scenario) put(host int, key string) *operation {
-	c := s.newClient(stream(s.options.Seed, streamWork, host+8))
-	c.rush = &activeFault{} // a single request
-	c.send(host, wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: c.value()})
+	c := s.newClient(randomStream(s.options.Seed, streamWork, host+8))
+	c.conflictBurst = &activeFault{} // a single request
+	c.send(host, wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: c.uniqueValue()})
 	s.turn(host)
 	return c.history[0]
 }
 
 // get starts a linearizable read at a host.
 func (s *scenario) get(host int, key string) *operation {
-	s.setup.reads, s.setup.staleReads = 1, false
-	c := s.newClient(stream(s.options.Seed, streamWork, host+8))
-	c.rush = &activeFault{}
-	c.send(host, getOf([]byte(key)))
+	s.setup.readShare, s.setup.staleReads = 1, false
+	c := s.newClient(randomStream(s.options.Seed, streamWork, host+8))
+	c.conflictBurst = &activeFault{}
+	c.send(host, getOp([]byte(key)))
 	s.turn(host)
 	return c.history[0]
 }
@@ -68,27 +68,27 @@ func (s *scenario) reconfigure(t *testing.T, host int, edit func(*wire.Members))
 	s.turn(host)
 }
 
-func without(host int) func(*wire.Members) {
+func removeVoter(host int) func(*wire.Members) {
 	return func(m *wire.Members) {
 		m.Voters = slices.DeleteFunc(m.Voters, func(v wire.Member) bool { return v.Replica == replicaOf(host) })
 	}
 }
 
-func (s *scenario) with(int) func(*wire.Members) {
+func (s *scenario) addVoter(int) func(*wire.Members) {
 	return func(m *wire.Members) { s.addMachine(m, &m.Voters) }
 }
 
-// until runs the simulation until a condition is true.
-func (s *scenario) until(t *testing.T, what string, holds func() bool) {
+// await runs the simulation until a condition is true.
+func (s *scenario) await(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for end := s.now + 30*time.Second; !holds(); s.runUntil(s.now + 5*time.Millisecond) {
 		if s.now > end || s.err != nil {
-			t.Fatalf("not in time: %s (%v)\n%s", what, s.err, s.tail())
+			t.Fatalf("not in time: %s (%v)\n%s", what, s.err, s.traceTail())
 		}
 	}
 }
 
-func (s *scenario) tail() string {
+func (s *scenario) traceTail() string {
 	text := ""
 	for _, line := range s.lines[max(0, len(s.lines)-40):] {
 		text += line + "\n"
@@ -98,76 +98,76 @@ func (s *scenario) tail() string {
 
 func (s *scenario) inEpoch(e epaxos.Epoch, hosts ...int) func() bool {
 	return func() bool {
-		return !slices.ContainsFunc(hosts, func(i int) bool { return s.check.diskEpoch[i] != e })
+		return !slices.ContainsFunc(hosts, func(i int) bool { return s.checker.diskEpoch[i] != e })
 	}
 }
 
 // mustBeExecuted fails the test unless an instance was executed before the end of epoch 1.
 func (s *scenario) mustBeExecuted(t *testing.T, id epaxos.InstanceID) {
 	t.Helper()
-	if end := s.check.epochs[0].end; end == nil || !end.marked[id] {
+	if end := s.checker.epochs[0].end; end == nil || !end.marked[id] {
 		t.Errorf("%v was not executed in epoch 1", id)
 	}
 }
 
-// TestExecutedBeyondItsDependencies (M2): all replicas execute x, and its client receives the result. The Reconfigure
+// TestWriteOutsideReconfigureDependenciesSurvives (M2): all replicas execute x, and its client receives the result. The Reconfigure
 // is then decided by a recovery, which can leave x out of the dependencies because it was executed everywhere. x
 // should still be valid in the next epoch.
-func TestExecutedBeyondItsDependencies(t *testing.T) {
+func TestWriteOutsideReconfigureDependenciesSurvives(t *testing.T) {
 	s := newScenario(t, 2, 0)
 	r, x := s.a, s.b
 	spread := []messageFilter{
-		{id: r, kind: typePreAccept, to: []int{1, 3, 4}}, votes(r), {id: x, kind: typePreAccept, to: []int{0, 2}},
-		reports(r, 0, 4), {id: r, kind: typeRecover, to: []int{0, 4}},
+		{id: r, kind: typePreAccept, to: []int{1, 3, 4}}, preAcceptReplies(r), {id: x, kind: typePreAccept, to: []int{0, 2}},
+		recoverReplies(r, 0, 4), {id: r, kind: typeRecover, to: []int{0, 4}},
 	}
 	s.drops = anyOf(spread...)
-	s.reconfigure(t, 0, without(4))
+	s.reconfigure(t, 0, removeVoter(4))
 	s.runUntil(s.now + 50*time.Millisecond)
 	o := s.put(3, "k")
-	s.until(t, "all know that all have executed x", func() bool {
-		return o.known && !slices.ContainsFunc([]int{1, 2, 3}, func(i int) bool {
+	s.await(t, "all know that all have executed x", func() bool {
+		return o.hasResult && !slices.ContainsFunc([]int{1, 2, 3}, func(i int) bool {
 			return s.hosts[i].core.Watermarks().Stable[3] == 0
 		})
 	})
 	s.suspect(3, 0)
-	s.until(t, "the epoch ends", func() bool { return s.check.epochs[0].end != nil })
-	if d := s.check.decisions[r]; d.Command == nil || d.Deps[3] > 0 || s.check.decisions[x].Deps[0] > 0 {
-		t.Errorf("%v deps=%v, %v deps=%v: one depends on the other", r, d.Deps, x, s.check.decisions[x].Deps)
+	s.await(t, "the epoch ends", func() bool { return s.checker.epochs[0].end != nil })
+	if d := s.checker.decisions[r]; d.Command == nil || d.Deps[3] > 0 || s.checker.decisions[x].Deps[0] > 0 {
+		t.Errorf("%v deps=%v, %v deps=%v: one depends on the other", r, d.Deps, x, s.checker.decisions[x].Deps)
 	}
 	s.mustBeExecuted(t, x)
 	s.finish(t)
 }
 
-// TestNotAtCommit (M4): there are two Reconfigures at the same time, and some replicas only know the second one. They
+// TestEpochDoesNotBeginAtCommit (M4): there are two Reconfigures at the same time, and some replicas only know the second one. They
 // can commit it, but they should not begin an epoch, since it will be the second one to be executed.
-func TestNotAtCommit(t *testing.T) {
+func TestEpochDoesNotBeginAtCommit(t *testing.T) {
 	s := newScenario(t, 2, 0)
 	s.drops = anyOf(messageFilter{id: s.a, kind: typePreAccept, to: []int{3, 4}},
 		messageFilter{id: s.a, kind: typeCommit}, messageFilter{kind: typeEnded},
 		messageFilter{kind: typeGossip, from: []int{0}})
-	s.reconfigure(t, 0, without(4))
-	s.until(t, "the first is decided", func() bool { return s.check.decisions[s.a] != nil })
-	s.reconfigure(t, 3, without(1))
-	s.until(t, "the second is committed where the first is not", func() bool {
+	s.reconfigure(t, 0, removeVoter(4))
+	s.await(t, "the first is decided", func() bool { return s.checker.decisions[s.a] != nil })
+	s.reconfigure(t, 3, removeVoter(1))
+	s.await(t, "the second is committed where the first is not", func() bool {
 		return !slices.ContainsFunc([]int{1, 2, 3, 4}, func(i int) bool { return s.hosts[i].core.Decided()[3] == 0 })
 	})
-	if s.check.decisions[s.b].Deps[0] == 0 || !s.inEpoch(1, 1, 2, 3, 4)() {
-		t.Errorf("the second deps=%v, epochs %v", s.check.decisions[s.b].Deps, s.check.diskEpoch)
+	if s.checker.decisions[s.b].Deps[0] == 0 || !s.inEpoch(1, 1, 2, 3, 4)() {
+		t.Errorf("the second deps=%v, epochs %v", s.checker.decisions[s.b].Deps, s.checker.diskEpoch)
 	}
 	s.finish(t)
-	if len(s.check.epochs) != 2 || s.report.Epochs != 1 {
+	if len(s.checker.epochs) != 2 || s.report.Epochs != 1 {
 		t.Errorf("%d epochs ended", s.report.Epochs)
 	}
-	record := s.check.newest().record
-	if _, votes, _ := record.Find(5); votes || s.check.epochs[0].endedBy != s.a {
-		t.Errorf("%v has ended epoch 1, and %+v follow", s.check.epochs[0].endedBy, record)
+	record := s.checker.newestEpoch().record
+	if _, votes, _ := record.Find(5); votes || s.checker.epochs[0].endedBy != s.a {
+		t.Errorf("%v has ended epoch 1, and %+v follow", s.checker.epochs[0].endedBy, record)
 	}
 }
 
-// TestNotProposedAtCommit (M6): the Reconfigure does not depend on x, but they are in the same component (x -> R -> b
+// TestCommandIsNotReproposedAtCommit (M6): the Reconfigure does not depend on x, but they are in the same component (x -> R -> b
 // -> x), and x will be executed first. So it should not be proposed again in the next epoch when the Reconfigure is
 // committed.
-func TestNotProposedAtCommit(t *testing.T) {
+func TestCommandIsNotReproposedAtCommit(t *testing.T) {
 	s := newScenario(t, 2, 0)
 	x, b, r := s.members.ID(0, 1), s.members.ID(1, 1), s.members.ID(3, 1)
 	hidden := []messageFilter{{id: x, kind: typePreAccept}}
@@ -179,23 +179,23 @@ func TestNotProposedAtCommit(t *testing.T) {
 	one := s.put(0, "k")
 	s.runUntil(s.now + 10*time.Millisecond)
 	other := s.put(1, "k")
-	s.until(t, "b is known where the Reconfigure begins", func() bool { return s.hosts[3].core.Tops()[1] > 0 })
+	s.await(t, "b is known where the Reconfigure begins", func() bool { return s.hosts[3].core.Tops()[1] > 0 })
 	s.runUntil(s.now + 10*time.Millisecond)
-	s.reconfigure(t, 3, without(4))
-	s.until(t, "the Reconfigure is known to two more", func() bool {
+	s.reconfigure(t, 3, removeVoter(4))
+	s.await(t, "the Reconfigure is known to two more", func() bool {
 		return s.hosts[2].core.Tops()[3] > 0 && s.hosts[4].core.Tops()[3] > 0
 	})
 	s.runUntil(s.now + 20*time.Millisecond)
 	s.drops = anyOf(slices.Concat(first, last, []messageFilter{{id: x, kind: typePreAccept, to: []int{1, 3}}})...)
-	s.until(t, "x is decided", func() bool { return s.check.decisions[x] != nil })
+	s.await(t, "x is decided", func() bool { return s.checker.decisions[x] != nil })
 	s.drops = func(int, int, epaxos.Message) bool { return false }
-	s.until(t, "the epoch ends", func() bool { return s.check.epochs[0].end != nil })
-	if d := s.check.decisions; d[r].Deps[0] > 0 || d[x].Deps[3] == 0 || d[b].Deps[0] == 0 {
+	s.await(t, "the epoch ends", func() bool { return s.checker.epochs[0].end != nil })
+	if d := s.checker.decisions; d[r].Deps[0] > 0 || d[x].Deps[3] == 0 || d[b].Deps[0] == 0 {
 		t.Errorf("r deps=%v, x deps=%v, b deps=%v: no cycle", d[r].Deps, d[x].Deps, d[b].Deps)
 	}
 	s.mustBeExecuted(t, x)
 	s.finish(t)
-	if !one.known || !other.known {
+	if !one.hasResult || !other.hasResult {
 		t.Error("not answered")
 	}
 }
@@ -206,141 +206,141 @@ func TestEndedEpochStaysEnded(t *testing.T) {
 	s := newScenario(t, 2, 0)
 	away := func(from, to int, _ epaxos.Message) bool { return from == 4 || to == 4 }
 	s.drops = away
-	s.reconfigure(t, 4, without(0))
-	s.reconfigure(t, 0, without(1))
-	s.until(t, "four are in epoch 2", s.inEpoch(2, 0, 1, 2, 3))
+	s.reconfigure(t, 4, removeVoter(0))
+	s.reconfigure(t, 0, removeVoter(1))
+	s.await(t, "four are in epoch 2", s.inEpoch(2, 0, 1, 2, 3))
 	for i := range 4 {
-		s.crash(i, death{back: 50 * time.Millisecond})
+		s.crash(i, crashOptions{downtime: 50 * time.Millisecond})
 	}
 	s.runUntil(s.now + time.Second)
 	s.drops = func(int, int, epaxos.Message) bool { return false }
 	s.suspect(4, 0)
-	s.until(t, "the fifth is in epoch 2", s.inEpoch(2, 4))
-	if by := s.check.epochs[0].endedBy; by != s.a {
+	s.await(t, "the fifth is in epoch 2", s.inEpoch(2, 4))
+	if by := s.checker.epochs[0].endedBy; by != s.a {
 		t.Errorf("epoch 1 is ended by %v", by)
 	}
-	if s.report.Installed != 1 {
-		t.Errorf("%d states were taken over", s.report.Installed)
+	if s.report.StatesInstalled != 1 {
+		t.Errorf("%d states were taken over", s.report.StatesInstalled)
 	}
 	s.finish(t)
 }
 
-// TestLearnerHoldsWhatVotersHold (M11): a learner is added to a cluster that continues to write, and is then promoted
+// TestLearnerStateMatchesVoters (M11): a learner is added to a cluster that continues to write, and is then promoted
 // to a voter.
-func TestLearnerHoldsWhatVotersHold(t *testing.T) {
+func TestLearnerStateMatchesVoters(t *testing.T) {
 	s := newMembershipScenario(t, 3)
 	s.put(0, "before")
 	s.reconfigure(t, 0, func(m *wire.Members) { s.addMachine(m, &m.Learners) })
-	s.until(t, "the learner has begun", s.inEpoch(2, 0, 1, 2, 3))
+	s.await(t, "the learner has begun", s.inEpoch(2, 0, 1, 2, 3))
 	for i := range 20 {
 		s.put(i%3, "during")
 		s.runUntil(s.now + 30*time.Millisecond)
 	}
-	s.until(t, "it holds what others hold", func() bool { return s.check.caughtUp(3) })
+	s.await(t, "it holds what others hold", func() bool { return s.checker.caughtUp(3) })
 	s.reconfigure(t, 1, func(m *wire.Members) { promote(m, s.hosts[1].rand) })
-	s.until(t, "it votes", s.inEpoch(3, 0, 1, 2, 3))
-	if !s.hosts[3].votes() {
+	s.await(t, "it votes", s.inEpoch(3, 0, 1, 2, 3))
+	if !s.hosts[3].isVoter() {
 		t.Error("the learner does not vote")
 	}
 	o := s.put(3, "after")
-	s.until(t, "it is answered", func() bool { return o.known })
+	s.await(t, "it is answered", func() bool { return o.hasResult })
 	s.finish(t)
 }
 
-// TestOneTwoThreeAndBack: a cluster of one grows to three members and shrinks to the one that joined last.
-func TestOneTwoThreeAndBack(t *testing.T) {
+// TestClusterGrowsAndShrinks: a cluster of one grows to three members and shrinks to the one that joined last.
+func TestClusterGrowsAndShrinks(t *testing.T) {
 	s := newMembershipScenario(t, 1)
 	step := func(at int, epoch epaxos.Epoch, edit func(*wire.Members), members ...int) {
 		o := s.put(at, "k")
 		s.reconfigure(t, at, edit)
-		s.until(t, "all have begun", s.inEpoch(epoch, members...))
-		s.until(t, "the request is answered", func() bool { return o.known })
+		s.await(t, "all have begun", s.inEpoch(epoch, members...))
+		s.await(t, "the request is answered", func() bool { return o.hasResult })
 	}
-	step(0, 2, s.with(1), 0, 1)
-	step(1, 3, s.with(2), 0, 1, 2)
-	step(2, 4, without(0), 1, 2)
-	step(2, 5, without(1), 2)
+	step(0, 2, s.addVoter(1), 0, 1)
+	step(1, 3, s.addVoter(2), 0, 1, 2)
+	step(2, 4, removeVoter(0), 1, 2)
+	step(2, 5, removeVoter(1), 2)
 	o := s.put(2, "k")
-	s.until(t, "the last one answers", func() bool { return o.known })
+	s.await(t, "the last one answers", func() bool { return o.hasResult })
 	s.finish(t)
-	if n := s.check.newest().members.N(); n != 1 || s.report.Epochs != 4 {
+	if n := s.checker.newestEpoch().members.N(); n != 1 || s.report.Epochs != 4 {
 		t.Errorf("%d members after %d epochs", n, s.report.Epochs)
 	}
 }
 
-// TestRemovedTellsTheEnd (M7, M9): a voter does not know that its epoch has ended, and the only other replica that it
+// TestRemovedReplicaReportsEpochEnd (M7, M9): a voter does not know that its epoch has ended, and the only other replica that it
 // knows has been removed. After a restart, this replica is not known to the members of the new epoch either. The voter
 // should still be able to learn that the epoch has ended.
-func TestRemovedTellsTheEnd(t *testing.T) {
+func TestRemovedReplicaReportsEpochEnd(t *testing.T) {
 	s := newMembershipScenario(t, 3)
-	s.reconfigure(t, 0, without(2))
-	s.until(t, "two are in epoch 2", s.inEpoch(2, 0, 1))
-	s.reconfigure(t, 1, func(m *wire.Members) { without(1)(m); s.addMachine(m, &m.Voters) })
+	s.reconfigure(t, 0, removeVoter(2))
+	s.await(t, "two are in epoch 2", s.inEpoch(2, 0, 1))
+	s.reconfigure(t, 1, func(m *wire.Members) { removeVoter(1)(m); s.addMachine(m, &m.Voters) })
 	s.drops = func(from, to int, m epaxos.Message) bool {
 		return from == 1 && to == 0 && typeOf(m) == typeCommit || typeOf(m) == typeEnded
 	}
-	s.until(t, "the new one has begun", s.inEpoch(3, 1, 3))
-	if s.check.diskEpoch[0] != 2 {
-		t.Fatalf("epochs %v", s.check.diskEpoch)
+	s.await(t, "the new one has begun", s.inEpoch(3, 1, 3))
+	if s.checker.diskEpoch[0] != 2 {
+		t.Fatalf("epochs %v", s.checker.diskEpoch)
 	}
 	for _, i := range []int{0, 1, 3} {
-		s.crash(i, death{back: 50 * time.Millisecond})
+		s.crash(i, crashOptions{downtime: 50 * time.Millisecond})
 	}
 	s.runUntil(s.now + time.Second)
 	s.drops = func(int, int, epaxos.Message) bool { return false }
-	s.until(t, "all are in epoch 3", s.inEpoch(3, 0, 3))
+	s.await(t, "all are in epoch 3", s.inEpoch(3, 0, 3))
 	s.finish(t)
 }
 
-// TestReadMeetsTheEnd (Q3): a replica knows about a Reconfigure but has not executed it, while a write has already
+// TestReadWaitsForNextEpoch (Q3): a replica knows about a Reconfigure but has not executed it, while a write has already
 // been executed in the next epoch. If we send a read to this replica, it should wait for the next epoch.
-func TestReadMeetsTheEnd(t *testing.T) {
+func TestReadWaitsForNextEpoch(t *testing.T) {
 	s := newMembershipScenario(t, 3)
 	end := s.members.ID(0, 1)
 	s.drops = anyOf(messageFilter{id: end, kind: typeCommit}, messageFilter{id: end, kind: typeRecover},
 		messageFilter{kind: typeEnded})
 	s.reconfigure(t, 0, func(m *wire.Members) {
-		without(2)(m)
+		removeVoter(2)(m)
 		s.addMachine(m, &m.Voters)
 		s.addMachine(m, &m.Voters)
 	})
-	s.until(t, "it is decided", func() bool { return s.check.decisions[end] != nil })
+	s.await(t, "it is decided", func() bool { return s.checker.decisions[end] != nil })
 	for _, other := range []int{1, 2} {
 		s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: CutBothWays, A: 0, B: other}})
 	}
-	s.until(t, "three of four have begun", s.inEpoch(2, 0, 3, 4))
-	s.until(t, "one of them is admitted", func() bool { return s.hosts[3].node.Admitted() })
+	s.await(t, "three of four have begun", s.inEpoch(2, 0, 3, 4))
+	s.await(t, "one of them is admitted", func() bool { return s.hosts[3].node.Admitted() })
 	w := s.put(3, "k")
-	s.until(t, "the write is answered", func() bool { return w.known })
-	if s.check.diskEpoch[1] != 1 {
-		t.Fatalf("epochs %v", s.check.diskEpoch)
+	s.await(t, "the write is answered", func() bool { return w.hasResult })
+	if s.checker.diskEpoch[1] != 1 {
+		t.Fatalf("epochs %v", s.checker.diskEpoch)
 	}
 	r := s.get(1, "k")
 	s.runUntil(s.now + 100*time.Millisecond)
-	if r.known {
+	if r.hasResult {
 		t.Error("the read is answered before the end of the epoch")
 	}
 	s.drops, s.networkFaults = func(int, int, epaxos.Message) bool { return false }, nil
-	s.until(t, "the read is answered", func() bool { return r.known })
+	s.await(t, "the read is answered", func() bool { return r.hasResult })
 	s.finish(t)
 }
 
-// TestLearnerLeavesWhoStaysBehind (M11): a learner follows a replica that does not know that it has been removed. When
+// TestLearnerReplacesOutdatedSource (M11): a learner follows a replica that does not know that it has been removed. When
 // it receives a message from a newer epoch, it should switch to another replica.
-func TestLearnerLeavesWhoStaysBehind(t *testing.T) {
+func TestLearnerReplacesOutdatedSource(t *testing.T) {
 	s := newMembershipScenario(t, 3)
 	s.reconfigure(t, 1, func(m *wire.Members) { s.addMachine(m, &m.Learners) })
-	s.until(t, "the learner has begun", s.inEpoch(2, 0, 1, 2, 3))
+	s.await(t, "the learner has begun", s.inEpoch(2, 0, 1, 2, 3))
 	for _, other := range []int{1, 2} {
 		s.networkFaults = append(s.networkFaults, &activeFault{Fault: Fault{Kind: CutBothWays, A: 0, B: other}})
 	}
 	s.drops = func(from, _ int, m epaxos.Message) bool { return from != 0 && typeOf(m) == typeStateChunk }
-	s.reconfigure(t, 1, without(0))
-	s.until(t, "two have gone on", s.inEpoch(3, 1, 2))
+	s.reconfigure(t, 1, removeVoter(0))
+	s.await(t, "two have gone on", s.inEpoch(3, 1, 2))
 	s.reconfigure(t, 2, func(*wire.Members) {})
-	s.until(t, "and once more", s.inEpoch(4, 1, 2))
-	s.until(t, "the learner follows r1", func() bool { return s.hosts[3].node.Status().Transfer.Rounds > 2 })
+	s.await(t, "and once more", s.inEpoch(4, 1, 2))
+	s.await(t, "the learner follows r1", func() bool { return s.hosts[3].node.Status().Transfer.Rounds > 2 })
 	s.drops = func(int, int, epaxos.Message) bool { return false }
-	s.until(t, "the learner has left it", s.inEpoch(4, 3))
+	s.await(t, "the learner has left it", s.inEpoch(4, 3))
 	s.finish(t)
 }

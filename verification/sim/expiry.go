@@ -14,10 +14,10 @@ import (
 // histories and watches, an expiry is a delete by a client that never learns the result.
 
 const (
-	// limitKey is a counter whose additions have different TTLs.
-	limitKey = deletedKey + "9"
-	// checkpointEvery is short enough for the longer TTLs to need checkpoints.
-	checkpointEvery = 700 * time.Millisecond
+	// rateLimitKey is a counter whose additions have different TTLs.
+	rateLimitKey = deletedKey + "9"
+	// ttlCheckpointInterval is short enough for the longer TTLs to need checkpoints.
+	ttlCheckpointInterval = 700 * time.Millisecond
 )
 
 // withExpiry sometimes adds a TTL to a request.
@@ -26,7 +26,7 @@ func (c *client) withExpiry(op wire.Op) wire.Op {
 		return op
 	}
 	if string(op.Key) == sumKey && c.rand.IntN(2) == 0 {
-		op.Key = []byte(limitKey)
+		op.Key = []byte(rateLimitKey)
 	}
 	if !op.Kind.Expirable() || !bytes.HasPrefix(op.Key, []byte(deletedKey)) {
 		return op
@@ -40,36 +40,36 @@ func (c *client) withExpiry(op wire.Op) wire.Op {
 // dueTimer is a timer without time left in a command that is being executed.
 type dueTimer struct {
 	wire.Timer
-	place
+	requestPosition
 }
 
-// expect remembers which keys a command may delete.
-func (o *checkedOrder) expect(id epaxos.InstanceID, timers []wire.Timer) {
+// expectExpiries remembers which keys a command may delete.
+func (o *checkedOrder) expectExpiries(id epaxos.InstanceID, timers []wire.Timer) {
 	for i, t := range timers {
 		if t.Left == 0 {
-			o.due = append(o.due, dueTimer{t, place{id, i}})
+			o.dueTimers = append(o.dueTimers, dueTimer{t, requestPosition{id, i}})
 		}
 	}
 }
 
 // Expired checks that a command has named exactly this expiry (rule E2), and records the delete.
 func (m *checkedMachine) Expired(value []byte) []byte {
-	o, remains := m.order, m.Machine.Expired(value)
+	o, tombstone := m.order, m.Machine.Expired(value)
 	ttl, stamp := m.Expiry(value)
-	i := slices.IndexFunc(o.due, func(t dueTimer) bool { return t.Stamp == stamp && t.TTL == uint64(ttl.Milliseconds()) })
+	i := slices.IndexFunc(o.dueTimers, func(t dueTimer) bool { return t.Stamp == stamp && t.TTL == uint64(ttl.Milliseconds()) })
 	if i < 0 {
-		o.sim.violated("linearizability", "r%d deletes %q, although its TTL has not ended", replicaOf(o.host), value)
-		return remains
+		o.sim.failf("linearizability", "r%d deletes %q, although its TTL has not ended", replicaOf(o.host), value)
+		return tombstone
 	}
-	if t, keys := o.due[i], o.sim.check.keys; !keys.recorded[t.place] {
-		keys.recorded[t.place] = true
-		keys.add(t.Key, keyWrite{id: t.id, kind: deletes, version: binary.BigEndian.Uint64(remains) &^ deletedMark})
+	if t, keys := o.dueTimers[i], o.sim.checker.keys; !keys.recorded[t.requestPosition] {
+		keys.recorded[t.requestPosition] = true
+		keys.add(t.Key, keyWrite{id: t.id, kind: writeDelete, version: binary.BigEndian.Uint64(tombstone) &^ tombstoneBit})
 		o.sim.expired = append(o.sim.expired, &operation{
 			client: &client{number: 1 << 20}, op: wire.Op{Kind: wire.OpDelete, Key: []byte(t.Key)},
 		})
-		o.sim.report.Expired++
+		o.sim.report.ExpiredKeys++
 	}
-	return remains
+	return tombstone
 }
 
 // expiringKey returns a key that still has to expire on a replica, or an empty string.

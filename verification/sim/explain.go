@@ -15,26 +15,26 @@ func Explain(options Options, first Report, failed error, whole bool) string {
 	if !errors.As(failed, &found) {
 		return failed.Error()
 	}
-	if again, err := Run(options); err == nil || again.Trace != first.Trace {
+	if again, err := Run(options); err == nil || again.Fingerprint != first.Fingerprint {
 		return fmt.Sprintf("seed %d: violation of integrity: the run is not deterministic: first %x and %v, then %x and %v",
-			options.Seed, first.Trace, failed, again.Trace, err)
+			options.Seed, first.Fingerprint, failed, again.Fingerprint, err)
 	}
-	small := Shrunk{Options: options, Found: found}
+	small := ShrinkResult{Options: options, Violation: found}
 	if !whole {
 		small = Shrink(options, found, shrinkAttempts)
 	}
 	logged := small.Options
 	logged.Log = true
 	_, err := Run(logged)
-	if !errors.As(err, &small.Found) {
-		return fmt.Sprintf("%v\nthe smaller run does not fail with a trace: %s", failed, small.Options.Replay())
+	if !errors.As(err, &small.Violation) {
+		return fmt.Sprintf("%v\nthe smaller run does not fail with a trace: %s", failed, small.Options.ReplayCommand())
 	}
-	lines := small.Found.Trace
+	lines := small.Violation.Trace
 	if !whole {
-		lines = relevant(lines, small.Found.Text)
+		lines = relevantLines(lines, small.Violation.Text)
 	}
-	return fmt.Sprintf("%v\nreplay: %s\nsmaller run, found in %d attempts: %v\nreplay: %s\n%s", failed, options.Replay(),
-		small.Attempts, small.Found, small.Options.Replay(), strings.Join(lines, "\n"))
+	return fmt.Sprintf("%v\nreplay: %s\nsmaller run, found in %d attempts: %v\nreplay: %s\n%s", failed, options.ReplayCommand(),
+		small.Attempts, small.Violation, small.Options.ReplayCommand(), strings.Join(lines, "\n"))
 }
 
 const (
@@ -44,8 +44,8 @@ const (
 
 var instancePattern = regexp.MustCompile(`\b\d+\.\d+\b`)
 
-// relevant returns the lines about restarts, faults and the instances that a violation names, and the last lines.
-func relevant(lines []string, violation string) []string {
+// relevantLines returns the lines about restarts, faults and the instances that a violation names, and the last lines.
+func relevantLines(lines []string, violation string) []string {
 	about := map[string]bool{}
 	for _, id := range instancePattern.FindAllString(violation, -1) {
 		about[id] = true
@@ -60,16 +60,16 @@ func relevant(lines []string, violation string) []string {
 }
 
 func isRelevant(line string, about map[string]bool) bool {
-	_, story, _ := strings.Cut(strings.TrimSpace(line), " ")
+	_, description, _ := strings.Cut(strings.TrimSpace(line), " ")
 	for _, start := range []string{"fault", "crash", "start", "healed", "ordinary", "recovery"} {
-		if strings.HasPrefix(story, start) {
+		if strings.HasPrefix(description, start) {
 			return true
 		}
 	}
-	for _, id := range instancePattern.FindAllString(story, -1) {
+	for _, id := range instancePattern.FindAllString(description, -1) {
 		if about[id] {
 			return true
 		}
 	}
-	return strings.Contains(story, "is lost")
+	return strings.Contains(description, "is lost")
 }

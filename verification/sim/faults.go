@@ -8,46 +8,46 @@ import (
 // activeFault is a fault of the plan that has started.
 type activeFault struct {
 	Fault
-	index     int
-	triggered bool   // it has had an effect
-	skip      int    // opportunities to skip before it triggers
-	hosts     uint64 // bit set of hosts that it has already crashed
+	index        int
+	triggered    bool   // it has had an effect
+	skip         int    // opportunities to skip before it triggers
+	crashedHosts uint64 // bit set of hosts that it has already crashed
 }
 
 // scheduleFaults adds the faults of the plan to the event queue, except for those that Options.Keep excludes.
 func (sim *simulator) scheduleFaults() {
 	plan := drawPlan(sim.options, &sim.setup)
 	for i, f := range plan {
-		if sim.options.Keep != nil && !slices.Contains(sim.options.Keep, i) {
+		if sim.options.KeepFaults != nil && !slices.Contains(sim.options.KeepFaults, i) {
 			continue
 		}
 		sim.plan = append(sim.plan, i)
 		fault := &activeFault{Fault: f, index: i, skip: int(f.Level * 6)}
-		if f.Kind == CrashAnswered {
+		if f.Kind == CrashAfterAnswer {
 			fault.skip /= 3 // fast commits are rare if requests conflict
 		}
-		sim.after(f.At, func() { sim.startFault(fault) })
+		sim.schedule(f.At, func() { sim.startFault(fault) })
 	}
 }
 
-// triggered counts a fault when it has its first effect.
-func (sim *simulator) triggered(fault *activeFault) {
+// markTriggered counts a fault when it has its first effect.
+func (sim *simulator) markTriggered(fault *activeFault) {
 	if fault.triggered {
 		return
 	}
 	fault.triggered = true
 	sim.report.Faults[fault.Kind]++
-	sim.note(noteFault, fault.index, nil)
+	sim.hashEvent(eventFault, fault.index, nil)
 	sim.tracef("fault %d: %v", fault.index, fault.Fault)
 	if sim.options.inject != nil {
-		if why := sim.options.inject(&sim.report); why != "" {
-			sim.violated("planted", "%s", why)
+		if reason := sim.options.inject(&sim.report); reason != "" {
+			sim.failf("planted", "%s", reason)
 		}
 	}
 }
 
-// faultPatience is how long a fault may wait for the right moment.
-const faultPatience = 2 * time.Second
+// faultTriggerTimeout is how long a fault may wait for the right moment.
+const faultTriggerTimeout = 2 * time.Second
 
 // startFault starts a fault and schedules its end.
 func (sim *simulator) startFault(fault *activeFault) {
@@ -57,9 +57,9 @@ func (sim *simulator) startFault(fault *activeFault) {
 	sim.applyFault(fault)
 	duration := fault.For
 	if fault.crashesReplica() {
-		duration += faultPatience // For is the downtime after the crash
+		duration += faultTriggerTimeout // For is the downtime after the crash
 	}
-	sim.after(duration, func() {
+	sim.schedule(duration, func() {
 		if sim.faultsActive {
 			sim.endFault(fault)
 		}
@@ -71,14 +71,14 @@ func (sim *simulator) applyFault(fault *activeFault) {
 	switch fault.Kind {
 	case Crash, CrashAgain, CrashForever, BitFlip:
 		sim.crashReplica(fault)
-	case CrashBeforeSave, CrashUnsynced, CrashSaved, CrashBetween, CrashAnswered, FailedWrite, FailedSync:
+	case CrashBeforeSave, CrashUnsynced, CrashAfterSave, CrashWhileSending, CrashAfterAnswer, FailedWrite, FailedSync:
 		if h.crashFault == nil { // another fault may already wait for its moment
 			h.crashFault = fault
 		}
-	case CrashSwitch, CrashInstall, CrashSource:
+	case CrashAtEpochSwitch, CrashInstall, CrashSource:
 		fault.skip = int(fault.Level * 3)
 		sim.transitionFaults = append(sim.transitionFaults, fault)
-	case AddVoter, AddLearner, Promote, Remove, Replace, Requorum, Race, Row:
+	case AddVoter, AddLearner, Promote, Remove, Replace, ChangeQuorums, ConcurrentChanges, ConsecutiveChanges:
 		sim.startChange(fault)
 	case Evict:
 		sim.startChange(fault)
@@ -95,16 +95,16 @@ func (sim *simulator) applyFault(fault *activeFault) {
 	case Pause:
 		if h.node != nil {
 			h.pausedUntil = sim.now + fault.For
-			sim.triggered(fault)
+			sim.markTriggered(fault)
 		}
 	case SlowReplica:
 		h.slowTurns = fault
 	case ClockJump, ClockRate:
 		sim.changeClock(fault)
-	case WrongSuspicion, TwinSuspicion:
+	case WrongSuspicion, SuspectTwoLeaders:
 		sim.suspicions = append(sim.suspicions, fault)
-	case Rush:
-		sim.rush(fault)
+	case ConflictBurst:
+		sim.startConflictBurst(fault)
 	default:
 		sim.networkFaults = append(sim.networkFaults, fault)
 	}
@@ -113,23 +113,23 @@ func (sim *simulator) applyFault(fault *activeFault) {
 // crashReplica crashes a replica immediately.
 func (sim *simulator) crashReplica(fault *activeFault) {
 	h := sim.hosts[fault.A]
-	mortal := fault.Kind == CrashForever || fault.Kind == BitFlip
-	if h.node == nil || mortal && !sim.mayLose(fault.A) {
+	fatal := fault.Kind == CrashForever || fault.Kind == BitFlip
+	if h.node == nil || fatal && !sim.mayLose(fault.A) {
 		return
 	}
 	switch fault.Kind {
 	case CrashForever:
-		sim.crash(fault.A, death{back: -1})
+		sim.crash(fault.A, crashOptions{downtime: -1})
 		sim.markLost(fault.A, "its machine is lost")
-		sim.triggered(fault)
+		sim.markTriggered(fault)
 	case BitFlip:
 		sim.corruptLog(fault)
 	case CrashAgain:
 		h.secondCrash = fault
-		sim.crash(fault.A, death{back: fault.For})
+		sim.crash(fault.A, crashOptions{downtime: fault.For})
 	default:
-		sim.crash(fault.A, death{back: fault.For})
-		sim.triggered(fault)
+		sim.crash(fault.A, crashOptions{downtime: fault.For})
+		sim.markTriggered(fault)
 	}
 }
 
@@ -141,7 +141,7 @@ func (sim *simulator) corruptLog(fault *activeFault) {
 	if usage.GroupLast < usage.GroupFirst || usage.GroupLast == 0 {
 		return
 	}
-	sim.crash(fault.A, death{back: fault.For})
+	sim.crash(fault.A, crashOptions{downtime: fault.For})
 	h.corruptFault = fault
 	groups := usage.GroupLast - usage.GroupFirst + 1
 	h.disk.Store.Corrupt(usage.GroupFirst + uint64(fault.Level*float64(groups)))
@@ -156,7 +156,7 @@ func (sim *simulator) endFault(fault *activeFault) {
 			h.disk.Store.SetFull(false)
 		}
 	case ClockRate:
-		h.clock.turn(sim.now, 1)
+		h.clock.setRate(sim.now, 1)
 	}
 	for _, slot := range []**activeFault{&h.crashFault, &h.slowSync, &h.slowTurns} {
 		if *slot == fault {
@@ -171,15 +171,15 @@ func (sim *simulator) endFault(fault *activeFault) {
 
 // heal ends all faults and restarts all replicas that are not lost.
 func (sim *simulator) heal() {
-	sim.faultsActive, sim.healed = false, sim.now
-	sim.note(noteHeal, 0, nil)
+	sim.faultsActive, sim.healedAt = false, sim.now
+	sim.hashEvent(eventHeal, 0, nil)
 	sim.tracef("healed")
 	sim.networkFaults, sim.suspicions, sim.transitionFaults = nil, nil, nil
 	for i, h := range sim.hosts {
 		h.pausedUntil, h.crashFault, h.slowTurns, h.slowSync, h.fullDisk = 0, nil, nil, nil, nil
-		h.clock.turn(sim.now, 1)
+		h.clock.setRate(sim.now, 1)
 		h.disk.Store.SetFull(false)
-		if h.node == nil && !h.lost && h.boot > 0 {
+		if h.node == nil && !h.lost && h.bootCount > 0 {
 			sim.start(i)
 		}
 	}
@@ -187,64 +187,64 @@ func (sim *simulator) heal() {
 
 // suspected reports whether a fault makes a host suspect another one that is up.
 func (sim *simulator) suspected(host, other int) bool {
-	doubted := false
+	suspected := false
 	for _, fault := range sim.suspicions {
 		switch {
 		case fault.Kind == WrongSuspicion && (host != fault.A || other != fault.B):
-		case fault.Kind == TwinSuspicion && (other != fault.A && other != fault.B || fault.Set>>host&1 == 0):
+		case fault.Kind == SuspectTwoLeaders && (other != fault.A && other != fault.B || fault.Set>>host&1 == 0):
 		default:
-			doubted = true
+			suspected = true
 			if sim.hosts[other].node != nil {
-				sim.triggered(fault)
+				sim.markTriggered(fault)
 			}
 		}
 	}
-	return doubted
+	return suspected
 }
 
 // changeClock changes the clock of a replica. The time is never set back, since a server uses a monotonic clock.
 func (sim *simulator) changeClock(fault *activeFault) {
-	sim.check.access.skewed = true
+	sim.checker.access.clockSkewed = true
 	h := sim.hosts[fault.A]
 	if h.node == nil {
 		return
 	}
-	sim.triggered(fault)
+	sim.markTriggered(fault)
 	if fault.Kind == ClockJump {
 		h.clock.jump(sim.now, time.Duration(fault.Level*fault.Level*float64(5*time.Minute)))
 		return
 	}
-	h.clock.turn(sim.now, 0.5+1.5*fault.Level)
+	h.clock.setRate(sim.now, 0.5+1.5*fault.Level)
 }
 
 // clock is the clock of a replica since its start.
 type clock struct {
-	read  time.Duration // its value at the time since
-	since time.Duration
-	rate  float64
-	past  *clock // until since; nil if nothing has changed
+	base     time.Duration // its value at the time since
+	since    time.Duration
+	rate     float64
+	previous *clock // until since; nil if nothing has changed
 }
 
 func (c *clock) now(now time.Duration) time.Duration {
-	return c.read + time.Duration(float64(now-c.since)*c.rate)
+	return c.base + time.Duration(float64(now-c.since)*c.rate)
 }
 
-// turn changes the speed of the clock.
-func (c *clock) turn(now time.Duration, rate float64) {
+// setRate changes the speed of the clock.
+func (c *clock) setRate(now time.Duration, rate float64) {
 	past := *c
-	*c = clock{read: c.now(now), since: now, rate: rate, past: &past}
+	*c = clock{base: c.now(now), since: now, rate: rate, previous: &past}
 }
 
 // jump sets the clock forward.
 func (c *clock) jump(now, by time.Duration) {
-	c.turn(now, c.rate)
-	c.read += by
+	c.setRate(now, c.rate)
+	c.base += by
 }
 
-// when returns the last time at which the clock cannot have shown more than read.
-func (c *clock) when(read time.Duration) time.Duration {
-	if read < c.read && c.past != nil {
-		return min(c.past.when(read), c.since)
+// simulatedTime returns the last time at which the clock cannot have shown more than read.
+func (c *clock) simulatedTime(read time.Duration) time.Duration {
+	if read < c.base && c.previous != nil {
+		return min(c.previous.simulatedTime(read), c.since)
 	}
-	return c.since + time.Duration(float64(read-c.read)/c.rate) - 1 // may be rounded up
+	return c.since + time.Duration(float64(read-c.base)/c.rate) - 1 // may be rounded up
 }

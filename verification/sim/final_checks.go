@@ -8,10 +8,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// unfinished describes the first thing that is not finished yet, or returns an empty string.
-func (sim *simulator) unfinished() string {
+// unfinishedWork describes the first thing that is not finished yet, or returns an empty string.
+func (sim *simulator) unfinishedWork() string {
 	var first []byte
-	newest := sim.check.newest()
+	newest := sim.checker.newestEpoch()
 	for _, id := range newest.members.Voters {
 		i := hostOf(id)
 		h := sim.hosts[i]
@@ -21,11 +21,11 @@ func (sim *simulator) unfinished() string {
 		if h.node == nil {
 			return fmt.Sprintf("r%d is down", id)
 		}
-		if !sim.serves(i) {
-			return fmt.Sprintf("r%d is in epoch %d instead of %d: %+v", id, sim.check.diskEpoch[i], newest.members.Epoch,
+		if !sim.isCurrentVoter(i) {
+			return fmt.Sprintf("r%d is in epoch %d instead of %d: %+v", id, sim.checker.diskEpoch[i], newest.members.Epoch,
 				h.node.Status())
 		}
-		if n := h.waiting(); n > 0 {
+		if n := h.pendingRequests(); n > 0 {
 			return fmt.Sprintf("%d requests wait at r%d: %+v", n, id, h.node.Status())
 		}
 		s := h.node.Status()
@@ -55,11 +55,11 @@ func (sim *simulator) unfinished() string {
 		}
 	}
 	for _, c := range sim.watchers {
-		if c.behind() && !sim.watchingDone {
+		if c.isBehind() && !sim.watchingDone {
 			return fmt.Sprintf("watcher %d of %q to %q has not received all events", c.number, c.from, c.end)
 		}
 	}
-	if id, some := sim.check.sessions.lingering(); some {
+	if id, some := sim.checker.sessions.overdueSession(); some {
 		return fmt.Sprintf("session %v has not ended", id)
 	}
 	return ""
@@ -76,47 +76,47 @@ func (sim *simulator) checkEnd() {
 	var first []byte
 	for i, h := range sim.hosts {
 		if h.node != nil {
-			sim.tally(h)
+			sim.collectStats(h)
 		}
-		if !sim.serves(i) {
+		if !sim.isCurrentVoter(i) {
 			continue
 		}
-		sim.failOn(sim.check.checkHoldReleased(i))
+		sim.failOn(sim.checker.checkHoldReleased(i))
 		if sim.options.protocol == nil {
-			sim.failOn(sim.check.bounds.atRest(i, h.core.Stats()))
-			sim.failOn(sim.check.checkCompacted(i))
+			sim.failOn(sim.checker.bounds.checkIdle(i, h.core.Stats()))
+			sim.failOn(sim.checker.checkCompacted(i))
 		}
 		if sim.options.protocol == nil && uint64(i) == sim.options.Seed%uint64(len(sim.hosts)) { // expensive, so only once
-			sim.failOn(sim.check.checkForget(i))
+			sim.failOn(sim.checker.checkIndexTruncation(i))
 		}
 		saved := h.disk.LastGroup()
 		if err := h.node.Flush(); err != nil {
-			sim.violated("integrity", "r%d cannot save at the end: %v", replicaOf(i), err)
+			sim.failf("integrity", "r%d cannot save at the end: %v", replicaOf(i), err)
 			return
 		}
 		if h.disk.LastGroup() != saved {
-			sim.violated("durability", "r%d was idle, but still had something to save", replicaOf(i))
+			sim.failf("durability", "r%d was idle, but still had something to save", replicaOf(i))
 		}
 		if key := h.expiringKey(); key != "" {
-			sim.violated("progress", "r%d does not measure the TTL of key %q", replicaOf(i), key)
+			sim.failf("progress", "r%d does not measure the TTL of key %q", replicaOf(i), key)
 		}
-		sim.check.access.checkKeys(i)
-		state := dump(h.disk)
+		sim.checker.access.checkKeys(i)
+		state := dumpState(h.disk)
 		if first == nil {
 			first = state
 		}
 		if !bytes.Equal(first, state) {
-			sim.violated("order", "r%d ends in another state than other replicas:\n%s\n%s", replicaOf(i), state, first)
+			sim.failf("order", "r%d ends in another state than other replicas:\n%s\n%s", replicaOf(i), state, first)
 		}
 		h.node.Tick(sim.localTime(i) + longSilence)
 		if h.disk.pins != 0 {
-			sim.violated("boundedness", "r%d keeps %d earlier states after a long silence", replicaOf(i), h.disk.pins)
+			sim.failf("boundedness", "r%d keeps %d earlier states after a long silence", replicaOf(i), h.disk.pins)
 		}
 	}
 	sim.checkHistories()
 }
 
-func dump(d *disk) []byte {
+func dumpState(d *disk) []byte {
 	var out []byte
 	//nolint:errcheck // the visitor returns none and a memory store has none of its own
 	d.Store.Scan(nil, nil, func(key, value []byte) error {

@@ -12,10 +12,10 @@ import (
 
 // The limits of a search. If a history is longer, we only check the order that can be derived from the versions.
 const (
-	searchOperations = 300
-	searchUnknown    = 12
-	searchTime       = 2 * time.Second // a longer search is abandoned without a result
-	searchShare      = 4               // one in four seeds: a search takes a quarter of the time of a run
+	searchOperationsMax = 300
+	searchUnknownMax    = 12
+	searchTimeout       = 2 * time.Second // a longer search is abandoned without a result
+	searchSeedInterval  = 4               // one in four seeds: a search takes a quarter of the time of a run
 )
 
 // checkHistories checks that the results of all clients are linearizable.
@@ -30,31 +30,31 @@ func (sim *simulator) checkHistories() {
 			if (o.op.Kind == wire.OpAdd || o.op.Kind == wire.OpGet) && string(o.op.Key) == sumKey {
 				sums = append(sums, o)
 			}
-			operations = append(operations, o.recorded())
+			operations = append(operations, o.toHistory())
 		}
 	}
 	for _, o := range sim.expired {
-		all, operations = append(all, o), append(operations, o.recorded())
+		all, operations = append(all, o), append(operations, o.toHistory())
 	}
 	check := history.CheckOrder
-	if sim.setup.remains > 0 {
+	if sim.setup.tombstonesMax > 0 {
 		check = history.CheckOrderOfCollected
 	} else {
 		sim.failOn(checkSums(sums))
 	}
 	sim.failOn(checkOrder(operations, check))
 	sim.failOn(checkValues(all))
-	sim.checkTallies(all)
-	if sim.err == nil && sim.options.Seed%searchShare == 0 && sim.setup.remains == 0 {
+	sim.checkCounters(all)
+	if sim.err == nil && sim.options.Seed%searchSeedInterval == 0 && sim.setup.tombstonesMax == 0 {
 		sim.failOn(checkKeys(operations))
 	}
 }
 
-func (o *operation) recorded() history.Operation {
+func (o *operation) toHistory() history.Operation {
 	recorded := history.Operation{
 		Client: o.client.number, Op: o.op, Outcome: wire.OutcomeUnknown, Call: o.startedAt, Return: o.endedAt,
 	}
-	if o.known {
+	if o.hasResult {
 		recorded.Outcome, recorded.Result = wire.OutcomeApplied, o.result
 	}
 	return recorded
@@ -65,9 +65,9 @@ func checkOrder(operations []history.Operation, check func([]history.Operation) 
 	report, err := check(operations)
 	switch {
 	case err != nil:
-		return found("integrity", "invalid history: %v", err)
+		return violationf("integrity", "invalid history: %v", err)
 	case report.Verdict == history.Illegal:
-		return found("linearizability", "%s", report.Detail)
+		return violationf("linearizability", "%s", report.Detail)
 	}
 	return nil
 }
@@ -82,15 +82,15 @@ func checkKeys(operations []history.Operation) *Violation {
 				unknown++
 			}
 		}
-		if len(key) > searchOperations || unknown > searchUnknown {
+		if len(key) > searchOperationsMax || unknown > searchUnknownMax {
 			continue
 		}
-		report, err := history.Check(key, searchTime)
+		report, err := history.Check(key, searchTimeout)
 		switch {
 		case err != nil:
-			return found("integrity", "invalid history of a key: %v", err)
+			return violationf("integrity", "invalid history of a key: %v", err)
 		case report.Verdict == history.Illegal:
-			return found("linearizability", "key %q: %s", report.Key, report.Detail)
+			return violationf("linearizability", "key %q: %s", report.Key, report.Detail)
 		}
 	}
 	return nil
@@ -105,7 +105,7 @@ func checkSums(all []*operation) *Violation {
 		switch {
 		case o.op.Kind == wire.OpAdd:
 			adds = append(adds, o)
-		case o.known:
+		case o.hasResult:
 			gets = append(gets, o)
 		}
 	}
@@ -114,7 +114,7 @@ func checkSums(all []*operation) *Violation {
 		seen := int(g.result.Version)
 		least, most := 0, 0
 		for _, a := range adds {
-			if a.known && a.endedAt < g.startedAt {
+			if a.hasResult && a.endedAt < g.startedAt {
 				least++
 			}
 			if a.startedAt <= g.endedAt {
@@ -128,7 +128,7 @@ func checkSums(all []*operation) *Violation {
 		}
 		value, err := strconv.Atoi(string(g.result.Value))
 		if seen < least || seen > most || seen > 0 && (err != nil || value != seen) {
-			return found("linearizability", "%q is read as %q at version %d by client %d from %v to %v, "+
+			return violationf("linearizability", "%q is read as %q at version %d by client %d from %v to %v, "+
 				"after %d to %d increments",
 				sumKey, g.result.Value, seen, g.client.number, g.startedAt, g.endedAt, least, most)
 		}

@@ -22,7 +22,7 @@ type host struct {
 	disk            *disk
 	initialMembers  wire.Members  // the members that it knows before it has a state
 	node            *replica.Node // nil while it is down
-	boot            int
+	bootCount       int
 	core            *epaxos.Replica // of the last epoch in which it voted since its start; nil for other protocols
 	order           *checkedOrder
 	index           *deps.Index
@@ -43,20 +43,20 @@ type host struct {
 	backlog     []func() // inputs during this time
 	turnDue     bool     // a turn of a slow replica is scheduled
 
-	crashFault       *activeFault  // will crash the replica at the right moment of a turn
-	crashCause       *activeFault  // the transition fault that is crashing it
-	dispensableSince time.Duration // when the other replicas stopped needing it; 0 if they still do
-	wipeFault        *activeFault  // has emptied its disk
-	secondCrash      *activeFault  // will crash it again soon after its restart
-	corruptFault     *activeFault  // has changed its log, which the next start must notice
-	fullDisk         *activeFault
-	slowSync         *activeFault
-	slowTurns        *activeFault
+	crashFault     *activeFault  // will crash the replica at the right moment of a turn
+	crashCause     *activeFault  // the transition fault that is crashing it
+	retirableSince time.Duration // when the other replicas stopped needing it; 0 if they still do
+	wipeFault      *activeFault  // has emptied its disk
+	secondCrash    *activeFault  // will crash it again soon after its restart
+	corruptFault   *activeFault  // has changed its log, which the next start must notice
+	fullDisk       *activeFault
+	slowSync       *activeFault
+	slowTurns      *activeFault
 }
 
 func (sim *simulator) newHost(i int) *host {
 	return &host{
-		disk: newDisk(memstore.New(memstore.Options{})), rand: stream(sim.options.Seed, streamHost, i),
+		disk: newDisk(memstore.New(memstore.Options{})), rand: randomStream(sim.options.Seed, streamHost, i),
 		clock: clock{rate: 1}, initialMembers: sim.firstMembers(),
 	}
 }
@@ -80,29 +80,29 @@ func (h *host) role() replica.Role {
 	return role
 }
 
-// votes reports whether a host is up and a voter in its current epoch.
-func (h *host) votes() bool { return h.role() == replica.Voter }
+// isVoter reports whether a host is up and a voter in its current epoch.
+func (h *host) isVoter() bool { return h.role() == replica.Voter }
 
-// waiting returns the number of requests without a response.
-func (h *host) waiting() int {
+// pendingRequests returns the number of requests without a response.
+func (h *host) pendingRequests() int {
 	return len(h.requests) + len(h.changes) + len(h.sessionRequests) + len(h.snapshots) + len(h.tenantRequests)
 }
 
-// serves reports whether a host is up and a voter in the newest epoch.
-func (sim *simulator) serves(i int) bool {
-	return sim.hosts[i].votes() && sim.check.diskEpoch[i] == sim.check.newest().members.Epoch
+// isCurrentVoter reports whether a host is up and a voter in the newest epoch.
+func (sim *simulator) isCurrentVoter(i int) bool {
+	return sim.hosts[i].isVoter() && sim.checker.diskEpoch[i] == sim.checker.newestEpoch().members.Epoch
 }
 
 const helloInterval = 300 * time.Millisecond
 
-// smallCache is so small that replicas must read recent writes from their disks.
-const smallCache = 200
+// smallCacheBytes is so small that replicas must read recent writes from their disks.
+const smallCacheBytes = 200
 
 // start starts a replica from its disk.
 func (sim *simulator) start(i int) {
 	h := sim.hosts[i]
 	id := replicaOf(i)
-	h.boot++
+	h.bootCount++
 	h.requests, h.changes = map[epaxos.ProposalID]*operation{}, map[epaxos.ProposalID]*pendingChange{}
 	h.sessionRequests, h.polls = map[epaxos.ProposalID]*sessionRequest{}, map[epaxos.ProposalID]*watcher{}
 	h.syncing, h.backlog, h.turnDue = false, nil, false
@@ -113,8 +113,8 @@ func (sim *simulator) start(i int) {
 	h.abandoned = map[epaxos.ProposalID]bool{}
 	h.core, h.index = nil, nil
 	sim.armTransitionFaults(i)
-	sim.check.greeted[i] = map[int]bool{}
-	sim.note(noteStart, i, nil)
+	sim.checker.hellosFrom[i] = map[int]bool{}
+	sim.hashEvent(eventStart, i, nil)
 	sim.tracef("start of r%d", id)
 	order := &checkedOrder{sim: sim, host: i}
 	h.order = order
@@ -122,8 +122,8 @@ func (sim *simulator) start(i int) {
 	h.node, err = replica.New(replica.Config{
 		ID: id, Incarnation: incarnation(i), Cluster: [16]byte{1}, Members: h.initialMembers,
 		NewCore: func(m epaxos.Membership) (*epaxos.Replica, error) {
-			sim.tally(h) // adds the counters of the previous epoch
-			sim.check.epochStarted(i, m)
+			sim.collectStats(h) // adds the counters of the previous epoch
+			sim.checker.onEpochStart(i, m)
 			h.index = deps.New(m.N())
 			return epaxos.New(epaxos.Config{
 				ID: id, Membership: m, Index: h.index, Limits: sim.setup.limits, Timing: sim.setup.timing,
@@ -135,7 +135,7 @@ func (sim *simulator) start(i int) {
 		) {
 			m := core.Membership()
 			order.state = state
-			order.Graph, order.epoch, order.next, order.snapshot = graph, m.Epoch, nil, epaxos.InstanceID{}
+			order.Graph, order.epoch, order.expected, order.snapshot = graph, m.Epoch, nil, epaxos.InstanceID{}
 			if other := sim.options.protocol; other != nil {
 				seat, err := other.newCore(&sim.setup, id, m, sim.coreRand(i, m.Epoch))
 				return seat, order, err
@@ -143,21 +143,21 @@ func (sim *simulator) start(i int) {
 			h.core = core
 			return sim.newCheckedCore(i, core, graph), order, nil
 		},
-		TombstonesMax: sim.setup.remains, TurnWork: sim.setup.turnWork, Expiry: ttl.Config{Checkpoint: checkpointEvery},
+		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.turnWork, Expiry: ttl.Config{Checkpoint: ttlCheckpointInterval},
 		Store: h.disk, Machine: &checkedMachine{order: order}, WriteBack: sim.setup.writeBack, Trace: sim.tracer(),
 		Compaction: sim.setup.compaction, Transfer: sim.setup.transfer, Watches: sim.setup.watching,
 		SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets, RecordBytes: sim.setup.recordBytes,
 		ComparePeriod: time.Hour, // clients create the snapshots, so that the cluster can become idle
 	})
-	if sim.startFailed(i, err) {
+	if sim.handleStartError(i, err) {
 		return
 	}
-	sim.check.checkProbation(i)
+	sim.checker.checkProbation(i)
 	if sim.options.Seed%3 == 0 {
-		h.node.State().LimitCache(smallCache)
+		h.node.State().LimitCache(smallCacheBytes)
 	}
-	sim.scheduleTick(i, h.boot)
-	sim.sendHellos(i, h.boot)
+	sim.scheduleTick(i, h.bootCount)
+	sim.sendHellos(i, h.bootCount)
 	if fault := h.secondCrash; fault != nil && sim.faultsActive {
 		h.secondCrash = nil
 		sim.crashAfterStart(i, fault)
@@ -167,28 +167,28 @@ func (sim *simulator) start(i int) {
 // coreRand returns the random numbers of a core. Those of epoch 1 are the same as before there were epochs, so that old
 // seeds stay valid.
 func (sim *simulator) coreRand(host int, e epaxos.Epoch) *rand.Rand {
-	return stream(sim.options.Seed, streamHost, int(e-1)<<32|sim.hosts[host].boot<<8|host)
+	return randomStream(sim.options.Seed, streamHost, int(e-1)<<32|sim.hosts[host].bootCount<<8|host)
 }
 
 func incarnation(host int) uint64 { return uint64(1000 + host) }
 
-// startFailed handles an error at the start of a replica. If its log was changed, we expect this error, and the replica
+// handleStartError handles an error at the start of a replica. If its log was changed, we expect this error, and the replica
 // will not be started again.
-func (sim *simulator) startFailed(i int, err error) bool {
+func (sim *simulator) handleStartError(i int, err error) bool {
 	h, id := sim.hosts[i], replicaOf(i)
 	switch {
 	case err == nil && h.corruptFault == nil:
 		return false
 	case err == nil:
-		sim.violated("integrity", "r%d starts on a log with a changed group", id)
+		sim.failf("integrity", "r%d starts on a log with a changed group", id)
 	case h.crashCause != nil && (errors.Is(err, errCrash) || errors.Is(err, errDisk)):
-		sim.nodeStopped(i, err)
+		sim.onNodeError(i, err)
 	case h.corruptFault != nil && errors.Is(err, storage.ErrDamaged):
 		h.node, h.core = nil, nil
 		sim.markLost(i, err.Error())
-		sim.triggered(h.corruptFault)
+		sim.markTriggered(h.corruptFault)
 	default:
-		sim.violated("integrity", "start r%d: %v", id, err)
+		sim.failf("integrity", "start r%d: %v", id, err)
 	}
 	return true
 }
@@ -196,28 +196,28 @@ func (sim *simulator) startFailed(i int, err error) bool {
 // crashAfterStart crashes a replica soon after its start, during probation or while it catches up.
 func (sim *simulator) crashAfterStart(i int, fault *activeFault) {
 	h := sim.hosts[i]
-	boot := h.boot
-	sim.after(time.Duration(fault.Level*fault.Level*float64(time.Second)), func() {
-		if sim.faultsActive && h.boot == boot && h.node != nil {
-			sim.crash(i, death{back: fault.For})
-			sim.triggered(fault)
+	boot := h.bootCount
+	sim.schedule(time.Duration(fault.Level*fault.Level*float64(time.Second)), func() {
+		if sim.faultsActive && h.bootCount == boot && h.node != nil {
+			sim.crash(i, crashOptions{downtime: fault.For})
+			sim.markTriggered(fault)
 		}
 	})
 }
 
 // markLost records that a replica will not be started again. This must not happen to more than f voters, or the
 // remaining ones would not be able to finish.
-func (sim *simulator) markLost(i int, why string) {
+func (sim *simulator) markLost(i int, reason string) {
 	sim.hosts[i].lost = true
-	sim.report.Lost++
-	sim.tracef("r%d is lost: %s", replicaOf(i), why)
+	sim.report.LostReplicas++
+	sim.tracef("r%d is lost: %s", replicaOf(i), reason)
 }
 
 // localTime returns the time on the clock of a host.
 func (sim *simulator) localTime(i int) time.Duration { return sim.hosts[i].clock.now(sim.now) }
 
-// ready reports whether a host can process inputs now.
-func (sim *simulator) ready(i int) bool {
+// isRunnable reports whether a host can process inputs now.
+func (sim *simulator) isRunnable(i int) bool {
 	h := sim.hosts[i]
 	return h.node != nil && !h.syncing && h.pausedUntil <= sim.now
 }
@@ -227,20 +227,20 @@ func (sim *simulator) ready(i int) bool {
 func (sim *simulator) canRun(i, boot int, later func()) bool {
 	h := sim.hosts[i]
 	switch {
-	case h.node == nil || h.boot != boot:
+	case h.node == nil || h.bootCount != boot:
 		return false
 	case h.syncing:
 		h.backlog = append(h.backlog, later)
 		return false
 	case h.pausedUntil > sim.now:
-		sim.after(h.pausedUntil-sim.now, later)
+		sim.schedule(h.pausedUntil-sim.now, later)
 		return false
 	}
 	return true
 }
 
 func (sim *simulator) scheduleTick(i, boot int) {
-	sim.after(between(sim.hosts[i].rand, sim.setup.tick/3, sim.setup.tick), func() { sim.tick(i, boot) })
+	sim.schedule(randomDuration(sim.hosts[i].rand, sim.setup.tick/3, sim.setup.tick), func() { sim.tick(i, boot) })
 }
 
 func (sim *simulator) tick(i, boot int) {
@@ -251,8 +251,8 @@ func (sim *simulator) tick(i, boot int) {
 	now := sim.localTime(i)
 	for _, m := range h.node.Peers() {
 		if j := hostOf(m.Replica); j != i {
-			doubted := len(sim.suspicions) > 0 && sim.suspected(i, j)
-			h.node.Suspect(now, m.Replica, doubted || now-h.lastHeard[j] >= sim.setup.suspectAfter)
+			suspected := len(sim.suspicions) > 0 && sim.suspected(i, j)
+			h.node.Suspect(now, m.Replica, suspected || now-h.lastHeard[j] >= sim.setup.suspectAfter)
 		}
 	}
 	h.node.Tick(now)
@@ -277,21 +277,21 @@ func (sim *simulator) sendHellos(i, boot int) {
 	}
 	interval := helloInterval
 	if h.node.Admitted() {
-		interval = between(h.rand, helloInterval, 10*helloInterval)
+		interval = randomDuration(h.rand, helloInterval, 10*helloInterval)
 	}
-	sim.after(interval, func() { sim.sendHellos(i, boot) })
+	sim.schedule(interval, func() { sim.sendHellos(i, boot) })
 }
 
 // sendHello sends a hello. If reply is set, the receiver will send one back. A hello is lost if the receiver restarts
 // in the meantime, since this would close the connection.
 func (sim *simulator) sendHello(from, to int, reply bool) {
-	h, boot := sim.hosts[from], max(1, sim.hosts[to].boot) // all hosts start at the same time, one after the other
-	said := h.node.Hello(replicaOf(to))
-	sim.check.checkHello(from, to, &said)
-	body := wire.AppendHello(nil, said)
+	h, boot := sim.hosts[from], max(1, sim.hosts[to].bootCount) // all hosts start at the same time, one after the other
+	reported := h.node.Hello(replicaOf(to))
+	sim.checker.checkHello(from, to, &reported)
+	body := wire.AppendHello(nil, reported)
 	sim.network.deliver(delivery{from: from, to: to, arrive: func() {
 		target := sim.hosts[to]
-		if !sim.ready(to) || target.boot != boot {
+		if !sim.isRunnable(to) || target.bootCount != boot {
 			return
 		}
 		hello, err := wire.DecodeHello(body)
@@ -299,26 +299,26 @@ func (sim *simulator) sendHello(from, to int, reply bool) {
 			err = target.node.HandleHello(sim.localTime(to), hello)
 		}
 		if err != nil {
-			sim.helloRejected(from, to, err)
+			sim.onHelloRejected(from, to, err)
 			return
 		}
 		target.lastHeard[from] = sim.localTime(to)
-		if greeted := sim.check.greeted[to]; greeted != nil {
+		if greeted := sim.checker.hellosFrom[to]; greeted != nil {
 			greeted[from] = true
 		}
-		sim.check.checkProbation(to)
-		sim.network.connected(from, to)
+		sim.checker.checkProbation(to)
+		sim.network.onConnect(from, to)
 		if reply {
 			sim.sendHello(to, from, false)
 		}
 	}})
 }
 
-// helloRejected handles a hello that the receiver rejected. This should only happen if the sender is not a member. If
+// onHelloRejected handles a hello that the receiver rejected. This should only happen if the sender is not a member. If
 // the sender was removed, it will learn this from the reply.
-func (sim *simulator) helloRejected(from, to int, err error) {
+func (sim *simulator) onHelloRejected(from, to int, err error) {
 	if errors.Is(err, replica.ErrDataLost) && sim.hosts[to].wipeFault != nil {
-		sim.crash(to, death{back: -1})
+		sim.crash(to, crashOptions{downtime: -1})
 		sim.markLost(to, err.Error())
 		return
 	}
@@ -328,14 +328,14 @@ func (sim *simulator) helloRejected(from, to int, err error) {
 		members, role := sim.hosts[to].node.Members()
 		if role != replica.Joining && replicaOf(from) < members.NextReplica {
 			sim.network.deliver(delivery{from: to, to: from, arrive: func() {
-				if sim.ready(from) {
+				if sim.isRunnable(from) {
 					sim.hosts[from].node.NoteRejectedBy(sim.localTime(from), replicaOf(to))
 				}
 			}})
 		}
 		return
 	}
-	sim.violated("integrity", "r%d rejects the hello of r%d: %v", replicaOf(to), replicaOf(from), err)
+	sim.failf("integrity", "r%d rejects the hello of r%d: %v", replicaOf(to), replicaOf(from), err)
 }
 
 func (sim *simulator) deliverFrame(d delivery) {
@@ -345,18 +345,18 @@ func (sim *simulator) deliverFrame(d delivery) {
 		sim.network.enqueue(d)
 		return
 	}
-	if !sim.canRun(to, h.boot, func() { sim.deliverFrame(d) }) {
+	if !sim.canRun(to, h.bootCount, func() { sim.deliverFrame(d) }) {
 		return
 	}
 	header, messages, err := wire.DecodeFrame(d.frame)
 	if err != nil {
-		sim.violated("integrity", "r%d cannot decode a frame of r%d: %v", replicaOf(to), replicaOf(from), err)
+		sim.failf("integrity", "r%d cannot decode a frame of r%d: %v", replicaOf(to), replicaOf(from), err)
 		return
 	}
 	now := sim.localTime(to)
 	h.lastHeard[from] = now
 	if h.node.DiskFull() == nil { // else the node drops them
-		sim.check.delivered(from, messages)
+		sim.checker.onDeliver(from, messages)
 	}
 	h.node.Deliver(now, replicaOf(from), header, messages)
 	sim.injectMalformed(from, to, header, messages)

@@ -7,10 +7,10 @@ import (
 	"github.com/epaxos/epaxos/execution/graph"
 )
 
-// checkForget checks at the end of a run that all executed instances can be forgotten. This should not change the
+// checkIndexTruncation checks at the end of a run that all executed instances can be forgotten. This should not change the
 // dependencies that the conflict index returns above the watermark, and nothing should be kept below it. If we create
 // a new graph at this point, it should have nothing to execute.
-func (c *checker) checkForget(host int) *Violation {
+func (c *checker) checkIndexTruncation(host int) *Violation {
 	h := c.sim.hosts[host]
 	executed := h.order.Executed()
 	half := executed.Clone()
@@ -18,7 +18,7 @@ func (c *checker) checkForget(host int) *Violation {
 		half[column] /= 2
 	}
 	half.Raise(h.core.Watermarks().Truncated) // this much is already forgotten
-	commands := c.newest().visibility.all
+	commands := c.newestEpoch().visibility.all
 	var before [][]epaxos.Position
 	for _, d := range commands {
 		before = append(before, h.index.Above(d.Command.Footprint, half))
@@ -30,7 +30,7 @@ func (c *checker) checkForget(host int) *Violation {
 	}
 	for i, d := range commands {
 		if after := h.index.Above(d.Command.Footprint, half); !slices.Equal(before[i], after) {
-			return found("boundedness", "r%d forgets up to %v, and then %v has the dependencies %v instead of %v",
+			return violationf("boundedness", "r%d forgets up to %v, and then %v has the dependencies %v instead of %v",
 				c.id(host), half, d.ID, after, before[i])
 		}
 	}
@@ -39,16 +39,16 @@ func (c *checker) checkForget(host int) *Violation {
 	}
 	everything := epaxos.Footprint{{Mode: epaxos.Everything}}
 	if n := h.index.Len(); n > 0 || len(h.index.Above(everything, nil)) > 0 {
-		return found("boundedness", "r%d has forgotten all executed instances, but its index has %d keys", c.id(host), n)
+		return violationf("boundedness", "r%d has forgotten all executed instances, but its index has %d keys", c.id(host), n)
 	}
-	graph := graph.New(c.newest().members)
+	graph := graph.New(c.newestEpoch().members)
 	graph.RestorePrefix(executed)
 	for _, d := range commands {
 		graph.Learn(d.ID, d.Command)
 		graph.Commit(d.ID, d.Command, d.Deps)
 	}
 	if graph.Pending() > 0 || graph.PopComponent() != nil || !graph.Executed().Equal(executed) {
-		return found("boundedness", "a graph that begins after %v has something to execute", executed)
+		return violationf("boundedness", "a graph that begins after %v has something to execute", executed)
 	}
 	return nil
 }

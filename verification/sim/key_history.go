@@ -13,8 +13,8 @@ import (
 // commute, they can be in a different order on other replicas.
 type keyHistories struct {
 	keys     map[string]*keyHistory
-	names    []string       // the keys in the order of their first writes
-	recorded map[place]bool // requests whose writes are already recorded
+	names    []string                 // the keys in the order of their first writes
+	recorded map[requestPosition]bool // requests whose writes are already recorded
 }
 
 // keyHistory contains the writes of one key.
@@ -32,13 +32,13 @@ type keyWrite struct {
 type writeKind uint8
 
 const (
-	puts writeKind = iota
-	deletes
-	adds
+	writePut writeKind = iota
+	writeDelete
+	writeAdd
 )
 
-func newLineages() *keyHistories {
-	return &keyHistories{keys: map[string]*keyHistory{}, recorded: map[place]bool{}}
+func newKeyHistories() *keyHistories {
+	return &keyHistories{keys: map[string]*keyHistory{}, recorded: map[requestPosition]bool{}}
 }
 
 func (l *keyHistories) add(key string, d keyWrite) {
@@ -58,31 +58,31 @@ type recordingView struct {
 	id   epaxos.InstanceID
 }
 
-const deletedMark = 1 << 63
+const tombstoneBit = 1 << 63
 
 func (v *recordingView) Put(key string, saved []byte) {
 	v.View.Put(key, saved)
 	e, _, _ := kv.Machine{}.Event(&execution.Change{Kind: execution.ChangePut, Value: saved})
-	v.keys.add(key, keyWrite{id: v.id, kind: puts, value: string(e.Value), version: e.Version})
+	v.keys.add(key, keyWrite{id: v.id, kind: writePut, value: string(e.Value), version: e.Version})
 }
 
-func (v *recordingView) DeleteWithTombstone(key string, remains []byte) {
-	v.View.DeleteWithTombstone(key, remains)
-	version := binary.BigEndian.Uint64(remains)
-	v.keys.add(key, keyWrite{id: v.id, kind: deletes, version: version &^ deletedMark})
+func (v *recordingView) DeleteWithTombstone(key string, tombstone []byte) {
+	v.View.DeleteWithTombstone(key, tombstone)
+	version := binary.BigEndian.Uint64(tombstone)
+	v.keys.add(key, keyWrite{id: v.id, kind: writeDelete, version: version &^ tombstoneBit})
 }
 
 func (v *recordingView) Merge(key string, operand []byte) bool {
 	ok := v.View.Merge(key, operand)
 	if ok {
 		delta := int64(binary.BigEndian.Uint64(operand))
-		v.keys.add(key, keyWrite{id: v.id, kind: adds, delta: delta})
+		v.keys.add(key, keyWrite{id: v.id, kind: writeAdd, delta: delta})
 	}
 	return ok
 }
 
 // recorder returns a view that records the writes of a request if they are not known yet.
-func (l *keyHistories) recorder(at place, view execution.View) execution.View {
+func (l *keyHistories) recorder(at requestPosition, view execution.View) execution.View {
 	if l.recorded[at] {
 		return view
 	}
@@ -90,45 +90,45 @@ func (l *keyHistories) recorder(at place, view execution.View) execution.View {
 	return &recordingView{view, l, at.id}
 }
 
-// progress is a position in the history of a key: the last put or delete, and the adds after it that are already
+// historyPosition is a position in the history of a key: the last put or delete, and the adds after it that are already
 // included.
-type progress struct {
+type historyPosition struct {
 	last int // -1 if there is none
 	adds map[int]bool
 }
 
 // has reports whether the position includes a write.
-func (p *progress) has(i int) bool { return i <= p.last || p.adds[i] }
+func (p *historyPosition) has(i int) bool { return i <= p.last || p.adds[i] }
 
-// next returns the index of the next put or delete, or the end of the history.
-func (l *keyHistory) next(p *progress) int {
+// nextOverwrite returns the index of the next put or delete, or the end of the history.
+func (l *keyHistory) nextOverwrite(p *historyPosition) int {
 	i := p.last + 1
-	for i < len(l.writes) && l.writes[i].kind == adds {
+	for i < len(l.writes) && l.writes[i].kind == writeAdd {
 		i++
 	}
 	return i
 }
 
-// progressOf returns the position of a replica that has executed the given instances.
-func (l *keyHistory) progressOf(has func(epaxos.InstanceID) bool) progress {
-	p := progress{last: -1, adds: map[int]bool{}}
+// positionOf returns the position of a replica that has executed the given instances.
+func (l *keyHistory) positionOf(has func(epaxos.InstanceID) bool) historyPosition {
+	p := historyPosition{last: -1, adds: map[int]bool{}}
 	for i := range l.writes {
 		switch d := &l.writes[i]; {
 		case !has(d.id):
-		case d.kind == adds:
+		case d.kind == writeAdd:
 			p.adds[i] = true
 		default:
-			p = progress{last: i, adds: map[int]bool{}}
+			p = historyPosition{last: i, adds: map[int]bool{}}
 		}
 	}
 	return p
 }
 
 // valueAt returns the value of a key at a position.
-func (l *keyHistory) valueAt(p *progress) (value string, version uint64, found bool) {
+func (l *keyHistory) valueAt(p *historyPosition) (value string, version uint64, found bool) {
 	if p.last >= 0 {
 		d := &l.writes[p.last]
-		value, version, found = d.value, d.version, d.kind == puts
+		value, version, found = d.value, d.version, d.kind == writePut
 	}
 	if len(p.adds) == 0 {
 		return value, version, found

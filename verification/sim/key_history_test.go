@@ -9,13 +9,13 @@ import (
 
 // twoAdds is the history of a key: a put, two adds and a delete.
 var twoAdds = keyHistory{writes: []keyWrite{
-	{id: instanceID(1, 1), kind: puts, value: "5", version: 1},
-	{id: instanceID(2, 1), kind: adds, delta: 2},
-	{id: instanceID(3, 1), kind: adds, delta: 3},
-	{id: instanceID(1, 2), kind: deletes, version: 4},
+	{id: instanceID(1, 1), kind: writePut, value: "5", version: 1},
+	{id: instanceID(2, 1), kind: writeAdd, delta: 2},
+	{id: instanceID(3, 1), kind: writeAdd, delta: 3},
+	{id: instanceID(1, 2), kind: writeDelete, version: 4},
 }}
 
-func TestEventsPlanted(t *testing.T) {
+func TestDetectsWrongWatchEvents(t *testing.T) {
 	put := wire.WatchEvent{Kind: wire.WatchPut, Instance: instanceID(1, 1), Value: []byte("5"), Version: 1}
 	first := wire.WatchEvent{Kind: wire.WatchAdd, Instance: instanceID(2, 1), Delta: 2}
 	second := wire.WatchEvent{Kind: wire.WatchAdd, Instance: instanceID(3, 1), Delta: 3}
@@ -37,19 +37,19 @@ func TestEventsPlanted(t *testing.T) {
 		"another value":     {[]wire.WatchEvent{other}, false},
 		"a write too many":  {[]wire.WatchEvent{put, first, second, gone, put}, false},
 	} {
-		p, why := progress{last: -1, adds: map[int]bool{}}, ""
+		p, reason := historyPosition{last: -1, adds: map[int]bool{}}, ""
 		for i := range test.events {
-			if why == "" {
-				why = twoAdds.apply(&p, &test.events[i])
+			if reason == "" {
+				reason = twoAdds.apply(&p, &test.events[i])
 			}
 		}
-		if (why == "") != test.fine {
-			t.Errorf("%s: %q", name, why)
+		if (reason == "") != test.fine {
+			t.Errorf("%s: %q", name, reason)
 		}
 	}
 }
 
-func TestHolds(t *testing.T) {
+func TestKeyHistoryValueAt(t *testing.T) {
 	for name, test := range map[string]struct {
 		executed []epaxos.InstanceID
 		value    string
@@ -63,7 +63,7 @@ func TestHolds(t *testing.T) {
 			[]epaxos.InstanceID{instanceID(1, 1), instanceID(2, 1), instanceID(3, 1), instanceID(1, 2)}, "", 4, false,
 		},
 	} {
-		p := twoAdds.progressOf(func(id epaxos.InstanceID) bool {
+		p := twoAdds.positionOf(func(id epaxos.InstanceID) bool {
 			for _, known := range test.executed {
 				if id == known {
 					return true
@@ -78,9 +78,9 @@ func TestHolds(t *testing.T) {
 	}
 }
 
-// TestOldReadsPlanted checks that a read must not return an older version than its client has already seen.
-func TestOldReadsPlanted(t *testing.T) {
-	get := getOf([]byte("k"))
+// TestDetectsStaleReads checks that a read must not return an older version than its client has already seen.
+func TestDetectsStaleReads(t *testing.T) {
+	get := getOp([]byte("k"))
 	for name, test := range map[string]struct {
 		must uint64
 		fine bool

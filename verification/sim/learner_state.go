@@ -30,7 +30,7 @@ func (h *diskState) remove(key []byte) {
 // checkState updates the hash of a state after a batch, or creates it again after a crash. Since this is expensive, we
 // only do it if the membership can change.
 func (c *checker) checkState(host int, e epaxos.Epoch, batch *storage.Batch) {
-	if !c.sim.setup.epochs {
+	if !c.sim.setup.changesMembers {
 		return
 	}
 	h, d := &c.diskStates[host], c.sim.hosts[host].disk
@@ -51,17 +51,17 @@ func (c *checker) checkState(host int, e epaxos.Epoch, batch *storage.Batch) {
 		}
 	}
 	switch {
-	case c.votes(host, e) && (batch == nil || !batch.Adopt):
+	case c.isVoter(host, e) && (batch == nil || !batch.Adopt):
 		c.voterStates[h.sum] = true
 	case !c.voterStates[h.sum]:
-		c.sim.violated("order", "r%d has a state at its group %d that no voter had", c.id(host), d.LastGroup())
+		c.sim.failf("order", "r%d has a state at its group %d that no voter had", c.id(host), d.LastGroup())
 	}
 }
 
 // caughtUp reports whether a learner has the same state as some voter.
 func (c *checker) caughtUp(host int) bool {
 	for i := range c.sim.hosts {
-		if c.sim.serves(i) && c.diskStates[i].sum == c.diskStates[host].sum {
+		if c.sim.isCurrentVoter(i) && c.diskStates[i].sum == c.diskStates[host].sum {
 			return true
 		}
 	}

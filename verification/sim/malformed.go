@@ -19,7 +19,7 @@ const malformedInterval = 64
 func (sim *simulator) injectMalformed(from, to int, header wire.FrameHeader, messages []epaxos.Message) {
 	h := sim.hosts[to]
 	if sim.options.Seed%4 != 0 || h.rand.IntN(malformedInterval) > 0 || !h.node.Admitted() || h.node.DiskFull() != nil ||
-		!sim.serves(to) {
+		!sim.isCurrentVoter(to) {
 		return
 	}
 	if sim.options.protocol != nil {
@@ -32,18 +32,18 @@ func (sim *simulator) injectMalformed(from, to int, header wire.FrameHeader, mes
 			continue
 		}
 		floor := h.core.Watermarks().Truncated
-		garbled := slices.DeleteFunc(corrupter{members}.corrupt(m), func(m epaxos.Message) bool {
+		malformed := slices.DeleteFunc(corrupter{members}.corrupt(m), func(m epaxos.Message) bool {
 			id := epaxos.InstanceOf(m) // messages about forgotten instances are not validated (rule K6)
 			column, votes := members.Column(id.Replica)
 			return votes && id.Epoch == members.Epoch && id.Slot > 0 && floor.Covers(column, id.Slot)
 		})
 		before := h.core.Stats().Malformed
-		h.node.Deliver(sim.localTime(to), sender, header, garbled)
-		own := slices.DeleteFunc(garbled, func(m epaxos.Message) bool {
+		h.node.Deliver(sim.localTime(to), sender, header, malformed)
+		own := slices.DeleteFunc(malformed, func(m epaxos.Message) bool {
 			return m != nil && epaxos.EpochOf(m) > members.Epoch // these never reach the core
 		})
 		if n := h.core.Stats().Malformed - before; n != uint64(len(own)) {
-			sim.violated("integrity", "r%d accepts %d of %d malformed copies of %s from r%d", replicaOf(to),
+			sim.failf("integrity", "r%d accepts %d of %d malformed copies of %s from r%d", replicaOf(to),
 				uint64(len(own))-n, len(own), members.FormatMessage(m), sender)
 			return
 		}
@@ -99,10 +99,10 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 	case epaxos.Probe:
 		return []epaxos.Message{epaxos.Probe{Epoch: m.Epoch + 2}}
 	case epaxos.Forward:
-		next, unnamed := m, *m.Command
+		next, omitted := m, *m.Command
 		next.Epoch += 2
-		unnamed.Requests = []epaxos.Request{{Payload: m.Command.Requests[0].Payload}}
-		return []epaxos.Message{next, epaxos.Forward{Epoch: m.Epoch}, epaxos.Forward{Epoch: m.Epoch, Command: &unnamed}}
+		omitted.Requests = []epaxos.Request{{Payload: m.Command.Requests[0].Payload}}
+		return []epaxos.Message{next, epaxos.Forward{Epoch: m.Epoch}, epaxos.Forward{Epoch: m.Epoch, Command: &omitted}}
 	case epaxos.Truncated:
 		return withWrongID(m, m.ID, func(m *epaxos.Truncated) *epaxos.InstanceID { return &m.ID })
 	case epaxos.Fetch:
@@ -163,11 +163,11 @@ func (g corrupter) corruptPreAccept(m epaxos.PreAccept) []epaxos.Message {
 
 func (g corrupter) corruptAccept(m epaxos.Accept) []epaxos.Message {
 	all := withWrongID(m, m.ID, func(m *epaxos.Accept) *epaxos.InstanceID { return &m.ID })
-	short, stolen, known := m, m, m
+	short, foreign, known := m, m, m
 	short.Deps = shortVector(m.Deps)
-	stolen.Ballot = g.foreignBallot(m.Ballot)
+	foreign.Ballot = g.foreignBallot(m.Ballot)
 	known.Value = epaxos.Value{Kind: epaxos.Known}
-	return append(all, short, stolen, known)
+	return append(all, short, foreign, known)
 }
 
 func (g corrupter) corruptRecoverReply(m epaxos.RecoverReply) []epaxos.Message {
@@ -188,11 +188,11 @@ func (g corrupter) corruptRecoverReply(m epaxos.RecoverReply) []epaxos.Message {
 
 func (g corrupter) corruptValidate(m epaxos.Validate) []epaxos.Message {
 	all := withWrongID(m, m.ID, func(m *epaxos.Validate) *epaxos.InstanceID { return &m.ID })
-	empty, first, stolen, short, circular := m, m, m, m, m
+	empty, first, foreign, short, circular := m, m, m, m, m
 	empty.Command = nil
 	first.Ballot = epaxos.Ballot{}
-	stolen.Ballot = g.foreignBallot(m.Ballot)
+	foreign.Ballot = g.foreignBallot(m.Ballot)
 	short.Initial = shortVector(m.Initial)
 	circular.Initial = g.dependsOnItself(m.ID, m.Initial)
-	return append(all, empty, first, stolen, short, circular)
+	return append(all, empty, first, foreign, short, circular)
 }

@@ -32,30 +32,30 @@ type pendingChange struct {
 
 // startChange starts the membership changes of a fault.
 func (sim *simulator) startChange(fault *activeFault) {
-	r := stream(sim.options.Seed, streamEpochs, 2+fault.index<<4)
-	bag := changeBag(func(kind FaultKind) bool { return kind < Race })
-	wishes := 0
+	r := randomStream(sim.options.Seed, streamEpochs, 2+fault.index<<4)
+	candidates := weightedChanges(func(kind FaultKind) bool { return kind < ConcurrentChanges })
+	changes := 0
 	one := func(after time.Duration, kind FaultKind) {
-		wishes++
+		changes++
 		change := &membershipChange{fault: fault, kind: kind, attempts: 12,
-			rand: stream(sim.options.Seed, streamEpochs, 2+fault.index<<4+wishes)}
+			rand: randomStream(sim.options.Seed, streamEpochs, 2+fault.index<<4+changes)}
 		change.invalid = change.rand.IntN(8) == 0
-		sim.after(after, func() { sim.proposeChange(change) })
+		sim.schedule(after, func() { sim.proposeChange(change) })
 	}
-	draw := func() FaultKind { return bag[r.IntN(len(bag))] }
-	trip := 2 * (sim.setup.far + sim.setup.jitter)
+	draw := func() FaultKind { return candidates[r.IntN(len(candidates))] }
+	trip := 2 * (sim.setup.delayMax + sim.setup.jitter)
 	switch fault.Kind {
-	case Race:
+	case ConcurrentChanges:
 		one(0, draw())
-		one(between(r, 0, trip), draw())
-	case Row:
+		one(randomDuration(r, 0, trip), draw())
+	case ConsecutiveChanges:
 		at := time.Duration(0)
 		for range 2 + r.IntN(4) {
 			one(at, draw())
-			at += between(r, trip/2, 6*trip)
+			at += randomDuration(r, trip/2, 6*trip)
 		}
 	case Evict:
-		one(between(r, 0, fault.For/2), Evict)
+		one(randomDuration(r, 0, fault.For/2), Evict)
 	default:
 		one(0, fault.Kind)
 	}
@@ -67,10 +67,10 @@ func (sim *simulator) proposeChange(change *membershipChange) {
 		return
 	}
 	change.attempts--
-	later := between(change.rand, 20*time.Millisecond, 400*time.Millisecond)
+	later := randomDuration(change.rand, 20*time.Millisecond, 400*time.Millisecond)
 	var hosts []int
 	for i := range sim.hosts {
-		if sim.ready(i) && sim.hosts[i].votes() && sim.hosts[i].node.Admitted() &&
+		if sim.isRunnable(i) && sim.hosts[i].isVoter() && sim.hosts[i].node.Admitted() &&
 			(change.kind != Evict || i != change.fault.A) {
 			hosts = append(hosts, i)
 		}
@@ -82,12 +82,12 @@ func (sim *simulator) proposeChange(change *membershipChange) {
 			next = sim.invalidMembers(change, i, next)
 		}
 		if next != nil && sim.reconfigureAt(i, next) {
-			sim.triggered(change.fault)
+			sim.markTriggered(change.fault)
 			sim.turn(i)
 			return
 		}
 	}
-	sim.after(later, func() { sim.proposeChange(change) })
+	sim.schedule(later, func() { sim.proposeChange(change) })
 }
 
 // reconfigureAt proposes a Reconfigure at a host. It returns false if the replica rejects it.
@@ -105,7 +105,7 @@ func (sim *simulator) reconfigureAt(i int, next *wire.Members) bool {
 	sim.proposedMembers = append(sim.proposedMembers, *next)
 	base, _ := h.node.Members()
 	for _, m := range next.All() {
-		if j := hostOf(m.Replica); sim.hosts[j].boot == 0 {
+		if j := hostOf(m.Replica); sim.hosts[j].bootCount == 0 {
 			sim.join(j, base)
 		}
 	}
@@ -116,44 +116,44 @@ func (sim *simulator) reconfigureAt(i int, next *wire.Members) bool {
 func (sim *simulator) join(i int, known wire.Members) {
 	h := sim.hosts[i]
 	h.initialMembers = known.Clone()
-	sim.after(between(h.rand, 0, 500*time.Millisecond), func() {
-		if h.boot == 0 {
+	sim.schedule(randomDuration(h.rand, 0, 500*time.Millisecond), func() {
+		if h.bootCount == 0 {
 			sim.start(i)
 		}
 	})
 }
 
-// reconfigured checks the response to a Reconfigure.
-func (sim *simulator) reconfigured(i int, c *pendingChange, a *replica.Answer) {
+// onReconfigureAnswer checks the response to a Reconfigure.
+func (sim *simulator) onReconfigureAnswer(i int, c *pendingChange, a *replica.Answer) {
 	if a.Aborted || a.Unknown {
 		return
 	}
 	result, err := wire.DecodeControlResult(a.Result)
 	if err != nil {
-		sim.violated("integrity", "the result of a Reconfigure does not decode: %v", err)
+		sim.failf("integrity", "the result of a Reconfigure does not decode: %v", err)
 		return
 	}
-	asked, said := wire.AppendMembers(nil, &c.members), wire.AppendMembers(nil, &result.Members)
-	epoch := sim.check.epoch(result.Members.Epoch)
+	asked, reported := wire.AppendMembers(nil, &c.members), wire.AppendMembers(nil, &result.Members)
+	epoch := sim.checker.epoch(result.Members.Epoch)
 	switch {
 	case result.Refused != "":
-		sim.report.Superseded++
-	case epoch == nil || !bytes.Equal(asked, said) || !bytes.Equal(said, wire.AppendMembers(nil, &epoch.record)):
-		sim.violated("agreement", "r%d answers that the next members are %+v, but the proposal was %+v", replicaOf(i),
+		sim.report.RefusedChanges++
+	case epoch == nil || !bytes.Equal(asked, reported) || !bytes.Equal(reported, wire.AppendMembers(nil, &epoch.record)):
+		sim.failf("agreement", "r%d answers that the next members are %+v, but the proposal was %+v", replicaOf(i),
 			result.Members, c.members)
 	}
 }
 
-// voidRequest ends a request that was not finished before the end of its epoch. It must not take effect any more.
-func (sim *simulator) voidRequest(i int, o *operation) {
-	sim.report.Voided++
-	if unique(&o.op) {
-		if at := sim.check.executedAt[string(o.payload)]; at != (place{}) {
-			sim.violated("once", "r%d reports a request as void that was executed as %v", replicaOf(i), at.id)
+// abortRequest ends a request that was not finished before the end of its epoch. It must not take effect any more.
+func (sim *simulator) abortRequest(i int, o *operation) {
+	sim.report.Aborted++
+	if hasUniqueValue(&o.op) {
+		if at := sim.checker.executedAt[string(o.payload)]; at != (requestPosition{}) {
+			sim.failf("once", "r%d reports a request as void that was executed as %v", replicaOf(i), at.id)
 		}
-		sim.check.cancelled[string(o.payload)] = true
+		sim.checker.cancelled[string(o.payload)] = true
 	}
-	o.client.forget(o)
+	o.client.removeFromHistory(o)
 	sim.requestsLeft++
 	o.client.finish(o, 0)
 }
@@ -185,7 +185,7 @@ func (sim *simulator) nextMembers(change *membershipChange, i int) *wire.Members
 		return nil
 	}
 	next.F = (n - 1) / 2
-	if f := change.rand.IntN(next.F + 1); change.kind == Requorum || change.rand.IntN(6) == 0 {
+	if f := change.rand.IntN(next.F + 1); change.kind == ChangeQuorums || change.rand.IntN(6) == 0 {
 		next.F = f
 	}
 	next.E = epaxos.LargestE(n, next.F)
@@ -214,7 +214,7 @@ func (sim *simulator) invalidMembers(change *membershipChange, i int, next *wire
 	default: // a removed replica returns
 		for j := range sim.hosts {
 			id := replicaOf(j)
-			if _, _, known := base.Find(id); !known && id < base.NextReplica && sim.check.votes(j, base.Epoch-1) {
+			if _, _, known := base.Find(id); !known && id < base.NextReplica && sim.checker.isVoter(j, base.Epoch-1) {
 				next.Voters = append(next.Voters, wire.Member{Replica: id, Incarnation: incarnation(j)})
 				slices.SortFunc(next.Voters, func(a, b wire.Member) int { return int(a.Replica) - int(b.Replica) })
 				next.F, next.E = 0, 0
@@ -286,27 +286,27 @@ func (sim *simulator) lostVoters(m epaxos.Membership) int {
 
 // mayLose reports whether we can lose a host without losing more than f voters of any epoch that is still needed.
 func (sim *simulator) mayLose(i int) bool {
-	bears := func(m epaxos.Membership) bool {
+	tolerates := func(m epaxos.Membership) bool {
 		_, votes := m.Column(replicaOf(i))
 		return !votes || sim.lostVoters(m) < m.F
 	}
-	newest := sim.check.newest().members
+	newest := sim.checker.newestEpoch().members
 	for e := sim.oldestNeededEpoch(); e <= newest.Epoch; e++ {
-		if !bears(sim.check.epoch(e).members) {
+		if !tolerates(sim.checker.epoch(e).members) {
 			return false
 		}
 	}
 	return !slices.ContainsFunc(sim.proposedMembers, func(m wire.Members) bool {
-		return m.Epoch > newest.Epoch && !bears(m.Membership())
+		return m.Epoch > newest.Epoch && !tolerates(m.Membership())
 	})
 }
 
 // oldestNeededEpoch returns the oldest epoch that a current voter has not finished.
 func (sim *simulator) oldestNeededEpoch() epaxos.Epoch {
-	newest := sim.check.newest().members
+	newest := sim.checker.newestEpoch().members
 	oldest := newest.Epoch
 	for _, id := range newest.Voters {
-		if e := sim.check.diskEpoch[hostOf(id)]; e < oldest && !sim.hosts[hostOf(id)].lost {
+		if e := sim.checker.diskEpoch[hostOf(id)]; e < oldest && !sim.hosts[hostOf(id)].lost {
 			oldest = max(e, 1)
 			if e == 0 {
 				oldest = max(newest.Epoch-1, 1)
@@ -318,7 +318,7 @@ func (sim *simulator) oldestNeededEpoch() epaxos.Epoch {
 
 // acceptsRequests reports whether clients may send requests to a host.
 func (sim *simulator) acceptsRequests(i int) bool {
-	return sim.ready(i) && sim.hosts[i].votes() && (sim.faultsActive || sim.serves(i))
+	return sim.isRunnable(i) && sim.hosts[i].isVoter() && (sim.faultsActive || sim.isCurrentVoter(i))
 }
 
 // abandonTimeout is how long clients wait for a removed replica after all faults have ended.
@@ -326,11 +326,11 @@ const abandonTimeout = 10 * time.Second
 
 // abandonRemoved makes clients give up requests at removed replicas that do not know of their removal.
 func (sim *simulator) abandonRemoved() {
-	if sim.now-sim.healed < abandonTimeout {
+	if sim.now-sim.healedAt < abandonTimeout {
 		return
 	}
 	for i, h := range sim.hosts {
-		if h.node == nil || h.waiting() == 0 || sim.check.votes(i, sim.check.newest().members.Epoch) {
+		if h.node == nil || h.pendingRequests() == 0 || sim.checker.isVoter(i, sim.checker.newestEpoch().members.Epoch) {
 			continue
 		}
 		sim.requestsLeft += len(h.requests)
@@ -355,16 +355,16 @@ func (sim *simulator) abandonRemoved() {
 
 // unfinishedNonVoters describes unfinished work of replicas that are not voters in the newest epoch.
 func (sim *simulator) unfinishedNonVoters() string {
-	newest := sim.check.newest()
+	newest := sim.checker.newestEpoch()
 	for _, m := range newest.record.Learners {
 		i := hostOf(m.Replica)
-		if h := sim.hosts[i]; !h.lost && (sim.check.diskEpoch[i] != newest.record.Epoch || !sim.check.caughtUp(i)) {
+		if h := sim.hosts[i]; !h.lost && (sim.checker.diskEpoch[i] != newest.record.Epoch || !sim.checker.caughtUp(i)) {
 			return fmt.Sprintf("learner r%d is behind", m.Replica)
 		}
 	}
 	for i, h := range sim.hosts {
-		if h.waiting() > 0 {
-			return fmt.Sprintf("%d requests wait at r%d, which is no longer a voter", h.waiting(), replicaOf(i))
+		if h.pendingRequests() > 0 {
+			return fmt.Sprintf("%d requests wait at r%d, which is no longer a voter", h.pendingRequests(), replicaOf(i))
 		}
 	}
 	return ""
@@ -378,27 +378,27 @@ const removedGrace = 3 * time.Second
 func (sim *simulator) stopRemoved(i int) bool {
 	h := sim.hosts[i]
 	if h.node == nil || !h.node.MayRetire() {
-		h.dispensableSince = 0
+		h.retirableSince = 0
 		return false
 	}
-	if h.dispensableSince == 0 {
-		h.dispensableSince = sim.now
+	if h.retirableSince == 0 {
+		h.retirableSince = sim.now
 		if h.role() == replica.Removed {
-			sim.failOn(sim.check.checkDispensable(i))
+			sim.failOn(sim.checker.checkMayRetire(i))
 		}
 	}
-	if sim.now-h.dispensableSince < removedGrace || h.role() == replica.Removed && (sim.options.Seed>>i)&1 == 0 {
+	if sim.now-h.retirableSince < removedGrace || h.role() == replica.Removed && (sim.options.Seed>>i)&1 == 0 {
 		return false
 	}
-	sim.report.Departed++
-	sim.crash(i, death{back: -1})
+	sim.report.Retired++
+	sim.crash(i, crashOptions{downtime: -1})
 	sim.markLost(i, "it was removed")
 	return true
 }
 
-// checkDispensable checks that a removed replica is not needed any more when it is about to stop: a quorum should
+// checkMayRetire checks that a removed replica is not needed any more when it is about to stop: a quorum should
 // have started an epoch without it (rule M12).
-func (c *checker) checkDispensable(host int) *Violation {
+func (c *checker) checkMayRetire(host int) *Violation {
 	for _, epoch := range c.epochs {
 		begun := 0
 		for _, voter := range epoch.members.Voters {
@@ -411,5 +411,5 @@ func (c *checker) checkDispensable(host int) *Violation {
 			return nil
 		}
 	}
-	return found("durability", "r%d wants to leave, but no quorum has begun an epoch without it", c.id(host))
+	return violationf("durability", "r%d wants to leave, but no quorum has begun an epoch without it", c.id(host))
 }

@@ -12,21 +12,21 @@ import (
 func (c *checker) checkMessages(host int, messages []epaxos.Envelope) {
 	for _, e := range messages {
 		c.checkIdle(e)
-		if why := c.checkMayTalk(host, e.Message); why != nil {
-			c.sim.violated(why.Invariant, "%s, but %s", c.format(e), why.Text)
+		if reason := c.checkMaySend(host, e.Message); reason != nil {
+			c.sim.failf(reason.Invariant, "%s, but %s", c.format(e), reason.Text)
 			return
 		}
 		if c.sim.options.protocol != nil || c.epoch(epaxos.EpochOf(e.Message)) == nil {
 			continue // the message belongs to no epoch
 		}
 		saved := c.durable[host][epaxos.InstanceOf(e.Message)]
-		if why := c.unsupported(host, saved, e.Message); why != "" {
-			c.sim.violated("durability", "%s, but %s: %s", c.format(e), why,
+		if reason := c.notDurable(host, saved, e.Message); reason != "" {
+			c.sim.failf("durability", "%s, but %s: %s", c.format(e), reason,
 				c.members(saved.ID.Epoch).FormatRecord(e.From, saved))
 		}
-		c.sim.failOn(c.epoch(epaxos.EpochOf(e.Message)).votes.sent(host, e.Message))
+		c.sim.failOn(c.epoch(epaxos.EpochOf(e.Message)).votes.onSend(host, e.Message))
 		if m, ok := e.Message.(epaxos.Commit); ok {
-			c.commitSent(host, &m)
+			c.onCommitSent(host, &m)
 		}
 	}
 	for _, e := range messages { // after all decisions of the turn are known
@@ -36,40 +36,40 @@ func (c *checker) checkMessages(host int, messages []epaxos.Envelope) {
 	}
 }
 
-// checkEarly checks messages that are sent before the records of their turn are saved (rule S9).
-func (c *checker) checkEarly(host int, messages []epaxos.Envelope) {
+// checkSentBeforeSave checks messages that are sent before the records of their turn are saved (rule S9).
+func (c *checker) checkSentBeforeSave(host int, messages []epaxos.Envelope) {
 	for _, e := range messages {
 		c.checkIdle(e)
-		if why := c.checkMayTalk(host, e.Message); why != nil {
-			c.sim.violated(why.Invariant, "%s, but %s", c.format(e), why.Text)
+		if reason := c.checkMaySend(host, e.Message); reason != nil {
+			c.sim.failf(reason.Invariant, "%s, but %s", c.format(e), reason.Text)
 			return
 		}
-		m, asks := e.Message.(epaxos.PreAccept)
+		m, ok := e.Message.(epaxos.PreAccept)
 		before := m.ID
 		before.Slot--
 		_, saved := c.durable[host][before]
-		if !asks || !saved && !c.truncated(host, before) {
-			c.sim.violated("durability", "%s, but %v is not saved", c.format(e), before)
+		if !ok || !saved && !c.isTruncated(host, before) {
+			c.sim.failf("durability", "%s, but %v is not saved", c.format(e), before)
 			return
 		}
-		c.sim.failOn(c.epoch(m.ID.Epoch).votes.sent(host, e.Message))
+		c.sim.failOn(c.epoch(m.ID.Epoch).votes.onSend(host, e.Message))
 	}
 }
 
-// truncated reports whether a replica has deleted the records of an instance that existed.
-func (c *checker) truncated(host int, id epaxos.InstanceID) bool {
+// isTruncated reports whether a replica has deleted the records of an instance that existed.
+func (c *checker) isTruncated(host int, id epaxos.InstanceID) bool {
 	column, _ := c.members(id.Epoch).Column(id.Replica)
-	return id.Slot > 0 && c.effects.at(host).truncated.Covers(column, id.Slot)
+	return id.Slot > 0 && c.effects.forHost(host).truncated.Covers(column, id.Slot)
 }
 
-// delivered records the messages that a replica processes.
-func (c *checker) delivered(from int, messages []epaxos.Message) {
+// onDeliver records the messages that a replica processes.
+func (c *checker) onDeliver(from int, messages []epaxos.Message) {
 	if c.sim.options.protocol != nil {
 		return
 	}
 	for _, message := range messages {
 		if m, ok := message.(epaxos.ValidateReply); ok && c.epoch(m.ID.Epoch) != nil {
-			c.epoch(m.ID.Epoch).votes.validated(from, &m)
+			c.epoch(m.ID.Epoch).votes.onValidateReply(from, &m)
 		}
 	}
 }
@@ -90,18 +90,18 @@ func (c *checker) checkValidated(host int, m *epaxos.Accept) *Violation {
 			ends = r.NoOp || r.Deps.Covers(column, m.ID.Slot)
 		}
 		if !ends && !c.executedByAll(conflict.ID) {
-			return found("commit-votes", "%v is proposed at %v, but %v conflicts with it", m.ID, m.Ballot, conflict.ID)
+			return violationf("commit-votes", "%v is proposed at %v, but %v conflicts with it", m.ID, m.Ballot, conflict.ID)
 		}
 	}
 	return nil
 }
 
-// checkMayTalk checks that the sender is not on probation (rule S8) and that the message fits the epoch of its disk
+// checkMaySend checks that the sender is not on probation (rule S8) and that the message fits the epoch of its disk
 // (rules M4 and M7).
-func (c *checker) checkMayTalk(host int, message epaxos.Message) *Violation {
+func (c *checker) checkMaySend(host int, message epaxos.Message) *Violation {
 	if !c.sim.hosts[host].node.Admitted() {
-		if _, asks := message.(epaxos.StateRequest); !asks {
-			return found("durability", "the sender is on probation")
+		if _, ok := message.(epaxos.StateRequest); !ok {
+			return violationf("durability", "the sender is on probation")
 		}
 	}
 	return c.checkMessageEpoch(host, message)
@@ -113,7 +113,7 @@ func (c *checker) checkMessageEpoch(host int, message epaxos.Message) *Violation
 	switch m := message.(type) {
 	case epaxos.Ended:
 		if m.Epoch > disk {
-			return found("durability", "its disk is in epoch %d", disk)
+			return violationf("durability", "its disk is in epoch %d", disk)
 		}
 		return nil
 	case epaxos.Checksum:
@@ -127,15 +127,15 @@ func (c *checker) checkMessageEpoch(host int, message epaxos.Message) *Violation
 	}
 	switch {
 	case e == 0:
-		return found("integrity", "it has no epoch")
+		return violationf("integrity", "it has no epoch")
 	case e > disk:
-		return found("durability", "its disk is in epoch %d", disk)
+		return violationf("durability", "its disk is in epoch %d", disk)
 	case e < disk:
-		return found("promise", "its disk is in epoch %d, so the epoch of the message has ended", disk)
-	case !c.votes(host, e):
-		return found("commit-votes", "the sender does not vote in epoch %d", e)
+		return violationf("promise", "its disk is in epoch %d, so the epoch of the message has ended", disk)
+	case !c.isVoter(host, e):
+		return violationf("commit-votes", "the sender does not vote in epoch %d", e)
 	case mixesEpochs(e, message):
-		return found("integrity", "it names instances of several epochs")
+		return violationf("integrity", "it names instances of several epochs")
 	}
 	return nil
 }
@@ -154,60 +154,60 @@ func mixesEpochs(e epaxos.Epoch, message epaxos.Message) bool {
 	return false
 }
 
-// commitSent checks the decision in a Commit.
-func (c *checker) commitSent(host int, m *epaxos.Commit) {
+// onCommitSent checks the decision in a Commit.
+func (c *checker) onCommitSent(host int, m *epaxos.Commit) {
 	d := epaxos.Decision{ID: m.ID, Command: m.Value.Command, Deps: m.Deps}
 	if m.Value.Kind == epaxos.Known {
 		initial := c.epoch(m.ID.Epoch).votes.initial[m.ID]
 		if initial == nil {
-			c.sim.violated("commit-votes", "r%d sends that %v is decided as proposed, but it was never proposed",
+			c.sim.failf("commit-votes", "r%d sends that %v is decided as proposed, but it was never proposed",
 				c.id(host), m.ID)
 			return
 		}
 		d.Command = initial.command
 	}
-	c.decided(host, d)
+	c.onDecision(host, d)
 }
 
-// unsupported returns the reason why a message should not be sent yet, or an empty string. The saved record may be in a
+// notDurable returns the reason why a message should not be sent yet, or an empty string. The saved record may be in a
 // later phase than the message, since an instance can pass through several phases in one turn.
-func (c *checker) unsupported(host int, saved epaxos.Record, message epaxos.Message) string {
+func (c *checker) notDurable(host int, saved epaxos.Record, message epaxos.Message) string {
 	switch m := message.(type) {
 	case epaxos.PreAccept:
-		return unless(saved.Phase >= epaxos.PreAccepted && saved.Command != nil && saved.Initial.Equal(m.Initial),
+		return reasonUnless(saved.Phase >= epaxos.PreAccepted && saved.Command != nil && saved.Initial.Equal(m.Initial),
 			"it is not pre-accepted at its leader")
 	case epaxos.PreAcceptReply:
 		later := saved.Phase > epaxos.PreAccepted
-		return unless(later || saved.Phase == epaxos.PreAccepted && saved.Command != nil && saved.Deps.Equal(m.Deps),
+		return reasonUnless(later || saved.Phase == epaxos.PreAccepted && saved.Command != nil && saved.Deps.Equal(m.Deps),
 			"the vote is not saved")
 	case epaxos.Accept:
-		return unless(voted(&saved, m.Ballot), "the vote of the sender is not saved")
+		return reasonUnless(hasVoted(&saved, m.Ballot), "the vote of the sender is not saved")
 	case epaxos.AcceptReply:
-		return unless(voted(&saved, m.Ballot), "the vote is not saved")
+		return reasonUnless(hasVoted(&saved, m.Ballot), "the vote is not saved")
 	case epaxos.Recover:
-		return unless(!saved.Promised.Less(m.Ballot), "the promise of the sender is not saved")
+		return reasonUnless(!saved.Promised.Less(m.Ballot), "the promise of the sender is not saved")
 	case epaxos.RecoverReply:
-		return unsupportedReport(&saved, &m)
+		return recoverReplyNotDurable(&saved, &m)
 	case epaxos.Validate:
-		return unless(!saved.Promised.Less(m.Ballot) && saved.Command != nil && saved.Initial != nil,
+		return reasonUnless(!saved.Promised.Less(m.Ballot) && saved.Command != nil && saved.Initial != nil,
 			"the initial proposal is not saved")
 	case epaxos.ValidateReply:
-		return unless(!saved.Promised.Less(m.Ballot) && saved.Command != nil && saved.Initial != nil,
+		return reasonUnless(!saved.Promised.Less(m.Ballot) && saved.Command != nil && saved.Initial != nil,
 			"the initial proposal is not saved")
 	case epaxos.Commit:
-		return c.unsupportedCommit(host, &saved, &m)
+		return c.commitNotDurable(host, &saved, &m)
 	case epaxos.Gossip:
-		return c.unsupportedGossip(host, &m)
+		return c.gossipNotDurable(host, &m)
 	default: // these messages promise nothing; voteChecker checks Waiting
 		return ""
 	}
 }
 
-func voted(saved *epaxos.Record, ballot epaxos.Ballot) bool {
+func hasVoted(saved *epaxos.Record, ballot epaxos.Ballot) bool {
 	return saved.Phase >= epaxos.Accepted && !saved.Accepted.Less(ballot)
 }
 
-func unsupportedReport(saved *epaxos.Record, m *epaxos.RecoverReply) string {
+func recoverReplyNotDurable(saved *epaxos.Record, m *epaxos.RecoverReply) string {
 	switch {
 	case saved.Promised.Less(m.Ballot):
 		return "the promise is not saved"
@@ -221,19 +221,19 @@ func unsupportedReport(saved *epaxos.Record, m *epaxos.RecoverReply) string {
 	return ""
 }
 
-// unsupportedCommit implements rule S2: under the optimised rules, a leader has to save a fast commit before it can
+// commitNotDurable implements rule S2: under the optimised rules, a leader has to save a fast commit before it can
 // be sent. If another replica sends the decision, it was learned from a quorum or from the leader.
-func (c *checker) unsupportedCommit(host int, saved *epaxos.Record, m *epaxos.Commit) string {
+func (c *checker) commitNotDurable(host int, saved *epaxos.Record, m *epaxos.Commit) string {
 	baseline := c.members(m.ID.Epoch).Baseline()
 	if m.ID.Replica != c.id(host) || !m.Ballot.IsZero() || baseline || saved.Phase == epaxos.Committed {
 		return ""
 	}
-	return unless(saved.Phase == epaxos.Accepted, "the fast commit is not saved")
+	return reasonUnless(saved.Phase == epaxos.Accepted, "the fast commit is not saved")
 }
 
-func unless(fine bool, why string) string {
-	if fine {
+func reasonUnless(valid bool, reason string) string {
+	if valid {
 		return ""
 	}
-	return why
+	return reason
 }

@@ -19,12 +19,12 @@ type network struct {
 
 // link connects one replica to another, in one direction.
 type link struct {
-	rand   *rand.Rand
-	delay  time.Duration
-	last   time.Duration // arrival of the last frame that no fault has delayed
-	latest time.Duration // arrival of the last frame
-	queue  []delivery    // frames that wait for a connection
-	redial *rand.Rand    // for the delay before a new connection
+	rand               *rand.Rand
+	delay              time.Duration
+	lastOrderedArrival time.Duration // arrival of the last frame that no fault has delayed
+	lastArrival        time.Duration // arrival of the last frame
+	queue              []delivery    // frames that wait for a connection
+	redialRand         *rand.Rand    // for the delay before a new connection
 }
 
 const (
@@ -38,9 +38,9 @@ func (n *network) init(sim *simulator) {
 	for from := range size {
 		row := make([]link, size)
 		for to := range row {
-			r := stream(sim.options.Seed, streamLink, from<<8|to)
+			r := randomStream(sim.options.Seed, streamLink, from<<8|to)
 			row[to] = link{
-				rand: r, delay: between(r, sim.setup.near, sim.setup.far), redial: stream(sim.options.Seed, streamLink,
+				rand: r, delay: randomDuration(r, sim.setup.delayMin, sim.setup.delayMax), redialRand: randomStream(sim.options.Seed, streamLink,
 					1<<16|from<<8|to),
 			}
 		}
@@ -66,14 +66,14 @@ func (n *network) enqueue(d delivery) {
 	n.sim.report.LostFrames++
 }
 
-// connected sends the queued frames after a delay, since each lane of the transport has to create a connection of its
+// onConnect sends the queued frames after a delay, since each lane of the transport has to create a connection of its
 // own.
-func (n *network) connected(from, to int) {
+func (n *network) onConnect(from, to int) {
 	l := &n.links[from][to]
 	if len(l.queue) == 0 {
 		return
 	}
-	n.sim.after(between(l.redial, 0, redialMax), func() {
+	n.sim.schedule(randomDuration(l.redialRand, 0, redialMax), func() {
 		queue := l.queue
 		l.queue = nil
 		for _, d := range queue {
@@ -106,17 +106,17 @@ func (n *network) deliver(d delivery) {
 	at := n.sim.now + l.delay + time.Duration(jitter*float64(n.sim.setup.jitter)) + effect.delay
 	if effect.delay == 0 {
 		if n.sim.setup.ordered && effect.reorders == nil {
-			at = max(at, l.last)
+			at = max(at, l.lastOrderedArrival)
 		}
-		l.last = max(l.last, at)
+		l.lastOrderedArrival = max(l.lastOrderedArrival, at)
 	}
-	if at < l.latest && effect.reorders != nil {
-		n.sim.triggered(effect.reorders)
+	if at < l.lastArrival && effect.reorders != nil {
+		n.sim.markTriggered(effect.reorders)
 	}
-	l.latest = max(l.latest, at)
-	n.sim.after(at-n.sim.now, d.arrive)
+	l.lastArrival = max(l.lastArrival, at)
+	n.sim.schedule(at-n.sim.now, d.arrive)
 	if effect.duplicated {
-		n.sim.after(at-n.sim.now+time.Duration(again*again*float64(2*time.Second)), d.arrive)
+		n.sim.schedule(at-n.sim.now+time.Duration(again*again*float64(2*time.Second)), d.arrive)
 	}
 }
 
@@ -148,7 +148,7 @@ func (n *network) send(from int, header wire.FrameHeader, messages []epaxos.Enve
 			}
 		}
 		d.frame = bytes.Clone(n.frame)
-		n.sim.note(noteFrame, from<<8|to, d.frame)
+		n.sim.hashEvent(eventFrame, from<<8|to, d.frame)
 		d.arrive = func() { n.sim.deliverFrame(d) }
 		n.deliver(d)
 	}

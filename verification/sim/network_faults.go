@@ -21,7 +21,7 @@ func (sim *simulator) networkEffect(d delivery, chance float64) networkEffect {
 	for _, fault := range sim.networkFaults {
 		before := f
 		switch fault.Kind {
-		case CutOneWay, CutBothWays, Star, Partition, Evict:
+		case CutOneWay, CutBothWays, StarPartition, Partition, Evict:
 			if fault.cuts(d.from, d.to) {
 				f.lost, f.queued = f.lost || fault.Type%2 == 0, true
 			}
@@ -37,15 +37,15 @@ func (sim *simulator) networkEffect(d delivery, chance float64) networkEffect {
 			if fault.A == d.from && fault.B == d.to {
 				f.delay += time.Duration((0.05 + fault.Level) * float64(2*time.Second))
 			}
-		case SlowType, SplitKnowledge:
+		case SlowMessageType, SelectiveDelay:
 			if d.message != nil {
 				f.delay += sim.messageDelay(fault, d.from, d.to, d.message)
 			}
-		case LostType:
+		case LostMessageType:
 			f.lost = f.lost || d.message != nil && fault.dropsType(d.message) && chance < 0.2+0.8*fault.Level
 		}
 		if f != before {
-			sim.triggered(fault)
+			sim.markTriggered(fault)
 		}
 	}
 	return f
@@ -61,7 +61,7 @@ func (fault *activeFault) cuts(from, to int) bool {
 		return from == fault.A && to == fault.B
 	case CutBothWays:
 		return from == fault.A && to == fault.B || from == fault.B && to == fault.A
-	case Star: // A is connected to all others; replicas in the set are only connected to A
+	case StarPartition: // A is connected to all others; replicas in the set are only connected to A
 		return from != fault.A && to != fault.A && (in(from) || in(to))
 	default:
 		return in(from) != in(to)
@@ -78,23 +78,23 @@ func (fault *activeFault) dropsType(m epaxos.Message) bool {
 // isDelayed reports whether a current fault delays or drops this type of message.
 func (sim *simulator) isDelayed(from, to int, m epaxos.Message) bool {
 	for _, fault := range sim.networkFaults {
-		if (fault.Kind == SlowType || fault.Kind == SplitKnowledge) && sim.messageDelay(fault, from, to, m) > 0 ||
-			fault.Kind == LostType && fault.dropsType(m) {
+		if (fault.Kind == SlowMessageType || fault.Kind == SelectiveDelay) && sim.messageDelay(fault, from, to, m) > 0 ||
+			fault.Kind == LostMessageType && fault.dropsType(m) {
 			return true
 		}
 	}
 	return false
 }
 
-// messageDelay returns the time by which a message is delayed. With SlowType, this depends only on the type of the
-// message. With SplitKnowledge, it also depends on the instance and the link, so that an instance is not known to some
+// messageDelay returns the time by which a message is delayed. With SlowMessageType, this depends only on the type of the
+// message. With SelectiveDelay, it also depends on the instance and the link, so that an instance is not known to some
 // of the replicas even if the message is sent again.
 func (sim *simulator) messageDelay(fault *activeFault, from, to int, m epaxos.Message) time.Duration {
 	kind := sim.faultTypeOf(m)
 	if kind != messageType(fault.Type) {
 		return 0
 	}
-	if fault.Kind == SlowType {
+	if fault.Kind == SlowMessageType {
 		if fault.Set&1 == 0 && to != fault.A {
 			return 0
 		}

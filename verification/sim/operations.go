@@ -9,64 +9,64 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// mix determines the requests of a run.
-type mix struct {
-	keys    int     // number of shared keys
-	skew    float64 // 1 selects shared keys evenly; larger values prefer the first ones
-	move    float64 // probability that a client changes its replica
-	burst   float64 // probability of several requests at once
-	wide    float64 // probability of a footprint that is too wide
-	big     float64 // probability of a transaction with many keys
-	sums    bool    // most reads are of the key with commuting increments
-	weights [actions]int
+// workloadMix determines the requests of a run.
+type workloadMix struct {
+	keys         int     // number of shared keys
+	skew         float64 // 1 selects shared keys evenly; larger values prefer the first ones
+	switchRate   float64 // probability that a client changes its replica
+	burstRate    float64 // probability of several requests at once
+	widenRate    float64 // probability of a footprint that is too wide
+	largeTxnRate float64 // probability of a transaction with many keys
+	readsSumKey  bool    // most reads are of the key with commuting increments
+	weights      [actionCount]int
 }
 
 // action is a kind of request.
 type action uint8
 
 const (
-	put action = iota
-	get
-	increment  // an increment that returns the sum; the value may not be a number
-	add        // an increment that returns nothing and commutes with others; the value may not be a number
-	casVersion // a compare-and-set with the last version that the client has seen
-	casRandom  // a compare-and-set with a random condition
-	putOrDelete
-	readMany
-	writeMany
-	transfer    // a transaction that reads some keys and writes others
-	conditional // a transaction with a condition and two branches
-	appendValue
-	swapOrTake
-	readRange
-	deleteRange // sometimes with a condition on the number of keys
-	actions
+	actionPut action = iota
+	actionGet
+	actionIncrement  // an increment that returns the sum; the value may not be a number
+	actionAdd        // an increment that returns nothing and commutes with others; the value may not be a number
+	actionCASVersion // a compare-and-set with the last version that the client has seen
+	actionCASRandom  // a compare-and-set with a random condition
+	actionPutOrDelete
+	actionReadMany
+	actionWriteMany
+	actionReadWriteTxn   // a transaction that reads some keys and writes others
+	actionConditionalTxn // a transaction with a condition and two branches
+	actionAppend
+	actionSwapOrTake
+	actionReadRange
+	actionDeleteRange // sometimes with a condition on the number of keys
+	actionCount
 )
 
-func drawMix(r *rand.Rand, s *setup) mix {
-	m := mix{
-		keys: []int{1, 2, 2, 4, 8}[r.IntN(5)], skew: []float64{1, 2, 4}[r.IntN(3)], move: []float64{0.05, 0.5, 1}[r.IntN(3)],
-		burst: []float64{0, 0, 0.1, 0.5}[r.IntN(4)], wide: []float64{0, 0, 0.03, 0.1}[r.IntN(4)], big: 0.02,
+func drawMix(r *rand.Rand, s *setup) workloadMix {
+	m := workloadMix{
+		keys: []int{1, 2, 2, 4, 8}[r.IntN(5)], skew: []float64{1, 2, 4}[r.IntN(3)], switchRate: []float64{0.05, 0.5, 1}[r.IntN(3)],
+		burstRate: []float64{0, 0, 0.1, 0.5}[r.IntN(4)], widenRate: []float64{0, 0, 0.03, 0.1}[r.IntN(4)], largeTxnRate: 0.02,
 	}
-	if s.profile == recovery {
+	if s.profile == profileRecovery {
 		m.keys = min(m.keys, 2)
 	}
-	m.weights = [actions]int{4, 3, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1}
+	m.weights = [actionCount]int{4, 3, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1}
 	for range 3 { // so that runs differ
-		m.weights[r.IntN(int(actions))] += r.IntN(8)
+		m.weights[r.IntN(int(actionCount))] += r.IntN(8)
 	}
-	if s.reads > 0.5 {
-		m.weights[get] += 20
-		if m.sums = r.IntN(2) == 0; m.sums {
-			m.weights[add] += 10
+	if s.readShare > 0.5 {
+		m.weights[actionGet] += 20
+		if m.readsSumKey = r.IntN(2) == 0; m.readsSumKey {
+			m.weights[actionAdd] += 10
 		}
 	}
 	return m
 }
 
-func (c *client) shared() []byte {
-	if c.rush != nil {
-		return fmt.Appendf(nil, "rush%d", c.rush.index)
+func (c *client) sharedKey() []byte {
+	if c.conflictBurst != nil {
+		return fmt.Appendf(nil, "rush%d", c.conflictBurst.index)
 	}
 	place := c.rand.Float64()
 	for range int(c.sim.mix.skew) - 1 {
@@ -75,42 +75,42 @@ func (c *client) shared() []byte {
 	return fmt.Appendf(nil, "hot%d", int(place*float64(c.sim.mix.keys)))
 }
 
-// key returns a random key, shared or private.
-func (c *client) key() []byte {
-	if c.rush != nil || c.rand.Float64() < c.sim.setup.sharedKeys {
-		return c.shared()
+// randomKey returns a random key, shared or private.
+func (c *client) randomKey() []byte {
+	if c.conflictBurst != nil || c.rand.Float64() < c.sim.setup.sharedKeyShare {
+		return c.sharedKey()
 	}
 	return fmt.Appendf(nil, "own%d", c.number)
 }
 
-// several returns distinct keys.
-func (c *client) several() [][]byte {
+// distinctKeys returns distinct keys.
+func (c *client) distinctKeys() [][]byte {
 	count := 2 + c.rand.IntN(4)
-	if c.rand.Float64() < c.sim.mix.big {
+	if c.rand.Float64() < c.sim.mix.largeTxnRate {
 		count = 17 + c.rand.IntN(8)
 	}
-	keys := [][]byte{c.shared()}
+	keys := [][]byte{c.sharedKey()}
 	for first := c.rand.IntN(6); len(keys) < count; first++ {
 		keys = append(keys, fmt.Appendf(nil, "many%d", first%max(6, count)))
 	}
 	return keys
 }
 
-// value returns a unique value, so that we can see which write a read returned.
-func (c *client) value() []byte {
-	c.values++
-	return fmt.Appendf(nil, "v%d.%d", c.number, c.values)
+// uniqueValue returns a unique value, so that we can see which write a read returned.
+func (c *client) uniqueValue() []byte {
+	c.valueCount++
+	return fmt.Appendf(nil, "v%d.%d", c.number, c.valueCount)
 }
 
 func (c *client) put(key []byte) wire.Op {
-	return wire.Op{Kind: wire.OpPut, Key: key, Value: c.value()}
+	return wire.Op{Kind: wire.OpPut, Key: key, Value: c.uniqueValue()}
 }
 
-func getOf(key []byte) wire.Op { return wire.Op{Kind: wire.OpGet, Key: key} }
+func getOp(key []byte) wire.Op { return wire.Op{Kind: wire.OpGet, Key: key} }
 
-// draw returns a random request.
-func (c *client) draw() wire.Op {
-	if c.session.shouldCount() {
+// drawOp returns a random request.
+func (c *client) drawOp() wire.Op {
+	if c.session.wantsIncrement() {
 		return c.session.increment()
 	}
 	total := 0
@@ -120,53 +120,53 @@ func (c *client) draw() wire.Op {
 	at := c.rand.IntN(total)
 	for a, weight := range c.sim.mix.weights {
 		if at -= weight; at < 0 {
-			return c.withExpiry(c.make(action(a)))
+			return c.withExpiry(c.newOp(action(a)))
 		}
 	}
 	return wire.Op{}
 }
 
-func (c *client) make(a action) wire.Op {
+func (c *client) newOp(a action) wire.Op {
 	switch a {
-	case put:
-		return c.padded(c.put(c.key()))
-	case get:
-		return getOf(c.readKey())
-	case increment:
+	case actionPut:
+		return c.maybePad(c.put(c.randomKey()))
+	case actionGet:
+		return getOp(c.readKey())
+	case actionIncrement:
 		key := []byte("count")
 		if c.rand.IntN(8) == 0 {
-			key = c.key()
+			key = c.randomKey()
 		}
 		return wire.Op{Kind: wire.OpIncrement, Key: key, Delta: int64(c.rand.IntN(9)) - 4}
-	case add:
+	case actionAdd:
 		key := []byte(sumKey)
 		if c.rand.IntN(8) == 0 {
-			key = c.key()
+			key = c.randomKey()
 		}
 		return wire.Op{Kind: wire.OpAdd, Key: key, Delta: 1}
-	case casVersion:
-		key := c.key()
+	case actionCASVersion:
+		key := c.randomKey()
 		return c.compareAndSet(key, wire.Compare{
 			Target: wire.CompareVersion, Relation: wire.Equal, Version: c.versions[string(key)],
 		})
-	case casRandom:
-		return c.compareAndSet(c.key(), wire.Compare{
+	case actionCASRandom:
+		return c.compareAndSet(c.randomKey(), wire.Compare{
 			Target:   wire.CompareTarget(1 + c.rand.IntN(2)),
 			Relation: wire.CompareRelation(1 + c.rand.IntN(4)),
 			Version:  uint64(c.rand.IntN(30)),
 			Value:    fmt.Appendf(nil, "v%d.%d", c.rand.IntN(9), c.rand.IntN(30)),
 		})
-	case putOrDelete:
+	case actionPutOrDelete:
 		return c.putOrDelete()
-	case appendValue:
+	case actionAppend:
 		op := c.put([]byte("log"))
 		op.Kind = wire.OpAppend
 		return op
-	case swapOrTake:
+	case actionSwapOrTake:
 		return c.swapOrTake()
-	case readRange:
+	case actionReadRange:
 		return c.readRange()
-	case deleteRange:
+	case actionDeleteRange:
 		return c.deleteRange()
 	default:
 		return c.transaction(a)
@@ -180,7 +180,7 @@ const sumKey = "sum"
 const deletedKey = "gone"
 
 func (c *client) readKey() []byte {
-	if c.sim.mix.sums && c.rand.IntN(4) > 0 {
+	if c.sim.mix.readsSumKey && c.rand.IntN(4) > 0 {
 		return []byte(sumKey)
 	}
 	switch c.rand.IntN(8) {
@@ -189,7 +189,7 @@ func (c *client) readKey() []byte {
 	case 1:
 		return []byte(deletedKey)
 	default:
-		return c.key()
+		return c.randomKey()
 	}
 }
 
@@ -205,7 +205,7 @@ func (c *client) swapOrTake() wire.Op {
 	op.Kind = wire.OpSwap
 	switch c.rand.IntN(3) {
 	case 0:
-		op.Key = c.key()
+		op.Key = c.randomKey()
 	case 1:
 		return wire.Op{Kind: wire.OpTake, Key: op.Key}
 	}
@@ -259,32 +259,32 @@ func (c *client) compareAndSet(key []byte, condition wire.Compare) wire.Op {
 
 func (c *client) transaction(a action) wire.Op {
 	txn := wire.Op{Kind: wire.OpTxn}
-	for i, key := range c.several() {
+	for i, key := range c.distinctKeys() {
 		switch {
-		case a == readMany, a == transfer && i%2 == 0, a == conditional && i > 1:
-			txn.Then = append(txn.Then, getOf(key))
+		case a == actionReadMany, a == actionReadWriteTxn && i%2 == 0, a == actionConditionalTxn && i > 1:
+			txn.Then = append(txn.Then, getOp(key))
 		default:
 			txn.Then = append(txn.Then, c.put(key))
 		}
 	}
-	if a == conditional {
+	if a == actionConditionalTxn {
 		key := txn.Then[0].Key
 		txn.Compares = []wire.Compare{
 			{Key: key, Target: wire.CompareVersion, Relation: wire.Equal, Version: c.versions[string(key)]},
 		}
-		txn.Else = []wire.Op{getOf(key)}
+		txn.Else = []wire.Op{getOp(key)}
 	}
 	return txn
 }
 
-// unique reports whether a request contains a value that no other request contains.
-func unique(op *wire.Op) bool {
+// hasUniqueValue reports whether a request contains a value that no other request contains.
+func hasUniqueValue(op *wire.Op) bool {
 	switch op.Kind {
 	case wire.OpPut, wire.OpCompareAndSet, wire.OpAppend, wire.OpSwap:
 		return true
 	}
 	for i := range op.Then {
-		if unique(&op.Then[i]) {
+		if hasUniqueValue(&op.Then[i]) {
 			return true
 		}
 	}
@@ -294,7 +294,7 @@ func unique(op *wire.Op) bool {
 // widen sometimes returns a footprint that covers more than what is needed for the request. This is allowed
 // (docs/protocol.md, rule D6), and lets us test the order of ranges and snapshots.
 func (c *client) widen(footprint epaxos.Footprint) epaxos.Footprint {
-	if c.rand.Float64() >= c.sim.mix.wide {
+	if c.rand.Float64() >= c.sim.mix.widenRate {
 		return footprint
 	}
 	widened := &footprint[c.rand.IntN(len(footprint))]

@@ -4,20 +4,20 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// orders checks that interfering commands are executed in the same order by all replicas, and after a restart. We do
+// orderChecker checks that interfering commands are executed in the same order by all replicas, and after a restart. We do
 // not compare results here: if two commands do not commute, they must not be exchanged, even if the result would be the
 // same.
 //
 // To do this, we compare the set of interfering commands that were executed before a command with the one on the first
 // replica that executed it. This set is stored as a sum of hashes, so that the time for a comparison only depends on
 // the number of keys. We would need about 2^32 comparisons to see a collision.
-type orders struct {
-	positions  map[epaxos.InstanceID]orderPosition
-	commands   map[epaxos.InstanceID]*epaxos.Command
-	first      []epaxos.InstanceID       // in the order in which any replica first executed them
-	answerable []epaxos.InstanceID       // in the order in which their leaders executed them, and may have answered
-	proposed   map[epaxos.InstanceID]int // length of answerable when the instance was proposed
-	hosts      []*hostOrder
+type orderChecker struct {
+	positions     map[epaxos.InstanceID]orderPosition
+	commands      map[epaxos.InstanceID]*epaxos.Command
+	firstExecuted []epaxos.InstanceID       // in the order in which any replica first executed them
+	answerable    []epaxos.InstanceID       // in the order in which their leaders executed them, and may have answered
+	proposed      map[epaxos.InstanceID]int // length of answerable when the instance was proposed
+	hosts         []*hostOrder
 }
 
 // orderPosition is what the first replica had executed before a command.
@@ -40,13 +40,13 @@ func (d *digest) add(of digest) {
 
 // hostOrder is what one replica has executed. After a crash, it is reset to the marks on the disk.
 type hostOrder struct {
-	log  []epaxos.InstanceID
-	done map[epaxos.InstanceID]bool
-	keys map[pointKey]*[epaxos.Everything]digest // accesses to single keys, by mode
-	wide []executedAccess                        // accesses to ranges
-	all  []executedAccess                        // all accesses
+	log      []epaxos.InstanceID
+	executed map[epaxos.InstanceID]bool
+	keys     map[pointKey]*[epaxos.Everything]digest // accesses to single keys, by mode
+	wide     []executedAccess                        // accesses to ranges
+	all      []executedAccess                        // all accesses
 
-	ended epaxos.InstanceID // the Reconfigure that ended the epoch, if the replica has executed it
+	endedBy epaxos.InstanceID // the Reconfigure that ended the epoch, if the replica has executed it
 }
 
 type executedAccess struct {
@@ -54,16 +54,16 @@ type executedAccess struct {
 	digest digest
 }
 
-func newOrders() *orders {
-	o := &orders{
+func newOrderChecker() *orderChecker {
+	o := &orderChecker{
 		positions: map[epaxos.InstanceID]orderPosition{}, commands: map[epaxos.InstanceID]*epaxos.Command{},
 		proposed: map[epaxos.InstanceID]int{},
 	}
 	return o
 }
 
-// at returns what a replica has executed in this epoch.
-func (o *orders) at(host int) *hostOrder {
+// forHost returns what a replica has executed in this epoch.
+func (o *orderChecker) forHost(host int) *hostOrder {
 	for host >= len(o.hosts) {
 		o.hosts = append(o.hosts, newHostOrder())
 	}
@@ -71,24 +71,24 @@ func (o *orders) at(host int) *hostOrder {
 }
 
 func newHostOrder() *hostOrder {
-	return &hostOrder{done: map[epaxos.InstanceID]bool{}, keys: map[pointKey]*[epaxos.Everything]digest{}}
+	return &hostOrder{executed: map[epaxos.InstanceID]bool{}, keys: map[pointKey]*[epaxos.Everything]digest{}}
 }
 
-// executed checks the position of a command that a replica executes.
-func (o *orders) executed(host int, id epaxos.InstanceID, command *epaxos.Command) *Violation {
-	h := o.at(host)
-	if h.done[id] {
-		return found("once", "r%d executes %v again", replicaOf(host), id)
+// onExecute checks the position of a command that a replica executes.
+func (o *orderChecker) onExecute(host int, id epaxos.InstanceID, command *epaxos.Command) *Violation {
+	h := o.forHost(host)
+	if h.executed[id] {
+		return violationf("once", "r%d executes %v again", replicaOf(host), id)
 	}
 	before := h.interfering(command.Footprint)
-	h.enter(id, command)
+	h.add(id, command)
 	o.commands[id] = command
 	if id.Replica == replicaOf(host) {
 		o.answerable = append(o.answerable, id)
 	}
 	first, seen := o.positions[id]
 	if !seen {
-		o.first = append(o.first, id)
+		o.firstExecuted = append(o.firstExecuted, id)
 		o.positions[id] = orderPosition{host: host, before: before, log: h.log[:len(h.log):len(h.log)]}
 		return nil
 	}
@@ -99,7 +99,7 @@ func (o *orders) executed(host int, id epaxos.InstanceID, command *epaxos.Comman
 }
 
 // explain finds a command that only one of the two replicas has executed before this one.
-func (o *orders) explain(host int, id epaxos.InstanceID, first orderPosition) *Violation {
+func (o *orderChecker) explain(host int, id epaxos.InstanceID, first orderPosition) *Violation {
 	there := map[epaxos.InstanceID]bool{}
 	for _, other := range first.log {
 		there[other] = true
@@ -115,31 +115,31 @@ func (o *orders) explain(host int, id epaxos.InstanceID, first orderPosition) *V
 		return epaxos.InstanceID{}, false
 	}
 	here, at := replicaOf(host), replicaOf(first.host)
-	if other, extra := missing(o.at(host).log, there); extra {
-		return found("order", "r%d executes %v before %v, r%d has not", here, other, id, at)
+	if other, extra := missing(o.forHost(host).log, there); extra {
+		return violationf("order", "r%d executes %v before %v, r%d has not", here, other, id, at)
 	}
-	if other, lacks := missing(first.log, o.at(host).done); lacks {
-		return found("order", "r%d executes %v before %v, r%d has not", at, other, id, here)
+	if other, lacks := missing(first.log, o.forHost(host).executed); lacks {
+		return violationf("order", "r%d executes %v before %v, r%d has not", at, other, id, here)
 	}
-	return found("order", "r%d executes other commands before %v than r%d", here, id, at)
+	return violationf("order", "r%d executes other commands before %v than r%d", here, id, at)
 }
 
 // restart resets a replica to the marks on its disk, in their order.
-func (o *orders) restart(host int, durable []epaxos.InstanceID) {
-	h := o.at(host)
+func (o *orderChecker) restart(host int, durable []epaxos.InstanceID) {
+	h := o.forHost(host)
 	*h = *newHostOrder()
 	for _, id := range durable {
 		if command := o.commands[id]; command != nil {
-			h.enter(id, command)
+			h.add(id, command)
 		} else {
-			h.done[id] = true // a no-op
+			h.executed[id] = true // a no-op
 		}
 	}
 }
 
-// enter records a command as executed.
-func (h *hostOrder) enter(id epaxos.InstanceID, command *epaxos.Command) {
-	h.done[id] = true
+// add records a command as executed.
+func (h *hostOrder) add(id epaxos.InstanceID, command *epaxos.Command) {
+	h.executed[id] = true
 	h.log = append(h.log, id)
 	for i := range command.Footprint {
 		access := &command.Footprint[i]

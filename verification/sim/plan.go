@@ -12,58 +12,58 @@ type FaultKind uint8
 
 // The faults. A replica that crashes loses all data that is not synced, and restarts after a while.
 const (
-	Crash           FaultKind = iota // immediately
-	CrashBeforeSave                  // the save of a turn is lost completely
-	CrashUnsynced                    // the save is written but not synced, and may survive
-	CrashSaved                       // saved, but no message is sent
-	CrashBetween                     // saved, and some messages are sent
-	CrashAnswered                    // a fast commit is saved and answered, but no Commit is sent
-	CrashAgain                       // and again soon after the restart, during probation or catch-up
-	CrashForever                     // the replica never returns
-	FailedWrite                      // a write fails, and the replica must stop
-	FailedSync                       // a sync fails, the data may survive, and the replica must stop
-	BitFlip                          // a saved group of a crashed replica changes, and the replica must not start again
-	FullDisk                         // nothing can be saved for a while
-	SlowSync                         // messages wait for the disk while inputs accumulate
-	Pause                            // a replica processes no inputs for a while
-	SlowReplica                      // turns are late and have many inputs
-	ClockJump                        // forward, by up to some minutes
-	ClockRate                        // a clock is too slow or too fast
-	WrongSuspicion                   // a replica suspects another one that is up
-	TwinSuspicion                    // several replicas suspect two command leaders at the same time
-	CutOneWay                        // a link loses everything
-	CutBothWays                      // two replicas cannot communicate
-	Star                             // some replicas can only communicate with one
-	Partition                        // two groups of replicas cannot communicate
+	Crash             FaultKind = iota // immediately
+	CrashBeforeSave                    // the save of a turn is lost completely
+	CrashUnsynced                      // the save is written but not synced, and may survive
+	CrashAfterSave                     // saved, but no message is sent
+	CrashWhileSending                  // saved, and some messages are sent
+	CrashAfterAnswer                   // a fast commit is saved and answered, but no Commit is sent
+	CrashAgain                         // and again soon after the restart, during probation or catch-up
+	CrashForever                       // the replica never returns
+	FailedWrite                        // a write fails, and the replica must stop
+	FailedSync                         // a sync fails, the data may survive, and the replica must stop
+	BitFlip                            // a saved group of a crashed replica changes, and the replica must not start again
+	FullDisk                           // nothing can be saved for a while
+	SlowSync                           // messages wait for the disk while inputs accumulate
+	Pause                              // a replica processes no inputs for a while
+	SlowReplica                        // turns are late and have many inputs
+	ClockJump                          // forward, by up to some minutes
+	ClockRate                          // a clock is too slow or too fast
+	WrongSuspicion                     // a replica suspects another one that is up
+	SuspectTwoLeaders                  // several replicas suspect two command leaders at the same time
+	CutOneWay                          // a link loses everything
+	CutBothWays                        // two replicas cannot communicate
+	StarPartition                      // some replicas can only communicate with one
+	Partition                          // two groups of replicas cannot communicate
 	SlowLink
-	SlowType       // one type of message is slow, everywhere or to one replica
-	SplitKnowledge // one type of message is late for some instances and links, even if repeated
-	Loss           // frames are lost
-	Duplication    // frames arrive twice, the second time late
-	Reordering     // frames overtake each other
-	Rush           // not a fault: two replicas propose requests for the same key
+	SlowMessageType // one type of message is slow, everywhere or to one replica
+	SelectiveDelay  // one type of message is late for some instances and links, even if repeated
+	Loss            // frames are lost
+	Duplication     // frames arrive twice, the second time late
+	Reordering      // frames overtake each other
+	ConflictBurst   // not a fault: two replicas propose requests for the same key
 
 	// These happen only in runs with membership changes.
 
-	AddVoter     // a new machine becomes a voter; from here to Row, these are changes and not faults
-	AddLearner   // a new machine becomes a learner
-	Promote      // a learner becomes a voter
-	Remove       // a member leaves: one that is down, the one that proposes it, or a random one
-	Replace      // a new machine replaces a member
-	Requorum     // f and e change
-	Race         // two replicas propose different changes at about the same time
-	Row          // several changes follow each other
-	Evict        // a disconnected replica is removed, and then connected again
-	CrashSwitch  // before, during or after the save that begins an epoch
-	CrashInstall // while a replica installs the state of another one
-	CrashSource  // while a replica sends its state to another one
-	CrashAll     // of all replicas at once
-	Wipe         // a crashed replica that has never voted returns with an empty disk
-	LostType     // messages of one type are lost
-	faultKinds
+	AddVoter           // a new machine becomes a voter; from here to Row, these are changes and not faults
+	AddLearner         // a new machine becomes a learner
+	Promote            // a learner becomes a voter
+	Remove             // a member leaves: one that is down, the one that proposes it, or a random one
+	Replace            // a new machine replaces a member
+	ChangeQuorums      // f and e change
+	ConcurrentChanges  // two replicas propose different changes at about the same time
+	ConsecutiveChanges // several changes follow each other
+	Evict              // a disconnected replica is removed, and then connected again
+	CrashAtEpochSwitch // before, during or after the save that begins an epoch
+	CrashInstall       // while a replica installs the state of another one
+	CrashSource        // while a replica sends its state to another one
+	CrashAll           // of all replicas at once
+	Wipe               // a crashed replica that has never voted returns with an empty disk
+	LostMessageType    // messages of one type are lost
+	faultKindCount
 )
 
-var faultNames = [faultKinds]string{
+var faultNames = [faultKindCount]string{
 	"crash", "crash-before-save", "crash-unsynced", "crash-saved", "crash-between", "crash-answered", "crash-again",
 	"crash-forever", "failed-write", "failed-sync", "bit-flip", "full-disk", "slow-sync", "pause", "slow-replica",
 	"clock-jump", "clock-rate", "wrong-suspicion", "twin-suspicion", "cut-one-way", "cut-both-ways", "star", "partition",
@@ -97,7 +97,7 @@ func (f Fault) String() string {
 type planner struct {
 	rand      *rand.Rand
 	replicas  int
-	spare     int // how many replicas may be lost
+	lossesMax int // how many replicas may be lost
 	end       time.Duration
 	roundTrip time.Duration
 	faults    []Fault
@@ -107,56 +107,56 @@ type planner struct {
 // other faults will be the same without them.
 func drawPlan(o Options, s *setup) []Fault {
 	plan := drawFirstEpoch(o, s)
-	if !s.epochs {
+	if !s.changesMembers {
 		return plan
 	}
-	p := &planner{rand: stream(o.Seed, streamEpochs, 1), replicas: s.machines, spare: s.members.F, end: o.Faults}
-	p.roundTrip = 2*(s.far+s.jitter) + 40*time.Millisecond
-	p.membershipChanges()
+	p := &planner{rand: randomStream(o.Seed, streamEpochs, 1), replicas: s.machines, lossesMax: s.members.F, end: o.FaultDuration}
+	p.roundTrip = 2*(s.delayMax+s.jitter) + 40*time.Millisecond
+	p.addMembershipChanges()
 	return append(plan, p.faults...)
 }
 
 func drawFirstEpoch(o Options, s *setup) []Fault {
-	p := &planner{rand: stream(o.Seed, streamPlan, 0), replicas: o.Replicas, spare: s.members.F, end: o.Faults}
-	p.roundTrip = 2*(s.far+s.jitter) + 40*time.Millisecond
-	if s.profile == recovery && o.Replicas > 1 {
+	p := &planner{rand: randomStream(o.Seed, streamPlan, 0), replicas: o.Replicas, lossesMax: s.members.F, end: o.FaultDuration}
+	p.roundTrip = 2*(s.delayMax+s.jitter) + 40*time.Millisecond
+	if s.profile == profileRecovery && o.Replicas > 1 {
 		for range 6 + p.rand.IntN(14) {
-			p.recoveryEpisode()
+			p.addRecoveryEpisode()
 		}
-		p.mixedFaults(3+p.rand.IntN(3), 3+p.rand.IntN(8))
+		p.addMixedFaults(3+p.rand.IntN(3), 3+p.rand.IntN(8))
 		return p.faults
 	}
-	p.mixedFaults(5+p.rand.IntN(6), 10+p.rand.IntN(16))
+	p.addMixedFaults(5+p.rand.IntN(6), 10+p.rand.IntN(16))
 	return p.faults
 }
 
-// faultWeights are the relative frequencies of faults in mixedFaults. The other kinds occur only in recoveryEpisode and
-// membershipChanges.
-var faultWeights = [faultKinds]int{
-	Crash: 3, CrashBeforeSave: 2, CrashUnsynced: 2, CrashSaved: 2, CrashBetween: 2, CrashAnswered: 4, CrashAgain: 2,
+// faultWeights are the relative frequencies of faults in addMixedFaults. The other kinds occur only in addRecoveryEpisode and
+// addMembershipChanges.
+var faultWeights = [faultKindCount]int{
+	Crash: 3, CrashBeforeSave: 2, CrashUnsynced: 2, CrashAfterSave: 2, CrashWhileSending: 2, CrashAfterAnswer: 4, CrashAgain: 2,
 	CrashForever: 1, FailedWrite: 1, FailedSync: 1, BitFlip: 1, FullDisk: 2, SlowSync: 2, Pause: 3, SlowReplica: 2,
-	ClockJump: 2, ClockRate: 2, WrongSuspicion: 2, TwinSuspicion: 1, CutOneWay: 2, CutBothWays: 2, Star: 1, Partition: 2,
-	SlowLink: 2, SlowType: 2, SplitKnowledge: 1, Loss: 3, Duplication: 2, Reordering: 2,
+	ClockJump: 2, ClockRate: 2, WrongSuspicion: 2, SuspectTwoLeaders: 1, CutOneWay: 2, CutBothWays: 2, StarPartition: 1, Partition: 2,
+	SlowLink: 2, SlowMessageType: 2, SelectiveDelay: 1, Loss: 3, Duplication: 2, Reordering: 2,
 }
 
-// mixedFaults adds faults of a few kinds, with at least one of each. If we used all kinds in each run, the runs would
+// addMixedFaults adds faults of a few kinds, with at least one of each. If we used all kinds in each run, the runs would
 // be too similar to each other.
-func (p *planner) mixedFaults(kinds, faults int) {
-	var bag []FaultKind
-	for kind := range faultKinds {
+func (p *planner) addMixedFaults(kinds, faults int) {
+	var candidates []FaultKind
+	for kind := range faultKindCount {
 		for range faultWeights[kind] {
-			bag = append(bag, kind)
+			candidates = append(candidates, kind)
 		}
 	}
-	p.rand.Shuffle(len(bag), func(i, j int) { bag[i], bag[j] = bag[j], bag[i] })
+	p.rand.Shuffle(len(candidates), func(i, j int) { candidates[i], candidates[j] = candidates[j], candidates[i] })
 	var chosen []FaultKind
-	for _, kind := range bag {
+	for _, kind := range candidates {
 		if len(chosen) < kinds && p.possible(kind) && !slices.Contains(chosen, kind) {
 			chosen = append(chosen, kind)
 		}
 	}
 	for i := range max(kinds, faults) {
-		p.add(chosen[i%len(chosen)], between(p.rand, 0, p.end*9/10))
+		p.add(chosen[i%len(chosen)], randomDuration(p.rand, 0, p.end*9/10))
 	}
 }
 
@@ -164,26 +164,26 @@ func (p *planner) mixedFaults(kinds, faults int) {
 func (p *planner) possible(kind FaultKind) bool {
 	switch {
 	case p.replicas == 1:
-		return kind < WrongSuspicion && kind != CrashSaved && kind != CrashBetween && p.mayLose(kind)
+		return kind < WrongSuspicion && kind != CrashAfterSave && kind != CrashWhileSending && p.mayLose(kind)
 	case p.replicas == 2:
-		return kind != Star && p.mayLose(kind)
+		return kind != StarPartition && p.mayLose(kind)
 	}
 	return p.mayLose(kind)
 }
 
 // mayLose returns false if a fault would lose more replicas than allowed.
 func (p *planner) mayLose(kind FaultKind) bool {
-	return p.spare > 0 || kind != CrashForever && kind != BitFlip
+	return p.lossesMax > 0 || kind != CrashForever && kind != BitFlip
 }
 
 // add adds a fault with random parameters.
 func (p *planner) add(kind FaultKind, at time.Duration) *Fault {
 	r := p.rand
 	f := Fault{
-		Kind: kind, At: at, For: between(r, 200*time.Millisecond, 3*time.Second), A: int(r.Uint32()), B: int(r.Uint32()),
+		Kind: kind, At: at, For: randomDuration(r, 200*time.Millisecond, 3*time.Second), A: int(r.Uint32()), B: int(r.Uint32()),
 		Set: r.Uint64(), Type: 1 + r.IntN(int(messageTypes)-1), Level: r.Float64(),
 	}
-	p.target(&f)
+	p.normalizeTargets(&f)
 	if kind <= FailedSync && f.Level < 0.3 {
 		f.For /= 10 // a restart before the others suspect the replica
 	}
@@ -191,8 +191,8 @@ func (p *planner) add(kind FaultKind, at time.Duration) *Fault {
 	return &p.faults[len(p.faults)-1]
 }
 
-// target makes the random targets valid: A and B differ, and Set contains A but not B.
-func (p *planner) target(f *Fault) {
+// normalizeTargets makes the random targets valid: A and B differ, and Set contains A but not B.
+func (p *planner) normalizeTargets(f *Fault) {
 	n := p.replicas
 	f.A %= n
 	f.B %= n
@@ -204,43 +204,43 @@ func (p *planner) target(f *Fault) {
 	f.Set &^= 1 << f.B
 }
 
-// recoveryEpisode adds faults that make recovery difficult. Requests for the same key are sent to two replicas, but
+// addRecoveryEpisode adds faults that make recovery difficult. Requests for the same key are sent to two replicas, but
 // their messages do not reach all other replicas. The two leaders are then suspected at the same time, and may crash
 // when they are about to commit.
-func (p *planner) recoveryEpisode() {
+func (p *planner) addRecoveryEpisode() {
 	r := p.rand
-	at := between(r, 0, p.end*9/10)
-	long := between(r, 200*time.Millisecond, 1200*time.Millisecond)
-	rush := p.add(Rush, at)
-	rush.For = long
-	leaders := *rush
+	at := randomDuration(r, 0, p.end*9/10)
+	long := randomDuration(r, 200*time.Millisecond, 1200*time.Millisecond)
+	burst := p.add(ConflictBurst, at)
+	burst.For = long
+	leaders := *burst
 	p.delayType(typePreAccept, leaders, []float64{0.2, 0.4, 0.6}[r.IntN(3)])
 	p.delayType(typeCommit, leaders, []float64{0, 0.5, 0.999}[r.IntN(3)])
 	for range 2 {
 		other := messageType(1 + r.IntN(int(messageTypes)-1))
 		p.delayType(other, leaders, []float64{0, 0.1, 0.3}[r.IntN(3)])
 	}
-	mortal := []float64{0, 0, 0.3, 0.8}[r.IntN(4)]
+	fatal := []float64{0, 0, 0.3, 0.8}[r.IntN(4)]
 	for _, leader := range []int{leaders.A, leaders.B} {
-		kind := []FaultKind{Crash, Crash, CrashAnswered, CrashAnswered, CrashSaved, CrashBetween, CrashForever}[r.IntN(7)]
-		f := p.add(kind, between(r, at, at+long/2))
+		kind := []FaultKind{Crash, Crash, CrashAfterAnswer, CrashAfterAnswer, CrashAfterSave, CrashWhileSending, CrashForever}[r.IntN(7)]
+		f := p.add(kind, randomDuration(r, at, at+long/2))
 		f.A, f.B = leader, leaders.A+leaders.B-leader
-		if r.Float64() >= mortal {
+		if r.Float64() >= fatal {
 			p.faults = p.faults[:len(p.faults)-1]
 		}
 	}
 	for range 1 + r.IntN(3) {
-		f := p.add(TwinSuspicion, between(r, at, at+p.roundTrip))
-		f.A, f.B, f.For = leaders.A, leaders.B, between(r, 50*time.Millisecond, time.Second)
+		f := p.add(SuspectTwoLeaders, randomDuration(r, at, at+p.roundTrip))
+		f.A, f.B, f.For = leaders.A, leaders.B, randomDuration(r, 50*time.Millisecond, time.Second)
 	}
 	if r.IntN(2) == 0 {
-		p.add(WrongSuspicion, between(r, at, at+long))
+		p.add(WrongSuspicion, randomDuration(r, at, at+long))
 	}
 }
 
 // delayType delays a share of the messages of one type during an episode.
 func (p *planner) delayType(kind messageType, during Fault, share float64) {
-	f := p.add(SplitKnowledge, during.At)
+	f := p.add(SelectiveDelay, during.At)
 	f.Type, f.Level, f.For = int(kind), share, during.For
 	if share == 0 {
 		p.faults = p.faults[:len(p.faults)-1]

@@ -51,7 +51,7 @@ func (sim *simulator) injectTruncated(from, to int, header wire.FrameHeader, mes
 		before := h.node.Status().Stats.Malformed
 		h.node.Deliver(sim.localTime(to), replicaOf(from), header, []epaxos.Message{carrier})
 		if h.node.Status().Stats.Malformed != before+1 {
-			sim.violated("integrity", "r%d accepts a truncated message of r%d", replicaOf(to), replicaOf(from))
+			sim.failf("integrity", "r%d accepts a truncated message of r%d", replicaOf(to), replicaOf(from))
 		}
 	}
 }

@@ -17,18 +17,18 @@ type checkedCore struct {
 	host         int
 	readsStarted map[epaxos.ProposalID]int // how many commands any replica had executed when the read began
 
-	idle      map[epaxos.InstanceID]time.Duration // by missing instance: time since the last request
-	blockedAt time.Duration
-	unsent    bool // messages have waited for the next turn since the last tick
-	suspected map[epaxos.ReplicaID]bool
-	heard     map[epaxos.ReplicaID]time.Duration // time of the last message
+	sinceRequest map[epaxos.InstanceID]time.Duration // by missing instance: time since the last request
+	blockedAt    time.Duration
+	unsent       bool // messages have waited for the next turn since the last tick
+	suspected    map[epaxos.ReplicaID]bool
+	lastHeard    map[epaxos.ReplicaID]time.Duration // time of the last message
 }
 
 func (sim *simulator) newCheckedCore(host int, core *epaxos.Replica, graph *graph.Graph) *checkedCore {
 	return &checkedCore{
 		Replica: core, graph: graph, sim: sim, host: host, readsStarted: map[epaxos.ProposalID]int{},
-		idle: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},
-		heard: map[epaxos.ReplicaID]time.Duration{},
+		sinceRequest: map[epaxos.InstanceID]time.Duration{}, suspected: map[epaxos.ReplicaID]bool{},
+		lastHeard: map[epaxos.ReplicaID]time.Duration{},
 	}
 }
 
@@ -39,7 +39,7 @@ func (c *checkedCore) Suspect(now time.Duration, id epaxos.ReplicaID, suspected 
 }
 
 func (c *checkedCore) Step(now time.Duration, e epaxos.Envelope) {
-	c.heard[e.From] = now
+	c.lastHeard[e.From] = now
 	c.Replica.Step(now, e)
 }
 
@@ -54,8 +54,8 @@ func (c *checkedCore) Tick(now time.Duration) {
 
 // checkActive checks that a replica starts no recovery after it has executed the end of the epoch (rule M7).
 func (c *checkedCore) checkActive() {
-	if end := c.orders().at(c.host).ended; !end.IsZero() {
-		c.sim.violated("promise", "r%d may start recoveries in an epoch that %v has ended", replicaOf(c.host), end)
+	if end := c.orders().forHost(c.host).endedBy; !end.IsZero() {
+		c.sim.failf("promise", "r%d may start recoveries in an epoch that %v has ended", replicaOf(c.host), end)
 	}
 }
 
@@ -64,7 +64,7 @@ func (c *checkedCore) checkActive() {
 func (c *checkedCore) checkRequests(now time.Duration, ids []epaxos.InstanceID) {
 	alone := true
 	for _, id := range c.Membership().Voters {
-		silent := now-c.heard[id] >= c.sim.setup.timing.Silence // the core may suspect it by itself (rule L11)
+		silent := now-c.lastHeard[id] >= c.sim.setup.timing.Silence // the core may suspect it by itself (rule L11)
 		alone = alone && (id == replicaOf(c.host) || c.suspected[id] || silent)
 	}
 	t, tick := &c.sim.setup.timing, c.sim.setup.tick
@@ -74,20 +74,20 @@ func (c *checkedCore) checkRequests(now time.Duration, ids []epaxos.InstanceID) 
 	}
 	idle := map[epaxos.InstanceID]time.Duration{}
 	for _, id := range ids {
-		before, known := c.idle[id]
+		before, known := c.sinceRequest[id]
 		if !known || alone {
 			idle[id] = 0
 			continue
 		}
 		if idle[id] = before + passed; idle[id] > t.Fetch+3*t.Resend+4*tick {
-			c.sim.violated("progress", "r%d waits for %v but has not requested it for %v", replicaOf(c.host), id, idle[id])
+			c.sim.failf("progress", "r%d waits for %v but has not requested it for %v", replicaOf(c.host), id, idle[id])
 		}
 	}
-	c.idle, c.blockedAt = idle, now
+	c.sinceRequest, c.blockedAt = idle, now
 }
 
-// requested resets the times of the instances that a message requests.
-func (c *checkedCore) requested(m epaxos.Message) {
+// noteRequested resets the times of the instances that a message requests.
+func (c *checkedCore) noteRequested(m epaxos.Message) {
 	ids := []epaxos.InstanceID{epaxos.InstanceOf(m)}
 	switch m := m.(type) {
 	case epaxos.Fetch:
@@ -96,16 +96,16 @@ func (c *checkedCore) requested(m epaxos.Message) {
 		ids = m.IDs
 	}
 	for _, id := range ids {
-		if _, waits := c.idle[id]; waits {
-			c.idle[id] = 0
+		if _, waits := c.sinceRequest[id]; waits {
+			c.sinceRequest[id] = 0
 		}
 	}
 }
 
-func (c *checkedCore) orders() *orders { return c.sim.check.epoch(c.Membership().Epoch).orders }
+func (c *checkedCore) orders() *orderChecker { return c.sim.checker.epoch(c.Membership().Epoch).orders }
 
 func (c *checkedCore) Read(now time.Duration, id epaxos.ProposalID, footprint epaxos.Footprint) {
-	c.readsStarted[id] = len(c.orders().first)
+	c.readsStarted[id] = len(c.orders().firstExecuted)
 	c.Replica.Read(now, id, footprint)
 }
 
@@ -122,16 +122,16 @@ func (c *checkedCore) Ready() epaxos.Ready {
 	ready := c.Replica.Ready()
 	orders, members := c.orders(), c.Membership()
 	for i := range ready.Messages {
-		c.requested(ready.Messages[i].Message)
+		c.noteRequested(ready.Messages[i].Message)
 	}
 	for i := range ready.Records {
-		orders.proposedBy(c.host, ready.Records[i].ID)
+		orders.onPropose(c.host, ready.Records[i].ID)
 	}
 	for _, p := range ready.Reads {
-		for _, id := range orders.first[:c.readsStarted[p.Proposal]] {
+		for _, id := range orders.firstExecuted[:c.readsStarted[p.Proposal]] {
 			column, _ := members.Column(id.Replica)
 			if !p.Deps.Covers(column, id.Slot) && orders.commands[id].Footprint.Interferes(p.Footprint) {
-				c.sim.violated("linearizability", "r%d may read %v at %s, but %v was executed before the read began",
+				c.sim.failf("linearizability", "r%d may read %v at %s, but %v was executed before the read began",
 					replicaOf(c.host), p.Footprint, members.FormatDeps(p.Deps), id)
 			}
 		}
@@ -140,8 +140,8 @@ func (c *checkedCore) Ready() epaxos.Ready {
 	return ready
 }
 
-// proposedBy records which commands may have returned a result when an instance was proposed.
-func (o *orders) proposedBy(host int, id epaxos.InstanceID) {
+// onPropose records which commands may have returned a result when an instance was proposed.
+func (o *orderChecker) onPropose(host int, id epaxos.InstanceID) {
 	if _, known := o.proposed[id]; !known && id.Replica == replicaOf(host) {
 		o.proposed[id] = len(o.answerable)
 	}
@@ -151,7 +151,7 @@ func (o *orders) proposedBy(host int, id epaxos.InstanceID) {
 func (c *checker) executedSoFar() map[epaxos.Epoch]int {
 	count := map[epaxos.Epoch]int{}
 	for _, epoch := range c.epochs {
-		count[epoch.record.Epoch] = len(epoch.orders.first)
+		count[epoch.record.Epoch] = len(epoch.orders.firstExecuted)
 	}
 	return count
 }
@@ -160,11 +160,11 @@ func (c *checker) executedSoFar() map[epaxos.Epoch]int {
 // replica (rule Q2). This state should include any command that a replica had executed when the read began. If it
 // includes a later command, it should also include the commands that had returned a result before that command was
 // proposed.
-func (o *orders) checkRead(host int, read epaxos.Footprint, began int) *Violation {
-	h := o.at(host)
-	for _, id := range o.first[:began] {
-		if !h.done[id] && o.commands[id].Footprint.Interferes(read) {
-			return found("linearizability", "r%d answers a read of %v without %v, which was executed before the read began",
+func (o *orderChecker) checkRead(host int, read epaxos.Footprint, began int) *Violation {
+	h := o.forHost(host)
+	for _, id := range o.firstExecuted[:began] {
+		if !h.executed[id] && o.commands[id].Footprint.Interferes(read) {
+			return violationf("linearizability", "r%d answers a read of %v without %v, which was executed before the read began",
 				replicaOf(host), read, id)
 		}
 	}
@@ -175,8 +175,8 @@ func (o *orders) checkRead(host int, read epaxos.Footprint, began int) *Violatio
 		}
 	}
 	for _, id := range o.answerable[:before] {
-		if !h.done[id] && o.commands[id].Footprint.Interferes(read) {
-			return found("linearizability", "r%d includes %v in a read of %v, but not %v, which was answered before that "+
+		if !h.executed[id] && o.commands[id].Footprint.Interferes(read) {
+			return violationf("linearizability", "r%d includes %v in a read of %v, but not %v, which was answered before that "+
 				"was proposed", replicaOf(host), last, read, id)
 		}
 	}

@@ -32,7 +32,7 @@ func (sim *simulator) consistencyOf(o *operation) wire.Consistency {
 	draw.add(uint64(sim.seq))
 	draw.add(streamReads)
 	ranged := o.op.Kind == wire.OpRange && o.op.Limit == 0 && o.op.Options == 0
-	if o.op.Kind != wire.OpGet && !ranged || float64(draw>>40)/(1<<24) >= sim.setup.reads {
+	if o.op.Kind != wire.OpGet && !ranged || float64(draw>>40)/(1<<24) >= sim.setup.readShare {
 		return 0
 	}
 	switch {
@@ -65,7 +65,7 @@ func (o *operation) mayBeStale() bool {
 
 // chooseReader returns the replica for a read that any replica may serve, including learners.
 func (c *client) chooseReader(i int) int {
-	if j := c.rand.IntN(2 * len(c.sim.hosts)); j < len(c.sim.hosts) && c.sim.ready(j) {
+	if j := c.rand.IntN(2 * len(c.sim.hosts)); j < len(c.sim.hosts) && c.sim.isRunnable(j) {
 		return j
 	}
 	return i
@@ -125,9 +125,9 @@ func (sim *simulator) requiredVersions(op *wire.Op, before time.Duration) []requ
 // write that was executed in the meantime.
 func (sim *simulator) runQuery(i int, o *operation, a replica.Answer) {
 	h := sim.hosts[i]
-	boot, delay := h.boot, time.Duration(o.client.rand.IntN(3))*between(o.client.rand, 0, 100*time.Millisecond)
-	sim.after(delay, func() {
-		if h.boot != boot || h.requests[a.Proposal] != o {
+	boot, delay := h.bootCount, time.Duration(o.client.rand.IntN(3))*randomDuration(o.client.rand, 0, 100*time.Millisecond)
+	sim.schedule(delay, func() {
+		if h.bootCount != boot || h.requests[a.Proposal] != o {
 			return
 		}
 		footprint, err := kv.Machine{}.Footprint(o.payload)
@@ -137,7 +137,7 @@ func (sim *simulator) runQuery(i int, o *operation, a replica.Answer) {
 		}
 		a.Snapshot, a.Aborted = nil, errors.Is(err, storage.ErrGone) // the replica has installed another state
 		if err != nil && !a.Aborted {
-			sim.violated("integrity", "r%d cannot read: %v", replicaOf(i), err)
+			sim.failf("integrity", "r%d cannot read: %v", replicaOf(i), err)
 			return
 		}
 		sim.handleAnswers(i, []replica.Answer{a})
@@ -150,7 +150,7 @@ func (c *client) observe(i int, o *operation, r *wire.Result, token wire.Token) 
 	versionsOf(&o.op, r, versions)
 	for _, l := range o.required {
 		if version := versions[l.key]; version < l.version {
-			c.sim.keepViolation(found("linearizability",
+			c.sim.keepViolation(violationf("linearizability",
 				"r%d returns to client %d %q at version %d, with consistency %d, from %v to %v; %s "+
 					"at version %d", replicaOf(i), c.number, l.key, version, o.consistency, o.startedAt, c.sim.now,
 				l.reason, l.version))
@@ -158,10 +158,10 @@ func (c *client) observe(i int, o *operation, r *wire.Result, token wire.Token) 
 	}
 	c.sim.failOn(c.sim.violation)
 	if o.consistency == wire.SessionConsistency {
-		c.sim.report.OfSession++
+		c.sim.report.SessionReads++
 	}
 	if o.consistency == wire.Stale {
-		c.sim.report.Stale++
+		c.sim.report.StaleReads++
 	}
 	if len(token.Deps) > 0 || o.consistency != wire.Stale {
 		for key, version := range versions {
@@ -244,7 +244,7 @@ func checkValues(operations []*operation) *Violation {
 	values := map[written]string{}
 	for _, o := range operations {
 		key := string(o.op.Key)
-		if !o.known || added[key] || o.result.Version == 0 {
+		if !o.hasResult || added[key] || o.result.Version == 0 {
 			continue
 		}
 		value := string(o.op.Value)
@@ -256,7 +256,7 @@ func checkValues(operations []*operation) *Violation {
 		}
 		at := written{key, o.result.Version}
 		if other, known := values[at]; known && other != value {
-			return found("linearizability", "%q at version %d is both %q and %q", key, at.version, other, value)
+			return violationf("linearizability", "%q at version %d is both %q and %q", key, at.version, other, value)
 		}
 		values[at] = value
 	}

@@ -11,45 +11,45 @@ import (
 // Report contains the statistics of one or more runs. We use them to check that the simulator still tests what it
 // should.
 type Report struct {
-	Trace        uint64 // fingerprint of all events
-	Seeds        int
-	Meaningful   int // runs with enough responses and faults, see IsMeaningful
-	Answered     int
-	Unknown      int // requests without a response because of a crash
-	Refused      int
-	OfSession    int // session reads
-	Stale        int
-	Named        int // answered requests of sessions
-	Duplicates   int // responses to copies of requests that were already done
-	Settled      int // abandoned requests that were applied
-	NotApplied   int // requests that were never applied
-	Restarts     int // of clients
-	Snapshots    int
-	Tally        Tally
-	Watches      int
-	Reconnects   int // of watchers
-	Resyncs      int // of watchers
-	Events       int // received by watchers
-	Crashes      int
-	Lost         int // replicas that never returned
-	LostFrames   int
-	Epochs       int             // ended epochs
-	Installed    int             // states that replicas have installed from others
-	UnknownPeers int             // hellos between replicas that do not know each other
-	Voided       int             // requests that an epoch has left unfinished
-	Departed     int             // removed replicas that have stopped
-	Superseded   int             // refused Reconfigures
-	Expired      int             // keys
-	Released     int             // keys that were deleted with their leases
-	Denied       int             // requests of users
-	Deferred     int             // attempts of requests that needed a larger budget
-	Raised       int             // collections of deleted keys, counted on one replica
-	Dropped      int             // deleted groups of logs
-	Faults       [faultKinds]int // by kind; only those that had an effect
-	Finished     bool            // all requests have finished after the last fault, and all checks have passed
-	Stats        epaxos.Stats
-	Elapsed      time.Duration // simulated time
-	Lines        []string      // the trace, with Options.Log
+	Fingerprint       uint64 // fingerprint of all events
+	Seeds             int
+	Meaningful        int // runs with enough responses and faults, see IsMeaningful
+	Answered          int
+	Unknown           int // requests without a response because of a crash
+	Refused           int
+	SessionReads      int // session reads
+	StaleReads        int
+	SessionRequests   int // answered requests of sessions
+	Duplicates        int // responses to copies of requests that were already done
+	Settled           int // abandoned requests that were applied
+	NotApplied        int // requests that were never applied
+	ClientRestarts    int // of clients
+	Snapshots         int
+	Increments        IncrementOutcomes
+	Watches           int
+	Reconnects        int // of watchers
+	Resyncs           int // of watchers
+	Events            int // received by watchers
+	Crashes           int
+	LostReplicas      int // replicas that never returned
+	LostFrames        int
+	Epochs            int                 // ended epochs
+	StatesInstalled   int                 // states that replicas have installed from others
+	UnknownPeers      int                 // hellos between replicas that do not know each other
+	Aborted           int                 // requests that an epoch has left unfinished
+	Retired           int                 // removed replicas that have stopped
+	RefusedChanges    int                 // refused Reconfigures
+	ExpiredKeys       int                 // keys
+	LeasedKeysDeleted int                 // keys that were deleted with their leases
+	Denied            int                 // requests of users
+	Deferred          int                 // attempts of requests that needed a larger budget
+	FloorsRaised      int                 // collections of deleted keys, counted on one replica
+	GroupsTruncated   int                 // deleted groups of logs
+	Faults            [faultKindCount]int // by kind; only those that had an effect
+	Finished          bool                // all requests have finished after the last fault, and all checks have passed
+	Stats             epaxos.Stats
+	Elapsed           time.Duration // simulated time
+	Trace             []string      // the trace, with Options.Log
 }
 
 // The minimum for a meaningful run.
@@ -62,7 +62,7 @@ const (
 func (r *Report) IsMeaningful() bool {
 	kinds := 0
 	for kind, n := range r.Faults {
-		if n > 0 && FaultKind(kind) != Rush {
+		if n > 0 && FaultKind(kind) != ConflictBurst {
 			kinds++
 		}
 	}
@@ -76,34 +76,34 @@ func (r *Report) Add(o Report) {
 	r.Answered += o.Answered
 	r.Unknown += o.Unknown
 	r.Refused += o.Refused
-	r.OfSession += o.OfSession
-	r.Stale += o.Stale
-	r.Named += o.Named
+	r.SessionReads += o.SessionReads
+	r.StaleReads += o.StaleReads
+	r.SessionRequests += o.SessionRequests
 	r.Duplicates += o.Duplicates
 	r.Settled += o.Settled
 	r.NotApplied += o.NotApplied
-	r.Restarts += o.Restarts
+	r.ClientRestarts += o.ClientRestarts
 	r.Snapshots += o.Snapshots
-	r.Tally.add(o.Tally)
+	r.Increments.add(o.Increments)
 	r.Watches += o.Watches
 	r.Reconnects += o.Reconnects
 	r.Resyncs += o.Resyncs
 	r.Events += o.Events
 	r.Crashes += o.Crashes
-	r.Lost += o.Lost
+	r.LostReplicas += o.LostReplicas
 	r.LostFrames += o.LostFrames
-	r.Expired += o.Expired
-	r.Released += o.Released
+	r.ExpiredKeys += o.ExpiredKeys
+	r.LeasedKeysDeleted += o.LeasedKeysDeleted
 	r.Denied += o.Denied
 	r.Deferred += o.Deferred
-	r.Raised += o.Raised
-	r.Dropped += o.Dropped
+	r.FloorsRaised += o.FloorsRaised
+	r.GroupsTruncated += o.GroupsTruncated
 	r.Epochs += o.Epochs
-	r.Installed += o.Installed
+	r.StatesInstalled += o.StatesInstalled
 	r.UnknownPeers += o.UnknownPeers
-	r.Voided += o.Voided
-	r.Departed += o.Departed
-	r.Superseded += o.Superseded
+	r.Aborted += o.Aborted
+	r.Retired += o.Retired
+	r.RefusedChanges += o.RefusedChanges
 	for kind, n := range o.Faults {
 		r.Faults[kind] += n
 	}
@@ -111,8 +111,8 @@ func (r *Report) Add(o Report) {
 	addStats(&r.Stats, o.Stats)
 }
 
-// tally adds the counters of a core that stops.
-func (sim *simulator) tally(h *host) {
+// collectStats adds the counters of a core that stops.
+func (sim *simulator) collectStats(h *host) {
 	if h.core != nil {
 		addStats(&sim.report.Stats, h.core.Stats())
 	}
@@ -145,12 +145,12 @@ func (r Report) String() string {
 		"forwarded %d, late %d, deferred %d; "+
 		"crashes %d, lost %d, frames lost %d; forgotten %d, groups deleted %d, floors raised %d; epochs ended %d, "+
 		"states installed %d, unknown peers %d, void %d, superseded %d, departed %d; faults",
-		r.Meaningful, r.Seeds, r.Answered, r.Unknown, r.Refused, r.Named, r.Duplicates, r.Settled, r.NotApplied, r.Restarts,
-		r.OfSession, r.Stale, r.Tally.Acknowledged+r.Tally.Resolved, r.Snapshots,
-		r.Watches, r.Reconnects, r.Resyncs, r.Events, r.Denied, r.Released,
+		r.Meaningful, r.Seeds, r.Answered, r.Unknown, r.Refused, r.SessionRequests, r.Duplicates, r.Settled, r.NotApplied, r.ClientRestarts,
+		r.SessionReads, r.StaleReads, r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
+		r.Watches, r.Reconnects, r.Resyncs, r.Events, r.Denied, r.LeasedKeysDeleted,
 		s.Fast, s.Slow, s.Recoveries, s.Validations, s.Waits, s.NoOps, s.Reproposed, s.Fetched, s.Forwarded, s.Late,
-		r.Deferred, r.Crashes, r.Lost, r.LostFrames,
-		s.Forgotten, r.Dropped, r.Raised, r.Epochs, r.Installed, r.UnknownPeers, r.Voided, r.Superseded, r.Departed)
+		r.Deferred, r.Crashes, r.LostReplicas, r.LostFrames,
+		s.Forgotten, r.GroupsTruncated, r.FloorsRaised, r.Epochs, r.StatesInstalled, r.UnknownPeers, r.Aborted, r.RefusedChanges, r.Retired)
 	var kinds []string
 	for kind, n := range r.Faults {
 		kinds = append(kinds, fmt.Sprintf("%v %d", FaultKind(kind), n))

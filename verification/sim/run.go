@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// progressBound is how long a cluster may take to finish after the last fault, in simulated time.
-const progressBound = 3 * time.Minute
+// progressTimeout is how long a cluster may take to finish after the last fault, in simulated time.
+const progressTimeout = 3 * time.Minute
 
 // Run simulates one cluster. The error is the first violation of an invariant, a *Violation.
 func Run(options Options) (Report, error) {
 	sim := newSimulator(options)
 	sim.run()
-	sim.report.Elapsed, sim.report.Trace, sim.report.Seeds = sim.now, uint64(sim.hash), 1
-	sim.report.Finished, sim.report.Lines = sim.err == nil, sim.lines
+	sim.report.Elapsed, sim.report.Fingerprint, sim.report.Seeds = sim.now, uint64(sim.hash), 1
+	sim.report.Finished, sim.report.Trace = sim.err == nil, sim.lines
 	if sim.report.IsMeaningful() {
 		sim.report.Meaningful = 1
 	}
@@ -27,8 +27,8 @@ func Run(options Options) (Report, error) {
 // run runs the simulation. A panic in the code under test is a violation, too.
 func (sim *simulator) run() {
 	defer func() {
-		if why := recover(); why != nil {
-			sim.violated("integrity", "panic: %v\n%s", why, debug.Stack())
+		if reason := recover(); reason != nil {
+			sim.failf("integrity", "panic: %v\n%s", reason, debug.Stack())
 		}
 	}()
 	for i := range sim.members.Voters {
@@ -38,7 +38,7 @@ func (sim *simulator) run() {
 	sim.startWatchers()
 	sim.startTenants()
 	sim.scheduleFaults()
-	sim.runUntil(sim.options.Faults)
+	sim.runUntil(sim.options.FaultDuration)
 	sim.healAndFinish()
 }
 
@@ -47,17 +47,17 @@ func (sim *simulator) healAndFinish() {
 	sim.heal()
 	sim.runUntilDone()
 	sim.watchingDone = true
-	sim.watchIdle()
+	sim.checkBecomesIdle()
 	sim.checkEnd()
 }
 
 // runUntilDone runs until all requests are finished, or reports a violation if that takes too long.
 func (sim *simulator) runUntilDone() {
-	for deadline := sim.now + progressBound; sim.err == nil && sim.unfinished() != ""; {
+	for deadline := sim.now + progressTimeout; sim.err == nil && sim.unfinishedWork() != ""; {
 		sim.abandonRemoved()
 		sim.replaceClients()
 		if sim.now > deadline {
-			sim.violated("progress", "%s", sim.unfinished())
+			sim.failf("progress", "%s", sim.unfinishedWork())
 		}
 		sim.runUntil(sim.now + 250*time.Millisecond)
 	}
@@ -68,12 +68,12 @@ func newSimulator(o Options) *simulator {
 	sim.setup = sim.options.draw()
 	sim.members = sim.setup.members
 	sim.tracef("%v: n=%d f=%d e=%d, %d requests, faults for %v", profileNames[sim.setup.profile], sim.members.N(),
-		sim.members.F, sim.members.E, sim.options.Commands, sim.options.Faults)
-	sim.check.init(sim)
+		sim.members.F, sim.members.E, sim.options.Commands, sim.options.FaultDuration)
+	sim.checker.init(sim)
 	sim.network.init(sim)
 	for i := range sim.setup.machines {
 		sim.hosts = append(sim.hosts, sim.newHost(i))
-		sim.check.reload(i, sim.hosts[i].disk)
+		sim.checker.reload(i, sim.hosts[i].disk)
 	}
 	sim.requestsLeft = sim.options.Commands
 	return sim

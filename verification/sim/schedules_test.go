@@ -48,7 +48,7 @@ func newScenario(t *testing.T, e, number int) *scenario {
 	s := &scenario{drops: func(int, int, epaxos.Message) bool { return false }}
 	for seed := uint64(1); ; seed++ {
 		o := Options{Seed: seed, Replicas: 5, Epochs: EpochsOne, Log: true}
-		if drawn := o.draw(); drawn.members.F != 2 || drawn.members.E != e || drawn.far > 20*time.Millisecond ||
+		if drawn := o.draw(); drawn.members.F != 2 || drawn.members.E != e || drawn.delayMax > 20*time.Millisecond ||
 			drawn.timing != epaxos.DefaultTiming() {
 			continue
 		}
@@ -84,9 +84,9 @@ func (s *scenario) propose(knowA, knowB []int, lost ...messageFilter) {
 			to: unknown(knowB)},
 	)...)
 	for _, i := range []int{3, 0} {
-		c := s.newClient(stream(s.options.Seed, streamWork, i))
-		c.rush = &activeFault{} // a single request
-		c.send(i, wire.Op{Kind: wire.OpPut, Key: []byte("k"), Value: c.value()})
+		c := s.newClient(randomStream(s.options.Seed, streamWork, i))
+		c.conflictBurst = &activeFault{} // a single request
+		c.send(i, wire.Op{Kind: wire.OpPut, Key: []byte("k"), Value: c.uniqueValue()})
 		s.turn(i)
 		s.runUntil(s.now + 200*time.Millisecond)
 	}
@@ -108,24 +108,24 @@ func (s *scenario) finish(t *testing.T) {
 	}
 }
 
-func TestSchedules(t *testing.T) {
+func TestRecoveryScenarios(t *testing.T) {
 	for _, schedule := range []struct {
 		name string
 		play func(t *testing.T, number int) *scenario
 	}{
-		{"outnumbered", outnumbered},
-		{"outnumbered under the baseline rules", outnumberedBaseline},
-		{"committed against it", committedAgainst},
-		{"committed against it while it waits", committedMeanwhile},
-		{"committed against it before the last answer", committedBefore},
+		{"outnumbered", fastQuorumRuledOut},
+		{"outnumbered under the baseline rules", fastQuorumRuledOutBaseline},
+		{"committed against it", conflictCommittedBeforeRecovery},
+		{"committed against it while it waits", conflictCommittedWhileWaiting},
+		{"committed against it before the last answer", conflictExecutedByRecoverer},
 		{"late commit", lateCommit},
 		{"late accept", lateAccept},
-		{"executed by all while a voter is silent", stableStruck},
-		{"executed by all while another conflict remains", stableMeanwhile},
-		{"late leader", func(t *testing.T, number int) *scenario { return lateLeader(t, 2, number) }},
+		{"executed by all while a voter is silent", conflictExecutedByAll},
+		{"executed by all while another conflict remains", conflictBecomesStableNoOp},
+		{"late leader", func(t *testing.T, number int) *scenario { return lateLeaderReply(t, 2, number) }},
 		{"late leader under the baseline rules", func(t *testing.T,
 			number int) *scenario {
-			return lateLeader(t, 1, number)
+			return lateLeaderReply(t, 1, number)
 		}},
 	} {
 		t.Run(schedule.name, func(t *testing.T) {
@@ -136,21 +136,21 @@ func TestSchedules(t *testing.T) {
 	}
 }
 
-// votes matches the replies to the PreAccepts of an instance.
-func votes(id epaxos.InstanceID) messageFilter {
+// preAcceptReplies matches the replies to the PreAccepts of an instance.
+func preAcceptReplies(id epaxos.InstanceID) messageFilter {
 	return messageFilter{id: id, kind: typePreAcceptReply}
 }
 
-// reports matches the replies to the recovery of an instance.
-func reports(id epaxos.InstanceID, from ...int) messageFilter {
+// recoverReplies matches the replies to the recovery of an instance.
+func recoverReplies(id epaxos.InstanceID, from ...int) messageFilter {
 	return messageFilter{id: id, kind: typeRecoverReply, from: from}
 }
 
-// outnumbered: a is known to two replicas that do not know b, so there cannot be a fast quorum for b. We also deliver a
+// fastQuorumRuledOut: a is known to two replicas that do not know b, so there cannot be a fast quorum for b. We also deliver a
 // copy of a Validate after the Accept with the same ballot.
-func outnumbered(t *testing.T, number int) *scenario {
+func fastQuorumRuledOut(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
-	quiet := []messageFilter{votes(s.a), votes(s.b), reports(s.a, 0, 4), reports(s.b, 3, 1)}
+	quiet := []messageFilter{preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4), recoverReplies(s.b, 3, 1)}
 	s.propose([]int{1, 2}, []int{4}, quiet...)
 	base := s.drops
 	var validate epaxos.Message
@@ -160,7 +160,7 @@ func outnumbered(t *testing.T, number int) *scenario {
 		case (messageFilter{id: s.b, kind: typeValidate, to: []int{0}}).matches(from, to, m):
 			validate = m
 		case (messageFilter{id: s.b, kind: typeAccept, from: []int{4}, to: []int{0}}).matches(from, to, m):
-			s.after(200*time.Millisecond, func() {
+			s.schedule(200*time.Millisecond, func() {
 				s.hosts[0].node.Deliver(s.localTime(0), s.members.Voters[4], wire.FrameHeader{}, []epaxos.Message{validate})
 				s.turn(0)
 			})
@@ -173,56 +173,56 @@ func outnumbered(t *testing.T, number int) *scenario {
 	return s
 }
 
-func outnumberedBaseline(t *testing.T, number int) *scenario {
+func fastQuorumRuledOutBaseline(t *testing.T, number int) *scenario {
 	s := newScenario(t, 1, number)
-	s.propose([]int{1, 2}, []int{4}, votes(s.a), votes(s.b), reports(s.a, 0, 4), reports(s.b, 0, 1))
+	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4), recoverReplies(s.b, 0, 1))
 	s.suspect(1, 0)
 	s.suspect(4, 3)
 	s.runUntil(s.now + time.Second)
 	return s
 }
 
-// committedAgainst: b is decided without a in its dependencies, and then a is recovered.
-func committedAgainst(t *testing.T, number int) *scenario {
+// conflictCommittedBeforeRecovery: b is decided without a in its dependencies, and then a is recovered.
+func conflictCommittedBeforeRecovery(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
-	s.propose([]int{1}, []int{2, 4}, votes(s.a), reports(s.a, 0, 4),
+	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.a), recoverReplies(s.a, 0, 4),
 		messageFilter{id: s.b, kind: typeCommit, to: []int{0, 1}})
 	s.suspect(1, 0)
 	s.runUntil(s.now + time.Second)
 	return s
 }
 
-// committedMeanwhile: b is decided without a in its dependencies while the recovery of a waits for b.
-func committedMeanwhile(t *testing.T, number int) *scenario {
+// conflictCommittedWhileWaiting: b is decided without a in its dependencies while the recovery of a waits for b.
+func conflictCommittedWhileWaiting(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
-	s.propose([]int{1}, []int{2, 4}, votes(s.a), votes(s.b), reports(s.a, 0, 4))
+	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4))
 	s.suspect(1, 0)
-	s.untilWaiting(t)
-	s.drops = anyOf(votes(s.a), reports(s.a, 0, 4), messageFilter{id: s.a, kind: typePreAccept})
+	s.awaitWaitingRecovery(t)
+	s.drops = anyOf(preAcceptReplies(s.a), recoverReplies(s.a, 0, 4), messageFilter{id: s.a, kind: typePreAccept})
 	s.runUntil(s.now + time.Second)
 	return s
 }
 
-// committedBefore: a voter reports a conflict between a and b. When the last reply arrives, only the recovering
+// conflictExecutedByRecoverer: a voter reports a conflict between a and b. When the last reply arrives, only the recovering
 // replica has executed b.
-func committedBefore(t *testing.T, number int) *scenario {
+func conflictExecutedByRecoverer(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
 	late := messageFilter{id: s.a, kind: typeValidateReply, from: []int{2}}
-	s.propose([]int{1}, []int{2, 4}, votes(s.a), votes(s.b), reports(s.a, 0, 4), late)
+	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4), late)
 	s.suspect(1, 0)
 	s.runUntil(s.now + 200*time.Millisecond)
 	commits := messageFilter{id: s.b, kind: typeCommit, to: []int{0, 2, 4}}
-	s.drops = anyOf(votes(s.a), messageFilter{id: s.a, kind: typePreAccept}, reports(s.a, 0, 4), late, commits)
+	s.drops = anyOf(preAcceptReplies(s.a), messageFilter{id: s.a, kind: typePreAccept}, recoverReplies(s.a, 0, 4), late, commits)
 	for end := s.now + 2*time.Second; s.now < end && s.hosts[1].core.Decided()[3] == 0; {
 		s.runUntil(s.now + 10*time.Millisecond)
 	}
-	s.drops = anyOf(votes(s.a), reports(s.a, 0, 4), commits)
+	s.drops = anyOf(preAcceptReplies(s.a), recoverReplies(s.a, 0, 4), commits)
 	s.runUntil(s.now + time.Second)
 	return s
 }
 
-// untilWaiting runs until the recovery of a waits.
-func (s *scenario) untilWaiting(t *testing.T) {
+// awaitWaitingRecovery runs until the recovery of a waits.
+func (s *scenario) awaitWaitingRecovery(t *testing.T) {
 	t.Helper()
 	for end := s.now + time.Second; !s.waiting; s.runUntil(s.now + 5*time.Millisecond) {
 		if s.now > end || s.err != nil {
@@ -235,10 +235,10 @@ func (s *scenario) untilWaiting(t *testing.T) {
 func lateCommit(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
 	commits := messageFilter{id: s.a, kind: typeCommit}
-	s.propose([]int{1, 2}, []int{4}, votes(s.b), commits, reports(s.a, 4))
+	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.b), commits, recoverReplies(s.a, 4))
 	s.suspect(1, 0)
-	s.untilWaiting(t)
-	s.drops = anyOf(votes(s.b), messageFilter{id: s.b, kind: typePreAccept})
+	s.awaitWaitingRecovery(t)
+	s.drops = anyOf(preAcceptReplies(s.b), messageFilter{id: s.b, kind: typePreAccept})
 	s.runUntil(s.now + time.Second)
 	return s
 }
@@ -247,74 +247,74 @@ func lateCommit(t *testing.T, number int) *scenario {
 func lateAccept(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
 	accepts := messageFilter{id: s.a, kind: typeAccept, from: []int{0}}
-	s.propose([]int{1, 2}, []int{2, 4}, votes(s.b), accepts, reports(s.a, 0, 2))
+	s.propose([]int{1, 2}, []int{2, 4}, preAcceptReplies(s.b), accepts, recoverReplies(s.a, 0, 2))
 	s.suspect(1, 0)
-	s.untilWaiting(t)
-	s.drops = anyOf(votes(s.b), accepts)
+	s.awaitWaitingRecovery(t)
+	s.drops = anyOf(preAcceptReplies(s.b), accepts)
 	s.runUntil(s.now + time.Second)
 	return s
 }
 
-// lateLeader: the leader of a replies while its recovery is waiting. Under the optimised rules, we can then be sure
+// lateLeaderReply: the leader of a replies while its recovery is waiting. Under the optimised rules, we can then be sure
 // that a was not decided.
-func lateLeader(t *testing.T, e, number int) *scenario {
+func lateLeaderReply(t *testing.T, e, number int) *scenario {
 	s := newScenario(t, e, number)
-	s.propose([]int{1, 2}, []int{4}, votes(s.a), votes(s.b), reports(s.a, 0, 4))
+	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4))
 	s.suspect(1, 0)
-	s.untilWaiting(t)
-	s.drops = anyOf(votes(s.a), votes(s.b))
+	s.awaitWaitingRecovery(t)
+	s.drops = anyOf(preAcceptReplies(s.a), preAcceptReplies(s.b))
 	s.runUntil(s.now + time.Second)
 	return s
 }
 
-// stableStruck: a voter reports a conflict between a and b. Before the last reply arrives, all replicas execute b.
-func stableStruck(t *testing.T, number int) *scenario {
+// conflictExecutedByAll: a voter reports a conflict between a and b. Before the last reply arrives, all replicas execute b.
+func conflictExecutedByAll(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
 	late := messageFilter{id: s.a, kind: typeValidateReply, from: []int{2}}
-	s.propose([]int{1}, []int{2, 4}, votes(s.a), votes(s.b), reports(s.a, 0, 4), late)
+	s.propose([]int{1}, []int{2, 4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4), late)
 	s.suspect(1, 0)
 	s.runUntil(s.now + 200*time.Millisecond)
-	s.drops = anyOf(votes(s.a), messageFilter{id: s.a, kind: typePreAccept}, reports(s.a, 0, 4), late)
+	s.drops = anyOf(preAcceptReplies(s.a), messageFilter{id: s.a, kind: typePreAccept}, recoverReplies(s.a, 0, 4), late)
 	for end := s.now + 2*time.Second; s.now < end && s.hosts[1].core.Watermarks().Stable[3] == 0; {
 		s.runUntil(s.now + 10*time.Millisecond)
 	}
-	s.drops = anyOf(votes(s.a), reports(s.a, 0, 4))
+	s.drops = anyOf(preAcceptReplies(s.a), recoverReplies(s.a, 0, 4))
 	s.runUntil(s.now + time.Second)
 	return s
 }
 
-// stableMeanwhile: there are conflicts of a with b and c. All replicas have passed b as a no-op before c is decided.
-func stableMeanwhile(t *testing.T, number int) *scenario {
+// conflictBecomesStableNoOp: there are conflicts of a with b and c. All replicas have passed b as a no-op before c is decided.
+func conflictBecomesStableNoOp(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
 	c := s.members.ID(4, 1)
 	unknown := messageFilter{id: c, kind: typePreAccept, to: []int{0, 1, 2}}
-	s.propose([]int{1, 2}, []int{4}, votes(s.a), votes(s.b), votes(c), unknown, reports(s.a, 0, 4))
-	third := s.newClient(stream(s.options.Seed, streamWork, 4))
-	third.rush = &activeFault{}
-	third.send(4, wire.Op{Kind: wire.OpPut, Key: []byte("k"), Value: third.value()})
+	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), preAcceptReplies(c), unknown, recoverReplies(s.a, 0, 4))
+	third := s.newClient(randomStream(s.options.Seed, streamWork, 4))
+	third.conflictBurst = &activeFault{}
+	third.send(4, wire.Op{Kind: wire.OpPut, Key: []byte("k"), Value: third.uniqueValue()})
 	s.turn(4)
 	s.runUntil(s.now + 100*time.Millisecond)
 	s.suspect(1, 0)
-	s.untilWaiting(t)
+	s.awaitWaitingRecovery(t)
 	s.suspect(4, 3)
 	for end := s.now + 2*time.Second; s.now < end && s.hosts[1].core.Watermarks().Stable[3] == 0; {
 		s.runUntil(s.now + 10*time.Millisecond)
 	}
-	s.drops = anyOf(votes(s.a), reports(s.a, 0, 4))
+	s.drops = anyOf(preAcceptReplies(s.a), recoverReplies(s.a, 0, 4))
 	s.runUntil(s.now + time.Second)
 	return s
 }
 
-// TestLongGap: one replica receives no messages while the other replicas commit more instances than a single Fetch
+// TestCatchUpNeedsSeveralFetches: one replica receives no messages while the other replicas commit more instances than a single Fetch
 // may request.
-func TestLongGap(t *testing.T) {
+func TestCatchUpNeedsSeveralFetches(t *testing.T) {
 	if testing.Short() {
 		t.Skip("this needs a thousand instances")
 	}
 	s := newScenario(t, 2, 0)
 	s.drops = func(_, to int, _ epaxos.Message) bool { return to == 4 }
-	c := s.newClient(stream(s.options.Seed, streamWork, 0))
-	c.rush = &activeFault{} // a client without pauses
+	c := s.newClient(randomStream(s.options.Seed, streamWork, 0))
+	c.conflictBurst = &activeFault{} // a client without pauses
 	for i := 0; s.hosts[0].core.Tops()[0] < 1100 && s.err == nil; s.runUntil(s.now + 50*time.Millisecond) {
 		for range 40 {
 			i++
@@ -322,7 +322,7 @@ func TestLongGap(t *testing.T) {
 			if i%3 == 0 {
 				key = []byte("hot") // many requests for this key are pending at the end
 			}
-			c.send(0, wire.Op{Kind: wire.OpPut, Key: key, Value: c.value()})
+			c.send(0, wire.Op{Kind: wire.OpPut, Key: key, Value: c.uniqueValue()})
 			s.turn(0)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // "five", and request 6 was settled as not applied.
 func simulatorWithSession() (*simulator, epaxos.SessionID) {
 	sim := idleSimulator(1)
-	s, id := sim.check.sessions, sim.newSession()
+	s, id := sim.checker.sessions, sim.newSessionID()
 	slot := epaxos.Slot(1)
 	run := func(r epaxos.Request) bool {
 		v := graph.Vertex{ID: instanceID(1, slot), Command: &epaxos.Command{Requests: []epaxos.Request{r}}}
@@ -28,7 +28,7 @@ func simulatorWithSession() (*simulator, epaxos.SessionID) {
 	operate(wire.SessionOp{Kind: wire.SessionKeep})
 	operate(wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 4})
 	run(epaxos.Request{Session: id, Number: 5})
-	sim.check.results[place{instanceID(1, 4), 0}] = []byte("five")
+	sim.checker.results[requestPosition{instanceID(1, 4), 0}] = []byte("five")
 	operate(wire.SessionOp{Kind: wire.SessionSettle, Number: 6})
 	return sim, id
 }
@@ -46,7 +46,7 @@ func TestSessionsApply(t *testing.T) {
 			Session: id, Number: test.number,
 		}}}}
 		for again := range 2 { // the second time on another replica
-			if got := sim.check.sessions.applies(&v, 0); got != test.applied {
+			if got := sim.checker.sessions.applies(&v, 0); got != test.applied {
 				t.Errorf("%s: applied %v, replica %d", name, got, again)
 			}
 		}
@@ -63,15 +63,15 @@ func TestSessionsEnd(t *testing.T) {
 		"kept alive meanwhile": {wire.SessionOp{Kind: wire.SessionExpire}, false},
 	} {
 		sim, id := simulatorWithSession()
-		of := sim.check.sessions.known[id]
-		of.change(&test.op)
-		if _, lingers := sim.check.sessions.lingering(); of.gone != test.gone || lingers == test.gone {
-			t.Errorf("%s: gone %v, lingers %v", name, of.gone, lingers)
+		of := sim.checker.sessions.byID[id]
+		of.apply(&test.op)
+		if _, lingers := sim.checker.sessions.overdueSession(); of.ended != test.gone || lingers == test.gone {
+			t.Errorf("%s: gone %v, lingers %v", name, of.ended, lingers)
 		}
 	}
 }
 
-func TestVerdictsPlanted(t *testing.T) {
+func TestDetectsWrongStatus(t *testing.T) {
 	for name, test := range map[string]struct {
 		number uint64
 		answer replica.Answer
@@ -90,7 +90,7 @@ func TestVerdictsPlanted(t *testing.T) {
 		"too far, and it is not":  {9, replica.Answer{Status: state.BeyondWindow}, false},
 	} {
 		sim, id := simulatorWithSession()
-		sim.check.checkAnswer(0, id, test.number, &test.answer)
+		sim.checker.checkAnswer(0, id, test.number, &test.answer)
 		if test.fine {
 			wantNone(t, sim.err)
 		} else if sim.err == nil || sim.err.Invariant != "once" {
@@ -99,7 +99,7 @@ func TestVerdictsPlanted(t *testing.T) {
 	}
 }
 
-func TestOperationsPlanted(t *testing.T) {
+func TestDetectsWrongSessionResults(t *testing.T) {
 	kept := wire.Session{Floor: 4}
 	checkpoint := wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 4}
 	settle := func(number uint64) wire.SessionOp { return wire.SessionOp{Kind: wire.SessionSettle, Number: number} }
@@ -124,7 +124,7 @@ func TestOperationsPlanted(t *testing.T) {
 		"forgotten":           {settle(6), wire.SessionResult{Session: kept, Outcome: wire.OutcomeUnknown}, false},
 	} {
 		sim, id := simulatorWithSession()
-		sim.check.checkSessionAnswer(0, id, &test.op, &test.result)
+		sim.checker.checkSessionAnswer(0, id, &test.op, &test.result)
 		if test.fine {
 			wantNone(t, sim.err)
 		} else if sim.err == nil || sim.err.Invariant != "once" {
@@ -133,12 +133,12 @@ func TestOperationsPlanted(t *testing.T) {
 	}
 }
 
-// TestOpensPlanted checks that two clients must not receive the same session.
-func TestOpensPlanted(t *testing.T) {
+// TestDetectsDuplicateSessionID checks that two clients must not receive the same session.
+func TestDetectsDuplicateSessionID(t *testing.T) {
 	sim, id := simulatorWithSession()
 	result := wire.SessionResult{ID: id, Session: wire.Session{Floor: 1}}
-	sim.check.checkNewSession(0, &result)
+	sim.checker.checkNewSession(0, &result)
 	wantNone(t, sim.err)
-	sim.check.checkNewSession(0, &result)
+	sim.checker.checkNewSession(0, &result)
 	wantViolation(t, sim.err, "once", "given before: true")
 }

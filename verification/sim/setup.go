@@ -27,27 +27,27 @@ const (
 	streamTenants
 )
 
-// stream returns a random number generator for one part of a run.
-func stream(seed, of uint64, which int) *rand.Rand {
+// randomStream returns a random number generator for one part of a run.
+func randomStream(seed, of uint64, which int) *rand.Rand {
 	mixed := fingerprint(seed)
 	mixed.add(of)
 	mixed.add(uint64(which))
 	return rand.New(rand.NewPCG(seed, uint64(mixed)))
 }
 
-// profile selects the kind of faults.
-type profile uint8
+// faultProfile selects the kind of faults.
+type faultProfile uint8
 
 const (
-	ordinary profile = iota // any fault at any time
-	recovery                // faults that lead to difficult recoveries
+	profileOrdinary faultProfile = iota // any fault at any time
+	profileRecovery                     // faults that lead to difficult recoveries
 )
 
 var profileNames = [...]string{"ordinary", "recovery"}
 
 // setup contains the parameters of a run.
 type setup struct {
-	profile profile
+	profile faultProfile
 	members epaxos.Membership
 	limits  epaxos.Limits
 	timing  epaxos.Timing
@@ -57,55 +57,55 @@ type setup struct {
 	compaction   replica.CompactionConfig
 	tick         time.Duration // longest time between two ticks
 
-	near, far time.Duration // shortest and longest delay of a link
-	jitter    time.Duration
-	ordered   bool // frames do not overtake each other, except by a fault
+	delayMin, delayMax time.Duration // shortest and longest delay of a link
+	jitter             time.Duration
+	ordered            bool // frames do not overtake each other, except by a fault
 
-	epochs      bool // the membership changes
-	watching    replica.WatchConfig
-	remains     int    // number of deleted keys that triggers a collection; 0 disables it
-	expiry      bool   // some keys have a TTL
-	tenants     bool   // there are users and leases
-	turnWork    uint64 // work of one turn; 0 is unlimited
-	saveBytes   int    // unsaved writes at which a replica saves, even within a component
-	recordBytes int    // recorded results of a user; 0 is the default
-	budgets     state.Budgets
-	padding     int // some values are longer by this many bytes
-	machines    int // voters of epoch 1 and spare machines
-	transfer    replica.TransferConfig
+	changesMembers bool // the membership changes
+	watching       replica.WatchConfig
+	tombstonesMax  int    // number of deleted keys that triggers a collection; 0 disables it
+	expiry         bool   // some keys have a TTL
+	tenants        bool   // there are users and leases
+	turnWork       uint64 // work of one turn; 0 is unlimited
+	saveBytes      int    // unsaved writes at which a replica saves, even within a component
+	recordBytes    int    // recorded results of a user; 0 is the default
+	budgets        state.Budgets
+	padding        int // some values are longer by this many bytes
+	machines       int // voters of epoch 1 and spare machines
+	transfer       replica.TransferConfig
 
-	clients    int
-	sharedKeys float64       // share of requests for shared keys
-	reads      float64       // share of reads without an instance
-	staleReads bool          // some of them may return old values
-	sessions   float64       // share of clients with a session
-	think      time.Duration // longest pause of a client between two requests
+	clients        int
+	sharedKeyShare float64       // share of requests for shared keys
+	readShare      float64       // share of reads without an instance
+	staleReads     bool          // some of them may return old values
+	sessionShare   float64       // share of clients with a session
+	thinkTime      time.Duration // longest pause of a client between two requests
 }
 
-func between(r *rand.Rand, least, most time.Duration) time.Duration {
+func randomDuration(r *rand.Rand, least, most time.Duration) time.Duration {
 	return least + time.Duration(r.Int64N(int64(most-least)+1))
 }
 
 // draw draws all parameters, and fills in the options that are not set.
 func (o *Options) draw() setup {
-	r := stream(o.Seed, streamSetup, 0)
+	r := randomStream(o.Seed, streamSetup, 0)
 	var s setup
 	if r.IntN(2) == 0 {
-		s.profile = recovery
+		s.profile = profileRecovery
 	}
 	replica := r.IntN(20)
 	replicas := []int{1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 5, 5, 5, 6, 7, 7}[replica]
 	large := r.IntN(64) == 0
-	if s.profile == recovery {
+	if s.profile == profileRecovery {
 		replicas = []int{2, 3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5, 5, 5, 5, 5, 5, 6, 7, 7}[replica]
 	}
 	if large {
 		replicas = 9
 	}
 	commands := 212 + r.IntN(75)
-	faults := between(r, 3*time.Second, 8*time.Second)
+	faults := randomDuration(r, 3*time.Second, 8*time.Second)
 	if o.Counting {
-		replicas, commands, faults = 5, countingRequests, countingFaults
+		replicas, commands, faults = 5, countingRequests, countingFaultDuration
 	}
 	if o.Contended {
 		replicas = max(replicas, 3)
@@ -116,8 +116,8 @@ func (o *Options) draw() setup {
 	if o.Commands == 0 {
 		o.Commands = commands
 	}
-	if o.Faults == 0 {
-		o.Faults = faults
+	if o.FaultDuration == 0 {
+		o.FaultDuration = faults
 	}
 	s.drawMembers(r, o.Replicas)
 	if o.protocol != nil {
@@ -125,25 +125,25 @@ func (o *Options) draw() setup {
 	}
 	s.drawLinks(r)
 	if o.Counting {
-		s.near, s.far = 10*time.Millisecond, between(r, 60*time.Millisecond, 140*time.Millisecond)
+		s.delayMin, s.delayMax = 10*time.Millisecond, randomDuration(r, 60*time.Millisecond, 140*time.Millisecond)
 	}
 	s.drawTiming(r)
 	s.drawLimits(r)
 	if o.Seed%2 == 0 && !o.Contended { // we also need the conflicts that homes avoid
 		s.limits.Homes = 0
 	}
-	s.drawCompaction(o, stream(o.Seed, streamCompaction, 0))
-	s.watching.JournalBytes = []int{800, 8000, 80000}[stream(o.Seed, streamWatchers, 1<<16).IntN(3)]
-	s.drawEpochs(o, stream(o.Seed, streamEpochs, 0))
+	s.drawCompaction(o, randomStream(o.Seed, streamCompaction, 0))
+	s.watching.JournalBytes = []int{800, 8000, 80000}[randomStream(o.Seed, streamWatchers, 1<<16).IntN(3)]
+	s.drawEpochs(o, randomStream(o.Seed, streamEpochs, 0))
 	if o.Seed%4 == 1 && o.protocol == nil { // the baselines never truncate their logs and would collect forever
-		s.remains = 1 + int(o.Seed/4%8)
+		s.tombstonesMax = 1 + int(o.Seed/4%8)
 	}
 	s.expiry = o.Seed%5 == 3 && o.protocol == nil
-	s.tenants = o.Seed%13 < 4 && o.protocol == nil && !o.Counting && s.remains == 0 // a collection changes versions
+	s.tenants = o.Seed%13 < 4 && o.protocol == nil && !o.Counting && s.tombstonesMax == 0 // a collection changes versions
 	s.drawExecution(o)
-	s.reads = []float64{0.1, 0.3, 0.8}[stream(o.Seed, streamReads, 0).IntN(3)]
+	s.readShare = []float64{0.1, 0.3, 0.8}[randomStream(o.Seed, streamReads, 0).IntN(3)]
 	s.staleReads = true
-	s.sessions = []float64{0, 0.4, 0.8}[stream(o.Seed, streamSessions, 0).IntN(3)]
+	s.sessionShare = []float64{0, 0.4, 0.8}[randomStream(o.Seed, streamSessions, 0).IntN(3)]
 	s.drawClients(o, r)
 	return s
 }
@@ -164,27 +164,27 @@ func (s *setup) drawExecution(o *Options) {
 		if o.Seed%11 == 0 && !o.Counting {
 			s.recordBytes = 1500
 		}
-	case o.Seed%11 == 3 && !s.epochs: // the transfers of the simulator are too slow for such values
+	case o.Seed%11 == 3 && !s.changesMembers: // the transfers of the simulator are too slow for such values
 		s.padding = 65 << 10 // see rule L13
 	}
 }
 
 func (s *setup) drawClients(o *Options, r *rand.Rand) {
 	s.clients = 2 + r.IntN(8)
-	s.sharedKeys = []float64{0, 0.1, 0.5, 0.5, 1}[r.IntN(5)]
-	if s.profile == recovery {
-		s.sharedKeys = max(s.sharedKeys, 0.5)
+	s.sharedKeyShare = []float64{0, 0.1, 0.5, 0.5, 1}[r.IntN(5)]
+	if s.profile == profileRecovery {
+		s.sharedKeyShare = max(s.sharedKeyShare, 0.5)
 	}
 	if o.Contended {
-		s.clients, s.sharedKeys, s.sessions = max(s.clients, 6), 1, 0.9
+		s.clients, s.sharedKeyShare, s.sessionShare = max(s.clients, 6), 1, 0.9
 	}
 	if o.Counting {
-		s.clients, s.sessions = countingClients, 1
+		s.clients, s.sessionShare = countingClients, 1
 		s.limits.InFlight, s.limits.Queue = max(s.limits.InFlight, 30), max(s.limits.Queue, 50)
 	}
 	// Requests should be sent during the whole time of the faults. Since the faults delay them, about half of them would
 	// be too late if we did nothing else.
-	s.think = o.Faults * time.Duration(s.clients) / time.Duration(o.Commands)
+	s.thinkTime = o.FaultDuration * time.Duration(s.clients) / time.Duration(o.Commands)
 }
 
 // drawMembers draws any valid f and e, since smaller values have quorums and recovery rules of their own.
@@ -205,26 +205,26 @@ func (s *setup) drawMembers(r *rand.Rand, replicas int) {
 }
 
 func (s *setup) drawLinks(r *rand.Rand) {
-	s.near = between(r, 100*time.Microsecond, 2*time.Millisecond)
-	s.far = between(r, s.near, []time.Duration{10, 60, 130}[r.IntN(3)]*time.Millisecond)
-	s.jitter = between(r, 0, 20*time.Millisecond)
+	s.delayMin = randomDuration(r, 100*time.Microsecond, 2*time.Millisecond)
+	s.delayMax = randomDuration(r, s.delayMin, []time.Duration{10, 60, 130}[r.IntN(3)]*time.Millisecond)
+	s.jitter = randomDuration(r, 0, 20*time.Millisecond)
 	s.ordered = r.IntN(2) == 0
 }
 
 // drawTiming draws timeouts that fit the links. If replicas did not wait for at least one round trip before they start
 // a recovery, they could compete with each other forever.
 func (s *setup) drawTiming(r *rand.Rand) {
-	trip := 2*(s.far+s.jitter) + 20*time.Millisecond
+	trip := 2*(s.delayMax+s.jitter) + 20*time.Millisecond
 	s.timing = epaxos.Timing{
-		Resend: between(r, trip, trip+time.Second), Fetch: between(r, trip/2, trip+600*time.Millisecond),
-		Recover: between(r, 2*trip, 4*time.Second), Stagger: between(r, trip, trip+700*time.Millisecond),
-		Gossip: between(r, 120*time.Millisecond, 500*time.Millisecond), FastPathWait: between(r, time.Millisecond, trip),
+		Resend: randomDuration(r, trip, trip+time.Second), Fetch: randomDuration(r, trip/2, trip+600*time.Millisecond),
+		Recover: randomDuration(r, 2*trip, 4*time.Second), Stagger: randomDuration(r, trip, trip+700*time.Millisecond),
+		Gossip: randomDuration(r, 120*time.Millisecond, 500*time.Millisecond), FastPathWait: randomDuration(r, time.Millisecond, trip),
 	}
-	s.suspectAfter = between(r, trip+200*time.Millisecond, trip+2*time.Second)
-	if s.profile == recovery {
-		s.timing.Recover = between(r, trip, 2*trip+500*time.Millisecond)
-		s.timing.Stagger = between(r, trip/2, trip+200*time.Millisecond)
-		s.suspectAfter = between(r, trip+100*time.Millisecond, trip+600*time.Millisecond)
+	s.suspectAfter = randomDuration(r, trip+200*time.Millisecond, trip+2*time.Second)
+	if s.profile == profileRecovery {
+		s.timing.Recover = randomDuration(r, trip, 2*trip+500*time.Millisecond)
+		s.timing.Stagger = randomDuration(r, trip/2, trip+200*time.Millisecond)
+		s.suspectAfter = randomDuration(r, trip+100*time.Millisecond, trip+600*time.Millisecond)
 	}
 	s.timing.Silence = s.suspectAfter / 4
 	if s.timing.FastPathWait%2 == 0 {
@@ -233,8 +233,8 @@ func (s *setup) drawTiming(r *rand.Rand) {
 	if r.IntN(4) == 0 {
 		s.timing = epaxos.DefaultTiming()
 	}
-	s.writeBack = between(r, time.Millisecond, 400*time.Millisecond)
-	s.tick = between(r, 20*time.Millisecond, 90*time.Millisecond)
+	s.writeBack = randomDuration(r, time.Millisecond, 400*time.Millisecond)
+	s.tick = randomDuration(r, 20*time.Millisecond, 90*time.Millisecond)
 }
 
 // drawCompaction draws how soon executed instances are forgotten. This is often done immediately, so that it is likely
@@ -245,7 +245,7 @@ func (s *setup) drawCompaction(o *Options, r *rand.Rand) {
 		s.compaction = replica.CompactionConfig{Groups: 1, Segment: 1}
 	}
 	if r.IntN(2) == 0 {
-		s.timing.Gossip = between(r, 20*time.Millisecond, 100*time.Millisecond)
+		s.timing.Gossip = randomDuration(r, 20*time.Millisecond, 100*time.Millisecond)
 	}
 	if o.protocol != nil {
 		s.compaction = replica.NoCompaction
@@ -256,7 +256,7 @@ func (s *setup) drawCompaction(o *Options, r *rand.Rand) {
 func (s *setup) drawEpochs(o *Options, r *rand.Rand) {
 	many, spares := r.IntN(3) == 0, 2+r.IntN(5)
 	s.machines = s.members.N()
-	if s.epochs = many && o.Epochs != EpochsOne || o.Epochs == EpochsMany; s.epochs {
+	if s.changesMembers = many && o.Epochs != EpochsOne || o.Epochs == EpochsMany; s.changesMembers {
 		s.machines += spares
 		s.transfer = replica.TransferConfig{ChunkBytes: 50 + r.IntN(2000), BytesPerSecond: 1000 << r.IntN(8)}
 	}
@@ -269,7 +269,7 @@ func (s *setup) drawLimits(r *rand.Rand) {
 	if r.IntN(4) == 0 {
 		s.limits = epaxos.DefaultLimits()
 	}
-	if s.profile == recovery {
+	if s.profile == profileRecovery {
 		s.limits.InFlight = max(s.limits.InFlight, 8) // so that blocked requests do not prevent the next episode
 	}
 }

@@ -6,40 +6,40 @@ import (
 	"strings"
 )
 
-// Shrunk is a smaller run that violates the same invariant.
-type Shrunk struct {
-	Options  Options
-	Found    *Violation
-	Attempts int
+// ShrinkResult is a smaller run that violates the same invariant.
+type ShrinkResult struct {
+	Options   Options
+	Violation *Violation
+	Attempts  int
 }
 
 // shrinker searches for a smaller run. Since runs are cheap and their random streams are independent, we do not need
 // anything more advanced than trying.
 type shrinker struct {
-	best     Options
-	found    *Violation
-	attempts int
-	most     int
+	best        Options
+	violation   *Violation
+	attempts    int
+	attemptsMax int
 }
 
 // Shrink tries to remove replicas, requests and faults from a failed run, using at most the given number of attempts.
 // If a smaller run violates another invariant, it is ignored, since this would be a different bug.
-func Shrink(options Options, found *Violation, attempts int) Shrunk {
-	s := &shrinker{best: options, found: found, most: attempts}
+func Shrink(options Options, found *Violation, attempts int) ShrinkResult {
+	s := &shrinker{best: options, violation: found, attemptsMax: attempts}
 	s.best.draw()
 	s.best.Log = false
-	if s.best.Keep == nil {
-		s.best.Keep = everyFault(s.best)
+	if s.best.KeepFaults == nil {
+		s.best.KeepFaults = allFaultIndices(s.best)
 	}
-	s.epochs()
-	s.replicas()
-	s.requests()
-	s.faults()
-	s.requests()
-	return Shrunk{Options: s.best, Found: s.found, Attempts: s.attempts}
+	s.shrinkEpochs()
+	s.shrinkReplicas()
+	s.shrinkRequests()
+	s.shrinkFaults()
+	s.shrinkRequests()
+	return ShrinkResult{Options: s.best, Violation: s.violation, Attempts: s.attempts}
 }
 
-func everyFault(o Options) []int {
+func allFaultIndices(o Options) []int {
 	setup := o.draw()
 	keep := make([]int, len(drawPlan(o, &setup)))
 	for i := range keep {
@@ -50,35 +50,35 @@ func everyFault(o Options) []int {
 
 // try keeps a candidate if it violates the same invariant.
 func (s *shrinker) try(candidate Options) bool {
-	if s.attempts >= s.most {
+	if s.attempts >= s.attemptsMax {
 		return false
 	}
 	s.attempts++
 	_, err := Run(candidate)
 	found, failed := err.(*Violation) //nolint:errorlint // Run wraps nothing
-	if !failed || found.Invariant != s.found.Invariant {
+	if !failed || found.Invariant != s.violation.Invariant {
 		return false
 	}
-	s.best, s.found = candidate, found
+	s.best, s.violation = candidate, found
 	return true
 }
 
-// epochs tries to remove all membership changes. Their faults are the last ones in a plan.
-func (s *shrinker) epochs() {
+// shrinkEpochs tries to remove all membership changes. Their faults are the last ones in a plan.
+func (s *shrinker) shrinkEpochs() {
 	candidate := s.best
-	if setup := candidate.draw(); !setup.epochs {
+	if setup := candidate.draw(); !setup.changesMembers {
 		return
 	}
 	candidate.Epochs = EpochsOne
-	all := len(everyFault(candidate))
-	candidate.Keep = slices.DeleteFunc(slices.Clone(candidate.Keep), func(i int) bool { return i >= all })
+	all := len(allFaultIndices(candidate))
+	candidate.KeepFaults = slices.DeleteFunc(slices.Clone(candidate.KeepFaults), func(i int) bool { return i >= all })
 	if s.try(candidate) {
 		return
 	}
 	s.best.Epochs = EpochsMany
 }
 
-func (s *shrinker) replicas() {
+func (s *shrinker) shrinkReplicas() {
 	for n := 1; n < s.best.Replicas; n++ {
 		candidate := s.best
 		candidate.Replicas = n
@@ -88,7 +88,7 @@ func (s *shrinker) replicas() {
 	}
 }
 
-func (s *shrinker) requests() {
+func (s *shrinker) shrinkRequests() {
 	for step := s.best.Commands / 2; step > 0; step /= 2 {
 		for s.best.Commands > step {
 			candidate := s.best
@@ -100,12 +100,12 @@ func (s *shrinker) requests() {
 	}
 }
 
-// faults removes smaller and smaller parts of the plan (delta debugging).
-func (s *shrinker) faults() {
-	for size := len(s.best.Keep); size > 0; size /= 2 {
-		for from := 0; from < len(s.best.Keep); {
+// shrinkFaults removes smaller and smaller parts of the plan (delta debugging).
+func (s *shrinker) shrinkFaults() {
+	for size := len(s.best.KeepFaults); size > 0; size /= 2 {
+		for from := 0; from < len(s.best.KeepFaults); {
 			candidate := s.best
-			candidate.Keep = slices.Delete(slices.Clone(s.best.Keep), from, min(from+size, len(s.best.Keep)))
+			candidate.KeepFaults = slices.Delete(slices.Clone(s.best.KeepFaults), from, min(from+size, len(s.best.KeepFaults)))
 			if !s.try(candidate) {
 				from += size
 			}
@@ -113,8 +113,8 @@ func (s *shrinker) faults() {
 	}
 }
 
-// Replay returns the command that runs these options again.
-func (o Options) Replay() string {
+// ReplayCommand returns the command that runs these options again.
+func (o Options) ReplayCommand() string {
 	what := "'TestSeeds$' ./verification/sim -args -runs=1"
 	if o.Counting {
 		what = "TestCounting ./verification/sim -args -increments=1"
@@ -138,8 +138,8 @@ func (o Options) Replay() string {
 	case EpochsOne:
 		command += " -epochs=one"
 	}
-	if o.Keep != nil {
-		command += " -keep=" + FormatKeep(o.Keep)
+	if o.KeepFaults != nil {
+		command += " -keep=" + FormatKeep(o.KeepFaults)
 	}
 	return command
 }

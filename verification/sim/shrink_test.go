@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// planted returns a run that fails after two kinds of faults and some responses.
-func planted(seed uint64) Options {
+// plantedOptions returns a run that fails after two kinds of faults and some responses.
+func plantedOptions(seed uint64) Options {
 	return Options{Seed: seed, Epochs: EpochsOne, inject: func(r *Report) string {
 		if r.Faults[Crash] > 0 && r.Faults[Pause] > 0 && r.Answered >= 10 {
 			return "instance 1.3 is wrong"
@@ -17,11 +17,11 @@ func planted(seed uint64) Options {
 	}}
 }
 
-// failing is a failing run with many unrelated faults.
-var failing = sync.OnceValues(func() (Options, Report) {
+// failingRun is a failing run with many unrelated faults.
+var failingRun = sync.OnceValues(func() (Options, Report) {
 	for seed := uint64(1); ; seed++ {
-		o := planted(seed)
-		if report, err := Run(o); err != nil && len(everyFault(o)) >= 12 {
+		o := plantedOptions(seed)
+		if report, err := Run(o); err != nil && len(allFaultIndices(o)) >= 12 {
 			return o, report
 		}
 	}
@@ -29,7 +29,7 @@ var failing = sync.OnceValues(func() (Options, Report) {
 
 func plantedSeed(t *testing.T) (Options, Report, *Violation) {
 	t.Helper()
-	options, report := failing()
+	options, report := failingRun()
 	_, err := Run(options)
 	var found *Violation
 	if !errors.As(err, &found) {
@@ -43,14 +43,14 @@ func plantedSeed(t *testing.T) (Options, Report, *Violation) {
 func TestShrink(t *testing.T) {
 	options, _, found := plantedSeed(t)
 	small := Shrink(options, found, 300)
-	if n := len(small.Options.Keep); n < 2 || n > 3 {
-		t.Errorf("faults %v are left of %d, want 2 or 3", small.Options.Keep, len(everyFault(options)))
+	if n := len(small.Options.KeepFaults); n < 2 || n > 3 {
+		t.Errorf("faults %v are left of %d, want 2 or 3", small.Options.KeepFaults, len(allFaultIndices(options)))
 	}
 	if small.Options.Commands > 30 || small.Options.Replicas > 2 {
 		t.Errorf("%d requests and %d replicas are left", small.Options.Commands, small.Options.Replicas)
 	}
-	if small.Found.Invariant != "planted" {
-		t.Errorf("the smaller run violates %s", small.Found.Invariant)
+	if small.Violation.Invariant != "planted" {
+		t.Errorf("the smaller run violates %s", small.Violation.Invariant)
 	}
 }
 
@@ -83,8 +83,8 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-// TestExplainTellsChance checks that a failure is reported as not deterministic if it cannot be reproduced.
-func TestExplainTellsChance(t *testing.T) {
+// TestExplainReportsNondeterminism checks that a failure is reported as not deterministic if it cannot be reproduced.
+func TestExplainReportsNondeterminism(t *testing.T) {
 	options, report, found := plantedSeed(t)
 	options.inject = nil
 	if text := Explain(options, report, found, false); !strings.Contains(text, "not deterministic") {

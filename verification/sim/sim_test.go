@@ -19,19 +19,19 @@ import (
 )
 
 var (
-	runs      = flag.Int("runs", 0, "simulations to run; 0 is 100, or 40 with -short")
-	seed      = flag.Uint64("seed", 1, "the first seed")
-	jobs      = flag.Int("jobs", 0, "simulations at a time; 0 is one for each processor")
-	all       = flag.Bool("trace", false, "with one run: print its whole trace")
-	replicas  = flag.Int("replicas", 0, "voters; 0 draws them from the seed")
-	commands  = flag.Int("commands", 0, "requests to answer; 0 draws them from the seed")
-	epochs    = flag.String("epochs", "", "whether the membership changes: many or one; drawn from the seed by default")
-	contended = flag.Bool("contended", false, "use only shared keys, so that many requests are forwarded to a home")
-	keep      = flag.String("keep", "", "indices of the faults of the plan to keep, as 3,7 or none; all by default")
+	runs       = flag.Int("runs", 0, "simulations to run; 0 is 100, or 40 with -short")
+	seed       = flag.Uint64("seed", 1, "the first seed")
+	jobs       = flag.Int("jobs", 0, "simulations at a time; 0 is one for each processor")
+	printTrace = flag.Bool("trace", false, "with one run: print its whole trace")
+	replicas   = flag.Int("replicas", 0, "voters; 0 draws them from the seed")
+	commands   = flag.Int("commands", 0, "requests to answer; 0 draws them from the seed")
+	epochs     = flag.String("epochs", "", "whether the membership changes: many or one; drawn from the seed by default")
+	contended  = flag.Bool("contended", false, "use only shared keys, so that many requests are forwarded to a home")
+	keep       = flag.String("keep", "", "indices of the faults of the plan to keep, as 3,7 or none; all by default")
 )
 
 //go:embed testdata/seeds.txt
-var failedBefore string
+var regressionSeeds string
 
 // TestMain reduces garbage collection, since we create many short simulations.
 func TestMain(m *testing.M) {
@@ -51,10 +51,10 @@ func TestSeeds(t *testing.T) {
 		}
 	}
 	if count == 1 {
-		one(t)
+		runOneSeed(t)
 		return
 	}
-	s := &soak{first: *seed, count: count, began: time.Now()}
+	s := &seedRunner{first: *seed, count: count, began: time.Now()}
 	s.run(t)
 	t.Log(s.summary())
 	if failed := s.failed; failed != nil {
@@ -64,16 +64,16 @@ func TestSeeds(t *testing.T) {
 		t.Errorf("only %d of %d runs are meaningful: the simulator has too few requests or faults", s.total.Meaningful,
 			s.total.Seeds)
 	}
-	if s.total.Expired == 0 && s.total.Seeds >= 200 {
+	if s.total.ExpiredKeys == 0 && s.total.Seeds >= 200 {
 		t.Error("no key has expired")
 	}
-	if (s.total.Denied == 0 || s.total.Released == 0) && s.total.Seeds >= 200 {
+	if (s.total.Denied == 0 || s.total.LeasedKeysDeleted == 0) && s.total.Seeds >= 200 {
 		t.Error("no request was denied, or no lease has deleted a key")
 	}
 	if s.total.Deferred == 0 && s.total.Seeds >= 200 {
 		t.Error("no request was deferred")
 	}
-	if s.total.Raised == 0 && s.total.Seeds >= 200 {
+	if s.total.FloorsRaised == 0 && s.total.Seeds >= 200 {
 		t.Errorf("no run of %d collects deleted keys", s.total.Seeds)
 	}
 	for kind, n := range s.total.Faults {
@@ -83,28 +83,28 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// one runs a single seed with the options of the flags.
-func one(t *testing.T) {
+// runOneSeed runs a single seed with the options of the flags.
+func runOneSeed(t *testing.T) {
 	options := sim.Options{
-		Seed: *seed, Replicas: *replicas, Commands: *commands, Keep: kept(t), Epochs: epochsOf(*epochs), Log: *all,
+		Seed: *seed, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs), Log: *printTrace,
 		Contended: *contended,
 	}
 	report, err := sim.Run(options)
 	if err != nil {
 		options.Log = false
-		t.Fatal(sim.Explain(options, report, err, *all))
+		t.Fatal(sim.Explain(options, report, err, *printTrace))
 	}
-	if *all {
-		fmt.Println(strings.Join(report.Lines, "\n"))
+	if *printTrace {
+		fmt.Println(strings.Join(report.Trace, "\n"))
 	}
-	t.Logf("seed %d, fingerprint %016x: %v", *seed, report.Trace, report)
+	t.Logf("seed %d, fingerprint %016x: %v", *seed, report.Fingerprint, report)
 }
 
 func epochsOf(word string) sim.Epochs {
 	return map[string]sim.Epochs{"many": sim.EpochsMany, "one": sim.EpochsOne}[word]
 }
 
-func kept(t *testing.T) []int {
+func keptFaults(t *testing.T) []int {
 	if *keep == "" {
 		return nil
 	}
@@ -129,8 +129,8 @@ type outcome struct {
 	err     error
 }
 
-// soak runs seeds in parallel until one fails, all are done, or the user interrupts it.
-type soak struct {
+// seedRunner runs seeds in parallel until one fails, all are done, or the user interrupts it.
+type seedRunner struct {
 	first uint64
 	count int
 	began time.Time
@@ -142,7 +142,7 @@ type soak struct {
 	failed *outcome
 }
 
-func (s *soak) run(t *testing.T) {
+func (s *seedRunner) run(t *testing.T) {
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, os.Interrupt)
 	progress := time.NewTicker(time.Minute)
@@ -179,7 +179,7 @@ func (s *soak) run(t *testing.T) {
 	}
 }
 
-func (s *soak) work() {
+func (s *seedRunner) work() {
 	for {
 		s.mu.Lock()
 		if s.stop || s.next == s.count {
@@ -203,7 +203,7 @@ func (s *soak) work() {
 }
 
 // summary returns the statistics so far, with the speed.
-func (s *soak) summary() string {
+func (s *seedRunner) summary() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	took := time.Since(s.began)
@@ -212,17 +212,17 @@ func (s *soak) summary() string {
 		s.total.Elapsed.Round(time.Second), took.Round(time.Millisecond))
 }
 
-// TestFailedBefore runs all seeds that have ever failed. testdata/seeds.txt lists them with their causes.
-func TestFailedBefore(t *testing.T) {
-	lines := bufio.NewScanner(strings.NewReader(failedBefore))
+// TestRegressionSeeds runs all seeds that have ever failed. testdata/seeds.txt lists them with their causes.
+func TestRegressionSeeds(t *testing.T) {
+	lines := bufio.NewScanner(strings.NewReader(regressionSeeds))
 	for lines.Scan() {
-		number, story, _ := strings.Cut(lines.Text(), " ")
+		number, description, _ := strings.Cut(lines.Text(), " ")
 		if number == "#" || number == "" {
 			continue
 		}
 		number, many := strings.CutSuffix(number, "e")
 		failed, err := strconv.ParseUint(number, 10, 64)
-		if err != nil || story == "" {
+		if err != nil || description == "" {
 			t.Fatalf("testdata/seeds.txt: %q is not a seed with its cause", lines.Text())
 		}
 		options := sim.Options{Seed: failed}
@@ -230,13 +230,13 @@ func TestFailedBefore(t *testing.T) {
 			options.Epochs = sim.EpochsMany
 		}
 		if report, err := sim.Run(options); err != nil {
-			t.Errorf("%s: %s", story, sim.Explain(options, report, err, false))
+			t.Errorf("%s: %s", description, sim.Explain(options, report, err, false))
 		}
 	}
 }
 
-// TestOneSeedIsOneRun checks that a seed will always give the same run, with or without a trace.
-func TestOneSeedIsOneRun(t *testing.T) {
+// TestRunsAreDeterministic checks that a seed will always give the same run, with or without a trace.
+func TestRunsAreDeterministic(t *testing.T) {
 	for seed := uint64(1); seed <= 5; seed++ {
 		first, err := sim.Run(sim.Options{Seed: seed})
 		if err != nil {
@@ -246,10 +246,10 @@ func TestOneSeedIsOneRun(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(second.Lines) == 0 {
+		if len(second.Trace) == 0 {
 			t.Errorf("seed %d has no trace", seed)
 		}
-		second.Lines = nil
+		second.Trace = nil
 		if fmt.Sprintf("%+v", first) != fmt.Sprintf("%+v", second) {
 			t.Errorf("seed %d: %+v, then %+v", seed, first, second)
 		}
@@ -267,7 +267,7 @@ func TestGoldenTraces(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		fmt.Fprintf(&text, "%d %016x answered %d in %v\n", seed, report.Trace, report.Answered, report.Elapsed)
+		fmt.Fprintf(&text, "%d %016x answered %d in %v\n", seed, report.Fingerprint, report.Answered, report.Elapsed)
 	}
 	if os.Getenv("UPDATE_GOLDEN") != "" {
 		if err := os.WriteFile(path, []byte(text.String()), 0o644); err != nil {

@@ -10,16 +10,16 @@ import (
 
 // Options select a run. Fields that are zero are drawn from Seed.
 type Options struct {
-	Seed      uint64
-	Replicas  int           // number of voters
-	Commands  int           // number of requests
-	Faults    time.Duration // how long faults may happen, in simulated time
-	Keep      []int         // indices of the faults to keep; nil keeps all
-	Epochs    Epochs
-	Watching  bool // many watchers that often change their replica
-	Counting  bool // clients in five regions that only increment counters
-	Contended bool // only shared keys, with homes, and most clients have a session
-	Log       bool // record a trace; this does not change the run
+	Seed          uint64
+	Replicas      int           // number of voters
+	Commands      int           // number of requests
+	FaultDuration time.Duration // how long faults may happen, in simulated time
+	KeepFaults    []int         // indices of the faults to keep; nil keeps all
+	Epochs        Epochs
+	Watching      bool // many watchers that often change their replica
+	Counting      bool // clients in five regions that only increment counters
+	Contended     bool // only shared keys, with homes, and most clients have a session
+	Log           bool // record a trace; this does not change the run
 
 	protocol *protocol                                 // replaces EPaxos*; may be nil
 	inject   func(*Report) string                      // called after each fault; may return a planted violation
@@ -51,11 +51,11 @@ type simulator struct {
 	networkFaults     []*activeFault // current faults of links
 	suspicions        []*activeFault // current wrong suspicions
 	transitionFaults  []*activeFault // current faults that wait for a change to a new epoch
-	healed            time.Duration
-	check             checker
+	healedAt          time.Duration
+	checker           checker
 	expired           []*operation // a delete for each key that has expired
 	clients           []*client
-	mix               mix
+	mix               workloadMix
 	watchers          []*watcher
 	watchingDone      bool // watchers have stopped
 	requestsLeft      int  // requests that no client has sent yet
@@ -68,7 +68,7 @@ type simulator struct {
 	violation         *Violation // the smallest of several violations in one response
 }
 
-func (sim *simulator) after(d time.Duration, run func()) {
+func (sim *simulator) schedule(d time.Duration, run func()) {
 	sim.seq++
 	sim.queue.Add(sim.now+d, run)
 }

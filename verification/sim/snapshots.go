@@ -15,7 +15,7 @@ import (
 // maybeSnapshot creates a snapshot from time to time.
 func (c *client) maybeSnapshot(i int) {
 	sim := c.sim
-	if c.rush != nil || c.session == nil || c.session.rand.IntN(80) > 0 {
+	if c.conflictBurst != nil || c.session == nil || c.session.rand.IntN(80) > 0 {
 		return
 	}
 	control := wire.Control{Kind: wire.ControlSnapshot, TTL: 1 + c.session.rand.Uint64N(2000)}
@@ -36,7 +36,7 @@ func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 	case a.Snapshot == nil:
 		snapshot, err := wire.DecodeSnapshotID(a.Result)
 		if err != nil {
-			sim.violated("integrity", "r%d returns an unreadable ID of a snapshot: %v", replicaOf(i), err)
+			sim.failf("integrity", "r%d returns an unreadable ID of a snapshot: %v", replicaOf(i), err)
 			return
 		}
 		sim.report.Snapshots++
@@ -52,10 +52,10 @@ func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 	if _, _, err := a.Snapshot.Get([]byte{byte(epaxos.SpaceState)}); errors.Is(err, storage.ErrGone) {
 		return // the replica has installed another state in the same turn
 	}
-	kept := machineState(a.Snapshot)
-	sim.check.checkSnapshot(i, h.order.snapshot) // the turn may have ended after the snapshot
-	if !sim.check.statesAtSnapshots[kept] {
-		sim.violated("order", "r%d shows another state at a snapshot than the one after its command", replicaOf(i))
+	kept := stateFingerprint(a.Snapshot)
+	sim.checker.checkSnapshot(i, h.order.snapshot) // the turn may have ended after the snapshot
+	if !sim.checker.statesAtSnapshots[kept] {
+		sim.failf("order", "r%d shows another state at a snapshot than the one after its command", replicaOf(i))
 	}
 }
 
@@ -63,14 +63,14 @@ func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 // Otherwise a healthy replica could retire (rule Q9).
 func (c *checker) checkChecksum(m epaxos.Checksum) *Violation {
 	if first, known := c.checksums[m.Snapshot]; known && first != m.Sum {
-		return found("order", "another replica has checksum %016x at snapshot %v", first, m.Snapshot)
+		return violationf("order", "another replica has checksum %016x at snapshot %v", first, m.Snapshot)
 	}
 	c.checksums[m.Snapshot] = m.Sum
 	return nil
 }
 
-// machineState returns the fingerprint of a saved state of the state machine.
-func machineState(saved state.Reader) (state fingerprint) {
+// stateFingerprint returns the fingerprint of a saved state of the state machine.
+func stateFingerprint(saved state.Reader) (state fingerprint) {
 	//nolint:errcheck // the visitor returns none and a memory store has none of its own
 	saved.Scan([]byte{byte(epaxos.SpaceState)}, []byte{byte(epaxos.SpaceState) + 1}, func(key, value []byte) error {
 		state.addBytes(key[1:])
@@ -94,7 +94,7 @@ func (c *checker) checkSnapshot(host int, at epaxos.InstanceID) {
 		return true
 	})
 	if err != nil {
-		c.sim.violated("integrity", "the state of r%d: %v", c.id(host), err)
+		c.sim.failf("integrity", "the state of r%d: %v", c.id(host), err)
 		return
 	}
 	first, known := c.snapshotStates[at]
@@ -103,6 +103,6 @@ func (c *checker) checkSnapshot(host int, at epaxos.InstanceID) {
 		return
 	}
 	if first != now {
-		c.sim.violated("order", "r%d has another state after snapshot %v than other replicas", c.id(host), at)
+		c.sim.failf("order", "r%d has another state after snapshot %v than other replicas", c.id(host), at)
 	}
 }

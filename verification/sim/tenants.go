@@ -29,50 +29,50 @@ var (
 	tenantPrefixes = [...]string{tenantKeys + "\x80", tenantKeys + "\x81"}
 )
 
-// tenants is the workload of the users and their administrator.
-type tenants struct {
+// tenantWorkload is the workload of the users and their administrator.
+type tenantWorkload struct {
 	sim          *simulator
 	rand         *rand.Rand
 	acknowledged int // index in accessModel.rights of the last change that the administrator knows to be done
 	serial       uint64
 	leases       [len(tenantNames)]epaxos.SessionID // the newest of each user
-	last         epaxos.Request                     // the last put with a request ID
-	lastSince    int                                // acknowledged when it was first sent
+	lastPut      epaxos.Request                     // the last put with a request ID
+	lastPutSince int                                // acknowledged when it was first sent
 }
 
 func (sim *simulator) startTenants() {
 	if !sim.setup.tenants {
 		return
 	}
-	t := &tenants{sim: sim, rand: stream(sim.options.Seed, streamTenants, 0)}
+	t := &tenantWorkload{sim: sim, rand: randomStream(sim.options.Seed, streamTenants, 0)}
 	sim.tenantActionsLeft = tenantActions
-	sim.after(0, t.run)
+	sim.schedule(0, t.run)
 }
 
 // run acts until all actions are used up. It slows down while requests are stuck, or most would meet a user without
 // rights or without a lease.
-func (t *tenants) run() {
+func (t *tenantWorkload) run() {
 	sim := t.sim
 	stuck := slices.ContainsFunc(sim.hosts, func(h *host) bool { return len(h.tenantRequests) > 0 })
 	if !stuck || !sim.faultsActive || t.rand.IntN(6) == 0 {
-		t.act()
-		t.act() // so that requests overlap
+		t.sendRequest()
+		t.sendRequest() // so that requests overlap
 	}
 	if sim.tenantActionsLeft > 0 {
-		sim.after(between(t.rand, 0, 300*time.Millisecond), t.run)
+		sim.schedule(randomDuration(t.rand, 0, 300*time.Millisecond), t.run)
 	}
 }
 
-// act sends one random request to a random replica.
-func (t *tenants) act() {
-	sim, model := t.sim, t.sim.check.access
+// sendRequest sends one random request to a random replica.
+func (t *tenantWorkload) sendRequest() {
+	sim, model := t.sim, t.sim.checker.access
 	i, user := t.rand.IntN(len(sim.hosts)), t.rand.IntN(len(tenantNames))
 	for tries := 0; !sim.acceptsRequests(i); i = (i + 1) % len(sim.hosts) {
 		if tries++; tries > len(sim.hosts) {
 			return
 		}
 	}
-	now := model.current()[user]
+	now := model.currentRights()[user]
 	request := epaxos.Request{User: tenantNames[user], Issued: max(now.notBefore, 1)}
 	if t.rand.IntN(8) == 0 {
 		request.Issued = 1
@@ -86,12 +86,12 @@ func (t *tenants) act() {
 	switch n := t.rand.IntN(20); {
 	case n == 0, now.read == 0 && n < 14:
 		t.changeRights(i, user)
-	case n == 1, lease.IsZero(), sim.check.sessions.known[lease].gone && n < 10:
+	case n == 1, lease.IsZero(), sim.checker.sessions.byID[lease].ended && n < 10:
 		t.grant(i, user, request)
 	case n < 6:
 		kinds := []wire.SessionKind{wire.SessionKeep, wire.SessionKeep, wire.SessionKeep, wire.SessionClose}
 		request.Session, request.Payload = lease, wire.AppendSessionOp(nil, &wire.SessionOp{Kind: kinds[n-2]})
-		t.propose(i, request, nil, t.checkVerdict(i, request, t.acknowledged))
+		t.propose(i, request, nil, t.statusChecker(i, request, t.acknowledged))
 	case n < 16:
 		t.put(i, request, lease)
 	default:
@@ -101,7 +101,7 @@ func (t *tenants) act() {
 }
 
 // submit starts a request at a replica. answered is called if the replica executes or denies it.
-func (t *tenants) submit(i int, start func(time.Duration, epaxos.ProposalID) error, answered func(*replica.Answer)) {
+func (t *tenantWorkload) submit(i int, start func(time.Duration, epaxos.ProposalID) error, answered func(*replica.Answer)) {
 	t.sim.seq++
 	if id := epaxos.ProposalID(t.sim.seq); start(t.sim.localTime(i), id) == nil {
 		t.sim.hosts[i].tenantRequests[id] = func(a *replica.Answer) {
@@ -115,7 +115,7 @@ func (t *tenants) submit(i int, start func(time.Duration, epaxos.ProposalID) err
 	}
 }
 
-func (t *tenants) propose(i int, request epaxos.Request, f epaxos.Footprint, answered func(*replica.Answer)) {
+func (t *tenantWorkload) propose(i int, request epaxos.Request, f epaxos.Footprint, answered func(*replica.Answer)) {
 	t.submit(i, func(now time.Duration, id epaxos.ProposalID) error {
 		err := t.sim.hosts[i].node.Propose(now, id, request, f)
 		if len(f) > 0 && f[0].Mode == epaxos.Write && (err == nil || errors.Is(err, replica.ErrQuotaExceeded)) {
@@ -126,7 +126,7 @@ func (t *tenants) propose(i int, request epaxos.Request, f epaxos.Footprint, ans
 }
 
 // checkQuota compares the decision of a replica about a put with the keys that it stores for the user (rule U9).
-func (t *tenants) checkQuota(i int, request *epaxos.Request, refused bool) {
+func (t *tenantWorkload) checkQuota(i int, request *epaxos.Request, refused bool) {
 	st, user := t.sim.hosts[i].node.State(), request.User
 	u, err := st.User(user)
 	if err != nil {
@@ -134,7 +134,7 @@ func (t *tenants) checkQuota(i int, request *epaxos.Request, refused bool) {
 	}
 	counted := st.Usage(user)
 	if refused != (u.Quota > 0 && counted >= u.Quota && !t.sim.isRetry(i, request)) {
-		t.sim.violated("boundedness", "r%d counts %d of %d bytes for %s, refused: %v", replicaOf(i), counted, u.Quota, user,
+		t.sim.failf("boundedness", "r%d counts %d of %d bytes for %s, refused: %v", replicaOf(i), counted, u.Quota, user,
 			refused)
 	}
 	complete, err := st.MeasureUsage(0)
@@ -146,16 +146,16 @@ func (t *tenants) checkQuota(i int, request *epaxos.Request, refused bool) {
 		}))
 	}
 	if err == nil && (refused && stored < u.Quota || complete && u.Quota > 0 && st.Usage(user) != stored) {
-		t.sim.violated("boundedness", "r%d counts %d bytes for %s, but stores %d", replicaOf(i), counted, user, stored)
+		t.sim.failf("boundedness", "r%d counts %d bytes for %s, but stores %d", replicaOf(i), counted, user, stored)
 	}
 }
 
-// checkVerdict returns a function that checks the answer to a request, see accessModel.checkVerdict.
-func (t *tenants) checkVerdict(i int, request epaxos.Request, since int) func(*replica.Answer) {
-	return func(a *replica.Answer) { t.sim.check.access.checkVerdict(i, &request, since, a.Status) }
+// checkStatus returns a function that checks the answer to a request, see accessModel.checkStatus.
+func (t *tenantWorkload) statusChecker(i int, request epaxos.Request, since int) func(*replica.Answer) {
+	return func(a *replica.Answer) { t.sim.checker.access.checkStatus(i, &request, since, a.Status) }
 }
 
-func (t *tenants) changeRights(i, user int) {
+func (t *tenantWorkload) changeRights(i, user int) {
 	u := wire.User{Name: tenantNames[user], NotBefore: 1 + t.serial, Quota: tenantQuotas[t.serial%3]}
 	for _, prefix := range tenantPrefixes {
 		switch t.rand.IntN(6) {
@@ -169,29 +169,29 @@ func (t *tenants) changeRights(i, user int) {
 	control := wire.Control{Kind: wire.ControlUser, User: &u}
 	request := epaxos.Request{Payload: wire.AppendControl(nil, &control), User: wire.FirstUser}
 	t.propose(i, request, control.Footprint(), func(a *replica.Answer) {
-		t.acknowledged = max(t.acknowledged, t.sim.check.access.changes[a.Led.ID])
+		t.acknowledged = max(t.acknowledged, t.sim.checker.access.changes[a.Led.ID])
 	})
 }
 
-func (t *tenants) grant(i, user int, request epaxos.Request) {
-	op := wire.SessionOp{Kind: wire.SessionGrant, TTL: 300 + t.rand.Uint64N(briefTTL-300)}
+func (t *tenantWorkload) grant(i, user int, request epaxos.Request) {
+	op := wire.SessionOp{Kind: wire.SessionGrant, TTL: 300 + t.rand.Uint64N(shortTTLMax-300)}
 	if t.rand.IntN(12) == 0 {
 		op.TTL = wire.LeaseTTLMax
 	}
 	request.Session = epaxos.NewSessionID(0, [12]byte(binary.BigEndian.AppendUint64([]byte("user"), t.serial)))
 	request.Payload = wire.AppendSessionOp(nil, &op)
-	check := t.checkVerdict(i, request, t.acknowledged)
+	check := t.statusChecker(i, request, t.acknowledged)
 	t.propose(i, request, nil, func(a *replica.Answer) {
-		if check(a); t.sim.check.sessions.known[request.Session] != nil {
+		if check(a); t.sim.checker.sessions.byID[request.Session] != nil {
 			t.leases[user] = request.Session
 		}
 	})
 }
 
-func (t *tenants) prefix() string { return tenantPrefixes[t.rand.IntN(len(tenantPrefixes))] }
+func (t *tenantWorkload) prefix() string { return tenantPrefixes[t.rand.IntN(len(tenantPrefixes))] }
 
 // put writes a key, usually with the lease. Some puts use the lease as their session, and are repeated much later.
-func (t *tenants) put(i int, request epaxos.Request, lease epaxos.SessionID) {
+func (t *tenantWorkload) put(i int, request epaxos.Request, lease epaxos.SessionID) {
 	op := wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, t.prefix(), t.rand.IntN(2)), Value: fmt.Append(nil, t.serial)}
 	if t.rand.IntN(4) > 0 {
 		op.Lease = lease
@@ -200,36 +200,36 @@ func (t *tenants) put(i int, request epaxos.Request, lease epaxos.SessionID) {
 	switch n := t.rand.IntN(6); {
 	case n == 0:
 		request.Session, request.Number = lease, t.serial
-		t.last, t.lastSince = request, t.acknowledged
-	case n == 1 && t.last.Number != 0:
-		request = t.last
+		t.lastPut, t.lastPutSince = request, t.acknowledged
+	case n == 1 && t.lastPut.Number != 0:
+		request = t.lastPut
 	}
 	footprint := t.footprint(request.Payload)
 	if request.Number != 0 {
 		footprint = state.SessionFootprint(&request, footprint)
 	}
-	since, first := t.acknowledged, t.lastSince
+	since, first := t.acknowledged, t.lastPutSince
 	t.propose(i, request, footprint, func(a *replica.Answer) {
 		if request.Number != 0 && a.Led.Proposals == nil { // it was forwarded, so an earlier copy may answer (rule N3)
 			since = first
 		}
-		t.checkVerdict(i, request, since)(a)
+		t.statusChecker(i, request, since)(a)
 	})
 }
 
-func (t *tenants) footprint(payload []byte) epaxos.Footprint {
+func (t *tenantWorkload) footprint(payload []byte) epaxos.Footprint {
 	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
-		t.sim.violated("integrity", "the state machine rejects %x: %v", payload, err)
+		t.sim.failf("integrity", "the state machine rejects %x: %v", payload, err)
 	}
 	return footprint
 }
 
 // read reads a prefix with a command, or a counter without one.
-func (t *tenants) read(i int, request epaxos.Request) {
+func (t *tenantWorkload) read(i int, request epaxos.Request) {
 	request.Issued = 0 // for reads, the server checks the certificate (rule U12)
 	prefix, kind := t.prefix(), t.rand.IntN(4)
-	op := getOf([]byte(prefix + "sum"))
+	op := getOp([]byte(prefix + "sum"))
 	if kind == 0 {
 		op = wire.Op{Kind: wire.OpRange, Key: []byte(prefix), End: []byte(wire.PrefixEnd(prefix))}
 	}
@@ -237,13 +237,13 @@ func (t *tenants) read(i int, request epaxos.Request) {
 	read := replica.Read{
 		Payload: request.Payload, User: request.User, Footprint: t.footprint(request.Payload), Consistency: wire.Linearizable,
 	}
-	check := t.checkVerdict(i, request, t.acknowledged)
+	check := t.statusChecker(i, request, t.acknowledged)
 	switch kind {
 	case 0:
 		t.propose(i, request, read.Footprint, check)
 		return
 	case 1:
-		read.Consistency, check = wire.Stale, t.checkVerdict(i, request, 0)
+		read.Consistency, check = wire.Stale, t.statusChecker(i, request, 0)
 	case 2:
 		t.add(i, op.Key, 4)
 	}
@@ -254,7 +254,7 @@ func (t *tenants) read(i int, request epaxos.Request) {
 }
 
 // add adds to a counter several times in a row, so that a read of it is repeated and becomes a command (rule Q2).
-func (t *tenants) add(i int, key []byte, times int) {
+func (t *tenantWorkload) add(i int, key []byte, times int) {
 	if times == 0 || !t.sim.acceptsRequests(i) {
 		return
 	}

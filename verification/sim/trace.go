@@ -26,20 +26,20 @@ func (f *fingerprint) addBytes(body []byte) {
 	f.add(binary.LittleEndian.Uint64(rest[:]))
 }
 
-type noteKind uint64
+type eventKind uint64
 
 const (
-	noteFrame noteKind = iota + 1
-	noteSave
-	noteAnswer
-	noteFault
-	noteStart
-	noteCrash
-	noteHeal
+	eventFrame eventKind = iota + 1
+	eventSave
+	eventAnswer
+	eventFault
+	eventStart
+	eventCrash
+	eventHeal
 )
 
-// note adds an event to the fingerprint.
-func (sim *simulator) note(kind noteKind, where int, body []byte) {
+// hashEvent adds an event to the fingerprint.
+func (sim *simulator) hashEvent(kind eventKind, where int, body []byte) {
 	sim.hash.add(uint64(kind)<<32 | uint64(where))
 	sim.hash.add(uint64(sim.now))
 	sim.hash.addBytes(body)

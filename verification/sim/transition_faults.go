@@ -10,73 +10,73 @@ import (
 
 // These faults are injected when a replica is about to begin an epoch or to install the state of another replica.
 
-// changeKinds are the relative frequencies of membership changes.
-var changeKinds = [faultKinds]int{
-	AddVoter: 2, AddLearner: 3, Promote: 3, Remove: 3, Replace: 2, Requorum: 2, Race: 4, Row: 3, Evict: 2,
+// changeWeights are the relative frequencies of membership changes.
+var changeWeights = [faultKindCount]int{
+	AddVoter: 2, AddLearner: 3, Promote: 3, Remove: 3, Replace: 2, ChangeQuorums: 2, ConcurrentChanges: 4, ConsecutiveChanges: 3, Evict: 2,
 }
 
-func changeBag(wanted func(FaultKind) bool) []FaultKind {
-	var bag []FaultKind
-	for kind := range faultKinds {
-		for range changeKinds[kind] {
+func weightedChanges(wanted func(FaultKind) bool) []FaultKind {
+	var candidates []FaultKind
+	for kind := range faultKindCount {
+		for range changeWeights[kind] {
 			if wanted(kind) {
-				bag = append(bag, kind)
+				candidates = append(candidates, kind)
 			}
 		}
 	}
-	return bag
+	return candidates
 }
 
 // transitionKinds are the faults that happen at about the same time as a change.
 var transitionKinds = []FaultKind{
-	CrashSwitch, CrashSwitch, CrashSwitch, CrashInstall, CrashInstall, CrashSource, CrashSource, LostType, LostType, Wipe,
-	Crash, CrashBetween, CrashForever, Partition, CutBothWays, CutOneWay, Star, Pause, ClockJump, WrongSuspicion, Loss,
-	SplitKnowledge, Duplication, CrashAgain, SlowSync, FullDisk,
+	CrashAtEpochSwitch, CrashAtEpochSwitch, CrashAtEpochSwitch, CrashInstall, CrashInstall, CrashSource, CrashSource, LostMessageType, LostMessageType, Wipe,
+	Crash, CrashWhileSending, CrashForever, Partition, CutBothWays, CutOneWay, StarPartition, Pause, ClockJump, WrongSuspicion, Loss,
+	SelectiveDelay, Duplication, CrashAgain, SlowSync, FullDisk,
 }
 
 // crashesReplica reports whether a fault has to wait for the right moment to crash a replica. If so, For is the time
 // until it is started again.
 func (f *Fault) crashesReplica() bool {
-	return f.Kind <= FailedSync || f.Kind >= CrashSwitch && f.Kind <= CrashSource
+	return f.Kind <= FailedSync || f.Kind >= CrashAtEpochSwitch && f.Kind <= CrashSource
 }
 
-// membershipChanges adds membership changes with faults around them.
-func (p *planner) membershipChanges() {
+// addMembershipChanges adds membership changes with faults around them.
+func (p *planner) addMembershipChanges() {
 	r := p.rand
-	bag := changeBag(func(FaultKind) bool { return true })
+	candidates := weightedChanges(func(FaultKind) bool { return true })
 	count := 2 + r.IntN(8)
 	if r.IntN(8) == 0 {
 		count += 12 // so that most changes begin before the last one is complete
 	}
 	for range count {
-		at := between(r, 0, p.end*9/10)
-		p.add(bag[r.IntN(len(bag))], at)
+		at := randomDuration(r, 0, p.end*9/10)
+		p.add(candidates[r.IntN(len(candidates))], at)
 		for range r.IntN(3) {
 			kind := transitionKinds[r.IntN(len(transitionKinds))]
-			f := p.add(kind, max(0, at+between(r, -p.roundTrip, 2*p.roundTrip)))
+			f := p.add(kind, max(0, at+randomDuration(r, -p.roundTrip, 2*p.roundTrip)))
 			if f.crashesReplica() {
 				f.At = max(0, at-p.roundTrip)
 			}
-			if p.replicas < 3 && kind == Star {
+			if p.replicas < 3 && kind == StarPartition {
 				p.faults = p.faults[:len(p.faults)-1]
 			}
 		}
 		if r.IntN(3) == 0 {
-			p.add(Promote, at+between(r, p.roundTrip, 2*time.Second))
+			p.add(Promote, at+randomDuration(r, p.roundTrip, 2*time.Second))
 		}
 	}
 	if r.IntN(4) == 0 {
-		p.add(CrashAll, between(r, 0, p.end*9/10))
+		p.add(CrashAll, randomDuration(r, 0, p.end*9/10))
 	}
 }
 
 // armTransitionFaults makes the disk of a host check for faults at each moment of a change.
 func (sim *simulator) armTransitionFaults(i int) {
 	h := sim.hosts[i]
-	h.disk.crashAt = func(at moment) error {
+	h.disk.crashAt = func(at crashPoint) error {
 		for _, fault := range sim.transitionFaults {
 			if sim.faultsActive && h.crashCause == nil && fault.triggersAt(h, i, at) && sim.shouldTrigger(fault, true) {
-				h.crashCause, fault.hosts = fault, fault.hosts|1<<i
+				h.crashCause, fault.crashedHosts = fault, fault.crashedHosts|1<<i
 			}
 		}
 		switch {
@@ -91,12 +91,12 @@ func (sim *simulator) armTransitionFaults(i int) {
 }
 
 // triggersAt reports whether a fault crashes this host at this moment.
-func (fault *activeFault) triggersAt(h *host, i int, at moment) bool {
+func (fault *activeFault) triggersAt(h *host, i int, at crashPoint) bool {
 	switch fault.Kind {
-	case CrashSwitch: // of several replicas, but each only once
-		return at == moment(fault.Type)%beforeStage && (fault.Set&^fault.hosts)>>i&1 == 1
+	case CrashAtEpochSwitch: // of several replicas, but each only once
+		return at == crashPoint(fault.Type)%beforeStage && (fault.Set&^fault.crashedHosts)>>i&1 == 1
 	case CrashInstall: // of one replica
-		return at == moment(fault.Type)%moments && fault.hosts == 0 && !h.votes()
+		return at == crashPoint(fault.Type)%crashPointCount && fault.crashedHosts == 0 && !h.isVoter()
 	default:
 		return false
 	}
@@ -105,8 +105,8 @@ func (fault *activeFault) triggersAt(h *host, i int, at moment) bool {
 // crashesAsSource reports whether a host crashes because it sends a part of its state.
 func (sim *simulator) crashesAsSource(i int, messages []epaxos.Envelope) bool {
 	for _, fault := range sim.transitionFaults {
-		if fault.Kind == CrashSource && fault.hosts == 0 && hasStateChunk(messages) && sim.shouldTrigger(fault, true) {
-			sim.hosts[i].crashCause, fault.hosts = fault, 1
+		if fault.Kind == CrashSource && fault.crashedHosts == 0 && hasStateChunk(messages) && sim.shouldTrigger(fault, true) {
+			sim.hosts[i].crashCause, fault.crashedHosts = fault, 1
 			return true
 		}
 	}
@@ -122,10 +122,10 @@ func hasStateChunk(messages []epaxos.Envelope) bool {
 
 // crashAll crashes every replica. They restart at different times.
 func (sim *simulator) crashAll(fault *activeFault) {
-	sim.triggered(fault)
+	sim.markTriggered(fault)
 	for i, h := range sim.hosts {
 		if h.node != nil {
-			sim.crash(i, death{keepBegun: fault.Set>>i&1 == 1, back: fault.For * time.Duration(1+i%4) / 4})
+			sim.crash(i, crashOptions{keepUnsynced: fault.Set>>i&1 == 1, downtime: fault.For * time.Duration(1+i%4) / 4})
 		}
 	}
 }
@@ -133,14 +133,14 @@ func (sim *simulator) crashAll(fault *activeFault) {
 // wipe crashes a replica that has never voted, and empties its disk.
 func (sim *simulator) wipe(fault *activeFault) {
 	for i, h := range sim.hosts {
-		if h.node == nil || h.votes() || i < sim.members.N() || h.core != nil || !sim.mayLose(i) {
+		if h.node == nil || h.isVoter() || i < sim.members.N() || h.core != nil || !sim.mayLose(i) {
 			continue
 		}
-		sim.triggered(fault)
-		sim.crash(i, death{back: fault.For})
+		sim.markTriggered(fault)
+		sim.crash(i, crashOptions{downtime: fault.For})
 		h.wipeFault = fault
 		h.disk = newDisk(memstore.New(memstore.Options{}))
-		sim.check.wiped(i, h.disk)
+		sim.checker.onWipe(i, h.disk)
 		return
 	}
 }

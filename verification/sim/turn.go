@@ -19,9 +19,9 @@ func (sim *simulator) turn(i int) {
 	if h.turnDue {
 		return
 	}
-	sim.triggered(h.slowTurns)
+	sim.markTriggered(h.slowTurns)
 	h.turnDue = true
-	boot := h.boot
+	boot := h.bootCount
 	var due func()
 	due = func() {
 		if sim.canRun(i, boot, due) {
@@ -29,7 +29,7 @@ func (sim *simulator) turn(i int) {
 			sim.runTurns(i)
 		}
 	}
-	sim.after(time.Duration((0.01+h.slowTurns.Level)*float64(300*time.Millisecond)), due)
+	sim.schedule(time.Duration((0.01+h.slowTurns.Level)*float64(300*time.Millisecond)), due)
 }
 
 // turnsMax is more than any input needs.
@@ -39,7 +39,7 @@ func (sim *simulator) runTurns(i int) {
 	h := sim.hosts[i]
 	for turns := 0; h.node != nil && !h.syncing && sim.err == nil; turns++ {
 		if turns == turnsMax {
-			sim.violated("progress", "r%d is still busy after %d turns without input: %+v", replicaOf(i), turns,
+			sim.failf("progress", "r%d is still busy after %d turns without input: %+v", replicaOf(i), turns,
 				h.node.Status())
 			return
 		}
@@ -54,20 +54,20 @@ func (sim *simulator) runTurns(i int) {
 func (sim *simulator) runTurn(i int) {
 	h := sim.hosts[i]
 	early := h.node.BeforeSave(sim.localTime(i))
-	sim.check.checkEarly(i, early)
+	sim.checker.checkSentBeforeSave(i, early)
 	sim.network.send(i, wire.FrameHeader(h.node.Position()), early)
 	sim.armDiskFault(h, len(early) > 0)
 	saves := h.disk.saves
 	messages, err := h.node.Save(sim.localTime(i))
 	if err != nil {
-		sim.nodeStopped(i, err)
+		sim.onNodeError(i, err)
 		return
 	}
 	h.disk.faulty = false // it had nothing to save
 	if h.fullDisk != nil && h.node.DiskFull() != nil {
-		sim.triggered(h.fullDisk)
+		sim.markTriggered(h.fullDisk)
 	}
-	sim.check.checkMessages(i, messages)
+	sim.checker.checkMessages(i, messages)
 	if h.slowSync != nil && h.disk.saves > saves {
 		sim.delayTurn(i, messages)
 		return
@@ -96,12 +96,12 @@ func (sim *simulator) armDiskFault(h *host, sent bool) {
 // delayTurn delays the messages of a turn until a slow disk has synced.
 func (sim *simulator) delayTurn(i int, messages []epaxos.Envelope) {
 	h := sim.hosts[i]
-	sim.triggered(h.slowSync)
+	sim.markTriggered(h.slowSync)
 	h.syncing = true
-	boot := h.boot
+	boot := h.bootCount
 	took := time.Duration((0.02 + h.slowSync.Level) * float64(500*time.Millisecond))
-	sim.after(took, func() {
-		if h.node == nil || h.boot != boot {
+	sim.schedule(took, func() {
+		if h.node == nil || h.bootCount != boot {
 			return
 		}
 		h.syncing = false
@@ -110,7 +110,7 @@ func (sim *simulator) delayTurn(i int, messages []epaxos.Envelope) {
 		backlog := h.backlog
 		h.backlog = nil
 		for _, input := range backlog {
-			sim.after(0, input)
+			sim.schedule(0, input)
 		}
 	})
 }
@@ -119,32 +119,32 @@ func (sim *simulator) delayTurn(i int, messages []epaxos.Envelope) {
 func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 	h := sim.hosts[i]
 	header := wire.FrameHeader(h.node.Position())
-	dies, sent := sim.crashesAfterSave(i, messages)
+	crashes, sent := sim.crashesAfterSave(i, messages)
 	sim.network.send(i, header, messages[:sent])
-	if dies {
+	if crashes {
 		fault := h.crashFault
 		if h.crashCause != nil {
 			fault = h.crashCause
 		}
-		sim.crash(i, death{back: fault.For})
-		sim.triggered(fault)
+		sim.crash(i, crashOptions{downtime: fault.For})
+		sim.markTriggered(fault)
 		return
 	}
 	answers, err := h.node.Execute(sim.localTime(i))
-	if fault := h.crashFault; err == nil && fault != nil && fault.Kind == CrashAnswered &&
+	if fault := h.crashFault; err == nil && fault != nil && fault.Kind == CrashAfterAnswer &&
 		sim.shouldTrigger(fault, anyFast(answers)) {
 		sim.handleAnswers(i, answers)
-		sim.crash(i, death{back: fault.For})
-		sim.triggered(fault)
+		sim.crash(i, crashOptions{downtime: fault.For})
+		sim.markTriggered(fault)
 		return
 	}
 	sim.network.send(i, header, messages[sent:])
 	sim.handleAnswers(i, answers)
 	if err != nil {
-		sim.nodeStopped(i, err)
+		sim.onNodeError(i, err)
 		return
 	}
-	sim.check.checkTurn(i)
+	sim.checker.checkTurn(i)
 	sim.crashWithinComponent(i)
 }
 
@@ -152,15 +152,15 @@ func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 // rarely hit this moment.
 func (sim *simulator) crashWithinComponent(i int) {
 	h := sim.hosts[i]
-	if sim.setup.saveBytes == 1 && sim.faultsActive && h.votes() && h.crashFault == nil && len(h.order.RestOfComponent()) > 1 &&
+	if sim.setup.saveBytes == 1 && sim.faultsActive && h.isVoter() && h.crashFault == nil && len(h.order.RestOfComponent()) > 1 &&
 		h.rand.IntN(8) == 0 {
-		sim.crash(i, death{back: between(h.rand, 0, helloInterval)})
+		sim.crash(i, crashOptions{downtime: randomDuration(h.rand, 0, helloInterval)})
 	}
 }
 
 // crashesAfterSave reports whether a host crashes between its save and the execution, and how many messages it sends
-// before. For CrashAnswered, it doesn't send any messages until the execution.
-func (sim *simulator) crashesAfterSave(i int, messages []epaxos.Envelope) (dies bool, sent int) {
+// before. For CrashAfterAnswer, it doesn't send any messages until the execution.
+func (sim *simulator) crashesAfterSave(i int, messages []epaxos.Envelope) (crashes bool, sent int) {
 	h := sim.hosts[i]
 	if sim.faultsActive && sim.crashesAsSource(i, messages) {
 		return true, int(h.crashCause.Level * float64(len(messages)))
@@ -170,13 +170,13 @@ func (sim *simulator) crashesAfterSave(i int, messages []epaxos.Envelope) (dies 
 		return false, len(messages)
 	}
 	switch fault.Kind {
-	case CrashAnswered:
+	case CrashAfterAnswer:
 		return false, 0
-	case CrashSaved:
+	case CrashAfterSave:
 		if sim.shouldTrigger(fault, len(messages) > 0) {
 			return true, 0
 		}
-	case CrashBetween:
+	case CrashWhileSending:
 		if sim.shouldTrigger(fault, len(messages) > 1) {
 			return true, 1 + int(fault.Level*float64(len(messages)-1))
 		}
@@ -203,12 +203,12 @@ func anyFast(answers []replica.Answer) bool {
 	return false
 }
 
-// nodeStopped handles a node that an error stopped. We only expect this after a fault of its disk, and it must not be
+// onNodeError handles a node that an error stopped. We only expect this after a fault of its disk, and it must not be
 // possible to continue with the node.
-func (sim *simulator) nodeStopped(i int, err error) {
+func (sim *simulator) onNodeError(i int, err error) {
 	h, id := sim.hosts[i], replicaOf(i)
 	if h.wipeFault != nil && errors.Is(err, replica.ErrDataLost) {
-		sim.crash(i, death{back: -1})
+		sim.crash(i, crashOptions{downtime: -1})
 		sim.markLost(i, err.Error())
 		return
 	}
@@ -217,44 +217,44 @@ func (sim *simulator) nodeStopped(i int, err error) {
 		fault = h.crashCause
 	}
 	if fault == nil || !errors.Is(err, errCrash) && !errors.Is(err, errDisk) {
-		sim.violated("integrity", "r%d stops: %v", id, err)
+		sim.failf("integrity", "r%d stops: %v", id, err)
 		return
 	}
 	if errors.Is(err, errDisk) {
 		if messages, again := h.node.Save(sim.localTime(i)); again == nil || len(messages) > 0 {
-			sim.violated("durability", "r%d continues after its disk failed", id)
+			sim.failf("durability", "r%d continues after its disk failed", id)
 			return
 		}
 	}
-	sim.crash(i, death{keepBegun: fault.Level > 0.5, back: fault.For})
-	sim.triggered(fault)
+	sim.crash(i, crashOptions{keepUnsynced: fault.Level > 0.5, downtime: fault.For})
+	sim.markTriggered(fault)
 }
 
-// death describes a crash.
-type death struct {
-	keepBegun bool          // data that was written but not synced survives
-	back      time.Duration // downtime; negative if the replica never restarts
+// crashOptions describes a crash.
+type crashOptions struct {
+	keepUnsynced bool          // data that was written but not synced survives
+	downtime     time.Duration // downtime; negative if the replica never restarts
 }
 
 // crash stops a replica. Any data that has not been synced is lost, except that the current save may already be on the
 // disk.
-func (sim *simulator) crash(i int, d death) {
+func (sim *simulator) crash(i int, d crashOptions) {
 	h := sim.hosts[i]
 	sim.report.Crashes++
-	sim.note(noteCrash, i, nil)
+	sim.hashEvent(eventCrash, i, nil)
 	sim.tracef("crash of r%d", replicaOf(i))
-	sim.tally(h)
+	sim.collectStats(h)
 	h.node, h.core, h.crashFault = nil, nil, nil
 	h.crashCause = nil
 	sim.network.disconnect(i)
-	h.disk = newDisk(h.disk.Store.Crash(d.keepBegun))
-	sim.check.reload(i, h.disk)
+	h.disk = newDisk(h.disk.Store.Crash(d.keepUnsynced))
+	sim.checker.reload(i, h.disk)
 	sim.requestsLeft += len(h.requests) // clients replace the lost requests
 	sim.failRequests(h)
-	if d.back < 0 {
+	if d.downtime < 0 {
 		return
 	}
-	sim.after(d.back, func() {
+	sim.schedule(d.downtime, func() {
 		if h.node == nil && !h.lost && sim.faultsActive {
 			sim.start(i)
 		}

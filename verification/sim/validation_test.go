@@ -20,7 +20,7 @@ import (
 
 func validConfig() epaxos.Config {
 	return epaxos.Config{
-		ID: 1, Membership: three, Index: deps.New(3), Rand: rand.New(rand.NewPCG(1, 1)),
+		ID: 1, Membership: threeVoters, Index: deps.New(3), Rand: rand.New(rand.NewPCG(1, 1)),
 		Limits: epaxos.DefaultLimits(), Timing: epaxos.DefaultTiming(),
 	}
 }
@@ -132,12 +132,12 @@ func TestRefusedRequests(t *testing.T) {
 
 func ptr(op wire.Op) *wire.Op { return &op }
 
-// reader is a saved state.
-type reader map[string][]byte
+// mapReader is a saved state.
+type mapReader map[string][]byte
 
 var errReader = errors.New("the disk cannot be read")
 
-func (r reader) Get(key []byte) ([]byte, bool, error) {
+func (r mapReader) Get(key []byte) ([]byte, bool, error) {
 	if r == nil {
 		return nil, false, errReader
 	}
@@ -146,15 +146,15 @@ func (r reader) Get(key []byte) ([]byte, bool, error) {
 }
 
 // Scan implements execution.Reader. The tests do not use it.
-func (reader) Scan([]byte, []byte, func(key, value []byte) error) error { return errReader }
+func (mapReader) Scan([]byte, []byte, func(key, value []byte) error) error { return errReader }
 
-// stray is a state machine that ignores its footprint.
-type stray struct {
+// footprintViolator is a state machine that ignores its footprint.
+type footprintViolator struct {
 	kv.Machine
 	apply func(execution.View)
 }
 
-func (s stray) Apply(view execution.View, _ []byte) ([]byte, error) {
+func (s footprintViolator) Apply(view execution.View, _ []byte) ([]byte, error) {
 	s.apply(view)
 	return nil, nil
 }
@@ -185,31 +185,31 @@ func TestRefusedAccess(t *testing.T) {
 			func(v execution.View) { v.Get("a") }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			st := state.New(reader{})
+			st := state.New(mapReader{})
 			command := &epaxos.Command{Requests: []epaxos.Request{{}, {}}, Footprint: test.footprint}
-			_, err := st.Apply(stray{apply: test.apply}, command)
+			_, err := st.Apply(footprintViolator{apply: test.apply}, command)
 			if (err == nil) != test.fine || err != nil && !errors.Is(err, state.ErrFootprint) {
 				t.Errorf("Apply returns %v", err)
 			}
 		})
 	}
 	t.Run("a disk that cannot be read", func(t *testing.T) {
-		command := write("k")
+		command := writeCommand("k")
 		command.Requests[0].Payload = wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
-		if _, err := state.New(reader(nil)).Apply(kv.Machine{}, command); !errors.Is(err, errReader) {
+		if _, err := state.New(mapReader(nil)).Apply(kv.Machine{}, command); !errors.Is(err, errReader) {
 			t.Errorf("Apply returns %v", err)
 		}
 	})
 	t.Run("a value that the machine never wrote", func(t *testing.T) {
-		command := write("k")
+		command := writeCommand("k")
 		command.Requests[0].Payload = wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte("k")})
-		if _, err := state.New(reader{"\x00k": {1}}).Apply(kv.Machine{}, command); err == nil {
+		if _, err := state.New(mapReader{"\x00k": {1}}).Apply(kv.Machine{}, command); err == nil {
 			t.Error("it was accepted")
 		}
 	})
 	t.Run("a request that was never admitted", func(t *testing.T) {
-		command := write("k")
-		if _, err := state.New(reader{}).Apply(kv.Machine{}, command); err == nil {
+		command := writeCommand("k")
+		if _, err := state.New(mapReader{}).Apply(kv.Machine{}, command); err == nil {
 			t.Error("it is applied")
 		}
 	})
@@ -217,11 +217,11 @@ func TestRefusedAccess(t *testing.T) {
 
 // TestRefusedInstances checks that a graph ignores instances of other epochs.
 func TestRefusedInstances(t *testing.T) {
-	g := graph.New(three)
+	g := graph.New(threeVoters)
 	foreign := epaxos.InstanceID{Epoch: 2, Replica: 1, Slot: 1}
 	g.Restore(foreign)
-	g.Learn(foreign, write("k"))
-	g.Commit(foreign, write("k"), make(epaxos.Dependencies, 3))
+	g.Learn(foreign, writeCommand("k"))
+	g.Commit(foreign, writeCommand("k"), make(epaxos.Dependencies, 3))
 	if g.IsExecuted(foreign) || g.Pending() > 0 || g.PopComponent() != nil {
 		t.Error("the graph accepted it")
 	}

@@ -25,8 +25,8 @@ func replicaOf(host int) epaxos.ReplicaID { return epaxos.ReplicaID(host + 1) }
 // hostOf returns the host of a replica.
 func hostOf(id epaxos.ReplicaID) int { return int(id) - 1 }
 
-// violated records a violation and ends the run. If there is already one, it is ignored.
-func (sim *simulator) violated(invariant, format string, args ...any) {
+// failf records a violation and ends the run. If there is already one, it is ignored.
+func (sim *simulator) failf(invariant, format string, args ...any) {
 	if sim.err == nil {
 		sim.err = &Violation{
 			Seed: sim.options.Seed, Invariant: invariant, Text: fmt.Sprintf(format, args...),

@@ -6,15 +6,15 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// found returns a violation of an invariant.
-func found(invariant, format string, args ...any) *Violation {
+// violationf returns a violation of an invariant.
+func violationf(invariant, format string, args ...any) *Violation {
 	return &Violation{Invariant: invariant, Text: fmt.Sprintf(format, args...)}
 }
 
 // failOn ends the run if v is not nil.
 func (sim *simulator) failOn(v *Violation) {
 	if v != nil {
-		sim.violated(v.Invariant, "%s", v.Text)
+		sim.failf(v.Invariant, "%s", v.Text)
 	}
 }
 
@@ -27,30 +27,30 @@ type pointKey struct {
 // isWide reports whether an access may cover several keys.
 func isWide(a *epaxos.Access) bool { return a.Range || a.Mode == epaxos.Everything }
 
-// visibility checks that if two commands interfere, there is a dependency between them. To find interfering commands,
+// visibilityChecker checks that if two commands interfere, there is a dependency between them. To find interfering commands,
 // we compare a new decision with those for the same keys. If a command has a range, it is compared with all others.
-type visibility struct {
+type visibilityChecker struct {
 	members epaxos.Membership
 	keys    map[pointKey][]*epaxos.Decision
 	wide    []*epaxos.Decision
 	all     []*epaxos.Decision
-	excused func(epaxos.InstanceID) bool // below the watermark, later commands may ignore an instance
+	exempt  func(epaxos.InstanceID) bool // below the watermark, later commands may ignore an instance
 }
 
-func newVisibility(m epaxos.Membership) *visibility {
-	return &visibility{
+func newVisibilityChecker(m epaxos.Membership) *visibilityChecker {
+	return &visibilityChecker{
 		members: m, keys: map[pointKey][]*epaxos.Decision{},
-		excused: func(epaxos.InstanceID) bool { return false },
+		exempt: func(epaxos.InstanceID) bool { return false },
 	}
 }
 
-// decided checks a new decision. No-ops need no order.
-func (v *visibility) decided(d *epaxos.Decision) *Violation {
+// onDecision checks a new decision. No-ops need no order.
+func (v *visibilityChecker) onDecision(d *epaxos.Decision) *Violation {
 	if d.Command == nil {
 		return nil
 	}
 	wide := false
-	broken := v.against(d, v.wide)
+	broken := v.checkAgainst(d, v.wide)
 	for i := range d.Command.Footprint {
 		access := &d.Command.Footprint[i]
 		if isWide(access) {
@@ -59,34 +59,34 @@ func (v *visibility) decided(d *epaxos.Decision) *Violation {
 		}
 		key := pointKey{access.Space, access.Key}
 		if broken == nil {
-			broken = v.against(d, v.keys[key])
+			broken = v.checkAgainst(d, v.keys[key])
 		}
 		v.keys[key] = append(v.keys[key], d)
 	}
 	if wide {
 		v.wide = append(v.wide, d)
 		if broken == nil {
-			broken = v.against(d, v.all)
+			broken = v.checkAgainst(d, v.all)
 		}
 	}
 	v.all = append(v.all, d)
 	return broken
 }
 
-func (v *visibility) against(d *epaxos.Decision, others []*epaxos.Decision) *Violation {
+func (v *visibilityChecker) checkAgainst(d *epaxos.Decision, others []*epaxos.Decision) *Violation {
 	for _, other := range others {
 		if other == d || v.depends(d, other) || v.depends(other, d) ||
-			!d.Command.Footprint.Interferes(other.Command.Footprint) || v.excused(other.ID) {
+			!d.Command.Footprint.Interferes(other.Command.Footprint) || v.exempt(other.ID) {
 			continue
 		}
-		return found("visibility", "%v deps=%s %v and %v deps=%s %v interfere, and neither depends on the other",
+		return violationf("visibility", "%v deps=%s %v and %v deps=%s %v interfere, and neither depends on the other",
 			d.ID, v.members.FormatDeps(d.Deps), d.Command,
 			other.ID, v.members.FormatDeps(other.Deps), other.Command)
 	}
 	return nil
 }
 
-func (v *visibility) depends(d, on *epaxos.Decision) bool {
+func (v *visibilityChecker) depends(d, on *epaxos.Decision) bool {
 	column, votes := v.members.Column(on.ID.Replica)
 	return votes && d.Deps.Covers(column, on.ID.Slot)
 }

@@ -11,16 +11,16 @@ import (
 // each proposal and decision. This way we can detect a bug long before it leads to a difference between replicas.
 type voteChecker struct {
 	members        epaxos.Membership
-	attempts       map[attempt]*ballotVotes
+	attempts       map[instanceBallot]*ballotVotes
 	initial        map[epaxos.InstanceID]*proposal // the proposal of the leader
-	equal          map[epaxos.InstanceID]voters    // replicas that have pre-accepted exactly this proposal
+	fastVotes      map[epaxos.InstanceID]voterSet  // replicas that have pre-accepted exactly this proposal
 	lowestAccepted map[epaxos.InstanceID]epaxos.Ballot
 	chosen         map[epaxos.InstanceID]*proposal // accepted by a slow quorum, or decided
 	ballots        map[epaxos.InstanceID][]epaxos.Ballot
 }
 
-// attempt is one ballot of one instance.
-type attempt struct {
+// instanceBallot is one ballot of one instance.
+type instanceBallot struct {
 	id     epaxos.InstanceID
 	ballot epaxos.Ballot
 }
@@ -28,7 +28,7 @@ type attempt struct {
 // ballotVotes are the proposal and the votes of one attempt.
 type ballotVotes struct {
 	proposed                      *proposal
-	promised, validated, accepted voters
+	promised, validated, accepted voterSet
 	conflicts                     []epaxos.Conflict // from the validations that count
 }
 
@@ -44,21 +44,21 @@ func (p *proposal) equals(other *proposal) bool {
 	return p.noOp == other.noOp && p.deps.Equal(other.deps) && sameCommand(p.command, other.command)
 }
 
-// voters is a set of replicas, by column.
-type voters uint64
+// voterSet is a set of replicas, by column.
+type voterSet uint64
 
-func (v voters) count() int { return bits.OnesCount64(uint64(v)) }
+func (v voterSet) count() int { return bits.OnesCount64(uint64(v)) }
 
 func newVoteChecker(m epaxos.Membership) *voteChecker {
 	return &voteChecker{
-		members: m, attempts: map[attempt]*ballotVotes{}, initial: map[epaxos.InstanceID]*proposal{},
-		equal: map[epaxos.InstanceID]voters{}, lowestAccepted: map[epaxos.InstanceID]epaxos.Ballot{},
+		members: m, attempts: map[instanceBallot]*ballotVotes{}, initial: map[epaxos.InstanceID]*proposal{},
+		fastVotes: map[epaxos.InstanceID]voterSet{}, lowestAccepted: map[epaxos.InstanceID]epaxos.Ballot{},
 		chosen: map[epaxos.InstanceID]*proposal{}, ballots: map[epaxos.InstanceID][]epaxos.Ballot{},
 	}
 }
 
 func (l *voteChecker) ballot(id epaxos.InstanceID, ballot epaxos.Ballot) *ballotVotes {
-	at := attempt{id, ballot}
+	at := instanceBallot{id, ballot}
 	b := l.attempts[at]
 	if b == nil {
 		b = &ballotVotes{}
@@ -68,13 +68,13 @@ func (l *voteChecker) ballot(id epaxos.InstanceID, ballot epaxos.Ballot) *ballot
 	return b
 }
 
-// recorded processes a durable record. A saved vote has to be counted even if it was not sent, since it can be reported
+// onRecord processes a durable record. A saved vote has to be counted even if it was not sent, since it can be reported
 // to a recovery.
-func (l *voteChecker) recorded(host int, r *epaxos.Record) {
+func (l *voteChecker) onRecord(host int, r *epaxos.Record) {
 	switch r.Phase {
 	case epaxos.PreAccepted:
 		if r.Deps.Equal(r.Initial) {
-			l.equal[r.ID] |= 1 << host
+			l.fastVotes[r.ID] |= 1 << host
 		}
 	case epaxos.Accepted, epaxos.Committed:
 		if low, known := l.lowestAccepted[r.ID]; !known || r.Accepted.Less(low) {
@@ -83,39 +83,39 @@ func (l *voteChecker) recorded(host int, r *epaxos.Record) {
 	}
 }
 
-// sent processes a message that a replica sends.
-func (l *voteChecker) sent(host int, message epaxos.Message) *Violation {
+// onSend processes a message that a replica sends.
+func (l *voteChecker) onSend(host int, message epaxos.Message) *Violation {
 	switch m := message.(type) {
 	case epaxos.PreAccept:
-		return l.propose(m.ID, m.Command, m.Initial)
+		return l.checkInitial(m.ID, m.Command, m.Initial)
 	case epaxos.PreAcceptReply:
 		if p := l.initial[m.ID]; p != nil && p.deps.Equal(m.Deps) {
-			l.equal[m.ID] |= 1 << host
+			l.fastVotes[m.ID] |= 1 << host
 		}
 	case epaxos.Accept:
-		return l.accept(host, &m)
+		return l.checkAccept(host, &m)
 	case epaxos.AcceptReply:
-		box := l.ballot(m.ID, m.Ballot)
-		box.accepted |= 1 << host
-		return l.choose(m.ID, box)
+		votes := l.ballot(m.ID, m.Ballot)
+		votes.accepted |= 1 << host
+		return l.maybeChoose(m.ID, votes)
 	case epaxos.Recover:
 		l.ballot(m.ID, m.Ballot).promised |= 1 << host
 	case epaxos.RecoverReply:
 		l.ballot(m.ID, m.Ballot).promised |= 1 << host
 	case epaxos.Validate:
 		l.ballot(m.ID, m.Ballot).validated |= 1 << host
-		return l.propose(m.ID, m.Command, m.Initial)
+		return l.checkInitial(m.ID, m.Command, m.Initial)
 	case epaxos.Waiting:
-		if n := l.equal[m.ID].count(); m.Count > n {
-			return found("commit-votes", "the recovery of %v waits with %d equal votes, but there are only %d", m.ID, m.Count, n)
+		if n := l.fastVotes[m.ID].count(); m.Count > n {
+			return violationf("commit-votes", "the recovery of %v waits with %d equal votes, but there are only %d", m.ID, m.Count, n)
 		}
 	}
 	return nil
 }
 
-// validated records a reply to Validate that reaches the recoverer. Only the first one of each voter counts (rule
+// onValidateReply records a reply to Validate that reaches the recoverer. Only the first one of each voter counts (rule
 // V1). The reply to a repeated Validate may list conflicts that the voter has learnt since.
-func (l *voteChecker) validated(from int, m *epaxos.ValidateReply) {
+func (l *voteChecker) onValidateReply(from int, m *epaxos.ValidateReply) {
 	votes := l.ballot(m.ID, m.Ballot)
 	if votes.validated&(1<<from) != 0 {
 		return
@@ -124,8 +124,8 @@ func (l *voteChecker) validated(from int, m *epaxos.ValidateReply) {
 	votes.conflicts = append(votes.conflicts, m.Conflicts...)
 }
 
-// propose implements rule P1: an instance has only one initial proposal.
-func (l *voteChecker) propose(id epaxos.InstanceID, command *epaxos.Command, initial epaxos.Dependencies) *Violation {
+// checkInitial implements rule P1: an instance has only one initial proposal.
+func (l *voteChecker) checkInitial(id epaxos.InstanceID, command *epaxos.Command, initial epaxos.Dependencies) *Violation {
 	p := &proposal{command: command, deps: initial}
 	before := l.initial[id]
 	if before == nil {
@@ -133,97 +133,97 @@ func (l *voteChecker) propose(id epaxos.InstanceID, command *epaxos.Command, ini
 		return nil
 	}
 	if !before.equals(p) {
-		return found("commit-votes", "%v is proposed with deps=%s %v, but earlier with deps=%s", id,
+		return violationf("commit-votes", "%v is proposed with deps=%s %v, but earlier with deps=%s", id,
 			l.members.FormatDeps(initial), command, l.members.FormatDeps(before.deps))
 	}
 	return nil
 }
 
-// accept implements rules A3, R3 and V1. Only one value can be proposed for a ballot. A recovery needs n-f promises,
+// checkAccept implements rules A3, R3 and V1. Only one value can be proposed for a ballot. A recovery needs n-f promises,
 // and also n-f validations if any replica has not accepted the command. If a value has already been chosen, it has to
 // be proposed again.
-func (l *voteChecker) accept(host int, m *epaxos.Accept) *Violation {
+func (l *voteChecker) checkAccept(host int, m *epaxos.Accept) *Violation {
 	p := &proposal{ballot: m.Ballot, noOp: m.Value.Kind == epaxos.NoOp, command: m.Value.Command, deps: m.Deps}
-	box := l.ballot(m.ID, m.Ballot)
-	box.accepted |= 1 << host
-	if box.proposed != nil {
-		if !box.proposed.equals(p) {
-			return found("commit-votes", "%v is proposed twice at %v: %s, then %s", m.ID, m.Ballot,
-				l.format(box.proposed), l.format(p))
+	votes := l.ballot(m.ID, m.Ballot)
+	votes.accepted |= 1 << host
+	if votes.proposed != nil {
+		if !votes.proposed.equals(p) {
+			return violationf("commit-votes", "%v is proposed twice at %v: %s, then %s", m.ID, m.Ballot,
+				l.format(votes.proposed), l.format(p))
 		}
 		return nil
 	}
-	box.proposed = p
+	votes.proposed = p
 	if first := l.initial[m.ID]; first != nil && !p.noOp && !sameCommand(first.command, p.command) {
-		return found("commit-votes", "%v is proposed at %v with the wrong command", m.ID, m.Ballot)
+		return violationf("commit-votes", "%v is proposed at %v with the wrong command", m.ID, m.Ballot)
 	}
 	if c := l.chosen[m.ID]; c != nil && c.ballot.Less(m.Ballot) && !c.equals(p) {
-		return found("agreement", "%v is proposed at %v as %s, but it was decided as %s at %v", m.ID, m.Ballot,
+		return violationf("agreement", "%v is proposed at %v as %s, but it was decided as %s at %v", m.ID, m.Ballot,
 			l.format(p), l.format(c), c.ballot)
 	}
 	if m.Ballot.IsZero() {
 		return nil
 	}
 	slow := l.members.SlowQuorum()
-	if n := box.promised.count(); n < slow {
-		return found("commit-votes", "%v is proposed at %v with only %d promises", m.ID, m.Ballot, n)
+	if n := votes.promised.count(); n < slow {
+		return violationf("commit-votes", "%v is proposed at %v with only %d promises", m.ID, m.Ballot, n)
 	}
 	low, known := l.lowestAccepted[m.ID]
 	inherited := known && low.Less(m.Ballot)
-	if n := box.validated.count(); !p.noOp && !inherited && n < slow {
-		return found("commit-votes", "%v is proposed at %v with only %d validations", m.ID, m.Ballot, n)
+	if n := votes.validated.count(); !p.noOp && !inherited && n < slow {
+		return violationf("commit-votes", "%v is proposed at %v with only %d validations", m.ID, m.Ballot, n)
 	}
 	return nil
 }
 
-// choose records a value that a slow quorum accepted. From now on, no other value can be proposed with a higher
+// maybeChoose records a value that a slow quorum accepted. From now on, no other value can be proposed with a higher
 // ballot, even if no replica can know this yet.
-func (l *voteChecker) choose(id epaxos.InstanceID, box *ballotVotes) *Violation {
-	if box.proposed == nil || box.accepted.count() < l.members.SlowQuorum() {
+func (l *voteChecker) maybeChoose(id epaxos.InstanceID, votes *ballotVotes) *Violation {
+	if votes.proposed == nil || votes.accepted.count() < l.members.SlowQuorum() {
 		return nil
 	}
-	return l.settle(id, box.proposed)
+	return l.recordChosen(id, votes.proposed)
 }
 
-// settle records the chosen value of an instance.
-func (l *voteChecker) settle(id epaxos.InstanceID, p *proposal) *Violation {
+// recordChosen records the chosen value of an instance.
+func (l *voteChecker) recordChosen(id epaxos.InstanceID, p *proposal) *Violation {
 	c := l.chosen[id]
 	if c == nil {
 		l.chosen[id] = p
 	} else if !c.equals(p) {
-		return found("agreement", "%v is decided as %s at %v and as %s at %v", id,
+		return violationf("agreement", "%v is decided as %s at %v and as %s at %v", id,
 			l.format(c), c.ballot, l.format(p), p.ballot)
 	}
 	for _, ballot := range l.ballots[id] {
-		later := l.attempts[attempt{id, ballot}].proposed
+		later := l.attempts[instanceBallot{id, ballot}].proposed
 		if later != nil && p.ballot.Less(ballot) && !later.equals(p) {
-			return found("agreement", "%v is decided as %s at %v, and was proposed as %s at %v", id,
+			return violationf("agreement", "%v is decided as %s at %v, and was proposed as %s at %v", id,
 				l.format(p), p.ballot, l.format(later), ballot)
 		}
 	}
 	return nil
 }
 
-// decided implements rules P4 and A2: a decision needs a quorum.
-func (l *voteChecker) decided(d *epaxos.Decision) *Violation {
+// onDecision implements rules P4 and A2: a decision needs a quorum.
+func (l *voteChecker) onDecision(d *epaxos.Decision) *Violation {
 	p := &proposal{noOp: d.Command == nil, command: d.Command, deps: d.Deps}
 	if c := l.chosen[d.ID]; c != nil && c.equals(p) || l.members.N() == 1 {
 		return nil
 	}
 	if first := l.initial[d.ID]; first != nil && first.equals(p) &&
-		l.equal[d.ID].count() >= l.members.FastQuorum() {
-		return l.settle(d.ID, p)
+		l.fastVotes[d.ID].count() >= l.members.FastQuorum() {
+		return l.recordChosen(d.ID, p)
 	}
-	return found("commit-votes", "%v is decided as %s without a quorum: %d equal pre-accepts%s", d.ID,
-		l.format(p), l.equal[d.ID].count(), l.votesFor(d.ID, p))
+	return violationf("commit-votes", "%v is decided as %s without a quorum: %d equal pre-accepts%s", d.ID,
+		l.format(p), l.fastVotes[d.ID].count(), l.votesFor(d.ID, p))
 }
 
 // votesFor lists the votes for a value, for error messages.
 func (l *voteChecker) votesFor(id epaxos.InstanceID, p *proposal) string {
 	text := ""
 	for _, ballot := range l.ballots[id] {
-		if box := l.attempts[attempt{id, ballot}]; box.proposed != nil && box.proposed.equals(p) {
-			text += fmt.Sprintf(", %d accepts at %v", box.accepted.count(), ballot)
+		if votes := l.attempts[instanceBallot{id, ballot}]; votes.proposed != nil && votes.proposed.equals(p) {
+			text += fmt.Sprintf(", %d accepts at %v", votes.accepted.count(), ballot)
 		}
 	}
 	return text

@@ -14,20 +14,20 @@ import (
 // of its key, unless it has to resync.
 
 type watcher struct {
-	sim       *simulator
-	number    int
-	rand      *rand.Rand
-	from, end string
-	state     bool // the watch begins with the current values
+	sim        *simulator
+	number     int
+	rand       *rand.Rand
+	from, end  string
+	withValues bool // the watch begins with the current values
 
 	token        []byte // empty before the first response
-	home         int
-	boot         int // start count of the last replica, to count reconnects
+	lastHost     int
+	connID       int // start count of the last replica, to count reconnects
 	pending      epaxos.ProposalID
 	begun        bool
 	readingState bool   // it receives the current values
 	cursor       string // all keys before this one are complete
-	progress     map[string]*progress
+	positions    map[string]*historyPosition
 	seen         map[string]uint64 // versions that the first response must include
 }
 
@@ -35,77 +35,77 @@ type watcher struct {
 const watchingClients = 24
 
 func (sim *simulator) startWatchers() {
-	r := stream(sim.options.Seed, streamWatchers, 0)
+	r := randomStream(sim.options.Seed, streamWatchers, 0)
 	count := r.IntN(4)
 	if sim.options.Watching {
 		count = watchingClients
 	}
 	for i := range count {
-		one := &watcher{sim: sim, number: i, rand: stream(sim.options.Seed, streamWatchers, i+1)}
-		one.draw()
+		one := &watcher{sim: sim, number: i, rand: randomStream(sim.options.Seed, streamWatchers, i+1)}
+		one.drawRange()
 		sim.watchers = append(sim.watchers, one)
-		sim.after(between(one.rand, 0, sim.options.Faults/2), one.ask)
+		sim.schedule(randomDuration(one.rand, 0, sim.options.FaultDuration/2), one.pollAnyReplica)
 	}
 }
 
-// draw selects the keys to watch.
-func (c *watcher) draw() {
-	prefix := []string{"", "", "hot", "many", deletedKey, tallyKey, "own"}[c.rand.IntN(7)]
+// drawRange selects the keys to watch.
+func (c *watcher) drawRange() {
+	prefix := []string{"", "", "hot", "many", deletedKey, counterPrefix, "own"}[c.rand.IntN(7)]
 	c.from = prefix
 	if prefix != "" {
 		c.end = prefix + "~"
 	}
 	if c.rand.IntN(4) == 0 {
-		c.from = []string{"hot0", "count", sumKey, "log", deletedKey, tallyKey + ".sum", "own0"}[c.rand.IntN(7)]
+		c.from = []string{"hot0", "count", sumKey, "log", deletedKey, counterPrefix + ".sum", "own0"}[c.rand.IntN(7)]
 		c.end = c.from + "\x00"
 	}
-	c.state = c.rand.IntN(2) == 0
-	c.home = c.rand.IntN(len(c.sim.hosts))
+	c.withValues = c.rand.IntN(2) == 0
+	c.lastHost = c.rand.IntN(len(c.sim.hosts))
 	c.reset()
 }
 
-func (c *watcher) reset() { c.progress, c.cursor = map[string]*progress{}, "" }
+func (c *watcher) reset() { c.positions, c.cursor = map[string]*historyPosition{}, "" }
 
 func (c *watcher) watches(key string) bool { return key >= c.from && (c.end == "" || key < c.end) }
 
-// rest returns the pause before the next poll.
-func (c *watcher) rest() time.Duration {
+// pollPause returns the pause before the next poll.
+func (c *watcher) pollPause() time.Duration {
 	if c.sim.options.Watching {
-		return between(c.rand, 0, 30*time.Millisecond)
+		return randomDuration(c.rand, 0, 30*time.Millisecond)
 	}
-	return between(c.rand, 0, 200*time.Millisecond)
+	return randomDuration(c.rand, 0, 200*time.Millisecond)
 }
 
-// ask polls a replica, often another one than before.
-func (c *watcher) ask() {
+// pollAnyReplica polls a replica, often another one than before.
+func (c *watcher) pollAnyReplica() {
 	sim := c.sim
 	if c.pending != 0 || sim.err != nil || sim.watchingDone {
 		return
 	}
-	if c.rand.IntN(3) == 0 || !sim.acceptsRequests(c.home) {
-		c.home = c.rand.IntN(len(sim.hosts))
+	if c.rand.IntN(3) == 0 || !sim.acceptsRequests(c.lastHost) {
+		c.lastHost = c.rand.IntN(len(sim.hosts))
 	}
-	i := c.home
+	i := c.lastHost
 	if !sim.acceptsRequests(i) || !c.poll(i) {
-		sim.after(between(c.rand, 5*time.Millisecond, 60*time.Millisecond), c.ask)
-		c.home = c.rand.IntN(len(sim.hosts))
+		sim.schedule(randomDuration(c.rand, 5*time.Millisecond, 60*time.Millisecond), c.pollAnyReplica)
+		c.lastHost = c.rand.IntN(len(sim.hosts))
 		return
 	}
 	sim.turn(i)
-	asking := c.pending
-	sim.after(between(c.rand, 10*time.Millisecond, 400*time.Millisecond), func() { c.expire(i, asking) })
+	pollID := c.pending
+	sim.schedule(randomDuration(c.rand, 10*time.Millisecond, 400*time.Millisecond), func() { c.onTimeout(i, pollID) })
 }
 
 // poll sends a request. It returns false if the replica rejects it.
 func (c *watcher) poll(i int) bool {
 	sim, h := c.sim, c.sim.hosts[i]
 	request := wire.WatchRequest{
-		From: []byte(c.from), End: []byte(c.end), Token: c.token, State: c.state,
+		From: []byte(c.from), End: []byte(c.end), Token: c.token, State: c.withValues,
 		BytesMax: []uint64{1, 60, 400, 1 << 16}[c.rand.IntN(4)],
 	}
 	request, err := wire.DecodeWatchRequest(wire.AppendWatchRequest(nil, &request))
 	if err != nil {
-		sim.violated("integrity", "a request to watch does not decode: %v", err)
+		sim.failf("integrity", "a request to watch does not decode: %v", err)
 		return false
 	}
 	sim.seq++
@@ -123,8 +123,8 @@ func (c *watcher) poll(i int) bool {
 	if h.node.Watch(sim.localTime(i), p) != nil {
 		return false
 	}
-	if c.boot != h.boot<<8|i {
-		c.boot = h.boot<<8 | i
+	if c.connID != h.bootCount<<8|i {
+		c.connID = h.bootCount<<8 | i
 		sim.report.Reconnects++
 	}
 	h.polls[p.Proposal] = c
@@ -132,30 +132,30 @@ func (c *watcher) poll(i int) bool {
 	return true
 }
 
-// expire ends a poll after a timeout.
-func (c *watcher) expire(i int, asking epaxos.ProposalID) {
+// onTimeout ends a poll after a timeout.
+func (c *watcher) onTimeout(i int, pollID epaxos.ProposalID) {
 	sim, h := c.sim, c.sim.hosts[i]
-	if c.pending != asking || h.node == nil || h.polls[asking] != c {
+	if c.pending != pollID || h.node == nil || h.polls[pollID] != c {
 		return
 	}
-	delete(h.polls, asking)
+	delete(h.polls, pollID)
 	c.pending = 0
-	if result := h.node.EndWatch(asking); result != nil {
+	if result := h.node.EndWatch(pollID); result != nil {
 		c.handleResult(i, result)
 	}
-	sim.after(c.rest(), c.ask)
+	sim.schedule(c.pollPause(), c.pollAnyReplica)
 }
 
 // retry polls again after an error or a crash of the replica.
 func (c *watcher) retry() {
 	c.pending = 0
-	c.sim.after(c.rest(), c.ask)
+	c.sim.schedule(c.pollPause(), c.pollAnyReplica)
 }
 
 // handleAnswer processes the response to a poll.
 func (c *watcher) handleAnswer(i int, a *replica.Answer) {
 	c.pending = 0
-	c.sim.after(c.rest(), c.ask)
+	c.sim.schedule(c.pollPause(), c.pollAnyReplica)
 	if a.Aborted {
 		return
 	}
@@ -165,15 +165,15 @@ func (c *watcher) handleAnswer(i int, a *replica.Answer) {
 // handleResult applies all events of a result, some of them, or none.
 func (c *watcher) handleResult(i int, body []byte) {
 	sim := c.sim
-	sim.note(noteAnswer, i, body)
+	sim.hashEvent(eventAnswer, i, body)
 	result, err := wire.DecodeWatchResult(body)
 	if err != nil {
-		sim.violated("integrity", "an answer to a watcher does not decode: %v", err)
+		sim.failf("integrity", "an answer to a watcher does not decode: %v", err)
 		return
 	}
 	if sim.faultsActive && c.rand.IntN(12) == 0 {
 		sim.report.Reconnects++ // the response was lost with its connection
-		c.boot = 0
+		c.connID = 0
 		return
 	}
 	if result.Resync {
@@ -184,7 +184,7 @@ func (c *watcher) handleResult(i int, body []byte) {
 		return
 	}
 	begins := len(c.token) == 0
-	if begins && c.state {
+	if begins && c.withValues {
 		c.readingState = true
 	}
 	if begins {
@@ -215,7 +215,7 @@ func (c *watcher) applyPart(i int, result *wire.WatchResult) {
 	token, err := wire.DecodeWatchToken(c.token)
 	after, other := wire.DecodeWatchToken(result.Token)
 	if err != nil || other != nil {
-		c.sim.violated("integrity", "a token does not decode: %v, %v", err, other)
+		c.sim.failf("integrity", "a token does not decode: %v, %v", err, other)
 		return
 	}
 	for n := range 1 + c.rand.IntN(len(result.Events)-1) {
@@ -226,7 +226,7 @@ func (c *watcher) applyPart(i int, result *wire.WatchResult) {
 	if c.readingState {
 		c.checkAbsentKeys(i)
 	}
-	c.boot = 0
+	c.connID = 0
 	c.sim.report.Reconnects++
 }
 
@@ -235,12 +235,12 @@ func (c *watcher) applyPart(i int, result *wire.WatchResult) {
 func (c *watcher) checkAbsentKeys(i int) {
 	token, err := wire.DecodeWatchToken(c.token)
 	if err != nil {
-		c.sim.violated("integrity", "a token does not decode: %v", err)
+		c.sim.failf("integrity", "a token does not decode: %v", err)
 		return
 	}
 	has := c.sim.executedAt(i)
-	for _, key := range c.sim.check.keys.names {
-		if c.watches(key) && c.cursor <= key && key < string(token.Cursor) && c.progress[key] == nil {
+	for _, key := range c.sim.checker.keys.names {
+		if c.watches(key) && c.cursor <= key && key < string(token.Cursor) && c.positions[key] == nil {
 			c.checkAbsent(i, key, has)
 		}
 	}
@@ -249,40 +249,40 @@ func (c *watcher) checkAbsentKeys(i int) {
 
 // checkAbsent checks that a key does not exist.
 func (c *watcher) checkAbsent(i int, key string, has func(epaxos.InstanceID) bool) {
-	history := c.sim.check.keys.keys[key]
-	at := history.progressOf(has)
+	history := c.sim.checker.keys.keys[key]
+	at := history.positionOf(has)
 	if value, version, found := history.valueAt(&at); found {
-		c.sim.violated("watch", "r%d does not send watcher %d that %q is %q at version %d", replicaOf(i), c.number, key,
+		c.sim.failf("watch", "r%d does not send watcher %d that %q is %q at version %d", replicaOf(i), c.number, key,
 			value, version)
 	}
-	c.progress[key] = &at
+	c.positions[key] = &at
 }
 
 // executedAt returns a function that reports whether a host has executed an instance.
 func (sim *simulator) executedAt(i int) func(epaxos.InstanceID) bool {
 	epoch := sim.hosts[i].order.epoch
-	done := sim.check.epoch(epoch).orders.at(i).done
+	done := sim.checker.epoch(epoch).orders.forHost(i).executed
 	return func(id epaxos.InstanceID) bool { return id.Epoch < epoch || id.Epoch == epoch && done[id] }
 }
 
 // begin records the start of a watch, which is the current state of the replica.
 func (c *watcher) begin(i int) {
 	has := c.sim.executedAt(i)
-	for _, key := range c.sim.check.keys.names {
+	for _, key := range c.sim.checker.keys.names {
 		if !c.watches(key) {
 			continue
 		}
-		history := c.sim.check.keys.keys[key]
-		p := history.progressOf(has)
+		history := c.sim.checker.keys.keys[key]
+		p := history.positionOf(has)
 		// With a floor, we do not know the version of a key that only additions have changed (see apply).
-		known := neverDeleted(key) && c.sim.setup.remains == 0
+		known := neverDeleted(key) && c.sim.setup.tombstonesMax == 0
 		if _, version, _ := history.valueAt(&p); known && version < c.seen[key] {
-			c.sim.violated("linearizability", "watcher %d begins at r%d with %q at version %d, but must begin at %d or later",
+			c.sim.failf("linearizability", "watcher %d begins at r%d with %q at version %d, but must begin at %d or later",
 				c.number,
 				replicaOf(i), key, version, c.seen[key])
 		}
 		if !c.readingState {
-			c.progress[key] = &p
+			c.positions[key] = &p
 		}
 	}
 	c.begun = true
@@ -293,42 +293,42 @@ func (c *watcher) apply(i int, e *wire.WatchEvent) {
 	sim := c.sim
 	sim.report.Events++
 	key := string(e.Key)
-	history, p := sim.check.keys.keys[key], c.progress[key]
+	history, p := sim.checker.keys.keys[key], c.positions[key]
 	if history == nil || !c.watches(key) {
-		sim.violated("watch", "r%d sends watcher %d an event of %q, which has no writes or is not watched", replicaOf(i),
+		sim.failf("watch", "r%d sends watcher %d an event of %q, which has no writes or is not watched", replicaOf(i),
 			c.number, key)
 		return
 	}
 	if e.Kind == wire.WatchState {
-		at := history.progressOf(sim.executedAt(i))
+		at := history.positionOf(sim.executedAt(i))
 		value, version, found := history.valueAt(&at)
-		if sim.setup.remains > 0 { // adds to a missing key do not record a version, so the floor determines it
+		if sim.setup.tombstonesMax > 0 { // adds to a missing key do not record a version, so the floor determines it
 			version = max(version, e.Version)
 		}
 		if !c.readingState || p != nil || !found || value != string(e.Value) || version != e.Version {
-			sim.violated("watch", "r%d sends watcher %d that %q is %q at version %d; it is %q at %d there, sent before: %v",
+			sim.failf("watch", "r%d sends watcher %d that %q is %q at version %d; it is %q at %d there, sent before: %v",
 				replicaOf(i), c.number, key, e.Value, e.Version, value, version, p != nil)
 		}
-		c.progress[key] = &at
+		c.positions[key] = &at
 		return
 	}
 	if p == nil {
 		if c.readingState && key >= c.cursor {
-			sim.violated("watch", "r%d sends watcher %d a change of %q before its value", replicaOf(i), c.number, key)
+			sim.failf("watch", "r%d sends watcher %d a change of %q before its value", replicaOf(i), c.number, key)
 		}
-		p = &progress{last: -1, adds: map[int]bool{}}
-		c.progress[key] = p
+		p = &historyPosition{last: -1, adds: map[int]bool{}}
+		c.positions[key] = p
 	}
-	if why := history.apply(p, e); why != "" {
-		sim.violated("watch", "r%d sends watcher %d %+v: %s; it has received %d of %d writes, and then %v adds", replicaOf(i),
+	if reason := history.apply(p, e); reason != "" {
+		sim.failf("watch", "r%d sends watcher %d %+v: %s; it has received %d of %d writes, and then %v adds", replicaOf(i),
 			c.number,
-			*e, why, p.last+1, len(history.writes), len(p.adds))
+			*e, reason, p.last+1, len(history.writes), len(p.adds))
 	}
 }
 
 // apply moves a position past one event. It returns an error message if the event is wrong.
-func (l *keyHistory) apply(p *progress, e *wire.WatchEvent) string {
-	next := l.next(p)
+func (l *keyHistory) apply(p *historyPosition, e *wire.WatchEvent) string {
+	next := l.nextOverwrite(p)
 	if e.Kind == wire.WatchAdd {
 		for i := p.last + 1; i < next; i++ {
 			if d := &l.writes[i]; !p.adds[i] && d.id == e.Instance && d.delta == e.Delta {
@@ -342,7 +342,7 @@ func (l *keyHistory) apply(p *progress, e *wire.WatchEvent) string {
 		return "only adds are left"
 	}
 	d := &l.writes[next]
-	kind := map[writeKind]wire.WatchKind{puts: wire.WatchPut, deletes: wire.WatchDelete}[d.kind]
+	kind := map[writeKind]wire.WatchKind{writePut: wire.WatchPut, writeDelete: wire.WatchDelete}[d.kind]
 	if d.id != e.Instance || kind != e.Kind || d.version != e.Version || d.value != string(e.Value) {
 		return "the next write is " + d.id.String()
 	}
@@ -351,24 +351,24 @@ func (l *keyHistory) apply(p *progress, e *wire.WatchEvent) string {
 			return "an add of " + l.writes[i].id.String() + " is missing before it"
 		}
 	}
-	*p = progress{last: next, adds: map[int]bool{}}
+	*p = historyPosition{last: next, adds: map[int]bool{}}
 	return ""
 }
 
 // checkComplete checks that a watcher has received all changes that its replica has executed.
 func (c *watcher) checkComplete(i int) {
 	has := c.sim.executedAt(i)
-	for _, key := range c.sim.check.keys.names {
+	for _, key := range c.sim.checker.keys.names {
 		if !c.watches(key) {
 			continue
 		}
-		history, p := c.sim.check.keys.keys[key], c.progress[key]
+		history, p := c.sim.checker.keys.keys[key], c.positions[key]
 		if p == nil {
-			p = &progress{last: -1}
+			p = &historyPosition{last: -1}
 		}
 		for n := p.last + 1; n < len(history.writes); n++ {
 			if d := &history.writes[n]; has(d.id) && !p.has(n) {
-				c.sim.violated("watch", "r%d has executed %v, but does not send watcher %d its change of %q", replicaOf(i),
+				c.sim.failf("watch", "r%d has executed %v, but does not send watcher %d its change of %q", replicaOf(i),
 					d.id, c.number, key)
 				return
 			}
@@ -379,26 +379,26 @@ func (c *watcher) checkComplete(i int) {
 // checkState checks that all current values belong to the same point in time.
 func (c *watcher) checkState(i int) {
 	has := c.sim.executedAt(i)
-	for _, key := range c.sim.check.keys.names {
+	for _, key := range c.sim.checker.keys.names {
 		if !c.watches(key) {
 			continue
 		}
-		history := c.sim.check.keys.keys[key]
-		at := history.progressOf(has)
-		p := c.progress[key]
+		history := c.sim.checker.keys.keys[key]
+		at := history.positionOf(has)
+		p := c.positions[key]
 		if p == nil && key >= c.cursor {
 			c.checkAbsent(i, key, has)
 			continue
 		}
 		if p == nil {
-			p = &progress{last: -1}
+			p = &historyPosition{last: -1}
 		}
 		same := p.last == at.last && len(p.adds) == len(at.adds)
 		for n := range p.adds {
 			same = same && at.adds[n]
 		}
 		if !same {
-			c.sim.violated("watch", "r%d sends watcher %d that its values are complete; of %q it has received %d writes "+
+			c.sim.failf("watch", "r%d sends watcher %d that its values are complete; of %q it has received %d writes "+
 				"and %d adds, but "+
 				"%d and %d are executed", replicaOf(i), c.number, key, p.last+1, len(p.adds), at.last+1, len(at.adds))
 		}
@@ -406,16 +406,16 @@ func (c *watcher) checkState(i int) {
 	c.readingState = false
 }
 
-// behind reports whether a watcher has not received all changes yet.
-func (c *watcher) behind() bool {
+// isBehind reports whether a watcher has not received all changes yet.
+func (c *watcher) isBehind() bool {
 	if !c.begun || c.readingState {
 		return true
 	}
-	for _, key := range c.sim.check.keys.names {
+	for _, key := range c.sim.checker.keys.names {
 		if !c.watches(key) {
 			continue
 		}
-		history, p := c.sim.check.keys.keys[key], c.progress[key]
+		history, p := c.sim.checker.keys.keys[key], c.positions[key]
 		if p == nil || p.last+len(p.adds)+1 < len(history.writes) {
 			return true
 		}

@@ -18,16 +18,16 @@ var reconnects = flag.Int("reconnects", 0,
 // begin new epochs.
 func TestWatching(t *testing.T) {
 	began := time.Now()
-	wanted := atLeast(*reconnects, 2500)
+	wanted := flagOrDefault(*reconnects, 2500)
 	var total sim.Report
 	summary := func() string {
 		return fmt.Sprintf("%d reconnects of %d watches in %d clusters: %d events, %d resyncs; %d crashes, "+
 			"%d frames lost, %d epochs ended, %d states taken over; %v of simulated time, %v, %v of processor",
 			total.Reconnects, total.Watches, total.Seeds, total.Events, total.Resyncs, total.Crashes, total.LostFrames,
 			total.Epochs,
-			total.Installed, total.Elapsed.Round(time.Second), time.Since(began).Round(time.Second), processor())
+			total.StatesInstalled, total.Elapsed.Round(time.Second), time.Since(began).Round(time.Second), cpuTime())
 	}
-	prolong(t, &total, sim.Options{Watching: true}, func() bool { return total.Reconnects >= wanted }, summary)
+	runClustersUntil(t, &total, sim.Options{Watching: true}, func() bool { return total.Reconnects >= wanted }, summary)
 	if wanted > 1000 && (total.Events < total.Reconnects/2 || total.Resyncs == 0 || total.Resyncs > total.Reconnects/2) {
 		t.Errorf("too few outcomes of some kind")
 	}
