@@ -1,104 +1,63 @@
-package replica
+package replica_test
 
 import (
-	"fmt"
 	"testing"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
-func newTestCompactor(config CompactionConfig) *compactor {
-	c := newCompactor(nil, config)
-	c.beginEpoch(epaxos.NewMembership(1, 1, 2))
-	return &c
-}
-
-// saveGroup adds a group that contains these records.
-func (c *compactor) saveGroup(number uint64, bytes int, slots ...epaxos.Slot) {
-	for column, slot := range slots {
-		if slot > 0 {
-			c.addRecord(c.members.ID(column, slot))
+// Groups cannot be deleted while many instances have been executed above a gap. Records must not be rewritten either.
+// Otherwise, this would be repeated in every tick until the gap is filled.
+func TestNoRewriteWithoutDeletion(t *testing.T) {
+	store := newRecordingStore(t, nil)
+	n := newNodeOfThree(t, 1, store)
+	if err := n.HandleHello(0, newNodeOfThree(t, 2, newRecordingStore(t, nil)).Hello(1)); err != nil {
+		t.Fatal(err)
+	}
+	now := time.Second
+	turn := func(messages ...epaxos.Message) {
+		now += time.Millisecond
+		n.Deliver(now, 2, wire.FrameHeader{Group: 1}, messages)
+		if _, err := n.Save(now); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := n.Execute(now); err != nil {
+			t.Fatal(err)
+		}
+		if err := n.Flush(); err != nil {
+			t.Fatal(err)
 		}
 	}
-	c.addGroup(number, bytes, 0)
-	c.endFlush()
-}
-
-func TestCompactorCoversAPrefix(t *testing.T) {
-	c := newTestCompactor(CompactionConfig{Groups: 4, Bytes: 100, Segment: 2})
-	for i := range 10 {
-		c.saveGroup(uint64(i+1), 10, epaxos.Slot(i+1), epaxos.Slot((i+1)%2))
-	}
-	for _, test := range []struct {
-		floor         epaxos.Dependencies
-		groups, bytes int
-	}{
-		{epaxos.Dependencies{0, 0}, 0, 0},
-		{epaxos.Dependencies{10, 0}, 0, 0}, // the first segment has a record of the other column
-		{epaxos.Dependencies{1, 1}, 0, 0},  // covers only half of a segment
-		{epaxos.Dependencies{2, 1}, 2, 20},
-		{epaxos.Dependencies{7, 1}, 6, 60},
-		{epaxos.Dependencies{10, 10}, 8, 80}, // the last segment is not complete
-	} {
-		groups, bytes := c.obsoletePrefix(test.floor)
-		if groups != test.groups || bytes != test.bytes {
-			t.Errorf("floor %v: %d groups of %d bytes, want %d of %d", test.floor, groups, bytes, test.groups, test.bytes)
+	commits := func(from, to epaxos.Slot) {
+		var messages []epaxos.Message
+		for slot := from; slot <= to; slot++ {
+			messages = append(messages, epaxos.Commit{
+				ID: epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: slot}, Value: epaxos.Value{Kind: epaxos.NoOp},
+				Ballot: epaxos.Ballot{Number: 1, Replica: 2}, Deps: make(epaxos.Dependencies, 3),
+			})
+			if len(messages) == 20 {
+				turn(messages...)
+				messages = nil
+			}
 		}
 	}
-	if c.worthTruncating(3, 90) || !c.worthTruncating(4, 0) || !c.worthTruncating(1, 100) || c.worthTruncating(0, 0) {
-		t.Error("the thresholds are 4 groups or 100 bytes")
+	commits(20_001, 25_000) // new commands, above a gap
+	commits(1, 15_000)      // the gap
+	for _, from := range []epaxos.ReplicaID{2, 3} {
+		executed := epaxos.Dependencies{0, 15_000, 0}
+		n.Deliver(now, from, wire.FrameHeader{Group: 1}, []epaxos.Message{epaxos.Gossip{
+			Epoch: 1, Executed: executed, Stable: executed, Tops: epaxos.Dependencies{0, 25_000, 0},
+		}})
 	}
-}
-
-func TestCompactorDrop(t *testing.T) {
-	c := newTestCompactor(CompactionConfig{Segment: 4})
-	for i := range 10 {
-		c.saveGroup(uint64(i+1), 10, 1)
+	before := store.LastGroup()
+	for range 50 {
+		now += 10 * time.Millisecond
+		n.Tick(now)
+		turn()
 	}
-	c.plan = &truncationPlan{groups: 6}
-	c.addGroup(11, 10, 6)
-	kept, bytes := 0, 0
-	for _, s := range c.segments {
-		kept += s.groups
-		bytes += s.bytes
-	}
-	if kept != 5 || bytes != 50 || c.bytes != 50 || c.plan != nil {
-		t.Errorf("%d groups of %d bytes are kept, %d in all; plan %v", kept, bytes, c.bytes, c.plan)
-	}
-}
-
-// If a record is not in a group yet, it belongs to the next one.
-func TestCompactorKeepsPendingRecords(t *testing.T) {
-	c := newTestCompactor(CompactionConfig{Segment: 1})
-	c.addRecord(c.members.ID(0, 7))
-	c.addGroup(1, 1, 0)
-	c.addGroup(2, 1, 0) // of the same flush, so it may contain the record, too
-	c.endFlush()
-	c.saveGroup(3, 1)
-	c.saveGroup(4, 1)
-	if groups, _ := c.obsoletePrefix(epaxos.Dependencies{6, 0}); groups != 0 {
-		t.Errorf("%d groups could go", groups)
-	}
-	if groups, _ := c.obsoletePrefix(epaxos.Dependencies{7, 0}); groups != 3 {
-		t.Errorf("%d groups could go, want 3", groups)
-	}
-}
-
-// A record should only be rewritten if this allows us to delete enough of the log after it.
-func TestCompactorRewritesOnlyIfWorthwhile(t *testing.T) {
-	for covered, want := range map[int]bool{3: false, 4: true} {
-		t.Run(fmt.Sprint(covered), func(t *testing.T) {
-			c := newTestCompactor(CompactionConfig{Groups: 4, Segment: 1})
-			c.saveGroup(1, 1, 100)
-			for i := range covered + 1 {
-				c.saveGroup(uint64(i+2), 1, 1)
-			}
-			if got := c.worthRewriting(epaxos.Dependencies{1, 0}); got != want {
-				t.Errorf("got %v, want %v", got, want)
-			}
-			if c.worthRewriting(epaxos.Dependencies{0, 0}) {
-				t.Error("where nothing can go, nothing is rewritten")
-			}
-		})
+	if groups := store.LastGroup() - before; groups > 1 {
+		t.Fatalf("%d groups were saved at rest", groups)
 	}
 }

@@ -7,177 +7,316 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
-	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-// testCluster is a cluster in memory. Messages are always delivered in order.
-type testCluster struct {
-	t            *testing.T
-	now          time.Duration
-	nodes        []*replica.Node // by replica ID - 1; nil if it is down
-	stores       []*memstore.Store
-	configs      []replica.Config
-	answers      map[epaxos.ProposalID]replica.Answer
-	lastProposal epaxos.ProposalID
-	drop         func(e epaxos.Envelope) bool // drops a message if it returns true; may be nil
-	transfer     replica.TransferConfig
+// The first replica to execute the end of an epoch reports this and then crashes. The other replicas should still be
+// able to commit the end, because a quorum of the old epoch is alive (rule M8).
+func TestFirstReplicaOfAnEpochCrashes(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.put(0, "a", "1")
+	c.runFor(time.Second)
+	var endSent bool
+	c.drop = func(e epaxos.Envelope) bool {
+		_, ended := e.Message.(epaxos.Ended)
+		endSent = endSent || ended
+		_, commits := e.Message.(epaxos.Commit)
+		_, gossips := e.Message.(epaxos.Gossip)
+		return e.From == 1 && (commits || gossips)
+	}
+	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
+	for !endSent {
+		c.runFor(0)
+	}
+	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 1, 1}) {
+		t.Fatalf("epochs %v", got)
+	}
+	c.nodes[0], c.drop = nil, nil
+	for _, n := range c.nodes[1:] {
+		n.Suspect(c.now, 1, true)
+	}
+	c.runFor(30 * time.Second)
+	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{0, 2, 2}) {
+		t.Fatalf("violation of progress: two of three are alive, and their epochs are %v", got)
+	}
+	after := c.put(1, "a", "2")
+	c.runFor(time.Second)
+	c.mustAnswer(after)
 }
 
-func newTestCluster(t *testing.T, replicas int) *testCluster {
-	c := &testCluster{t: t, now: time.Second, answers: map[epaxos.ProposalID]replica.Answer{}}
-	for i := range replicas {
-		store := memstore.New(memstore.Options{})
-		config := configOf(epaxos.ReplicaID(i+1), store, replicas)
-		config.WriteBack = 100 * time.Millisecond
-		c.stores, c.configs, c.nodes = append(c.stores, store), append(c.configs, config), append(c.nodes, nil)
-		c.start(i)
+// If a Reconfigure was committed before a crash, the replay executes it. The group that saves it at the end of
+// probation has to keep the state at the end of the epoch (rule M9).
+func TestReplayedReconfigureHoldsInitialState(t *testing.T) {
+	for _, flushed := range []bool{false, true} {
+		c := newTestCluster(t, 3)
+		c.put(0, "a", "1")
+		c.runFor(time.Second)
+		c.drop = func(e epaxos.Envelope) bool {
+			_, commits := e.Message.(epaxos.Commit)
+			return commits
+		}
+		c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
+		c.runUntilCommitted()
+		c.crash(0)
+		c.exchangeHellos()
+		c.now += time.Second
+		if flushed {
+			if err := c.nodes[0].Flush(); err != nil {
+				t.Fatal(err)
+			}
+		} else {
+			if _, err := c.nodes[0].Save(c.now); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.crash(0)
+		if m, _ := c.nodes[0].Members(); m.Epoch != 2 {
+			t.Fatalf("the story does not reach the second epoch, but %d", m.Epoch)
+		}
+		if held := c.stores[0].Held(); held == 0 {
+			t.Errorf("flushed %v: the state at the end of the epoch is not held", flushed)
+		}
 	}
+}
+
+// The disk is full when a replica executes the end of its epoch, so the group is kept for later. If a leader is
+// suspected after that, the replica must no longer make any promises in this epoch (rule M7).
+func TestSuspicionAfterTheEndOfAnEpoch(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 2 }
+	c.reconfigure(2, func(m *wire.Members) { m.E = 0 })
+	c.turn(2)
+	c.put(1, "a", "1") // comes after the Reconfigure, and stays undecided
+	for _, i := range []int{1, 2, 0} {
+		c.turn(i)
+	}
+	n := c.nodes[2]
+	if _, err := n.Save(c.now); err != nil {
+		t.Fatal(err)
+	}
+	c.stores[2].SetFull(true)
+	if _, err := n.Execute(c.now); err != nil || n.DiskFull() == nil {
+		t.Fatalf("%v, %v: the story does not reach the end of the epoch", err, n.DiskFull())
+	}
+	n.Suspect(c.now, 2, true)
+	c.stores[2].SetFull(false)
+	c.turn(2)
+	if got := c.epochs(); got[2] != 2 {
+		t.Fatalf("epochs %v", got)
+	}
+	ended := false
+	err := c.stores[2].Groups(func(number uint64, body []byte) error {
+		g, err := wire.DecodeGroup(body)
+		if ended && len(g.Records) > 0 && g.Records[0].ID.Epoch == 1 {
+			t.Errorf("violation of promise: group %d contains a record of the ended epoch: %+v", number, g.Records[0])
+		}
+		ended = ended || slices.Contains(g.Executed, epaxos.InstanceID{Epoch: 1, Replica: 3, Slot: 1})
+		return err
+	})
+	if err != nil || !ended {
+		t.Fatalf("%v; the end is saved: %v", err, ended)
+	}
+}
+
+// runUntilCommitted runs the first replica until its proposal has been committed and saved.
+func (c *testCluster) runUntilCommitted() {
+	c.t.Helper()
+	// All votes arrive in one turn. The decision will be made durable by the next Save.
+	for range 2 {
+		messages, err := c.nodes[0].Save(c.now)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		for _, e := range slices.Clone(messages) {
+			c.nodes[e.To-1].Deliver(c.now, 1, wire.FrameHeader(c.nodes[0].Position()), []epaxos.Message{e.Message})
+		}
+		for i := 1; i < 3; i++ {
+			c.turn(i)
+		}
+	}
+}
+
+// A late replica contacts the leader of a column first. That leader has been restarted in the next epoch and has
+// forgotten this one. Any replica that still has the decision should respond instead (rule M7).
+func TestLaggingReplicaCatchesUpAfterLeaderRestart(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.put(0, "a", "1")
+	c.runFor(time.Second)
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
+	c.put(0, "a", "2")
+	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
+	c.runFor(time.Second)
+	c.crash(0)
+	c.drop = nil
 	c.exchangeHellos()
-	return c
-}
-
-func (c *testCluster) start(i int) {
-	c.configs[i].Transfer = c.transfer
-	n, err := replica.New(c.configs[i])
-	if err != nil {
-		c.t.Fatal(err)
+	c.runFor(30 * time.Second)
+	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2}) {
+		t.Fatalf("violation of progress: replica 2 knows all that was decided, and the epochs are %v", got)
 	}
-	c.nodes[i] = n
 }
 
-// crash restarts a replica without its unsaved data.
-func (c *testCluster) crash(i int) {
-	c.stores[i] = c.stores[i].Crash(false)
-	c.configs[i].Store = c.stores[i]
-	c.start(i)
+// Two replicas have begun an epoch but still receive messages of the previous one. They must not respond with Ended
+// to each other forever.
+func TestEndedIsNotSentForever(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
+	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
+	c.runFor(time.Second)
+	told := 0
+	c.drop = func(e epaxos.Envelope) bool {
+		if _, ended := e.Message.(epaxos.Ended); ended && e.To != 3 {
+			told++
+		}
+		return e.To == 3 || e.From == 3
+	}
+	for range 10 {
+		old := epaxos.Gossip{Epoch: 1}
+		c.nodes[0].Deliver(c.now, 2, wire.FrameHeader{}, []epaxos.Message{old})
+		c.runFor(time.Second)
+	}
+	if told > 0 {
+		t.Errorf("%d times", told)
+	}
 }
 
-// exchangeHellos exchanges hellos between all replicas. Replicas that don't know each other reject them.
-func (c *testCluster) exchangeHellos() {
-	for i, a := range c.nodes {
-		for j, b := range c.nodes {
-			if i != j && a != nil && b != nil {
-				_ = b.HandleHello(c.now, a.Hello(epaxos.ReplicaID(j+1)))
-			}
+// All members are replaced at once. The removed ones should continue to run until the new ones have the state, even
+// if the reports of the new ones are lost for a while (rule M12).
+func TestRemovedReplicasStayWhileNeeded(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.put(0, "a", "1")
+	c.runFor(time.Second)
+	var fresh []wire.Member
+	for range 3 {
+		fresh = append(fresh, c.addReplica())
+	}
+	partitioned := true
+	c.drop = func(e epaxos.Envelope) bool {
+		_, ended := e.Message.(epaxos.Ended)
+		return partitioned && (e.From > 3) != (e.To > 3) || ended && e.From > 3 && c.now < 40*time.Second
+	}
+	c.reconfigure(0, func(m *wire.Members) { m.Voters, m.NextReplica, m.E = fresh, 7, 0 })
+	c.runFor(10 * time.Second)
+	for i, n := range c.nodes[:3] {
+		if c.role(i) != replica.Removed || n.MayRetire() {
+			t.Fatalf("replica %d is %v; dispensable: %v, though nobody else has the state", i+1, c.role(i), n.MayRetire())
+		}
+	}
+	partitioned = false
+	for c.now < 35*time.Second {
+		c.exchangeHellos()
+		c.runFor(time.Second)
+	}
+	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2, 2, 2, 2}) {
+		t.Fatalf("epochs %v", got)
+	}
+	id := c.put(3, "a", "2")
+	c.runFor(10 * time.Second)
+	c.mustAnswer(id)
+	for i, n := range c.nodes[:3] {
+		if !n.MayRetire() {
+			t.Errorf("replica %d would stay for ever", i+1)
 		}
 	}
 }
 
-func (c *testCluster) propose(i int, request epaxos.Request, footprint epaxos.Footprint) epaxos.ProposalID {
-	c.t.Helper()
-	c.lastProposal++
-	if err := c.nodes[i].Propose(c.now, c.lastProposal, request, footprint); err != nil {
-		c.t.Fatalf("violation of progress: propose at %d: %v", i+1, err)
+// A replica that leaves a cluster of four commits the end of the epoch with two other replicas, but is disconnected
+// from them before they learn of the decision. The fourth replica has crashed. Without the removed replica, the two
+// don't have a quorum.
+func TestRemovedReplicaCompletesAQuorum(t *testing.T) {
+	c := newTestCluster(t, 4)
+	c.put(0, "a", "1")
+	c.runFor(time.Second)
+	c.nodes[3] = nil
+	for _, n := range c.nodes[:3] {
+		n.Suspect(c.now, 4, true)
 	}
-	return c.lastProposal
-}
-
-func (c *testCluster) put(i int, key, value string) epaxos.ProposalID {
-	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte(value)})
-	footprint, err := kv.Machine{}.Footprint(payload)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return c.propose(i, epaxos.Request{Payload: payload}, footprint)
-}
-
-func (c *testCluster) reconfigure(i int, change func(m *wire.Members)) epaxos.ProposalID {
-	members, _ := c.nodes[i].Members()
-	next := members.Clone()
-	next.Epoch++
-	change(&next)
-	control := wire.Control{Kind: wire.ControlReconfigure, Members: &next}
-	return c.propose(i, epaxos.Request{Payload: wire.AppendControl(nil, &control)}, control.Footprint())
-}
-
-// turn runs one turn of a node.
-func (c *testCluster) turn(i int) (busy bool) {
-	c.t.Helper()
-	n := c.nodes[i]
-	early := n.BeforeSave(c.now)
-	c.send(i, early)
-	messages, err := n.Save(c.now)
-	if err != nil {
-		c.t.Fatalf("violation of integrity: replica %d: %v", i+1, err)
-	}
-	messages = slices.Clone(messages)
-	answers, err := n.Execute(c.now)
-	if err != nil {
-		c.t.Fatalf("violation of integrity: replica %d: %v", i+1, err)
-	}
-	for _, a := range answers {
-		if _, twice := c.answers[a.Proposal]; twice {
-			c.t.Fatalf("violation of once: proposal %d is answered twice", a.Proposal)
+	cut, told := false, map[epaxos.ReplicaID]bool{}
+	c.drop = func(e epaxos.Envelope) bool {
+		_, commits := e.Message.(epaxos.Commit)
+		if _, ended := e.Message.(epaxos.Ended); ended && e.To == 1 && !told[e.From] {
+			told[e.From] = true
+			return true
 		}
-		c.answers[a.Proposal] = a
+		return e.From == 1 && commits || cut && (e.From == 1) != (e.To == 1)
 	}
-	c.send(i, messages)
-	return len(early) > 0 || len(messages) > 0 || len(answers) > 0
-}
-
-func (c *testCluster) send(i int, messages []epaxos.Envelope) {
-	for _, e := range messages {
-		if to := c.nodes[e.To-1]; to != nil && (c.drop == nil || !c.drop(e)) {
-			to.Deliver(c.now, e.From, wire.FrameHeader(c.nodes[i].Position()), []epaxos.Message{e.Message})
-		}
+	c.reconfigure(0, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[1:], 1, 0 })
+	for c.role(0) != replica.Removed {
+		c.runFor(0)
+		c.now += 10 * time.Millisecond
 	}
-}
-
-// runFor runs turns until there are no more messages, and then advances the time.
-func (c *testCluster) runFor(d time.Duration) {
-	c.t.Helper()
-	for end := c.now + d; ; c.now += 50 * time.Millisecond {
-		for busy := true; busy; {
-			busy = false
-			for i := range c.nodes {
-				busy = c.nodes[i] != nil && c.turn(i) || busy
-			}
-		}
-		if c.now >= end {
-			return
-		}
-		for _, n := range c.nodes {
-			if n != nil {
-				n.Tick(c.now)
-			}
-		}
+	cut = true
+	c.runFor(20 * time.Second)
+	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 1, 1, 0}) {
+		t.Fatalf("epochs %v: the story is another", got)
+	}
+	if c.nodes[0].MayRetire() {
+		t.Fatal("it leaves two of four behind, who need three")
+	}
+	cut = false
+	c.runFor(20 * time.Second)
+	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 2, 2, 0}) {
+		t.Fatalf("epochs %v", got)
+	}
+	if !c.nodes[0].MayRetire() {
+		t.Error("it would stay for ever")
 	}
 }
 
-func (c *testCluster) mustAnswer(id epaxos.ProposalID) replica.Answer {
-	c.t.Helper()
-	a, answered := c.answers[id]
-	if !answered {
-		c.t.Fatalf("proposal %d is not answered", id)
-	}
-	return a
-}
-
-func (c *testCluster) epochs() (epochs []epaxos.Epoch) {
-	for _, n := range c.nodes {
-		if n == nil {
-			epochs = append(epochs, 0)
-			continue
-		}
-		m, _ := n.Members()
-		epochs = append(epochs, m.Epoch)
-	}
-	return epochs
-}
-
-func (c *testCluster) encodedValue(i int, key string) string {
-	c.t.Helper()
-	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte(key)})
-	footprint, err := kv.Machine{}.Footprint(payload)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	id := c.propose(i, epaxos.Request{Payload: payload}, footprint)
+// A late replica requests a state, and the source crashes. If the late replica receives the missing decisions after
+// all, it should cancel the transfer.
+func TestUnneededTransferIsCancelled(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.put(0, "a", "1")
+	c.runFor(time.Second)
+	c.drop = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
+	c.reconfigure(1, func(m *wire.Members) { m.E = 0 })
 	c.runFor(2 * time.Second)
-	return fmt.Sprintf("%q", c.mustAnswer(id).Result)
+	c.drop = func(e epaxos.Envelope) bool {
+		switch e.Message.(type) {
+		case epaxos.StateChunk:
+			return true
+		case epaxos.Gossip, epaxos.Commit:
+			return e.To == 3
+		default:
+			return false
+		}
+	}
+	for c.nodes[2].Status().Transfer.Source == 0 {
+		c.runFor(100 * time.Millisecond)
+	}
+	dead := c.nodes[2].Status().Transfer.Source
+	c.drop = func(e epaxos.Envelope) bool { return e.From == dead || e.To == dead }
+	c.runFor(10 * time.Second)
+	if got := c.epochs(); got[2] != 2 {
+		t.Fatalf("epochs %v", got)
+	}
+	if source := c.nodes[2].Status().Transfer.Source; source != 0 {
+		t.Errorf("it still asks replica %d, which is dead, for a state that it has", source)
+	}
+}
+
+// The first replica to execute the end of an epoch continues immediately. The other replicas should keep its messages
+// until they begin the epoch, because clients would notice the time until they are repeated.
+func TestNextEpochMessagesAreBuffered(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.put(0, "a", "1")
+	c.runFor(time.Second)
+	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
+	for i := range c.nodes {
+		c.turn(i) // the others vote
+	}
+	for slices.Equal(c.epochs(), []epaxos.Epoch{1, 1, 1}) {
+		c.turn(0)
+	}
+	early := c.put(0, "a", "2")
+	for c.turn(0) {
+	}
+	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 1, 1}) {
+		t.Fatalf("epochs %v: the others should not have executed the end yet", got)
+	}
+	c.runFor(100 * time.Millisecond) // before the messages are repeated
+	c.mustAnswer(early)
 }
 
 // A hello must not be changed while another goroutine is sending it.

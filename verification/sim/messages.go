@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 // checkMessages checks the messages of a turn just before they are sent. If another replica can rely on something, it
@@ -236,4 +237,23 @@ func reasonUnless(valid bool, reason string) string {
 		return ""
 	}
 	return reason
+}
+
+// savePositions records the positions of peers' logs that a replica has saved.
+func (c *checker) savePositions(host int, heard []wire.Heard) {
+	for _, h := range heard {
+		c.positions[host][h.Replica] = max(c.positions[host][h.Replica], h.Group)
+	}
+}
+
+// checkHello checks the positions in a hello: the end of the sender's log, and the newest position of the receiver's
+// log that the sender has ever saved. If one of them were too low, a replica could join with an old copy of its disk
+// (docs/protocol.md, rule S8).
+func (c *checker) checkHello(from, to int, h *wire.Hello) {
+	last, heard := c.sim.hosts[from].disk.LastGroup(), c.positions[from][c.id(to)]
+	if h.Group != last || h.Heard.Group < heard {
+		c.sim.failf("durability", "r%d sends r%d a hello with its group %d and the peer's group %d, "+
+			"but it has saved %d and %d",
+			c.id(from), c.id(to), h.Group, h.Heard.Group, last, heard)
+	}
 }

@@ -33,3 +33,15 @@ func (sim *simulator) failf(invariant, format string, args ...any) {
 		}
 	}
 }
+
+// violationf returns a violation of an invariant.
+func violationf(invariant, format string, args ...any) *Violation {
+	return &Violation{Invariant: invariant, Text: fmt.Sprintf(format, args...)}
+}
+
+// failOn ends the run if v is not nil.
+func (sim *simulator) failOn(v *Violation) {
+	if v != nil {
+		sim.failf(v.Invariant, "%s", v.Text)
+	}
+}

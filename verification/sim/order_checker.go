@@ -1,8 +1,6 @@
 package sim
 
-import (
-	"github.com/epaxos/epaxos/epaxos"
-)
+import "github.com/epaxos/epaxos/epaxos"
 
 // orderChecker checks that interfering commands are executed in the same order by all replicas, and after a restart. We do
 // not compare results here: if two commands do not commute, they must not be exchanged, even if the result would be the

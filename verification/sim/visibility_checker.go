@@ -1,22 +1,6 @@
 package sim
 
-import (
-	"fmt"
-
-	"github.com/epaxos/epaxos/epaxos"
-)
-
-// violationf returns a violation of an invariant.
-func violationf(invariant, format string, args ...any) *Violation {
-	return &Violation{Invariant: invariant, Text: fmt.Sprintf(format, args...)}
-}
-
-// failOn ends the run if v is not nil.
-func (sim *simulator) failOn(v *Violation) {
-	if v != nil {
-		sim.failf(v.Invariant, "%s", v.Text)
-	}
-}
+import "github.com/epaxos/epaxos/epaxos"
 
 // pointKey is a key with its space.
 type pointKey struct {

@@ -1,8 +1,6 @@
 package sim
 
-import (
-	"github.com/epaxos/epaxos/epaxos"
-)
+import "github.com/epaxos/epaxos/epaxos"
 
 // boundsChecker checks after each turn that a replica observes its limits (docs/protocol.md, rule L5). We compare the counters
 // of the replica with our own count of the commands that it leads.
