@@ -59,8 +59,8 @@ explore: ## try all schedules of small clusters: WHAT=quick,r1,r2,three,five, ME
 		-explore=$(WHAT) $(if $(MEMORY),-explore-memory=$(MEMORY)) $(if $(TIME),-explore-time=$(TIME))
 
 flips: ## flip RUNS= random bits in each kind of file of a data directory, default 200
-	LONG=1 .ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestFlipped ./storage -args \
-		-storage.flips=$(or $(RUNS),200) $(if $(SEED),-storage.flipseed=$(SEED))
+	LONG=1 .ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestFlipped ./storage/diskstore -args \
+		-runs=$(or $(RUNS),200) $(if $(SEED),-seed=$(SEED))
 
 fuzz: ## run all fuzz targets, with INPUTS= inputs each
 	FUZZ_RUNS=$(INPUTS) .ci/run fuzz

@@ -63,7 +63,7 @@ type Versions interface {
 	Held() (group uint64)
 }
 
-// Snapshot is the state at one group. Its methods work like those of Store, but returns ErrGone once another state has
+// Snapshot is the state at one group. Its methods work like those of Store, but return ErrGone once another state has
 // been adopted. Only one goroutine may use it at a time.
 type Snapshot interface {
 	Get(key []byte) (value []byte, found bool, err error)

@@ -9,7 +9,10 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
+
+var seeds = longtest.SeedFlags()
 
 // history is a possible result of the protocol: the initial command and the decision of each instance. If two
 // commands interfere, at least one of them depends on the other.
@@ -377,7 +380,7 @@ func TestOrderDoesNotDependOnArrival(t *testing.T) {
 
 // This is the same test with components of dozens of instances.
 func TestOrderOfLargeHistories(t *testing.T) {
-	for seed := range uint64(60) {
+	for _, seed := range seeds(12, 60) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			from := seededSource{rand.New(rand.NewPCG(seed, 0))}
 			w := workload{keys: 3 + int(seed%13), perReplica: 24, noops: seed%2 == 0, ranges: seed%4 == 1}

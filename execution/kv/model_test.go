@@ -164,7 +164,7 @@ func (m modelKV) checkTimers(t *rapid.T, s *state.State) {
 // drawCommuting draws an operation that is likely to commute with other operations.
 func drawCommuting(t *rapid.T) wire.Op {
 	key := rapid.SampledFrom([]string{"a", "b"}).Draw(t, "key")
-	switch rapid.IntRange(0, 5).Draw(t, "peaceful") {
+	switch rapid.IntRange(0, 5).Draw(t, "commuting") {
 	case 0:
 		return readRange("b", "")
 	case 1:

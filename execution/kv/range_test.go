@@ -11,6 +11,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 func TestRanges(t *testing.T) {
@@ -164,7 +165,7 @@ func TestRangeWorkIsBounded(t *testing.T) {
 // ended.
 func TestRangesSkipTombstones(t *testing.T) {
 	b := newKVTest(t)
-	for i := range 2 * wire.ScanMax {
+	for i := range longtest.Scale(2*wire.ScanWriteMax, 2*wire.ScanMax) {
 		key := fmt.Sprintf("k%05d", i)
 		b.do(put(key, ""))
 		b.do(remove(key))

@@ -14,7 +14,10 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
+
+var seeds = longtest.SeedFlags()
 
 type sessionTest struct {
 	t     *testing.T
@@ -194,7 +197,7 @@ func TestSessionEnds(t *testing.T) {
 // Commands that don't interfere can be executed in different orders by two replicas. Their states and the results of
 // all executed copies must still be the same.
 func TestCopiesInAnyOrder(t *testing.T) {
-	for seed := range uint64(3000) {
+	for _, seed := range seeds(500, 3000) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		commands := drawCopies(t, r)
 		other := append([]graph.Vertex(nil), commands...)

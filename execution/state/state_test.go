@@ -67,7 +67,7 @@ type scriptMachine struct{}
 func (scriptMachine) Merge(value []byte, _ bool, operand []byte) ([]byte, bool, error) {
 	switch {
 	case string(value) == "broken":
-		return nil, false, errors.New("as told")
+		return nil, false, errors.New("injected failure")
 	case string(value) == "fixed":
 		return nil, false, nil
 	}
@@ -98,7 +98,7 @@ func (scriptMachine) Apply(view execution.View, payload []byte) ([]byte, error) 
 				return key != "stop"
 			})
 		case "fail":
-			return nil, errors.New("as told")
+			return nil, errors.New("injected failure")
 		}
 	}
 	return []byte(strings.Join(answers, ",")), nil

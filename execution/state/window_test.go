@@ -194,7 +194,7 @@ func (m *modelTest) open() {
 // The cached windows must always match the state, for all formats of records, after saves, restarts, checkpoints and
 // ends. No copy of a request can be executed twice.
 func TestSessionsAgreeWithAModel(t *testing.T) {
-	for seed := range uint64(30) {
+	for _, seed := range seeds(4, 30) {
 		m := &modelTest{sessionTest: newSessionTest(t), r: rand.New(rand.NewPCG(seed, 5)), disk: mapStore{}}
 		m.state = state.New(m.disk)
 		for range 3 {

@@ -39,8 +39,8 @@ func TestFailedCompactionLosesNothing(t *testing.T) {
 	_, _, pastGet := past.Get([]byte("large"))
 	_, _, pointer := b.pointerOf([]byte("any"))
 	for name, err := range map[string]error{
-		"Get": get, "Past.Get": pastGet, "pointerOf": pointer,
-		"Scan": b.Scan(nil, nil, visit), "Past.Scan": past.Scan(nil, nil, visit), "ScanStaged": b.ScanStaged(nil, visit),
+		"Get": get, "Snapshot.Get": pastGet, "pointerOf": pointer,
+		"Scan": b.Scan(nil, nil, visit), "Snapshot.Scan": past.Scan(nil, nil, visit), "ScanStaged": b.ScanStaged(nil, visit),
 		"Changes": b.Changes(0, last, nil, func(storage.Write) error { return nil }), "Save": b.Save(storage.Batch{}),
 	} {
 		if err == nil {

@@ -23,7 +23,7 @@ const (
 func TestKilledProcess(t *testing.T) {
 	dir := os.Getenv(killedDirEnv)
 	if dir == "" {
-		t.Skip("only for the process of TestKill")
+		t.Skip("only for the process of TestKillLosesNoGroup")
 	}
 	s, err := diskstore.Open(damageOptions(dir))
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 const damageMemTable = 1 << 20 // the minimum, so that a few groups fill several tables
@@ -228,7 +229,10 @@ func TestDamageIsDetectedOrHarmless(t *testing.T) {
 	if tables, _ := filepath.Glob(filepath.Join(dir, "*.sst")); len(tables) == 0 {
 		t.Fatal("no table was flushed")
 	}
-	for _, d := range sampleDamages(t, dir) {
+	for i, d := range sampleDamages(t, dir) {
+		if i%longtest.Scale(4, 1) != 0 {
+			continue
+		}
 		t.Run(d.String(), func(t *testing.T) {
 			t.Parallel()
 			damaged := copyDir(t, dir)

@@ -1,6 +1,10 @@
 package diskstore
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/epaxos/epaxos/verification/longtest"
+)
 
 // ErrStopped is returned by a store after StopAfter.
 var ErrStopped = errors.New("stopped")
@@ -27,3 +31,6 @@ func (s *Store) Dir() string { return s.opts.Dir }
 
 // ShortenScrubRetries makes a scrub report damage sooner.
 func (s *Store) ShortenScrubRetries() { s.scrubRetries = 2 }
+
+// Seeds lists the seeds of a random test.
+var Seeds = longtest.SeedFlags()

@@ -3,7 +3,6 @@ package diskstore_test
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -16,11 +15,6 @@ import (
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/verification/longtest"
-)
-
-var (
-	flips    = flag.Int("storage.flips", 3, "how many bits we flip in each kind of file")
-	flipSeed = flag.Uint64("storage.flipseed", 1, "where TestFlippedBits flips them")
 )
 
 // bitFlip is a flipped bit and its outcome.
@@ -61,14 +55,15 @@ type flippableFile struct {
 	size, data int64
 }
 
-// randomFlips chooses the same number of bits for each kind of file. Most of them are not among the zeros at the end.
-func randomFlips(r *rand.Rand, files []flippableFile) (all []bitFlip) {
+// randomFlips chooses one bit per seed for each kind of file. Most of them are not among the zeros at the end.
+func randomFlips(stream uint64, files []flippableFile) (all []bitFlip) {
 	kinds := map[string][]flippableFile{}
 	for _, f := range files {
 		kinds[fileKind(f.name)] = append(kinds[fileKind(f.name)], f)
 	}
-	for _, name := range slices.Sorted(maps.Keys(kinds)) {
-		for range *flips {
+	for _, seed := range diskstore.Seeds(1, 3) {
+		r := rand.New(rand.NewPCG(seed, stream))
+		for _, name := range slices.Sorted(maps.Keys(kinds)) {
 			f := kinds[name][r.IntN(len(kinds[name]))]
 			if r.IntN(4) == 0 {
 				f.data = f.size
@@ -132,9 +127,8 @@ func TestFlippedBits(t *testing.T) {
 	for _, d := range flipDirectories(t) {
 		t.Run(d.name, func(t *testing.T) {
 			files := flippableFiles(t, d.dir)
-			r := rand.New(rand.NewPCG(*flipSeed, 5))
 			table := map[string]int{}
-			for _, f := range randomFlips(r, files) {
+			for _, f := range randomFlips(5, files) {
 				damaged := copyDir(t, d.dir)
 				if err := f.apply(damaged); err != nil {
 					t.Fatal(err)
@@ -298,13 +292,12 @@ func TestFlippedWhileRunning(t *testing.T) {
 	}
 	s.ShortenScrubRetries()
 	files := flippableFiles(t, dir)
-	r := rand.New(rand.NewPCG(*flipSeed, 6))
 	if err := scrubAll(s, 64<<10); err != nil {
 		t.Fatal(err)
 	}
 	table := map[string]int{}
 	format := bitFlip{file: "identity", offset: int64(len("epaxos-storage "))} // looks like another version
-	for _, f := range append(randomFlips(r, files), format) {
+	for _, f := range append(randomFlips(6, files), format) {
 		if err := f.apply(dir); err != nil {
 			t.Fatal(err)
 		}

@@ -356,8 +356,11 @@ func TestOnlyBadgerPanicsAreRecovered(t *testing.T) {
 func TestNewestBadgerLogIsSynced(t *testing.T) {
 	b := testStore(t, 0)
 	first := b.wal.number
+	var writes []storage.Write
+	for i := range byte(25) { // larger values would bypass the log of Badger
+		writes = append(writes, storage.Write{Key: []byte{i}, Value: make([]byte, largeBytesMin-1)})
+	}
 	for b.wal.number < first+3 {
-		writes := []storage.Write{{Key: []byte("key"), Value: make([]byte, 50<<10)}}
 		if err := b.Save(storage.Batch{Group: []byte("group"), Writes: writes}); err != nil {
 			t.Fatal(err)
 		}

@@ -288,7 +288,7 @@ func (m storeModel) randomOp(r *rand.Rand, b *Store) (func() error, storeModel) 
 // is being recovered. The store must then be in the state before or after the operation.
 func TestPowerFailures(t *testing.T) {
 	longtest.Only(t, "opens a store hundreds of times")
-	for seed := range uint64(6) {
+	for _, seed := range Seeds(6, 6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { testPowerFailures(t, rand.New(rand.NewPCG(seed, 3))) })
 	}
 }

@@ -14,11 +14,11 @@ import (
 func TestRetiredDirectoryCannotBeOpened(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := diskstore.Retire(dir, "no directory"); err == nil {
-		t.Fatal("a missing directory was condemned")
+		t.Fatal("a missing directory was retired")
 	}
 	s := createStore(t, testOptions(dir))
 	if reason, retired, err := diskstore.Retired(dir); retired || err != nil || reason != "" {
-		t.Fatalf("condemned: %q, %v, %v", reason, retired, err)
+		t.Fatalf("retired: %q, %v, %v", reason, retired, err)
 	}
 	reason := "group 7 was heard of by replica 2, but the log ends at group 5 \"\n\xff"
 	err := errors.Join(diskstore.Retire(dir, reason), diskstore.Retire(dir, "another"), s.Save(storage.Batch{}))
@@ -26,7 +26,7 @@ func TestRetiredDirectoryCannotBeOpened(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, retired, err := diskstore.Retired(dir); !retired || err != nil || got != reason {
-		t.Fatalf("condemned: %q, %v, %v; want the first reason", got, retired, err)
+		t.Fatalf("retired: %q, %v, %v; want the first reason", got, retired, err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)

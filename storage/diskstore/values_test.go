@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // checkLive compares the size of all live values, which the store tracks, with the pointers in Badger.
@@ -37,7 +38,7 @@ func TestValueLogStaysSmall(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := storeModel{first: 1, state: map[string]string{}}
-	for round := range 12 {
+	for round := range longtest.Scale(4, 12) {
 		b, err := Open(o)
 		if err != nil {
 			t.Fatal(err)

@@ -11,7 +11,10 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/storage/segment"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
+
+var seeds = longtest.SeedFlags()
 
 // dirImage is the content of a directory.
 type dirImage map[string][]byte
@@ -88,7 +91,7 @@ func (i dirImage) simulatePowerLoss(random *rand.Rand, after dirImage) dirImage 
 // TestPowerLossKeepsAcknowledgedRecords simulates a power failure during one Append after the other. All acknowledged records must be there
 // afterwards, and at most the one that was being written.
 func TestPowerLossKeepsAcknowledgedRecords(t *testing.T) {
-	for seed := range uint64(4) {
+	for _, seed := range seeds(1, 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel() // it mostly waits for the disk
 			testCrashes(t, rand.New(rand.NewPCG(seed, 2)))

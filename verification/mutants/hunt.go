@@ -50,10 +50,13 @@ var hunters = map[string]*hunter{
 	"deps": {folder: "deps", arguments: func(h hunt) []string { // a test of the conflict index
 		return []string{"-test.run=^Test" + h.where + "$"}
 	}},
-	"execution": {folder: "execution", arguments: func(h hunt) []string {
+	"execution": {folder: "execution/state", arguments: func(h hunt) []string {
 		return []string{"-test.run=^Test" + h.where + "$"}
 	}},
-	"storage": {folder: "storage", arguments: func(h hunt) []string {
+	"kv": {folder: "execution/kv", arguments: func(h hunt) []string {
+		return []string{"-test.run=^Test" + h.where + "$"}
+	}},
+	"storage": {folder: "storage/diskstore", arguments: func(h hunt) []string {
 		return []string{"-test.run=^Test" + h.where + "$"}
 	}},
 	"server": {folder: "server", arguments: func(h hunt) []string {
