@@ -205,7 +205,7 @@ func (t *Txn) Commit() (TxnResult, error) {
 	return txn, nil
 }
 
-// Payload returns the encoded transaction, which can be passed to Raw.Start or execution.KV.Footprint. This allows
+// Payload returns the encoded transaction, which can be passed to Raw.Start or kv.Machine.Footprint. This allows
 // you to choose the request ID yourself or to send the transaction without waiting. Only Commit can decode the
 // result.
 func (t *Txn) Payload() []byte { return wire.AppendOp(nil, &t.op) }

@@ -36,10 +36,10 @@ type Config struct {
 	CacheBytes    int              // for saved keys; 0 is execution.CacheBytesDefault
 	FormatMax     uint32           // the highest format level that this replica supports; 0 is wire.Format
 	TombstonesMax int              // deleted keys whose versions we keep before we collect them; 0 is TombstonesMax
-	TurnWork      uint64           // limits the work of a turn, in units of execution.State.Work; 0 is TurnWork
+	TurnWork      uint64           // limits the work of a turn, in units of state.State.Work; 0 is TurnWork
 	SaveBytes     int              // unsaved writes at which execution stops for a save; 0 is SaveBytes
 	RecordBytes   int              // recorded results of one user; 0 is sessions.RecordBytes
-	// Budgets must be the same on all replicas. The zero value is execution.DefaultBudgets.
+	// Budgets must be the same on all replicas. The zero value is state.DefaultBudgets.
 	Budgets state.Budgets
 	// ComparePeriod is the time between two comparisons of the voters' states. With 0, this replica takes no part.
 	ComparePeriod time.Duration
@@ -74,7 +74,7 @@ type Core interface {
 	Tops() epaxos.Dependencies
 }
 
-// Order receives the decisions and returns what should be executed next. It is the *execution.Graph itself, unless
+// Order receives the decisions and returns what should be executed next. It is the *graph.Graph itself, unless
 // Config.Replace returns something else.
 type Order interface {
 	Commit(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies)

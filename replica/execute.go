@@ -27,7 +27,7 @@ type Answer struct {
 	// Cause is the reason for Void or Unknown if it is not the end of an epoch.
 	Cause error
 	// Snapshot and Unsaved are set for a read of several keys or of a snapshot. They contain the state to be read (see
-	// execution.Query), and the receiver must close Past. If the state at a snapshot is not available, Gone is set to
+	// state.Query), and the receiver must close Past. If the state at a snapshot is not available, Gone is set to
 	// snapshots.ErrGone or snapshots.ErrNotExecuted.
 	Snapshot    storage.Snapshot
 	Unsaved     state.Unsaved

@@ -57,7 +57,7 @@ type Node struct {
 	fatalErr          error               // why this replica must stop
 	diskFullErr       error               // why it accepts no work at the moment
 	space             diskSpace
-	measuringUsage    bool // execution.State.MeasureUsage has more to do
+	measuringUsage    bool // state.State.MeasureUsage has more to do
 
 	deferred  deferredRequests
 	collector tombstoneCollector

@@ -146,7 +146,7 @@ func (p *patient) Head(key []byte) (head []byte, size int, found bool, err error
 	return p.Snapshot.Head(key)
 }
 
-// Scan implements execution.Reader.
+// Scan implements state.Reader.
 func (p *patient) Scan(from, to []byte, visit func(key, value []byte) error) error {
 	if err := p.pause(); err != nil {
 		return err

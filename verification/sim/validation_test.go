@@ -145,7 +145,7 @@ func (r mapReader) Get(key []byte) ([]byte, bool, error) {
 	return value, found, nil
 }
 
-// Scan implements execution.Reader. The tests do not use it.
+// Scan implements state.Reader. The tests do not use it.
 func (mapReader) Scan([]byte, []byte, func(key, value []byte) error) error { return errReader }
 
 // footprintViolator is a state machine that ignores its footprint.
