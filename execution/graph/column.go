@@ -28,7 +28,7 @@ type column struct {
 	gapWaiters      gapHeap     // vertices that wait for unknown slots of this column
 }
 
-// vertexAt returns the vertex of a slot. It returns the variable executed if the instance was executed, and nil if it is
+// vertexAt returns the vertex of a slot. It returns executedVertex if the instance was executed, and nil if it is
 // unknown.
 func (c *column) vertexAt(slot epaxos.Slot) *vertex {
 	if slot <= c.executed {

@@ -2,10 +2,10 @@ package graph
 
 import "github.com/epaxos/epaxos/epaxos"
 
-// ConflictsExecuted reports whether all instances up to a vector that interfere with a footprint are known and have been
-// executed. For single keys, it may return false as long as Pop has more commands to return. The cost depends on
-// the size of the footprint and the number of pending commands that access ranges or everything, but not on the
-// number of other commands.
+// ConflictsExecuted reports whether all instances up to a vector that interfere with a footprint are known and have
+// been executed. For single keys, it may return false as long as Pop has more commands to return. The cost depends on
+// the size of the footprint and the number of pending commands that access ranges or everything, but not on the number
+// of other commands.
 func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	for i := range g.columns { // first, because reads with a token from the future ask again in every turn
 		if slotAt(upTo, i) > g.columns[i].known {
@@ -52,7 +52,8 @@ func (g *Graph) ConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Depend
 	return true
 }
 
-// wideConflictsExecuted has to check all pending commands, because those that interfere with a range cannot be found by key.
+// wideConflictsExecuted has to check all pending commands, because those that interfere with a range cannot be found by
+// key.
 func (g *Graph) wideConflictsExecuted(footprint epaxos.Footprint, upTo epaxos.Dependencies) bool {
 	for i := range g.columns {
 		c := &g.columns[i]

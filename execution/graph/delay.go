@@ -60,8 +60,8 @@ func (d *Delay) endWait(now time.Duration) *Delay {
 	return d
 }
 
-// inheritCause corrects what a command has waited for, when it no longer has to wait for the command in front of it. If that
-// one was delayed itself for most of this time, the same instance has delayed both.
+// inheritCause corrects what a command has waited for, when it no longer has to wait for the command in front of it. If
+// that one was delayed itself for most of this time, the same instance has delayed both.
 func (d *Delay) inheritCause(front *Delay, now time.Duration) {
 	if front == nil {
 		return

@@ -36,7 +36,7 @@ type Graph struct {
 	nextComponent  int
 	newlyExecuted  []epaxos.InstanceID
 
-	searchID uint64        // number of the current search; data that a search stores in a vertex is only valid in the same search
+	searchID uint64        // number of the current search; it invalidates what earlier ones stored in vertices
 	path     []searchFrame // the depth-first path of the current search
 	stack    []*vertex     // visited vertices whose component is not complete yet
 	chain    []*vertex     // buffer of isBlocked
@@ -203,8 +203,9 @@ func (g *Graph) beginComponent() bool {
 	return true
 }
 
-// RestOfComponent returns the commands that Pop has not yet returned of the component that it has begun. The caller must save
-// their IDs with the executed marks, and pass them to Resume after a restart (rule X10). It must not modify the slice.
+// RestOfComponent returns the commands that Pop has not yet returned of the component that it has begun. The caller
+// must save their IDs with the executed marks, and pass them to Resume after a restart (rule X10). It must not modify
+// the slice.
 func (g *Graph) RestOfComponent() []Vertex { return g.current }
 
 // Resume continues a component that was partly executed before a restart: those of the given instances that are not

@@ -183,7 +183,7 @@ func (l *slotList) startSearch(searchID uint64) {
 
 // firstUnvisited returns the lowest vertex up to a slot that is not on the stack, or nil if there is none.
 func (l *slotList) firstUnvisited(upTo epaxos.Slot, searchID uint64) *vertex {
-	if l.searchID != searchID || l.visited < l.head { // first visit in this search, or all visited vertices have been ordered
+	if l.searchID != searchID || l.visited < l.head { // a new search, or all visited vertices are ordered
 		l.startSearch(searchID)
 	}
 	for l.visited < len(l.vertices) {

@@ -199,8 +199,8 @@ func (h *history) reachable() [][]bool {
 	return reach
 }
 
-// mustPrecede reports whether i must be executed before j. This is the case if j depends on i but not the other way round.
-// If they depend on each other, they are ordered by ID.
+// mustPrecede reports whether i must be executed before j. This is the case if j depends on i but not the other way
+// round. If they depend on each other, they are ordered by ID.
 func (h *history) mustPrecede(reach [][]bool, i, j int) bool {
 	if reach[i][j] != reach[j][i] {
 		return reach[j][i]
@@ -400,8 +400,8 @@ func checkArrivalOrders(t failer, from randomSource, w workload) {
 	}
 }
 
-// deliverShuffled adds all instances in a random order. Some of them are learned before they are committed, and some are added
-// twice.
+// deliverShuffled adds all instances in a random order. Some of them are learned before they are committed, and some
+// are added twice.
 func deliverShuffled(t failer, from randomSource, r *orderChecker, reach [][]bool) {
 	lazy := from.pick("lazy", 0, 1) == 1
 	for n, event := range permutation(from, 2*len(r.instances)) {

@@ -180,8 +180,8 @@ func footprint(op *wire.Op) epaxos.Footprint {
 	return mergeAccesses(all)
 }
 
-// mergeAccesses merges all accesses to the same key or range. If their modes differ, the result has to be a write, because
-// a request that reads a key and adds to it must not be reordered with other additions.
+// mergeAccesses merges all accesses to the same key or range. If their modes differ, the result has to be a write,
+// because a request that reads a key and adds to it must not be reordered with other additions.
 func mergeAccesses(all epaxos.Footprint) epaxos.Footprint {
 	slices.SortFunc(all, compareAccesses)
 	kept := all[:0]

@@ -265,7 +265,8 @@ func (e *executor) transaction(op *wire.Op) wire.Result {
 func (e *executor) attachToLeases(ops []wire.Op) bool {
 	for i := range ops {
 		op := &ops[i]
-		if !op.Lease.IsZero() && op.Kind != wire.OpCompareAndSet && e.view.Attach(op.Lease, string(op.Key)) == execution.LeaseFull {
+		if !op.Lease.IsZero() && op.Kind != wire.OpCompareAndSet &&
+			e.view.Attach(op.Lease, string(op.Key)) == execution.LeaseFull {
 			return false
 		}
 	}

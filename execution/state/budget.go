@@ -68,7 +68,9 @@ func (s *State) Run(m execution.StateMachine, footprint epaxos.Footprint, payloa
 
 // RunWithin executes a single request within a footprint and a budget. If the request exceeds the budget, it has no
 // effect and the error is OverBudget. The state stays usable after this error, and after no other.
-func (s *State) RunWithin(m execution.StateMachine, footprint epaxos.Footprint, payload []byte, budget int) ([]byte, error) {
+func (s *State) RunWithin(
+	m execution.StateMachine, footprint epaxos.Footprint, payload []byte, budget int,
+) ([]byte, error) {
 	v := &s.view
 	v.open(m, footprint)
 	v.budget = budget

@@ -14,7 +14,8 @@ import (
 // timer for it in epaxos.SpaceTimers, so that a replica can find these keys without reading all values. A timer is
 // only changed by commands that write its key or add to it.
 
-// updateTimer updates the timer of a key that is about to get a new value. The value is nil if the key is being deleted.
+// updateTimer updates the timer of a key that is about to get a new value. The value is nil if the key is being
+// deleted.
 func (v *view) updateTimer(key string, value []byte) error {
 	if v.expirer == nil {
 		return nil

@@ -41,7 +41,8 @@ func packKey(session epaxos.SessionID, number uint64) string {
 // findPacked returns the position of a record in a pack. If there is no such record, it returns where to insert it.
 func findPacked(pack []byte, offset byte) (at, end int, found bool, err error) {
 	for at < len(pack) {
-		if len(pack)-at < packedHeaderBytes || len(pack)-at-packedHeaderBytes < int(pack[at+1]) || pack[at] >= packedExecutedBit<<1 {
+		if len(pack)-at < packedHeaderBytes || len(pack)-at-packedHeaderBytes < int(pack[at+1]) ||
+			pack[at] >= packedExecutedBit<<1 {
 			return 0, 0, false, errMalformedPack
 		}
 		end = at + packedHeaderBytes + int(pack[at+1])

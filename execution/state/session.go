@@ -52,8 +52,8 @@ var statusMessages = [...]string{
 	BeyondWindow: fmt.Sprintf("the request number is %d or more above the first one that the session remembers: "+
 		"make a checkpoint first", SessionWindow),
 	NeverApplied: "a client asked for the outcome before the request was executed, so it never will be",
-	RequestIDReused: "another request was executed with the same request ID, so this one had no effect: use a new number for " +
-		"each request of a session",
+	RequestIDReused: "another request was executed with the same request ID, so this one had no effect: " +
+		"use a new number for each request of a session",
 	Deferred: "the request needs a larger budget",
 	OverBudget: fmt.Sprintf("the request would read, write and return more than %d MiB, or write or return a value of "+
 		"about 2 MiB or more: split it into smaller requests", execution.RequestBytesMax>>20),
@@ -200,8 +200,8 @@ func (s *State) checkRecordBudget(request attempt, number uint64) (Result, error
 	return s.checkBudget(request, c.length), nil
 }
 
-// checkSessionOpBudget returns Deferred if an operation on a session needs a larger budget for the record that it returns,
-// or for those that it deletes. Packs are free, because a session has few of them.
+// checkSessionOpBudget returns Deferred if an operation on a session needs a larger budget for the record that it
+// returns, or for those that it deletes. Packs are free, because a session has few of them.
 func (s *State) checkSessionOpBudget(request attempt, op *wire.SessionOp) (Result, error) {
 	below := uint64(math.MaxUint64)
 	switch op.Kind {
@@ -419,7 +419,9 @@ func (s *State) record(id epaxos.SessionID, number uint64) (record wire.SessionR
 }
 
 // standaloneRecord returns a record that has its own key.
-func (s *State) standaloneRecord(id epaxos.SessionID, number uint64) (record wire.SessionRecord, found bool, err error) {
+func (s *State) standaloneRecord(
+	id epaxos.SessionID, number uint64,
+) (record wire.SessionRecord, found bool, err error) {
 	body, found, err := s.Get(epaxos.SpaceSession, recordKey(id, number))
 	if err != nil || !found {
 		return record, false, err

@@ -319,7 +319,8 @@ func TestSessionsHoldNoKeys(t *testing.T) {
 	}
 }
 
-// TestRequestsUseCurrentRights changes rights, and checks that each request is executed with the rights at its position.
+// TestRequestsUseCurrentRights changes rights, and checks that each request is executed with the rights at its
+// position.
 func TestRequestsUseCurrentRights(t *testing.T) {
 	s := state.New(emptyReader{})
 	put := func(user, key string) state.Status {

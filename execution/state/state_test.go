@@ -59,8 +59,8 @@ func (m *fakeStore) save(writes []Write) {
 	}
 }
 
-// scriptMachine is a state machine with payloads like "get k", "put k v", "delete k", "merge k v" and "scan from to", one
-// per line.
+// scriptMachine is a state machine with payloads like "get k", "put k v", "delete k", "merge k v" and "scan from to",
+// one per line.
 type scriptMachine struct{}
 
 // Merge adds bytes to a set of bytes, unless the value is "fixed".

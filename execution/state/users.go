@@ -121,8 +121,8 @@ func permitsAll(u *wire.User, mode epaxos.Mode, prefixes []string) bool {
 	})
 }
 
-// SenderRights returns the rights with which a request executes: those of its user, or none if its certificate is revoked
-// (rule U11). They must not be modified.
+// SenderRights returns the rights with which a request executes: those of its user, or none if its certificate is
+// revoked (rule U11). They must not be modified.
 func (s *State) SenderRights(request *epaxos.Request) (*wire.User, error) {
 	u, err := s.User(request.User)
 	if err == nil && u.Revoked(request.Issued) {
@@ -131,8 +131,8 @@ func (s *State) SenderRights(request *epaxos.Request) (*wire.User, error) {
 	return u, err
 }
 
-// SessionUsable reports whether an existing session can execute requests, take keys and be kept alive. It cannot if it belongs
-// to an earlier history (rule O8), or if its user has lost a right since it was opened (rule U13).
+// SessionUsable reports whether an existing session can execute requests, take keys and be kept alive. It cannot if it
+// belongs to an earlier history (rule O8), or if its user has lost a right since it was opened (rule U13).
 func (s *State) SessionUsable(id epaxos.SessionID, session *wire.Session) (bool, error) {
 	u, err := s.User(session.User)
 	return err == nil && id.Of(s.history) && session.Generation == u.Generation && !u.None(), err

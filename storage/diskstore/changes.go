@@ -59,7 +59,9 @@ func (s *Store) Changes(since, at uint64, after []byte, visit func(storage.Write
 
 // newStateIterator creates an iterator. The floor must not rise before the iterator exists. After that, the iterator
 // keeps the tables that it needs. Unless all is set, it skips deleted keys and old versions.
-func (s *Store) newStateIterator(txn *badger.Txn, since, at uint64, all bool) (it *badger.Iterator, prefix []byte, err error) {
+func (s *Store) newStateIterator(
+	txn *badger.Txn, since, at uint64, all bool,
+) (it *badger.Iterator, prefix []byte, err error) {
 	err = s.retention.WhileAvailable(since, at, func(generation byte) (err error) {
 		prefix = appendStateKey(nil, generation, nil)
 		o := badger.IteratorOptions{Prefix: prefix, AllVersions: all}

@@ -8,7 +8,8 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// collectedPrefix records that the part of the value log before first is no longer needed for the states from a group on.
+// collectedPrefix records that the part of the value log before first is no longer needed for the states from a group
+// on.
 type collectedPrefix struct {
 	first uint64
 	group uint64
@@ -39,7 +40,8 @@ func (s *Store) collectValues(number uint64, written int, eager bool) error {
 		return nil
 	}
 	rewrites := map[byte][]storage.Write{} // by generation
-	next, _, err := v.log.Scrub(v.collectFrom, int64(2*written+collectBytesMin), func(at segment.Location, body []byte) error {
+	budget := int64(2*written + collectBytesMin)
+	next, _, err := v.log.Scrub(v.collectFrom, budget, func(at segment.Location, body []byte) error {
 		return eachValue(at, body, func(storedKey []byte, at segment.Location, value []byte) error {
 			generation := storedKey[1]
 			if generation != s.meta.generation && (!s.staged.record.active || generation != s.staged.record.generation) {

@@ -79,8 +79,8 @@ func lockDir(dir string) (*os.File, error) {
 	return nil, errors.Join(err, file.Close())
 }
 
-// checkBadgerStopped returns an error if Badger holds its own lock, which is on the directory itself. After the Close of a
-// failed store, Badger may still flush and compact, so we must not change its files.
+// checkBadgerStopped returns an error if Badger holds its own lock, which is on the directory itself. After the Close
+// of a failed store, Badger may still flush and compact, so we must not change its files.
 func checkBadgerStopped(dir string) error {
 	file, err := os.Open(dir)
 	if err != nil {

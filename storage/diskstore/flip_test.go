@@ -185,9 +185,9 @@ func flipDirectories(t *testing.T) []flipDirectory {
 	}
 }
 
-// dirWithTwoLogs returns a directory in which the older of two memory tables was being flushed when the process was killed.
-// All groups of the older log had already been deleted. Thus, the log of groups has no gap that would reveal that
-// writes of the state are missing.
+// dirWithTwoLogs returns a directory in which the older of two memory tables was being flushed when the process was
+// killed. All groups of the older log had already been deleted. Thus, the log of groups has no gap that would reveal
+// that writes of the state are missing.
 func dirWithTwoLogs(t *testing.T) (dir string, want history) {
 	t.Helper()
 	const older, all = 40, 60

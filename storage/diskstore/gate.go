@@ -6,8 +6,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// readerGate counts the goroutines that are reading, so that Close can wait for them. If a goroutine tried to read after
-// Badger has unmapped its files, the process would crash.
+// readerGate counts the goroutines that are reading, so that Close can wait for them. If a goroutine tried to read
+// after Badger has unmapped its files, the process would crash.
 type readerGate struct {
 	mu       sync.Mutex
 	closeErr error // the reason if the gate is closed

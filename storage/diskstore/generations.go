@@ -12,9 +12,9 @@ import (
 // gone after four thousand groups.
 const sweepKeysMax = 256
 
-// staleGenerations contains the generations of state keys that are no longer used. This can be a state that was replaced or
-// dropped, or one that had only been staged in part before a crash. Each Save deletes some of their keys. Badger
-// would be able to drop a whole prefix, but it would block all writes in the meantime.
+// staleGenerations contains the generations of state keys that are no longer used. This can be a state that was
+// replaced or dropped, or one that had only been staged in part before a crash. Each Save deletes some of their keys.
+// Badger would be able to drop a whole prefix, but it would block all writes in the meantime.
 type staleGenerations struct {
 	generations [256]bool
 	next        []byte // the stored key to continue from, or nil to begin with a generation

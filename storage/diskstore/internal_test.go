@@ -352,7 +352,8 @@ func TestOnlyBadgerPanicsAreRecovered(t *testing.T) {
 	_ = b.Groups(func(uint64, []byte) error { panic("the caller's own") })
 }
 
-// TestNewestBadgerLogIsSynced checks that we sync the log that Badger is writing to, even after it has created a new one.
+// TestNewestBadgerLogIsSynced checks that we sync the log that Badger is writing to, even after it has created a new
+// one.
 func TestNewestBadgerLogIsSynced(t *testing.T) {
 	b := testStore(t, 0)
 	first := b.wal.number

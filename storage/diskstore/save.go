@@ -26,7 +26,8 @@ func (s *Store) Save(batch storage.Batch) error {
 		return storage.ErrNotStaged
 	}
 	reserve := s.opts.FreeReserveBytes
-	if collected := s.values.collected; batch.Hold == storage.HoldNone || len(collected) > 0 && s.retention.FloorReached(collected[0].group) {
+	collected := s.values.collected
+	if batch.Hold == storage.HoldNone || len(collected) > 0 && s.retention.FloorReached(collected[0].group) {
 		reserve /= 2 // otherwise a held state, or what remains of it, could keep the disk full forever
 	}
 	if err := s.requireSpaceAbove(reserve, batch.Bytes()); err != nil {

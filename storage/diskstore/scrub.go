@@ -77,7 +77,9 @@ type scrubber struct {
 }
 
 func (s *scrubber) checkFiles() error {
-	for _, check := range []func() error{s.checkIdentity, s.checkMark, s.checkKeyRegistry, s.checkManifest, s.checkMemTableLogs} {
+	for _, check := range []func() error{
+		s.checkIdentity, s.checkMark, s.checkKeyRegistry, s.checkManifest, s.checkMemTableLogs,
+	} {
 		if err := s.retryOnDamage(check); err != nil {
 			return err
 		}
@@ -229,8 +231,8 @@ func (s *scrubber) checkLog(log *segment.Log) error {
 	return nil
 }
 
-// checkState compares the state with its checksum. It takes a single step, because the state must stay pinned, and a pin
-// that lasts for hours could fill the disk.
+// checkState compares the state with its checksum. It takes a single step, because the state must stay pinned, and a
+// pin that lasts for hours could fill the disk.
 func (s *scrubber) checkState() error {
 	found, err := s.store.computeChecksum(s.last)
 	switch {

@@ -27,7 +27,9 @@ func (s *Store) At(group uint64) (storage.Snapshot, error) {
 	if err := s.retention.PinAt(group); err != nil {
 		return nil, err
 	}
-	p := &snapshot{store: s, group: group, gaps: s.gaps.atGroup(group), txn: s.db.NewTransactionAt(lastVersion(group), false)}
+	p := &snapshot{
+		store: s, group: group, gaps: s.gaps.atGroup(group), txn: s.db.NewTransactionAt(lastVersion(group), false),
+	}
 	err := s.retention.WhileAvailable(0, group, func(generation byte) error {
 		p.generation = generation
 		return nil

@@ -273,7 +273,8 @@ func (s *Store) DropStaged() error {
 	if err := s.requireSpace(storage.Batch{}.Bytes()); err != nil {
 		return err
 	}
-	if err := s.transact(nil, func(w *txnWriter) error { return s.writeStagedRecord(w.txn, old.deactivated()) }); err != nil {
+	err := s.transact(nil, func(w *txnWriter) error { return s.writeStagedRecord(w.txn, old.deactivated()) })
+	if err != nil {
 		return s.fail(fmt.Errorf("storage: drop the staged state: %w", err))
 	}
 	s.staged.set(old.deactivated())

@@ -94,7 +94,10 @@ func Open(o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{opts: o, lock: lock, badgerLog: newBadgerLog(o.Logger), wal: walSyncer{dir: o.Dir}, scrubRetries: scrubRetriesDefault}
+	s := &Store{
+		opts: o, lock: lock, badgerLog: newBadgerLog(o.Logger), wal: walSyncer{dir: o.Dir},
+		scrubRetries: scrubRetriesDefault,
+	}
 	s.freeBytes = func() (uint64, error) { return freeBytes(o.Dir) }
 	s.compactions = newCompactionGuard(o.Dir, s.badgerLog)
 	s.summaries = newSummaryCache(o.MemTableBytes / 64) // about as many keys as a memory table holds
@@ -267,7 +270,8 @@ func (s *Store) loadMeta() error {
 	}
 	s.firstGroup.Store(s.meta.first)
 	if s.meta.identity != s.opts.Identity {
-		return fmt.Errorf("%w: its database belongs to %v, but this is %v", storage.ErrForeign, s.meta.identity, s.opts.Identity)
+		return fmt.Errorf("%w: its database belongs to %v, but this is %v",
+			storage.ErrForeign, s.meta.identity, s.opts.Identity)
 	}
 	return nil
 }

@@ -147,7 +147,9 @@ func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err err
 		start := len(header)
 		header = appendStateKey(header, generation, w.Key)
 		parts = append(parts, w.Value)
-		pointers = append(pointers, valuePointer{length: uint32(len(w.Value)), checksum: stateChecksum(header[start:], w.Value)})
+		pointers = append(pointers, valuePointer{
+			length: uint32(len(w.Value)), checksum: stateChecksum(header[start:], w.Value),
+		})
 	}
 	binary.BigEndian.PutUint32(header, uint32(len(header)))
 	parts[0] = header
@@ -165,7 +167,9 @@ func (v *valueLog) append(generation byte, large []*storedWrite) (n int, err err
 }
 
 // eachValue visits the values of a record. The location is the beginning of its body.
-func eachValue(at segment.Location, body []byte, visit func(storedKey []byte, p segment.Location, value []byte) error) error {
+func eachValue(
+	at segment.Location, body []byte, visit func(storedKey []byte, p segment.Location, value []byte) error,
+) error {
 	malformed := fmt.Errorf("%w: a record of the value log is malformed", storage.ErrDamaged)
 	if len(body) < recordHeaderBytes {
 		return malformed

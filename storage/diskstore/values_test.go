@@ -67,8 +67,8 @@ func TestValueLogStaysSmall(t *testing.T) {
 	}
 }
 
-// TestCollectionRewritesLiveValues overwrites some values until the ones that never change have been copied to the end of the
-// value log. While an earlier state is held or pinned, its values must remain.
+// TestCollectionRewritesLiveValues overwrites some values until the ones that never change have been copied to the end
+// of the value log. While an earlier state is held or pinned, its values must remain.
 func TestCollectionRewritesLiveValues(t *testing.T) {
 	b := testStore(t, 0)
 	constant, want := storage.Batch{Hold: storage.HoldThis}, map[string]string{}

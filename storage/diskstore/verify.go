@@ -20,8 +20,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// checkAndRepairDir checks the directory before Badger opens it. It finds damage that Badger would ignore, and fixes harmless
-// problems that would prevent it from starting.
+// checkAndRepairDir checks the directory before Badger opens it. It finds damage that Badger would ignore, and fixes
+// harmless problems that would prevent it from starting.
 func (s *Store) checkAndRepairDir(started hasStarted) error {
 	if err := checkBadgerStopped(s.opts.Dir); err != nil {
 		return err
@@ -75,8 +75,9 @@ func renameEmptyLogs(warn func(string, ...any), dir string) error {
 	})
 }
 
-// requiredMemTableBytes returns the size of memory tables that the logs of the previous run require. Badger crashes if a log
-// doesn't fit. If the configured size was reduced, the old one must thus be used until the logs have been flushed.
+// requiredMemTableBytes returns the size of memory tables that the logs of the previous run require. Badger crashes if
+// a log doesn't fit. If the configured size was reduced, the old one must thus be used until the logs have been
+// flushed.
 func requiredMemTableBytes(o Options) (need int64, err error) {
 	err = eachFile(o.Dir, func(info os.FileInfo) error {
 		if !strings.HasSuffix(info.Name(), ".mem") || info.Size() <= o.MemTableBytes {
@@ -249,7 +250,8 @@ func cutLastField(b []byte) (rest, field []byte, ok bool) {
 	return b[:start], b[start:end], true
 }
 
-// checksumMatches compares the CRC-32C of data with Badger's encoding: field 2 of a protocol buffer, or nothing if it is 0.
+// checksumMatches compares the CRC-32C of data with Badger's encoding: field 2 of a protocol buffer, or nothing if it
+// is 0.
 func checksumMatches(data, encoded []byte) bool {
 	sum := crc32.Checksum(data, castagnoli)
 	if sum == 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
-// walSyncer makes the commits of Badger durable. Badger could do this itself, but it would also sync its value log, which
-// we don't use, and it never syncs its directory.
+// walSyncer makes the commits of Badger durable. Badger could do this itself, but it would also sync its value log,
+// which we don't use, and it never syncs its directory.
 type walSyncer struct {
 	dir    string
 	number int      // of the log that Badger writes to

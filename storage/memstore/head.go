@@ -14,7 +14,8 @@ func truncateToHead(value []byte, found bool, err error) ([]byte, int, bool, err
 
 func visitHeads(visit storage.HeadVisitor) func(key, value []byte) error {
 	return func(key, value []byte) error {
-		return visit(key, value[:min(len(value), storage.HeadBytes)], len(value), func() ([]byte, error) { return value, nil })
+		head := value[:min(len(value), storage.HeadBytes)]
+		return visit(key, head, len(value), func() ([]byte, error) { return value, nil })
 	}
 }
 

@@ -88,8 +88,8 @@ func (i dirImage) simulatePowerLoss(random *rand.Rand, after dirImage) dirImage 
 	return torn
 }
 
-// TestPowerLossKeepsAcknowledgedRecords simulates a power failure during one Append after the other. All acknowledged records must be there
-// afterwards, and at most the one that was being written.
+// TestPowerLossKeepsAcknowledgedRecords simulates a power failure during one Append after the other. All acknowledged
+// records must be there afterwards, and at most the one that was being written.
 func TestPowerLossKeepsAcknowledgedRecords(t *testing.T) {
 	for _, seed := range seeds(1, 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -127,8 +127,8 @@ type Location struct {
 	Offset  int64
 }
 
-// LastLocation returns the beginning of the body of the newest record. It must not be called concurrently with Append, or
-// before the first record.
+// LastLocation returns the beginning of the body of the newest record. It must not be called concurrently with Append,
+// or before the first record.
 func (l *Log) LastLocation() Location { return Location{l.end.sequence, l.lastOffset + headerBytes} }
 
 // OpenSegment opens the file of a location for reading. If the segment has been dropped, the error wraps

@@ -109,8 +109,8 @@ func (l *Log) load(first, durable uint64) error {
 	return nil
 }
 
-// listSegments returns the segments of the directory in order, and the last one that contains records of the log. The ones
-// after it are not in use. If they contain records, these are older.
+// listSegments returns the segments of the directory in order, and the last one that contains records of the log. The
+// ones after it are not in use. If they contain records, these are older.
 func (l *Log) listSegments() (segments []segment, tail int, err error) {
 	files, err := os.ReadDir(l.options.Dir) // sorted by name
 	if err != nil {

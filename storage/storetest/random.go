@@ -137,7 +137,8 @@ func (m *versionsModel) checkSnapshot(t *testing.T, p openSnapshot) {
 	}
 	want := maps.Clone(m.states[p.group])
 	maps.DeleteFunc(want, func(key, _ string) bool { return key < "k1" || key >= "k3" })
-	wantStrings(t, fmt.Sprint("violation of durability: read as of ", p.group, ", ", err), sortedPairs(scanned), sortedPairs(want)...)
+	wantStrings(t, fmt.Sprint("violation of durability: read as of ", p.group, ", ", err),
+		sortedPairs(scanned), sortedPairs(want)...)
 }
 
 // releasePins removes the data that does not survive the end of a process.

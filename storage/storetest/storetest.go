@@ -307,10 +307,11 @@ func testValueSizes(t *testing.T, f Factory) {
 func testTooLarge(t *testing.T, f Factory) {
 	s := open(t, f)
 	save(t, s, "kept", set("a", "1"))
+	longKey, longValue := randomString(storage.KeyBytesMax+1, 1), randomString(storage.ValueBytesMax+1, 1)
 	for name, batch := range map[string]storage.Batch{
 		"group": {Group: make([]byte, f.SaveBytesMax+1), Writes: []storage.Write{set("a", "2")}},
-		"key":   {Group: []byte("g"), Writes: []storage.Write{set("a", "2"), set(randomString(storage.KeyBytesMax+1, 1), "")}},
-		"value": {Group: []byte("g"), Writes: []storage.Write{set("a", "2"), set("b", randomString(storage.ValueBytesMax+1, 1))}},
+		"key":   {Group: []byte("g"), Writes: []storage.Write{set("a", "2"), set(longKey, "")}},
+		"value": {Group: []byte("g"), Writes: []storage.Write{set("a", "2"), set("b", longValue)}},
 	} {
 		if err := s.Save(batch); !errors.Is(err, storage.ErrBatchTooLarge) {
 			t.Fatalf("save with an oversized %s: %v, want ErrBatchTooLarge", name, err)

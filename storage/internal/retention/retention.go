@@ -138,7 +138,9 @@ func (t *Tracker) PinAt(group uint64) error {
 
 // findPin returns the index of the pin of a group, or where to insert it.
 func (t *Tracker) findPin(group uint64) (at int, found bool) {
-	return slices.BinarySearchFunc(t.pins, group, func(p pinCount, group uint64) int { return cmp.Compare(p.group, group) })
+	return slices.BinarySearchFunc(t.pins, group, func(p pinCount, group uint64) int {
+		return cmp.Compare(p.group, group)
+	})
 }
 
 // CheckAvailable returns an error if a pinned state is no longer available, because another state has been adopted. A
