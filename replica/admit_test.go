@@ -101,11 +101,11 @@ func TestCancelledReadsAreNotRepeated(t *testing.T) {
 	c := newTestCluster(t, 3)
 	var asked epaxos.Footprint
 	c.drop = func(e epaxos.Envelope) bool {
-		q, is := e.Message.(epaxos.ReadQuery)
-		if is {
+		q, ok := e.Message.(epaxos.ReadQuery)
+		if ok {
 			asked = q.Footprint
 		}
-		return is
+		return ok
 	}
 	for id := range epaxos.ProposalID(2) {
 		read := replica.Read{Proposal: id, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}}}

@@ -12,7 +12,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// nullStore discards all writes, to ensure that the benchmark does not include the time of a store.
+// nullStore discards all writes, so that the benchmark does not include the time of a store.
 type nullStore struct {
 	storage.Store // not used
 

@@ -7,8 +7,8 @@ import (
 )
 
 // TurnWork limits the work of a single call to Execute, in units of State.Work. This takes about 10 milliseconds. The
-// rest is left for the next turns (see Busy), to ensure that the replica keeps responding to its peers. turnBytes
-// limits the size of the results.
+// rest is left for the next turns (see Busy), so that the replica keeps responding to its peers. turnBytes limits the
+// size of the results.
 const (
 	TurnWork  = 16 << 10
 	turnBytes = 8 << 20

@@ -32,8 +32,8 @@ func (c *testCluster) submit(i int, op wire.Op, stale bool) (id epaxos.ProposalI
 	return c.lastProposal, payload, f
 }
 
-// A range read should be executed outside of the turn, using the state at its place in the order. It should not
-// include later writes, regardless of whether they have been saved.
+// A range read must be executed outside of the turn, using the state at its place in the order. It must not include
+// later writes, regardless of whether they have been saved.
 func TestRangeReadsDoNotBlock(t *testing.T) {
 	for _, stale := range []bool{false, true} {
 		for _, saved := range []bool{false, true} {
@@ -73,8 +73,7 @@ func TestRangeReadsDoNotBlock(t *testing.T) {
 	}
 }
 
-// The work of a turn should be limited, even if many commands become executable at once. The next turns should do the
-// rest.
+// The work of a turn must be limited, even if many commands become executable at once. The next turns must do the rest.
 func TestTurnsAreBounded(t *testing.T) {
 	const many = 400
 	for _, stale := range []bool{false, true} {
@@ -110,7 +109,7 @@ func TestTurnsAreBounded(t *testing.T) {
 	}
 }
 
-// A read should be skipped if there is no client waiting for its result any more.
+// A read must be skipped if there is no client waiting for its result any more.
 func TestUnawaitedReadsAreSkipped(t *testing.T) {
 	c := newTestCluster(t, 1)
 	c.put(0, "k", "v")

@@ -126,7 +126,7 @@ func (c *testCluster) send(i int, messages []epaxos.Envelope) {
 	}
 }
 
-// runFor runs turns until there are no more messages, and then advances the time.
+// runFor advances the time by d in ticks. Before and after each tick, it runs turns until there are no more messages.
 func (c *testCluster) runFor(d time.Duration) {
 	c.t.Helper()
 	for end := c.now + d; ; c.now += 50 * time.Millisecond {

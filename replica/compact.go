@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// CompactionConfig configures when old log groups should be deleted (rule K7 in docs/protocol.md).
+// CompactionConfig configures when old log groups are deleted (rule K7 in docs/protocol.md).
 type CompactionConfig struct {
 	Groups int // delete once this many of the oldest groups are obsolete
 	Bytes  int // or once they have this many bytes
@@ -33,7 +33,7 @@ const (
 	segmentBytes        = 1 << 20 // a segment of this size is complete, even if it has fewer groups
 	rewriteMax          = 512     // records rewritten in one turn; a single group may exceed it
 	executedAboveGapMax = 4096    // do not compact if more instances than this were executed above a gap
-	rewriteLookahead    = 1024    // how many segments we examine behind a stray record
+	rewriteLookahead    = 1024    // segments that worthRewriting examines
 )
 
 // logSegment is a number of consecutive log groups.
@@ -44,14 +44,14 @@ type logSegment struct {
 	highestSlots epaxos.Dependencies // no record in the segment has a higher slot
 }
 
-// truncationPlan describes the beginning of the log that the next group will delete with applied state.
+// truncationPlan describes the beginning of the log that the next group with applied state deletes.
 type truncationPlan struct {
 	groups int
 	floor  epaxos.Dependencies // we do not need the records up to here
 }
 
-// compactor decides which of the oldest log groups should be deleted (rule K7). To do this, it only needs the highest
-// slots of a segment.
+// compactor decides which of the oldest log groups to delete (rule K7). To do this, it only needs the highest slots of
+// a segment.
 type compactor struct {
 	config   CompactionConfig
 	store    storage.Store
@@ -69,7 +69,7 @@ func newCompactor(store storage.Store, c CompactionConfig) compactor {
 	}}
 }
 
-// beginEpoch is called when an epoch begins. The records in earlier groups are no longer needed.
+// beginEpoch resets the highest slots for a new epoch. The records in earlier groups are no longer needed.
 func (c *compactor) beginEpoch(m epaxos.Membership) {
 	c.members, c.pending, c.plan = m, make(epaxos.Dependencies, m.N()), nil
 	for i := range c.segments {
@@ -77,7 +77,7 @@ func (c *compactor) beginEpoch(m epaxos.Membership) {
 	}
 }
 
-// addRecord adds a record that will be part of the next group.
+// addRecord adds a record to the next group.
 func (c *compactor) addRecord(id epaxos.InstanceID) {
 	if column, votes := c.members.Column(id.Replica); votes {
 		c.pending[column] = max(c.pending[column], id.Slot)
@@ -140,8 +140,8 @@ func (c *compactor) worthTruncating(groups, bytes int) bool {
 	return groups >= c.config.Groups || groups > 0 && bytes >= c.config.Bytes
 }
 
-// worthRewriting reports whether there are only a few records in the oldest segment that prevent us from deleting enough of
-// the segments after it.
+// worthRewriting reports whether there are only a few records in the oldest segment that prevent us from deleting
+// enough of the segments after it.
 func (c *compactor) worthRewriting(floor epaxos.Dependencies) bool {
 	groups, bytes := 0, 0
 	for i := 1; i < min(len(c.segments)-1, rewriteLookahead); i++ {
@@ -165,8 +165,7 @@ func (c *compactor) planTruncation(e *epoch) error {
 		return nil
 	}
 	if len(e.executedAbove()) > executedAboveGapMax {
-		// The gap will be filled soon. This has to be checked first, because records would otherwise be rewritten again in
-		// each tick.
+		// Such a gap closes soon. This check comes first, because records would otherwise be rewritten again in each tick.
 		return nil
 	}
 	if strays {
@@ -181,7 +180,7 @@ func (c *compactor) planTruncation(e *epoch) error {
 	return nil
 }
 
-// errStopIteration is used to stop an iteration early.
+// errStopIteration stops an iteration early.
 var errStopIteration = errors.New("enough")
 
 // rewriteLiveRecords finds records above the floor in the oldest groups, and saves them again. It returns the number of
@@ -217,10 +216,10 @@ func (c *compactor) rewriteLiveRecords(e *epoch, floor epaxos.Dependencies) (gro
 	return groups, err
 }
 
-// takeTruncation returns the additional data that has to be saved with a group which deletes older ones (rule K7).
+// takeTruncation returns the additional data that must be saved with a group which deletes older ones (rule K7).
 func (n *Node) takeTruncation() (rest wire.Group, drop int) {
 	for _, p := range n.peers.all {
-		// If a group that contained the position of a peer is deleted, the position has to be saved again.
+		// If a group that contained the position of a peer is deleted, the position must be saved again.
 		p.positionUnsaved = p.positionUnsaved || p.position.Group > 0
 	}
 	plan := n.compactor.plan

@@ -84,7 +84,7 @@ func TestCompactorKeepsPendingRecords(t *testing.T) {
 	}
 }
 
-// A record should only be rewritten if this allows us to delete enough of the log after it.
+// A record may only be rewritten if this allows us to delete enough of the log after it.
 func TestCompactorRewritesOnlyIfWorthwhile(t *testing.T) {
 	for covered, want := range map[int]bool{3: false, 4: true} {
 		t.Run(fmt.Sprint(covered), func(t *testing.T) {

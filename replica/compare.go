@@ -32,7 +32,8 @@ type stateComparer struct {
 	result     Comparison // the newest one with a majority or a difference
 }
 
-// compareStates reports a new checksum or evaluates the reports of the others, and proposes the next snapshot when it is due.
+// compareStates reports a new checksum or evaluates the reports of the others, and proposes the next snapshot when it
+// is due.
 func (n *Node) compareStates() error {
 	c, period := &n.comparer, n.config.ComparePeriod
 	if period == 0 {

@@ -76,7 +76,7 @@ func TestCompareOnlyAtTheSameSnapshot(t *testing.T) {
 	c.runComparison(time.Second)
 	first := c.nodes[0].Status().Comparison.Sum
 	c.put(0, "key", "value")
-	c.drop = func(e epaxos.Envelope) bool { _, is := e.Message.(epaxos.Checksum); return is && e.To == 3 }
+	c.drop = func(e epaxos.Envelope) bool { _, ok := e.Message.(epaxos.Checksum); return ok && e.To == 3 }
 	if got := c.runComparison(comparePeriod); got != "[3:0 3:0 3:0]" {
 		t.Fatalf("violation of agreement: got %s", got)
 	}

@@ -17,12 +17,12 @@ import (
 type Config struct {
 	ID          epaxos.ReplicaID
 	Incarnation uint64 // of the data directory
-	// Key is used to sign the log positions that are sent to peers. It must not be stored in the data directory, because
-	// it is used to detect that the directory was lost.
+	// Key signs the log positions that are sent to peers. It must not be stored in the data directory, because its purpose
+	// is to detect that the directory was lost.
 	Key     [32]byte
 	Cluster [16]byte
-	// Members are the members of the first epoch. If the store contains those of a later epoch, these are used instead.
-	// If the replica is not a member and has no state yet, it is joining, and will request the state from these members.
+	// Members are the members of the first epoch. If the store contains those of a later epoch, these are used instead. If
+	// the replica is not a member and has no state yet, it is joining, and requests the state from these members.
 	Members       wire.Members
 	NewCore       func(epaxos.Membership) (*epaxos.Replica, error) // for each epoch in which this replica votes
 	Store         storage.Store                                    // as the last run left it
@@ -33,9 +33,9 @@ type Config struct {
 	Snapshots     snapshots.Config // zero values are defaults
 	Watches       WatchConfig      // zero values are defaults
 	Expiry        ttl.Config       // zero values are defaults
-	CacheBytes    int              // for saved keys; 0 is execution.CacheBytesDefault
+	CacheBytes    int              // for saved keys; 0 is state.CacheBytesDefault
 	FormatMax     uint32           // the highest format level that this replica supports; 0 is wire.Format
-	TombstonesMax int              // deleted keys whose versions we keep before we collect them; 0 is TombstonesMax
+	TombstonesMax int              // tombstones at which a collection begins; 0 is TombstonesMax
 	TurnWork      uint64           // limits the work of a turn, in units of state.State.Work; 0 is TurnWork
 	SaveBytes     int              // unsaved writes at which execution stops for a save; 0 is SaveBytes
 	RecordBytes   int              // recorded results of one user; 0 is sessions.RecordBytes
@@ -56,7 +56,7 @@ type Config struct {
 	WrapCore func(*epaxos.Replica, *graph.Graph, *state.State) (Core, Order, error)
 }
 
-// Core decides the commands of an epoch. It is the *epaxos.Replica itself, unless Config.Replace returns something
+// Core decides the commands of an epoch. It is the *epaxos.Replica itself, unless Config.WrapCore returns something
 // else.
 type Core interface {
 	Propose(now time.Duration, id epaxos.ProposalID, request epaxos.Request, footprint epaxos.Footprint) error
@@ -74,8 +74,8 @@ type Core interface {
 	Tops() epaxos.Dependencies
 }
 
-// Order receives the decisions and returns what should be executed next. It is the *graph.Graph itself, unless
-// Config.Replace returns something else.
+// Order receives the decisions and returns the next command to execute. It is the *graph.Graph itself, unless
+// Config.WrapCore returns something else.
 type Order interface {
 	Commit(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies)
 	Pop() *graph.Vertex

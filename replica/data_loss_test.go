@@ -40,9 +40,8 @@ func newRecordingStore(t *testing.T, batches []storage.Batch) *recordingStore {
 	return c
 }
 
-// If a replica is started with an old copy of its disk, it might have forgotten votes and promises. It must not send
-// anything until n-f replicas have greeted it, and has to stop as soon as a peer remembers a group that has been lost
-// (rule S8).
+// If a replica is started with an old copy of its disk, it may have lost votes and promises. It must not send anything
+// until n-f replicas have sent a hello, and must stop as soon as a peer remembers a group that has been lost (rule S8).
 func TestReplicaWithLostDataIsSilent(t *testing.T) {
 	var nodes []*replica.Node
 	var stores []*recordingStore
@@ -55,17 +54,17 @@ func TestReplicaWithLostDataIsSilent(t *testing.T) {
 	}
 	writeAtEachNode(t, nodes)
 	last := len(stores[1].batches)
-	told := 0
+	detectable := 0
 	for kept := range last {
 		for _, peer := range []*replica.Node{nodes[0], nodes[2]} {
 			if hello := peer.Hello(2); int(hello.Heard.Group) > kept {
-				told++
+				detectable++
 				checkSilentAfterDataLoss(t, newRecordingStore(t, stores[1].batches[:kept]), hello)
 			}
 		}
 	}
-	if told < 6 {
-		t.Errorf("only %d copies that a peer can tell are old", told)
+	if detectable < 6 {
+		t.Errorf("only %d copies that a peer can tell are old", detectable)
 	}
 }
 
@@ -147,7 +146,7 @@ func checkSilentAfterDataLoss(t *testing.T, disk *recordingStore, hello wire.Hel
 	}
 	kept := disk.LastGroup()
 	if messages, err := ask(10 * time.Second); err != nil || len(messages) > 0 {
-		t.Fatalf("violation of promise: on probation, with %d groups of %d, it says %v, %v",
+		t.Fatalf("violation of promise: on probation, with %d groups of %d, the replica sends %v, %v",
 			kept, hello.Heard.Group, messages, err)
 	}
 	if err := n.HandleHello(11*time.Second, hello); err != nil && !errors.Is(err, replica.ErrDataLost) {
@@ -155,15 +154,15 @@ func checkSilentAfterDataLoss(t *testing.T, disk *recordingStore, hello wire.Hel
 	}
 	messages, err := ask(12 * time.Second)
 	if len(messages) > 0 || !errors.Is(err, replica.ErrDataLost) {
-		t.Fatalf("violation of promise: with %d groups of the %d that replica %d has heard of, it says %v, %v",
+		t.Fatalf("violation of promise: with %d groups of the %d that replica %d has heard of, the replica sends %v, %v",
 			kept, hello.Heard.Group, hello.Replica, messages, err)
 	}
 }
 
-// All replicas lose power, and the last synced write has been lost by one disk. A write should survive if it was
-// confirmed earlier than the write-back interval. A newer one that was committed on the fast path should also
-// survive, unless the disk belongs to the command leader under the optimised rules, or to another voter under the
-// baseline rules (rule S8).
+// All replicas lose power, and the last synced write has been lost by one disk. A write must survive if it was
+// confirmed earlier than the write-back interval. A newer one that was committed on the fast path must also survive,
+// unless the disk belongs to the command leader under the optimised rules, or to another voter under the baseline rules
+// (rule S8).
 func TestPowerFailureWithLostSync(t *testing.T) {
 	for _, e := range []int{0, 1} {
 		for faulty := range 3 {
@@ -198,7 +197,8 @@ func TestPowerFailureWithLostSync(t *testing.T) {
 	}
 }
 
-// restartWithLostSync restarts all replicas, one of them without its last group. If its peers notice this, the replica stays down.
+// restartWithLostSync restarts all replicas, one of them without its last group. If its peers notice this, the replica
+// stays down.
 func (c *testCluster) restartWithLostSync(faulty int, kept, last *memstore.Store) {
 	if c.stores[faulty].LastGroup() > last.LastGroup() {
 		kept = last

@@ -45,7 +45,7 @@ func (d *deferredRequests) isWaiting(id epaxos.ProposalID) bool {
 	return r != nil && !r.proposed
 }
 
-// remove forgets a request that was executed, cancelled or aborted. It ignores unknown proposals.
+// remove drops a request that was executed, cancelled or aborted. It ignores unknown proposals.
 func (d *deferredRequests) remove(id epaxos.ProposalID) {
 	r := d.byProposal[id]
 	if r == nil {

@@ -192,8 +192,8 @@ func TestDeferredRequestsEnd(t *testing.T) {
 	c := newSmallCluster(t, smallBudgets, 0)
 	session := c.openSession(0, time.Hour)
 	c.drop = func(e epaxos.Envelope) bool {
-		m, is := e.Message.(epaxos.PreAccept)
-		return is && m.Command.Requests[0].Budget > 0
+		m, ok := e.Message.(epaxos.PreAccept)
+		return ok && m.Command.Requests[0].Budget > 0
 	}
 	for n := range uint64(10) {
 		if _, err := c.proposeLargeTxn(0, session, n+1); err != nil {

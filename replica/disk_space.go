@@ -63,7 +63,8 @@ func (n *Node) checkStorage(u *wire.User, payload []byte, f epaxos.Footprint) er
 	case knows && !m.Grows(payload), !knows && u.Admin:
 		return nil
 	case above:
-		return fmt.Errorf("user %q stores %d bytes, and may store %d: %w", u.Name, n.state.Usage(u.Name), u.Quota, ErrQuotaExceeded)
+		return fmt.Errorf("user %q stores %d bytes, and may store %d: %w",
+			u.Name, n.state.Usage(u.Name), u.Quota, ErrQuotaExceeded)
 	default:
 		return ErrDiskLow
 	}

@@ -68,7 +68,8 @@ func TestNearlyFullDisk(t *testing.T) {
 			t.Errorf("%d bytes are free, and the idle store collects garbage: %v", test.free, disk.collected)
 		}
 		got := [...]error{
-			c.executeAs("shop", shopPut), c.executeAs("shop", shopDelete), c.executeAs(wire.FirstUser, shopPut), c.executeAs(wire.FirstUser, shopDelete),
+			c.executeAs("shop", shopPut), c.executeAs("shop", shopDelete), c.executeAs(wire.FirstUser, shopPut),
+			c.executeAs(wire.FirstUser, shopDelete),
 		}
 		if want := [...]error{test.put, test.delete, test.put, nil}; got != want {
 			t.Errorf("%d bytes are free: got %v, want %v", test.free, got, want)

@@ -1,11 +1,10 @@
 // Package replica implements a replica without goroutines, sockets or clocks. A Node connects the protocol (epaxos),
 // the execution order and the state machine (execution) and the disk (storage). In production, a single goroutine
-// runs it. The simulator runs many nodes in one thread, using virtual time. This package should not be considered a
-// stable API.
+// runs it. The simulator runs many nodes in one thread, using virtual time. This package is not a stable API.
 //
 // # A turn
 //
-// The caller should work in turns. A turn consists of any number of inputs, one Save and one Execute:
+// The caller must work in turns. A turn consists of any number of inputs, one Save and one Execute:
 //
 //	node.Propose(…); node.Deliver(…); node.Tick(…)  // only change memory
 //	messages, err := node.Save(now)                 // writes the records of the turn with one sync
@@ -13,8 +12,8 @@
 //	answers, err := node.Execute(now)               // applies committed commands
 //	respond(answers)
 //
-// All inputs that arrive during a sync will share the next one. If Save or Execute returns an error, the replica has
-// to be stopped. Its memory might differ from its disk, so it might break a promise after a crash.
+// All inputs that arrive during a sync share the next one. If Save or Execute returns an error, the replica must
+// stop. Its memory may differ from its disk, so it could break a promise after a crash.
 //
 // # The life of a write
 //
@@ -27,7 +26,7 @@
 //  5. Execute passes the decision to the graph. As soon as all dependencies are known, the command
 //     is applied and an Answer is returned, which can now be sent to the client.
 //  6. A later Save writes the changed keys, together with a mark that the command was executed. If
-//     the replica crashes before this, the command will be executed again by the replay.
+//     the replica crashes before this, the replay executes the command again.
 //
 // # An incoming PreAccept
 //
@@ -40,21 +39,25 @@
 //
 // # Files
 //
-//	node.go           Node and its inputs: Propose, Deliver and Tick
-//	save.go           Save: records, applied state and executed marks become log groups
-//	execute.go        Execute: decisions become answers
-//	config.go start.go     the configuration, and the replay after a restart
-//	read.go           Read: reads that are not commands
-//	watch.go          watches
-//	session.go        ends silent sessions and leases
-//	snapshot.go       keeps earlier states for reads
-//	compact.go        deletes old log groups
-//	collect.go        collects the versions of deleted keys
-//	peers.go probation.go  what we know about each peer, and hellos
-//	epoch.go former.go early.go    membership changes, and messages of the previous and the next epoch
-//	transfer*.go      transfer of the state to a new or outdated member
-//	force.go          continues alone after the quorum was lost for good
-//	status.go         the state of the replica for operators
+//	node.go        Node and its inputs: Propose, Deliver and Tick
+//	save.go        Save: records, applied state and executed marks become log groups
+//	execute.go     Execute: decisions become answers
+//	start.go       New, and the replay after a restart
+//	admit.go       limits on what a user may propose
+//	deferred.go    requests that need a larger budget
+//	read.go        reads that are not commands
+//	watch.go       watches
+//	compact.go     truncation of the log
+//	tombstones.go  collection of the tombstones of deleted keys
+//	compare.go     comparison of the voters' states
+//	peers.go       what this replica knows about each peer
+//	probation.go   hellos, and the detection of lost data
+//	epoch*.go      membership changes, and messages of the previous and the next epoch
+//	transfer*.go   transfer of the state to a new or outdated member
+//	force.go       continuing alone after the quorum was lost for good
+//	status.go      the state of the replica for operators
+//
+// The packages sessions, snapshots and ttl end silent sessions, keep earlier states for reads, and expire keys.
 //
 // # Probation
 //

@@ -24,7 +24,7 @@ const (
 	Voter
 	// Learner replicas copy the state of another member and never vote.
 	Learner
-	// Removed replicas were members of an earlier epoch. They will continue to send its decisions to other replicas.
+	// Removed replicas were members of an earlier epoch. They continue to send its decisions to other replicas.
 	Removed
 )
 
@@ -38,8 +38,8 @@ func (r Role) String() string {
 	return fmt.Sprintf("role(%d)", uint8(r))
 }
 
-// epoch contains the data of one epoch. Its core and graph must not be used in any other epoch, to ensure that its
-// instances, votes and watermarks cannot be confused with those of another epoch (rule M4).
+// epoch contains the data of one epoch. Its core and graph must not be used in any other epoch, so that its instances,
+// votes and watermarks cannot be confused with those of another epoch (rule M4).
 type epoch struct {
 	role       Role
 	members    wire.Members
@@ -145,10 +145,10 @@ func (n *Node) beginEpoch(members wire.Members) error {
 		if err != nil {
 			return err
 		}
-		graph := graph.New(e.membership)
-		e.core, e.order, e.epaxos, e.graph = core, graph, core, graph
+		g := graph.New(e.membership)
+		e.core, e.order, e.epaxos, e.graph = core, g, core, g
 		if n.config.WrapCore != nil {
-			if e.core, e.order, err = n.config.WrapCore(core, graph, n.state); err != nil {
+			if e.core, e.order, err = n.config.WrapCore(core, g, n.state); err != nil {
 				return err
 			}
 		}
@@ -217,7 +217,8 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) state.Re
 	return state.Result{Value: wire.AppendControlResult(nil, &result)}
 }
 
-// markEpochEnd is mark for a Reconfigure that ends the epoch. The rest of its component is never executed (rule M3).
+// markEpochEnd is markExecuted for a Reconfigure that ends the epoch. The rest of its component is never executed (rule
+// M3).
 func (n *Node) markEpochEnd() {
 	n.lastExecuted = n.graph.TakeExecuted()
 	n.addToJournal(n.lastExecuted)
@@ -227,11 +228,11 @@ func (n *Node) markEpochEnd() {
 	n.compactor.plan = nil // the next epoch does not need any of these records
 }
 
-// endEpoch saves the executed commands together with the new members, and begins their epoch. If the disk is full,
-// the next turn will repeat this.
+// endEpoch saves the executed commands together with the new members, and begins their epoch. If the disk is full, the
+// next turn repeats this.
 func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 	n.setTokens(answers) // before we save, because these answers are returned even if the disk is full
-	n.takeReady()        // we must save decisions before the former core sends them
+	n.takeReady()        // we must save decisions before the previous epoch's core sends them
 	if err := n.flush(true); err != nil {
 		return answers, n.handleSaveError(err)
 	}

@@ -16,8 +16,8 @@ const (
 	bufferedBytesMax = 4 << 20
 )
 
-// add keeps a message until this replica begins the next epoch. Messages of later epochs are dropped, because a
-// replica that is so far behind will need a new state anyway.
+// add keeps a message until this replica begins the next epoch. Messages of later epochs are dropped, because a replica
+// that is so far behind needs a new state anyway.
 func (b *nextEpochBuffer) add(current epaxos.Epoch, envelope epaxos.Envelope) {
 	e := epaxos.EpochOf(envelope.Message)
 	if e != current+1 {
@@ -48,7 +48,7 @@ func (n *Node) deliverBuffered() {
 	}
 }
 
-// bufferedSize returns the size of the command in a message, and whether the message should be kept.
+// bufferedSize returns the size of the command in a message, and whether the message is worth buffering.
 func bufferedSize(m epaxos.Message) (bytes int, ok bool) {
 	var command *epaxos.Command
 	switch m := m.(type) {

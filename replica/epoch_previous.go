@@ -7,14 +7,15 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// previousEpoch is the previous epoch. Its core is only used to send its decisions to peers.
+// previousEpoch is what a replica keeps of the epoch before its own, so that it can send the decisions to lagging
+// peers.
 type previousEpoch struct {
 	core   *epaxos.Replica // nil if no peer needs the decisions
 	gossip epaxos.Gossip
 }
 
-// previousEpochRetention is how long the decisions of the previous epoch are kept, and messages are accepted from the members that
-// were removed with it. A member that is down for longer will have to install a state.
+// previousEpochRetention is how long the decisions of the previous epoch are kept, and messages are accepted from the
+// members that were removed with it. A member that is down for longer must install a state.
 const previousEpochRetention = time.Minute
 
 // voterQueryInterval is the time between two queries of a removed replica (see queryVoters).
@@ -52,7 +53,7 @@ func (n *Node) answerEndedEpoch(p *peer, m epaxos.Message) {
 	}
 }
 
-// instancesIn returns the instances whose decisions should be sent in response to a message (rule C2).
+// instancesIn returns the instances whose decisions answer a message (rule C2).
 func instancesIn(m epaxos.Message) []epaxos.InstanceID {
 	switch m := m.(type) {
 	case epaxos.Fetch:
@@ -66,8 +67,8 @@ func instancesIn(m epaxos.Message) []epaxos.InstanceID {
 	}
 }
 
-// releasePreviousEpoch releases what is kept of the previous epoch. The decisions are no longer needed when all its voters
-// have left it. The state at its end is no longer needed when all voters of this epoch have begun (rule M9).
+// releasePreviousEpoch releases what is kept of the previous epoch. The decisions are no longer needed when all its
+// voters have left it. The state at its end is no longer needed when all voters of this epoch have begun (rule M9).
 func (n *Node) releasePreviousEpoch() {
 	behind, absent := false, false
 	for _, p := range n.peers.all {
@@ -91,8 +92,8 @@ func (n *Node) releasePreviousEpoch() {
 	}
 }
 
-// A removed replica uses queryVoters to find out whether the current voters have begun their epoch. An earlier report
-// might have been lost, and there are no other messages from this replica that they would respond to.
+// queryVoters lets a removed replica find out whether the current voters have begun their epoch. An earlier report may
+// have been lost, and there are no other messages from this replica that they would respond to.
 func (n *Node) queryVoters() {
 	if n.role != Removed || !n.admitted {
 		return
@@ -118,8 +119,8 @@ func (n *Node) NoteRejectedBy(now time.Duration, by epaxos.ReplicaID) {
 }
 
 // MayRetire reports whether the other members no longer need a removed replica. If it has executed its removal, the
-// next epoch must have been begun by a quorum (rule M12). Otherwise, there must not be enough voters that still
-// accept it to form a quorum with it, because they might need it to finish the epoch.
+// next epoch must have been begun by a quorum (rule M12). Otherwise, there must not be enough voters that still accept
+// it to form a quorum with it, because they may need it to finish the epoch.
 func (n *Node) MayRetire() bool {
 	begun, left, rejected := 0, 0, false
 	for _, p := range n.peers.all {

@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// The first replica to execute the end of an epoch reports this and then crashes. The other replicas should still be
-// able to commit the end, because a quorum of the old epoch is alive (rule M8).
+// The first replica to execute the end of an epoch reports this and then crashes. The other replicas must still be able
+// to commit the end, because a quorum of the old epoch is alive (rule M8).
 func TestFirstReplicaOfAnEpochCrashes(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
@@ -72,7 +72,7 @@ func TestReplayedReconfigureHoldsInitialState(t *testing.T) {
 		}
 		c.crash(0)
 		if m, _ := c.nodes[0].Members(); m.Epoch != 2 {
-			t.Fatalf("the story does not reach the second epoch, but %d", m.Epoch)
+			t.Fatalf("the test does not reach the second epoch, but %d", m.Epoch)
 		}
 		if held := c.stores[0].Held(); held == 0 {
 			t.Errorf("flushed %v: the state at the end of the epoch is not held", flushed)
@@ -97,7 +97,7 @@ func TestSuspicionAfterTheEndOfAnEpoch(t *testing.T) {
 	}
 	c.stores[2].SetFull(true)
 	if _, err := n.Execute(c.now); err != nil || n.DiskFull() == nil {
-		t.Fatalf("%v, %v: the story does not reach the end of the epoch", err, n.DiskFull())
+		t.Fatalf("%v, %v: the test does not reach the end of the epoch", err, n.DiskFull())
 	}
 	n.Suspect(c.now, 2, true)
 	c.stores[2].SetFull(false)
@@ -122,7 +122,7 @@ func TestSuspicionAfterTheEndOfAnEpoch(t *testing.T) {
 // runUntilCommitted runs the first replica until its proposal has been committed and saved.
 func (c *testCluster) runUntilCommitted() {
 	c.t.Helper()
-	// All votes arrive in one turn. The decision will be made durable by the next Save.
+	// All votes arrive in one turn. The next Save makes the decision durable.
 	for range 2 {
 		messages, err := c.nodes[0].Save(c.now)
 		if err != nil {
@@ -137,8 +137,8 @@ func (c *testCluster) runUntilCommitted() {
 	}
 }
 
-// A late replica contacts the leader of a column first. That leader has been restarted in the next epoch and has
-// forgotten this one. Any replica that still has the decision should respond instead (rule M7).
+// A lagging replica contacts the leader of a column first. That leader has been restarted in the next epoch and has
+// dropped this one. Any replica that still has the decision must respond instead (rule M7).
 func TestLaggingReplicaCatchesUpAfterLeaderRestart(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
@@ -163,10 +163,10 @@ func TestEndedIsNotSentForever(t *testing.T) {
 	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
 	c.runFor(time.Second)
-	told := 0
+	endedSent := 0
 	c.drop = func(e epaxos.Envelope) bool {
 		if _, ended := e.Message.(epaxos.Ended); ended && e.To != 3 {
-			told++
+			endedSent++
 		}
 		return e.To == 3 || e.From == 3
 	}
@@ -175,13 +175,13 @@ func TestEndedIsNotSentForever(t *testing.T) {
 		c.nodes[0].Deliver(c.now, 2, wire.FrameHeader{}, []epaxos.Message{old})
 		c.runFor(time.Second)
 	}
-	if told > 0 {
-		t.Errorf("%d times", told)
+	if endedSent > 0 {
+		t.Errorf("%d times", endedSent)
 	}
 }
 
-// All members are replaced at once. The removed ones should continue to run until the new ones have the state, even
-// if the reports of the new ones are lost for a while (rule M12).
+// All members are replaced at once. The removed ones must continue to run until the new ones have the state, even if
+// the reports of the new ones are lost for a while (rule M12).
 func TestRemovedReplicasStayWhileNeeded(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
@@ -231,11 +231,11 @@ func TestRemovedReplicaCompletesAQuorum(t *testing.T) {
 	for _, n := range c.nodes[:3] {
 		n.Suspect(c.now, 4, true)
 	}
-	cut, told := false, map[epaxos.ReplicaID]bool{}
+	cut, endedSent := false, map[epaxos.ReplicaID]bool{}
 	c.drop = func(e epaxos.Envelope) bool {
 		_, commits := e.Message.(epaxos.Commit)
-		if _, ended := e.Message.(epaxos.Ended); ended && e.To == 1 && !told[e.From] {
-			told[e.From] = true
+		if _, ended := e.Message.(epaxos.Ended); ended && e.To == 1 && !endedSent[e.From] {
+			endedSent[e.From] = true
 			return true
 		}
 		return e.From == 1 && commits || cut && (e.From == 1) != (e.To == 1)
@@ -248,7 +248,7 @@ func TestRemovedReplicaCompletesAQuorum(t *testing.T) {
 	cut = true
 	c.runFor(20 * time.Second)
 	if got := c.epochs(); !slices.Equal(got, []epaxos.Epoch{2, 1, 1, 0}) {
-		t.Fatalf("epochs %v: the story is another", got)
+		t.Fatalf("epochs %v: the test shows nothing", got)
 	}
 	if c.nodes[0].MayRetire() {
 		t.Fatal("it leaves two of four behind, who need three")
@@ -263,8 +263,8 @@ func TestRemovedReplicaCompletesAQuorum(t *testing.T) {
 	}
 }
 
-// A late replica requests a state, and the source crashes. If the late replica receives the missing decisions after
-// all, it should cancel the transfer.
+// A lagging replica requests a state, and the source crashes. If the lagging replica receives the missing decisions
+// after all, it must cancel the transfer.
 func TestUnneededTransferIsCancelled(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
@@ -296,7 +296,7 @@ func TestUnneededTransferIsCancelled(t *testing.T) {
 	}
 }
 
-// The first replica to execute the end of an epoch continues immediately. The other replicas should keep its messages
+// The first replica to execute the end of an epoch continues immediately. The other replicas must keep its messages
 // until they begin the epoch, because clients would notice the time until they are repeated.
 func TestNextEpochMessagesAreBuffered(t *testing.T) {
 	c := newTestCluster(t, 3)
@@ -330,7 +330,7 @@ func TestHelloDoesNotChange(t *testing.T) {
 	}
 }
 
-// All replicas should move to the next epoch with their state, and continue to work.
+// All replicas must move to the next epoch with their state, and continue to work.
 func TestEpochEnds(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "before")
@@ -360,7 +360,7 @@ func TestEpochEnds(t *testing.T) {
 	}
 }
 
-// If a command has not been finished at the end of an epoch, it should be proposed again, provided that its leader is
+// If a command has not been finished at the end of an epoch, it must be proposed again, provided that its leader is
 // still a member. Otherwise, it is aborted. It must take effect only once (rule M6).
 func TestUnfinishedCommandMovesToNextEpoch(t *testing.T) {
 	c := newTestCluster(t, 3)
@@ -375,13 +375,13 @@ func TestUnfinishedCommandMovesToNextEpoch(t *testing.T) {
 	aborted := 0
 	for i := range kept {
 		if c.mustAnswer(kept[i]).Aborted {
-			t.Errorf("void at a member")
+			t.Errorf("aborted at a member")
 		}
 		if c.mustAnswer(left[i]).Aborted {
 			aborted++
 		}
 	}
-	t.Logf("%d void", aborted)
+	t.Logf("%d aborted", aborted)
 	if _, role := c.nodes[2].Members(); role != replica.Removed {
 		t.Errorf("the third is %v", role)
 	}
@@ -390,8 +390,8 @@ func TestUnfinishedCommandMovesToNextEpoch(t *testing.T) {
 	}
 }
 
-// If there are two membership changes at the same time, the same one should win on all replicas, and the other should
-// be rejected.
+// If there are two membership changes at the same time, the same one must win on all replicas, and the other must be
+// rejected.
 func TestRacingReconfigures(t *testing.T) {
 	c := newTestCluster(t, 3)
 	a := c.reconfigure(0, func(m *wire.Members) { m.Voters, m.F, m.E = m.Voters[:2], 0, 0 })
@@ -419,8 +419,8 @@ func TestRacingReconfigures(t *testing.T) {
 	}
 }
 
-// After a membership change has been refused, it should no longer hold back proposals (rule M5), even if all replicas
-// are restarted and find it in their logs.
+// After a membership change has been refused, it must no longer hold back proposals (rule M5), even if all replicas are
+// restarted and find it in their logs.
 func TestRefusedReconfigureDoesNotBlockProposals(t *testing.T) {
 	c := newTestCluster(t, 3)
 	refused := c.reconfigure(0, func(m *wire.Members) { m.Epoch++ })
@@ -445,7 +445,7 @@ func TestRefusedReconfigureDoesNotBlockProposals(t *testing.T) {
 	}
 }
 
-// If a replica was down at the end of an epoch, it should fetch the decisions from the replicas that still have them.
+// If a replica was down at the end of an epoch, it must fetch the decisions from the replicas that still have them.
 func TestLaggingReplicaFetchesEndOfEpoch(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")

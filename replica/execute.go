@@ -18,17 +18,17 @@ type Answer struct {
 	Status   state.Status  // of a session's request
 	Token    wire.Token    // covers everything that the result may show
 	AsOf     time.Duration // of a stale read: it includes every write acknowledged before this time; 0 if unknown
-	// Aborted means that the request was aborted: the epoch ended before it was executed, and it cannot be proposed again
-	// by this replica. It will never take effect.
+	// Aborted means that the epoch ended before the request was executed, and that this replica cannot propose it again.
+	// It never takes effect.
 	Aborted bool
 	// Unknown means that this replica missed the end of the epoch in which it proposed the request, and installed the
-	// state of a peer instead. The request might have taken effect.
+	// state of a peer instead. The request may have taken effect.
 	Unknown bool
-	// Cause is the reason for Void or Unknown if it is not the end of an epoch.
+	// Cause is the reason for Aborted or Unknown if it is not the end of an epoch.
 	Cause error
 	// Snapshot and Unsaved are set for a read of several keys or of a snapshot. They contain the state to be read (see
-	// state.Query), and the receiver must close Past. If the state at a snapshot is not available, Gone is set to
-	// snapshots.ErrGone or snapshots.ErrNotExecuted.
+	// state.Query), and the receiver must close Snapshot. If the state at a snapshot is not available, SnapshotErr is set
+	// to snapshots.ErrGone or snapshots.ErrNotExecuted.
 	Snapshot    storage.Snapshot
 	Unsaved     state.Unsaved
 	SnapshotErr error
@@ -145,7 +145,7 @@ func (n *Node) executeCommand(v *graph.Vertex, answers []Answer) ([]Answer, erro
 }
 
 // apply executes the requests of one command. It returns nil for a command that only reads. Only the leader needs its
-// result, which is computed by answer.
+// result, which is computed by appendAnswers.
 func (n *Node) apply(v *graph.Vertex) ([]state.Result, error) {
 	switch {
 	case v.Command.Footprint.ReadsOnly():
@@ -218,8 +218,8 @@ func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []
 	return answers, nil
 }
 
-// markExecuted adds the executed instances to the next group, and reports them to the core, which might be able to propose
-// more commands now.
+// markExecuted adds the executed instances to the next group, and reports them to the core, which may be able to
+// propose more commands now.
 func (n *Node) markExecuted() {
 	executed := n.graph.TakeExecuted()
 	if len(executed) == 0 {

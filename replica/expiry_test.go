@@ -83,7 +83,7 @@ func TestExpiry(t *testing.T) {
 	}
 }
 
-// A key should expire even if no replica runs for as long as its TTL (rule E5).
+// A key must expire even if no replica runs for as long as its TTL (rule E5).
 func TestExpirySurvivesRestarts(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{Checkpoint: 4 * time.Second})
 	c.execute(1, withTTL(wire.OpPut, "k", 10*time.Second))
@@ -97,7 +97,7 @@ func TestExpirySurvivesRestarts(t *testing.T) {
 	c.checkExpiresIn("k", 2*time.Second)
 }
 
-// Many keys should expire in a few commands of one replica, also if it needs several ticks to read their timers.
+// Many keys must expire in a few commands of one replica, also if it needs several ticks to read their timers.
 func TestExpiryIsBatched(t *testing.T) {
 	c := newExpiryCluster(t, ttl.Config{})
 	const keys = 40 * wire.OpsMax

@@ -14,7 +14,7 @@ import (
 type Survivor struct {
 	node *Node
 	Role Role
-	// Members are the members that are known to the replica. Ahead is the newest epoch that it has seen. If that is
+	// Members are the members that are known to the replica. NewestEpoch is the newest epoch that it has seen. If that is
 	// later than the epoch of Members, the state does not include the changes since.
 	Members     wire.Members
 	NewestEpoch epaxos.Epoch
@@ -66,9 +66,9 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	return s, nil
 }
 
-// Force ends the epoch of the lost cluster and begins one with this replica as the only member. Commands that have
-// not been executed are lost. The new epoch has a new history, because clients might have seen results that no longer
-// exist. Force is atomic: if the replica crashes, either all of the changes are saved or none.
+// Force ends the epoch of the lost cluster and begins one with this replica as the only member. Commands that have not
+// been executed are lost. The new epoch has a new history, because clients may have seen results that no longer exist.
+// Force is atomic: if the replica crashes, either all of the changes are saved or none.
 func (s *Survivor) Force(history epaxos.History) (wire.Members, error) {
 	n := s.node
 	self, _, found := s.Members.Find(n.config.ID)

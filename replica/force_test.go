@@ -13,13 +13,13 @@ import (
 	"github.com/epaxos/epaxos/storage/memstore"
 )
 
-// One of three replicas should be able to continue alone with all commands that it has executed. It should report the
+// One of three replicas must be able to continue alone with all commands that it has executed. It must report the
 // commands that it has seen but cannot execute.
 func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "kept")
 	c.runFor(2 * time.Second)
-	// The second replica should receive the PreAccept of a command, but never its decision.
+	// The second replica receives the PreAccept of a command, but never its decision.
 	c.drop = func(e epaxos.Envelope) bool {
 		_, proposal := e.Message.(epaxos.PreAccept)
 		return e.To == 2 && !proposal
@@ -64,7 +64,7 @@ func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	}
 }
 
-// A replica that continues alone should execute as many commands as possible, regardless of how long this takes.
+// A replica that continues alone must execute as many commands as possible, regardless of how long this takes.
 func TestForceKeepsWhatWasDecided(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for _, value := range []string{"first", "second", "third"} {
@@ -91,8 +91,8 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 	}
 }
 
-// Tokens that clients stored refer to the old history, whose last writes might be lost. So it should be rejected
-// (rules H7, O8 and Q8).
+// Tokens that clients stored refer to the old history, whose last writes may be lost. So they must be rejected (rules
+// H7, O8 and Q8).
 func TestForceBeginsAHistory(t *testing.T) {
 	c := newTestCluster(t, 3)
 	session, lease := c.openSession(0, time.Hour), c.grantLease(0, time.Hour)
@@ -129,8 +129,7 @@ func TestForceBeginsAHistory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// More commands might have been executed in the lost cluster, so the token might contain instance IDs that will be
-	// used again.
+	// More commands may have been executed in the lost cluster, so the token may contain instance IDs that are used again.
 	lost.Told = wire.InstanceSet{Epoch: 2, Columns: []wire.InstanceColumn{{Replica: 2, Prefix: 1000}}}
 	if r := c.poll(1, wire.AppendWatchToken(nil, &lost)); !r.Resync {
 		t.Errorf("violation of linearizability: a watch by a token of the history before: %+v", r)
@@ -173,7 +172,7 @@ func (c *testCluster) poll(i int, token []byte) wire.WatchResult {
 	return result
 }
 
-// encodedFirstVersion returns the result of value for the first version of a key.
+// encodedFirstVersion returns the result of encodedValue for the first version of a key.
 func (c *testCluster) encodedFirstVersion(value string) string {
 	alone := newTestCluster(c.t, 1)
 	alone.put(0, "a", value)
@@ -181,7 +180,7 @@ func (c *testCluster) encodedFirstVersion(value string) string {
 	return alone.encodedValue(0, "a")
 }
 
-// A directory without a state should not be used to continue a cluster.
+// A directory without a state must not be used to continue a cluster.
 func TestForceRefusesNonMembers(t *testing.T) {
 	config := configOf(9, memstore.New(memstore.Options{}), 3)
 	if _, err := replica.OpenSurvivor(config); !errors.Is(err, replica.ErrNoSurvivor) {

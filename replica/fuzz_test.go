@@ -14,7 +14,7 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// echoMachine is a state machine that accepts any payload, because a peer might have proposed it.
+// echoMachine is a state machine that accepts any payload, because a peer may have proposed it.
 type echoMachine struct{}
 
 func (echoMachine) Footprint([]byte) (epaxos.Footprint, error) { return nil, nil }
@@ -198,8 +198,8 @@ func (v *fuzzNode) turn() bool {
 	return err == nil
 }
 
-// Messages of peers must never cause the node to panic or stop, to break a promise, or to change a decision. It
-// should always be able to restart from what was saved.
+// Messages of peers must never cause the node to panic or stop, to break a promise, or to change a decision. It must
+// always be able to restart from what was saved.
 func FuzzDeliver(f *testing.F) {
 	for _, script := range hostile.Scripts(20) {
 		f.Add(script)

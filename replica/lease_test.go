@@ -43,7 +43,7 @@ func (c *testCluster) exists(i int, key string) bool {
 	return c.execute(i, wire.Op{Kind: wire.OpGet, Key: []byte(key)}).Found
 }
 
-// A lease should not become full if keys are attached to it and deleted all the time.
+// A lease must not become full if keys are attached to it and deleted all the time.
 func TestLeaseDoesNotBecomeFull(t *testing.T) {
 	c := newTestCluster(t, 3)
 	lease := c.grantLease(0, time.Hour)
@@ -70,8 +70,8 @@ func TestLeaseDoesNotBecomeFull(t *testing.T) {
 	}
 }
 
-// One replica proposes to end a lease while another one attaches a key to it. Neither should take effect partially:
-// the key should be deleted after the end has been proposed again.
+// One replica proposes to end a lease while another one attaches a key to it. Neither must take effect partially: the
+// key must be deleted after the end has been proposed again.
 func TestLeaseCloseRacesWithAttach(t *testing.T) {
 	c := newTestCluster(t, 3)
 	lease := c.grantLease(0, time.Hour)
@@ -100,7 +100,7 @@ func TestLeaseCloseRacesWithAttach(t *testing.T) {
 }
 
 // The replica that has proposed to end a silent lease crashes before its message arrives, and so do the replicas that
-// would be next. The lease should still end, although its timeout starts again with each restart.
+// would be next. The lease must still end, although its timeout starts again with each restart.
 func TestLeaseExpiresDespiteCrashes(t *testing.T) {
 	c := newTestCluster(t, 3)
 	lease := c.grantLease(0, 4*time.Second)
@@ -128,8 +128,8 @@ func TestLeaseExpiresDespiteCrashes(t *testing.T) {
 	}
 }
 
-// A lease should end on time, also if the voter that usually proposes this is down. It may have held a lock for a
-// program in the same region.
+// A lease must end on time, also if the voter that usually proposes this is down. It may have held a lock for a program
+// in the same region.
 func TestLeaseEndsOnTime(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.runFor(1500 * time.Millisecond)

@@ -35,11 +35,12 @@ func storeSessions(t *testing.T, store *memstore.Store, count int, session wire.
 	return ids
 }
 
-// If a client creates leases without ever revoking them, other clients should still be able to write, and operators
-// should be able to find the client.
+// If a client creates leases without ever revoking them, other clients must still be able to write, and operators must
+// be able to find the client.
 func TestLeasesLeaveRoomForSessions(t *testing.T) {
 	c := newTestCluster(t, 1)
-	leaked := storeSessions(t, c.stores[0], sessions.LeasesMax, wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, Holder: "leaky"})
+	leaked := storeSessions(t, c.stores[0], sessions.LeasesMax,
+		wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, Holder: "leaky"})
 	c.crash(0)
 	propose := func(kind wire.SessionKind) error {
 		op := wire.SessionOp{Kind: kind, TTL: 1000}
@@ -84,7 +85,8 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 // No user can take the last quarter of the leases, or of the sessions.
 func TestOneUserCannotTakeAllLeases(t *testing.T) {
 	c := newTestCluster(t, 1)
-	storeSessions(t, c.stores[0], sessions.LeasesMax*3/4, wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, User: "leaky"})
+	storeSessions(t, c.stores[0], sessions.LeasesMax*3/4,
+		wire.Session{Floor: 1, TTL: 3_600_000, Lease: true, User: "leaky"})
 	c.crash(0)
 	for _, test := range []struct {
 		user    string
@@ -95,7 +97,9 @@ func TestOneUserCannotTakeAllLeases(t *testing.T) {
 	} {
 		op := wire.SessionOp{Kind: test.kind, TTL: 1000}
 		c.lastProposal++
-		request := epaxos.Request{User: test.user, Session: sessionOf(c.lastProposal), Payload: wire.AppendSessionOp(nil, &op)}
+		request := epaxos.Request{
+			User: test.user, Session: sessionOf(c.lastProposal), Payload: wire.AppendSessionOp(nil, &op),
+		}
 		err := c.nodes[0].Propose(c.now, c.lastProposal, request, nil)
 		if test.refused != errors.Is(err, sessions.ErrTooManyLeases) || !test.refused && err != nil {
 			t.Errorf("user %q, operation %d: %v", test.user, test.kind, err)

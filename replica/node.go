@@ -32,43 +32,50 @@ var (
 
 // Node is one replica. It is not safe for concurrent use.
 type Node struct {
-	config  Config
-	state   *state.State
-	now     time.Duration
-	pending epaxos.Ready // messages and decisions of the current turn
+	config Config
+	state  *state.State
+	now    time.Duration
+
+	// The current epoch and its neighbours.
 	epoch
 	previous          previousEpoch   // the previous epoch, while peers may still ask for its decisions
 	nextEpoch         nextEpochBuffer // requests of the next epoch
 	hasState          bool            // the applied state belongs to a later epoch than the first
 	holdsInitialState bool            // the store keeps the state at the beginning of this epoch
-	unsaved           unsavedChanges
-	compactor         compactor
-	sessions          *sessions.Tracker
-	proposed          []epaxos.Proposed // what the last turn has proposed
-	internalProposals epaxos.ProposalID // number of requests that this replica has proposed itself
-	snapshots         *snapshots.Registry
-	reads             readQueue
-	workLeft          bool   // the last turn reached its limit, so decisions or reads are left
-	workFactor        uint64 // multiple of TurnWork for executing commands, see Paused
-	watches           *watch.Watches
-	watchedMachine    execution.Watchable // the state machine, or nil if it does not report changes
-	mustAbortWatches  bool                // the rights of a user have changed
-	usersChanged      bool                // see TakeUsers
-	fatalErr          error               // why this replica must stop
-	diskFullErr       error               // why it accepts no work at the moment
-	space             diskSpace
-	measuringUsage    bool // state.State.MeasureUsage has more to do
 
+	// What the current turn has produced, or has left for the next one.
+	pending          epaxos.Ready // messages and decisions of the current turn
+	unsaved          unsavedChanges
+	proposed         []epaxos.Proposed // what the last turn has proposed
+	workLeft         bool              // the last turn reached its limit, so decisions or reads are left
+	workFactor       uint64            // multiple of TurnWork for executing commands, see NotePause
+	mustAbortWatches bool              // the rights of a user have changed
+	usersChanged     bool              // see TakeUsers
+	measuringUsage   bool              // state.State.MeasureUsage has more to do
+
+	// Whether the replica accepts work.
+	admitted    bool  // probation is over
+	fatalErr    error // why this replica must stop
+	diskFullErr error // why it accepts no work at the moment
+	space       diskSpace
+
+	// The parts that the node coordinates.
+	peers     peerSet
+	reads     readQueue
 	deferred  deferredRequests
+	sessions  *sessions.Tracker
+	snapshots *snapshots.Registry
+	timers    *ttl.Timers
+	watches   *watch.Watches
+	compactor compactor
 	collector tombstoneCollector
 	comparer  stateComparer
-	timers    *ttl.Timers
 	sender    stateSender
 	receiver  stateReceiver
 
-	peers    peerSet
-	position wire.Position // our last signed position
-	admitted bool          // probation is over
+	internalProposals epaxos.ProposalID   // number of requests that this replica has proposed itself
+	watchedMachine    execution.Watchable // the state machine, or nil if it does not report changes
+	position          wire.Position       // our last signed position
 }
 
 // Propose submits a request with its footprint. For an operation on a session, the node itself determines the
@@ -94,7 +101,8 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 	return n.core.Propose(n.now, id, request, f)
 }
 
-// internalProposal marks proposals that are made by the node itself. There is no client that is waiting for their results.
+// internalProposal marks proposals that are made by the node itself. There is no client that is waiting for their
+// results.
 const internalProposal = epaxos.Unattended
 
 // nextInternalID returns an ID for a proposal of the node itself.
@@ -136,7 +144,7 @@ func (n *Node) Contended(request *epaxos.Request, f epaxos.Footprint) bool {
 	return n.core != nil && n.epaxos.Contended(request, f)
 }
 
-// Cancel withdraws a proposal that has no instance yet. If it returns true, the request will never take effect.
+// Cancel withdraws a proposal that has no instance yet. If it returns true, the request never takes effect.
 func (n *Node) Cancel(id epaxos.ProposalID) bool {
 	cancelled := n.deferred.isWaiting(id) || n.core != nil && n.core.Cancel(id)
 	if cancelled {
@@ -263,12 +271,12 @@ func (n *Node) Peers() []wire.Member {
 	return known
 }
 
-// PeersVersion returns how often the result of Known has been changed.
+// PeersVersion returns how often the result of Peers has changed.
 func (n *Node) PeersVersion() int { return n.peers.version }
 
-// Suspect should be called if a member seems to have crashed, or to be alive again. This is not always forwarded to
-// the core, because it would start recoveries. On probation, it might use ballots that a lost disk has already used.
-// After the end of its epoch, it must not make any promises (rule M7).
+// Suspect records that a member seems to have crashed, or to be alive again. This is not always forwarded to the core,
+// because it would start recoveries. On probation, it may use ballots that a lost disk has already used. After the end
+// of its epoch, it must not make any promises (rule M7).
 func (n *Node) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
 	n.advanceClock(now)
 	if p := n.peers.find(id); p != nil {

@@ -22,7 +22,7 @@ type peer struct {
 	epoch           epaxos.Epoch  // the newest epoch that it has reported
 	endedSentAt     time.Duration // when we last sent it Ended; 0 if never
 	position        wire.Position // its newest log position that we know; we send it back in case the peer loses its log
-	positionUnsaved bool          // heard is newer than the position in our log
+	positionUnsaved bool          // position is newer than the one in our log
 	helloAccepted   bool          // we have accepted its hello since this replica started
 
 	suspected bool
@@ -52,8 +52,8 @@ func (ps *peerSet) find(id epaxos.ReplicaID) *peer {
 	return nil
 }
 
-// beginEpoch updates the peers for a new epoch. The members of the previous epoch are kept for a while, because they might
-// not have learned yet that it has ended. Newcomers that are ahead of us are kept as well.
+// beginEpoch updates the peers for a new epoch. The members of the previous epoch are kept for a while, because they
+// may not have learned yet that it has ended. Newcomers that are ahead of us are kept as well.
 func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 	before := ps.all
 	ps.all, ps.epoch, ps.voters, ps.quorum = nil, m.Epoch, m.Voters, m.SlowQuorum()
@@ -118,8 +118,8 @@ func (ps *peerSet) newestEpoch() epaxos.Epoch {
 	return e
 }
 
-// epochSuperseded reports whether so many peers have reported a later epoch that the rest is unable to commit commands in
-// this one. Until then we continue to work, to ensure that a single faulty peer cannot stop this replica (rule M8).
+// epochSuperseded reports whether so many peers have reported a later epoch that the rest is unable to commit commands
+// in this one. Until then we continue to work, so that a single faulty peer cannot stop this replica (rule M8).
 func (ps *peerSet) epochSuperseded() bool {
 	if ps.newestEpoch() == ps.epoch {
 		return false

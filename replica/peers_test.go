@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// A single peer should not be able to stop a replica or keep it from working by making wrong claims about logs and
-// epochs (rules S8 and M8).
+// A single peer must not be able to stop a replica or keep it from working by making wrong claims about logs and epochs
+// (rules S8 and M8).
 func TestFalsePeerClaimsAreHarmless(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(3, "before")
@@ -45,7 +45,7 @@ func TestFalsePeerClaimsAreHarmless(t *testing.T) {
 	}
 }
 
-// A removed replica should not receive later writes, and its messages should be ignored.
+// A removed replica must not receive later writes, and its messages must be ignored.
 func TestRemovedReplicasReceiveNothing(t *testing.T) {
 	c := newTestCluster(t, 4)
 	c.putKeys(3, "before")
@@ -65,7 +65,7 @@ func TestRemovedReplicasReceiveNothing(t *testing.T) {
 	}
 	for _, e := range messages {
 		if _, ended := e.Message.(epaxos.Ended); e.To == 4 && !ended {
-			t.Errorf("violation of integrity: it is told %T", e.Message)
+			t.Errorf("violation of integrity: the removed replica receives %T", e.Message)
 		}
 	}
 	if role := c.role(0); role != replica.Voter || c.nodes[0].Status().Transfer.Source != 0 {
@@ -79,7 +79,7 @@ func TestRemovedReplicasReceiveNothing(t *testing.T) {
 	}
 }
 
-// A voter should be able to return even if all members that it has seen were replaced while it was down (rule M13).
+// A voter must be able to return even if all members that it has seen were replaced while it was down (rule M13).
 func TestVoterRejoinsAfterAllPeersWereReplaced(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(9, "before")
@@ -102,7 +102,8 @@ func TestVoterRejoinsAfterAllPeersWereReplaced(t *testing.T) {
 		c.runFor(4 * time.Second)
 	}
 	if got := c.epochs(); got[2] != 3 || !c.nodes[2].Admitted() {
-		t.Fatalf("violation of progress: epochs %v; admitted: %v; %+v", got, c.nodes[2].Admitted(), c.nodes[2].Status().Transfer)
+		t.Fatalf("violation of progress: epochs %v; admitted: %v; %+v",
+			got, c.nodes[2].Admitted(), c.nodes[2].Status().Transfer)
 	}
 	c.nodes[3] = nil // node 4 has to replace it
 	id := c.put(2, "a", "again")
@@ -110,8 +111,8 @@ func TestVoterRejoinsAfterAllPeersWereReplaced(t *testing.T) {
 	c.mustAnswer(id)
 }
 
-// TestHelloClearsEarlierRejection checks that a peer no longer counts as evidence that this replica was removed if it has
-// refused the replica before, but accepts it again.
+// TestHelloClearsEarlierRejection checks that a peer no longer counts as evidence that this replica was removed if it
+// has refused the replica before, but accepts it again.
 func TestHelloClearsEarlierRejection(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")

@@ -12,7 +12,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Position returns the end of this replica's log. All peers will remember it.
+// Position returns the end of this replica's log. All peers remember it.
 func (n *Node) Position() wire.Position {
 	if last := n.config.Store.LastGroup(); n.position.Group != last {
 		n.position = wire.Position{Group: last, Seal: n.config.signPosition(last)}
@@ -44,9 +44,9 @@ func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 	return hello
 }
 
-// HandleHello processes the hello of a peer. If it returns an error, the connection must be closed. If the hello contains a
-// position that this replica signed and that is beyond the end of its log, records have been lost. The replica has to
-// stop, and Save will return ErrDataLost. Positions without a valid signature are ignored.
+// HandleHello processes the hello of a peer. If it returns an error, the connection must be closed. If the hello
+// contains a position that this replica signed and that is beyond the end of its log, records have been lost. The
+// replica must stop, and Save returns ErrDataLost. Positions without a valid signature are ignored.
 func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 	n.advanceClock(now)
 	n.addNewcomer(&h)
@@ -69,7 +69,7 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 	return nil
 }
 
-// newcomerTimeout is how long a replica should try to reach the known voters before it accepts newcomers.
+// newcomerTimeout is how long a replica tries to reach the known voters before it accepts newcomers.
 const newcomerTimeout = 5 * time.Second
 
 // addNewcomer adds a peer that became a member in a later epoch. This is required if all known members were replaced
@@ -118,8 +118,8 @@ func (n *Node) validateHello(h *wire.Hello) error {
 	return nil
 }
 
-// checkSameMembers returns an error if a peer has different voters or quorums in the same epoch. This can only happen in
-// the first epoch, because its members come from the configurations (rule M4).
+// checkSameMembers returns an error if a peer has different voters or quorums in the same epoch. This can only happen
+// in the first epoch, because its members come from the configurations (rule M4).
 func (e *epoch) checkSameMembers(h *wire.Hello) error {
 	own, theirs := e.members.Membership(), h.Members.Membership()
 	switch {
@@ -136,8 +136,8 @@ func (e *epoch) checkSameMembers(h *wire.Hello) error {
 	return nil
 }
 
-// maybeEndProbation ends probation as soon as a quorum has greeted this replica, provided that none of them remembers
-// more of its log than the replica itself.
+// maybeEndProbation ends probation as soon as a quorum has sent its hellos, provided that none of them remembers more
+// of its log than the replica itself.
 func (n *Node) maybeEndProbation() {
 	hellos := 0
 	for _, p := range n.peers.all {

@@ -70,7 +70,7 @@ func runTurn(t *testing.T, n *replica.Node, now time.Duration) []epaxos.Envelope
 }
 
 // If a voter is suspected, the core starts recoveries, which use ballots. On probation, we cannot be sure that all
-// ballots are still known to the disk, so the suspicion should only be remembered for later (rule S8).
+// ballots are still known to the disk, so the suspicion must only be remembered for later (rule S8).
 func TestSuspicionWaitsForTheEndOfProbation(t *testing.T) {
 	store := memstore.New(memstore.Options{})
 	n := newSecondNode(t, store)
@@ -87,20 +87,19 @@ func TestSuspicionWaitsForTheEndOfProbation(t *testing.T) {
 	before := store.LastGroup()
 	n.Suspect(time.Second, 1, true)
 	if messages := runTurn(t, n, time.Second); len(messages) != 0 || store.LastGroup() != before {
-		t.Fatalf("on probation it says %v and saves up to group %d", messages, store.LastGroup())
+		t.Fatalf("on probation the replica sends %v and saves up to group %d", messages, store.LastGroup())
 	}
 	endProbation(t, n)
 	messages := runTurn(t, n, time.Second)
 	if len(messages) != 2 {
-		t.Fatalf("after probation it says %v", messages)
+		t.Fatalf("after probation the replica sends %v", messages)
 	}
 	if _, recovers := messages[0].Message.(epaxos.Recover); !recovers {
-		t.Fatalf("after probation it says %v", messages)
+		t.Fatalf("after probation the replica sends %v", messages)
 	}
 }
 
-// The members of the first epoch come from the configurations. If these differ, quorums might not intersect (rule
-// M4).
+// The members of the first epoch come from the configurations. If these differ, quorums may not intersect (rule M4).
 func TestConfigurationsMustAgree(t *testing.T) {
 	open := func(id epaxos.ReplicaID, change func(*wire.Members)) *replica.Node {
 		config := configOf(id, memstore.New(memstore.Options{}), 5)

@@ -48,7 +48,7 @@ const (
 // turnReadBytes limits the results of the reads in one turn. A write takes several turns, and waits for all of them.
 const turnReadBytes = 2 << 20
 
-// readAttempts is the number of times that a linearizable read will request a read point before it is turned into a
+// readAttempts is the number of times that a linearizable read requests a read point before it is turned into a
 // command.
 const readAttempts = 3
 
@@ -69,15 +69,15 @@ type pendingRead struct {
 	Read
 	hasReadPoint bool          // Token contains what we have to execute first
 	startedAt    time.Duration // when a read of a snapshot arrived, or a probe began
-	probe        bool          // reads nothing, see freshen
+	probe        bool          // reads nothing, see probeStaleness
 
 	attempts    int  // how often we have requested another read point
 	invalidated bool // an addition to its key was executed since its last request
 }
 
-// Read submits a read. Execute will return its answer, perhaps many turns later. If this replica is no longer able to
-// serve the read, the answer is Void, and the client can send the read to another replica. The caller must limit
-// the number of reads without an answer.
+// Read submits a read. Execute returns its answer, perhaps many turns later. If this replica is no longer able to serve
+// the read, the answer is Aborted, and the client can send the read to another replica. The caller must limit the
+// number of reads without an answer.
 func (n *Node) Read(now time.Duration, r Read) error {
 	n.advanceClock(now)
 	if r.Consistency != wire.SnapshotConsistency && !r.Footprint.ReadsOnly() {
@@ -100,9 +100,9 @@ func (n *Node) Read(now time.Duration, r Read) error {
 		}
 		n.reads.waiting = append(n.reads.waiting, pending)
 		return nil
-	// A learner is unable to create a token for its result. Without it, a session might go back in time with its next
-	// read.
-	case r.Consistency == wire.Stale, r.Consistency == wire.SessionConsistency && n.core != nil && n.fromEarlierEpoch(r.Token):
+	// A learner is unable to create a token for its result. Without it, a session may go back in time with its next read.
+	case r.Consistency == wire.Stale, r.Consistency == wire.SessionConsistency && n.core != nil &&
+		n.fromEarlierEpoch(r.Token):
 		if r.Consistency == wire.Stale {
 			n.probeStaleness()
 		}
@@ -139,10 +139,11 @@ func (n *Node) probeStaleness() {
 	n.reads.waiting = append(n.reads.waiting, pendingRead{Read: r, startedAt: n.now, probe: true})
 }
 
-// fromEarlierEpoch reports whether this replica has executed all instances that a token might cover.
+// fromEarlierEpoch reports whether a token belongs to an earlier epoch. If so, this replica has executed all instances
+// that it covers.
 func (e *epoch) fromEarlierEpoch(t wire.Token) bool { return t.Epoch < e.members.Epoch }
 
-// CancelRead removes a read. Its result will not be returned.
+// CancelRead removes a read. Its result is not returned.
 func (n *Node) CancelRead(id epaxos.ProposalID) { n.reads.cancelled[id] = struct{}{} }
 
 // dropCancelled removes the cancelled reads.
@@ -228,8 +229,8 @@ func (rs *readQueue) noteExecuted(f epaxos.Footprint) {
 }
 
 // markInvalidated marks the linearizable reads of keys that have been added to since the read point was requested.
-// Since additions are executed in different orders, our state might include one of them but not an earlier one that
-// has already been confirmed (rule Q2).
+// Since additions are executed in different orders, our state may include one of them but not an earlier one that has
+// already been confirmed (rule Q2).
 func (rs *readQueue) markInvalidated() {
 	if len(rs.added) == 0 {
 		return
@@ -271,12 +272,13 @@ func (n *Node) prepareRead(r *pendingRead) (answer Answer, ready bool) {
 	if r.Consistency == wire.SnapshotConsistency {
 		return n.prepareSnapshotRead(r)
 	}
-	ready = r.hasReadPoint && (r.Consistency == wire.Stale || n.fromEarlierEpoch(r.Token) || n.graph.ConflictsExecuted(r.Footprint, r.Token.Deps))
+	ready = r.hasReadPoint &&
+		(r.Consistency == wire.Stale || n.fromEarlierEpoch(r.Token) || n.graph.ConflictsExecuted(r.Footprint, r.Token.Deps))
 	return Answer{Proposal: r.Proposal}, ready
 }
 
-// executeRead executes a read of a few single keys. Other reads might take longer. For these, the applied state is added to
-// the answer, so that another goroutine can execute them. For a snapshot, the answer already contains the state.
+// executeRead executes a read of a few single keys. Other reads may take longer. For these, the applied state is added
+// to the answer, so that another goroutine can execute them. For a snapshot, the answer already contains the state.
 func (n *Node) executeRead(r *Read, answer *Answer) (err error) {
 	wide := func(a epaxos.Access) bool { return a.Range }
 	denied, err := n.deniesRead(r)
@@ -306,8 +308,8 @@ func (n *Node) executeRead(r *Read, answer *Answer) (err error) {
 	return n.fatalErr
 }
 
-// setTokens adds a token to all answers, except for reads of a snapshot. It covers all instances that have been executed
-// here.
+// setTokens adds a token to all answers, except for reads of a snapshot. It covers all instances that have been
+// executed here.
 func (e *epoch) setTokens(answers []Answer) {
 	if len(answers) == 0 || e.graph == nil {
 		return
@@ -320,7 +322,8 @@ func (e *epoch) setTokens(answers []Answer) {
 	}
 }
 
-// carryOverReads moves the waiting reads into the next epoch. If they can no longer be served, void answers are returned.
+// carryOverReads moves the waiting reads into the next epoch. If they can no longer be served, aborted answers are
+// returned.
 func (n *Node) carryOverReads() (aborted []Answer) {
 	n.reads.dropCancelled()
 	waiting := n.reads.waiting[:0]
@@ -331,7 +334,7 @@ func (n *Node) carryOverReads() (aborted []Answer) {
 		case r.Consistency != wire.Linearizable:
 			waiting = append(waiting, r) // we have executed everything that its token covers
 		case n.core != nil:
-			// A read point of the previous epoch might not include writes that were confirmed in this one (rule Q3).
+			// A read point of the previous epoch may not include writes that were confirmed in this one (rule Q3).
 			n.requestReadPoint(&r)
 			waiting = append(waiting, r)
 		case r.probe:

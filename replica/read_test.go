@@ -38,8 +38,8 @@ func (c *testCluster) resultValue(id epaxos.ProposalID) string {
 	return string(result.Value)
 }
 
-// A read should include all writes that other replicas confirmed before it began, even if this replica has not
-// received the decision.
+// A read must include all writes that other replicas confirmed before it began, even if this replica has not received
+// the decision.
 func TestLinearizableRead(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.drop = func(e epaxos.Envelope) bool {
@@ -55,7 +55,8 @@ func TestLinearizableRead(t *testing.T) {
 		t.Fatalf("the stale read shows %q: the test shows nothing", got)
 	}
 	if _, early := c.answers[read]; early {
-		t.Fatalf("violation of linearizability: the read shows %q before its replica has executed the write", c.resultValue(read))
+		t.Fatalf("violation of linearizability: the read shows %q before its replica has executed the write",
+			c.resultValue(read))
 	}
 	c.drop = nil
 	c.runFor(5 * time.Second)
@@ -158,18 +159,17 @@ func TestReadShowsAddsInRealTimeOrder(t *testing.T) {
 	}
 }
 
-// A turn might end when only some of the ordered commands have been executed. A read should wait for the rest (rule
-// Q2).
+// A turn may end when only some of the ordered commands have been executed. A read must wait for the rest (rule Q2).
 func TestReadWaitsForExecutionBacklog(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.configs[2].TurnWork = 1
 	c.crash(2)
 	c.exchangeHellos()
-	var told, decided []epaxos.Message
+	var preAccepts, decided []epaxos.Message
 	c.drop = func(e epaxos.Envelope) bool {
 		switch e.Message.(type) {
 		case epaxos.PreAccept:
-			told = append(told, e.Message)
+			preAccepts = append(preAccepts, e.Message)
 		case epaxos.Commit:
 			decided = append(decided, e.Message)
 		default:
@@ -185,14 +185,14 @@ func TestReadWaitsForExecutionBacklog(t *testing.T) {
 	read := c.read(2, "k", wire.Linearizable, wire.Token{})
 	c.runFor(0)
 	slices.Reverse(decided) // so that the replica can order both at the same time
-	c.nodes[2].Deliver(c.now, 1, wire.FrameHeader{}, append(told, decided...))
+	c.nodes[2].Deliver(c.now, 1, wire.FrameHeader{}, append(preAccepts, decided...))
 	c.runFor(0)
 	if got := c.resultValue(read); got != "new" {
 		t.Errorf("violation of linearizability: the read shows %q", got)
 	}
 }
 
-// A read should not cause any writes to the disk.
+// A read must not cause any writes to the disk.
 func TestReadsDoNotWrite(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "k", "v")
@@ -205,7 +205,7 @@ func TestReadsDoNotWrite(t *testing.T) {
 	}
 }
 
-// With a token, a client should see its own writes at another replica.
+// With a token, a client must see its own writes at another replica.
 func TestSessionRead(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.drop = func(e epaxos.Envelope) bool {
@@ -236,8 +236,8 @@ func TestSessionRead(t *testing.T) {
 	}
 }
 
-// If a read began before the end of its epoch, it should include the writes that are confirmed in the next epoch
-// before the read is served.
+// If a read began before the end of its epoch, it must include the writes that are confirmed in the next epoch before
+// the read is served.
 func TestReadAcrossEpochs(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
@@ -264,15 +264,16 @@ func TestInvalidReadsAreRejected(t *testing.T) {
 		}
 	}
 	err := c.nodes[0].Read(c.now, replica.Read{
-		Consistency: wire.SessionConsistency, Token: wire.Token{Epoch: 9}, Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "k"}},
+		Consistency: wire.SessionConsistency, Token: wire.Token{Epoch: 9},
+		Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "k"}},
 	})
 	if !errors.Is(err, replica.ErrBehind) {
 		t.Errorf("a token of an epoch to come: %v", err)
 	}
 }
 
-// A replica that is not a voter is unable to create tokens, so it should reject session reads. Otherwise, the next
-// read might return an older value.
+// A replica that is not a voter is unable to create tokens, so it must reject session reads. Otherwise, the next read
+// may return an older value.
 func TestLearnerRejectsSessionRead(t *testing.T) {
 	c := newTestCluster(t, 3)
 	w := c.put(0, "k", "v")
@@ -296,7 +297,7 @@ func TestLearnerRejectsSessionRead(t *testing.T) {
 	}
 }
 
-// If a learner is unable to serve all reads in one turn, it should be idle after it has served the rest.
+// If a learner is unable to serve all reads in one turn, it must be idle after it has served the rest.
 func TestLearnerBecomesIdle(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.configs[2].TurnWork = 1
@@ -328,7 +329,7 @@ func (c *testCluster) readAndRun(i int, key string, consistency wire.Consistency
 	return id
 }
 
-// The answers of the turn that ends an epoch should have tokens, even if the end cannot be saved because the disk is
+// The answers of the turn that ends an epoch must have tokens, even if the end cannot be saved because the disk is
 // full.
 func TestAnswersHaveTokensOnFullDisk(t *testing.T) {
 	c := newTestCluster(t, 1)

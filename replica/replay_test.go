@@ -23,7 +23,7 @@ func replay(t *testing.T, group []byte) error {
 }
 
 // If the checksum of a group is correct but its content is invalid, there must be a problem with the program or its
-// configuration. The error should say which.
+// configuration. The error must say which.
 func TestReplayRejectsInvalidLogs(t *testing.T) {
 	record := func(id epaxos.InstanceID, voters int) []byte {
 		deps := make(epaxos.Dependencies, voters)

@@ -40,7 +40,7 @@ func (u *unsavedChanges) markDirty(now time.Duration) {
 func (n *Node) BeforeSave(now time.Duration) []epaxos.Envelope {
 	n.advanceClock(now)
 	p := &n.pending
-	if n.fatalErr != nil || n.nextMembers != nil || p.MustSync { // there are records of an earlier turn that are not synced
+	if n.fatalErr != nil || n.nextMembers != nil || p.MustSync { // an earlier turn has unsynced records
 		return nil
 	}
 	p.Early = 0
@@ -161,7 +161,7 @@ func (n *Node) takeReady() {
 }
 
 // concat appends b to a. In most cases, a is empty and the core's own slice can be used. If a turn is kept for later,
-// the slice has to be copied.
+// the slice must be copied.
 func concat[T any](a, b []T) []T {
 	switch {
 	case len(a) == 0:
@@ -173,19 +173,19 @@ func concat[T any](a, b []T) []T {
 	}
 }
 
-// flush saves all records. The applied state is saved as well if state is set, or if too much of it is pending.
-func (n *Node) flush(state bool) error {
+// flush saves all records. The applied state is saved as well if withState is set, or if too much of it is pending.
+func (n *Node) flush(withState bool) error {
 	u := &n.unsaved
 	if u.batch != nil { // the disk was full
 		if err := n.saveBatch(); err != nil {
 			return err
 		}
 	}
-	state = state || n.state.PendingBytes() >= n.config.SaveBytes/2
-	state = state && (len(u.executed) > 0 || n.compactor.plan != nil || u.hold != storage.HoldKeep ||
+	withState = withState || n.state.PendingBytes() >= n.config.SaveBytes/2
+	withState = withState && (len(u.executed) > 0 || n.compactor.plan != nil || u.hold != storage.HoldKeep ||
 		n.space != spaceAmple)
-	if u.recordCount > 0 || state {
-		n.buildBatch(state)
+	if u.recordCount > 0 || withState {
+		n.buildBatch(withState)
 		if err := n.saveBatch(); err != nil {
 			return err
 		}
@@ -195,13 +195,13 @@ func (n *Node) flush(state bool) error {
 	return nil
 }
 
-// buildBatch moves all pending changes into one batch. Without the state, the marks of executed commands have to wait as
-// well, to ensure that the writes of a command are always in the same batch as its mark (rule S6).
-func (n *Node) buildBatch(state bool) {
+// buildBatch moves all pending changes into one batch. Without the state, the marks of executed commands have to wait
+// as well, so that the writes of a command are always in the same batch as its mark (rule S6).
+func (n *Node) buildBatch(withState bool) {
 	u := &n.unsaved
 	u.batch = &storage.Batch{}
 	rest := wire.Group{Heard: n.peers.takePositions()}
-	if state {
+	if withState {
 		for _, w := range n.state.TakeWrites() {
 			u.batch.Writes = append(u.batch.Writes, storage.Write(w))
 		}
@@ -215,7 +215,7 @@ func (n *Node) buildBatch(state bool) {
 	}
 	u.batch.Group = wire.AppendGroupRecords(u.buffer[:0], u.records, u.recordCount, &rest)
 	u.records, u.recordCount = u.records[:0], 0
-	if state {
+	if withState {
 		u.executed = u.executed[:0]
 	}
 }

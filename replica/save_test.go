@@ -12,9 +12,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// All executed commands should be saved after WriteBack, even if records of other commands are saved in every turn.
-// Otherwise, more and more commands would have to be executed again after a restart, and nothing could be deleted
-// under load.
+// All executed commands must be saved after WriteBack, even if records of other commands are saved in every turn.
+// Otherwise, more and more commands would be executed again after a restart, and nothing could be deleted under load.
 func TestExecutedIsSavedUnderLoad(t *testing.T) {
 	const step, steps = 10 * time.Millisecond, 200
 	c := newTestCluster(t, 3)
@@ -32,7 +31,7 @@ func TestExecutedIsSavedUnderLoad(t *testing.T) {
 			n.Tick(c.now)
 			saved := executed(n.Status().Watermarks.Executed)
 			if waiting := epaxos.Slot(k+1) - saved; waiting > epaxos.Slot(c.configs[i].WriteBack/step)+2 {
-				t.Fatalf("violation of boundedness: replica %d has not saved the effects of %d commands %v after they were executed",
+				t.Fatalf("violation of boundedness: replica %d has not saved the effects of %d commands after %v",
 					i+1, waiting, c.configs[i].WriteBack)
 			}
 		}
@@ -49,8 +48,8 @@ func preAcceptSlots(messages []epaxos.Envelope) (slots []epaxos.Slot) {
 	return slots
 }
 
-// Rule S9: in each turn, the PreAccepts of one instance leave before the save, but not those of the first instance. On a
-// full disk, all of them wait.
+// Rule S9: in each turn, the PreAccepts of one instance leave before the save, but not those of the first instance. On
+// a full disk, all of them wait.
 func TestS9OneInstanceIsSentBeforeTheSave(t *testing.T) {
 	c := newTestCluster(t, 3)
 	n := c.nodes[0]

@@ -56,7 +56,7 @@ func (c *testCluster) increment(i int, session epaxos.SessionID, number uint64) 
 	return c.propose(i, request, state.SessionFootprint(&request, own))
 }
 
-// Copies of the same request are sent to three replicas. It should take effect only once, even if an epoch ends or
+// Copies of the same request are sent to three replicas. It must take effect only once, even if an epoch ends or
 // replicas are restarted.
 func TestSessionSurvivesRestartsAndEpochs(t *testing.T) {
 	c := newTestCluster(t, 3)
@@ -87,7 +87,7 @@ func TestSessionSurvivesRestartsAndEpochs(t *testing.T) {
 	}
 }
 
-// A session should expire if its client is silent, and should be kept alive by requests.
+// A session must expire if its client is silent, and must be kept alive by requests.
 func TestSilentSessionExpires(t *testing.T) {
 	c := newTestCluster(t, 3)
 	silent, heard := c.openSession(0, 5*time.Second), c.openSession(1, 5*time.Second)
@@ -105,7 +105,7 @@ func TestSilentSessionExpires(t *testing.T) {
 	}
 }
 
-// If an epoch ends while clients are opening sessions, these should be opened in the next epoch.
+// If an epoch ends while clients are opening sessions, these must be opened in the next epoch.
 func TestSessionsOpenedAcrossAnEpoch(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
@@ -118,7 +118,7 @@ func TestSessionsOpenedAcrossAnEpoch(t *testing.T) {
 	for _, id := range asked {
 		a := c.mustAnswer(id)
 		if a.Token.Epoch != 2 {
-			t.Fatalf("the session was opened in epoch %d: the story is another", a.Token.Epoch)
+			t.Fatalf("the session was opened in epoch %d: the test shows nothing", a.Token.Epoch)
 		}
 		if r := c.sessionResult(id); r.Gone || r.ID != sessionOf(id) {
 			t.Errorf("violation of once: session %v: %+v", sessionOf(id), r)

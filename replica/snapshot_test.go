@@ -33,7 +33,8 @@ func (c *testCluster) snapshotID(id epaxos.ProposalID) epaxos.InstanceID {
 func (c *testCluster) readSnapshot(i int, snapshot epaxos.InstanceID) epaxos.ProposalID {
 	c.t.Helper()
 	c.lastProposal++
-	if err := c.nodes[i].Read(c.now, replica.Read{Proposal: c.lastProposal, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}); err != nil {
+	read := replica.Read{Proposal: c.lastProposal, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}
+	if err := c.nodes[i].Read(c.now, read); err != nil {
 		c.t.Fatal(err)
 	}
 	return c.lastProposal
@@ -74,8 +75,8 @@ func (c *testCluster) checkSnapshotGone(i int, snapshot epaxos.InstanceID, reaso
 	}
 }
 
-// A snapshot should include all writes that were confirmed before it, but no writes that were requested after it.
-// Each replica that has executed it should keep its state until it expires.
+// A snapshot must include all writes that were confirmed before it, but no writes that were requested after it. Each
+// replica that has executed it must keep its state until it expires.
 func TestSnapshot(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "before")
@@ -95,7 +96,7 @@ func TestSnapshot(t *testing.T) {
 			t.Errorf("violation of agreement: replica %d shows %s, %v", i+1, content, err)
 		}
 		if s := c.nodes[i].Status().Snapshots; len(s) != 1 || s[0].ID != snapshot || s[0].Left <= 0 || s[0].Bytes == 0 {
-			t.Errorf("replica %d tells %+v", i+1, s)
+			t.Errorf("replica %d reports %+v", i+1, s)
 		}
 	}
 	c.releaseSnapshot(2, snapshot)
@@ -138,8 +139,8 @@ func TestSnapshotIsReleased(t *testing.T) {
 	}
 }
 
-// If a replica has not executed a snapshot yet, its reads should wait. After a while, the clients should be sent to
-// other replicas.
+// If a replica has not executed a snapshot yet, its reads must wait. After a while, the clients must be sent to other
+// replicas.
 func TestReadWaitsForSnapshot(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "before")
@@ -243,7 +244,7 @@ func TestSnapshotBeforeTheEndOfAnEpoch(t *testing.T) {
 	}
 }
 
-// A client should be able to keep a snapshot for as long as it is needed, even if a lot is written in the meantime.
+// A client must be able to keep a snapshot for as long as it is needed, even if a lot is written in the meantime.
 func TestExtendSnapshot(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
@@ -273,7 +274,7 @@ func TestExtendSnapshot(t *testing.T) {
 	c.checkSnapshotGone(0, snapshot, "it has expired")
 }
 
-// The number of snapshots should be limited, as well as their size and the disk space that has to remain free.
+// The number of snapshots must be limited, as well as their size and the disk space that has to remain free.
 func TestSnapshotsAreBounded(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
@@ -309,7 +310,8 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	if c.nodes[2].DiskFull() == nil {
 		t.Fatal("the disk of replica 3 is not full: the test shows nothing")
 	}
-	if err := c.nodes[2].Read(c.now, replica.Read{Consistency: wire.SnapshotConsistency, Snapshot: first}); !errors.Is(err, replica.ErrDiskFull) {
+	read := replica.Read{Consistency: wire.SnapshotConsistency, Snapshot: first}
+	if err := c.nodes[2].Read(c.now, read); !errors.Is(err, replica.ErrDiskFull) {
 		t.Errorf("a read at a replica with a full disk: %v", err)
 	}
 	c.stores[2].SetFull(false)
@@ -323,7 +325,7 @@ func TestSnapshotsAreBounded(t *testing.T) {
 	c.checkSnapshotGone(0, first, "too much has been written")
 }
 
-// If a replica installs another state, its snapshots should be dropped.
+// If a replica installs another state, its snapshots must be dropped.
 func TestStateTransferDropsSnapshots(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.put(0, "a", "1")
@@ -335,7 +337,7 @@ func TestStateTransferDropsSnapshots(t *testing.T) {
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
 	c.runFor(2 * time.Second)
 	c.putKeys(40, "meanwhile")
-	c.crash(0) // with the former core, which could send the decisions to replica 3
+	c.crash(0) // with the previous epoch's core, which could send the decisions to replica 3
 	c.crash(1)
 	c.exchangeHellos()
 	c.runFor(2 * time.Minute)

@@ -55,7 +55,7 @@ func New(config Config) (*Node, error) {
 	return n, nil
 }
 
-// replay restores the executed marks before the records, to ensure that no command will be executed again.
+// replay restores the executed marks before the records, so that no command is executed again.
 func (n *Node) replay() error {
 	if n.core == nil {
 		return n.replayRecords()

@@ -73,7 +73,7 @@ func (n *Node) Status() Status {
 // State returns the applied state, including writes that have not been saved yet.
 func (n *Node) State() *state.State { return n.state }
 
-// NoteStall should be called after each sync. See epaxos.Replica.Stalled.
+// NoteStall records how long a sync took. The caller must call it after each sync. See epaxos.Replica.Stalled.
 func (n *Node) NoteStall(now, d time.Duration) {
 	n.advanceClock(now)
 	if n.core != nil {
@@ -121,6 +121,6 @@ func (n *Node) DelayedBy(id epaxos.ProposalID) epaxos.Limit {
 	return n.epaxos.DelayedBy(id)
 }
 
-// Proposed returns the commands that this replica has proposed in this turn. Their first records are on disk. It is valid
-// until the next Save.
+// Proposed returns the commands that this replica has proposed in this turn. Their first records are on disk. It is
+// valid until the next Save.
 func (n *Node) Proposed() []epaxos.Proposed { return n.proposed }

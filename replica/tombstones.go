@@ -9,11 +9,11 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// When a key is deleted, its version is kept and has to be collected later (rules X8 and X9 in docs/protocol.md). The
-// first voter that is not suspected does this. If two replicas do it at the same time, some work is repeated, but
-// this is harmless.
+// A deleted key leaves a tombstone with its version, which must be collected later (rules X8 and X9 in
+// docs/protocol.md). The first voter that is not suspected does this. If two replicas do it at the same time, some work
+// is repeated, but this is harmless.
 
-// TombstonesMax is the number of versions of deleted keys that can be kept before they are collected.
+// TombstonesMax is the number of tombstones at which a collection begins.
 const TombstonesMax = 1 << 16
 
 const (
@@ -22,12 +22,12 @@ const (
 	collectPause = time.Second // pause between two rounds
 )
 
-// tombstoneCollector is the progress of this replica in its current round through the versions of deleted keys.
+// tombstoneCollector is the progress of this replica in its current round through the tombstones.
 type tombstoneCollector struct {
 	due               bool // there may be something to collect
 	cursor            string
 	nextRoundAt       time.Duration // earliest start of the next round
-	tombstonesAtStart uint64        // State.Buried at the start of the last round
+	tombstonesAtStart uint64        // the state's count of deletes at the start of the last round
 	aboveFloor        int           // versions above the floor seen in this round
 	highestVersion    []byte        // the largest of them
 
@@ -84,7 +84,7 @@ func (n *Node) collectTombstones() error {
 	return nil
 }
 
-// proposeCleanup proposes a step of a round. If it is rejected or lost, it will be proposed again in the next round.
+// proposeCleanup proposes a step of a round. If it is rejected or lost, the next round proposes it again.
 func (n *Node) proposeCleanup(c *wire.Control) {
 	if id, ok := n.proposeControl(c); ok {
 		n.collector.proposed = append(n.collector.proposed, id)

@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// countTombstones counts the versions of deleted keys in a replica's state.
+// countTombstones counts the tombstones in a replica's state.
 func (c *testCluster) countTombstones(i int) (count int) {
 	c.t.Helper()
 	if err := c.nodes[i].State().ScanTombstones("", "", func(string, []byte) bool { count++; return true }); err != nil {
@@ -18,8 +18,8 @@ func (c *testCluster) countTombstones(i int) (count int) {
 	return count
 }
 
-// The versions of deleted keys should be collected automatically, even if the replica that usually does this is down.
-// A version must never be used twice.
+// The tombstones must be collected automatically, even if the replica that usually does this is down. A version must
+// never be used twice.
 func TestTombstonesAreCollected(t *testing.T) {
 	c := newTestCluster(t, 3)
 	for i := range c.nodes {
@@ -65,7 +65,8 @@ func TestTombstonesAreCollected(t *testing.T) {
 		c.runFor(10 * time.Second)
 		for i, n := range c.nodes {
 			if n != nil && c.countTombstones(i) > 0 {
-				t.Errorf("violation of boundedness: round %d: replica %d keeps what is left of %d keys", round, i+1, c.countTombstones(i))
+				t.Errorf("violation of boundedness: round %d: replica %d keeps what is left of %d keys",
+					round, i+1, c.countTombstones(i))
 			}
 		}
 	}
@@ -77,7 +78,7 @@ func TestTombstonesAreCollected(t *testing.T) {
 	}
 }
 
-// Proposals that are made by the replica itself should not pile up while there is no quorum.
+// Proposals that are made by the replica itself must not pile up while there is no quorum.
 func TestCollectingWithoutAQuorum(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.configs[0].TombstonesMax = 10

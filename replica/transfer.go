@@ -8,9 +8,9 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// State transfer (rules M9 to M11 in docs/protocol.md). The receiver requests the chunks, one after the other. This
-// ensures that the transfer is never faster than the receiver, and can be continued after a lost message or a
-// restart. The sender only needs a pinned state and no memory.
+// State transfer (rules M9 to M11 in docs/protocol.md). The receiver requests the chunks, one after the other. Thus,
+// the transfer is never faster than the receiver, and can be continued after a lost message or a restart. The sender
+// only needs a pinned state and no memory.
 
 // TransferConfig configures the speed of state transfers.
 type TransferConfig struct {
@@ -84,7 +84,7 @@ func extendChecksum(sum uint64, w epaxos.StateWrite) uint64 {
 	return crc64.Update(crc64.Update(sum, checksumTable, w.Key), checksumTable, w.Value)
 }
 
-// finalChecksum completes the checksum, to ensure that it differs from the checksum of any prefix of the state.
+// finalChecksum completes the checksum, so that it differs from the checksum of any prefix of the state.
 func finalChecksum(sum uint64) uint64 { return crc64.Update(sum, checksumTable, []byte{1}) }
 
 // stepTransfer processes a message of a state transfer. It returns false for all other messages.
@@ -106,7 +106,8 @@ func (n *Node) stepTransfer(p *peer, m epaxos.Message) bool {
 // transferring reports whether regular ticks are required for a transfer.
 func (n *Node) transferring() bool {
 	r := &n.receiver
-	return r.source != 0 || n.role == Joining || n.role == Learner || n.peers.newestEpoch() > n.members.Epoch || n.sender.hasRequests()
+	return r.source != 0 || n.role == Joining || n.role == Learner || n.peers.newestEpoch() > n.members.Epoch ||
+		n.sender.hasRequests()
 }
 
 // advanceTransfers executes the part of Save that concerns state transfers.

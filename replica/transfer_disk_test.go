@@ -75,9 +75,9 @@ func (d *diskReplica) checkSameStateAs(other int) {
 	}
 }
 
-// A learner on disk is restarted during the transfer and then promoted. It should end up with the same state as the
-// other replicas, which use the store in memory. This checks that both stores stage, adopt, hold and compare states
-// in the same way.
+// A learner on disk is restarted during the transfer and then promoted. It must end up with the same state as the other
+// replicas, which use the store in memory. This checks that both stores stage, adopt, hold and compare states in the
+// same way.
 func TestTransferToDisk(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.transfer = replica.TransferConfig{BytesPerSecond: 1 << 30}
@@ -112,7 +112,7 @@ func TestTransferToDisk(t *testing.T) {
 	c.exchangeHellos()
 	t.Logf("%d MiB in %v", *diskMegabytes, time.Since(began))
 	if s := c.nodes[3].Status().Transfer; c.role(3) != replica.Learner || s.Bytes > uint64(*diskMegabytes)<<19*13/10 {
-		t.Fatalf("it is a %v; after the restart it began anew: %+v", c.role(3), s)
+		t.Fatalf("it is a %v; after the restart it began again: %+v", c.role(3), s)
 	}
 	c.putKeys(60, "later")
 	c.runFor(2 * time.Second)

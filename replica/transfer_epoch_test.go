@@ -15,8 +15,8 @@ import (
 
 // These tests cover rules M5 to M11, with replicas that are late, new, removed or have lost data.
 
-// If a replica missed the end of its epoch, and the decisions are no longer available at any peer, it should install
-// the state of the next epoch. Its own proposals might have taken effect (rule M6).
+// If a replica missed the end of its epoch, and the decisions are no longer available at any peer, it must install the
+// state of the next epoch. Its own proposals may have taken effect (rule M6).
 func TestLaggingReplicaInstallsState(t *testing.T) {
 	for _, epochs := range []int{1, 2} {
 		c := newTestCluster(t, 3)
@@ -47,8 +47,8 @@ func TestLaggingReplicaInstallsState(t *testing.T) {
 	}
 }
 
-// The other replicas might have executed a proposal, even if its leader only receives the state at the end of the
-// epoch. The leader must not claim that the request did not take effect.
+// The other replicas may have executed a proposal, even if its leader only receives the state at the end of the epoch.
+// The leader must not claim that the request did not take effect.
 func TestUnknownOutcomeIsNotReportedAsAborted(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(9, "before")
@@ -73,7 +73,7 @@ func TestUnknownOutcomeIsNotReportedAsAborted(t *testing.T) {
 		t.Fatal("the test shows nothing: it did not happen")
 	}
 	if c.mustAnswer(lost).Aborted || !c.mustAnswer(lost).Unknown {
-		t.Errorf("violation of once: it happened, and is said to be void: %+v", c.mustAnswer(lost))
+		t.Errorf("violation of once: it happened, and is said to be aborted: %+v", c.mustAnswer(lost))
 	}
 }
 
@@ -81,7 +81,7 @@ func TestUnknownOutcomeIsNotReportedAsAborted(t *testing.T) {
 // installed, because other commands have been executed since.
 func TestExecutingEpochEndCancelsTransfer(t *testing.T) {
 	c := newTestCluster(t, 5)
-	isolated := func(e epaxos.Envelope) bool { return e.To == 5 || e.From == 5 } // so that the others keep the state at the beginning
+	isolated := func(e epaxos.Envelope) bool { return e.To == 5 || e.From == 5 } // so the initial state stays held
 	c.transfer = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 150}
 	for i := range c.nodes {
 		c.crash(i)
@@ -129,7 +129,7 @@ func (c *testCluster) putKeysAtTwoReplicas(count int, value string) {
 	c.runFor(time.Second)
 }
 
-// If a replica was removed while it was down, it should find out. It should then reject new proposals, and return the
+// If a replica was removed while it was down, it must find out. It must then reject new proposals, and return the
 // results of the old ones.
 func TestLaggingReplicaLearnsOfItsRemoval(t *testing.T) {
 	c := newTestCluster(t, 3)
@@ -153,8 +153,8 @@ func TestLaggingReplicaLearnsOfItsRemoval(t *testing.T) {
 	}
 }
 
-// A learner should stop at the beginning of the epoch in which it becomes a voter, even if its source is far ahead
-// (rule M11). This ensures that it votes with the same initial state as all other voters.
+// A learner must stop at the beginning of the epoch in which it becomes a voter, even if its source is far ahead (rule
+// M11). Thus, it votes with the same initial state as all other voters.
 func TestPromotedLearnerGetsInitialState(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(9, "before")
@@ -192,8 +192,8 @@ func TestPromotedLearnerGetsInitialState(t *testing.T) {
 	c.checkSameState(0, 1, 2, 3)
 }
 
-// The state at the beginning of an epoch should be kept until all voters have begun it, even if replicas are
-// restarted (rule M9).
+// The state at the beginning of an epoch must be kept until all voters have begun it, even if replicas are restarted
+// (rule M9).
 func TestInitialStateIsHeldForLaggingVoter(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(9, "before")
@@ -229,7 +229,7 @@ func (c *testCluster) exchangeHellosBetween(i, j int) {
 	}
 }
 
-// A learner must not write anything before a quorum has greeted it. It might have been a voter and lost its disk
+// A learner must not write anything before a quorum has sent its hellos. It may have been a voter and lost its disk
 // since (rule M10).
 func TestLearnerWritesNothingOnProbation(t *testing.T) {
 	c := newTestCluster(t, 3)
@@ -302,7 +302,7 @@ func TestOnlyOneStateIsInstalledOnProbation(t *testing.T) {
 	}
 }
 
-// tickAll runs one turn of each replica.
+// tickAll runs one tick and one turn of each replica.
 func (c *testCluster) tickAll() {
 	for i, n := range c.nodes {
 		n.Tick(c.now)
@@ -310,8 +310,8 @@ func (c *testCluster) tickAll() {
 	}
 }
 
-// A learner should still be able to follow its source if verifying its first state takes longer than the source waits
-// for a silent recipient.
+// A learner must still be able to follow its source if verifying its first state takes longer than the source waits for
+// a silent recipient.
 func TestSlowVerificationKeepsSource(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.transfer = replica.TransferConfig{ChunkBytes: 1}
@@ -356,7 +356,7 @@ func TestSlowVerificationKeepsSource(t *testing.T) {
 		served += n.Status().Transfer.SentBytes
 	}
 	if s := c.nodes[3].Status().Transfer; s.Rounds < 2 || served > 12_000 {
-		t.Errorf("it began anew: %d bytes were handed over; %+v", served, s)
+		t.Errorf("it began again: %d bytes were handed over; %+v", served, s)
 	}
 	c.checkSameState(0, 3)
 }
@@ -394,7 +394,7 @@ func TestUnavailableStateIsReportedAsGone(t *testing.T) {
 		}
 		found := 0
 		for _, e := range messages {
-			if chunk, is := e.Message.(epaxos.StateChunk); is && e.To == test.from {
+			if chunk, ok := e.Message.(epaxos.StateChunk); ok && e.To == test.from {
 				found++
 				if chunk.Gone != test.gone {
 					t.Errorf("%s: gone is %v, want %v", name, chunk.Gone, test.gone)
@@ -407,8 +407,8 @@ func TestUnavailableStateIsReportedAsGone(t *testing.T) {
 	}
 }
 
-// A transfer must never exceed the configured rate, even with many requests, and each turn should send at most one
-// chunk to each peer.
+// A transfer must never exceed the configured rate, even with many requests, and each turn must send at most one chunk
+// to each peer.
 func TestRateOfTransfers(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.transfer = replica.TransferConfig{ChunkBytes: 1000, BytesPerSecond: 10_000}
@@ -430,7 +430,7 @@ func TestRateOfTransfers(t *testing.T) {
 		}
 		chunks := 0
 		for _, e := range messages {
-			if chunk, is := e.Message.(epaxos.StateChunk); is && e.To == 4 {
+			if chunk, ok := e.Message.(epaxos.StateChunk); ok && e.To == 4 {
 				chunks++
 				for _, w := range chunk.Writes {
 					bytes += len(w.Key) + len(w.Value)

@@ -19,8 +19,8 @@ func (c *testCluster) isolate(id epaxos.ReplicaID) {
 	c.drop = func(e epaxos.Envelope) bool { return e.To == id || e.From == id }
 }
 
-// newJoiningCluster creates a cluster whose fourth replica is about to join as a voter. It has to receive a large state in
-// small chunks.
+// newJoiningCluster creates a cluster whose fourth replica is about to join as a voter. It has to receive a large state
+// in small chunks.
 func newJoiningCluster(t *testing.T) *testCluster {
 	t.Helper()
 	c := newTestCluster(t, 3)
@@ -54,9 +54,9 @@ func (c *testCluster) checkJoined() {
 	c.checkSameState(0, 1, 2, 3)
 }
 
-var errCrash = errors.New("it dies")
+var errCrash = errors.New("simulated crash")
 
-// crashingStore is used to crash a replica before or after one of the steps that change the store.
+// crashingStore crashes a replica before or after one of the steps that change the store.
 type crashingStore struct {
 	*memstore.Store
 	left  int // steps until the crash
@@ -89,7 +89,7 @@ func (m *crashingStore) Stage(w []storage.Write, note []byte) error {
 
 func (m *crashingStore) DropStaged() error { return m.step(m.Store.DropStaged) }
 
-// If a replica crashes at any step of an installation, it should have either the old state or the new one. It should
+// If a replica crashes at any step of an installation, it must have either the old state or the new one. It must
 // continue with the chunks that have already been staged (rule M10).
 func TestCrashDuringInstall(t *testing.T) {
 	for _, after := range []bool{false, true} {
@@ -105,7 +105,7 @@ func TestCrashDuringInstall(t *testing.T) {
 			checkAtomicInstall(t, c, crashStep)
 			c.checkJoined()
 			if took := c.nodes[3].Status().Transfer.Bytes; crashStep > 8 && took > 3000 {
-				t.Errorf("killed at step %d, it took %d bytes anew", crashStep, took)
+				t.Errorf("killed at step %d, it took %d bytes again", crashStep, took)
 			}
 		}
 		if crashStep < 12 {
@@ -197,8 +197,8 @@ func TestCorruptChunksAreIgnored(t *testing.T) {
 			corrupted := 0
 			var seen []epaxos.StateChunk
 			c.drop = func(e epaxos.Envelope) bool {
-				chunk, is := e.Message.(epaxos.StateChunk)
-				if !is || len(chunk.Writes) == 0 || corrupted >= 40 {
+				chunk, ok := e.Message.(epaxos.StateChunk)
+				if !ok || len(chunk.Writes) == 0 || corrupted >= 40 {
 					return false
 				}
 				seen = append(seen, chunk)
@@ -212,13 +212,13 @@ func TestCorruptChunksAreIgnored(t *testing.T) {
 			}
 			c.checkJoined()
 			if corrupted < 10 {
-				t.Errorf("only %d were spoiled", corrupted)
+				t.Errorf("only %d were corrupted", corrupted)
 			}
 		})
 	}
 }
 
-// The staged state should be verified before it is installed, in case the disk has corrupted it.
+// The staged state must be verified before it is installed, in case the disk has corrupted it.
 func TestStagedStateIsReadBack(t *testing.T) {
 	c := newJoiningCluster(t)
 	flips := 1
@@ -245,7 +245,7 @@ func (f *corruptingStore) Stage(writes []storage.Write, note []byte) error {
 	return f.Store.Stage(writes, note)
 }
 
-// If the source crashes during a transfer, it should be replaced with another one.
+// If the source crashes during a transfer, it must be replaced with another one.
 func TestCrashedSourceIsReplaced(t *testing.T) {
 	c := newJoiningCluster(t)
 	c.transfer = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 1000}
@@ -272,7 +272,7 @@ func TestCrashedSourceIsReplaced(t *testing.T) {
 	c.checkJoined()
 }
 
-// If the source is restarted, the transfer should continue, because the store still holds the state.
+// If the source is restarted, the transfer must continue, because the store still holds the state.
 func TestTransferResumesAfterSourceRestart(t *testing.T) {
 	c := newJoiningCluster(t)
 	c.transfer = replica.TransferConfig{ChunkBytes: 300, BytesPerSecond: 2000}
@@ -289,7 +289,7 @@ func TestTransferResumesAfterSourceRestart(t *testing.T) {
 	c.checkJoined()
 }
 
-// A full disk should delay an installation at any step, but have no other effect.
+// A full disk must delay an installation at any step, but have no other effect.
 func TestFullDiskDelaysInstall(t *testing.T) {
 	c := newJoiningCluster(t)
 	for k := range 60 {

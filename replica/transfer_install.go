@@ -15,8 +15,9 @@ import (
 // Errors that wrap errNotInstallable explain why a received state cannot be used.
 var errNotInstallable = errors.New("the received state cannot be installed")
 
-// installState installs a state that has been received completely, using a single transaction (rule M10). It first checks
-// the state, and whether this replica still needs it. It returns the answers to proposals that end because of this.
+// installState installs a state that has been received completely, using a single transaction (rule M10). It first
+// checks the state, and whether this replica still needs it. It returns the answers to proposals that end because of
+// this.
 func (n *Node) installState(answers []Answer) ([]Answer, error) {
 	r := &n.receiver
 	members, err := n.receiver.verifyReceived()
@@ -49,7 +50,7 @@ func (n *Node) installState(answers []Answer) ([]Answer, error) {
 	return answers, nil
 }
 
-// verifyProgress is the part of a staged state that has been verified. Since the state might be large, each turn verifies
+// verifyProgress is the part of a staged state that has been verified. Since the state may be large, each turn verifies
 // only a part of it.
 type verifyProgress struct {
 	lastKey []byte
@@ -60,8 +61,8 @@ type verifyProgress struct {
 // verifyChunksPerTurn is the part of a staged state to be verified in one turn, in chunks. By default, this is 8 MiB.
 const verifyChunksPerTurn = 32
 
-// verifyReceived verifies the received state and returns the members that it contains. It returns errStopIteration if it has
-// to be continued in the next turn.
+// verifyReceived verifies the received state and returns the members that it contains. It returns errStopIteration if
+// it must be continued in the next turn.
 func (r *stateReceiver) verifyReceived() (wire.Members, error) {
 	for _, w := range r.writes {
 		r.verified.captureMembers(w)
@@ -112,22 +113,25 @@ func (r *stateReceiver) verifyStaged() error {
 	case err != nil:
 		return fmt.Errorf("read the staged state: %w", err)
 	case finalChecksum(c.sum) != note.Sum:
-		return fmt.Errorf("%w: the staged state differs from the one that replica %d has sent", errNotInstallable, note.Origin.Replica)
+		return fmt.Errorf("%w: the staged state differs from the one that replica %d has sent",
+			errNotInstallable, note.Origin.Replica)
 	default:
 		return nil
 	}
 }
 
-// checkInstallable returns an error if this replica does not need the received state, or if the replica isn't the member that the
-// state describes.
+// checkInstallable returns an error if this replica does not need the received state, or if the replica isn't the
+// member that the state describes.
 func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	self, votes, found := members.Find(r.self)
 	learns := r.epoch.role == Learner && r.admitted() && !votes
 	switch {
 	case members.Epoch != r.note.Epoch:
-		return fmt.Errorf("%w: it should belong to epoch %d, but belongs to epoch %d", errNotInstallable, r.note.Epoch, members.Epoch)
+		return fmt.Errorf("%w: it should belong to epoch %d, but belongs to epoch %d",
+			errNotInstallable, r.note.Epoch, members.Epoch)
 	case members.Epoch < r.epoch.stateEpoch(), members.Epoch == r.epoch.stateEpoch() && !learns:
-		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d", errNotInstallable, members.Epoch, r.epoch.stateEpoch())
+		return fmt.Errorf("%w: its epoch is %d, and this replica is in epoch %d",
+			errNotInstallable, members.Epoch, r.epoch.stateEpoch())
 	case !r.admitted() && r.installedOnProbation:
 		return fmt.Errorf("%w: this replica is still on probation and has already installed one", errNotInstallable)
 	case !found && r.epoch.role == Joining:
@@ -187,12 +191,13 @@ func (r *stateReceiver) finishTransfer(now time.Duration) {
 		r.nextTransferAt = now
 	}
 	r.source, r.baseGroup, r.note, r.stateChosen, r.waiting = 0, 0, wire.Note{}, false, false
-	r.writes, r.writeBytes, r.staged, r.needsFullState, r.failedSource, r.lastError, r.verified = nil, 0, false, false, 0, "", verifyProgress{}
+	r.writes, r.writeBytes, r.staged, r.verified = nil, 0, false, verifyProgress{}
+	r.needsFullState, r.failedSource, r.lastError = false, 0, ""
 	r.rounds++
 }
 
-// beginInstalledEpoch begins the epoch of an installed state. The proposals of the earlier epoch might have been executed in
-// it. Only a replica that executed its end can determine this (rule M6).
+// beginInstalledEpoch begins the epoch of an installed state. The proposals of the earlier epoch may have been executed
+// in it. Only a replica that executed its end can determine this (rule M6).
 func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []Answer) ([]Answer, error) {
 	if n.core != nil {
 		for _, u := range n.epaxos.End(n.now, n.lastExecuted) {

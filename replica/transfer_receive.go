@@ -23,8 +23,8 @@ type receiverConfig struct {
 	send        func(epaxos.ReplicaID, epaxos.Message)
 }
 
-// stateReceiver fetches and verifies the state of a peer. A full state is staged in the store until it is complete. After
-// that, a learner regularly requests the changes since, which are kept in memory until the round is complete.
+// stateReceiver fetches and verifies the state of a peer. A full state is staged in the store until it is complete.
+// After that, a learner regularly requests the changes since, which are kept in memory until the round is complete.
 type stateReceiver struct {
 	receiverConfig
 
@@ -52,7 +52,7 @@ type stateReceiver struct {
 	installedOnProbation bool          // the newest group was installed on probation
 
 	executedSlots epaxos.Slot   // sum over all columns, in an epoch that has ended elsewhere
-	progressAt    time.Duration // when executed last increased
+	progressAt    time.Duration // when executedSlots last increased
 
 	startedAt, endedAt time.Duration
 	bytes, keys        uint64
@@ -68,10 +68,10 @@ const (
 	transferRetryDelay  = time.Second
 	roundInterval       = 250 * time.Millisecond
 	roundIntervalMax    = 10 * time.Second
-	roundPauseFactor    = 10       // a learner pauses for this many times the duration of its last round
-	roundBytesMax       = 64 << 20 // larger rounds are replaced by a full transfer
-	catchUpTimeout      = time.Second
-	catchUpTimeoutMax   = 3 * time.Second
+	roundPauseFactor    = 10              // a learner pauses for this many times the duration of its last round
+	roundBytesMax       = 64 << 20        // larger rounds are replaced by a full transfer
+	catchUpTimeout      = time.Second     // without progress, before a lagging voter requests a state
+	catchUpTimeoutMax   = 3 * time.Second // the same, if a peer still has the missing decisions
 )
 
 // restoreTransfer continues a transfer that a restart interrupted.
@@ -116,7 +116,7 @@ func (r *stateReceiver) trackProgress(now time.Duration) {
 		r.executedSlots, r.progressAt = 0, now
 		return
 	case r.epoch.role == Learner:
-		return // install updates moved
+		return // beginInstalledEpoch updates progressAt
 	}
 	sum := epaxos.Slot(1)
 	for _, slot := range r.epoch.graph.Executed() {
@@ -176,7 +176,8 @@ func (r *stateReceiver) beginTransfer(now time.Duration) {
 		source:         p.Replica, note: wire.Note{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
 		mustDropStaged: r.mustDropStaged, needsFullState: r.needsFullState, timeout: max(r.timeout, requestTimeout),
 		origin: r.origin, asOf: r.asOf, installedOnProbation: r.installedOnProbation,
-		executedSlots: r.executedSlots, progressAt: r.progressAt, startedAt: now, answeredAt: now, rounds: r.rounds, lastError: r.lastError,
+		executedSlots: r.executedSlots, progressAt: r.progressAt, startedAt: now, answeredAt: now, rounds: r.rounds,
+		lastError: r.lastError,
 	}
 	if r.follows(p) {
 		r.baseGroup = r.origin.Group
@@ -187,12 +188,13 @@ func (r *stateReceiver) beginTransfer(now time.Duration) {
 // follows reports whether this replica is a learner that just needs the changes of this peer.
 func (r *stateReceiver) follows(p *peer) bool {
 	o := r.origin
-	return r.epoch.role == Learner && !r.needsFullState && o != nil && o.Replica == p.Replica && o.Incarnation == p.Incarnation
+	return r.epoch.role == Learner && !r.needsFullState && o != nil && o.Replica == p.Replica &&
+		o.Incarnation == p.Incarnation
 }
 
-// pickSource chooses the peer from which the state should be requested. A learner prefers the source of its current
-// state. Otherwise, we use the first peer that is not suspected, starting after our own ID or after the source that
-// failed last. This ensures that different replicas use different sources.
+// pickSource chooses the peer from which to request the state. A learner prefers the source of its current state.
+// Otherwise, we use the first peer that is not suspected, starting after our own ID or after the source that failed
+// last. Thus, different replicas use different sources.
 func (r *stateReceiver) pickSource(now time.Duration) *peer {
 	var best *peer
 	bestScore, first, behind := 0, 0, r.self
@@ -211,7 +213,8 @@ func (r *stateReceiver) pickSource(now time.Duration) *peer {
 		if !p.suspected {
 			w += 4
 		}
-		late := r.epoch.role == Learner && r.peers.newestEpoch() > r.epoch.members.Epoch && now-r.progressAt >= catchUpTimeoutMax
+		late := r.epoch.role == Learner && r.peers.newestEpoch() > r.epoch.members.Epoch &&
+			now-r.progressAt >= catchUpTimeoutMax
 		if !late && r.follows(p) || late && p.epoch > r.epoch.members.Epoch { // the followed source may never see the end
 			w += 2
 		}
@@ -225,8 +228,8 @@ func (r *stateReceiver) pickSource(now time.Duration) *peer {
 	return best
 }
 
-// isCandidate reports whether a peer might have a state that we need. A learner must never copy from another learner,
-// since the two might then copy from each other.
+// isCandidate reports whether a peer may have a state that we need. A learner must never copy from another learner,
+// since the two may then copy from each other.
 func (r *stateReceiver) isCandidate(p *peer) bool {
 	switch {
 	case p.Replica == r.self:
@@ -278,7 +281,7 @@ func (r *stateReceiver) retryChunk(now time.Duration) {
 	r.requestChunk(now)
 }
 
-// abortTransfer cancels the current transfer. The next one will prefer a different source.
+// abortTransfer cancels the current transfer. The next one prefers a different source.
 func (r *stateReceiver) abortTransfer(now time.Duration, reason string) {
 	if reason != "" {
 		r.lastError = reason
@@ -290,8 +293,7 @@ func (r *stateReceiver) abortTransfer(now time.Duration, reason string) {
 }
 
 // onStateChunk checks a received chunk. If it does not match the request, it is a duplicate or belongs to an earlier
-// transfer. If its checksum is wrong, it was corrupted. In both cases, it is ignored and will be requested again
-// later.
+// transfer. If its checksum is wrong, it was corrupted. In both cases, it is ignored and requested again later.
 func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateChunk) {
 	if r.source != p.Replica || !r.waiting || m.Since != r.baseGroup || !bytes.Equal(m.After, r.note.After) ||
 		r.stateChosen && m.At != r.note.Origin.Group {
@@ -326,8 +328,8 @@ func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateC
 	r.waiting, r.answeredAt, r.chunk = false, now, &m
 }
 
-// onStateGone is called if the source doesn't have the requested state. A learner then requests the full state from
-// the same source, because its own state is no longer kept there.
+// onStateGone aborts a transfer whose source does not have the requested state. A learner then requests the full state
+// from the same source, because its own state is no longer kept there.
 func (r *stateReceiver) onStateGone(now time.Duration, p *peer) {
 	learns := r.baseGroup > 0 || r.epoch.role == Learner && r.stateChosen
 	r.needsFullState = r.needsFullState || r.baseGroup > 0

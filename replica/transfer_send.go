@@ -12,6 +12,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
+// stateSender sends chunks of the applied state to peers that request them, at a limited rate.
 type stateSender struct {
 	config     TransferConfig
 	store      storage.Versions
@@ -137,7 +138,7 @@ func (s *stateSender) nextChunk(a *recipient, r *epaxos.StateRequest) (epaxos.St
 	return c, nil
 }
 
-// chooseState determines which state should be sent to a recipient. A voter always gets the state at the beginning of the
+// chooseState determines which state to send to a recipient. A voter always gets the state at the beginning of the
 // epoch (rule M9). A learner gets the newest state, but must not skip the beginning of an epoch (rule M11).
 func (s *stateSender) chooseState(a *recipient, r *epaxos.StateRequest) bool {
 	switch {
@@ -197,8 +198,8 @@ func (s *stateSender) release(v *stateView) {
 	*v = stateView{}
 }
 
-// pinBoundary keeps the state at the beginning of an epoch for all recipients. They would be unable to continue
-// without it, and the store might no longer hold it when they request it.
+// pinBoundary keeps the state at the beginning of an epoch for all recipients. They would be unable to continue without
+// it, and the store may no longer hold it when they request it.
 func (s *stateSender) pinBoundary(e epaxos.Epoch) {
 	for _, a := range s.recipients {
 		s.release(&a.boundary)

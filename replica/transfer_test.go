@@ -28,7 +28,9 @@ func (c *testCluster) addReplica() wire.Member {
 
 // addVoter adds a voter and sets the largest possible quorums.
 func addVoter(m *wire.Members, member wire.Member) {
-	m.Learners = slices.DeleteFunc(slices.Clone(m.Learners), func(l wire.Member) bool { return l.Replica == member.Replica })
+	m.Learners = slices.DeleteFunc(slices.Clone(m.Learners), func(l wire.Member) bool {
+		return l.Replica == member.Replica
+	})
 	m.Voters = append(slices.Clone(m.Voters), member)
 	m.F = (len(m.Voters) - 1) / 2
 	m.E = epaxos.LargestE(len(m.Voters), m.F)
@@ -81,8 +83,7 @@ func (c *testCluster) putKeys(count int, value string) {
 	c.runFor(time.Second)
 }
 
-// If a replica is added as a voter, it should receive the state at the beginning of the epoch, and then be able to
-// vote.
+// If a replica is added as a voter, it must receive the state at the beginning of the epoch, and then be able to vote.
 func TestJoinAsVoter(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(30, "before")
@@ -109,7 +110,7 @@ func TestJoinAsVoter(t *testing.T) {
 	}
 }
 
-// A learner should follow its source, stop at the beginning of the epoch that promotes it, and vote in it.
+// A learner must follow its source, stop at the beginning of the epoch that promotes it, and vote in it.
 func TestLearnerFollowsAndIsPromoted(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.putKeys(30, "before")

@@ -10,8 +10,8 @@ import (
 
 // The rights of users (section U of docs/protocol.md).
 
-// CheckAdmin returns execution.Forbidden if a user is not an administrator, according to the state that this replica
-// has executed.
+// CheckAdmin returns state.Forbidden if a user is not an administrator, according to the state that this replica has
+// executed.
 func (n *Node) CheckAdmin(user string) error {
 	u, err := n.state.User(user)
 	if err != nil {
@@ -53,8 +53,8 @@ func (n *Node) MayRead(user string, a *epaxos.Access) bool {
 	return may
 }
 
-// CheckSnapshot returns execution.Forbidden if a user is not allowed to extend or release a snapshot. Only
-// administrators and the user who created it can do this, because its ID is easy to guess.
+// CheckSnapshot returns state.Forbidden if a user is not allowed to extend or release a snapshot. Only administrators
+// and the user who created it can do this, because its ID is easy to guess.
 func (n *Node) CheckSnapshot(user string, id epaxos.InstanceID) error {
 	u, err := n.state.User(user)
 	if err != nil {
@@ -68,8 +68,8 @@ func (n *Node) CheckSnapshot(user string, id epaxos.InstanceID) error {
 	return nil
 }
 
-// deniesRead reports whether the user is not allowed to perform a read. If there is no footprint, the read is for a part
-// of a backup, which requires an administrator.
+// deniesRead reports whether the user is not allowed to perform a read. If there is no footprint, the read is for a
+// part of a backup, which requires an administrator.
 func (n *Node) deniesRead(r *Read) (bool, error) {
 	if len(r.Footprint) == 0 || r.Admin {
 		u, err := n.state.User(r.User)

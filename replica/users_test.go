@@ -59,24 +59,24 @@ func TestLeaseOfAnotherUser(t *testing.T) {
 	c.setUser(wire.User{Name: "owner", Write: []string{"locks/"}})
 	lease := sessionOf(1)
 	if v := c.sessionOpAs("owner", lease, wire.SessionGrant); v != state.Executed {
-		t.Fatalf("grant a lease: verdict %d", v)
+		t.Fatalf("grant a lease: status %d", v)
 	}
 	if v := c.putAs("owner", "locks/a", epaxos.SessionID{}, lease); v != state.Executed {
-		t.Fatalf("put with a lease: verdict %d", v)
+		t.Fatalf("put with a lease: status %d", v)
 	}
 	for _, kind := range []wire.SessionKind{wire.SessionKeep, wire.SessionInspect, wire.SessionSettle, wire.SessionClose} {
 		if v := c.sessionOpAs("eve", lease, kind); v != state.Forbidden {
-			t.Errorf("operation %d on the lease of another user: verdict %d", kind, v)
+			t.Errorf("operation %d on the lease of another user: status %d", kind, v)
 		}
 	}
 	if v := c.putAs("eve", "eve/a", epaxos.SessionID{}, lease); v != state.Forbidden {
-		t.Errorf("put with the lease of another user: verdict %d", v)
+		t.Errorf("put with the lease of another user: status %d", v)
 	}
 	if v := c.putAs("eve", "eve/a", lease, epaxos.SessionID{}); v != state.SessionGone {
-		t.Errorf("put in the session of another user: verdict %d", v)
+		t.Errorf("put in the session of another user: status %d", v)
 	}
 	if v := c.putAs("owner", "locks/b", lease, epaxos.SessionID{}); v != state.Executed || !c.exists(0, "locks/a") {
-		t.Errorf("the owner: verdict %d", v)
+		t.Errorf("the owner: status %d", v)
 	}
 
 	c.setUser(wire.User{Name: "owner"})
@@ -146,7 +146,7 @@ func TestRevokedRightEndsLeasesAndSnapshots(t *testing.T) {
 				t.Errorf("%d snapshots are kept", kept)
 			}
 			if v := c.putAs("shop", "locks/a", lease, lease); (v == state.SessionGone) != tc.lost {
-				t.Errorf("a copy of a recorded request has verdict %d", v)
+				t.Errorf("a copy of a recorded request has status %d", v)
 			}
 			if c.putAs("shop", "locks/b", epaxos.SessionID{}, lease); c.exists(0, "locks/b") == tc.lost {
 				t.Errorf("the lease takes another key: %v", tc.lost)
@@ -179,7 +179,7 @@ func TestRevokedCertificate(t *testing.T) {
 			epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}})
 		c.runFor(0)
 		if a, b := c.mustAnswer(control).Status, c.mustAnswer(write).Status; a != want || b != want {
-			t.Errorf("certificate of second %d: verdicts %d and %d, want %d", issued, a, b, want)
+			t.Errorf("certificate of second %d: statuses %d and %d, want %d", issued, a, b, want)
 		}
 	}
 }

@@ -41,16 +41,16 @@ type Poll struct {
 	After    wire.Token // for a new watch: its first result must include everything that this token covers
 }
 
-// initWatches creates the journal. It will stay empty if the state machine does not report changes.
+// initWatches creates the journal. It stays empty if the state machine does not report changes.
 func (n *Node) initWatches() {
 	w := n.config.Watches
 	n.watches = watch.New(cmp.Or(w.JournalBytes, JournalBytes), cmp.Or(w.PollsMax, pollsMaxDefault))
 	n.watchedMachine, _ = n.config.Machine.(execution.Watchable)
 }
 
-// Watch requests the changes that a watch token does not cover. Execute will return the answer, perhaps many turns
-// later. Its result is a wire.WatchResult. If this replica is no longer able to serve the watch, the answer is Void,
-// and the client can continue at another replica.
+// Watch requests the changes that a watch token does not cover. Execute returns the answer, perhaps many turns later.
+// Its result is a wire.WatchResult. If this replica is no longer able to serve the watch, the answer is Aborted, and
+// the client can continue at another replica.
 func (n *Node) Watch(now time.Duration, p Poll) error {
 	n.advanceClock(now)
 	if err := n.checkAvailable(); err != nil {
@@ -126,12 +126,12 @@ func (n *Node) serveWatches(answers []Answer) ([]Answer, error) {
 		n.mustAbortWatches = false
 		answers = append(answers, n.AbortWatches()...)
 	}
-	told, err := n.watches.Serve(watchSource{n})
+	responses, err := n.watches.Serve(watchSource{n})
 	if err != nil {
 		n.fatalErr = fmt.Errorf("watch: %w", err)
 	}
 	n.workLeft = n.workLeft || n.watches.Due()
-	for _, a := range told {
+	for _, a := range responses {
 		answers = append(answers, Answer{Proposal: a.ID, Result: a.Result})
 	}
 	return answers, n.fatalErr
@@ -157,7 +157,7 @@ func (n *Node) addToJournal(ids []epaxos.InstanceID) {
 	}
 }
 
-// restartWatches clears the journal, which will continue after the last executed command. It returns void answers for
+// restartWatches clears the journal, which continues after the last executed command. It returns aborted answers for
 // all waiting polls (rule H5).
 func (n *Node) restartWatches(answers []Answer) []Answer {
 	executed := wire.InstanceSet{Epoch: n.members.Epoch}

@@ -11,7 +11,8 @@ import (
 const RecordBytes = 128 << 20
 
 // ErrTooManyRecords means that the sessions of a user hold too many results.
-var ErrTooManyRecords = errors.New("too many results are recorded; make checkpoints, or close sessions that are not in use")
+var ErrTooManyRecords = errors.New("too many results are recorded; make checkpoints, or close sessions " +
+	"that are not in use")
 
 // addRecords counts bytes of records towards a session and its user. A negative number releases them.
 func (t *Tracker) addRecords(timer *sessionTimer, bytes int) {

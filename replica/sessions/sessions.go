@@ -17,9 +17,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Max and LeasesMax limit the number of sessions and leases. They are counted separately, to ensure that
-// clients can still write if leases are never revoked. Since a replica can only count what it has executed, there
-// might be a few more in the cluster.
+// Max and LeasesMax limit the number of sessions and leases. They are counted separately, so that clients can still
+// write if leases are never revoked. Since a replica can only count what it has executed, there may be a few more in
+// the cluster.
 const (
 	Max       = 1 << 16
 	LeasesMax = 1 << 16
@@ -29,8 +29,8 @@ var (
 	// ErrTooMany means that the cluster has the maximum number of sessions.
 	ErrTooMany = errors.New("too many sessions are open; close some, or wait until silent ones expire")
 	// ErrTooManyLeases means that the cluster has the maximum number of leases.
-	ErrTooManyLeases = errors.New("there are too many leases; \"epaxos lease list\" shows their owners, and \"epaxos lease " +
-		"revoke\" ends them")
+	ErrTooManyLeases = errors.New("there are too many leases; \"epaxos lease list\" shows their owners, and " +
+		"\"epaxos lease revoke\" ends them")
 )
 
 const (
@@ -38,22 +38,22 @@ const (
 	// scanIntervalMin.
 	scanInterval    = time.Second
 	scanIntervalMin = 100 * time.Millisecond
-	// otherHistoryTTL is how long a session of an earlier history will exist after a start. It cannot be kept alive by a
+	// otherHistoryTTL is how long a session of an earlier history exists after a start. It cannot be kept alive by a
 	// client (rule O8).
 	otherHistoryTTL = time.Second
 	// revokedTTL limits the TTL of a session whose user has lost a right (rule U13). It is the default TTL of locks, so
 	// their holders stop before anybody else can take them (rule T6).
 	revokedTTL = 10 * time.Second
-	// expiryRetryDelay is the time after which the end of a session should be proposed again, because the first proposal might
-	// have been lost.
+	// expiryRetryDelay is the time after which the end of a session is proposed again, because the first proposal may have
+	// been lost.
 	expiryRetryDelay = 5 * time.Second
 	// takeoverDelayMax limits the delay per rank before a voter proposes to end a session.
 	takeoverDelayMax = time.Second
-	// expiriesInFlightMax limits the sessions of one user whose end we have proposed. If thousands expire at once, they must
-	// neither fill the queue nor delay the end of other users' leases.
+	// expiriesInFlightMax limits the sessions of one user whose end we have proposed. If thousands expire at once, they
+	// must neither fill the queue nor delay the end of other users' leases.
 	expiriesInFlightMax = 256
-	// cleanUpKeysMin and detachedKeysMin determine when the list of keys that are attached to a lease should be cleaned up. It must
-	// be half full and contain at least detachedKeysMin keys that are no longer attached.
+	// cleanUpKeysMin and detachedKeysMin determine when the list of keys that are attached to a lease is cleaned up. It
+	// must be half full and contain at least detachedKeysMin keys that are no longer attached.
 	cleanUpKeysMin  = wire.LeaseKeysMax / 2
 	detachedKeysMin = wire.LeaseKeysMax / 16
 )
@@ -76,7 +76,7 @@ type Tracker struct {
 	leases        *share.Pool
 	scannedAt     time.Duration      // when we last looked for silent sessions; 0 after a start
 	expiryNear    bool               // we found one that is about to end
-	leasesToCheck []epaxos.SessionID // leases whose lists of keys we should examine
+	leasesToCheck []epaxos.SessionID // for CleanUpLeases
 }
 
 // sessionTimer contains the time when a session was last active, using the clock of this replica.
@@ -115,7 +115,7 @@ func (t *Tracker) Counts() (sessions, leases int) { return t.sessions.Total(), t
 // Quiet reports whether no session is about to end, so that ticks may be less frequent.
 func (t *Tracker) Quiet() bool { return !t.expiryNear }
 
-// Load reads all sessions from the store. Their timeouts will start again with the next tick (rule T6).
+// Load reads all sessions from the store. Their timeouts start again with the next tick (rule T6).
 func (t *Tracker) Load(store storage.Store) error {
 	t.open, t.scannedAt = map[epaxos.SessionID]*sessionTimer{}, 0
 	t.sessions, t.leases = share.NewPool(Max), share.NewPool(LeasesMax)
@@ -123,7 +123,7 @@ func (t *Tracker) Load(store storage.Store) error {
 	t.recordedBytes = map[string]int{}
 	var last *sessionTimer // its records follow its own key
 	return store.ScanHeads(from, to, func(key, _ []byte, size int, _ func() ([]byte, error)) error {
-		if id, is := epaxos.ParseSessionKey(string(key[1:])); is {
+		if id, ok := epaxos.ParseSessionKey(string(key[1:])); ok {
 			err := t.update(0, id, wire.SessionOpen)
 			last = t.open[id]
 			return err
@@ -133,7 +133,7 @@ func (t *Tracker) Load(store storage.Store) error {
 	})
 }
 
-// Admit returns an error if an operation on a session should not be proposed.
+// Admit returns an error if an operation on a session is malformed, or exceeds the user's share of sessions or leases.
 func (t *Tracker) Admit(u *wire.User, request *epaxos.Request) error {
 	op, err := wire.DecodeSessionOp(request.Payload)
 	switch {
@@ -305,8 +305,8 @@ func (t *Tracker) countAttached(footprint epaxos.Footprint) {
 	}
 }
 
-// CleanUpLeases removes keys that are no longer attached from the lists of the leases in crowded. Otherwise, a lease would
-// become full if its keys are created and deleted all the time.
+// CleanUpLeases removes keys that are no longer attached from the lists of the leases in leasesToCheck. Otherwise, a
+// lease would become full if its keys are created and deleted all the time.
 func (t *Tracker) CleanUpLeases(propose ProposeFunc) error {
 	crowded := t.leasesToCheck
 	t.leasesToCheck = crowded[:0]

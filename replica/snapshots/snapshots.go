@@ -26,7 +26,7 @@ type Config struct {
 }
 
 const (
-	// DefaultMax is the maximum number of snapshots per replica.
+	// DefaultMax is the default for the maximum number of snapshots per replica.
 	DefaultMax = 16
 	// DefaultBytes is how much can be saved before a snapshot is dropped: 1 GiB.
 	DefaultBytes = 1 << 30
@@ -37,8 +37,7 @@ const (
 var (
 	// ErrTooMany means that this replica cannot keep another snapshot.
 	ErrTooMany = errors.New("the replica cannot keep more snapshots; release some, or wait until they expire")
-	// ErrGone means that this replica does not have the state at a snapshot. It might still be available at
-	// other replicas.
+	// ErrGone means that this replica does not have the state at a snapshot. It may still be available at other replicas.
 	ErrGone = errors.New("the replica does not have the state at this snapshot")
 	// ErrNotExecuted means that the replica has not executed the snapshot yet.
 	ErrNotExecuted = errors.New("the replica has not executed this snapshot yet, or it does not exist")
@@ -143,7 +142,7 @@ func (r *Registry) Admit(u *wire.User) error {
 	return pool.CheckRoom(u.Name, u.Admin, ErrTooMany)
 }
 
-// AddPending is called when a snapshot was executed. Its state will be pinned after it has been saved.
+// AddPending records an executed snapshot. The caller must save the state and then call PinPending.
 func (r *Registry) AddPending(id epaxos.InstanceID, user *wire.User, ttl uint64) {
 	s := snapshot{id: id, user: user}
 	s.ttl = time.Duration(min(ttl, wire.SnapshotTTLMax)) * time.Millisecond
@@ -222,7 +221,7 @@ func (r *Registry) PinPending(now time.Duration) {
 		if s.user.Admin { // otherwise any user could replace each report before it is compared
 			r.checksum = epaxos.Checksum{Snapshot: s.id, Sum: r.store.Checksum()}
 		}
-		if r.Admit(s.user) != nil { // many might have been proposed at the same time
+		if r.Admit(s.user) != nil { // many may have been proposed at the same time
 			r.recordDrop(s.id, errCountLimit)
 			continue
 		}

@@ -44,7 +44,7 @@ type timer struct {
 	wire.Timer
 	user      string // who first gave the key a TTL; empty if that was before our start
 	expiresAt time.Duration
-	dueAt     time.Duration // ends, or the next checkpoint if that is earlier
+	dueAt     time.Duration // expiresAt, or the next checkpoint if that is earlier
 	index     int           // in the queue, or -1
 }
 
@@ -102,7 +102,7 @@ func (ts *Timers) load(now time.Duration, applied *state.State) error {
 // Update starts, changes or stops a timer.
 func (ts *Timers) Update(now time.Duration, user string, to wire.Timer) {
 	if ts.byKey == nil {
-		return // load will find it
+		return // load finds it
 	}
 	ends := now + time.Duration(to.Left)*time.Millisecond
 	if old := ts.byKey[to.Key]; old != nil {
@@ -148,7 +148,7 @@ func (ts *Timers) requeue(taken []*timer) {
 	}
 }
 
-// NoteExecuted should be called when a proposal of this replica has been executed.
+// NoteExecuted ends an executed proposal of this replica. Timers that it has not changed return to the queue.
 func (ts *Timers) NoteExecuted(id epaxos.ProposalID) {
 	if i := slices.IndexFunc(ts.proposed, func(e expiryBatch) bool { return e.proposal == id }); i >= 0 {
 		ts.requeue(ts.proposed[i].timers)
@@ -156,7 +156,8 @@ func (ts *Timers) NoteExecuted(id epaxos.ProposalID) {
 	}
 }
 
-// AbortProposals should be called at the end of an epoch, because our proposals may never be executed.
+// AbortProposals returns all proposed timers to the queue. The caller must call it at the end of an epoch, because the
+// proposals may never be executed.
 func (ts *Timers) AbortProposals() {
 	for _, e := range ts.proposed {
 		ts.requeue(e.timers)

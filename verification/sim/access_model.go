@@ -12,8 +12,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// accessModel is a model of the rules T and U, on top of that of sessions. Like that one, it judges each request when
-// the first replica executes it. It predicts all puts and deletes of the keys of tenants, so watchers check them, too.
+// accessModel is a model of the rules T and U, on top of that of sessions. Like that one, it evaluates each request
+// when the first replica executes it. It predicts all puts and deletes of the keys of tenants, so watchers check them,
+// too.
 type accessModel struct {
 	sim         *simulator
 	rights      [][len(tenantNames)]userRights // at the start, and after each change
@@ -59,7 +60,7 @@ func (m *accessModel) currentRights() [len(tenantNames)]userRights { return m.ri
 // tenantOf returns the index of a user, or -1 for one without restrictions.
 func tenantOf(user string) int { return slices.Index(tenantNames[:], user) }
 
-// prefixBits returns the prefixes to which some keys belong, see rights.
+// prefixBits returns the prefixes to which some keys belong, see userRights.
 func prefixBits(keys ...string) (bits uint) {
 	for i, prefix := range tenantPrefixes {
 		if slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, prefix) }) {
@@ -98,7 +99,7 @@ func (m *accessModel) applyControl(v *graph.Vertex) {
 	}
 }
 
-// authorize returns Executed if a request of a tenant is permitted with some rights, and otherwise its verdict. recorded
+// authorize returns Executed if a request of a tenant is permitted with some rights, and otherwise its status. recorded
 // reports whether a denial also rules out other copies (rule U4).
 func (m *accessModel) authorize(request *epaxos.Request, r userRights) (status state.Status, recorded bool) {
 	foreign := func(id epaxos.SessionID) bool {
@@ -136,7 +137,7 @@ func (m *accessModel) checkStatus(host int, request *epaxos.Request, since int, 
 			return
 		}
 	}
-	m.sim.failf("rights", "r%d answers %+v with verdict %d; the rights of %v were %+v",
+	m.sim.failf("rights", "r%d answers %+v with status %d; the rights of %v were %+v",
 		replicaOf(host), *request, got, tenantNames, m.rights[since:])
 }
 
@@ -207,7 +208,9 @@ func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
 	}
 	switch {
 	case o == nil && op.Kind.Opens():
-		o = &sessionOwnership{user: request.User, revocations: m.revocations(request.User), ttl: time.Duration(op.TTL) * time.Millisecond}
+		o = &sessionOwnership{
+			user: request.User, revocations: m.revocations(request.User), ttl: time.Duration(op.TTL) * time.Millisecond,
+		}
 		m.owners[id], o.renewedAt = o, m.sim.now
 	case o == nil, sessions.byID[id].ended, op.Kind == wire.SessionKeep && o.revocations != m.revocations(o.user):
 		return

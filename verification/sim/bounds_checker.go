@@ -2,8 +2,8 @@ package sim
 
 import "github.com/epaxos/epaxos/epaxos"
 
-// boundsChecker checks after each turn that a replica observes its limits (docs/protocol.md, rule L5). We compare the counters
-// of the replica with our own count of the commands that it leads.
+// boundsChecker checks after each turn that a replica observes its limits (docs/protocol.md, rule L5). We compare the
+// counters of the replica with our own count of the commands that it leads.
 type boundsChecker struct {
 	hosts            []*hostBounds
 	budgetMax        int // of one request
@@ -14,7 +14,7 @@ type boundsChecker struct {
 type hostBounds struct {
 	limits       epaxos.Limits
 	inFlight     map[epaxos.InstanceID]*epaxos.Command // led since the restart and not executed yet
-	writers      map[pointKey]int                      // open commands that write a key; adds do not count because they commute
+	writers      map[pointKey]int                      // commands of inFlight that write a key, not counting adds
 	lastStats    epaxos.Stats
 	highestSlots epaxos.Dependencies
 }
@@ -34,7 +34,7 @@ func (b *boundsChecker) onStart(host int, limits epaxos.Limits, m epaxos.Members
 }
 
 // onRecord processes a saved record. If it is the first record of an own instance to contain the command, it is a new
-// proposal. A replica can also learn a proposal that it has forgotten (rule S9), but only from a recovery.
+// proposal. A replica can also learn a proposal that it lost in a crash (rule S9), but only from a recovery.
 func (b *boundsChecker) onRecord(host int, r *epaxos.Record) *Violation {
 	h := b.hosts[host]
 	own := r.ID.Replica == replicaOf(host) && r.Promised.IsZero()
@@ -93,7 +93,8 @@ func modesOf(command *epaxos.Command) map[pointKey]epaxos.Mode {
 // checkComponent checks the size of a strongly connected component.
 func (b *boundsChecker) checkComponent(size int) *Violation {
 	if size > b.componentSizeMax {
-		return violationf("boundedness", "a component has %d instances, all windows together have %d", size, b.componentSizeMax)
+		return violationf("boundedness", "a component has %d instances, all windows together have %d",
+			size, b.componentSizeMax)
 	}
 	return nil
 }

@@ -152,7 +152,7 @@ func (sim *simulator) checkRecordLimit(i int, r *epaxos.Request, err error) {
 	state, recorded := sim.hosts[i].node.State(), 0
 	var owner wire.Session
 	_ = state.Scan(epaxos.SpaceSession, "", "", func(key string, value []byte) bool { // a memory store does not fail
-		if _, is := epaxos.ParseSessionKey(key); is {
+		if _, ok := epaxos.ParseSessionKey(key); ok {
 			owner, _ = wire.DecodeSession(value)
 		} else if owner.User == r.User {
 			recorded += len(value)

@@ -7,9 +7,9 @@ import (
 	"github.com/epaxos/epaxos/execution/graph"
 )
 
-// checkedCore checks the dependencies of a linearizable read when the core returns them. They should cover any
-// interfering command that a replica had executed when the read began (rule Q1). We cannot rely on the histories of
-// the clients for this, since a missing command will often be executed in time for other reasons.
+// checkedCore checks the dependencies of a linearizable read when the core returns them. They must cover any
+// interfering command that a replica had executed when the read began (rule Q1). We cannot rely on the histories of the
+// clients for this, since a missing command is often executed in time for other reasons.
 type checkedCore struct {
 	*epaxos.Replica
 	graph        *graph.Graph
@@ -157,8 +157,8 @@ func (c *checker) executedSoFar() map[epaxos.Epoch]int {
 }
 
 // checkRead checks the result of a linearizable read without an instance, which is based on the current state of the
-// replica (rule Q2). This state should include any command that a replica had executed when the read began. If it
-// includes a later command, it should also include the commands that had returned a result before that command was
+// replica (rule Q2). This state must include any command that a replica had executed when the read began. If it
+// includes a later command, it must also include the commands that had returned a result before that command was
 // proposed.
 func (o *orderChecker) checkRead(host int, read epaxos.Footprint, began int) *Violation {
 	h := o.forHost(host)

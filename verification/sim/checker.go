@@ -14,8 +14,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// checker checks the invariants that a single replica cannot check, or that should hold across restarts. It is called
-// for each save, message, decision and execution. The run ends at the first violation.
+// checker checks the invariants that a single replica cannot check, or that must hold across restarts. It is called for
+// each save, message, decision and execution. The run ends at the first violation.
 type checker struct {
 	sim               *simulator
 	decisions         map[epaxos.InstanceID]*epaxos.Decision
@@ -25,7 +25,7 @@ type checker struct {
 	cancelled         map[string]bool                       // payloads of cancelled requests, which must never be applied
 	decidedPrefix     []epaxos.Dependencies                 // by host: up to where it considers all instances decided
 	positions         []map[epaxos.ReplicaID]uint64         // by host: the saved position of each peer's log
-	hellosFrom        []map[int]bool                        // by host: peers that have greeted it; nil after probation
+	hellosFrom        []map[int]bool                        // by host: peers that have sent a hello; nil after probation
 	idle              bool                                  // only gossip is allowed now
 	epochs            []*epochState                         // starting with epoch 1
 	diskEpoch         []epaxos.Epoch                        // by host: the epoch of its disk; 0 without a state
@@ -51,9 +51,9 @@ type requestPosition struct {
 func (c *checker) init(sim *simulator) {
 	*c = checker{
 		sim: sim, decisions: map[epaxos.InstanceID]*epaxos.Decision{}, results: map[requestPosition][]byte{},
-		executedAt: map[string]requestPosition{}, cancelled: map[string]bool{}, effects: newEffectsChecker(sim.members), bounds: newBoundsChecker(),
-		voterStates: map[uint64]bool{0: true}, sessions: newSessionModel(), keys: newKeyHistories(),
-		checksums:      map[epaxos.InstanceID]uint64{},
+		executedAt: map[string]requestPosition{}, cancelled: map[string]bool{}, effects: newEffectsChecker(sim.members),
+		bounds: newBoundsChecker(), voterStates: map[uint64]bool{0: true}, sessions: newSessionModel(),
+		keys: newKeyHistories(), checksums: map[epaxos.InstanceID]uint64{},
 		access:         newAccessModel(sim),
 		snapshotStates: map[epaxos.InstanceID]fingerprint{}, statesAtSnapshots: map[fingerprint]bool{},
 	}
@@ -76,7 +76,7 @@ func (c *checker) init(sim *simulator) {
 
 func (c *checker) id(host int) epaxos.ReplicaID { return replicaOf(host) }
 
-// onDecision processes a decision when it is executed or sent by a replica. The decision should be the same on all
+// onDecision processes a decision when it is executed or sent by a replica. The decision must be the same on all
 // replicas (agreement). When we see it for the first time, we check that a quorum has voted for it (commit-votes) and
 // that there is a dependency between it and any interfering command (visibility).
 func (c *checker) onDecision(host int, d epaxos.Decision) {
@@ -118,8 +118,8 @@ func sameCommand(a, b *epaxos.Command) bool {
 	return true
 }
 
-// onApply checks the result of a request, which should be the same on all replicas and after a restart. If the payload
-// is unique, the request should be executed in one place only.
+// onApply checks the result of a request, which must be the same on all replicas and after a restart. If the payload is
+// unique, the request must be executed in one place only.
 func (c *checker) onApply(host int, at requestPosition, payload, result []byte) {
 	if c.cancelled[string(payload)] {
 		c.sim.failf("once", "r%d applies a request of %v that was cancelled", c.id(host), at.id)
@@ -244,8 +244,8 @@ func (c *checker) checkRecord(host int, r epaxos.Record) {
 	}
 }
 
-// reload reads the disk of a replica after a crash. We cannot know in advance whether the last batch will be on the
-// disk, even if it begins an epoch.
+// reload reads the disk of a replica after a crash. We cannot know in advance whether the last batch is on the disk,
+// even if it begins an epoch.
 func (c *checker) reload(host int, d *disk) {
 	before, heard := c.durable[host], c.positions[host]
 	c.durable[host] = map[epaxos.InstanceID]epaxos.Record{}
@@ -338,9 +338,8 @@ func (c *checker) checkTurn(host int) {
 }
 
 // checkedOrder reports each decision to the checker when it is passed to the executor, which happens after the save,
-// and each command before it is executed. It also determines which requests should be applied next. If a replica
-// crashes before it has executed or sent a decision, we ignore the decision, since it may be different after the
-// restart.
+// and each command before it is executed. It also determines which requests must be applied next. If a replica crashes
+// before it has executed or sent a decision, we ignore the decision, since it may be different after the restart.
 type checkedOrder struct {
 	*graph.Graph
 	state     *state.State

@@ -113,7 +113,7 @@ func TestDetectsInvalidMessages(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if reason := idleSimulator(1).checker.notDurable(0, test.saved, test.message); (reason == "") != test.fine {
-				t.Errorf("unsupported says %q", reason)
+				t.Errorf("notDurable returns %q", reason)
 			}
 		})
 	}
@@ -122,8 +122,8 @@ func TestDetectsInvalidMessages(t *testing.T) {
 	}
 }
 
-// TestDetectsIgnoredConflicts: a recovery must respect the conflicts in the first reply of each voter that reaches it. A
-// later reply may list commands that the voter has learnt since, to which it reports the proposal.
+// TestDetectsIgnoredConflicts: a recovery must respect the conflicts in the first reply of each voter that reaches it.
+// A later reply may list commands that the voter has learnt since, to which it reports the proposal.
 func TestDetectsIgnoredConflicts(t *testing.T) {
 	id, none := instanceID(1, 1), epaxos.Dependencies{0, 0, 0}
 	ballot := epaxos.Ballot{Number: 1, Replica: 2}
@@ -157,7 +157,8 @@ func TestDetectsInvalidDecisions(t *testing.T) {
 	command := writeCommand("k")
 	proposed := func() *simulator {
 		sim := idleSimulator(1)
-		wantNone(t, sendAndSaveProposal(sim.checker.newestEpoch().votes, epaxos.PreAccept{ID: id, Command: command, Initial: none}))
+		wantNone(t, sendAndSaveProposal(sim.checker.newestEpoch().votes,
+			epaxos.PreAccept{ID: id, Command: command, Initial: none}))
 		wantNone(t, sim.checker.newestEpoch().votes.onSend(1, epaxos.PreAcceptReply{ID: id, Deps: none}))
 		sim.checker.onCommitSent(0, &epaxos.Commit{ID: id, Value: epaxos.Value{Kind: epaxos.Known}, Deps: none})
 		wantNone(t, sim.err)
@@ -301,16 +302,17 @@ func TestDetectsMissingDependency(t *testing.T) {
 		deps          epaxos.Dependencies // of the second command
 		broken        bool
 	}{
-		"writes":            {writeCommand("k"), writeCommand("k"), none, true},
-		"one depends":       {writeCommand("k"), writeCommand("k"), epaxos.Dependencies{1, 0, 0}, false},
-		"other keys":        {writeCommand("k"), writeCommand("l"), none, false},
-		"reads":             {commandOn("", access(epaxos.Read, "k")), commandOn("", access(epaxos.Read, "k")), none, false},
-		"a range":           {writeCommand("k"), commandOn("", span), none, true},
-		"behind a range":    {commandOn("", span), writeCommand("k"), none, true},
-		"beside a range":    {writeCommand("~"), commandOn("", span), none, false},
-		"everything":        {writeCommand("k"), commandOn("", access(epaxos.Everything, "")), none, true},
-		"a no-op":           {nil, writeCommand("k"), none, false},
-		"second key of two": {writeCommand("k"), commandOn("", access(epaxos.Read, "a"), access(epaxos.Read, "k")), none, true},
+		"writes":         {writeCommand("k"), writeCommand("k"), none, true},
+		"one depends":    {writeCommand("k"), writeCommand("k"), epaxos.Dependencies{1, 0, 0}, false},
+		"other keys":     {writeCommand("k"), writeCommand("l"), none, false},
+		"reads":          {commandOn("", access(epaxos.Read, "k")), commandOn("", access(epaxos.Read, "k")), none, false},
+		"a range":        {writeCommand("k"), commandOn("", span), none, true},
+		"behind a range": {commandOn("", span), writeCommand("k"), none, true},
+		"beside a range": {writeCommand("~"), commandOn("", span), none, false},
+		"everything":     {writeCommand("k"), commandOn("", access(epaxos.Everything, "")), none, true},
+		"a no-op":        {nil, writeCommand("k"), none, false},
+		"second key of two": {writeCommand("k"), commandOn("", access(epaxos.Read, "a"), access(epaxos.Read, "k")), none,
+			true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := newVisibilityChecker(threeVoters)
@@ -440,23 +442,23 @@ func TestDetectsInvalidVotes(t *testing.T) {
 	full := epaxos.Value{Kind: epaxos.Full, Command: command}
 	ballot := epaxos.Ballot{Number: 1, Replica: 2}
 	var l *voteChecker
-	says := func(host int, m epaxos.Message) func() *Violation {
+	sends := func(host int, m epaxos.Message) func() *Violation {
 		return func() *Violation { return l.onSend(host, m) }
 	}
 	preAccept := func() *Violation {
 		return sendAndSaveProposal(l, epaxos.PreAccept{ID: id, Command: command, Initial: none})
 	}
-	equal := says(1, epaxos.PreAcceptReply{ID: id, Deps: none})
-	unequal := says(1, epaxos.PreAcceptReply{ID: id, Deps: other})
+	equal := sends(1, epaxos.PreAcceptReply{ID: id, Deps: none})
+	unequal := sends(1, epaxos.PreAcceptReply{ID: id, Deps: other})
 	accept := func(host int, b epaxos.Ballot, v epaxos.Value, deps epaxos.Dependencies) func() *Violation {
-		return says(host, epaxos.Accept{ID: id, Ballot: b, Value: v, Deps: deps})
+		return sends(host, epaxos.Accept{ID: id, Ballot: b, Value: v, Deps: deps})
 	}
 	accepted := func(host int, b epaxos.Ballot) func() *Violation {
-		return says(host, epaxos.AcceptReply{ID: id, Ballot: b})
+		return sends(host, epaxos.AcceptReply{ID: id, Ballot: b})
 	}
-	recovering, promise := says(1, epaxos.Recover{ID: id, Ballot: ballot}), says(2,
+	recovering, promise := sends(1, epaxos.Recover{ID: id, Ballot: ballot}), sends(2,
 		epaxos.RecoverReply{ID: id, Ballot: ballot})
-	validate := says(1, epaxos.Validate{ID: id, Ballot: ballot, Command: command, Initial: none})
+	validate := sends(1, epaxos.Validate{ID: id, Ballot: ballot, Command: command, Initial: none})
 	assent := func() *Violation {
 		l.onValidateReply(2, &epaxos.ValidateReply{ID: id, Ballot: ballot})
 		return nil
@@ -480,7 +482,7 @@ func TestDetectsInvalidVotes(t *testing.T) {
 			"commit-votes"},
 		"a voter counted twice": {steps{preAccept, accept(0, epaxos.Ballot{}, full, other), accepted(0, epaxos.Ballot{}),
 			decide(command, other)}, "commit-votes"},
-		"two proposals": {steps{preAccept, says(0, epaxos.PreAccept{ID: id, Command: command, Initial: other})},
+		"two proposals": {steps{preAccept, sends(0, epaxos.PreAccept{ID: id, Command: command, Initial: other})},
 			"commit-votes"},
 		"two values at one ballot": {steps{preAccept, accept(0, epaxos.Ballot{}, full, other),
 			accept(0, epaxos.Ballot{}, full, none)}, "commit-votes"},
@@ -498,8 +500,8 @@ func TestDetectsInvalidVotes(t *testing.T) {
 			recovering, promise, accept(1, ballot, noOp, none)}, "agreement"},
 		"a quorum below another value": {steps{preAccept, recovering, promise, accept(1, ballot, noOp, none),
 			accept(0, epaxos.Ballot{}, full, other), accepted(2, epaxos.Ballot{})}, "agreement"},
-		"waiting with too many": {steps{preAccept, says(1, epaxos.Waiting{ID: id, Count: 2})}, "commit-votes"},
-		"waiting":               {steps{preAccept, equal, says(1, epaxos.Waiting{ID: id, Count: 2})}, ""},
+		"waiting with too many": {steps{preAccept, sends(1, epaxos.Waiting{ID: id, Count: 2})}, "commit-votes"},
+		"waiting":               {steps{preAccept, equal, sends(1, epaxos.Waiting{ID: id, Count: 2})}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l = newVoteChecker(threeVoters)

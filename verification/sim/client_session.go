@@ -39,7 +39,7 @@ type requestID struct {
 	number    uint64
 	footprint epaxos.Footprint // without the keys of the session
 	abandoned bool             // the client has stopped retrying and asks only for the outcome
-	done      bool             // the client has the outcome, or will never learn it
+	done      bool             // the client has the outcome, or can never learn it
 	resolved  bool             // a settlement has reported that the request was applied
 }
 
@@ -64,12 +64,12 @@ func (c *client) newSession() {
 	}
 }
 
-// wantsID reports whether a request should belong to the session.
+// wantsID reports whether a request is to belong to the session.
 func (s *clientSession) wantsID(op *wire.Op) bool {
 	return s != nil && !op.ReadsOnly() && (s.rand.IntN(8) > 0 || isCounterKey(string(op.Key)))
 }
 
-// startRequest sends a request with the next number. It returns false if the client should try again later.
+// startRequest sends a request with the next number. It returns false if the client must try again later.
 func (s *clientSession) startRequest(i int, o *operation, footprint epaxos.Footprint) bool {
 	sim := s.client.sim
 	if s.id.IsZero() {
@@ -241,7 +241,7 @@ func (s *clientSession) retry(i int, o *operation) {
 	s.client.sim.turn(i)
 }
 
-// restart simulates a client that crashes. Only half of the clients will remember their open requests.
+// restart simulates a client that crashes. Only half of the clients remember their open requests.
 func (s *clientSession) restart() {
 	s.client.sim.report.ClientRestarts++
 	if s.rand.IntN(2) == 0 || s.needsEveryOutcome() {
@@ -286,7 +286,7 @@ func (s *clientSession) finishUnknown(o *operation) {
 	s.finish(o, sim.setup.thinkTime)
 }
 
-// finishNotApplied ends a request that will never take effect.
+// finishNotApplied ends a request that never takes effect.
 func (s *clientSession) finishNotApplied(o *operation) {
 	sim := s.client.sim
 	sim.report.NotApplied++

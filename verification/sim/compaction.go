@@ -55,15 +55,17 @@ func (c *checker) checkTruncation(host int, g *wire.Group, dropped int) *Violati
 	c.sim.report.GroupsTruncated += dropped
 	switch {
 	case dropped > 0 != (g.Truncated != nil):
-		return violationf("durability", "r%d deletes %d groups, but records %v as truncated", c.id(host), dropped, g.Truncated)
+		return violationf("durability", "r%d deletes %d groups, but records %v as truncated",
+			c.id(host), dropped, g.Truncated)
 	case g.Truncated != nil && (g.Epoch != c.diskEpoch[host] || !c.prefixExecutedByAll(g.Epoch, g.Truncated)):
-		return violationf("durability", "r%d forgets %v, which some replicas have not durably executed", c.id(host), g.Truncated)
+		return violationf("durability", "r%d truncates %v, which some replicas have not durably executed",
+			c.id(host), g.Truncated)
 	}
 	return nil
 }
 
 // newlyExecuted returns the instances that are marked as executed for the first time. If a group deletes older ones, it
-// has to repeat all marks, as a prefix and as single instances above it.
+// must repeat all marks, as a prefix and as single instances above it.
 func newlyExecuted(h *hostEffects, g *wire.Group) []epaxos.InstanceID {
 	m := h.members
 	if g.Truncated == nil {
@@ -100,8 +102,8 @@ func (h *hostEffects) replayGroup(g *wire.Group) {
 	}
 }
 
-// checkLog compares a log after a crash with the records that were durable before. All marks should still be there, and
-// all records above the truncated prefix should be complete.
+// checkLog compares a log after a crash with the records that were durable before. All marks must still be there, and
+// all records above the truncated prefix must be complete.
 func (c *checker) checkLog(host int, before map[epaxos.InstanceID]epaxos.Record, log *hostEffects) *Violation {
 	for _, id := range c.effects.forHost(host).order {
 		if !log.marked[id] {
@@ -152,7 +154,7 @@ func (c *checker) checkHoldReleased(host int) *Violation {
 	return nil
 }
 
-// checkCompacted checks that an idle replica has forgotten all executed instances, except for a short log that is not
+// checkCompacted checks that an idle replica has truncated all executed instances, except for a short log that is not
 // worth a deletion.
 func (c *checker) checkCompacted(host int) *Violation {
 	for _, voter := range c.newestEpoch().members.Voters {
@@ -171,9 +173,9 @@ func (c *checker) checkCompacted(host int) *Violation {
 	return nil
 }
 
-// checkIndexTruncation checks at the end of a run that all executed instances can be forgotten. This should not change the
-// dependencies that the conflict index returns above the watermark, and nothing should be kept below it. If we create
-// a new graph at this point, it should have nothing to execute.
+// checkIndexTruncation checks at the end of a run that all executed instances can be truncated. This must not change
+// the dependencies that the conflict index returns above the watermark, and nothing must be kept below it. If we create
+// a new graph at this point, it must have nothing to execute.
 func (c *checker) checkIndexTruncation(host int) *Violation {
 	h := c.sim.hosts[host]
 	executed := h.order.Executed()
@@ -181,7 +183,7 @@ func (c *checker) checkIndexTruncation(host int) *Violation {
 	for column := range half {
 		half[column] /= 2
 	}
-	half.Raise(h.core.Watermarks().Truncated) // this much is already forgotten
+	half.Raise(h.core.Watermarks().Truncated) // this much is already truncated
 	commands := c.newestEpoch().visibility.all
 	var before [][]epaxos.Position
 	for _, d := range commands {
@@ -194,7 +196,7 @@ func (c *checker) checkIndexTruncation(host int) *Violation {
 	}
 	for i, d := range commands {
 		if after := h.index.Above(d.Command.Footprint, half); !slices.Equal(before[i], after) {
-			return violationf("boundedness", "r%d forgets up to %v, and then %v has the dependencies %v instead of %v",
+			return violationf("boundedness", "r%d truncates up to %v, and then %v has the dependencies %v instead of %v",
 				c.id(host), half, d.ID, after, before[i])
 		}
 	}
@@ -203,7 +205,7 @@ func (c *checker) checkIndexTruncation(host int) *Violation {
 	}
 	everything := epaxos.Footprint{{Mode: epaxos.Everything}}
 	if n := h.index.Len(); n > 0 || len(h.index.Above(everything, nil)) > 0 {
-		return violationf("boundedness", "r%d has forgotten all executed instances, but its index has %d keys", c.id(host), n)
+		return violationf("boundedness", "r%d has truncated all executed instances, but its index has %d keys", c.id(host), n)
 	}
 	graph := graph.New(c.newestEpoch().members)
 	graph.RestorePrefix(executed)

@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Only requests of sessions can change these counters. At the end of a run, we know which increments were applied, so
-// we can check that no increment was lost or applied twice.
+// Only requests of sessions can change the exactly-once counters. At the end of a run, we know which increments were
+// applied, so we can check that no increment was lost or applied twice.
 
 // The size of a run with Options.Counting.
 const (
@@ -22,23 +22,23 @@ const (
 	countingFaultDuration = 12 * time.Second
 )
 
-// counterPrefix is the prefix of these counters: one for each client, one for all clients, and one with commuting
-// increments.
+// counterPrefix is the prefix of the exactly-once counters: one for each client, one for all clients, and one with
+// commuting increments.
 const counterPrefix = "tally"
 
-// isCounterKey reports whether a key is one of these counters.
+// isCounterKey reports whether a key is one of the exactly-once counters.
 func isCounterKey(key string) bool { return strings.HasPrefix(key, counterPrefix) }
 
-// needsEveryOutcome reports whether the client should learn every outcome. To do so, it has to save its open requests and
+// needsEveryOutcome reports whether the client must learn every outcome. To do so, it must save its open requests and
 // to keep its session alive.
 func (s *clientSession) needsEveryOutcome() bool { return s.client.sim.options.Counting }
 
-// wantsIncrement reports whether the next request should be an increment of these counters.
+// wantsIncrement reports whether the next request is an increment of the exactly-once counters.
 func (s *clientSession) wantsIncrement() bool {
 	return s != nil && (s.needsEveryOutcome() || s.rand.IntN(6) == 0)
 }
 
-// increment returns an increment of one of these counters.
+// increment returns an increment of one of the exactly-once counters.
 func (s *clientSession) increment() wire.Op {
 	delta := int64(1 + s.rand.IntN(3))
 	switch draw := s.rand.IntN(40); {
@@ -51,7 +51,7 @@ func (s *clientSession) increment() wire.Op {
 	}
 }
 
-// IncrementOutcomes counts the outcomes of these increments.
+// IncrementOutcomes counts the outcomes of increments of the exactly-once counters.
 type IncrementOutcomes struct {
 	Acknowledged int // by a response to one of the copies
 	Resolved     int // by a settlement: applied

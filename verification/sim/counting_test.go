@@ -15,7 +15,7 @@ var increments = flag.Int("increments", 0, "how many increments TestCounting cou
 
 // TestCounting checks that an increment takes effect exactly once. We let clients in five regions increment counters
 // while replicas crash and messages are lost, so that they have to retry at other replicas, and restart some of the
-// clients. At the end, each counter should be equal to the sum of all increments that were acknowledged or found to be
+// clients. At the end, each counter must be equal to the sum of all increments that were acknowledged or found to be
 // applied.
 func TestCounting(t *testing.T) {
 	began := time.Now()
@@ -27,12 +27,14 @@ func TestCounting(t *testing.T) {
 		return fmt.Sprintf("%d increments in %d clusters: %d acknowledged, %d resolved as applied, %d as not applied, "+
 			"%d unresolved; %d commute; %d further answers to copies, %d crashes of replicas, %d restarts of clients, "+
 			"%d frames lost; %v of simulated time, %v, %v of processor", done(), total.Seeds, outcomes.Acknowledged,
-			outcomes.Resolved, outcomes.NotApplied, outcomes.Unresolved, outcomes.Commuting, total.Duplicates, total.Crashes, total.ClientRestarts,
-			total.LostFrames, total.Elapsed.Round(time.Second), time.Since(began).Round(time.Second), cpuTime())
+			outcomes.Resolved, outcomes.NotApplied, outcomes.Unresolved, outcomes.Commuting, total.Duplicates, total.Crashes,
+			total.ClientRestarts, total.LostFrames, total.Elapsed.Round(time.Second), time.Since(began).Round(time.Second),
+			cpuTime())
 	}
 	runClustersUntil(t, &total, sim.Options{Counting: true}, func() bool { return done() >= wanted }, summary)
 	outcomes := total.Increments
-	if wanted > 1000 && (outcomes.Resolved == 0 || outcomes.NotApplied == 0 || outcomes.Commuting == 0 || total.ClientRestarts == 0 ||
+	if wanted > 1000 && (outcomes.Resolved == 0 || outcomes.NotApplied == 0 || outcomes.Commuting == 0 ||
+		total.ClientRestarts == 0 ||
 		total.Duplicates == 0) {
 		t.Errorf("too few outcomes of some kind")
 	}
@@ -40,7 +42,8 @@ func TestCounting(t *testing.T) {
 
 // runClustersUntil runs clusters until enough returns true, and prints a summary every minute.
 func runClustersUntil(t *testing.T, total *sim.Report, options sim.Options, enough func() bool, summary func() string) {
-	options.Replicas, options.Commands, options.KeepFaults, options.Epochs = *replicas, *commands, keptFaults(t), epochsOf(*epochs)
+	options.Replicas, options.Commands = *replicas, *commands
+	options.KeepFaults, options.Epochs = keptFaults(t), epochsOf(*epochs)
 	options.Contended = *contended
 	printed := time.Now()
 	for options.Seed = *seed; !enough(); options.Seed++ {

@@ -20,10 +20,10 @@ type disk struct {
 	saves   int                    // number of synced batches
 	pins    int                    // earlier states that the replica keeps
 	onSync  func(storage.Batch)    // called for each durable batch
-	crashAt func(crashPoint) error // returns an error if the replica should crash now
+	crashAt func(crashPoint) error // returns an error if the replica is to crash now
 }
 
-// crashPoint is a step of the change to a new epoch.
+// crashPoint is a step of the change to a new epoch at which a replica may crash.
 type crashPoint uint8
 
 const (
@@ -35,7 +35,7 @@ const (
 	crashPointCount
 )
 
-// crash returns an error if the replica should crash at this moment.
+// crash returns an error if the replica is to crash at this moment.
 func (d *disk) crash(at crashPoint) error {
 	if d.crashAt == nil {
 		return nil

@@ -7,7 +7,7 @@
 //		fmt.Println(sim.Explain(sim.Options{Seed: 7}, report, err, false))
 //	}
 //
-// # A run, from seed to verdict
+// # A run, from seed to result
 //
 //  1. Options.draw (setup.go) draws the parameters of the cluster: size, delays, timeouts, limits and load. drawPlan
 //     (plan.go) draws all faults with their times and targets.
@@ -18,7 +18,7 @@
 //     server: save, send, execute, respond. Faults can happen between any two of these steps.
 //  4. The checker (checker.go) is called for each save, message, decision and execution. The run
 //     ends at the first violation.
-//  5. After Options.Faults, heal ends all faults. The cluster must then be able to finish all
+//  5. After Options.FaultDuration, heal ends all faults. The cluster must then be able to finish all
 //     requests in limited time, and become idle. Finally, checkEnd (final_checks.go) compares the
 //     states of the replicas and the histories of the clients.
 //
@@ -26,7 +26,7 @@
 //
 // FaultKind lists all faults. A replica can crash at any step of a turn, its disk can fail, be full or slow, or return
 // changed data, its clock can be wrong, and messages can be lost, delayed, duplicated or reordered. Half of the seeds
-// use a few of these faults at random. The other half tries to make recovery difficult: a command will only reach some
+// use a few of these faults at random. The other half tries to make recovery difficult: a command only reaches some
 // of the replicas, and its leader may crash when it is about to commit. In a third of the seeds we also change the
 // membership, and inject crashes while replicas begin an epoch or install a state. Most clients use sessions, so they
 // can retry a request at another replica or continue after a restart.
@@ -38,17 +38,19 @@
 // A Violation names one of these:
 //
 //   - agreement, commit-votes: all replicas decide the same, and a quorum has voted for it (vote_checker.go).
-//   - visibility: of two interfering commands, one depends on the other (visibility.go).
-//   - order: interfering commands execute in the same order everywhere, with the same results (order.go, snapshots.go).
+//   - visibility: of two interfering commands, one depends on the other (visibility_checker.go).
+//   - order: interfering commands execute in the same order everywhere, with the same results (order_checker.go,
+//     snapshots.go).
 //   - promise: a replica never undoes a promise or vote (checker.go).
 //   - durability: a message only promises what is on the sender's disk (messages.go), and a disk contains the effects
-//     of exactly the commands that it marks as executed (effects.go).
-//   - once: each request takes effect at most once, also after retries (sessions.go, counting.go).
+//     of exactly the commands that it marks as executed (effects_checker.go).
+//   - once: each request takes effect at most once, also after retries (session_model.go, counting.go).
 //   - linearizability: clients see results as if there were one copy of the data (histories.go, reads.go).
 //   - rights, leases: users can do exactly what their rights permit, and a lease deletes exactly its keys, never before
 //     its TTL (tenants.go, access_model.go).
 //   - watch: watchers receive each change exactly once (watchers.go).
-//   - boundedness: replicas observe their limits and forget what is no longer needed (bounds.go, compaction.go).
+//   - boundedness: replicas observe their limits and delete what is no longer needed (bounds_checker.go,
+//     compaction.go).
 //   - progress: everything finishes after the last fault (run.go).
 //   - integrity: everything decodes, and nothing panics.
 //
@@ -59,5 +61,5 @@
 // If a test fails, it prints the seed and the command to run it again. Explain also tries to find a smaller run with
 // the same violation (shrink.go), and prints the part of the trace that is likely to be relevant. To make this
 // possible, we use a separate stream of random numbers for each link, replica and client. If a fault is removed, the
-// rest of the run will be the same.
+// rest of the run stays the same.
 package sim

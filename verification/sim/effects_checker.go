@@ -10,9 +10,9 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// effectsChecker checks that the writes of a command are saved together with its executed mark, exactly once, and with the
-// same values on all replicas (docs/protocol.md, rule S6). Since orders already checks the order of commands, the value
-// of a key should only depend on the set of marked commands that may write to it.
+// effectsChecker checks that the writes of a command are saved together with its executed mark, exactly once, and with
+// the same values on all replicas (docs/protocol.md, rule S6). Since orderChecker already checks the order of commands,
+// the value of a key must only depend on the set of marked commands that may write to it.
 type effectsChecker struct {
 	firstMembers epaxos.Membership
 	values       map[keyVersion]diskValue
@@ -46,7 +46,7 @@ type hostEffects struct {
 	truncated epaxos.Dependencies // the log may lack records up to here
 }
 
-// inheritedEffects covers all earlier epochs. It is the same on all replicas.
+// inheritedEffects contains the marked accesses of all earlier epochs. It is the same on all replicas.
 type inheritedEffects struct {
 	keys map[pointKey]digest
 	wide []executedAccess
@@ -80,7 +80,7 @@ func newHostEffects(m epaxos.Membership, before *inheritedEffects) *hostEffects 
 	return h
 }
 
-// forNextEpoch returns the basis of the next epoch.
+// forNextEpoch returns what the next epoch inherits.
 func (h *hostEffects) forNextEpoch() *inheritedEffects {
 	return &inheritedEffects{keys: h.keys, wide: h.wide}
 }
@@ -92,7 +92,9 @@ type executedMark struct {
 }
 
 // onSave checks a durable batch.
-func (e *effectsChecker) onSave(host int, marks []executedMark, writes []storage.Write, get func(pointKey) string) *Violation {
+func (e *effectsChecker) onSave(
+	host int, marks []executedMark, writes []storage.Write, get func(pointKey) string,
+) *Violation {
 	h := e.forHost(host)
 	var touched []pointKey
 	for _, m := range marks {
@@ -179,15 +181,15 @@ func (h *hostEffects) addMark(m executedMark) []pointKey {
 	var touched []pointKey
 	for i := range m.command.Footprint {
 		access := &m.command.Footprint[i]
-		one := digest{count: 1, sum: hashOf(m.id, i)}
+		hash := digest{count: 1, sum: hashOf(m.id, i)}
 		switch {
 		case access.Mode == epaxos.Read:
 		case isWide(access):
-			h.wide = append(h.wide, executedAccess{access, one})
+			h.wide = append(h.wide, executedAccess{access, hash})
 		default:
 			key := pointKey{access.Space, access.Key}
 			sum := h.keys[key]
-			sum.add(one)
+			sum.add(hash)
 			h.keys[key] = sum
 			touched = append(touched, key)
 		}
@@ -201,7 +203,7 @@ func (h *hostEffects) writersOf(key pointKey) digest {
 	if key.space == epaxos.SpaceRemains || key.space == epaxos.SpaceTimers { // both change together with their key
 		sum.add(h.writersOf(pointKey{epaxos.SpaceState, key.key}))
 	}
-	if session, is := sessionOf(key); is { // a change of a session may delete its records
+	if session, ok := sessionOf(key); ok { // a change of a session may delete its records
 		sum.add(h.keys[session])
 		for _, record := range recordsOf(key, session) {
 			sum.add(h.keys[record])

@@ -43,7 +43,8 @@ func (c *checker) newEpoch(record wire.Members) *epochState {
 	m := record.Membership()
 	epoch := &epochState{
 		record: record, members: m, visibility: newVisibilityChecker(m), orders: newOrderChecker(), votes: newVoteChecker(m),
-		finalPrefix: map[int]epaxos.Dependencies{}, answered: map[epaxos.InstanceID]bool{}, usedIDs: map[epaxos.ReplicaID]bool{},
+		finalPrefix: map[int]epaxos.Dependencies{}, answered: map[epaxos.InstanceID]bool{},
+		usedIDs: map[epaxos.ReplicaID]bool{},
 	}
 	epoch.visibility.exempt = c.executedByAll
 	if len(c.epochs) > 0 {
@@ -213,7 +214,7 @@ func (c *checker) epochOnDisk(host int, d *disk) epaxos.Epoch {
 }
 
 // onDiskEpochChange checks a disk that has changed to another epoch. A replica can do this by executing the end of the
-// previous epoch or by installing the state of another replica, and the state should be the same in both cases.
+// previous epoch or by installing the state of another replica, and the state must be the same in both cases.
 func (c *checker) onDiskEpochChange(host int, after epaxos.Epoch, adopted bool) {
 	before := c.diskEpoch[host]
 	epoch := c.epoch(after - 1)
@@ -250,12 +251,13 @@ func (c *checker) onDiskEpochChange(host int, after epaxos.Epoch, adopted bool) 
 func (c *checker) checkEpochMarks(host int, g *wire.Group, batch *storage.Batch) *Violation {
 	by := c.epoch(c.diskEpoch[host]).endedBy
 	if by != (epaxos.InstanceID{}) && slices.Contains(g.Executed, by) && !changesMembers(batch) {
-		return violationf("durability", "r%d marks %v as executed without saving the members of the next epoch", c.id(host), by)
+		return violationf("durability", "r%d marks %v as executed without saving the members of the next epoch",
+			c.id(host), by)
 	}
 	return nil
 }
 
-// checkHold implements rule M9: the initial state of an epoch has to be kept until all voters have begun it.
+// checkHold implements rule M9: the initial state of an epoch must be kept until all voters have begun it.
 func (c *checker) checkHold(host int, batch *storage.Batch) *Violation {
 	epoch := c.diskEpoch[host]
 	if batch.Hold != storage.HoldNone || batch.Adopt || !c.isVoter(host, epoch) {
@@ -270,7 +272,7 @@ func (c *checker) checkHold(host int, batch *storage.Batch) *Violation {
 	return nil
 }
 
-// checkProbation implements rule S8: a replica must not take part until a quorum of its epoch has greeted it.
+// checkProbation implements rule S8: a replica must not take part until a quorum of its epoch has sent its hellos.
 func (c *checker) checkProbation(host int) {
 	members, role := c.sim.hosts[host].node.Members()
 	if role == replica.Removed {
@@ -286,7 +288,7 @@ func (c *checker) checkProbation(host int) {
 		}
 	}
 	if m := members.Membership(); n < m.SlowQuorum() {
-		c.sim.failf("durability", "r%d ends its probation after %d of %d greetings", c.id(host), n, m.SlowQuorum())
+		c.sim.failf("durability", "r%d ends its probation after %d of %d hellos", c.id(host), n, m.SlowQuorum())
 	}
 	c.hellosFrom[host] = nil
 }
@@ -306,7 +308,7 @@ func (c *checker) onEpochEndSaved(host int, epoch *epochState, state []byte) {
 	}
 }
 
-// noteAcknowledged records that a client has received the result of this instance. The instance should then be executed
+// noteAcknowledged records that a client has received the result of this instance. The instance must then be executed
 // before the end of its epoch, or the write would be lost.
 func (c *checker) noteAcknowledged(id epaxos.InstanceID) {
 	epoch := c.epoch(id.Epoch)

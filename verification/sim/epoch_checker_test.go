@@ -67,7 +67,9 @@ func TestDetectsInvalidEpochChanges(t *testing.T) {
 		play   func(sim *simulator)
 		broken string
 	}{
-		"an epoch ends": {func(sim *simulator) { sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0, 1, 2) },
+		"an epoch ends": {func(sim *simulator) {
+			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0, 1, 2)
+		},
 			""},
 		"by another": {func(sim *simulator) {
 			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0)
@@ -148,7 +150,8 @@ func TestDetectsInvalidEpochChanges(t *testing.T) {
 	}
 }
 
-// TestDetectsMessagesOfWrongEpoch checks that a message is rejected if it does not fit the epoch on the disk of its sender.
+// TestDetectsMessagesOfWrongEpoch checks that a message is rejected if it does not fit the epoch on the disk of its
+// sender.
 func TestDetectsMessagesOfWrongEpoch(t *testing.T) {
 	old := instanceID(1, 1)
 	next := epaxos.InstanceID{Epoch: 2, Replica: 1, Slot: 1}
@@ -186,7 +189,7 @@ func TestDetectsMessagesOfWrongEpoch(t *testing.T) {
 	}
 }
 
-// TestDetectsEarlyEndOfProbation checks that a quorum has to greet a replica before it can take part.
+// TestDetectsEarlyEndOfProbation checks that a quorum must send hellos before a replica may take part.
 func TestDetectsEarlyEndOfProbation(t *testing.T) {
 	sim := newSimulator(Options{Seed: 1, Replicas: 3, Epochs: EpochsOne})
 	for i := range sim.members.Voters {

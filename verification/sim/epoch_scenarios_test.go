@@ -110,9 +110,9 @@ func (s *scenario) mustBeExecuted(t *testing.T, id epaxos.InstanceID) {
 	}
 }
 
-// TestWriteOutsideReconfigureDependenciesSurvives (M2): all replicas execute x, and its client receives the result. The Reconfigure
-// is then decided by a recovery, which can leave x out of the dependencies because it was executed everywhere. x
-// should still be valid in the next epoch.
+// TestWriteOutsideReconfigureDependenciesSurvives (M2): all replicas execute x, and its client receives the result. The
+// Reconfigure is then decided by a recovery, which can leave x out of the dependencies because it was executed
+// everywhere. x must still be valid in the next epoch.
 func TestWriteOutsideReconfigureDependenciesSurvives(t *testing.T) {
 	s := newScenario(t, 2, 0)
 	r, x := s.a, s.b
@@ -138,8 +138,8 @@ func TestWriteOutsideReconfigureDependenciesSurvives(t *testing.T) {
 	s.finish(t)
 }
 
-// TestEpochDoesNotBeginAtCommit (M4): there are two Reconfigures at the same time, and some replicas only know the second one. They
-// can commit it, but they should not begin an epoch, since it will be the second one to be executed.
+// TestEpochDoesNotBeginAtCommit (M4): there are two Reconfigures at the same time, and some replicas only know the
+// second one. They can commit it, but they must not begin an epoch, since it is the second one to be executed.
 func TestEpochDoesNotBeginAtCommit(t *testing.T) {
 	s := newScenario(t, 2, 0)
 	s.drops = anyOf(messageFilter{id: s.a, kind: typePreAccept, to: []int{3, 4}},
@@ -164,8 +164,8 @@ func TestEpochDoesNotBeginAtCommit(t *testing.T) {
 	}
 }
 
-// TestCommandIsNotReproposedAtCommit (M6): the Reconfigure does not depend on x, but they are in the same component (x -> R -> b
-// -> x), and x will be executed first. So it should not be proposed again in the next epoch when the Reconfigure is
+// TestCommandIsNotReproposedAtCommit (M6): the Reconfigure does not depend on x, but they are in the same component (x
+// -> R -> b -> x), and x is executed first. So it must not be proposed again in the next epoch when the Reconfigure is
 // committed.
 func TestCommandIsNotReproposedAtCommit(t *testing.T) {
 	s := newScenario(t, 2, 0)
@@ -268,9 +268,9 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 	}
 }
 
-// TestRemovedReplicaReportsEpochEnd (M7, M9): a voter does not know that its epoch has ended, and the only other replica that it
-// knows has been removed. After a restart, this replica is not known to the members of the new epoch either. The voter
-// should still be able to learn that the epoch has ended.
+// TestRemovedReplicaReportsEpochEnd (M7, M9): a voter does not know that its epoch has ended, and the only other
+// replica that it knows has been removed. After a restart, this replica is not known to the members of the new epoch
+// either. The voter must still be able to learn that the epoch has ended.
 func TestRemovedReplicaReportsEpochEnd(t *testing.T) {
 	s := newMembershipScenario(t, 3)
 	s.reconfigure(t, 0, removeVoter(2))
@@ -292,8 +292,8 @@ func TestRemovedReplicaReportsEpochEnd(t *testing.T) {
 	s.finish(t)
 }
 
-// TestReadWaitsForNextEpoch (Q3): a replica knows about a Reconfigure but has not executed it, while a write has already
-// been executed in the next epoch. If we send a read to this replica, it should wait for the next epoch.
+// TestReadWaitsForNextEpoch (Q3): a replica knows about a Reconfigure but has not executed it, while a write has
+// already been executed in the next epoch. If we send a read to this replica, it must wait for the next epoch.
 func TestReadWaitsForNextEpoch(t *testing.T) {
 	s := newMembershipScenario(t, 3)
 	end := s.members.ID(0, 1)
@@ -325,8 +325,8 @@ func TestReadWaitsForNextEpoch(t *testing.T) {
 	s.finish(t)
 }
 
-// TestLearnerReplacesOutdatedSource (M11): a learner follows a replica that does not know that it has been removed. When
-// it receives a message from a newer epoch, it should switch to another replica.
+// TestLearnerReplacesOutdatedSource (M11): a learner follows a replica that does not know that it has been removed.
+// When it receives a message from a newer epoch, it must switch to another replica.
 func TestLearnerReplacesOutdatedSource(t *testing.T) {
 	s := newMembershipScenario(t, 3)
 	s.reconfigure(t, 1, func(m *wire.Members) { s.addMachine(m, &m.Learners) })

@@ -56,7 +56,9 @@ func (o *checkedOrder) expectExpiries(id epaxos.InstanceID, timers []wire.Timer)
 func (m *checkedMachine) Expired(value []byte) []byte {
 	o, tombstone := m.order, m.Machine.Expired(value)
 	ttl, stamp := m.Expiry(value)
-	i := slices.IndexFunc(o.dueTimers, func(t dueTimer) bool { return t.Stamp == stamp && t.TTL == uint64(ttl.Milliseconds()) })
+	i := slices.IndexFunc(o.dueTimers, func(t dueTimer) bool {
+		return t.Stamp == stamp && t.TTL == uint64(ttl.Milliseconds())
+	})
 	if i < 0 {
 		o.sim.failf("linearizability", "r%d deletes %q, although its TTL has not ended", replicaOf(o.host), value)
 		return tombstone

@@ -33,7 +33,8 @@ func Explain(options Options, first Report, failed error, whole bool) string {
 	if !whole {
 		lines = relevantLines(lines, small.Violation.Text)
 	}
-	return fmt.Sprintf("%v\nreplay: %s\nsmaller run, found in %d attempts: %v\nreplay: %s\n%s", failed, options.ReplayCommand(),
+	return fmt.Sprintf("%v\nreplay: %s\nsmaller run, found in %d attempts: %v\nreplay: %s\n%s",
+		failed, options.ReplayCommand(),
 		small.Attempts, small.Violation, small.Options.ReplayCommand(), strings.Join(lines, "\n"))
 }
 

@@ -14,7 +14,7 @@ type activeFault struct {
 	crashedHosts uint64 // bit set of hosts that it has already crashed
 }
 
-// scheduleFaults adds the faults of the plan to the event queue, except for those that Options.Keep excludes.
+// scheduleFaults adds the faults of the plan to the event queue, except for those that Options.KeepFaults excludes.
 func (sim *simulator) scheduleFaults() {
 	plan := drawPlan(sim.options, &sim.setup)
 	for i, f := range plan {
@@ -133,8 +133,7 @@ func (sim *simulator) crashReplica(fault *activeFault) {
 	}
 }
 
-// corruptLog crashes a replica and changes a group in its log. This should be detected when the replica is started
-// again.
+// corruptLog crashes a replica and changes a group in its log. This must be detected when the replica is started again.
 func (sim *simulator) corruptLog(fault *activeFault) {
 	h := sim.hosts[fault.A]
 	usage := h.disk.Store.Usage()

@@ -31,7 +31,8 @@ func (sim *simulator) unfinishedWork() string {
 		}
 		s := h.node.Status()
 		if !s.Admitted || s.Pending > 0 || !s.Executed.Equal(s.HighestSlots) {
-			return fmt.Sprintf("r%d admitted %v, executed %v of %v, %d wait", id, s.Admitted, s.Executed, s.HighestSlots, s.Pending)
+			return fmt.Sprintf("r%d admitted %v, executed %v of %v, %d wait",
+				id, s.Admitted, s.Executed, s.HighestSlots, s.Pending)
 		}
 		if s.ExpiringKeys > 0 {
 			return fmt.Sprintf("%d keys have not expired at r%d", s.ExpiringKeys, id)
@@ -127,8 +128,8 @@ func dumpState(d *disk) []byte {
 	return out
 }
 
-// How long we allow requests to be sent after the end, and how long we then check that the cluster is idle. If it is
-// not, we check again, but not forever.
+// Replicas may send requests for idleGracePeriod after the last client has ended. The cluster must then be idle for one
+// of at most idleChecksMax periods.
 const (
 	idleGracePeriod = 5 * time.Second
 	idleCheckPeriod = 5 * time.Second
@@ -150,9 +151,9 @@ func (c *checker) checkIdle(e epaxos.Envelope) {
 	}
 }
 
-// checkBecomesIdle continues after all requests are done, to check that the cluster will be idle. It still has some work to
-// do: PreAccepts of lost replicas arrive late, and replicas collect deleted keys. So we wait until it decides nothing
-// for a while, because it only has to save and delete all records after that.
+// checkBecomesIdle continues after all requests are done, to check that the cluster becomes idle. It still has some
+// work to do: PreAccepts of lost replicas arrive late, and replicas collect deleted keys. So we wait until it decides
+// nothing for a while, because it only saves and deletes all records after that.
 func (sim *simulator) checkBecomesIdle() {
 	if sim.err != nil {
 		return
@@ -168,7 +169,8 @@ func (sim *simulator) checkBecomesIdle() {
 		}
 		sim.runUntilDone()
 	}
-	sim.failf("boundedness", "the cluster still decides commands, but all clients ended %v ago", idleChecksMax*idleCheckPeriod)
+	sim.failf("boundedness", "the cluster still decides commands, but all clients ended %v ago",
+		idleChecksMax*idleCheckPeriod)
 }
 
 func (sim *simulator) checkQuiet() {

@@ -96,9 +96,9 @@ func checkKeys(operations []history.Operation) *Violation {
 	return nil
 }
 
-// checkSums checks the key with commuting increments. These do not return a result, so only a read can see a
-// violation. It should include all increments that had ended before it began, and those that earlier reads saw. It
-// can also include increments that began before it ended.
+// checkSums checks the key with commuting increments. These do not return a result, so only a read can see a violation.
+// It must include all increments that had ended before it began, and those that earlier reads saw. It can also include
+// increments that began before it ended.
 func checkSums(all []*operation) *Violation {
 	var adds, gets []*operation
 	for _, o := range all {

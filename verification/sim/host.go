@@ -43,11 +43,11 @@ type host struct {
 	backlog     []func() // inputs during this time
 	turnDue     bool     // a turn of a slow replica is scheduled
 
-	crashFault     *activeFault  // will crash the replica at the right moment of a turn
+	crashFault     *activeFault  // crashes the replica at the right moment of a turn
 	crashCause     *activeFault  // the transition fault that is crashing it
 	retirableSince time.Duration // when the other replicas stopped needing it; 0 if they still do
 	wipeFault      *activeFault  // has emptied its disk
-	secondCrash    *activeFault  // will crash it again soon after its restart
+	secondCrash    *activeFault  // crashes it again soon after its restart
 	corruptFault   *activeFault  // has changed its log, which the next start must notice
 	fullDisk       *activeFault
 	slowSync       *activeFault
@@ -143,10 +143,11 @@ func (sim *simulator) start(i int) {
 			h.core = core
 			return sim.newCheckedCore(i, core, graph), order, nil
 		},
-		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.turnWork, Expiry: ttl.Config{Checkpoint: ttlCheckpointInterval},
-		Store: h.disk, Machine: &checkedMachine{order: order}, WriteBack: sim.setup.writeBack, Trace: sim.tracer(),
-		Compaction: sim.setup.compaction, Transfer: sim.setup.transfer, Watches: sim.setup.watching,
-		SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets, RecordBytes: sim.setup.recordBytes,
+		TombstonesMax: sim.setup.tombstonesMax, TurnWork: sim.setup.turnWork,
+		Expiry: ttl.Config{Checkpoint: ttlCheckpointInterval}, Store: h.disk, Machine: &checkedMachine{order: order},
+		WriteBack: sim.setup.writeBack, Trace: sim.tracer(), Compaction: sim.setup.compaction, Transfer: sim.setup.transfer,
+		Watches: sim.setup.watching, SaveBytes: sim.setup.saveBytes, Budgets: sim.setup.budgets,
+		RecordBytes:   sim.setup.recordBytes,
 		ComparePeriod: time.Hour, // clients create the snapshots, so that the cluster can become idle
 	})
 	if sim.handleStartError(i, err) {
@@ -172,8 +173,8 @@ func (sim *simulator) coreRand(host int, e epaxos.Epoch) *rand.Rand {
 
 func incarnation(host int) uint64 { return uint64(1000 + host) }
 
-// handleStartError handles an error at the start of a replica. If its log was changed, we expect this error, and the replica
-// will not be started again.
+// handleStartError handles an error at the start of a replica. If its log was changed, we expect this error, and the
+// replica never starts again.
 func (sim *simulator) handleStartError(i int, err error) bool {
 	h, id := sim.hosts[i], replicaOf(i)
 	switch {
@@ -205,8 +206,8 @@ func (sim *simulator) crashAfterStart(i int, fault *activeFault) {
 	})
 }
 
-// markLost records that a replica will not be started again. This must not happen to more than f voters, or the
-// remaining ones would not be able to finish.
+// markLost records that a replica never starts again. This must not happen to more than f voters, or the remaining ones
+// would not be able to finish.
 func (sim *simulator) markLost(i int, reason string) {
 	sim.hosts[i].lost = true
 	sim.report.LostReplicas++
@@ -222,8 +223,8 @@ func (sim *simulator) isRunnable(i int) bool {
 	return h.node != nil && !h.syncing && h.pausedUntil <= sim.now
 }
 
-// canRun reports whether an input can be processed now. If the host is paused or waiting for its disk, later will be
-// called when it can continue. If the replica has been restarted, the input is lost.
+// canRun reports whether an input can be processed now. If the host is paused or waiting for its disk, later is called
+// when it can continue. If the replica has been restarted, the input is lost.
 func (sim *simulator) canRun(i, boot int, later func()) bool {
 	h := sim.hosts[i]
 	switch {
@@ -282,8 +283,8 @@ func (sim *simulator) sendHellos(i, boot int) {
 	sim.schedule(interval, func() { sim.sendHellos(i, boot) })
 }
 
-// sendHello sends a hello. If reply is set, the receiver will send one back. A hello is lost if the receiver restarts
-// in the meantime, since this would close the connection.
+// sendHello sends a hello. If reply is set, the receiver sends one back. A hello is lost if the receiver restarts in
+// the meantime, since this would close the connection.
 func (sim *simulator) sendHello(from, to int, reply bool) {
 	h, boot := sim.hosts[from], max(1, sim.hosts[to].bootCount) // all hosts start at the same time, one after the other
 	reported := h.node.Hello(replicaOf(to))
@@ -314,8 +315,8 @@ func (sim *simulator) sendHello(from, to int, reply bool) {
 	}})
 }
 
-// onHelloRejected handles a hello that the receiver rejected. This should only happen if the sender is not a member. If
-// the sender was removed, it will learn this from the reply.
+// onHelloRejected handles a hello that the receiver rejected. This may only happen if the sender is not a member. If
+// the sender was removed, it learns this from the reply.
 func (sim *simulator) onHelloRejected(from, to int, err error) {
 	if errors.Is(err, replica.ErrDataLost) && sim.hosts[to].wipeFault != nil {
 		sim.crash(to, crashOptions{downtime: -1})

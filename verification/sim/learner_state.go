@@ -5,7 +5,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// A learner does not execute commands, but installs the changes of a voter. So its state should always be equal to one
+// A learner does not execute commands, but installs the changes of a voter. So its state must always be equal to one
 // that some voter has had (docs/protocol.md, rule M11). We compare hashes.
 
 // diskState is the hash of a state, as a sum over its keys.

@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// We send malformed copies of real messages to replicas, which should drop and count them at any time
-// (docs/protocol.md, rules G2 and G3).
+// We send malformed copies of real messages to replicas, which must drop and count them at any time (docs/protocol.md,
+// rules G2 and G3).
 
 // malformedInterval is the average number of frames between two injections.
 const malformedInterval = 64
@@ -33,7 +33,7 @@ func (sim *simulator) injectMalformed(from, to int, header wire.FrameHeader, mes
 		}
 		floor := h.core.Watermarks().Truncated
 		malformed := slices.DeleteFunc(corrupter{members}.corrupt(m), func(m epaxos.Message) bool {
-			id := epaxos.InstanceOf(m) // messages about forgotten instances are not validated (rule K6)
+			id := epaxos.InstanceOf(m) // messages about truncated instances are not validated (rule K6)
 			column, votes := members.Column(id.Replica)
 			return votes && id.Epoch == members.Epoch && id.Slot > 0 && floor.Covers(column, id.Slot)
 		})
@@ -117,7 +117,7 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 }
 
 // withWrongID returns copies of a message with invalid instance IDs.
-func withWrongID[M epaxos.Message](m M, id epaxos.InstanceID, of func(*M) *epaxos.InstanceID) []epaxos.Message {
+func withWrongID[M epaxos.Message](m M, id epaxos.InstanceID, idField func(*M) *epaxos.InstanceID) []epaxos.Message {
 	var all []epaxos.Message
 	for _, wrong := range []epaxos.InstanceID{
 		{Epoch: id.Epoch + 2, Replica: id.Replica, Slot: id.Slot}, // the next epoch would be valid
@@ -126,7 +126,7 @@ func withWrongID[M epaxos.Message](m M, id epaxos.InstanceID, of func(*M) *epaxo
 		{Epoch: id.Epoch, Replica: id.Replica, Slot: math.MaxUint64},
 	} {
 		c := m
-		*of(&c) = wrong
+		*idField(&c) = wrong
 		all = append(all, c)
 	}
 	return all

@@ -13,7 +13,7 @@ import (
 )
 
 // Membership changes, as they would be requested by an operator. The plan only contains the kind and the time of a
-// change, since the new members will depend on the current ones.
+// change, since the new members depend on the current ones.
 
 // membershipChange is a change that no replica has accepted yet.
 type membershipChange struct {
@@ -35,7 +35,7 @@ func (sim *simulator) startChange(fault *activeFault) {
 	r := randomStream(sim.options.Seed, streamEpochs, 2+fault.index<<4)
 	candidates := weightedChanges(func(kind FaultKind) bool { return kind < ConcurrentChanges })
 	changes := 0
-	one := func(after time.Duration, kind FaultKind) {
+	scheduleChange := func(after time.Duration, kind FaultKind) {
 		changes++
 		change := &membershipChange{fault: fault, kind: kind, attempts: 12,
 			rand: randomStream(sim.options.Seed, streamEpochs, 2+fault.index<<4+changes)}
@@ -46,22 +46,22 @@ func (sim *simulator) startChange(fault *activeFault) {
 	trip := 2 * (sim.setup.delayMax + sim.setup.jitter)
 	switch fault.Kind {
 	case ConcurrentChanges:
-		one(0, draw())
-		one(randomDuration(r, 0, trip), draw())
+		scheduleChange(0, draw())
+		scheduleChange(randomDuration(r, 0, trip), draw())
 	case ConsecutiveChanges:
 		at := time.Duration(0)
 		for range 2 + r.IntN(4) {
-			one(at, draw())
+			scheduleChange(at, draw())
 			at += randomDuration(r, trip/2, 6*trip)
 		}
 	case Evict:
-		one(randomDuration(r, 0, fault.For/2), Evict)
+		scheduleChange(randomDuration(r, 0, fault.For/2), Evict)
 	default:
-		one(0, fault.Kind)
+		scheduleChange(0, fault.Kind)
 	}
 }
 
-// proposeChange proposes a change to a random replica. If this is not possible at the moment, it will try again later.
+// proposeChange proposes a change to a random replica. If this is not possible at the moment, it tries again later.
 func (sim *simulator) proposeChange(change *membershipChange) {
 	if !sim.faultsActive || change.attempts == 0 {
 		return
@@ -149,7 +149,7 @@ func (sim *simulator) abortRequest(i int, o *operation) {
 	sim.report.Aborted++
 	if hasUniqueValue(&o.op) {
 		if at := sim.checker.executedAt[string(o.payload)]; at != (requestPosition{}) {
-			sim.failf("once", "r%d reports a request as void that was executed as %v", replicaOf(i), at.id)
+			sim.failf("once", "r%d reports a request as aborted that was executed as %v", replicaOf(i), at.id)
 		}
 		sim.checker.cancelled[string(o.payload)] = true
 	}
@@ -396,8 +396,8 @@ func (sim *simulator) stopRemoved(i int) bool {
 	return true
 }
 
-// checkMayRetire checks that a removed replica is not needed any more when it is about to stop: a quorum should
-// have started an epoch without it (rule M12).
+// checkMayRetire checks that a removed replica is not needed any more when it is about to stop: a quorum must have
+// started an epoch without it (rule M12).
 func (c *checker) checkMayRetire(host int) *Violation {
 	for _, epoch := range c.epochs {
 		begun := 0

@@ -8,7 +8,7 @@ import (
 )
 
 // checkMessages checks the messages of a turn just before they are sent. If another replica can rely on something, it
-// has to be on the sender's disk (durability, docs/protocol.md, rules S1 to S3 and S8). We also check that there is a
+// must be on the sender's disk (durability, docs/protocol.md, rules S1 to S3 and S8). We also check that there is a
 // quorum for each proposal (commit-votes), and that decisions are the same everywhere (agreement).
 func (c *checker) checkMessages(host int, messages []epaxos.Envelope) {
 	for _, e := range messages {
@@ -75,9 +75,9 @@ func (c *checker) onDeliver(from int, messages []epaxos.Message) {
 	}
 }
 
-// checkValidated checks a value that a recovery proposes after validation. If the recoverer has counted a conflict
-// with another command, this command should be a no-op, depend on the instance, or have been executed by all voters
-// (rules W3 and K4).
+// checkValidated checks a value that a recovery proposes after validation. If the recoverer has counted a conflict with
+// another command, this command must be a no-op, depend on the instance, or have been executed by all voters (rules W3
+// and K4).
 func (c *checker) checkValidated(host int, m *epaxos.Accept) *Violation {
 	l := c.epoch(m.ID.Epoch).votes
 	if low, known := l.lowestAccepted[m.ID]; m.Value.Kind == epaxos.NoOp || known && low.Less(m.Ballot) {
@@ -170,7 +170,7 @@ func (c *checker) onCommitSent(host int, m *epaxos.Commit) {
 	c.onDecision(host, d)
 }
 
-// notDurable returns the reason why a message should not be sent yet, or an empty string. The saved record may be in a
+// notDurable returns the reason why a message must not be sent yet, or an empty string. The saved record may be in a
 // later phase than the message, since an instance can pass through several phases in one turn.
 func (c *checker) notDurable(host int, saved epaxos.Record, message epaxos.Message) string {
 	switch m := message.(type) {
@@ -222,8 +222,8 @@ func recoverReplyNotDurable(saved *epaxos.Record, m *epaxos.RecoverReply) string
 	return ""
 }
 
-// commitNotDurable implements rule S2: under the optimised rules, a leader has to save a fast commit before it can
-// be sent. If another replica sends the decision, it was learned from a quorum or from the leader.
+// commitNotDurable implements rule S2: under the optimised rules, a leader must save a fast commit before it can be
+// sent. If another replica sends the decision, it was learned from a quorum or from the leader.
 func (c *checker) commitNotDurable(host int, saved *epaxos.Record, m *epaxos.Commit) string {
 	baseline := c.members(m.ID.Epoch).Baseline()
 	if m.ID.Replica != c.id(host) || !m.Ballot.IsZero() || baseline || saved.Phase == epaxos.Committed {

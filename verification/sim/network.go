@@ -40,8 +40,8 @@ func (n *network) init(sim *simulator) {
 		for to := range row {
 			r := randomStream(sim.options.Seed, streamLink, from<<8|to)
 			row[to] = link{
-				rand: r, delay: randomDuration(r, sim.setup.delayMin, sim.setup.delayMax), redialRand: randomStream(sim.options.Seed, streamLink,
-					1<<16|from<<8|to),
+				rand: r, delay: randomDuration(r, sim.setup.delayMin, sim.setup.delayMax),
+				redialRand: randomStream(sim.options.Seed, streamLink, 1<<16|from<<8|to),
 			}
 		}
 		n.links = append(n.links, row)
@@ -120,8 +120,8 @@ func (n *network) deliver(d delivery) {
 	}
 }
 
-// send packs the messages of a turn into frames of random size. If a fault will delay a message, it is sent in a
-// frame of its own.
+// send packs the messages of a turn into frames of random size. If a fault delays a message, it is sent in a frame of
+// its own.
 func (n *network) send(from int, header wire.FrameHeader, messages []epaxos.Envelope) {
 	if n.sim.options.drop != nil {
 		messages = slices.DeleteFunc(slices.Clone(messages), func(e epaxos.Envelope) bool {

@@ -15,7 +15,7 @@ type networkEffect struct {
 }
 
 // networkEffect applies the current network faults to a delivery. We use the same random number for all of them, which
-// should be in [0, 1).
+// must be in [0, 1).
 func (sim *simulator) networkEffect(d delivery, chance float64) networkEffect {
 	var f networkEffect
 	for _, fault := range sim.networkFaults {
@@ -86,9 +86,9 @@ func (sim *simulator) isDelayed(from, to int, m epaxos.Message) bool {
 	return false
 }
 
-// messageDelay returns the time by which a message is delayed. With SlowMessageType, this depends only on the type of the
-// message. With SelectiveDelay, it also depends on the instance and the link, so that an instance is not known to some
-// of the replicas even if the message is sent again.
+// messageDelay returns the time by which a message is delayed. With SlowMessageType, this depends only on the type of
+// the message. With SelectiveDelay, it also depends on the instance and the link, so that an instance is not known to
+// some of the replicas even if the message is sent again.
 func (sim *simulator) messageDelay(fault *activeFault, from, to int, m epaxos.Message) time.Duration {
 	kind := sim.faultTypeOf(m)
 	if kind != messageType(fault.Type) {

@@ -45,8 +45,9 @@ const (
 
 func drawMix(r *rand.Rand, s *setup) workloadMix {
 	m := workloadMix{
-		keys: []int{1, 2, 2, 4, 8}[r.IntN(5)], skew: []float64{1, 2, 4}[r.IntN(3)], switchRate: []float64{0.05, 0.5, 1}[r.IntN(3)],
-		burstRate: []float64{0, 0, 0.1, 0.5}[r.IntN(4)], widenRate: []float64{0, 0, 0.03, 0.1}[r.IntN(4)], largeTxnRate: 0.02,
+		keys: []int{1, 2, 2, 4, 8}[r.IntN(5)], skew: []float64{1, 2, 4}[r.IntN(3)],
+		switchRate: []float64{0.05, 0.5, 1}[r.IntN(3)], burstRate: []float64{0, 0, 0.1, 0.5}[r.IntN(4)],
+		widenRate: []float64{0, 0, 0.03, 0.1}[r.IntN(4)], largeTxnRate: 0.02,
 	}
 	if s.profile == profileRecovery {
 		m.keys = min(m.keys, 2)

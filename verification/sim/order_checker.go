@@ -2,9 +2,9 @@ package sim
 
 import "github.com/epaxos/epaxos/epaxos"
 
-// orderChecker checks that interfering commands are executed in the same order by all replicas, and after a restart. We do
-// not compare results here: if two commands do not commute, they must not be exchanged, even if the result would be the
-// same.
+// orderChecker checks that interfering commands are executed in the same order by all replicas, and after a restart. We
+// do not compare results here: if two commands do not commute, they must not be exchanged, even if the result would be
+// the same.
 //
 // To do this, we compare the set of interfering commands that were executed before a command with the one on the first
 // replica that executed it. This set is stored as a sum of hashes, so that the time for a comparison only depends on
@@ -31,9 +31,9 @@ type digest struct {
 	sum   uint64
 }
 
-func (d *digest) add(of digest) {
-	d.count += of.count
-	d.sum += of.sum
+func (d *digest) add(other digest) {
+	d.count += other.count
+	d.sum += other.sum
 }
 
 // hostOrder is what one replica has executed. After a crash, it is reset to the marks on the disk.
@@ -172,9 +172,9 @@ func (h *hostOrder) interfering(footprint epaxos.Footprint) digest {
 				}
 			}
 		}
-		one := epaxos.Footprint{*access}
+		single := epaxos.Footprint{*access}
 		for _, p := range candidates {
-			if one.Interferes(epaxos.Footprint{*p.access}) {
+			if single.Interferes(epaxos.Footprint{*p.access}) {
 				all.add(p.digest)
 			}
 		}

@@ -45,7 +45,7 @@ const (
 
 	// These happen only in runs with membership changes.
 
-	AddVoter           // a new machine becomes a voter; from here to Row, these are changes and not faults
+	AddVoter           // a new machine becomes a voter; from here to ConsecutiveChanges, these are changes and not faults
 	AddLearner         // a new machine becomes a learner
 	Promote            // a learner becomes a voter
 	Remove             // a member leaves: one that is down, the one that proposes it, or a random one
@@ -64,13 +64,14 @@ const (
 )
 
 var faultNames = [faultKindCount]string{
-	"crash", "crash-before-save", "crash-unsynced", "crash-saved", "crash-between", "crash-answered", "crash-again",
-	"crash-forever", "failed-write", "failed-sync", "bit-flip", "full-disk", "slow-sync", "pause", "slow-replica",
-	"clock-jump", "clock-rate", "wrong-suspicion", "twin-suspicion", "cut-one-way", "cut-both-ways", "star", "partition",
-	"slow-link", "slow-type", "split-knowledge", "loss", "duplication", "reordering",
-	"rush",
-	"add-voter", "add-learner", "promote", "remove", "replace", "requorum", "race", "row", "evict",
-	"crash-switch", "crash-install", "crash-source", "crash-all", "wipe", "lost-type",
+	"crash", "crash-before-save", "crash-unsynced", "crash-after-save", "crash-while-sending", "crash-after-answer",
+	"crash-again", "crash-forever", "failed-write", "failed-sync", "bit-flip", "full-disk", "slow-sync", "pause",
+	"slow-replica", "clock-jump", "clock-rate", "wrong-suspicion", "suspect-two-leaders", "cut-one-way", "cut-both-ways",
+	"star-partition", "partition", "slow-link", "slow-message-type", "selective-delay", "loss", "duplication",
+	"reordering", "conflict-burst",
+	"add-voter", "add-learner", "promote", "remove", "replace", "change-quorums", "concurrent-changes",
+	"consecutive-changes", "evict", "crash-at-epoch-switch", "crash-install", "crash-source", "crash-all", "wipe",
+	"lost-message-type",
 }
 
 // String returns the name of the fault in traces and reports.
@@ -104,20 +105,24 @@ type planner struct {
 }
 
 // drawPlan returns all faults of a run, in no particular order. Membership changes are added at the end, so that the
-// other faults will be the same without them.
+// other faults are the same without them.
 func drawPlan(o Options, s *setup) []Fault {
 	plan := drawFirstEpoch(o, s)
 	if !s.changesMembers {
 		return plan
 	}
-	p := &planner{rand: randomStream(o.Seed, streamEpochs, 1), replicas: s.machines, lossesMax: s.members.F, end: o.FaultDuration}
+	p := &planner{
+		rand: randomStream(o.Seed, streamEpochs, 1), replicas: s.machines, lossesMax: s.members.F, end: o.FaultDuration,
+	}
 	p.roundTrip = 2*(s.delayMax+s.jitter) + 40*time.Millisecond
 	p.addMembershipChanges()
 	return append(plan, p.faults...)
 }
 
 func drawFirstEpoch(o Options, s *setup) []Fault {
-	p := &planner{rand: randomStream(o.Seed, streamPlan, 0), replicas: o.Replicas, lossesMax: s.members.F, end: o.FaultDuration}
+	p := &planner{
+		rand: randomStream(o.Seed, streamPlan, 0), replicas: o.Replicas, lossesMax: s.members.F, end: o.FaultDuration,
+	}
 	p.roundTrip = 2*(s.delayMax+s.jitter) + 40*time.Millisecond
 	if s.profile == profileRecovery && o.Replicas > 1 {
 		for range 6 + p.rand.IntN(14) {
@@ -130,17 +135,18 @@ func drawFirstEpoch(o Options, s *setup) []Fault {
 	return p.faults
 }
 
-// faultWeights are the relative frequencies of faults in addMixedFaults. The other kinds occur only in addRecoveryEpisode and
-// addMembershipChanges.
+// faultWeights are the relative frequencies of faults in addMixedFaults. The other kinds occur only in
+// addRecoveryEpisode and addMembershipChanges.
 var faultWeights = [faultKindCount]int{
-	Crash: 3, CrashBeforeSave: 2, CrashUnsynced: 2, CrashAfterSave: 2, CrashWhileSending: 2, CrashAfterAnswer: 4, CrashAgain: 2,
-	CrashForever: 1, FailedWrite: 1, FailedSync: 1, BitFlip: 1, FullDisk: 2, SlowSync: 2, Pause: 3, SlowReplica: 2,
-	ClockJump: 2, ClockRate: 2, WrongSuspicion: 2, SuspectTwoLeaders: 1, CutOneWay: 2, CutBothWays: 2, StarPartition: 1, Partition: 2,
-	SlowLink: 2, SlowMessageType: 2, SelectiveDelay: 1, Loss: 3, Duplication: 2, Reordering: 2,
+	Crash: 3, CrashBeforeSave: 2, CrashUnsynced: 2, CrashAfterSave: 2, CrashWhileSending: 2, CrashAfterAnswer: 4,
+	CrashAgain: 2, CrashForever: 1, FailedWrite: 1, FailedSync: 1, BitFlip: 1, FullDisk: 2, SlowSync: 2, Pause: 3,
+	SlowReplica: 2, ClockJump: 2, ClockRate: 2, WrongSuspicion: 2, SuspectTwoLeaders: 1, CutOneWay: 2, CutBothWays: 2,
+	StarPartition: 1, Partition: 2, SlowLink: 2, SlowMessageType: 2, SelectiveDelay: 1, Loss: 3, Duplication: 2,
+	Reordering: 2,
 }
 
-// addMixedFaults adds faults of a few kinds, with at least one of each. If we used all kinds in each run, the runs would
-// be too similar to each other.
+// addMixedFaults adds faults of a few kinds, with at least one of each. If we used all kinds in each run, the runs
+// would be too similar to each other.
 func (p *planner) addMixedFaults(kinds, faults int) {
 	var candidates []FaultKind
 	for kind := range faultKindCount {
@@ -180,8 +186,8 @@ func (p *planner) mayLose(kind FaultKind) bool {
 func (p *planner) add(kind FaultKind, at time.Duration) *Fault {
 	r := p.rand
 	f := Fault{
-		Kind: kind, At: at, For: randomDuration(r, 200*time.Millisecond, 3*time.Second), A: int(r.Uint32()), B: int(r.Uint32()),
-		Set: r.Uint64(), Type: 1 + r.IntN(int(messageTypes)-1), Level: r.Float64(),
+		Kind: kind, At: at, For: randomDuration(r, 200*time.Millisecond, 3*time.Second), A: int(r.Uint32()),
+		B: int(r.Uint32()), Set: r.Uint64(), Type: 1 + r.IntN(int(messageTypes)-1), Level: r.Float64(),
 	}
 	p.normalizeTargets(&f)
 	if kind <= FailedSync && f.Level < 0.3 {
@@ -222,7 +228,9 @@ func (p *planner) addRecoveryEpisode() {
 	}
 	fatal := []float64{0, 0, 0.3, 0.8}[r.IntN(4)]
 	for _, leader := range []int{leaders.A, leaders.B} {
-		kind := []FaultKind{Crash, Crash, CrashAfterAnswer, CrashAfterAnswer, CrashAfterSave, CrashWhileSending, CrashForever}[r.IntN(7)]
+		kind := []FaultKind{
+			Crash, Crash, CrashAfterAnswer, CrashAfterAnswer, CrashAfterSave, CrashWhileSending, CrashForever,
+		}[r.IntN(7)]
 		f := p.add(kind, randomDuration(r, at, at+long/2))
 		f.A, f.B = leader, leaders.A+leaders.B-leader
 		if r.Float64() >= fatal {

@@ -8,9 +8,9 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// protocol can be used to run another protocol instead of EPaxos*. The network, disks, faults and clients are the same,
-// and so are most of the checks. We only skip those for the quorums and limits of EPaxos*. Messages are sent as opaque
-// bytes in a PreAccept, where the first byte is the type.
+// protocol runs another protocol instead of EPaxos*. The network, disks, faults and clients are the same, and so are
+// most of the checks. We only skip those for the quorums and limits of EPaxos*. Messages are sent as opaque bytes in a
+// PreAccept, where the first byte is the type.
 type protocol struct {
 	newCore         func(s *setup, id epaxos.ReplicaID, m epaxos.Membership, r *rand.Rand) (replica.Core, error)
 	faultsTolerated int // how many replicas may be lost

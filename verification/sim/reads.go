@@ -16,8 +16,8 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Reads without an instance (docs/protocol.md, Q). If they should be linearizable, they are checked with the histories.
-// Here we check session reads and stale reads, using the versions of keys, which can only increase.
+// Reads without an instance (docs/protocol.md, Q). Linearizable ones are checked with the histories. Here we check
+// session reads and stale reads, using the versions of keys, which can only increase.
 
 // requiredVersion is the lowest version of a key that a read may return.
 type requiredVersion struct {
@@ -26,7 +26,7 @@ type requiredVersion struct {
 	reason  string
 }
 
-// consistencyOf returns the consistency of a read without an instance, or 0 if the request should be a command.
+// consistencyOf returns the consistency of a read without an instance, or 0 if the request is a command.
 func (sim *simulator) consistencyOf(o *operation) wire.Consistency {
 	draw := fingerprint(sim.options.Seed)
 	draw.add(uint64(sim.seq))
@@ -121,7 +121,7 @@ func (sim *simulator) requiredVersions(op *wire.Op, before time.Duration) []requ
 	return all
 }
 
-// runQuery executes a read some time later, using the state that was returned with the response. It should not see any
+// runQuery executes a read some time later, using the state that was returned with the response. It must not see any
 // write that was executed in the meantime.
 func (sim *simulator) runQuery(i int, o *operation, a replica.Answer) {
 	h := sim.hosts[i]

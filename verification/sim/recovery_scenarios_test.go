@@ -146,11 +146,13 @@ func recoverReplies(id epaxos.InstanceID, from ...int) messageFilter {
 	return messageFilter{id: id, kind: typeRecoverReply, from: from}
 }
 
-// fastQuorumRuledOut: a is known to two replicas that do not know b, so there cannot be a fast quorum for b. We also deliver a
-// copy of a Validate after the Accept with the same ballot.
+// fastQuorumRuledOut: a is known to two replicas that do not know b, so there cannot be a fast quorum for b. We also
+// deliver a copy of a Validate after the Accept with the same ballot.
 func fastQuorumRuledOut(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
-	quiet := []messageFilter{preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4), recoverReplies(s.b, 3, 1)}
+	quiet := []messageFilter{
+		preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4), recoverReplies(s.b, 3, 1),
+	}
 	s.propose([]int{1, 2}, []int{4}, quiet...)
 	base := s.drops
 	var validate epaxos.Message
@@ -175,7 +177,8 @@ func fastQuorumRuledOut(t *testing.T, number int) *scenario {
 
 func fastQuorumRuledOutBaseline(t *testing.T, number int) *scenario {
 	s := newScenario(t, 1, number)
-	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4), recoverReplies(s.b, 0, 1))
+	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4),
+		recoverReplies(s.b, 0, 1))
 	s.suspect(1, 0)
 	s.suspect(4, 3)
 	s.runUntil(s.now + time.Second)
@@ -203,8 +206,8 @@ func conflictCommittedWhileWaiting(t *testing.T, number int) *scenario {
 	return s
 }
 
-// conflictExecutedByRecoverer: a voter reports a conflict between a and b. When the last reply arrives, only the recovering
-// replica has executed b.
+// conflictExecutedByRecoverer: a voter reports a conflict between a and b. When the last reply arrives, only the
+// recovering replica has executed b.
 func conflictExecutedByRecoverer(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
 	late := messageFilter{id: s.a, kind: typeValidateReply, from: []int{2}}
@@ -212,7 +215,8 @@ func conflictExecutedByRecoverer(t *testing.T, number int) *scenario {
 	s.suspect(1, 0)
 	s.runUntil(s.now + 200*time.Millisecond)
 	commits := messageFilter{id: s.b, kind: typeCommit, to: []int{0, 2, 4}}
-	s.drops = anyOf(preAcceptReplies(s.a), messageFilter{id: s.a, kind: typePreAccept}, recoverReplies(s.a, 0, 4), late, commits)
+	s.drops = anyOf(preAcceptReplies(s.a), messageFilter{id: s.a, kind: typePreAccept}, recoverReplies(s.a, 0, 4), late,
+		commits)
 	for end := s.now + 2*time.Second; s.now < end && s.hosts[1].core.Decided()[3] == 0; {
 		s.runUntil(s.now + 10*time.Millisecond)
 	}
@@ -255,8 +259,8 @@ func lateAccept(t *testing.T, number int) *scenario {
 	return s
 }
 
-// lateLeaderReply: the leader of a replies while its recovery is waiting. Under the optimised rules, we can then be sure
-// that a was not decided.
+// lateLeaderReply: the leader of a replies while its recovery is waiting. Under the optimised rules, we can then be
+// sure that a was not decided.
 func lateLeaderReply(t *testing.T, e, number int) *scenario {
 	s := newScenario(t, e, number)
 	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), recoverReplies(s.a, 0, 4))
@@ -267,7 +271,8 @@ func lateLeaderReply(t *testing.T, e, number int) *scenario {
 	return s
 }
 
-// conflictExecutedByAll: a voter reports a conflict between a and b. Before the last reply arrives, all replicas execute b.
+// conflictExecutedByAll: a voter reports a conflict between a and b. Before the last reply arrives, all replicas
+// execute b.
 func conflictExecutedByAll(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
 	late := messageFilter{id: s.a, kind: typeValidateReply, from: []int{2}}
@@ -283,12 +288,14 @@ func conflictExecutedByAll(t *testing.T, number int) *scenario {
 	return s
 }
 
-// conflictBecomesStableNoOp: there are conflicts of a with b and c. All replicas have passed b as a no-op before c is decided.
+// conflictBecomesStableNoOp: there are conflicts of a with b and c. All replicas have passed b as a no-op before c is
+// decided.
 func conflictBecomesStableNoOp(t *testing.T, number int) *scenario {
 	s := newScenario(t, 2, number)
 	c := s.members.ID(4, 1)
 	unknown := messageFilter{id: c, kind: typePreAccept, to: []int{0, 1, 2}}
-	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), preAcceptReplies(c), unknown, recoverReplies(s.a, 0, 4))
+	s.propose([]int{1, 2}, []int{4}, preAcceptReplies(s.a), preAcceptReplies(s.b), preAcceptReplies(c), unknown,
+		recoverReplies(s.a, 0, 4))
 	third := s.newClient(randomStream(s.options.Seed, streamWork, 4))
 	third.conflictBurst = &activeFault{}
 	third.send(4, wire.Op{Kind: wire.OpPut, Key: []byte("k"), Value: third.uniqueValue()})
@@ -305,8 +312,8 @@ func conflictBecomesStableNoOp(t *testing.T, number int) *scenario {
 	return s
 }
 
-// TestCatchUpNeedsSeveralFetches: one replica receives no messages while the other replicas commit more instances than a single Fetch
-// may request.
+// TestCatchUpNeedsSeveralFetches: one replica receives no messages while the other replicas commit more instances than
+// a single Fetch may request.
 func TestCatchUpNeedsSeveralFetches(t *testing.T) {
 	if testing.Short() {
 		t.Skip("this needs a thousand instances")

@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Report contains the statistics of one or more runs. We use them to check that the simulator still tests what it
-// should.
+// Report contains the statistics of one or more runs. We use them to check that the simulator still reaches all kinds
+// of situations.
 type Report struct {
 	Fingerprint       uint64 // fingerprint of all events
 	Seeds             int
@@ -143,14 +143,15 @@ func (r Report) String() string {
 		"snapshots %d, watches %d, reconnects %d, resyncs %d, events %d; denied %d, released %d; "+
 		"fast %d, slow %d, recovered %d, validated %d, waited %d, no-op %d, proposed again %d, fetched %d, "+
 		"forwarded %d, late %d, deferred %d; "+
-		"crashes %d, lost %d, frames lost %d; forgotten %d, groups deleted %d, floors raised %d; epochs ended %d, "+
-		"states installed %d, unknown peers %d, void %d, superseded %d, departed %d; faults",
-		r.Meaningful, r.Seeds, r.Answered, r.Unknown, r.Refused, r.SessionRequests, r.Duplicates, r.Settled, r.NotApplied, r.ClientRestarts,
-		r.SessionReads, r.StaleReads, r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
+		"crashes %d, lost %d, frames lost %d; truncated %d, groups deleted %d, floors raised %d; epochs ended %d, "+
+		"states installed %d, unknown peers %d, aborted %d, changes refused %d, retired %d; faults",
+		r.Meaningful, r.Seeds, r.Answered, r.Unknown, r.Refused, r.SessionRequests, r.Duplicates, r.Settled, r.NotApplied,
+		r.ClientRestarts, r.SessionReads, r.StaleReads, r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
 		r.Watches, r.Reconnects, r.Resyncs, r.Events, r.Denied, r.LeasedKeysDeleted,
 		s.Fast, s.Slow, s.Recoveries, s.Validations, s.Waits, s.NoOps, s.Reproposed, s.Fetched, s.Forwarded, s.Late,
 		r.Deferred, r.Crashes, r.LostReplicas, r.LostFrames,
-		s.Forgotten, r.GroupsTruncated, r.FloorsRaised, r.Epochs, r.StatesInstalled, r.UnknownPeers, r.Aborted, r.RefusedChanges, r.Retired)
+		s.Forgotten, r.GroupsTruncated, r.FloorsRaised, r.Epochs, r.StatesInstalled, r.UnknownPeers, r.Aborted,
+		r.RefusedChanges, r.Retired)
 	var kinds []string
 	for kind, n := range r.Faults {
 		kinds = append(kinds, fmt.Sprintf("%v %d", FaultKind(kind), n))

@@ -11,12 +11,12 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// sessionModel is a model of the rules O. We use it to decide whether a request should take effect, and to check the
+// sessionModel is a model of the rules O. We use it to decide whether a request takes effect, and to check the
 // responses of replicas.
 //
 // We only need one model for all replicas, since the changes of a session are executed in the same order everywhere,
 // and so are its requests relative to these changes and to their own copies. When a request is executed for the first
-// time by any replica, the model is therefore in the state that is needed to judge it.
+// time by any replica, the model is therefore in the state that is needed to evaluate it.
 type sessionModel struct {
 	byID        map[epaxos.SessionID]*modelSession
 	opened      []epaxos.SessionID
@@ -42,7 +42,8 @@ const shortTTLMax = 3000
 
 func newSessionModel() *sessionModel {
 	return &sessionModel{
-		byID: map[epaxos.SessionID]*modelSession{}, issued: map[epaxos.SessionID]bool{}, takesEffect: map[requestPosition]bool{},
+		byID: map[epaxos.SessionID]*modelSession{}, issued: map[epaxos.SessionID]bool{},
+		takesEffect: map[requestPosition]bool{},
 	}
 }
 
@@ -63,29 +64,29 @@ func (s *sessionModel) applies(v *graph.Vertex, i int) bool {
 
 // applyRequest updates the model when any replica executes a request for the first time.
 func (s *sessionModel) applyRequest(at requestPosition, request *epaxos.Request) (applied bool) {
-	of := s.byID[request.Session]
+	session := s.byID[request.Session]
 	if request.Number == 0 {
 		op, err := wire.DecodeSessionOp(request.Payload)
 		switch {
 		case err != nil:
-		case op.Kind.Opens() && of == nil:
+		case op.Kind.Opens() && session == nil:
 			s.byID[request.Session] = &modelSession{floor: 1, mustExpire: op.TTL <= shortTTLMax, outcomes: map[uint64]outcome{}}
 			s.opened = append(s.opened, request.Session)
-		case of != nil && !of.ended:
-			of.apply(&op)
+		case session != nil && !session.ended:
+			session.apply(&op)
 		}
 		return false
 	}
 	switch {
-	case of == nil || of.ended:
+	case session == nil || session.ended:
 		return false
-	case !of.inWindow(request.Number):
-		return false
-	}
-	if _, known := of.outcomes[request.Number]; known {
+	case !session.inWindow(request.Number):
 		return false
 	}
-	of.outcomes[request.Number] = outcome{at: at, applied: true}
+	if _, known := session.outcomes[request.Number]; known {
+		return false
+	}
+	session.outcomes[request.Number] = outcome{at: at, applied: true}
 	return true
 }
 
@@ -114,8 +115,8 @@ func (s *modelSession) apply(op *wire.SessionOp) {
 
 // checkAnswer checks the response to a copy of a request.
 func (c *checker) checkAnswer(host int, id epaxos.SessionID, number uint64, a *replica.Answer) {
-	of := c.sessions.byID[id]
-	known, settled := of.outcomes[number]
+	session := c.sessions.byID[id]
+	known, settled := session.outcomes[number]
 	valid := false
 	switch a.Status {
 	case state.Executed:
@@ -123,16 +124,16 @@ func (c *checker) checkAnswer(host int, id epaxos.SessionID, number uint64, a *r
 	case state.NeverApplied:
 		valid = settled && !known.applied
 	case state.SessionGone:
-		valid = of.ended
+		valid = session.ended
 	case state.BelowFloor:
-		valid = number < of.floor
+		valid = number < session.floor
 	case state.BeyondWindow:
 		valid = number >= wire.SessionWindow
 	}
 	if !valid {
-		c.sim.failf("once", "r%d answers request %d of session %v with verdict %d and %x; floor %d, ended %v, "+
-			"applied %v as %v with %x, settled %v", replicaOf(host), number, id, a.Status, a.Result, of.floor, of.ended,
-			known.applied, known.at.id, c.results[known.at], settled && !known.applied)
+		c.sim.failf("once", "r%d answers request %d of session %v with status %d and %x; floor %d, ended %v, "+
+			"applied %v as %v with %x, settled %v", replicaOf(host), number, id, a.Status, a.Result, session.floor,
+			session.ended, known.applied, known.at.id, c.results[known.at], settled && !known.applied)
 	}
 	if valid && known.applied && a.Status == state.Executed {
 		c.noteAcknowledged(known.at.id)
@@ -141,28 +142,28 @@ func (c *checker) checkAnswer(host int, id epaxos.SessionID, number uint64, a *r
 
 // checkSessionAnswer checks the response to an operation on a session.
 func (c *checker) checkSessionAnswer(host int, id epaxos.SessionID, op *wire.SessionOp, r *wire.SessionResult) {
-	of := c.sessions.byID[id]
-	valid := r.Session.Floor <= of.floor
+	session := c.sessions.byID[id]
+	valid := r.Session.Floor <= session.floor
 	switch {
 	case r.Gone:
-		valid = of.ended
+		valid = session.ended
 	case op.Kind == wire.SessionCheckpoint:
-		applied := func(number uint64) bool { return number >= of.floor || of.outcomes[number].applied }
+		applied := func(number uint64) bool { return number >= session.floor || session.outcomes[number].applied }
 		valid = valid && !slices.ContainsFunc(r.Missing, applied) && r.Session.Floor >= op.Number
 	case op.Kind == wire.SessionSettle:
-		known, settled := of.outcomes[op.Number]
+		known, settled := session.outcomes[op.Number]
 		switch r.Outcome {
 		case wire.OutcomeApplied:
 			valid = valid && known.applied && bytes.Equal(r.Result, c.results[known.at])
 		case wire.OutcomeNotApplied:
 			valid = valid && settled && !known.applied
 		default:
-			valid = valid && (op.Number < of.floor || op.Number >= wire.SessionWindow)
+			valid = valid && (op.Number < session.floor || op.Number >= wire.SessionWindow)
 		}
 	}
 	if !valid {
 		c.sim.failf("once", "r%d answers %+v on session %v with %+v; floor %d, version %d, ended %v, outcome %+v",
-			replicaOf(host), *op, id, *r, of.floor, of.version, of.ended, of.outcomes[op.Number])
+			replicaOf(host), *op, id, *r, session.floor, session.version, session.ended, session.outcomes[op.Number])
 	}
 }
 
@@ -189,10 +190,10 @@ func (c *checker) checkNewSession(host int, r *wire.SessionResult) {
 	s.issued[r.ID] = true
 }
 
-// overdueSession returns a session that should have ended but has not.
+// overdueSession returns a session that must expire and has not ended yet.
 func (s *sessionModel) overdueSession() (epaxos.SessionID, bool) {
 	for _, id := range s.opened {
-		if of := s.byID[id]; of.mustExpire && !of.ended {
+		if session := s.byID[id]; session.mustExpire && !session.ended {
 			return id, true
 		}
 	}

@@ -63,10 +63,10 @@ func TestSessionsEnd(t *testing.T) {
 		"kept alive meanwhile": {wire.SessionOp{Kind: wire.SessionExpire}, false},
 	} {
 		sim, id := simulatorWithSession()
-		of := sim.checker.sessions.byID[id]
-		of.apply(&test.op)
-		if _, lingers := sim.checker.sessions.overdueSession(); of.ended != test.gone || lingers == test.gone {
-			t.Errorf("%s: gone %v, lingers %v", name, of.ended, lingers)
+		session := sim.checker.sessions.byID[id]
+		session.apply(&test.op)
+		if _, lingers := sim.checker.sessions.overdueSession(); session.ended != test.gone || lingers == test.gone {
+			t.Errorf("%s: gone %v, lingers %v", name, session.ended, lingers)
 		}
 	}
 }

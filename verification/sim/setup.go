@@ -28,9 +28,9 @@ const (
 )
 
 // randomStream returns a random number generator for one part of a run.
-func randomStream(seed, of uint64, which int) *rand.Rand {
+func randomStream(seed, part uint64, which int) *rand.Rand {
 	mixed := fingerprint(seed)
-	mixed.add(of)
+	mixed.add(part)
 	mixed.add(uint64(which))
 	return rand.New(rand.NewPCG(seed, uint64(mixed)))
 }
@@ -182,8 +182,8 @@ func (s *setup) drawClients(o *Options, r *rand.Rand) {
 		s.clients, s.sessionShare = countingClients, 1
 		s.limits.InFlight, s.limits.Queue = max(s.limits.InFlight, 30), max(s.limits.Queue, 50)
 	}
-	// Requests should be sent during the whole time of the faults. Since the faults delay them, about half of them would
-	// be too late if we did nothing else.
+	// Spread the requests over the time of the faults. The mean pause is half of thinkTime, which makes up for the delays
+	// that faults cause.
 	s.thinkTime = o.FaultDuration * time.Duration(s.clients) / time.Duration(o.Commands)
 }
 
@@ -218,7 +218,8 @@ func (s *setup) drawTiming(r *rand.Rand) {
 	s.timing = epaxos.Timing{
 		Resend: randomDuration(r, trip, trip+time.Second), Fetch: randomDuration(r, trip/2, trip+600*time.Millisecond),
 		Recover: randomDuration(r, 2*trip, 4*time.Second), Stagger: randomDuration(r, trip, trip+700*time.Millisecond),
-		Gossip: randomDuration(r, 120*time.Millisecond, 500*time.Millisecond), FastPathWait: randomDuration(r, time.Millisecond, trip),
+		Gossip:       randomDuration(r, 120*time.Millisecond, 500*time.Millisecond),
+		FastPathWait: randomDuration(r, time.Millisecond, trip),
 	}
 	s.suspectAfter = randomDuration(r, trip+200*time.Millisecond, trip+2*time.Second)
 	if s.profile == profileRecovery {
@@ -237,7 +238,7 @@ func (s *setup) drawTiming(r *rand.Rand) {
 	s.tick = randomDuration(r, 20*time.Millisecond, 90*time.Millisecond)
 }
 
-// drawCompaction draws how soon executed instances are forgotten. This is often done immediately, so that it is likely
+// drawCompaction draws how soon executed instances are truncated. This is often done immediately, so that it is likely
 // for a message to arrive too late.
 func (s *setup) drawCompaction(o *Options, r *rand.Rand) {
 	s.compaction = replica.CompactionConfig{Groups: 1 + r.IntN(40), Segment: 1 + r.IntN(4)}

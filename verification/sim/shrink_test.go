@@ -66,8 +66,8 @@ func TestShrinkStops(t *testing.T) {
 	}
 }
 
-// TestExplain checks that the text can be used to find a bug: it should contain the invariant, the command to run the
-// seed again, and the relevant lines of the trace.
+// TestExplain checks that the text helps to find a bug: it must contain the invariant, the command to run the seed
+// again, and the relevant lines of the trace.
 func TestExplain(t *testing.T) {
 	options, report, found := plantedSeed(t)
 	text := Explain(options, report, found, false)

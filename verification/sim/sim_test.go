@@ -86,8 +86,8 @@ func TestSeeds(t *testing.T) {
 // runOneSeed runs a single seed with the options of the flags.
 func runOneSeed(t *testing.T) {
 	options := sim.Options{
-		Seed: *seed, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs), Log: *printTrace,
-		Contended: *contended,
+		Seed: *seed, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs),
+		Log: *printTrace, Contended: *contended,
 	}
 	report, err := sim.Run(options)
 	if err != nil {
@@ -235,7 +235,7 @@ func TestRegressionSeeds(t *testing.T) {
 	}
 }
 
-// TestRunsAreDeterministic checks that a seed will always give the same run, with or without a trace.
+// TestRunsAreDeterministic checks that a seed always gives the same run, with or without a trace.
 func TestRunsAreDeterministic(t *testing.T) {
 	for seed := uint64(1); seed <= 5; seed++ {
 		first, err := sim.Run(sim.Options{Seed: seed})
@@ -256,9 +256,9 @@ func TestRunsAreDeterministic(t *testing.T) {
 	}
 }
 
-// TestGoldenTraces compares the fingerprints of some runs with testdata/traces.txt. They should not depend on the
-// machine, the number of CPUs or the race detector. If you change the protocol or the simulator, they will be
-// different: use UPDATE_GOLDEN=1 to update the file.
+// TestGoldenTraces compares the fingerprints of some runs with testdata/traces.txt. They must not depend on the
+// machine, the number of CPUs or the race detector. If you change the protocol or the simulator, they change: use
+// UPDATE_GOLDEN=1 to update the file.
 func TestGoldenTraces(t *testing.T) {
 	const path = "testdata/traces.txt"
 	var text strings.Builder

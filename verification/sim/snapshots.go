@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// Snapshots should give all replicas the same state, byte for byte, and each replica should keep exactly this state.
+// Snapshots must give all replicas the same state, byte for byte, and each replica must keep exactly this state.
 
 // maybeSnapshot creates a snapshot from time to time.
 func (c *client) maybeSnapshot(i int) {

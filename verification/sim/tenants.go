@@ -16,7 +16,7 @@ import (
 )
 
 // In some runs, two users read and write keys with leases while an administrator changes their rights. They also use
-// each other's keys and leases, and revoked certificates. They do not retry. accessModel judges them.
+// each other's keys and leases, and revoked certificates. They do not retry. accessModel checks the results.
 
 const (
 	tenantKeys    = "~" // all their keys begin with it, and sort after those of other clients
@@ -101,7 +101,9 @@ func (t *tenantWorkload) sendRequest() {
 }
 
 // submit starts a request at a replica. answered is called if the replica executes or denies it.
-func (t *tenantWorkload) submit(i int, start func(time.Duration, epaxos.ProposalID) error, answered func(*replica.Answer)) {
+func (t *tenantWorkload) submit(
+	i int, start func(time.Duration, epaxos.ProposalID) error, answered func(*replica.Answer),
+) {
 	t.sim.seq++
 	if id := epaxos.ProposalID(t.sim.seq); start(t.sim.localTime(i), id) == nil {
 		t.sim.hosts[i].tenantRequests[id] = func(a *replica.Answer) {

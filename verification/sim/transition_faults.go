@@ -12,7 +12,8 @@ import (
 
 // changeWeights are the relative frequencies of membership changes.
 var changeWeights = [faultKindCount]int{
-	AddVoter: 2, AddLearner: 3, Promote: 3, Remove: 3, Replace: 2, ChangeQuorums: 2, ConcurrentChanges: 4, ConsecutiveChanges: 3, Evict: 2,
+	AddVoter: 2, AddLearner: 3, Promote: 3, Remove: 3, Replace: 2, ChangeQuorums: 2, ConcurrentChanges: 4,
+	ConsecutiveChanges: 3, Evict: 2,
 }
 
 func weightedChanges(wanted func(FaultKind) bool) []FaultKind {
@@ -29,9 +30,9 @@ func weightedChanges(wanted func(FaultKind) bool) []FaultKind {
 
 // transitionKinds are the faults that happen at about the same time as a change.
 var transitionKinds = []FaultKind{
-	CrashAtEpochSwitch, CrashAtEpochSwitch, CrashAtEpochSwitch, CrashInstall, CrashInstall, CrashSource, CrashSource, LostMessageType, LostMessageType, Wipe,
-	Crash, CrashWhileSending, CrashForever, Partition, CutBothWays, CutOneWay, StarPartition, Pause, ClockJump, WrongSuspicion, Loss,
-	SelectiveDelay, Duplication, CrashAgain, SlowSync, FullDisk,
+	CrashAtEpochSwitch, CrashAtEpochSwitch, CrashAtEpochSwitch, CrashInstall, CrashInstall, CrashSource, CrashSource,
+	LostMessageType, LostMessageType, Wipe, Crash, CrashWhileSending, CrashForever, Partition, CutBothWays, CutOneWay,
+	StarPartition, Pause, ClockJump, WrongSuspicion, Loss, SelectiveDelay, Duplication, CrashAgain, SlowSync, FullDisk,
 }
 
 // crashesReplica reports whether a fault has to wait for the right moment to crash a replica. If so, For is the time

@@ -152,8 +152,8 @@ func (sim *simulator) finishTurn(i int, messages []epaxos.Envelope) {
 // rarely hit this moment.
 func (sim *simulator) crashWithinComponent(i int) {
 	h := sim.hosts[i]
-	if sim.setup.saveBytes == 1 && sim.faultsActive && h.isVoter() && h.crashFault == nil && len(h.order.RestOfComponent()) > 1 &&
-		h.rand.IntN(8) == 0 {
+	if sim.setup.saveBytes == 1 && sim.faultsActive && h.isVoter() && h.crashFault == nil &&
+		len(h.order.RestOfComponent()) > 1 && h.rand.IntN(8) == 0 {
 		sim.crash(i, crashOptions{downtime: randomDuration(h.rand, 0, helloInterval)})
 	}
 }
@@ -184,8 +184,8 @@ func (sim *simulator) crashesAfterSave(i int, messages []epaxos.Envelope) (crash
 	return false, len(messages)
 }
 
-// shouldTrigger reports whether a fault should happen at this opportunity. Some opportunities are skipped, so that it
-// will not always be the first one.
+// shouldTrigger reports whether a fault happens at this opportunity. Some opportunities are skipped, so that it is not
+// always the first one.
 func (sim *simulator) shouldTrigger(fault *activeFault, chance bool) bool {
 	if !chance || !sim.faultsActive {
 		return false

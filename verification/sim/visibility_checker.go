@@ -11,8 +11,9 @@ type pointKey struct {
 // isWide reports whether an access may cover several keys.
 func isWide(a *epaxos.Access) bool { return a.Range || a.Mode == epaxos.Everything }
 
-// visibilityChecker checks that if two commands interfere, there is a dependency between them. To find interfering commands,
-// we compare a new decision with those for the same keys. If a command has a range, it is compared with all others.
+// visibilityChecker checks that if two commands interfere, there is a dependency between them. To find interfering
+// commands, we compare a new decision with those for the same keys. If a command has a range, it is compared with all
+// others.
 type visibilityChecker struct {
 	members epaxos.Membership
 	keys    map[pointKey][]*epaxos.Decision

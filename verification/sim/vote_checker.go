@@ -57,57 +57,58 @@ func newVoteChecker(m epaxos.Membership) *voteChecker {
 	}
 }
 
-func (l *voteChecker) ballot(id epaxos.InstanceID, ballot epaxos.Ballot) *ballotVotes {
+func (vc *voteChecker) ballot(id epaxos.InstanceID, ballot epaxos.Ballot) *ballotVotes {
 	at := instanceBallot{id, ballot}
-	b := l.attempts[at]
+	b := vc.attempts[at]
 	if b == nil {
 		b = &ballotVotes{}
-		l.attempts[at] = b
-		l.ballots[id] = append(l.ballots[id], ballot)
+		vc.attempts[at] = b
+		vc.ballots[id] = append(vc.ballots[id], ballot)
 	}
 	return b
 }
 
-// onRecord processes a durable record. A saved vote has to be counted even if it was not sent, since it can be reported
+// onRecord processes a durable record. A saved vote must be counted even if it was not sent, since it can be reported
 // to a recovery.
-func (l *voteChecker) onRecord(host int, r *epaxos.Record) {
+func (vc *voteChecker) onRecord(host int, r *epaxos.Record) {
 	switch r.Phase {
 	case epaxos.PreAccepted:
 		if r.Deps.Equal(r.Initial) {
-			l.fastVotes[r.ID] |= 1 << host
+			vc.fastVotes[r.ID] |= 1 << host
 		}
 	case epaxos.Accepted, epaxos.Committed:
-		if low, known := l.lowestAccepted[r.ID]; !known || r.Accepted.Less(low) {
-			l.lowestAccepted[r.ID] = r.Accepted
+		if low, known := vc.lowestAccepted[r.ID]; !known || r.Accepted.Less(low) {
+			vc.lowestAccepted[r.ID] = r.Accepted
 		}
 	}
 }
 
 // onSend processes a message that a replica sends.
-func (l *voteChecker) onSend(host int, message epaxos.Message) *Violation {
+func (vc *voteChecker) onSend(host int, message epaxos.Message) *Violation {
 	switch m := message.(type) {
 	case epaxos.PreAccept:
-		return l.checkInitial(m.ID, m.Command, m.Initial)
+		return vc.checkInitial(m.ID, m.Command, m.Initial)
 	case epaxos.PreAcceptReply:
-		if p := l.initial[m.ID]; p != nil && p.deps.Equal(m.Deps) {
-			l.fastVotes[m.ID] |= 1 << host
+		if p := vc.initial[m.ID]; p != nil && p.deps.Equal(m.Deps) {
+			vc.fastVotes[m.ID] |= 1 << host
 		}
 	case epaxos.Accept:
-		return l.checkAccept(host, &m)
+		return vc.checkAccept(host, &m)
 	case epaxos.AcceptReply:
-		votes := l.ballot(m.ID, m.Ballot)
+		votes := vc.ballot(m.ID, m.Ballot)
 		votes.accepted |= 1 << host
-		return l.maybeChoose(m.ID, votes)
+		return vc.maybeChoose(m.ID, votes)
 	case epaxos.Recover:
-		l.ballot(m.ID, m.Ballot).promised |= 1 << host
+		vc.ballot(m.ID, m.Ballot).promised |= 1 << host
 	case epaxos.RecoverReply:
-		l.ballot(m.ID, m.Ballot).promised |= 1 << host
+		vc.ballot(m.ID, m.Ballot).promised |= 1 << host
 	case epaxos.Validate:
-		l.ballot(m.ID, m.Ballot).validated |= 1 << host
-		return l.checkInitial(m.ID, m.Command, m.Initial)
+		vc.ballot(m.ID, m.Ballot).validated |= 1 << host
+		return vc.checkInitial(m.ID, m.Command, m.Initial)
 	case epaxos.Waiting:
-		if n := l.fastVotes[m.ID].count(); m.Count > n {
-			return violationf("commit-votes", "the recovery of %v waits with %d equal votes, but there are only %d", m.ID, m.Count, n)
+		if n := vc.fastVotes[m.ID].count(); m.Count > n {
+			return violationf("commit-votes", "the recovery of %v waits with %d equal votes, but there are only %d",
+				m.ID, m.Count, n)
 		}
 	}
 	return nil
@@ -115,8 +116,8 @@ func (l *voteChecker) onSend(host int, message epaxos.Message) *Violation {
 
 // onValidateReply records a reply to Validate that reaches the recoverer. Only the first one of each voter counts (rule
 // V1). The reply to a repeated Validate may list conflicts that the voter has learnt since.
-func (l *voteChecker) onValidateReply(from int, m *epaxos.ValidateReply) {
-	votes := l.ballot(m.ID, m.Ballot)
+func (vc *voteChecker) onValidateReply(from int, m *epaxos.ValidateReply) {
+	votes := vc.ballot(m.ID, m.Ballot)
 	if votes.validated&(1<<from) != 0 {
 		return
 	}
@@ -125,50 +126,52 @@ func (l *voteChecker) onValidateReply(from int, m *epaxos.ValidateReply) {
 }
 
 // checkInitial implements rule P1: an instance has only one initial proposal.
-func (l *voteChecker) checkInitial(id epaxos.InstanceID, command *epaxos.Command, initial epaxos.Dependencies) *Violation {
+func (vc *voteChecker) checkInitial(
+	id epaxos.InstanceID, command *epaxos.Command, initial epaxos.Dependencies,
+) *Violation {
 	p := &proposal{command: command, deps: initial}
-	before := l.initial[id]
+	before := vc.initial[id]
 	if before == nil {
-		l.initial[id] = p
+		vc.initial[id] = p
 		return nil
 	}
 	if !before.equals(p) {
 		return violationf("commit-votes", "%v is proposed with deps=%s %v, but earlier with deps=%s", id,
-			l.members.FormatDeps(initial), command, l.members.FormatDeps(before.deps))
+			vc.members.FormatDeps(initial), command, vc.members.FormatDeps(before.deps))
 	}
 	return nil
 }
 
-// checkAccept implements rules A3, R3 and V1. Only one value can be proposed for a ballot. A recovery needs n-f promises,
-// and also n-f validations if any replica has not accepted the command. If a value has already been chosen, it has to
-// be proposed again.
-func (l *voteChecker) checkAccept(host int, m *epaxos.Accept) *Violation {
+// checkAccept implements rules A3, R3 and V1. Only one value can be proposed for a ballot. A recovery needs n-f
+// promises, and also n-f validations if any replica has not accepted the command. If a value has already been chosen,
+// it must be proposed again.
+func (vc *voteChecker) checkAccept(host int, m *epaxos.Accept) *Violation {
 	p := &proposal{ballot: m.Ballot, noOp: m.Value.Kind == epaxos.NoOp, command: m.Value.Command, deps: m.Deps}
-	votes := l.ballot(m.ID, m.Ballot)
+	votes := vc.ballot(m.ID, m.Ballot)
 	votes.accepted |= 1 << host
 	if votes.proposed != nil {
 		if !votes.proposed.equals(p) {
 			return violationf("commit-votes", "%v is proposed twice at %v: %s, then %s", m.ID, m.Ballot,
-				l.format(votes.proposed), l.format(p))
+				vc.format(votes.proposed), vc.format(p))
 		}
 		return nil
 	}
 	votes.proposed = p
-	if first := l.initial[m.ID]; first != nil && !p.noOp && !sameCommand(first.command, p.command) {
+	if first := vc.initial[m.ID]; first != nil && !p.noOp && !sameCommand(first.command, p.command) {
 		return violationf("commit-votes", "%v is proposed at %v with the wrong command", m.ID, m.Ballot)
 	}
-	if c := l.chosen[m.ID]; c != nil && c.ballot.Less(m.Ballot) && !c.equals(p) {
+	if c := vc.chosen[m.ID]; c != nil && c.ballot.Less(m.Ballot) && !c.equals(p) {
 		return violationf("agreement", "%v is proposed at %v as %s, but it was decided as %s at %v", m.ID, m.Ballot,
-			l.format(p), l.format(c), c.ballot)
+			vc.format(p), vc.format(c), c.ballot)
 	}
 	if m.Ballot.IsZero() {
 		return nil
 	}
-	slow := l.members.SlowQuorum()
+	slow := vc.members.SlowQuorum()
 	if n := votes.promised.count(); n < slow {
 		return violationf("commit-votes", "%v is proposed at %v with only %d promises", m.ID, m.Ballot, n)
 	}
-	low, known := l.lowestAccepted[m.ID]
+	low, known := vc.lowestAccepted[m.ID]
 	inherited := known && low.Less(m.Ballot)
 	if n := votes.validated.count(); !p.noOp && !inherited && n < slow {
 		return violationf("commit-votes", "%v is proposed at %v with only %d validations", m.ID, m.Ballot, n)
@@ -178,60 +181,60 @@ func (l *voteChecker) checkAccept(host int, m *epaxos.Accept) *Violation {
 
 // maybeChoose records a value that a slow quorum accepted. From now on, no other value can be proposed with a higher
 // ballot, even if no replica can know this yet.
-func (l *voteChecker) maybeChoose(id epaxos.InstanceID, votes *ballotVotes) *Violation {
-	if votes.proposed == nil || votes.accepted.count() < l.members.SlowQuorum() {
+func (vc *voteChecker) maybeChoose(id epaxos.InstanceID, votes *ballotVotes) *Violation {
+	if votes.proposed == nil || votes.accepted.count() < vc.members.SlowQuorum() {
 		return nil
 	}
-	return l.recordChosen(id, votes.proposed)
+	return vc.recordChosen(id, votes.proposed)
 }
 
 // recordChosen records the chosen value of an instance.
-func (l *voteChecker) recordChosen(id epaxos.InstanceID, p *proposal) *Violation {
-	c := l.chosen[id]
+func (vc *voteChecker) recordChosen(id epaxos.InstanceID, p *proposal) *Violation {
+	c := vc.chosen[id]
 	if c == nil {
-		l.chosen[id] = p
+		vc.chosen[id] = p
 	} else if !c.equals(p) {
 		return violationf("agreement", "%v is decided as %s at %v and as %s at %v", id,
-			l.format(c), c.ballot, l.format(p), p.ballot)
+			vc.format(c), c.ballot, vc.format(p), p.ballot)
 	}
-	for _, ballot := range l.ballots[id] {
-		later := l.attempts[instanceBallot{id, ballot}].proposed
+	for _, ballot := range vc.ballots[id] {
+		later := vc.attempts[instanceBallot{id, ballot}].proposed
 		if later != nil && p.ballot.Less(ballot) && !later.equals(p) {
 			return violationf("agreement", "%v is decided as %s at %v, and was proposed as %s at %v", id,
-				l.format(p), p.ballot, l.format(later), ballot)
+				vc.format(p), p.ballot, vc.format(later), ballot)
 		}
 	}
 	return nil
 }
 
 // onDecision implements rules P4 and A2: a decision needs a quorum.
-func (l *voteChecker) onDecision(d *epaxos.Decision) *Violation {
+func (vc *voteChecker) onDecision(d *epaxos.Decision) *Violation {
 	p := &proposal{noOp: d.Command == nil, command: d.Command, deps: d.Deps}
-	if c := l.chosen[d.ID]; c != nil && c.equals(p) || l.members.N() == 1 {
+	if c := vc.chosen[d.ID]; c != nil && c.equals(p) || vc.members.N() == 1 {
 		return nil
 	}
-	if first := l.initial[d.ID]; first != nil && first.equals(p) &&
-		l.fastVotes[d.ID].count() >= l.members.FastQuorum() {
-		return l.recordChosen(d.ID, p)
+	if first := vc.initial[d.ID]; first != nil && first.equals(p) &&
+		vc.fastVotes[d.ID].count() >= vc.members.FastQuorum() {
+		return vc.recordChosen(d.ID, p)
 	}
 	return violationf("commit-votes", "%v is decided as %s without a quorum: %d equal pre-accepts%s", d.ID,
-		l.format(p), l.fastVotes[d.ID].count(), l.votesFor(d.ID, p))
+		vc.format(p), vc.fastVotes[d.ID].count(), vc.votesFor(d.ID, p))
 }
 
 // votesFor lists the votes for a value, for error messages.
-func (l *voteChecker) votesFor(id epaxos.InstanceID, p *proposal) string {
+func (vc *voteChecker) votesFor(id epaxos.InstanceID, p *proposal) string {
 	text := ""
-	for _, ballot := range l.ballots[id] {
-		if votes := l.attempts[instanceBallot{id, ballot}]; votes.proposed != nil && votes.proposed.equals(p) {
+	for _, ballot := range vc.ballots[id] {
+		if votes := vc.attempts[instanceBallot{id, ballot}]; votes.proposed != nil && votes.proposed.equals(p) {
 			text += fmt.Sprintf(", %d accepts at %v", votes.accepted.count(), ballot)
 		}
 	}
 	return text
 }
 
-func (l *voteChecker) format(p *proposal) string {
+func (vc *voteChecker) format(p *proposal) string {
 	if p.noOp {
 		return "no-op"
 	}
-	return "command deps=" + l.members.FormatDeps(p.deps)
+	return "command deps=" + vc.members.FormatDeps(p.deps)
 }

@@ -10,8 +10,8 @@ import (
 )
 
 // Watchers are clients that watch keys (docs/protocol.md, H). They send their token to any replica, lose some of the
-// responses, and use only a part of the rest. A watcher should still receive each change exactly once, in the order
-// of its key, unless it has to resync.
+// responses, and use only a part of the rest. A watcher must still receive each change exactly once, in the order of
+// its key, unless it has to resync.
 
 type watcher struct {
 	sim        *simulator
@@ -22,7 +22,7 @@ type watcher struct {
 
 	token        []byte // empty before the first response
 	lastHost     int
-	connID       int // start count of the last replica, to count reconnects
+	connID       int // the last replica and its boot count, to count reconnects
 	pending      epaxos.ProposalID
 	begun        bool
 	readingState bool   // it receives the current values
@@ -41,67 +41,67 @@ func (sim *simulator) startWatchers() {
 		count = watchingClients
 	}
 	for i := range count {
-		one := &watcher{sim: sim, number: i, rand: randomStream(sim.options.Seed, streamWatchers, i+1)}
-		one.drawRange()
-		sim.watchers = append(sim.watchers, one)
-		sim.schedule(randomDuration(one.rand, 0, sim.options.FaultDuration/2), one.pollAnyReplica)
+		w := &watcher{sim: sim, number: i, rand: randomStream(sim.options.Seed, streamWatchers, i+1)}
+		w.drawRange()
+		sim.watchers = append(sim.watchers, w)
+		sim.schedule(randomDuration(w.rand, 0, sim.options.FaultDuration/2), w.pollAnyReplica)
 	}
 }
 
 // drawRange selects the keys to watch.
-func (c *watcher) drawRange() {
-	prefix := []string{"", "", "hot", "many", deletedKey, counterPrefix, "own"}[c.rand.IntN(7)]
-	c.from = prefix
+func (w *watcher) drawRange() {
+	prefix := []string{"", "", "hot", "many", deletedKey, counterPrefix, "own"}[w.rand.IntN(7)]
+	w.from = prefix
 	if prefix != "" {
-		c.end = prefix + "~"
+		w.end = prefix + "~"
 	}
-	if c.rand.IntN(4) == 0 {
-		c.from = []string{"hot0", "count", sumKey, "log", deletedKey, counterPrefix + ".sum", "own0"}[c.rand.IntN(7)]
-		c.end = c.from + "\x00"
+	if w.rand.IntN(4) == 0 {
+		w.from = []string{"hot0", "count", sumKey, "log", deletedKey, counterPrefix + ".sum", "own0"}[w.rand.IntN(7)]
+		w.end = w.from + "\x00"
 	}
-	c.withValues = c.rand.IntN(2) == 0
-	c.lastHost = c.rand.IntN(len(c.sim.hosts))
-	c.reset()
+	w.withValues = w.rand.IntN(2) == 0
+	w.lastHost = w.rand.IntN(len(w.sim.hosts))
+	w.reset()
 }
 
-func (c *watcher) reset() { c.positions, c.cursor = map[string]*historyPosition{}, "" }
+func (w *watcher) reset() { w.positions, w.cursor = map[string]*historyPosition{}, "" }
 
-func (c *watcher) watches(key string) bool { return key >= c.from && (c.end == "" || key < c.end) }
+func (w *watcher) watches(key string) bool { return key >= w.from && (w.end == "" || key < w.end) }
 
 // pollPause returns the pause before the next poll.
-func (c *watcher) pollPause() time.Duration {
-	if c.sim.options.Watching {
-		return randomDuration(c.rand, 0, 30*time.Millisecond)
+func (w *watcher) pollPause() time.Duration {
+	if w.sim.options.Watching {
+		return randomDuration(w.rand, 0, 30*time.Millisecond)
 	}
-	return randomDuration(c.rand, 0, 200*time.Millisecond)
+	return randomDuration(w.rand, 0, 200*time.Millisecond)
 }
 
 // pollAnyReplica polls a replica, often another one than before.
-func (c *watcher) pollAnyReplica() {
-	sim := c.sim
-	if c.pending != 0 || sim.err != nil || sim.watchingDone {
+func (w *watcher) pollAnyReplica() {
+	sim := w.sim
+	if w.pending != 0 || sim.err != nil || sim.watchingDone {
 		return
 	}
-	if c.rand.IntN(3) == 0 || !sim.acceptsRequests(c.lastHost) {
-		c.lastHost = c.rand.IntN(len(sim.hosts))
+	if w.rand.IntN(3) == 0 || !sim.acceptsRequests(w.lastHost) {
+		w.lastHost = w.rand.IntN(len(sim.hosts))
 	}
-	i := c.lastHost
-	if !sim.acceptsRequests(i) || !c.poll(i) {
-		sim.schedule(randomDuration(c.rand, 5*time.Millisecond, 60*time.Millisecond), c.pollAnyReplica)
-		c.lastHost = c.rand.IntN(len(sim.hosts))
+	i := w.lastHost
+	if !sim.acceptsRequests(i) || !w.poll(i) {
+		sim.schedule(randomDuration(w.rand, 5*time.Millisecond, 60*time.Millisecond), w.pollAnyReplica)
+		w.lastHost = w.rand.IntN(len(sim.hosts))
 		return
 	}
 	sim.turn(i)
-	pollID := c.pending
-	sim.schedule(randomDuration(c.rand, 10*time.Millisecond, 400*time.Millisecond), func() { c.onTimeout(i, pollID) })
+	pollID := w.pending
+	sim.schedule(randomDuration(w.rand, 10*time.Millisecond, 400*time.Millisecond), func() { w.onTimeout(i, pollID) })
 }
 
 // poll sends a request. It returns false if the replica rejects it.
-func (c *watcher) poll(i int) bool {
-	sim, h := c.sim, c.sim.hosts[i]
+func (w *watcher) poll(i int) bool {
+	sim, h := w.sim, w.sim.hosts[i]
 	request := wire.WatchRequest{
-		From: []byte(c.from), End: []byte(c.end), Token: c.token, State: c.withValues,
-		BytesMax: []uint64{1, 60, 400, 1 << 16}[c.rand.IntN(4)],
+		From: []byte(w.from), End: []byte(w.end), Token: w.token, State: w.withValues,
+		BytesMax: []uint64{1, 60, 400, 1 << 16}[w.rand.IntN(4)],
 	}
 	request, err := wire.DecodeWatchRequest(wire.AppendWatchRequest(nil, &request))
 	if err != nil {
@@ -110,152 +110,152 @@ func (c *watcher) poll(i int) bool {
 	}
 	sim.seq++
 	p := replica.Poll{Proposal: epaxos.ProposalID(sim.seq), Request: request}
-	if len(c.token) == 0 {
-		c.seen = map[string]uint64{}
-		if c.rand.IntN(2) == 0 {
-			other := sim.clients[c.rand.IntN(len(sim.clients))]
+	if len(w.token) == 0 {
+		w.seen = map[string]uint64{}
+		if w.rand.IntN(2) == 0 {
+			other := sim.clients[w.rand.IntN(len(sim.clients))]
 			p.After = other.token
 			for key, version := range other.seen { // the order does not matter
-				c.seen[key] = version
+				w.seen[key] = version
 			}
 		}
 	}
 	if h.node.Watch(sim.localTime(i), p) != nil {
 		return false
 	}
-	if c.connID != h.bootCount<<8|i {
-		c.connID = h.bootCount<<8 | i
+	if w.connID != h.bootCount<<8|i {
+		w.connID = h.bootCount<<8 | i
 		sim.report.Reconnects++
 	}
-	h.polls[p.Proposal] = c
-	c.pending = p.Proposal
+	h.polls[p.Proposal] = w
+	w.pending = p.Proposal
 	return true
 }
 
 // onTimeout ends a poll after a timeout.
-func (c *watcher) onTimeout(i int, pollID epaxos.ProposalID) {
-	sim, h := c.sim, c.sim.hosts[i]
-	if c.pending != pollID || h.node == nil || h.polls[pollID] != c {
+func (w *watcher) onTimeout(i int, pollID epaxos.ProposalID) {
+	sim, h := w.sim, w.sim.hosts[i]
+	if w.pending != pollID || h.node == nil || h.polls[pollID] != w {
 		return
 	}
 	delete(h.polls, pollID)
-	c.pending = 0
+	w.pending = 0
 	if result := h.node.EndWatch(pollID); result != nil {
-		c.handleResult(i, result)
+		w.handleResult(i, result)
 	}
-	sim.schedule(c.pollPause(), c.pollAnyReplica)
+	sim.schedule(w.pollPause(), w.pollAnyReplica)
 }
 
 // retry polls again after an error or a crash of the replica.
-func (c *watcher) retry() {
-	c.pending = 0
-	c.sim.schedule(c.pollPause(), c.pollAnyReplica)
+func (w *watcher) retry() {
+	w.pending = 0
+	w.sim.schedule(w.pollPause(), w.pollAnyReplica)
 }
 
 // handleAnswer processes the response to a poll.
-func (c *watcher) handleAnswer(i int, a *replica.Answer) {
-	c.pending = 0
-	c.sim.schedule(c.pollPause(), c.pollAnyReplica)
+func (w *watcher) handleAnswer(i int, a *replica.Answer) {
+	w.pending = 0
+	w.sim.schedule(w.pollPause(), w.pollAnyReplica)
 	if a.Aborted {
 		return
 	}
-	c.handleResult(i, a.Result)
+	w.handleResult(i, a.Result)
 }
 
 // handleResult applies all events of a result, some of them, or none.
-func (c *watcher) handleResult(i int, body []byte) {
-	sim := c.sim
+func (w *watcher) handleResult(i int, body []byte) {
+	sim := w.sim
 	sim.hashEvent(eventAnswer, i, body)
 	result, err := wire.DecodeWatchResult(body)
 	if err != nil {
 		sim.failf("integrity", "an answer to a watcher does not decode: %v", err)
 		return
 	}
-	if sim.faultsActive && c.rand.IntN(12) == 0 {
+	if sim.faultsActive && w.rand.IntN(12) == 0 {
 		sim.report.Reconnects++ // the response was lost with its connection
-		c.connID = 0
+		w.connID = 0
 		return
 	}
 	if result.Resync {
 		sim.report.Resyncs++
-		c.reset()
-		c.readingState = true
-		c.token = result.Token
+		w.reset()
+		w.readingState = true
+		w.token = result.Token
 		return
 	}
-	begins := len(c.token) == 0
-	if begins && c.withValues {
-		c.readingState = true
+	begins := len(w.token) == 0
+	if begins && w.withValues {
+		w.readingState = true
 	}
 	if begins {
 		sim.report.Watches++
-		c.begin(i)
+		w.begin(i)
 	}
-	if sim.faultsActive && len(result.Events) > 1 && !begins && c.rand.IntN(6) == 0 {
-		c.applyPart(i, &result)
+	if sim.faultsActive && len(result.Events) > 1 && !begins && w.rand.IntN(6) == 0 {
+		w.applyPart(i, &result)
 		return
 	}
 	for n := range result.Events {
-		c.apply(i, &result.Events[n])
+		w.apply(i, &result.Events[n])
 	}
-	c.token = result.Token
+	w.token = result.Token
 	switch {
 	case result.Current:
-		c.checkState(i)
-	case c.readingState:
-		c.checkAbsentKeys(i)
-	case !result.More && !c.readingState:
-		c.checkComplete(i)
+		w.checkState(i)
+	case w.readingState:
+		w.checkAbsentKeys(i)
+	case !result.More && !w.readingState:
+		w.checkComplete(i)
 	}
 }
 
 // applyPart applies only the first events, as if the connection had been closed. We then create a token for these
 // events, so that the watcher can continue from there.
-func (c *watcher) applyPart(i int, result *wire.WatchResult) {
-	token, err := wire.DecodeWatchToken(c.token)
+func (w *watcher) applyPart(i int, result *wire.WatchResult) {
+	token, err := wire.DecodeWatchToken(w.token)
 	after, other := wire.DecodeWatchToken(result.Token)
 	if err != nil || other != nil {
-		c.sim.failf("integrity", "a token does not decode: %v, %v", err, other)
+		w.sim.failf("integrity", "a token does not decode: %v, %v", err, other)
 		return
 	}
-	for n := range 1 + c.rand.IntN(len(result.Events)-1) {
-		c.apply(i, &result.Events[n])
+	for n := range 1 + w.rand.IntN(len(result.Events)-1) {
+		w.apply(i, &result.Events[n])
 		token.Pass(&result.Events[n], result.Events[n+1:], &after)
 	}
-	c.token = wire.AppendWatchToken(nil, &token)
-	if c.readingState {
-		c.checkAbsentKeys(i)
+	w.token = wire.AppendWatchToken(nil, &token)
+	if w.readingState {
+		w.checkAbsentKeys(i)
 	}
-	c.connID = 0
-	c.sim.report.Reconnects++
+	w.connID = 0
+	w.sim.report.Reconnects++
 }
 
 // checkAbsentKeys checks the keys that the replica skipped when it sent the current values. If a key was skipped, it
-// should not exist.
-func (c *watcher) checkAbsentKeys(i int) {
-	token, err := wire.DecodeWatchToken(c.token)
+// must not exist.
+func (w *watcher) checkAbsentKeys(i int) {
+	token, err := wire.DecodeWatchToken(w.token)
 	if err != nil {
-		c.sim.failf("integrity", "a token does not decode: %v", err)
+		w.sim.failf("integrity", "a token does not decode: %v", err)
 		return
 	}
-	has := c.sim.executedAt(i)
-	for _, key := range c.sim.checker.keys.names {
-		if c.watches(key) && c.cursor <= key && key < string(token.Cursor) && c.positions[key] == nil {
-			c.checkAbsent(i, key, has)
+	has := w.sim.executedAt(i)
+	for _, key := range w.sim.checker.keys.names {
+		if w.watches(key) && w.cursor <= key && key < string(token.Cursor) && w.positions[key] == nil {
+			w.checkAbsent(i, key, has)
 		}
 	}
-	c.cursor = string(token.Cursor)
+	w.cursor = string(token.Cursor)
 }
 
 // checkAbsent checks that a key does not exist.
-func (c *watcher) checkAbsent(i int, key string, has func(epaxos.InstanceID) bool) {
-	history := c.sim.checker.keys.keys[key]
+func (w *watcher) checkAbsent(i int, key string, has func(epaxos.InstanceID) bool) {
+	history := w.sim.checker.keys.keys[key]
 	at := history.positionOf(has)
 	if value, version, found := history.valueAt(&at); found {
-		c.sim.failf("watch", "r%d does not send watcher %d that %q is %q at version %d", replicaOf(i), c.number, key,
+		w.sim.failf("watch", "r%d does not send watcher %d that %q is %q at version %d", replicaOf(i), w.number, key,
 			value, version)
 	}
-	c.positions[key] = &at
+	w.positions[key] = &at
 }
 
 // executedAt returns a function that reports whether a host has executed an instance.
@@ -266,37 +266,37 @@ func (sim *simulator) executedAt(i int) func(epaxos.InstanceID) bool {
 }
 
 // begin records the start of a watch, which is the current state of the replica.
-func (c *watcher) begin(i int) {
-	has := c.sim.executedAt(i)
-	for _, key := range c.sim.checker.keys.names {
-		if !c.watches(key) {
+func (w *watcher) begin(i int) {
+	has := w.sim.executedAt(i)
+	for _, key := range w.sim.checker.keys.names {
+		if !w.watches(key) {
 			continue
 		}
-		history := c.sim.checker.keys.keys[key]
+		history := w.sim.checker.keys.keys[key]
 		p := history.positionOf(has)
 		// With a floor, we do not know the version of a key that only additions have changed (see apply).
-		known := neverDeleted(key) && c.sim.setup.tombstonesMax == 0
-		if _, version, _ := history.valueAt(&p); known && version < c.seen[key] {
-			c.sim.failf("linearizability", "watcher %d begins at r%d with %q at version %d, but must begin at %d or later",
-				c.number,
-				replicaOf(i), key, version, c.seen[key])
+		known := neverDeleted(key) && w.sim.setup.tombstonesMax == 0
+		if _, version, _ := history.valueAt(&p); known && version < w.seen[key] {
+			w.sim.failf("linearizability", "watcher %d begins at r%d with %q at version %d, but must begin at %d or later",
+				w.number,
+				replicaOf(i), key, version, w.seen[key])
 		}
-		if !c.readingState {
-			c.positions[key] = &p
+		if !w.readingState {
+			w.positions[key] = &p
 		}
 	}
-	c.begun = true
+	w.begun = true
 }
 
 // apply checks one event.
-func (c *watcher) apply(i int, e *wire.WatchEvent) {
-	sim := c.sim
+func (w *watcher) apply(i int, e *wire.WatchEvent) {
+	sim := w.sim
 	sim.report.Events++
 	key := string(e.Key)
-	history, p := sim.checker.keys.keys[key], c.positions[key]
-	if history == nil || !c.watches(key) {
+	history, p := sim.checker.keys.keys[key], w.positions[key]
+	if history == nil || !w.watches(key) {
 		sim.failf("watch", "r%d sends watcher %d an event of %q, which has no writes or is not watched", replicaOf(i),
-			c.number, key)
+			w.number, key)
 		return
 	}
 	if e.Kind == wire.WatchState {
@@ -305,23 +305,23 @@ func (c *watcher) apply(i int, e *wire.WatchEvent) {
 		if sim.setup.tombstonesMax > 0 { // adds to a missing key do not record a version, so the floor determines it
 			version = max(version, e.Version)
 		}
-		if !c.readingState || p != nil || !found || value != string(e.Value) || version != e.Version {
+		if !w.readingState || p != nil || !found || value != string(e.Value) || version != e.Version {
 			sim.failf("watch", "r%d sends watcher %d that %q is %q at version %d; it is %q at %d there, sent before: %v",
-				replicaOf(i), c.number, key, e.Value, e.Version, value, version, p != nil)
+				replicaOf(i), w.number, key, e.Value, e.Version, value, version, p != nil)
 		}
-		c.positions[key] = &at
+		w.positions[key] = &at
 		return
 	}
 	if p == nil {
-		if c.readingState && key >= c.cursor {
-			sim.failf("watch", "r%d sends watcher %d a change of %q before its value", replicaOf(i), c.number, key)
+		if w.readingState && key >= w.cursor {
+			sim.failf("watch", "r%d sends watcher %d a change of %q before its value", replicaOf(i), w.number, key)
 		}
 		p = &historyPosition{last: -1, adds: map[int]bool{}}
-		c.positions[key] = p
+		w.positions[key] = p
 	}
 	if reason := history.apply(p, e); reason != "" {
 		sim.failf("watch", "r%d sends watcher %d %+v: %s; it has received %d of %d writes, and then %v adds", replicaOf(i),
-			c.number,
+			w.number,
 			*e, reason, p.last+1, len(history.writes), len(p.adds))
 	}
 }
@@ -356,20 +356,20 @@ func (l *keyHistory) apply(p *historyPosition, e *wire.WatchEvent) string {
 }
 
 // checkComplete checks that a watcher has received all changes that its replica has executed.
-func (c *watcher) checkComplete(i int) {
-	has := c.sim.executedAt(i)
-	for _, key := range c.sim.checker.keys.names {
-		if !c.watches(key) {
+func (w *watcher) checkComplete(i int) {
+	has := w.sim.executedAt(i)
+	for _, key := range w.sim.checker.keys.names {
+		if !w.watches(key) {
 			continue
 		}
-		history, p := c.sim.checker.keys.keys[key], c.positions[key]
+		history, p := w.sim.checker.keys.keys[key], w.positions[key]
 		if p == nil {
 			p = &historyPosition{last: -1}
 		}
 		for n := p.last + 1; n < len(history.writes); n++ {
 			if d := &history.writes[n]; has(d.id) && !p.has(n) {
-				c.sim.failf("watch", "r%d has executed %v, but does not send watcher %d its change of %q", replicaOf(i),
-					d.id, c.number, key)
+				w.sim.failf("watch", "r%d has executed %v, but does not send watcher %d its change of %q", replicaOf(i),
+					d.id, w.number, key)
 				return
 			}
 		}
@@ -377,17 +377,17 @@ func (c *watcher) checkComplete(i int) {
 }
 
 // checkState checks that all current values belong to the same point in time.
-func (c *watcher) checkState(i int) {
-	has := c.sim.executedAt(i)
-	for _, key := range c.sim.checker.keys.names {
-		if !c.watches(key) {
+func (w *watcher) checkState(i int) {
+	has := w.sim.executedAt(i)
+	for _, key := range w.sim.checker.keys.names {
+		if !w.watches(key) {
 			continue
 		}
-		history := c.sim.checker.keys.keys[key]
+		history := w.sim.checker.keys.keys[key]
 		at := history.positionOf(has)
-		p := c.positions[key]
-		if p == nil && key >= c.cursor {
-			c.checkAbsent(i, key, has)
+		p := w.positions[key]
+		if p == nil && key >= w.cursor {
+			w.checkAbsent(i, key, has)
 			continue
 		}
 		if p == nil {
@@ -398,24 +398,24 @@ func (c *watcher) checkState(i int) {
 			same = same && at.adds[n]
 		}
 		if !same {
-			c.sim.failf("watch", "r%d sends watcher %d that its values are complete; of %q it has received %d writes "+
+			w.sim.failf("watch", "r%d sends watcher %d that its values are complete; of %q it has received %d writes "+
 				"and %d adds, but "+
-				"%d and %d are executed", replicaOf(i), c.number, key, p.last+1, len(p.adds), at.last+1, len(at.adds))
+				"%d and %d are executed", replicaOf(i), w.number, key, p.last+1, len(p.adds), at.last+1, len(at.adds))
 		}
 	}
-	c.readingState = false
+	w.readingState = false
 }
 
 // isBehind reports whether a watcher has not received all changes yet.
-func (c *watcher) isBehind() bool {
-	if !c.begun || c.readingState {
+func (w *watcher) isBehind() bool {
+	if !w.begun || w.readingState {
 		return true
 	}
-	for _, key := range c.sim.checker.keys.names {
-		if !c.watches(key) {
+	for _, key := range w.sim.checker.keys.names {
+		if !w.watches(key) {
 			continue
 		}
-		history, p := c.sim.checker.keys.keys[key], c.positions[key]
+		history, p := w.sim.checker.keys.keys[key], w.positions[key]
 		if p == nil || p.last+len(p.adds)+1 < len(history.writes) {
 			return true
 		}
@@ -425,9 +425,9 @@ func (c *watcher) isBehind() bool {
 
 // failWatchers ends the polls at a host that has crashed.
 func (h *host) failWatchers(sim *simulator) {
-	for _, c := range sim.watchers {
-		if c.pending != 0 && h.polls[c.pending] == c {
-			c.retry()
+	for _, w := range sim.watchers {
+		if w.pending != 0 && h.polls[w.pending] == w {
+			w.retry()
 		}
 	}
 	clear(h.polls)

@@ -177,7 +177,7 @@ func (c *client) chooseReplica() int {
 		c.lastHost = i
 	}
 	switch {
-	case !c.sim.faultsActive: // the replica of a rush may have been removed
+	case !c.sim.faultsActive: // the replica of a conflict burst may have been removed
 		return c.lastHost
 	case c.conflictBurst != nil && c.rank == 0:
 		return c.conflictBurst.A
