@@ -18,7 +18,7 @@ func dialLoopback(t testing.TB, p gateway.Proposer, opts ...clients.Option) *cli
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(listen(t, packets, gateway.New(gateway.Config{Proposer: p, Cluster: clusterID, Replica: 1})))
+	t.Cleanup(listen(t, packets, gateway.New(gateway.Config{Proposer: p, Cluster: clusterID, Replica: 1}), new(atomic.Int32)))
 	opts = append([]clients.Option{clients.WithTLS(clientTLS), clients.WithoutSession()}, opts...)
 	c, err := clients.Dial(context.Background(), []string{packets.LocalAddr().String()}, opts...)
 	if err != nil {

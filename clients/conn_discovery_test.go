@@ -49,13 +49,10 @@ func wantConnected(t *testing.T, c *clients.Client, want ...epaxos.ReplicaID) {
 	}
 }
 
-// wantDeparted checks that no client is connected to a replica.
-func (r *fakeReplica) wantDeparted(t *testing.T) {
+func (r *fakeReplica) wantNoClients(t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-	defer cancel()
-	if err := r.gateway.Depart(ctx); err != nil {
-		t.Errorf("replica %d: %v", r.id, err)
+	if n := r.openConns.Load(); n != 0 {
+		t.Errorf("replica %d has %d connections, want none", r.id, n)
 	}
 }
 
@@ -134,7 +131,7 @@ func TestClientLeavesRemovedMembers(t *testing.T) {
 		}
 		for range 60 { // the client disconnects and does not dial it again
 			time.Sleep(time.Second)
-			w.replicas[3].wantDeparted(t)
+			w.replicas[3].wantNoClients(t)
 		}
 		w.replicas[2].gateway.SetMembers(1, w.memberInfos(1, 2, 3)) // outdated
 		time.Sleep(time.Second)
@@ -160,7 +157,7 @@ func TestAbortedRequestsMoveToAnotherReplica(t *testing.T) {
 		time.Sleep(100 * ms)
 		w.announceMembers(2, 1, 2)
 		open.answerAll(gateway.Answer{
-			Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true, Detail: "void here",
+			Code: wire.CodeUnavailable, Outcome: wire.OutcomeNotApplied, Retry: true, Detail: "aborted",
 		})
 		for _, f := range futures {
 			if reply, err := f.Wait(); err != nil || reply.Replica != 2 {
@@ -218,9 +215,13 @@ func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 			time.Sleep(50 * ms)
 			w.announceMembers(next+1, step+2, step+3, step+4)
 			limit, stop := context.WithTimeout(t.Context(), 5*time.Second)
-			if err := draining.gateway.Depart(limit); err != nil {
+			if err := draining.gateway.Drain(limit); err != nil {
 				t.Error(err)
 			}
+			for draining.openConns.Load() > 0 && limit.Err() == nil {
+				time.Sleep(10 * ms)
+			}
+			draining.wantNoClients(t)
 			stop()
 			draining.stop()
 		}
@@ -290,11 +291,10 @@ func TestDialedEndpointIsTheLastResort(t *testing.T) {
 		wantConnected(t, c, 2)
 		for range 30 {
 			time.Sleep(time.Second)
-			w.replicas[1].wantDeparted(t)
+			w.replicas[1].wantNoClients(t)
 		}
 		w.replicas[2].packets.setPlugged(false)
 		w.replicas[1].gateway.SetMembers(3, w.memberInfos(1))
-		w.replicas[1].gateway.SetDraining(false)
 		if reply, err := c.Raw().Query(t.Context(), []byte("read")); err != nil || reply.Replica != 1 {
 			t.Errorf("%+v, %v", reply, err)
 		}

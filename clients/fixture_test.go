@@ -113,14 +113,15 @@ type fakeCluster struct {
 }
 
 type fakeReplica struct {
-	status   atomic.Pointer[[]byte] // what it reports, if set
-	cluster  *fakeCluster
-	id       epaxos.ReplicaID
-	address  *net.UDPAddr
-	gateway  *gateway.Gateway
-	proposer *fakeProposer
-	packets  *unpluggableConn
-	stop     func()
+	status    atomic.Pointer[[]byte] // what it reports, if set
+	cluster   *fakeCluster
+	id        epaxos.ReplicaID
+	address   *net.UDPAddr
+	gateway   *gateway.Gateway
+	proposer  *fakeProposer
+	packets   *unpluggableConn
+	openConns atomic.Int32
+	stop      func()
 }
 
 func newFakeCluster(t *testing.T, rtts ...time.Duration) *fakeCluster {
@@ -226,11 +227,11 @@ func (r *fakeReplica) start() {
 			return fmt.Appendf(nil, `{"replica":%d}`, r.id)
 		},
 	})
-	r.stop = sync.OnceFunc(listen(r.cluster.t, r.packets, r.gateway))
+	r.stop = sync.OnceFunc(listen(r.cluster.t, r.packets, r.gateway, &r.openConns))
 }
 
 // listen serves client connections on a socket. Call the returned function to stop it gracefully.
-func listen(t testing.TB, packets net.PacketConn, g *gateway.Gateway) func() {
+func listen(t testing.TB, packets net.PacketConn, g *gateway.Gateway, openConns *atomic.Int32) func() {
 	t.Helper()
 	transport := &quic.Transport{Conn: packets}
 	listener, err := transport.Listen(serverTLS, &quic.Config{
@@ -246,7 +247,11 @@ func listen(t testing.TB, packets net.PacketConn, g *gateway.Gateway) func() {
 			if err != nil {
 				return
 			}
-			wg.Go(func() { _ = g.Serve(conn) })
+			wg.Go(func() {
+				openConns.Add(1)
+				defer openConns.Add(-1)
+				_ = g.Serve(conn)
+			})
 		}
 	})
 	return func() {

@@ -25,15 +25,11 @@ type machine struct {
 func newMachine() *machine { return newMachineInHistory(0) }
 
 func newMachineInHistory(history epaxos.History) *machine {
-	m := &machine{state: state.New(nothingSaved{}), history: history}
+	m := &machine{state: state.New(emptyStore{}), history: history}
 	m.state.SetHistory(history)
 	return m
 }
 
-type nothingSaved struct{}
-
-func (nothingSaved) Get([]byte) ([]byte, bool, error)                        { return nil, false, nil }
-func (nothingSaved) Scan(_, _ []byte, _ func(key, value []byte) error) error { return nil }
 func (m *machine) Propose(request gateway.Request, done func(answer gateway.Answer)) {
 	done(m.do(&request))
 }
