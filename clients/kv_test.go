@@ -229,3 +229,39 @@ func TestOmittedValueDoesNotHideAFailedPut(t *testing.T) {
 		}
 	})
 }
+
+func TestExpireAtReplacesTheExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := dialKVReplica(t), t.Context()
+		if r := must(c.ExpireAt(ctx, "k", time.Now().Add(time.Hour))); r.Found {
+			t.Errorf("ExpireAt of a missing key: %+v", r)
+		}
+		must(c.Put(ctx, "k", []byte("v")))
+		var previous time.Time
+		for _, ttl := range []time.Duration{time.Hour, time.Minute} {
+			at := time.Now().Add(ttl).Truncate(ms)
+			if r := must(c.ExpireAt(ctx, "k", at)); !r.Found || !r.Expires.Equal(previous) {
+				t.Errorf("ExpireAt: %+v, want the previous expiry %v", r, previous)
+			}
+			if r := must(c.Get(ctx, "k")); string(r.Value) != "v" || !r.Expires.Equal(at) {
+				t.Errorf("Get: %+v, want the same value and the expiry %v", r, at)
+			}
+			previous = at
+		}
+	})
+}
+
+// Replicas delete a key after its TTL, whatever their wall clocks say.
+func TestExpireAtSendsTheRemainingTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c := dialSingleReplica(t)
+		r.proposer.set(newKVProposer().Propose)
+		for left, wantMillis := range map[time.Duration]uint64{time.Minute: 60_000, -time.Minute: 1} {
+			must(c.ExpireAt(t.Context(), "k", time.Now().Add(left)))
+			last := r.proposer.count() - 1
+			if op := must(wire.DecodeOp(r.proposer.handled[last].Payload)); op.Expiry.TTL != wantMillis {
+				t.Errorf("expiry in %v: sent a TTL of %d ms, want %d", left, op.Expiry.TTL, wantMillis)
+			}
+		}
+	})
+}

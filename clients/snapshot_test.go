@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/server/servertest"
 )
 
 var testSnapshotID, _ = clients.ParseSnapshotID(wire.SnapshotID{
@@ -229,4 +230,29 @@ func TestParseSnapshotID(t *testing.T) {
 	if _, err := clients.ParseSnapshotID("2"); err == nil {
 		t.Error("2 is taken for a snapshot")
 	}
+}
+
+func TestSnapshotRangeIgnoresLaterWrites(t *testing.T) {
+	c, ctx := servertest.Start(t), t.Context()
+	for _, key := range []string{"k/1", "k/2", "k/3", "other"} {
+		must(c.Put(ctx, key, []byte("old")))
+	}
+	snapshot := must(c.CreateSnapshot(ctx, time.Minute))
+	must(c.Put(ctx, "k/1", []byte("new")))
+	must(c.Delete(ctx, "k/3"))
+	must(c.Put(ctx, "k/4", []byte("new")))
+
+	span := clients.Prefix("k/")
+	for _, want := range []string{"2 k/1=old@1 k/2=old@1 next k/3", "1 k/3=old@1"} {
+		page := must(snapshot.Range(ctx, span, clients.Limit(2)))
+		if got := formatPage(page); got != want {
+			t.Errorf("got the page %q, want %q", got, want)
+		}
+		span.From = page.Next
+	}
+	if err := snapshot.Release(ctx); err != nil {
+		t.Fatal(err)
+	}
+	_, err := snapshot.Range(ctx, span)
+	wantError(t, err, clients.CodeSnapshotGone, clients.NotApplied)
 }
