@@ -2,6 +2,7 @@ package consul_test
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/consul"
@@ -259,14 +261,18 @@ func TestEndedSessionsLeakNoKeys(t *testing.T) {
 	destroyed := a.session(`{"LockDelay": "50ms", "Behavior": "delete"}`)
 	a.want("PUT kv/m?acquire="+destroyed, "200 true")
 	a.want("PUT session/destroy/"+destroyed, "200 true")
-	watch, err := a.client.Watch(t.Context(), clients.Span{})
-	for ; err == nil; _, err = watch.Next(t.Context()) {
-		if page, err := a.client.Range(t.Context(), clients.Span{}); err == nil && page.Count <= 1 {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var left []clients.Pair
+	watch, err := a.client.Watch(ctx, clients.Span{})
+	for ; err == nil; _, err = watch.Next(ctx) {
+		page, err := a.client.Range(ctx, clients.Span{}, clients.KeysOnly())
+		if left = page.Pairs; err == nil && len(left) <= 1 {
 			a.want("PUT kv/k?acquire="+a.session(""), "200 true")
 			return
 		}
 	}
-	t.Fatal(err)
+	t.Fatalf("these keys are left: %+v: %v", left, err)
 }
 
 // Sixteen keys of 4,000 bytes reach the limit for the key names of one lease.
