@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // memberInfos returns the members with the given IDs. Negative ones are learners.
@@ -206,10 +207,10 @@ func TestAClusterIsReplacedUnderLoad(t *testing.T) {
 			})
 		}
 		for step := range 3 {
-			time.Sleep(3 * time.Second)
+			time.Sleep(longtest.Pick(time.Second, 3*time.Second))
 			draining, next := w.replicas[epaxos.ReplicaID(step+1)], epaxos.Epoch(2*step+2)
 			w.announceMembers(next, step+1, step+2, step+3, step+4)
-			time.Sleep(3 * time.Second)
+			time.Sleep(longtest.Pick(time.Second, 3*time.Second))
 			// The leaving replica must reject the requests that it has not executed, and all new ones.
 			draining.proposer.set(refuseWith(wire.CodeUnavailable, wire.OutcomeNotApplied, true))
 			time.Sleep(50 * ms)

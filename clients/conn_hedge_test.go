@@ -8,6 +8,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // All times in these tests are virtual.
@@ -33,7 +34,7 @@ func TestFailoverIsShort(t *testing.T) {
 				w, c := dialThreeReplicas(t, withSession)
 				m := newMachine()
 				w.shareMachine(m)
-				for i := range int64(400) {
+				for i := range longtest.Pick[int64](50, 400) {
 					if i == 10 {
 						fail(w, m)
 					}

@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // shareMachine makes all replicas of a fake cluster use the same state machine.
@@ -225,7 +226,7 @@ func TestLostCheckpoint(t *testing.T) {
 		})
 		ctx, cancel = context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		for range 5000 {
+		for range longtest.Pick(1200, 5000) {
 			if _, err := c.Increment(ctx, "n", 1); err != nil {
 				t.Fatal(err)
 			}
@@ -353,7 +354,7 @@ func TestRemovedUserStopsKeepAlives(t *testing.T) {
 		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Minute)
+		time.Sleep(longtest.Pick(time.Minute, 10*time.Minute))
 		if n := denied.Load(); n != 1 {
 			t.Errorf("%d denied keep-alives, want 1", n)
 		}
@@ -363,7 +364,7 @@ func TestRemovedUserStopsKeepAlives(t *testing.T) {
 // TestExactlyOnceUnderFaults checks that a counter is equal to the number of increments that were acknowledged or
 // turned out to be applied. Replicas fail, reject requests, and lose or delay responses, and sessions expire.
 func TestExactlyOnceUnderFaults(t *testing.T) {
-	for seed := range uint64(8) {
+	for _, seed := range seeds(longtest.Pick[uint64](2, 8)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runIncrementsWithFaults(t, seed) })
 		})
@@ -413,7 +414,7 @@ func runIncrementsWithFaults(t *testing.T, seed uint64) {
 	c := w.dial(withSession, clients.WithPolicy(clients.Policy{StallAfter: 500 * ms}))
 	random := rand.New(rand.NewPCG(seed, 99))
 	var sum, acknowledged, resolved, unresolved int64
-	for round := range 40 {
+	for round := range longtest.Pick(10, 40) {
 		var futures []*clients.Future
 		for range 1 + random.IntN(60) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(200+random.IntN(4000))*ms)

@@ -22,6 +22,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // testAgent is the API of one agent.
@@ -324,7 +325,7 @@ func TestLargeTrees(t *testing.T) {
 	if _, err := batch.Do(); err != nil {
 		t.Fatal(err)
 	}
-	for range 6 { // more than may run at a time
+	for range longtest.Pick(1, 6) { // six exceed the limit of large reads if their slots leak
 		a.want("GET kv/big?recurse", "200 ", "big/0000", "big/1499")
 	}
 	a.want(txn("set x", "get-tree big"), "413 ")

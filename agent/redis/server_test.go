@@ -25,6 +25,7 @@ import (
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/ramdisk"
 )
 
@@ -209,7 +210,7 @@ func TestRoundTrips(t *testing.T) {
 
 func TestContention(t *testing.T) {
 	profile := servertest.StartCluster(t, 3)
-	const rounds = 10
+	rounds := longtest.Pick(3, 10)
 	var workers sync.WaitGroup
 	var f *fixture
 	for range 3 {
@@ -456,6 +457,7 @@ func TestUnknownOutcome(t *testing.T) {
 
 // TestReplicaKilled kills each replica in one of three clusters, because we do not know which one an agent chooses.
 func TestReplicaKilled(t *testing.T) {
+	longtest.Only(t, "starts nine replicas")
 	const writers, rounds = 8, 30
 	for victim := range epaxos.ReplicaID(3) {
 		t.Run(fmt.Sprint(victim+1), func(t *testing.T) {

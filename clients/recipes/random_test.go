@@ -14,11 +14,12 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 var (
 	seedFlag = flag.Uint64("seed", 0, "run this seed only")
-	runsFlag = flag.Uint64("runs", 3, "how many seeds")
+	runsFlag = flag.Uint64("runs", longtest.Pick[uint64](1, 3), "how many seeds")
 )
 
 // workload are processes that use all recipes, first with faults and then without.

@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // scenario is a simulation without random faults, and some processes with one session each.
@@ -229,7 +230,7 @@ func TestUnlockAfterEarlyExpiry(t *testing.T) {
 		s.mu.Unlock()
 		end := <-next
 		if end.err != nil || s.sessions[0].Err() != nil {
-			t.Fatalf("the story is another: %v, %v", end.err, s.sessions[0].Err())
+			t.Fatalf("the intended interleaving did not occur: %v, %v", end.err, s.sessions[0].Err())
 		}
 		if err := held.Unlock(s.ctx); !errors.Is(err, ErrLost) {
 			t.Errorf("violation of exclusion: unlock what was lost: %v", err)
@@ -287,10 +288,11 @@ func TestLeaseLostWhileWaiting(t *testing.T) {
 // TestUnknownOutcomes checks that each recipe works if the request or the response of any step is lost, once or for
 // every copy.
 func TestUnknownOutcomes(t *testing.T) {
+	skipSome := longtest.Pick(true, testing.Short())
 	for _, fault := range []messageFault{requestLost, responseLost} {
 		for step := range 12 {
 			for _, copies := range []int{1, 20} {
-				if testing.Short() && step%3 > 0 {
+				if skipSome && step%3 > 0 {
 					continue
 				}
 				t.Run(fmt.Sprintf("%d/%d/%d", fault, step, copies), func(t *testing.T) {
@@ -347,7 +349,7 @@ func (s *scenario) runWithLostStep(fault messageFault, step, copies int) {
 func TestLateCopiesAcquireNoLock(t *testing.T) {
 	for _, sessionless := range []bool{false, true} {
 		for step := range 3 {
-			for _, deadlineAfter := range []time.Duration{time.Second, 10 * time.Second} {
+			for _, deadlineAfter := range []time.Duration{10 * time.Second, time.Second}[:longtest.Pick(1, 2)] {
 				t.Run(fmt.Sprintf("%v/%d/%v", sessionless, step, deadlineAfter), func(t *testing.T) {
 					runScenario(t, 3, func(s *scenario) { s.runWithDelayedStep(step, sessionless, deadlineAfter) })
 				})
@@ -617,7 +619,7 @@ func TestEnqueueRetryAfterDequeueAddsNothing(t *testing.T) {
 			t.Fatalf("%q, %v", got, err)
 		}
 		if isDone(end) {
-			t.Fatal("the story is another")
+			t.Fatal("the intended interleaving did not occur")
 		}
 		if one := <-end; one.err != nil {
 			t.Errorf("violation of once: it was put and taken: %v", one.err)

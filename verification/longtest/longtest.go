@@ -15,3 +15,11 @@ func Only(t testing.TB, what string) {
 		t.Skip(what + ": run it with LONG=1, or make long")
 	}
 }
+
+// Pick returns long if the environment variable LONG is set, and quick otherwise. It selects the size of a test.
+func Pick[T any](quick, long T) T {
+	if os.Getenv("LONG") == "" {
+		return quick
+	}
+	return long
+}
