@@ -40,26 +40,26 @@ type CommandInfo struct {
 	// Phases contains the microseconds in each phase so far. Only its leader knows them.
 	Phases map[Phase]int64 `json:"phases_us,omitempty"`
 
-	Limit        string      `json:"limit,omitempty"`        // the setting that has delayed it in the queue
-	Stalled      int64       `json:"stalled_us,omitempty"`   // how long its leader did nothing: no disk, or no CPU time
-	Fast         bool        `json:"fast,omitempty"`         // it was committed on the fast path
-	Disputed     bool        `json:"disputed,omitempty"`     // another write to the same key has forced the slow path
-	LastVote     ReplicaID   `json:"last_vote,omitempty"`    // the replica that completed the quorum
-	MissingVotes []ReplicaID `json:"silent,omitempty"`       // replicas that have not voted yet
-	Recovered    ReplicaID   `json:"recovered_by,omitempty"` // the replica that continued it after the leader
-	WaitsFor     string      `json:"waits_for,omitempty"`    // the command in WaitedFor that it waits for now
-	WaitedFor    []WaitInfo  `json:"waited_for,omitempty"`   // the dependencies that have delayed it most, longest first
-	MoreWaits    int         `json:"more_waits,omitempty"`   // that are not in WaitedFor
+	Limit         string      `json:"limit,omitempty"`        // the setting that has delayed it in the queue
+	StalledMicros int64       `json:"stalled_us,omitempty"`   // how long its leader did nothing: no disk, or no CPU time
+	Fast          bool        `json:"fast,omitempty"`         // it was committed on the fast path
+	Disputed      bool        `json:"disputed,omitempty"`     // another write to the same key has forced the slow path
+	LastVote      ReplicaID   `json:"last_vote,omitempty"`    // the replica that completed the quorum
+	MissingVotes  []ReplicaID `json:"silent,omitempty"`       // replicas that have not voted yet
+	RecoveredBy   ReplicaID   `json:"recovered_by,omitempty"` // the replica that continued it after the leader
+	WaitsFor      string      `json:"waits_for,omitempty"`    // the command in WaitedFor that it waits for now
+	WaitedFor     []WaitInfo  `json:"waited_for,omitempty"`   // the dependencies that delayed it most, longest first
+	MoreWaits     int         `json:"more_waits,omitempty"`   // that are not in WaitedFor
 }
 
 // WaitInfo describes a command that another one has waited for.
 type WaitInfo struct {
-	ID        string    `json:"id"`
-	Leader    ReplicaID `json:"leader"`
-	Keys      []string  `json:"keys,omitempty"` // missing if the replica does not know the command
-	MoreKeys  int       `json:"more_keys,omitempty"`
-	Recovered ReplicaID `json:"recovered_by,omitempty"`
-	Micros    int64     `json:"us"` // for how long
+	ID          string    `json:"id"`
+	Leader      ReplicaID `json:"leader"`
+	Keys        []string  `json:"keys,omitempty"` // missing if the replica does not know the command
+	MoreKeys    int       `json:"more_keys,omitempty"`
+	RecoveredBy ReplicaID `json:"recovered_by,omitempty"`
+	Micros      int64     `json:"us"` // for how long
 }
 
 // SlowWrites returns the slowest writes that a replica has led in the last five to ten minutes, including those in

@@ -40,12 +40,12 @@ type Status struct {
 	FastQuorum int       `json:"fast_quorum"`
 	SlowQuorum int       `json:"slow_quorum"`
 	// Counters of the current epoch. Lists have one entry per voter, in the order of Members.Voters.
-	Executed     []uint64 `json:"executed"` // contiguous executed prefix of each column
-	HighestSlots []uint64 `json:"tops"`     // highest known slot of each column
-	Pending      int      `json:"pending"`  // committed, but waiting for dependencies
-	Led          uint64   `json:"led"`
-	Fast         uint64   `json:"fast"`
-	Slow         uint64   `json:"slow"`
+	Executed     []uint64 `json:"executed"`  // contiguous executed prefix of each column
+	HighestSlots []uint64 `json:"tops"`      // highest known slot of each column
+	Pending      int      `json:"pending"`   // committed, but waiting for dependencies
+	Led          uint64   `json:"led"`       // commands that this replica has led
+	Fast         uint64   `json:"fast"`      // commits on the fast path
+	Slow         uint64   `json:"slow"`      // commits on the slow path
 	Forwarded    uint64   `json:"forwarded"` // requests sent to the home of a contended key
 	Recoveries   uint64   `json:"recoveries"`
 	NoOps        uint64   `json:"no_ops"`
@@ -53,29 +53,29 @@ type Status struct {
 	Queued       int      `json:"queued"`
 	Watches      int      `json:"watches"`
 	Sessions     int      `json:"sessions"`      // open sessions without leases
-	Expiring     int      `json:"expiring_keys"` // keys with a TTL; 0 on a learner
+	ExpiringKeys int      `json:"expiring_keys"` // keys with a TTL; 0 on a learner
 	Leases       int      `json:"leases"`
-	Journal      int      `json:"journal_bytes"`
+	JournalBytes int      `json:"journal_bytes"`
 	Malformed    uint64   `json:"malformed"`
 	Groups       uint64   `json:"groups"`
 	// What can be deleted (docs/protocol.md, section K).
-	Stable      []uint64         `json:"stable"`      // prefix of each column that every replica has executed durably
-	Truncated   []uint64         `json:"truncated"`   // prefix of each column for which every replica knows that
-	GroupFirst  uint64           `json:"group_first"` // oldest group of the log
-	LogBytes    uint64           `json:"log_bytes"`
-	Collectable int              `json:"collectable"`      // number of groups that can be deleted now
-	HeldBy      ReplicaID        `json:"held_by"`          // the replica that is farthest behind; 0 if there is none
-	Held        uint64           `json:"held_instances"`   // instances that it has not executed durably
-	HeldMS      int64            `json:"held_progress_ms"` // time since its last progress
-	Lags        []LagStatus      `json:"lags,omitempty"`   // for the other voters
-	Transfer    TransferStatus   `json:"transfer"`
-	Snapshots   []SnapshotStatus `json:"snapshots,omitempty"` // snapshots that can be read here
-	EpochHeld   bool             `json:"epoch_held"`          // whether the state at the beginning of the epoch is pinned
-	EpochBytes  uint64           `json:"epoch_held_bytes"`    // disk space that is in use because of that
-	Scrubs      uint64           `json:"scrubs"`              // number of finished scrubs since the start
-	ScrubbedMS  int64            `json:"scrubbed_ms"`         // time since the last one
-	DiskBytes   uint64           `json:"disk_bytes"`
-	DiskFree    uint64           `json:"disk_free"`
+	Stable        []uint64         `json:"stable"`      // prefix of each column that every replica has executed durably
+	Truncated     []uint64         `json:"truncated"`   // prefix of each column for which every replica knows that
+	GroupFirst    uint64           `json:"group_first"` // oldest group of the log
+	LogBytes      uint64           `json:"log_bytes"`
+	Collectable   int              `json:"collectable"`      // number of groups that can be deleted now
+	HeldBy        ReplicaID        `json:"held_by"`          // the replica that is farthest behind; 0 if there is none
+	HeldInstances uint64           `json:"held_instances"`   // instances that it has not executed durably
+	HeldMS        int64            `json:"held_progress_ms"` // time since its last progress
+	Lags          []LagStatus      `json:"lags,omitempty"`   // for the other voters
+	Transfer      TransferStatus   `json:"transfer"`
+	Snapshots     []SnapshotStatus `json:"snapshots,omitempty"` // snapshots that can be read here
+	EpochHeld     bool             `json:"epoch_held"`          // whether the initial state of the epoch is pinned
+	EpochBytes    uint64           `json:"epoch_held_bytes"`    // disk space that is in use because of that
+	Scrubs        uint64           `json:"scrubs"`              // number of finished scrubs since the start
+	ScrubbedMS    int64            `json:"scrubbed_ms"`         // time since the last one
+	DiskBytes     uint64           `json:"disk_bytes"`
+	DiskFree      uint64           `json:"disk_free"`
 	// Comparison is nil until the replica has compared its data with that of the other voters.
 	Comparison *ComparisonStatus `json:"comparison,omitempty"`
 	// CertificateExpiry is the time when the certificate of the replica or that of its authority expires, whichever is
@@ -87,9 +87,9 @@ type Status struct {
 
 // SnapshotStatus describes a snapshot that can be read at this replica.
 type SnapshotStatus struct {
-	ID    string `json:"id"`
-	Left  int64  `json:"left_ms"` // remaining time
-	Bytes uint64 `json:"bytes"`   // saved since the snapshot, which cannot be deleted yet
+	ID     string `json:"id"`
+	LeftMS int64  `json:"left_ms"` // remaining time
+	Bytes  uint64 `json:"bytes"`   // saved since the snapshot, which cannot be deleted yet
 }
 
 // ComparisonStatus is the result of the last comparison that found a majority or a difference. Voters that have not
@@ -175,14 +175,14 @@ const (
 
 // TransferStatus describes the state transfers from and to other replicas.
 type TransferStatus struct {
-	Source    ReplicaID `json:"source,omitempty"` // the replica that sends its state to this one at present
-	Whole     bool      `json:"whole,omitempty"`  // a full transfer, not only the changes
-	Bytes     uint64    `json:"bytes,omitempty"`  // of the current transfer, or else of the last one
-	Keys      uint64    `json:"keys,omitempty"`   // like the previous field
-	Rate      uint64    `json:"rate,omitempty"`   // bytes per second of that transfer
-	Rounds    uint64    `json:"rounds,omitempty"` // number of finished transfers since the start
-	Failed    string    `json:"failed,omitempty"` // why the last transfer failed
-	LagGroups uint64    `json:"lag_groups"`       // for learners: number of log groups that the source is ahead,
-	LagMS     int64     `json:"lag_ms"`           // and the maximum age of the state
-	Served    uint64    `json:"served_bytes"`     // sent to others since the start
+	Source      ReplicaID `json:"source,omitempty"` // the replica that sends its state to this one at present
+	Full        bool      `json:"whole,omitempty"`  // a full transfer, not only the changes
+	Bytes       uint64    `json:"bytes,omitempty"`  // of the current transfer, or else of the last one
+	Keys        uint64    `json:"keys,omitempty"`   // like the previous field
+	Rate        uint64    `json:"rate,omitempty"`   // bytes per second of that transfer
+	Rounds      uint64    `json:"rounds,omitempty"` // number of finished transfers since the start
+	Failed      string    `json:"failed,omitempty"` // why the last transfer failed
+	LagGroups   uint64    `json:"lag_groups"`       // for learners: number of log groups that the source is ahead,
+	LagMS       int64     `json:"lag_ms"`           // and the maximum age of the state
+	ServedBytes uint64    `json:"served_bytes"`     // sent to others since the start
 }

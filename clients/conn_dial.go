@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	redialMin = 50 * time.Millisecond
-	redialMax = 5 * time.Second
-	// redialRefused is the pause after an error that an operator has to fix.
-	redialRefused = 30 * time.Second
+	redialDelayMin = 50 * time.Millisecond
+	redialDelayMax = 5 * time.Second
+	// redialDelayRefused is the pause after an error that an operator has to fix.
+	redialDelayRefused = 30 * time.Second
 	// helloTimeout limits the wait for the replica's hello.
 	helloTimeout = 5 * time.Second
 )
@@ -53,7 +53,7 @@ func (d *dialer) wake() {
 func (d *dialer) dialLoop() {
 	defer d.client.wg.Done()
 	defer d.client.removeDialer(d)
-	pause := redialMin
+	pause := redialDelayMin
 	for d.client.ctx.Err() == nil {
 		switch d.client.dialStateOf(d) {
 		case dialObsolete:
@@ -71,10 +71,10 @@ func (d *dialer) dialLoop() {
 			err = d.serve(cn)
 			d.client.log.Info("connection ended", "endpoint", d.endpoint, "reason", err)
 			if !errors.Is(err, errNotMember) {
-				pause = redialMin
+				pause = redialDelayMin
 			}
 		case isPermanent(err):
-			pause = redialRefused
+			pause = redialDelayRefused
 			d.client.recordDialError(d, err, true)
 		default:
 			d.client.recordDialError(d, err, false)
@@ -82,7 +82,7 @@ func (d *dialer) dialLoop() {
 		if !d.sleep(pause) {
 			return
 		}
-		pause = min(2*pause, redialMax)
+		pause = min(2*pause, redialDelayMax)
 	}
 }
 

@@ -316,7 +316,7 @@ func (l *Lease) keepAliveLoop(sent time.Time) {
 		case <-timer.C:
 		}
 		sent = time.Now()
-		ctx, cancel := context.WithTimeout(l.ctx, max(interval, retryMin))
+		ctx, cancel := context.WithTimeout(l.ctx, max(interval, retryDelayMin))
 		_, err := l.client.leaseOp(ctx, l.id, wire.SessionKeep)
 		cancel()
 		switch {
@@ -328,7 +328,7 @@ func (l *Lease) keepAliveLoop(sent time.Time) {
 			return
 		default: // there is time for a few attempts at other replicas
 			failures++
-			next = time.Now().Add(min(retryMin<<min(failures-1, 16), interval/2, retryMax))
+			next = time.Now().Add(min(retryDelayMin<<min(failures-1, 16), interval/2, retryDelayMax))
 		}
 		timer.Reset(max(time.Until(next), 0))
 	}

@@ -99,8 +99,8 @@ func (c *Client) reroute(f *Future, from ReplicaID) {
 }
 
 const (
-	retryMin = 10 * time.Millisecond
-	retryMax = time.Second
+	retryDelayMin = 10 * time.Millisecond
+	retryDelayMax = time.Second
 )
 
 // handleResponse delivers a response. If a retry is safe and may help, the operation is retried instead.
@@ -194,7 +194,7 @@ func (c *Client) retry(f *Future, refusal *Error) {
 	if refusal.Code != CodeOverloaded || f.attempts > 1 {
 		f.avoid = refusal.Replica
 	}
-	pause := min(retryMin<<min(f.attempts-1, 16), retryMax)
+	pause := min(retryDelayMin<<min(f.attempts-1, 16), retryDelayMax)
 	f.notBefore = time.Now().Add(pause/2 + rand.N(pause/2))
 	if f.deadline.Sub(f.notBefore) < pause/8 { // the response would be too late, and the outcome unknown
 		f.notBefore = f.deadline.Add(pause)

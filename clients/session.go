@@ -205,7 +205,7 @@ func (s *session) maintainLoop() {
 // nextWakeup returns the time until there is something to do for the session.
 func (s *session) nextWakeup(now time.Time, failures int) time.Duration {
 	if failures > 0 {
-		pause := min(retryMin<<min(failures-1, 16), retryMax)
+		pause := min(retryDelayMin<<min(failures-1, 16), retryDelayMax)
 		return pause/2 + rand.N(pause/2)
 	}
 	s.mu.Lock()
@@ -246,7 +246,7 @@ func (s *session) nextOp(now time.Time) (op wire.SessionOp, id SessionID, due bo
 // execute executes an operation on the session and applies the result.
 func (s *session) execute(op wire.SessionOp, id SessionID) error {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(s.client.ctx, max(s.ttl/3, retryMax))
+	ctx, cancel := context.WithTimeout(s.client.ctx, max(s.ttl/3, retryDelayMax))
 	defer cancel()
 	f, result, err := s.client.doSessionOp(ctx, id, &op)
 	if err != nil {

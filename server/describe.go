@@ -90,7 +90,7 @@ func (s *Server) addCall(one *clients.CommandInfo, c *call, v *viewer, ends ...t
 		one.User, one.Client = c.request.User, c.client
 	}
 	s.addTime(one, ends[0], ends[last])
-	one.Stalled = max(0, min(ends[last], s.stalled.to)-max(ends[0], s.stalled.from)).Microseconds()
+	one.StalledMicros = max(0, min(ends[last], s.stalled.to)-max(ends[0], s.stalled.from)).Microseconds()
 	one.Phases = map[clients.Phase]int64{}
 	for i := range last {
 		one.Phases[clients.Phases[i]] = (ends[i+1] - ends[i]).Microseconds()
@@ -107,7 +107,7 @@ func (s *Server) addTime(one *clients.CommandInfo, from, to time.Duration) {
 // describeInstance describes a command that is not executed.
 func (s *Server) describeInstance(now time.Duration, p *replica.Progress, v *viewer) clients.CommandInfo {
 	one := clients.CommandInfo{
-		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes, Recovered: p.Recovered, MissingVotes: p.Silent,
+		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes, RecoveredBy: p.Recovered, MissingVotes: p.Silent,
 	}
 	if p.Command != nil {
 		one.Keys, one.MoreKeys = v.keys(p.Command.Footprint)
@@ -126,7 +126,7 @@ func (s *Server) describeFinished(c *call, a *replica.Answer, ends []time.Durati
 	everything := &viewer{node: s.node, admin: true}
 	one := clients.CommandInfo{ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVote}
 	if p, known := s.node.Progress(a.Led.ID); known && p.Command != nil {
-		one.Requests, one.Recovered = len(p.Command.Requests), p.Recovered
+		one.Requests, one.RecoveredBy = len(p.Command.Requests), p.Recovered
 	}
 	s.addCall(&one, c, everything, ends...)
 	s.addDelay(&one, a.Delay, everything)
@@ -145,7 +145,7 @@ func (s *Server) addDelay(one *clients.CommandInfo, d *graph.Delay, v *viewer) {
 	for _, held := range d.Longest {
 		w := clients.WaitInfo{ID: held.Instance.String(), Leader: held.Instance.Replica, Micros: held.Duration.Microseconds()}
 		if p, known := s.node.Progress(held.Instance); known {
-			w.Recovered = p.Recovered
+			w.RecoveredBy = p.Recovered
 			if p.Command != nil {
 				w.Keys, w.MoreKeys = v.keys(p.Command.Footprint)
 			}

@@ -143,7 +143,7 @@ func (c *cluster) forgotten(ctx context.Context, t *testing.T) {
 		for i, s := range c.servers {
 			status := s.StatusNow()
 			kept := status.Groups + 1 - status.GroupFirst
-			if fmt.Sprint(status.Truncated) != fmt.Sprint(status.HighestSlots) || status.Held > 0 || kept > keptMax {
+			if fmt.Sprint(status.Truncated) != fmt.Sprint(status.HighestSlots) || status.HeldInstances > 0 || kept > keptMax {
 				pending += fmt.Sprintf("replica %d: truncated %v of %v, %d groups kept, held back by %d\n", i+1,
 					status.Truncated, status.HighestSlots, kept, status.HeldBy)
 			}

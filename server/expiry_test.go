@@ -31,12 +31,12 @@ func TestKeysExpire(t *testing.T) {
 	runtime.GC()
 	runtime.ReadMemStats(&memory)
 	t.Logf("written in %v; %d timers and %d MiB of heap per replica",
-		time.Since(began), c.servers[0].StatusNow().Expiring, memory.HeapAlloc/3>>20)
+		time.Since(began), c.servers[0].StatusNow().ExpiringKeys, memory.HeapAlloc/3>>20)
 
 	first := wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange, Key: []byte("session/"), Limit: 1})
 	var slowest time.Duration
 	for ticks := time.Tick(50 * time.Millisecond); ; <-ticks {
-		if c.servers[1].StatusNow().Expiring > 0 {
+		if c.servers[1].StatusNow().ExpiringKeys > 0 {
 			sent := time.Now()
 			c.put(t, c.servers[0], wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte("other")}))
 			slowest = max(slowest, time.Since(sent))

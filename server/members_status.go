@@ -30,7 +30,7 @@ func memberStatuses(members []wire.Member) []clients.Member {
 
 func transferStatus(t *replica.TransferStatus) clients.TransferStatus {
 	return clients.TransferStatus{
-		Source: t.Source, Whole: t.Full, Bytes: t.Bytes, Keys: t.Keys, Rate: t.Rate, Rounds: t.Rounds, Failed: t.LastError,
-		LagGroups: t.LagGroups, LagMS: t.Lag.Milliseconds(), Served: t.SentBytes,
+		Source: t.Source, Full: t.Full, Bytes: t.Bytes, Keys: t.Keys, Rate: t.Rate, Rounds: t.Rounds, Failed: t.LastError,
+		LagGroups: t.LagGroups, LagMS: t.Lag.Milliseconds(), ServedBytes: t.SentBytes,
 	}
 }

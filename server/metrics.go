@@ -138,10 +138,10 @@ var metrics = []metric{
 
 	gauge("watches", "Open watches.", one(func(s *Status) int { return s.Watches })),
 	gauge("watch_journal_bytes", "Memory for recent changes, which watches read.",
-		one(func(s *Status) int { return s.Journal })),
+		one(func(s *Status) int { return s.JournalBytes })),
 	gauge("sessions", "Open sessions of clients, without leases.", one(func(s *Status) int { return s.Sessions })),
 	gauge("leases", "Leases.", one(func(s *Status) int { return s.Leases })),
-	gauge("expiring_keys", "Keys with a TTL.", one(func(s *Status) int { return s.Expiring })),
+	gauge("expiring_keys", "Keys with a TTL.", one(func(s *Status) int { return s.ExpiringKeys })),
 	gauge("snapshots", "Snapshots that clients can read.", one(func(s *Status) int { return len(s.Snapshots) })),
 
 	gauge("disk_used_bytes", "Size of the data directory.", one(func(s *Status) uint64 { return s.DiskBytes })),

@@ -77,7 +77,7 @@ func TestSnapshots(t *testing.T) {
 		t.Errorf("a query: %+v, %v", count, err)
 	}
 	for i := range c.servers {
-		if s := c.servers[i].StatusNow().Snapshots; len(s) != 1 || s[0].ID != snapshot.ID().String() || s[0].Left <= 0 {
+		if s := c.servers[i].StatusNow().Snapshots; len(s) != 1 || s[0].ID != snapshot.ID().String() || s[0].LeftMS <= 0 {
 			t.Errorf("replica %d has status %+v", i+1, s)
 		}
 	}

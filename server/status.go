@@ -80,11 +80,11 @@ func (s *Server) publishStatus() {
 		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(),
 		Pending: n.Pending, Led: n.Stats.Led, Fast: n.Stats.Fast, Slow: n.Stats.Slow, Forwarded: n.Stats.Forwarded,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: n.Stats.Queued,
-		Watches: n.Watches, Journal: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases, Expiring: n.ExpiringKeys,
+		Watches: n.Watches, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases, ExpiringKeys: n.ExpiringKeys,
 		Malformed: n.Stats.Malformed, Groups: n.Group, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 	}
 	status.GroupFirst, status.LogBytes, status.Collectable = n.GroupFirst, uint64(n.LogBytes), n.ObsoleteGroups
-	status.HeldBy, status.Held, status.HeldMS = n.LargestLag.Replica, n.LargestLag.Instances, n.LargestLag.For.Milliseconds()
+	status.HeldBy, status.HeldInstances, status.HeldMS = n.LargestLag.Replica, n.LargestLag.Instances, n.LargestLag.For.Milliseconds()
 	status.Queued += s.scheduler.queued
 	status.Name = nameOf(&status.Members, s.config.Replica)
 	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)
@@ -96,8 +96,8 @@ func (s *Server) publishStatus() {
 	}
 	for _, snapshot := range n.Snapshots {
 		status.Snapshots = append(status.Snapshots, clients.SnapshotStatus{
-			ID:   wire.SnapshotID{History: n.Members.History, Instance: snapshot.ID}.String(),
-			Left: snapshot.Left.Milliseconds(), Bytes: snapshot.Bytes,
+			ID:     wire.SnapshotID{History: n.Members.History, Instance: snapshot.ID}.String(),
+			LeftMS: snapshot.Left.Milliseconds(), Bytes: snapshot.Bytes,
 		})
 	}
 	status.EpochHeld, status.EpochBytes = usage.Held != 0, usage.HeldBytes

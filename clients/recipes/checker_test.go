@@ -28,28 +28,28 @@ type checker struct {
 
 // coverage counts events, so that the test fails if the runs never reach them.
 type coverage struct {
-	acquired, waited, cancelled, lost, busy int
-	stale                                   int // accesses that a fence has rejected
-	overlaps                                int // two holders at the same time
-	observed, items                         int
-	unknowns, pauses, kills, crashes, jumps int
+	acquired, waited, cancelled, lostLeases, tryLockRefusals int
+	fencedAccesses                                           int // accesses that a fence has rejected
+	overlaps                                                 int // two holders at the same time
+	observed, items                                          int
+	unknownOutcomes, pauses, kills, crashes, clockJumps      int
 }
 
 func (t *coverage) add(o coverage) {
 	t.acquired += o.acquired
 	t.waited += o.waited
 	t.cancelled += o.cancelled
-	t.lost += o.lost
-	t.busy += o.busy
-	t.stale += o.stale
+	t.lostLeases += o.lostLeases
+	t.tryLockRefusals += o.tryLockRefusals
+	t.fencedAccesses += o.fencedAccesses
 	t.overlaps += o.overlaps
 	t.observed += o.observed
 	t.items += o.items
-	t.unknowns += o.unknowns
+	t.unknownOutcomes += o.unknownOutcomes
 	t.pauses += o.pauses
 	t.kills += o.kills
 	t.crashes += o.crashes
-	t.jumps += o.jumps
+	t.clockJumps += o.clockJumps
 }
 
 func newChecker(w *simulation) *checker {
@@ -163,7 +163,7 @@ func (b *checker) applyAccess(one *resource, a access) (int, error) {
 		if !errors.Is(err, ErrStale) {
 			b.reportViolation("fencing", "the fence says %v", err)
 		}
-		b.coverage.stale++
+		b.coverage.fencedAccesses++
 		return 0, err
 	}
 	if a.token < one.writeToken || a.token < one.accessToken && !a.reads {

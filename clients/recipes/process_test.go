@@ -22,15 +22,15 @@ type process struct {
 	dead chan struct{}
 
 	// Protected by w.mu.
-	partitioned bool
-	pausedUntil time.Duration
-	sessionless bool // has no session on the cluster
-	session     epaxos.SessionID
-	next        uint64
-	unresolved  map[uint64]bool // request numbers with an unknown outcome
-	floor       uint64
-	unknowns    int
-	pauses      int
+	partitioned     bool
+	pausedUntil     time.Duration
+	sessionless     bool // has no session on the cluster
+	session         epaxos.SessionID
+	next            uint64
+	unresolved      map[uint64]bool // request numbers with an unknown outcome
+	floor           uint64
+	unknownOutcomes int
+	pauses          int
 	// chooseFault, if set, decides what happens to the next copy of a request.
 	chooseFault func(op *wire.Op) messageFault
 }
@@ -268,7 +268,7 @@ func isReadOnly(payload []byte) bool {
 
 func (p *process) unknownOutcome(code clients.Code, request epaxos.Request, cause error) error {
 	p.sim.mu.Lock()
-	p.unknowns++
+	p.unknownOutcomes++
 	p.sim.mu.Unlock()
 	return clientError(code, clients.Unknown, request, cause)
 }

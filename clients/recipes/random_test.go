@@ -52,7 +52,7 @@ func TestRecipesUnderFaults(t *testing.T) {
 		if *seedFlag != 0 {
 			seed = *seedFlag - 1
 		}
-		one, err := runLocks(t, seed+1)
+		one, err := runSeed(t, seed+1)
 		if err != nil {
 			t.Fatalf("seed %d: %v\nrepeat: go test ./clients/recipes -run TestRecipesUnderFaults -args -seed=%d", seed+1, err, seed+1)
 		}
@@ -62,14 +62,14 @@ func TestRecipesUnderFaults(t *testing.T) {
 		}
 	}
 	t.Logf("%+v", sum)
-	if *seedFlag == 0 && *runsFlag >= 10 && (sum.waited == 0 || sum.stale == 0 || sum.lost == 0 || sum.unknowns == 0 ||
+	if *seedFlag == 0 && *runsFlag >= 10 && (sum.waited == 0 || sum.fencedAccesses == 0 || sum.lostLeases == 0 || sum.unknownOutcomes == 0 ||
 		sum.cancelled == 0 || sum.observed == 0 || sum.items == 0 || sum.overlaps == 0) {
 		t.Errorf("the test covers too little: %+v", sum)
 	}
 }
 
-// runLocks runs one seed.
-func runLocks(t *testing.T, seed uint64) (sum coverage, err error) {
+// runSeed runs one seed.
+func runSeed(t *testing.T, seed uint64) (sum coverage, err error) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSimulation(t, seed)
 		a := &workload{simulation: w, checker: newChecker(w), seed: seed}
@@ -119,7 +119,7 @@ func (a *workload) runProcesses(i uint64) {
 		a.injectProcessFaults(p, rand.New(rand.NewPCG(p.seed, 5)))
 		a.runSessions(p, r, fmt.Sprintf("p%d.%d", i, incarnation))
 		a.simulation.mu.Lock()
-		a.coverage.unknowns += p.unknowns
+		a.coverage.unknownOutcomes += p.unknownOutcomes
 		a.coverage.pauses += p.pauses
 		a.simulation.mu.Unlock()
 		time.Sleep(time.Duration(r.Int64N(int64(time.Second))))
@@ -168,7 +168,7 @@ func (a *workload) runSessions(p *process, r *rand.Rand, caller string) {
 		_ = s.Close(ctx) // if it fails, the lease expires
 		cancel()
 		if errors.Is(s.Err(), ErrLost) {
-			a.count(func(t *coverage) { t.lost++ })
+			a.count(func(t *coverage) { t.lostLeases++ })
 		}
 	}
 }
@@ -232,7 +232,7 @@ func (a *workload) runCriticalSection(h lockResult, p *process, r *rand.Rand) (f
 				t.cancelled++
 			}
 			if errors.Is(h.err, ErrHeld) {
-				t.busy++
+				t.tryLockRefusals++
 			}
 		})
 		return false
@@ -364,7 +364,7 @@ func (a *workload) injectReplicaFault(r *rand.Rand) {
 		a.after(length, func() { a.lossPercent = 0 })
 	case a.noTimingFaults || a.node == nil:
 	case k < 9:
-		a.coverage.jumps++
+		a.coverage.clockJumps++
 		a.clock.set(a.now(), a.replicaTime()+time.Duration(r.Int64N(int64(10*time.Second))), a.clock.rate)
 	default:
 		a.clock.set(a.now(), a.replicaTime(), 0.2+3*r.Float64())

@@ -50,15 +50,17 @@ type simulation struct {
 // clock is the clock of the replica. It can run at a different rate and jump forward, as if the machine had been
 // suspended.
 type clock struct {
-	read, since time.Duration
-	rate        float64
+	reading, since time.Duration
+	rate           float64
 }
 
 func (c *clock) now(now time.Duration) time.Duration {
-	return c.read + time.Duration(float64(now-c.since)*c.rate)
+	return c.reading + time.Duration(float64(now-c.since)*c.rate)
 }
 
-func (c *clock) set(now, read time.Duration, rate float64) { c.read, c.since, c.rate = read, now, rate }
+func (c *clock) set(now, read time.Duration, rate float64) {
+	c.reading, c.since, c.rate = read, now, rate
+}
 
 // keyWatch is a process that is waiting until a key changes.
 type keyWatch struct {

@@ -120,8 +120,8 @@ func (e *explanation) state(c *clients.CommandInfo) string {
 		return "committed; waits for " + e.front(c)
 	case c.Phase == clients.PhaseExecution:
 		return "committed; runs next"
-	case gone && c.Recovered != 0:
-		return fmt.Sprintf("replica %d does not respond; replica %d finishes it", c.Leader, c.Recovered)
+	case gone && c.RecoveredBy != 0:
+		return fmt.Sprintf("replica %d does not respond; replica %d finishes it", c.Leader, c.RecoveredBy)
 	case gone:
 		return fmt.Sprintf("replica %d does not respond; another one will finish it", c.Leader)
 	case len(c.MissingVotes) > 0:

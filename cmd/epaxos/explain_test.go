@@ -22,7 +22,7 @@ func TestExplanation(t *testing.T) {
 	elsewhere.WaitsFor = "2.9"
 	elsewhere.WaitedFor = []clients.WaitInfo{{ID: "2.9", Leader: 2, Keys: []string{"other"}}}
 	recovered := voting("3.4", 3, 3)
-	recovered.Recovered = 1
+	recovered.RecoveredBy = 1
 	queued := clients.CommandInfo{
 		Leader: 2, Keys: []string{"k"}, Phase: clients.PhaseQueue, Requests: 40, Limit: "limits.in_flight_per_key", Micros: 3e6,
 	}
@@ -93,7 +93,7 @@ func TestWhySlow(t *testing.T) {
 		c.Micros, c.Phases = 1000, map[clients.Phase]int64{clients.PhaseSync: 10, phase: 900}
 		return c
 	}
-	wait := clients.WaitInfo{ID: "3.4", Leader: 3, Keys: []string{"other"}, Recovered: 1, Micros: 400}
+	wait := clients.WaitInfo{ID: "3.4", Leader: 3, Keys: []string{"other"}, RecoveredBy: 1, Micros: 400}
 	for _, c := range []struct {
 		command clients.CommandInfo
 		want    string
@@ -103,11 +103,11 @@ func TestWhySlow(t *testing.T) {
 		{spent(clients.PhaseQueue, clients.CommandInfo{Limit: "limits.in_flight"}), "too many writes at this replica"},
 		{spent(clients.PhaseSync, clients.CommandInfo{}), "the disk of this replica"},
 		{spent(clients.PhaseVotes, clients.CommandInfo{MissingVotes: []epaxos.ReplicaID{2, 3}}), "no vote yet from replicas 2, 3"},
-		{spent(clients.PhaseVotes, clients.CommandInfo{Recovered: 2}), "replica 2 had to finish it"},
+		{spent(clients.PhaseVotes, clients.CommandInfo{RecoveredBy: 2}), "replica 2 had to finish it"},
 		{spent(clients.PhaseVotes, clients.CommandInfo{Disputed: true}), "another write to this key was in flight"},
 		{spent(clients.PhaseVotes, clients.CommandInfo{LastVote: 2}), "too few votes for the fast path"},
 		{spent(clients.PhaseVotes, clients.CommandInfo{LastVote: 2, Fast: true}), "waited for the vote of replica 2"},
-		{spent(clients.PhaseVotes, clients.CommandInfo{Stalled: 800}), "the replica was stopped"},
+		{spent(clients.PhaseVotes, clients.CommandInfo{StalledMicros: 800}), "the replica was stopped"},
 		{spent(clients.PhaseExecution, clients.CommandInfo{}), "the disk of this replica"},
 		{
 			spent(clients.PhaseExecution, clients.CommandInfo{WaitedFor: []clients.WaitInfo{wait}, MoreWaits: 9}),

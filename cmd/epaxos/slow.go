@@ -207,7 +207,7 @@ func whySlow(c *clients.CommandInfo) string {
 		}
 	}
 	switch {
-	case 2*c.Stalled > c.Micros:
+	case 2*c.StalledMicros > c.Micros:
 		return "the replica was stopped, or its disk did not respond"
 	case longest == clients.PhaseQueue && c.Limit == limitPerKey:
 		return "too many writes to this key at once (" + c.Limit + ")"
@@ -217,8 +217,8 @@ func whySlow(c *clients.CommandInfo) string {
 		return "the replica was busy with earlier writes, probably its disk"
 	case longest == clients.PhaseVotes && len(c.MissingVotes) > 0:
 		return "no vote yet from " + replicaNames(c.MissingVotes)
-	case longest == clients.PhaseVotes && c.Recovered != 0:
-		return fmt.Sprintf("replica %d had to finish it", c.Recovered)
+	case longest == clients.PhaseVotes && c.RecoveredBy != 0:
+		return fmt.Sprintf("replica %d had to finish it", c.RecoveredBy)
 	case longest == clients.PhaseVotes && c.Disputed:
 		return "another write to this key was in flight, so it needed two round trips"
 	case longest == clients.PhaseVotes && !c.Fast:
@@ -241,8 +241,8 @@ func waited(c *clients.CommandInfo) string {
 	if len(w.Keys) > 0 && !slices.Equal(w.Keys, c.Keys) {
 		text += " to " + keyNames(w.Keys, w.MoreKeys)
 	}
-	if w.Recovered != 0 {
-		text += fmt.Sprintf(", which replica %d had to finish", w.Recovered)
+	if w.RecoveredBy != 0 {
+		text += fmt.Sprintf(", which replica %d had to finish", w.RecoveredBy)
 	}
 	if others := len(c.WaitedFor) - 1 + c.MoreWaits; others > 0 && 2*w.Micros < c.Phases[clients.PhaseExecution] {
 		text += fmt.Sprintf(" (%s), and for %d others", lasted(w.Micros), others)

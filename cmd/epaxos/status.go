@@ -176,7 +176,7 @@ func showHeld(sh *shell, all []replicaStatus) {
 		return
 	}
 	fmt.Fprintf(sh.out, "\nreplica %d is %d commands behind and has made no progress for %v. Until it catches up, the "+
-		"others\ncannot delete their logs. Replica %d already keeps %s.\n", longest.HeldBy, longest.Held,
+		"others\ncannot delete their logs. Replica %d already keeps %s.\n", longest.HeldBy, longest.HeldInstances,
 		held.Truncate(time.Second), longest.Replica, amount(longest.LogBytes))
 }
 
