@@ -149,29 +149,3 @@ func (h *gapHeap) pop(known epaxos.Slot) *vertex {
 	*h = all
 	return v
 }
-
-type vertexQueue struct {
-	items []*vertex
-	head  int
-}
-
-func (q *vertexQueue) push(v *vertex) {
-	if q.head > 64 && q.head > len(q.items)/2 {
-		n := copy(q.items, q.items[q.head:])
-		clear(q.items[n:])
-		q.items, q.head = q.items[:n], 0
-	}
-	q.items = append(q.items, v)
-}
-
-// pop removes and returns the oldest vertex, or nil if the queue is empty.
-func (q *vertexQueue) pop() *vertex {
-	if q.head == len(q.items) {
-		q.items, q.head = q.items[:0], 0
-		return nil
-	}
-	v := q.items[q.head]
-	q.items[q.head] = nil
-	q.head++
-	return v
-}

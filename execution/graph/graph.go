@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/internal/share"
 )
 
 // Vertex is a command that is ready to execute.
@@ -26,8 +27,8 @@ type Graph struct {
 	keys       keyTable
 	wideCount  int // number of unexecuted vertices that access ranges or everything
 
-	queue    vertexQueue // committed vertices from which a search has yet to start
-	blockers []*vertex   // undecided vertices that others wait for; may also contain committed ones
+	queue    share.Queue[*vertex] // committed vertices from which a search has yet to start
+	blockers []*vertex            // undecided vertices that others wait for; may also contain committed ones
 	pending  int
 
 	current        []Vertex // what is left of the component that is being executed
@@ -148,7 +149,24 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 	v.resolvedCount++
 	g.pending++
 	// Its waiters are not woken yet, because they must wait until it has been executed.
-	g.queue.push(v)
+	g.enqueue(v)
+}
+
+// severalUsers names the queue for commands with requests of more than one user. It is not a valid user name.
+const severalUsers = "*"
+
+// enqueue schedules a search from v. Users take turns (rule X13).
+func (g *Graph) enqueue(v *vertex) {
+	var user string
+	for i := range v.command.Requests {
+		if next := v.command.Requests[i].User; i == 0 {
+			user = next
+		} else if next != user {
+			user = severalUsers
+			break
+		}
+	}
+	g.queue.Push(user, v)
 }
 
 // Pop returns the next command to execute and marks it as executed. It returns nil if no command can be executed now.
@@ -187,8 +205,8 @@ func (g *Graph) beginComponent() bool {
 		return true
 	}
 	for g.nextComponent == len(g.componentSizes) {
-		v := g.queue.pop()
-		if v == nil {
+		v, ok := g.queue.Pop(func(*vertex) bool { return true })
+		if !ok {
 			return false
 		}
 		if v.state == queued {
@@ -353,7 +371,7 @@ func (g *Graph) advance(c *column) {
 		}
 		v.awaitsUnknownSlot, v.state = false, queued
 		v.resolvedCount++
-		g.queue.push(v)
+		g.enqueue(v)
 	}
 }
 

@@ -230,7 +230,7 @@ func (g *Graph) wakeWaiters(v *vertex) {
 		if w.state == waiting && w.waitsFor == v {
 			w.delay.inheritCause(v.delay, g.now)
 			w.state, w.waitsFor, w.root = queued, nil, waitRoot{}
-			g.queue.push(w)
+			g.enqueue(w)
 		}
 	}
 	v.waiters = nil

@@ -1,0 +1,32 @@
+package graph
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// Rule X13.
+func TestUsersTakeTurns(t *testing.T) {
+	g := New(threeVoters())
+	commit := func(replica, slot int, key string, deps epaxos.Dependencies, users ...string) {
+		c := &epaxos.Command{Footprint: epaxos.Footprint{{Key: key, Mode: epaxos.Write}}}
+		for _, user := range users {
+			c.Requests = append(c.Requests, epaxos.Request{User: user})
+		}
+		g.Commit(id(replica, slot), c, deps)
+	}
+	for slot := 1; slot <= 4; slot++ {
+		commit(1, slot, fmt.Sprint(slot), nil, "busy")
+	}
+	commit(2, 1, "3", epaxos.Dependencies{3}, "quiet")
+	commit(3, 1, "other", nil, "busy", "quiet")
+	var order []epaxos.InstanceID
+	for v := g.Pop(); v != nil; v = g.Pop() {
+		order = append(order, v.ID)
+	}
+	if got, want := fmt.Sprint(order), "[1.1 1.3 2.1 3.1 1.2 1.4]"; got != want {
+		t.Errorf("executed %s, want %s", got, want)
+	}
+}
