@@ -45,7 +45,7 @@ func (s *Server) publishUsers() error {
 		table[all[i].Name] = &all[i]
 	}
 	s.users.Store(&table)
-	if s.out.host != nil { // otherwise there is no gateway yet
+	if s.outbox.host != nil { // otherwise there is no gateway yet
 		s.gateway.Disconnect(table.check)
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 )
 
 func TestBusiest(t *testing.T) {
-	var b busiest
+	var b busyKeyCounter
 	write := func(now time.Duration, key string) {
 		b.add(now, epaxos.Footprint{{Key: key, Mode: epaxos.Write}, {Key: "read", Mode: epaxos.Read}})
 	}
@@ -23,7 +23,7 @@ func TestBusiest(t *testing.T) {
 			write(now, "warm")
 		}
 	}
-	b.turn(busyPeriod)
+	b.rotate(busyPeriod)
 	if len(b.last) != 2 || b.last[0].Key != "hot" || b.last[1].Key != "warm" {
 		t.Fatalf("busy keys: %v", b.last)
 	}
@@ -32,7 +32,7 @@ func TestBusiest(t *testing.T) {
 			t.Errorf("%s was written %v times per second, want %v", b.last[i].Key, got, rate)
 		}
 	}
-	b.turn(3 * busyPeriod)
+	b.rotate(3 * busyPeriod)
 	if len(b.last) > 0 {
 		t.Errorf("busy keys after a pause: %v", b.last)
 	}

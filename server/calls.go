@@ -16,28 +16,28 @@ import (
 
 // call is a request that the replica is processing.
 type call struct {
-	id        epaxos.ProposalID // set by enqueue
-	request   epaxos.Request
-	footprint epaxos.Footprint
-	read      *replica.Read          // if set, replaces request and footprint
-	poll      *replica.Poll          // if set, replaces request and footprint
-	inspect   func() ([]byte, error) // if set, replaces request and footprint
-	reserve   func(bytes int) error  // see gateway.Request; may be nil
-	deadline  time.Time              // zero if there is none
-	unread    func() bool            // whether the client will not read a response soon; may be nil
-	done      func(Reply, error)
-	part      bool   // read contains the key before a part of a snapshot
-	client    string // name and address of the client, if known
-	progress  progress
-	confirmed bool // see confirmRights
+	id              epaxos.ProposalID // set by enqueue
+	request         epaxos.Request
+	footprint       epaxos.Footprint
+	read            *replica.Read          // if set, replaces request and footprint
+	poll            *replica.Poll          // if set, replaces request and footprint
+	inspect         func() ([]byte, error) // if set, replaces request and footprint
+	reserve         func(bytes int) error  // see gateway.Request; may be nil
+	deadline        time.Time              // zero if there is none
+	unread          func() bool            // whether the client will not read a response soon; may be nil
+	done            func(Reply, error)
+	snapshotPart    bool   // read contains the key before a part of a snapshot
+	client          string // name and address of the client, if known
+	progress        writeProgress
+	rightsConfirmed bool // see confirmRights
 
 	// These fields belong to the scheduler.
-	class  class
-	cost   cost
-	ops    int // see operationCounter; 0 if unknown
-	window *window
-	load   int           // what the call holds of window; 0 until it has started
-	worked time.Duration // scheduler.worked at its start
+	class         callClass
+	cost          cost
+	ops           int // see operationCounter; 0 if unknown
+	window        *window
+	load          int           // what the call holds of window; 0 until it has started
+	startBusyTime time.Duration // scheduler.worked at its start
 }
 
 // user returns the user for whom the call counts.
@@ -55,35 +55,35 @@ func (c *call) user() string {
 // refuse responds to a request that has no effect.
 func (c *call) refuse(err error) { c.done(Reply{Outcome: NotApplied}, err) }
 
-// givenUp reports whether the client is no longer interested in a response. Any goroutine can call it.
-func (c *call) givenUp() bool { return c.overdue() || c.unread != nil && c.unread() }
+// abandoned reports whether the client is no longer interested in a response. Any goroutine can call it.
+func (c *call) abandoned() bool { return c.overdue() || c.unread != nil && c.unread() }
 
 func (c *call) overdue() bool { return !c.deadline.IsZero() && time.Now().After(c.deadline) }
 
-// whyVoid returns the reason why a request was not executed.
-func (c *call) whyVoid() error {
+// abortReason returns the reason why a request was not executed.
+func (c *call) abortReason() error {
 	switch {
 	case c.overdue():
 		return ErrDeadline
-	case c.givenUp():
+	case c.abandoned():
 		return errUnread
 	default:
-		return errVoid
+		return errAborted
 	}
 }
 
-// calls contains the requests that are still being processed. Except for last, only the event loop uses it.
-type calls struct {
-	last    atomic.Uint64
-	open    map[epaxos.ProposalID]*call
-	expired time.Time // last run of expire
+// callTable contains the requests that are still being processed. Except for last, only the event loop uses it.
+type callTable struct {
+	lastID     atomic.Uint64
+	open       map[epaxos.ProposalID]*call
+	lastExpiry time.Time // last run of expire
 }
 
 // expiryInterval is the interval at which deadlines are checked.
 const expiryInterval = 100 * time.Millisecond
 
-// answer returns the results of a turn to the clients. They share one token, except for those of snapshots.
-func (s *Server) answer(answers []replica.Answer) {
+// sendAnswers returns the results of a turn to the clients. They share one token, except for those of snapshots.
+func (s *Server) sendAnswers(answers []replica.Answer) {
 	var token []byte
 	executed := s.now()
 	for i := range answers {
@@ -95,7 +95,7 @@ func (s *Server) answer(answers []replica.Answer) {
 			}
 			continue
 		}
-		c.window.adjust(c.load, s.scheduler.worked-c.worked)
+		c.window.adjust(c.load, s.scheduler.busyTime-c.startBusyTime)
 		s.calls.remove(c.id)
 		outcome, err := c.outcome(a)
 		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome}
@@ -112,10 +112,10 @@ func (s *Server) answer(answers []replica.Answer) {
 			reply.age = s.ageOf(a)
 		}
 		if a.Snapshot != nil {
-			s.query(c, a, reply)
+			s.startQuery(c, a, reply)
 		} else {
 			c.done(reply, err)
-			s.finished(c, a, executed)
+			s.recordFinished(c, a, executed)
 		}
 	}
 }
@@ -129,11 +129,11 @@ func (c *call) writes() bool {
 func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 	switch {
 	case a.Aborted && c.poll != nil:
-		return NotApplied, errWatchVoid
+		return NotApplied, errWatchAborted
 	case a.Aborted:
-		return NotApplied, cmp.Or(a.Cause, c.whyVoid())
+		return NotApplied, cmp.Or(a.Cause, c.abortReason())
 	case a.Unknown:
-		return Unknown, cmp.Or(a.Cause, errMissed)
+		return Unknown, cmp.Or(a.Cause, errMissedEpochEnd)
 	case a.SnapshotErr != nil:
 		return NotApplied, a.SnapshotErr
 	}
@@ -151,13 +151,13 @@ func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 }
 
 // awaited reports whether the client of a request is still waiting.
-func (c *calls) awaited(id epaxos.ProposalID) bool {
+func (c *callTable) awaited(id epaxos.ProposalID) bool {
 	one := c.open[id]
-	return one != nil && !one.givenUp()
+	return one != nil && !one.abandoned()
 }
 
 // remove removes a call and frees its place in the window of its user. It returns nil if the call is not open.
-func (c *calls) remove(id epaxos.ProposalID) *call {
+func (c *callTable) remove(id epaxos.ProposalID) *call {
 	one := c.open[id]
 	if one != nil {
 		delete(c.open, id)
@@ -168,15 +168,15 @@ func (c *calls) remove(id epaxos.ProposalID) *call {
 }
 
 // refuse fails a request that was never proposed.
-func (c *calls) refuse(id epaxos.ProposalID, err error) { c.remove(id).refuse(err) }
+func (c *callTable) refuse(id epaxos.ProposalID, err error) { c.remove(id).refuse(err) }
 
-// expire fails the requests that can be cancelled, if they are overdue or only read for a client that has left. All
+// expireCalls fails the requests that can be cancelled, if they are overdue or only read for a client that has left. All
 // other requests have to be kept until they are executed, because we don't know their outcome before that.
-func (s *Server) expire(now time.Time) {
-	if now.Sub(s.calls.expired) < expiryInterval {
+func (s *Server) expireCalls(now time.Time) {
+	if now.Sub(s.calls.lastExpiry) < expiryInterval {
 		return
 	}
-	s.calls.expired = now
+	s.calls.lastExpiry = now
 	late := map[*call]bool{} // decided once, because clients leave concurrently
 	for _, c := range s.calls.open {
 		if !c.deadline.IsZero() && now.After(c.deadline) || !c.writes() && c.unread != nil && c.unread() {
@@ -198,14 +198,14 @@ func (s *Server) expire(now time.Time) {
 		refuse(c)
 	}
 	for _, c := range slices.SortedFunc(maps.Keys(late), func(a, b *call) int { return cmp.Compare(a.id, b.id) }) {
-		if s.takeBack(c) {
+		if s.cancelCall(c) {
 			refuse(c)
 		}
 	}
 }
 
-// abandon fails all requests with an unknown outcome, because other replicas might still execute them.
-func (c *calls) abandon(err error) {
+// failAll fails all requests with an unknown outcome, because other replicas might still execute them.
+func (c *callTable) failAll(err error) {
 	for id, one := range c.open {
 		delete(c.open, id)
 		one.done(Reply{Outcome: Unknown}, err)

@@ -312,7 +312,7 @@ func TestReplicaLeavesTheNetworkAfterAnError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrCondemned) {
+	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrRetired) {
 		t.Errorf("started again on a directory that has forgotten: %v", err)
 	}
 }

@@ -43,7 +43,7 @@ func TestDivergedReplicaRetires(t *testing.T) {
 	if err := diverged.Close(); !errors.Is(err, server.ErrDiverged) {
 		t.Fatalf("it ended with %v", err)
 	}
-	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrCondemned) {
+	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrRetired) {
 		t.Errorf("started again: %v", err)
 	}
 	for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {

@@ -53,12 +53,12 @@ type Config struct {
 	Logger *slog.Logger      // nil disables logging
 	Trace  func(line string) // receives a line for each protocol message and record, on the event loop
 
-	// first contains the voters of the first epoch, including this replica. If the replica is joining a cluster, it
+	// initialMembers contains the voters of the first epoch, including this replica. If the replica is joining a cluster, it
 	// contains the replicas that should be contacted first. It is ignored if the replica already has a state, because
 	// the members are contained there.
-	first wire.Members
-	join  bool
-	adapt func(*replica.Config) // in experiments; see package hooks
+	initialMembers wire.Members
+	join           bool
+	adapt          func(*replica.Config) // in experiments; see package hooks
 }
 
 func init() {
@@ -103,7 +103,7 @@ func fromSettings(s config.Config) Config {
 		TransferRate: int(s.Limits.TransferRate), ExpiryBytes: int(s.Limits.ExpiryBytes),
 		Timing: Timing{
 			Tick: s.Timing.Tick, Heartbeat: s.Timing.Heartbeat, Suspect: s.Timing.Suspect,
-			WriteBack: writeBack, Core: core,
+			WriteBack: writeBackDelay, Core: core,
 		},
 		Eviction: Eviction{
 			After: s.Eviction.EvictAfter, Instances: uint64(s.Eviction.EvictLag),
@@ -112,33 +112,33 @@ func fromSettings(s config.Config) Config {
 		ComparePeriod: s.Storage.ComparePeriod,
 		ScrubPeriod:   s.Storage.ScrubPeriod, FreeReserveBytes: uint64(s.Storage.ReserveBytes),
 	}
-	c.join, c.first = s.Join, wire.Members{
+	c.join, c.initialMembers = s.Join, wire.Members{
 		Epoch: 1, F: membership.F, E: membership.E, History: s.History,
 		Format: max(uint32(s.Format), 1),
 	}
 	for _, m := range s.Members {
-		c.first.Voters = append(c.first.Voters, wire.Member{
+		c.initialMembers.Voters = append(c.initialMembers.Voters, wire.Member{
 			Replica: m.ID, Incarnation: m.Incarnation, Fingerprint: m.Fingerprint, Addr: m.Addr, Name: m.Name,
 		})
-		c.first.NextReplica = max(c.first.NextReplica, m.ID+1)
+		c.initialMembers.NextReplica = max(c.initialMembers.NextReplica, m.ID+1)
 	}
-	slices.SortFunc(c.first.Voters, func(a, b wire.Member) int { return cmp.Compare(a.Replica, b.Replica) })
+	slices.SortFunc(c.initialMembers.Voters, func(a, b wire.Member) int { return cmp.Compare(a.Replica, b.Replica) })
 	return c
 }
 
-// writeBack is short enough to ensure that little has to be repeated after a restart, and long enough to ensure that
+// writeBackDelay is short enough to ensure that little has to be repeated after a restart, and long enough to ensure that
 // many turns share one transaction.
-const writeBack = 100 * time.Millisecond
+const writeBackDelay = 100 * time.Millisecond
 
-// checkFirst returns an error if the configured members cannot form or join a cluster.
-func (c *Config) checkFirst() error {
-	m := &c.first
+// checkInitialMembers returns an error if the configured members cannot form or join a cluster.
+func (c *Config) checkInitialMembers() error {
+	m := &c.initialMembers
 	if _, _, listed := m.Find(c.Replica); listed == c.join {
 		return fmt.Errorf("members must contain replica %d, unless it joins the cluster: correct members or join", c.Replica)
 	}
-	if most := c.formatMax(); most < wire.FormatMin || most > wire.Format+1 || !c.join && m.Format > most {
+	if highest := c.formatMax(); highest < wire.FormatMin || highest > wire.Format+1 || !c.join && m.Format > highest {
 		return fmt.Errorf("format level %d up to %d: this program supports %d to %d: correct format and format_max",
-			m.Format, most, wire.FormatMin, wire.Format)
+			m.Format, highest, wire.FormatMin, wire.Format)
 	}
 	return m.Validate()
 }
@@ -148,8 +148,8 @@ func (c *Config) formatMax() uint32 { return cmp.Or(c.FormatMax, wire.Format) }
 // addrOf returns the configured address of a member. It returns an empty string if the configuration doesn't contain
 // it.
 func (c *Config) addrOf(m *wire.Member) string {
-	for i := range c.first.Voters {
-		if one := &c.first.Voters[i]; one.Replica == m.Replica && one.Fingerprint == m.Fingerprint {
+	for i := range c.initialMembers.Voters {
+		if one := &c.initialMembers.Voters[i]; one.Replica == m.Replica && one.Fingerprint == m.Fingerprint {
 			return one.Addr
 		}
 	}

@@ -38,18 +38,18 @@ func (v *viewer) keys(footprint epaxos.Footprint) (shown []string, more int) {
 		case len(shown) == keysShown || !v.admin && !v.node.MayRead(v.user, a):
 			more++
 		case !a.Range:
-			shown = append(shown, shortened(a.Key))
+			shown = append(shown, shortenKey(a.Key))
 		case a.End == "":
-			shown = append(shown, "from "+shortened(a.Key))
+			shown = append(shown, "from "+shortenKey(a.Key))
 		default:
-			shown = append(shown, shortened(a.Key)+" to "+shortened(a.End))
+			shown = append(shown, shortenKey(a.Key)+" to "+shortenKey(a.End))
 		}
 	}
 	return shown, more
 }
 
-// shortened returns the beginning of a key as valid UTF-8.
-func shortened(key string) string {
+// shortenKey returns the beginning of a key as valid UTF-8.
+func shortenKey(key string) string {
 	if !utf8.ValidString(key) {
 		key = strings.Trim(strconv.Quote(key), `"`)
 	}
@@ -90,7 +90,7 @@ func (s *Server) addCall(one *clients.CommandInfo, c *call, v *viewer, ends ...t
 		one.User, one.Client = c.request.User, c.client
 	}
 	s.addTime(one, ends[0], ends[last])
-	one.StalledMicros = max(0, min(ends[last], s.stalled.to)-max(ends[0], s.stalled.from)).Microseconds()
+	one.StalledMicros = max(0, min(ends[last], s.lastStall.to)-max(ends[0], s.lastStall.from)).Microseconds()
 	one.Phases = map[clients.Phase]int64{}
 	for i := range last {
 		one.Phases[clients.Phases[i]] = (ends[i+1] - ends[i]).Microseconds()

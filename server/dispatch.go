@@ -19,7 +19,7 @@ func (s *Server) dispatch(now time.Duration, arrived []*call) {
 	if s.scheduler.queued == 0 {
 		return
 	}
-	voters := len(s.followed.members.Voters)
+	voters := len(s.published.members.Voters)
 	for until := s.now() + longTurn; s.now() < until; {
 		c := s.scheduler.pop(now, voters)
 		if c == nil {
@@ -40,8 +40,8 @@ func (s *Server) dispatch(now time.Duration, arrived []*call) {
 // operationCounter is a state machine whose requests can use the same key many times.
 type operationCounter interface{ Operations(payload []byte) int }
 
-// measure returns the cost of a call.
-func (s *Server) measure(c *call) cost {
+// callCost returns the cost of a call.
+func (s *Server) callCost(c *call) cost {
 	if c.read != nil {
 		return costOf(c.read.Payload, c.read.Footprint)
 	}
@@ -61,7 +61,7 @@ func (s *Server) propose(now time.Duration, c *call) {
 		c.read.Proposal = c.id
 		err = s.node.Read(now, *c.read)
 	case c.poll != nil:
-		s.watch(now, c)
+		s.startPoll(now, c)
 	case c.inspect != nil:
 		var result []byte
 		if result, err = c.inspect(); err == nil {
@@ -69,7 +69,7 @@ func (s *Server) propose(now time.Duration, c *call) {
 		}
 	case !s.node.Forbids(&c.request, c.footprint):
 		err = s.node.Propose(now, c.id, c.request, c.footprint)
-	case c.confirmed:
+	case c.rightsConfirmed:
 		err = state.Forbidden
 	default:
 		s.confirmRights(s.calls.remove(c.id))
@@ -90,7 +90,7 @@ func (s *Server) confirmRights(c *call) {
 				c.done(reply, err)
 				return
 			}
-			c.confirmed = true
+			c.rightsConfirmed = true
 			s.enqueueCommand(c)
 		},
 	})

@@ -14,16 +14,16 @@ var ErrStopped = errors.New("the replica has stopped")
 // These errors mean that the replica must not use the directory. Open returns them, or Err if the replica was already
 // running.
 var (
-	// ErrForgot means that data in the directory has been lost, because other replicas have seen more of this replica's
+	// ErrDataLost means that data in the directory has been lost, because other replicas have seen more of this replica's
 	// log than there is on its disk.
-	ErrForgot = replica.ErrDataLost
+	ErrDataLost = replica.ErrDataLost
 	// ErrDamaged means that data in the directory is missing or corrupt.
 	ErrDamaged = storage.ErrDamaged
 	// ErrDiverged means that the state differs from that of a majority of the voters. Either data was lost, or the state
 	// machine is not deterministic.
 	ErrDiverged = replica.ErrDiverged
-	// ErrCondemned means that the directory was retired because of one of the three errors above.
-	ErrCondemned = storage.ErrRetired
+	// ErrRetired means that the directory was retired because of one of the three errors above.
+	ErrRetired = storage.ErrRetired
 	// ErrForeign means that the directory belongs to a different replica, cluster or incarnation.
 	ErrForeign = storage.ErrForeign
 	// ErrFormat means that this program doesn't support the format of the directory.

@@ -22,32 +22,32 @@ type Eviction struct {
 }
 
 const (
-	lagWarning  = 10 * time.Second // time without progress before the first warning
-	lagRepeat   = time.Minute      // interval of further warnings
-	evictStride = 10 * time.Second // delay between the voters that propose the same eviction
+	lagWarningDelay    = 10 * time.Second // time without progress before the first warning
+	lagWarningInterval = time.Minute      // interval of further warnings
+	evictionStagger    = 10 * time.Second // delay between the voters that propose the same eviction
 )
 
-// lagging describes a voter that is behind.
-type lagging struct {
-	warned time.Duration // time of the last warning
-	due    time.Duration // when the eviction became due; 0 if it is not
+// laggingVoter describes a voter that is behind.
+type laggingVoter struct {
+	warnedAt      time.Duration // time of the last warning
+	evictionDueAt time.Duration // when the eviction became due; 0 if it is not
 }
 
-// watchLags checks which voters are behind. It is called on the event loop, twice a second.
-func (s *Server) watchLags(now time.Duration, n *replica.Status) {
+// checkLags checks which voters are behind. It is called on the event loop, twice a second.
+func (s *Server) checkLags(now time.Duration, n *replica.Status) {
 	before := s.lagging
-	s.lagging = map[epaxos.ReplicaID]*lagging{}
+	s.lagging = map[epaxos.ReplicaID]*laggingVoter{}
 	for _, lag := range n.Watermarks.Lags {
 		if lag.Instances == 0 {
 			continue
 		}
 		l := before[lag.Replica]
 		if l == nil {
-			l = &lagging{}
+			l = &laggingVoter{}
 		}
 		s.lagging[lag.Replica] = l
-		if lag.For >= lagWarning && (l.warned == 0 || now-l.warned >= lagRepeat) {
-			l.warned = now
+		if lag.For >= lagWarningDelay && (l.warnedAt == 0 || now-l.warnedAt >= lagWarningInterval) {
+			l.warnedAt = now
 			s.log.Warn("a replica holds the others back: repair, remove or replace it (epaxos member)",
 				"laggard", lag.Replica, "instances", lag.Instances, "silent", lag.For.Truncate(time.Second))
 		}
@@ -55,23 +55,23 @@ func (s *Server) watchLags(now time.Duration, n *replica.Status) {
 	}
 }
 
-func (s *Server) considerEviction(now time.Duration, l *lagging, lag epaxos.Lag, n *replica.Status) {
+func (s *Server) considerEviction(now time.Duration, l *laggingVoter, lag epaxos.Lag, n *replica.Status) {
 	limits := &s.config.Eviction
 	over := limits.After > 0 && lag.For >= limits.After ||
 		limits.Instances > 0 && lag.Instances >= limits.Instances ||
 		limits.LogBytes > 0 && n.LogBytes >= limits.LogBytes && lag.Replica == n.LargestLag.Replica
 	if !over || n.Role != replica.Voter || !n.Admitted {
-		l.due = 0
+		l.evictionDueAt = 0
 		return
 	}
-	if l.due == 0 {
-		l.due = max(now, 1)
+	if l.evictionDueAt == 0 {
+		l.evictionDueAt = max(now, 1)
 	}
-	next, turn := withoutLaggard(&n.Members, lag.Replica, s.config.Replica)
-	if next == nil || now-l.due < time.Duration(turn)*evictStride {
+	next, turn := membersWithout(&n.Members, lag.Replica, s.config.Replica)
+	if next == nil || now-l.evictionDueAt < time.Duration(turn)*evictionStagger {
 		return
 	}
-	l.due = now // if this attempt fails, try again after another round of turns
+	l.evictionDueAt = now // if this attempt fails, try again after another round of turns
 	s.log.Warn("evicting a replica that holds the others back", "laggard", lag.Replica, "instances", lag.Instances,
 		"silent", lag.For.Truncate(time.Second), "epoch", next.Epoch)
 	control := wire.Control{Kind: wire.ControlReconfigure, Members: next}
@@ -90,13 +90,13 @@ func (s *Server) considerEviction(now time.Duration, l *lagging, lag epaxos.Lag,
 	})
 }
 
-// withoutLaggard returns the members without one voter, and the number of other voters that should propose this
+// membersWithout returns the members without one voter, and the number of other voters that should propose this
 // before this replica. If the remaining members would not be able to tolerate a crash, it returns nil, because an
 // operator should decide this.
-func withoutLaggard(m *wire.Members, laggard, self epaxos.ReplicaID) (next *wire.Members, turn int) {
+func membersWithout(m *wire.Members, lagging, self epaxos.ReplicaID) (next *wire.Members, turn int) {
 	n := m.Clone()
 	n.Epoch++
-	n.Voters = slices.DeleteFunc(n.Voters, func(v wire.Member) bool { return v.Replica == laggard })
+	n.Voters = slices.DeleteFunc(n.Voters, func(v wire.Member) bool { return v.Replica == lagging })
 	n.F = min(n.F, (len(n.Voters)-1)/2)
 	n.E = min(n.E, epaxos.LargestE(len(n.Voters), max(n.F, 0)))
 	turn = slices.IndexFunc(n.Voters, func(v wire.Member) bool { return v.Replica == self })

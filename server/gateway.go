@@ -19,7 +19,7 @@ type proposer struct{ s *Server }
 
 // Propose implements gateway.Proposer.
 func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
-	done = p.s.measured(&request, done)
+	done = p.s.withMetrics(&request, done)
 	answered := func(reply Reply, err error) { done(answerOf(reply, err)) }
 	r := epaxos.Request{
 		Session: request.Session, Number: request.Number, Payload: request.Payload, User: request.User,
@@ -32,7 +32,7 @@ func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 			deadline: request.Deadline, done: answered,
 		})
 	case wire.RequestCopy:
-		p.s.submitPart(&request, answered)
+		p.s.submitSnapshotPart(&request, answered)
 	case wire.RequestSession:
 		p.s.submitSession(r, request.Client, request.Deadline, answered)
 	case wire.RequestRead:
@@ -77,7 +77,7 @@ func answerOf(reply Reply, err error) gateway.Answer {
 		return answer
 	}
 	answer.Code, answer.Result, answer.Detail = wire.CodeInternal, nil, err.Error()
-	for _, c := range codes {
+	for _, c := range errorCodes {
 		if errors.Is(err, c.err) {
 			answer.Code, answer.Retry = c.code, c.retry
 			break
@@ -92,9 +92,9 @@ func answerOf(reply Reply, err error) gateway.Answer {
 	return answer
 }
 
-// codes specifies what we return to clients for each error. The first matching entry is used. If retry is set, the
+// errorCodes specifies what we return to clients for each error. The first matching entry is used. If retry is set, the
 // client can safely repeat the request. All other errors are internal.
-var codes = []struct {
+var errorCodes = []struct {
 	err   error
 	code  wire.Code
 	retry bool
@@ -129,8 +129,8 @@ var codes = []struct {
 	{replica.ErrDiskLow, wire.CodeUnavailable, true},
 	{replica.ErrNotVoter, wire.CodeUnavailable, true},
 	{replica.ErrBehind, wire.CodeUnavailable, true},
-	{errVoid, wire.CodeUnavailable, true},
+	{errAborted, wire.CodeUnavailable, true},
 	{errDraining, wire.CodeUnavailable, true},
-	{errWatchVoid, wire.CodeUnavailable, true},
-	{errAdopted, wire.CodeUnavailable, true},
+	{errWatchAborted, wire.CodeUnavailable, true},
+	{errStateReplaced, wire.CodeUnavailable, true},
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
-// condemn retires the directory if data has been lost, to ensure that it cannot be used again. It returns the error.
-func (s *Server) condemn(fault error) error {
-	if !errors.Is(fault, ErrForgot) && !errors.Is(fault, ErrDamaged) && !errors.Is(fault, ErrDiverged) {
+// retireIfDamaged retires the directory if data has been lost, to ensure that it cannot be used again. It returns the error.
+func (s *Server) retireIfDamaged(fault error) error {
+	if !errors.Is(fault, ErrDataLost) && !errors.Is(fault, ErrDamaged) && !errors.Is(fault, ErrDiverged) {
 		return fault
 	}
 	return errors.Join(fault, diskstore.Retire(s.config.Dir, fault.Error()))
@@ -41,12 +41,12 @@ func (s *Server) scrub(ctx context.Context) {
 		case errors.Is(err, storage.ErrClosed):
 			return
 		case err != nil:
-			s.inbox.do(func() { s.fault = fmt.Errorf("verify the saved data: %w", err) })
+			s.inbox.do(func() { s.backgroundErr = fmt.Errorf("verify the saved data: %w", err) })
 			return
 		case done:
 			at = storage.ScrubPosition{}
 			s.scrubs.Add(1)
-			s.scrubbed.Store(int64(s.now()))
+			s.lastScrubEnd.Store(int64(s.now()))
 		default:
 			at = next
 		}

@@ -141,7 +141,7 @@ func TestScrubFindsDamage(t *testing.T) {
 	if err := os.WriteFile(path, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrCondemned) {
+	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrRetired) {
 		t.Errorf("started again: %v", err)
 	}
 	c.servers[0] = nil

@@ -23,14 +23,14 @@ type frame struct {
 type inputs struct {
 	frames []frame
 	calls  []*call
-	asks   []func()
+	funcs  []func()
 	bytes  int
 }
 
 // inbox is used to pass inputs from any goroutine to the event loop.
 type inbox struct {
 	mu      sync.Mutex
-	room    *sync.Cond // signalled when bytes decreases
+	notFull *sync.Cond // signalled when bytes decreases
 	waiting inputs
 	closed  bool
 	ended   chan struct{} // closed with the inbox
@@ -39,7 +39,7 @@ type inbox struct {
 
 func newInbox() *inbox {
 	b := &inbox{signal: make(chan struct{}, 1), ended: make(chan struct{})}
-	b.room = sync.NewCond(&b.mu)
+	b.notFull = sync.NewCond(&b.mu)
 	return b
 }
 
@@ -50,11 +50,11 @@ func (b *inbox) wake() {
 	}
 }
 
-// frame adds a frame. It blocks while the inbox is full. If the replica has stopped, the frame is dropped.
-func (b *inbox) frame(f frame) {
+// addFrame adds a frame. It blocks while the inbox is full. If the replica has stopped, the frame is dropped.
+func (b *inbox) addFrame(f frame) {
 	b.mu.Lock()
 	for b.waiting.bytes >= inboxBytesMax && !b.closed {
-		b.room.Wait()
+		b.notFull.Wait()
 	}
 	if b.closed {
 		b.mu.Unlock()
@@ -66,8 +66,8 @@ func (b *inbox) frame(f frame) {
 	b.wake()
 }
 
-// call adds a request. It returns false if the replica has stopped.
-func (b *inbox) call(c *call) bool {
+// addCall adds a request. It returns false if the replica has stopped.
+func (b *inbox) addCall(c *call) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed {
@@ -87,7 +87,7 @@ func (b *inbox) do(f func()) bool {
 		b.mu.Unlock()
 		return false
 	}
-	b.waiting.asks = append(b.waiting.asks, func() { f(); close(done) })
+	b.waiting.funcs = append(b.waiting.funcs, func() { f(); close(done) })
 	b.mu.Unlock()
 	b.wake()
 	select {
@@ -107,12 +107,12 @@ func (b *inbox) do(f func()) bool {
 func (b *inbox) take(reuse inputs) inputs {
 	clear(reuse.frames)
 	clear(reuse.calls)
-	clear(reuse.asks)
+	clear(reuse.funcs)
 	b.mu.Lock()
 	taken := b.waiting
-	b.waiting = inputs{frames: reuse.frames[:0], calls: reuse.calls[:0], asks: reuse.asks[:0]}
+	b.waiting = inputs{frames: reuse.frames[:0], calls: reuse.calls[:0], funcs: reuse.funcs[:0]}
 	b.mu.Unlock()
-	b.room.Broadcast()
+	b.notFull.Broadcast()
 	return taken
 }
 

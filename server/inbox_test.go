@@ -12,7 +12,7 @@ import (
 func TestFullInbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newInbox()
-		defer b.room.Broadcast() // or a failure would end as a deadlock
+		defer b.notFull.Broadcast() // or a failure would end as a deadlock
 		const peers, frames = 6, 20
 		var waiting atomic.Int32
 		for range peers {
@@ -20,7 +20,7 @@ func TestFullInbox(t *testing.T) {
 			go func() {
 				defer waiting.Add(-1)
 				for range frames {
-					b.frame(frame{bytes: inboxBytesMax/2 + 1})
+					b.addFrame(frame{bytes: inboxBytesMax/2 + 1})
 				}
 			}()
 		}

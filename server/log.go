@@ -12,13 +12,13 @@ import (
 const (
 	logBurst  = 30
 	logWindow = time.Minute
-	// logMessages limits how many different messages are counted.
-	logMessages = 256
+	// logMessagesMax limits how many different messages are counted.
+	logMessagesMax = 256
 )
 
-// limitedLog is a slog.Handler that omits messages which are repeated too often, except for errors and debug
+// rateLimitedHandler is a slog.Handler that omits messages which are repeated too often, except for errors and debug
 // messages.
-type limitedLog struct {
+type rateLimitedHandler struct {
 	slog.Handler
 	counts *logCounts
 }
@@ -30,58 +30,58 @@ type logCounts struct {
 
 type logCount struct {
 	since            time.Time
-	written, leftOut int
+	written, omitted int
 }
 
 func limitLog(h slog.Handler) slog.Handler {
-	return limitedLog{h, &logCounts{messages: map[string]*logCount{}}}
+	return rateLimitedHandler{h, &logCounts{messages: map[string]*logCount{}}}
 }
 
 // Handle implements slog.Handler. The first message in a new window includes the number of omitted ones.
-func (l limitedLog) Handle(ctx context.Context, r slog.Record) error {
+func (l rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level >= slog.LevelInfo && r.Level < slog.LevelError {
-		leftOut, write := l.counts.take(r.Message, r.Time)
+		omitted, write := l.counts.take(r.Message, r.Time)
 		if !write {
 			return nil
 		}
-		if leftOut > 0 {
+		if omitted > 0 {
 			r = r.Clone()
-			r.AddAttrs(slog.Int("left_out", leftOut))
+			r.AddAttrs(slog.Int("left_out", omitted))
 		}
 	}
 	return l.Handler.Handle(ctx, r)
 }
 
 // WithAttrs implements slog.Handler.
-func (l limitedLog) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return limitedLog{l.Handler.WithAttrs(attrs), l.counts}
+func (l rateLimitedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return rateLimitedHandler{l.Handler.WithAttrs(attrs), l.counts}
 }
 
 // WithGroup implements slog.Handler.
-func (l limitedLog) WithGroup(name string) slog.Handler {
-	return limitedLog{l.Handler.WithGroup(name), l.counts}
+func (l rateLimitedHandler) WithGroup(name string) slog.Handler {
+	return rateLimitedHandler{l.Handler.WithGroup(name), l.counts}
 }
 
 // take counts a message. It reports whether the message should be written, and how many were omitted before.
-func (c *logCounts) take(message string, now time.Time) (leftOut int, write bool) {
+func (c *logCounts) take(message string, now time.Time) (omitted int, write bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := c.messages[message]
 	if m == nil {
-		if len(c.messages) == logMessages {
+		if len(c.messages) == logMessagesMax {
 			clear(c.messages)
 		}
 		m = &logCount{since: now}
 		c.messages[message] = m
 	}
 	if now.Sub(m.since) >= logWindow {
-		leftOut = m.leftOut
+		omitted = m.omitted
 		*m = logCount{since: now}
 	}
 	if m.written == logBurst {
-		m.leftOut++
+		m.omitted++
 		return 0, false
 	}
 	m.written++
-	return leftOut, true
+	return omitted, true
 }

@@ -14,15 +14,15 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// followed is the membership that has been passed to the network and the clients. Only the event loop uses it.
-type followed struct {
-	members  wire.Members
-	role     replica.Role
-	peers    []peer // the replicas that this one talks to, in ascending order
-	meetings int    // see replica.Node.Meetings
+// publishedMembers is the membership that has been passed to the network and the clients. Only the event loop uses it.
+type publishedMembers struct {
+	members      wire.Members
+	role         replica.Role
+	peers        []peer // the replicas that this one talks to, in ascending order
+	peersVersion int    // see replica.Node.Meetings
 
-	dispensable time.Duration // since when the others can do without this replica; 0 if they cannot
-	disowned    error         // the last message from a member which knows that this replica was removed
+	unneededSince time.Duration // since when the others can do without this replica; 0 if they cannot
+	removalErr    error         // the last message from a member which knows that this replica was removed
 }
 
 // peer is another replica that this one talks to.
@@ -34,29 +34,29 @@ type peer struct {
 // removedLinger is how long this replica should continue to run after it is no longer needed.
 const removedLinger = 3 * time.Second
 
-// follow passes changes of the members to the network and the clients.
-func (s *Server) follow(now time.Duration) {
+// publishMembers passes changes of the members to the network and the clients.
+func (s *Server) publishMembers(now time.Duration) {
 	members, role := s.node.Members()
-	f := &s.followed
-	if members.Epoch == f.members.Epoch && role == f.role && s.node.PeersVersion() == f.meetings {
+	f := &s.published
+	if members.Epoch == f.members.Epoch && role == f.role && s.node.PeersVersion() == f.peersVersion {
 		return
 	}
 	if f.members.Epoch != members.Epoch {
 		s.log.Info("members", "epoch", members.Epoch, "voters", idsOf(members.Voters),
 			"learners", idsOf(members.Learners), "f", members.F, "e", members.E, "role", role)
 	}
-	s.adopt(now, members, role)
-	if s.out.host != nil {
-		s.tellNetwork()
+	s.recordMembers(now, members, role)
+	if s.outbox.host != nil {
+		s.announceMembers()
 	}
 	s.publishStatus()
 }
 
-// adopt records the current members of the node.
-func (s *Server) adopt(now time.Duration, members wire.Members, role replica.Role) {
-	f := &s.followed
+// recordMembers records the current members of the node.
+func (s *Server) recordMembers(now time.Duration, members wire.Members, role replica.Role) {
+	f := &s.published
 	before := f.peers
-	f.members, f.role, f.peers, f.meetings = members, role, nil, s.node.PeersVersion()
+	f.members, f.role, f.peers, f.peersVersion = members, role, nil, s.node.PeersVersion()
 	for _, m := range s.node.Peers() {
 		if m.Replica == s.config.Replica {
 			continue
@@ -69,34 +69,34 @@ func (s *Server) adopt(now time.Duration, members wire.Members, role replica.Rol
 	}
 }
 
-func (s *Server) tellNetwork() {
+func (s *Server) announceMembers() {
 	identities, err := s.identities()
 	if err == nil {
-		err = s.out.host.SetMembers(identities)
+		err = s.outbox.host.SetMembers(identities)
 	}
 	if err != nil { // we checked this before the proposal, so another program must have proposed the change
 		s.log.Error("cannot connect to the new members: correct them with another membership change", "error", err)
 	}
-	s.gateway.SetMembers(s.followed.members.Epoch, s.followed.members.Infos())
-	s.gateway.SetDraining(s.drains())
+	s.gateway.SetMembers(s.published.members.Epoch, s.published.members.Infos())
+	s.gateway.SetDraining(s.redirectsClients())
 }
 
-// drains reports whether clients should use another replica. This isn't required for a learner, because clients will
+// redirectsClients reports whether clients should use another replica. This isn't required for a learner, because clients will
 // only send stale reads to it.
-func (s *Server) drains() bool {
-	role := s.followed.role
+func (s *Server) redirectsClients() bool {
+	role := s.published.role
 	return role == replica.Joining || role == replica.Removed || s.draining.Load()
 }
 
-// tellHealth notifies the clients whether this replica is able to reach a quorum, and whether it is slow.
-func (s *Server) tellHealth() {
-	f := &s.followed
-	if s.out.host == nil || f.role != replica.Voter {
+// publishHealth notifies the clients whether this replica is able to reach a quorum, and whether it is slow.
+func (s *Server) publishHealth() {
+	f := &s.published
+	if s.outbox.host == nil || f.role != replica.Voter {
 		return
 	}
 	reached := 0
 	for i := range f.members.Voters {
-		if id := f.members.Voters[i].Replica; id == s.config.Replica || !s.out.host.Suspected(id) {
+		if id := f.members.Voters[i].Replica; id == s.config.Replica || !s.outbox.host.Suspected(id) {
 			reached++
 		}
 	}
@@ -108,7 +108,7 @@ func (s *Server) tellHealth() {
 // identities returns the replicas that this one communicates with. If a removed replica has the same address or key
 // as a member, only the member is included.
 func (s *Server) identities() (*identity.Members, error) {
-	f := &s.followed
+	f := &s.published
 	var all []identity.Member
 	add := func(m wire.Member) {
 		if !slices.ContainsFunc(all, func(have identity.Member) bool {
@@ -135,27 +135,27 @@ func (s *Server) identities() (*identity.Members, error) {
 
 // checkRemoved returns an error if the replica was removed and the other replicas have not needed it for a while.
 func (s *Server) checkRemoved(now time.Duration) error {
-	f := &s.followed
+	f := &s.published
 	switch {
 	case !s.node.MayRetire():
-		f.dispensable = 0
-	case f.dispensable == 0:
-		f.dispensable = max(now, 1)
-	case now-f.dispensable < removedLinger:
+		f.unneededSince = 0
+	case f.unneededSince == 0:
+		f.unneededSince = max(now, 1)
+	case now-f.unneededSince < removedLinger:
 	case f.role == replica.Removed:
 		return fmt.Errorf("%w: it is not a member in epoch %d", ErrRemoved, f.members.Epoch)
 	default:
-		return fmt.Errorf("%w: %w", ErrRemoved, f.disowned)
+		return fmt.Errorf("%w: %w", ErrRemoved, f.removalErr)
 	}
 	return nil
 }
 
-// disown is called when a member reports that this replica is not a member.
-func (s *Server) disown(by epaxos.ReplicaID, why *transport.PeerError) {
+// handleNotMember is called when a member reports that this replica is not a member.
+func (s *Server) handleNotMember(by epaxos.ReplicaID, why *transport.PeerError) {
 	if why.Code == transport.CloseRemoved {
 		s.inbox.do(func() {
 			s.node.NoteRejectedBy(s.now(), by)
-			s.followed.disowned = fmt.Errorf("replica %d says: %w", by, why)
+			s.published.removalErr = fmt.Errorf("replica %d says: %w", by, why)
 		})
 	}
 }
@@ -189,9 +189,9 @@ func (s *Server) checkMembers(m *wire.Members) error {
 
 var (
 	// See replica.Answer.Void.
-	errVoid = errors.New("the epoch ended before the request was executed, and this replica does not vote in the next")
+	errAborted = errors.New("the epoch ended before the request was executed, and this replica does not vote in the next")
 	// See replica.Answer.Unknown.
-	errMissed = errors.New("the replica missed the end of the epoch in which it proposed the request")
+	errMissedEpochEnd = errors.New("the replica missed the end of the epoch in which it proposed the request")
 )
 
 func idsOf(members []wire.Member) []epaxos.ReplicaID {

@@ -11,9 +11,9 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// memory contains the limits of caches and buffers, in bytes. One user can fill about two thirds of
+// memoryLimits contains the limits of caches and buffers, in bytes. One user can fill about two thirds of
 // Config.MemoryBytes with them. The rest is for Badger, sessions and garbage (docs/performance.md).
-type memory struct {
+type memoryLimits struct {
 	cache, journal, timers int
 	clients                int // once each for open requests, unread responses and the states of long reads
 	commands               int // see retention
@@ -22,14 +22,14 @@ type memory struct {
 
 const clientBytesMax = 128 << 20
 
-func (c *Config) memory() memory {
+func (c *Config) memoryLimits() memoryLimits {
 	share := func(wanted int, parts int64) int {
 		if c.MemoryBytes <= 0 {
 			return wanted
 		}
 		return int(min(int64(wanted), c.MemoryBytes/parts))
 	}
-	return memory{
+	return memoryLimits{
 		cache:   share(state.CacheBytesDefault, 16),
 		journal: share(cmp.Or(c.JournalBytes, replica.JournalBytes), 16),
 		timers:  share(cmp.Or(c.ExpiryBytes, ttl.DefaultBytes), 8),

@@ -225,8 +225,8 @@ func newFailures() *prometheus.CounterVec {
 	}, []string{"code"})
 }
 
-// measured returns a done function that also counts the request.
-func (s *Server) measured(r *gateway.Request, done func(gateway.Answer)) func(gateway.Answer) {
+// withMetrics returns a done function that also counts the request.
+func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func(gateway.Answer) {
 	duration, began := s.latency.of(r), time.Now()
 	return func(a gateway.Answer) {
 		if duration != nil {

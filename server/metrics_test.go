@@ -19,7 +19,7 @@ var (
 // described returns the names of all metrics, and a table that describes them.
 func described(t *testing.T) (names map[string]bool, table string) {
 	all := make(chan *prometheus.Desc, 100)
-	collector{&Server{latency: newLatency(), phases: newPhases(), failures: newFailures()}}.Describe(all)
+	collector{&Server{latency: newLatency(), phases: newPhaseHistograms(), failures: newFailures()}}.Describe(all)
 	close(all)
 	names = map[string]bool{}
 	table = "| metric | labels | meaning |\n|---|---|---|\n"

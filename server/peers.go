@@ -11,54 +11,54 @@ import (
 
 // outbox is used to encode the messages of a turn into one frame per peer and lane.
 type outbox struct {
-	s      *Server
-	host   *transport.Host // nil until the network is up
-	lanes  int
-	frames map[epaxos.ReplicaID][][]byte // one buffer per lane, which is reused
-	filled []epaxos.ReplicaID            // peers that have messages in this turn
-	bulk   []byte
+	server     *Server
+	host       *transport.Host // nil until the network is up
+	lanes      int
+	frames     map[epaxos.ReplicaID][][]byte // one buffer per lane, which is reused
+	recipients []epaxos.ReplicaID            // peers that have messages in this turn
+	bulk       []byte
 
-	holding holding
-	held    []epaxos.Envelope // wait for the next message that cannot wait
-	timer   *time.Timer       // runs while messages are held; the event loop then has to call release
+	commitDelay commitDelay
+	delayed     []epaxos.Envelope // wait for the next message that cannot wait
+	timer       *time.Timer       // runs while messages are held; the event loop then has to call release
 }
 
 func (o *outbox) init(s *Server) {
-	o.s, o.lanes = s, max(1, s.config.PeerConnections)
+	o.server, o.lanes = s, max(1, s.config.PeerConnections)
 	o.frames = map[epaxos.ReplicaID][][]byte{}
-	o.timer = time.NewTimer(holdMax)
+	o.timer = time.NewTimer(commitDelayMax)
 	o.timer.Stop()
 }
 
-// send sends the messages of a turn, at the latest after holdMax.
+// send sends the messages of a turn, at the latest after commitDelayMax.
 func (o *outbox) send(messages []epaxos.Envelope) {
 	if len(messages) > 0 {
-		o.write(o.due(o.s.now(), messages))
+		o.write(o.takeDue(o.server.now(), messages))
 	}
 }
 
-// release sends the messages that are held.
-func (o *outbox) release() {
-	o.write(o.held)
-	o.held = nil
+// sendDelayed sends the messages that are held.
+func (o *outbox) sendDelayed() {
+	o.write(o.delayed)
+	o.delayed = nil
 }
 
-// due returns the messages to send now, starting with any held ones. If all messages can wait, it holds them instead.
-func (o *outbox) due(now time.Duration, messages []epaxos.Envelope) []epaxos.Envelope {
+// takeDue returns the messages to send now, starting with any held ones. If all messages can wait, it holds them instead.
+func (o *outbox) takeDue(now time.Duration, messages []epaxos.Envelope) []epaxos.Envelope {
 	wait := true
 	for i := range messages {
-		wait = o.holding.waits(now, &messages[i]) && wait
+		wait = o.commitDelay.mayDelay(now, &messages[i]) && wait
 	}
 	switch {
 	case wait:
-		if len(o.held) == 0 {
-			o.timer.Reset(holdMax)
+		if len(o.delayed) == 0 {
+			o.timer.Reset(commitDelayMax)
 		}
-		o.held = append(o.held, messages...)
+		o.delayed = append(o.delayed, messages...)
 		return nil
-	case len(o.held) > 0:
+	case len(o.delayed) > 0:
 		o.timer.Stop()
-		messages, o.held = append(o.held, messages...), nil
+		messages, o.delayed = append(o.delayed, messages...), nil
 	}
 	return messages
 }
@@ -69,7 +69,7 @@ func (o *outbox) write(messages []epaxos.Envelope) {
 	if len(messages) == 0 || o.host == nil {
 		return
 	}
-	header := wire.FrameHeader(o.s.node.Position())
+	header := wire.FrameHeader(o.server.node.Position())
 	for i := range messages {
 		e := &messages[i]
 		if _, large := e.Message.(epaxos.StateChunk); large {
@@ -88,24 +88,24 @@ func (o *outbox) write(messages []epaxos.Envelope) {
 			o.flush(e.To, lane)
 		}
 	}
-	for _, id := range o.filled {
+	for _, id := range o.recipients {
 		for lane := range o.lanes {
 			o.flush(id, lane)
 		}
-		if len(o.frames) > framesMax {
+		if len(o.frames) > bufferedPeersMax {
 			delete(o.frames, id)
 		}
 	}
-	o.filled = o.filled[:0]
+	o.recipients = o.recipients[:0]
 }
 
-// framesMax limits the number of peers whose buffers are kept, because the members might change while the replica is
+// bufferedPeersMax limits the number of peers whose buffers are kept, because the members might change while the replica is
 // running.
-const framesMax = 2 * epaxos.VotersMax
+const bufferedPeersMax = 2 * epaxos.VotersMax
 
 func (o *outbox) buffer(to epaxos.ReplicaID, lane int) *[]byte {
-	if !slices.Contains(o.filled, to) {
-		o.filled = append(o.filled, to)
+	if !slices.Contains(o.recipients, to) {
+		o.recipients = append(o.recipients, to)
 	}
 	lanes := o.frames[to]
 	if lanes == nil {
@@ -159,15 +159,15 @@ func (s *Server) receive(from epaxos.ReplicaID, body []byte) {
 	header, messages, err := wire.DecodeFrame(body)
 	if err != nil {
 		s.log.Warn("a peer sent a malformed frame; make sure that all replicas support the same format, and report a bug "+
-			"if they do", "peer", from, "error", err, "unreadable_so_far", s.unreadable.Add(1))
+			"if they do", "peer", from, "error", err, "unreadable_so_far", s.malformedFrames.Add(1))
 		return
 	}
-	s.inbox.frame(frame{from: from, header: header, messages: messages, bytes: len(body)})
+	s.inbox.addFrame(frame{from: from, header: header, messages: messages, bytes: len(body)})
 }
 
 func (s *Server) peerUp(peer epaxos.ReplicaID, _ []byte) {
 	s.log.Info("peer is up", "peer", peer)
-	s.inbox.do(s.tellHealth) // an idle replica would turn its clients away until the next tick
+	s.inbox.do(s.publishHealth) // an idle replica would turn its clients away until the next tick
 }
 
 func (s *Server) peerDown(peer epaxos.ReplicaID, err error) {

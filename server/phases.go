@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// progress says how far a write has come, in the time of Server.now.
-type progress struct {
+// writeProgress says how far a write has come, in the time of Server.now.
+type writeProgress struct {
 	arrived  time.Duration
 	proposed time.Duration // 0 while it is queued
 	synced   time.Duration // when its first record was on disk
@@ -28,31 +28,31 @@ const stallMin = time.Second
 // noteStall remembers a stall if a step has taken much longer than usual.
 func (s *Server) noteStall(from, to, usual time.Duration) {
 	if to-from >= usual+stallMin {
-		s.stalled = stall{from, to}
+		s.lastStall = stall{from, to}
 	}
 }
 
-// phases measures how long writes spend in each phase.
-type phases struct {
-	vec *prometheus.HistogramVec
-	of  [len(clients.Phases)]prometheus.Observer
+// phaseHistograms measures how long writes spend in each phase.
+type phaseHistograms struct {
+	vec       *prometheus.HistogramVec
+	observers [len(clients.Phases)]prometheus.Observer
 }
 
-func newPhases() phases {
-	p := phases{vec: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+func newPhaseHistograms() phaseHistograms {
+	p := phaseHistograms{vec: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "epaxos_write_phase_duration_seconds",
 		Help: "Time that writes spend in each phase: queue (until proposed), sync (until saved here), votes (until a " +
 			"quorum has voted), execution (until the commit is saved and all dependencies are executed) and reply.",
 		Buckets: prometheus.ExponentialBuckets(0.000_1, 2, 17),
 	}, []string{"phase"})}
 	for i, name := range clients.Phases {
-		p.of[i] = p.vec.WithLabelValues(string(name))
+		p.observers[i] = p.vec.WithLabelValues(string(name))
 	}
 	return p
 }
 
-// begun notes which writes were proposed in this turn, and that their records are on disk.
-func (s *Server) begun(proposed, synced time.Duration) {
+// recordProposed notes which writes were proposed in this turn, and that their records are on disk.
+func (s *Server) recordProposed(proposed, synced time.Duration) {
 	for _, b := range s.node.Proposed() {
 		for _, id := range b.Proposals {
 			c := s.calls.open[id]
@@ -67,8 +67,8 @@ func (s *Server) begun(proposed, synced time.Duration) {
 	}
 }
 
-// finished measures a write after its response.
-func (s *Server) finished(c *call, a *replica.Answer, executed time.Duration) {
+// recordFinished measures a write after its response.
+func (s *Server) recordFinished(c *call, a *replica.Answer, executed time.Duration) {
 	p := &c.progress
 	if a.Led.ID.IsZero() || !c.writes() {
 		return
@@ -78,9 +78,9 @@ func (s *Server) finished(c *call, a *replica.Answer, executed time.Duration) {
 	}
 	now := s.now()
 	ends := [...]time.Duration{p.arrived, p.proposed, p.synced, max(p.synced, a.Led.Decided), executed, now}
-	for i, phase := range s.phases.of {
+	for i, phase := range s.phases.observers {
 		phase.Observe((ends[i+1] - ends[i]).Seconds())
 	}
-	s.busiest.add(now, c.footprint)
-	s.slowest.add(now, now-p.arrived, func() clients.CommandInfo { return s.describeFinished(c, a, ends[:]) })
+	s.busyKeys.add(now, c.footprint)
+	s.slowLog.add(now, now-p.arrived, func() clients.CommandInfo { return s.describeFinished(c, a, ends[:]) })
 }

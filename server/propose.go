@@ -73,7 +73,7 @@ func (s *Server) submit(c *call) {
 		c.footprint, err = s.footprint(c.request.Payload)
 	}
 	if err != nil {
-		c.refuse(invalid(err))
+		c.refuse(wrapInvalid(err))
 		return
 	}
 	if m, ok := s.machine.(operationCounter); ok {
@@ -88,8 +88,8 @@ func (s *Server) submit(c *call) {
 	s.enqueueCommand(c)
 }
 
-// invalid returns an error that wraps ErrInvalid.
-func invalid(err error) error { return fmt.Errorf("%w: %w", ErrInvalid, err) }
+// wrapInvalid returns an error that wraps ErrInvalid.
+func wrapInvalid(err error) error { return fmt.Errorf("%w: %w", ErrInvalid, err) }
 
 // checkRequest returns an error if a request is too large, or if only one of session and number is set.
 func checkRequest(r *epaxos.Request) error {
@@ -144,7 +144,7 @@ func (s *Server) submitControl(c *call) {
 		err = s.checkMembers(control.Members)
 	}
 	if err != nil {
-		c.refuse(invalid(err))
+		c.refuse(wrapInvalid(err))
 		return
 	}
 	c.footprint = control.Footprint()
@@ -161,7 +161,7 @@ func (s *Server) submitControl(c *call) {
 func (s *Server) enqueueCommand(c *call) {
 	command := epaxos.Command{Requests: []epaxos.Request{c.request}, Footprint: c.footprint}
 	if err := wire.CheckCommand(&command); err != nil {
-		c.refuse(invalid(err))
+		c.refuse(wrapInvalid(err))
 		return
 	}
 	s.enqueue(c)
@@ -185,8 +185,8 @@ func (s *Server) enqueue(c *call) {
 			return
 		}
 	}
-	c.id, c.progress = epaxos.ProposalID(s.calls.last.Add(1)), progress{arrived: s.now()}
-	if !s.inbox.call(c) {
+	c.id, c.progress = epaxos.ProposalID(s.calls.lastID.Add(1)), writeProgress{arrived: s.now()}
+	if !s.inbox.addCall(c) {
 		c.refuse(ErrStopped)
 	}
 }

@@ -18,17 +18,17 @@ import (
 // goroutines, using an immutable state.
 
 const (
-	queriesRunning = 8       // further ones wait
-	queriesMax     = 1 << 10 // each of them pins a state
+	runningQueriesMax = 8       // further ones wait
+	queriesMax        = 1 << 10 // each of them pins a state
 )
 
 var (
-	errUnread  = errors.New("the client does not read its responses")
-	errAdopted = errors.New("the replica installed another state during the read: try again")
+	errUnread        = errors.New("the client does not read its responses")
+	errStateReplaced = errors.New("the replica installed another state during the read: try again")
 )
 
-// queries runs long reads. Users take turns, and share the goroutines and the memory. It is safe for concurrent use.
-type queries struct {
+// queryPool runs long reads. Users take turns, and share the goroutines and the memory. It is safe for concurrent use.
+type queryPool struct {
 	stateBytes int // what a pinned state counts for without its unsaved writes
 
 	mu      sync.Mutex
@@ -44,12 +44,12 @@ type queuedQuery struct {
 	run   func()
 }
 
-func newQueries(bytes int) *queries {
-	return &queries{stateBytes: bytes / queriesMax, running: share.NewPool(queriesRunning), memory: share.NewPool(bytes)}
+func newQueryPool(bytes int) *queryPool {
+	return &queryPool{stateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes)}
 }
 
 // add calls run in another goroutine when it is the turn of the user. It returns false if the user has no room.
-func (q *queries) add(user string, admin bool, unsaved state.Unsaved, run func()) bool {
+func (q *queryPool) add(user string, admin bool, unsaved state.Unsaved, run func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	bytes := q.stateBytes
@@ -66,7 +66,7 @@ func (q *queries) add(user string, admin bool, unsaved state.Unsaved, run func()
 }
 
 // start starts the reads that may run. mu must be held.
-func (q *queries) start() {
+func (q *queryPool) start() {
 	for {
 		next, ok := q.waiting.Pop(func(next queuedQuery) bool { return q.running.Room(next.user, false) > 0 })
 		if !ok {
@@ -86,12 +86,12 @@ func (q *queries) start() {
 	}
 }
 
-// query executes a read on the state of its answer.
-func (s *Server) query(c *call, a *replica.Answer, reply Reply) {
-	past, unsaved := a.Snapshot, a.Unsaved
+// startQuery executes a read on the state of its answer.
+func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
+	snapshot, unsaved := a.Snapshot, a.Unsaved
 	run := func() {
-		result, err := s.readFrom(&patient{past, c, 0}, unsaved, c)
-		past.Close()
+		result, err := s.readFrom(&yieldingReader{snapshot, c, 0}, unsaved, c)
+		snapshot.Close()
 		if err != nil {
 			c.done(Reply{Outcome: NotApplied}, queryError(err, c))
 			return
@@ -100,15 +100,15 @@ func (s *Server) query(c *call, a *replica.Answer, reply Reply) {
 		c.done(reply, nil)
 	}
 	if !s.queries.add(c.user(), s.isAdmin(c.user()), unsaved, run) {
-		past.Close()
+		snapshot.Close()
 		c.refuse(replica.ErrTooManyReads)
 	}
 }
 
 func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {
 	switch {
-	case c.part:
-		return s.part(saved, c.read.Payload)
+	case c.snapshotPart:
+		return s.readSnapshotPart(saved, c.read.Payload)
 	case c.read != nil:
 		return state.Query(saved, unsaved, s.machine, c.read.Footprint, c.read.Payload)
 	default:
@@ -116,43 +116,43 @@ func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([
 	}
 }
 
-// patient is used to read a state. It regularly yields to other goroutines, and stops if the client is no longer
+// yieldingReader is used to read a state. It regularly yields to other goroutines, and stops if the client is no longer
 // waiting.
-type patient struct {
+type yieldingReader struct {
 	storage.Snapshot
-	call *call
-	seen int
+	call     *call
+	keysRead int
 }
 
-// patientKeys is the number of keys between two pauses, about 30 µs.
-const patientKeys = 64
+// keysPerYield is the number of keys between two pauses, about 30 µs.
+const keysPerYield = 64
 
-func (p *patient) pause() error {
-	if p.seen++; p.seen%patientKeys != 1 {
+func (p *yieldingReader) yield() error {
+	if p.keysRead++; p.keysRead%keysPerYield != 1 {
 		return nil
 	}
 	runtime.Gosched()
-	if p.call.givenUp() {
+	if p.call.abandoned() {
 		return errUnread
 	}
 	return nil
 }
 
 // Head implements storage.HeadReader. Every read of a key begins with it.
-func (p *patient) Head(key []byte) (head []byte, size int, found bool, err error) {
-	if err := p.pause(); err != nil {
+func (p *yieldingReader) Head(key []byte) (head []byte, size int, found bool, err error) {
+	if err := p.yield(); err != nil {
 		return nil, 0, false, err
 	}
 	return p.Snapshot.Head(key)
 }
 
 // Scan implements state.Reader.
-func (p *patient) Scan(from, to []byte, visit func(key, value []byte) error) error {
-	if err := p.pause(); err != nil {
+func (p *yieldingReader) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	if err := p.yield(); err != nil {
 		return err
 	}
 	return p.Snapshot.Scan(from, to, func(key, value []byte) error {
-		if err := p.pause(); err != nil {
+		if err := p.yield(); err != nil {
 			return err
 		}
 		return visit(key, value)
@@ -160,12 +160,12 @@ func (p *patient) Scan(from, to []byte, visit func(key, value []byte) error) err
 }
 
 // ScanHeads implements storage.HeadReader.
-func (p *patient) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
-	if err := p.pause(); err != nil {
+func (p *yieldingReader) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	if err := p.yield(); err != nil {
 		return err
 	}
 	return p.Snapshot.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
-		if err := p.pause(); err != nil {
+		if err := p.yield(); err != nil {
 			return err
 		}
 		return visit(key, head, size, load)
@@ -176,11 +176,11 @@ func (p *patient) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
 func queryError(err error, c *call) error {
 	switch {
 	case errors.Is(err, errUnread):
-		return c.whyVoid()
+		return c.abortReason()
 	case errors.Is(err, storage.ErrGone) && c.read != nil && c.read.Consistency == wire.SnapshotConsistency:
 		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
 	case errors.Is(err, storage.ErrGone):
-		return errAdopted
+		return errStateReplaced
 	case errors.Is(err, storage.ErrClosed):
 		return fmt.Errorf("%w: %w", ErrStopped, err)
 	default:

@@ -34,7 +34,7 @@ func (s *slowState) Close() { s.open.Add(-1) }
 func TestQueriesEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 1))
-		s := &Server{machine: kv.Machine{}, queries: newQueries(queriesMax)}
+		s := &Server{machine: kv.Machine{}, queries: newQueryPool(queriesMax)}
 		s.users.Store(&userTable{})
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange})
 		footprint, err := s.machine.Footprint(payload)
@@ -52,7 +52,7 @@ func TestQueriesEnd(t *testing.T) {
 			}
 			states.Add(1)
 			state := &slowState{fails: failures[random.IntN(len(failures))], open: &states}
-			s.query(c, &replica.Answer{Snapshot: state}, Reply{})
+			s.startQuery(c, &replica.Answer{Snapshot: state}, Reply{})
 		}
 		time.Sleep(queriesMax * time.Second)
 		synctest.Wait()
@@ -69,7 +69,7 @@ func TestQueriesEnd(t *testing.T) {
 
 func TestQueriesAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, end := newQueries(queriesMax), make(chan struct{})
+		q, end := newQueryPool(queriesMax), make(chan struct{})
 		defer close(end)
 		for q.add("greedy", false, nil, func() { <-end }) {
 		}

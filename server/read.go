@@ -15,9 +15,9 @@ import (
 // submitRead passes a read to the event loop, see submit. A linearizable read of several keys has to be turned into a
 // command, because it needs a single position in the order of commands.
 func (s *Server) submitRead(r *gateway.Request, done func(Reply, error)) {
-	read, err := s.readOf(r)
+	read, err := s.parseRead(r)
 	if err != nil {
-		done(Reply{Outcome: NotApplied}, invalid(err))
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
 	c := &call{deadline: r.Deadline, unread: r.Unread, reserve: r.Reserve, done: done}
@@ -30,7 +30,7 @@ func (s *Server) submitRead(r *gateway.Request, done func(Reply, error)) {
 	s.enqueue(c)
 }
 
-func (s *Server) readOf(r *gateway.Request) (*replica.Read, error) {
+func (s *Server) parseRead(r *gateway.Request) (*replica.Read, error) {
 	footprint, err := s.footprint(r.Payload)
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (s *Server) readOf(r *gateway.Request) (*replica.Read, error) {
 			err = fmt.Errorf("its token: %w", err)
 		}
 	case wire.SnapshotConsistency:
-		read.Snapshot, err = s.snapshotOf(r.Token)
+		read.Snapshot, err = s.parseSnapshotID(r.Token)
 	default:
 		err = fmt.Errorf("this replica does not support consistency %d: upgrade it", r.Consistency)
 	}
@@ -61,8 +61,8 @@ func (s *Server) ageOf(a *replica.Answer) uint64 {
 	return uint64((s.now() - a.AsOf).Microseconds())
 }
 
-// takeBack cancels an overdue request. It reports whether the caller has to respond.
-func (s *Server) takeBack(c *call) bool {
+// cancelCall cancels an overdue request. It reports whether the caller has to respond.
+func (s *Server) cancelCall(c *call) bool {
 	switch {
 	case c.poll != nil:
 		s.endWatch(c)

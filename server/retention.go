@@ -40,7 +40,7 @@ func (s *Server) updateRetention(w *epaxos.Watermarks) {
 		executed += uint64(slot)
 	}
 	for _, lag := range w.Lags {
-		if s.out.host != nil && !s.out.host.Suspected(lag.Replica) {
+		if s.outbox.host != nil && !s.outbox.host.Suspected(lag.Replica) {
 			missing = max(missing, lag.Instances)
 		}
 	}

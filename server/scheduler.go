@@ -7,13 +7,13 @@ import (
 	"github.com/epaxos/epaxos/internal/share"
 )
 
-// class separates the calls of one user that must not wait for each other.
-type class uint8
+// callClass separates the calls of one user that must not wait for each other.
+type callClass uint8
 
 const (
-	classCommand   class = iota
-	classContended       // commands that wait for others on the same keys, perhaps for many round trips
-	classSession         // operations that keep sessions and leases alive, and others without keys
+	classCommand   callClass = iota
+	classContended           // commands that wait for others on the same keys, perhaps for many round trips
+	classSession             // operations that keep sessions and leases alive, and others without keys
 	classRead
 	classStale // stale reads, which must work while other reads wait for a quorum
 	classLocal // polls and inspections, which cause no messages
@@ -21,16 +21,16 @@ const (
 )
 
 // retained reports whether the calls of a class count towards scheduler.recent.
-func (c class) retained() bool { return c == classCommand || c == classContended }
+func (c callClass) retained() bool { return c == classCommand || c == classContended }
 
 const (
 	// These are the sizes of a window. A unit of load takes each replica about 10 µs. It is one key or bytesPerLoad
 	// bytes, and a range has rangeLoad.
-	windowMin    = 256
-	windowFirst  = 1024
-	windowMax    = 4096
-	bytesPerLoad = 512
-	rangeLoad    = 16
+	windowMin     = 256
+	windowInitial = 1024
+	windowMax     = 4096
+	bytesPerLoad  = 512
+	rangeLoad     = 16
 	// delayTarget is how long the event loop may work between the start of a call and its answer, see window.adjust.
 	delayTarget = 100 * time.Millisecond
 	// retention is about the time for which all replicas keep a command in memory (rules K), unless one lags.
@@ -86,11 +86,11 @@ type window struct {
 // adjust adapts the size to the speed of the machine before the load of an answered call is released. worked is the
 // time for which the event loop has computed since the call started. Waiting for peers or the disk does not count,
 // because a smaller window would not shorten it. As in TCP, the size at most doubles or halves in a round trip.
-func (w *window) adjust(load int, worked time.Duration) {
+func (w *window) adjust(load int, busyTime time.Duration) {
 	switch {
-	case worked > delayTarget:
+	case busyTime > delayTarget:
 		w.size = max(w.size-(load+1)/2, windowMin)
-	case worked < delayTarget/2 && w.load > w.size/2:
+	case busyTime < delayTarget/2 && w.load > w.size/2:
 		w.size = min(w.size+load, windowMax)
 	}
 }
@@ -99,12 +99,12 @@ func (w *window) adjust(load int, worked time.Duration) {
 // full, and a command also while the recent commands of its user fill their share of the memory. Only the event loop
 // uses it.
 type scheduler struct {
-	measure func(*call) cost // the result may change while the call waits
-	waiting [classCount]share.Queue[*call]
-	queued  int
-	worked  time.Duration // total duration of all turns, without their saves
-	class   class         // the one that was served last
-	windows map[string]*[classCount]window
+	measure   func(*call) cost // the result may change while the call waits
+	waiting   [classCount]share.Queue[*call]
+	queued    int
+	busyTime  time.Duration // total duration of all turns, without their saves
+	lastClass callClass     // the one that was served last
+	windows   map[string]*[classCount]window
 
 	recent  *share.Pool // bytes of the commands within retention
 	charges []charge    // what recent holds, oldest first
@@ -132,7 +132,7 @@ func (s *scheduler) push(c *call) {
 	if windows == nil {
 		windows = new([classCount]window)
 		for i := range windows {
-			windows[i].size = windowFirst
+			windows[i].size = windowInitial
 		}
 		s.windows[c.user()] = windows
 	}
@@ -157,8 +157,8 @@ func (s *scheduler) pop(now time.Duration, voters int) *call {
 			s.recent.Held(c.user()) == 0
 	}
 	for range classCount {
-		s.class = (s.class + 1) % classCount
-		if c, ok := s.waiting[s.class].Pop(fits); ok {
+		s.lastClass = (s.lastClass + 1) % classCount
+		if c, ok := s.waiting[s.lastClass].Pop(fits); ok {
 			s.queued--
 			return c
 		}
@@ -171,7 +171,7 @@ func (s *scheduler) start(now time.Duration, voters int, c *call) {
 	if c.class == classLocal {
 		return
 	}
-	c.load, c.worked = c.cost.load(), s.worked
+	c.load, c.startBusyTime = c.cost.load(), s.busyTime
 	c.window.load += c.load
 	if !c.class.retained() {
 		return

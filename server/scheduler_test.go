@@ -21,7 +21,7 @@ func newSchedulerTest(t *testing.T, recentBytes int) *schedulerTest {
 	return &schedulerTest{newScheduler(recentBytes, func(c *call) cost { return c.cost }), t}
 }
 
-func (s *schedulerTest) send(n int, user string, class class, size cost) {
+func (s *schedulerTest) send(n int, user string, class callClass, size cost) {
 	for range n {
 		s.push(&call{request: epaxos.Request{User: user}, class: class, cost: size})
 	}
@@ -43,17 +43,17 @@ func (s *schedulerTest) wantStarts(now time.Duration, want map[string]int) (star
 }
 
 func TestEachUserHasAWindow(t *testing.T) {
-	for _, quarter := range []cost{{keys: windowFirst / 4}, {ranges: windowFirst / rangeLoad / 4}, {bytes: windowFirst * bytesPerLoad / 4}} {
+	for _, quarter := range []cost{{keys: windowInitial / 4}, {ranges: windowInitial / rangeLoad / 4}, {bytes: windowInitial * bytesPerLoad / 4}} {
 		s := newSchedulerTest(t, 1<<30)
 		s.send(10, "greedy", classCommand, quarter)
-		s.send(2, "modest", classCommand, cost{keys: 2 * windowFirst})
+		s.send(2, "modest", classCommand, cost{keys: 2 * windowInitial})
 		started := s.wantStarts(0, map[string]int{"greedy": 4, "modest": 1})
 		if started[1].user() != "modest" {
 			t.Error("the users do not take turns")
 		}
 		s.send(1, "greedy", classSession, cost{})
 		s.wantStarts(0, map[string]int{"greedy": 1})
-		open := calls{open: map[epaxos.ProposalID]*call{1: started[0]}}
+		open := callTable{open: map[epaxos.ProposalID]*call{1: started[0]}}
 		open.remove(1)
 		s.wantStarts(0, map[string]int{"greedy": 1})
 	}
@@ -69,7 +69,7 @@ func TestRecentCommandsAreShared(t *testing.T) {
 }
 
 func TestWindowsFollowTheSpeedOfTheMachine(t *testing.T) {
-	w := window{size: windowFirst}
+	w := window{size: windowInitial}
 	for _, test := range []struct {
 		each time.Duration // for a unit of load
 		want int
@@ -89,7 +89,7 @@ func commandCost(t *testing.T, op *wire.Op) cost {
 	s := &Server{machine: kv.Machine{}, inbox: newInbox()}
 	c := &call{request: epaxos.Request{Payload: wire.AppendOp(nil, op)}, done: func(_ Reply, err error) { t.Fatal(err) }}
 	s.submit(c)
-	return s.measure(c)
+	return s.callCost(c)
 }
 
 func TestRepeatedKeysCount(t *testing.T) {

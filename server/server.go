@@ -38,39 +38,39 @@ type Server struct {
 	host    *transport.Host
 	gateway *gateway.Gateway
 	inbox   *inbox
-	calls   calls
-	out     outbox
+	calls   callTable
+	outbox  outbox
 
 	credential *identity.Credential
 	congested  atomic.Bool // whether requests wait for this replica
-	queries    *queries
-	scheduler  scheduler   // owned by the event loop
-	followed   followed    // owned by the event loop
-	draining   atomic.Bool // set by Drain
+	queries    *queryPool
+	scheduler  scheduler        // owned by the event loop
+	published  publishedMembers // owned by the event loop
+	draining   atomic.Bool      // set by Drain
 
-	fault    error                         // an error of another goroutine; owned by the event loop
-	lagging  map[epaxos.ReplicaID]*lagging // owned by the event loop
-	scrubs   atomic.Uint64                 // number of finished scrubs
-	scrubbed atomic.Int64                  // end of the last scrub, on the replica's clock
+	backgroundErr error                              // an error of another goroutine; owned by the event loop
+	lagging       map[epaxos.ReplicaID]*laggingVoter // owned by the event loop
+	scrubs        atomic.Uint64                      // number of finished scrubs
+	lastScrubEnd  atomic.Int64                       // end of the last scrub, on the replica's clock
 
-	unreadable atomic.Uint64 // malformed frames from peers
+	malformedFrames atomic.Uint64 // malformed frames from peers
 
-	status   atomic.Pointer[Status]
-	users    atomic.Pointer[userTable]
-	latency  latency
-	phases   phases
-	slowest  slowest       // owned by the event loop
-	busiest  busiest       // owned by the event loop
-	rests    time.Duration // end of the last turn; owned by the event loop
-	pace     pace
-	stalled  stall // the last one; owned by the event loop
-	failures *prometheus.CounterVec
-	cancel   context.CancelFunc
-	tasks    sync.WaitGroup // goroutines that serve clients or scrub
-	stop     chan stopMode
-	done     chan struct{}
-	err      error // set before done is closed
-	stopOnce sync.Once
+	status      atomic.Pointer[Status]
+	users       atomic.Pointer[userTable]
+	latency     latency
+	phases      phaseHistograms
+	slowLog     slowLog        // owned by the event loop
+	busyKeys    busyKeyCounter // owned by the event loop
+	lastTurnEnd time.Duration  // end of the last turn; owned by the event loop
+	stallMeter  stallMeter
+	lastStall   stall // the last one; owned by the event loop
+	failures    *prometheus.CounterVec
+	cancel      context.CancelFunc
+	tasks       sync.WaitGroup // goroutines that serve clients or scrub
+	stop        chan stopMode
+	done        chan struct{}
+	err         error // set before done is closed
+	stopOnce    sync.Once
 }
 
 // stopMode determines how a replica stops.
@@ -91,14 +91,14 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	if config.Logger == nil {
 		config.Logger = slog.New(slog.DiscardHandler)
 	}
-	if err := config.checkFirst(); err != nil {
+	if err := config.checkInitialMembers(); err != nil {
 		return nil, err
 	}
 	s := &Server{
 		config: config, machine: machine,
 		log: slog.New(limitLog(config.Logger.Handler())).With("replica", config.Replica), started: time.Now(),
-		latency: newLatency(), phases: newPhases(), failures: newFailures(),
-		inbox: newInbox(), queries: newQueries(config.memory().clients),
+		latency: newLatency(), phases: newPhaseHistograms(), failures: newFailures(),
+		inbox: newInbox(), queries: newQueryPool(config.memoryLimits().clients),
 		stop: make(chan stopMode, 1), done: make(chan struct{}),
 	}
 	var err error
@@ -108,7 +108,7 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 	if s.logKey, err = s.credential.Secret("log positions"); err != nil {
 		return nil, err
 	}
-	s.scheduler = newScheduler(config.memory().commands, s.measure)
+	s.scheduler = newScheduler(config.memoryLimits().commands, s.callCost)
 	s.calls.open = map[epaxos.ProposalID]*call{}
 	if s.config.Trace == nil && s.log.Enabled(context.Background(), slog.LevelDebug) {
 		s.config.Trace = func(line string) { s.log.Debug(line) }
@@ -125,29 +125,29 @@ func Open(config Config, machine execution.StateMachine) (*Server, error) {
 func (s *Server) openNode() error {
 	store, err := diskstore.Open(s.config.storeOptions())
 	if err != nil {
-		return s.condemn(err)
+		return s.retireIfDamaged(err)
 	}
 	s.store = store
 	s.node, err = replica.New(s.nodeConfig(store))
 	if err != nil {
-		return s.condemn(errors.Join(fmt.Errorf("replay %s: %w", s.config.Dir, err), store.Close()))
+		return s.retireIfDamaged(errors.Join(fmt.Errorf("replay %s: %w", s.config.Dir, err), store.Close()))
 	}
 	members, role := s.node.Members()
 	if role == replica.Removed && store.Held() == 0 { // otherwise a member may still need its state to enter the epoch
 		return errors.Join(fmt.Errorf("%w: it is not a member in epoch %d", ErrRemoved, members.Epoch), store.Close())
 	}
 	if err := s.publishUsers(); err != nil {
-		return s.condemn(errors.Join(err, store.Close()))
+		return s.retireIfDamaged(errors.Join(err, store.Close()))
 	}
-	s.adopt(0, members, role)
+	s.recordMembers(0, members, role)
 	return nil
 }
 
 func (s *Server) nodeConfig(store *diskstore.Store) replica.Config {
-	memory := s.config.memory()
+	memory := s.config.memoryLimits()
 	c := replica.Config{
 		ID: s.config.Replica, Incarnation: s.config.Incarnation, Key: s.logKey, Cluster: s.config.Cluster,
-		Members: s.config.first, NewCore: s.newCore,
+		Members: s.config.initialMembers, NewCore: s.newCore,
 		Store: store, Machine: s.machine, WriteBack: s.config.Timing.WriteBack, Trace: s.config.Trace,
 		FormatMax: s.config.formatMax(), Transfer: replica.TransferConfig{BytesPerSecond: s.config.TransferRate},
 		Awaited: s.calls.awaited, ComparePeriod: s.config.ComparePeriod,
@@ -185,9 +185,9 @@ func (s *Server) openNetwork() error {
 	if err != nil {
 		return err
 	}
-	s.out.init(s)
+	s.outbox.init(s)
 	s.publishStatus()
-	memory := s.config.memory()
+	memory := s.config.memoryLimits()
 	s.gateway = gateway.New(gateway.Config{
 		Proposer: proposer{s}, Authorize: s.authorize, Cluster: s.config.Cluster, Replica: s.config.Replica,
 		History: s.status.Load().Members.History,
@@ -197,22 +197,22 @@ func (s *Server) openNetwork() error {
 		RequestsMax: memory.clients, UnsentMax: memory.clients,
 		ConnsMax: memory.connections / gateway.ConnBytes, WindowsMax: memory.windows,
 	})
-	go s.run()
+	go s.eventLoop()
 	s.host, err = transport.NewHost(transport.Config{
 		Self: s.config.Replica, Conn: conn, Credential: s.credential, Members: members, ResetKey: resetKey,
 		Hello: s.hello, CheckHello: s.checkHello, Receive: s.receive,
-		PeerUp: s.peerUp, PeerDown: s.peerDown, Disowned: s.disown, AllowWindowIncrease: s.gateway.AllowWindowIncrease,
+		PeerUp: s.peerUp, PeerDown: s.peerDown, Disowned: s.handleNotMember, AllowWindowIncrease: s.gateway.AllowWindowIncrease,
 		Lanes: s.config.PeerConnections, QueueBytes: s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
 		HeartbeatInterval: s.config.Timing.Heartbeat, SuspectAfter: s.config.Timing.Suspect, Logger: s.log,
 	})
 	if err != nil {
-		s.stopRun(stopAbrupt)
+		s.stopLoop(stopAbrupt)
 		s.gateway.Close()
 		return err
 	}
 	s.inbox.do(func() {
-		s.out.host = s.host
-		s.tellNetwork()
+		s.outbox.host = s.host
+		s.announceMembers()
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
@@ -224,7 +224,7 @@ func (s *Server) openNetwork() error {
 		// If the replica has stopped, its heartbeats must be stopped as well. Otherwise, its peers would wait for it
 		// instead of recovering its commands, and its clients would stay connected.
 		<-s.done
-		s.shut(stopAbrupt) //nolint:errcheck // Close and Err return the error
+		s.shutDown(stopAbrupt) //nolint:errcheck // Close and Err return the error
 	}()
 	return nil
 }
@@ -263,13 +263,13 @@ func (s *Server) Err() error {
 func (s *Server) Drain(ctx context.Context) error {
 	s.draining.Store(true)
 	s.gateway.SetDraining(true)
-	s.sendWatchesAway()
+	s.abortWatches()
 	return s.gateway.Drain(ctx)
 }
 
 // Close saves the changes that are still in memory and stops the replica. If this fails, the error is returned. If an
 // error has already stopped the replica, this error is returned. It can be called several times.
-func (s *Server) Close() error { return s.shut(stopClean) }
+func (s *Server) Close() error { return s.shutDown(stopClean) }
 
 // Abort stops the replica as if it had crashed: nothing is saved, and peers and clients are not notified. It should
 // only be used for tests and demonstrations.
@@ -277,12 +277,12 @@ func (s *Server) Abort() {
 	if s.config.Conn != nil {
 		s.config.Conn.Close() //nolint:errcheck // close the socket first, so that nothing more is sent
 	}
-	s.shut(stopAbrupt) //nolint:errcheck // a crash returns nothing
+	s.shutDown(stopAbrupt) //nolint:errcheck // a crash returns nothing
 }
 
-func (s *Server) shut(mode stopMode) error {
+func (s *Server) shutDown(mode stopMode) error {
 	s.stopOnce.Do(func() {
-		s.stopRun(mode)
+		s.stopLoop(mode)
 		s.cancel()
 		s.gateway.Close()
 		s.host.Close() //nolint:errcheck // the protocol repeats lost messages
@@ -292,7 +292,7 @@ func (s *Server) shut(mode stopMode) error {
 	return s.err
 }
 
-func (s *Server) stopRun(mode stopMode) {
+func (s *Server) stopLoop(mode stopMode) {
 	select {
 	case s.stop <- mode:
 	default:

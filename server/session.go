@@ -15,9 +15,9 @@ import (
 
 var errBusyLease = errors.New("the session is still open, because clients keep attaching keys to it: try again")
 
-// newSession returns a random session ID. If it were possible to guess it, a client could use the sessions of other
+// newSessionID returns a random session ID. If it were possible to guess it, a client could use the sessions of other
 // clients.
-func (s *Server) newSession() epaxos.SessionID {
+func (s *Server) newSessionID() epaxos.SessionID {
 	var random [12]byte
 	_, _ = rand.Read(random[:]) // never fails
 	return epaxos.NewSessionID(s.status.Load().Members.History, random)
@@ -38,16 +38,16 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 		err = fmt.Errorf("an operation on a session must not have a number, but this one has %d", request.Number)
 	}
 	if err != nil {
-		done(Reply{Outcome: NotApplied}, invalid(err))
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
 	c := &call{request: request, deadline: deadline, done: done, class: classSession}
 	switch op.Kind {
 	case wire.SessionOpen, wire.SessionGrant:
 		op.Holder = holder
-		c.request.Session = s.newSession()
+		c.request.Session = s.newSessionID()
 	case wire.SessionClose:
-		c.done, c.class = s.closing(c, done), classCommand
+		c.done, c.class = s.retryClose(c, done), classCommand
 	case wire.SessionInspect:
 		c.class = classCommand
 	default:
@@ -60,7 +60,7 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
 	request, err := wire.DecodeSessionsRequest(r.Payload)
 	if err != nil {
-		done(Reply{Outcome: NotApplied}, invalid(err))
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
 	s.submitInspection(r, done, func() ([]byte, error) {
@@ -75,9 +75,9 @@ func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
 // closeAttempts limits the number of attempts to close a session while keys are being attached to it.
 const closeAttempts = 10
 
-// closing returns a done function to be used when a session is closed. If more keys have been attached in the
+// retryClose returns a done function to be used when a session is closed. If more keys have been attached in the
 // meantime, they were not included in the footprint, and the close has to be proposed again.
-func (s *Server) closing(c *call, done func(Reply, error)) func(Reply, error) {
+func (s *Server) retryClose(c *call, done func(Reply, error)) func(Reply, error) {
 	attempts := 0
 	return func(reply Reply, err error) {
 		if err != nil {

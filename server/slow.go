@@ -13,22 +13,22 @@ import (
 )
 
 const (
-	slowestMax    = 32              // writes that we keep for each period
-	slowestPeriod = 5 * time.Minute // see slowest
+	slowLogMax    = 32              // writes that we keep for each period
+	slowLogPeriod = 5 * time.Minute // see slowest
 	inFlightMax   = 256             // commands in the response about a key
 )
 
-// slowest contains the slowest writes of the current period and of the previous one.
-type slowest struct {
-	began             time.Duration // of the current period
+// slowLog contains the slowest writes of the current period and of the previous one.
+type slowLog struct {
+	periodStart       time.Duration // of the current period
 	current, previous []clients.CommandInfo
 }
 
 // add adds a finished write if it is among the slowest ones. Only then it calls describe.
-func (s *slowest) add(now, took time.Duration, describe func() clients.CommandInfo) {
-	s.turn(now)
+func (s *slowLog) add(now, took time.Duration, describe func() clients.CommandInfo) {
+	s.rotate(now)
 	place := len(s.current)
-	if place == slowestMax {
+	if place == slowLogMax {
 		place--
 		if took.Microseconds() <= s.current[place].Micros {
 			return
@@ -46,17 +46,17 @@ func (s *slowest) add(now, took time.Duration, describe func() clients.CommandIn
 	slices.SortStableFunc(s.current, bySlowness)
 }
 
-// turn begins a new period if the current one is over.
-func (s *slowest) turn(now time.Duration) {
+// rotate begins a new period if the current one is over.
+func (s *slowLog) rotate(now time.Duration) {
 	switch {
-	case now-s.began < slowestPeriod:
+	case now-s.periodStart < slowLogPeriod:
 		return
-	case now-s.began < 2*slowestPeriod:
+	case now-s.periodStart < 2*slowLogPeriod:
 		s.previous = s.current
 	default:
 		s.previous = nil
 	}
-	s.began, s.current = now, nil
+	s.periodStart, s.current = now, nil
 }
 
 func bySlowness(a, b clients.CommandInfo) int { return cmp.Compare(b.Micros, a.Micros) }
@@ -102,9 +102,9 @@ func (s *Server) listCommands(r *gateway.Request, done func(Reply, error)) {
 // slowWrites returns the slowest writes of this replica, including those in flight. Only the event loop can call it.
 func (s *Server) slowWrites() []clients.CommandInfo {
 	now, v := s.now(), &viewer{node: s.node, admin: true}
-	s.slowest.turn(now)
-	all := append([]clients.CommandInfo{}, s.slowest.current...)
-	all = append(all, s.slowest.previous...)
+	s.slowLog.rotate(now)
+	all := append([]clients.CommandInfo{}, s.slowLog.current...)
+	all = append(all, s.slowLog.previous...)
 	var open []*call
 	for _, c := range s.calls.open {
 		if c.writes() {
@@ -115,11 +115,11 @@ func (s *Server) slowWrites() []clients.CommandInfo {
 	open = slices.CompactFunc(open, func(a, b *call) bool { // requests of the same command
 		return a.progress.proposed > 0 && a.progress.instance == b.progress.instance
 	})
-	for _, c := range open[:min(len(open), slowestMax)] {
+	for _, c := range open[:min(len(open), slowLogMax)] {
 		all = append(all, s.describeCall(now, c, v))
 	}
 	slices.SortStableFunc(all, bySlowness)
-	return all[:min(len(all), slowestMax)]
+	return all[:min(len(all), slowLogMax)]
 }
 
 // inFlight returns the commands on a key that this replica has not executed, slowest first. Only the event loop can

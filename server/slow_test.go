@@ -11,7 +11,7 @@ import (
 
 // TestSlowest adds writes to the list and checks which ones it keeps.
 func TestSlowest(t *testing.T) {
-	var s slowest
+	var s slowLog
 	now := time.Duration(0)
 	add := func(id string, took time.Duration) {
 		s.add(now, took, func() clients.CommandInfo { return clients.CommandInfo{ID: id, Micros: took.Microseconds()} })
@@ -19,7 +19,7 @@ func TestSlowest(t *testing.T) {
 	for i := range 1000 {
 		add(fmt.Sprint(i), time.Duration(1+i*7919%1000)*time.Millisecond)
 	}
-	if len(s.current) != slowestMax || s.current[0].Micros != 1_000_000 || s.current[slowestMax-1].Micros != 969_000 {
+	if len(s.current) != slowLogMax || s.current[0].Micros != 1_000_000 || s.current[slowLogMax-1].Micros != 969_000 {
 		t.Fatalf("the %d slowest of 1 to 1000 ms are %+v", len(s.current), s.current)
 	}
 	s.add(now, time.Millisecond, func() clients.CommandInfo {
@@ -27,16 +27,16 @@ func TestSlowest(t *testing.T) {
 		return clients.CommandInfo{}
 	})
 	add(s.current[3].ID, time.Minute)
-	if len(s.current) != slowestMax || s.current[0].Micros != time.Minute.Microseconds() {
+	if len(s.current) != slowLogMax || s.current[0].Micros != time.Minute.Microseconds() {
 		t.Errorf("after a slower request of the same command: %+v", s.current)
 	}
-	now += slowestPeriod
+	now += slowLogPeriod
 	add("next", time.Millisecond)
-	if len(s.current) != 1 || len(s.previous) != slowestMax {
+	if len(s.current) != 1 || len(s.previous) != slowLogMax {
 		t.Errorf("the second period begins with %d writes, and keeps %d", len(s.current), len(s.previous))
 	}
-	now += 2 * slowestPeriod
-	s.turn(now)
+	now += 2 * slowLogPeriod
+	s.rotate(now)
 	if len(s.current)+len(s.previous) != 0 {
 		t.Errorf("after a long time without writes, it contains %+v", s)
 	}
@@ -47,7 +47,7 @@ func TestShortenedKeys(t *testing.T) {
 		"plain": "plain", "\xff\x00": `\xff\x00`, strings.Repeat("é", 30): strings.Repeat("é", 24) + "…",
 		"x" + strings.Repeat("é", 30): "x" + strings.Repeat("é", 23) + "…",
 	} {
-		if got := shortened(key); got != want {
+		if got := shortenKey(key); got != want {
 			t.Errorf("%q: got %q, want %q", key, got, want)
 		}
 	}

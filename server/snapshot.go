@@ -13,8 +13,8 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// snapshotOf returns the instance that created a snapshot.
-func (s *Server) snapshotOf(name []byte) (epaxos.InstanceID, error) {
+// parseSnapshotID returns the instance that created a snapshot.
+func (s *Server) parseSnapshotID(name []byte) (epaxos.InstanceID, error) {
 	snapshot, err := wire.DecodeSnapshotID(name)
 	if err != nil {
 		return epaxos.InstanceID{}, fmt.Errorf("invalid snapshot ID: %w", err)
@@ -36,7 +36,7 @@ func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
 		err = s.checkHistory(x.Snapshot)
 	}
 	if err != nil {
-		done(Reply{Outcome: NotApplied}, invalid(err))
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
 	s.submitInspection(r, done, func() ([]byte, error) {
@@ -47,16 +47,16 @@ func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
 	})
 }
 
-// submitPart reads the part of a snapshot that follows the key in the payload. Since the parts are the same on all
+// submitSnapshotPart reads the part of a snapshot that follows the key in the payload. Since the parts are the same on all
 // replicas, a client can continue at another one.
-func (s *Server) submitPart(r *gateway.Request, done func(Reply, error)) {
-	snapshot, err := s.snapshotOf(r.Token)
+func (s *Server) submitSnapshotPart(r *gateway.Request, done func(Reply, error)) {
+	snapshot, err := s.parseSnapshotID(r.Token)
 	if err != nil {
-		done(Reply{Outcome: NotApplied}, invalid(err))
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
 	s.enqueue(&call{
-		deadline: r.Deadline, unread: r.Unread, done: done, part: true,
+		deadline: r.Deadline, unread: r.Unread, done: done, snapshotPart: true,
 		read: &replica.Read{Payload: r.Payload, User: r.User, Consistency: wire.SnapshotConsistency, Snapshot: snapshot},
 	})
 }
@@ -67,15 +67,15 @@ const partBytes = 384 << 10
 
 var errPartFull = errors.New("the part is full")
 
-// part returns the encoded part of a state that follows a key. The first part also contains information about the
+// readSnapshotPart returns the encoded part of a state that follows a key. The first part also contains information about the
 // cluster.
-func (s *Server) part(state state.Reader, after []byte) ([]byte, error) {
+func (s *Server) readSnapshotPart(state state.Reader, after []byte) ([]byte, error) {
 	part, bytes := wire.SnapshotPart{Last: true}, 0
 	var from []byte
 	if len(after) > 0 {
 		from = append(slices.Clip(after), 0)
 	} else {
-		members, err := replica.MembersAt(state, s.config.first)
+		members, err := replica.MembersAt(state, s.config.initialMembers)
 		if err != nil {
 			return nil, err
 		}

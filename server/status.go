@@ -102,7 +102,7 @@ func (s *Server) publishStatus() {
 	}
 	status.EpochHeld, status.EpochBytes = usage.Held != 0, usage.HeldBytes
 	if status.Scrubs = s.scrubs.Load(); status.Scrubs > 0 {
-		status.ScrubbedMS = (s.now() - time.Duration(s.scrubbed.Load())).Milliseconds()
+		status.ScrubbedMS = (s.now() - time.Duration(s.lastScrubEnd.Load())).Milliseconds()
 	}
 	s.addComparison(status, &n.Comparison)
 	status.Transfer = transferStatus(&n.Transfer)
@@ -122,7 +122,7 @@ func (s *Server) publishStatus() {
 	} else {
 		s.logWarnings(nil, status.Warnings)
 	}
-	s.watchLags(s.now(), &n)
+	s.checkLags(s.now(), &n)
 	s.updateRetention(&n.Watermarks)
 }
 

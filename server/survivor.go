@@ -16,10 +16,10 @@ import (
 
 // Survivor is the directory of a replica whose cluster has permanently lost its quorum.
 type Survivor struct {
-	Role    clients.Role
-	Members clients.Members // known to this replica
-	Ahead   uint64          // newest epoch that it has heard of
-	Losses  []Loss          // commands that it knows of but cannot execute alone
+	Role        clients.Role
+	Members     clients.Members // known to this replica
+	NewestEpoch uint64          // newest epoch that it has heard of
+	Losses      []Loss          // commands that it knows of but cannot execute alone
 
 	node  *replica.Survivor
 	store *diskstore.Store
@@ -51,7 +51,7 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		return nil, errors.Join(fmt.Errorf("replay %s: %w", config.Dir, err), store.Close())
 	}
 	result := &Survivor{
-		Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members), Ahead: uint64(survivor.NewestEpoch),
+		Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members), NewestEpoch: uint64(survivor.NewestEpoch),
 		node: survivor, store: store,
 	}
 	for _, l := range survivor.Losses {

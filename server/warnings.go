@@ -10,9 +10,9 @@ import (
 )
 
 // diskWarning returns a warning if there isn't enough disk space for writes, or an empty string.
-func (s *Server) diskWarning(usage storage.Usage, noRoom bool) string {
+func (s *Server) diskWarning(usage storage.Usage, diskFull bool) string {
 	reserve := cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault)
-	if !noRoom && usage.FreeBytes >= reserve {
+	if !diskFull && usage.FreeBytes >= reserve {
 		return ""
 	}
 	return fmt.Sprintf("the disk of %s has less than %d MiB free, so the replica rejects writes: free disk space",

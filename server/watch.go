@@ -20,8 +20,8 @@ const (
 )
 
 var (
-	errDraining  = errors.New("the replica is shutting down: use another one")
-	errWatchVoid = errors.New("this replica can no longer serve watches: use another one with the same token")
+	errDraining     = errors.New("the replica is shutting down: use another one")
+	errWatchAborted = errors.New("this replica can no longer serve watches: use another one with the same token")
 )
 
 // submitWatch passes a poll to the event loop, see submit.
@@ -32,7 +32,7 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 		poll.After, err = wire.DecodeToken(r.Token)
 	}
 	if err != nil {
-		done(Reply{Outcome: NotApplied}, invalid(err))
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
 		return
 	}
 	if err := r.Reserve(pollGrowth * len(r.Payload)); err != nil {
@@ -41,8 +41,8 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 	}
 	wait := watchWait
 	if request.Wait > 0 {
-		most := uint64(watchWaitMax.Milliseconds())
-		wait = time.Duration(min(request.Wait, most)) * time.Millisecond
+		highest := uint64(watchWaitMax.Milliseconds())
+		wait = time.Duration(min(request.Wait, highest)) * time.Millisecond
 	}
 	deadline := time.Now().Add(wait)
 	if r.Deadline.Before(deadline) {
@@ -51,8 +51,8 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 	s.enqueue(&call{poll: poll, deadline: deadline, unread: r.Unread, done: done})
 }
 
-// watch passes a poll to the node.
-func (s *Server) watch(now time.Duration, c *call) {
+// startPoll passes a poll to the node.
+func (s *Server) startPoll(now time.Duration, c *call) {
 	err := errDraining
 	if !s.draining.Load() {
 		c.poll.Proposal = c.id
@@ -70,11 +70,11 @@ func (s *Server) endWatch(c *call) {
 		s.calls.refuse(c.id, replica.ErrBehind)
 		return
 	}
-	s.answer([]replica.Answer{{Proposal: c.id, Result: result}})
+	s.sendAnswers([]replica.Answer{{Proposal: c.id, Result: result}})
 }
 
-// sendWatchesAway ends all polls, which causes the clients to continue at other replicas. New ones are not accepted
+// abortWatches ends all polls, which causes the clients to continue at other replicas. New ones are not accepted
 // while the replica is draining.
-func (s *Server) sendWatchesAway() {
-	s.inbox.do(func() { s.answer(s.node.AbortWatches()) })
+func (s *Server) abortWatches() {
+	s.inbox.do(func() { s.sendAnswers(s.node.AbortWatches()) })
 }

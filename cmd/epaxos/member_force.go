@@ -65,8 +65,8 @@ func force(sh *shell, survivor *server.Survivor, settings config.Config, file st
 func warn(sh *shell, s *server.Survivor, settings config.Config) {
 	fmt.Fprintf(sh.out, "replica %d of cluster %s is a %s in epoch %d, of %d voters\n", settings.Replica,
 		settings.Cluster, s.Role, s.Members.Epoch, len(s.Members.Voters))
-	if s.Ahead > s.Members.Epoch {
-		fmt.Fprintf(sh.out, "it knows that epoch %d exists: everything since the end of epoch %d is lost\n", s.Ahead,
+	if s.NewestEpoch > s.Members.Epoch {
+		fmt.Fprintf(sh.out, "it knows that epoch %d exists: everything since the end of epoch %d is lost\n", s.NewestEpoch,
 			s.Members.Epoch)
 	}
 	missing := 0

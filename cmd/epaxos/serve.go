@@ -202,10 +202,10 @@ var advice = []struct {
 	text    string
 	retired bool // the replica must never be started again
 }{
-	{server.ErrForgot, "What to do: " + retire, true},
+	{server.ErrDataLost, "What to do: " + retire, true},
 	{server.ErrDamaged, "What to do: check the disk. " + retire, true},
 	{server.ErrDiverged, "What to do: keep the directory, and report a bug. " + retire, true},
-	{server.ErrCondemned, "What to do: " + retire, true},
+	{server.ErrRetired, "What to do: " + retire, true},
 	{server.ErrForeign, "What to do: correct dir, or replica, cluster and incarnation, in the configuration. Each " +
 		"replica needs its own directory and configuration.", false},
 	{server.ErrFormat, "What to do: start the version of epaxos that wrote the directory. Nothing was changed.", false},

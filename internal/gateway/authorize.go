@@ -31,9 +31,9 @@ func (c *conn) authorize(deadline time.Time) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, ErrForbidden):
-		return closing{clientproto.CloseForbidden, err}
+		return closeError{clientproto.CloseForbidden, err}
 	default:
-		return closing{clientproto.CloseUnconfirmed, err}
+		return closeError{clientproto.CloseUnconfirmed, err}
 	}
 }
 
@@ -41,13 +41,13 @@ func (c *conn) authorize(deadline time.Time) error {
 // proposer gives afterwards. Their clients connect again, and Config.Authorize decides. Disconnect does not block.
 func (g *Gateway) Disconnect(check func(user string, issued uint64) error) {
 	g.mu.Lock()
-	conns := g.snapshot()
+	conns := g.connList()
 	g.mu.Unlock()
 	for _, c := range conns {
 		if err := check(c.user.name, c.issued); err != nil {
 			c.mu.Lock()
-			c.doomed = closing{clientproto.CloseUnconfirmed, err}
-			c.drop()
+			c.closeReason = closeError{clientproto.CloseUnconfirmed, err}
+			c.discardOutbox()
 			c.mu.Unlock()
 			g.wakeTimer()
 		}

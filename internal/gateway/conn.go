@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	// linger is how long a closing connection should wait until the client has read all responses.
-	linger = 500 * time.Millisecond
+	// lingerTimeout is how long a closing connection should wait until the client has read all responses.
+	lingerTimeout = 500 * time.Millisecond
 	// writeBytes limits one write to the stream, unless a single response is larger.
 	writeBytes = 128 << 10
-	// spareMax is the capacity of the largest write buffer that will be reused.
-	spareMax = 256 << 10
+	// reusedBufferMax is the capacity of the largest write buffer that will be reused.
+	reusedBufferMax = 256 << 10
 	// frameOverhead is an upper bound for the size of a response's frame without result and detail.
 	frameOverhead = 128
 )
@@ -34,40 +34,40 @@ const (
 // Invariants, under mu: open contains the requests that have not been responded to, by ID. The proposer may have more,
 // because the gateway responds by itself when a deadline has passed.
 type conn struct {
-	gateway *Gateway
-	quic    *quic.Conn
-	stream  *quic.Stream
-	name    string // of the client
-	caller  string // name and host of the client
-	user    *user
-	issued  uint64 // see Request.Issued
-	format  uint32 // the highest that both sides support
-	grown   int    // see windowBytes; under Gateway.mu
-	wake    chan struct{}
+	gateway      *Gateway
+	quic         *quic.Conn
+	stream       *quic.Stream
+	name         string // of the client
+	caller       string // name and host of the client
+	user         *user
+	issued       uint64 // see Request.Issued
+	format       uint32 // the highest that both sides support
+	windowGrowth int    // see windowBytes; under Gateway.mu
+	wake         chan struct{}
 
-	// greeting protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
-	greeting sync.Mutex
+	// helloMu protects format, and ensures that the last hello that we send is the newest. Lock it before mu.
+	helloMu sync.Mutex
 
-	mu       sync.Mutex
-	state    connState
-	open     map[uint64]*request
-	earliest time.Time  // no open request has an earlier deadline; zero if there is none
-	outbox   []outgoing // not yet taken by the writer
-	writing  time.Time  // start of the write in progress; zero if there is none
-	doomed   error      // the next sweep closes the connection for this reason
-	last     *time.Timer
+	mu               sync.Mutex
+	state            connState
+	open             map[uint64]*request
+	earliestDeadline time.Time       // no open request has an earlier deadline; zero if there is none
+	outbox           []outgoingFrame // not yet taken by the writer
+	writeStart       time.Time       // start of the write in progress; zero if there is none
+	closeReason      error           // the next sweep closes the connection for this reason
+	lingerTimer      *time.Timer
 
-	unsent atomic.Int64 // bytes in the outbox and the write in progress; changed under mu
-	left   atomic.Bool  // we send nothing any more
+	unsent     atomic.Int64 // bytes in the outbox and the write in progress; changed under mu
+	discarding atomic.Bool  // we send nothing any more
 }
 
 type connState uint8
 
 const (
-	connGreeting  connState = iota // we have not sent our hello
-	connOpen                       // ready for requests
-	connFinishing                  // we send the rest of the outbox and then close
-	connClosed                     // we neither send nor wait for anything
+	connAwaitingHello connState = iota // we have not sent our hello
+	connOpen                           // ready for requests
+	connFinishing                      // we send the rest of the outbox and then close
+	connClosed                         // we neither send nor wait for anything
 )
 
 // request is a request that the proposer is processing. It may outlive its connection, and must not keep it in memory.
@@ -101,19 +101,19 @@ func (c *conn) userName() (string, error) {
 	return name.Client, nil
 }
 
-// closing is an error that closes the connection with a code for the client.
-type closing struct {
+// closeError is an error that closes the connection with a code for the client.
+type closeError struct {
 	code quic.ApplicationErrorCode
 	error
 }
 
-func (c closing) Unwrap() error { return c.error }
+func (c closeError) Unwrap() error { return c.error }
 
-func malformed(err error) error { return closing{clientproto.CloseMalformed, err} }
+func malformed(err error) error { return closeError{clientproto.CloseMalformed, err} }
 
 // serve handles requests until the connection ends.
 func (c *conn) serve() error {
-	input, err := c.greet()
+	input, err := c.exchangeHellos()
 	if err != nil {
 		c.close(err)
 		return err
@@ -121,9 +121,9 @@ func (c *conn) serve() error {
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
-		c.write()
+		c.writeLoop()
 	}()
-	err = c.read(input)
+	err = c.readLoop(input)
 	c.close(err)
 	<-written
 	c.stopTimer()
@@ -133,8 +133,8 @@ func (c *conn) serve() error {
 	return err
 }
 
-// greet waits for the client's stream and hello, checks the hello and responds with ours.
-func (c *conn) greet() (*bufio.Reader, error) {
+// exchangeHellos waits for the client's stream and hello, checks the hello and responds with ours.
+func (c *conn) exchangeHellos() (*bufio.Reader, error) {
 	deadline := time.Now().Add(c.gateway.config.HelloTimeout)
 	if err := c.authorize(deadline); err != nil {
 		return nil, err
@@ -157,7 +157,7 @@ func (c *conn) greet() (*bufio.Reader, error) {
 	if err != nil {
 		return nil, malformed(fmt.Errorf("read the client's hello: %w", err))
 	}
-	if err := c.check(&hello); err != nil {
+	if err := c.checkHello(&hello); err != nil {
 		return nil, err
 	}
 	if err := stream.SetReadDeadline(time.Time{}); err != nil {
@@ -166,48 +166,48 @@ func (c *conn) greet() (*bufio.Reader, error) {
 	c.stream, c.name = stream, hello.Name
 	host, _, _ := net.SplitHostPort(c.quic.RemoteAddr().String())
 	c.caller = strings.TrimSpace(hello.Name + " " + host)
-	c.begin(min(hello.FormatMax, wire.Format))
+	c.sendFirstHello(min(hello.FormatMax, wire.Format))
 	return input, nil
 }
 
-// check returns an error if a client with this hello cannot be served.
-func (c *conn) check(hello *wire.ClientHello) error {
+// checkHello returns an error if a client with this hello cannot be served.
+func (c *conn) checkHello(hello *wire.ClientHello) error {
 	ours := c.gateway.config.Cluster
 	if hello.Cluster != ours && hello.Cluster != ([16]byte{}) {
-		return closing{clientproto.CloseWrongCluster, fmt.Errorf(
+		return closeError{clientproto.CloseWrongCluster, fmt.Errorf(
 			"the client wants cluster %x, but this is %x: correct its configuration", hello.Cluster, ours)}
 	}
 	if hello.FormatMin > wire.Format || hello.FormatMax < wire.FormatMin {
-		return closing{clientproto.CloseNoFormat, fmt.Errorf(
+		return closeError{clientproto.CloseNoFormat, fmt.Errorf(
 			"the client supports formats %d to %d, and this replica %d to %d: upgrade the older one",
 			hello.FormatMin, hello.FormatMax, wire.FormatMin, wire.Format)}
 	}
 	return nil
 }
 
-// begin sends our first hello.
-func (c *conn) begin(format uint32) {
-	c.greeting.Lock()
-	defer c.greeting.Unlock()
+// sendFirstHello sends our first hello.
+func (c *conn) sendFirstHello(format uint32) {
+	c.helloMu.Lock()
+	defer c.helloMu.Unlock()
 	c.format = format
 	hello := c.gateway.hello(c.format)
 	c.mu.Lock()
-	if c.state == connGreeting {
+	if c.state == connAwaitingHello {
 		c.state = connOpen
 	}
-	c.put(outgoing{hello: &hello})
+	c.enqueueFrame(outgoingFrame{hello: &hello})
 	c.mu.Unlock()
 	c.flush()
 }
 
-// greetAgain sends our hello again after it has changed.
-func (c *conn) greetAgain() {
-	c.greeting.Lock()
-	defer c.greeting.Unlock()
+// resendHello sends our hello again after it has changed.
+func (c *conn) resendHello() {
+	c.helloMu.Lock()
+	defer c.helloMu.Unlock()
 	hello := c.gateway.hello(c.format)
 	c.mu.Lock()
 	if c.state == connOpen {
-		c.put(outgoing{hello: &hello})
+		c.enqueueFrame(outgoingFrame{hello: &hello})
 	}
 	c.mu.Unlock()
 	c.flush()
@@ -217,7 +217,7 @@ func (c *conn) handle(r *wire.ClientRequest) error {
 	switch r.Kind {
 	case wire.RequestCommand, wire.RequestControl, wire.RequestCopy, wire.RequestSession, wire.RequestRead,
 		wire.RequestWatch, wire.RequestExtend, wire.RequestSessions, wire.RequestSlow, wire.RequestInFlight:
-		return c.command(r)
+		return c.submit(r)
 	case wire.RequestStatus:
 		c.reply(r.ID, c.status())
 	case wire.RequestPing:
@@ -238,9 +238,9 @@ func (c *conn) status() Answer {
 	return Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: c.gateway.config.Status()}
 }
 
-// command admits a request and passes it to the proposer, or rejects it. It only returns an error if a request ID is
+// submit admits a request and passes it to the proposer, or rejects it. It only returns an error if a request ID is
 // used twice, because it would then be impossible to match the responses.
-func (c *conn) command(r *wire.ClientRequest) error {
+func (c *conn) submit(r *wire.ClientRequest) error {
 	g := c.gateway
 	now := time.Now()
 	timeout := g.config.RequestTimeout
@@ -267,8 +267,8 @@ func (c *conn) command(r *wire.ClientRequest) error {
 	}
 	c.open[r.ID] = opened
 	opened.conn.Store(c)
-	if c.earliest.IsZero() || opened.deadline.Before(c.earliest) {
-		c.earliest = opened.deadline
+	if c.earliestDeadline.IsZero() || opened.deadline.Before(c.earliestDeadline) {
+		c.earliestDeadline = opened.deadline
 	}
 	c.mu.Unlock()
 
@@ -283,7 +283,7 @@ func (c *conn) command(r *wire.ClientRequest) error {
 // unread reports whether the client is not going to read a response soon. Any goroutine can call it.
 func (c *conn) unread() bool {
 	unsent, config := int(c.unsent.Load()), &c.gateway.config
-	return c.left.Load() || unsent > config.OutboxMax/4 ||
+	return c.discarding.Load() || unsent > config.OutboxMax/4 ||
 		unsent > config.OutboxMax/64 && int(c.user.unsent.Load()) > config.UnsentMax/2
 }
 
@@ -316,7 +316,7 @@ func (c *conn) admit(r *request) error {
 		return fmt.Errorf("the client has not read %d bytes of responses", c.unsent.Load())
 	case r.resource == requests:
 		r.ahead = g.shares.held(user, requests)
-		if err := c.user.checkPace(r.ahead, r.deadline.Sub(r.began)); err != nil {
+		if err := c.user.checkQueueDelay(r.ahead, r.deadline.Sub(r.began)); err != nil {
 			return err
 		}
 	}
@@ -352,7 +352,7 @@ func (r *request) done(answer Answer) {
 	g.shares.release(r.user.name, r.resource, 1)
 	g.shares.release(r.user.name, requestBytes, r.bytes)
 	if r.resource == requests && (answer.Code == wire.CodeOK || answer.Code == wire.CodeTimeout) {
-		r.user.learn(r.ahead, time.Since(r.began), r.deadline.Sub(r.began), g.config.Congested())
+		r.user.updateServiceTime(r.ahead, time.Since(r.began), r.deadline.Sub(r.began), g.config.Congested())
 	}
 	c := r.conn.Load()
 	if c == nil {
@@ -362,7 +362,7 @@ func (r *request) done(answer Answer) {
 	c.mu.Lock()
 	if c.open[r.id] == r {
 		c.detach(r)
-		c.push(r.id, &answer)
+		c.enqueueResponse(r.id, &answer)
 	}
 	g.open.Add(-1) // only now, so that the response is not lost after Drain
 	c.mu.Unlock()
@@ -377,50 +377,50 @@ func (c *conn) detach(r *request) {
 
 func (c *conn) reply(id uint64, answer Answer) {
 	c.mu.Lock()
-	c.push(id, &answer)
+	c.enqueueResponse(id, &answer)
 	c.mu.Unlock()
 	c.flush()
 }
 
-// sweep handles timeouts. The gateway's timer calls it at every tick.
-func (c *conn) sweep(now time.Time) {
+// checkTimeouts handles timeouts. The gateway's timer calls it at every tick.
+func (c *conn) checkTimeouts(now time.Time) {
 	c.mu.Lock()
 	timedOut := false
-	if !c.earliest.IsZero() && !now.Before(c.earliest.Add(grace)) {
-		timedOut = c.timeOut(now)
+	if !c.earliestDeadline.IsZero() && !now.Before(c.earliestDeadline.Add(deadlineGrace)) {
+		timedOut = c.expireRequests(now)
 	}
-	if !c.writing.IsZero() && now.Sub(c.writing) > c.gateway.config.WriteTimeout && c.doomed == nil {
-		c.doomed = closing{clientproto.CloseTooSlow, fmt.Errorf("the client has not read anything for %v", now.Sub(c.writing))}
+	if !c.writeStart.IsZero() && now.Sub(c.writeStart) > c.gateway.config.WriteTimeout && c.closeReason == nil {
+		c.closeReason = closeError{clientproto.CloseTooSlow, fmt.Errorf("the client has not read anything for %v", now.Sub(c.writeStart))}
 	}
-	doomed := c.doomed
+	reason := c.closeReason
 	if c.state == connClosed {
-		doomed = nil
+		reason = nil
 	}
 	c.mu.Unlock()
 	if timedOut {
 		c.flush()
 	}
-	if doomed != nil {
-		c.close(doomed)
+	if reason != nil {
+		c.close(reason)
 	}
 }
 
-// timeOut responds to the requests that have passed their deadline and updates earliest. mu must be held.
-func (c *conn) timeOut(now time.Time) bool {
+// expireRequests responds to the requests that have passed their deadline and updates earliest. mu must be held.
+func (c *conn) expireRequests(now time.Time) bool {
 	answer := Answer{
 		Code: wire.CodeTimeout, Outcome: wire.OutcomeUnknown,
 		Detail: "the deadline passed while the request was in flight",
 	}
 	some := false
-	c.earliest = time.Time{}
+	c.earliestDeadline = time.Time{}
 	for id, r := range c.open {
 		switch {
-		case !now.Before(r.deadline.Add(grace)):
+		case !now.Before(r.deadline.Add(deadlineGrace)):
 			c.detach(r)
-			c.push(id, &answer)
+			c.enqueueResponse(id, &answer)
 			some = true
-		case c.earliest.IsZero() || r.deadline.Before(c.earliest):
-			c.earliest = r.deadline
+		case c.earliestDeadline.IsZero() || r.deadline.Before(c.earliestDeadline):
+			c.earliestDeadline = r.deadline
 		}
 	}
 	return some

@@ -40,12 +40,12 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		proposer := &holder{}
 		config := Config{Proposer: proposer, Replica: 3, OpenPerConnMax: 4, OpenMax: 6, OutboxMax: 4096}
-		g := &Gateway{config: config.withDefaults(), busy: make(chan struct{}, 1)}
+		g := &Gateway{config: config.withDefaults(), timerWake: make(chan struct{}, 1)}
 		g.shares = newShares(&g.config)
 		c := newConn(g, nil)
 		c.state, c.user = connOpen, newUser("")
-		err := c.read(bufio.NewReaderSize(bytes.NewReader(stream), readBytes))
-		why, closes := errors.AsType[closing](err)
+		err := c.readLoop(bufio.NewReaderSize(bytes.NewReader(stream), readBytes))
+		why, closes := errors.AsType[closeError](err)
 		if errors.Is(err, wire.ErrMalformed) && (!closes || why.code != clientproto.CloseMalformed) {
 			t.Fatalf("violation of integrity: the client does not receive the error %v", err)
 		}
@@ -109,8 +109,8 @@ func FuzzHello(f *testing.F) {
 		if err != nil {
 			return
 		}
-		err = newConn(g, nil).check(&hello)
-		if _, closes := errors.AsType[closing](err); err != nil && !closes {
+		err = newConn(g, nil).checkHello(&hello)
+		if _, closes := errors.AsType[closeError](err); err != nil && !closes {
 			t.Errorf("violation of integrity: the client does not receive the error %v", err)
 		}
 		if format := min(hello.FormatMax, wire.Format); err == nil && (format < hello.FormatMin || format < wire.FormatMin) {

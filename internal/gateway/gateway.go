@@ -104,17 +104,17 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	def(&c.ConnsMax, 4096)
-	def(&c.OpenMax, 1<<16)
-	def(&c.OpenPerConnMax, 1<<13)
-	def(&c.WindowsMax, 256<<20)
-	def(&c.WatchesMax, 1<<14)
-	def(&c.UnsentMax, 128<<20)
-	def(&c.OutboxMax, min(64<<20, c.UnsentMax)) // we must slow a client down before we have to disconnect it
-	def(&c.RequestsMax, 128<<20)
-	def(&c.HelloTimeout, 5*time.Second)
-	def(&c.WriteTimeout, 30*time.Second)
-	def(&c.RequestTimeout, time.Minute)
+	setDefault(&c.ConnsMax, 4096)
+	setDefault(&c.OpenMax, 1<<16)
+	setDefault(&c.OpenPerConnMax, 1<<13)
+	setDefault(&c.WindowsMax, 256<<20)
+	setDefault(&c.WatchesMax, 1<<14)
+	setDefault(&c.UnsentMax, 128<<20)
+	setDefault(&c.OutboxMax, min(64<<20, c.UnsentMax)) // we must slow a client down before we have to disconnect it
+	setDefault(&c.RequestsMax, 128<<20)
+	setDefault(&c.HelloTimeout, 5*time.Second)
+	setDefault(&c.WriteTimeout, 30*time.Second)
+	setDefault(&c.RequestTimeout, time.Minute)
 	if c.Admin == nil {
 		c.Admin = func(string) bool { return false }
 	}
@@ -130,7 +130,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-func def[T int | time.Duration](field *T, value T) {
+func setDefault[T int | time.Duration](field *T, value T) {
 	if *field <= 0 {
 		*field = value
 	}
@@ -143,13 +143,13 @@ type Gateway struct {
 	stop   chan struct{}
 	wg     sync.WaitGroup
 
-	draining atomic.Bool
-	isolated atomic.Bool
-	slowness atomic.Int64 // as last announced
-	open     atomic.Int64 // requests that the proposer has
-	unsent   atomic.Int64 // bytes of responses that clients have not read
-	resting  atomic.Bool  // keepTime sleeps until busy
-	busy     chan struct{}
+	draining  atomic.Bool
+	isolated  atomic.Bool
+	slowness  atomic.Int64 // as last announced
+	open      atomic.Int64 // requests that the proposer has
+	unsent    atomic.Int64 // bytes of responses that clients have not read
+	timerIdle atomic.Bool  // timerLoop sleeps until busy
+	timerWake chan struct{}
 
 	mu      sync.Mutex
 	closed  bool
@@ -163,12 +163,12 @@ type Gateway struct {
 func New(config Config) *Gateway {
 	g := &Gateway{
 		config: config.withDefaults(), members: slices.Clone(config.Members), epoch: config.Epoch,
-		stop: make(chan struct{}), busy: make(chan struct{}, 1), conns: make(map[*quic.Conn]*conn),
+		stop: make(chan struct{}), timerWake: make(chan struct{}, 1), conns: make(map[*quic.Conn]*conn),
 		users: make(map[string]*user),
 	}
 	g.shares = newShares(&g.config)
 	g.wg.Add(1)
-	go g.keepTime()
+	go g.timerLoop()
 	return g
 }
 
@@ -186,7 +186,7 @@ func (g *Gateway) Serve(qc *quic.Conn) error {
 	g.mu.Lock()
 	delete(g.conns, qc)
 	g.shares.release(c.user.name, connections, 1)
-	g.shares.release(c.user.name, windowBytes, c.grown)
+	g.shares.release(c.user.name, windowBytes, c.windowGrowth)
 	g.mu.Unlock()
 	if err != nil {
 		g.config.Log.Info("client connection ended", "client", c.name, "address", qc.RemoteAddr(), "reason", err)
@@ -226,7 +226,7 @@ func (g *Gateway) SetMembers(epoch epaxos.Epoch, members []wire.MemberInfo) {
 	}
 	g.mu.Unlock()
 	if changed {
-		g.greetAll()
+		g.broadcastHello()
 	}
 }
 
@@ -234,7 +234,7 @@ func (g *Gateway) SetMembers(epoch epaxos.Epoch, members []wire.MemberInfo) {
 // draining, requests are rejected as "unavailable, not applied, retry".
 func (g *Gateway) SetDraining(draining bool) {
 	if g.draining.Swap(draining) != draining {
-		g.greetAll()
+		g.broadcastHello()
 	}
 }
 
@@ -242,16 +242,16 @@ func (g *Gateway) SetDraining(draining bool) {
 // for stale reads.
 func (g *Gateway) SetIsolated(isolated bool) {
 	if g.isolated.Swap(isolated) != isolated {
-		g.greetAll()
+		g.broadcastHello()
 	}
 }
 
 // SetSlowness informs all clients how much longer a write takes because this replica is slow, so that they can choose
 // another one. Changes by less than a factor of two are ignored.
 func (g *Gateway) SetSlowness(d time.Duration) {
-	if told := time.Duration(g.slowness.Load()); d > 2*told || told > 2*d {
+	if announced := time.Duration(g.slowness.Load()); d > 2*announced || announced > 2*d {
 		g.slowness.Store(int64(d))
-		g.greetAll()
+		g.broadcastHello()
 	}
 }
 
@@ -264,10 +264,10 @@ func (g *Gateway) Open() int { return int(g.open.Load()) }
 // effect. If ctx ends first, its error is returned.
 func (g *Gateway) Drain(ctx context.Context) error {
 	g.SetDraining(true)
-	heard := time.Now().Add(g.roundTrip())
+	notifiedBy := time.Now().Add(g.longestRoundTrip())
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	for g.open.Load() > 0 || time.Now().Before(heard) {
+	for g.open.Load() > 0 || time.Now().Before(notifiedBy) {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
@@ -281,11 +281,11 @@ func (g *Gateway) Drain(ctx context.Context) error {
 // roundTripMax limits how long Drain will wait for the requests of a distant or silent client.
 const roundTripMax = 2 * time.Second
 
-// roundTrip returns the time until every client has received a message, and we have received all data that the client
+// longestRoundTrip returns the time until every client has received a message, and we have received all data that the client
 // sent before. It does not include retransmissions.
-func (g *Gateway) roundTrip() time.Duration {
+func (g *Gateway) longestRoundTrip() time.Duration {
 	g.mu.Lock()
-	conns := g.snapshot()
+	conns := g.connList()
 	g.mu.Unlock()
 	longest := time.Duration(0)
 	for _, c := range conns {
@@ -327,16 +327,16 @@ func (g *Gateway) Close() {
 		g.closed = true
 		close(g.stop)
 	}
-	conns := g.snapshot()
+	conns := g.connList()
 	g.mu.Unlock()
 	for _, c := range conns {
-		c.finish()
+		c.beginShutdown()
 	}
 	g.wg.Wait()
 }
 
-// snapshot returns the connections. mu must be held.
-func (g *Gateway) snapshot() []*conn {
+// connList returns the connections. mu must be held.
+func (g *Gateway) connList() []*conn {
 	conns := make([]*conn, 0, len(g.conns))
 	for _, c := range g.conns {
 		conns = append(conns, c)
@@ -354,28 +354,28 @@ func (g *Gateway) hello(format uint32) wire.ServerHello {
 	}
 }
 
-func (g *Gateway) greetAll() {
+func (g *Gateway) broadcastHello() {
 	g.mu.Lock()
-	conns := g.snapshot()
+	conns := g.connList()
 	g.mu.Unlock()
 	for _, c := range conns {
-		c.greetAgain()
+		c.resendHello()
 	}
 }
 
 const (
 	// tick is the resolution of deadlines.
 	tick = 10 * time.Millisecond
-	// restTick is the interval at which the gateway looks for clients that do not read while no request is in flight.
-	restTick = 500 * time.Millisecond
+	// idleTick is the interval at which the gateway looks for clients that do not read while no request is in flight.
+	idleTick = 500 * time.Millisecond
 	// "timeout, outcome unknown" should not be sent until the deadline and grace have passed, because the proposer might
 	// know the outcome and respond just at the deadline.
-	grace = 20 * time.Millisecond
+	deadlineGrace = 20 * time.Millisecond
 )
 
-// keepTime handles timeouts and disconnects clients that do not read. While no request is in flight, it should rarely
+// timerLoop handles timeouts and disconnects clients that do not read. While no request is in flight, it should rarely
 // run, because a hundred ticks per second would cause most of the load of an idle replica.
-func (g *Gateway) keepTime() {
+func (g *Gateway) timerLoop() {
 	defer g.wg.Done()
 	timer := time.NewTimer(tick)
 	defer timer.Stop()
@@ -384,32 +384,32 @@ func (g *Gateway) keepTime() {
 		select {
 		case <-g.stop:
 			return
-		case <-g.busy:
+		case <-g.timerWake:
 			timer.Reset(tick)
 			continue // nothing can be overdue yet
 		case now = <-timer.C:
 		}
 		g.mu.Lock()
-		conns := g.snapshot()
+		conns := g.connList()
 		g.mu.Unlock()
 		for _, c := range conns {
-			c.sweep(now)
+			c.checkTimeouts(now)
 		}
-		g.resting.Store(true) // first, so that we either see a new request below or it wakes us
+		g.timerIdle.Store(true) // first, so that we either see a new request below or it wakes us
 		if g.open.Load() > 0 {
-			g.resting.Store(false)
+			g.timerIdle.Store(false)
 			timer.Reset(tick)
 		} else {
-			timer.Reset(restTick)
+			timer.Reset(idleTick)
 		}
 	}
 }
 
-// wakeTimer wakes keepTime when there is a new request.
+// wakeTimer wakes timerLoop when there is a new request.
 func (g *Gateway) wakeTimer() {
-	if g.resting.Load() && g.resting.Swap(false) {
+	if g.timerIdle.Load() && g.timerIdle.Swap(false) {
 		select {
-		case g.busy <- struct{}{}:
+		case g.timerWake <- struct{}{}:
 		default:
 		}
 	}

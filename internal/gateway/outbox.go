@@ -13,9 +13,9 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// outgoing is a frame to be sent to the client. The writer encodes it, because the caller might be the replica's
+// outgoingFrame is a frame to be sent to the client. The writer encodes it, because the caller might be the replica's
 // event loop.
-type outgoing struct {
+type outgoingFrame struct {
 	response wire.ClientResponse
 	hello    *wire.ServerHello // if set, sent instead of response
 }
@@ -23,11 +23,11 @@ type outgoing struct {
 // outgoingBytes is the approximate memory that is required for a frame in addition to its result and detail.
 const outgoingBytes = 256
 
-func (o *outgoing) size() int {
+func (o *outgoingFrame) size() int {
 	return outgoingBytes + len(o.response.Result) + len(o.response.Detail) + len(o.response.Token)
 }
 
-func (o *outgoing) append(buf []byte) []byte {
+func (o *outgoingFrame) append(buf []byte) []byte {
 	return clientproto.AppendFrame(buf, func(buf []byte) []byte {
 		if o.hello != nil {
 			return wire.AppendServerHello(buf, o.hello)
@@ -36,8 +36,8 @@ func (o *outgoing) append(buf []byte) []byte {
 	})
 }
 
-// push adds a response to the outbox. mu must be held, and flush has to be called after unlocking it.
-func (c *conn) push(id uint64, answer *Answer) {
+// enqueueResponse adds a response to the outbox. mu must be held, and flush has to be called after unlocking it.
+func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 	response := wire.ClientResponse{
 		ID: id, Code: cmp.Or(answer.Code, wire.CodeInternal), Retry: answer.Retry,
 		Outcome: cmp.Or(answer.Outcome, wire.OutcomeUnknown),
@@ -53,56 +53,56 @@ func (c *conn) push(id uint64, answer *Answer) {
 		response.Detail = fmt.Sprintf("the result of %d bytes is too large for a response: read less at a time",
 			len(answer.Result))
 	}
-	c.put(outgoing{response: response})
+	c.enqueueFrame(outgoingFrame{response: response})
 }
 
-func (c *conn) put(o outgoing) {
-	if c.state == connClosed || c.doomed != nil {
+func (c *conn) enqueueFrame(o outgoingFrame) {
+	if c.state == connClosed || c.closeReason != nil {
 		return
 	}
 	c.outbox = append(c.outbox, o)
-	c.owe(o.size())
+	c.addUnsent(o.size())
 	if unsent := c.unsent.Load(); unsent > int64(c.gateway.config.OutboxMax) {
-		c.doom(fmt.Errorf("the client has not read %d bytes of responses", unsent))
+		c.scheduleClose(fmt.Errorf("the client has not read %d bytes of responses", unsent))
 	}
 }
 
-// owe counts bytes that the client has not read. mu must be held.
-func (c *conn) owe(bytes int) {
+// addUnsent counts bytes that the client has not read. mu must be held.
+func (c *conn) addUnsent(bytes int) {
 	c.unsent.Add(int64(bytes))
 	c.user.unsent.Add(int64(bytes))
 	c.gateway.unsent.Add(int64(bytes))
 }
 
-// doom marks a client for disconnection because it does not read. The connection can't be closed here, because this
+// scheduleClose marks a client for disconnection because it does not read. The connection can't be closed here, because this
 // might block and the caller might be the replica's event loop. The next sweep will close it. mu must be held.
-func (c *conn) doom(why error) {
-	if c.state != connClosed && c.doomed == nil {
-		c.doomed = closing{clientproto.CloseTooSlow, why}
-		c.drop()
+func (c *conn) scheduleClose(why error) {
+	if c.state != connClosed && c.closeReason == nil {
+		c.closeReason = closeError{clientproto.CloseTooSlow, why}
+		c.discardOutbox()
 		c.gateway.wakeTimer()
 	}
 }
 
-// drop discards the outbox. mu must be held.
-func (c *conn) drop() {
-	c.left.Store(true)
+// discardOutbox discards the outbox. mu must be held.
+func (c *conn) discardOutbox() {
+	c.discarding.Store(true)
 	c.outbox = nil
-	c.owe(-int(c.unsent.Load()))
+	c.addUnsent(-int(c.unsent.Load()))
 }
 
 // flush wakes the writer and enforces the limit for all clients.
 func (c *conn) flush() {
-	c.signal()
-	c.gateway.relieve()
+	c.wakeWriter()
+	c.gateway.enforceUnsentLimit()
 }
 
-// relieve disconnects clients while there are too many unread responses. We cannot refuse a response whose size we
+// enforceUnsentLimit disconnects clients while there are too many unread responses. We cannot refuse a response whose size we
 // only learn afterwards, so we choose the user with the most, and the worst client of this user.
-func (g *Gateway) relieve() {
+func (g *Gateway) enforceUnsentLimit() {
 	for g.unsent.Load() > int64(g.config.UnsentMax) {
 		g.mu.Lock()
-		conns := g.snapshot()
+		conns := g.connList()
 		g.mu.Unlock()
 		if len(conns) == 0 {
 			return
@@ -112,7 +112,7 @@ func (g *Gateway) relieve() {
 		})
 		worst.mu.Lock()
 		unsent := worst.unsent.Load()
-		worst.doom(fmt.Errorf("the client has not read %d bytes of responses, more than any other client of its user, "+
+		worst.scheduleClose(fmt.Errorf("the client has not read %d bytes of responses, more than any other client of its user, "+
 			"and all clients together have not read %d", unsent, g.unsent.Load()))
 		worst.mu.Unlock()
 		if unsent == 0 {
@@ -121,17 +121,17 @@ func (g *Gateway) relieve() {
 	}
 }
 
-// signal wakes the writer. Since the channel holds one token, no wake-up will be lost.
-func (c *conn) signal() {
+// wakeWriter wakes the writer. Since the channel holds one token, no wake-up will be lost.
+func (c *conn) wakeWriter() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
 	}
 }
 
-// write sends the outbox until the connection ends. Responses that are added during a write will be sent with the
+// writeLoop sends the outbox until the connection ends. Responses that are added during a write will be sent with the
 // next one. This makes batches grow under load, without causing a delay when there is no load.
-func (c *conn) write() {
+func (c *conn) writeLoop() {
 	for {
 		select {
 		case <-c.wake:
@@ -142,7 +142,7 @@ func (c *conn) write() {
 		case err != nil:
 			return // the reader gets the same error
 		case state == connFinishing:
-			c.farewell()
+			c.closeGracefully()
 			return
 		}
 	}
@@ -150,7 +150,7 @@ func (c *conn) write() {
 
 // writeBuffer is the memory for one write. Idle connections do not have one.
 type writeBuffer struct {
-	batch []outgoing
+	batch []outgoingFrame
 	bytes []byte
 }
 
@@ -160,7 +160,7 @@ var writeBuffers = sync.Pool{New: func() any { return &writeBuffer{} }}
 func (c *conn) writeOutbox() (state connState, err error) {
 	w := writeBuffers.Get().(*writeBuffer)
 	for {
-		if w.batch, state = c.take(w.batch); len(w.batch) == 0 {
+		if w.batch, state = c.takeFrames(w.batch); len(w.batch) == 0 {
 			writeBuffers.Put(w)
 			return state, nil
 		}
@@ -172,18 +172,18 @@ func (c *conn) writeOutbox() (state connState, err error) {
 		}
 		clear(w.batch)
 		_, err = c.stream.Write(w.bytes)
-		c.wrote(size)
+		c.finishWrite(size)
 		if err != nil {
 			return state, err
 		}
-		if cap(w.bytes) > spareMax {
+		if cap(w.bytes) > reusedBufferMax {
 			w.bytes = nil
 		}
 	}
 }
 
-// take removes the next frames from the outbox.
-func (c *conn) take(batch []outgoing) ([]outgoing, connState) {
+// takeFrames removes the next frames from the outbox.
+func (c *conn) takeFrames(batch []outgoingFrame) ([]outgoingFrame, connState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next, bytes := 0, 0
@@ -194,53 +194,53 @@ func (c *conn) take(batch []outgoing) ([]outgoing, connState) {
 	left := copy(c.outbox, c.outbox[next:])
 	clear(c.outbox[left:])
 	if c.outbox = c.outbox[:left]; cap(c.outbox) > 4*left+writeBytes/outgoingBytes {
-		c.outbox = append([]outgoing(nil), c.outbox...) // the memory of a past burst no longer counts as unsent
+		c.outbox = append([]outgoingFrame(nil), c.outbox...) // the memory of a past burst no longer counts as unsent
 	}
 	if next > 0 {
-		c.writing = time.Now()
+		c.writeStart = time.Now()
 	}
 	return batch, c.state
 }
 
-func (c *conn) wrote(bytes int) {
+func (c *conn) finishWrite(bytes int) {
 	c.mu.Lock()
-	c.writing = time.Time{}
-	if !c.left.Load() {
-		c.owe(-bytes)
+	c.writeStart = time.Time{}
+	if !c.discarding.Load() {
+		c.addUnsent(-bytes)
 	}
 	c.mu.Unlock()
 }
 
-var errStopping = closing{clientproto.CloseStopping, errors.New("the replica is stopping: use another one")}
+var errStopping = closeError{clientproto.CloseStopping, errors.New("the replica is stopping: use another one")}
 
-// finish makes the writer send the remaining responses and end the connection. If the client does not read them or
+// beginShutdown makes the writer send the remaining responses and end the connection. If the client does not read them or
 // close the connection in time, it is disconnected.
-func (c *conn) finish() {
+func (c *conn) beginShutdown() {
 	c.mu.Lock()
-	greeting := c.state == connGreeting
+	awaitingHello := c.state == connAwaitingHello
 	if c.state == connOpen {
 		c.state = connFinishing
-		c.last = time.AfterFunc(linger, func() { c.close(errStopping) })
+		c.lingerTimer = time.AfterFunc(lingerTimeout, func() { c.close(errStopping) })
 	}
 	c.mu.Unlock()
-	if greeting {
+	if awaitingHello {
 		c.close(errStopping)
 		return
 	}
-	c.signal()
+	c.wakeWriter()
 }
 
 func (c *conn) stopTimer() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.last != nil {
-		c.last.Stop()
+	if c.lingerTimer != nil {
+		c.lingerTimer.Stop()
 	}
 }
 
-// farewell closes the stream and waits until the client closes the connection. If we closed it immediately, the last
+// closeGracefully closes the stream and waits until the client closes the connection. If we closed it immediately, the last
 // responses would be lost.
-func (c *conn) farewell() {
+func (c *conn) closeGracefully() {
 	if err := c.stream.Close(); err != nil {
 		c.close(errStopping)
 	}
@@ -251,13 +251,13 @@ func (c *conn) farewell() {
 func (c *conn) close(reason error) {
 	c.mu.Lock()
 	c.state = connClosed
-	c.drop()
+	c.discardOutbox()
 	for _, r := range c.open {
 		c.detach(r)
 	}
 	c.mu.Unlock()
 	code, detail := clientproto.CloseDone, ""
-	if why, ok := errors.AsType[closing](reason); ok {
+	if why, ok := errors.AsType[closeError](reason); ok {
 		code, detail = why.code, reason.Error()
 	}
 	clientproto.Close(c.quic, code, detail)

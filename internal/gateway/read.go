@@ -12,8 +12,8 @@ import (
 // readBytes is the size of the read buffer. Only frames that do not fit into it need memory of their own.
 const readBytes = 32 << 10
 
-// read handles requests until the stream ends, and returns the reason. input must have a size of readBytes.
-func (c *conn) read(input *bufio.Reader) error {
+// readLoop handles requests until the stream ends, and returns the reason. input must have a size of readBytes.
+func (c *conn) readLoop(input *bufio.Reader) error {
 	for {
 		if err := c.readFrame(input); err != nil {
 			return fmt.Errorf("read requests: %w", malformedFrame(err))

@@ -112,9 +112,9 @@ func (g *Gateway) AllowWindowIncrease(qc *quic.Conn, bytes uint64) bool {
 		return true
 	}
 	limit := min(windowGrowthMax, g.shares.room(c.user.name, windowBytes)/windowParts)
-	if c.grown+int(bytes) > limit || g.shares.take(c.user.name, windowBytes, int(bytes)) != nil {
+	if c.windowGrowth+int(bytes) > limit || g.shares.take(c.user.name, windowBytes, int(bytes)) != nil {
 		return false
 	}
-	c.grown += int(bytes)
+	c.windowGrowth += int(bytes)
 	return true
 }

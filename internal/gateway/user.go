@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// openAlways is the number of open requests that a user can always have. It allows us to measure again.
-	openAlways = 32
-	// weight is the weight of one request in the pace of its user.
-	weight = 1. / 16
+	// openRequestsMin is the number of open requests that a user can always have. It allows us to measure again.
+	openRequestsMin = 32
+	// serviceTimeWeight is the weight of one request in the pace of its user.
+	serviceTimeWeight = 1. / 16
 )
 
 // user is a user who has connected to this replica. It outlives the connections. Its methods are safe for concurrent
@@ -28,33 +28,33 @@ type user struct {
 	decoding chan struct{}
 	unsent   atomic.Int64 // see conn.unsent
 
-	mu   sync.Mutex
-	pace time.Duration // 0 until the replica has been overloaded
+	mu          sync.Mutex
+	serviceTime time.Duration // 0 until the replica has been overloaded
 }
 
 func newUser(name string) *user {
 	return &user{name: name, decoding: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))}
 }
 
-// checkPace returns an error if a request would probably be late because of the open requests ahead of it.
-func (u *user) checkPace(ahead int, allowed time.Duration) error {
+// checkQueueDelay returns an error if a request would probably be late because of the open requests ahead of it.
+func (u *user) checkQueueDelay(ahead int, allowed time.Duration) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if wait := time.Duration(ahead) * u.pace; ahead >= openAlways && wait > allowed/2 {
+	if wait := time.Duration(ahead) * u.serviceTime; ahead >= openRequestsMin && wait > allowed/2 {
 		return fmt.Errorf("the response would take about %v, and the client only waits for %v: send less",
 			wait.Round(time.Millisecond), allowed.Round(time.Millisecond))
 	}
 	return nil
 }
 
-// learn updates the pace with a request that is no longer open. See checkPace for ahead. A fast response shows
+// updateServiceTime updates the pace with a request that is no longer open. See checkQueueDelay for ahead. A fast response shows
 // that the replica is at least this fast. A slow one only counts if requests wait at this replica. Otherwise it has
 // waited for other regions, and would not be faster if there were fewer requests.
-func (u *user) learn(ahead int, took, allowed time.Duration, congested bool) {
+func (u *user) updateServiceTime(ahead int, took, allowed time.Duration, congested bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	each := took / time.Duration(ahead+1)
-	if each < u.pace || congested && took > allowed/4 && ahead >= openAlways {
-		u.pace += time.Duration(weight * float64(each-u.pace))
+	if each < u.serviceTime || congested && took > allowed/4 && ahead >= openRequestsMin {
+		u.serviceTime += time.Duration(serviceTimeWeight * float64(each-u.serviceTime))
 	}
 }

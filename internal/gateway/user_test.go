@@ -30,7 +30,7 @@ func newQueue() *queue {
 
 func (q *queue) request(allowed time.Duration) {
 	ahead := len(q.waiting)
-	if q.user.checkPace(ahead, allowed) != nil {
+	if q.user.checkQueueDelay(ahead, allowed) != nil {
 		q.refused++
 		return
 	}
@@ -44,7 +44,7 @@ func (q *queue) serve(allowed time.Duration) {
 	first := q.waiting[0]
 	q.waiting = q.waiting[1:]
 	took := q.now - first.since
-	q.user.learn(first.ahead, took, allowed, len(q.waiting) > 0)
+	q.user.updateServiceTime(first.ahead, took, allowed, len(q.waiting) > 0)
 	if took <= allowed {
 		q.timely++
 	}
@@ -105,7 +105,7 @@ func TestDistanceIsNotAnOverload(t *testing.T) {
 		}
 		for range 100 {
 			q.waiting = q.waiting[1:]
-			q.user.learn(99, 90*ms, 100*ms, false)
+			q.user.updateServiceTime(99, 90*ms, 100*ms, false)
 		}
 	}
 	if q.refused > 0 {
@@ -123,8 +123,8 @@ func TestReceiveWindowsAreShared(t *testing.T) {
 		qc, c := &quic.Conn{}, &conn{user: newUser(test.user)}
 		for g.conns[qc] = c; g.AllowWindowIncrease(qc, 1); {
 		}
-		if c.grown != test.want {
-			t.Errorf("a window of %s grew by %d, want %d", test.user, c.grown, test.want)
+		if c.windowGrowth != test.want {
+			t.Errorf("a window of %s grew by %d, want %d", test.user, c.windowGrowth, test.want)
 		}
 	}
 	if !g.AllowWindowIncrease(&quic.Conn{}, 1<<20) {
