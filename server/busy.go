@@ -32,7 +32,7 @@ type busyKeyCounter struct {
 
 type keyCount struct {
 	key                 string
-	count, overestimate uint64 // the writes to the key are between count-before and count
+	count, overestimate uint64 // the writes to the key are between count-overestimate and count
 }
 
 // add counts a write.

@@ -37,7 +37,7 @@ type call struct {
 	ops           int // see operationCounter; 0 if unknown
 	window        *window
 	load          int           // what the call holds of window; 0 until it has started
-	startBusyTime time.Duration // scheduler.worked at its start
+	startBusyTime time.Duration // scheduler.busyTime at its start
 }
 
 // user returns the user for whom the call counts.
@@ -72,11 +72,11 @@ func (c *call) abortReason() error {
 	}
 }
 
-// callTable contains the requests that are still being processed. Except for last, only the event loop uses it.
+// callTable contains the requests that are still being processed. Except for lastID, only the event loop uses it.
 type callTable struct {
 	lastID     atomic.Uint64
 	open       map[epaxos.ProposalID]*call
-	lastExpiry time.Time // last run of expire
+	lastExpiry time.Time // last run of expireCalls
 }
 
 // expiryInterval is the interval at which deadlines are checked.
@@ -170,8 +170,8 @@ func (c *callTable) remove(id epaxos.ProposalID) *call {
 // refuse fails a request that was never proposed.
 func (c *callTable) refuse(id epaxos.ProposalID, err error) { c.remove(id).refuse(err) }
 
-// expireCalls fails the requests that can be cancelled, if they are overdue or only read for a client that has left. All
-// other requests have to be kept until they are executed, because we don't know their outcome before that.
+// expireCalls fails the requests that can be cancelled, if they are overdue or only read for a client that has left.
+// All other requests stay open until they are executed, because we don't know their outcome before that.
 func (s *Server) expireCalls(now time.Time) {
 	if now.Sub(s.calls.lastExpiry) < expiryInterval {
 		return
@@ -204,7 +204,7 @@ func (s *Server) expireCalls(now time.Time) {
 	}
 }
 
-// failAll fails all requests with an unknown outcome, because other replicas might still execute them.
+// failAll fails all requests with an unknown outcome, because other replicas may still execute them.
 func (c *callTable) failAll(err error) {
 	for id, one := range c.open {
 		delete(c.open, id)

@@ -25,10 +25,10 @@ type Config struct {
 	Incarnation uint64 // identifies the data directory
 	Dir         string // data directory, created by `epaxos init`
 	Listen      string // UDP host:port for replicas and clients
-	// Conn, if set, is used instead of a socket at Listen. The replica will close it.
+	// Conn, if set, is used instead of a socket at Listen. The replica closes it.
 	Conn net.PacketConn
-	// FormatMax limits the format level that this replica supports, which is used to test upgrades. The default is the
-	// highest level that the program supports.
+	// FormatMax limits the format level that this replica supports, for tests of upgrades. The default is the highest
+	// level that the program supports.
 	FormatMax uint32
 
 	CAFile, CertFile, KeyFile string // PEM files
@@ -53,9 +53,9 @@ type Config struct {
 	Logger *slog.Logger      // nil disables logging
 	Trace  func(line string) // receives a line for each protocol message and record, on the event loop
 
-	// initialMembers contains the voters of the first epoch, including this replica. If the replica is joining a cluster, it
-	// contains the replicas that should be contacted first. It is ignored if the replica already has a state, because
-	// the members are contained there.
+	// initialMembers contains the voters of the first epoch, including this replica. If the replica is joining a cluster,
+	// it contains the replicas to contact first. It is ignored if the replica already has a state, because the members are
+	// contained there.
 	initialMembers wire.Members
 	join           bool
 	adapt          func(*replica.Config) // in experiments; see package hooks
@@ -126,8 +126,7 @@ func fromSettings(s config.Config) Config {
 	return c
 }
 
-// writeBackDelay is short enough to ensure that little has to be repeated after a restart, and long enough to ensure that
-// many turns share one transaction.
+// writeBackDelay is short enough that a restart repeats little, and long enough that many turns share one transaction.
 const writeBackDelay = 100 * time.Millisecond
 
 // checkInitialMembers returns an error if the configured members cannot form or join a cluster.

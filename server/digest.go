@@ -7,16 +7,16 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Digest identifies the state of a replica. If two replicas are Idle and have the same Executed prefixes, their
-// states should be equal.
+// Digest identifies the state of a replica. If two replicas are Idle and have the same Executed prefixes, their states
+// must be equal.
 type Digest struct {
 	Executed []epaxos.Slot
 	Idle     bool // all known instances are executed
 	State    [sha256.Size]byte
 }
 
-// Digest saves the changes that are still in memory and reads the whole state. In the meantime, the replica is
-// blocked. It should only be used in tests, or if you suspect that replicas have diverged.
+// Digest saves the changes that are still in memory and reads the whole state. In the meantime, the replica is blocked.
+// It is for tests, and for a suspicion that replicas have diverged.
 func (s *Server) Digest() (Digest, error) {
 	var d Digest
 	err := ErrStopped

@@ -1,4 +1,4 @@
-// Package server allows you to run a replica inside a Go program.
+// Package server runs a replica inside a Go program.
 //
 //	paths, err := server.Init("cluster", "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000") // once
 //	...
@@ -9,19 +9,18 @@
 //	defer replica.Close()
 //
 // To connect to the cluster, use package clients, or call Server.Execute on the replica itself. Package servertest
-// can be used to start a cluster for tests.
+// starts a cluster for tests.
 //
 // To add a replica to a running cluster:
 //
 //	path, err := server.Join(ctx, client, "cluster", "10.0.0.4:7000", "tokyo") // then open it like the others
 //	...
-//	members, err := client.Admin().PromoteMember(ctx, replica.Status().Replica) // when it has caught up, it becomes a voter
+//	members, err := client.Admin().PromoteMember(ctx, replica.Status().Replica) // once it has caught up
 //
 // Open returns before the replica has joined the cluster, which happens as soon as it has reached a quorum
-// (Status.Admitted). Done is closed when the replica has stopped. This might be because of Close, or because of an
-// error that Err returns: the disk failed or lost data, or the state machine violated its contract. The program
-// should then exit. After such an error, the same directory should not be opened again by the same process. A log is
-// only written if Config.Logger is set.
+// (Status.Admitted). Done is closed when the replica has stopped. The cause is Close, or an error that Err returns: the
+// disk failed or lost data, or the state machine violated its contract. The program must then exit: the same process
+// must not open the directory again. A log is only written if Config.Logger is set.
 //
 // # Concurrency
 //

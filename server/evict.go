@@ -11,10 +11,10 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// All replicas have to keep a command until every voter has executed it. Therefore, a warning is logged if a voter is
-// behind, and the voter is removed if this has been configured.
+// All replicas keep a command until every voter has executed it. So we warn about a voter that is behind, and remove it
+// if eviction is configured.
 
-// Eviction determines when a voter that is behind should be removed. Zero values mean never.
+// Eviction determines when a voter that is behind is removed. Zero values mean never.
 type Eviction struct {
 	After     time.Duration // time without progress although there are commands to execute
 	Instances uint64        // number of instances that it has not executed
@@ -90,9 +90,9 @@ func (s *Server) considerEviction(now time.Duration, l *laggingVoter, lag epaxos
 	})
 }
 
-// membersWithout returns the members without one voter, and the number of other voters that should propose this
-// before this replica. If the remaining members would not be able to tolerate a crash, it returns nil, because an
-// operator should decide this.
+// membersWithout returns the members without one voter, and the number of other voters that propose this before this
+// replica. If the remaining members would not be able to tolerate a crash, it returns nil, because an operator must
+// decide this.
 func membersWithout(m *wire.Members, lagging, self epaxos.ReplicaID) (next *wire.Members, turn int) {
 	n := m.Clone()
 	n.Epoch++

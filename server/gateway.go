@@ -53,7 +53,7 @@ func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 	}
 }
 
-// audit logs denied requests, and requests to change users or members. The latter might still have been refused.
+// audit logs denied requests, and requests to change users or members. The latter may still have been refused.
 func (s *Server) audit(r *gateway.Request, code wire.Code) {
 	switch {
 	case code == wire.CodeForbidden:

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
-// retireIfDamaged retires the directory if data has been lost, to ensure that it cannot be used again. It returns the error.
+// retireIfDamaged retires the directory if data has been lost, so that it cannot be used again. It returns the error.
 func (s *Server) retireIfDamaged(fault error) error {
 	if !errors.Is(fault, ErrDataLost) && !errors.Is(fault, ErrDamaged) && !errors.Is(fault, ErrDiverged) {
 		return fault
@@ -18,15 +18,15 @@ func (s *Server) retireIfDamaged(fault error) error {
 	return errors.Join(fault, diskstore.Retire(s.config.Dir, fault.Error()))
 }
 
-// The scrub uses small steps, to avoid delays for clients. We aim at half the period, because the store might grow in
-// the meantime.
+// The scrub uses small steps, to avoid delays for clients. We aim at half the period, because the store may grow in the
+// meantime.
 const (
 	scrubStepBytes = 512 << 10
 	scrubPauseMin  = 20 * time.Millisecond
 )
 
-// scrub reads and verifies all saved data again and again. Each pass should be finished within the scrub period. If
-// data is damaged, the replica is stopped, because the messages that it would send might be wrong.
+// scrub reads and verifies all saved data, once in each scrub period. If data is damaged, it stops the replica, whose
+// messages could otherwise be wrong.
 func (s *Server) scrub(ctx context.Context) {
 	var at storage.ScrubPosition
 	for {

@@ -13,16 +13,16 @@ const (
 	peerActivePeriod = time.Second
 )
 
-// commitDelay decides when a Commit should wait for the next PreAccept, so that they share a packet (decision 0033). This
-// is the case if we expect the PreAccept soon, and no write or linearizable read at the peer is likely to need the
-// Commit. For the protocol, this is just a slower network.
+// commitDelay decides when a Commit waits for the next PreAccept, so that they share a packet (decision 0033). This is
+// the case if we expect the PreAccept soon, and no write or linearizable read at the peer is likely to need the Commit.
+// For the protocol, this is just a slower network.
 type commitDelay struct {
 	lastCommit  time.Duration                      // when we last sent a Commit; 0 if a PreAccept has followed
 	backToBack  bool                               // the last PreAccept followed a Commit within commitDelayMax
 	activeUntil map[epaxos.ReplicaID]time.Duration // until when
 }
 
-// noteReceived should be called with the messages of each frame.
+// noteReceived marks a peer as active if its messages show that it serves requests. It must see every frame.
 func (h *commitDelay) noteReceived(now time.Duration, from epaxos.ReplicaID, messages []epaxos.Message) {
 	for _, m := range messages {
 		switch m.(type) {
@@ -36,7 +36,7 @@ func (h *commitDelay) noteReceived(now time.Duration, from epaxos.ReplicaID, mes
 	}
 }
 
-// mayDelay should be called with each outgoing message. It reports whether the message can wait.
+// mayDelay reports whether a message may wait. It must see every outgoing message.
 func (h *commitDelay) mayDelay(now time.Duration, e *epaxos.Envelope) bool {
 	switch m := e.Message.(type) {
 	case epaxos.PreAccept:

@@ -8,7 +8,7 @@ import (
 )
 
 // inboxBytesMax limits the frames that can be waiting for the event loop. If it is exceeded, the readers of the
-// transport will block, which slows down the senders.
+// transport block, which slows down the senders.
 const inboxBytesMax = 16 << 20
 
 // frame is a decoded frame from another replica.
@@ -19,7 +19,7 @@ type frame struct {
 	bytes    int
 }
 
-// inputs contains the inputs that one turn should process.
+// inputs contains what one turn processes.
 type inputs struct {
 	frames []frame
 	calls  []*call
@@ -27,7 +27,7 @@ type inputs struct {
 	bytes  int
 }
 
-// inbox is used to pass inputs from any goroutine to the event loop.
+// inbox passes inputs from any goroutine to the event loop.
 type inbox struct {
 	mu      sync.Mutex
 	notFull *sync.Cond // signalled when bytes decreases
@@ -103,7 +103,7 @@ func (b *inbox) do(f func()) bool {
 	}
 }
 
-// take returns all inputs. The memory of the previous turn will be reused.
+// take returns all inputs. It reuses the memory of the previous ones.
 func (b *inbox) take(reuse inputs) inputs {
 	clear(reuse.frames)
 	clear(reuse.calls)

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Each message is logged at most logBurst times per logWindow. This is required because other machines can cause
-// failed connections, and should not be able to fill the disk.
+// Each message is logged at most logBurst times per logWindow. Other machines can cause failed connections, and must
+// not be able to fill the disk.
 const (
 	logBurst  = 30
 	logWindow = time.Minute
@@ -62,7 +62,7 @@ func (l rateLimitedHandler) WithGroup(name string) slog.Handler {
 	return rateLimitedHandler{l.Handler.WithGroup(name), l.counts}
 }
 
-// take counts a message. It reports whether the message should be written, and how many were omitted before.
+// take counts a message. It reports whether to write it, and how many were omitted before.
 func (c *logCounts) take(message string, now time.Time) (omitted int, write bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,7 +19,7 @@ type publishedMembers struct {
 	members      wire.Members
 	role         replica.Role
 	peers        []peer // the replicas that this one talks to, in ascending order
-	peersVersion int    // see replica.Node.Meetings
+	peersVersion int    // see replica.Node.PeersVersion
 
 	unneededSince time.Duration // since when the others can do without this replica; 0 if they cannot
 	removalErr    error         // the last message from a member which knows that this replica was removed
@@ -31,7 +31,7 @@ type peer struct {
 	since time.Duration // when this replica learned about it
 }
 
-// removedLinger is how long this replica should continue to run after it is no longer needed.
+// removedLinger is how long this replica keeps running after it is no longer needed.
 const removedLinger = 3 * time.Second
 
 // publishMembers passes changes of the members to the network and the clients.
@@ -81,8 +81,8 @@ func (s *Server) announceMembers() {
 	s.gateway.SetDraining(s.redirectsClients())
 }
 
-// redirectsClients reports whether clients should use another replica. This isn't required for a learner, because clients will
-// only send stale reads to it.
+// redirectsClients reports whether clients must use another replica. They may stay at a learner, to which they only
+// send stale reads.
 func (s *Server) redirectsClients() bool {
 	role := s.published.role
 	return role == replica.Joining || role == replica.Removed || s.draining.Load()
@@ -188,7 +188,7 @@ func (s *Server) checkMembers(m *wire.Members) error {
 }
 
 var (
-	// See replica.Answer.Void.
+	// See replica.Answer.Aborted.
 	errAborted = errors.New("the epoch ended before the request was executed, and this replica does not vote in the next")
 	// See replica.Answer.Unknown.
 	errMissedEpochEnd = errors.New("the replica missed the end of the epoch in which it proposed the request")

@@ -204,7 +204,7 @@ func newLatency() latency {
 	return l
 }
 
-// of returns the histogram for a request, or nil if its duration should not be measured.
+// of returns the histogram for a request, or nil if its duration is not measured.
 func (l *latency) of(r *gateway.Request) prometheus.Observer {
 	switch {
 	case r.Kind == wire.RequestWatch:

@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// outbox is used to encode the messages of a turn into one frame per peer and lane.
+// outbox encodes the messages of a turn into one frame per peer and lane.
 type outbox struct {
 	server     *Server
 	host       *transport.Host // nil until the network is up
@@ -20,7 +20,7 @@ type outbox struct {
 
 	commitDelay commitDelay
 	delayed     []epaxos.Envelope // wait for the next message that cannot wait
-	timer       *time.Timer       // runs while messages are held; the event loop then has to call release
+	timer       *time.Timer       // runs while messages are delayed; when it fires, the event loop calls sendDelayed
 }
 
 func (o *outbox) init(s *Server) {
@@ -37,13 +37,13 @@ func (o *outbox) send(messages []epaxos.Envelope) {
 	}
 }
 
-// sendDelayed sends the messages that are held.
+// sendDelayed sends the delayed messages.
 func (o *outbox) sendDelayed() {
 	o.write(o.delayed)
 	o.delayed = nil
 }
 
-// takeDue returns the messages to send now, starting with any held ones. If all messages can wait, it holds them instead.
+// takeDue returns the messages to send now, starting with any delayed ones. If all messages may wait, it delays them instead.
 func (o *outbox) takeDue(now time.Duration, messages []epaxos.Envelope) []epaxos.Envelope {
 	wait := true
 	for i := range messages {
@@ -63,8 +63,7 @@ func (o *outbox) takeDue(now time.Duration, messages []epaxos.Envelope) []epaxos
 	return messages
 }
 
-// write queues messages to be sent. It doesn't matter if the host drops some of them, because the protocol has to
-// tolerate a lossy network anyway.
+// write queues messages at the host. It may drop some, which the protocol tolerates.
 func (o *outbox) write(messages []epaxos.Envelope) {
 	if len(messages) == 0 || o.host == nil {
 		return
@@ -99,8 +98,8 @@ func (o *outbox) write(messages []epaxos.Envelope) {
 	o.recipients = o.recipients[:0]
 }
 
-// bufferedPeersMax limits the number of peers whose buffers are kept, because the members might change while the replica is
-// running.
+// bufferedPeersMax limits the number of peers whose buffers are kept, because the members can change while the replica
+// is running.
 const bufferedPeersMax = 2 * epaxos.VotersMax
 
 func (o *outbox) buffer(to epaxos.ReplicaID, lane int) *[]byte {

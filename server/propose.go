@@ -65,8 +65,8 @@ func (s *Server) Execute(ctx context.Context, payload []byte) (Reply, error) {
 	}
 }
 
-// submit passes a request to the event loop. The caller has to set request, deadline, unread and done in c. done will
-// be called once and must not block.
+// submit passes a request to the event loop. The caller must set request, deadline, unread and done in c. done is
+// called once and must not block.
 func (s *Server) submit(c *call) {
 	err := checkRequest(&c.request)
 	if err == nil {
@@ -130,8 +130,8 @@ func checkSpaces(footprint epaxos.Footprint) error {
 	return nil
 }
 
-// submitControl passes a control request to the event loop. The caller has to set the payload, the deadline and done
-// in c; see submit.
+// submitControl passes a control request to the event loop. The caller must set the payload, the deadline and done in
+// c; see submit.
 func (s *Server) submitControl(c *call) {
 	control, err := wire.DecodeControl(c.request.Payload)
 	switch {

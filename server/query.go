@@ -116,15 +116,14 @@ func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([
 	}
 }
 
-// yieldingReader is used to read a state. It regularly yields to other goroutines, and stops if the client is no longer
-// waiting.
+// yieldingReader reads a state. It regularly yields to other goroutines, and stops if the client is no longer waiting.
 type yieldingReader struct {
 	storage.Snapshot
 	call     *call
 	keysRead int
 }
 
-// keysPerYield is the number of keys between two pauses, about 30 µs.
+// keysPerYield is the number of keys between two yields, about 30 µs.
 const keysPerYield = 64
 
 func (p *yieldingReader) yield() error {

@@ -12,8 +12,8 @@ import (
 
 // Reads without a command (docs/protocol.md, section Q).
 
-// submitRead passes a read to the event loop, see submit. A linearizable read of several keys has to be turned into a
-// command, because it needs a single position in the order of commands.
+// submitRead passes a read to the event loop, see submit. A linearizable read of several keys becomes a command,
+// because it needs a single position in the order of commands.
 func (s *Server) submitRead(r *gateway.Request, done func(Reply, error)) {
 	read, err := s.parseRead(r)
 	if err != nil {
@@ -61,7 +61,7 @@ func (s *Server) ageOf(a *replica.Answer) uint64 {
 	return uint64((s.now() - a.AsOf).Microseconds())
 }
 
-// cancelCall cancels an overdue request. It reports whether the caller has to respond.
+// cancelCall cancels an overdue request. It reports whether the caller must respond.
 func (s *Server) cancelCall(c *call) bool {
 	switch {
 	case c.poll != nil:

@@ -83,7 +83,7 @@ type window struct {
 	load int // the last call may exceed size
 }
 
-// adjust adapts the size to the speed of the machine before the load of an answered call is released. worked is the
+// adjust adapts the size to the speed of the machine before the load of an answered call is released. busyTime is the
 // time for which the event loop has computed since the call started. Waiting for peers or the disk does not count,
 // because a smaller window would not shorten it. As in TCP, the size at most doubles or halves in a round trip.
 func (w *window) adjust(load int, busyTime time.Duration) {

@@ -271,8 +271,8 @@ func (s *Server) Drain(ctx context.Context) error {
 // error has already stopped the replica, this error is returned. It can be called several times.
 func (s *Server) Close() error { return s.shutDown(stopClean) }
 
-// Abort stops the replica as if it had crashed: nothing is saved, and peers and clients are not notified. It should
-// only be used for tests and demonstrations.
+// Abort stops the replica as if it had crashed: nothing is saved, and peers and clients are not notified. It is for
+// tests and demonstrations.
 func (s *Server) Abort() {
 	if s.config.Conn != nil {
 		s.config.Conn.Close() //nolint:errcheck // close the socket first, so that nothing more is sent

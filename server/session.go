@@ -75,8 +75,8 @@ func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
 // closeAttempts limits the number of attempts to close a session while keys are being attached to it.
 const closeAttempts = 10
 
-// retryClose returns a done function to be used when a session is closed. If more keys have been attached in the
-// meantime, they were not included in the footprint, and the close has to be proposed again.
+// retryClose returns the done function for a call that closes a session. It proposes the call again if keys were
+// attached in the meantime, because they were not in its footprint.
 func (s *Server) retryClose(c *call, done func(Reply, error)) func(Reply, error) {
 	attempts := 0
 	return func(reply Reply, err error) {

@@ -29,7 +29,7 @@ func (s *Server) checkHistory(snapshot wire.SnapshotID) error {
 	return nil
 }
 
-// extendSnapshot changes how long this replica will keep a snapshot.
+// extendSnapshot changes how long this replica keeps a snapshot.
 func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
 	x, err := wire.DecodeExtension(r.Payload)
 	if err == nil {

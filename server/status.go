@@ -134,8 +134,8 @@ func slots(d epaxos.Dependencies) []uint64 {
 	return all
 }
 
-// StatusNow is like Status but updates the counters first. It should be used for measurements. If the replica has
-// stopped, the last status is returned.
+// StatusNow is like Status but updates the counters first, for measurements. If the replica has stopped, the last
+// status is returned.
 func (s *Server) StatusNow() Status {
 	s.inbox.do(s.publishStatus)
 	return s.Status()

@@ -61,8 +61,8 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 }
 
 // Force immediately makes the replica the only voter of the next epoch. This is durable when it returns. The commands
-// in Losses are lost. No other member of the cluster must ever be started again. Otherwise, the other members might
-// continue without this one, and there would be two clusters with the same name.
+// in Losses are lost. The other members must never be started again. Otherwise, they could continue without this one,
+// and there would be two clusters with the same name.
 func (s *Survivor) Force() (clients.Members, error) {
 	history, err := identity.NewHistory(time.Now(), s.Members.History)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// Watches (docs/protocol.md, section H). A client has to poll: its request stays open until something changes or the
-// wait ends. Since the position is stored in the token of the request, any replica can serve the next request.
+// Watches (docs/protocol.md, section H). A client polls: its request stays open until something changes or the wait
+// ends. Since the position is stored in the token of the request, any replica can serve the next request.
 
 const (
 	watchWait    = 10 * time.Second // default

@@ -8,7 +8,7 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// ALPN is used to distinguish client connections from replica connections during the TLS handshake.
+// ALPN distinguishes client connections from replica connections during the TLS handshake.
 const ALPN = "epaxos-client/1"
 
 // These are the reasons for closing a connection. They are sent as QUIC application error codes, together with a

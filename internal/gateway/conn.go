@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// lingerTimeout is how long a closing connection should wait until the client has read all responses.
+	// lingerTimeout is how long a closing connection waits until the client has read all responses.
 	lingerTimeout = 500 * time.Millisecond
 	// writeBytes limits one write to the stream, unless a single response is larger.
 	writeBytes = 128 << 10
-	// reusedBufferMax is the capacity of the largest write buffer that will be reused.
+	// reusedBufferMax is the capacity of the largest write buffer that is reused.
 	reusedBufferMax = 256 << 10
 	// frameOverhead is an upper bound for the size of a response's frame without result and detail.
 	frameOverhead = 128
@@ -54,7 +54,7 @@ type conn struct {
 	earliestDeadline time.Time       // no open request has an earlier deadline; zero if there is none
 	outbox           []outgoingFrame // not yet taken by the writer
 	writeStart       time.Time       // start of the write in progress; zero if there is none
-	closeReason      error           // the next sweep closes the connection for this reason
+	closeReason      error           // checkTimeouts closes the connection for this reason
 	lingerTimer      *time.Timer
 
 	unsent     atomic.Int64 // bytes in the outbox and the write in progress; changed under mu
@@ -405,7 +405,7 @@ func (c *conn) checkTimeouts(now time.Time) {
 	}
 }
 
-// expireRequests responds to the requests that have passed their deadline and updates earliest. mu must be held.
+// expireRequests responds to the requests that have passed their deadline and updates earliestDeadline. mu must be held.
 func (c *conn) expireRequests(now time.Time) bool {
 	answer := Answer{
 		Code: wire.CodeTimeout, Outcome: wire.OutcomeUnknown,

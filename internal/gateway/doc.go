@@ -1,5 +1,5 @@
 // Package gateway is the server side of package clients. It accepts requests from clients and passes them to a
-// Proposer. Package server uses it. It should not be considered a stable API.
+// Proposer. Package server uses it.
 //
 //	g := gateway.New(gateway.Config{Proposer: replica, Cluster: id, Replica: 1, Members: members})
 //	for {
@@ -10,7 +10,7 @@
 //
 // # Limits
 //
-// The following limits ensure that clients cannot use up the memory of the replica:
+// These limits keep clients from using up the memory of the replica:
 //
 //   - Frames have at most wire.ClientFrameMax bytes. The gateway checks the length before it reads them.
 //   - The requests that the proposer has are limited per connection and in total. The gateway rejects further ones as
@@ -32,8 +32,8 @@
 // # Deadlines
 //
 // A client includes in each request how long it is going to wait. The deadline is passed to the proposer in
-// Request.Deadline. If the request has not been proposed by then, the proposer should return "timeout, not applied".
-// Shortly after the deadline, the gateway itself will respond with "timeout, outcome unknown".
+// Request.Deadline. If the request has not been proposed by then, the proposer must return "timeout, not applied".
+// Shortly after the deadline, the gateway itself responds with "timeout, outcome unknown".
 //
 // # Shutdown
 //

@@ -28,12 +28,12 @@ type Request struct {
 	Client      string           // name and address of the client, for logs
 	User        string           // in the certificate of the client
 	Issued      uint64           // when this certificate became valid, in seconds since 1970
-	// Deadline is the time when the client stops waiting. If the request has not been proposed by then, the proposer
-	// should drop it and return CodeTimeout with OutcomeNotApplied, because only the proposer knows that the request had
-	// no effect.
+	// Deadline is the time when the client stops waiting. If the request has not been proposed by then, the proposer must
+	// drop it and return CodeTimeout with OutcomeNotApplied, because only the proposer knows that the request had no
+	// effect.
 	Deadline time.Time
 	// Unread reports whether the client is not going to read the response soon, because it has disconnected or has many
-	// other responses to read. In this case, the proposer should reject requests that only read.
+	// other responses to read. In this case, the proposer may reject requests that only read.
 	Unread func() bool
 	// Reserve counts bytes of memory that the proposer needs for the request besides its payload, until it responds. The
 	// error wraps ErrShare. It must only be called within Propose, before done.
@@ -55,9 +55,9 @@ type Answer struct {
 
 // Proposer executes requests. It is implemented by package server.
 type Proposer interface {
-	// Propose takes ownership of a request. It must not block: if its queue is full, it should return CodeOverloaded.
-	// done must be called exactly once. It doesn't block, and can be called from any goroutine and even before Propose
-	// returns. Until then, the request counts against the limits of the gateway, even if the client has disconnected.
+	// Propose takes ownership of a request. It must not block: if its queue is full, it must return CodeOverloaded. done
+	// must be called exactly once. It doesn't block, and can be called from any goroutine and even before Propose returns.
+	// Until then, the request counts against the limits of the gateway, even if the client has disconnected.
 	Propose(request Request, done func(Answer))
 }
 
@@ -148,7 +148,7 @@ type Gateway struct {
 	slowness  atomic.Int64 // as last announced
 	open      atomic.Int64 // requests that the proposer has
 	unsent    atomic.Int64 // bytes of responses that clients have not read
-	timerIdle atomic.Bool  // timerLoop sleeps until busy
+	timerIdle atomic.Bool  // timerLoop sleeps until timerWake
 	timerWake chan struct{}
 
 	mu      sync.Mutex
@@ -215,9 +215,9 @@ func (g *Gateway) admit(c *conn) (quic.ApplicationErrorCode, error) {
 	return 0, nil
 }
 
-// SetMembers announces the members of an epoch to all current and future clients. They will connect to new members
-// and disconnect from removed ones, which might include this replica. It does nothing if the epoch is outdated or
-// nothing has changed.
+// SetMembers announces the members of an epoch to all current and future clients. They connect to new members and
+// disconnect from removed ones, which may include this replica. It does nothing if the epoch is outdated or nothing has
+// changed.
 func (g *Gateway) SetMembers(epoch epaxos.Epoch, members []wire.MemberInfo) {
 	g.mu.Lock()
 	changed := epoch > g.epoch || epoch == g.epoch && !slices.Equal(members, g.members)
@@ -238,8 +238,7 @@ func (g *Gateway) SetDraining(draining bool) {
 	}
 }
 
-// SetIsolated informs all clients whether the replica is able to reach a quorum. If it isn't, they should only use it
-// for stale reads.
+// SetIsolated tells all clients whether the replica is cut off from a quorum. They then only use it for stale reads.
 func (g *Gateway) SetIsolated(isolated bool) {
 	if g.isolated.Swap(isolated) != isolated {
 		g.broadcastHello()
@@ -258,10 +257,10 @@ func (g *Gateway) SetSlowness(d time.Duration) {
 // Open returns the number of requests that the proposer is processing.
 func (g *Gateway) Open() int { return int(g.open.Load()) }
 
-// Drain requests that clients use another replica, rejects new requests, and waits until the proposer has responded
-// to all existing requests. There might still be requests that were sent before a client was notified. Drain also
-// waits until these have arrived and been rejected, because a client would not know whether a lost request took
-// effect. If ctx ends first, its error is returned.
+// Drain requests that clients use another replica, rejects new requests, and waits until the proposer has responded to
+// all existing requests. There may still be requests that were sent before a client was notified. Drain also waits
+// until these have arrived and been rejected, because a client would not know whether a lost request took effect. If
+// ctx ends first, its error is returned.
 func (g *Gateway) Drain(ctx context.Context) error {
 	g.SetDraining(true)
 	notifiedBy := time.Now().Add(g.longestRoundTrip())
@@ -278,7 +277,7 @@ func (g *Gateway) Drain(ctx context.Context) error {
 	return nil
 }
 
-// roundTripMax limits how long Drain will wait for the requests of a distant or silent client.
+// roundTripMax limits how long Drain waits for the requests of a distant or silent client.
 const roundTripMax = 2 * time.Second
 
 // longestRoundTrip returns the time until every client has received a message, and we have received all data that the client
@@ -368,13 +367,13 @@ const (
 	tick = 10 * time.Millisecond
 	// idleTick is the interval at which the gateway looks for clients that do not read while no request is in flight.
 	idleTick = 500 * time.Millisecond
-	// "timeout, outcome unknown" should not be sent until the deadline and grace have passed, because the proposer might
-	// know the outcome and respond just at the deadline.
+	// deadlineGrace is the time after a deadline at which the gateway responds with "timeout, outcome unknown". The
+	// proposer may know the outcome and respond just at the deadline.
 	deadlineGrace = 20 * time.Millisecond
 )
 
-// timerLoop handles timeouts and disconnects clients that do not read. While no request is in flight, it should rarely
-// run, because a hundred ticks per second would cause most of the load of an idle replica.
+// timerLoop handles timeouts and disconnects clients that do not read. While no request is in flight, it rarely runs,
+// because a hundred ticks per second would cause most of the load of an idle replica.
 func (g *Gateway) timerLoop() {
 	defer g.wg.Done()
 	timer := time.NewTimer(tick)

@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// outgoingFrame is a frame to be sent to the client. The writer encodes it, because the caller might be the replica's
+// outgoingFrame is a frame to be sent to the client. The writer encodes it, because the caller may be the replica's
 // event loop.
 type outgoingFrame struct {
 	response wire.ClientResponse
@@ -36,7 +36,7 @@ func (o *outgoingFrame) append(buf []byte) []byte {
 	})
 }
 
-// enqueueResponse adds a response to the outbox. mu must be held, and flush has to be called after unlocking it.
+// enqueueResponse adds a response to the outbox. mu must be held, and the caller must call flush after unlocking it.
 func (c *conn) enqueueResponse(id uint64, answer *Answer) {
 	response := wire.ClientResponse{
 		ID: id, Code: cmp.Or(answer.Code, wire.CodeInternal), Retry: answer.Retry,
@@ -74,8 +74,8 @@ func (c *conn) addUnsent(bytes int) {
 	c.gateway.unsent.Add(int64(bytes))
 }
 
-// scheduleClose marks a client for disconnection because it does not read. The connection can't be closed here, because this
-// might block and the caller might be the replica's event loop. The next sweep will close it. mu must be held.
+// scheduleClose makes the next checkTimeouts close the connection. Closing can block, and the caller may be the
+// replica's event loop. mu must be held.
 func (c *conn) scheduleClose(why error) {
 	if c.state != connClosed && c.closeReason == nil {
 		c.closeReason = closeError{clientproto.CloseTooSlow, why}
@@ -121,7 +121,7 @@ func (g *Gateway) enforceUnsentLimit() {
 	}
 }
 
-// wakeWriter wakes the writer. Since the channel holds one token, no wake-up will be lost.
+// wakeWriter wakes the writer. Since the channel holds one token, no wake-up is lost.
 func (c *conn) wakeWriter() {
 	select {
 	case c.wake <- struct{}{}:
@@ -129,8 +129,8 @@ func (c *conn) wakeWriter() {
 	}
 }
 
-// writeLoop sends the outbox until the connection ends. Responses that are added during a write will be sent with the
-// next one. This makes batches grow under load, without causing a delay when there is no load.
+// writeLoop sends the outbox until the connection ends. Responses that are added during a write are sent with the next
+// one. This makes batches grow under load, without causing a delay when there is no load.
 func (c *conn) writeLoop() {
 	for {
 		select {

@@ -11,7 +11,7 @@ import (
 const (
 	// openRequestsMin is the number of open requests that a user can always have. It allows us to measure again.
 	openRequestsMin = 32
-	// serviceTimeWeight is the weight of one request in the pace of its user.
+	// serviceTimeWeight is the weight of one request in the service time of its user.
 	serviceTimeWeight = 1. / 16
 )
 
@@ -20,7 +20,8 @@ const (
 //
 // If requests arrive faster than the replica can execute them, the queue grows until no response is in time. So we
 // refuse a request if it would probably wait for more than half of its time. If n requests are open, and a response
-// takes the time t, then the replica needs t/n for each (Little's law). We call this the pace. Each user has its own.
+// takes the time t, then the replica needs t/n for each (Little's law). This is the service time. Each user has its
+// own.
 type user struct {
 	name string
 	// decoding is a semaphore for the goroutines that decode and check requests. Go divides the processors between
@@ -47,9 +48,9 @@ func (u *user) checkQueueDelay(ahead int, allowed time.Duration) error {
 	return nil
 }
 
-// updateServiceTime updates the pace with a request that is no longer open. See checkQueueDelay for ahead. A fast response shows
-// that the replica is at least this fast. A slow one only counts if requests wait at this replica. Otherwise it has
-// waited for other regions, and would not be faster if there were fewer requests.
+// updateServiceTime updates the service time with a request that is no longer open. See checkQueueDelay for ahead. A
+// fast response shows that the replica is at least this fast. A slow one only counts if requests wait at this replica.
+// Otherwise it has waited for other regions, and would not be faster if there were fewer requests.
 func (u *user) updateServiceTime(ahead int, took, allowed time.Duration, congested bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

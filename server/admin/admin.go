@@ -112,7 +112,7 @@ type check struct {
 	problem string // empty if the condition holds
 }
 
-// stalled is how long the replica can be inactive before a restart might help. It takes some seconds to save a large
+// stalled is how long the replica can be inactive before a restart may help. It takes some seconds to save a large
 // change.
 const stalled = time.Minute
 

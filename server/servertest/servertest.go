@@ -1,4 +1,4 @@
-// Package servertest can be used to run epaxos in the tests of other programs:
+// Package servertest runs epaxos in the tests of other programs:
 //
 //	client := servertest.Start(t)
 //	_, err := client.Put(t.Context(), "colour", []byte("blue"))
