@@ -82,8 +82,8 @@ type callTable struct {
 // expiryInterval is the interval at which deadlines are checked.
 const expiryInterval = 100 * time.Millisecond
 
-// sendAnswers returns the results of a turn to the clients. They share one token, except for those of snapshots.
-func (s *Server) sendAnswers(answers []replica.Answer) {
+// respond returns the results of a turn to the clients. They share one token, except for those of snapshots.
+func (s *Server) respond(answers []replica.Answer) {
 	var token []byte
 	executed := s.now()
 	for i := range answers {

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"runtime"
 	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/replica"
 )
 
 // eventLoop is the event loop. It is the only goroutine that uses the node.
@@ -56,12 +59,46 @@ const idleTickFactor = 50
 // longTurn is the duration of a turn from which we assume that requests mainly wait for this replica.
 const longTurn = 10 * time.Millisecond
 
-// turn processes the inputs and saves once. If there is more to do, the next turn is started immediately.
+// turn processes a batch of inputs in five stages:
+//
+//  1. step passes the inputs to the node, which changes its state in memory.
+//  2. save writes these changes to the log and syncs it.
+//  3. send passes the resulting messages to the transport.
+//  4. execute applies the commands that are committed and whose dependencies are executed.
+//  5. respond returns the results to the clients.
+//
+// Two invariants fix this order:
+//
+//   - Nothing that counts towards a quorum leaves before it is on disk (rule S1). A replica that forgot a vote or a
+//     promise in a crash could help to decide two values for one instance. Only messages that are safe without the sync
+//     leave during it (rule S9).
+//   - Nothing is executed before the records that its commit relies on are on disk (rule S2). Otherwise, a client could
+//     see a result that a crash takes back.
+//
+// After an error, the replica must stop without writing anything more.
 func (s *Server) turn(in inputs, ticked bool) error {
-	now := s.now()
+	start := s.now()
+	if err := s.step(start, in, ticked); err != nil {
+		return err
+	}
+	messages, saved, err := s.save(start)
+	if err != nil {
+		return err
+	}
+	s.outbox.send(messages)
+	answers, err := s.execute(start, saved)
+	s.respond(answers) // they are valid even if a later command has failed
+	if err != nil {
+		return err
+	}
+	s.endTurn(start, saved, len(answers) > 0)
+	return nil
+}
+
+// step passes frames, calls and the time to the node.
+func (s *Server) step(now time.Duration, in inputs, ticked bool) error {
 	s.noteStall(s.lastTurnEnd, now, idleTickFactor*s.config.Timing.Tick)
-	// Frames have to be processed first, because a hello to a restarted peer must take into account all frames from its
-	// previous process.
+	// Frames come first, because a hello to a restarted peer must cover all frames from its previous process.
 	for i := range in.frames {
 		f := &in.frames[i]
 		s.node.Deliver(now, f.from, f.header, f.messages)
@@ -75,44 +112,56 @@ func (s *Server) turn(in inputs, ticked bool) error {
 	}
 	s.dispatch(now, in.calls)
 	if ticked {
-		s.updateSuspicions(now)
-		s.node.Tick(now)
-		s.expireCalls(time.Now())
-		s.refreshStatus(now)
-		s.publishHealth()
-		if err := s.checkRemoved(now); err != nil {
-			return err
-		}
+		return s.tick(now)
 	}
-	if early := s.node.BeforeSave(now); len(early) > 0 {
+	return nil
+}
+
+// tick handles timeouts and publishes the status.
+func (s *Server) tick(now time.Duration) error {
+	s.updateSuspicions(now)
+	s.node.Tick(now)
+	s.expireCalls(time.Now())
+	s.refreshStatus(now)
+	s.publishHealth()
+	return s.checkRemoved(now)
+}
+
+// save makes the changes of a turn durable. It returns the messages that have waited for this, and the time at which
+// the sync ended.
+func (s *Server) save(start time.Duration) (messages []epaxos.Envelope, saved time.Duration, err error) {
+	if early := s.node.BeforeSave(start); len(early) > 0 {
 		s.outbox.send(early)
-		runtime.Gosched() // otherwise the writers of the transport might wait for this thread, which is about to sync
+		runtime.Gosched() // otherwise the writers of the transport may wait for this thread, which is about to sync
 	}
-	s.scheduler.busyTime += s.now() - now
-	messages, err := s.node.Save(now)
-	if err != nil {
-		return err
+	s.scheduler.busyTime += s.now() - start
+	if messages, err = s.node.Save(start); err != nil {
+		return nil, 0, err
 	}
-	saved := s.now()
-	s.noteStall(now, saved, 0)
-	s.reportStall(now, saved)
-	s.outbox.send(messages)
-	s.recordProposed(now, saved)
+	saved = s.now()
+	s.noteStall(start, saved, 0)
+	s.reportStall(start, saved)
+	s.recordProposed(start, saved)
+	return messages, saved, nil
+}
+
+// execute applies committed commands, and returns the answers for the clients of this replica.
+func (s *Server) execute(start, saved time.Duration) ([]replica.Answer, error) {
 	s.node.NotePause(saved - s.lastTurnEnd)
 	answers, err := s.node.Execute(saved)
 	err = cmp.Or(err, s.publishUsers())
-	s.congested.Store(s.node.Queued()+s.scheduler.queued > 0 || s.now()-now > longTurn)
-	s.sendAnswers(answers)
-	if err != nil {
-		return err
-	}
-	s.publishMembers(now)
-	if s.node.Busy() && s.node.DiskFull() == nil || len(answers) > 0 && s.scheduler.queued > 0 {
+	s.congested.Store(s.node.Queued()+s.scheduler.queued > 0 || s.now()-start > longTurn)
+	return answers, err
+}
+
+// endTurn publishes a change of the members, and requests another turn if work is left.
+func (s *Server) endTurn(start, saved time.Duration, responded bool) {
+	s.publishMembers(start)
+	if s.node.Busy() && s.node.DiskFull() == nil || responded && s.scheduler.queued > 0 {
 		s.inbox.wake()
 	}
 	s.lastTurnEnd = s.now()
 	s.scheduler.busyTime += s.lastTurnEnd - saved
-	return nil
 }
 
 // now returns the time for the node: monotonic, since the start of the replica.
@@ -130,7 +179,7 @@ func (s *Server) updateSuspicions(now time.Duration) {
 	}
 }
 
-// endLoop ends the event loop. After an error, nothing must be written to the disk.
+// endLoop ends the event loop. After an error, it must not write to the disk.
 func (s *Server) endLoop(fault error, mode stopMode) {
 	if mode == stopClean {
 		s.outbox.sendDelayed()

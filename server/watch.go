@@ -70,11 +70,11 @@ func (s *Server) endWatch(c *call) {
 		s.calls.refuse(c.id, replica.ErrBehind)
 		return
 	}
-	s.sendAnswers([]replica.Answer{{Proposal: c.id, Result: result}})
+	s.respond([]replica.Answer{{Proposal: c.id, Result: result}})
 }
 
 // abortWatches ends all polls, which causes the clients to continue at other replicas. New ones are not accepted
 // while the replica is draining.
 func (s *Server) abortWatches() {
-	s.inbox.do(func() { s.sendAnswers(s.node.AbortWatches()) })
+	s.inbox.do(func() { s.respond(s.node.AbortWatches()) })
 }
