@@ -3,11 +3,19 @@ package server
 import (
 	"errors"
 	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/share"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/replica/snapshots"
+	"github.com/epaxos/epaxos/storage"
 )
 
 // Reads without a command (docs/protocol.md, section Q).
@@ -72,4 +80,331 @@ func (s *Server) cancelCall(c *call) bool {
 	}
 	s.node.CancelRead(c.id)
 	return true
+}
+
+// To avoid delays in the event loop, we execute reads of ranges, of several keys and of snapshots in separate
+// goroutines, using an immutable state.
+
+const (
+	runningQueriesMax = 8       // further ones wait
+	queriesMax        = 1 << 10 // each of them pins a state
+)
+
+var (
+	errUnread        = errors.New("the client does not read its responses")
+	errStateReplaced = errors.New("the replica installed another state during the read: try again")
+)
+
+// queryPool runs long reads. Users take turns, and share the goroutines and the memory. It is safe for concurrent use.
+type queryPool struct {
+	stateBytes int // what a pinned state counts for without its unsaved writes
+
+	mu      sync.Mutex
+	waiting share.Queue[queuedQuery]
+	running *share.Pool
+	memory  *share.Pool
+	newest  state.Unsaved // of the last read; nil if none is open
+}
+
+type queuedQuery struct {
+	user  string
+	bytes int
+	run   func()
+}
+
+func newQueryPool(bytes int) *queryPool {
+	return &queryPool{stateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes)}
+}
+
+// add calls run in another goroutine when it is the turn of the user. It returns false if the user has no room.
+func (q *queryPool) add(user string, admin bool, unsaved state.Unsaved, run func()) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	bytes := q.stateBytes
+	if q.memory.Held(user) > 0 && !unsaved.Same(q.newest) { // the first read must fit however much is unsaved
+		bytes += unsaved.Bytes()
+	}
+	if !q.memory.Take(user, admin, bytes) {
+		return false
+	}
+	q.newest = unsaved
+	q.waiting.Push(user, queuedQuery{user, bytes, run})
+	q.start()
+	return true
+}
+
+// start starts the reads that may run. mu must be held.
+func (q *queryPool) start() {
+	for {
+		next, ok := q.waiting.Pop(func(next queuedQuery) bool { return q.running.Room(next.user, false) > 0 })
+		if !ok {
+			return
+		}
+		q.running.Add(next.user, 1)
+		go func() {
+			next.run()
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			q.running.Add(next.user, -1)
+			if q.memory.Add(next.user, -next.bytes); q.memory.Total() == 0 {
+				q.newest = nil
+			}
+			q.start()
+		}()
+	}
+}
+
+// startQuery executes a read on the state of its answer.
+func (s *Server) startQuery(c *call, a *replica.Answer, reply Reply) {
+	snapshot, unsaved := a.Snapshot, a.Unsaved
+	run := func() {
+		result, err := s.readFrom(&yieldingReader{snapshot, c, 0}, unsaved, c)
+		snapshot.Close()
+		if err != nil {
+			c.done(Reply{Outcome: NotApplied}, queryError(err, c))
+			return
+		}
+		reply.Result = result
+		c.done(reply, nil)
+	}
+	if !s.queries.add(c.user(), s.isAdmin(c.user()), unsaved, run) {
+		snapshot.Close()
+		c.refuse(replica.ErrTooManyReads)
+	}
+}
+
+func (s *Server) readFrom(saved state.Reader, unsaved state.Unsaved, c *call) ([]byte, error) {
+	switch {
+	case c.snapshotPart:
+		return s.readSnapshotPart(saved, c.read.Payload)
+	case c.read != nil:
+		return state.Query(saved, unsaved, s.machine, c.read.Footprint, c.read.Payload)
+	default:
+		return state.Query(saved, unsaved, s.machine, c.footprint, c.request.Payload)
+	}
+}
+
+// yieldingReader reads a state. It regularly yields to other goroutines, and stops if the client is no longer waiting.
+type yieldingReader struct {
+	storage.Snapshot
+	call     *call
+	keysRead int
+}
+
+// keysPerYield is the number of keys between two yields, about 30 µs.
+const keysPerYield = 64
+
+func (p *yieldingReader) yield() error {
+	if p.keysRead++; p.keysRead%keysPerYield != 1 {
+		return nil
+	}
+	runtime.Gosched()
+	if p.call.abandoned() {
+		return errUnread
+	}
+	return nil
+}
+
+// Head implements storage.HeadReader. Every read of a key begins with it.
+func (p *yieldingReader) Head(key []byte) (head []byte, size int, found bool, err error) {
+	if err := p.yield(); err != nil {
+		return nil, 0, false, err
+	}
+	return p.Snapshot.Head(key)
+}
+
+// Scan implements state.Reader.
+func (p *yieldingReader) Scan(from, to []byte, visit func(key, value []byte) error) error {
+	if err := p.yield(); err != nil {
+		return err
+	}
+	return p.Snapshot.Scan(from, to, func(key, value []byte) error {
+		if err := p.yield(); err != nil {
+			return err
+		}
+		return visit(key, value)
+	})
+}
+
+// ScanHeads implements storage.HeadReader.
+func (p *yieldingReader) ScanHeads(from, to []byte, visit storage.HeadVisitor) error {
+	if err := p.yield(); err != nil {
+		return err
+	}
+	return p.Snapshot.ScanHeads(from, to, func(key, head []byte, size int, load func() ([]byte, error)) error {
+		if err := p.yield(); err != nil {
+			return err
+		}
+		return visit(key, head, size, load)
+	})
+}
+
+// queryError distinguishes a state that is no longer available from other errors.
+func queryError(err error, c *call) error {
+	switch {
+	case errors.Is(err, errUnread):
+		return c.abortReason()
+	case errors.Is(err, storage.ErrGone) && c.read != nil && c.read.Consistency == wire.SnapshotConsistency:
+		return fmt.Errorf("%w: %w", snapshots.ErrGone, err)
+	case errors.Is(err, storage.ErrGone):
+		return errStateReplaced
+	case errors.Is(err, storage.ErrClosed):
+		return fmt.Errorf("%w: %w", ErrStopped, err)
+	default:
+		return fmt.Errorf("read: %w", err)
+	}
+}
+
+// Watches (docs/protocol.md, section H). A client polls: its request stays open until something changes or the wait
+// ends. Since the position is stored in the token of the request, any replica can serve the next request.
+
+const (
+	watchWait    = 10 * time.Second // default
+	watchWaitMax = 30 * time.Second
+	// pollGrowth is how much larger a poll can be in memory than in its request.
+	pollGrowth = 10
+)
+
+var (
+	errDraining     = errors.New("the replica is shutting down: use another one")
+	errWatchAborted = errors.New("this replica can no longer serve watches: use another one with the same token")
+)
+
+// submitWatch passes a poll to the event loop, see submit.
+func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
+	request, err := wire.DecodeWatchRequest(r.Payload)
+	poll := &replica.Poll{Request: request, User: r.User}
+	if err == nil && len(r.Token) > 0 {
+		poll.After, err = wire.DecodeToken(r.Token)
+	}
+	if err != nil {
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
+		return
+	}
+	if err := r.Reserve(pollGrowth * len(r.Payload)); err != nil {
+		done(Reply{Outcome: NotApplied}, err)
+		return
+	}
+	wait := watchWait
+	if request.Wait > 0 {
+		highest := uint64(watchWaitMax.Milliseconds())
+		wait = time.Duration(min(request.Wait, highest)) * time.Millisecond
+	}
+	deadline := time.Now().Add(wait)
+	if r.Deadline.Before(deadline) {
+		deadline = r.Deadline
+	}
+	s.enqueue(&call{poll: poll, deadline: deadline, unread: r.Unread, done: done})
+}
+
+// startPoll passes a poll to the node.
+func (s *Server) startPoll(now time.Duration, c *call) {
+	err := errDraining
+	if !s.draining.Load() {
+		c.poll.Proposal = c.id
+		err = s.node.Watch(now, *c.poll)
+	}
+	if err != nil {
+		s.calls.refuse(c.id, err)
+	}
+}
+
+// endWatch responds to a poll that has been waiting for too long, without any changes.
+func (s *Server) endWatch(c *call) {
+	result := s.node.EndWatch(c.id)
+	if result == nil {
+		s.calls.refuse(c.id, replica.ErrBehind)
+		return
+	}
+	s.respond([]replica.Answer{{Proposal: c.id, Result: result}})
+}
+
+// abortWatches ends all polls, which causes the clients to continue at other replicas. New ones are not accepted
+// while the replica is draining.
+func (s *Server) abortWatches() {
+	s.inbox.do(func() { s.respond(s.node.AbortWatches()) })
+}
+
+// parseSnapshotID returns the instance that created a snapshot.
+func (s *Server) parseSnapshotID(name []byte) (epaxos.InstanceID, error) {
+	snapshot, err := wire.DecodeSnapshotID(name)
+	if err != nil {
+		return epaxos.InstanceID{}, fmt.Errorf("invalid snapshot ID: %w", err)
+	}
+	return snapshot.Instance, s.checkHistory(snapshot)
+}
+
+func (s *Server) checkHistory(snapshot wire.SnapshotID) error {
+	if snapshot.History != s.status.Load().Members.History {
+		return fmt.Errorf("the snapshot: %w", replica.ErrOtherHistory)
+	}
+	return nil
+}
+
+// extendSnapshot changes how long this replica keeps a snapshot.
+func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
+	x, err := wire.DecodeExtension(r.Payload)
+	if err == nil {
+		err = s.checkHistory(x.Snapshot)
+	}
+	if err != nil {
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
+		return
+	}
+	s.submitInspection(r, done, func() ([]byte, error) {
+		if err := s.node.CheckSnapshot(r.User, x.Snapshot.Instance); err != nil {
+			return nil, err
+		}
+		return nil, s.node.ExtendSnapshot(s.now(), x.Snapshot.Instance, time.Duration(x.TTL)*time.Millisecond)
+	})
+}
+
+// submitSnapshotPart reads the part of a snapshot that follows the key in the payload. Since the parts are the same on all
+// replicas, a client can continue at another one.
+func (s *Server) submitSnapshotPart(r *gateway.Request, done func(Reply, error)) {
+	snapshot, err := s.parseSnapshotID(r.Token)
+	if err != nil {
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
+		return
+	}
+	s.enqueue(&call{
+		deadline: r.Deadline, unread: r.Unread, done: done, snapshotPart: true,
+		read: &replica.Read{Payload: r.Payload, User: r.User, Consistency: wire.SnapshotConsistency, Snapshot: snapshot},
+	})
+}
+
+// partBytes is the size of the keys and values in one part, unless a single one is larger. Each entry of the store
+// fits into a frame.
+const partBytes = 384 << 10
+
+var errPartFull = errors.New("the part is full")
+
+// readSnapshotPart returns the encoded part of a state that follows a key. The first part also contains information about the
+// cluster.
+func (s *Server) readSnapshotPart(state state.Reader, after []byte) ([]byte, error) {
+	part, bytes := wire.SnapshotPart{Last: true}, 0
+	var from []byte
+	if len(after) > 0 {
+		from = append(slices.Clip(after), 0)
+	} else {
+		members, err := replica.MembersAt(state, s.config.initialMembers)
+		if err != nil {
+			return nil, err
+		}
+		part.Head = &wire.SnapshotHead{Cluster: s.config.Cluster, Members: members}
+	}
+	err := state.Scan(from, nil, func(key, value []byte) error {
+		size := len(key) + len(value)
+		if bytes > 0 && bytes+size > partBytes {
+			part.Last = false
+			return errPartFull
+		}
+		bytes += size
+		part.Entries = append(part.Entries, wire.SnapshotEntry{Key: slices.Clone(key), Value: slices.Clone(value)})
+		return nil
+	})
+	if err != nil && !errors.Is(err, errPartFull) {
+		return nil, err
+	}
+	return wire.AppendSnapshotPart(nil, &part), nil
 }

@@ -7,20 +7,24 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/identity"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/replica/ttl"
+	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/transport"
 )
@@ -298,4 +302,192 @@ func (s *Server) stopLoop(mode stopMode) {
 	default:
 	}
 	<-s.done
+}
+
+// ErrStopped means that the replica has stopped.
+var ErrStopped = errors.New("the replica has stopped")
+
+// These errors mean that the replica must not use the directory. Open returns them, or Err if the replica was already
+// running.
+var (
+	// ErrDataLost means that data in the directory has been lost, because other replicas have seen more of this replica's
+	// log than there is on its disk.
+	ErrDataLost = replica.ErrDataLost
+	// ErrDamaged means that data in the directory is missing or corrupt.
+	ErrDamaged = storage.ErrDamaged
+	// ErrDiverged means that the state differs from that of a majority of the voters. Either data was lost, or the state
+	// machine is not deterministic.
+	ErrDiverged = replica.ErrDiverged
+	// ErrRetired means that the directory was retired because of one of the three errors above.
+	ErrRetired = storage.ErrRetired
+	// ErrForeign means that the directory belongs to a different replica, cluster or incarnation.
+	ErrForeign = storage.ErrForeign
+	// ErrFormat means that this program doesn't support the format of the directory.
+	ErrFormat = storage.ErrFormat
+	// ErrOtherMembers means that the directory was written with different members.
+	ErrOtherMembers = epaxos.ErrOtherMembers
+	// ErrEmpty means that there is no replica in the directory.
+	ErrEmpty = storage.ErrEmpty
+	// ErrRemoved means that the replica was removed from its cluster. It can never return.
+	ErrRemoved = errors.New("the replica was removed from its cluster")
+	// ErrNoSpace means that there is not enough free disk space.
+	ErrNoSpace = storage.ErrNoSpace
+)
+
+// Init creates the directory of a new cluster, like `epaxos init`, with one replica for each address (host:port). It
+// returns the paths of their configuration files, which can be passed to Load. The directory must be empty or not
+// exist. If Init fails, nothing is created.
+func Init(dir string, addrs ...string) (configs []string, err error) {
+	layout, err := bootstrap.Init(bootstrap.Options{Dir: dir, Addrs: addrs})
+	return layout.Configs, err
+}
+
+// Join adds a replica to a running cluster as a learner. dir must be the directory that was created for the cluster
+// by Init or `epaxos init`. The directory of the replica is created there, and the path of its configuration file is
+// returned. Use it to open the replica, and then make it a voter with clients.Admin.PromoteMember. If Join fails and
+// the cluster has not been changed, nothing is created.
+func Join(ctx context.Context, client *clients.Client, dir, addr, name string) (configFile string, err error) {
+	status, err := client.Admin().Status(ctx, 0)
+	if err != nil {
+		return "", err
+	}
+	members, err := client.Admin().Members(ctx)
+	if err != nil {
+		return "", err
+	}
+	cluster, err := identity.ParseClusterID(status.Cluster)
+	if err != nil {
+		return "", err
+	}
+	joined, err := bootstrap.Join(bootstrap.Joiner{Dir: dir, Cluster: cluster, Members: members, Addr: addr, Name: name})
+	if err != nil {
+		return "", err
+	}
+	_, err = client.Admin().AddMember(ctx, joined.Member)
+	if err != nil && clients.OutcomeOf(err) != clients.Unknown && joined.Made {
+		return "", errors.Join(err, os.RemoveAll(joined.Dir))
+	}
+	return joined.Config, err
+}
+
+// Each message is logged at most logBurst times per logWindow. Other machines can cause failed connections, and must
+// not be able to fill the disk.
+const (
+	logBurst  = 30
+	logWindow = time.Minute
+	// logMessagesMax limits how many different messages are counted.
+	logMessagesMax = 256
+)
+
+// rateLimitedHandler is a slog.Handler that omits messages which are repeated too often, except for errors and debug
+// messages.
+type rateLimitedHandler struct {
+	slog.Handler
+	counts *logCounts
+}
+
+type logCounts struct {
+	mu       sync.Mutex
+	messages map[string]*logCount
+}
+
+type logCount struct {
+	since            time.Time
+	written, omitted int
+}
+
+func limitLog(h slog.Handler) slog.Handler {
+	return rateLimitedHandler{h, &logCounts{messages: map[string]*logCount{}}}
+}
+
+// Handle implements slog.Handler. The first message in a new window includes the number of omitted ones.
+func (l rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
+	if r.Level >= slog.LevelInfo && r.Level < slog.LevelError {
+		omitted, write := l.counts.take(r.Message, r.Time)
+		if !write {
+			return nil
+		}
+		if omitted > 0 {
+			r = r.Clone()
+			r.AddAttrs(slog.Int("left_out", omitted))
+		}
+	}
+	return l.Handler.Handle(ctx, r)
+}
+
+// WithAttrs implements slog.Handler.
+func (l rateLimitedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return rateLimitedHandler{l.Handler.WithAttrs(attrs), l.counts}
+}
+
+// WithGroup implements slog.Handler.
+func (l rateLimitedHandler) WithGroup(name string) slog.Handler {
+	return rateLimitedHandler{l.Handler.WithGroup(name), l.counts}
+}
+
+// take counts a message. It reports whether to write it, and how many were omitted before.
+func (c *logCounts) take(message string, now time.Time) (omitted int, write bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m := c.messages[message]
+	if m == nil {
+		if len(c.messages) == logMessagesMax {
+			clear(c.messages)
+		}
+		m = &logCount{since: now}
+		c.messages[message] = m
+	}
+	if now.Sub(m.since) >= logWindow {
+		omitted = m.omitted
+		*m = logCount{since: now}
+	}
+	if m.written == logBurst {
+		m.omitted++
+		return 0, false
+	}
+	m.written++
+	return omitted, true
+}
+
+// retireIfDamaged retires the directory if data has been lost, so that it cannot be used again. It returns the error.
+func (s *Server) retireIfDamaged(fault error) error {
+	if !errors.Is(fault, ErrDataLost) && !errors.Is(fault, ErrDamaged) && !errors.Is(fault, ErrDiverged) {
+		return fault
+	}
+	return errors.Join(fault, diskstore.Retire(s.config.Dir, fault.Error()))
+}
+
+// The scrub uses small steps, to avoid delays for clients. We aim at half the period, because the store may grow in the
+// meantime.
+const (
+	scrubStepBytes = 512 << 10
+	scrubPauseMin  = 20 * time.Millisecond
+)
+
+// scrub reads and verifies all saved data, once in each scrub period. If data is damaged, it stops the replica, whose
+// messages could otherwise be wrong.
+func (s *Server) scrub(ctx context.Context) {
+	var at storage.ScrubPosition
+	for {
+		steps := time.Duration(s.store.Usage().DiskBytes/scrubStepBytes + 8)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(max(scrubPauseMin, s.config.ScrubPeriod/(2*steps))):
+		}
+		next, done, err := s.store.Scrub(at, scrubStepBytes)
+		switch {
+		case errors.Is(err, storage.ErrClosed):
+			return
+		case err != nil:
+			s.inbox.do(func() { s.backgroundErr = fmt.Errorf("verify the saved data: %w", err) })
+			return
+		case done:
+			at = storage.ScrubPosition{}
+			s.scrubs.Add(1)
+			s.lastScrubEnd.Store(int64(s.now()))
+		default:
+			at = next
+		}
+	}
 }

@@ -2,8 +2,12 @@ package server
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
@@ -11,6 +15,8 @@ import (
 	"github.com/epaxos/epaxos/internal/version"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/storage"
+	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
 // Status describes a replica and its peers. It is at most half a second old.
@@ -139,4 +145,84 @@ func slots(d epaxos.Dependencies) []uint64 {
 func (s *Server) StatusNow() Status {
 	s.inbox.do(s.publishStatus)
 	return s.Status()
+}
+
+// diskWarning returns a warning if there isn't enough disk space for writes, or an empty string.
+func (s *Server) diskWarning(usage storage.Usage, diskFull bool) string {
+	reserve := cmp.Or(s.config.FreeReserveBytes, diskstore.FreeReserveBytesDefault)
+	if !diskFull && usage.FreeBytes >= reserve {
+		return ""
+	}
+	return fmt.Sprintf("the disk of %s has less than %d MiB free, so the replica rejects writes: free disk space",
+		s.config.Dir, reserve>>20)
+}
+
+// logWarnings logs the changes between two lists of warnings.
+func (s *Server) logWarnings(before, now []string) {
+	for _, warning := range now {
+		if !slices.Contains(before, warning) {
+			s.log.Warn(warning)
+		}
+	}
+	for _, warning := range before {
+		if !slices.Contains(now, warning) {
+			s.log.Info("resolved: " + warning)
+		}
+	}
+}
+
+// Digest identifies the state of a replica. If two replicas are Idle and have the same Executed prefixes, their states
+// must be equal.
+type Digest struct {
+	Executed []epaxos.Slot
+	Idle     bool // all known instances are executed
+	State    [sha256.Size]byte
+}
+
+// Digest saves the changes that are still in memory and reads the whole state. In the meantime, the replica is blocked.
+// It is for tests, and for a suspicion that replicas have diverged.
+func (s *Server) Digest() (Digest, error) {
+	var d Digest
+	err := ErrStopped
+	s.inbox.do(func() {
+		if err = s.node.Flush(); err != nil {
+			return
+		}
+		status := s.node.Status()
+		d.Executed = status.Executed
+		d.Idle = status.Pending == 0 && status.Executed.Equal(status.HighestSlots)
+		hash := sha256.New()
+		var length [8]byte
+		add := func(b []byte) {
+			binary.BigEndian.PutUint64(length[:], uint64(len(b)))
+			hash.Write(length[:])
+			hash.Write(b)
+		}
+		err = s.store.Scan(nil, nil, func(key, value []byte) error {
+			add(key)
+			add(value)
+			return nil
+		})
+		hash.Sum(d.State[:0])
+	})
+	return d, err
+}
+
+// addComparison adds the result of the last comparison to a status, with a warning if the states differ.
+func (s *Server) addComparison(status *Status, c *replica.Comparison) {
+	if c.Snapshot.IsZero() {
+		return
+	}
+	status.Comparison = &clients.ComparisonStatus{
+		AgeMS: (s.now() - c.At).Milliseconds(), Checksum: fmt.Sprintf("%016x", c.Sum),
+		Equal: c.Equal, Different: c.Different, Majority: c.Majority,
+	}
+	switch {
+	case !c.Majority:
+		status.Warnings = append(status.Warnings, fmt.Sprintf("the data of replicas %d differs from the data here, and "+
+			"no majority agrees: see \"The replicas have different data\" in docs/operations.md", c.Different))
+	case len(c.Different) > 0:
+		status.Warnings = append(status.Warnings,
+			fmt.Sprintf("the data of replicas %d differs from that of the majority: replace them", c.Different))
+	}
 }

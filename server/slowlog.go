@@ -1,0 +1,473 @@
+package server
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/graph"
+	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+const (
+	slowLogMax    = 32              // writes that we keep for each period
+	slowLogPeriod = 5 * time.Minute // see slowest
+	inFlightMax   = 256             // commands in the response about a key
+)
+
+// slowLog contains the slowest writes of the current period and of the previous one.
+type slowLog struct {
+	periodStart       time.Duration // of the current period
+	current, previous []clients.CommandInfo
+}
+
+// add adds a finished write if it is among the slowest ones. Only then it calls describe.
+func (s *slowLog) add(now, took time.Duration, describe func() clients.CommandInfo) {
+	s.rotate(now)
+	place := len(s.current)
+	if place == slowLogMax {
+		place--
+		if took.Microseconds() <= s.current[place].Micros {
+			return
+		}
+	}
+	one := describe()
+	if i := slices.IndexFunc(s.current, func(c clients.CommandInfo) bool { return c.ID == one.ID }); i >= 0 {
+		place = i // another request of the same command, which has waited for the same
+	}
+	if place == len(s.current) {
+		s.current = append(s.current, one)
+	} else if one.Micros > s.current[place].Micros {
+		s.current[place] = one
+	}
+	slices.SortStableFunc(s.current, bySlowness)
+}
+
+// rotate begins a new period if the current one is over.
+func (s *slowLog) rotate(now time.Duration) {
+	switch {
+	case now-s.periodStart < slowLogPeriod:
+		return
+	case now-s.periodStart < 2*slowLogPeriod:
+		s.previous = s.current
+	default:
+		s.previous = nil
+	}
+	s.periodStart, s.current = now, nil
+}
+
+func bySlowness(a, b clients.CommandInfo) int { return cmp.Compare(b.Micros, a.Micros) }
+
+// SlowWrites returns the slowest writes that this replica has led in the last five to ten minutes, including those in
+// flight.
+func (s *Server) SlowWrites() (all []clients.CommandInfo) {
+	s.inbox.do(func() { all = s.slowWrites() })
+	return all
+}
+
+// InFlight returns the commands on a key that this replica has not executed, slowest first.
+func (s *Server) InFlight(key string) (all []clients.CommandInfo) {
+	s.inbox.do(func() { all = s.inFlight(&viewer{node: s.node, admin: true}, key) })
+	return all
+}
+
+// listCommands returns what SlowWrites or InFlight return, as JSON.
+func (s *Server) listCommands(r *gateway.Request, done func(Reply, error)) {
+	list := func() (all []clients.CommandInfo, err error) {
+		err = s.node.CheckAdmin(r.User)
+		if r.Kind == wire.RequestSlow {
+			if err != nil {
+				return nil, err
+			}
+			return s.slowWrites(), nil
+		}
+		v, key := &viewer{node: s.node, user: r.User, admin: err == nil}, string(r.Payload)
+		if !v.admin && !s.node.MayRead(r.User, &epaxos.Access{Key: key}) {
+			return nil, err
+		}
+		return s.inFlight(v, key), nil
+	}
+	s.submitInspection(r, done, func() ([]byte, error) {
+		all, err := list()
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(all)
+	})
+}
+
+// slowWrites returns the slowest writes of this replica, including those in flight. Only the event loop can call it.
+func (s *Server) slowWrites() []clients.CommandInfo {
+	now, v := s.now(), &viewer{node: s.node, admin: true}
+	s.slowLog.rotate(now)
+	all := append([]clients.CommandInfo{}, s.slowLog.current...)
+	all = append(all, s.slowLog.previous...)
+	var open []*call
+	for _, c := range s.calls.open {
+		if c.writes() {
+			open = append(open, c)
+		}
+	}
+	slices.SortFunc(open, func(a, b *call) int { return cmp.Compare(a.id, b.id) })
+	open = slices.CompactFunc(open, func(a, b *call) bool { // requests of the same command
+		return a.progress.proposed > 0 && a.progress.instance == b.progress.instance
+	})
+	for _, c := range open[:min(len(open), slowLogMax)] {
+		all = append(all, s.describeCall(now, c, v))
+	}
+	slices.SortStableFunc(all, bySlowness)
+	return all[:min(len(all), slowLogMax)]
+}
+
+// inFlight returns the commands on a key that this replica has not executed, slowest first. Only the event loop can
+// call it.
+func (s *Server) inFlight(v *viewer, key string) []clients.CommandInfo {
+	access := epaxos.Footprint{{Mode: epaxos.Write, Key: key}} // interferes with everything on this key
+	now := s.now()
+	all := []clients.CommandInfo{}
+	leads := map[epaxos.InstanceID]*call{}
+	var queued *call // the oldest one
+	behind := 0
+	for _, c := range s.calls.open {
+		switch {
+		case c.read != nil || c.poll != nil:
+		case c.progress.proposed > 0:
+			leads[c.progress.instance] = c
+		case !c.footprint.Interferes(access):
+		case queued == nil || c.id < queued.id:
+			queued, behind = c, behind+1
+		default:
+			behind++
+		}
+	}
+	if queued != nil {
+		one := s.describeCall(now, queued, v)
+		one.Requests = behind
+		all = append(all, one)
+	}
+	for _, id := range s.node.Unexecuted(access) {
+		if c := leads[id]; c != nil {
+			all = append(all, s.describeCall(now, c, v))
+		} else if p, known := s.node.Progress(id); known {
+			all = append(all, s.describeInstance(now, &p, v))
+		}
+	}
+	slices.SortStableFunc(all, bySlowness)
+	return all[:min(len(all), inFlightMax)]
+}
+
+// writeProgress says how far a write has come, in the time of Server.now.
+type writeProgress struct {
+	arrived  time.Duration
+	proposed time.Duration // 0 while it is queued
+	synced   time.Duration // when its first record was on disk
+	limit    epaxos.Limit  // that has delayed it before it was proposed
+	instance epaxos.InstanceID
+}
+
+// stall is a time in which the replica did nothing: its disk did not respond, it was stopped, or it had no CPU time.
+type stall struct{ from, to time.Duration }
+
+// stallMin is the shortest stall that we report.
+const stallMin = time.Second
+
+// noteStall remembers a stall if a step has taken much longer than usual.
+func (s *Server) noteStall(from, to, usual time.Duration) {
+	if to-from >= usual+stallMin {
+		s.lastStall = stall{from, to}
+	}
+}
+
+// phaseHistograms measures how long writes spend in each phase.
+type phaseHistograms struct {
+	vec       *prometheus.HistogramVec
+	observers [len(clients.Phases)]prometheus.Observer
+}
+
+func newPhaseHistograms() phaseHistograms {
+	p := phaseHistograms{vec: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "epaxos_write_phase_duration_seconds",
+		Help: "Time that writes spend in each phase: queue (until proposed), sync (until saved here), votes (until a " +
+			"quorum has voted), execution (until the commit is saved and all dependencies are executed) and reply.",
+		Buckets: prometheus.ExponentialBuckets(0.000_1, 2, 17),
+	}, []string{"phase"})}
+	for i, name := range clients.Phases {
+		p.observers[i] = p.vec.WithLabelValues(string(name))
+	}
+	return p
+}
+
+// recordProposed notes which writes were proposed in this turn, and that their records are on disk.
+func (s *Server) recordProposed(proposed, synced time.Duration) {
+	for _, b := range s.node.Proposed() {
+		for _, id := range b.Proposals {
+			c := s.calls.open[id]
+			if c == nil || c.read != nil {
+				continue
+			}
+			c.progress.instance = b.ID
+			if c.progress.proposed == 0 { // otherwise the previous instance has become a no-op
+				c.progress.proposed, c.progress.synced, c.progress.limit = proposed, synced, b.Limit
+			}
+		}
+	}
+}
+
+// recordFinished measures a write after its response.
+func (s *Server) recordFinished(c *call, a *replica.Answer, executed time.Duration) {
+	p := &c.progress
+	if a.Led.ID.IsZero() || !c.writes() {
+		return
+	}
+	if p.proposed == 0 { // the home of its key has led it, and we only know when it was executed
+		p.proposed, p.synced, a.Led.Decided, a.Led.LastVote = p.arrived, p.arrived, executed, a.Led.ID.Replica
+	}
+	now := s.now()
+	ends := [...]time.Duration{p.arrived, p.proposed, p.synced, max(p.synced, a.Led.Decided), executed, now}
+	for i, phase := range s.phases.observers {
+		phase.Observe((ends[i+1] - ends[i]).Seconds())
+	}
+	s.busyKeys.add(now, c.footprint)
+	s.slowLog.add(now, now-p.arrived, func() clients.CommandInfo { return s.describeFinished(c, a, ends[:]) })
+}
+
+// viewer is the user for whom we describe commands.
+type viewer struct {
+	node  *replica.Node
+	user  string
+	admin bool // also sees which users and clients have sent the commands
+}
+
+const (
+	keysShown     = 3
+	keyShownBytes = 48
+)
+
+// keys returns the first keys in a footprint that the viewer may read, and the number of the others.
+func (v *viewer) keys(footprint epaxos.Footprint) (shown []string, more int) {
+	shown = []string{}
+	for i := range footprint {
+		a := &footprint[i]
+		switch {
+		case a.Mode == epaxos.Everything:
+			return []string{"(all keys)"}, 0
+		case a.Space != epaxos.SpaceState:
+		case len(shown) == keysShown || !v.admin && !v.node.MayRead(v.user, a):
+			more++
+		case !a.Range:
+			shown = append(shown, shortenKey(a.Key))
+		case a.End == "":
+			shown = append(shown, "from "+shortenKey(a.Key))
+		default:
+			shown = append(shown, shortenKey(a.Key)+" to "+shortenKey(a.End))
+		}
+	}
+	return shown, more
+}
+
+// shortenKey returns the beginning of a key as valid UTF-8.
+func shortenKey(key string) string {
+	if !utf8.ValidString(key) {
+		key = strings.Trim(strconv.Quote(key), `"`)
+	}
+	if len(key) > keyShownBytes {
+		key = strings.ToValidUTF8(key[:keyShownBytes], "") + "…"
+	}
+	return key
+}
+
+var limitNames = [...]string{epaxos.LimitPerKey: "limits.in_flight_per_key", epaxos.LimitInFlight: "limits.in_flight"}
+
+// describeCall describes a write in flight that a client has sent to this replica.
+func (s *Server) describeCall(now time.Duration, c *call, v *viewer) clients.CommandInfo {
+	p := &c.progress
+	if p.proposed == 0 {
+		one := clients.CommandInfo{Requests: 1, Phase: clients.PhaseQueue, Limit: limitNames[s.node.DelayedBy(c.id)]}
+		s.addCall(&one, c, v, p.arrived, now)
+		return one
+	}
+	var one clients.CommandInfo
+	ends := []time.Duration{p.arrived, p.proposed, p.synced}
+	if instance, known := s.node.Progress(p.instance); known {
+		one = s.describeInstance(now, &instance, v)
+		if instance.Committed > 0 {
+			ends = append(ends, max(p.synced, instance.Committed))
+		}
+	}
+	s.addCall(&one, c, v, append(ends, now)...)
+	return one
+}
+
+// addCall adds what only the leader of a command knows. ends contains when it arrived and when each phase ended.
+func (s *Server) addCall(one *clients.CommandInfo, c *call, v *viewer, ends ...time.Duration) {
+	last := len(ends) - 1
+	one.Leader = s.config.Replica
+	one.Keys, one.MoreKeys = v.keys(c.footprint)
+	if v.admin {
+		one.User, one.Client = c.request.User, c.client
+	}
+	s.addTime(one, ends[0], ends[last])
+	one.StalledMicros = max(0, min(ends[last], s.lastStall.to)-max(ends[0], s.lastStall.from)).Microseconds()
+	one.Phases = map[clients.Phase]int64{}
+	for i := range last {
+		one.Phases[clients.Phases[i]] = (ends[i+1] - ends[i]).Microseconds()
+	}
+	if c.progress.limit != 0 {
+		one.Limit = limitNames[c.progress.limit]
+	}
+}
+
+func (s *Server) addTime(one *clients.CommandInfo, from, to time.Duration) {
+	one.Began, one.Micros = s.started.Add(from), (to - from).Microseconds()
+}
+
+// describeInstance describes a command that is not executed.
+func (s *Server) describeInstance(now time.Duration, p *replica.Progress, v *viewer) clients.CommandInfo {
+	one := clients.CommandInfo{
+		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes, RecoveredBy: p.Recovered, MissingVotes: p.Silent,
+	}
+	if p.Command != nil {
+		one.Keys, one.MoreKeys = v.keys(p.Command.Footprint)
+		one.Requests = len(p.Command.Requests)
+	}
+	if p.Committed > 0 {
+		one.Phase = clients.PhaseExecution
+	}
+	s.addTime(&one, p.Known, now)
+	s.addDelay(&one, p.Delay, v)
+	return one
+}
+
+// describeFinished describes a write of a client after its response.
+func (s *Server) describeFinished(c *call, a *replica.Answer, ends []time.Duration) clients.CommandInfo {
+	everything := &viewer{node: s.node, admin: true}
+	one := clients.CommandInfo{ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVote}
+	if p, known := s.node.Progress(a.Led.ID); known && p.Command != nil {
+		one.Requests, one.RecoveredBy = len(p.Command.Requests), p.Recovered
+	}
+	s.addCall(&one, c, everything, ends...)
+	s.addDelay(&one, a.Delay, everything)
+	return one
+}
+
+// addDelay adds the dependencies that have delayed a command.
+func (s *Server) addDelay(one *clients.CommandInfo, d *graph.Delay, v *viewer) {
+	if d == nil {
+		return
+	}
+	if !d.Current.IsZero() {
+		one.WaitsFor = d.Current.String()
+	}
+	one.MoreWaits = d.Instances - len(d.Longest)
+	for _, held := range d.Longest {
+		w := clients.WaitInfo{ID: held.Instance.String(), Leader: held.Instance.Replica, Micros: held.Duration.Microseconds()}
+		if p, known := s.node.Progress(held.Instance); known {
+			w.RecoveredBy = p.Recovered
+			if p.Command != nil {
+				w.Keys, w.MoreKeys = v.keys(p.Command.Footprint)
+			}
+		}
+		one.WaitedFor = append(one.WaitedFor, w)
+	}
+	slices.SortStableFunc(one.WaitedFor, func(a, b clients.WaitInfo) int { return cmp.Compare(b.Micros, a.Micros) })
+}
+
+// BusyKey is a key that the clients of a replica write often.
+type BusyKey struct {
+	Key  string  `json:"key"`        // shortened
+	Rate float64 `json:"per_second"` // number of writes; the real rate may be slightly higher
+}
+
+const (
+	busyPeriod  = 10 * time.Second
+	busyKeysMax = 64
+)
+
+// busyKeyCounter counts the writes to the busiest keys in a period. It uses the algorithm Space-Saving (Metwally, Agrawal and
+// El Abbadi, ICDT 2005): an unknown key takes over the smallest counter.
+type busyKeyCounter struct {
+	periodStart time.Duration
+	total       uint64
+	counts      []keyCount
+	index       map[string]int // of counts
+	last        []BusyKey      // of the previous period
+}
+
+type keyCount struct {
+	key                 string
+	count, overestimate uint64 // the writes to the key are between count-overestimate and count
+}
+
+// add counts a write.
+func (b *busyKeyCounter) add(now time.Duration, f epaxos.Footprint) {
+	b.rotate(now)
+	for i := range f {
+		if a := &f[i]; a.Space == epaxos.SpaceState && !a.Range && a.Mode != epaxos.Read && a.Mode != epaxos.Everything {
+			b.count(a.Key)
+		}
+	}
+}
+
+func (b *busyKeyCounter) count(key string) {
+	b.total++
+	if i, known := b.index[key]; known {
+		b.counts[i].count++
+		return
+	}
+	i, one := len(b.counts), keyCount{key: strings.Clone(key), count: 1}
+	if i < busyKeysMax {
+		b.counts = append(b.counts, one)
+	} else {
+		i = 0
+		for j := range b.counts {
+			if b.counts[j].count < b.counts[i].count {
+				i = j
+			}
+		}
+		delete(b.index, b.counts[i].key)
+		one.overestimate = b.counts[i].count
+		one.count += one.overestimate
+		b.counts[i] = one
+	}
+	b.index[key] = i
+}
+
+// rotate begins a new period if the current one is over.
+func (b *busyKeyCounter) rotate(now time.Duration) {
+	if b.index != nil && now-b.periodStart < busyPeriod {
+		return
+	}
+	b.last = []BusyKey{}
+	if seconds := (now - b.periodStart).Seconds(); now-b.periodStart < 2*busyPeriod {
+		for _, c := range b.counts {
+			// Without this limit, we would report random keys if all are equally busy.
+			if writes := c.count - c.overestimate; writes > max(1, b.total/100) {
+				b.last = append(b.last, BusyKey{shortenKey(c.key), float64(writes) / seconds})
+			}
+		}
+	}
+	slices.SortFunc(b.last, func(a, c BusyKey) int {
+		return cmp.Or(cmp.Compare(c.Rate, a.Rate), cmp.Compare(a.Key, c.Key))
+	})
+	b.periodStart, b.total, b.counts, b.index = now, 0, b.counts[:0], map[string]int{}
+}
+
+// BusyKeys returns the keys that clients of this replica have written most often in the last ten seconds, busiest
+// first.
+func (s *Server) BusyKeys() (all []BusyKey) {
+	s.inbox.do(func() {
+		s.busyKeys.rotate(s.now())
+		all = s.busyKeys.last
+	})
+	return all
+}

@@ -1,0 +1,482 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/internal/gateway"
+	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/replica"
+)
+
+// PayloadBytesMax is the largest payload of a request.
+const PayloadBytesMax = 4 << 20
+
+// Outcome specifies whether a request took effect.
+type Outcome = clients.Outcome
+
+// The outcomes of a request.
+const (
+	Applied    = clients.Applied
+	NotApplied = clients.NotApplied
+	Unknown    = clients.Unknown
+)
+
+// Reply is the result of a request.
+type Reply struct {
+	Result  []byte
+	Fast    bool    // the command was committed on the fast path
+	Outcome Outcome // also valid if there is an error
+
+	token []byte           // covers everything that the result may show
+	home  epaxos.ReplicaID // the leader, if it is another replica
+	age   uint64           // of a stale read
+}
+
+var (
+	// ErrInvalid means that the state machine rejected the request.
+	ErrInvalid = errors.New("the request is invalid")
+	// ErrDeadline means that the deadline passed before the request was proposed. The request had no effect.
+	ErrDeadline = errors.New("the deadline passed before the request was proposed")
+)
+
+// Execute replicates a request, and returns its result when this replica has executed it. If there is an error,
+// Reply.Outcome specifies whether the request took effect. If ctx ends first, the outcome is Unknown. Unlike a
+// client, Execute does not retry.
+func (s *Server) Execute(ctx context.Context, payload []byte) (Reply, error) {
+	type end struct {
+		reply Reply
+		err   error
+	}
+	ends := make(chan end, 1)
+	deadline, _ := ctx.Deadline()
+	s.submit(&call{
+		request: epaxos.Request{Payload: payload}, deadline: deadline, unread: func() bool { return ctx.Err() != nil },
+		done: func(r Reply, err error) { ends <- end{r, err} },
+	})
+	select {
+	case e := <-ends:
+		return e.reply, e.err
+	case <-ctx.Done():
+		return Reply{Outcome: Unknown}, ctx.Err()
+	}
+}
+
+// submit passes a request to the event loop. The caller must set request, deadline, unread and done in c. done is
+// called once and must not block.
+func (s *Server) submit(c *call) {
+	err := checkRequest(&c.request)
+	if err == nil {
+		c.footprint, err = s.footprint(c.request.Payload)
+	}
+	if err != nil {
+		c.refuse(wrapInvalid(err))
+		return
+	}
+	if m, ok := s.machine.(operationCounter); ok {
+		c.ops = m.Operations(c.request.Payload)
+	}
+	if c.footprint.ReadsOnly() { // it may be executed any number of times, so it needs no record (rule O10)
+		c.request.Session, c.request.Number = epaxos.SessionID{}, 0
+	}
+	if !c.request.Session.IsZero() {
+		c.footprint = state.SessionFootprint(&c.request, c.footprint)
+	}
+	s.enqueueCommand(c)
+}
+
+// wrapInvalid returns an error that wraps ErrInvalid.
+func wrapInvalid(err error) error { return fmt.Errorf("%w: %w", ErrInvalid, err) }
+
+// checkRequest returns an error if a request is too large, or if only one of session and number is set.
+func checkRequest(r *epaxos.Request) error {
+	switch {
+	case len(r.Payload) > PayloadBytesMax:
+		return fmt.Errorf("it has %d bytes, and the limit is %d", len(r.Payload), PayloadBytesMax)
+	case (r.Number == 0) != r.Session.IsZero():
+		return fmt.Errorf("it has number %d and session %v, but needs both or neither", r.Number, r.Session)
+	default:
+		return nil
+	}
+}
+
+// footprint returns the footprint of a request. It returns an error if the cluster must not execute the request.
+func (s *Server) footprint(payload []byte) (epaxos.Footprint, error) {
+	footprint, err := s.machine.Footprint(payload)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkSpaces(footprint); err != nil {
+		return nil, err
+	}
+	return footprint, nil
+}
+
+// checkSpaces returns an error if a state machine accesses keys of the service itself. It is only allowed to write
+// the leases of its keys.
+func checkSpaces(footprint epaxos.Footprint) error {
+	for i := range footprint {
+		a := &footprint[i]
+		_, named := epaxos.ParseSessionKey(a.Key)
+		lease := a.Space == epaxos.SpaceSession && a.Mode == epaxos.Write && !a.Range && named
+		if a.Space != epaxos.SpaceState && !lease {
+			return fmt.Errorf("the state machine accesses space %d, but it may only access space %d and write leases", a.Space,
+				epaxos.SpaceState)
+		}
+	}
+	return nil
+}
+
+// submitControl passes a control request to the event loop. The caller must set the payload, the deadline and done in
+// c; see submit.
+func (s *Server) submitControl(c *call) {
+	control, err := wire.DecodeControl(c.request.Payload)
+	switch {
+	case err != nil:
+	case control.Kind == wire.ControlRaise || control.Kind == wire.ControlCollect || control.Kind == wire.ControlExpire:
+		err = errors.New("only replicas may clean up deleted or expired keys")
+	case control.User != nil && control.User.None():
+		c.request.Payload = stampRemoval(&control, time.Now())
+	case control.Members != nil:
+		err = s.checkMembers(control.Members)
+	}
+	if err != nil {
+		c.refuse(wrapInvalid(err))
+		return
+	}
+	c.footprint = control.Footprint()
+	if c.request.User == "" || control.Kind == wire.ControlSnapshot {
+		s.enqueueCommand(c)
+		return
+	}
+	// Only administrators can send these requests. They interfere with all commands, and nothing is proposed while there
+	// is a Reconfigure, so we do not even rely on rights that the user seems to have.
+	s.confirmRights(c)
+}
+
+// enqueueCommand passes a validated request to the event loop. It is rejected if it is too large for a command.
+func (s *Server) enqueueCommand(c *call) {
+	command := epaxos.Command{Requests: []epaxos.Request{c.request}, Footprint: c.footprint}
+	if err := wire.CheckCommand(&command); err != nil {
+		c.refuse(wrapInvalid(err))
+		return
+	}
+	s.enqueue(c)
+}
+
+// enqueue passes a call to the event loop.
+func (s *Server) enqueue(c *call) {
+	footprint := c.footprint
+	switch {
+	case c.read != nil && c.read.Consistency == wire.Stale:
+		c.class, footprint = classStale, c.read.Footprint
+	case c.read != nil:
+		c.class, footprint = classRead, c.read.Footprint
+	case c.poll != nil || c.inspect != nil:
+		c.class = classLocal
+	}
+	if reserve := c.reserve; reserve != nil { // a footprint can be much larger than its payload
+		c.reserve = nil
+		if err := reserve(footprintBytes(footprint)); err != nil {
+			c.refuse(err)
+			return
+		}
+	}
+	c.id, c.progress = epaxos.ProposalID(s.calls.lastID.Add(1)), writeProgress{arrived: s.now()}
+	if !s.inbox.addCall(c) {
+		c.refuse(ErrStopped)
+	}
+}
+
+// call is a request that the replica is processing.
+type call struct {
+	id              epaxos.ProposalID // set by enqueue
+	request         epaxos.Request
+	footprint       epaxos.Footprint
+	read            *replica.Read          // if set, replaces request and footprint
+	poll            *replica.Poll          // if set, replaces request and footprint
+	inspect         func() ([]byte, error) // if set, replaces request and footprint
+	reserve         func(bytes int) error  // see gateway.Request; may be nil
+	deadline        time.Time              // zero if there is none
+	unread          func() bool            // whether the client will not read a response soon; may be nil
+	done            func(Reply, error)
+	snapshotPart    bool   // read contains the key before a part of a snapshot
+	client          string // name and address of the client, if known
+	progress        writeProgress
+	rightsConfirmed bool // see confirmRights
+
+	// These fields belong to the scheduler.
+	class         callClass
+	cost          cost
+	ops           int // see operationCounter; 0 if unknown
+	window        *window
+	load          int           // what the call holds of window; 0 until it has started
+	startBusyTime time.Duration // scheduler.busyTime at its start
+}
+
+// user returns the user for whom the call counts.
+func (c *call) user() string {
+	switch {
+	case c.poll != nil:
+		return c.poll.User
+	case c.read != nil && c.read.User != "":
+		return c.read.User
+	default:
+		return c.request.User
+	}
+}
+
+// refuse responds to a request that has no effect.
+func (c *call) refuse(err error) { c.done(Reply{Outcome: NotApplied}, err) }
+
+// abandoned reports whether the client is no longer interested in a response. Any goroutine can call it.
+func (c *call) abandoned() bool { return c.overdue() || c.unread != nil && c.unread() }
+
+func (c *call) overdue() bool { return !c.deadline.IsZero() && time.Now().After(c.deadline) }
+
+// abortReason returns the reason why a request was not executed.
+func (c *call) abortReason() error {
+	switch {
+	case c.overdue():
+		return ErrDeadline
+	case c.abandoned():
+		return errUnread
+	default:
+		return errAborted
+	}
+}
+
+// callTable contains the requests that are still being processed. Except for lastID, only the event loop uses it.
+type callTable struct {
+	lastID     atomic.Uint64
+	open       map[epaxos.ProposalID]*call
+	lastExpiry time.Time // last run of expireCalls
+}
+
+// expiryInterval is the interval at which deadlines are checked.
+const expiryInterval = 100 * time.Millisecond
+
+// respond returns the results of a turn to the clients. They share one token, except for those of snapshots.
+func (s *Server) respond(answers []replica.Answer) {
+	var token []byte
+	executed := s.now()
+	for i := range answers {
+		a := &answers[i]
+		c := s.calls.open[a.Proposal]
+		if c == nil {
+			if a.Snapshot != nil {
+				a.Snapshot.Close()
+			}
+			continue
+		}
+		c.window.adjust(c.load, s.scheduler.busyTime-c.startBusyTime)
+		s.calls.remove(c.id)
+		outcome, err := c.outcome(a)
+		reply := Reply{Result: a.Result, Fast: a.Led.Fast, Outcome: outcome}
+		if leader := a.Led.ID.Replica; leader != s.config.Replica {
+			reply.home = leader
+		}
+		if a.Token.Epoch != 0 {
+			if token == nil {
+				token = wire.AppendToken(nil, &a.Token)
+			}
+			reply.token = token
+		}
+		if c.read != nil && c.read.Consistency == wire.Stale {
+			reply.age = s.ageOf(a)
+		}
+		if a.Snapshot != nil {
+			s.startQuery(c, a, reply)
+		} else {
+			c.done(reply, err)
+			s.recordFinished(c, a, executed)
+		}
+	}
+}
+
+// writes reports whether a call is a write, and not a read, a poll or an inspection.
+func (c *call) writes() bool {
+	return c.read == nil && c.poll == nil && c.inspect == nil && !c.footprint.ReadsOnly()
+}
+
+// outcome returns whether a request took effect, and the error if it was not executed.
+func (c *call) outcome(a *replica.Answer) (Outcome, error) {
+	switch {
+	case a.Aborted && c.poll != nil:
+		return NotApplied, errWatchAborted
+	case a.Aborted:
+		return NotApplied, cmp.Or(a.Cause, c.abortReason())
+	case a.Unknown:
+		return Unknown, cmp.Or(a.Cause, errMissedEpochEnd)
+	case a.SnapshotErr != nil:
+		return NotApplied, a.SnapshotErr
+	}
+	switch a.Status {
+	case state.Executed:
+		return Applied, nil
+	case state.NeverApplied, state.RequestIDReused, state.Forbidden, state.OverBudget:
+		return NotApplied, a.Status
+	case state.SessionGone:
+		if !c.request.Session.Of(a.Token.History) {
+			return Unknown, fmt.Errorf("%w: %w", a.Status, replica.ErrOtherHistory)
+		}
+	}
+	return Unknown, a.Status
+}
+
+// awaited reports whether the client of a request is still waiting.
+func (c *callTable) awaited(id epaxos.ProposalID) bool {
+	one := c.open[id]
+	return one != nil && !one.abandoned()
+}
+
+// remove removes a call and frees its place in the window of its user. It returns nil if the call is not open.
+func (c *callTable) remove(id epaxos.ProposalID) *call {
+	one := c.open[id]
+	if one != nil {
+		delete(c.open, id)
+		one.window.load -= one.load
+		one.load = 0
+	}
+	return one
+}
+
+// refuse fails a request that was never proposed.
+func (c *callTable) refuse(id epaxos.ProposalID, err error) { c.remove(id).refuse(err) }
+
+// expireCalls fails the requests that can be cancelled, if they are overdue or only read for a client that has left.
+// All other requests stay open until they are executed, because we don't know their outcome before that.
+func (s *Server) expireCalls(now time.Time) {
+	if now.Sub(s.calls.lastExpiry) < expiryInterval {
+		return
+	}
+	s.calls.lastExpiry = now
+	late := map[*call]bool{} // decided once, because clients leave concurrently
+	for _, c := range s.calls.open {
+		if !c.deadline.IsZero() && now.After(c.deadline) || !c.writes() && c.unread != nil && c.unread() {
+			late[c] = true
+		}
+	}
+	if len(late) == 0 {
+		return
+	}
+	refuse := func(c *call) {
+		if c.overdue() {
+			s.calls.refuse(c.id, ErrDeadline)
+		} else {
+			s.calls.refuse(c.id, errUnread)
+		}
+	}
+	for _, c := range s.scheduler.remove(func(c *call) bool { return late[c] }) {
+		delete(late, c)
+		refuse(c)
+	}
+	for _, c := range slices.SortedFunc(maps.Keys(late), func(a, b *call) int { return cmp.Compare(a.id, b.id) }) {
+		if s.cancelCall(c) {
+			refuse(c)
+		}
+	}
+}
+
+// failAll fails all requests with an unknown outcome, because other replicas may still execute them.
+func (c *callTable) failAll(err error) {
+	for id, one := range c.open {
+		delete(c.open, id)
+		one.done(Reply{Outcome: Unknown}, err)
+	}
+}
+
+// Requests that belong to sessions (docs/protocol.md, section O).
+
+var errBusyLease = errors.New("the session is still open, because clients keep attaching keys to it: try again")
+
+// newSessionID returns a random session ID. If it were possible to guess it, a client could use the sessions of other
+// clients.
+func (s *Server) newSessionID() epaxos.SessionID {
+	var random [12]byte
+	_, _ = rand.Read(random[:]) // never fails
+	return epaxos.NewSessionID(s.status.Load().Members.History, random)
+}
+
+// submitSession passes an operation on a session to the event loop, see submit. holder describes the client.
+func (s *Server) submitSession(request epaxos.Request, holder string, deadline time.Time, done func(Reply, error)) {
+	op, err := wire.DecodeSessionOp(request.Payload)
+	switch {
+	case err != nil:
+	case op.Kind == wire.SessionExpire:
+		err = errors.New("only replicas may expire a session: close it instead")
+	case op.Kind.Opens() != request.Session.IsZero():
+		err = errors.New("a session ID is required for all operations except open and grant, which must not have one")
+	case op.Kind.Opens() && op.TTL == 0:
+		err = errors.New("a session needs a time to live")
+	case request.Number != 0:
+		err = fmt.Errorf("an operation on a session must not have a number, but this one has %d", request.Number)
+	}
+	if err != nil {
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
+		return
+	}
+	c := &call{request: request, deadline: deadline, done: done, class: classSession}
+	switch op.Kind {
+	case wire.SessionOpen, wire.SessionGrant:
+		op.Holder = holder
+		c.request.Session = s.newSessionID()
+	case wire.SessionClose:
+		c.done, c.class = s.retryClose(c, done), classCommand
+	case wire.SessionInspect:
+		c.class = classCommand
+	default:
+	}
+	c.request.Payload = wire.AppendSessionOp(nil, &op) // without fields that we do not know, which could have any size
+	s.enqueueCommand(c)
+}
+
+// listSessions returns the sessions or leases that are known to this replica.
+func (s *Server) listSessions(r *gateway.Request, done func(Reply, error)) {
+	request, err := wire.DecodeSessionsRequest(r.Payload)
+	if err != nil {
+		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
+		return
+	}
+	s.submitInspection(r, done, func() ([]byte, error) {
+		if err := s.node.CheckAdmin(r.User); err != nil {
+			return nil, err
+		}
+		page, err := s.node.Sessions(&request)
+		return wire.AppendSessionsPage(nil, &page), err
+	})
+}
+
+// closeAttempts limits the number of attempts to close a session while keys are being attached to it.
+const closeAttempts = 10
+
+// retryClose returns the done function for a call that closes a session. It proposes the call again if keys were
+// attached in the meantime, because they were not in its footprint.
+func (s *Server) retryClose(c *call, done func(Reply, error)) func(Reply, error) {
+	attempts := 0
+	return func(reply Reply, err error) {
+		if err != nil {
+			done(reply, err)
+			return
+		}
+		result, err := wire.DecodeSessionResult(reply.Result)
+		if attempts++; err == nil && !result.Gone {
+			if attempts < closeAttempts {
+				s.enqueueCommand(c)
+				return
+			}
+			reply.Outcome, err = NotApplied, errBusyLease
+		}
+		done(reply, err)
+	}
+}
