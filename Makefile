@@ -42,7 +42,7 @@ sim: ## simulate clusters: SEED= runs one seed with its trace, RUNS= that many s
 
 baselines: ## simulate clusters with the other protocols: SEED= or RUNS= for each protocol
 	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestBaselines$$' ./verification/sim -args \
-		$(if $(SEED),-baseline=$(SEED)) $(if $(RUNS),-baselines=$(RUNS))
+		$(if $(SEED),-seed=$(SEED)) $(if $(RUNS)$(SEED),-runs=$(or $(RUNS),1))
 
 schedules: ## run random schedules of the protocol core: SEED= or RUNS= for each cluster size
 	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestRandomSchedules ./epaxos -args \

@@ -1,8 +1,8 @@
 package sim
 
 import (
+	"cmp"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -12,15 +12,11 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/paxos"
 	"github.com/epaxos/epaxos/replica"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // These tests run the protocols that we compare with EPaxos* in our experiments, using the same node, disk, network and
 // faults.
-
-var (
-	baselineSeed = flag.Uint64("baseline", 0, "the one seed of the baselines to run, instead of several")
-	baselineRuns = flag.Int("baselines", 0, "seeds of each baseline and size; 0 is 3")
-)
 
 // baseline is one of these protocols, perhaps with a planted bug.
 type baseline struct {
@@ -95,17 +91,7 @@ func TestBaselines(t *testing.T) {
 		for _, n := range []int{3, 4, 5} {
 			t.Run(fmt.Sprintf("%s-n%d", b.name, n), func(t *testing.T) {
 				t.Parallel()
-				first, count := uint64(1), *baselineRuns
-				switch {
-				case count > 0:
-				case testing.Short():
-					count = 1
-				default:
-					count = 3
-				}
-				if *baselineSeed != 0 {
-					first, count = *baselineSeed, 1
-				}
+				first, count := *SeedFlag, cmp.Or(*RunsFlag, longtest.Scale(1, 3))
 				began := time.Now()
 				var total Report
 				for seed := first; seed < first+uint64(count); seed++ {
@@ -146,13 +132,13 @@ func TestBrokenBaselines(t *testing.T) {
 	}{
 		{baseline{name: "basic with small quorums", kind: paxos.KindBasic, quorums: small, unchecked: true}, 5, 1},
 		{baseline{name: "multi with small quorums", kind: paxos.KindMulti, quorums: small, unchecked: true}, 5, 9},
-		{baseline{name: "flexible with quorums that do not meet", kind: paxos.KindMulti, unchecked: true,
-			quorums: quorums(func(q *paxos.Quorums) { q.Prepare, q.Accept = 3, 2 })}, 5, 46},
+		{baseline{name: "flexible with quorums that do not intersect", kind: paxos.KindMulti, unchecked: true,
+			quorums: quorums(func(q *paxos.Quorums) { q.Prepare, q.Accept = 3, 2 })}, 5, 204},
 		{baseline{name: "fast with majorities", kind: paxos.KindFast, unchecked: true,
 			quorums: quorums(func(q *paxos.Quorums) { q.Fast = 3 })}, 5, 20},
 		{baseline{name: "basic without memory", kind: paxos.KindBasic, quorums: paxos.Majority, noRestore: true}, 3, 5},
 		{baseline{name: "multi without memory", kind: paxos.KindMulti, quorums: paxos.Majority, noRestore: true}, 3, 2},
-		{baseline{name: "fast without memory", kind: paxos.KindFast, quorums: paxos.FastQuorums, noRestore: true}, 5, 5},
+		{baseline{name: "fast without memory", kind: paxos.KindFast, quorums: paxos.FastQuorums, noRestore: true}, 5, 6},
 		{baseline{name: "basic without syncs", kind: paxos.KindBasic, quorums: paxos.Majority, noSync: true}, 3, 5},
 		{baseline{name: "multi without syncs", kind: paxos.KindMulti, quorums: paxos.Majority, noSync: true}, 3, 5},
 	} {

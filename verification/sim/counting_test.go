@@ -46,7 +46,7 @@ func runClustersUntil(t *testing.T, total *sim.Report, options sim.Options, enou
 	options.KeepFaults, options.Epochs = keptFaults(t), epochsOf(*epochs)
 	options.Contended = *contended
 	printed := time.Now()
-	for options.Seed = *seed; !enough(); options.Seed++ {
+	for options.Seed = *sim.SeedFlag; !enough(); options.Seed++ {
 		report, err := sim.Run(options)
 		if err != nil {
 			t.Fatal(sim.Explain(options, report, err, false))

@@ -2,6 +2,7 @@ package sim_test
 
 import (
 	"bufio"
+	"cmp"
 	_ "embed"
 	"flag"
 	"fmt"
@@ -15,12 +16,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/sim"
 )
 
 var (
-	runs       = flag.Int("runs", 0, "simulations to run; 0 is 100, or 40 with -short")
-	seed       = flag.Uint64("seed", 1, "the first seed")
 	jobs       = flag.Int("jobs", 0, "simulations at a time; 0 is one for each processor")
 	printTrace = flag.Bool("trace", false, "with one run: print its whole trace")
 	replicas   = flag.Int("replicas", 0, "voters; 0 draws them from the seed")
@@ -43,18 +43,12 @@ func TestMain(m *testing.M) {
 // TestSeeds runs simulations and logs their statistics. If one of them fails, it reports the seed, a smaller run with
 // the same violation, and the commands to run them again.
 func TestSeeds(t *testing.T) {
-	count := *runs
-	if count == 0 {
-		count = 100
-		if testing.Short() {
-			count = 40 // the race detector makes them ten times slower
-		}
-	}
+	count := cmp.Or(*sim.RunsFlag, longtest.Scale(40, 100))
 	if count == 1 {
 		runOneSeed(t)
 		return
 	}
-	s := &seedRunner{first: *seed, count: count, began: time.Now()}
+	s := &seedRunner{first: *sim.SeedFlag, count: count, began: time.Now()}
 	s.run(t)
 	t.Log(s.summary())
 	if failed := s.failed; failed != nil {
@@ -86,7 +80,7 @@ func TestSeeds(t *testing.T) {
 // runOneSeed runs a single seed with the options of the flags.
 func runOneSeed(t *testing.T) {
 	options := sim.Options{
-		Seed: *seed, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs),
+		Seed: *sim.SeedFlag, Replicas: *replicas, Commands: *commands, KeepFaults: keptFaults(t), Epochs: epochsOf(*epochs),
 		Log: *printTrace, Contended: *contended,
 	}
 	report, err := sim.Run(options)
@@ -97,7 +91,7 @@ func runOneSeed(t *testing.T) {
 	if *printTrace {
 		fmt.Println(strings.Join(report.Trace, "\n"))
 	}
-	t.Logf("seed %d, fingerprint %016x: %v", *seed, report.Fingerprint, report)
+	t.Logf("seed %d, fingerprint %016x: %v", *sim.SeedFlag, report.Fingerprint, report)
 }
 
 func epochsOf(word string) sim.Epochs {
@@ -237,7 +231,7 @@ func TestRegressionSeeds(t *testing.T) {
 
 // TestRunsAreDeterministic checks that a seed always gives the same run, with or without a trace.
 func TestRunsAreDeterministic(t *testing.T) {
-	for seed := uint64(1); seed <= 5; seed++ {
+	for seed := uint64(1); seed <= uint64(longtest.Scale(2, 5)); seed++ {
 		first, err := sim.Run(sim.Options{Seed: seed})
 		if err != nil {
 			t.Fatal(err)
