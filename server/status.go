@@ -86,11 +86,13 @@ func (s *Server) publishStatus() {
 		FastQuorum: membership.FastQuorum(), SlowQuorum: membership.SlowQuorum(),
 		Pending: n.Pending, Led: n.Stats.Led, Fast: n.Stats.Fast, Slow: n.Stats.Slow, Forwarded: n.Stats.Forwarded,
 		Recoveries: n.Stats.Recoveries, NoOps: n.Stats.NoOps, InFlight: n.Stats.InFlight, Queued: n.Stats.Queued,
-		Watches: n.Watches, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases, ExpiringKeys: n.ExpiringKeys,
-		Malformed: n.Stats.Malformed, Groups: n.Group, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
+		Watches: n.Watches, JournalBytes: n.JournalBytes, Sessions: n.Sessions, Leases: n.Leases,
+		ExpiringKeys: n.ExpiringKeys,
+		Malformed:    n.Stats.Malformed, Groups: n.Group, DiskBytes: usage.DiskBytes, DiskFree: usage.FreeBytes,
 	}
 	status.GroupFirst, status.LogBytes, status.Collectable = n.GroupFirst, uint64(n.LogBytes), n.ObsoleteGroups
-	status.HeldBy, status.HeldInstances, status.HeldMS = n.LargestLag.Replica, n.LargestLag.Instances, n.LargestLag.For.Milliseconds()
+	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
+	status.HeldMS = n.LargestLag.For.Milliseconds()
 	status.Queued += s.scheduler.queued
 	status.Name = nameOf(&status.Members, s.config.Replica)
 	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)
