@@ -1,34 +1,110 @@
-# For editors and those who have golangci-lint v2; optional. What must hold is in .ci/run: gofmt, go vet
-# and verification/lint, which need the Go toolchain alone. Import table and library homes live there too.
+# "make check" runs these linters. verification/lint adds the rules that are specific to this project.
 version: "2"
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
+formatters:
+  enable: [gofmt]
 linters:
-  default: none
-  enable:
-    - errorlint # wrapped errors are compared with errors.Is and errors.As
-    - exhaustive # a new message or phase must be handled wherever one is switched on
-    - funlen
-    - govet
-    - ineffassign
-    - misspell
-    - nolintlint # each exception names its linter and its reason
-    - staticcheck
-    - unconvert
-    - unparam
-    - unused
-    - usetesting
-  settings:
-    exhaustive:
-      default-signifies-exhaustive: true
-    funlen:
-      lines: 70
-      statements: -1
-    nolintlint:
-      require-explanation: true
-      require-specific: true
+  default: standard # errcheck, govet, ineffassign, staticcheck and unused
+  enable: [depguard, errorlint, funlen, lll, misspell, nolintlint, unconvert]
   exclusions:
+    presets: [std-error-handling] # printing, Close, Flush and Remove
     rules:
       - path: _test\.go
-        linters: [funlen]
-formatters:
-  enable:
-    - gofmt
+        linters: [funlen, lll]
+  settings:
+    funlen: {lines: 70, statements: -1}
+    lll: {line-length: 120}
+    nolintlint: {require-explanation: true, require-specific: true}
+    staticcheck:
+      # The defaults, without the optional rewrites for editors (QF).
+      checks: [all, -QF*, -ST1000, -ST1003, -ST1016, -ST1020, -ST1021, -ST1022]
+    depguard:
+      rules:
+        # Layers (decision 0001).
+        core: # the protocol depends on nothing
+          list-mode: lax
+          files:
+            - ${base-path}/epaxos/**
+            - ${base-path}/internal/share/**
+            - "!$test"
+          deny: &ours
+            - {pkg: github.com/epaxos/epaxos/, desc: "dependencies point to the core, see docs/architecture.md"}
+        pure: # deterministic packages only use each other
+          list-mode: lax
+          files:
+            - ${base-path}/deps/**
+            - ${base-path}/execution/**
+            - ${base-path}/internal/watch/**
+            - ${base-path}/internal/wire/**
+            - ${base-path}/experiments/paxos/**
+            - "!$test"
+          deny: *ours
+          allow:
+            - github.com/epaxos/epaxos/epaxos
+            - github.com/epaxos/epaxos/execution
+            - github.com/epaxos/epaxos/internal/share
+            - github.com/epaxos/epaxos/internal/wire
+        storage: # it handles bytes, not instances
+          list-mode: lax
+          files:
+            - ${base-path}/storage/**
+            - "!$test"
+          deny: *ours
+          allow:
+            - github.com/epaxos/epaxos/storage
+        simulated: # the node and its simulator use no socket and no disk
+          list-mode: lax
+          files:
+            - ${base-path}/replica/**
+            - ${base-path}/verification/sim/**
+            - "!$test"
+          deny: *ours
+          allow:
+            - github.com/epaxos/epaxos/deps
+            - github.com/epaxos/epaxos/epaxos
+            - github.com/epaxos/epaxos/execution
+            - github.com/epaxos/epaxos/internal/events
+            - github.com/epaxos/epaxos/internal/share
+            - github.com/epaxos/epaxos/internal/watch
+            - github.com/epaxos/epaxos/internal/wire
+            - github.com/epaxos/epaxos/replica
+            - github.com/epaxos/epaxos/storage$
+            - github.com/epaxos/epaxos/storage/memstore
+            - github.com/epaxos/epaxos/verification/history
+        network: # applications link the client, but not the replica
+          list-mode: lax
+          files:
+            - ${base-path}/agent/**
+            - ${base-path}/clients/**
+            - ${base-path}/internal/gateway/**
+            - ${base-path}/transport/**
+            - "!$test"
+          deny: *ours
+          allow:
+            - github.com/epaxos/epaxos/agent
+            - github.com/epaxos/epaxos/clients
+            - github.com/epaxos/epaxos/epaxos
+            - github.com/epaxos/epaxos/internal/
+        commands:
+          files: ["${base-path}/cmd/**", "!$test"]
+          deny:
+            - {pkg: github.com/epaxos/epaxos/replica, desc: "commands parse and delegate: use package server"}
+            - {pkg: github.com/epaxos/epaxos/storage, desc: "commands parse and delegate: use package server"}
+        # Each library stays behind the packages that wrap it.
+        quic:
+          files: [$all, "!$test", "!**/transport/*", "!**/clients/*", "!**/gateway/*", "!**/clientproto/*"]
+          deny: [{pkg: github.com/quic-go/quic-go, desc: "its API changes often: use transport or clients"}]
+        msgpack:
+          files: [$all, "!$test", "!**/wire/*", "!**/paxos/*"]
+          deny: [{pkg: github.com/vmihailenco/msgpack, desc: "it allocates what a peer asks for: use internal/wire"}]
+        badger:
+          files: [$all, "!$test", "!**/diskstore/*"]
+          deny: [{pkg: github.com/dgraph-io/badger, desc: "use storage.Store"}]
+        viper:
+          files: [$all, "!$test", "!**/config/*"]
+          deny: [{pkg: github.com/spf13/viper, desc: "use config.Config, which is validated"}]
+        lua:
+          files: [$all, "!$test", "!**/redis/*", "!**/sandbox/*"]
+          deny: [{pkg: github.com/yuin/gopher-lua, desc: "it has no limits: use the sandbox"}]

@@ -41,18 +41,18 @@ func CheckAPI(resolve Resolver) (findings []string, err error) {
 
 // unstableIn returns an unstable type that is visible to other packages in a declaration, or "".
 func unstableIn(object types.Object) string {
-	a := api{seen: map[types.Type]bool{}}
-	a.declaration(object)
+	a := apiWalker{seen: map[types.Type]bool{}}
+	a.visitDeclaration(object)
 	return a.found
 }
 
-// api is used to look for an unstable type in the visible part of an exported declaration.
-type api struct {
+// apiWalker is used to look for an unstable type in the visible part of an exported declaration.
+type apiWalker struct {
 	seen  map[types.Type]bool
 	found string
 }
 
-func (a *api) declaration(object types.Object) {
+func (a *apiWalker) visitDeclaration(object types.Object) {
 	if _, isType := object.(*types.TypeName); !isType {
 		a.visit(object.Type())
 		return
@@ -70,7 +70,7 @@ func (a *api) declaration(object types.Object) {
 	}
 }
 
-func (a *api) visit(t types.Type) {
+func (a *apiWalker) visit(t types.Type) {
 	if a.seen[t] {
 		return
 	}
@@ -114,7 +114,7 @@ func (a *api) visit(t types.Type) {
 
 // unstable reports whether a package may change at any time.
 func unstable(path string) bool {
-	folder, ours := strings.CutPrefix(path, Module+"/")
-	return ours && (strings.Contains(folder, "internal/") || strings.HasPrefix(folder, "storage/") || slices.Contains(
-		[]string{"deps", "execution/graph", "execution/state", "replica", "storage", "transport"}, folder))
+	dir, ours := strings.CutPrefix(path, Module+"/")
+	return ours && (strings.Contains(dir, "internal/") || strings.HasPrefix(dir, "storage/") || slices.Contains(
+		[]string{"deps", "execution/graph", "execution/state", "replica", "storage", "transport"}, dir))
 }

@@ -54,7 +54,7 @@ type Own wire.Op
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := types.Config{Importer: only{wire}}
+	config := types.Config{Importer: singleImporter{wire}}
 	p, err := config.Check("p", fset, []*ast.File{file}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -70,6 +70,6 @@ type Own wire.Op
 	}
 }
 
-type only struct{ p *types.Package }
+type singleImporter struct{ p *types.Package }
 
-func (o only) Import(string) (*types.Package, error) { return o.p, nil }
+func (o singleImporter) Import(string) (*types.Package, error) { return o.p, nil }

@@ -1,11 +1,8 @@
-// Package lint contains a test that checks the architecture of this module: which packages can be imported, where a
-// library can be used, and what is not allowed in the pure packages. It also checks the length of files, functions
-// and lines, that code only cites existing rules of docs/protocol.md, and that only stable types are visible in
-// public packages. Each finding contains the file, the line, the rule, and what to do instead.
-//
-// This only requires the source code and the standard library:
+// Package lint checks the rules of this module for which golangci-lint has no linter: the pure packages use no I/O,
+// clock, goroutine or map order; code only cites existing rules of docs/protocol.md; and public packages only expose
+// stable types. Each finding contains the file, the line, the rule, and what to do instead.
 //
 //	go test ./verification/lint
 //
-// If a rule is wrong, it should be changed here, in the commit that needs the change, with an explanation.
+// If a rule is wrong, change it in the commit that needs the change, and explain why.
 package lint

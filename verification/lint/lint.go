@@ -14,21 +14,23 @@ import (
 	"strings"
 )
 
+// Module is the import path of this module.
 const Module = "github.com/epaxos/epaxos"
 
 // Finding is a violation of a rule.
 type Finding struct {
-	File    string // relative to the module, with slashes
-	Line    int
-	Rule    string
-	Instead string // the problem, and what to do instead
+	File   string // relative to the module, with slashes
+	Line   int
+	Rule   string
+	Advice string // the problem, and what to do instead
 }
 
 // String formats the finding on one line, in a form that editors can parse.
 func (f Finding) String() string {
-	return fmt.Sprintf("%s:%d: %s: %s", f.File, f.Line, f.Rule, f.Instead)
+	return fmt.Sprintf("%s:%d: %s: %s", f.File, f.Line, f.Rule, f.Advice)
 }
 
+// Source is a text file of the module.
 type Source struct {
 	Name string // relative to the module, with slashes
 	Text string
@@ -43,7 +45,7 @@ func Read(root string) ([]Source, error) {
 			return err
 		}
 		if entry.IsDir() {
-			return enter(root, name, entry.Name())
+			return checkDir(root, name, entry.Name())
 		}
 		if !isText(entry.Name()) {
 			return nil
@@ -59,7 +61,7 @@ func Read(root string) ([]Source, error) {
 	return sources, err
 }
 
-func enter(root, name, base string) error {
+func checkDir(root, name, base string) error {
 	if name == root {
 		return nil
 	}
@@ -80,14 +82,14 @@ func isText(base string) bool {
 // Check applies all rules to the sources and returns the findings, ordered by file and line. It uses resolve to find
 // the types of imported packages; see Exports.
 func Check(sources []Source, resolve Resolver) []Finding {
-	c := &checker{fset: token.NewFileSet(), rules: citable(sources)}
+	c := &checker{fset: token.NewFileSet(), rules: definedRules(sources)}
 	for _, source := range sources {
-		c.text(source)
+		c.checkText(source)
 		if path.Ext(source.Name) == ".go" {
-			c.source(source)
+			c.checkGoFile(source)
 		}
 	}
-	c.maps(resolve)
+	c.checkMapOrder(resolve)
 	slices.SortStableFunc(c.findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line))
 	})
@@ -104,11 +106,11 @@ type checker struct {
 type goFile struct {
 	Source
 	syntax *ast.File
-	folder string
+	dir    string
 	test   bool
 }
 
-func (c *checker) source(source Source) {
+func (c *checker) checkGoFile(source Source) {
 	syntax, err := parser.ParseFile(c.fset, source.Name, source.Text, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
 		c.add(source.Name, 1, "syntax", "%v", err)
@@ -116,22 +118,20 @@ func (c *checker) source(source Source) {
 	}
 	f := goFile{
 		Source: source, syntax: syntax,
-		folder: path.Dir(source.Name), test: strings.HasSuffix(source.Name, "_test.go"),
+		dir: path.Dir(source.Name), test: strings.HasSuffix(source.Name, "_test.go"),
 	}
-	c.imports(f)
-	c.budgets(f)
-	c.citations(f)
-	if slices.Contains(purePackages, f.folder) && !f.test {
+	c.checkCitations(f)
+	if slices.Contains(purePackages, f.dir) && !f.test {
 		c.pure = append(c.pure, f)
-		c.purity(f)
+		c.checkPurity(f)
 	}
 }
 
 func (c *checker) add(file string, line int, rule, format string, args ...any) {
-	c.findings = append(c.findings, Finding{File: file, Line: line, Rule: rule, Instead: fmt.Sprintf(format, args...)})
+	c.findings = append(c.findings, Finding{File: file, Line: line, Rule: rule, Advice: fmt.Sprintf(format, args...)})
 }
 
-func (c *checker) at(f goFile, node ast.Node, rule, format string, args ...any) {
+func (c *checker) addAt(f goFile, node ast.Node, rule, format string, args ...any) {
 	c.add(f.Name, c.line(node.Pos()), rule, format, args...)
 }
 

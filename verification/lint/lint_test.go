@@ -1,7 +1,6 @@
 package lint
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -24,8 +23,8 @@ func root(t *testing.T) string {
 func resolver(t *testing.T) Resolver {
 	t.Helper()
 	packages := make([]string, len(purePackages))
-	for i, folder := range purePackages {
-		packages[i] = "./" + folder
+	for i, dir := range purePackages {
+		packages[i] = "./" + dir
 	}
 	resolve, err := Exports(root(t), packages...)
 	if err != nil {
@@ -46,40 +45,11 @@ func TestModule(t *testing.T) {
 	t.Logf("%d files", len(sources))
 }
 
-// TestImportTableIsAcyclic checks the import table itself. There must be no cycles, except for packages that can
-// import all packages, and all names have to exist.
-func TestImportTableIsAcyclic(t *testing.T) {
-	state := map[string]int{}
-	var visit func(folder string)
-	visit = func(folder string) {
-		if state[folder] == 1 {
-			t.Errorf("the table allows a cycle through %s", folder)
-		}
-		if state[folder] != 0 {
-			return
-		}
-		state[folder] = 1
-		rule, known := ruleOf(folder)
-		if !known {
-			t.Errorf("%s is allowed as an import, but has no rule", folder)
-		}
-		for _, imported := range rule.imports {
-			if imported != everything {
-				visit(imported)
-			}
-		}
-		state[folder] = 2
-	}
-	for _, rule := range packageRules {
-		visit(rule.folder)
-	}
-}
-
 // TestPlantedFaults plants one violation at a time and expects exactly one finding, with the right location, rule and
 // advice.
 func TestPlantedFaults(t *testing.T) {
 	resolve := resolver(t)
-	for _, test := range plants {
+	for _, test := range lintCases {
 		t.Run(test.name, func(t *testing.T) {
 			findings := Check(test.sources, resolve)
 			if test.want == "" {
@@ -99,7 +69,7 @@ func TestPlantedFaults(t *testing.T) {
 	}
 }
 
-type plant struct {
+type lintCase struct {
 	name, want, instead string
 	sources             []Source
 }
@@ -112,38 +82,11 @@ func file(name, imported, declarations string) []Source {
 	return []Source{{Name: name, Text: "package p\n\n" + imported + "\n\n" + declarations + "\n"}}
 }
 
-func ours(folder string) string { return fmt.Sprintf("_ %q", Module+"/"+folder) }
-
-func lines(n int) string { return strings.Repeat("\t_ = 0\n", n) }
-
-func with(sources []Source, name, text string) []Source {
+func withFile(sources []Source, name, text string) []Source {
 	return append(sources, Source{Name: name, Text: text})
 }
 
-var plants = []plant{
-	{"core imports storage", "epaxos/x.go:3: import", "declare the small interface", file("epaxos/x.go", ours("storage"), "")},
-	{"core imports deps", "epaxos/x.go:3: import", "replica", file("epaxos/x.go", ours("deps"), "")},
-	{"a test of the core may import deps", "", "", file("epaxos/x_test.go", ours("deps"), "")},
-	{"storage imports core", "storage/x.go:3: import", "bytes", file("storage/x.go", ours("epaxos"), "")},
-	{"node imports transport", "replica/x.go:3: import", "simulator", file("replica/x.go", ours("transport"), "")},
-	{"sim imports server", "verification/sim/x.go:3: import", "fake time", file("verification/sim/x.go", ours("server"), "")},
-	{"command imports node", "cmd/epaxos/x.go:3: import", "server", file("cmd/epaxos/x.go", ours("replica"), "")},
-	{"command has packages", "cmd/epaxos/bench/x.go:3: import", "server", file("cmd/epaxos/bench/x.go", ours("storage"), "")},
-	{"server imports everything", "", "", file("server/x.go", ours("replica"), "")},
-	{"unknown package", "misc/x.go:1: unknown package", "table", file("misc/x.go", "", "")},
-
-	{"viper outside config", "server/x.go:3: library", "config.Config", file("server/x.go", `_ "github.com/spf13/viper"`, "")},
-	{"msgpack in the core", "epaxos/x.go:3: library", "internal/wire", file("epaxos/x.go", `_ "github.com/vmihailenco/msgpack/v5"`, "")},
-	{"badger in node", "replica/x.go:3: library", "storage.Store", file("replica/x.go", `_ "github.com/dgraph-io/badger/v4"`, "")},
-	{"quic in server", "server/x.go:3: library", "transport", file("server/x.go", `_ "github.com/quic-go/quic-go"`, "")},
-	{"quic in a test of server", "server/x_test.go:3: library", "transport", file("server/x_test.go", `_ "github.com/quic-go/quic-go"`, "")},
-	{"quic in a test of wan", "", "", file("experiments/wan/x_test.go", `_ "github.com/quic-go/quic-go"`, "")},
-	{"quic in wan", "experiments/wan/x.go:3: library", "transport", file("experiments/wan/x.go", `_ "github.com/quic-go/quic-go"`, "")},
-	{"quic in gateway", "", "", file("internal/gateway/x.go", `_ "github.com/quic-go/quic-go"`, "")},
-	{"rapid in a test", "", "", file("deps/x_test.go", `_ "pgregory.net/rapid"`, "")},
-	{"rapid in the product", "deps/x.go:3: library", "only for tests", file("deps/x.go", `_ "pgregory.net/rapid"`, "")},
-	{"unapproved library", "server/x.go:3: library", "standard library", file("server/x.go", `_ "example.com/left/pad"`, "")},
-
+var lintCases = []lintCase{
 	{"os", "epaxos/x.go:3: purity", "use bytes", file("epaxos/x.go", `_ "os"`, "")},
 	{"os/exec", "deps/x.go:3: purity", "use bytes", file("deps/x.go", `_ "os/exec"`, "")},
 	{"net", "execution/x.go:3: purity", "transport", file("execution/x.go", `_ "net"`, "")},
@@ -179,25 +122,16 @@ var plants = []plant{
 	{"maps.Keys", "epaxos/x.go:3: map order", "sorted slice", file("epaxos/x.go", `_ "maps"`, "")},
 	{"map order in the shell", "", "", file("server/x.go", "", "func f(m map[int]int) {\nfor range m {\n}\n}")},
 
-	{"long file", "server/x.go:501: file length", "its own file", file("server/x.go", "", strings.Repeat("\n", 497))},
-	{"long test file", "", "", file("server/x_test.go", "", strings.Repeat("\n", 900))},
-	{"too long test file", "server/x_test.go:1001: file length", "its own file", file("server/x_test.go", "", strings.Repeat("\n", 997))},
-	{"long function", "server/x.go:5: function length", "its own function", file("server/x.go", "", "func f() {\n"+lines(69)+"}")},
-	{"function just short enough", "", "", file("server/x.go", "", "func f() {\n"+lines(68)+"}")},
-	{"many parameters", "server/x.go:5: parameters", "struct", file("server/x.go", "", "func f(a, b, c, d, e, f int) {}")},
-	{"five parameters", "", "", file("server/x.go", "", "func f(a, b, c int, d, e bool) {}")},
-	{"long line", "server/x.go:5: line length", "break", file("server/x.go", "", "// "+strings.Repeat("x", 120))},
-
-	{"merge conflict", "docs/x.md:1: conflict", "resolve", with(nil, "docs/x.md", strings.Repeat("<", 7)+" HEAD")},
+	{"merge conflict", "docs/x.md:1: conflict", "resolve", withFile(nil, "docs/x.md", strings.Repeat("<", 7)+" HEAD")},
 	{"leftover", "server/x.go:5: leftover", "README", file("server/x.go", "", "// TO"+"DO later")},
 	{"leftover in a document", "docs/x.md:1: leftover", "README", []Source{{"docs/x.md", "FIX" + "ME"}}},
 	{"machine path", "docs/x.md:2: machine path", "relative", []Source{{"docs/x.md", "see\n/ho" + "me/me/epaxos"}}},
 	{"relative path", "", "", []Source{{"docs/x.md", "docs/work/x, ./home/x"}}},
 	{"broken syntax", "server/x.go:1: syntax", "expected", file("server/x.go", "", "func {")},
 	{"cited rule that does not exist", "deps/x.go:5: citation", "rule D9",
-		with(file("deps/x.go", "", "// See docs/protocol.md, rules D1 and D9."), protocolFile, "**D1 prefix.** x\n\n**D2 row.** y\n")},
+		withFile(file("deps/x.go", "", "// See docs/protocol.md, rules D1 and D9."), protocolFile, "**D1 prefix.** x\n\n**D2 row.** y\n")},
 	{"cited rule", "", "",
-		with(file("deps/x.go", "", "// See docs/protocol.md, rules D1,\n// D2. Decision D9 is no rule."), protocolFile, "**D1 prefix.** x\n- **D2 row.** y\n")},
+		withFile(file("deps/x.go", "", "// See docs/protocol.md, rules D1,\n// D2. Decision D9 is no rule."), protocolFile, "**D1 prefix.** x\n- **D2 row.** y\n")},
 }
 
 // TestReadLeavesNestedModulesOut checks that Read skips a nested module.

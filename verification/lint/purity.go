@@ -43,8 +43,8 @@ var impureImports = []struct{ path, why string }{
 	{"C", "use Go"},
 }
 
-// partly lists packages that the pure packages can use, except for some names.
-var partly = []struct {
+// partlyPurePackages lists packages that the pure packages can use, except for some names.
+var partlyPurePackages = []struct {
 	path   string
 	names  []string
 	only   string // the only folder to which the rule applies; empty means all
@@ -61,35 +61,35 @@ var partly = []struct {
 // printers are functions of fmt that use the standard input or output.
 var printers = []string{"Print", "Printf", "Println", "Scan", "Scanf", "Scanln"}
 
-func (c *checker) purity(f goFile) {
+func (c *checker) checkPurity(f goFile) {
 	aliases := map[string]string{}
 	for _, spec := range f.syntax.Imports {
 		imported, _ := strconv.Unquote(spec.Path.Value)
 		aliases[localName(spec, imported)] = imported
 		for _, ban := range impureImports {
 			if imported == ban.path || strings.HasSuffix(ban.path, "/") && strings.HasPrefix(imported, ban.path) {
-				c.at(f, spec, "purity", "%s imports %s: %s", f.folder, imported, ban.why)
+				c.addAt(f, spec, "purity", "%s imports %s: %s", f.dir, imported, ban.why)
 			}
 		}
 		if spec.Name != nil && spec.Name.Name == "." {
-			c.at(f, spec, "purity", "a dot import hides which names of %s are used: import it with a name", imported)
+			c.addAt(f, spec, "purity", "a dot import hides which names of %s are used: import it with a name", imported)
 		}
 	}
 	ast.Inspect(f.syntax, func(node ast.Node) bool {
 		switch n := node.(type) {
 		case *ast.SelectorExpr:
-			c.selector(f, n, aliases)
+			c.checkSelector(f, n, aliases)
 		case *ast.GoStmt:
-			c.at(f, n, "purity", "goroutines are not allowed here: return what to do, and let the caller do it")
+			c.addAt(f, n, "purity", "goroutines are not allowed here: return what to do, and let the caller do it")
 		case *ast.SelectStmt:
-			c.at(f, n, "purity", "select is not allowed here: inputs are arguments")
+			c.addAt(f, n, "purity", "select is not allowed here: inputs are arguments")
 		case *ast.SendStmt:
-			c.at(f, n, "purity", "channels are not allowed here: outputs are results")
+			c.addAt(f, n, "purity", "channels are not allowed here: outputs are results")
 		case *ast.ChanType:
-			c.at(f, n, "purity", "channels are not allowed here: inputs are arguments, outputs are results")
+			c.addAt(f, n, "purity", "channels are not allowed here: inputs are arguments, outputs are results")
 		case *ast.UnaryExpr:
 			if n.Op == token.ARROW {
-				c.at(f, n, "purity", "channels are not allowed here: inputs are arguments")
+				c.addAt(f, n, "purity", "channels are not allowed here: inputs are arguments")
 			}
 		}
 		return true
@@ -108,35 +108,35 @@ func localName(spec *ast.ImportSpec, imported string) string {
 	return last
 }
 
-func (c *checker) selector(f goFile, n *ast.SelectorExpr, aliases map[string]string) {
+func (c *checker) checkSelector(f goFile, n *ast.SelectorExpr, aliases map[string]string) {
 	ident, ok := n.X.(*ast.Ident)
 	if !ok {
 		return
 	}
 	imported := aliases[ident.Name]
 	if imported == "fmt" && slices.Contains(printers, n.Sel.Name) {
-		c.at(f, n, "purity", "fmt.%s uses the standard output: return the text", n.Sel.Name)
+		c.addAt(f, n, "purity", "fmt.%s uses the standard output: return the text", n.Sel.Name)
 	}
-	for _, p := range partly {
+	for _, p := range partlyPurePackages {
 		if imported != p.path {
 			continue
 		}
-		if !slices.Contains(p.names, n.Sel.Name) || p.only != "" && p.only != f.folder {
-			c.at(f, n, "purity", "%s.%s: %s", ident.Name, n.Sel.Name, p.reason)
+		if !slices.Contains(p.names, n.Sel.Name) || p.only != "" && p.only != f.dir {
+			c.addAt(f, n, "purity", "%s.%s: %s", ident.Name, n.Sel.Name, p.reason)
 		}
 	}
 }
 
-// ordered marks a range over a map if the result does not depend on the order. The reason has to follow it.
-const ordered = "//lint:ordered "
+// orderedDirective marks a range over a map if the result does not depend on the order. The reason has to follow it.
+const orderedDirective = "//lint:ordered "
 
-// maps reports ranges over maps in the pure packages. We need type information for this.
-func (c *checker) maps(resolve Resolver) {
-	for _, folder := range purePackages {
+// checkMapOrder reports ranges over maps in the pure packages. We need type information for this.
+func (c *checker) checkMapOrder(resolve Resolver) {
+	for _, dir := range purePackages {
 		var files []*ast.File
 		var sources []goFile
 		for _, f := range c.pure {
-			if f.folder == folder {
+			if f.dir == dir {
 				files, sources = append(files, f.syntax), append(sources, f)
 			}
 		}
@@ -146,14 +146,14 @@ func (c *checker) maps(resolve Resolver) {
 		info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
 		// The compiler reports type errors, so we just check as much as possible.
 		conf := types.Config{Importer: resolve, Error: func(error) {}}
-		_, _ = conf.Check(Module+"/"+folder, c.fset, files, info)
+		_, _ = conf.Check(Module+"/"+dir, c.fset, files, info)
 		for _, f := range sources {
-			c.ranges(f, info)
+			c.checkRangeLoops(f, info)
 		}
 	}
 }
 
-func (c *checker) ranges(f goFile, info *types.Info) {
+func (c *checker) checkRangeLoops(f goFile, info *types.Info) {
 	ast.Inspect(f.syntax, func(node ast.Node) bool {
 		n, ok := node.(*ast.RangeStmt)
 		if !ok {
@@ -161,20 +161,20 @@ func (c *checker) ranges(f goFile, info *types.Info) {
 		}
 		typ := info.Types[n.X].Type
 		if typ == nil || typ == types.Typ[types.Invalid] {
-			c.at(f, n, "map order", "the type of the range expression is unknown: check that the package compiles")
+			c.addAt(f, n, "map order", "the type of the range expression is unknown: check that the package compiles")
 			return true
 		}
-		if !rangesMap(typ) || c.excused(f, n) {
+		if !rangesMap(typ) || c.hasOrderedDirective(f, n) {
 			return true
 		}
-		c.at(f, n, "map order", "the order of a map is random: use a sorted slice, or put %q "+
-			"and the reason why the order does not matter on the previous line", strings.TrimSpace(ordered))
+		c.addAt(f, n, "map order", "the order of a map is random: use a sorted slice, or put %q "+
+			"and the reason why the order does not matter on the previous line", strings.TrimSpace(orderedDirective))
 		return true
 	})
 	// There is the same problem with the functions of package maps.
 	for _, spec := range f.syntax.Imports {
 		if spec.Path.Value == `"maps"` {
-			c.at(f, spec, "map order", "iterators of package maps have a random order: use a sorted slice")
+			c.addAt(f, spec, "map order", "iterators of package maps have a random order: use a sorted slice")
 		}
 	}
 }
@@ -194,11 +194,11 @@ func rangesMap(typ types.Type) bool {
 	return isMap
 }
 
-// excused reports whether the previous line contains the mark and a reason.
-func (c *checker) excused(f goFile, n *ast.RangeStmt) bool {
+// hasOrderedDirective reports whether the previous line contains the mark and a reason.
+func (c *checker) hasOrderedDirective(f goFile, n *ast.RangeStmt) bool {
 	for _, group := range f.syntax.Comments {
 		for _, comment := range group.List {
-			reason, marked := strings.CutPrefix(comment.Text, ordered)
+			reason, marked := strings.CutPrefix(comment.Text, orderedDirective)
 			if marked && strings.TrimSpace(reason) != "" && c.line(comment.Pos()) == c.line(n.Pos())-1 {
 				return true
 			}

@@ -7,24 +7,24 @@ import (
 
 // The words are split, so that this file does not violate its own rule.
 var (
-	leftover = regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME|XX` + `X)\b`)
-	conflict = regexp.MustCompile(`^(<<<<<<<|>>>>>>>) `)
-	homePath = regexp.MustCompile(`(^|[^\w.$}])/(ro` + `ot|home/\w+|Users/\w+|wo` + `rk)/|C:\\` + `Users`)
+	futureWorkPattern = regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME|XX` + `X)\b`)
+	conflictPattern   = regexp.MustCompile(`^(<<<<<<<|>>>>>>>) `)
+	homePath          = regexp.MustCompile(`(^|[^\w.$}])/(ro` + `ot|home/\w+|Users/\w+|wo` + `rk)/|C:\\` + `Users`)
 	// The protocol defines a rule by a bold ID at the start of a paragraph or list entry.
-	defined = regexp.MustCompile(`(?m)^(?:[-*] )?\*\*([A-Z][0-9]+)\b`)
-	cited   = regexp.MustCompile(`\b[Rr]ules?\s+([A-Z][0-9]+(?:(?:,\s*|\s+and\s+|\s+to\s+|,\s+and\s+)[A-Z][0-9]+)*)`)
-	ruleID  = regexp.MustCompile(`[A-Z][0-9]+`)
+	ruleDefinition = regexp.MustCompile(`(?m)^(?:[-*] )?\*\*([A-Z][0-9]+)\b`)
+	ruleCitation   = regexp.MustCompile(`\b[Rr]ules?\s+([A-Z][0-9]+(?:(?:,\s*|\s+and\s+|\s+to\s+|,\s+and\s+)[A-Z][0-9]+)*)`)
+	ruleID         = regexp.MustCompile(`[A-Z][0-9]+`)
 )
 
 // protocolFile defines the rules that code cites.
 const protocolFile = "docs/protocol.md"
 
-func (c *checker) text(source Source) {
+func (c *checker) checkText(source Source) {
 	for i, line := range strings.Split(source.Text, "\n") {
-		if conflict.MatchString(line) {
+		if conflictPattern.MatchString(line) {
 			c.add(source.Name, i+1, "conflict", "a merge conflict was committed: resolve it")
 		}
-		if word := leftover.FindString(line); word != "" {
+		if word := futureWorkPattern.FindString(line); word != "" {
 			c.add(source.Name, i+1, "leftover",
 				"%s: do it now, or list it as missing in the README", word)
 		}
@@ -35,31 +35,31 @@ func (c *checker) text(source Source) {
 	}
 }
 
-// citable returns the IDs of the rules in the protocol document, or nil if there is no such document.
-func citable(sources []Source) map[string]bool {
+// definedRules returns the IDs of the rules in the protocol document, or nil if there is no such document.
+func definedRules(sources []Source) map[string]bool {
 	var rules map[string]bool
 	for _, source := range sources {
 		if source.Name != protocolFile {
 			continue
 		}
 		rules = map[string]bool{}
-		for _, match := range defined.FindAllStringSubmatch(source.Text, -1) {
+		for _, match := range ruleDefinition.FindAllStringSubmatch(source.Text, -1) {
 			rules[match[1]] = true
 		}
 	}
 	return rules
 }
 
-// citations checks that cited rules exist.
-func (c *checker) citations(f goFile) {
+// checkCitations checks that cited rules exist.
+func (c *checker) checkCitations(f goFile) {
 	if c.rules == nil {
 		return
 	}
 	for _, group := range f.syntax.Comments {
-		for _, match := range cited.FindAllStringSubmatch(group.Text(), -1) {
+		for _, match := range ruleCitation.FindAllStringSubmatch(group.Text(), -1) {
 			for _, id := range ruleID.FindAllString(match[1], -1) {
 				if !c.rules[id] {
-					c.at(f, group, "citation",
+					c.addAt(f, group, "citation",
 						"rule %s is not in %s: cite an existing rule, or add it there", id, protocolFile)
 				}
 			}
