@@ -144,3 +144,5 @@ func (s *nullStore) Get(key []byte) ([]byte, bool, error) {
 func (s *nullStore) Scan([]byte, []byte, func(key, value []byte) error) error { return nil }
 
 func (s *nullStore) Groups(func(uint64, []byte) error) error { return nil }
+
+func (s *nullStore) ScanHeads([]byte, []byte, storage.HeadVisitor) error { return nil }
