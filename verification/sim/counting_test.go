@@ -8,10 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/sim"
 )
 
-var increments = flag.Int("increments", 0, "how many increments TestCounting counts; 0 is 2500, or 300 with -short")
+var increments = flag.Int("increments", 0, "how many increments TestCounting counts; 0 is 1200, or 2500 with LONG")
 
 // TestCounting checks that an increment takes effect exactly once. We let clients in five regions increment counters
 // while replicas crash and messages are lost, so that they have to retry at other replicas, and restart some of the
@@ -19,7 +20,7 @@ var increments = flag.Int("increments", 0, "how many increments TestCounting cou
 // applied.
 func TestCounting(t *testing.T) {
 	began := time.Now()
-	wanted := flagOrDefault(*increments, 2500)
+	wanted := flagOrDefault(*increments, longtest.Scale(1200, 2500))
 	var total sim.Report
 	done := func() int { return total.Increments.Acknowledged + total.Increments.Resolved }
 	summary := func() string {

@@ -152,7 +152,7 @@ func (t *tenantWorkload) checkQuota(i int, request *epaxos.Request, refused bool
 	}
 }
 
-// checkStatus returns a function that checks the answer to a request, see accessModel.checkStatus.
+// statusChecker returns a function that checks the answer to a request, see accessModel.checkStatus.
 func (t *tenantWorkload) statusChecker(i int, request epaxos.Request, since int) func(*replica.Answer) {
 	return func(a *replica.Answer) { t.sim.checker.access.checkStatus(i, &request, since, a.Status) }
 }
