@@ -146,3 +146,8 @@ func (s *nullStore) Scan([]byte, []byte, func(key, value []byte) error) error { 
 func (s *nullStore) Groups(func(uint64, []byte) error) error { return nil }
 
 func (s *nullStore) ScanHeads([]byte, []byte, storage.HeadVisitor) error { return nil }
+
+func (s *nullStore) Head(key []byte) ([]byte, int, bool, error) {
+	value, found := s.state[string(key)]
+	return value, len(value), found, nil
+}
