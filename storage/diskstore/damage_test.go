@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
@@ -225,10 +226,14 @@ func (d damage) mustBeDetected() bool {
 // Damage must either be detected or be harmless. It must never change data or lose acknowledged groups.
 func TestDamageIsDetectedOrHarmless(t *testing.T) {
 	acked := newHistory(560)
-	dir := acked.write(t)
-	if tables, _ := filepath.Glob(filepath.Join(dir, "*.sst")); len(tables) == 0 {
-		t.Fatal("no table was flushed")
+	s := createStore(t, damageOptions(filepath.Join(t.TempDir(), "data")))
+	acked.save(t, s)
+	for deadline := time.Now().Add(time.Minute); !s.HasTables(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("no table was flushed")
+		}
 	}
+	dir := copyDir(t, s.Dir())
 	for i, d := range sampleDamages(t, dir) {
 		if i%longtest.Scale(4, 1) != 0 {
 			continue

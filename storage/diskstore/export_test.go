@@ -34,3 +34,6 @@ func (s *Store) ShortenScrubRetries() { s.scrubRetries = 2 }
 
 // Seeds lists the seeds of a random test.
 var Seeds = longtest.SeedFlags()
+
+// HasTables reports whether Badger has flushed a memory table, which it does in the background.
+func (s *Store) HasTables() bool { return len(s.db.Tables()) > 0 }
