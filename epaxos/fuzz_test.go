@@ -133,8 +133,8 @@ func (g *target) deliver(from epaxos.ReplicaID, body []byte) {
 }
 
 // input performs one random action.
-func (g *target) input(h *hostile.Hose) {
-	switch h.Below(14) {
+func (g *target) input(h *hostile.FuzzInput) {
+	switch h.IntN(14) {
 	case 0:
 		g.next++
 		_ = g.replica.Propose(g.now, g.next, epaxos.Request{Number: uint64(g.next)}, h.Command().Footprint)
@@ -142,33 +142,33 @@ func (g *target) input(h *hostile.Hose) {
 		g.now += time.Duration(h.Byte()) * 40 * time.Millisecond
 		g.replica.Tick(g.now)
 	case 2:
-		g.replica.Suspect(g.now, epaxos.ReplicaID(1+h.Below(g.members.N())), h.Below(3) > 0)
+		g.replica.Suspect(g.now, epaxos.ReplicaID(1+h.IntN(g.members.N())), h.IntN(3) > 0)
 	case 3:
 		g.replica.Blocked(g.now, h.IDs())
 	case 4:
-		if h.Below(4) == 0 {
+		if h.IntN(4) == 0 {
 			g.crash()
 		} else {
 			g.replica.Cancel(epaxos.ProposalID(h.Byte()))
 		}
 	case 6, 7, 8, 9, 10:
 		if len(g.sent) > 0 {
-			e := g.sent[h.Below(len(g.sent))]
-			g.replica.Step(g.now, epaxos.Envelope{From: e.To, To: 1, Message: h.Answer(e.Message)})
+			e := g.sent[h.IntN(len(g.sent))]
+			g.replica.Step(g.now, epaxos.Envelope{From: e.To, To: 1, Message: h.ReplyTo(e.Message)})
 		}
 	case 5: // arbitrary bytes
-		g.deliver(epaxos.ReplicaID(2+h.Below(g.members.N()-1)), h.Take(h.Below(64)))
+		g.deliver(epaxos.ReplicaID(2+h.IntN(g.members.N()-1)), h.Take(h.IntN(64)))
 	default:
 		m := h.Message()
-		g.replica.Step(g.now, epaxos.Envelope{From: epaxos.ReplicaID(1 + h.Below(g.members.N()+1)), To: 1, Message: m})
+		g.replica.Step(g.now, epaxos.Envelope{From: epaxos.ReplicaID(1 + h.IntN(g.members.N()+1)), To: 1, Message: m})
 	}
 	g.settle()
 }
 
 // exhaust performs all actions of a script, unless the replica finds out that data has been lost by its disk (rule
 // S8). It should start with proposals, so that peers can be right about the first slots of the replica.
-func (g *target) exhaust(h *hostile.Hose) {
-	for i := range 6 - h.Below(3)*h.Below(3) {
+func (g *target) exhaust(h *hostile.FuzzInput) {
+	for i := range 6 - h.IntN(3)*h.IntN(3) {
 		g.next++
 		_ = g.replica.Propose(g.now, g.next, epaxos.Request{Number: uint64(g.next)}, write(string(rune('a'+i))))
 		g.settle()
@@ -183,13 +183,13 @@ func (g *target) exhaust(h *hostile.Hose) {
 
 // FuzzStep checks that arbitrary inputs neither cause a panic nor break an invariant.
 func FuzzStep(f *testing.F) {
-	for _, script := range hostile.Scripts(20) {
+	for _, script := range hostile.SeedCorpus(20) {
 		f.Add(script)
 	}
 	f.Fuzz(func(t *testing.T, script []byte) {
 		for _, s := range []shape{{3, 1, 1}, {4, 1, 1}} {
 			g := newTarget(t, s.membership())
-			g.exhaust(&hostile.Hose{Bytes: script, Members: g.members})
+			g.exhaust(&hostile.FuzzInput{Bytes: script, Members: g.members})
 		}
 	})
 }
@@ -197,14 +197,14 @@ func FuzzStep(f *testing.F) {
 // FuzzRestore checks that an arbitrary log is either rejected or does not cause a panic. If a replica could have
 // written the log, the promises in it must be kept as well.
 func FuzzRestore(f *testing.F) {
-	for _, script := range hostile.Scripts(20) {
+	for _, script := range hostile.SeedCorpus(20) {
 		f.Add(script)
 	}
 	f.Fuzz(func(t *testing.T, script []byte) {
 		g := blankTarget(t, shape{3, 1, 1}.membership())
-		h := &hostile.Hose{Bytes: script, Members: g.members}
-		g.wild = h.Below(4) == 0
-		for range h.Below(12) {
+		h := &hostile.FuzzInput{Bytes: script, Members: g.members}
+		g.wild = h.IntN(4) == 0
+		for range h.IntN(12) {
 			record := h.Record()
 			if old := g.disk.state[record.ID]; old.Command != nil {
 				record.Command = old.Command
@@ -306,7 +306,7 @@ func TestHostileMemory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			const count = 2000
 			g := newTarget(t, shape{3, 1, 1}.membership())
-			before, sent, answered := hostile.Retained(), 0, 0
+			before, sent, answered := hostile.LiveHeapBytes(), 0, 0
 			for i := range count {
 				body := wire.AppendMessage(wire.AppendFrameHeader(nil, wire.FrameHeader{}), message(i))
 				sent += len(body)
@@ -319,10 +319,10 @@ func TestHostileMemory(t *testing.T) {
 					answered += len(wire.AppendMessage(nil, e.Message))
 				}
 			}
-			stays := hostile.Retained() - before
+			stays := hostile.LiveHeapBytes() - before
 			runtime.KeepAlive(g)
 			t.Logf("for each byte %.1f stay and %.1f are answered", float64(stays)/float64(sent), float64(answered)/float64(sent))
-			if limit := hostile.Factor*sent + hostile.Slack; stays > limit {
+			if limit := hostile.AllocFactor*sent + hostile.AllocSlack; stays > limit {
 				t.Errorf("violation of boundedness: %d bytes stay of %d sent, at most %d may", stays, sent, limit)
 			}
 			if limit := 4 * sent; answered > limit {

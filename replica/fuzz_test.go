@@ -80,8 +80,8 @@ func (v *fuzzNode) boot() {
 	v.node.Tick(v.now)
 }
 
-func (v *fuzzNode) pickPeer(h *hostile.Hose) epaxos.ReplicaID {
-	return epaxos.ReplicaID(1 + 2*h.Below(2))
+func (v *fuzzNode) pickPeer(h *hostile.FuzzInput) epaxos.ReplicaID {
+	return epaxos.ReplicaID(1 + 2*h.IntN(2))
 }
 
 // deliver decodes a frame and passes it to the node. Invalid frames are ignored, since they would close the
@@ -93,9 +93,9 @@ func (v *fuzzNode) deliver(from epaxos.ReplicaID, frame []byte) {
 }
 
 // sendHello passes a hello to the node, which is accepted in most cases.
-func (v *fuzzNode) sendHello(h *hostile.Hose) {
+func (v *fuzzNode) sendHello(h *hostile.FuzzInput) {
 	hello := wire.Hello{Replica: v.pickPeer(h), Incarnation: 1, FormatMin: wire.FormatMin, FormatMax: wire.Format}
-	switch h.Below(8) {
+	switch h.IntN(8) {
 	case 0:
 		hello.Incarnation = h.Slot()
 	case 1:
@@ -105,7 +105,7 @@ func (v *fuzzNode) sendHello(h *hostile.Hose) {
 	case 3:
 		hello.Group = h.Slot()
 	case 4:
-		hello.PeerIncarnation, hello.Heard = uint64(h.Below(3)), wire.Position{Group: h.Slot(), Seal: h.Slot()}
+		hello.PeerIncarnation, hello.Heard = uint64(h.IntN(3)), wire.Position{Group: h.Slot(), Seal: h.Slot()}
 	case 5:
 		body := h.Take(40)
 		var err error
@@ -126,34 +126,34 @@ func (v *fuzzNode) propose(count int) {
 	}
 }
 
-func (v *fuzzNode) applyInput(h *hostile.Hose) {
-	switch h.Below(14) {
+func (v *fuzzNode) applyInput(h *hostile.FuzzInput) {
+	switch h.IntN(14) {
 	case 0:
 		v.sendHello(h)
 	case 1:
 		v.now += time.Duration(h.Byte()) * 20 * time.Millisecond
 		v.node.Tick(v.now)
 	case 2:
-		v.node.Suspect(v.now, h.Replica(), h.Below(3) > 0)
+		v.node.Suspect(v.now, h.Replica(), h.IntN(3) > 0)
 	case 3:
 		v.next++
 		_ = v.node.Propose(v.now, v.next, epaxos.Request{Number: uint64(v.next)}, h.Command().Footprint)
 	case 4:
-		v.deliver(v.pickPeer(h), h.Take(h.Below(80)))
+		v.deliver(v.pickPeer(h), h.Take(h.IntN(80)))
 	case 5:
-		if h.Below(3) == 0 {
-			v.store.Store = v.store.Crash(h.Below(2) == 0)
+		if h.IntN(3) == 0 {
+			v.store.Store = v.store.Crash(h.IntN(2) == 0)
 			v.boot()
 		}
 	case 6, 7, 8, 9, 10:
 		if len(v.sent) > 0 {
-			e := v.sent[h.Below(len(v.sent))]
-			v.deliver(e.To, wire.AppendMessage(wire.AppendFrameHeader(nil, wire.FrameHeader{}), h.Answer(e.Message)))
+			e := v.sent[h.IntN(len(v.sent))]
+			v.deliver(e.To, wire.AppendMessage(wire.AppendFrameHeader(nil, wire.FrameHeader{}), h.ReplyTo(e.Message)))
 		}
 	default:
 		frame := wire.AppendFrameHeader(nil, wire.FrameHeader{Group: uint64(h.Byte())})
-		for range 1 + h.Below(4) {
-			if h.Below(8) == 0 {
+		for range 1 + h.IntN(4) {
+			if h.IntN(8) == 0 {
 				frame = wire.AppendMessage(frame, crossEpochMessage(h))
 			} else {
 				frame = wire.AppendMessage(frame, h.Message())
@@ -164,20 +164,20 @@ func (v *fuzzNode) applyInput(h *hostile.Hose) {
 }
 
 // crossEpochMessage creates a message that doesn't belong to the protocol of a single epoch.
-func crossEpochMessage(h *hostile.Hose) epaxos.Message {
-	switch h.Below(3) {
+func crossEpochMessage(h *hostile.FuzzInput) epaxos.Message {
+	switch h.IntN(3) {
 	case 0:
-		return epaxos.Ended{Epoch: epaxos.Epoch(1 + h.Below(3)), Decided: h.Below(2) == 0}
+		return epaxos.Ended{Epoch: epaxos.Epoch(1 + h.IntN(3)), Decided: h.IntN(2) == 0}
 	case 1:
 		return epaxos.StateRequest{
-			Epoch: epaxos.Epoch(h.Below(3)), Since: uint64(h.Below(4)), At: uint64(h.Below(4)),
-			After: h.Take(h.Below(3)), Sum: h.Slot(),
+			Epoch: epaxos.Epoch(h.IntN(3)), Since: uint64(h.IntN(4)), At: uint64(h.IntN(4)),
+			After: h.Take(h.IntN(3)), Sum: h.Slot(),
 		}
 	default:
 		return epaxos.StateChunk{
-			Since: uint64(h.Below(2)), At: uint64(h.Below(3)), Epoch: epaxos.Epoch(h.Below(4)),
-			Boundary: h.Below(2) == 0, Writes: []epaxos.StateWrite{{Key: h.Take(2), Value: h.Take(3)}},
-			Sum: h.Slot(), Last: h.Below(2) == 0, Gone: h.Below(4) == 0,
+			Since: uint64(h.IntN(2)), At: uint64(h.IntN(3)), Epoch: epaxos.Epoch(h.IntN(4)),
+			Boundary: h.IntN(2) == 0, Writes: []epaxos.StateWrite{{Key: h.Take(2), Value: h.Take(3)}},
+			Sum: h.Slot(), Last: h.IntN(2) == 0, Gone: h.IntN(4) == 0,
 		}
 	}
 }
@@ -201,7 +201,7 @@ func (v *fuzzNode) turn() bool {
 // Messages of peers must never cause the node to panic or stop, to break a promise, or to change a decision. It must
 // always be able to restart from what was saved.
 func FuzzDeliver(f *testing.F) {
-	for _, script := range hostile.Scripts(20) {
+	for _, script := range hostile.SeedCorpus(20) {
 		f.Add(script)
 	}
 	f.Fuzz(func(t *testing.T, script []byte) {
@@ -209,8 +209,8 @@ func FuzzDeliver(f *testing.F) {
 		if len(script) > 0 && script[0]%4 > 0 { // in most scripts, probation is over
 			endProbation(t, v.node)
 		}
-		h := &hostile.Hose{Bytes: script, Members: v.m}
-		v.propose(6 - h.Below(3)*h.Below(3))
+		h := &hostile.FuzzInput{Bytes: script, Members: v.m}
+		v.propose(6 - h.IntN(3)*h.IntN(3))
 		for !h.Empty() {
 			v.applyInput(h)
 			if !v.turn() {

@@ -45,29 +45,29 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
-	read func(s *Status, emit emit)
+	read func(s *Status, emit emitFunc)
 }
 
-type emit func(value float64, labels ...string)
+type emitFunc func(value float64, labels ...string)
 
-func gauge(name, help string, read func(*Status, emit), labels ...string) metric {
+func gauge(name, help string, read func(*Status, emitFunc), labels ...string) metric {
 	return metric{prometheus.NewDesc("epaxos_"+name, help, labels, nil), prometheus.GaugeValue, read}
 }
 
-func counter(name, help string, read func(*Status, emit), labels ...string) metric {
+func counter(name, help string, read func(*Status, emitFunc), labels ...string) metric {
 	m := gauge(name, help, read, labels...)
 	m.kind = prometheus.CounterValue
 	return m
 }
 
-// one reads a single value.
-func one[T int | int64 | uint64](value func(*Status) T) func(*Status, emit) {
-	return func(s *Status, emit emit) { emit(float64(value(s))) }
+// singleValue reads a single value.
+func singleValue[T int | int64 | uint64](value func(*Status) T) func(*Status, emitFunc) {
+	return func(s *Status, emit emitFunc) { emit(float64(value(s))) }
 }
 
-// when returns 1 if the condition is true, and 0 otherwise.
-func when(condition func(*Status) bool) func(*Status, emit) {
-	return func(s *Status, emit emit) { emit(oneIf(condition(s))) }
+// boolValue returns 1 if the condition is true, and 0 otherwise.
+func boolValue(condition func(*Status) bool) func(*Status, emitFunc) {
+	return func(s *Status, emit emitFunc) { emit(oneIf(condition(s))) }
 }
 
 func oneIf(condition bool) float64 {
@@ -77,18 +77,18 @@ func oneIf(condition bool) float64 {
 	return 0
 }
 
-// peers reads one value for each peer.
-func peers(value func(*clients.PeerStatus) float64) func(*Status, emit) {
-	return func(s *Status, emit emit) {
+// perPeer reads one value for each peer.
+func perPeer(value func(*clients.PeerStatus) float64) func(*Status, emitFunc) {
+	return func(s *Status, emit emitFunc) {
 		for i := range s.Peers {
 			emit(value(&s.Peers[i]), fmt.Sprint(s.Peers[i].Replica), s.Peers[i].Name)
 		}
 	}
 }
 
-// lags reads one value for each other voter.
-func lags(value func(*clients.LagStatus) float64) func(*Status, emit) {
-	return func(s *Status, emit emit) {
+// perVoter reads one value for each other voter.
+func perVoter(value func(*clients.LagStatus) float64) func(*Status, emitFunc) {
+	return func(s *Status, emit emitFunc) {
 		for i := range s.Lags {
 			emit(value(&s.Lags[i]), fmt.Sprint(s.Lags[i].Replica), nameOf(&s.Members, s.Lags[i].Replica))
 		}
@@ -96,66 +96,66 @@ func lags(value func(*clients.LagStatus) float64) func(*Status, emit) {
 }
 
 var metrics = []metric{
-	gauge("role", "1 for the current role of this replica, 0 for the others.", func(s *Status, emit emit) {
+	gauge("role", "1 for the current role of this replica, 0 for the others.", func(s *Status, emit emitFunc) {
 		roles := []clients.Role{clients.RoleJoining, clients.RoleVoter, clients.RoleLearner, clients.RoleRemoved}
 		for _, role := range roles {
 			emit(oneIf(s.Role == role), string(role))
 		}
 	}, "role"),
 	gauge("admitted", "Whether this replica has been connected to a quorum since it started.",
-		when(func(s *Status) bool { return s.Admitted })),
+		boolValue(func(s *Status) bool { return s.Admitted })),
 	gauge("ready", "Whether this replica can serve requests now. /readyz says why not.",
-		when(func(s *Status) bool { return s.NotReady() == "" })),
+		boolValue(func(s *Status) bool { return s.NotReady() == "" })),
 	gauge("disk_full", "Whether this replica rejects writes because its disk is full.",
-		when(func(s *Status) bool { return s.DiskFull != "" })),
+		boolValue(func(s *Status) bool { return s.DiskFull != "" })),
 	gauge("warnings", "Number of problems that an operator should fix. \"epaxos status\" prints them.",
-		one(func(s *Status) int { return len(s.Warnings) })),
+		singleValue(func(s *Status) int { return len(s.Warnings) })),
 	gauge("epoch", "Number of membership changes, plus one.",
-		one(func(s *Status) uint64 { return uint64(s.Members.Epoch) })),
+		singleValue(func(s *Status) uint64 { return uint64(s.Members.Epoch) })),
 
 	counter("commands_total",
 		"Commands that this replica has led, by the number of round trips: fast is one, slow is two or more.",
-		func(s *Status, emit emit) { emit(float64(s.Fast), "fast"); emit(float64(s.Slow), "slow") }, "path"),
+		func(s *Status, emit emitFunc) { emit(float64(s.Fast), "fast"); emit(float64(s.Slow), "slow") }, "path"),
 	counter("requests_forwarded_total",
 		"Requests that this replica has sent to the home of a contended key (limits.homes).",
-		one(func(s *Status) uint64 { return s.Forwarded })),
+		singleValue(func(s *Status) uint64 { return s.Forwarded })),
 	gauge("slowness_seconds", "Additional time of a write here if this replica is much slower than the others, or 0.",
-		func(s *Status, emit emit) { emit(float64(s.SlownessMS) / 1000) }),
+		func(s *Status, emit emitFunc) { emit(float64(s.SlownessMS) / 1000) }),
 	gauge("commands_in_flight", "Commands that this replica leads and has not executed.",
-		one(func(s *Status) int { return s.InFlight })),
+		singleValue(func(s *Status) int { return s.InFlight })),
 	gauge("requests_queued", "Requests that wait because of limits.in_flight or limits.in_flight_per_key.",
-		one(func(s *Status) int { return s.Queued })),
+		singleValue(func(s *Status) int { return s.Queued })),
 	gauge("commands_waiting", "Committed commands that wait for their dependencies.",
-		one(func(s *Status) int { return s.Pending })),
+		singleValue(func(s *Status) int { return s.Pending })),
 	gauge("commands_behind", "Known commands that this replica has not executed.",
-		one(func(s *Status) uint64 { return s.Behind() })),
+		singleValue(func(s *Status) uint64 { return s.Behind() })),
 	counter("recoveries_total", "Commands of other replicas that this replica has recovered.",
-		one(func(s *Status) uint64 { return s.Recoveries })),
+		singleValue(func(s *Status) uint64 { return s.Recoveries })),
 	counter("noops_total", "Own commands that others replaced by a no-op, and that were proposed again.",
-		one(func(s *Status) uint64 { return s.NoOps })),
+		singleValue(func(s *Status) uint64 { return s.NoOps })),
 	counter("malformed_messages_total", "Messages that no correct replica sends.",
-		one(func(s *Status) uint64 { return s.Malformed })),
+		singleValue(func(s *Status) uint64 { return s.Malformed })),
 
-	gauge("watches", "Open watches.", one(func(s *Status) int { return s.Watches })),
+	gauge("watches", "Open watches.", singleValue(func(s *Status) int { return s.Watches })),
 	gauge("watch_journal_bytes", "Memory for recent changes, which watches read.",
-		one(func(s *Status) int { return s.JournalBytes })),
-	gauge("sessions", "Open sessions of clients, without leases.", one(func(s *Status) int { return s.Sessions })),
-	gauge("leases", "Leases.", one(func(s *Status) int { return s.Leases })),
-	gauge("expiring_keys", "Keys with a TTL.", one(func(s *Status) int { return s.ExpiringKeys })),
-	gauge("snapshots", "Snapshots that clients can read.", one(func(s *Status) int { return len(s.Snapshots) })),
+		singleValue(func(s *Status) int { return s.JournalBytes })),
+	gauge("sessions", "Open sessions of clients, without leases.", singleValue(func(s *Status) int { return s.Sessions })),
+	gauge("leases", "Leases.", singleValue(func(s *Status) int { return s.Leases })),
+	gauge("expiring_keys", "Keys with a TTL.", singleValue(func(s *Status) int { return s.ExpiringKeys })),
+	gauge("snapshots", "Snapshots that clients can read.", singleValue(func(s *Status) int { return len(s.Snapshots) })),
 
-	gauge("disk_used_bytes", "Size of the data directory.", one(func(s *Status) uint64 { return s.DiskBytes })),
-	gauge("disk_free_bytes", "Free space for the data directory.", one(func(s *Status) uint64 { return s.DiskFree })),
+	gauge("disk_used_bytes", "Size of the data directory.", singleValue(func(s *Status) uint64 { return s.DiskBytes })),
+	gauge("disk_free_bytes", "Free space for the data directory.", singleValue(func(s *Status) uint64 { return s.DiskFree })),
 	gauge("log_bytes", "Size of the log records that some replica may still need.",
-		one(func(s *Status) uint64 { return s.LogBytes })),
+		singleValue(func(s *Status) uint64 { return s.LogBytes })),
 	counter("log_groups_total", "Groups in the log. A group contains everything that was synced together.",
-		one(func(s *Status) uint64 { return s.Groups })),
+		singleValue(func(s *Status) uint64 { return s.Groups })),
 	counter("scrubs_total", "How often all data on disk was read and verified.",
-		one(func(s *Status) uint64 { return s.Scrubs })),
+		singleValue(func(s *Status) uint64 { return s.Scrubs })),
 	gauge("data_mismatch", "Whether another voter had different data at the last comparison.",
-		when(func(s *Status) bool { return s.Comparison != nil && len(s.Comparison.Different) > 0 })),
+		boolValue(func(s *Status) bool { return s.Comparison != nil && len(s.Comparison.Different) > 0 })),
 	gauge("data_comparison_age_seconds", "Time since the last comparison of the voters' data, or since the start.",
-		one(func(s *Status) int64 {
+		singleValue(func(s *Status) int64 {
 			if s.Comparison == nil {
 				return s.UptimeMS / 1000
 			}
@@ -163,32 +163,32 @@ var metrics = []metric{
 		})),
 	gauge("certificate_expiry_timestamp_seconds",
 		"Unix time at which the certificate of this replica or that of its authority expires, whichever is first.",
-		one(func(s *Status) int64 { return s.CertificateExpiry.Unix() })),
+		singleValue(func(s *Status) int64 { return s.CertificateExpiry.Unix() })),
 
 	gauge("peer_up", "Whether this replica is connected to the peer and receives its heartbeats.",
-		peers(func(p *clients.PeerStatus) float64 { return oneIf(p.Up && !p.Suspected) }), "peer", "name"),
+		perPeer(func(p *clients.PeerStatus) float64 { return oneIf(p.Up && !p.Suspected) }), "peer", "name"),
 	gauge("peer_round_trip_seconds", "Smoothed round-trip time to the peer; 0 if it is unknown.",
-		peers(func(p *clients.PeerStatus) float64 { return float64(p.RTTMicros) / 1e6 }), "peer", "name"),
+		perPeer(func(p *clients.PeerStatus) float64 { return float64(p.RTTMicros) / 1e6 }), "peer", "name"),
 	counter("peer_sent_bytes_total", "Bytes sent to the peer.",
-		peers(func(p *clients.PeerStatus) float64 { return float64(p.SentBytes) }), "peer", "name"),
+		perPeer(func(p *clients.PeerStatus) float64 { return float64(p.SentBytes) }), "peer", "name"),
 	counter("peer_dropped_frames_total", "Frames that were dropped because the queue to the peer was full.",
-		peers(func(p *clients.PeerStatus) float64 { return float64(p.Dropped) }), "peer", "name"),
+		perPeer(func(p *clients.PeerStatus) float64 { return float64(p.Dropped) }), "peer", "name"),
 	gauge("peer_behind_commands", "Commands that the peer has not executed durably, as far as this replica knows.",
-		lags(func(l *clients.LagStatus) float64 { return float64(l.Instances) }), "peer", "name"),
+		perVoter(func(l *clients.LagStatus) float64 { return float64(l.Instances) }), "peer", "name"),
 	gauge("peer_progress_age_seconds", "Time since the peer last made progress.",
-		lags(func(l *clients.LagStatus) float64 { return float64(l.ProgressMS) / 1e3 }), "peer", "name"),
+		perVoter(func(l *clients.LagStatus) float64 { return float64(l.ProgressMS) / 1e3 }), "peer", "name"),
 }
 
-// latency measures how long requests take, from their arrival until the response has been created.
-type latency struct {
+// latencyHistograms measures how long requests take, from their arrival until the response has been created.
+type latencyHistograms struct {
 	vec    *prometheus.HistogramVec
 	write  prometheus.Observer
 	reads  [wire.SnapshotConsistency + 1]prometheus.Observer // by consistency
 	others prometheus.Observer
 }
 
-func newLatency() latency {
-	l := latency{vec: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+func newLatency() latencyHistograms {
+	l := latencyHistograms{vec: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "epaxos_request_duration_seconds",
 		Help: "Time from the arrival of a client's request until its response, by kind. Watches are not included.",
 		// The buckets range from a read of the local state to a write across the world that needs a recovery.
@@ -204,8 +204,8 @@ func newLatency() latency {
 	return l
 }
 
-// of returns the histogram for a request, or nil if its duration is not measured.
-func (l *latency) of(r *gateway.Request) prometheus.Observer {
+// histogramFor returns the histogram for a request, or nil if its duration is not measured.
+func (l *latencyHistograms) histogramFor(r *gateway.Request) prometheus.Observer {
 	switch {
 	case r.Kind == wire.RequestWatch:
 		return nil
@@ -227,7 +227,7 @@ func newFailures() *prometheus.CounterVec {
 
 // withMetrics returns a done function that also counts the request.
 func (s *Server) withMetrics(r *gateway.Request, done func(gateway.Answer)) func(gateway.Answer) {
-	duration, began := s.latency.of(r), time.Now()
+	duration, began := s.latency.histogramFor(r), time.Now()
 	return func(a gateway.Answer) {
 		if duration != nil {
 			duration.Observe(time.Since(began).Seconds())

@@ -61,7 +61,7 @@ type Server struct {
 
 	status      atomic.Pointer[Status]
 	users       atomic.Pointer[userTable]
-	latency     latency
+	latency     latencyHistograms
 	phases      phaseHistograms
 	slowLog     slowLog        // owned by the event loop
 	busyKeys    busyKeyCounter // owned by the event loop
@@ -205,7 +205,7 @@ func (s *Server) openNetwork() error {
 	s.host, err = transport.NewHost(transport.Config{
 		Self: s.config.Replica, Conn: conn, Credential: s.credential, Members: members, ResetKey: resetKey,
 		Hello: s.hello, CheckHello: s.checkHello, Receive: s.receive,
-		PeerUp: s.peerUp, PeerDown: s.peerDown, Disowned: s.handleNotMember, AllowWindowIncrease: s.gateway.AllowWindowIncrease,
+		PeerUp: s.peerUp, PeerDown: s.peerDown, NotMember: s.handleNotMember, AllowWindowIncrease: s.gateway.AllowWindowIncrease,
 		Lanes: s.config.PeerConnections, QueueBytes: s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
 		HeartbeatInterval: s.config.Timing.Heartbeat, SuspectAfter: s.config.Timing.Suspect, Logger: s.log,
 	})
@@ -359,12 +359,12 @@ func Join(ctx context.Context, client *clients.Client, dir, addr, name string) (
 	if err != nil {
 		return "", err
 	}
-	joined, err := bootstrap.Join(bootstrap.Joiner{Dir: dir, Cluster: cluster, Members: members, Addr: addr, Name: name})
+	joined, err := bootstrap.Join(bootstrap.JoinOptions{Dir: dir, Cluster: cluster, Members: members, Addr: addr, Name: name})
 	if err != nil {
 		return "", err
 	}
 	_, err = client.Admin().AddMember(ctx, joined.Member)
-	if err != nil && clients.OutcomeOf(err) != clients.Unknown && joined.Made {
+	if err != nil && clients.OutcomeOf(err) != clients.Unknown && joined.Created {
 		return "", errors.Join(err, os.RemoveAll(joined.Dir))
 	}
 	return joined.Config, err

@@ -13,30 +13,30 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
-// accept dispatches incoming connections. TLS has already checked their certificates.
-func (h *Host) accept() {
+// acceptLoop dispatches incoming connections. TLS has already checked their certificates.
+func (h *Host) acceptLoop() {
 	for {
 		conn, err := h.listener.Accept(h.ctx)
 		if err != nil {
-			// Either the host is being closed or the socket has failed. In the second case, dialing will fail as well, and an
-			// error will be reported for each peer.
+			// Either the host is being closed or the socket has failed. In the second case, dialing fails as well, and an error
+			// is reported for each peer.
 			if h.ctx.Err() == nil {
 				h.config.Logger.Error("cannot accept connections", slog.Any("reason", err))
 			}
 			return
 		}
-		authenticated(conn)
+		releaseHandshakeSlot(conn)
 		switch conn.ConnectionState().TLS.NegotiatedProtocol {
 		case identity.PeerProtocol:
 			h.wg.Go(func() { h.servePeer(conn) })
 		default:
-			h.handOver(conn)
+			h.enqueueClient(conn)
 		}
 	}
 }
 
-// handOver passes a client's connection to AcceptClient.
-func (h *Host) handOver(conn *quic.Conn) {
+// enqueueClient passes a client's connection to AcceptClient.
+func (h *Host) enqueueClient(conn *quic.Conn) {
 	if h.clientsOpen.Add(1) > int64(h.config.ClientsMax) {
 		h.clientsOpen.Add(-1)
 		closeConn(conn, CloseBusy, fmt.Sprintf("%d clients are already connected", h.config.ClientsMax))
@@ -61,29 +61,29 @@ func (h *Host) handOver(conn *quic.Conn) {
 func (h *Host) servePeer(conn *quic.Conn) {
 	p, err := h.peerOf(conn)
 	if err != nil {
-		var refused dismissal
+		var refused closeReason
 		errors.As(err, &refused)
 		if refused.code == CloseNotMember {
-			h.checkStranger(conn)
+			h.checkNonMemberHello(conn)
 		}
 		closeConn(conn, refused.code, refused.reason)
-		h.callerRefused(conn.RemoteAddr(), err)
+		h.logRefusedCaller(conn.RemoteAddr(), err)
 		return
 	}
-	stop := context.AfterFunc(p.ctx, func() { p.dismiss(conn) })
+	stop := context.AfterFunc(p.ctx, func() { p.closeAfterStop(conn) })
 	defer stop()
 	err = p.receive(conn)
 	closeConn(conn, codeFor(err), err.Error())
-	end := endOf(conn, err)
+	end := closeCause(conn, err)
 	if h.ctx.Err() == nil {
 		p.logger.Info("a connection from the peer ended", slog.Any("reason", end))
 	}
-	p.disowned(end)
+	p.reportNotMember(end)
 }
 
-// checkStranger is called for a replica that isn't a member. Its hello is passed to CheckHello before the connection
-// is closed, because it might contain a membership that this replica missed.
-func (h *Host) checkStranger(conn *quic.Conn) {
+// checkNonMemberHello is called for a replica that isn't a member. Its hello is passed to CheckHello before the
+// connection is closed, because it may contain a membership that this replica missed.
+func (h *Host) checkNonMemberHello(conn *quic.Conn) {
 	name, err := identity.NameOf(conn.ConnectionState().TLS.PeerCertificates[0])
 	if err != nil {
 		return
@@ -91,20 +91,20 @@ func (h *Host) checkStranger(conn *quic.Conn) {
 	if _, impostor := h.Members().Lookup(name.Replica); impostor { // it uses the ID of a member with another key
 		return
 	}
-	if g, err := acceptGreeting(h.ctx, conn); err == nil {
+	if g, err := acceptHello(h.ctx, conn); err == nil {
 		_ = h.config.CheckHello(name.Replica, g.hello) // we close the connection in any case
 	}
 }
 
-// greeting is the first frame of a connection that another replica dialed.
-type greeting struct {
+// incomingHello is the first frame of a connection that another replica dialed.
+type incomingHello struct {
 	stream *quic.Stream // with a deadline
 	frames *frameReader
 	lane   int
 	hello  []byte // valid until the next frame
 }
 
-func acceptGreeting(ctx context.Context, conn *quic.Conn) (g greeting, err error) {
+func acceptHello(ctx context.Context, conn *quic.Conn) (g incomingHello, err error) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	if g.stream, err = conn.AcceptStream(ctx); err != nil {
@@ -118,40 +118,40 @@ func acceptGreeting(ctx context.Context, conn *quic.Conn) (g greeting, err error
 	return g, err
 }
 
-// peerOf returns the member that has dialed a connection. The error is a dismissal. This has to be checked after the
+// peerOf returns the member that has dialed a connection. The error is a closeReason. This must be checked after the
 // TLS handshake, because TLS would not be able to send the reason to the caller.
 func (h *Host) peerOf(conn *quic.Conn) (*peer, error) {
-	now := h.roster.Load()
+	now := h.peerTable.Load()
 	cert := conn.ConnectionState().TLS.PeerCertificates[0]
 	member, err := now.members.Verify(cert)
 	if err != nil {
 		name, _ := identity.NameOf(cert) //nolint:errcheck // TLS has read it
-		return nil, now.refusal(name.Replica, err)
+		return nil, now.rejectionFor(name.Replica, err)
 	}
 	p, found := now.peers[member.Replica]
 	if !found {
-		return nil, dismissal{CloseNotMember, fmt.Sprintf("replica %d has connected to itself", member.Replica)}
+		return nil, closeReason{CloseNotMember, fmt.Sprintf("replica %d has connected to itself", member.Replica)}
 	}
 	return p, nil
 }
 
 // receive exchanges hellos with the caller and receives its frames.
 func (p *peer) receive(conn *quic.Conn) error {
-	g, err := acceptGreeting(p.ctx, conn)
+	g, err := acceptHello(p.ctx, conn)
 	if err != nil {
 		return err
 	}
 	config, stream := &p.host.config, g.stream
 	if err := config.CheckHello(p.member.Replica, g.hello); err != nil {
-		return refusal{err}
+		return helloError{err}
 	}
-	// The connection has to be registered before we respond. After our response, the dialer assumes that an older
-	// connection of this lane will not deliver any more frames.
+	// The connection must be registered before we respond. After our response, the dialer assumes that an older connection
+	// of this lane delivers no more frames.
 	p.register(g.lane, conn)
 	defer p.unregister(g.lane, conn)
 	own := config.Hello(p.member.Replica)
 	if len(own) == 0 {
-		return errNothingToSay
+		return errNoHello
 	}
 	answer := appendFrame(nil, frameHello, []byte{byte(g.lane)}, own)
 	if _, err := stream.Write(answer); err != nil {
@@ -160,26 +160,26 @@ func (p *peer) receive(conn *quic.Conn) error {
 	if err := stream.SetDeadline(time.Time{}); err != nil {
 		return err
 	}
-	p.hear()
+	p.markAlive()
 	for _, lane := range p.lanes {
-		lane.nudge()
+		lane.redialNow()
 	}
-	p.bulk.nudge()
+	p.bulk.redialNow()
 	g.frames.bodyMax = max(config.FrameBytesMax, heartbeatBytes)
-	g.frames.r = hearing{g.frames.r, p}
+	g.frames.r = livenessReader{g.frames.r, p}
 	return p.serveFrames(g.frames, stream)
 }
 
-// hearing counts every byte as a sign of life, because heartbeats can be stuck behind a large frame.
-type hearing struct {
+// livenessReader counts every byte as a sign of life, because heartbeats can be stuck behind a large frame.
+type livenessReader struct {
 	io.Reader
 	peer *peer
 }
 
-func (h hearing) Read(b []byte) (int, error) {
+func (h livenessReader) Read(b []byte) (int, error) {
 	n, err := h.Reader.Read(b)
 	if n > 0 {
-		h.peer.hear()
+		h.peer.markAlive()
 	}
 	return n, err
 }

@@ -15,12 +15,11 @@ import (
 const (
 	// handshakesMax limits the handshakes of callers whose address has been verified.
 	handshakesMax = 1024
-	// handshakesUnprovenMax limits the other handshakes. If it is exceeded, callers will have to verify their address
-	// first, which takes a round trip. This ensures that the limit for verified callers cannot be used up with forged
-	// addresses.
-	handshakesUnprovenMax = 256
-	// handshakeLife is longer than the longest handshake in QUIC (twice handshakeIdle).
-	handshakeLife = 12 * time.Second
+	// unverifiedHandshakesMax limits the other handshakes. If it is exceeded, callers must verify their address first,
+	// which takes a round trip. Thus the limit for verified callers cannot be used up with forged addresses.
+	unverifiedHandshakesMax = 256
+	// handshakeSlotTimeout is longer than the longest handshake in QUIC (twice handshakeIdleTimeout).
+	handshakeSlotTimeout = 12 * time.Second
 	// handshakeInterval is the time between the handshakes of a flood. Each takes about a millisecond of processor time.
 	handshakeInterval = 5 * time.Millisecond
 	// handshakeBurst is the number of concurrent handshakes that start without a delay.
@@ -32,33 +31,35 @@ var errTooManyHandshakes = errors.New("too many handshakes at the same time")
 // admission limits the connections without a completed handshake. It prevents strangers from using up our memory, and
 // a single address from using up the limit for all.
 type admission struct {
-	mu       sync.Mutex
-	proven   handshakes
-	unproven handshakes
-	refused  uint64
+	mu         sync.Mutex
+	verified   handshakeCounter
+	unverified handshakeCounter
+	refused    uint64
 }
 
-// handshakes counts the handshakes in progress.
-type handshakes struct {
-	most     int
+// handshakeCounter counts the handshakes in progress.
+type handshakeCounter struct {
+	limit    int
 	total    int
 	bySource map[netip.Addr]int
 }
 
-// room reports whether a source is allowed to start another handshake. It can have as many handshakes as there are
+// hasRoom reports whether a source is allowed to start another handshake. It can have as many handshakes as there are
 // free slots, so a single source can use at most half of the limit.
-func (h *handshakes) room(source netip.Addr) bool { return h.bySource[source] < h.most-h.total }
+func (h *handshakeCounter) hasRoom(source netip.Addr) bool {
+	return h.bySource[source] < h.limit-h.total
+}
 
 // delay returns how long the newest handshake of a source must wait. This is its place in a round-robin queue of the
 // sources, so a flood delays other sources by at most handshakeInterval for each address that it uses.
-func (h *handshakes) delay(source netip.Addr) time.Duration {
+func (h *handshakeCounter) delay(source netip.Addr) time.Duration {
 	place := min(h.bySource[source]*len(h.bySource), h.total)
-	return min(time.Duration(max(place-handshakeBurst, 0))*handshakeInterval, handshakeIdle/2)
+	return min(time.Duration(max(place-handshakeBurst, 0))*handshakeInterval, handshakeIdleTimeout/2)
 }
 
-// slot is the share of one handshake in the limit. It is released when the handshake ends, but no later than after
-// handshakeLife.
-type slot struct {
+// handshakeSlot is the share of one handshake in the limit. It is released when the handshake ends, but no later than after
+// handshakeSlotTimeout.
+type handshakeSlot struct {
 	release func()
 	startAt time.Time // of the key exchange
 }
@@ -67,27 +68,27 @@ type slotKey struct{}
 
 func newAdmission() *admission {
 	return &admission{
-		proven:   handshakes{most: handshakesMax, bySource: make(map[netip.Addr]int)},
-		unproven: handshakes{most: handshakesUnprovenMax, bySource: make(map[netip.Addr]int)},
+		verified:   handshakeCounter{limit: handshakesMax, bySource: make(map[netip.Addr]int)},
+		unverified: handshakeCounter{limit: unverifiedHandshakesMax, bySource: make(map[netip.Addr]int)},
 	}
 }
 
 // admit counts a new connection. The returned context contains its slot.
 func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
-	source, kind := sourceOf(info.RemoteAddr), &a.unproven
+	source, kind := sourceOf(info.RemoteAddr), &a.unverified
 	if info.AddrVerified {
-		kind = &a.proven
+		kind = &a.verified
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !kind.room(source) {
+	if !kind.hasRoom(source) {
 		a.refused++
 		return nil, errTooManyHandshakes
 	}
 	kind.total++
 	kind.bySource[source]++
-	s := &slot{release: sync.OnceFunc(func() { a.leave(kind, source) }), startAt: time.Now().Add(kind.delay(source))}
-	timer := time.AfterFunc(handshakeLife, s.release)
+	s := &handshakeSlot{release: sync.OnceFunc(func() { a.release(kind, source) }), startAt: time.Now().Add(kind.delay(source))}
+	timer := time.AfterFunc(handshakeSlotTimeout, s.release)
 	context.AfterFunc(ctx, func() {
 		timer.Stop()
 		s.release()
@@ -95,7 +96,7 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	return context.WithValue(ctx, slotKey{}, s), nil
 }
 
-func (a *admission) leave(kind *handshakes, source netip.Addr) {
+func (a *admission) release(kind *handshakeCounter, source netip.Addr) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	kind.total--
@@ -111,7 +112,7 @@ func (a *admission) leave(kind *handshakes, source netip.Addr) {
 func paceHandshakes(ctx context.Context, config *tls.Config) *tls.Config {
 	next := config.GetConfigForClient
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if s, ok := hello.Context().Value(slotKey{}).(*slot); ok && time.Now().Before(s.startAt) {
+		if s, ok := hello.Context().Value(slotKey{}).(*handshakeSlot); ok && time.Now().Before(s.startAt) {
 			select {
 			case <-time.After(time.Until(s.startAt)):
 			case <-ctx.Done():
@@ -123,22 +124,22 @@ func paceHandshakes(ctx context.Context, config *tls.Config) *tls.Config {
 	return config
 }
 
-// mustVerifySource reports whether a caller has to verify its address first.
+// mustVerifySource reports whether a caller must verify its address first.
 func (a *admission) mustVerifySource(addr net.Addr) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return !a.unproven.room(sourceOf(addr))
+	return !a.unverified.hasRoom(sourceOf(addr))
 }
 
-// authenticated releases the slot of a connection whose handshake has completed.
-func authenticated(conn *quic.Conn) {
-	if s, ok := conn.Context().Value(slotKey{}).(*slot); ok {
+// releaseHandshakeSlot releases the slot of a connection whose handshake has completed.
+func releaseHandshakeSlot(conn *quic.Conn) {
+	if s, ok := conn.Context().Value(slotKey{}).(*handshakeSlot); ok {
 		s.release()
 	}
 }
 
-// sourceOf returns the address to be used for counting handshakes. An IPv6 /64 network is treated as one source,
-// because it often belongs to a single host.
+// sourceOf returns the address for counting handshakes. An IPv6 /64 network is treated as one source, because it often
+// belongs to a single host.
 func sourceOf(addr net.Addr) netip.Addr {
 	udp, ok := addr.(*net.UDPAddr)
 	if !ok {

@@ -12,18 +12,18 @@ import (
 
 // BenchmarkPingPong measures the round trip of a 100-byte body between two replicas, one at a time.
 func BenchmarkPingPong(b *testing.B) {
-	bed := newBed(b, 2)
+	cluster := newTestCluster(b, 2)
 	pong := make(chan struct{}, 1)
 	var two *replica
 	ready := make(chan struct{})
-	two = bed.start(2, func(c *Config) {
+	two = cluster.start(2, func(c *Config) {
 		c.Receive = func(from epaxos.ReplicaID, body []byte) {
 			<-ready
 			two.Send(from, 0, body)
 		}
 	})
 	close(ready)
-	one := bed.start(1, func(c *Config) {
+	one := cluster.start(1, func(c *Config) {
 		c.Receive = func(epaxos.ReplicaID, []byte) { pong <- struct{}{} }
 	})
 	next(b, one.ups, "peer")
@@ -40,12 +40,12 @@ func BenchmarkPingPong(b *testing.B) {
 // message.
 func BenchmarkFlood(b *testing.B) {
 	const messages, messageBytes = 64, 150
-	bed := newBed(b, 2)
+	cluster := newTestCluster(b, 2)
 	var received atomic.Uint64
-	bed.start(2, func(c *Config) {
+	cluster.start(2, func(c *Config) {
 		c.Receive = func(_ epaxos.ReplicaID, body []byte) { received.Add(uint64(len(body) / messageBytes)) }
 	})
-	one := bed.start(1, nil)
+	one := cluster.start(1, nil)
 	next(b, one.ups, "peer")
 	body := bytes.Repeat(binary.BigEndian.AppendUint16(nil, 0xabcd), messages*messageBytes/2)
 	b.SetBytes(messageBytes)

@@ -26,7 +26,7 @@ func (p *peer) sendBulk(body []byte) bool {
 
 // runBulk maintains a connection as long as there is something to send.
 func (l *lane) runBulk() {
-	ceiling := redialMin
+	backoff := redialMin
 	for {
 		select {
 		case <-l.queue.ready:
@@ -36,43 +36,43 @@ func (l *lane) runBulk() {
 		if l.queue.empty() {
 			continue
 		}
-		stood, err := l.bulkSession()
+		uptime, err := l.runBulkConn()
 		if errors.Is(err, errIdle) {
-			ceiling = redialMin
+			backoff = redialMin
 			continue
 		}
-		// Drop all queued frames. If the receiver still needs it, it will be requested again.
+		// Drop all queued frames. If the receiver still needs them, it requests them again.
 		l.peer.counters.bulkDropped.Add(uint64(l.queue.drop()))
 		if l.peer.ctx.Err() != nil {
 			return
 		}
-		l.peer.failed(err, stood)
-		if stood >= steadyAfter {
-			ceiling = redialMin
+		l.peer.recordFailure(err, uptime)
+		if uptime >= stableConnAge {
+			backoff = redialMin
 		}
-		longest := l.patience(err)
-		l.pause(ceiling)
-		ceiling = min(2*ceiling, longest)
+		longest := l.maxBackoff(err)
+		l.backOff(backoff)
+		backoff = min(2*backoff, longest)
 	}
 }
 
-// bulkSession runs one bulk connection until it is idle or fails.
-func (l *lane) bulkSession() (stood time.Duration, err error) {
+// runBulkConn runs one bulk connection until it is idle or fails.
+func (l *lane) runBulkConn() (uptime time.Duration, err error) {
 	conn, err := l.dial()
 	if err != nil {
-		return 0, fmt.Errorf("dial: %w", explain(err))
+		return 0, fmt.Errorf("dial: %w", translateError(err))
 	}
-	stop := context.AfterFunc(l.peer.ctx, func() { l.peer.dismiss(conn) })
+	stop := context.AfterFunc(l.peer.ctx, func() { l.peer.closeAfterStop(conn) })
 	defer stop()
-	stream, frames, _, err := l.greet(conn)
+	stream, frames, _, err := l.exchangeHellos(conn)
 	if err != nil {
 		closeConn(conn, codeFor(err), err.Error())
-		return 0, fmt.Errorf("exchange hellos: %w", endOf(conn, err))
+		return 0, fmt.Errorf("exchange hellos: %w", closeCause(conn, err))
 	}
 	up := l.peer.host.clock()
 	reads := make(chan error, 1)
 	go func() {
-		// The peer should not send any data on this stream, so any frame is a protocol violation.
+		// The peer must not send any data on this stream, so any frame is a protocol violation.
 		err := l.readEchoes(frames)
 		closeConn(conn, codeFor(err), err.Error())
 		reads <- err
@@ -84,17 +84,17 @@ func (l *lane) bulkSession() (stood time.Duration, err error) {
 		return 0, err
 	}
 	closeConn(conn, codeFor(err), err.Error())
-	return max(1, l.peer.host.clock()-up), errors.Join(endOf(conn, err), protocolOnly(<-reads))
+	return max(1, l.peer.host.clock()-up), errors.Join(closeCause(conn, err), asProtocolError(<-reads))
 }
 
 // writeBulk sends the queue until the connection ends or has been idle for a while. We don't need heartbeats here: the
-// normal lanes are used to detect whether the peer is healthy, and QUIC's idle timeout will detect a broken connection.
+// normal lanes detect whether the peer is healthy, and QUIC's idle timeout detects a broken connection.
 func (l *lane) writeBulk(conn *quic.Conn, stream *quic.Stream) error {
 	config := &l.peer.host.config
 	idle := time.NewTimer(config.BulkIdle)
 	defer idle.Stop()
 	paced := &pacedStream{
-		stream: stream, peer: l.peer, gone: conn.Context().Done(), pacer: newPacer(config.BulkBytesPerSecond),
+		stream: stream, peer: l.peer, closed: conn.Context().Done(), pacer: newPacer(config.BulkBytesPerSecond),
 	}
 	l.queue.wake()
 	var spare []byte
@@ -119,7 +119,7 @@ func (l *lane) writeBulk(conn *quic.Conn, stream *quic.Stream) error {
 type pacedStream struct {
 	stream io.Writer
 	peer   *peer
-	gone   <-chan struct{}
+	closed <-chan struct{}
 	pacer  *pacer
 }
 
@@ -141,13 +141,13 @@ func (s *pacedStream) write(piece []byte) (int, error) {
 	if err != nil {
 		return n, err
 	}
-	s.pacer.judge(s.peer.rtt.newest())
-	if wait := s.pacer.pay(n, time.Now()); wait > 0 {
+	s.pacer.adjustRate(s.peer.rtt.newest())
+	if wait := s.pacer.reserve(n, time.Now()); wait > 0 {
 		timer := time.NewTimer(wait)
 		defer timer.Stop()
 		select {
 		case <-timer.C:
-		case <-s.gone:
+		case <-s.closed:
 		}
 	}
 	return n, nil

@@ -30,12 +30,12 @@ func BenchmarkBesideBulk(b *testing.B) {
 }
 
 func besideBulk(b *testing.B, window int64, rate int) {
-	bed := newBed(b, 2)
+	cluster := newTestCluster(b, 2)
 	pong := make(chan struct{}, 1)
 	var chunks atomic.Int64
 	var two *replica
 	ready := make(chan struct{})
-	two = bed.start(2, func(c *Config) {
+	two = cluster.start(2, func(c *Config) {
 		c.Receive = func(from epaxos.ReplicaID, body []byte) {
 			if len(body) == chunkBytes {
 				chunks.Add(1)
@@ -46,7 +46,7 @@ func besideBulk(b *testing.B, window int64, rate int) {
 		}
 	})
 	close(ready)
-	one := bed.start(1, func(c *Config) {
+	one := cluster.start(1, func(c *Config) {
 		c.BulkBytesPerSecond = rate
 		c.Receive = func(epaxos.ReplicaID, []byte) { pong <- struct{}{} }
 	})

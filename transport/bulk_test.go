@@ -12,7 +12,7 @@ import (
 
 // hasBulkFrom reports whether a replica has an open bulk connection from a peer.
 func (r *replica) hasBulkFrom(from epaxos.ReplicaID) bool {
-	p := r.roster.Load().peers[from]
+	p := r.peerTable.Load().peers[from]
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.accepted[bulkLane] != nil
@@ -20,9 +20,9 @@ func (r *replica) hasBulkFrom(from epaxos.ReplicaID) bool {
 
 func TestBulkHasAConnectionWhileItIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 2)
-		one := bed.startFake(network, 1, nil)
-		two := bed.startFake(network, 2, func(c *Config) { c.BulkIdle = 10 * time.Second })
+		cluster, network := newFakeCluster(t, 2)
+		one := cluster.startFake(network, 1, nil)
+		two := cluster.startFake(network, 2, func(c *Config) { c.BulkIdle = 10 * time.Second })
 		<-one.ups
 		<-two.ups
 		time.Sleep(time.Minute)
@@ -66,8 +66,8 @@ func TestBulkHasAConnectionWhileItIsUsed(t *testing.T) {
 
 func TestBulkForACrashedPeerIsBoundedAndDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 2)
-		one := bed.startFake(network, 1, nil)
+		cluster, network := newFakeCluster(t, 2)
+		one := cluster.startFake(network, 1, nil)
 		chunk := make([]byte, chunkBytes)
 		queued := 0
 		for ; one.SendBulk(2, chunk); queued++ {
@@ -83,7 +83,7 @@ func TestBulkForACrashedPeerIsBoundedAndDropped(t *testing.T) {
 		if s := one.status(t, 2); s.BulkQueueBytes != 0 || s.BulkDropped != uint64(queued)+2 || s.QueueBytes == 0 {
 			t.Errorf("after a failed dial: %+v", s)
 		}
-		two := bed.startFake(network, 2, nil)
+		two := cluster.startFake(network, 2, nil)
 		if got := <-two.received; got.body != "protocol" {
 			t.Errorf("received %d bytes", len(got.body))
 		}
@@ -97,11 +97,11 @@ func TestBulkForACrashedPeerIsBoundedAndDropped(t *testing.T) {
 // TestBlockedBulkOnlyDelaysBulk checks that a peer that does not read its chunks only delays chunks.
 func TestBlockedBulkOnlyDelaysBulk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 2)
-		one := bed.startFake(network, 1, nil)
+		cluster, network := newFakeCluster(t, 2)
+		one := cluster.startFake(network, 1, nil)
 		release := make(chan struct{})
 		var chunks atomic.Int64
-		two := bed.startFake(network, 2, func(c *Config) {
+		two := cluster.startFake(network, 2, func(c *Config) {
 			pass := c.Receive
 			c.Receive = func(from epaxos.ReplicaID, body []byte) {
 				if len(body) < chunkBytes {
@@ -138,9 +138,9 @@ func TestBlockedBulkOnlyDelaysBulk(t *testing.T) {
 
 func TestBulkRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 2)
-		one := bed.startFake(network, 1, func(c *Config) { c.BulkBytesPerSecond = 1 << 20 })
-		two := bed.startFake(network, 2, nil)
+		cluster, network := newFakeCluster(t, 2)
+		one := cluster.startFake(network, 1, func(c *Config) { c.BulkBytesPerSecond = 1 << 20 })
+		two := cluster.startFake(network, 2, nil)
 		<-one.ups
 		start := time.Now()
 		body := bytes.Repeat([]byte{1}, chunkBytes)
@@ -163,8 +163,8 @@ func TestPacerSlowsDown(t *testing.T) {
 	after := func(samples int, last time.Duration) float64 {
 		for range samples {
 			number++
-			p.judge(number, last, least)
-			p.judge(number, 10*time.Second, least) // already counted
+			p.adjustRate(number, last, least)
+			p.adjustRate(number, 10*time.Second, least) // already counted
 		}
 		return p.rate
 	}
@@ -184,20 +184,20 @@ func TestPacerSlowsDown(t *testing.T) {
 		t.Errorf("on a path that is free again: %v bytes/s", rate)
 	}
 	slow := newPacer(1000)
-	slow.judge(1, time.Second, 0)
+	slow.adjustRate(1, time.Second, 0)
 	if slow.rate != 1000 {
 		t.Errorf("a bound below the least rate became %v bytes/s", slow.rate)
 	}
 
 	now := time.Unix(1, 0)
 	q := &pacer{max: 1e6, rate: 1e6}
-	if wait := q.pay(1000, now); wait != 0 {
+	if wait := q.reserve(1000, now); wait != 0 {
 		t.Errorf("a first millisecond's worth waits %v", wait)
 	}
-	if wait := q.pay(5000, now); wait != 5*time.Millisecond {
+	if wait := q.reserve(5000, now); wait != 5*time.Millisecond {
 		t.Errorf("five more wait %v", wait)
 	}
-	if wait := q.pay(2000, now.Add(time.Hour)); wait != time.Millisecond {
+	if wait := q.reserve(2000, now.Add(time.Hour)); wait != time.Millisecond {
 		t.Errorf("after an hour of rest, two milliseconds' worth wait %v", wait)
 	}
 }

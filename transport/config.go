@@ -36,15 +36,14 @@ const (
 // They are allowed to call all methods of the host except Close.
 type Config struct {
 	Self epaxos.ReplicaID
-	// Conn is the replica's socket, which can be a *net.UDPConn or an emulated one. The host will close it, even if
-	// NewHost fails.
+	// Conn is the replica's socket, which can be a *net.UDPConn or an emulated one. The host closes it, even if NewHost
+	// fails.
 	Conn       net.PacketConn
 	Credential *identity.Credential
 	// Members contains the initial members, see Host.SetMembers. This replica doesn't have to be one of them. A joining
 	// replica contacts the members until they have learned of it.
 	Members *identity.Members
-	// ResetKey is the key for stateless resets. If the same key is used after a restart, peers will notice the restart
-	// at once.
+	// ResetKey is the key for stateless resets. If the same key is used after a restart, peers notice the restart at once.
 	ResetKey [32]byte
 
 	// Hello returns the first frame for a new connection to a peer, with at most HelloBytesMax bytes. If it returns
@@ -52,8 +51,7 @@ type Config struct {
 	Hello func(to epaxos.ReplicaID) []byte
 	// CheckHello checks a peer's hello, which is only valid during the call. If it returns an error, the connection is
 	// closed, and the text is sent to the peer. CheckHello is also called for a replica that has never been a member. In
-	// this case, the connection is always closed, but the hello might lead to a call to SetMembers that adds the
-	// replica.
+	// this case, the connection is always closed, but the hello may lead to a call to SetMembers that adds the replica.
 	CheckHello func(from epaxos.ReplicaID, hello []byte) error
 	// Receive handles a frame, which is only valid during the call. Calls for the same lane of the same peer are
 	// sequential. If Receive blocks, the lane is delayed.
@@ -62,10 +60,10 @@ type Config struct {
 	// call. PeerDown, if set, is called with the reason when the last lane has ended. The calls alternate.
 	PeerUp   func(peer epaxos.ReplicaID, hello []byte)
 	PeerDown func(peer epaxos.ReplicaID, err error)
-	// Disowned, if set, is called when a member closes or rejects a connection because this replica is not a member. It
-	// is called after each attempt. CloseNotMember might be temporary, because that member might not have learned yet
-	// that this replica was added. CloseRemoved is final, because replica IDs are never reused.
-	Disowned func(by epaxos.ReplicaID, why *PeerError)
+	// NotMember, if set, is called when a member closes or rejects a connection because this replica is not a member. It
+	// is called after each attempt. CloseNotMember may be temporary, because that member may not have learned yet that
+	// this replica was added. CloseRemoved is final, because replica IDs are never reused.
+	NotMember func(by epaxos.ReplicaID, why *PeerError)
 	// AllowWindowIncrease, if set, decides whether the receive window of an incoming connection grows by a number of
 	// bytes. It must not use the connection.
 	AllowWindowIncrease func(conn *quic.Conn, bytes uint64) bool

@@ -1,5 +1,5 @@
-// Package transport sends opaque frames between replicas, using QUIC and a single UDP socket per replica. It should
-// not be considered a stable API.
+// Package transport sends opaque frames between replicas, using QUIC and a single UDP socket per replica. It is not a
+// stable API.
 //
 // # Connections
 //
@@ -15,20 +15,19 @@
 // Config.CheckHello checks. After that, data and heartbeats are sent in one direction, and the echoes of the
 // heartbeats in the other.
 //
-// SendBulk should be used for large data that can be requested again by the receiver. It uses a separate connection,
-// which is dialed on demand and closed when it is idle (bulk.go), and thus has a separate queue, congestion window
-// and flow control. Its rate is limited, and is reduced if the round trip time of the heartbeats increases
-// (pacer.go).
+// SendBulk is for large data that can be requested again by the receiver. It uses a separate connection, which is
+// dialed on demand and closed when it is idle (bulk.go), and thus has a separate queue, congestion window and flow
+// control. Its rate is limited, and is reduced if the round trip time of the heartbeats increases (pacer.go).
 //
 // Clients use the same socket with a different ALPN. AcceptClient returns their connections.
 //
 // # Members
 //
-// SetMembers can be used to change the members while the host is running (members.go). TLS accepts every replica with
-// a certificate of the cluster. If the replica isn't a member, the connection is then closed with a code and a
-// reason, which are passed to Config.Disowned on the other side. CloseNotMember is returned to a joining replica
-// until the members have learned of it, and CloseRemoved to a removed one, including the epoch. A joining replica
-// therefore just needs the addresses of some members, and there is no need for a separate protocol.
+// SetMembers changes the members while the host is running (members.go). TLS accepts every replica with a certificate
+// of the cluster. If the replica isn't a member, the connection is then closed with a code and a reason, which are
+// passed to Config.NotMember on the other side. CloseNotMember is returned to a joining replica until the members have
+// learned of it, and CloseRemoved to a removed one, including the epoch. A joining replica therefore just needs the
+// addresses of some members, and there is no need for a separate protocol.
 //
 // # Guarantees
 //
@@ -43,10 +42,10 @@
 //
 // # Failure detection
 //
-// A heartbeat is sent on each lane every Config.HeartbeatInterval. It is used for Suspected and RTT. Heartbeats have
-// at least 64 bytes, because a restarted peer will only respond to longer packets with a stateless reset, which
-// allows us to detect a restart within milliseconds. QUIC's idle timeout is only a fallback. It is long, to avoid
-// that the congestion window is reset because of a pause of the disk or the garbage collector.
+// A heartbeat is sent on each lane every Config.HeartbeatInterval. It is used for Suspected and RTT. Heartbeats have at
+// least 64 bytes, because a restarted peer only responds to longer packets with a stateless reset, which allows us to
+// detect a restart within milliseconds. QUIC's idle timeout is only a fallback. It is long, to avoid that the
+// congestion window is reset because of a pause of the disk or the garbage collector.
 //
 // We deliberately don't use datagrams, 0-RTT, or one stream per message. Stream priorities would not be sufficient
 // for bulk data either, because it would share the congestion window of the connection and cause losses there.

@@ -66,8 +66,8 @@ type PeerError struct {
 	Reason string // an explanation for people
 }
 
-// disowned returns the PeerError in err if this replica is not a member according to the peer.
-func disowned(err error) (*PeerError, bool) {
+// notMember returns the PeerError in err if this replica is not a member according to the peer.
+func notMember(err error) (*PeerError, bool) {
 	var closed *PeerError
 	if errors.As(err, &closed) && (closed.Code == CloseRemoved || closed.Code == CloseNotMember) {
 		return closed, true
@@ -82,25 +82,25 @@ func (e *PeerError) Error() string {
 // protocolError is an invalid or unexpected frame.
 type protocolError struct{ what string }
 
-// Error returns a message that both sides will log.
+// Error returns a message that both sides log.
 func (e protocolError) Error() string {
 	return "the peer violates the protocol: " + e.what + "; make sure that both replicas support the same format"
 }
 
-// refusal is an error of CheckHello.
-type refusal struct{ err error }
+// helloError is an error of CheckHello.
+type helloError struct{ err error }
 
-func (e refusal) Error() string { return "rejected the peer's hello: " + e.err.Error() }
-func (e refusal) Unwrap() error { return e.err }
+func (e helloError) Error() string { return "rejected the peer's hello: " + e.err.Error() }
+func (e helloError) Unwrap() error { return e.err }
 
-// errNothingToSay is used to end a connection if Hello didn't return anything, because the host is about to be
-// closed. An empty hello can't be sent, since the peer would consider it an error.
-var errNothingToSay = errors.New("this replica is stopping")
+// errNoHello ends a connection if Hello didn't return anything, because the host is about to be closed. An empty hello
+// can't be sent, since the peer would consider it an error.
+var errNoHello = errors.New("this replica is stopping")
 
 // codeFor returns the close code for an error of this side.
 func codeFor(err error) CloseCode {
 	var broken protocolError
-	var refused refusal
+	var refused helloError
 	switch {
 	case errors.As(err, &refused):
 		return CloseHelloRefused
@@ -121,8 +121,8 @@ var (
 	errHandshakeMax = errors.New("the peer has too many handshakes in progress")
 )
 
-// explain translates QUIC errors for operators.
-func explain(err error) error {
+// translateError translates QUIC errors for operators.
+func translateError(err error) error {
 	var application *quic.ApplicationError
 	var transport *quic.TransportError
 	var reset *quic.StatelessResetError

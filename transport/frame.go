@@ -121,8 +121,8 @@ func (f *frameReader) fill(n int) error {
 }
 
 // makeRoom moves the unread bytes to the front, or to a larger buffer if this is required for the frame. It is only
-// called when the buffer is full, and at most doubles its size. This ensures that the cost of moving is constant per
-// byte, and that the buffer never has more than twice the size of the data that has arrived, or the initial size.
+// called when the buffer is full, and at most doubles its size. Thus the cost of moving is constant per byte, and the
+// buffer never has more than twice the size of the data that has arrived, or the initial size.
 func (f *frameReader) makeRoom(n int) {
 	unread := f.end - f.start
 	into := f.buf

@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// TestFramesSurviveEveryCut checks that frames can be read regardless of the size of the underlying reads.
-func TestFramesSurviveEveryCut(t *testing.T) {
+// TestFramesSplitAtEveryOffset checks that frames can be read regardless of the size of the underlying reads.
+func TestFramesSplitAtEveryOffset(t *testing.T) {
 	large := bytes.Repeat([]byte("0123456789"), 3*readBufferBytes/10)
 	stream := appendFrame(nil, frameHello, []byte{1}, []byte("hello"))
 	stream = appendFrame(stream, frameData)
@@ -96,7 +96,7 @@ func FuzzFrameReader(f *testing.F) {
 	f.Add(append(binary.BigEndian.AppendUint32(nil, 1001), make([]byte, 1001)...))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		const bodyMax = 1000
-		hostile.Cheap(t, 4, len(stream)+readBufferBytes/4, func() { // the first buffer is always allocated
+		hostile.CheckAllocations(t, 4, len(stream)+readBufferBytes/4, func() { // the first buffer is always allocated
 			frames := newFrameReader(bytes.NewReader(stream), 1<<20)
 			for _, _, err := frames.next(); err == nil; {
 				_, _, err = frames.next()
@@ -141,7 +141,7 @@ func FuzzReadHello(f *testing.F) {
 	})
 }
 
-func TestTheQueueIsBoundedAndGivesRoomBack(t *testing.T) {
+func TestQueueIsBoundedAndReleasesItsBudget(t *testing.T) {
 	b := &budget{max: 100}
 	q := newQueue(b)
 	for _, push := range []struct {
@@ -178,9 +178,9 @@ func (b *brokenStream) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// TestABrokenConnectionGivesRoomBack checks that the whole budget of a batch is released if the connection breaks,
+// TestBrokenConnectionReleasesItsBudget checks that the whole budget of a batch is released if the connection breaks,
 // regardless of how much was written.
-func TestABrokenConnectionGivesRoomBack(t *testing.T) {
+func TestBrokenConnectionReleasesItsBudget(t *testing.T) {
 	for _, room := range []int{0, 1, writePieceBytes, 2*writePieceBytes + 1, 5 * writePieceBytes} {
 		p := &peer{budget: budget{max: 1 << 20}}
 		l := newLane(p, 0, &p.budget)

@@ -24,18 +24,18 @@ type replica struct {
 	downs    chan epaxos.ReplicaID
 }
 
-// bed is a cluster on loopback whose members are started individually by the test.
-type bed struct {
-	t       testing.TB
-	cluster *identity.Cluster
+// testCluster is a cluster on loopback whose members are started individually by the test.
+type testCluster struct {
+	t          testing.TB
+	identities *identity.Cluster
 }
 
-func newBed(t testing.TB, n int) *bed {
+func newTestCluster(t testing.TB, n int) *testCluster {
 	t.Helper()
 	var addrs []string
 	for range n {
-		// start binds the same port again. This works because a port that was just released will not be given to the next
-		// caller that requests any port.
+		// start binds the same port again. This works because a port that was just released is not given to the next caller
+		// that requests any port.
 		conn := listen(t, "127.0.0.1:0")
 		addrs = append(addrs, conn.LocalAddr().String())
 		defer conn.Close()
@@ -44,7 +44,7 @@ func newBed(t testing.TB, n int) *bed {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &bed{t: t, cluster: cluster}
+	return &testCluster{t: t, identities: cluster}
 }
 
 func listen(t testing.TB, addr string) net.PacketConn {
@@ -56,8 +56,8 @@ func listen(t testing.TB, addr string) net.PacketConn {
 	return conn
 }
 
-func (b *bed) members() *identity.Members {
-	members, err := identity.NewMembers(b.cluster.ID, b.cluster.Members)
+func (b *testCluster) members() *identity.Members {
+	members, err := identity.NewMembers(b.identities.ID, b.identities.Members)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -65,10 +65,10 @@ func (b *bed) members() *identity.Members {
 }
 
 // config returns the configuration of a replica. IDs start with 1. The calls of the callbacks are recorded in r.
-func (b *bed) config(id epaxos.ReplicaID, r *replica) Config {
+func (b *testCluster) config(id epaxos.ReplicaID, r *replica) Config {
 	return Config{
 		Self:              id,
-		Credential:        b.cluster.Replicas[id-1],
+		Credential:        b.identities.Replicas[id-1],
 		Members:           b.members(),
 		ResetKey:          [32]byte{byte(id)},
 		HeartbeatInterval: 10 * time.Millisecond,
@@ -81,8 +81,8 @@ func (b *bed) config(id epaxos.ReplicaID, r *replica) Config {
 	}
 }
 
-// start starts a replica that will be closed at the end of the test. change can be used to modify its configuration.
-func (b *bed) start(id epaxos.ReplicaID, change func(*Config)) *replica {
+// start starts a replica that is closed at the end of the test. change modifys its configuration.
+func (b *testCluster) start(id epaxos.ReplicaID, change func(*Config)) *replica {
 	b.t.Helper()
 	r := &replica{
 		received: make(chan message, 1024),
@@ -90,7 +90,7 @@ func (b *bed) start(id epaxos.ReplicaID, change func(*Config)) *replica {
 		downs:    make(chan epaxos.ReplicaID, 64),
 	}
 	config := b.config(id, r)
-	config.Conn = listen(b.t, b.cluster.Members[id-1].Addr)
+	config.Conn = listen(b.t, b.identities.Members[id-1].Addr)
 	if change != nil {
 		change(&config)
 	}

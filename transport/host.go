@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	handshakeIdle = 5 * time.Second
-	idleTimeout   = 5 * time.Second
-	keepAlive     = idleTimeout / 2 // usually, a heartbeat or a probe comes first
-	streamWindow  = 8 << 20
-	connWindow    = 12 << 20
-	helloTimeout  = 5 * time.Second
-	// firstWindow is what a caller can make us buffer before Config.AllowWindowIncrease is asked. It is above the first
+	handshakeIdleTimeout = 5 * time.Second
+	idleTimeout          = 5 * time.Second
+	keepAlive            = idleTimeout / 2 // usually, a heartbeat or a probe comes first
+	streamWindow         = 8 << 20
+	connWindow           = 12 << 20
+	helloTimeout         = 5 * time.Second
+	// initialWindow is what a caller can make us buffer before Config.AllowWindowIncrease is asked. It is above the first
 	// congestion window, and grows at least as fast.
-	firstWindow = 64 << 10
+	initialWindow = 64 << 10
 )
 
 // Host is the network endpoint of a replica. It connects to all other members and accepts connections from members
@@ -37,14 +37,14 @@ type Host struct {
 	admission *admission
 	start     time.Time // zero of the clock for heartbeats and lastHeard
 
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	wg     sync.WaitGroup
-	closed sync.Once
-	ended  error
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	wg        sync.WaitGroup
+	closeOnce sync.Once
+	closeErr  error
 
-	roster  atomic.Pointer[roster]
-	changes sync.Mutex // serializes SetMembers and Close
+	peerTable atomic.Pointer[peerTable]
+	membersMu sync.Mutex // serializes SetMembers and Close
 
 	clients     chan *quic.Conn
 	clientsOpen atomic.Int64
@@ -66,16 +66,16 @@ func NewHost(config Config) (*Host, error) {
 		start:     time.Now(),
 		clients:   make(chan *quic.Conn, config.ClientsMax),
 	}
-	h.roster.Store(&roster{})
+	h.peerTable.Store(&peerTable{})
 	h.ctx, h.cancel = context.WithCancelCause(context.Background())
 	resetKey := quic.StatelessResetKey(config.ResetKey)
 	h.quic = &quic.Transport{
-		Conn:                offload(config.Conn),
+		Conn:                enableReceiveOffload(config.Conn),
 		StatelessResetKey:   &resetKey,
 		ConnContext:         h.admission.admit,
 		VerifySourceAddress: h.admission.mustVerifySource,
 	}
-	tlsConfig := paceHandshakes(h.ctx, config.Credential.ServerConfig(h.callerRefused))
+	tlsConfig := paceHandshakes(h.ctx, config.Credential.ServerConfig(h.logRefusedCaller))
 	h.listener, err = h.quic.Listen(tlsConfig, h.acceptConfig())
 	if err != nil {
 		h.cancel(errClosed)
@@ -85,7 +85,7 @@ func NewHost(config Config) (*Host, error) {
 	if err := h.SetMembers(config.Members); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
-	h.wg.Go(h.accept)
+	h.wg.Go(h.acceptLoop)
 	return h, nil
 }
 
@@ -100,7 +100,7 @@ func closeSocket(conn net.PacketConn) error {
 func (h *Host) acceptConfig() *quic.Config {
 	config := dialConfig()
 	config.MaxIncomingStreams = 1
-	config.InitialConnectionReceiveWindow = firstWindow
+	config.InitialConnectionReceiveWindow = initialWindow
 	config.AllowConnectionWindowIncrease = h.config.AllowWindowIncrease
 	return config
 }
@@ -110,7 +110,7 @@ func (h *Host) acceptConfig() *quic.Config {
 func dialConfig() *quic.Config {
 	return &quic.Config{
 		InitialPacketSize:          wire.InitialPacketBytes,
-		HandshakeIdleTimeout:       handshakeIdle,
+		HandshakeIdleTimeout:       handshakeIdleTimeout,
 		MaxIdleTimeout:             idleTimeout,
 		KeepAlivePeriod:            keepAlive,
 		MaxIncomingStreams:         -1,
@@ -124,16 +124,16 @@ func dialConfig() *quic.Config {
 // stay in order as long as the connection lasts. Send returns false if the body was dropped, because the queue is
 // full, the body is longer than Config.FrameBytesMax, or the recipient is not another member.
 func (h *Host) Send(to epaxos.ReplicaID, stripe int, body []byte) bool {
-	p, found := h.roster.Load().peers[to]
+	p, found := h.peerTable.Load().peers[to]
 	return found && p.send(stripe, body)
 }
 
-// SendBulk queues a copy of body for a member and never blocks. It should be used for large data that can be
-// requested again by the receiver, such as state transfers. It uses a separate connection that is only created on
-// demand and yields to Send. If this connection fails, all queued bodies are dropped. Bodies stay in order. SendBulk
-// returns false if the body was dropped, for the same reasons as Send.
+// SendBulk queues a copy of body for a member and never blocks. It is for large data that can be requested again by the
+// receiver, such as state transfers. It uses a separate connection that is only created on demand and yields to Send.
+// If this connection fails, all queued bodies are dropped. Bodies stay in order. SendBulk returns false if the body was
+// dropped, for the same reasons as Send.
 func (h *Host) SendBulk(to epaxos.ReplicaID, body []byte) bool {
-	p, found := h.roster.Load().peers[to]
+	p, found := h.peerTable.Load().peers[to]
 	return found && p.sendBulk(body)
 }
 
@@ -156,21 +156,21 @@ func (h *Host) Addr() net.Addr { return h.config.Conn.LocalAddr() }
 // Close closes all connections of peers and clients, and the socket. Queued frames are lost. It waits for all
 // goroutines of the host, including callbacks that are still running.
 func (h *Host) Close() error {
-	h.closed.Do(func() {
-		h.changes.Lock()
+	h.closeOnce.Do(func() {
+		h.membersMu.Lock()
 		h.cancel(errClosed)
-		h.changes.Unlock()
+		h.membersMu.Unlock()
 		h.wg.Wait()
-		h.ended = errors.Join(h.listener.Close(), h.quic.Close(), h.config.Conn.Close())
+		h.closeErr = errors.Join(h.listener.Close(), h.quic.Close(), h.config.Conn.Close())
 	})
-	return h.ended
+	return h.closeErr
 }
 
 // clock returns the time since the start of the host.
 func (h *Host) clock() time.Duration { return time.Since(h.start) }
 
-// callerRefused logs a caller that failed to authenticate or isn't a member.
-func (h *Host) callerRefused(remote net.Addr, err error) {
+// logRefusedCaller logs a caller that failed to authenticate or isn't a member.
+func (h *Host) logRefusedCaller(remote net.Addr, err error) {
 	h.config.Logger.Warn("rejected a connection", slog.Any("remote", remote),
 		slog.Any("reason", err), slog.Uint64("refused_so_far", h.refusedCount.Add(1)))
 }

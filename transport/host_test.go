@@ -19,8 +19,8 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestReplicasExchangeHellosAndBodies(t *testing.T) {
-	bed := newBed(t, 3)
-	one, two, three := bed.start(1, nil), bed.start(2, nil), bed.start(3, nil)
+	cluster := newTestCluster(t, 3)
+	one, two, three := cluster.start(1, nil), cluster.start(2, nil), cluster.start(3, nil)
 	if got := next(t, two.ups, "peer"); got != "1:hello of 1" && got != "3:hello of 3" {
 		t.Fatalf("up: %q", got)
 	}
@@ -43,13 +43,13 @@ func TestReplicasExchangeHellosAndBodies(t *testing.T) {
 
 // TestCallbacksMayCallTheHost checks that a callback is allowed to wait for a goroutine that calls the host.
 func TestCallbacksMayCallTheHost(t *testing.T) {
-	bed := newBed(t, 2)
+	cluster := newTestCluster(t, 2)
 	hosts, statuses := make(chan *Host, 1), make(chan PeerStatus, 1)
-	one := bed.start(1, func(c *Config) {
+	one := cluster.start(1, func(c *Config) {
 		c.PeerUp = func(epaxos.ReplicaID, []byte) { statuses <- (<-hosts).Peers()[0] }
 	})
 	hosts <- one.Host
-	bed.start(2, nil)
+	cluster.start(2, nil)
 	if s := next(t, statuses, "status"); s.Replica != 2 || !s.Up {
 		t.Errorf("status %+v", s)
 	}
@@ -58,9 +58,9 @@ func TestCallbacksMayCallTheHost(t *testing.T) {
 // TestEachStripeKeepsItsOrder checks that bodies of any size stay in order on each stripe if there are several lanes.
 func TestEachStripeKeepsItsOrder(t *testing.T) {
 	const stripes, bodies = 6, 25
-	bed := newBed(t, 2)
-	one := bed.start(1, func(c *Config) { c.Lanes = 4 })
-	two := bed.start(2, nil)
+	cluster := newTestCluster(t, 2)
+	one := cluster.start(1, func(c *Config) { c.Lanes = 4 })
+	two := cluster.start(2, nil)
 	size := func(i int) int { return (i * i * i * 7) % 100_000 }
 	for i := range bodies {
 		for stripe := range stripes {
@@ -91,17 +91,17 @@ func (r *replica) crash() {
 }
 
 func TestARestartIsNoticedByAStatelessReset(t *testing.T) {
-	bed := newBed(t, 2)
+	cluster := newTestCluster(t, 2)
 	reasons := make(chan error, 16)
-	one := bed.start(1, func(c *Config) {
+	one := cluster.start(1, func(c *Config) {
 		c.PeerDown = func(_ epaxos.ReplicaID, err error) { reasons <- err }
 	})
-	two := bed.start(2, nil)
+	two := cluster.start(2, nil)
 	next(t, one.ups, "peer")
 	two.crash()
-	two = bed.start(2, nil)
-	// Replica 2 will dial as well. However, replica 1's own connection can only be ended before the idle timeout by a
-	// stateless reset, which has to be triggered by a heartbeat, because nothing else is being sent.
+	two = cluster.start(2, nil)
+	// Replica 2 dials as well. However, replica 1's own connection can only be ended before the idle timeout by a
+	// stateless reset, which must be triggered by a heartbeat, because nothing else is being sent.
 	if reason := next(t, reasons, "end of the old connection"); !errors.Is(reason, errRestarted) {
 		t.Errorf("down because: %v", reason)
 	}
@@ -114,8 +114,8 @@ func TestARestartIsNoticedByAStatelessReset(t *testing.T) {
 
 func TestQueueOfACrashedPeerIsBounded(t *testing.T) {
 	const queueBytes, bodyBytes = 10_000, 95
-	bed := newBed(t, 2)
-	one := bed.start(1, func(c *Config) { c.QueueBytes = queueBytes })
+	cluster := newTestCluster(t, 2)
+	one := cluster.start(1, func(c *Config) { c.QueueBytes = queueBytes })
 	sent := 0
 	for one.Send(2, 0, fmt.Appendf(nil, "%0*d", bodyBytes, sent)) {
 		sent++
@@ -126,7 +126,7 @@ func TestQueueOfACrashedPeerIsBounded(t *testing.T) {
 	if s := one.status(t, 2); s.QueueBytes > queueBytes || s.FramesDropped != 1 || s.Up || !s.Suspected {
 		t.Errorf("status %+v", s)
 	}
-	two := bed.start(2, nil)
+	two := cluster.start(2, nil)
 	for i := range sent {
 		if got := next(t, two.received, "body").body; got != fmt.Sprintf("%0*d", bodyBytes, i) {
 			t.Fatalf("body %d is %q", i, got)
@@ -138,21 +138,20 @@ func TestQueueOfACrashedPeerIsBounded(t *testing.T) {
 }
 
 func TestSlowPeerOnlyDelaysItself(t *testing.T) {
-	bed := newBed(t, 3)
+	cluster := newTestCluster(t, 3)
 	gate := make(chan struct{})
 	slow := make(chan int, 1<<16)
-	one := bed.start(1, func(c *Config) { c.QueueBytes = 256 << 10 })
-	bed.start(2, func(c *Config) {
+	one := cluster.start(1, func(c *Config) { c.QueueBytes = 256 << 10 })
+	cluster.start(2, func(c *Config) {
 		c.Receive = func(_ epaxos.ReplicaID, body []byte) {
 			<-gate
 			slow <- len(body)
 		}
 	})
-	three := bed.start(3, nil)
+	three := cluster.start(3, nil)
 	next(t, one.ups, "peer")
 	next(t, one.ups, "peer")
-	// The queue, the buffers of both sides and QUIC's windows will fill up. They are full when Send keeps returning
-	// false.
+	// The queue, the buffers of both sides and QUIC's windows fill up. They are full when Send keeps returning false.
 	sent, refused := 0, 0
 	for refused < 200 {
 		if one.Send(2, 0, make([]byte, 16<<10)) {
@@ -178,12 +177,12 @@ func TestSlowPeerOnlyDelaysItself(t *testing.T) {
 }
 
 func TestCloseNotifiesThePeer(t *testing.T) {
-	bed := newBed(t, 2)
+	cluster := newTestCluster(t, 2)
 	reasons := make(chan error, 16)
-	one := bed.start(1, func(c *Config) {
+	one := cluster.start(1, func(c *Config) {
 		c.PeerDown = func(_ epaxos.ReplicaID, err error) { reasons <- err }
 	})
-	two := bed.start(2, nil)
+	two := cluster.start(2, nil)
 	next(t, one.ups, "peer")
 	next(t, two.ups, "peer")
 	if err := two.Close(); err != nil {
@@ -204,9 +203,9 @@ func TestCloseNotifiesThePeer(t *testing.T) {
 func TestRejectedHelloReportsTheReason(t *testing.T) {
 	for _, refuser := range []epaxos.ReplicaID{1, 2} {
 		t.Run(fmt.Sprintf("by replica %d", refuser), func(t *testing.T) {
-			bed := newBed(t, 2)
+			cluster := newTestCluster(t, 2)
 			start := func(id epaxos.ReplicaID) *replica {
-				return bed.start(id, func(c *Config) {
+				return cluster.start(id, func(c *Config) {
 					if id == refuser {
 						c.CheckHello = func(epaxos.ReplicaID, []byte) error {
 							return errors.New("incarnation 7, the membership says 8")
@@ -227,11 +226,11 @@ func TestRejectedHelloReportsTheReason(t *testing.T) {
 // TestStoppingReplicaNotifiesItsPeers checks that a replica that is being stopped, and thus has no hello, isn't
 // reported as malformed by its peers.
 func TestStoppingReplicaNotifiesItsPeers(t *testing.T) {
-	bed := newBed(t, 2)
-	one := bed.start(1, func(c *Config) {
+	cluster := newTestCluster(t, 2)
+	one := cluster.start(1, func(c *Config) {
 		c.Hello = func(epaxos.ReplicaID) []byte { return nil }
 	})
-	two := bed.start(2, func(c *Config) {
+	two := cluster.start(2, func(c *Config) {
 		c.CheckHello = func(_ epaxos.ReplicaID, hello []byte) error {
 			t.Errorf("a replica without a hello sent %q", hello)
 			return nil
@@ -258,18 +257,18 @@ func awaitError(t *testing.T, r *replica, peer epaxos.ReplicaID, text string) {
 }
 
 func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
-	bed := newBed(t, 3)
-	second, err := bed.cluster.Authority.IssueReplica(2, time.Now())
+	cluster := newTestCluster(t, 3)
+	second, err := cluster.identities.Authority.IssueReplica(2, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	one, three := bed.start(1, nil), bed.start(3, nil)
+	one, three := cluster.start(1, nil), cluster.start(3, nil)
 	// The impostor uses members that contain its own key, unlike the other replicas.
-	impostor := bed.start(2, func(c *Config) {
-		claimed := append([]identity.Member(nil), bed.cluster.Members...)
+	impostor := cluster.start(2, func(c *Config) {
+		claimed := append([]identity.Member(nil), cluster.identities.Members...)
 		claimed[1].Fingerprint = second.Fingerprint()
 		c.Credential = second
-		if c.Members, err = identity.NewMembers(bed.cluster.ID, claimed); err != nil {
+		if c.Members, err = identity.NewMembers(cluster.identities.ID, claimed); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -287,16 +286,16 @@ func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
 }
 
 func TestAHostNeedsItsOwnCertificate(t *testing.T) {
-	bed := newBed(t, 2)
+	cluster := newTestCluster(t, 2)
 	for name, change := range map[string]func(*Config){
-		"another's certificate": func(c *Config) { c.Credential = bed.cluster.Replicas[1] },
+		"another's certificate": func(c *Config) { c.Credential = cluster.identities.Replicas[1] },
 		"no socket":             func(c *Config) { c.Conn = nil },
 		"no callbacks":          func(c *Config) { c.Receive = nil },
 		"too many lanes":        func(c *Config) { c.Lanes = LanesMax + 1 },
 		"impatience":            func(c *Config) { c.SuspectAfter = c.HeartbeatInterval / 2 },
 		"a frame above 1 GiB":   func(c *Config) { c.FrameBytesMax = frameBytesLimit + 1 },
 	} {
-		config := bed.config(1, &replica{})
+		config := cluster.config(1, &replica{})
 		config.Conn = listen(t, "127.0.0.1:0")
 		socket := config.Conn
 		change(&config)
@@ -317,16 +316,16 @@ func TestReplicasTalkAcrossAnEmulatedNetwork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bed := newBed(t, 2)
+	cluster := newTestCluster(t, 2)
 	at := func(id epaxos.ReplicaID) func(*Config) {
 		return func(c *Config) {
 			c.Conn.Close()
-			if c.Conn, err = em.Listen(int(id)-1, "udp", bed.cluster.Members[id-1].Addr); err != nil {
+			if c.Conn, err = em.Listen(int(id)-1, "udp", cluster.identities.Members[id-1].Addr); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	one, two := bed.start(1, at(1)), bed.start(2, at(2))
+	one, two := cluster.start(1, at(1)), cluster.start(2, at(2))
 	next(t, one.ups, "peer")
 	one.Send(2, 0, []byte("from afar"))
 	if got := next(t, two.received, "body"); got.body != "from afar" {

@@ -19,16 +19,16 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
-// caller is a QUIC endpoint that can be used to violate the protocol.
-type caller struct {
+// rawDialer is a QUIC endpoint that violates the protocol.
+type rawDialer struct {
 	t    *testing.T
 	quic *quic.Transport
 }
 
-func newCaller(t *testing.T) *caller {
+func newRawDialer(t *testing.T) *rawDialer {
 	t.Helper()
 	socket := listen(t, "127.0.0.1:0")
-	c := &caller{t: t, quic: &quic.Transport{Conn: socket}}
+	c := &rawDialer{t: t, quic: &quic.Transport{Conn: socket}}
 	t.Cleanup(func() {
 		c.quic.Close()
 		socket.Close()
@@ -37,13 +37,13 @@ func newCaller(t *testing.T) *caller {
 }
 
 // dial opens a connection with a certificate and a protocol.
-func (c *caller) dial(b *bed, to epaxos.ReplicaID, credential *identity.Credential, protocol string) *quic.Conn {
+func (c *rawDialer) dial(b *testCluster, to epaxos.ReplicaID, credential *identity.Credential, protocol string) *quic.Conn {
 	c.t.Helper()
-	addr, err := net.ResolveUDPAddr("udp", b.cluster.Members[to-1].Addr)
+	addr, err := net.ResolveUDPAddr("udp", b.identities.Members[to-1].Addr)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	config := credential.PeerConfig(b.cluster.Members[to-1])
+	config := credential.PeerConfig(b.identities.Members[to-1])
 	config.NextProtos = []string{protocol}
 	config.VerifyConnection = nil
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -55,8 +55,8 @@ func (c *caller) dial(b *bed, to epaxos.ReplicaID, credential *identity.Credenti
 	return conn
 }
 
-// talk opens a stream and writes bytes to it.
-func (c *caller) talk(conn *quic.Conn, content []byte) *quic.Stream {
+// send opens a stream and writes bytes to it.
+func (c *rawDialer) send(conn *quic.Conn, content []byte) *quic.Stream {
 	c.t.Helper()
 	stream, err := conn.OpenStreamSync(context.Background())
 	if err != nil {
@@ -68,12 +68,12 @@ func (c *caller) talk(conn *quic.Conn, content []byte) *quic.Stream {
 	return stream
 }
 
-// ending waits until the host closes the connection.
-func (c *caller) ending(conn *quic.Conn) *PeerError {
+// awaitClose waits until the host closes the connection.
+func (c *rawDialer) awaitClose(conn *quic.Conn) *PeerError {
 	c.t.Helper()
 	next(c.t, conn.Context().Done(), "end of the connection")
 	var closed *PeerError
-	if err := explain(context.Cause(conn.Context())); !errors.As(err, &closed) {
+	if err := translateError(context.Cause(conn.Context())); !errors.As(err, &closed) {
 		c.t.Fatalf("the connection ended with %v", err)
 	}
 	return closed
@@ -86,8 +86,8 @@ func hello(lane int, content string) []byte {
 // TestProtocolViolationsCloseTheConnection checks that a member is disconnected if it violates the protocol, even
 // though it is authenticated.
 func TestProtocolViolationsCloseTheConnection(t *testing.T) {
-	bed := newBed(t, 3)
-	one := bed.start(1, func(c *Config) { c.FrameBytesMax = 1 << 20 })
+	cluster := newTestCluster(t, 3)
+	one := cluster.start(1, func(c *Config) { c.FrameBytesMax = 1 << 20 })
 	after := func(frame []byte) []byte { return append(hello(0, "hi"), frame...) }
 	claim := func(length uint32) []byte { return binary.BigEndian.AppendUint32(nil, length) }
 	for name, test := range map[string]struct {
@@ -107,15 +107,15 @@ func TestProtocolViolationsCloseTheConnection(t *testing.T) {
 		"a heartbeat too short":     {after(appendFrame(nil, frameHeartbeat, []byte("x"))), "heartbeat of 1 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			caller := newCaller(t)
-			conn := caller.dial(bed, 1, bed.cluster.Replicas[1], identity.PeerProtocol)
-			caller.talk(conn, test.says)
-			if got := caller.ending(conn); got.Code != CloseProtocol || !strings.Contains(got.Reason, test.want) {
+			caller := newRawDialer(t)
+			conn := caller.dial(cluster, 1, cluster.identities.Replicas[1], identity.PeerProtocol)
+			caller.send(conn, test.says)
+			if got := caller.awaitClose(conn); got.Code != CloseProtocol || !strings.Contains(got.Reason, test.want) {
 				t.Errorf("closed with %v, want %v: %q", got, CloseProtocol, test.want)
 			}
 		})
 	}
-	three := bed.start(3, nil)
+	three := cluster.start(3, nil)
 	next(t, one.ups, "other peer")
 	one.Send(3, 0, []byte("still here"))
 	if got := next(t, three.received, "body"); got.body != "still here" {
@@ -124,19 +124,19 @@ func TestProtocolViolationsCloseTheConnection(t *testing.T) {
 }
 
 func TestAReopenedLaneSupersedesTheOldOne(t *testing.T) {
-	bed := newBed(t, 2)
-	bed.start(1, nil)
-	caller := newCaller(t)
+	cluster := newTestCluster(t, 2)
+	cluster.start(1, nil)
+	caller := newRawDialer(t)
 	var conns []*quic.Conn
 	for range 2 {
-		conn := caller.dial(bed, 1, bed.cluster.Replicas[1], identity.PeerProtocol)
-		frames := newFrameReader(caller.talk(conn, hello(3, "hi")), HelloBytesMax)
+		conn := caller.dial(cluster, 1, cluster.identities.Replicas[1], identity.PeerProtocol)
+		frames := newFrameReader(caller.send(conn, hello(3, "hi")), HelloBytesMax)
 		if _, _, err := readHello(frames); err != nil {
 			t.Fatal(err)
 		}
 		conns = append(conns, conn)
 	}
-	if got := caller.ending(conns[0]); got.Code != CloseSuperseded {
+	if got := caller.awaitClose(conns[0]); got.Code != CloseSuperseded {
 		t.Errorf("closed with %v", got)
 	}
 	if err := conns[1].Context().Err(); err != nil {
@@ -145,9 +145,9 @@ func TestAReopenedLaneSupersedesTheOldOne(t *testing.T) {
 }
 
 func TestGarbageIsIgnored(t *testing.T) {
-	bed := newBed(t, 2)
-	one := bed.start(1, nil)
-	to, err := net.ResolveUDPAddr("udp", bed.cluster.Members[0].Addr)
+	cluster := newTestCluster(t, 2)
+	one := cluster.start(1, nil)
+	to, err := net.ResolveUDPAddr("udp", cluster.identities.Members[0].Addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -167,7 +167,7 @@ func TestGarbageIsIgnored(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	two := bed.start(2, nil)
+	two := cluster.start(2, nil)
 	next(t, one.ups, "peer")
 	one.Send(2, 0, []byte("still here"))
 	if got := next(t, two.received, "body"); got.body != "still here" {
@@ -176,16 +176,16 @@ func TestGarbageIsIgnored(t *testing.T) {
 }
 
 func TestClientsAreHandedOverAndBounded(t *testing.T) {
-	bed := newBed(t, 1)
-	one := bed.start(1, func(c *Config) { c.ClientsMax = 2 })
-	alice, err := bed.cluster.Authority.IssueClient("alice", time.Now())
+	cluster := newTestCluster(t, 1)
+	one := cluster.start(1, func(c *Config) { c.ClientsMax = 2 })
+	alice, err := cluster.identities.Authority.IssueClient("alice", time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	caller := newCaller(t)
+	caller := newRawDialer(t)
 	var near, far []*quic.Conn
 	for range 2 {
-		near = append(near, caller.dial(bed, 1, alice, identity.ClientProtocol))
+		near = append(near, caller.dial(cluster, 1, alice, identity.ClientProtocol))
 		conn, err := one.AcceptClient(context.Background())
 		if err != nil {
 			t.Fatal(err)
@@ -193,8 +193,8 @@ func TestClientsAreHandedOverAndBounded(t *testing.T) {
 		far = append(far, conn)
 	}
 	awaitNoHandshakes(t, one)
-	third := caller.dial(bed, 1, alice, identity.ClientProtocol)
-	if got := caller.ending(third); got.Code != CloseBusy {
+	third := caller.dial(cluster, 1, alice, identity.ClientProtocol)
+	if got := caller.awaitClose(third); got.Code != CloseBusy {
 		t.Errorf("one client too many: closed with %v", got)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -202,17 +202,17 @@ func TestClientsAreHandedOverAndBounded(t *testing.T) {
 	if conn, err := one.AcceptClient(ctx); err == nil {
 		t.Errorf("handed over %v", conn.RemoteAddr())
 	}
-	// When a connection ends, it should be possible to open another one.
+	// When a connection ends, it must be possible to open another one.
 	far[0].CloseWithError(0, "bye")
 	for one.clientsOpen.Load() == 2 {
 		time.Sleep(time.Millisecond)
 	}
-	caller.dial(bed, 1, alice, identity.ClientProtocol)
+	caller.dial(cluster, 1, alice, identity.ClientProtocol)
 	if _, err := one.AcceptClient(context.Background()); err != nil {
 		t.Error(err)
 	}
 	one.Close()
-	if got := caller.ending(near[1]); got.Code != CloseShutdown {
+	if got := caller.awaitClose(near[1]); got.Code != CloseShutdown {
 		t.Errorf("a client of a closing host: closed with %v", got)
 	}
 }
@@ -232,20 +232,20 @@ func awaitNoHandshakes(t *testing.T, r *replica) {
 func (a *admission) open() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.proven.total + a.unproven.total
+	return a.verified.total + a.unverified.total
 }
 
 func TestHandshakesAreBounded(t *testing.T) {
 	a := newAdmission()
 	ctx, end := context.WithCancel(context.Background())
-	var slots []*slot
-	admit := func(ip string, proven bool) bool {
-		info := &quic.ClientInfo{RemoteAddr: &net.UDPAddr{IP: net.ParseIP(ip), Port: 1}, AddrVerified: proven}
+	var slots []*handshakeSlot
+	admit := func(ip string, verified bool) bool {
+		info := &quic.ClientInfo{RemoteAddr: &net.UDPAddr{IP: net.ParseIP(ip), Port: 1}, AddrVerified: verified}
 		admitted, err := a.admit(ctx, info)
 		if err != nil {
 			return false
 		}
-		slots = append(slots, admitted.Value(slotKey{}).(*slot))
+		slots = append(slots, admitted.Value(slotKey{}).(*handshakeSlot))
 		return true
 	}
 	for i := range handshakesMax / 2 {
@@ -261,34 +261,34 @@ func TestHandshakesAreBounded(t *testing.T) {
 	if !admit("192.0.2.1", true) || admit("192.0.2.1", true) {
 		t.Error("a place given back twice counts otherwise than once")
 	}
-	// A /64 network should be treated as one source.
+	// A /64 network must be treated as one source.
 	for admit("2001:db8::1", true) {
 	}
 	if admit("2001:db8::2", true) || !admit("2001:db8:0:1::2", true) {
 		t.Error("IPv6 sources are not counted by network")
 	}
-	// New sources should still get a slot, and the total should be limited.
+	// New sources must still get a slot, and the total must be limited.
 	for i := range 2 * handshakesMax {
 		admit(fmt.Sprintf("198.51.%d.%d", i/256, i%256), true)
 	}
-	if a.proven.total != handshakesMax {
-		t.Errorf("%d handshakes at a time", a.proven.total)
+	if a.verified.total != handshakesMax {
+		t.Errorf("%d handshakes at a time", a.verified.total)
 	}
 	end()
 	for a.open() > 0 {
 		time.Sleep(time.Millisecond)
 	}
-	if len(a.proven.bySource)+len(a.unproven.bySource) != 0 {
-		t.Errorf("%d sources are remembered without a handshake", len(a.proven.bySource)+len(a.unproven.bySource))
+	if len(a.verified.bySource)+len(a.unverified.bySource) != 0 {
+		t.Errorf("%d sources are remembered without a handshake", len(a.verified.bySource)+len(a.unverified.bySource))
 	}
 }
 
 func TestHandshakeFloodsArePaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flood = 60
-		bed, network := fakeBed(t, 2)
-		host := bed.startFake(network, 1, nil)
-		alice, err := bed.cluster.Authority.IssueClient("alice", time.Now())
+		cluster, network := newFakeCluster(t, 2)
+		host := cluster.startFake(network, 1, nil)
+		alice, err := cluster.identities.Authority.IssueClient("alice", time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -321,7 +321,7 @@ func TestHandshakeFloodsArePaced(t *testing.T) {
 }
 
 // TestForgedAddressesDoNotBlockOthers checks that the only effect of packets with forged addresses is that other
-// callers have to verify their address.
+// callers must verify their address.
 func TestForgedAddressesDoNotBlockOthers(t *testing.T) {
 	for name, forged := range map[string]func(int) string{
 		"of the caller": func(int) string { return "192.0.2.1" },
@@ -343,7 +343,7 @@ func TestForgedAddressesDoNotBlockOthers(t *testing.T) {
 		if _, err := a.admit(ctx, &quic.ClientInfo{RemoteAddr: addr("192.0.2.1"), AddrVerified: true}); err != nil {
 			t.Errorf("%s: the caller is locked out: %v", name, err)
 		}
-		if open := a.open(); open > handshakesUnprovenMax+1 {
+		if open := a.open(); open > unverifiedHandshakesMax+1 {
 			t.Errorf("%s: %d handshakes are open", name, open)
 		}
 		end()

@@ -20,17 +20,16 @@ const (
 	redialMax = 2 * time.Second
 	// redialRemovedMax is used if this replica was removed according to the peer.
 	redialRemovedMax = 30 * time.Second
-	// steadyAfter is the time after which a connection is considered successful. Otherwise, we would redial in a tight
+	// stableConnAge is the time after which a connection is considered successful. Otherwise, we would redial in a tight
 	// loop if a peer accepts connections and closes them at once.
-	steadyAfter = time.Second
+	stableConnAge = time.Second
 	// writePieceBytes is the size of a write to QUIC. Each write ends with a short packet and a system call, so with
 	// 10 KiB, large values took a quarter more CPU time.
 	writePieceBytes = 256 << 10
 	dialTimeout     = 10 * time.Second
-	// staleAfter is the age at which a dial should be cancelled and started again if the peer has shown that it is
-	// alive. A younger dial is about to succeed, and two replicas that are started together must not cancel each other's
-	// dials.
-	staleAfter = time.Second
+	// staleDialAge is the age at which a dial is cancelled and started again if the peer has shown that it is alive. A
+	// younger dial is about to succeed, and two replicas that are started together must not cancel each other's dials.
+	staleDialAge = time.Second
 )
 
 // lane is a connection to a peer that this replica maintains, with its queue.
@@ -38,7 +37,7 @@ type lane struct {
 	peer   *peer
 	number int
 	queue  *queue
-	nudged chan struct{} // signals that the peer can be dialed
+	redial chan struct{} // signals that the peer can be dialed
 
 	failures int // failed dials; each further one may use another address of the peer
 
@@ -48,19 +47,19 @@ type lane struct {
 }
 
 func newLane(p *peer, number int, room *budget) *lane {
-	return &lane{peer: p, number: number, queue: newQueue(room), nudged: make(chan struct{}, 1)}
+	return &lane{peer: p, number: number, queue: newQueue(room), redial: make(chan struct{}, 1)}
 }
 
-// nudge makes a disconnected lane dial at once. If the peer has crashed, the packets of the current handshake will be
-// seconds apart after a while. Without nudge, a restarted peer would have to wait that long for us.
-func (l *lane) nudge() {
+// redialNow makes a disconnected lane dial at once. If the peer has crashed, the packets of the current handshake are
+// seconds apart after a while. Otherwise, a restarted peer would have to wait that long for us.
+func (l *lane) redialNow() {
 	select {
-	case l.nudged <- struct{}{}:
+	case l.redial <- struct{}{}:
 	default:
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.cancelDial != nil && l.peer.host.clock()-l.dialedAt > staleAfter {
+	if l.cancelDial != nil && l.peer.host.clock()-l.dialedAt > staleDialAge {
 		l.cancelDial()
 	}
 }
@@ -68,55 +67,55 @@ func (l *lane) nudge() {
 // run dials until the peer is stopped. The pause between two attempts is random, in an interval that doubles. This
 // avoids that all replicas which have lost the same peer try to reconnect at the same time.
 func (l *lane) run() {
-	ceiling := redialMin
+	backoff := redialMin
 	for l.peer.ctx.Err() == nil {
-		stood, err := l.session()
+		uptime, err := l.runConn()
 		if l.peer.ctx.Err() != nil {
 			return
 		}
-		l.peer.failed(err, stood)
-		if stood >= steadyAfter {
-			ceiling = redialMin
+		l.peer.recordFailure(err, uptime)
+		if uptime >= stableConnAge {
+			backoff = redialMin
 		}
-		longest := l.patience(err)
-		l.pause(ceiling)
-		ceiling = min(2*ceiling, longest)
+		longest := l.maxBackoff(err)
+		l.backOff(backoff)
+		backoff = min(2*backoff, longest)
 	}
 }
 
-// pause waits for a random part of ceiling, or until the peer can be dialed.
-func (l *lane) pause(ceiling time.Duration) {
-	wait := time.NewTimer(time.Duration(l.peer.host.config.Rand() * float64(ceiling)))
+// backOff waits for a random part of ceiling, or until the peer can be dialed.
+func (l *lane) backOff(backoff time.Duration) {
+	wait := time.NewTimer(time.Duration(l.peer.host.config.Rand() * float64(backoff)))
 	defer wait.Stop()
 	select {
 	case <-wait.C:
-	case <-l.nudged:
+	case <-l.redial:
 	case <-l.peer.ctx.Done():
 	}
 }
 
-// patience returns the longest pause after a failure. It is longer if this replica was removed, because further
-// attempts will fail as well. If necessary, Config.Disowned is called.
-func (l *lane) patience(err error) time.Duration {
-	if why, found := l.peer.disowned(err); found && why.Code == CloseRemoved {
+// maxBackoff returns the longest pause after a failure. It is longer if this replica was removed, because further
+// attempts fail as well. If necessary, Config.NotMember is called.
+func (l *lane) maxBackoff(err error) time.Duration {
+	if why, found := l.peer.reportNotMember(err); found && why.Code == CloseRemoved {
 		return redialRemovedMax
 	}
 	return redialMax
 }
 
-// session runs one connection. It returns the reason for its end, and how long the lane was connected, or 0 if it
+// runConn runs one connection. It returns the reason for its end, and how long the lane was connected, or 0 if it
 // never was.
-func (l *lane) session() (stood time.Duration, err error) {
+func (l *lane) runConn() (uptime time.Duration, err error) {
 	conn, err := l.dial()
 	if err != nil {
-		return 0, fmt.Errorf("dial: %w", explain(err))
+		return 0, fmt.Errorf("dial: %w", translateError(err))
 	}
-	stop := context.AfterFunc(l.peer.ctx, func() { l.peer.dismiss(conn) })
+	stop := context.AfterFunc(l.peer.ctx, func() { l.peer.closeAfterStop(conn) })
 	defer stop()
-	stream, frames, hello, err := l.greet(conn)
+	stream, frames, hello, err := l.exchangeHellos(conn)
 	if err != nil {
 		closeConn(conn, codeFor(err), err.Error())
-		return 0, fmt.Errorf("exchange hellos: %w", endOf(conn, err))
+		return 0, fmt.Errorf("exchange hellos: %w", closeCause(conn, err))
 	}
 	l.peer.laneUp(hello)
 	up := l.peer.host.clock()
@@ -127,26 +126,26 @@ func (l *lane) session() (stood time.Duration, err error) {
 		closeConn(conn, codeFor(err), err.Error())
 		echoes <- err
 	}()
-	err = l.write(conn, stream)
+	err = l.writeLoop(conn, stream)
 	closeConn(conn, codeFor(err), err.Error())
-	err = errors.Join(endOf(conn, err), protocolOnly(<-echoes))
+	err = errors.Join(closeCause(conn, err), asProtocolError(<-echoes))
 	return max(1, l.peer.host.clock()-up), err
 }
 
-// endOf returns the reason why a connection has ended. If there is none, it returns err, which is often just a
+// closeCause returns the reason why a connection has ended. If there is none, it returns err, which is often just a
 // consequence.
-func endOf(conn *quic.Conn, err error) error {
+func closeCause(conn *quic.Conn, err error) error {
 	var local *quic.ApplicationError
 	cause := context.Cause(conn.Context())
 	if cause == nil || errors.As(cause, &local) && !local.Remote {
-		return explain(err)
+		return translateError(err)
 	}
-	return explain(cause)
+	return translateError(cause)
 }
 
-// protocolOnly returns err if the peer violated the protocol. Other errors are just consequences of the end of the
+// asProtocolError returns err if the peer violated the protocol. Other errors are just consequences of the end of the
 // connection.
-func protocolOnly(err error) error {
+func asProtocolError(err error) error {
 	var broken protocolError
 	if errors.As(err, &broken) {
 		return broken
@@ -157,8 +156,8 @@ func protocolOnly(err error) error {
 func (l *lane) dial() (*quic.Conn, error) {
 	ctx, cancel := context.WithTimeout(l.peer.ctx, dialTimeout)
 	defer cancel()
-	l.dialing(cancel)
-	defer l.dialing(nil)
+	l.setCancelDial(cancel)
+	defer l.setCancelDial(nil)
 	host := l.peer.host
 	addr, err := resolve(ctx, host.Addr(), l.peer.addr(l.failures))
 	if err != nil {
@@ -173,15 +172,15 @@ func (l *lane) dial() (*quic.Conn, error) {
 	return conn, err
 }
 
-// dialing stores the function that cancels the current dial, or nil at its end.
-func (l *lane) dialing(cancel context.CancelFunc) {
+// setCancelDial stores the function that cancels the current dial, or nil at its end.
+func (l *lane) setCancelDial(cancel context.CancelFunc) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cancelDial, l.dialedAt = cancel, l.peer.host.clock()
 }
 
-// resolve looks up an address and returns one that the socket can reach. This has to be done before each attempt,
-// because the result might change.
+// resolve looks up an address and returns one that the socket can reach. This must be done before each attempt, because
+// the result may change.
 func resolve(ctx context.Context, local net.Addr, addr string) (*net.UDPAddr, error) {
 	host, service, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -205,8 +204,8 @@ func resolve(ctx context.Context, local net.Addr, addr string) (*net.UDPAddr, er
 	return &net.UDPAddr{IP: ips[0].Unmap().AsSlice(), Port: port, Zone: ips[0].Zone()}, nil
 }
 
-// greet opens the stream and exchanges hellos. It returns the peer's hello.
-func (l *lane) greet(conn *quic.Conn) (*quic.Stream, *frameReader, []byte, error) {
+// exchangeHellos opens the stream and exchanges hellos. It returns the peer's hello.
+func (l *lane) exchangeHellos(conn *quic.Conn) (*quic.Stream, *frameReader, []byte, error) {
 	ctx, cancel := context.WithTimeout(l.peer.ctx, helloTimeout)
 	defer cancel()
 	stream, err := conn.OpenStreamSync(ctx)
@@ -218,7 +217,7 @@ func (l *lane) greet(conn *quic.Conn) (*quic.Stream, *frameReader, []byte, error
 	hello := config.Hello(id)
 	switch {
 	case len(hello) == 0:
-		return nil, nil, nil, errNothingToSay
+		return nil, nil, nil, errNoHello
 	case len(hello) > HelloBytesMax:
 		return nil, nil, nil, fmt.Errorf("own hello of %d bytes: the limit is %d", len(hello), HelloBytesMax)
 	}
@@ -235,12 +234,12 @@ func (l *lane) greet(conn *quic.Conn) (*quic.Stream, *frameReader, []byte, error
 		return nil, nil, nil, err
 	}
 	if err := config.CheckHello(id, answer); err != nil {
-		return nil, nil, nil, refusal{err}
+		return nil, nil, nil, helloError{err}
 	}
 	if err := stream.SetDeadline(time.Time{}); err != nil {
 		return nil, nil, nil, err
 	}
-	l.peer.hear()
+	l.peer.markAlive()
 	return stream, frames, slices.Clone(answer), nil
 }
 
@@ -258,8 +257,8 @@ func readHello(frames *frameReader) (lane int, hello []byte, err error) {
 	return int(body[0]), body[1:], nil
 }
 
-// write sends the queue and heartbeats until the connection ends.
-func (l *lane) write(conn *quic.Conn, stream *quic.Stream) error {
+// writeLoop sends the queue and heartbeats until the connection ends.
+func (l *lane) writeLoop(conn *quic.Conn, stream *quic.Stream) error {
 	ticker := time.NewTicker(l.peer.host.config.HeartbeatInterval)
 	defer ticker.Stop()
 	l.queue.wake()
@@ -269,7 +268,7 @@ func (l *lane) write(conn *quic.Conn, stream *quic.Stream) error {
 		case <-conn.Context().Done():
 			return context.Cause(conn.Context())
 		case <-ticker.C:
-			if err := l.heartbeat(stream); err != nil {
+			if err := l.sendHeartbeat(stream); err != nil {
 				return err
 			}
 		case <-l.queue.ready:
@@ -299,9 +298,9 @@ func (l *lane) writeBatch(stream io.Writer, batch []byte, sent *atomic.Uint64) e
 	return nil
 }
 
-// heartbeat sends a heartbeat. It is not added to the queue, because the time stamp should measure the path and not
+// sendHeartbeat sends a heartbeat. It is not added to the queue, because the time stamp must measure the path and not
 // the queue.
-func (l *lane) heartbeat(stream io.Writer) error {
+func (l *lane) sendHeartbeat(stream io.Writer) error {
 	var body [heartbeatBytes]byte
 	binary.BigEndian.PutUint64(body[:], uint64(l.peer.host.clock()))
 	_, err := stream.Write(appendFrame(nil, frameHeartbeat, body[:]))
@@ -318,10 +317,10 @@ func (l *lane) readEchoes(frames *frameReader) error {
 		if kind != frameEcho || len(body) < 8 {
 			return protocolError{fmt.Sprintf("unexpected frame: %s of %d bytes", kind, len(body))}
 		}
-		l.peer.hear()
+		l.peer.markAlive()
 		sent := binary.BigEndian.Uint64(body)
-		// A wrong time stamp would only affect the estimate for the peer that has sent it. However, time stamps in the
-		// future have to be ignored, because the estimate would become negative.
+		// A wrong time stamp would only affect the estimate for the peer that has sent it. However, time stamps in the future
+		// must be ignored, because the estimate would become negative.
 		if now := l.peer.host.clock(); sent <= uint64(now) {
 			l.peer.rtt.add(now - time.Duration(sent))
 		}

@@ -9,36 +9,36 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
-// roster contains the members and the peers of a host. It is immutable, to ensure that a goroutine that has loaded it
-// has a consistent view.
-type roster struct {
-	members  *identity.Members
-	peers    map[epaxos.ReplicaID]*peer        // all members except this replica
-	departed map[epaxos.ReplicaID]epaxos.Epoch // replicas that were removed while this host ran, with the epoch
+// peerTable contains the members and the peers of a host. It is immutable, so that a goroutine that has loaded it has a
+// consistent view.
+type peerTable struct {
+	members   *identity.Members
+	peers     map[epaxos.ReplicaID]*peer        // all members except this replica
+	removedIn map[epaxos.ReplicaID]epaxos.Epoch // replicas that were removed while this host ran, with the epoch
 }
 
 // Members returns the current members.
-func (h *Host) Members() *identity.Members { return h.roster.Load().members }
+func (h *Host) Members() *identity.Members { return h.peerTable.Load().members }
 
-// SetMembers changes the members. New members will be dialed and their connections accepted. The connections of
-// removed members are closed with CloseRemoved and the epoch, their queues are dropped, and their later calls will be
-// rejected in the same way. If the key, address or incarnation of a member has changed, its queue is dropped and it
-// will be connected again. Connections to other members are not affected. SetMembers does not wait, so a callback for
-// a removed member might still be running.
+// SetMembers changes the members. New members are dialed and their connections accepted. The connections of removed
+// members are closed with CloseRemoved and the epoch, their queues are dropped, and their later calls are rejected in
+// the same way. If the key, address or incarnation of a member has changed, its queue is dropped and it is connected
+// again. Connections to other members are not affected. SetMembers does not wait, so a callback for a removed member
+// may still be running.
 //
 // An error is returned if the members belong to another cluster or to an older epoch. This replica doesn't have to be
-// one of them. Its calls will then be rejected, which Config.Disowned reports, until the members have learned that it
-// was added.
+// one of them. Its calls are then rejected, which Config.NotMember reports, until the members have learned that it was
+// added.
 func (h *Host) SetMembers(members *identity.Members) error {
 	if members == nil {
 		return errors.New("transport: no members")
 	}
-	h.changes.Lock()
-	defer h.changes.Unlock()
+	h.membersMu.Lock()
+	defer h.membersMu.Unlock()
 	if h.ctx.Err() != nil {
 		return errClosed
 	}
-	before := h.roster.Load()
+	before := h.peerTable.Load()
 	switch {
 	case members.Cluster() != h.config.Credential.Name.Cluster:
 		return fmt.Errorf("transport: the members belong to cluster %s, but this replica belongs to %s",
@@ -47,12 +47,12 @@ func (h *Host) SetMembers(members *identity.Members) error {
 		return fmt.Errorf("transport: members of epoch %d are older than the current ones of epoch %d",
 			members.Epoch(), before.members.Epoch())
 	}
-	after := h.follow(before, members)
-	h.roster.Store(after)
-	// The old peers have to be stopped first, because PeerUp and PeerDown must alternate for each replica.
+	after := h.nextPeerTable(before, members)
+	h.peerTable.Store(after)
+	// The old peers must be stopped first, because PeerUp and PeerDown must alternate for each replica.
 	for id, old := range before.peers {
 		if after.peers[id] != old {
-			old.stop(after.dismissal(id))
+			old.stop(after.closeReasonFor(id))
 		}
 	}
 	for id, p := range after.peers {
@@ -63,22 +63,22 @@ func (h *Host) SetMembers(members *identity.Members) error {
 	return nil
 }
 
-// follow returns the roster for new members. It contains the unchanged peers and the new ones, which have not been
-// started yet.
-func (h *Host) follow(before *roster, members *identity.Members) *roster {
-	after := &roster{
-		members: members, peers: make(map[epaxos.ReplicaID]*peer), departed: maps.Clone(before.departed),
+// nextPeerTable returns the peer table for new members. It contains the unchanged peers and the new ones, which have
+// not been started yet.
+func (h *Host) nextPeerTable(before *peerTable, members *identity.Members) *peerTable {
+	after := &peerTable{
+		members: members, peers: make(map[epaxos.ReplicaID]*peer), removedIn: maps.Clone(before.removedIn),
 	}
-	if after.departed == nil {
-		after.departed = make(map[epaxos.ReplicaID]epaxos.Epoch)
+	if after.removedIn == nil {
+		after.removedIn = make(map[epaxos.ReplicaID]epaxos.Epoch)
 	}
 	for id := range before.peers {
-		if members.MayBeFormer(id) { // otherwise it is a member or will be added later
-			after.departed[id] = members.Epoch()
+		if members.MayBeFormer(id) { // otherwise it is a member or is added later
+			after.removedIn[id] = members.Epoch()
 		}
 	}
 	for _, member := range members.All() {
-		delete(after.departed, member.Replica)
+		delete(after.removedIn, member.Replica)
 		if member.Replica == h.config.Self {
 			continue
 		}
@@ -91,34 +91,34 @@ func (h *Host) follow(before *roster, members *identity.Members) *roster {
 	return after
 }
 
-// dismissal returns the reason for closing the connections of a peer that is not in the new roster.
-func (r *roster) dismissal(id epaxos.ReplicaID) dismissal {
+// closeReasonFor returns the reason for closing the connections of a peer that is not in the new peer table.
+func (r *peerTable) closeReasonFor(id epaxos.ReplicaID) closeReason {
 	if _, stays := r.peers[id]; stays {
-		return dismissal{CloseRedial, fmt.Sprintf(
+		return closeReason{CloseRedial, fmt.Sprintf(
 			"the key, address or incarnation of replica %d changed in epoch %d", id, r.members.Epoch())}
 	}
-	return r.refusal(id, identity.ErrUnknownMember)
+	return r.rejectionFor(id, identity.ErrUnknownMember)
 }
 
-// refusal returns the reason for rejecting a replica that is not a member. unknown is the error of the lookup.
-func (r *roster) refusal(id epaxos.ReplicaID, unknown error) dismissal {
-	epoch, departed := r.departed[id]
+// rejectionFor returns the reason for rejecting a replica that is not a member. unknown is the error of the lookup.
+func (r *peerTable) rejectionFor(id epaxos.ReplicaID, unknown error) closeReason {
+	epoch, departed := r.removedIn[id]
 	switch {
 	case departed && epoch != 0:
-		return dismissal{CloseRemoved, fmt.Sprintf("replica %d was removed in epoch %d", id, epoch)}
+		return closeReason{CloseRemoved, fmt.Sprintf("replica %d was removed in epoch %d", id, epoch)}
 	case departed:
-		return dismissal{CloseRemoved, fmt.Sprintf("replica %d was removed", id)}
+		return closeReason{CloseRemoved, fmt.Sprintf("replica %d was removed", id)}
 	case errors.Is(unknown, identity.ErrFormerMember):
-		return dismissal{CloseRemoved, unknown.Error()}
+		return closeReason{CloseRemoved, unknown.Error()}
 	default:
-		return dismissal{CloseNotMember, unknown.Error()}
+		return closeReason{CloseNotMember, unknown.Error()}
 	}
 }
 
-// dismissal is the reason for closing the connections of one peer or caller.
-type dismissal struct {
+// closeReason is the reason for closing the connections of one peer or caller.
+type closeReason struct {
 	code   CloseCode
 	reason string
 }
 
-func (d dismissal) Error() string { return d.code.String() + ": " + d.reason }
+func (d closeReason) Error() string { return d.code.String() + ": " + d.reason }

@@ -18,7 +18,7 @@ func TestPacketsKeepTheirBounds(t *testing.T) {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(err)
 	defer socket.Close()
-	receiver, ok := offload(socket).(*splitter)
+	receiver, ok := enableReceiveOffload(socket).(*splitter)
 	if !ok {
 		t.Skip("this kernel has no GRO")
 	}

@@ -4,4 +4,4 @@ package transport
 
 import "net"
 
-func offload(conn net.PacketConn) net.PacketConn { return conn }
+func enableReceiveOffload(conn net.PacketConn) net.PacketConn { return conn }

@@ -7,37 +7,37 @@ const (
 	// ensures that a transfer continues on a path that is slow for other reasons.
 	bulkRateStart = 8 << 20
 	bulkRateMin   = 256 << 10
-	// bulkDelayMax is the increase of the round trip time at which we should slow down. The scheduler or the garbage
-	// collector might cause a smaller increase.
+	// bulkDelayMax is the increase of the round trip time at which we slow down. The scheduler or the garbage collector
+	// may cause a smaller increase.
 	bulkDelayMax = 10 * time.Millisecond
-	// paceGrain is the shortest pause. Timers are hardly more precise. If it were longer, there would be longer bursts,
+	// pauseMin is the shortest pause. Timers are hardly more precise. If it were longer, there would be longer bursts,
 	// which delay protocol frames.
-	paceGrain = 200 * time.Microsecond
+	pauseMin = 200 * time.Microsecond
 	// paceCredit limits how much of an overlong pause is compensated.
 	paceCredit = time.Millisecond
 )
 
 // pacer limits the rate of bulk data to one peer. Bulk data in the buffers of the network and of both replicas also
-// delays protocol frames, and congestion control will not react until these buffers overflow. Therefore, we have to
-// slow down as soon as the heartbeats to the same peer take longer. It is not safe for concurrent use.
+// delays protocol frames, and congestion control does not react until these buffers overflow. So we slow down as soon
+// as the heartbeats to the same peer take longer. It is not safe for concurrent use.
 type pacer struct {
-	max    float64 // bytes per second
-	rate   float64
-	judged uint64    // number of the last round trip that judge has seen
-	free   time.Time // when the next piece may be sent
+	max        float64 // bytes per second
+	rate       float64
+	lastSample uint64    // number of the last round trip that adjustRate has seen
+	nextSend   time.Time // when the next piece may be sent
 }
 
 func newPacer(max int) *pacer {
 	return &pacer{max: float64(max), rate: min(bulkRateStart, float64(max))}
 }
 
-// judge adjusts the rate to the newest round trip time. least is the shortest known one. number identifies a
-// measurement, to ensure that it is only used once.
-func (p *pacer) judge(number uint64, last, least time.Duration) {
-	if number == p.judged {
+// adjustRate adjusts the rate to the newest round trip time. least is the shortest known one. number identifies a
+// measurement, so that it is only used once.
+func (p *pacer) adjustRate(number uint64, last, least time.Duration) {
+	if number == p.lastSample {
 		return
 	}
-	p.judged = number
+	p.lastSample = number
 	if last-least > max(bulkDelayMax, least/4) {
 		p.rate = max(p.rate/2, min(bulkRateMin, p.max))
 	} else {
@@ -45,14 +45,14 @@ func (p *pacer) judge(number uint64, last, least time.Duration) {
 	}
 }
 
-// pay should be called before n bytes are sent. It returns how long to wait before the next ones.
-func (p *pacer) pay(n int, now time.Time) time.Duration {
-	if earliest := now.Add(-paceCredit); p.free.Before(earliest) {
-		p.free = earliest
+// reserve accounts for n bytes, and returns how long to wait before the next ones.
+func (p *pacer) reserve(n int, now time.Time) time.Duration {
+	if earliest := now.Add(-paceCredit); p.nextSend.Before(earliest) {
+		p.nextSend = earliest
 	}
-	p.free = p.free.Add(time.Duration(float64(n) / p.rate * float64(time.Second)))
-	if owed := p.free.Sub(now); owed >= paceGrain {
-		return owed
+	p.nextSend = p.nextSend.Add(time.Duration(float64(n) / p.rate * float64(time.Second)))
+	if wait := p.nextSend.Sub(now); wait >= pauseMin {
+		return wait
 	}
 	return 0
 }

@@ -30,19 +30,19 @@ type peer struct {
 	cancel context.CancelCauseFunc
 	ended  chan struct{} // closed when all lanes have ended
 
-	// events is held while PeerUp and PeerDown are being called, to ensure that they alternate. Methods of the host must
-	// not lock it, because these can be called from the callbacks. This is why lanesUp is atomic.
-	events  sync.Mutex
-	lanesUp atomic.Int32
+	// callbackMu is held while PeerUp and PeerDown are being called, so that they alternate. Methods of the host must not
+	// lock it, because these can be called from the callbacks. This is why lanesUp is atomic.
+	callbackMu sync.Mutex
+	lanesUp    atomic.Int32
 
-	mu       sync.Mutex
-	accepted [bulkLane + 1]*quic.Conn // by lane number
-	calledAt string                   // the address from which the peer has last called
-	lastErr  error                    // why the last attempt or connection failed
+	mu           sync.Mutex
+	accepted     [bulkLane + 1]*quic.Conn // by lane number
+	observedAddr string                   // the address from which the peer has last called
+	lastErr      error                    // why the last attempt or connection failed
 
-	rtt      rttEstimate
-	heard    atomic.Int64 // time of the last frame on the host's clock; 0 if there was none
-	counters counters
+	rtt         rttEstimate
+	lastFrameAt atomic.Int64 // time of the last frame on the host's clock; 0 if there was none
+	counters    counters
 }
 
 // counters never decrease.
@@ -72,8 +72,7 @@ func newPeer(h *Host, member identity.Member) *peer {
 	return p
 }
 
-// run starts the lanes after the previous peer for the same replica has ended, to ensure that PeerUp and PeerDown
-// alternate.
+// run starts the lanes after the previous peer for the same replica has ended, so that PeerUp and PeerDown alternate.
 func (p *peer) run(before *peer) {
 	p.host.wg.Go(func() {
 		defer close(p.ended)
@@ -90,7 +89,7 @@ func (p *peer) run(before *peer) {
 }
 
 // stop ends the lanes and the accepted connections and clears the queues. It does not wait for the goroutines.
-func (p *peer) stop(why dismissal) {
+func (p *peer) stop(why closeReason) {
 	p.cancel(why)
 	for _, l := range p.lanes {
 		l.queue.close()
@@ -98,9 +97,9 @@ func (p *peer) stop(why dismissal) {
 	p.bulk.queue.close()
 }
 
-// dismiss closes a connection because the host is closing or the peer was removed.
-func (p *peer) dismiss(conn *quic.Conn) {
-	var why dismissal
+// closeAfterStop closes a connection because the host is closing or the peer was removed.
+func (p *peer) closeAfterStop(conn *quic.Conn) {
+	var why closeReason
 	if errors.As(context.Cause(p.ctx), &why) {
 		closeConn(conn, why.code, why.reason)
 		return
@@ -108,11 +107,11 @@ func (p *peer) dismiss(conn *quic.Conn) {
 	closeConn(conn, CloseShutdown, "the replica is shutting down")
 }
 
-// disowned calls Config.Disowned if err means that this replica is not considered a member by the peer.
-func (p *peer) disowned(err error) (why *PeerError, found bool) {
-	why, found = disowned(err)
-	if found && p.ctx.Err() == nil && p.host.config.Disowned != nil {
-		p.host.config.Disowned(p.member.Replica, why)
+// reportNotMember calls Config.NotMember if err means that this replica is not considered a member by the peer.
+func (p *peer) reportNotMember(err error) (why *PeerError, found bool) {
+	why, found = notMember(err)
+	if found && p.ctx.Err() == nil && p.host.config.NotMember != nil {
+		p.host.config.NotMember(p.member.Replica, why)
 	}
 	return why, found
 }
@@ -129,8 +128,8 @@ func (p *peer) send(stripe int, body []byte) bool {
 
 // laneUp and laneDown count the connected lanes, and call PeerUp for the first and PeerDown for the last one.
 func (p *peer) laneUp(hello []byte) {
-	p.events.Lock()
-	defer p.events.Unlock()
+	p.callbackMu.Lock()
+	defer p.callbackMu.Unlock()
 	p.counters.connects.Add(1)
 	if p.lanesUp.Add(1) == 1 && p.host.config.PeerUp != nil {
 		p.host.config.PeerUp(p.member.Replica, hello)
@@ -138,8 +137,8 @@ func (p *peer) laneUp(hello []byte) {
 }
 
 func (p *peer) laneDown(err error) {
-	p.events.Lock()
-	defer p.events.Unlock()
+	p.callbackMu.Lock()
+	defer p.callbackMu.Unlock()
 	if p.lanesUp.Add(-1) == 0 {
 		p.rtt.reset()
 		if p.host.config.PeerDown != nil {
@@ -148,10 +147,10 @@ func (p *peer) laneDown(err error) {
 	}
 }
 
-// failed stores the error of a lane that could not connect or has ended. If it could not connect, the error is also
+// recordFailure stores the error of a lane that could not connect or has ended. If it could not connect, the error is also
 // logged, but only once per reason, to avoid that the log is filled because of a crashed member. PeerDown reports the
 // end of a connected lane.
-func (p *peer) failed(err error, stood time.Duration) {
+func (p *peer) recordFailure(err error, uptime time.Duration) {
 	if errors.Is(err, context.Canceled) {
 		return // the peer has connected to us, so we stopped this attempt in order to dial again at once
 	}
@@ -159,20 +158,20 @@ func (p *peer) failed(err error, stood time.Duration) {
 	repeated := p.lastErr != nil && p.lastErr.Error() == err.Error()
 	p.lastErr = err
 	p.mu.Unlock()
-	if stood == 0 && !repeated {
+	if uptime == 0 && !repeated {
 		p.logger.Warn("cannot connect, will keep trying", slog.Any("reason", err))
 	}
 }
 
-// hear records that a frame has arrived from the peer.
-func (p *peer) hear() { p.heard.Store(max(1, int64(p.host.clock()))) }
+// markAlive records that a frame has arrived from the peer.
+func (p *peer) markAlive() { p.lastFrameAt.Store(max(1, int64(p.host.clock()))) }
 
 // register stores the accepted connection of a lane and closes an older one. Either the peer was restarted, or it has
 // noticed before us that the older connection is broken.
 func (p *peer) register(number int, conn *quic.Conn) {
 	p.mu.Lock()
 	old := p.accepted[number]
-	p.accepted[number], p.calledAt = conn, conn.RemoteAddr().String()
+	p.accepted[number], p.observedAddr = conn, conn.RemoteAddr().String()
 	p.mu.Unlock()
 	if old != nil {
 		closeConn(old, CloseSuperseded, "the same lane was opened again")
@@ -187,14 +186,14 @@ func (p *peer) unregister(number int, conn *quic.Conn) {
 	}
 }
 
-// addr returns the address to be used for the next dial after a number of failures. We alternate between the address
-// in the membership, the one in the configuration and the one that was last used by the peer. This ensures that a
-// wrong address in the membership does not isolate a peer.
+// addr returns the address for the next dial after a number of failures. We alternate between the address in the
+// membership, the one in the configuration and the one that was last used by the peer. Thus a wrong address in the
+// membership does not isolate a peer.
 func (p *peer) addr(failures int) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := []string{p.member.Addr}
-	for _, other := range []string{p.member.OtherAddr, p.calledAt} {
+	for _, other := range []string{p.member.OtherAddr, p.observedAddr} {
 		if other != "" && !slices.Contains(known, other) {
 			known = append(known, other)
 		}
@@ -269,7 +268,7 @@ type PeerStatus struct {
 // Peers returns the status of all peers in the order of their IDs.
 func (h *Host) Peers() []PeerStatus {
 	var all []PeerStatus
-	for _, p := range h.roster.Load().peers {
+	for _, p := range h.peerTable.Load().peers {
 		all = append(all, p.status())
 	}
 	slices.SortFunc(all, func(a, b PeerStatus) int { return int(a.Replica) - int(b.Replica) })
@@ -306,7 +305,7 @@ func (p *peer) status() PeerStatus {
 // RTT returns the smoothed and the minimum round trip time to a peer. known is false if it has not been measured, for
 // example because the peer is disconnected.
 func (h *Host) RTT(to epaxos.ReplicaID) (smoothed, least time.Duration, known bool) {
-	p, found := h.roster.Load().peers[to]
+	p, found := h.peerTable.Load().peers[to]
 	if !found {
 		return 0, 0, false
 	}
@@ -316,21 +315,21 @@ func (h *Host) RTT(to epaxos.ReplicaID) (smoothed, least time.Duration, known bo
 
 // LastHeard returns when the last frame was received from a peer. It is zero if there was none.
 func (h *Host) LastHeard(from epaxos.ReplicaID) time.Time {
-	if p, found := h.roster.Load().peers[from]; found {
+	if p, found := h.peerTable.Load().peers[from]; found {
 		return p.lastHeard()
 	}
 	return time.Time{}
 }
 
-// Suspected reports whether no frame has been received from a peer within Config.SuspectAfter. The peer might still
-// be running.
+// Suspected reports whether no frame has been received from a peer within Config.SuspectAfter. The peer may still be
+// running.
 func (h *Host) Suspected(peer epaxos.ReplicaID) bool {
-	p, found := h.roster.Load().peers[peer]
+	p, found := h.peerTable.Load().peers[peer]
 	return !found || p.suspected()
 }
 
 func (p *peer) lastHeard() time.Time {
-	heard := p.heard.Load()
+	heard := p.lastFrameAt.Load()
 	if heard == 0 {
 		return time.Time{}
 	}
@@ -338,6 +337,6 @@ func (p *peer) lastHeard() time.Time {
 }
 
 func (p *peer) suspected() bool {
-	heard := p.heard.Load()
+	heard := p.lastFrameAt.Load()
 	return heard == 0 || p.host.clock()-time.Duration(heard) > p.host.config.SuspectAfter
 }

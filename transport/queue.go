@@ -5,9 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// queueKeptBytes is the size above which a buffer should be freed if less than an eighth of it was used. This
-// releases the memory after a burst, but avoids having to allocate a large buffer for every batch under constant
-// load.
+// queueKeptBytes is the size above which a buffer is freed if less than an eighth of it was used. This releases the
+// memory after a burst, but avoids having to allocate a large buffer for every batch under constant load.
 const queueKeptBytes = 256 << 10
 
 // budget limits the queues of a peer. Its lanes share it.
@@ -17,7 +16,7 @@ type budget struct {
 }
 
 // reserve reserves n bytes. It returns false if this would exceed the budget. A frame that needs more than half of the
-// budget only counts as half here. Otherwise, it might never be sent.
+// budget only counts as half here. Otherwise, it may never be sent.
 func (b *budget) reserve(n int) bool {
 	if before := b.used.Add(int64(n)) - int64(n); before+min(int64(n), b.max/2) > b.max {
 		b.used.Add(-int64(n))
@@ -28,8 +27,8 @@ func (b *budget) reserve(n int) bool {
 
 func (b *budget) release(n int) { b.used.Add(-int64(n)) }
 
-// queue contains the encoded frames for a lane's writer, which always takes all of them at once. Thus, frames that
-// are queued during a write will be sent together, without the need for a timer.
+// queue contains the encoded frames for a lane's writer, which always takes all of them at once. Thus, frames that are
+// queued during a write are sent together, without the need for a timer.
 type queue struct {
 	budget *budget
 	ready  chan struct{} // holds a token if pending may be non-empty
@@ -98,8 +97,8 @@ func (q *queue) wake() {
 	}
 }
 
-// take returns all frames. The previous batch, spare, will be reused as the next buffer. The result counts against
-// the budget until it is released.
+// take returns all frames. The previous batch, spare, is reused as the next buffer. The result counts against the
+// budget until it is released.
 func (q *queue) take(spare []byte) []byte {
 	if cap(spare) > queueKeptBytes && len(spare) < cap(spare)/8 {
 		spare = nil

@@ -17,10 +17,10 @@ import (
 const oneWay = 50 * time.Millisecond
 
 // startFake starts a replica on a fake network.
-func (b *bed) startFake(network *fakeNet, id epaxos.ReplicaID, change func(*Config)) *replica {
+func (b *testCluster) startFake(network *fakeNet, id epaxos.ReplicaID, change func(*Config)) *replica {
 	return b.start(id, func(c *Config) {
 		c.Conn.Close()
-		c.Conn = network.listen(b.cluster.Members[id-1].Addr)
+		c.Conn = network.listen(b.identities.Members[id-1].Addr)
 		c.HeartbeatInterval = 100 * time.Millisecond
 		c.SuspectAfter = time.Second
 		if change != nil {
@@ -29,7 +29,7 @@ func (b *bed) startFake(network *fakeNet, id epaxos.ReplicaID, change func(*Conf
 	})
 }
 
-func fakeBed(t *testing.T, n int) (*bed, *fakeNet) {
+func newFakeCluster(t *testing.T, n int) (*testCluster, *fakeNet) {
 	var addrs []string
 	for i := range n {
 		addrs = append(addrs, fmt.Sprintf("127.0.0.1:%d", 40001+i))
@@ -38,7 +38,7 @@ func fakeBed(t *testing.T, n int) (*bed, *fakeNet) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &bed{t: t, cluster: cluster}, newFakeNet(oneWay)
+	return &testCluster{t: t, identities: cluster}, newFakeNet(oneWay)
 }
 
 func (r *replica) status(t *testing.T, peer epaxos.ReplicaID) PeerStatus {
@@ -54,12 +54,12 @@ func (r *replica) status(t *testing.T, peer epaxos.ReplicaID) PeerStatus {
 
 func TestHeartbeatsMeasureTheRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 2)
-		one := bed.startFake(network, 1, nil)
+		cluster, network := newFakeCluster(t, 2)
+		one := cluster.startFake(network, 1, nil)
 		if _, _, known := one.RTT(2); known {
 			t.Error("a round trip to a peer that never was is known")
 		}
-		bed.startFake(network, 2, nil)
+		cluster.startFake(network, 2, nil)
 		<-one.ups
 		time.Sleep(5 * time.Second)
 		smoothed, least, known := one.RTT(2)
@@ -72,8 +72,8 @@ func TestHeartbeatsMeasureTheRoundTrip(t *testing.T) {
 
 func TestSilenceIsSuspected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 2)
-		one, two := bed.startFake(network, 1, nil), bed.startFake(network, 2, nil)
+		cluster, network := newFakeCluster(t, 2)
+		one, two := cluster.startFake(network, 1, nil), cluster.startFake(network, 2, nil)
 		if !one.Suspected(2) || !one.LastHeard(2).IsZero() {
 			t.Error("a peer without any frame is not suspected")
 		}
@@ -82,7 +82,7 @@ func TestSilenceIsSuspected(t *testing.T) {
 		if one.Suspected(2) || two.Suspected(1) {
 			t.Error("an idle peer is suspected")
 		}
-		network.setDown(bed.cluster.Members[1].Addr, true)
+		network.setDown(cluster.identities.Members[1].Addr, true)
 		time.Sleep(500 * time.Millisecond)
 		if one.Suspected(2) {
 			t.Error("suspected too early")
@@ -94,7 +94,7 @@ func TestSilenceIsSuspected(t *testing.T) {
 		if silence := time.Since(one.LastHeard(2)); silence < time.Second || silence > 2*time.Second {
 			t.Errorf("last frame %v ago", silence)
 		}
-		network.setDown(bed.cluster.Members[1].Addr, false)
+		network.setDown(cluster.identities.Members[1].Addr, false)
 		time.Sleep(3 * time.Second)
 		if one.Suspected(2) || two.Suspected(1) {
 			t.Error("a peer that is back is suspected")
@@ -109,18 +109,18 @@ func TestSilenceIsSuspected(t *testing.T) {
 // idle timeout, and that all messages that were queued later are sent.
 func TestALongOutageEndsInANewConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 2)
+		cluster, network := newFakeCluster(t, 2)
 		reasons := make(chan error, 16)
-		one := bed.startFake(network, 1, func(c *Config) {
+		one := cluster.startFake(network, 1, func(c *Config) {
 			c.PeerDown = func(_ epaxos.ReplicaID, err error) { reasons <- err }
 		})
-		two := bed.startFake(network, 2, nil)
+		two := cluster.startFake(network, 2, nil)
 		<-one.ups
 		time.Sleep(time.Second)
 		if _, _, known := one.RTT(2); !known {
 			t.Error("no round trip measured")
 		}
-		network.setDown(bed.cluster.Members[1].Addr, true)
+		network.setDown(cluster.identities.Members[1].Addr, true)
 		reason := <-reasons
 		if !errors.Is(reason, errSilent) {
 			t.Errorf("down because: %v", reason)
@@ -130,7 +130,7 @@ func TestALongOutageEndsInANewConnection(t *testing.T) {
 		if _, _, known := one.RTT(2); known {
 			t.Error("the round trip to a peer that is down is known")
 		}
-		network.setDown(bed.cluster.Members[1].Addr, false)
+		network.setDown(cluster.identities.Members[1].Addr, false)
 		<-one.ups
 		if got := <-two.received; got.body != "queued during the outage" {
 			t.Errorf("received %+v", got)
@@ -142,11 +142,11 @@ func TestALongOutageEndsInANewConnection(t *testing.T) {
 // packets of our current handshake are seconds apart.
 func TestRestartedPeerIsDialedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 2)
-		one := bed.startFake(network, 1, func(c *Config) { c.Rand = func() float64 { return 0.999 } })
+		cluster, network := newFakeCluster(t, 2)
+		one := cluster.startFake(network, 1, func(c *Config) { c.Rand = func() float64 { return 0.999 } })
 		for range 5 {
 			time.Sleep(3*time.Minute + 1234*time.Millisecond)
-			two := bed.startFake(network, 2, nil)
+			two := cluster.startFake(network, 2, nil)
 			appeared := time.Now()
 			<-one.ups
 			if took := time.Since(appeared); took > time.Second {
@@ -161,11 +161,11 @@ func TestRestartedPeerIsDialedAtOnce(t *testing.T) {
 // TestRedialingContinues checks that redialing finds a peer that we can reach but that is unable to reach us.
 func TestRedialingContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 2)
-		one := bed.startFake(network, 1, nil)
+		cluster, network := newFakeCluster(t, 2)
+		one := cluster.startFake(network, 1, nil)
 		time.Sleep(3 * time.Minute)
-		bed.cluster.Members[0].Addr = "127.0.0.1:1"
-		bed.startFake(network, 2, nil)
+		cluster.identities.Members[0].Addr = "127.0.0.1:1"
+		cluster.startFake(network, 2, nil)
 		appeared := time.Now()
 		<-one.ups
 		if took := time.Since(appeared); took > dialTimeout+redialMax+time.Second {
@@ -178,10 +178,10 @@ func TestRedialingContinues(t *testing.T) {
 // once.
 func TestRejectedDialsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 2)
+		cluster, network := newFakeCluster(t, 2)
 		var asked atomic.Int64
-		bed.startFake(network, 1, func(c *Config) { c.Rand = func() float64 { return 0.999 } })
-		bed.startFake(network, 2, func(c *Config) {
+		cluster.startFake(network, 1, func(c *Config) { c.Rand = func() float64 { return 0.999 } })
+		cluster.startFake(network, 2, func(c *Config) {
 			c.Rand = func() float64 { return 0.999 }
 			c.CheckHello = func(epaxos.ReplicaID, []byte) error {
 				asked.Add(1)
@@ -198,10 +198,10 @@ func TestRejectedDialsBackOff(t *testing.T) {
 
 func TestAnIdleConnectionLasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bed, network := fakeBed(t, 3)
-		one := bed.startFake(network, 1, func(c *Config) { c.Lanes = 4; c.HeartbeatInterval = time.Second })
-		bed.startFake(network, 2, nil)
-		bed.startFake(network, 3, nil)
+		cluster, network := newFakeCluster(t, 3)
+		one := cluster.startFake(network, 1, func(c *Config) { c.Lanes = 4; c.HeartbeatInterval = time.Second })
+		cluster.startFake(network, 2, nil)
+		cluster.startFake(network, 3, nil)
 		<-one.ups
 		<-one.ups
 		time.Sleep(30 * time.Second)

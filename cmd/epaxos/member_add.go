@@ -27,7 +27,7 @@ type addition struct {
 	learner    bool // do not promote it
 	voter      bool // add it as a voter
 	noWait     bool
-	joined     bootstrap.Joined
+	joined     bootstrap.JoinResult
 }
 
 func (a *addition) addFlags(cmd *cobra.Command) {
@@ -176,7 +176,7 @@ func (a *addition) makeDirectory(id epaxos.ReplicaID) error {
 	if a.clusterDir == "" {
 		a.clusterDir, why = filepath.Dir(a.profile), "the profile "+a.profile
 	}
-	joined, err := bootstrap.Join(bootstrap.Joiner{
+	joined, err := bootstrap.Join(bootstrap.JoinOptions{
 		Dir: a.clusterDir, Out: a.out, Cluster: identity.ClusterID(a.cluster), Members: a.before, Addr: a.addr, Name: a.name,
 	})
 	if errors.Is(err, fs.ErrNotExist) {
@@ -187,7 +187,7 @@ func (a *addition) makeDirectory(id epaxos.ReplicaID) error {
 		return err
 	}
 	a.joined = joined
-	if joined.Made {
+	if joined.Created {
 		a.say("created the directory of replica %d: %s", id, joined.Dir)
 		if a.out == "" {
 			a.say("it is there because of %s; --out selects another directory", why)
@@ -199,7 +199,7 @@ func (a *addition) makeDirectory(id epaxos.ReplicaID) error {
 // undo deletes the directory of a replica, provided that the replica has certainly not been added to the cluster. In
 // this case, its ID can be used again.
 func (a *addition) undo(err error) error {
-	if errors.Is(err, clients.ErrOutcomeUnknown) || !a.joined.Made {
+	if errors.Is(err, clients.ErrOutcomeUnknown) || !a.joined.Created {
 		return err
 	}
 	return errors.Join(err, os.RemoveAll(a.joined.Dir))

@@ -137,7 +137,7 @@ func FuzzParseScript(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
-		hostile.Cheap(t, hostile.Factor, len(content), func() { _, _ = parseScript("x", content) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(content), func() { _, _ = parseScript("x", content) })
 		s, err := parseScript("x", content)
 		if err != nil {
 			if _, ok := errors.AsType[*usageError](err); !ok {

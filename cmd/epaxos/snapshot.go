@@ -174,7 +174,7 @@ Users get the rights that they had at the time of the backup. The command lists 
 		}
 		ctx, stop := interruptible(ctx)
 		defer stop()
-		o.Resumed = func(value []byte) ([]byte, error) {
+		o.RaiseVersion = func(value []byte) ([]byte, error) {
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx) // Restore deletes what it has created
 			}

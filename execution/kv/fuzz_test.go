@@ -52,7 +52,7 @@ func FuzzKV(f *testing.F) {
 		f.Add(wire.AppendOp(nil, &op), []byte("not a number"))
 	}
 	f.Fuzz(func(t *testing.T, payload, old []byte) {
-		hostile.Cheap(t, hostile.Factor, len(payload), func() { _, _ = kv.Machine{}.Footprint(payload) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(payload), func() { _, _ = kv.Machine{}.Footprint(payload) })
 		footprint, err := kv.Machine{}.Footprint(payload)
 		if err != nil {
 			return

@@ -126,7 +126,7 @@ func FuzzParse(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		hostile.Cheap(t, hostile.Factor, len(text), func() { _, _ = Parse(text) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(text), func() { _, _ = Parse(text) })
 		p, err := Parse(text)
 		if err != nil {
 			return

@@ -247,12 +247,12 @@ func read(file io.Reader, visit func(*wire.SnapshotPart) error) (Info, error) {
 // readEnd verifies the counts and the checksum, and that nothing follows.
 func readEnd(in, all io.Reader, sum hash.Hash, info *Info) error {
 	var counts [16]byte
-	if err := whole(all, counts[:]); err != nil {
+	if err := readFull(all, counts[:]); err != nil {
 		return err
 	}
 	want := sum.Sum(nil)
 	got := make([]byte, len(want))
-	if err := whole(in, got); err != nil {
+	if err := readFull(in, got); err != nil {
 		return err
 	}
 	keys, size := binary.BigEndian.Uint64(counts[:8]), binary.BigEndian.Uint64(counts[8:])
@@ -272,7 +272,7 @@ func readEnd(in, all io.Reader, sum hash.Hash, info *Info) error {
 // readPart returns the body of the next part, or nil at the end.
 func readPart(all io.Reader) ([]byte, error) {
 	var length, sum [4]byte
-	if err := whole(all, length[:]); err != nil {
+	if err := readFull(all, length[:]); err != nil {
 		return nil, err
 	}
 	n := binary.BigEndian.Uint32(length[:])
@@ -283,7 +283,7 @@ func readPart(all io.Reader) ([]byte, error) {
 		return nil, fmt.Errorf("%w: it has a part of %d bytes, but the limit is %d", ErrDamaged, n, partMax)
 	}
 	body := make([]byte, n)
-	if err := errors.Join(whole(all, body), whole(all, sum[:])); err != nil {
+	if err := errors.Join(readFull(all, body), readFull(all, sum[:])); err != nil {
 		return nil, err
 	}
 	if crc32.Checksum(body, castagnoli) != binary.BigEndian.Uint32(sum[:]) {
@@ -292,8 +292,8 @@ func readPart(all io.Reader) ([]byte, error) {
 	return body, nil
 }
 
-// whole fills a buffer.
-func whole(in io.Reader, into []byte) error {
+// readFull fills a buffer.
+func readFull(in io.Reader, into []byte) error {
 	_, err := io.ReadFull(in, into)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("%w: it is truncated", ErrDamaged)

@@ -14,8 +14,8 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// someSnapshot returns a small snapshot file.
-func someSnapshot(tb testing.TB) []byte {
+// testSnapshot returns a small snapshot file.
+func testSnapshot(tb testing.TB) []byte {
 	tb.Helper()
 	path := filepath.Join(tb.TempDir(), "some")
 	file, err := Create(path)
@@ -48,9 +48,9 @@ func someSnapshot(tb testing.TB) []byte {
 	return content
 }
 
-// Read should detect each changed bit, and each missing part at the end.
+// Read must detect each changed bit, and each missing part at the end.
 func TestDamage(t *testing.T) {
-	content := someSnapshot(t)
+	content := testSnapshot(t)
 	if info, err := read(bytes.NewReader(content), nil); err != nil || info.Keys != 2 || info.Bytes != 3 {
 		t.Fatalf("%+v, %v", info, err)
 	}
@@ -68,9 +68,9 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// Read should return the time of a backup. It is not included if an earlier version created the backup.
+// Read must return the time of a backup. It is not included if an earlier version created the backup.
 func TestCreated(t *testing.T) {
-	content := someSnapshot(t)
+	content := testSnapshot(t)
 	_, rest, _ := bytes.Cut(content[:len(content)-sha256.Size], []byte("\n"))
 	for first, want := range map[string]time.Time{
 		"epaxos-snapshot 1": {}, "epaxos-snapshot 1 2026-12-21T04:47:19Z": time.Date(2026, 12, 21, 4, 47, 19, 0, time.UTC),
@@ -86,7 +86,7 @@ func TestCreated(t *testing.T) {
 	}
 }
 
-// The writer should reject parts that don't follow the previous ones.
+// The writer must reject parts that don't follow the previous ones.
 func TestParts(t *testing.T) {
 	head := &wire.SnapshotHead{Cluster: [16]byte{7}, Members: wire.Members{
 		Epoch: 3, Format: 2, NextReplica: 2, Voters: []wire.Member{{Replica: 1, Incarnation: 5, Addr: "a:1"}},
@@ -117,7 +117,7 @@ func TestParts(t *testing.T) {
 	}
 }
 
-// If a file is aborted, nothing should be left, and no file should ever be overwritten.
+// If a file is aborted, nothing must be left, and no file must ever be overwritten.
 func TestFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "some")
 	file, err := Create(path)
@@ -144,15 +144,15 @@ func TestFile(t *testing.T) {
 	}
 }
 
-// For any file, Read should return a valid snapshot or an error. The required memory should be proportional to the
-// size of the file.
+// For any file, Read must return a valid snapshot or an error. The required memory must be proportional to the size of
+// the file.
 func FuzzRead(f *testing.F) {
-	content := someSnapshot(f)
+	content := testSnapshot(f)
 	f.Add(content)
 	f.Add(content[:len(content)/2])
 	f.Add([]byte(magic + "\xff\xff\xff\xff"))
 	f.Fuzz(func(t *testing.T, content []byte) {
-		hostile.Cheap(t, hostile.Factor, len(content)+2<<20, func() {
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(content)+2<<20, func() {
 			_, err := read(bytes.NewReader(content), nil)
 			if err != nil && !errors.Is(err, ErrDamaged) {
 				t.Errorf("the error %v does not wrap ErrDamaged", err)

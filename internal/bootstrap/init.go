@@ -41,20 +41,20 @@ type Options struct {
 	Names    []string // region or site of each replica; optional
 	F        *int     // number of crashes that the cluster tolerates; default: the largest minority
 	E        *int     // number of crashes that it tolerates on the fast path; default: as many as F allows
-	// Overrides can be used to change the configuration of each replica before it is written. It can be nil.
+	// Overrides changes the configuration of each replica before it is written. It can be nil.
 	Overrides func(*config.Config)
 	// Authority is only used by Restore. It is the directory of the old cluster, whose authority, ID and client
-	// certificates will still be valid. If it is empty, a new cluster with a new authority is created.
+	// certificates stay valid. If it is empty, a new cluster with a new authority is created.
 	Authority string
 
-	// Resumed is only used by Restore. It increases the version in a saved value, to ensure that it is higher than all
+	// RaiseVersion is only used by Restore. It increases the version in a saved value, so that it is higher than all
 	// versions of the previous history. If it is called with nil, it returns the floor (rule X8 in docs/protocol.md). It
 	// is nil if the state machine has no versions.
-	Resumed func(saved []byte) (after []byte, err error)
+	RaiseVersion func(saved []byte) (after []byte, err error)
 
-	authority *identity.Authority       // existing authority; nil creates a new one
-	before    epaxos.History            // the previous history; 0 if there is none
-	fill      func(config.Config) error // called for each new data directory; may be nil
+	authority       *identity.Authority       // existing authority; nil creates a new one
+	previousHistory epaxos.History            // the previous history; 0 if there is none
+	fillStore       func(config.Config) error // called for each new data directory; may be nil
 }
 
 // Layout contains the paths of a new cluster. Slices are in the order of the replica IDs, which start with 1.
@@ -75,7 +75,7 @@ func Init(o Options) (Layout, error) {
 	if err != nil {
 		return Layout{}, fmt.Errorf("make a cluster: %w", err)
 	}
-	dir, err := free(o.Dir)
+	dir, err := checkEmptyDir(o.Dir)
 	if err != nil {
 		return Layout{}, fmt.Errorf("make a cluster: %w", err)
 	}
@@ -126,8 +126,8 @@ func (o *Options) addresses() ([]string, error) {
 	return addrs, nil
 }
 
-// free returns the absolute path of dir, or an error if the directory is not empty.
-func free(dir string) (string, error) {
+// checkEmptyDir returns the absolute path of dir, or an error if the directory is not empty.
+func checkEmptyDir(dir string) (string, error) {
 	path, err := filepath.Abs(dir)
 	if err != nil {
 		return "", err
@@ -148,7 +148,7 @@ func free(dir string) (string, error) {
 
 func (o *Options) build(dir string, addrs []string) (*identity.Cluster, error) {
 	now := time.Now()
-	cluster, err := o.mint(addrs, now)
+	cluster, err := o.newIdentities(addrs, now)
 	if err != nil {
 		return nil, err
 	}
@@ -166,11 +166,11 @@ func (o *Options) build(dir string, addrs []string) (*identity.Cluster, error) {
 	return cluster, syncTree(dir)
 }
 
-func (o *Options) mint(addrs []string, now time.Time) (*identity.Cluster, error) {
+func (o *Options) newIdentities(addrs []string, now time.Time) (*identity.Cluster, error) {
 	if o.authority == nil {
 		return identity.NewCluster(addrs, now)
 	}
-	return o.authority.NewHistory(addrs, now, o.before)
+	return o.authority.NewHistory(addrs, now, o.previousHistory)
 }
 
 func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) error {
@@ -198,15 +198,15 @@ func (o *Options) buildReplica(dir string, cluster *identity.Cluster, i int) err
 	if o.Overrides != nil {
 		o.Overrides(&c)
 	}
-	if err := createReplica(home, c); err != nil || o.fill == nil {
+	if err := createReplica(home, c); err != nil || o.fillStore == nil {
 		return err
 	}
-	return o.fill(c)
+	return o.fillStore(c)
 }
 
-// listenAddr returns the address at which a replica should listen if its peers and clients connect to addr. Unless
-// addr is a loopback address, this includes all interfaces. The public address might not belong to the machine (NAT),
-// and on Debian and Ubuntu its own name is resolved to 127.0.1.1.
+// listenAddr returns the address at which a replica listens if its peers and clients connect to addr. Unless addr is a
+// loopback address, this includes all interfaces. The public address may not belong to the machine (NAT), and on Debian
+// and Ubuntu its own name is resolved to 127.0.1.1.
 func listenAddr(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if ip, _ := netip.ParseAddr(host); err != nil || ip.IsLoopback() || host == "localhost" {

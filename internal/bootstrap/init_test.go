@@ -26,7 +26,7 @@ func TestListenAddr(t *testing.T) {
 	}
 }
 
-// It should be possible to load all files in the directory of a cluster, using the packages that need them.
+// It must be possible to load all files in the directory of a cluster, using the packages that need them.
 func TestInit(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "below", "cluster")
 	made, err := Init(Options{
@@ -36,7 +36,7 @@ func TestInit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// This should still work after the directory has been moved.
+	// This must still work after the directory has been moved.
 	moved := filepath.Join(t.TempDir(), "moved")
 	if err := os.Rename(made.Dir, moved); err != nil {
 		t.Fatal(err)
@@ -102,7 +102,7 @@ func checkSecrets(t *testing.T, dir string) {
 	}
 }
 
-// If Init returns an error, the error should contain the reason, and nothing should have been created.
+// If Init returns an error, the error must contain the reason, and nothing must have been created.
 func TestInitRefused(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -153,7 +153,7 @@ func TestInitRefused(t *testing.T) {
 	}
 }
 
-// Init should accept an existing empty directory, even if it is a link. A second call should fail.
+// Init must accept an existing empty directory, even if it is a link. A second call must fail.
 func TestInitEmptyDirectory(t *testing.T) {
 	base := t.TempDir()
 	link := filepath.Join(base, "link")
@@ -172,7 +172,7 @@ func TestInitEmptyDirectory(t *testing.T) {
 	}
 }
 
-// Profiles should be rejected if their files do not belong together.
+// Profiles must be rejected if their files do not belong together.
 func TestProfileRefused(t *testing.T) {
 	dir := t.TempDir()
 	one, err := Init(Options{Dir: filepath.Join(dir, "one"), Replicas: 1})
@@ -203,7 +203,7 @@ func TestProfileRefused(t *testing.T) {
 	}
 }
 
-// After a restore, the IDs of replicas that had been added before are free again, but their directories might still
+// After a restore, the IDs of replicas that had been added before are free again, but their directories may still
 // exist.
 func TestJoinAfterRestore(t *testing.T) {
 	made, err := Init(Options{Dir: filepath.Join(t.TempDir(), "cluster"), Replicas: 1})
@@ -214,7 +214,7 @@ func TestJoinAfterRestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	j := Joiner{
+	j := JoinOptions{
 		Dir: made.Dir, Cluster: made.Cluster, Addr: "127.0.0.1:7402",
 		Members: clients.Members{History: first.History, NextReplica: 2, Voters: []clients.Member{{
 			Replica: 1, Addr: first.Members[0].Addr, Incarnation: "1", Fingerprint: first.Members[0].Fingerprint.String(),

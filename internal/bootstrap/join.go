@@ -15,8 +15,8 @@ import (
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
 
-// Joiner describes a replica that is going to join a running cluster.
-type Joiner struct {
+// JoinOptions describes a replica that is going to join a running cluster.
+type JoinOptions struct {
 	Dir     string // directory of the cluster; its authority issues the certificate
 	Out     string // directory of the replica; default n<ID> in Dir
 	Cluster identity.ClusterID
@@ -25,87 +25,87 @@ type Joiner struct {
 	Name    string          // region or site; optional
 }
 
-// Joined is the result of Join.
-type Joined struct {
-	Dir    string
-	Config string
-	Member clients.Member // for the membership change
-	Made   bool           // false if an earlier call has created it
+// JoinResult is the result of Join.
+type JoinResult struct {
+	Dir     string
+	Config  string
+	Member  clients.Member // for the membership change
+	Created bool           // false if an earlier call has created it
 }
 
 // Join creates the directory of a new replica, with its configuration, key, certificate and data directory. It does
 // not contact the cluster. When it returns, all files have been synced to disk. If an error is returned, nothing has
 // been created. If an earlier call already created the directory for the same replica and address, it is returned
 // unchanged.
-func Join(j Joiner) (Joined, error) {
+func Join(j JoinOptions) (JoinResult, error) {
 	if j.Out == "" {
 		j.Out = filepath.Join(j.Dir, replicaDir(j.Members.NextReplica))
 	}
-	if made, err := j.made(); err != nil || made.Dir != "" {
+	if made, err := j.loadExisting(); err != nil || made.Dir != "" {
 		return made, err
 	}
-	joined, err := j.make()
+	joined, err := j.create()
 	if err != nil {
-		return Joined{}, fmt.Errorf("make replica %d: %w", j.Members.NextReplica, err)
+		return JoinResult{}, fmt.Errorf("make replica %d: %w", j.Members.NextReplica, err)
 	}
 	return joined, nil
 }
 
-// made looks for the result of an earlier call.
-func (j *Joiner) made() (Joined, error) {
+// loadExisting looks for the result of an earlier call.
+func (j *JoinOptions) loadExisting() (JoinResult, error) {
 	path := filepath.Join(j.Out, configFile)
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		return Joined{}, nil
+		return JoinResult{}, nil
 	}
 	c, err := config.Load(config.Source{File: path})
 	if err != nil {
-		return Joined{}, fmt.Errorf("%s already exists: %w", j.Out, err)
+		return JoinResult{}, fmt.Errorf("%s already exists: %w", j.Out, err)
 	}
 	if c.History != j.Members.History && identity.ClusterID(c.Cluster) == j.Cluster {
-		return Joined{}, fmt.Errorf("%s already exists: it belongs to replica %d from before the cluster was restored or "+
+		return JoinResult{}, fmt.Errorf("%s already exists: it belongs to replica %d from before the cluster was restored or "+
 			"continued by one replica; use the profile in the directory of the restored cluster, or name another "+
 			"directory with --out", j.Out, c.Replica)
 	}
 	if c.Replica != j.Members.NextReplica || identity.ClusterID(c.Cluster) != j.Cluster ||
 		!c.Join || c.Listen != listenAddr(j.Addr) {
-		return Joined{}, fmt.Errorf("%s already exists: it belongs to replica %d of cluster %s at %s; remove it if that "+
+		return JoinResult{}, fmt.Errorf("%s already exists: it belongs to replica %d of cluster %s at %s; remove it if that "+
 			"replica was never added, or use another directory", j.Out, c.Replica, c.Cluster, c.Listen)
 	}
 	credential, err := identity.LoadFiles(identity.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key})
 	if err != nil {
-		return Joined{}, err
+		return JoinResult{}, err
 	}
-	return Joined{Dir: j.Out, Config: path, Member: j.member(c, credential)}, nil
+	return JoinResult{Dir: j.Out, Config: path, Member: j.member(c, credential)}, nil
 }
 
-func (j *Joiner) make() (Joined, error) {
+func (j *JoinOptions) create() (JoinResult, error) {
 	authority, err := identity.LoadAuthority(filepath.Join(j.Dir, authorityDir))
 	if err != nil {
-		return Joined{}, err
+		return JoinResult{}, err
 	}
 	if authority.Cluster != j.Cluster {
-		return Joined{}, fmt.Errorf("the authority in %s belongs to cluster %s, but the replicas belong to %s: use the "+
+		return JoinResult{}, fmt.Errorf("the authority in %s belongs to cluster %s, but the replicas belong to %s: use the "+
 			"directory that init created for it", j.Dir, authority.Cluster, j.Cluster)
 	}
-	dir, err := free(j.Out)
+	dir, err := checkEmptyDir(j.Out)
 	if err != nil {
-		return Joined{}, err
+		return JoinResult{}, err
 	}
 	building, err := os.MkdirTemp(filepath.Dir(dir), "."+filepath.Base(dir)+"-*")
 	if err != nil {
-		return Joined{}, err
+		return JoinResult{}, err
 	}
 	member, err := j.build(building, authority)
 	if err == nil {
 		err = install(building, dir)
 	}
 	if err != nil {
-		return Joined{}, errors.Join(err, os.RemoveAll(building))
+		return JoinResult{}, errors.Join(err, os.RemoveAll(building))
 	}
-	return Joined{Dir: j.Out, Config: filepath.Join(j.Out, configFile), Member: member, Made: true}, nil
+	return JoinResult{Dir: j.Out, Config: filepath.Join(j.Out, configFile), Member: member, Created: true}, nil
 }
 
-func (j *Joiner) member(c config.Config, credential *identity.Credential) clients.Member {
+func (j *JoinOptions) member(c config.Config, credential *identity.Credential) clients.Member {
 	return clients.Member{
 		Replica: c.Replica, Addr: j.Addr, Name: c.Name, Incarnation: strconv.FormatUint(c.Incarnation, 16),
 		Fingerprint: config.Fingerprint(credential.Fingerprint()).String(),
@@ -113,7 +113,7 @@ func (j *Joiner) member(c config.Config, credential *identity.Credential) client
 }
 
 // contacts returns the voters in the form of a configuration.
-func (j *Joiner) contacts() (all []config.Member, err error) {
+func (j *JoinOptions) contacts() (all []config.Member, err error) {
 	for _, v := range j.Members.Voters {
 		m := config.Member{ID: v.Replica, Addr: v.Addr, Name: v.Name}
 		if m.Incarnation, err = strconv.ParseUint(v.Incarnation, 16, 64); err == nil {
@@ -127,7 +127,7 @@ func (j *Joiner) contacts() (all []config.Member, err error) {
 	return all, nil
 }
 
-func (j *Joiner) build(home string, authority *identity.Authority) (clients.Member, error) {
+func (j *JoinOptions) build(home string, authority *identity.Authority) (clients.Member, error) {
 	credential, err := authority.IssueReplica(j.Members.NextReplica, time.Now())
 	if err != nil {
 		return clients.Member{}, err

@@ -26,8 +26,8 @@ const restoreBatchBytes = 512 << 10
 var ErrAuthority = errors.New("restore needs the authority of the cluster")
 
 // Restore creates a new cluster like Init, using the state of a snapshot and a new history. The whole snapshot is
-// verified first. Users are restored, but members are not. Sessions and leases will expire soon after the start (rule
-// O8 in docs/protocol.md). If an error is returned, nothing has been created.
+// verified first. Users are restored, but members are not. Sessions and leases expire soon after the start (rule O8 in
+// docs/protocol.md). If an error is returned, nothing has been created.
 func Restore(o Options, snapshot string) (Layout, backup.Info, error) {
 	info, users, err := o.readUsers(snapshot)
 	if err != nil {
@@ -43,10 +43,10 @@ func Restore(o Options, snapshot string) (Layout, backup.Info, error) {
 				"use the directory that init created for the latter", o.Authority, authority.Cluster, info.Cluster)
 		}
 	}
-	o.before = info.Members.History
-	o.fill = func(c config.Config) error { return o.restoreState(c, snapshot) }
+	o.previousHistory = info.Members.History
+	o.fillStore = func(c config.Config) error { return o.restoreState(c, snapshot) }
 	if o.Overrides == nil {
-		// The format level at which the state was written might be required to read it.
+		// The format level at which the state was written may be required to read it.
 		o.Overrides = func(c *config.Config) { c.Format = max(c.Format, int(info.Members.Format)) }
 	}
 	layout, err := Init(o)
@@ -70,7 +70,7 @@ func (o *Options) readUsers(snapshot string) (backup.Info, map[string]wire.User,
 	users := map[string]wire.User{wire.FirstUser: {Name: wire.FirstUser, Admin: true}}
 	info, err := backup.Read(snapshot, func(p *wire.SnapshotPart) error {
 		for _, e := range p.Entries {
-			if epaxos.Space(e.Key[0]) != epaxos.SpaceControl || !o.restores(string(e.Key[1:])) {
+			if epaxos.Space(e.Key[0]) != epaxos.SpaceControl || !o.isRestored(string(e.Key[1:])) {
 				continue
 			}
 			u, err := wire.DecodeUser(e.Value)
@@ -84,10 +84,9 @@ func (o *Options) readUsers(snapshot string) (backup.Info, map[string]wire.User,
 	return info, users, err
 }
 
-// restores reports whether an entry of epaxos.SpaceControl should be restored. This is only true for the rights of
-// users. With a new authority, the first user should be an administrator again, because nobody else has a
-// certificate.
-func (o *Options) restores(key string) bool {
+// isRestored reports whether an entry of epaxos.SpaceControl is restored. This is only true for the rights of users.
+// With a new authority, the first user becomes an administrator again, because nobody else has a certificate.
+func (o *Options) isRestored(key string) bool {
 	name, user := strings.CutPrefix(key, wire.UserPrefix)
 	return user && (o.Authority != "" || name != wire.FirstUser)
 }
@@ -119,11 +118,11 @@ func (o *Options) restoreState(c config.Config, snapshot string) (err error) {
 	_, err = backup.Read(snapshot, func(p *wire.SnapshotPart) error {
 		for _, e := range p.Entries {
 			space := epaxos.Space(e.Key[0])
-			if space == epaxos.SpaceControl && !o.restores(string(e.Key[1:])) {
+			if space == epaxos.SpaceControl && !o.isRestored(string(e.Key[1:])) {
 				continue
 			}
-			if o.Resumed != nil && (space == epaxos.SpaceState || space == epaxos.SpaceRemains) {
-				after, err := o.Resumed(e.Value)
+			if o.RaiseVersion != nil && (space == epaxos.SpaceState || space == epaxos.SpaceRemains) {
+				after, err := o.RaiseVersion(e.Value)
 				if err != nil {
 					return fmt.Errorf("key %q of the snapshot: %w", e.Key[1:], err)
 				}
@@ -139,9 +138,9 @@ func (o *Options) restoreState(c config.Config, snapshot string) (err error) {
 		}
 		return nil
 	})
-	if err == nil && o.Resumed != nil && !floor {
+	if err == nil && o.RaiseVersion != nil && !floor {
 		var lowest []byte
-		lowest, err = o.Resumed(nil)
+		lowest, err = o.RaiseVersion(nil)
 		batch.Writes = append(batch.Writes, storage.Write{Key: []byte{byte(epaxos.SpaceRemains)}, Value: lowest})
 	}
 	if err != nil {

@@ -8,7 +8,7 @@ func TestRestoresUsers(t *testing.T) {
 		"user/shop": {true, true}, "user/client": {true, false}, "members": {false, false},
 	} {
 		same, fresh := Options{Authority: "cluster"}, Options{}
-		if got := [2]bool{same.restores(key), fresh.restores(key)}; got != want {
+		if got := [2]bool{same.isRestored(key), fresh.isRestored(key)}; got != want {
 			t.Errorf("%s is restored: %v, want %v", key, got, want)
 		}
 	}

@@ -32,7 +32,7 @@ func FuzzLoad(f *testing.F) {
 		f.Add([]byte(good + seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		hostile.Cheap(t, yamlFactor, len(data), func() { _, _ = parseFile("fuzz.yaml", data, keys) })
+		hostile.CheckAllocations(t, yamlFactor, len(data), func() { _, _ = parseFile("fuzz.yaml", data, keys) })
 		in, err := parseFile("fuzz.yaml", data, keys)
 		if err != nil {
 			told(t, err)
@@ -138,7 +138,7 @@ func FuzzSetting(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, which byte, text string) {
 		k := keys[int(which)%len(keys)]
-		hostile.Cheap(t, hostile.Factor, len(text), func() { _ = k.kind.read(text) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(text), func() { _ = k.kind.read(text) })
 		c, err := Load(Source{File: path, Env: environment{k.Env(): text}.lookup})
 		if err == nil {
 			again(t, c)

@@ -104,7 +104,7 @@ func FuzzHello(f *testing.F) {
 	}
 	g := &Gateway{config: Config{Cluster: [16]byte{1}}.withDefaults()}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		hostile.Cheap(t, hostile.Factor, len(body), func() { _, _ = wire.DecodeClientHello(body) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(body), func() { _, _ = wire.DecodeClientHello(body) })
 		hello, err := wire.DecodeClientHello(body)
 		if err != nil {
 			return

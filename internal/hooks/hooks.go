@@ -1,10 +1,10 @@
-// Package hooks contains functions of package server that only this module should use. They are set when package
-// server is initialized. The type has to be any. Otherwise, this package and the public API of package server would
-// have to mention each other's types.
+// Package hooks contains functions of package server that only this module uses. They are set when package server is
+// initialized. The type must be any. Otherwise, this package and the public API of package server would have to mention
+// each other's types.
 package hooks
 
 var (
-	// ServerConfig is a func(config.Config) server.Config. It is used to convert validated settings.
+	// ServerConfig is a func(config.Config) server.Config. It converts validated settings.
 	ServerConfig any
 	// AdaptReplica is a func(*server.Config, func(*replica.Config)). The function can change the configuration of the
 	// replica, which is required for experiments with other protocols (decision 0022).

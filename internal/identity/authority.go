@@ -24,29 +24,29 @@ const (
 	clockSkew = time.Hour
 )
 
-// Authority is used to sign the certificates of a cluster. Since it can also be used to create client certificates,
-// you should not store it on the replicas, which only need Certificate.
+// Authority signs the certificates of a cluster. Since it can also be used to create client certificates, you should
+// not store it on the replicas, which only need Certificate.
 type Authority struct {
 	Cluster     ClusterID
 	Certificate *x509.Certificate
 	key         *ecdsa.PrivateKey
 }
 
-// Credential contains a private key, its certificate, and the authority that is used to check other certificates.
+// Credential contains a private key, its certificate, and the authority that checks other certificates.
 //
-// If it was loaded from files, we will notice when the certificate is renewed.
+// If it was loaded from files, we notice when the certificate is renewed.
 type Credential struct {
 	Name        Name
 	Certificate *x509.Certificate // as loaded or issued
 	authority   *x509.Certificate
 	key         *ecdsa.PrivateKey
 	files       Files // where it was loaded from; may be empty
-	exposed     bool  // other users of this machine can read the key
+	keyExposed  bool  // other users of this machine can read the key
 
-	mu       sync.Mutex
-	newest   *x509.Certificate // Certificate, or a renewed one with the same key
-	changed  time.Time         // when the file of newest was written
-	unusable error             // why the certificate in the file is not used
+	mu        sync.Mutex
+	newest    *x509.Certificate // Certificate, or a renewed one with the same key
+	modTime   time.Time         // when the file of newest was written
+	reloadErr error             // why the certificate in the file is not used
 }
 
 // NewAuthority creates the authority of a cluster. It is valid for 20 years.
@@ -72,8 +72,8 @@ func NewAuthority(cluster ClusterID, now time.Time) (*Authority, error) {
 	return &Authority{Cluster: cluster, Certificate: cert, key: key}, nil
 }
 
-// IssueReplica creates a key and a certificate for a replica. To make the replica a member, the fingerprint of the
-// key has to be added to the membership.
+// IssueReplica creates a key and a certificate for a replica. To make the replica a member, the fingerprint of the key
+// must be added to the membership.
 func (a *Authority) IssueReplica(id epaxos.ReplicaID, now time.Time) (*Credential, error) {
 	name := Name{Cluster: a.Cluster, Replica: id}
 	template := &x509.Certificate{
@@ -84,7 +84,7 @@ func (a *Authority) IssueReplica(id epaxos.ReplicaID, now time.Time) (*Credentia
 	return a.issue(name, template, now)
 }
 
-// IssueClient creates a key and a certificate for a client. The certificate will not be accepted from a server.
+// IssueClient creates a key and a certificate for a client. The certificate is not accepted from a server.
 func (a *Authority) IssueClient(client string, now time.Time) (*Credential, error) {
 	name := Name{Cluster: a.Cluster, Client: client}
 	template := &x509.Certificate{

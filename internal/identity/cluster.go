@@ -31,7 +31,7 @@ func NewCluster(addrs []string, now time.Time) (*Cluster, error) {
 }
 
 // NewHistory creates new replicas for an existing authority, and a history that follows before. Client certificates
-// will still be valid.
+// stay valid.
 func (a *Authority) NewHistory(addrs []string, now time.Time, before epaxos.History) (*Cluster, error) {
 	if len(addrs) == 0 || len(addrs) > epaxos.VotersMax {
 		return nil, fmt.Errorf("create a cluster: %d addresses: must be between 1 and %d",

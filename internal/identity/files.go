@@ -107,7 +107,7 @@ func LoadFiles(files Files) (*Credential, error) {
 	}
 	c := &Credential{Name: name, Certificate: cert, newest: cert, authority: authority, key: key, files: files}
 	if info, err := os.Stat(files.Key); err == nil && info.Mode()&0o004 != 0 {
-		c.exposed = true
+		c.keyExposed = true
 	}
 	return c, nil
 }
@@ -121,19 +121,19 @@ func (c *Credential) Expiry() time.Time {
 	return end
 }
 
-// warnBefore is how long before the expiry of a certificate we should start to warn.
-const warnBefore = 30 * 24 * time.Hour
+// expiryWarningPeriod is how long before the expiry of a certificate we start to warn.
+const expiryWarningPeriod = 30 * 24 * time.Hour
 
 // Warnings returns problems with the files of the credential that an operator should fix. If nothing has changed, the
 // same texts are returned.
 func (c *Credential) Warnings(now time.Time) (all []string) {
-	if c.exposed {
+	if c.keyExposed {
 		all = append(all, fmt.Sprintf("every user of this machine can read the private key %s: make it 0600", c.files.Key))
 	}
 	newest := c.certificate()
 	c.mu.Lock()
-	if c.unusable != nil {
-		all = append(all, fmt.Sprintf("cannot use the new certificate %s: %v", c.files.Cert, c.unusable))
+	if c.reloadErr != nil {
+		all = append(all, fmt.Sprintf("cannot use the new certificate %s: %v", c.files.Cert, c.reloadErr))
 	}
 	c.mu.Unlock()
 	for _, one := range []struct {
@@ -145,7 +145,7 @@ func (c *Credential) Warnings(now time.Time) (all []string) {
 		case now.After(end):
 			all = append(all, fmt.Sprintf("the certificate %s expired on %s, so connections fail: %s", one.file, day,
 				one.advice))
-		case now.After(end.Add(-warnBefore)):
+		case now.After(end.Add(-expiryWarningPeriod)):
 			all = append(all, fmt.Sprintf("the certificate %s expires on %s: %s", one.file, day, one.advice))
 		}
 	}

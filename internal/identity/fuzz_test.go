@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// There should be only one valid form of a name, which is the one returned by String.
+// There must be only one valid form of a name, which is the one returned by String.
 func FuzzName(f *testing.F) {
 	id := ClusterID{1, 2, 3}
 	for _, s := range []string{
@@ -28,7 +28,7 @@ func FuzzName(f *testing.F) {
 		if err != nil {
 			return
 		}
-		hostile.Cheap(t, hostile.Factor, len(s), func() { _, _ = parseName(uri) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(s), func() { _, _ = parseName(uri) })
 		name, err := parseName(uri)
 		if err != nil {
 			return
@@ -47,7 +47,7 @@ func FuzzIDs(f *testing.F) {
 	f.Add(ClusterID{1}.String())
 	f.Add("ABCDEFABCDEFABCDEFABCDEFABCDEFAB")
 	f.Fuzz(func(t *testing.T, s string) {
-		hostile.Cheap(t, hostile.Factor, len(s), func() { _, _ = ParseClusterID(s) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(s), func() { _, _ = ParseClusterID(s) })
 		if id, err := ParseClusterID(s); err == nil {
 			if again, err := ParseClusterID(id.String()); err != nil || again != id {
 				t.Errorf("violation of integrity: %q is %v, and that is %v, %v", s, id, again, err)
@@ -87,8 +87,7 @@ func content(f *testing.F, path string) []byte {
 	return b
 }
 
-// A certificate should only be accepted for a member if it contains that member's key, regardless of who has signed
-// it.
+// A certificate must only be accepted for a member if it contains that member's key, regardless of who has signed it.
 func FuzzCertificate(f *testing.F) {
 	block, _ := pem.Decode(content(f, golden(f).Cert))
 	cert, err := x509.ParseCertificate(block.Bytes)
@@ -116,7 +115,7 @@ func FuzzCertificate(f *testing.F) {
 		if err != nil {
 			return
 		}
-		hostile.Cheap(t, hostile.Factor, len(der), func() { _, _ = NameOf(shown); _, _ = members.Verify(shown) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(der), func() { _, _ = NameOf(shown); _, _ = members.Verify(shown) })
 		member, err := members.Verify(shown)
 		if err == nil && (member.Replica != name.Replica || !bytes.Equal(shown.RawSubjectPublicKeyInfo, cert.RawSubjectPublicKeyInfo)) {
 			t.Errorf("violation of integrity: a foreign key speaks for replica %d", member.Replica)
@@ -124,8 +123,8 @@ func FuzzCertificate(f *testing.F) {
 	})
 }
 
-// LoadFiles should return a valid credential if the files belong together. Otherwise, the error should contain the
-// name of a file.
+// LoadFiles must return a valid credential if the files belong together. Otherwise, the error must contain the name of
+// a file.
 func FuzzLoadFiles(f *testing.F) {
 	files := golden(f)
 	ca, cert, key := content(f, files.CA), content(f, files.Cert), content(f, files.Key)
@@ -142,7 +141,7 @@ func FuzzLoadFiles(f *testing.F) {
 				t.Fatal(err)
 			}
 		}
-		hostile.Cheap(t, hostile.Factor, len(ca)+len(cert)+len(key), func() { _, _ = LoadFiles(files) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(ca)+len(cert)+len(key), func() { _, _ = LoadFiles(files) })
 		credential, err := LoadFiles(files)
 		if err == nil {
 			if err := credential.Certificate.CheckSignatureFrom(credential.authority); err != nil {

@@ -51,9 +51,9 @@ func issueClient(t *testing.T, c *Cluster, name string) *Credential {
 	return credential
 }
 
-// shake runs a TLS handshake over a pipe. With TLS 1.3, the caller's handshake ends before the server has checked its
-// certificate, so we also have to wait for a byte.
-func shake(caller, server *tls.Config) (callerErr, serverErr error) {
+// handshake runs a TLS handshake over a pipe. With TLS 1.3, the caller's handshake ends before the server has checked
+// its certificate, so we also must wait for a byte.
+func handshake(caller, server *tls.Config) (callerErr, serverErr error) {
 	near, far := net.Pipe()
 	done := make(chan error, 1)
 	go func() {
@@ -71,20 +71,20 @@ func shake(caller, server *tls.Config) (callerErr, serverErr error) {
 	return callerErr, <-done
 }
 
-func TestHandshakesBetweenThoseWhoBelong(t *testing.T) {
+func TestHandshakesWithinACluster(t *testing.T) {
 	c := newCluster(t, "a:1", "b:1", "c:1")
 	server := c.Replicas[1].ServerConfig(nil)
 	for name, caller := range map[string]*tls.Config{
 		"peer":   c.Replicas[0].PeerConfig(c.Members[1]),
 		"client": issueClient(t, c, "alice").ClientConfig(),
 	} {
-		if callerErr, serverErr := shake(caller, server); callerErr != nil || serverErr != nil {
+		if callerErr, serverErr := handshake(caller, server); callerErr != nil || serverErr != nil {
 			t.Errorf("%s: caller %v, server %v", name, callerErr, serverErr)
 		}
 	}
 }
 
-// The server should reject invalid certificates, and report the reason.
+// The server must reject invalid certificates, and report the reason.
 func TestServerRefuses(t *testing.T) {
 	c, foreign := newCluster(t, "a:1", "b:1", "c:1"), newCluster(t, "a:1", "b:1", "c:1")
 	alice := issueClient(t, c, "alice")
@@ -115,7 +115,7 @@ func TestServerRefuses(t *testing.T) {
 		"an old TLS":                    {old, "version"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			callerErr, serverErr := shake(test.caller, c.Replicas[1].ServerConfig(nil))
+			callerErr, serverErr := handshake(test.caller, c.Replicas[1].ServerConfig(nil))
 			if serverErr == nil || !strings.Contains(serverErr.Error(), test.want) {
 				t.Errorf("server: %v, want %q", serverErr, test.want)
 			}
@@ -133,13 +133,13 @@ func TestTheServerReportsWhomItRefused(t *testing.T) {
 	caller.ServerName = replicaDNS(c.ID, 2)
 	caller.VerifyConnection = nil
 	var reported error
-	_, serverErr := shake(caller, c.Replicas[1].ServerConfig(func(_ net.Addr, err error) { reported = err }))
+	_, serverErr := handshake(caller, c.Replicas[1].ServerConfig(func(_ net.Addr, err error) { reported = err }))
 	if reported == nil || !strings.Contains(reported.Error(), foreign.ID.String()) {
 		t.Errorf("reported %v (server: %v), want the name with the foreign cluster", reported, serverErr)
 	}
 }
 
-// The caller should also reject a server that is not the expected one.
+// The caller must also reject a server that is not the expected one.
 func TestDialerRefuses(t *testing.T) {
 	c, foreign := newCluster(t, "a:1", "b:1", "c:1"), newCluster(t, "a:1", "b:1", "c:1")
 	alice := issueClient(t, c, "alice")
@@ -167,7 +167,7 @@ func TestDialerRefuses(t *testing.T) {
 		"a forger, to a client":        {alice.ClientConfig(), forged, "unknown authority"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			callerErr, _ := shake(test.caller, test.server.ServerConfig(nil))
+			callerErr, _ := handshake(test.caller, test.server.ServerConfig(nil))
 			if callerErr == nil || !strings.Contains(callerErr.Error(), test.want) {
 				t.Errorf("caller: %v, want %q", callerErr, test.want)
 			}
@@ -189,9 +189,9 @@ func TestAClientCertificateCannotServe(t *testing.T) {
 	}
 }
 
-// If a replica of the cluster is not a member, it should pass the TLS handshake, and Members.Verify should reject it
+// If a replica of the cluster is not a member, it must pass the TLS handshake, and Members.Verify must reject it
 // afterwards.
-func TestWhoIsAMember(t *testing.T) {
+func TestVerifyRejectsNonMembers(t *testing.T) {
 	c := newCluster(t, "a:1", "b:1", "c:1")
 	first := c.table(t)
 	next, err := NewMembers(c.ID, c.Members[1:])
@@ -236,16 +236,16 @@ func TestWhoIsAMember(t *testing.T) {
 	}
 }
 
-// Clients and replicas should trust a replica that has joined later, because they trust the authority.
+// Clients and replicas must trust a replica that has joined later, because they trust the authority.
 func TestALateReplicaIsTrustedThroughTheAuthority(t *testing.T) {
 	c := newCluster(t, "a:1")
 	alice := issueClient(t, c, "alice")
 	late := issueReplica(t, c, 7)
-	if callerErr, serverErr := shake(alice.ClientConfig(), late.ServerConfig(nil)); callerErr != nil || serverErr != nil {
+	if callerErr, serverErr := handshake(alice.ClientConfig(), late.ServerConfig(nil)); callerErr != nil || serverErr != nil {
 		t.Errorf("a client calls: caller %v, server %v", callerErr, serverErr)
 	}
 	caller := late.PeerConfig(c.Members[0])
-	if callerErr, serverErr := shake(caller, c.Replicas[0].ServerConfig(nil)); callerErr != nil || serverErr != nil {
+	if callerErr, serverErr := handshake(caller, c.Replicas[0].ServerConfig(nil)); callerErr != nil || serverErr != nil {
 		t.Errorf("it calls a member: caller %v, server %v", callerErr, serverErr)
 	}
 }
@@ -304,7 +304,7 @@ func TestFilesRoundTrip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	callerErr, serverErr := shake(late.ClientConfig(), replica.ServerConfig(nil))
+	callerErr, serverErr := handshake(late.ClientConfig(), replica.ServerConfig(nil))
 	if callerErr != nil || serverErr != nil {
 		t.Errorf("caller %v, server %v", callerErr, serverErr)
 	}
@@ -379,7 +379,7 @@ func TestRenew(t *testing.T) {
 	}
 	client := issueClient(t, c, "client").ClientConfig()
 	client.Time = func() time.Time { return time.Now().Add(time.Hour) } // the old one has expired
-	if callerErr, serverErr := shake(client, running.ServerConfig(nil)); callerErr != nil || serverErr != nil {
+	if callerErr, serverErr := handshake(client, running.ServerConfig(nil)); callerErr != nil || serverErr != nil {
 		t.Errorf("the running replica does not use the new certificate: %v, %v", callerErr, serverErr)
 	}
 	if warnings := running.Warnings(time.Now()); len(warnings) > 0 || !running.Expiry().Equal(renewed.NotAfter) {

@@ -19,8 +19,8 @@ type Member struct {
 	OtherAddr   string      // used if the replica is not at Addr; may be empty
 }
 
-// Members is used to determine the replica that a key belongs to. It is immutable, so a new one has to be created for
-// each membership change. A nil *Members has no cluster and no members.
+// Members determines the replica that a key belongs to. It is immutable, so a new one must be created for each
+// membership change. A nil *Members has no cluster and no members.
 type Members struct {
 	cluster ClusterID
 	epoch   epaxos.Epoch
@@ -30,8 +30,8 @@ type Members struct {
 
 // These errors are returned for a certificate of this cluster if its key does not belong to a member.
 var (
-	// ErrUnknownMember matches all of these errors. The replica might not be a member yet, might have been removed, or
-	// might be using the wrong key.
+	// ErrUnknownMember matches all of these errors. The replica may not be a member yet, may have been removed, or may be
+	// using the wrong key.
 	ErrUnknownMember = errors.New("no member of this cluster has this key")
 	// ErrFormerMember also matches if the replica has been a member before.
 	ErrFormerMember = errors.New("the replica was removed")
@@ -90,7 +90,7 @@ func (m *Members) All() []Member {
 	return m.members
 }
 
-// MayBeFormer reports whether a replica that is not a member might have been one before.
+// MayBeFormer reports whether a replica that is not a member may have been one before.
 func (m *Members) MayBeFormer(id epaxos.ReplicaID) bool {
 	_, found := m.Lookup(id)
 	return !found && (m.next == 0 || id < m.next)
@@ -128,7 +128,7 @@ func (m *Members) Verify(cert *x509.Certificate) (Member, error) {
 	}
 	member, found := m.Lookup(name.Replica)
 	if !found {
-		return Member{}, m.stranger(name.Replica)
+		return Member{}, m.nonMemberError(name.Replica)
 	}
 	if err := member.check(cert); err != nil {
 		return Member{}, err
@@ -136,36 +136,36 @@ func (m *Members) Verify(cert *x509.Certificate) (Member, error) {
 	return member, nil
 }
 
-// unknownMember explains why a replica of this cluster is not a member.
-type unknownMember struct {
+// unknownMemberError explains why a replica of this cluster is not a member.
+type unknownMemberError struct {
 	reason string
 	former bool
 }
 
-func (u unknownMember) Error() string { return u.reason }
+func (u unknownMemberError) Error() string { return u.reason }
 
 // Is implements errors.Is for the errors above.
-func (u unknownMember) Is(target error) bool {
+func (u unknownMemberError) Is(target error) bool {
 	return target == ErrUnknownMember || u.former && target == ErrFormerMember
 }
 
-// stranger returns the reason why a replica is not a member.
-func (m *Members) stranger(id epaxos.ReplicaID) error {
+// nonMemberError returns the reason why a replica is not a member.
+func (m *Members) nonMemberError(id epaxos.ReplicaID) error {
 	switch {
 	case id < m.next:
-		return unknownMember{fmt.Sprintf("replica %d was removed: it is no longer a member in epoch %d", id, m.epoch), true}
+		return unknownMemberError{fmt.Sprintf("replica %d was removed: it is no longer a member in epoch %d", id, m.epoch), true}
 	case m.epoch != 0:
-		return unknownMember{reason: fmt.Sprintf("replica %d is not a member of epoch %d (yet): "+
+		return unknownMemberError{reason: fmt.Sprintf("replica %d is not a member of epoch %d (yet): "+
 			"add it with a membership change", id, m.epoch)}
 	default:
-		return unknownMember{reason: fmt.Sprintf("replica %d is not a member (yet): add it with a membership change", id)}
+		return unknownMemberError{reason: fmt.Sprintf("replica %d is not a member (yet): add it with a membership change", id)}
 	}
 }
 
 // check returns an error if a certificate with the member's ID doesn't have the member's key.
 func (m Member) check(cert *x509.Certificate) error {
 	if got := Fingerprint(PublicKeyFingerprint(cert)); got != m.Fingerprint {
-		return unknownMember{reason: fmt.Sprintf("replica %d uses key %s, but according to the membership it has key %s",
+		return unknownMemberError{reason: fmt.Sprintf("replica %d uses key %s, but according to the membership it has key %s",
 			m.Replica, got, m.Fingerprint)}
 	}
 	return nil

@@ -53,8 +53,8 @@ func ParseClusterID(s string) (ClusterID, error) {
 // String returns 32 lower-case hex digits.
 func (id ClusterID) String() string { return hex.EncodeToString(id[:]) }
 
-// NewHistory returns the ID of a new history. It consists of the time in seconds, to ensure that it is higher than
-// those of earlier histories, and 32 random bits.
+// NewHistory returns the ID of a new history. It consists of the time in seconds, so that it is higher than those of
+// earlier histories, and 32 random bits.
 func NewHistory(now time.Time, before epaxos.History) (epaxos.History, error) {
 	var random [4]byte
 	if _, err := rand.Read(random[:]); err != nil {
@@ -172,7 +172,7 @@ func parseName(uri *url.URL) (Name, error) {
 	default:
 		return Name{}, malformed("unknown kind")
 	}
-	// We only accept the form that String returns. If there were two forms of the same name, it might make a difference
+	// We only accept the form that String returns. If there were two forms of the same name, it may make a difference
 	// whether strings or values are compared.
 	if err := name.validate(); err != nil || name.String() != uri.String() {
 		return Name{}, malformed("not in canonical form")
@@ -181,7 +181,7 @@ func parseName(uri *url.URL) (Name, error) {
 }
 
 // ServerName returns the TLS server name that all replicas of a cluster use. If a client creates its own tls.Config,
-// this name has to be used for all addresses.
+// this name has for all addresses.
 func ServerName(cluster ClusterID) string { return cluster.String() + "." + dnsSuffix }
 
 // replicaDNS returns the TLS server name of a single replica. Its peers use it.

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Renew replaces the certificate in a file with one that will be valid for ten years. The key isn't changed, so a
-// replica is still a member. Running processes will use the new certificate for their next connections.
+// Renew replaces the certificate in a file with one that is valid for ten years. The key isn't changed, so a replica is
+// still a member. Running processes use the new certificate for their next connections.
 func (a *Authority) Renew(file string, now time.Time) (*x509.Certificate, error) {
 	old, err := readCertificate(file)
 	if err != nil {
@@ -56,15 +56,15 @@ func (c *Credential) certificate() *x509.Certificate {
 		return c.Certificate
 	}
 	info, err := os.Stat(c.files.Cert)
-	if err != nil || info.ModTime().Equal(c.changed) {
+	if err != nil || info.ModTime().Equal(c.modTime) {
 		return c.newest
 	}
-	c.changed = info.ModTime()
+	c.modTime = info.ModTime()
 	renewed, err := readCertificate(c.files.Cert)
 	if err == nil {
 		err = c.replaces(renewed)
 	}
-	if c.unusable = err; err == nil {
+	if c.reloadErr = err; err == nil {
 		c.newest = renewed
 	}
 	return c.newest

@@ -19,8 +19,8 @@ type RefusedFunc func(remote net.Addr, err error)
 func (c *Credential) ServerConfig(refused RefusedFunc) *tls.Config {
 	base := c.baseConfig()
 	base.NextProtos = []string{PeerProtocol, ClientProtocol}
-	// We have to verify the chain in VerifyConnection, like the rest of the certificate. crypto/tls does not report its
-	// own errors, so an operator would not learn about unknown authorities.
+	// We must verify the chain in VerifyConnection, like the rest of the certificate. crypto/tls does not report its own
+	// errors, so an operator would not learn about unknown authorities.
 	base.ClientAuth = tls.RequireAnyClientCert
 	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		var remote net.Addr

@@ -43,7 +43,7 @@ func FuzzClientMessageType(f *testing.F) {
 		TypeClientResponse: func(b []byte) error { _, err := DecodeClientResponse(b); return err },
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		hostile.Cheap(t, hostile.Factor, len(body), func() { _, _ = ClientMessageType(body) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(body), func() { _, _ = ClientMessageType(body) })
 		got, err := ClientMessageType(body)
 		if err != nil && !errors.Is(err, ErrMalformed) {
 			t.Errorf("%x: the error %v does not wrap ErrMalformed", body, err)

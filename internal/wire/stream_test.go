@@ -112,7 +112,7 @@ func FuzzFrameReader(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x0ahello"))
 	f.Add([]byte("\x00\x10\x00\x00a claim of the most that is allowed"))
 	f.Fuzz(func(t *testing.T, stream []byte) {
-		hostile.Cheap(t, 4, len(stream), func() {
+		hostile.CheckAllocations(t, 4, len(stream), func() {
 			frames := NewFrameReader(bytes.NewReader(stream), PeerFrameMax)
 			for _, err := frames.Next(); err == nil; {
 				_, err = frames.Next()

@@ -289,7 +289,7 @@ func (c *codec[T]) cheap(t *testing.T, inputs ...[]byte) {
 	for _, body := range inputs {
 		size += len(body)
 	}
-	hostile.Cheap(t, hostile.Factor, size, func() {
+	hostile.CheckAllocations(t, hostile.AllocFactor, size, func() {
 		for _, body := range inputs {
 			_, _ = c.decode(body)
 		}

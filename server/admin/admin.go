@@ -112,9 +112,9 @@ type check struct {
 	problem string // empty if the condition holds
 }
 
-// stalled is how long the replica can be inactive before a restart may help. It takes some seconds to save a large
+// stallTimeout is how long the replica can be inactive before a restart may help. It takes some seconds to save a large
 // change.
-const stalled = time.Minute
+const stallTimeout = time.Minute
 
 func alive(s *server.Server) []check {
 	running := check{name: "running"}
@@ -122,7 +122,7 @@ func alive(s *server.Server) []check {
 		running.problem = "the replica has stopped; see its log"
 	}
 	loop := check{name: "event loop"}
-	if age := s.StatusAge(); age > stalled {
+	if age := s.StatusAge(); age > stallTimeout {
 		loop.problem = fmt.Sprintf("no progress for %v", age.Round(time.Second))
 	}
 	return []check{running, loop}

@@ -39,7 +39,7 @@ func FuzzIdentity(f *testing.F) {
 		if seal {
 			b = fmt.Appendf(bytes.Clone(b), "checksum %08x\n", crc32.Checksum(b, castagnoli))
 		}
-		hostile.Cheap(t, hostile.Factor, len(b), func() { _, _, _ = parseIdentity(b) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(b), func() { _, _, _ = parseIdentity(b) })
 		id, started, err := parseIdentity(b)
 		wantDamageOrNil(t, err)
 		if err == nil && !bytes.Equal(encodeIdentity(id, started, 1), b) && !bytes.Equal(encodeIdentity(id, started, 2), b) {
@@ -63,7 +63,7 @@ func FuzzMeta(f *testing.F) {
 			b = bytes.Clone(b)
 			binary.BigEndian.PutUint32(b[len(b)-4:], crc32.Checksum(b[:len(b)-4], castagnoli))
 		}
-		hostile.Cheap(t, hostile.Factor, len(b), func() { _, _ = parseMeta(b) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(b), func() { _, _ = parseMeta(b) })
 		m, err := parseMeta(b)
 		wantDamageOrNil(t, err)
 		if err == nil && !bytes.Equal(m.encode(), b) {
@@ -114,7 +114,7 @@ func FuzzState(f *testing.F) {
 		if seal {
 			stored = append(binary.BigEndian.AppendUint32(nil, stateChecksum(storedKey, stored)), stored...)
 		}
-		hostile.Cheap(t, hostile.Factor, len(key)+len(stored), func() { _, _, _ = parseStateValue(storedKey, stored) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(key)+len(stored), func() { _, _, _ = parseStateValue(storedKey, stored) })
 		value, isPointer, err := parseStateValue(storedKey, stored)
 		wantDamageOrNil(t, err)
 		if isPointer {
@@ -174,7 +174,7 @@ func FuzzVerifyTable(f *testing.F) {
 			}
 			table = binary.BigEndian.AppendUint32(append(table, sum...), uint32(len(sum)))
 		}
-		hostile.Cheap(t, hostile.Factor, len(table), func() { wantDamageOrNil(t, verifyTableData(table)) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(table), func() { wantDamageOrNil(t, verifyTableData(table)) })
 	})
 }
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// apiPackages contains the packages that applications should import. If there are names, only these should be used.
+// apiPackages contains the packages that applications may import. If there are names, only these are used.
 var apiPackages = []struct {
 	folder string
 	names  []string
@@ -18,8 +18,8 @@ var apiPackages = []struct {
 	{"execution", nil}, {"execution/kv", nil},
 }
 
-// CheckAPI reports exported declarations that mention a type of an unstable package. It might be impossible to name
-// such a type in an application, and we would no longer be able to change it.
+// CheckAPI reports exported declarations that mention a type of an unstable package. It may be impossible to name such
+// a type in an application, and we would no longer be able to change it.
 func CheckAPI(resolve Resolver) (findings []string, err error) {
 	for _, one := range apiPackages {
 		p, err := resolve.Import(Module + "/" + one.folder)
@@ -46,7 +46,7 @@ func unstableIn(object types.Object) string {
 	return a.found
 }
 
-// apiWalker is used to look for an unstable type in the visible part of an exported declaration.
+// apiWalker looks for an unstable type in the visible part of an exported declaration.
 type apiWalker struct {
 	seen  map[types.Type]bool
 	found string

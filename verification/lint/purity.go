@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// purePackages have to be deterministic: the same inputs must lead to the same outputs on every replica, in
-// production and in the simulator. They are not allowed to perform I/O. replica only uses interfaces for that, so the
-// same rules apply.
+// purePackages must be deterministic: the same inputs must lead to the same outputs on every replica, in production and
+// in the simulator. They are not allowed to perform I/O. replica only uses interfaces for that, so the same rules
+// apply.
 var purePackages = []string{
 	"epaxos", "deps", "execution", "execution/graph", "execution/kv", "execution/state",
 	"internal/wire", "internal/watch", "internal/share", "replica", "experiments/paxos",
@@ -127,7 +127,7 @@ func (c *checker) checkSelector(f goFile, n *ast.SelectorExpr, aliases map[strin
 	}
 }
 
-// orderedDirective marks a range over a map if the result does not depend on the order. The reason has to follow it.
+// orderedDirective marks a range over a map if the result does not depend on the order. The reason must follow it.
 const orderedDirective = "//lint:ordered "
 
 // checkMapOrder reports ranges over maps in the pure packages. We need type information for this.

@@ -1,5 +1,4 @@
-// Package longtest is used to skip slow tests by default, to ensure that "go test ./..." takes less than 90 seconds
-// on two cores. They are always run in CI.
+// Package longtest skips slow tests by default, so that "go test ./..." is quick. They are always run in CI.
 package longtest
 
 import (
@@ -7,8 +6,7 @@ import (
 	"testing"
 )
 
-// Only skips a test unless the environment variable LONG is set. The argument should explain why the test takes so
-// long.
+// Only skips a test unless the environment variable LONG is set. The argument explains why the test takes so long.
 func Only(t testing.TB, what string) {
 	t.Helper()
 	if os.Getenv("LONG") == "" {

@@ -1,6 +1,5 @@
-// Package ramdisk is used to keep the temporary files of tests in memory. Some tests sync thousands of times, which
-// would take minutes on a slow or busy disk. The tests in verification/process do not use it, because they should
-// test the disk.
+// Package ramdisk keeps the temporary files of tests in memory. Some tests sync thousands of times, which would take
+// minutes on a slow or busy disk. The tests in verification/process do not use it, because they test the disk.
 package ramdisk
 
 import (
@@ -8,8 +7,8 @@ import (
 	"syscall"
 )
 
-// Use makes testing.TB.TempDir create its directories in memory, provided that there is enough space and TMPDIR is
-// not set. It should be called in TestMain.
+// Use makes testing.TB.TempDir create its directories in memory, provided that there is enough space and TMPDIR is not
+// set. Call it in TestMain.
 func Use() {
 	const dir, needed = "/dev/shm", 2 << 30
 	var s syscall.Statfs_t
