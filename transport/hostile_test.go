@@ -299,7 +299,7 @@ func TestHandshakeFloodsArePaced(t *testing.T) {
 			var wg sync.WaitGroup
 			for range count {
 				wg.Go(func() {
-					if _, err := dialer.Dial(t.Context(), host.Addr(), alice.ClientConfig(), nil); err != nil {
+					if _, err := dialer.Dial(t.Context(), host.Addr(), alice.ClientConfig(), dialConfig()); err != nil {
 						t.Error(err)
 					}
 				})
