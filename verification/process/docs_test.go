@@ -232,14 +232,14 @@ func TestEveryPackageIsExplained(t *testing.T) {
 	}
 }
 
-// TestDocumentedExitCodes checks that the README and the program's help describe the exit codes in the same words.
+// TestDocumentedExitCodes checks that operations.md and the program's help describe the exit codes in the same words.
 func TestDocumentedExitCodes(t *testing.T) {
 	t.Parallel()
 	help, err := exec.Command(binary, "--help").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "operations.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,8 +248,8 @@ func TestDocumentedExitCodes(t *testing.T) {
 		t.Fatalf("only %d exit codes in\n%s", len(codes), help)
 	}
 	for _, code := range codes {
-		if row := fmt.Sprintf("| %s | %s |\n", code[1], code[2]); !strings.Contains(string(readme), row) {
-			t.Errorf("the README does not contain %s", row)
+		if row := fmt.Sprintf("| %s | %s |\n", code[1], code[2]); !strings.Contains(string(page), row) {
+			t.Errorf("docs/operations.md does not contain %s", row)
 		}
 	}
 }
