@@ -283,8 +283,8 @@ func BenchmarkRest(b *testing.B) {
 	}
 }
 
-// TestReplicaLeavesTheNetworkAfterAnError checks that a replica leaves the network after an internal error, to ensure
-// that its peers suspect it and its clients use another replica.
+// TestReplicaLeavesTheNetworkAfterAnError checks that a replica leaves the network after an internal error, so that its
+// peers suspect it and its clients use another replica.
 func TestReplicaLeavesTheNetworkAfterAnError(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)

@@ -52,8 +52,8 @@ func (c *cluster) endurance(commands int64, since time.Time) endurance {
 	return e
 }
 
-// TestEndurance writes for the configured time and prints the memory and disk usage. At the end, the idle replicas
-// should have deleted all data that isn't needed, and a crashed replica should be able to restart with the rest.
+// TestEndurance runs -commands writes and prints the memory and disk usage. At the end, the idle replicas must have
+// deleted all data that isn't needed, and a crashed replica must be able to restart with the rest.
 func TestEndurance(t *testing.T) {
 	commands := *endure
 	if commands == 0 {

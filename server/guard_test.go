@@ -68,7 +68,7 @@ func TestEviction(t *testing.T) {
 	}
 }
 
-// TestEvictionKeepsF checks which voters cannot be removed, and which replica should propose a removal first.
+// TestEvictionKeepsF checks which voters cannot be removed, and which replica proposes a removal first.
 func TestEvictionKeepsF(t *testing.T) {
 	members := func(n, f, e int) *wire.Members {
 		m := &wire.Members{Epoch: 7, F: f, E: e, Format: 1, NextReplica: epaxos.ReplicaID(n + 1)}

@@ -6,9 +6,8 @@ import (
 	"testing/synctest"
 )
 
-// TestFullInbox checks that nobody has to wait forever for the event loop. As long as inputs are being processed,
-// every frame of a peer should find space in the inbox. When the replica stops, the remaining inputs should be
-// dropped.
+// TestFullInbox checks that nobody waits forever for the event loop. As long as inputs are being processed, every frame
+// of a peer must find space in the inbox. When the replica stops, the remaining inputs must be dropped.
 func TestFullInbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newInbox()

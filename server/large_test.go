@@ -16,7 +16,7 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-// The largest values and transactions have to pass all other limits on their way.
+// The largest values and transactions must pass all other limits on their way.
 func TestLargestRequests(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)

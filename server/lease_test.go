@@ -37,7 +37,7 @@ func awaitAbsent(ctx context.Context, t *testing.T, c *clients.Client, key strin
 }
 
 // TestLeaseKeepsItsKeys checks that the keys of a lease exist as long as it is kept alive, and are deleted with it.
-// This should not affect keys that have been deleted, or put again with a different lease or without a lease.
+// This must not affect keys that have been deleted, or put again with a different lease or without a lease.
 func TestLeaseKeepsItsKeys(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
@@ -124,7 +124,7 @@ func TestLeaseKeepsItsKeys(t *testing.T) {
 func second[T any](_ T, err error) error { return err }
 
 // TestConcurrentRevokeAndAttach revokes a lease while keys are being attached to it at all replicas. Afterwards, keys
-// that were put successfully should no longer exist, and the other puts should have returned the right error.
+// that were put successfully must no longer exist, and the other puts must have returned the right error.
 func TestConcurrentRevokeAndAttach(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)

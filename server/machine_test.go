@@ -23,7 +23,7 @@ func (faulty) Footprint(payload []byte) (epaxos.Footprint, error) {
 func (faulty) Apply(execution.View, []byte) ([]byte, error) { return nil, errors.New("no money") }
 
 // TestErrorsOfAStateMachine checks that clients receive the reason for which a request was rejected. If the state
-// machine fails, the replica should stop with this error, and it should not be possible to start it again.
+// machine fails, the replica must stop with this error, and must not start again.
 func TestErrorsOfAStateMachine(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 1)

@@ -14,7 +14,7 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// slowState is a state with reads that take a second and might fail.
+// slowState is a state with reads that take a second and may fail.
 type slowState struct {
 	storage.Snapshot // nil
 
@@ -29,7 +29,7 @@ func (s *slowState) ScanHeads(_, _ []byte, _ storage.HeadVisitor) error {
 
 func (s *slowState) Close() { s.open.Add(-1) }
 
-// TestQueriesEnd checks that every long read returns one result and releases its resources. This should be true if it
+// TestQueriesEnd checks that every long read returns one result and releases its resources. This must hold if it
 // succeeds, if it fails, if there are too many reads, and if the client is no longer waiting.
 func TestQueriesEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

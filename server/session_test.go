@@ -60,8 +60,8 @@ func (t *tally) increment(ctx context.Context, client *clients.Client, key strin
 }
 
 // TestIncrementsTakeEffectOnce increments counters while replicas crash and are restarted. At the end, each counter
-// should equal the number of increments that were acknowledged or turned out to be applied. The environment variable
-// ONCE can be used to set the duration; the default is 4 s.
+// must equal the number of increments that were acknowledged or turned out to be applied. The flag -duration sets the
+// length.
 func TestIncrementsTakeEffectOnce(t *testing.T) {
 	t.Parallel()
 	length := 4 * time.Second
@@ -129,7 +129,7 @@ func rest(ctx context.Context, pause time.Duration) {
 	}
 }
 
-// TestConsistencyLevels checks that each consistency level returns what it should after a write at another replica.
+// TestConsistencyLevels checks that each consistency level returns what it promises after a write at another replica.
 func TestConsistencyLevels(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
@@ -197,7 +197,7 @@ func TestAgeOfStaleReads(t *testing.T) {
 			continue
 		}
 		known++
-		// The age should be at least the time since the first missing write was acknowledged.
+		// The age must be at least the time since the first missing write was acknowledged.
 		if missed := asked.Sub(written[r.Version]); r.Age < missed {
 			t.Errorf("violation of visibility: a read of age %v lacks a write that was acknowledged %v before it", r.Age, missed)
 		}

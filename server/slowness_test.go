@@ -31,7 +31,7 @@ func TestSlowReplicaHandsOverItsClients(t *testing.T) {
 	c.startAll()
 	client := c.dial(ctx)
 	for i, began := 0, time.Now(); ; i++ {
-		stall.Store(int64(100*time.Millisecond + time.Since(began)/50)) // the others might be slow, too
+		stall.Store(int64(100*time.Millisecond + time.Since(began)/50)) // the others may be slow, too
 		result, err := client.Put(ctx, fmt.Sprint(i), nil)
 		if err != nil {
 			t.Fatal(err)

@@ -244,7 +244,7 @@ func TestWatchersMissNothing(t *testing.T) {
 	}
 	onlookers := make([]*onlooker, 6)
 	for i := range onlookers {
-		// The keys might have been deleted before the watch begins.
+		// The keys may have been deleted before the watch begins.
 		o := &onlooker{versions: map[string]uint64{}, unsure: map[string]bool{"k0": true, "k1": true, "k2": true, "k3": true, "k4": true}}
 		onlookers[i] = o
 		random := rand.New(rand.NewPCG(2, uint64(i)))

@@ -144,8 +144,8 @@ func (b *benchmark) check() (profile.Profile, error) {
 
 const (
 	benchConnectionsMax = 64
-	// benchOpenMax limits the open operations of a connection in an open loop. It has to be large, because a slow
-	// cluster should not slow down the load.
+	// benchOpenMax limits the open operations of a connection in an open loop. It is large, because a slow cluster must
+	// not slow down the load.
 	benchOpenMax = 1 << 16
 )
 
@@ -286,7 +286,7 @@ func (b *benchmark) connect(ctx context.Context, access profile.Profile, index i
 	}
 	var stay []clients.Option
 	if r.addr != "" {
-		// The client should stay at this replica, so that its writes and the commands of its session have the same leader.
+		// The client must stay at this replica, so that its writes and the commands of its session have the same leader.
 		// Otherwise, they would interfere with each other.
 		access.Endpoints = []string{r.addr}
 		stay = []clients.Option{clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour})}

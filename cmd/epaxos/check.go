@@ -157,7 +157,7 @@ func checkData(replicas []replicaStatus) finding {
 	return f
 }
 
-// skewMax is the largest acceptable difference between clocks. The status might be a second old.
+// skewMax is the largest acceptable difference between clocks. The status may be a second old.
 const skewMax = 5 * time.Second
 
 func checkReplica(one *replicaStatus, newest *clients.Status, all []replicaStatus) finding {

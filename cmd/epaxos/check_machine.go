@@ -19,7 +19,7 @@ import (
 	"github.com/epaxos/epaxos/transport"
 )
 
-// checkMachine examines the machine of a replica, which might be running.
+// checkMachine examines the machine of a replica, which may be running.
 func checkMachine(ctx context.Context, settings config.Config) []finding {
 	credential, certificate := checkCertificate(settings)
 	all := []finding{certificate, checkDisk(settings), checkBuffers(), checkAddress(settings.Listen)}
@@ -54,8 +54,7 @@ func checkCertificate(settings config.Config) (*identity.Credential, finding) {
 
 const (
 	syncSamples = 50
-	// syncSlow is the duration of a sync from which we report a problem, because each write has to wait for several of
-	// them.
+	// syncSlow is the duration of a sync from which we report a problem, because each write waits for several of them.
 	syncSlow = 10 * time.Millisecond
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// TestCheck examines a machine and its cluster. There might be real problems on the machine that runs the test, so we
+// TestCheck examines a machine and its cluster. There may be real problems on the machine that runs the test, so we
 // only look at checks that do not depend on it.
 func TestCheck(t *testing.T) {
 	profile := startReplicas(t, 3)

@@ -319,7 +319,7 @@ func TestCodeOf(t *testing.T) {
 	}
 }
 
-// TestAdvice checks that the errors of operations mention a command that will help.
+// TestAdvice checks that the errors of operations mention a command that helps.
 func TestAdvice(t *testing.T) {
 	id := clients.RequestID{Session: clients.SessionID{1}, Number: 17}
 	status, settle, session := `"epaxos status"`, "\n  epaxos session settle "+id.String(), "use a new session"

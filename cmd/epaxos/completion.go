@@ -100,8 +100,7 @@ func completions(sh *shell, cmd *cobra.Command) {
 	})
 }
 
-// answer returns the completions that begin with the prefix. We have to do this here, because not every shell filters
-// them. s can be nil.
+// answer returns the completions that begin with the prefix, because not every shell filters them. s may be nil.
 func (s suggestion) answer(a *asking, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if s == nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp

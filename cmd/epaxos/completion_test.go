@@ -100,8 +100,8 @@ func TestUnsafeKeysAreNotOffered(t *testing.T) {
 	}
 }
 
-// TestCompletionIsComplete checks that every argument in a usage line has a completion, or is known to be free text.
-// This ensures that new commands are not forgotten.
+// TestCompletionIsComplete checks that every argument in a usage line has a completion, or is known to be free text. So
+// no new command can lack its completions.
 func TestCompletionIsComplete(t *testing.T) {
 	free := []string{"SNAPSHOT", "FILE...", "LEASE", "VALUE", "NAME", "NUMBER", "SESSION", "SESSION/NUMBER",
 		"bash|zsh|fish|powershell", "TTL|never"}

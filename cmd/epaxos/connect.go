@@ -42,7 +42,7 @@ const (
 const (
 	profileEnv     = "EPAXOS_PROFILE"
 	timeoutDefault = 10 * time.Second
-	// unknownFor is how long it will be possible to look up an unknown outcome.
+	// unknownFor is the TTL of a command's session, and so the time in which an unknown outcome can be looked up.
 	unknownFor = 10 * time.Minute
 )
 
@@ -74,8 +74,8 @@ func (c *connection) with(ctx context.Context, f func(context.Context, *clients.
 	})
 }
 
-// hold is like with, but the timeout only applies to connecting. It should be used for commands that run until they
-// are interrupted.
+// hold is like WithClient, but the timeout only applies to connecting. It is for commands that run until they are
+// interrupted.
 func (c *connection) hold(ctx context.Context, f func(context.Context, *clients.Client) error) error {
 	access, err := c.check()
 	if err != nil {
@@ -95,8 +95,8 @@ func (c *connection) hold(ctx context.Context, f func(context.Context, *clients.
 	return f(named, client)
 }
 
-// client returns the shared client of "epaxos shell", or creates a new one. The returned function has to be called
-// when it is no longer needed.
+// client returns the shared client of "epaxos shell", or creates a new one. The caller must call the returned function
+// to release it.
 func (c *connection) client(ctx context.Context, access profile.Profile) (*clients.Client, func(), error) {
 	ctx, cancel := context.WithTimeout(ctx, min(c.timeout, cmp.Or(c.dialTimeout, c.timeout)))
 	defer cancel()

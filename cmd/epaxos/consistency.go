@@ -87,8 +87,7 @@ func (r *reading) options() ([]clients.ReadOption, error) {
 	return options, nil
 }
 
-// checkMember returns an error if a replica is not a member. Otherwise, we would have to wait for the timeout of the
-// request.
+// checkMember returns an error if a replica is not a member. A request to it would only fail after its timeout.
 func checkMember(ctx context.Context, client *clients.Client, replica uint32) error {
 	id := epaxos.ReplicaID(replica)
 	is := func(one replicaStatus) bool { return one.Replica == id }
@@ -156,7 +155,7 @@ func (c *connection) addRequest(cmd *cobra.Command) {
 		"request ID, `SESSION/NUMBER`: repeating the command with it has no further effect; see epaxos session")
 }
 
-// named adds the request ID to the context, which can then be used for the only write of this command.
+// named adds the value of --request to the context. The command must send at most one write with it.
 func (c *connection) named(ctx context.Context) (context.Context, error) {
 	if c.request == "" {
 		return ctx, nil

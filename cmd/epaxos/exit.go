@@ -62,7 +62,7 @@ func run(ctx context.Context, sh *shell, args []string) int {
 	checked.out = out
 	code, err := execute(ctx, rootCommand(&checked), args)
 	if failed := out.failed(); failed != nil && (code == exitOK || code == exitFailed) {
-		// exitFailed is also returned if the result could not be printed. In this case, something might have been changed.
+		// A command that cannot print its result returns ExitFailed, although it may have changed something.
 		code, err = exitUnprinted, fmt.Errorf("the command has run, but its output is incomplete: %w", failed)
 	}
 	switch {
@@ -121,8 +121,8 @@ func forgotten(e *clients.Error) bool {
 	return false
 }
 
-// does adapts a function to cobra. Errors of f are converted to failures, to ensure that they are not reported as
-// usage errors.
+// does adapts a function to cobra. It wraps the errors of f in an ExitError, so that they are not reported as usage
+// errors.
 func does(f func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		err := f(cmd.Context(), args)
@@ -139,8 +139,7 @@ func does(f func(ctx context.Context, args []string) error) func(*cobra.Command,
 	}
 }
 
-// endingSignals returns the signals that are used to end a process. SIGHUP is not included if it is ignored because
-// of nohup.
+// endingSignals returns the signals that end a process. SIGHUP is not included if it is ignored because of nohup.
 func endingSignals() []os.Signal {
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) {

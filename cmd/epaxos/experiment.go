@@ -35,7 +35,7 @@ them. docs/experiments.md explains the method and the results.`,
 	return cmd
 }
 
-// experimentFlags contains the flags that this program has to parse.
+// experimentFlags contains the flags whose text is parsed into experiments.Options.
 type experimentFlags struct {
 	mode, replicas, conflicts, zipf, clients string
 }

@@ -150,8 +150,8 @@ func appendCommand(sh *shell) *cobra.Command {
 	return o.cmd
 }
 
-// takesValue adds a value to a command: its second argument, or else standard input. It has to be read before we
-// connect, because typing it might take longer than the timeout.
+// takesValue adds a value to a command: its second argument, or else standard input. It is read before we connect,
+// because typing it may take longer than the timeout.
 func (o *operation) takesValue() *[]byte {
 	value := new([]byte)
 	o.check = func(args []string) (err error) {

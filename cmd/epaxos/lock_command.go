@@ -29,8 +29,7 @@ type processGroup struct {
 	alive io.Closer // input of the guard
 }
 
-// newProcessGroup starts a group whose processes will get SIGTERM when this process dies, and SIGKILL after the grace
-// time.
+// newProcessGroup starts a group whose processes get SIGTERM when this process dies, and SIGKILL after the grace time.
 func newProcessGroup(grace time.Duration) (*processGroup, error) {
 	seconds := strconv.FormatFloat(grace.Seconds(), 'f', 3, 64)
 	guard := exec.Command("/bin/sh", "-c", guardScript, seconds)

@@ -37,8 +37,7 @@ func (sh *shell) childIn() io.Reader {
 	return sh.child
 }
 
-// childOut returns the output for a program that a command starts. If possible, it is a file, which might be a
-// terminal.
+// childOut returns the output for a program that a command starts. If possible, it is a file, which may be a terminal.
 func (sh *shell) childOut() io.Writer {
 	if own, ok := sh.out.(*output); ok {
 		return own.to

@@ -91,7 +91,7 @@ func (c *change) look(ctx context.Context) error {
 	return nil
 }
 
-// lookUntil waits until a replica reports an epoch. The first replica to execute the change might be the one that is
+// lookUntil waits until a replica reports an epoch. The first replica to execute the change may be the one that is
 // being removed.
 func (c *change) lookUntil(ctx context.Context, epoch uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)

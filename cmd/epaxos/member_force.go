@@ -61,7 +61,7 @@ func force(sh *shell, survivor *server.Survivor, settings config.Config, file st
 	return nil
 }
 
-// warn prints what might be lost.
+// warn prints what may be lost.
 func warn(sh *shell, s *server.Survivor, settings config.Config) {
 	fmt.Fprintf(sh.out, "replica %d of cluster %s is a %s in epoch %d, of %d voters\n", settings.Replica,
 		settings.Cluster, s.Role, s.Members.Epoch, len(s.Members.Voters))

@@ -99,7 +99,7 @@ func TestMembers(t *testing.T) {
 	do(1, "need n >=", "member", "set", "--f", "3")
 	do(0, "f=2, e=2", "member", "set", "--f", "2")
 
-	// A learner should run until its replacement has caught up, and then exit.
+	// A replica runs until its replacement has caught up, and then exits.
 	add("n6", "replace", "4", "--addr", freeAddr(t))
 	select {
 	case <-fourth.Done():
@@ -113,13 +113,13 @@ func TestMembers(t *testing.T) {
 	do(1, "have the same address", "member", "add", "--addr", addrOf(t, do(0, "", "member", "list", "-o", "json"), 0), "--no-wait")
 	do(0, "blue", "get", "colour", "-o", "raw")
 
-	// If a replica moves, it should keep its role, but have a different address.
+	// A replica that gets another name keeps its address.
 	do(0, "3 lima 127.0.0.1", "member", "update", "3", "--name", "lima")
 	if m := fourth.Status().Members; len(m.Voters) == 0 {
 		t.Error("the status of a replica that has ended is gone")
 	}
 
-	// The new members should be in the profile, so that clients don't need the original replicas to find them.
+	// The new members must be in the profile, so that clients don't need the original replicas to find them.
 	for _, id := range []string{"1", "2"} {
 		do(0, "updated the addresses in", "member", "remove", id, "--force")
 	}
@@ -127,8 +127,7 @@ func TestMembers(t *testing.T) {
 	do(1, "replica 3 would be the only voter", "member", "remove", "6")
 }
 
-// TestUnreachableAddress gives the only replica an address that does not respond. It should still be possible to use
-// the profile.
+// TestUnreachableAddress gives the only replica an address that does not respond. The profile must stay usable.
 func TestUnreachableAddress(t *testing.T) {
 	profile := startReplicas(t, 1)
 	env := map[string]string{profileEnv: profile}
@@ -272,7 +271,7 @@ func TestForceNewCluster(t *testing.T) {
 	do(0, "epoch 4 of 2 voters", "member", "add", "--addr", freeAddr(t))
 	t.Cleanup((<-started).Abort)
 	do(0, "ok", "put", "colour", "red")
-	// One of the other replicas should learn that it is no longer a member.
+	// One of the other replicas must learn that it is no longer a member.
 	lost := open(configs[0])
 	select {
 	case <-lost.Done():

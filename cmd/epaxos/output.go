@@ -43,8 +43,8 @@ func (o *output) failed() error {
 	return o.err
 }
 
-// text is a value in JSON. It is a string if it is valid UTF-8. Otherwise, base64 is used in a different field, to
-// ensure that no byte is changed.
+// text is a value in JSON. It is a string if it is valid UTF-8. Otherwise, base64 is used in a different field, so that
+// no byte is changed.
 type text struct {
 	Text  *string `json:"value,omitempty"`
 	Bytes []byte  `json:"value_base64,omitempty"`
@@ -57,8 +57,8 @@ func textOf(b []byte) text {
 	return text{Bytes: b}
 }
 
-// keyText is a key in JSON. It is a string if it is valid UTF-8, and {"base64": "…"} otherwise, to ensure that two
-// keys never look the same.
+// keyText is a key in JSON. It is a string if it is valid UTF-8, and {"base64": "…"} otherwise, so that two keys never
+// look the same.
 type keyText string
 
 // MarshalJSON implements json.Marshaler.

@@ -36,7 +36,7 @@ every write that was acknowledged before it was created. Read from it with the f
 	return cmd
 }
 
-// savingTimeout has to be sufficient for large states over slow links.
+// savingTimeout is long enough for large states over slow links.
 const savingTimeout = time.Hour
 
 func snapshotSaveCommand(sh *shell) *cobra.Command {

@@ -106,7 +106,7 @@ func TestSnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Old certificates should still be valid. Tokens and other IDs that clients stored belong to a different history.
+	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different history.
 	do(0, "41", "get", "n", "-o", "raw", "--endpoint", fresh.Endpoints[0])
 	former, err := profile.Load(env[profileEnv])
 	if err != nil {

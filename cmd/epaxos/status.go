@@ -71,8 +71,8 @@ type replicaStatus struct {
 	Status    *server.Status   `json:"status,omitempty"`
 }
 
-// askAll fetches the status of all members, sorted by replica ID. If one of them is already in a newer epoch, we have
-// to start again with the members of that epoch.
+// askAll fetches the status of all members, sorted by replica ID. If one of them is already in a newer epoch, it starts
+// again with the members of that epoch.
 func askAll(ctx context.Context, client *clients.Client) ([]replicaStatus, error) {
 	known, err := ask(ctx, client, 0)
 	if err != nil {
@@ -183,7 +183,7 @@ func showHeld(sh *shell, all []replicaStatus) {
 // epochHeldMuch is how much disk space the initial state of an epoch can use before we report it.
 const epochHeldMuch = 64 << 20
 
-// showEpochHeld prints the voters for which the initial state of the epoch still has to be kept.
+// showEpochHeld prints the voters for which the initial state of the epoch is still kept.
 func showEpochHeld(sh *shell, all []replicaStatus) {
 	newest := newestOf(all)
 	if newest == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Auto can be used for F and E, and means the largest possible value.
+// Auto, as the value of F or E, means the largest possible value.
 const Auto = -1
 
 // Config contains the settings of a replica. Paths are absolute or relative to the working directory.
@@ -58,7 +58,7 @@ type TLS struct {
 	Key  string `mapstructure:"key"`
 }
 
-// Eviction configures when a voter that is far behind should be removed. Use zero to disable a condition.
+// Eviction configures when a voter that is far behind is removed. Zero disables a condition.
 type Eviction struct {
 	EvictAfter time.Duration `mapstructure:"evict_after"` // without progress
 	EvictLag   int           `mapstructure:"evict_lag"`   // commands
@@ -84,7 +84,7 @@ type Watch struct {
 	JournalBytes Bytes `mapstructure:"journal_bytes"` // recent changes in memory
 }
 
-// Timing contains the intervals of a replica. Wrong values might cost time, but never violate safety.
+// Timing contains the intervals of a replica. Wrong values may cost time, but never violate safety.
 type Timing struct {
 	Tick           time.Duration `mapstructure:"tick"`            // how often timers are checked
 	Heartbeat      time.Duration `mapstructure:"heartbeat"`       // interval between heartbeats

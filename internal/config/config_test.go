@@ -68,7 +68,7 @@ func TestLoadAtOnce(t *testing.T) {
 	loads.Wait()
 }
 
-// TestLoad checks every field of a file. It will fail if different names are used in the table and the struct.
+// TestLoad checks every field of a file. It fails if the table and the struct use different names.
 func TestLoad(t *testing.T) {
 	path := write(t, good+`f: 1
 e: 0

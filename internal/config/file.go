@@ -164,7 +164,7 @@ func (f *file) scalar(node *yaml.Node, key string, kind *kind) (string, bool) {
 		f.refuse(node, key, "must be %s, but is %s", article(kind.name), describe(node))
 		return "", false
 	case kind == kindDuration && (tag == tagInt || tag == tagFloat):
-		// Read will report the missing unit.
+		// kind.validate reports the missing unit.
 	case !slices.Contains(kind.tags, tag):
 		hint := ""
 		if kind == kindName || kind == kindPath {

@@ -116,7 +116,7 @@ func FuzzProfile(f *testing.F) {
 	})
 }
 
-// FuzzSetting sets one environment variable. It should either be rejected with an error that contains its name, or be
+// FuzzSetting sets one environment variable. It must either be rejected with an error that contains its name, or be
 // used.
 func FuzzSetting(f *testing.F) {
 	for i, k := range keys {

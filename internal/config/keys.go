@@ -11,7 +11,7 @@ type Key struct {
 	Name string
 	// Default is the text of the default value.
 	Default string
-	// Required reports whether one of the sources has to contain the setting.
+	// Required reports whether one of the sources must contain the setting.
 	Required bool
 	// Help is a short description without a full stop.
 	Help string

@@ -34,7 +34,8 @@ const (
 	tagBool   = "!!bool"
 )
 
-// In YAML, an identifier might look like a number ("1234…", "0x2f", "12e4…"), so we have to use the text.
+// The YAML types that a kind accepts. An identifier may look like a number ("1234…", "0x2f", "12e4…"), so only its text
+// counts.
 var (
 	textual = []string{tagString}
 	number  = []string{tagInt}
@@ -72,7 +73,7 @@ func wrap[T any](parse func(string) (T, error)) func(string) error {
 	}
 }
 
-// readText has to use a new value, because several goroutines might read files at the same time.
+// readText decodes into a new value, because several goroutines may read files at the same time.
 func readText[T any, P interface {
 	*T
 	UnmarshalText(text []byte) error
@@ -187,7 +188,7 @@ func readPrintable(text string) error {
 	return nil
 }
 
-// readAddress only checks the syntax. Names will be resolved when we connect.
+// readAddress only checks the syntax. Names are resolved when we connect.
 func readAddress(text string) error {
 	_, port, err := net.SplitHostPort(text)
 	if err != nil {

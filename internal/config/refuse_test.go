@@ -135,8 +135,8 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestEveryKeyHasItsBounds sets each key to values just outside of its range. The error should contain the variable,
-// the key and the range. You need to add a line here for each new key.
+// TestEveryKeyHasItsBounds sets each key to values just outside of its range. The error must contain the variable, the
+// key and the range. Each key must have a line here.
 func TestEveryKeyHasItsBounds(t *testing.T) {
 	long := strings.Repeat("x", pathBytesMax+1)
 	beyond := map[string]struct {

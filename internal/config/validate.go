@@ -140,7 +140,7 @@ func (m Member) check(ch *checker, key string) {
 
 func (c Config) checkQuorums(ch *checker) {
 	n, m := len(c.Members), c.Membership()
-	// With a larger f, two quorums might not intersect.
+	// With a larger f, two quorums need not intersect.
 	if !ch.that(m.F >= 0 && n >= 2*m.F+1, "f",
 		"%d is too large with %d members: must be at most %d", m.F, n, max(n-1, 0)/2) {
 		return

@@ -12,8 +12,8 @@ import (
 )
 
 // Write creates a commented file that Load can read. Settings with their default value are commented out, so that the
-// defaults of later versions will be used. Paths inside the directory of the file are relative, which allows you to
-// move the directory. An error is returned if c is invalid or the file already exists.
+// defaults of later versions apply. Paths inside the directory of the file are relative, so that the directory can be
+// moved. It returns an error if c is invalid or the file already exists.
 func Write(path string, c Config) error {
 	if err := c.Validate(); err != nil {
 		return fmt.Errorf("write configuration: %w", err)

@@ -16,8 +16,8 @@ type holder struct{ dones []func(Answer) }
 
 func (h *holder) Propose(_ Request, done func(Answer)) { h.dones = append(h.dones, done) }
 
-// FuzzRead passes the bytes from a client after its hello to a connection. Each request should get one response,
-// unless the connection is closed with a reason.
+// FuzzRead passes the bytes from a client after its hello to a connection. Each request must get one response, unless
+// the connection is closed with a reason.
 func FuzzRead(f *testing.F) {
 	frame := func(requests ...wire.ClientRequest) []byte {
 		var stream []byte

@@ -81,7 +81,7 @@ func (h *holding) answerAll(answer gateway.Answer) int {
 
 var ok = gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}
 
-// rig is a gateway on a simulated network without delay. It has to be used inside a synctest bubble.
+// rig is a gateway on a simulated network without delay. It must run inside a synctest bubble.
 type rig struct {
 	t       *testing.T
 	gate    *gateway.Gateway

@@ -13,8 +13,7 @@ import (
 	"unicode/utf8"
 )
 
-// These are the limits of a history. Another program might have written the file, so we must never read more than
-// this.
+// These are the limits of a history. Another program may have written the file, so we must never read more than this.
 const (
 	historyLines = 1000
 	lineBytesMax = 4096
@@ -90,7 +89,7 @@ func readTail(path string) ([]byte, int64, error) {
 	return content, info.Size(), ignoreEnd(err)
 }
 
-// keeps reports whether a line should be added to the history.
+// keeps reports whether a line belongs in the history.
 func keeps(line string) bool {
 	return line != "" && len(line) <= lineBytesMax && line[0] != ' ' && utf8.ValidString(line) &&
 		!strings.ContainsFunc(line, func(r rune) bool { return !unicode.IsPrint(r) && r != '\t' })
@@ -127,7 +126,7 @@ func (h *History) append(text string) error {
 	if err != nil {
 		return err
 	}
-	// If the file already existed, other users might be able to read it.
+	// If the file already existed, other users may be able to read it.
 	err = file.Chmod(0o600)
 	if err == nil && text != "" {
 		_, err = file.WriteString(text)

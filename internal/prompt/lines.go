@@ -16,8 +16,8 @@ type Lines interface {
 	// io.EOF is returned at the end of the input or if Ctrl-D is pressed on an empty line, and ErrInterrupted after
 	// Ctrl-C.
 	Line(prompt string) (string, error)
-	// Continue is like Line, but should be used for the continuation of the previous line. There is no completion, and
-	// the line is not added to the history.
+	// Continue is like Line, but reads the continuation of the previous line. There is no completion, and the line is not
+	// added to the history.
 	Continue(prompt string) (string, error)
 }
 
