@@ -5,68 +5,71 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 )
 
 // both runs the same points in virtual time and then on real replicas, using the same requests, and compares the
 // results. The results of virtual time are returned first.
-func (o *Options) both(ctx context.Context, points []Point) (Report, []Result, error) {
-	virtual, actual := *o, *o
-	virtual.Real, actual.Emulation = nil, o.Emulation.outside()
-	simulated, err := virtual.runAll(ctx, points)
+func (o *Options) both(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
+	model, actual := *o, *o
+	model.Real, actual.Emulation = nil, networkOnly(o.Emulation)
+	simulated, err := model.runAll(ctx, points)
 	if err != nil {
-		return Report{}, nil, err
+		return report.Report{}, nil, err
 	}
 	points = slices.Clone(points)
 	for i := range points {
-		points[i].Emulation = points[i].Emulation.outside()
+		points[i].Emulation = networkOnly(points[i].Emulation)
 	}
 	played, err := actual.runAll(ctx, points)
 	if err != nil {
-		return Report{}, nil, err
+		return report.Report{}, nil, err
 	}
 	e := find(o.Name)
-	report := e.show(&virtual, simulated)
-	all := []Section{compare(grouped(simulated), grouped(played))}
-	all = append(all, titled("In virtual time: ", report.Sections)...)
-	report.Sections = append(all, titled("On real replicas: ", e.show(&actual, played).Sections)...)
-	return report, append(simulated, played...), nil
+	page := e.show(&model, simulated)
+	all := []report.Section{compare(grouped(simulated), grouped(played))}
+	all = append(all, titled("In virtual time: ", page.Sections)...)
+	page.Sections = append(all, titled("On real replicas: ", e.show(&actual, played).Sections)...)
+	return page, append(simulated, played...), nil
 }
 
-// outside returns the emulation that is needed for real replicas: the network, but not disks and processors.
-func (e Emulation) outside() Emulation {
+// networkOnly returns the emulation that is needed for real replicas: the network, but not disks and processors.
+func networkOnly(e measure.Emulation) measure.Emulation {
 	e.Sync, e.CPU = 0, 0
 	return e
 }
 
 // titled adds a prefix to the titles. The sections are hidden on the terminal, where only the comparison should be
 // shown.
-func titled(prefix string, sections []Section) []Section {
+func titled(prefix string, sections []report.Section) []report.Section {
 	for i := range sections {
-		sections[i].Title, sections[i].Wordy = prefix+sections[i].Title, true
+		sections[i].Title, sections[i].PageOnly = prefix+sections[i].Title, true
 	}
 	return sections
 }
 
 // compare shows the results of the same points, in the same order, next to each other.
-func compare(simulated, played []group) Section {
-	t := Table{Header: []string{
+func compare(simulated, played []group) report.Section {
+	t := report.Table{Header: []string{
 		"run", "n", "conflict %", "chosen p50: virtual", "real", "more %", "answered p50: virtual", "real", "more %",
 		"mean of the sites' p50: virtual", "real", "more %", "p99: virtual", "real", "fast %: virtual", "real",
 	}}
-	for i, virtual := range simulated {
+	for i, model := range simulated {
 		actual := played[i]
-		row := []string{nameOf(&virtual[0]), fmt.Sprint(virtual[0].Replicas), short(virtual[0].Conflict)}
+		row := []string{nameOf(&model[0]), fmt.Sprint(model[0].Replicas), report.FormatNumber(model[0].Conflict)}
 		for _, m := range []metric{commitP50, execP50, siteP50} {
-			v, _ := virtual.mean(m)
+			v, _ := model.mean(m)
 			r, _ := actual.mean(m)
-			row = append(row, virtual.text(m, "%.1f"), actual.text(m, "%.1f"), fmt.Sprintf("%+.1f", 100*(r/v-1)))
+			row = append(row, model.text(m, "%.1f"), actual.text(m, "%.1f"), fmt.Sprintf("%+.1f", 100*(r/v-1)))
 		}
 		for _, m := range []metric{execP99, fastShare} {
-			row = append(row, virtual.text(m, "%.1f"), actual.text(m, "%.1f"))
+			row = append(row, model.text(m, "%.1f"), actual.text(m, "%.1f"))
 		}
 		t.Rows = append(t.Rows, row)
 	}
-	return Section{
+	return report.Section{
 		Title: "Virtual time and real replicas",
 		Note: "Milliseconds. Both modes use the same requests, but real replicas also depend on the disk, the processor, " +
 			"QUIC and the load of the machine. If two groups of requests have different response times, the median can " +
@@ -76,7 +79,7 @@ func compare(simulated, played []group) Section {
 }
 
 // nameOf identifies a run within its experiment.
-func nameOf(r *Result) string {
+func nameOf(r *measure.Result) string {
 	name := r.Protocol
 	if _, phase, phased := strings.Cut(r.Experiment, ": "); phased {
 		name += ", " + phase
@@ -88,7 +91,7 @@ func nameOf(r *Result) string {
 }
 
 // siteP50 is the mean of the sites' median response times.
-func siteP50(r *Result) float64 {
+func siteP50(r *measure.Result) float64 {
 	sum := 0.0
 	for i := range r.Regions {
 		sum += r.Regions[i].Execution.P50

@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/virtual"
 )
 
 // TestBoth checks that each point is run in both modes, that disks and processors are not emulated for real replicas,
@@ -17,12 +20,12 @@ func TestBoth(t *testing.T) {
 	o.Replicas, o.Protocols, o.Duration, o.Warmup = []int{3}, "epaxos,multipaxos", 300*time.Millisecond, 100*time.Millisecond
 	o.Both, o.Repeat = true, 2
 	played := 0
-	o.Real = func(ctx context.Context, p Point) (Result, error) {
+	o.Real = func(ctx context.Context, p measure.Point) (measure.Result, error) {
 		played++
 		if p.Emulation.Sync != 0 || p.Emulation.CPU != 0 || p.Emulation.Jitter != o.Emulation.Jitter {
 			t.Errorf("played with %+v", p.Emulation)
 		}
-		r, err := virtual(ctx, p)
+		r, err := virtual.RunPoint(ctx, p)
 		r.Mode, r.Execution.P50 = "real", 2*r.Execution.P50
 		return r, err
 	}
@@ -30,14 +33,14 @@ func TestBoth(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	report, results, err := o.play(t.Context(), points)
+	page, results, err := o.play(t.Context(), points)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if played != 12 || len(results) != 24 || results[0].Mode != "sim" || results[12].Mode != "real" {
 		t.Fatalf("%d played, %d results", played, len(results))
 	}
-	table := report.Sections[0].Table
+	table := page.Sections[0].Table
 	if len(table.Rows) != 6 || table.Rows[0][0] != "epaxos, quiet" || table.Rows[5][0] != "multipaxos, failure" {
 		t.Fatalf("rows %q", table.Rows)
 	}
@@ -46,12 +49,12 @@ func TestBoth(t *testing.T) {
 			t.Errorf("row %q", row)
 		}
 	}
-	for _, s := range report.Sections[1:] {
+	for _, s := range page.Sections[1:] {
 		if !strings.HasPrefix(s.Title, "In virtual time: ") && !strings.HasPrefix(s.Title, "On real replicas: ") {
 			t.Errorf("section %q", s.Title)
 		}
 	}
-	if page := report.HTML(); !strings.Contains(page, "On real replicas: ") {
+	if !strings.Contains(page.HTML(), "On real replicas: ") {
 		t.Error("the page does not contain the real runs")
 	}
 }

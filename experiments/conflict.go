@@ -3,11 +3,14 @@ package experiments
 import (
 	"fmt"
 	"math"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 )
 
-func conflictPoints(o *Options) ([]Point, error) {
-	var points []Point
-	err := o.each(func(p Point) {
+func conflictPoints(o *Options) ([]measure.Point, error) {
+	var points []measure.Point
+	err := o.each(func(p measure.Point) {
 		for _, c := range o.Conflicts {
 			p.Workload.Conflict, p.Workload.Zipf = c, 0
 			points = append(points, p)
@@ -20,9 +23,9 @@ func conflictPoints(o *Options) ([]Point, error) {
 	return points, err
 }
 
-func showConflict(o *Options, results []Result) Report {
+func showConflict(o *Options, results []measure.Result) report.Report {
 	groups := grouped(results)
-	report := Report{
+	page := report.Report{
 		Title: "Latency by conflict rate",
 		Intro: []string{
 			"The conflict rate is the share of requests that write one key shared by all regions. All other requests use " +
@@ -37,31 +40,31 @@ func showConflict(o *Options, results []Result) Report {
 		}
 		head := fmt.Sprintf("%d replicas at %s", n, mine[0][0].Sites)
 		if len(o.Conflicts) > 0 {
-			fixed := where(mine, func(r *Result) bool { return r.Zipf == 0 })
-			report.Sections = append(report.Sections, sweep(o, fixed, head, "conflict %",
-				func(r *Result) float64 { return r.Conflict })...)
+			fixed := where(mine, func(r *measure.Result) bool { return r.Zipf == 0 })
+			page.Sections = append(page.Sections, sweep(o, fixed, head, "conflict %",
+				func(r *measure.Result) float64 { return r.Conflict })...)
 		}
 		if len(o.Zipf) > 0 {
-			skewed := where(mine, func(r *Result) bool { return r.Zipf > 0 })
-			report.Sections = append(report.Sections, sweep(o, skewed, head, "zipf exponent",
-				func(r *Result) float64 { return r.Zipf })...)
+			skewed := where(mine, func(r *measure.Result) bool { return r.Zipf > 0 })
+			page.Sections = append(page.Sections, sweep(o, skewed, head, "zipf exponent",
+				func(r *measure.Result) float64 { return r.Zipf })...)
 		}
 	}
-	return report
+	return page
 }
 
 // sweep shows how latency depends on one parameter.
-func sweep(o *Options, groups []group, head, parameter string, value metric) []Section {
+func sweep(o *Options, groups []group, head, parameter string, value metric) []report.Section {
 	note := parametersText(o, head)
-	lines := func(title string, m metric) Section {
+	lines := func(title string, m metric) report.Section {
 		title += ", " + head
-		return Section{
-			Title: title, Note: note, Quiet: true, Chart: chartOf(groups, title, parameter, value, m),
+		return report.Section{
+			Title: title, Note: note, Collapsed: true, Chart: chartOf(groups, title, parameter, value, m),
 			Table: pivot(groups, parameter, value, m),
 		}
 	}
-	name := func(r *Result) []string { return []string{r.Protocol, short(value(r))} }
-	sections := []Section{
+	name := func(r *measure.Result) []string { return []string{r.Protocol, report.FormatNumber(value(r))} }
+	sections := []report.Section{
 		{Title: "All numbers, " + head, Note: "Milliseconds. " + note, Table: tableOf(groups, []string{"protocol",
 			parameter}, name, []columnOf{
 			{"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"}, {"answered mean", execMean, "%.1f"},
@@ -72,9 +75,9 @@ func sweep(o *Options, groups []group, head, parameter string, value metric) []S
 		lines("Median until chosen", commitP50), lines("99th percentile until chosen", commitP99),
 		lines("Median response time", execP50), lines("99th percentile of the response time", execP99),
 	}
-	egalitarian := where(groups, func(r *Result) bool { return r.Family == "epaxos" })
+	egalitarian := where(groups, func(r *measure.Result) bool { return r.Family == "epaxos" })
 	if len(egalitarian) > 0 {
-		sections = append(sections, Section{
+		sections = append(sections, report.Section{
 			Title: "EPaxos* with conflicts, " + head,
 			Note: "Dependencies count interfering commands that were not executed at the leader when the command was " +
 				"chosen; waits is the share of commands with any; components are those that execute as one. " + note,
@@ -91,33 +94,33 @@ func sweep(o *Options, groups []group, head, parameter string, value metric) []S
 	for _, g := range groups {
 		top = max(top, value(&g[0]))
 	}
-	most := where(groups, func(r *Result) bool { return value(r) == top })
-	return append(sections, tailSection(fmt.Sprintf("Response times at %s %s, %s", parameter, short(top),
+	most := where(groups, func(r *measure.Result) bool { return value(r) == top })
+	return append(sections, tailSection(fmt.Sprintf("Response times at %s %s, %s", parameter, report.FormatNumber(top),
 		head), note, most))
 }
 
 // chartOf draws a metric by a parameter, with one line for each protocol.
-func chartOf(groups []group, title, parameter string, value, m metric) *Chart {
-	c := &Chart{Title: title, X: parameter, Y: "milliseconds", LogY: true}
+func chartOf(groups []group, title, parameter string, value, m metric) *report.Chart {
+	c := &report.Chart{Title: title, X: parameter, Y: "milliseconds", LogY: true}
 	for _, protocol := range protocolsOf(groups) {
-		s := Series{Name: protocol}
+		s := report.Series{Name: protocol}
 		for _, g := range where(groups, withProtocol(protocol)) {
 			y, _ := g.mean(m)
 			s.X, s.Y = append(s.X, value(&g[0])), append(s.Y, y)
 		}
 		c.Series = append(c.Series, s)
 	}
-	c.focus()
+	c.ClipOutliers()
 	c.LogY = spread(c) > 4
 	return c
 }
 
 // spread returns the ratio of the largest and the smallest value.
-func spread(c *Chart) float64 {
+func spread(c *report.Chart) float64 {
 	low, high := math.Inf(1), 0.0
 	for _, s := range c.Series {
 		for _, y := range s.Y {
-			if y > 0 && y <= c.maxY {
+			if y > 0 && y <= c.MaxY {
 				low, high = min(low, y), max(high, y)
 			}
 		}
@@ -126,13 +129,13 @@ func spread(c *Chart) float64 {
 }
 
 // pivot returns the table for such a chart, with a row for each protocol and a column for each value.
-func pivot(groups []group, parameter string, value, m metric) Table {
-	t := Table{Header: []string{"protocol, by " + parameter}}
+func pivot(groups []group, parameter string, value, m metric) report.Table {
+	t := report.Table{Header: []string{"protocol, by " + parameter}}
 	for _, protocol := range protocolsOf(groups) {
 		row := []string{protocol}
 		for _, g := range where(groups, withProtocol(protocol)) {
 			if len(t.Rows) == 0 {
-				t.Header = append(t.Header, short(value(&g[0])))
+				t.Header = append(t.Header, report.FormatNumber(value(&g[0])))
 			}
 			row = append(row, g.text(m, "%.1f"))
 		}

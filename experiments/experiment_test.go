@@ -12,6 +12,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/virtual"
 )
 
 // brief returns options for a very short experiment.
@@ -111,7 +114,7 @@ func checkCSV(t *testing.T, text string) {
 
 func checkJSON(t *testing.T, text string) {
 	t.Helper()
-	var results []Result
+	var results []measure.Result
 	if err := json.Unmarshal([]byte(text), &results); err != nil {
 		t.Fatal(err)
 	}
@@ -162,12 +165,12 @@ func TestLatencyMeetsTheLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		protocols, err := ParseProtocols(name, 5)
+		protocols, err := measure.ParseProtocols(name, 5)
 		if err != nil {
 			t.Fatal(err)
 		}
 		base.Protocol, base.Active = protocols[0], []int{2} // only EU has clients, so there are no collisions
-		m, err := run(context.Background(), base)
+		r, err := virtual.RunPoint(t.Context(), base)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -181,7 +184,7 @@ func TestLatencyMeetsTheLimit(t *testing.T) {
 		}[name]
 		// Only the slower of the leader's two syncs counts, because its own vote is saved while the other replicas are
 		// voting.
-		got := m.Summary().Execution.P50
+		got := r.Execution.P50
 		if got < want-2.01 || got > want+0.5 {
 			t.Errorf("%s: median %.1f ms, want about %.1f", name, got, want)
 		}
@@ -203,26 +206,25 @@ func TestProcessorsCost(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		protocols, err := ParseProtocols(name, 5)
+		protocols, err := measure.ParseProtocols(name, 5)
 		if err != nil {
 			t.Fatal(err)
 		}
 		p.Protocol = protocols[0]
-		m, err := run(context.Background(), p)
+		r, err := virtual.RunPoint(t.Context(), p)
 		if err != nil {
 			t.Fatal(err)
 		}
 		free := p
 		free.Emulation.CPU = 0
-		unbound, err := run(context.Background(), free)
+		f, err := virtual.RunPoint(t.Context(), free)
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, f := m.Summary(), unbound.Summary()
 		if r.Execution.P50 <= f.Execution.P50 {
 			t.Errorf("%s: processor time for messages has no effect: %.2f and %.2f ms", name, r.Execution.P50, f.Execution.P50)
 		}
-		rate[name] = r.Busiest
+		rate[name] = r.BusiestMessages
 	}
 	if rate["multipaxos"] <= rate["epaxos"] {
 		t.Errorf("messages at the busiest replica: leader %.2f, without leader %.2f", rate["multipaxos"], rate["epaxos"])
@@ -230,7 +232,7 @@ func TestProcessorsCost(t *testing.T) {
 }
 
 func TestParseProtocols(t *testing.T) {
-	all, err := ParseProtocols("epaxos-all,flexiblepaxos-q2,multipaxos@EU", 5)
+	all, err := measure.ParseProtocols("epaxos-all,flexiblepaxos-q2,multipaxos@EU", 5)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,7 +244,7 @@ func TestParseProtocols(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	for _, wrong := range []string{"", "raft", "epaxos-f2e2x", "epaxos-f3e1", "basicpaxos@EU", "multipaxos-q2", "multipaxos-all"} {
-		if _, err := ParseProtocols(wrong, 5); err == nil {
+		if _, err := measure.ParseProtocols(wrong, 5); err == nil {
 			t.Errorf("%q was accepted", wrong)
 		}
 	}

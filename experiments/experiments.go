@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 )
 
 // experiment defines the runs that are required to answer a question, and how to present the results.
@@ -11,32 +14,8 @@ type experiment struct {
 	name     string
 	short    string
 	defaults Options
-	points   func(o *Options) ([]Point, error)
-	show     func(o *Options, results []Result) Report
-}
-
-// Report is the result of an experiment, for the terminal and for the HTML page.
-type Report struct {
-	Title    string
-	Finding  string   // the result in one sentence; may be empty
-	Intro    []string // paragraphs
-	Sections []Section
-}
-
-// Section is a table with an optional chart.
-type Section struct {
-	Title string
-	Note  string // parameters and explanations
-	Chart *Chart
-	Table Table
-	Quiet bool // too long for the terminal, and collapsed on the page
-	Wordy bool // too wide for the terminal
-}
-
-// Table contains text in its first column and mostly numbers in the other columns.
-type Table struct {
-	Header []string
-	Rows   [][]string
+	points   func(o *Options) ([]measure.Point, error)
+	show     func(o *Options, results []measure.Result) report.Report
 }
 
 // Names returns the names of all experiments.
@@ -100,7 +79,7 @@ func fill(o *Options) {
 		o.Warmup = 3 * time.Second
 	}
 	o.Keys, o.Writes, o.Value, o.Seed, o.Repeat = 100_000, 100, 16, 1, 1
-	if o.Emulation == (Emulation{}) {
+	if o.Emulation == (measure.Emulation{}) {
 		o.Emulation = DefaultEmulation()
 	}
 }
@@ -123,7 +102,7 @@ var experiments = []experiment{
 	},
 	{
 		name: "moving-key", short: "The demand for a hot key moves to another region every 30 s",
-		defaults: Options{Protocols: "epaxos,multipaxos", Replicas: []int{5}, Duration: 6 * movePeriod},
+		defaults: Options{Protocols: "epaxos,multipaxos", Replicas: []int{5}, Duration: 6 * measure.MovePeriod},
 		points:   movingPoints, show: showMoving,
 	},
 	{
@@ -161,7 +140,7 @@ var experiments = []experiment{
 		defaults: Options{
 			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{3, 5, 7, 9, 11, 13},
 			Conflicts: []float64{2}, RTT: "uniform:80", Load: "closed:10", Duration: 4 * time.Second, Warmup: 2 * time.Second,
-			Clients: []int{1, 10, 100, 1000, 2000}, Emulation: Emulation{Jitter: 2, Sync: time.Millisecond,
+			Clients: []int{1, 10, 100, 1000, 2000}, Emulation: measure.Emulation{Jitter: 2, Sync: time.Millisecond,
 				CPU: 5 * time.Microsecond},
 		},
 		points: scalePoints, show: showScale,
@@ -186,7 +165,7 @@ func parametersText(o *Options, more string) string {
 	text := fmt.Sprintf("%s; load %s in each region, %s; profile %s, jitter %g %%, loss %g %%; "+
 		"%s; warm-up %v, measured %v; seed %d, %d repetition(s).",
 		more, o.Load, o.mixText(), o.RTT, e.Jitter, e.Loss, machine, o.Warmup, o.Duration, o.Seed, max(o.Repeat, 1))
-	if o.Tuning != (Tuning{}) {
+	if o.Tuning != (measure.Tuning{}) {
 		text += fmt.Sprintf(" EPaxos* uses other settings than by default: %+v.", o.Tuning)
 	}
 	return strings.ToUpper(text[:1]) + text[1:]

@@ -6,6 +6,9 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 )
 
 const (
@@ -14,9 +17,9 @@ const (
 	familyFailure   = "family: failure"
 )
 
-func familyPoints(o *Options) ([]Point, error) {
-	var points []Point
-	err := o.each(func(p Point) {
+func familyPoints(o *Options) ([]measure.Point, error) {
+	var points []measure.Point
+	err := o.each(func(p measure.Point) {
 		quiet := p
 		quiet.Experiment = familyQuiet
 		contended := p
@@ -28,13 +31,13 @@ func familyPoints(o *Options) ([]Point, error) {
 	return points, err
 }
 
-func inPhase(phase string) func(*Result) bool {
-	return func(r *Result) bool { return r.Experiment == phase }
+func inPhase(phase string) func(*measure.Result) bool {
+	return func(r *measure.Result) bool { return r.Experiment == phase }
 }
 
-func showFamily(o *Options, results []Result) Report {
+func showFamily(o *Options, results []measure.Result) report.Report {
 	groups := grouped(results)
-	report := Report{
+	page := report.Report{
 		Title: "The Paxos family, measured", Finding: familyFinding(groups),
 		Intro: []string{
 			"All protocols have the same load, " + o.modeText() + ": without conflicts, with all requests on one key, and " +
@@ -43,10 +46,10 @@ func showFamily(o *Options, results []Result) Report {
 	}
 	// The finding is about the largest cluster, so it should be shown first.
 	for _, n := range slices.Backward(slices.Sorted(slices.Values(o.Replicas))) {
-		report.Sections = append(report.Sections, familySections(o, where(groups, withReplicas(n)), n)...)
+		page.Sections = append(page.Sections, familySections(o, where(groups, withReplicas(n)), n)...)
 	}
-	report.Sections = append(report.Sections, Section{Title: "How they differ", Wordy: true, Table: familyWords(groups)})
-	return report
+	page.Sections = append(page.Sections, report.Section{Title: "How they differ", PageOnly: true, Table: familyWords(groups)})
+	return page
 }
 
 func familyFinding(groups []group) string {
@@ -57,7 +60,7 @@ func familyFinding(groups []group) string {
 	values := func(phase string, m metric) []any {
 		var all []any
 		for _, family := range []string{"epaxos", "multipaxos"} {
-			found := where(groups, withReplicas(most), inPhase(phase), func(r *Result) bool { return r.Family == family })
+			found := where(groups, withReplicas(most), inPhase(phase), func(r *measure.Result) bool { return r.Family == family })
 			if len(found) == 0 {
 				return nil
 			}
@@ -78,8 +81,8 @@ func familyFinding(groups []group) string {
 }
 
 // familyWords describes properties of the protocols that are not measured.
-func familyWords(groups []group) Table {
-	t := Table{Header: []string{
+func familyWords(groups []group) report.Table {
+	t := report.Table{Header: []string{
 		"protocol", "leader", "without conflicts", "with conflicts", "concurrent writes",
 		"if the leader fails",
 	}}
@@ -106,7 +109,7 @@ func familyWords(groups []group) Table {
 			"collide, even with different keys", "the fast path continues; collisions wait for an election",
 		},
 	}
-	for _, family := range Families() {
+	for _, family := range measure.Families() {
 		for _, g := range groups {
 			if g[0].Family == family {
 				t.Rows = append(t.Rows, append([]string{family}, words[family]...))
@@ -117,31 +120,31 @@ func familyWords(groups []group) Table {
 	return t
 }
 
-func familySections(o *Options, groups []group, n int) []Section {
+func familySections(o *Options, groups []group, n int) []report.Section {
 	if len(groups) == 0 {
 		return nil
 	}
 	quiet, contended := where(groups, inPhase(familyQuiet)), where(groups, inPhase(familyContended))
 	head := fmt.Sprintf("%d replicas at %s", n, quiet[0][0].Sites)
 	parameters := parametersText(o, head)
-	return []Section{
+	return []report.Section{
 		tailSection("Response times without conflicts, "+head, parameters, quiet),
 		tailSection("Response times with all requests on one key, "+head, parameters, contended),
 		{Title: "Overview, " + head, Table: familyOverview(groups, quiet),
 			Note: "Response times in milliseconds. The gap is the longest time without a response in any other region when a " +
 				"site fails. " + parameters},
-		{Title: "Costs without conflicts, " + head, Quiet: true, Table: familyCosts(quiet),
+		{Title: "Costs without conflicts, " + head, Collapsed: true, Table: familyCosts(quiet),
 			Note: "A command is chosen when the client's replica knows its outcome. Messages do not include heartbeats. " +
 				"The busiest replica's messages include those that it receives. " + parameters},
-		{Title: "Median until chosen, by region and without conflicts, " + head, Quiet: true, Table: familyRegions(quiet),
+		{Title: "Median until chosen, by region and without conflicts, " + head, Collapsed: true, Table: familyRegions(quiet),
 			Note: "Milliseconds. The limit is the round trip to the nearest fast quorum of EPaxos*, without syncs. A " +
 				"dash means that the region had no responses in the measured time."},
 	}
 }
 
 // familyOverview has one row for each protocol. The column names say which phase the numbers come from.
-func familyOverview(groups, quiet []group) Table {
-	t := Table{Header: []string{
+func familyOverview(groups, quiet []group) report.Table {
+	t := report.Table{Header: []string{
 		"protocol", "leader", "crashes survived", "no conflicts: p50", "no conflicts: p99", "one key: p50", "one key: p99",
 		"site fails: gap",
 	}}
@@ -157,8 +160,8 @@ func familyOverview(groups, quiet []group) Table {
 	return t
 }
 
-func familyCosts(quiet []group) Table {
-	return tableOf(quiet, []string{"protocol", "quorums 1/2/fast"}, func(r *Result) []string {
+func familyCosts(quiet []group) report.Table {
+	return tableOf(quiet, []string{"protocol", "quorums 1/2/fast"}, func(r *measure.Result) []string {
 		fast := "–"
 		if r.Fast > 0 {
 			fast = fmt.Sprint(r.Fast)
@@ -171,13 +174,13 @@ func familyCosts(quiet []group) Table {
 	})
 }
 
-func familyRegions(quiet []group) Table {
+func familyRegions(quiet []group) report.Table {
 	sites := strings.Fields(quiet[0][0].Sites)
-	t := Table{Header: append([]string{"protocol"}, sites...)}
+	t := report.Table{Header: append([]string{"protocol"}, sites...)}
 	for _, g := range quiet {
 		row := []string{g[0].Protocol}
 		for _, site := range sites {
-			row = append(row, g.text(ofRegion(site, func(r *Region) float64 { return r.Commit.P50 }), "%.1f"))
+			row = append(row, g.text(ofRegion(site, func(r *measure.Region) float64 { return r.Commit.P50 }), "%.1f"))
 		}
 		t.Rows = append(t.Rows, row)
 	}
@@ -185,7 +188,7 @@ func familyRegions(quiet []group) Table {
 		if g[0].Family == "epaxos" {
 			row := []string{"limit of " + g[0].Protocol}
 			for i := range sites {
-				row = append(row, fmt.Sprintf("%.1f", g[0].profileOf.Profile.NearestQuorumRTT(i, g[0].Fast)))
+				row = append(row, fmt.Sprintf("%.1f", g[0].Point().Profile.NearestQuorumRTT(i, g[0].Fast)))
 			}
 			t.Rows = append(t.Rows, row)
 		}
@@ -194,27 +197,27 @@ func familyRegions(quiet []group) Table {
 }
 
 // tailSection shows the percentage of requests that take longer than a given time, to make the tail visible.
-func tailSection(title, note string, groups []group) Section {
-	chart := &Chart{Title: title, X: "response time in milliseconds",
+func tailSection(title, note string, groups []group) report.Section {
+	chart := &report.Chart{Title: title, X: "response time in milliseconds",
 		Y: "percent of requests that take longer", LogY: true}
-	table := tableOf(groups, []string{"protocol"}, func(r *Result) []string { return []string{r.Protocol} }, []columnOf{
+	table := tableOf(groups, []string{"protocol"}, func(r *measure.Result) []string { return []string{r.Protocol} }, []columnOf{
 		{"p50", execP50, "%.1f"}, {"p90", execP90, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"},
 		{"max", execMax, "%.1f"}, {"answers/s", throughput, "%.0f"}, {"unanswered", unanswered, "%.0f"},
 	})
 	for _, g := range groups {
-		s := Series{Name: g[0].Protocol}
-		for i, q := range Quantiles {
+		s := report.Series{Name: g[0].Protocol}
+		for i, q := range measure.Quantiles {
 			if q < 1 {
-				s.X, s.Y = append(s.X, g[0].ExecCDF[i]), append(s.Y, round(100*(1-q)))
+				s.X, s.Y = append(s.X, g[0].ExecCDF[i]), append(s.Y, measure.Round(100*(1-q)))
 			}
 		}
 		chart.Series = append(chart.Series, s)
 	}
-	chart.focus()
+	chart.ClipOutliers()
 	low := math.Inf(1)
 	for _, s := range chart.Series {
 		low = min(low, s.X[0])
 	}
-	chart.LogX = chart.maxX > 8*low
-	return Section{Title: title, Note: note, Chart: chart, Table: table, Quiet: true}
+	chart.LogX = chart.MaxX > 8*low
+	return report.Section{Title: title, Note: note, Chart: chart, Table: table, Collapsed: true}
 }

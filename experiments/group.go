@@ -4,13 +4,16 @@ import (
 	"fmt"
 	"math"
 	"slices"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 )
 
 // group contains all repetitions of one point.
-type group []Result
+type group []measure.Result
 
 // grouped combines repetitions of the same point.
-func grouped(results []Result) []group {
+func grouped(results []measure.Result) []group {
 	var groups []group
 	for _, r := range results {
 		if r.Repeat == 0 || len(groups) == 0 {
@@ -21,7 +24,7 @@ func grouped(results []Result) []group {
 	return groups
 }
 
-type metric func(*Result) float64
+type metric func(*measure.Result) float64
 
 // studentT contains the factors for 95 % confidence intervals, by degrees of freedom starting at 1.
 var studentT = []float64{12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23}
@@ -68,8 +71,8 @@ func optional[T int | float64](p *T) float64 {
 }
 
 // ofRegion returns a metric of one site, or NaN if it has no clients.
-func ofRegion(site string, of func(*Region) float64) metric {
-	return func(r *Result) float64 {
+func ofRegion(site string, of func(*measure.Region) float64) metric {
+	return func(r *measure.Result) float64 {
 		for i := range r.Regions {
 			if r.Regions[i].Site == site {
 				return of(&r.Regions[i])
@@ -79,7 +82,7 @@ func ofRegion(site string, of func(*Region) float64) metric {
 	}
 }
 
-func worstGap(r *Result) float64 {
+func worstGap(r *measure.Result) float64 {
 	worst := 0.0
 	for i := range r.Regions {
 		if r.Fault == "" || r.Fault != "site "+r.Regions[i].Site+" stops" {
@@ -90,29 +93,29 @@ func worstGap(r *Result) float64 {
 }
 
 var (
-	commitP50  = metric(func(r *Result) float64 { return r.Commit.P50 })
-	commitP99  = metric(func(r *Result) float64 { return r.Commit.P99 })
-	execMean   = metric(func(r *Result) float64 { return r.Execution.Mean })
-	execP50    = metric(func(r *Result) float64 { return r.Execution.P50 })
-	execP90    = metric(func(r *Result) float64 { return r.Execution.P90 })
-	execP99    = metric(func(r *Result) float64 { return r.Execution.P99 })
-	execP999   = metric(func(r *Result) float64 { return r.Execution.P999 })
-	execMax    = metric(func(r *Result) float64 { return r.Execution.Max })
-	throughput = metric(func(r *Result) float64 { return r.Throughput })
-	fastShare  = metric(func(r *Result) float64 { return 100 * optional(r.FastShare) })
-	depsMean   = metric(func(r *Result) float64 { return optional(r.Deps) })
-	waiting    = metric(func(r *Result) float64 { return 100 * optional(r.Waiting) })
-	component  = metric(func(r *Result) float64 { return optional(r.Component) })
-	largest    = metric(func(r *Result) float64 { return optional(r.Largest) })
-	messages   = metric(func(r *Result) float64 { return r.Messages })
-	bytesSent  = metric(func(r *Result) float64 { return r.Bytes })
-	syncs      = metric(func(r *Result) float64 { return r.Syncs })
-	busiest    = metric(func(r *Result) float64 { return r.Busiest })
-	unanswered = metric(func(r *Result) float64 { return float64(r.Unanswered) })
+	commitP50  = metric(func(r *measure.Result) float64 { return r.Commit.P50 })
+	commitP99  = metric(func(r *measure.Result) float64 { return r.Commit.P99 })
+	execMean   = metric(func(r *measure.Result) float64 { return r.Execution.Mean })
+	execP50    = metric(func(r *measure.Result) float64 { return r.Execution.P50 })
+	execP90    = metric(func(r *measure.Result) float64 { return r.Execution.P90 })
+	execP99    = metric(func(r *measure.Result) float64 { return r.Execution.P99 })
+	execP999   = metric(func(r *measure.Result) float64 { return r.Execution.P999 })
+	execMax    = metric(func(r *measure.Result) float64 { return r.Execution.Max })
+	throughput = metric(func(r *measure.Result) float64 { return r.Throughput })
+	fastShare  = metric(func(r *measure.Result) float64 { return 100 * optional(r.FastShare) })
+	depsMean   = metric(func(r *measure.Result) float64 { return optional(r.Deps) })
+	waiting    = metric(func(r *measure.Result) float64 { return 100 * optional(r.WaitingShare) })
+	component  = metric(func(r *measure.Result) float64 { return optional(r.ComponentMean) })
+	largest    = metric(func(r *measure.Result) float64 { return optional(r.ComponentMax) })
+	messages   = metric(func(r *measure.Result) float64 { return r.Messages })
+	bytesSent  = metric(func(r *measure.Result) float64 { return r.Bytes })
+	syncs      = metric(func(r *measure.Result) float64 { return r.Syncs })
+	busiest    = metric(func(r *measure.Result) float64 { return r.BusiestMessages })
+	unanswered = metric(func(r *measure.Result) float64 { return float64(r.Unanswered) })
 )
 
 // where returns the groups that satisfy all conditions.
-func where(groups []group, conditions ...func(*Result) bool) []group {
+func where(groups []group, conditions ...func(*measure.Result) bool) []group {
 	return slices.DeleteFunc(slices.Clone(groups), func(g group) bool {
 		for _, holds := range conditions {
 			if !holds(&g[0]) {
@@ -123,14 +126,16 @@ func where(groups []group, conditions ...func(*Result) bool) []group {
 	})
 }
 
-func withReplicas(n int) func(*Result) bool { return func(r *Result) bool { return r.Replicas == n } }
-
-func withConflict(c float64) func(*Result) bool {
-	return func(r *Result) bool { return r.Zipf == 0 && r.Conflict == c }
+func withReplicas(n int) func(*measure.Result) bool {
+	return func(r *measure.Result) bool { return r.Replicas == n }
 }
 
-func withProtocol(name string) func(*Result) bool {
-	return func(r *Result) bool { return r.Protocol == name }
+func withConflict(c float64) func(*measure.Result) bool {
+	return func(r *measure.Result) bool { return r.Zipf == 0 && r.Conflict == c }
+}
+
+func withProtocol(name string) func(*measure.Result) bool {
+	return func(r *measure.Result) bool { return r.Protocol == name }
 }
 
 // protocolsOf returns the distinct protocols of groups.
@@ -152,8 +157,8 @@ type columnOf struct {
 }
 
 // tableOf returns a table with one row for each group. The first cells identify the group.
-func tableOf(groups []group, names []string, name func(*Result) []string, columns []columnOf) Table {
-	t := Table{Header: slices.Clone(names)}
+func tableOf(groups []group, names []string, name func(*measure.Result) []string, columns []columnOf) report.Table {
+	t := report.Table{Header: slices.Clone(names)}
 	for _, c := range columns {
 		t.Header = append(t.Header, c.name)
 	}

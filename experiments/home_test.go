@@ -3,10 +3,12 @@ package experiments
 import (
 	"testing"
 	"time"
+
+	"github.com/epaxos/epaxos/experiments/measure"
 )
 
 // resultsOf runs an experiment with five replicas in virtual time.
-func resultsOf(t *testing.T, name string, change func(*Options)) []Result {
+func resultsOf(t *testing.T, name string, change func(*Options)) []measure.Result {
 	t.Helper()
 	if raceDetector {
 		t.Skip("virtual time has no concurrency")
@@ -38,7 +40,7 @@ func TestSkewedKeysAreNotSlowerThanALeader(t *testing.T) {
 }
 
 func TestHomeMovesWithinSeconds(t *testing.T) {
-	results := resultsOf(t, "moving-key", func(o *Options) { o.Duration = 2 * movePeriod })
+	results := resultsOf(t, "moving-key", func(o *Options) { o.Duration = 2 * measure.MovePeriod })
 	if m := movesOf(&results[0])[0]; m.site != "VA" || m.median > 76 || m.settled > 5 {
 		t.Errorf("%+v, want the round trip to the quorum of VA within 5 s", m)
 	}

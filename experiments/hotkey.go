@@ -3,6 +3,8 @@ package experiments
 import (
 	"fmt"
 
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 	"github.com/epaxos/epaxos/experiments/workload"
 )
 
@@ -21,23 +23,23 @@ const unlimited = 1 << 20
 // matters most if several replicas lead them.
 var hotTunings = []struct {
 	name   string
-	tuning Tuning
+	tuning measure.Tuning
 }{
-	{"default", Tuning{}},
-	{"1 in flight, batched", Tuning{Window: 1, NoHomes: true}},
-	{"1 in flight, one by one", Tuning{Window: 1, Gather: 1, NoHomes: true}},
-	{"16 in flight, one by one", Tuning{Window: 16, Gather: 1, NoHomes: true}},
-	{"no bound", Tuning{Window: unlimited, NoHomes: true}},
+	{"default", measure.Tuning{}},
+	{"1 in flight, batched", measure.Tuning{Window: 1, NoHomes: true}},
+	{"1 in flight, one by one", measure.Tuning{Window: 1, Gather: 1, NoHomes: true}},
+	{"16 in flight, one by one", measure.Tuning{Window: 16, Gather: 1, NoHomes: true}},
+	{"no bound", measure.Tuning{Window: unlimited, NoHomes: true}},
 }
 
 // hotRate is the request rate of each region in the open loop. It is higher than what clients can achieve in a closed
 // loop.
 const hotRate = 50
 
-func hotPoints(o *Options) ([]Point, error) {
-	var points []Point
-	err := o.each(func(p Point) {
-		add := func(phase string, adds, conflict float64, tuning Tuning) {
+func hotPoints(o *Options) ([]measure.Point, error) {
+	var points []measure.Point
+	err := o.each(func(p measure.Point) {
+		add := func(phase string, adds, conflict float64, tuning measure.Tuning) {
 			p := p
 			p.Experiment, p.Tuning = phase, tuning
 			p.Workload.Adds, p.Workload.Writes, p.Workload.Conflict = adds, 100-adds, conflict
@@ -62,7 +64,7 @@ func hotPoints(o *Options) ([]Point, error) {
 	return points, err
 }
 
-func hotTuning(r *Result) string {
+func hotTuning(r *measure.Result) string {
 	if r.Family != "epaxos" {
 		return "–"
 	}
@@ -74,9 +76,9 @@ func hotTuning(r *Result) string {
 	return fmt.Sprintf("%d in flight, %d together", r.Window, r.Gather)
 }
 
-func showHot(o *Options, results []Result) Report {
+func showHot(o *Options, results []measure.Result) report.Report {
 	groups := grouped(results)
-	report := Report{
+	page := report.Report{
 		Title: "One hot key",
 		Intro: []string{
 			"All clients of all regions use one key. Adds commute, so they should be as fast as on separate keys. Puts " +
@@ -98,42 +100,42 @@ func showHot(o *Options, results []Result) Report {
 			continue
 		}
 		head := fmt.Sprintf("%d replicas at %s", n, mine[0][0].Sites)
-		adds := where(mine, func(r *Result) bool { return r.Experiment == hotAdds || r.Experiment == hotAddsApart })
-		puts := where(mine, func(r *Result) bool { return r.Experiment == hotPuts || r.Experiment == hotPutsApart })
+		adds := where(mine, func(r *measure.Result) bool { return r.Experiment == hotAdds || r.Experiment == hotAddsApart })
+		puts := where(mine, func(r *measure.Result) bool { return r.Experiment == hotPuts || r.Experiment == hotPutsApart })
 		open := where(mine, inPhase(hotStream))
-		keys := func(r *Result) string {
+		keys := func(r *measure.Result) string {
 			if r.Conflict == 0 {
 				return "own keys"
 			}
 			return "one key"
 		}
-		byKeys := func(r *Result) []string { return []string{r.Protocol, keys(r)} }
+		byKeys := func(r *measure.Result) []string { return []string{r.Protocol, keys(r)} }
 		load := *o
 		load.Adds, load.Writes = 100, 0
 		addNote := parametersText(&load, head)
-		report.Sections = append(report.Sections, Section{
+		page.Sections = append(page.Sections, report.Section{
 			Title: "Adds, " + head, Note: "Milliseconds. " + addNote,
 			Table: tableOf(adds, []string{"protocol", "keys"}, byKeys, columns),
 		})
-		naming := func(r *Result) []string { return append(byKeys(r), hotTuning(r)) }
+		naming := func(r *measure.Result) []string { return append(byKeys(r), hotTuning(r)) }
 		names := []string{"protocol", "keys", "on a key"}
-		report.Sections = append(report.Sections, Section{
+		page.Sections = append(page.Sections, report.Section{
 			Title: "Puts in a closed loop, " + head, Note: "Milliseconds. " + parametersText(o, head),
 			Table: tableOf(puts, names, naming, columns),
 		})
 		stream := *o
 		stream.Load = workload.Load{Rate: hotRate}.String()
 		note := "Milliseconds. " + parametersText(&stream, head)
-		report.Sections = append(report.Sections, Section{
+		page.Sections = append(page.Sections, report.Section{
 			Title: "Puts in an open loop, " + head, Note: note,
 			Table: tableOf(open, names, naming, columns), Chart: hotChart(open, head),
 		})
 	}
-	return report
+	return page
 }
 
 // hotChart shows the distribution for each tuning.
-func hotChart(groups []group, head string) *Chart {
+func hotChart(groups []group, head string) *report.Chart {
 	chart := tailSection("Response times on one hot key, "+head, "", groups).Chart
 	for i := range groups {
 		r := &groups[i][0]

@@ -1,10 +1,12 @@
 package experiments
 
 import (
-	"context"
 	"math"
 	"testing"
 	"time"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/virtual"
 )
 
 // TestHotKey checks that adds to a shared key are as fast as adds to separate keys. Puts to a shared key
@@ -22,19 +24,18 @@ func TestHotKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	results := map[string]Result{}
+	results := map[string]measure.Result{}
 	for _, p := range points {
 		if p.Experiment == hotStream {
 			continue
 		}
-		m, err := run(context.Background(), p)
+		r, err := virtual.RunPoint(t.Context(), p)
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := m.Summary()
 		results[p.Experiment+", "+hotTuning(&r)] = r
-		if window := p.Tuning.Window; window > 0 && window < unlimited && *r.Largest > window*p.Replicas {
-			t.Errorf("%s: a component of %d with %d commands in flight", hotTuning(&r), *r.Largest, window)
+		if window := p.Tuning.Window; window > 0 && window < unlimited && *r.ComponentMax > window*p.Replicas {
+			t.Errorf("%s: a component of %d with %d commands in flight", hotTuning(&r), *r.ComponentMax, window)
 		}
 	}
 	apart, adds := results[hotAddsApart+", default"], results[hotAdds+", default"]

@@ -5,6 +5,8 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+
+	"github.com/epaxos/epaxos/experiments/measure"
 )
 
 // interference predicts the latency of EPaxos* commands in milliseconds if some of them use a shared key. It only uses
@@ -24,13 +26,13 @@ type interference struct {
 	rand       *rand.Rand
 }
 
-func newInterference(p *Point) *interference {
+func newInterference(p *measure.Point) *interference {
 	n := p.Replicas
 	m := &interference{
 		share: p.Workload.Conflict / 100, rate: p.Workload.Conflict / 100 * p.Workload.Load.Rate / 1000,
-		rand: stream(p.StreamSeed(), streamPlan, 0), reach: make([][]float64, n),
+		rand: measure.NewStream(p.StreamSeed(), measure.StreamPlan, 0), reach: make([][]float64, n),
 	}
-	q, sync := p.Protocol.Quorums(n), millis(p.Emulation.Sync)
+	q, sync := p.Protocol.Quorums(n), measure.Millis(p.Emulation.Sync)
 	stretch := 1 + p.Emulation.Jitter/200
 	for i := range n {
 		fast := stretch*p.Profile.NearestQuorumRTT(i, q.Fast) + 2*sync

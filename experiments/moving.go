@@ -3,24 +3,14 @@ package experiments
 import (
 	"fmt"
 	"slices"
-	"time"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 )
 
-const (
-	// movePeriod is how long the demand stays in one region.
-	movePeriod = 30 * time.Second
-	// moveRest is the factor by which the other regions send fewer requests.
-	moveRest = 40
-)
-
-// Sends reports whether a region should send a request of an open loop. number counts its arrivals.
-func (p *Point) Sends(at time.Duration, region, number int) bool {
-	return !p.Moving || number%moveRest == 0 || int(max(at-p.Warmup, 0)/movePeriod)%p.Replicas == region
-}
-
-func movingPoints(o *Options) ([]Point, error) {
-	var points []Point
-	err := o.each(func(p Point) {
+func movingPoints(o *Options) ([]measure.Point, error) {
+	var points []measure.Point
+	err := o.each(func(p measure.Point) {
 		p.Workload.Conflict, p.Moving = 100, true
 		points = append(points, p)
 	})
@@ -37,8 +27,8 @@ type move struct {
 	settled float64 // seconds until the medians of the time line stay within 10 % of that
 }
 
-func movesOf(r *Result) []move {
-	const steps = int(movePeriod / bucketWidth)
+func movesOf(r *measure.Result) []move {
+	const steps = int(measure.MovePeriod / measure.BucketWidth)
 	var moves []move
 	for i := 1; len(r.TimeLine) == r.Replicas && (i+1)*steps <= len(r.TimeLine[0].P50); i++ {
 		line := r.TimeLine[i%r.Replicas]
@@ -46,7 +36,7 @@ func movesOf(r *Result) []move {
 		m := move{site: line.Site, median: slices.Sorted(slices.Values(times))[steps/2]}
 		for step, took := range times {
 			if took > 1.1*m.median {
-				m.settled = float64(step+1) * TimeLineStep
+				m.settled = float64(step+1) * measure.TimeLineStep
 			}
 		}
 		moves = append(moves, m)
@@ -54,19 +44,19 @@ func movesOf(r *Result) []move {
 	return moves
 }
 
-func showMoving(o *Options, results []Result) Report {
-	t := Table{Header: []string{"protocol", "replicas", "demand moves to", "its p50 ms", "reached after s"}}
+func showMoving(o *Options, results []measure.Result) report.Report {
+	t := report.Table{Header: []string{"protocol", "replicas", "demand moves to", "its p50 ms", "reached after s"}}
 	for _, g := range grouped(results) {
 		for _, m := range movesOf(&g[0]) {
 			t.Rows = append(t.Rows, []string{
-				g[0].Protocol, fmt.Sprint(g[0].Replicas), m.site, fmt.Sprintf("%.1f", m.median), short(m.settled),
+				g[0].Protocol, fmt.Sprint(g[0].Replicas), m.site, fmt.Sprintf("%.1f", m.median), report.FormatNumber(m.settled),
 			})
 		}
 	}
-	return Report{
+	return report.Report{
 		Title: "A hot key whose demand moves",
 		Intro: []string{fmt.Sprintf("All requests use one key. One region has the full load, and each of the others "+
-			"1/%d of it. Every %v, the load moves to the next region.", moveRest, movePeriod)},
-		Sections: []Section{{Title: "After each move", Note: parametersText(o, "first repetition"), Table: t}},
+			"1/%d of it. Every %v, the load moves to the next region.", measure.MoveOffPeakFactor, measure.MovePeriod)},
+		Sections: []report.Section{{Title: "After each move", Note: parametersText(o, "first repetition"), Table: t}},
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/experiments/workload"
 )
@@ -30,8 +31,8 @@ type Options struct {
 	Duration  time.Duration
 	Repeat    int
 	Seed      uint64
-	Emulation Emulation
-	Tuning    Tuning
+	Emulation measure.Emulation
+	Tuning    measure.Tuning
 	SlowBy    time.Duration
 	Clients   []int // only for the experiment scale
 	Workers   int   // concurrent runs in virtual time
@@ -46,7 +47,9 @@ type Options struct {
 }
 
 // DefaultEmulation returns disks that sync in 1 ms, 2 % jitter, no loss, and infinitely fast processors.
-func DefaultEmulation() Emulation { return Emulation{Jitter: 2, Sync: time.Millisecond} }
+func DefaultEmulation() measure.Emulation {
+	return measure.Emulation{Jitter: 2, Sync: time.Millisecond}
+}
 
 // ParseNumbers parses a list such as 0,2,10.
 func ParseNumbers(text string) ([]float64, error) {
@@ -101,27 +104,27 @@ func (o *Options) fullProfile(n int) (wan.Profile, error) {
 }
 
 // base returns a point with the parameters that all points of an experiment share.
-func (o *Options) base(n int) (Point, error) {
+func (o *Options) base(n int) (measure.Point, error) {
 	load, err := workload.ParseLoad(o.Load)
 	if err != nil {
-		return Point{}, err
+		return measure.Point{}, err
 	}
 	profile, err := o.profile(n)
-	return Point{
+	return measure.Point{
 		Experiment: o.Name, Replicas: n, Profile: profile,
-		Workload:  workload.Spec{Load: load, Keys: o.Keys, Writes: o.Writes, Adds: o.Adds, Txns: o.Txns, Value: o.Value},
+		Workload:  workload.Spec{Load: load, Keys: o.Keys, Writes: o.Writes, Adds: o.Adds, Txns: o.Txns, ValueBytes: o.Value},
 		Emulation: o.Emulation, Tuning: o.Tuning, Warmup: o.Warmup, Duration: o.Duration, Seed: o.Seed,
 	}, err
 }
 
 // each calls add with a base point for each number of replicas and each protocol.
-func (o *Options) each(add func(Point)) error {
+func (o *Options) each(add func(measure.Point)) error {
 	for _, n := range o.Replicas {
 		base, err := o.base(n)
 		if err != nil {
 			return err
 		}
-		protocols, err := ParseProtocols(o.Protocols, n)
+		protocols, err := measure.ParseProtocols(o.Protocols, n)
 		if err != nil {
 			return err
 		}
@@ -135,8 +138,8 @@ func (o *Options) each(add func(Point)) error {
 }
 
 // repeat returns each point as often as requested.
-func (o *Options) repeat(points []Point) []Point {
-	var all []Point
+func (o *Options) repeat(points []measure.Point) []measure.Point {
+	var all []measure.Point
 	for _, p := range points {
 		for i := range max(o.Repeat, 1) {
 			p.Repeat = i

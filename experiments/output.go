@@ -10,37 +10,15 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
-)
 
-// print writes a report to the terminal.
-func (r *Report) print(out io.Writer) {
-	if out == nil {
-		return
-	}
-	if r.Finding != "" {
-		fmt.Fprintf(out, "\n%s\n", r.Finding)
-	}
-	for _, s := range r.Sections {
-		if s.Quiet || s.Wordy {
-			continue
-		}
-		fmt.Fprintf(out, "\n%s\n", s.Title)
-		table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
-		for _, row := range append([][]string{s.Table.Header}, s.Table.Rows...) {
-			fmt.Fprintln(table, strings.Join(row, "\t")+"\t")
-		}
-		table.Flush() //nolint:errcheck // the terminal may be closed
-		if s.Note != "" {
-			fmt.Fprintln(out, s.Note)
-		}
-	}
-}
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
+)
 
 // Write creates results.csv, results.json, report.html and run.json in the directory Out. Name and Version are used
 // to identify the run in run.json.
-func (o *Options) Write(report Report, results []Result, wall time.Duration) error {
+func (o *Options) Write(page report.Report, results []measure.Result, wall time.Duration) error {
 	if err := os.MkdirAll(o.Out, 0o755); err != nil {
 		return fmt.Errorf("create the results directory: %w", err)
 	}
@@ -62,7 +40,7 @@ func (o *Options) Write(report Report, results []Result, wall time.Duration) err
 	}{
 		{"results.csv", []byte(CSV(results))},
 		{"results.json", append(record, '\n')},
-		{"report.html", []byte(report.HTML())},
+		{"report.html", []byte(page.HTML())},
 		{"run.json", append(settings, '\n')},
 	}
 	for _, f := range files {
@@ -75,9 +53,9 @@ func (o *Options) Write(report Report, results []Result, wall time.Duration) err
 
 // CSV returns one line for each run and region, and one with region "all" for each run. The columns are those of the
 // JSON, without distributions and time lines.
-func CSV(results []Result) string {
+func CSV(results []measure.Result) string {
 	var b strings.Builder
-	header := append([]string{"region"}, columnNames(reflect.TypeFor[Result](), "")...)
+	header := append([]string{"region"}, columnNames(reflect.TypeFor[measure.Result](), "")...)
 	b.WriteString(strings.Join(append(header, "longest_gap_ms"), ",") + "\n")
 	for i := range results {
 		r := results[i]
@@ -89,7 +67,7 @@ func CSV(results []Result) string {
 		for _, region := range results[i].Regions {
 			r.Begun, r.Answered, r.Refused, r.Unanswered = region.Begun, region.Answered, region.Refused, region.Unanswered
 			r.Commit, r.Execution = region.Commit, region.Execution
-			r.Throughput = ratio(float64(region.Answered), r.DurationS)
+			r.Throughput = measure.Ratio(float64(region.Answered), r.DurationS)
 			line(region.Site, region.GapMS)
 		}
 	}
@@ -105,7 +83,7 @@ func columnNames(t reflect.Type, prefix string) []string {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		switch {
 		case !f.IsExported() || f.Type.Kind() == reflect.Slice:
-		case f.Type == reflect.TypeFor[Latency]():
+		case f.Type == reflect.TypeFor[measure.Latency]():
 			names = append(names, columnNames(f.Type, strings.TrimSuffix(name, "_ms")+"_")...)
 		case prefix != "":
 			names = append(names, prefix+name+"_ms")
@@ -122,7 +100,7 @@ func cellsOf(v reflect.Value) []string {
 		f := v.Type().Field(i)
 		switch value := v.Field(i); {
 		case !f.IsExported() || f.Type.Kind() == reflect.Slice:
-		case f.Type == reflect.TypeFor[Latency]():
+		case f.Type == reflect.TypeFor[measure.Latency]():
 			cells = append(cells, cellsOf(value)...)
 		default:
 			cells = append(cells, cell(value))
@@ -167,7 +145,7 @@ func newProgress(out io.Writer, total int) *progress {
 
 const progressWidth = 30
 
-func (p *progress) step(point *Point) {
+func (p *progress) step(point *measure.Point) {
 	p.done++
 	if p.out == nil {
 		return

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 	"github.com/epaxos/epaxos/experiments/wan"
 )
 
@@ -14,25 +16,25 @@ const measuredPlacements = 3
 
 // prediction is the predicted latency of a protocol for one placement.
 type prediction struct {
-	point    Point
+	point    measure.Point
 	p50, p99 []float64 // response times by site
 	mean     float64   // mean of the medians, which determines the order of placements
 }
 
 // predict computes latencies without a run. If there is a leader, a command takes the round trip to the leader and
 // the leader's round trip to its quorum. For EPaxos*, see interference.
-func predict(p Point) prediction {
+func predict(p measure.Point) prediction {
 	q := p.Protocol.Quorums(p.Replicas)
-	sync := millis(p.Emulation.Sync)
+	sync := measure.Millis(p.Emulation.Sync)
 	stretch := 1 + p.Emulation.Jitter/200 // half of the jitter, on average
 	leader := p.Succession()[0]
 	out := prediction{point: p}
 	var crowd *interference
-	if !p.Protocol.Leads() {
+	if !p.Protocol.HasLeader() {
 		crowd = newInterference(&p)
 	}
 	for i := range p.Replicas {
-		if p.Protocol.Leads() {
+		if p.Protocol.HasLeader() {
 			way := stretch*(p.Profile.RTT[i][leader]+p.Profile.NearestQuorumRTT(leader, q.Accept)) + 2*sync
 			out.p50, out.p99 = append(out.p50, way), append(out.p99, way*(1+p.Emulation.Jitter/200))
 		} else {
@@ -84,7 +86,7 @@ func (o *Options) predictions(n int) ([][]prediction, error) {
 		return nil, fmt.Errorf("profile %q has %d sites: plan supports at most %d", full.Name, len(full.Sites),
 			placementSitesMax)
 	}
-	protocols, err := ParseProtocols(o.Protocols, n)
+	protocols, err := measure.ParseProtocols(o.Protocols, n)
 	if err != nil {
 		return nil, err
 	}
@@ -114,8 +116,8 @@ func (o *Options) predictions(n int) ([][]prediction, error) {
 	return all, nil
 }
 
-func planPoints(o *Options) ([]Point, error) {
-	var points []Point
+func planPoints(o *Options) ([]measure.Point, error) {
+	var points []measure.Point
 	for _, n := range o.Replicas {
 		all, err := o.predictions(n)
 		if err != nil {
@@ -133,19 +135,19 @@ func planPoints(o *Options) ([]Point, error) {
 	return points, nil
 }
 
-func showPlan(o *Options, results []Result) Report {
-	report := Report{Title: "Where to put replicas", Intro: []string{
+func showPlan(o *Options, results []measure.Result) report.Report {
+	page := report.Report{Title: "Where to put replicas", Intro: []string{
 		"Predictions use only round trips, quorums and the conflict rate. Clients are in the regions of the replicas. " +
 			"To verify them, we ran the best placements of each protocol and the worst one.",
 	}}
-	check := Table{Header: []string{"protocol, placement", "site", "p50 predicted", "measured", "p99 predicted",
+	check := report.Table{Header: []string{"protocol, placement", "site", "p50 predicted", "measured", "p99 predicted",
 		"measured"}}
 	errors50, errors99, mean99 := 0.0, 0.0, 0.0
 	for _, g := range grouped(results) {
-		p := predict(g[0].profileOf)
+		p := predict(g[0].Point())
 		for i, site := range strings.Fields(g[0].Sites) {
-			p50, _ := g.mean(ofRegion(site, func(r *Region) float64 { return r.Execution.P50 }))
-			p99, _ := g.mean(ofRegion(site, func(r *Region) float64 { return r.Execution.P99 }))
+			p50, _ := g.mean(ofRegion(site, func(r *measure.Region) float64 { return r.Execution.P50 }))
+			p99, _ := g.mean(ofRegion(site, func(r *measure.Region) float64 { return r.Execution.P99 }))
 			check.Rows = append(check.Rows, []string{
 				g[0].Protocol + " " + g[0].Sites, site, fmt.Sprintf("%.1f", p.p50[i]), fmt.Sprintf("%.1f", p50),
 				fmt.Sprintf("%.1f", p.p99[i]), fmt.Sprintf("%.1f", p99),
@@ -159,14 +161,14 @@ func showPlan(o *Options, results []Result) Report {
 		if err != nil {
 			continue // planPoints has reported it
 		}
-		table := Table{Header: []string{"protocol", "placement", "leader", "mean of medians", "worst median", "worst p99"}}
+		table := report.Table{Header: []string{"protocol", "placement", "leader", "mean of medians", "worst median", "worst p99"}}
 		for _, mine := range all {
 			for i, p := range mine {
 				if i >= 8 && i < len(mine)-1 {
 					continue
 				}
 				leader := "–"
-				if p.point.Protocol.Leads() {
+				if p.point.Protocol.HasLeader() {
 					leader = p.point.Profile.Sites[p.point.Succession()[0]]
 				}
 				table.Rows = append(table.Rows, []string{
@@ -175,16 +177,16 @@ func showPlan(o *Options, results []Result) Report {
 				})
 			}
 		}
-		report.Sections = append(report.Sections, Section{
+		page.Sections = append(page.Sections, report.Section{
 			Title: fmt.Sprintf("Predictions for %d replicas: the best eight and the worst of each protocol", n), Table: table,
 			Note: "Response times in milliseconds. " + parametersText(o, fmt.Sprintf("Conflicts %g %%", o.firstConflict())),
 		})
 	}
-	report.Sections = append(report.Sections, Section{
+	page.Sections = append(page.Sections, report.Section{
 		Title: "Predictions checked", Table: check,
 		Note: fmt.Sprintf("Response times in milliseconds. The largest deviation of a median is %.0f %%, of a 99th "+
 			"percentile %.0f %%, %.0f %% on average.",
 			100*errors50, 100*errors99, 100*mean99/float64(max(len(check.Rows), 1))),
 	})
-	return report
+	return page
 }

@@ -1,10 +1,12 @@
 package experiments
 
 import (
-	"context"
 	"math"
 	"testing"
 	"time"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/virtual"
 )
 
 // TestPrediction checks that predictions match measurements, with and without conflicts.
@@ -22,16 +24,16 @@ func TestPrediction(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		protocols, err := ParseProtocols("epaxos", 3)
+		protocols, err := measure.ParseProtocols("epaxos", 3)
 		if err != nil {
 			t.Fatal(err)
 		}
 		p.Protocol, p.Workload.Conflict, p.Tuning.NoHomes = protocols[0], c.conflict, true
-		m, err := run(context.Background(), p)
+		r, err := virtual.RunPoint(t.Context(), p)
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, predicted := m.Summary(), predict(p)
+		predicted := predict(p)
 		for i := range r.Regions {
 			got := r.Regions[i].Execution
 			off50, off99 := math.Abs(predicted.p50[i]/got.P50-1), math.Abs(predicted.p99[i]/got.P99-1)

@@ -7,34 +7,38 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
+	"github.com/epaxos/epaxos/experiments/virtual"
 )
 
 // Run executes all runs of an experiment, several at a time, and prints and writes the results. Except for run.json,
 // the files in Out only depend on the options.
-func Run(ctx context.Context, o Options) (Report, error) {
+func Run(ctx context.Context, o Options) (report.Report, error) {
 	points, err := o.plan()
 	if err != nil {
-		return Report{}, err
+		return report.Report{}, err
 	}
 	began := time.Now()
-	report, results, err := o.play(ctx, points)
+	page, results, err := o.play(ctx, points)
 	if err != nil {
-		return Report{}, err
+		return report.Report{}, err
 	}
-	report.print(o.Terminal)
+	page.Print(o.Terminal)
 	if o.Out == "" {
-		return report, nil
+		return page, nil
 	}
-	return report, o.Write(report, results, time.Since(began))
+	return page, o.Write(page, results, time.Since(began))
 }
 
-func (o *Options) play(ctx context.Context, points []Point) (Report, []Result, error) {
+func (o *Options) play(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
 	if o.Both {
 		return o.both(ctx, points)
 	}
 	results, err := o.runAll(ctx, points)
 	if err != nil {
-		return Report{}, nil, err
+		return report.Report{}, nil, err
 	}
 	return find(o.Name).show(o, results), results, nil
 }
@@ -45,7 +49,7 @@ func (o *Options) Validate() error {
 	return err
 }
 
-func (o *Options) plan() ([]Point, error) {
+func (o *Options) plan() ([]measure.Point, error) {
 	e := find(o.Name)
 	if e == nil {
 		return nil, fmt.Errorf("experiment %q is unknown: use one of %v", o.Name, Names())
@@ -58,7 +62,7 @@ func (o *Options) plan() ([]Point, error) {
 		return nil, errors.New("there is nothing to run: specify at least one conflict rate or exponent")
 	}
 	for i := range points {
-		if err := points[i].validate(); err != nil {
+		if err := points[i].Validate(); err != nil {
 			return nil, err
 		}
 	}
@@ -66,19 +70,10 @@ func (o *Options) plan() ([]Point, error) {
 }
 
 // Runner executes the run of one point.
-type Runner func(context.Context, Point) (Result, error)
-
-// virtual is the Runner for virtual time.
-func virtual(ctx context.Context, p Point) (Result, error) {
-	m, err := run(ctx, p)
-	if err != nil {
-		return Result{}, err
-	}
-	return m.Summary(), nil
-}
+type Runner func(context.Context, measure.Point) (measure.Result, error)
 
 // runAll returns results in the order of the points.
-func (o *Options) runAll(ctx context.Context, points []Point) ([]Result, error) {
+func (o *Options) runAll(ctx context.Context, points []measure.Point) ([]measure.Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	workers := o.Workers
@@ -87,11 +82,11 @@ func (o *Options) runAll(ctx context.Context, points []Point) ([]Result, error) 
 	}
 	play := o.Real
 	if play == nil {
-		play = virtual
+		play = virtual.RunPoint
 	} else {
 		workers = 1 // concurrent runs would affect each other
 	}
-	results := make([]Result, len(points))
+	results := make([]measure.Result, len(points))
 	next := make(chan int)
 	var wait sync.WaitGroup
 	progress := newProgress(o.Progress, len(points))

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
-
 	"slices"
 	"strconv"
 	"strings"
@@ -106,7 +105,7 @@ func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 	flags.Float64Var(&b.spec.Writes, "writes", 100, "percentage of puts; the rest are gets")
 	flags.Float64Var(&b.spec.Adds, "adds", 0, "percentage of adds to counters")
 	flags.Float64Var(&b.spec.Txns, "txns", 0, "percentage of transactions with two puts")
-	flags.IntVar(&b.spec.Value, "value", benchValue, "size of a value in bytes")
+	flags.IntVar(&b.spec.ValueBytes, "value", benchValue, "size of a value in bytes")
 	flags.StringVar(&b.consistency, "consistency", "linearizable", "consistency of gets: linearizable, session or stale")
 	flags.BoolVar(&b.unnamed, "no-session", false, "do not use sessions: cheaper, but unknown outcomes cannot be resolved")
 	flags.IntVar(&b.connections, "connections", 1, "connections to each replica, per region")
@@ -168,12 +167,12 @@ func (b *benchmark) run(ctx context.Context) error {
 		config.Regions = append(config.Regions, region)
 	}
 	if !b.quiet {
-		config.Live = b.live
+		config.OnSecond = b.live
 		fmt.Fprintf(b.sh.err, "%s\n", b.describe())
 	}
 	ctx, operations, stop := interrupts(ctx)
 	defer stop()
-	config.Operations = operations
+	config.OperationContext = operations
 	began := time.Now()
 	outcome := bench.Run(ctx, config)
 	resolved := bench.Resolved{Unknown: outcome.Total.Unknown}
@@ -281,7 +280,7 @@ func (b *benchmark) connect(ctx context.Context, access profile.Profile, index i
 	region := bench.Region{Name: r.name, Source: workload.NewSource(&b.spec, index,
 		workload.Streams{Arrivals: stream(1), Keys: stream(2)})}
 	inFlight := benchOpenMax
-	if !b.spec.Load.Open() {
+	if !b.spec.Load.IsOpen() {
 		inFlight = b.spec.Load.Clients
 	}
 	var stay []clients.Option
@@ -291,7 +290,7 @@ func (b *benchmark) connect(ctx context.Context, access profile.Profile, index i
 		access.Endpoints = []string{r.addr}
 		stay = []clients.Option{clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour})}
 	}
-	place := bench.Place{Replica: r.replica, Consistency: consistencies[b.consistency]}
+	place := bench.Routing{Replica: r.replica, Consistency: consistencies[b.consistency]}
 	for range min(b.connections, inFlight) {
 		c, err := b.dial(ctx, access, append(stay, clients.WithInFlight(inFlight))...)
 		if err != nil {
@@ -303,7 +302,7 @@ func (b *benchmark) connect(ctx context.Context, access profile.Profile, index i
 		if err != nil {
 			return region, fmt.Errorf("connect to %s: %w", r.name, err)
 		}
-		region.Targets = append(region.Targets, bench.Client(c, place))
+		region.Targets = append(region.Targets, bench.ClientTarget(c, place))
 	}
 	return region, nil
 }

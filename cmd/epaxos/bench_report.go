@@ -11,6 +11,8 @@ import (
 
 	"github.com/epaxos/epaxos/experiments"
 	"github.com/epaxos/epaxos/experiments/bench"
+	"github.com/epaxos/epaxos/experiments/measure"
+	htmlreport "github.com/epaxos/epaxos/experiments/report"
 	"github.com/epaxos/epaxos/internal/version"
 )
 
@@ -38,7 +40,7 @@ func (b *benchmark) mix() string {
 		share float64
 		name  string
 	}{
-		{s.Writes, fmt.Sprintf("puts of %d bytes", max(s.Value, 16))}, {s.Adds, "adds"}, {s.Txns, "transactions"},
+		{s.Writes, fmt.Sprintf("puts of %d bytes", max(s.ValueBytes, 16))}, {s.Adds, "adds"}, {s.Txns, "transactions"},
 		{100 - s.Writes - s.Adds - s.Txns, b.consistency + " gets"},
 	} {
 		if p.share > 0 {
@@ -56,7 +58,7 @@ func (b *benchmark) mix() string {
 }
 
 // live prints the progress of one second.
-func (b *benchmark) live(s bench.Second) {
+func (b *benchmark) live(s bench.SecondStats) {
 	note := ""
 	if s.Warmup {
 		note = "  (warm-up)"
@@ -75,7 +77,7 @@ func (b *benchmark) report(o *bench.Outcome, resolved bench.Resolved, wall time.
 	}
 	if b.out != "" {
 		options := experiments.Options{Name: "bench", Out: b.out, Version: version.String()}
-		if err := options.Write(b.page(o, &result), []experiments.Result{result}, wall); err != nil {
+		if err := options.Write(b.page(o, &result), []measure.Result{result}, wall); err != nil {
 			return err
 		}
 	}
@@ -112,7 +114,7 @@ func writeFile(name string, write func(io.Writer) error) error {
 }
 
 // result returns the results in the format of "epaxos experiment".
-func (b *benchmark) result(o *bench.Outcome, wall time.Duration) experiments.Result {
+func (b *benchmark) result(o *bench.Outcome, wall time.Duration) measure.Result {
 	s := &b.spec
 	n := len(b.status.Members.Voters)
 	var sites, at []string
@@ -122,18 +124,18 @@ func (b *benchmark) result(o *bench.Outcome, wall time.Duration) experiments.Res
 	for _, r := range b.regions {
 		at = append(at, r.name)
 	}
-	r := experiments.Result{
+	r := measure.Result{
 		Experiment: "bench", Mode: "bench", Protocol: "epaxos", Family: "epaxos", Replicas: n,
 		F: b.status.Members.F, E: b.status.Members.E, Prepare: b.status.SlowQuorum, Accept: b.status.SlowQuorum,
 		Fast: b.status.FastQuorum, Profile: "cluster", Sites: strings.Join(sites, " "), Clients: strings.Join(at, " "),
 		Load: s.Load.String(), Conflict: s.Conflict, Zipf: s.Zipf, Writes: s.Writes, Adds: s.Adds, Txns: s.Txns,
-		Reads: b.consistency, ValueBytes: max(s.Value, 16), WarmupS: b.warmup.Seconds(), Seed: b.seed,
+		Reads: b.consistency, ValueBytes: max(s.ValueBytes, 16), WarmupS: b.warmup.Seconds(), Seed: b.seed,
 		Wall: new(wall.Seconds()),
 	}
 	if s.Zipf > 0 || s.Shared {
 		r.Keys = s.Keys
 	}
-	o.Fill(&r)
+	o.FillResult(&r)
 	return r
 }
 
@@ -144,7 +146,7 @@ func (b *benchmark) table(o *bench.Outcome, resolved bench.Resolved) error {
 		fmt.Fprintf(out, "interrupted after %.1fs of the measurement\n", o.Measured.Seconds())
 	}
 	t := newTable(out, "", "RESPONSES", "PER SECOND", "MEAN", "P50", "P90", "P99", "P99.9", "MAX", "FAST", "GAP", "ERRORS")
-	line := func(p *bench.Part, whole bool) {
+	line := func(p *bench.Stats, whole bool) {
 		l := p.Summary()
 		fast, gap, rate, errors := "-", "-", "-", "-"
 		if p.Commands > 0 {
@@ -172,9 +174,9 @@ func (b *benchmark) table(o *bench.Outcome, resolved bench.Resolved) error {
 	if err := t.flush(); err != nil {
 		return err
 	}
-	if b.spec.Load.Open() {
+	if b.spec.Load.IsOpen() {
 		fmt.Fprintf(out, "\nLatency includes the delay before sending: %.2fms (p50), %.2fms (p99).\n",
-			o.Late.P50, o.Late.P99)
+			o.SendDelay.P50, o.SendDelay.P99)
 	}
 	return b.failures(o, resolved)
 }
@@ -222,23 +224,23 @@ type benchSecond struct {
 
 // benchDocument is the JSON output of "epaxos bench".
 type benchDocument struct {
-	Version     string                         `json:"version"`
-	Machine     string                         `json:"machine"`
-	Processors  int                            `json:"processors"`
-	Endpoints   []string                       `json:"endpoints"`
-	At          string                         `json:"at"`
-	Connections int                            `json:"connections"`
-	Sessions    bool                           `json:"sessions"`
-	TimeoutS    float64                        `json:"timeout_s"`
-	Shared      bool                           `json:"shared_keys"`
-	Interrupted bool                           `json:"interrupted"`
-	Result      *experiments.Result            `json:"result"` // in the format of "epaxos experiment"
-	Operations  map[string]experiments.Latency `json:"operations_ms"`
-	Counts      map[string]int                 `json:"operations_answered"`
-	Late        experiments.Latency            `json:"sent_late_ms"`
-	Failures    []benchFailure                 `json:"failures"`
-	Unknown     benchResolved                  `json:"unknown"`
-	Seconds     []benchSecond                  `json:"seconds"`
+	Version     string                     `json:"version"`
+	Machine     string                     `json:"machine"`
+	Processors  int                        `json:"processors"`
+	Endpoints   []string                   `json:"endpoints"`
+	At          string                     `json:"at"`
+	Connections int                        `json:"connections"`
+	Sessions    bool                       `json:"sessions"`
+	TimeoutS    float64                    `json:"timeout_s"`
+	Shared      bool                       `json:"shared_keys"`
+	Interrupted bool                       `json:"interrupted"`
+	Result      *measure.Result            `json:"result"` // in the format of "epaxos experiment"
+	Operations  map[string]measure.Latency `json:"operations_ms"`
+	Counts      map[string]int             `json:"operations_answered"`
+	Late        measure.Latency            `json:"sent_late_ms"`
+	Failures    []benchFailure             `json:"failures"`
+	Unknown     benchResolved              `json:"unknown"`
+	Seconds     []benchSecond              `json:"seconds"`
 }
 
 // benchResolved counts the operations with an unknown outcome, and what turned out afterwards.
@@ -249,12 +251,12 @@ type benchResolved struct {
 	Unknown    int `json:"unknown_for_good"`
 }
 
-func (b *benchmark) document(o *bench.Outcome, result *experiments.Result, resolved bench.Resolved) benchDocument {
+func (b *benchmark) document(o *bench.Outcome, result *measure.Result, resolved bench.Resolved) benchDocument {
 	d := benchDocument{
 		Version: version.String(), Machine: runtime.GOOS + "/" + runtime.GOARCH, Processors: runtime.NumCPU(),
 		Endpoints: b.reached, At: b.at, Connections: b.connections, Sessions: !b.unnamed, TimeoutS: b.timeout.Seconds(),
 		Shared: b.spec.Shared || b.spec.Zipf > 0, Interrupted: o.Interrupted, Result: result,
-		Operations: map[string]experiments.Latency{}, Counts: map[string]int{}, Late: o.Late,
+		Operations: map[string]measure.Latency{}, Counts: map[string]int{}, Late: o.SendDelay,
 		Failures: []benchFailure{}, Seconds: []benchSecond{}, Unknown: benchResolved{
 			Operations: o.Total.Unknown, Applied: resolved.Applied, NotApplied: resolved.NotApplied, Unknown: resolved.Unknown,
 		},
@@ -276,39 +278,39 @@ func (b *benchmark) document(o *bench.Outcome, result *experiments.Result, resol
 }
 
 // page returns the HTML report.
-func (b *benchmark) page(o *bench.Outcome, r *experiments.Result) experiments.Report {
+func (b *benchmark) page(o *bench.Outcome, r *measure.Result) htmlreport.Report {
 	note := b.describe() + "; replicas " + r.Sites + "."
-	report := experiments.Report{Title: "Benchmark of a running cluster", Intro: []string{
+	report := htmlreport.Report{Title: "Benchmark of a running cluster", Intro: []string{
 		"Measured by the clients. With an open loop, latency includes the delay before sending.",
 	}}
-	regions := experiments.Section{Title: "By region", Note: "Response time in ms. " + note, Table: experiments.Table{
+	regions := htmlreport.Section{Title: "By region", Note: "Response time in ms. " + note, Table: htmlreport.Table{
 		Header: []string{"region", "responses", "per second", "mean", "p50", "p90", "p99", "p99.9", "max", "errors"},
 	}}
-	tail := &experiments.Chart{Title: "Response time", X: "milliseconds", Y: "percentage that takes longer", LogX: true,
+	tail := &htmlreport.Chart{Title: "Response time", X: "milliseconds", Y: "percentage that takes longer", LogX: true,
 		LogY: true}
-	for _, p := range append([]bench.Part{o.Total}, o.Regions...) {
+	for _, p := range append([]bench.Stats{o.Total}, o.Regions...) {
 		l := p.Summary()
 		row := []string{p.Name, strconv.Itoa(p.Answered), fmt.Sprintf("%.1f", o.Rate(&p))}
 		for _, v := range []float64{l.Mean, l.P50, l.P90, l.P99, l.P999, l.Max} {
 			row = append(row, fmt.Sprintf("%.1f", v))
 		}
 		regions.Table.Rows = append(regions.Table.Rows, append(row, strconv.Itoa(p.Errors())))
-		tail.Series = append(tail.Series, p.Tail())
+		tail.Series = append(tail.Series, p.TailSeries())
 	}
 	regions.Chart = tail
-	course := experiments.Section{Title: "Second by second", Note: note, Quiet: true, Table: experiments.Table{
+	course := htmlreport.Section{Title: "Second by second", Note: note, Collapsed: true, Table: htmlreport.Table{
 		Header: []string{"second", "responses", "errors", "open", "p50", "p99", "max"},
 	}}
-	rate := &experiments.Chart{Title: "Responses per second", X: "seconds", Y: "responses per second"}
-	answers := experiments.Series{Name: "responses"}
+	rate := &htmlreport.Chart{Title: "Responses per second", X: "seconds", Y: "responses per second"}
+	answers := htmlreport.Series{Name: "responses"}
 	for _, s := range o.Seconds {
 		at := fmt.Sprintf("%.1f", s.At.Seconds())
 		course.Table.Rows = append(course.Table.Rows, []string{at, strconv.Itoa(s.Answers), strconv.Itoa(s.Errors),
 			strconv.Itoa(s.Open), milliseconds(s.P50), milliseconds(s.P99), milliseconds(s.Max)})
 		answers.X, answers.Y = append(answers.X, s.At.Seconds()), append(answers.Y, float64(s.Answers))
 	}
-	rate.Series = []experiments.Series{answers}
+	rate.Series = []htmlreport.Series{answers}
 	course.Chart = rate
-	report.Sections = []experiments.Section{regions, course}
+	report.Sections = []htmlreport.Section{regions, course}
 	return report
 }

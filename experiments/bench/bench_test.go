@@ -13,6 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments"
+	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/workload"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -71,8 +72,8 @@ func within(t *testing.T, what string, got, low, high float64) {
 func TestClosedLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := config(workload.Load{Clients: 4}, &fake{took: 20 * time.Millisecond}, &fake{took: 50 * time.Millisecond})
-		var seconds []Second
-		c.Live = func(s Second) { seconds = append(seconds, s) }
+		var seconds []SecondStats
+		c.OnSecond = func(s SecondStats) { seconds = append(seconds, s) }
 		o := Run(context.Background(), c)
 		// Four clients send 200 requests per second at 20 ms each, and 80 at 50 ms.
 		within(t, "rate of A", o.Rate(&o.Regions[0]), 199, 201)
@@ -132,7 +133,7 @@ func TestBlockedStartCounts(t *testing.T) {
 		b := &blocking{fake: fake{took: time.Millisecond}, until: time.Now().Add(4 * time.Second)}
 		o := Run(context.Background(), config(workload.Load{Rate: 100}, b))
 		within(t, "90th percentile", o.Total.Summary().P90, 1700, 2300) // three of ten seconds were delayed, by up to three seconds
-		within(t, "sent late", o.Late.Max, 2900, 3010)
+		within(t, "sent late", o.SendDelay.Max, 2900, 3010)
 	})
 }
 
@@ -213,7 +214,7 @@ func TestSecondInterrupt(t *testing.T) {
 		c := config(workload.Load{Clients: 5}, &fake{took: time.Hour})
 		operations, cancel := context.WithTimeout(context.Background(), 12*time.Second)
 		defer cancel()
-		c.Operations = operations
+		c.OperationContext = operations
 		c.Warmup = 0
 		o := Run(context.Background(), c)
 		if o.Total.Unknown != 5 || o.Total.Begun != 5 {
@@ -226,16 +227,16 @@ func TestFill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := Run(context.Background(), config(workload.Load{Rate: 50}, &fake{took: 10 * time.Millisecond},
 			&fake{took: 30 * time.Millisecond}))
-		var r experiments.Result
-		o.Fill(&r)
+		var r measure.Result
+		o.FillResult(&r)
 		if len(r.Regions) != 2 || r.Begun != o.Total.Begun || r.FastShare == nil || r.DurationS != 10 {
 			t.Errorf("%+v", r)
 		}
 		within(t, "median of B", r.Regions[1].Execution.P50, 30, 30.1)
-		if len(r.ExecCDF) != len(experiments.Quantiles) || r.ExecCDF[0] > r.ExecCDF[len(r.ExecCDF)-1] {
+		if len(r.ExecCDF) != len(measure.Quantiles) || r.ExecCDF[0] > r.ExecCDF[len(r.ExecCDF)-1] {
 			t.Errorf("distribution %v", r.ExecCDF)
 		}
-		lines := strings.Split(strings.TrimSpace(experiments.CSV([]experiments.Result{r})), "\n")
+		lines := strings.Split(strings.TrimSpace(experiments.CSV([]measure.Result{r})), "\n")
 		if len(lines) != 4 || strings.Count(lines[0], ",") != strings.Count(lines[1], ",") {
 			t.Errorf("%d lines of CSV", len(lines))
 		}
@@ -243,12 +244,12 @@ func TestFill(t *testing.T) {
 		if err := o.Total.WriteHDR(&text); err != nil || !strings.Contains(text.String(), "Percentile") {
 			t.Errorf("%v: %s", err, text.String())
 		}
-		if tail := o.Total.Tail(); len(tail.X) == 0 || tail.Y[0] != 100 {
+		if tail := o.Total.TailSeries(); len(tail.X) == 0 || tail.Y[0] != 100 {
 			t.Errorf("tail %+v", tail)
 		}
 		empty := Run(context.Background(), Config{Load: workload.Load{Rate: 1}})
-		empty.Fill(&experiments.Result{})
-		if tail := empty.Total.Tail(); len(tail.X) != 0 {
+		empty.FillResult(&measure.Result{})
+		if tail := empty.Total.TailSeries(); len(tail.X) != 0 {
 			t.Errorf("tail of nothing %+v", tail)
 		}
 	})

@@ -5,12 +5,13 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
-	"github.com/epaxos/epaxos/experiments"
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/report"
 )
 
-// Fill adds the measurements to a result of the experiments. The caller has to set the parameters. Some columns are
+// FillResult adds the measurements to a result of the experiments. The caller has to set the parameters. Some columns are
 // left empty, because clients cannot measure them, for example when an operation was chosen.
-func (o *Outcome) Fill(r *experiments.Result) {
+func (o *Outcome) FillResult(r *measure.Result) {
 	t := &o.Total
 	r.Begun, r.Answered, r.Refused, r.Unanswered = t.Begun, t.Answered, t.Refused, t.Applied+t.Unknown
 	r.DurationS = round(o.Measured.Seconds())
@@ -23,12 +24,12 @@ func (o *Outcome) Fill(r *experiments.Result) {
 		if p.Begun == 0 {
 			continue
 		}
-		r.Regions = append(r.Regions, experiments.Region{
+		r.Regions = append(r.Regions, measure.Region{
 			Site: p.Name, Begun: p.Begun, Answered: p.Answered, Refused: p.Refused, Unanswered: p.Applied + p.Unknown,
 			Execution: p.Summary(), GapMS: millis(p.Gap),
 		})
 	}
-	for _, q := range experiments.Quantiles {
+	for _, q := range measure.Quantiles {
 		r.ExecCDF = append(r.ExecCDF, float64(quantile(t.Latency, q))/1000)
 	}
 }
@@ -45,14 +46,14 @@ func round(v float64) float64 { return float64(int64(v*1000+0.5)) / 1000 }
 
 func millis(d time.Duration) float64 { return round(float64(d) / float64(time.Millisecond)) }
 
-// Tail returns the distribution as a line of a chart: the percentage of operations that take longer than a given number
+// TailSeries returns the distribution as a line of a chart: the percentage of operations that take longer than a given number
 // of milliseconds.
-func (p *Part) Tail() experiments.Series {
-	s := experiments.Series{Name: p.Name}
+func (p *Stats) TailSeries() report.Series {
+	s := report.Series{Name: p.Name}
 	if p.Latency.TotalCount() == 0 {
 		return s
 	}
-	for _, q := range experiments.Quantiles {
+	for _, q := range measure.Quantiles {
 		if q < 1 {
 			s.X, s.Y = append(s.X, float64(quantile(p.Latency, q))/1000), append(s.Y, round(100*(1-q)))
 		}

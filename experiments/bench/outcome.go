@@ -9,44 +9,44 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/experiments"
+	"github.com/epaxos/epaxos/experiments/measure"
 )
 
 // Outcome contains the measurements of a run. It includes all operations that were due in the measured time.
 type Outcome struct {
 	Measured    time.Duration
 	Interrupted bool
-	Total       Part
-	Regions     []Part              // in the order of Config.Regions
-	Kinds       map[string]Part     // by operation; contains only those with responses
-	Failures    map[Failure]int     // operations without a response
-	Late        experiments.Latency // delay between due and sent, in milliseconds
-	Seconds     []Second
+	Total       Stats
+	Regions     []Stats          // in the order of Config.Regions
+	Kinds       map[string]Stats // by operation; contains only those with responses
+	Failures    map[Failure]int  // operations without a response
+	SendDelay   measure.Latency  // delay between due and sent, in milliseconds
+	Seconds     []SecondStats
 
 	unsure []Answer
 }
 
-// Part contains the operations of one region, of one kind, or all of them.
-type Part struct {
-	Name     string
-	Begun    int
-	Answered int                     // executed, at any time
-	Done     int                     // responses in the measured time, including those to earlier requests
-	Applied  int                     // no response, but it took effect
-	Refused  int                     // no response, and no effect
-	Unknown  int                     // no response, and the effect is unknown
-	Commands int                     // answered, and needed an instance
-	Fast     int                     // of these, on the fast path
-	Gap      time.Duration           // longest time without a response in the measured time
-	GapAt    time.Duration           // its start, relative to that of the measured time
-	Latency  *hdrhistogram.Histogram // response times in microseconds
+// Stats contains the operations of one region, of one kind, or all of them.
+type Stats struct {
+	Name              string
+	Begun             int
+	Answered          int                     // executed, at any time
+	ResponsesInWindow int                     // responses in the measured time, including those to earlier requests
+	Applied           int                     // no response, but it took effect
+	Refused           int                     // no response, and no effect
+	Unknown           int                     // no response, and the effect is unknown
+	Commands          int                     // answered, and needed an instance
+	Fast              int                     // of these, on the fast path
+	Gap               time.Duration           // longest time without a response in the measured time
+	GapAt             time.Duration           // its start, relative to that of the measured time
+	Latency           *hdrhistogram.Histogram // response times in microseconds
 }
 
 // add adds the numbers of another part.
-func (p *Part) add(other *Part) {
+func (p *Stats) add(other *Stats) {
 	p.Begun += other.Begun
 	p.Answered += other.Answered
-	p.Done += other.Done
+	p.ResponsesInWindow += other.ResponsesInWindow
 	p.Applied += other.Applied
 	p.Refused += other.Refused
 	p.Unknown += other.Unknown
@@ -57,27 +57,27 @@ func (p *Part) add(other *Part) {
 }
 
 // Errors returns the number of operations without a response.
-func (p *Part) Errors() int { return p.Applied + p.Refused + p.Unknown }
+func (p *Stats) Errors() int { return p.Applied + p.Refused + p.Unknown }
 
 // Summary returns the distribution in milliseconds.
-func (p *Part) Summary() experiments.Latency { return summary(p.Latency) }
+func (p *Stats) Summary() measure.Latency { return summary(p.Latency) }
 
-func summary(h *hdrhistogram.Histogram) experiments.Latency {
+func summary(h *hdrhistogram.Histogram) measure.Latency {
 	if h.TotalCount() == 0 {
-		return experiments.Latency{}
+		return measure.Latency{}
 	}
 	ms := func(micros int64) float64 { return float64(micros) / 1000 }
-	return experiments.Latency{
+	return measure.Latency{
 		P50: ms(h.ValueAtPercentile(50)), P90: ms(h.ValueAtPercentile(90)), P99: ms(h.ValueAtPercentile(99)),
 		P999: ms(h.ValueAtPercentile(99.9)), Max: ms(h.Max()), Mean: float64(int64(h.Mean())) / 1000,
 	}
 }
 
 // outcome combines the measurements of all regions.
-func (r *runner) outcome(interrupted bool, seconds []Second) *Outcome {
+func (r *runner) outcome(interrupted bool, seconds []SecondStats) *Outcome {
 	o := &Outcome{
-		Interrupted: interrupted, Seconds: seconds, Total: Part{Name: "all", Latency: newHistogram()},
-		Kinds: map[string]Part{}, Failures: map[Failure]int{},
+		Interrupted: interrupted, Seconds: seconds, Total: Stats{Name: "all", Latency: newHistogram()},
+		Kinds: map[string]Stats{}, Failures: map[Failure]int{},
 	}
 	late := newHistogram()
 	for _, g := range r.regions {
@@ -85,8 +85,8 @@ func (r *runner) outcome(interrupted bool, seconds []Second) *Outcome {
 		rec.mu.Lock()
 		o.Measured = rec.to - rec.from
 		rec.responded(rec.to)
-		part := Part{
-			Name: g.Name, Begun: rec.begun, Answered: rec.answered, Done: rec.done, Commands: rec.commands, Fast: rec.fast,
+		part := Stats{
+			Name: g.Name, Begun: rec.begun, Answered: rec.answered, ResponsesInWindow: rec.done, Commands: rec.commands, Fast: rec.fast,
 			Gap: rec.gap, GapAt: rec.gapAt, Latency: newHistogram(),
 		}
 		late.Merge(rec.late)
@@ -94,7 +94,7 @@ func (r *runner) outcome(interrupted bool, seconds []Second) *Outcome {
 			part.Latency.Merge(h)
 			kind, known := o.Kinds[name]
 			if !known {
-				kind = Part{Name: name, Latency: newHistogram()}
+				kind = Stats{Name: name, Latency: newHistogram()}
 			}
 			kind.Latency.Merge(h)
 			kind.Answered += int(h.TotalCount())
@@ -116,16 +116,16 @@ func (r *runner) outcome(interrupted bool, seconds []Second) *Outcome {
 		o.Regions = append(o.Regions, part)
 		o.Total.add(&part)
 	}
-	o.Late = summary(late)
+	o.SendDelay = summary(late)
 	return o
 }
 
 // Rate returns the responses per second in the measured time.
-func (o *Outcome) Rate(p *Part) float64 {
+func (o *Outcome) Rate(p *Stats) float64 {
 	if o.Measured <= 0 {
 		return 0
 	}
-	return float64(p.Done) / o.Measured.Seconds()
+	return float64(p.ResponsesInWindow) / o.Measured.Seconds()
 }
 
 // FailureList returns Failures in a deterministic order, most frequent first.

@@ -149,7 +149,7 @@ func (r *recorder) responded(now time.Duration) {
 }
 
 // second adds the measurements since the previous call.
-func (r *recorder) second(latencies *hdrhistogram.Histogram, s *Second) {
+func (r *recorder) second(latencies *hdrhistogram.Histogram, s *SecondStats) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	latencies.Merge(r.recent)
@@ -177,7 +177,7 @@ func (r *recorder) missed(due time.Duration) {
 }
 
 // WriteHDR writes the distribution in milliseconds, in the text format of the HdrHistogram tools.
-func (p *Part) WriteHDR(out io.Writer) error {
+func (p *Stats) WriteHDR(out io.Writer) error {
 	const ticks, microsPerMilli = 5, 1000
 	if _, err := p.Latency.PercentilesPrint(out, ticks, microsPerMilli); err != nil {
 		return fmt.Errorf("write the histogram: %w", err)

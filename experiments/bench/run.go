@@ -24,13 +24,13 @@ type Config struct {
 	// Drain is how long delayed requests can still be sent after the end. There is no limit for responses, because
 	// targets have their own timeouts.
 	Drain time.Duration
-	// Operations is the context of all operations. Nil means context.Background.
-	Operations context.Context
-	Live       func(Second) // called every second; may be nil
+	// OperationContext is the context of all operations. Nil means context.Background.
+	OperationContext context.Context
+	OnSecond         func(SecondStats) // called every second; may be nil
 }
 
-// Second contains what happened in one second of a run, including the warm-up.
-type Second struct {
+// SecondStats contains what happened in one second of a run, including the warm-up.
+type SecondStats struct {
 	At       time.Duration // end of the second, relative to the start of the measured time
 	Warmup   bool
 	Answers  int
@@ -63,13 +63,13 @@ const errorPause = 50 * time.Millisecond
 // measurements. Failed operations are included in the result.
 func Run(ctx context.Context, config Config) *Outcome {
 	r := &runner{Config: config, began: time.Now()}
-	if r.Operations == nil {
-		r.Operations = context.Background()
+	if r.OperationContext == nil {
+		r.OperationContext = context.Background()
 	}
 	for i := range r.Regions {
 		g := &region{Region: &r.Regions[i], record: newRecorder(r.Warmup, r.Warmup+r.Duration)}
 		r.regions = append(r.regions, g)
-		if r.Load.Open() {
+		if r.Load.IsOpen() {
 			r.clients.Go(func() { r.arrivals(ctx, g) })
 		} else {
 			r.loops(ctx, g)
@@ -77,7 +77,7 @@ func Run(ctx context.Context, config Config) *Outcome {
 	}
 	over := make(chan struct{})
 	var watching sync.WaitGroup
-	var seconds []Second
+	var seconds []SecondStats
 	watching.Go(func() { seconds = r.watch(over) })
 	interrupted := !sleep(ctx, r.Warmup+r.Duration)
 	if interrupted {
@@ -114,7 +114,7 @@ func (r *runner) arrivals(ctx context.Context, g *region) {
 	end := r.Warmup + r.Duration
 	due := time.Duration(0)
 	for i := 0; ; i++ {
-		due += g.Source.Wait()
+		due += g.Source.NextInterval()
 		if due >= end || !sleep(ctx, due-r.now()) {
 			return
 		}
@@ -129,7 +129,7 @@ func (r *runner) arrivals(ctx context.Context, g *region) {
 // loops starts the clients of a closed loop.
 func (r *runner) loops(ctx context.Context, g *region) {
 	for i := range r.Load.Clients {
-		stagger := g.Source.Stagger()
+		stagger := g.Source.StartDelay()
 		r.clients.Go(func() {
 			answers := make(chan Answer, 1)
 			for going := sleep(ctx, stagger); going && r.now() < r.Warmup+r.Duration; {
@@ -146,12 +146,12 @@ func (r *runner) loops(ctx context.Context, g *region) {
 // start sends the next request of a region. The client number selects the target.
 func (r *runner) start(g *region, client int, due time.Duration, then func(Answer)) {
 	g.drawing.Lock()
-	op := g.Source.Draw()
+	op := g.Source.NextOp()
 	g.drawing.Unlock()
 	r.open.Add(1)
 	g.record.begin(due, r.now())
 	name := kind(&op) // the target may modify the operation
-	g.Targets[client%len(g.Targets)].Start(r.Operations, &op, func(a Answer) {
+	g.Targets[client%len(g.Targets)].Start(r.OperationContext, &op, func(a Answer) {
 		g.record.end(name, due, r.now(), a)
 		then(a)
 		r.open.Done()
@@ -159,8 +159,8 @@ func (r *runner) start(g *region, client int, due time.Duration, then func(Answe
 }
 
 // watch collects a summary every second until the run is over.
-func (r *runner) watch(over <-chan struct{}) []Second {
-	var seconds []Second
+func (r *runner) watch(over <-chan struct{}) []SecondStats {
+	var seconds []SecondStats
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for {
@@ -170,16 +170,16 @@ func (r *runner) watch(over <-chan struct{}) []Second {
 		case <-ticker.C:
 			s := r.second()
 			seconds = append(seconds, s)
-			if r.Live != nil {
-				r.Live(s)
+			if r.OnSecond != nil {
+				r.OnSecond(s)
 			}
 		}
 	}
 }
 
-func (r *runner) second() Second {
+func (r *runner) second() SecondStats {
 	at := (r.now() - r.Warmup).Round(time.Second / 10)
-	s := Second{At: at, Warmup: at <= 0}
+	s := SecondStats{At: at, Warmup: at <= 0}
 	all := newHistogram()
 	for _, g := range r.regions {
 		g.record.second(all, &s)

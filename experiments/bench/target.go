@@ -26,18 +26,18 @@ type Answer struct {
 	Resolve func(context.Context) (clients.Outcome, error)
 }
 
-// Place determines which replica serves the operations of a region, and how.
-type Place struct {
+// Routing determines which replica serves the operations of a region, and how.
+type Routing struct {
 	Replica     clients.ReplicaID // the only replica to use; 0 selects the nearest
 	Consistency clients.Consistency
 }
 
-// Client returns a Target that uses a client of the cluster.
-func Client(c *clients.Client, place Place) Target { return &client{c, place} }
+// ClientTarget returns a Target that uses a client of the cluster.
+func ClientTarget(c *clients.Client, place Routing) Target { return &client{c, place} }
 
 type client struct {
 	*clients.Client
-	place Place
+	place Routing
 }
 
 func (c *client) Start(ctx context.Context, op *wire.Op, done func(Answer)) {

@@ -114,7 +114,7 @@ func TestClientsAreNextToTheirReplica(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	twice := loopback.Doubled(&p)
+	twice := loopback.WithClientSites(&p)
 	if err := twice.Validate(); err != nil {
 		t.Fatal(err)
 	}

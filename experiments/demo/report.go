@@ -79,7 +79,7 @@ func (r *run) report() *Report {
 	if r.cluster == nil {
 		return report
 	}
-	report.SuspicionMS = millis(r.cluster.Suspect)
+	report.SuspicionMS = millis(r.cluster.SuspectTimeout)
 	for i := range o.Replicas {
 		report.add(r.region(i))
 	}

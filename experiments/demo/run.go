@@ -108,7 +108,7 @@ func (r *run) start(ctx context.Context) error {
 	}
 	r.cluster, err = loopback.New(loopback.Options{
 		Replicas: o.Replicas, Profile: profile, Seed: o.Seed,
-		Prepare: func(c *server.Config) {
+		Configure: func(c *server.Config) {
 			if r.tracer != nil {
 				c.Trace = r.tracer.line
 			}
@@ -178,21 +178,21 @@ func (r *run) measure(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("interrupted: %w", ctx.Err())
 	}
-	return errors.Join(failed, r.cluster.Fault())
+	return errors.Join(failed, r.cluster.Err())
 }
 
 func (r *run) load(ctx context.Context) bench.Config {
 	o := &r.options
 	load := workload.Load{Clients: o.Clients}
 	spec := &workload.Spec{
-		Load: load, Conflict: o.Conflict, Writes: o.Writes, Value: valueBytes, OwnKeys: keysPerClient * o.Clients,
+		Load: load, Conflict: o.Conflict, Writes: o.Writes, ValueBytes: valueBytes, OwnKeys: keysPerClient * o.Clients,
 	}
-	config := bench.Config{Load: load, Warmup: warmUp, Duration: o.Duration, Operations: ctx, Live: r.progress}
+	config := bench.Config{Load: load, Warmup: warmUp, Duration: o.Duration, OperationContext: ctx, OnSecond: r.progress}
 	for i, client := range r.clients {
 		stream := func(purpose uint64) *rand.Rand {
 			return rand.New(rand.NewPCG(o.Seed, uint64(i)<<8|purpose))
 		}
-		target := bench.Client(client, bench.Place{})
+		target := bench.ClientTarget(client, bench.Routing{})
 		if r.recorder != nil {
 			target = &recorded{target: target, region: i, run: r}
 		}
@@ -205,7 +205,7 @@ func (r *run) load(ctx context.Context) bench.Config {
 }
 
 // progress prints the results of one second.
-func (r *run) progress(s bench.Second) {
+func (r *run) progress(s bench.SecondStats) {
 	if !s.Warmup {
 		r.printf("%4.0f s %7d ops/s  p50 %6.1f ms\n", s.At.Seconds(), s.Answers, millis(s.P50))
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/experiments"
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/internal/hooks"
 	"github.com/epaxos/epaxos/replica"
@@ -26,39 +26,39 @@ const (
 
 // run is the state of one run.
 type run struct {
-	point   *experiments.Point
+	point   *measure.Point
 	cluster *loopback.Cluster
 	clients []*clients.Client // by region; nil for regions without clients
 	probes  []*probe          // by replica
 
 	mu      sync.Mutex // guards the fields below, and the meter
-	meter   *experiments.Meter
+	meter   *measure.Meter
 	origin  time.Time // start of the meter's clock; constant while there is load
 	regions []*region // nil before the load starts, and for sites without clients
 	open    int       // measured requests that wait for their response
 	over    bool
 }
 
-// Run executes a point. In real time, it takes the warm-up, the measured time and at most experiments.DrainMax.
+// Run executes a point. In real time, it takes the warm-up, the measured time and at most experiments.DrainTimeout.
 // Nothing else should be running on the machine. Run is an experiments.Runner.
-func Run(ctx context.Context, p experiments.Point) (experiments.Result, error) {
+func Run(ctx context.Context, p measure.Point) (measure.Result, error) {
 	began := time.Now()
-	r := &run{point: &p, meter: experiments.NewMeter(&p)}
+	r := &run{point: &p, meter: measure.NewMeter(&p)}
 	cost, err := r.play(ctx)
 	err = errors.Join(err, r.close())
 	if err != nil {
-		return experiments.Result{}, err
+		return measure.Result{}, err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.meter.Finish()
 	cost.Wall = time.Since(began)
-	return r.meter.Real(cost), nil
+	return r.meter.RealResult(cost), nil
 }
 
-func (r *run) play(ctx context.Context) (experiments.Cost, error) {
+func (r *run) play(ctx context.Context) (measure.Cost, error) {
 	if err := r.start(ctx); err != nil {
-		return experiments.Cost{}, err
+		return measure.Cost{}, err
 	}
 	r.begins()
 	loads, stop := r.load(ctx)
@@ -69,7 +69,7 @@ func (r *run) play(ctx context.Context) (experiments.Cost, error) {
 	stop()
 	err = errors.Join(err, loopback.CloseAll(r.clients)) // this also fails the remaining requests
 	loads.Wait()
-	return cost, errors.Join(err, r.cluster.Fault())
+	return cost, errors.Join(err, r.cluster.Err())
 }
 
 // start starts the replicas and clients.
@@ -81,7 +81,7 @@ func (r *run) start(ctx context.Context) error {
 	for column := range n {
 		r.probes = append(r.probes, &probe{run: r, column: column})
 	}
-	options := loopback.Options{Replicas: n, Profile: &p.Profile, Seed: p.StreamSeed(), Prepare: r.prepare}
+	options := loopback.Options{Replicas: n, Profile: &p.Profile, Seed: p.StreamSeed(), Configure: r.prepare}
 	if p.Protocol.Family == "epaxos" {
 		options.F, options.E = &p.Protocol.F, &p.Protocol.E
 	}
@@ -93,7 +93,7 @@ func (r *run) start(ctx context.Context) error {
 		return err
 	}
 	dial := []clients.Option{
-		clients.WithInFlight(openMax), clients.WithTimeout(p.Warmup + p.Duration + 2*experiments.DrainMax),
+		clients.WithInFlight(openMax), clients.WithTimeout(p.Warmup + p.Duration + 2*measure.DrainTimeout),
 	}
 	if p.Protocol.Family != "epaxos" { // only homes need sessions
 		dial = append(dial, clients.WithoutSession())
@@ -159,28 +159,28 @@ func (r *run) now() time.Duration { return time.Since(r.origin) }
 
 // accompany waits until the measured time ends, and reads the counters at its start and end. If there is a crash in
 // the point, that site is stopped.
-func (r *run) accompany(ctx context.Context) (experiments.Cost, error) {
+func (r *run) accompany(ctx context.Context) (measure.Cost, error) {
 	p := r.point
 	end := p.Warmup + p.Duration
 	if err := r.sleepUntil(ctx, p.Warmup); err != nil {
-		return experiments.Cost{}, err
+		return measure.Cost{}, err
 	}
 	before := r.spent(nil)
 	if p.Fault.Crash != 0 {
 		if err := r.sleepUntil(ctx, r.meter.CrashAt()); err != nil {
-			return experiments.Cost{}, err
+			return measure.Cost{}, err
 		}
 		last := r.statuses(nil)
 		if err := r.crash(); err != nil {
-			return experiments.Cost{}, err
+			return measure.Cost{}, err
 		}
 		before.last = last
 	}
 	if err := r.sleepUntil(ctx, end); err != nil {
-		return experiments.Cost{}, err
+		return measure.Cost{}, err
 	}
 	after := r.spent(before.last)
-	return experiments.Cost{
+	return measure.Cost{
 		Bytes: after.bytes - before.bytes, Syncs: after.groups - before.groups, CPU: after.cpu - before.cpu,
 	}, nil
 }
@@ -231,7 +231,7 @@ func (r *run) crash() error {
 		}
 	}
 	r.mu.Lock()
-	r.meter.Crash(column)
+	r.meter.RecordCrash(column)
 	r.stop(column)
 	r.mu.Unlock()
 	return r.cluster.Kill(epaxos.ReplicaID(column + 1))
@@ -242,7 +242,7 @@ func (r *run) sleepUntil(ctx context.Context, at time.Duration) error {
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-		return r.cluster.Fault()
+		return r.cluster.Err()
 	case <-ctx.Done():
 		return fmt.Errorf("interrupted: %w", ctx.Err())
 	}
@@ -250,7 +250,7 @@ func (r *run) sleepUntil(ctx context.Context, at time.Duration) error {
 
 // drain waits for the responses to measured requests.
 func (r *run) drain(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, experiments.DrainMax)
+	ctx, cancel := context.WithTimeout(ctx, measure.DrainTimeout)
 	defer cancel()
 	//nolint:errcheck // remaining requests count as unanswered
 	loopback.Poll(ctx, "", func() (bool, error) {

@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/epaxos/epaxos/experiments"
+	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/experiments/workload"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -18,15 +18,15 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // tiny returns a run of one second with three replicas that are 4 ms apart.
-func tiny(t *testing.T, protocol string) experiments.Point {
+func tiny(t *testing.T, protocol string) measure.Point {
 	t.Helper()
-	protocols, err := experiments.ParseProtocols(protocol, 3)
+	protocols, err := measure.ParseProtocols(protocol, 3)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return experiments.Point{
+	return measure.Point{
 		Experiment: "tiny", Protocol: protocols[0], Replicas: 3, Profile: wan.Uniform(3, 4), Seed: 1,
-		Workload: workload.Spec{Load: workload.Load{Clients: 2}, Conflict: 20, Keys: 100, Writes: 80, Value: 16},
+		Workload: workload.Spec{Load: workload.Load{Clients: 2}, Conflict: 20, Keys: 100, Writes: 80, ValueBytes: 16},
 		Warmup:   300 * time.Millisecond, Duration: 700 * time.Millisecond,
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/experiments"
+	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/workload"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -24,7 +24,7 @@ type region struct {
 
 // call is a request in progress.
 type call struct {
-	experiments.Call
+	measure.Call
 	payload  []byte
 	proposal epaxos.ProposalID // 0 until the replica has received the request
 	chosen   bool
@@ -34,7 +34,7 @@ type call struct {
 // errorPause avoids that clients retry in a tight loop.
 const errorPause = 50 * time.Millisecond
 
-func newRegion(p *experiments.Point, column int) *region {
+func newRegion(p *measure.Point, column int) *region {
 	return &region{
 		column: column, source: p.Source(column), waiting: map[string][]*call{}, calls: map[epaxos.ProposalID]*call{},
 	}
@@ -51,7 +51,7 @@ func (r *run) load(ctx context.Context) (loads *sync.WaitGroup, stop func()) {
 		}
 		if n := r.point.Workload.Load.Clients; n > 0 {
 			for range n {
-				delay := g.source.Stagger()
+				delay := g.source.StartDelay()
 				loads.Go(func() { r.loop(ctx, g, r.clients[i], delay) })
 			}
 			continue
@@ -63,8 +63,8 @@ func (r *run) load(ctx context.Context) (loads *sync.WaitGroup, stop func()) {
 
 // arrivals is an open loop. Latency is measured from the scheduled time of a request, even if it is sent later.
 func (r *run) arrivals(ctx context.Context, g *region, client *clients.Client) {
-	for at, number := g.source.Wait(), 1; ; at, number = at+g.source.Wait(), number+1 {
-		if !r.point.Sends(at, g.column, number) {
+	for at, number := g.source.NextInterval(), 1; ; at, number = at+g.source.NextInterval(), number+1 {
+		if !r.point.SendsArrival(at, g.column, number) {
 			continue
 		}
 		if !r.pause(ctx, at) {
@@ -116,7 +116,7 @@ func (r *run) begin(g *region, at time.Duration) *call {
 	if g.stopped || at >= r.point.Warmup+r.point.Duration {
 		return nil
 	}
-	op := g.source.Draw()
+	op := g.source.NextOp()
 	c := &call{Call: r.meter.Begin(at, g.column), payload: wire.AppendOp(nil, &op)}
 	if c.Measured {
 		r.open++
@@ -145,11 +145,11 @@ func (r *run) end(g *region, c *call, reply clients.Reply, err error) {
 	switch {
 	case err == nil:
 		if !c.chosen { // another replica has led it
-			r.meter.Chosen(now, &c.Call, experiments.Choice{Fast: reply.Fast})
+			r.meter.RecordCommit(now, &c.Call, measure.Commit{Fast: reply.Fast})
 		}
-		r.meter.Executed(now, &c.Call)
+		r.meter.RecordResponse(now, &c.Call)
 	case errors.Is(err, clients.ErrOverloaded):
-		r.meter.Refuse(&c.Call)
+		r.meter.RecordRefusal(&c.Call)
 	default: // it counts as unanswered
 	}
 }
@@ -190,7 +190,7 @@ func (r *run) proposed(column int, id epaxos.ProposalID, payload []byte) {
 }
 
 // chosen records that the outcome of proposals is now known to their replica.
-func (r *run) chosen(column int, ids []epaxos.ProposalID, how experiments.Choice) {
+func (r *run) chosen(column int, ids []epaxos.ProposalID, how measure.Commit) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	g := r.region(column)
@@ -201,7 +201,7 @@ func (r *run) chosen(column int, ids []epaxos.ProposalID, how experiments.Choice
 	for _, id := range ids {
 		if c := g.calls[id]; c != nil {
 			c.chosen = true
-			r.meter.Chosen(now, &c.Call, how)
+			r.meter.RecordCommit(now, &c.Call, how)
 		}
 	}
 }
@@ -245,7 +245,7 @@ func (r *run) message(from, to int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.regions != nil {
-		r.meter.Message(r.now(), from, to)
+		r.meter.CountMessage(r.now(), from, to)
 	}
 }
 
@@ -253,5 +253,5 @@ func (r *run) message(from, to int) {
 func (r *run) component(column, size int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.meter.Component(column, size)
+	r.meter.CountComponent(column, size)
 }

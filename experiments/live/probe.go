@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/state"
-	"github.com/epaxos/epaxos/experiments"
+	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/paxos"
 	"github.com/epaxos/epaxos/replica"
 )
@@ -21,7 +21,7 @@ type probe struct {
 	members epaxos.Membership
 	index   *deps.Index
 	led     map[epaxos.InstanceID]epaxos.Led // committed, but not passed to the graph yet
-	seat    *paxos.Seat                      // nil for EPaxos*
+	seat    *paxos.Adapter                   // nil for EPaxos*
 	chosen  []paxos.Chosen                   // decisions of the seat that may still have to be saved
 	leads   atomic.Bool
 }
@@ -47,9 +47,9 @@ func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.
 		c.WrapCore = func(_ *epaxos.Replica, graph *graph.Graph, _ *state.State) (
 			replica.Core, replica.Order, error,
 		) {
-			config := p.run.point.Baseline()
+			config := p.run.point.PaxosConfig()
 			config.ID, config.Rand = c.ID, chance()
-			seat, err := paxos.NewSeat(config, p.members)
+			seat, err := paxos.NewAdapter(config, p.members)
 			p.seat = seat
 			return &probedCore{Core: seat, probe: p}, &probedGraph{Graph: graph, probe: p}, err
 		}
@@ -88,7 +88,7 @@ func (c *probedCore) Ready() epaxos.Ready {
 	}
 	if p.seat != nil {
 		p.chosen = append(p.chosen, p.seat.Chosen()...)
-		p.leads.Store(p.seat.Leads())
+		p.leads.Store(p.seat.IsLeader())
 		return ready
 	}
 	for _, l := range ready.Led {
@@ -100,7 +100,7 @@ func (c *probedCore) Ready() epaxos.Ready {
 // sent counts a message, unless it would also be sent if there were no work.
 func (p *probe) sent(e *epaxos.Envelope) {
 	_, probe := e.Message.(epaxos.Probe)
-	if _, gossip := e.Message.(epaxos.Gossip); gossip || probe || paxos.Background(e.Message) {
+	if _, gossip := e.Message.(epaxos.Gossip); gossip || probe || paxos.IsHeartbeat(e.Message) {
 		return
 	}
 	if to, votes := p.members.Column(e.To); votes {
@@ -119,7 +119,7 @@ func (g *probedGraph) Commit(id epaxos.InstanceID, command *epaxos.Command, deps
 	p := g.probe
 	if led, here := p.led[id]; here {
 		delete(p.led, id)
-		p.run.chosen(p.column, led.Proposals, experiments.Choice{Fast: led.Fast, Deps: g.waits(id, command, deps)})
+		p.run.chosen(p.column, led.Proposals, measure.Commit{Fast: led.Fast, Deps: g.waits(id, command, deps)})
 	}
 }
 
@@ -144,7 +144,7 @@ func (g *probedGraph) Pop() *graph.Vertex {
 		p.run.component(p.column, 1+len(g.RestOfComponent()))
 	}
 	for _, c := range p.chosen {
-		p.run.chosen(p.column, c.Proposals, experiments.Choice{Fast: c.Fast, Deps: -1})
+		p.run.chosen(p.column, c.Proposals, measure.Commit{Fast: c.Fast, Deps: -1})
 	}
 	p.chosen = p.chosen[:0]
 	return v

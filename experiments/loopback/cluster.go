@@ -23,20 +23,20 @@ const loopback = "127.0.0.1:0"
 
 // Options configures a cluster.
 type Options struct {
-	Replicas int
-	Profile  *wan.Profile         // with one site for each replica; nil disables the emulation
-	Seed     uint64               // for the emulated network
-	F, E     *int                 // nil selects the default
-	Prepare  func(*server.Config) // can change the configuration of a replica before it starts; may be nil
+	Replicas  int
+	Profile   *wan.Profile         // with one site for each replica; nil disables the emulation
+	Seed      uint64               // for the emulated network
+	F, E      *int                 // nil selects the default
+	Configure func(*server.Config) // can change the configuration of a replica before it starts; may be nil
 }
 
 // Cluster contains the replicas and the network between them. Its methods are safe for concurrent use.
 type Cluster struct {
-	Profile  *wan.Profile  // nil without emulation
-	Emulator *wan.Emulator // has two sites for each region, see Doubled; nil without emulation
-	Layout   bootstrap.Layout
-	Replicas []*server.Server
-	Suspect  time.Duration // how long a replica can be silent before it is suspected
+	Profile        *wan.Profile  // nil without emulation
+	Emulator       *wan.Emulator // has two sites for each region, see Doubled; nil without emulation
+	Layout         bootstrap.Layout
+	Replicas       []*server.Server
+	SuspectTimeout time.Duration // how long a replica can be silent before it is suspected
 
 	dir     string // temporary
 	access  profile.Profile
@@ -52,7 +52,7 @@ func New(o Options) (*Cluster, error) {
 	c := &Cluster{killed: -1, Profile: o.Profile, options: o}
 	var err error
 	if c.Profile != nil {
-		if c.Emulator, err = wan.New(Doubled(c.Profile), o.Seed); err != nil {
+		if c.Emulator, err = wan.New(WithClientSites(c.Profile), o.Seed); err != nil {
 			return nil, err
 		}
 	}
@@ -65,9 +65,9 @@ func New(o Options) (*Cluster, error) {
 	return c, nil
 }
 
-// Doubled adds a site for the clients of each region, with no distance to its replica. Site i is used for the
+// WithClientSites adds a site for the clients of each region, with no distance to its replica. Site i is used for the
 // replica, and site n+i for its clients.
-func Doubled(p *wan.Profile) wan.Profile {
+func WithClientSites(p *wan.Profile) wan.Profile {
 	n := len(p.Sites)
 	twice := wan.Profile{Name: p.Name}
 	for i := range 2 * n {
@@ -114,9 +114,9 @@ func (c *Cluster) open(replicas int) error {
 			return err
 		}
 		config.Conn, conns = conns[0], conns[1:]
-		c.Suspect = config.Timing.Suspect
-		if c.options.Prepare != nil {
-			c.options.Prepare(&config)
+		c.SuspectTimeout = config.Timing.Suspect
+		if c.options.Configure != nil {
+			c.options.Configure(&config)
 		}
 		replica, err := server.Open(config, kv.Machine{})
 		if err != nil {
@@ -278,8 +278,8 @@ func (c *Cluster) Alive() []*server.Server {
 	return alive
 }
 
-// Fault returns the error of a replica that stopped by itself, or nil.
-func (c *Cluster) Fault() error {
+// Err returns the error of a replica that stopped by itself, or nil.
+func (c *Cluster) Err() error {
 	for _, replica := range c.Alive() {
 		if err := replica.Err(); err != nil {
 			return fmt.Errorf("replica %d stopped: %w", replica.Status().Replica, err)

@@ -48,8 +48,8 @@ func (p *basic) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) 
 	}
 }
 
-// Leads returns false, because Basic Paxos has no leader.
-func (p *basic) Leads() bool { return false }
+// IsLeader returns false, because Basic Paxos has no leader.
+func (p *basic) IsLeader() bool { return false }
 
 func (p *basic) Ready() Ready {
 	p.pack()
@@ -125,7 +125,7 @@ func (p *basic) begin() {
 func (p *basic) request() {
 	a := &p.attempt
 	if a.phase == 1 {
-		p.broadcast(Prepare{Ballot: a.ballot, From: a.slot.number, One: true})
+		p.broadcast(Prepare{Ballot: a.ballot, From: a.slot.number, SingleSlot: true})
 		return
 	}
 	p.broadcast(Accept{Round: Round{a.ballot, true}, Slot: a.slot.number, Entry: a.entry})
@@ -134,16 +134,16 @@ func (p *basic) request() {
 func (p *basic) promise(s *slot, ballot Ballot) {
 	s.promised = ballot
 	p.save(Record{
-		Slot: s.number, Promised: ballot, Voted: s.voted, Round: s.round, Entry: s.entry, Known: true,
+		Slot: s.number, Promised: ballot, Voted: s.voted, Round: s.round, Entry: s.entry, EntryUnchanged: true,
 	}, true)
 }
 
 func (p *basic) onPrepare(from int, m Prepare) {
 	s := p.slot(m.From)
 	switch {
-	case s == nil || !m.One:
+	case s == nil || !m.SingleSlot:
 	case s.decided:
-		p.send(from, Decide{Slot: s.number, Round: s.round, Full: true, Entry: s.entry})
+		p.send(from, Decide{Slot: s.number, Round: s.round, HasEntry: true, Entry: s.entry})
 	case m.Ballot.Less(s.promised):
 		p.send(from, Refusal{Slot: s.number, Promised: s.promised})
 	default:
@@ -190,7 +190,7 @@ func (p *basic) onAccept(from int, m Accept) {
 	switch {
 	case s == nil:
 	case s.decided:
-		p.send(from, Decide{Slot: s.number, Round: s.round, Full: true, Entry: s.entry})
+		p.send(from, Decide{Slot: s.number, Round: s.round, HasEntry: true, Entry: s.entry})
 	case m.Round.Ballot.Less(s.promised):
 		p.send(from, Refusal{Slot: s.number, Promised: s.promised})
 	default:

@@ -21,7 +21,7 @@ var encodings = []reflect.Type{
 	reflect.TypeFor[Forward](), reflect.TypeFor[Prepare](), reflect.TypeFor[Promise](), reflect.TypeFor[Accept](),
 	reflect.TypeFor[Accepted](), reflect.TypeFor[Decide](), reflect.TypeFor[Refusal](), reflect.TypeFor[Heartbeat](),
 	reflect.TypeFor[Fetch](), reflect.TypeFor[Propose](), reflect.TypeFor[Vote](), reflect.TypeFor[Fill](),
-	reflect.TypeFor[Want](), reflect.TypeFor[Record](), reflect.TypeFor[life](),
+	reflect.TypeFor[FetchCommand](), reflect.TypeFor[Record](), reflect.TypeFor[life](),
 }
 
 var indexes = func() map[reflect.Type]byte {
@@ -78,5 +78,5 @@ func decode(body []byte) (any, error) {
 	return value.Elem().Interface(), nil
 }
 
-// Size returns the encoded size of a message or record in bytes.
-func Size(v any) int { return len(encode(v)) }
+// EncodedSize returns the encoded size of a message or record in bytes.
+func EncodedSize(v any) int { return len(encode(v)) }

@@ -10,7 +10,7 @@ import (
 func samples() []any {
 	ballot := Ballot{Number: 5, Replica: 2}
 	round := Round{Ballot: ballot, Classic: true}
-	value := Value{ID: CommandID{Replica: 1, Life: 1, Number: 9}, Command: &epaxos.Command{
+	value := Value{ID: CommandID{Replica: 1, StartNumber: 1, Number: 9}, Command: &epaxos.Command{
 		Requests: []epaxos.Request{
 			{Payload: []byte("put")}, {Session: epaxos.NewSessionID(1, [12]byte{2, 3}), Number: 7},
 		},
@@ -19,12 +19,12 @@ func samples() []any {
 		},
 	}}
 	return []any{
-		Forward{Values: []Value{value, {}}}, Prepare{Ballot: ballot, From: 300, One: true},
+		Forward{Values: []Value{value, {}}}, Prepare{Ballot: ballot, From: 300, SingleSlot: true},
 		Promise{Ballot: ballot, From: 1, Reports: []Report{{Slot: 1, Round: round, Entry: Entry{value}, Decided: true}}},
 		Accept{Round: round, Slot: 4, Entry: Entry{value}}, Accepted{Round: round, Slot: 1 << 40},
-		Decide{Slot: 4, Round: round, Full: true, Entry: Entry{value}}, Refusal{Slot: 4, Promised: ballot},
+		Decide{Slot: 4, Round: round, HasEntry: true, Entry: Entry{value}}, Refusal{Slot: 4, Promised: ballot},
 		Heartbeat{Ballot: ballot, Decided: 4, Fast: 5}, Fetch{From: 4, To: 6}, Propose{Value: value},
-		Vote{Ballot: ballot, Slot: 4, ID: value.ID}, Fill{Ballot: ballot, Slot: 4}, Want{ID: value.ID},
+		Vote{Ballot: ballot, Slot: 4, ID: value.ID}, Fill{Ballot: ballot, Slot: 4}, FetchCommand{ID: value.ID},
 		Record{Slot: 7, Promised: ballot, Voted: true, Round: round, Entry: Entry{value}}, life(300),
 	}
 }

@@ -30,9 +30,9 @@ type Core interface {
 	// Restored ends the replay.
 	Restored(now time.Duration)
 	Stats() Stats
-	// Lacks returns the number of slots that other replicas have decided but that cannot be executed here yet.
-	Lacks() int
-	Leads() bool
+	// MissingSlots returns the number of slots that other replicas have decided but that cannot be executed here yet.
+	MissingSlots() int
+	IsLeader() bool
 }
 
 // Kind identifies a protocol.
@@ -63,16 +63,16 @@ func FastQuorums(n int) Quorums {
 }
 
 type Config struct {
-	Kind       Kind
-	ID         epaxos.ReplicaID
-	Membership epaxos.Membership  // F and E are ignored
-	Life       uint32             // number of this start of the replica; it must be unique
-	Succession []epaxos.ReplicaID // order in which replicas become leader; for Multi and Fast
-	Quorums    Quorums
-	Rand       *rand.Rand // for timeouts
-	Limits     Limits
-	Timing     Timing
-	Unchecked  bool // allow quorums that do not intersect, so that tests can provoke violations
+	Kind               Kind
+	ID                 epaxos.ReplicaID
+	Membership         epaxos.Membership  // F and E are ignored
+	StartNumber        uint32             // number of this start of the replica; it must be unique
+	Succession         []epaxos.ReplicaID // order in which replicas become leader; for Multi and Fast
+	Quorums            Quorums
+	Rand               *rand.Rand // for timeouts
+	Limits             Limits
+	Timing             Timing
+	AllowUnsafeQuorums bool // allow quorums that do not intersect, so that tests can provoke violations
 }
 
 // Limits bounds the work in progress. All values must be at least 1.
@@ -87,31 +87,31 @@ func DefaultLimits() Limits { return Limits{InFlight: 1024, Pack: 32, Queue: 163
 
 // Timing contains timeouts. They affect progress but not safety.
 type Timing struct {
-	Resend   time.Duration // until we repeat an unanswered message
-	Fetch    time.Duration // between requests for missing decisions
-	Stagger  time.Duration // additional delay of each next replica in the succession before it becomes a candidate
-	Gossip   time.Duration // between heartbeats
-	Backoff  time.Duration // maximum delay of a Basic Paxos proposer after its first rejection
-	Patience time.Duration // how long a Fast Paxos coordinator waits for the votes on a slot
+	Resend      time.Duration // until we repeat an unanswered message
+	Fetch       time.Duration // between requests for missing decisions
+	Stagger     time.Duration // additional delay of each next replica in the succession before it becomes a candidate
+	Gossip      time.Duration // between heartbeats
+	Backoff     time.Duration // maximum delay of a Basic Paxos proposer after its first rejection
+	VoteTimeout time.Duration // how long a Fast Paxos coordinator waits for the votes on a slot
 }
 
 // DefaultTiming returns the same values as epaxos.DefaultTiming, where they exist.
 func DefaultTiming() Timing {
 	return Timing{
 		Resend: 700 * time.Millisecond, Fetch: 400 * time.Millisecond, Stagger: 700 * time.Millisecond,
-		Gossip: 250 * time.Millisecond, Backoff: 100 * time.Millisecond, Patience: 400 * time.Millisecond,
+		Gossip: 250 * time.Millisecond, Backoff: 100 * time.Millisecond, VoteTimeout: 400 * time.Millisecond,
 	}
 }
 
 // Record must be saved on disk. Slot 0 contains the promise for the whole log.
 type Record struct {
-	Slot     Slot
-	Promised Ballot
-	Voted    bool
-	Round    Round // of the vote
-	Entry    Entry // that was voted for or, if Decided, decided
-	Known    bool  // Entry equals that of an earlier record of the slot, so we do not write it again
-	Decided  bool
+	Slot           Slot
+	Promised       Ballot
+	Voted          bool
+	Round          Round // of the vote
+	Entry          Entry // that was voted for or, if Decided, decided
+	EntryUnchanged bool  // Entry equals that of an earlier record of the slot, so we do not write it again
+	Decided        bool
 }
 
 // Execution is a decided command, in log order. Proposals contains one ID for each request if this replica proposed
@@ -173,7 +173,7 @@ func (c *Config) validate() error {
 	if _, votes := c.Membership.Column(c.ID); !votes || c.Rand == nil {
 		return fmt.Errorf("paxos: replica %d must be a voter and needs a source of randomness", c.ID)
 	}
-	if c.Unchecked {
+	if c.AllowUnsafeQuorums {
 		return nil
 	}
 	if min(q.Prepare, q.Accept) < 1 || max(q.Prepare, q.Accept, q.Fast) > n || q.Prepare+q.Accept <= n {
@@ -193,7 +193,7 @@ func (c *Config) validate() error {
 	}
 	l, t := c.Limits, c.Timing
 	if min(l.InFlight, l.Pack, l.Queue) < 1 ||
-		min(t.Resend, t.Fetch, t.Stagger, t.Gossip, t.Backoff, t.Patience) <= 0 {
+		min(t.Resend, t.Fetch, t.Stagger, t.Gossip, t.Backoff, t.VoteTimeout) <= 0 {
 		return fmt.Errorf("paxos: limits %+v and timing %+v must be positive", l, t)
 	}
 	return nil

@@ -125,7 +125,7 @@ func (m *multi) known(from Slot) []Report {
 }
 
 func (m *multi) onPrepare(from int, msg Prepare) {
-	if msg.One || msg.From == 0 || m.refuses(from, msg.Ballot) {
+	if msg.SingleSlot || msg.From == 0 || m.refuses(from, msg.Ballot) {
 		return
 	}
 	m.send(from, Promise{Ballot: msg.Ballot, From: msg.From, Reports: m.known(msg.From)})

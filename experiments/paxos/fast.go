@@ -40,7 +40,7 @@ func (m *multi) stepFast(from int, message Message) {
 		m.onVote(from, msg)
 	case Fill:
 		m.onFill(from, msg)
-	case Want:
+	case FetchCommand:
 		if v, known := m.fast.values[msg.ID]; known {
 			m.send(from, Propose{Value: v})
 		}
@@ -214,7 +214,7 @@ func (m *multi) entry(id CommandID, s *slot) (Entry, bool) {
 	}
 	for column := range m.n {
 		if column != m.column && s.fast.voters.has(column) && s.fast.ids[column] == id {
-			m.send(column, Want{ID: id})
+			m.send(column, FetchCommand{ID: id})
 		}
 	}
 	return nil, false
@@ -328,7 +328,7 @@ func (m *multi) onFill(from int, msg Fill) {
 	switch {
 	case s == nil || msg.Ballot != m.promised:
 	case s.decided:
-		m.send(from, Decide{Slot: s.number, Round: s.round, Full: true, Entry: s.entry})
+		m.send(from, Decide{Slot: s.number, Round: s.round, HasEntry: true, Entry: s.entry})
 	case s.voted && s.round == m.round():
 		m.send(from, Vote{Ballot: m.promised, Slot: s.number, ID: s.entry.id()}) // our first vote was lost
 	default:
@@ -349,7 +349,7 @@ func (m *multi) fillUp(to Slot) {
 // settleOld handles slots that have waited too long for votes.
 func (m *multi) settleOld() {
 	for _, s := range m.fast.active {
-		if s.decided || s.fast.ballot != m.promised || m.now-s.fast.at < m.config.Timing.Patience {
+		if s.decided || s.fast.ballot != m.promised || m.now-s.fast.at < m.config.Timing.VoteTimeout {
 			continue
 		}
 		s.fast.at = m.now

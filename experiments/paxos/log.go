@@ -119,7 +119,7 @@ func (b *base) pack() []*command {
 		count := b.together()
 		b.number++
 		c := &command{sent: b.now, value: Value{
-			ID: CommandID{Replica: b.config.ID, Life: b.config.Life, Number: b.number}, Command: &epaxos.Command{},
+			ID: CommandID{Replica: b.config.ID, StartNumber: b.config.StartNumber, Number: b.number}, Command: &epaxos.Command{},
 		}}
 		keys := map[epaxos.Access]struct{}{}
 		for _, r := range b.batch[:count] {
@@ -187,7 +187,7 @@ func (b *base) slot(number Slot) *slot {
 }
 
 func (b *base) save(r Record, sync bool) {
-	if r.Known {
+	if r.EntryUnchanged {
 		r.Entry = nil
 	}
 	b.ready.Records = append(b.ready.Records, r)
@@ -201,7 +201,7 @@ func (b *base) vote(s *slot, round Round, entry Entry) {
 	}
 	known := s.voted && s.entry.equal(entry)
 	s.voted, s.round, s.entry = true, round, entry
-	b.save(Record{Slot: s.number, Promised: s.promised, Voted: true, Round: round, Entry: entry, Known: known}, true)
+	b.save(Record{Slot: s.number, Promised: s.promised, Voted: true, Round: round, Entry: entry, EntryUnchanged: known}, true)
 }
 
 // decide records the decision of a slot, and executes all slots without a gap before them.
@@ -213,7 +213,7 @@ func (b *base) decide(s *slot, entry Entry, fast bool) {
 	s.decided, s.entry = true, entry
 	// There is no need to sync this, because a quorum has saved the value.
 	b.save(Record{
-		Slot: s.number, Promised: s.promised, Voted: s.voted, Round: s.round, Entry: entry, Known: known, Decided: true,
+		Slot: s.number, Promised: s.promised, Voted: s.voted, Round: s.round, Entry: entry, EntryUnchanged: known, Decided: true,
 	}, false)
 	for _, v := range entry {
 		if c := b.byName[v.ID]; c != nil && !c.chosen {
@@ -253,14 +253,14 @@ func (b *base) restore(r Record) {
 		return
 	}
 	s.promised, s.voted, s.round = r.Promised, r.Voted, r.Round
-	if !r.Known {
+	if !r.EntryUnchanged {
 		s.entry = r.Entry
 	}
 	s.decided = s.decided || r.Decided
 }
 
-// Lacks implements Core.
-func (b *base) Lacks() int { return int(b.heard - min(b.heard, b.decided)) }
+// MissingSlots implements Core.
+func (b *base) MissingSlots() int { return int(b.heard - min(b.heard, b.decided)) }
 
 func (b *base) send(to int, m Message) {
 	b.ready.Messages = append(b.ready.Messages, Envelope{
@@ -273,7 +273,7 @@ func (b *base) broadcast(m Message) {
 	for to := range b.n {
 		if to != b.column {
 			b.send(to, m)
-			b.ready.Messages[len(b.ready.Messages)-1].Same = same
+			b.ready.Messages[len(b.ready.Messages)-1].SameAsPrevious = same
 			same = true
 		}
 	}
@@ -289,7 +289,7 @@ func (b *base) onFetch(from int, m Fetch) {
 	}
 	for number := m.From; number <= m.To; number++ {
 		if s := b.at(number); s != nil && s.decided {
-			b.send(from, Decide{Slot: number, Round: s.round, Full: true, Entry: s.entry})
+			b.send(from, Decide{Slot: number, Round: s.round, HasEntry: true, Entry: s.entry})
 		}
 	}
 }
@@ -299,7 +299,7 @@ func (b *base) onDecide(from int, m Decide) {
 	s := b.slot(m.Slot)
 	switch {
 	case s == nil || s.decided:
-	case m.Full:
+	case m.HasEntry:
 		b.decide(s, m.Entry, false)
 	case s.voted && s.round == m.Round && m.Round.Classic: // votes of one fast round may differ
 		b.decide(s, s.entry, false)

@@ -7,9 +7,9 @@ type Message interface{ message() }
 
 // Envelope is a message with its sender and receiver.
 type Envelope struct {
-	From, To epaxos.ReplicaID
-	Message  Message
-	Same     bool // the message equals that of the previous envelope in this Ready
+	From, To       epaxos.ReplicaID
+	Message        Message
+	SameAsPrevious bool // the message equals that of the previous envelope in this Ready
 }
 
 // Forward sends commands to the leader, which should propose them.
@@ -19,9 +19,9 @@ type Forward struct {
 
 // Prepare is phase 1a. It applies to slot From if One is set, and to From and all later slots otherwise.
 type Prepare struct {
-	Ballot Ballot
-	From   Slot
-	One    bool
+	Ballot     Ballot
+	From       Slot
+	SingleSlot bool
 }
 
 // Report contains the state of a slot on a replica.
@@ -54,10 +54,10 @@ type Accepted struct {
 // Decide reports that a slot is decided. The value is Entry if Full is set, and otherwise the one that was proposed in
 // Round.
 type Decide struct {
-	Slot  Slot
-	Round Round
-	Full  bool
-	Entry Entry
+	Slot     Slot
+	Round    Round
+	HasEntry bool
+	Entry    Entry
 }
 
 // Refusal reports that a ballot was too low. Slot is 0 if the promise applies to the whole log.
@@ -97,21 +97,21 @@ type Fill struct {
 	Slot   Slot
 }
 
-// Want requests the content of a command.
-type Want struct {
+// FetchCommand requests the content of a command.
+type FetchCommand struct {
 	ID CommandID
 }
 
-func (Forward) message()   {}
-func (Prepare) message()   {}
-func (Promise) message()   {}
-func (Accept) message()    {}
-func (Accepted) message()  {}
-func (Decide) message()    {}
-func (Refusal) message()   {}
-func (Heartbeat) message() {}
-func (Fetch) message()     {}
-func (Propose) message()   {}
-func (Vote) message()      {}
-func (Fill) message()      {}
-func (Want) message()      {}
+func (Forward) message()      {}
+func (Prepare) message()      {}
+func (Promise) message()      {}
+func (Accept) message()       {}
+func (Accepted) message()     {}
+func (Decide) message()       {}
+func (Refusal) message()      {}
+func (Heartbeat) message()    {}
+func (Fetch) message()        {}
+func (Propose) message()      {}
+func (Vote) message()         {}
+func (Fill) message()         {}
+func (FetchCommand) message() {}

@@ -87,7 +87,7 @@ func (m *multi) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) 
 	}
 }
 
-func (m *multi) Leads() bool { return m.leading }
+func (m *multi) IsLeader() bool { return m.leading }
 
 // HasReady also returns true if Ready has commands to propose. Otherwise, a forwarded command would have to wait for
 // the next event.
@@ -153,7 +153,7 @@ func (m *multi) Step(now time.Duration, e Envelope) {
 	case Refusal:
 		m.onRefusal(msg)
 	case Decide:
-		if s := m.at(msg.Slot); s != nil && !s.decided && msg.Full {
+		if s := m.at(msg.Slot); s != nil && !s.decided && msg.HasEntry {
 			m.conclude(s, msg.Entry, false)
 		} else {
 			m.onDecide(from, msg)
@@ -232,7 +232,7 @@ func (m *multi) onAccept(from int, msg Accept) {
 	}
 	switch {
 	case s.decided:
-		m.send(from, Decide{Slot: s.number, Round: s.round, Full: true, Entry: s.entry})
+		m.send(from, Decide{Slot: s.number, Round: s.round, HasEntry: true, Entry: s.entry})
 		return
 	case !s.voted || s.round.Compare(msg.Round) < 0:
 		m.forgetVote(s, msg.Entry)

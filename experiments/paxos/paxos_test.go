@@ -30,7 +30,7 @@ func config(kind Kind, q Quorums, id, n int) Config {
 		succession = append(succession, epaxos.ReplicaID(i+1))
 	}
 	return Config{
-		Kind: kind, ID: epaxos.ReplicaID(id), Membership: members, Life: 1, Succession: succession, Quorums: q,
+		Kind: kind, ID: epaxos.ReplicaID(id), Membership: members, StartNumber: 1, Succession: succession, Quorums: q,
 		Rand: rand.New(rand.NewPCG(1, uint64(id))), Limits: DefaultLimits(), Timing: DefaultTiming(),
 	}
 }
@@ -232,7 +232,7 @@ func TestSuccession(t *testing.T) {
 			c.flush(i)
 		}
 		c.settle()
-		if !c.cores[1].Leads() {
+		if !c.cores[1].IsLeader() {
 			t.Fatalf("protocol %d: replica 2 does not lead", kind)
 		}
 		c.propose(3, 2, "after")
@@ -254,7 +254,7 @@ func TestRestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := Value{ID: CommandID{Replica: 1, Life: 1, Number: 1}, Command: &epaxos.Command{
+	v := Value{ID: CommandID{Replica: 1, StartNumber: 1, Number: 1}, Command: &epaxos.Command{
 		Requests: []epaxos.Request{{Payload: []byte("x")}},
 	}}
 	promise := Ballot{Number: 7, Replica: 2}
@@ -284,7 +284,7 @@ func TestVotesAreSavedFirst(t *testing.T) {
 		}
 		core.Restored(0)
 		ballot := Ballot{Number: 1, Replica: 1}
-		prepare := Prepare{Ballot: ballot, From: 1, One: kind == KindBasic}
+		prepare := Prepare{Ballot: ballot, From: 1, SingleSlot: kind == KindBasic}
 		core.Step(0, Envelope{From: 1, To: 3, Message: prepare})
 		if ready := core.Ready(); !ready.MustSync || len(ready.Messages) != 1 {
 			t.Errorf("protocol %d promises without a sync: %+v", kind, ready)
@@ -331,10 +331,10 @@ func TestHostile(t *testing.T) {
 		ballot := Ballot{Number: 1, Replica: 1}
 		for _, m := range []Message{
 			Accept{Round: Round{ballot, true}, Slot: far}, Accept{Round: Round{ballot, true}}, Prepare{Ballot: ballot,
-				From: far, One: true},
-			Decide{Slot: far, Full: true}, Decide{}, Fetch{From: 1, To: far}, Fetch{From: far, To: 1},
+				From: far, SingleSlot: true},
+			Decide{Slot: far, HasEntry: true}, Decide{}, Fetch{From: 1, To: far}, Fetch{From: far, To: 1},
 			Vote{Ballot: ballot, Slot: far},
-			Vote{}, Fill{Ballot: ballot, Slot: far}, Accepted{Slot: far}, Accepted{}, Promise{}, Refusal{}, Want{}, Propose{},
+			Vote{}, Fill{Ballot: ballot, Slot: far}, Accepted{Slot: far}, Accepted{}, Promise{}, Refusal{}, FetchCommand{}, Propose{},
 			Forward{Values: []Value{{}}}, nil,
 		} {
 			core.Step(0, Envelope{From: 1, To: 2, Message: m})
@@ -350,11 +350,11 @@ func TestHostile(t *testing.T) {
 func TestForwardedCommandIsReady(t *testing.T) {
 	c := newCluster(t, KindMulti, Majority(3), 3)
 	leader := c.cores[0]
-	if !leader.Leads() || leader.HasReady() {
-		t.Fatalf("leads %v, ready %v before any request", leader.Leads(), leader.HasReady())
+	if !leader.IsLeader() || leader.HasReady() {
+		t.Fatalf("leads %v, ready %v before any request", leader.IsLeader(), leader.HasReady())
 	}
 	leader.Step(c.now, Envelope{From: 2, To: 1, Message: Forward{Values: []Value{{
-		ID: CommandID{Replica: 2, Life: 1, Number: 99}, Command: &epaxos.Command{Requests: []epaxos.Request{{}}},
+		ID: CommandID{Replica: 2, StartNumber: 1, Number: 99}, Command: &epaxos.Command{Requests: []epaxos.Request{{}}},
 	}}}})
 	if !leader.HasReady() || len(leader.Ready().Messages) != 2 {
 		t.Error("the leader does not propose the forwarded command")

@@ -33,9 +33,9 @@ func (r Round) Compare(other Round) int {
 
 // CommandID identifies a command. It must never be used again. The zero ID is used for a no-op.
 type CommandID struct {
-	Replica epaxos.ReplicaID // the proposer
-	Life    uint32           // the proposer's start number
-	Number  uint64
+	Replica     epaxos.ReplicaID // the proposer
+	StartNumber uint32           // the proposer's start number
+	Number      uint64
 }
 
 // Value is a command with its ID. It contains the requests that one replica proposed in one turn.

@@ -81,7 +81,7 @@ func open(t *testing.T, em *Emulator, site int) (*Conn, *manual) {
 	clock := newManual()
 	c := newConn(em, site, socket, clock)
 	c.now = clock.time
-	if err := em.Place(c.local, site); err != nil {
+	if err := em.Register(c.local, site); err != nil {
 		t.Fatal(err)
 	}
 	go c.deliver()
@@ -271,7 +271,7 @@ func TestTheSeedDeterminesLossAndJitter(t *testing.T) {
 		if err := em.SetLinks(Link{Loss: 0.1, Jitter: 5 * time.Millisecond}); err != nil {
 			t.Fatal(err)
 		}
-		if err := em.Place(addr, 2); err != nil {
+		if err := em.Register(addr, 2); err != nil {
 			t.Fatal(err)
 		}
 		for range 2000 {

@@ -142,8 +142,8 @@ func (em *Emulator) SetDown(site int, down bool) error {
 	return nil
 }
 
-// Place registers the site of an address that another process uses.
-func (em *Emulator) Place(addr netip.AddrPort, site int) error {
+// Register registers the site of an address that another process uses.
+func (em *Emulator) Register(addr netip.AddrPort, site int) error {
 	if err := em.check(site, site); err != nil {
 		return err
 	}
@@ -254,7 +254,7 @@ func (em *Emulator) Listen(site int, network, addr string) (*Conn, error) {
 		return nil, errors.Join(fmt.Errorf("wan: listen on %s: %w", addr, err), socket.Close())
 	}
 	conn := newConn(em, site, socket, alarm)
-	if err := em.Place(conn.local, site); err != nil {
+	if err := em.Register(conn.local, site); err != nil {
 		return nil, errors.Join(err, alarm.close(), socket.Close())
 	}
 	go conn.deliver()

@@ -29,12 +29,12 @@ func ParseLoad(text string) (Load, error) {
 	return Load{}, fmt.Errorf("load %q: want open:RATE (requests per second in each region) or closed:CLIENTS", text)
 }
 
-// Open reports whether clients send requests without waiting for earlier responses.
-func (l Load) Open() bool { return l.Clients == 0 }
+// IsOpen reports whether clients send requests without waiting for earlier responses.
+func (l Load) IsOpen() bool { return l.Clients == 0 }
 
 // String returns the form that ParseLoad parses.
 func (l Load) String() string {
-	if l.Open() {
+	if l.IsOpen() {
 		return "open:" + strconv.FormatFloat(l.Rate, 'g', -1, 64)
 	}
 	return fmt.Sprintf("closed:%d", l.Clients)

@@ -44,22 +44,22 @@ func NewSource(spec *Spec, region int, streams Streams) *Source {
 	return s
 }
 
-// Wait returns the time until the next request of an open loop.
-func (s *Source) Wait() time.Duration {
+// NextInterval returns the time until the next request of an open loop.
+func (s *Source) NextInterval() time.Duration {
 	return time.Duration(s.streams.Arrivals.ExpFloat64() / s.spec.Load.Rate * float64(time.Second))
 }
 
-// Stagger returns when a client of a closed loop should send its first request. This is a random time within one
+// StartDelay returns when a client of a closed loop should send its first request. This is a random time within one
 // second. Otherwise, all clients would always send at the same time.
-func (s *Source) Stagger() time.Duration {
+func (s *Source) StartDelay() time.Duration {
 	return time.Duration(s.streams.Arrivals.Float64() * float64(time.Second))
 }
 
-// Draw returns the next request, which the caller can modify.
+// NextOp returns the next request, which the caller can modify.
 //
 // There are separate keys for adds, which are chosen in the same way. Thus, adds to the hot key do not interfere with
 // each other or with its puts and gets.
-func (s *Source) Draw() wire.Op {
+func (s *Source) NextOp() wire.Op {
 	s.sequence++
 	key := s.key()
 	kind := s.streams.Keys.Float64() * 100
@@ -91,7 +91,7 @@ func (s *Source) key() []byte {
 
 // put returns an operation with a value that is unique in the run.
 func (s *Source) put(key []byte) wire.Op {
-	value := make([]byte, max(s.spec.Value, 16))
+	value := make([]byte, max(s.spec.ValueBytes, 16))
 	binary.BigEndian.PutUint64(value, uint64(s.region))
 	binary.BigEndian.PutUint64(value[8:], s.sequence)
 	return wire.Op{Kind: wire.OpPut, Key: key, Value: value}

@@ -12,16 +12,16 @@ import (
 // use keys of their own region, chosen uniformly, so Conflict is the rate at which requests interfere. With Zipf or
 // Shared, these other requests use Keys keys that all regions share.
 type Spec struct {
-	Load     Load
-	Conflict float64 // percentage of requests that use the hot key
-	Zipf     float64 // exponent of the Zipf distribution of shared keys; 0 means uniform
-	Shared   bool    // regions share all keys, even if Zipf is 0
-	Keys     int     // number of shared keys
-	OwnKeys  int     // number of keys of each region; 0 means a million
-	Writes   float64 // percentage of puts
-	Adds     float64 // percentage of adds of one to a counter, see Source.Draw
-	Txns     float64 // percentage of transactions that put two keys
-	Value    int     // size of values in bytes, at least 16
+	Load       Load
+	Conflict   float64 // percentage of requests that use the hot key
+	Zipf       float64 // exponent of the Zipf distribution of shared keys; 0 means uniform
+	Shared     bool    // regions share all keys, even if Zipf is 0
+	Keys       int     // number of shared keys
+	OwnKeys    int     // number of keys of each region; 0 means a million
+	Writes     float64 // percentage of puts
+	Adds       float64 // percentage of adds of one to a counter, see Source.Draw
+	Txns       float64 // percentage of transactions that put two keys
+	ValueBytes int     // size of values in bytes, at least 16
 }
 
 const (
@@ -45,8 +45,8 @@ func (s *Spec) Validate() error {
 		return fmt.Errorf("zipf %v: need an exponent from 0 to %d", s.Zipf, zipfMax)
 	case s.sharing() && (s.Keys < 1 || s.Keys > keysMax):
 		return fmt.Errorf("%d shared keys: need 1 to %d", s.Keys, keysMax)
-	case s.Value < 0 || s.Value > valueMax:
-		return fmt.Errorf("values of %d bytes: need at most %d", s.Value, valueMax)
+	case s.ValueBytes < 0 || s.ValueBytes > valueMax:
+		return fmt.Errorf("values of %d bytes: need at most %d", s.ValueBytes, valueMax)
 	case (s.Load.Rate > 0) == (s.Load.Clients > 0) || s.Load.Rate < 0 || s.Load.Clients < 0:
 		return fmt.Errorf("load %+v: need a rate or a number of clients", s.Load)
 	}

@@ -17,7 +17,7 @@ func source(spec *Spec, region int) *Source {
 }
 
 func basic() Spec {
-	return Spec{Load: Load{Rate: 50}, Conflict: 20, Keys: 1000, Writes: 100, Value: 16}
+	return Spec{Load: Load{Rate: 50}, Conflict: 20, Keys: 1000, Writes: 100, ValueBytes: 16}
 }
 
 const draws = 20_000
@@ -26,7 +26,7 @@ const draws = 20_000
 func shares(s *Source) (keys map[string]float64, kinds map[wire.OpKind]float64) {
 	keys, kinds = map[string]float64{}, map[wire.OpKind]float64{}
 	for range draws {
-		op := s.Draw()
+		op := s.NextOp()
 		kinds[op.Kind] += 100.0 / draws
 		if op.Kind != wire.OpTxn {
 			keys[string(op.Key)] += 100.0 / draws
@@ -89,7 +89,7 @@ func TestMix(t *testing.T) {
 	near(t, "gets", kinds[wire.OpGet], 20, 1.5)
 	values := map[string]bool{}
 	for range 1000 {
-		op := s.Draw()
+		op := s.NextOp()
 		switch op.Kind {
 		case wire.OpAdd:
 			if !bytes.HasSuffix(op.Key, []byte(counterMark)) || op.Delta != 1 {
@@ -117,22 +117,22 @@ func TestSameStreamsSameRequests(t *testing.T) {
 	spec := basic()
 	a, b := source(&spec, 3), source(&spec, 3)
 	for i := range 1000 {
-		x, y := a.Draw(), b.Draw()
+		x, y := a.NextOp(), b.NextOp()
 		if !bytes.Equal(wire.AppendOp(nil, &x), wire.AppendOp(nil, &y)) {
 			t.Fatalf("request %d differs", i)
 		}
 	}
-	a.Draw()
+	a.NextOp()
 	sum := 0.0
 	for range draws {
-		wait := a.Wait()
-		if wait != b.Wait() || wait < 0 {
+		wait := a.NextInterval()
+		if wait != b.NextInterval() || wait < 0 {
 			t.Fatal("arrivals depend on the operations")
 		}
 		sum += wait.Seconds()
 	}
 	near(t, "requests a second", draws/sum, 50, 1.5)
-	if s := a.Stagger(); s < 0 || s.Seconds() > 1 {
+	if s := a.StartDelay(); s < 0 || s.Seconds() > 1 {
 		t.Errorf("a client begins after %v", s)
 	}
 }
@@ -163,7 +163,7 @@ func TestValidate(t *testing.T) {
 		"exponent":    func(s *Spec) { s.Zipf = 6 },
 		"no keys":     func(s *Spec) { s.Shared, s.Keys = true, 0 },
 		"many keys":   func(s *Spec) { s.Zipf, s.Keys = 1, keysMax+1 },
-		"value":       func(s *Spec) { s.Value = valueMax + 1 },
+		"value":       func(s *Spec) { s.ValueBytes = valueMax + 1 },
 		"two loads":   func(s *Spec) { s.Load.Clients = 1 },
 		"no load":     func(s *Spec) { s.Load = Load{} },
 		"minus a way": func(s *Spec) { s.Load.Rate = -1 },

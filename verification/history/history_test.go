@@ -188,7 +188,7 @@ func TestRanges(t *testing.T) {
 		if report, err := CheckOrder(history); err != nil || report.Verdict != Linearizable {
 			t.Fatalf("seed %d: the order: %+v, %v", seed, report, err)
 		}
-		for _, key := range ByKey(history) {
+		for _, key := range SplitByKey(history) {
 			if report := verdict(t, key); report.Verdict != Linearizable {
 				t.Fatalf("seed %d: by itself: %+v", seed, report)
 			}

@@ -22,9 +22,9 @@ func CheckOrder(operations []Operation) (Report, error) {
 	return checkOrder(ordering{keys: map[string]*timeline{}}, operations)
 }
 
-// CheckOrderOfCollected should be used instead of CheckOrder if versions of deleted keys have been collected in the
+// CheckOrderWithVersionGaps should be used instead of CheckOrder if versions of deleted keys have been collected in the
 // meantime. In this case, a key that did not exist can continue with any higher version.
-func CheckOrderOfCollected(operations []Operation) (Report, error) {
+func CheckOrderWithVersionGaps(operations []Operation) (Report, error) {
 	return checkOrder(ordering{keys: map[string]*timeline{}, collected: true}, operations)
 }
 

@@ -6,11 +6,11 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// ByKey splits a history into one history for each key, ordered by key. A transaction is replaced with the operations
+// SplitByKey splits a history into one history for each key, ordered by key. A transaction is replaced with the operations
 // that were executed. If the whole history is linearizable, each part is linearizable as well. The reverse is not
 // true, because the parts contain neither the conditions of transactions nor their atomicity. However, it is possible
 // to search each part separately.
-func ByKey(operations []Operation) [][]Operation {
+func SplitByKey(operations []Operation) [][]Operation {
 	keys, all := map[string][]Operation{}, universe(operations)
 	for i := range operations {
 		for _, o := range operations[i].single() {

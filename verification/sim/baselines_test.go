@@ -40,15 +40,15 @@ func baselines() []baseline {
 }
 
 // noRestoreCore is a core that restores nothing after a restart.
-type noRestoreCore struct{ *paxos.Seat }
+type noRestoreCore struct{ *paxos.Adapter }
 
 func (noRestoreCore) Restore(epaxos.Record) error { return nil }
 
 // noSyncCore is a core that does not wait for its disk.
-type noSyncCore struct{ *paxos.Seat }
+type noSyncCore struct{ *paxos.Adapter }
 
 func (l noSyncCore) Ready() epaxos.Ready {
-	ready := l.Seat.Ready()
+	ready := l.Adapter.Ready()
 	ready.MustSync = false
 	return ready
 }
@@ -59,12 +59,12 @@ func (b baseline) protocol(n int) *protocol {
 	return &protocol{
 		faultsTolerated: n - max(q.Prepare, q.Accept),
 		newCore: func(s *setup, id epaxos.ReplicaID, m epaxos.Membership, r *rand.Rand) (replica.Core, error) {
-			seat, err := paxos.NewSeat(paxos.Config{
-				Kind: b.kind, ID: id, Quorums: q, Rand: r, Succession: m.Voters, Unchecked: b.unchecked,
+			seat, err := paxos.NewAdapter(paxos.Config{
+				Kind: b.kind, ID: id, Quorums: q, Rand: r, Succession: m.Voters, AllowUnsafeQuorums: b.unchecked,
 				Limits: paxos.Limits{InFlight: s.limits.InFlight, Pack: s.limits.Pack, Queue: s.limits.Queue},
 				Timing: paxos.Timing{
 					Resend: s.timing.Resend, Fetch: s.timing.Fetch, Stagger: s.timing.Stagger, Gossip: s.timing.Gossip,
-					Backoff: s.timing.Fetch, Patience: s.timing.Resend,
+					Backoff: s.timing.Fetch, VoteTimeout: s.timing.Resend,
 				},
 			}, m)
 			switch {

@@ -38,7 +38,7 @@ func (sim *simulator) checkHistories() {
 	}
 	check := history.CheckOrder
 	if sim.setup.tombstonesMax > 0 {
-		check = history.CheckOrderOfCollected
+		check = history.CheckOrderWithVersionGaps
 	} else {
 		sim.failOn(checkSums(sums))
 	}
@@ -74,7 +74,7 @@ func checkOrder(operations []history.Operation, check func([]history.Operation) 
 
 // checkKeys searches for a linearization of each key with a short history.
 func checkKeys(operations []history.Operation) *Violation {
-	keys := history.ByKey(operations)
+	keys := history.SplitByKey(operations)
 	for _, key := range keys {
 		unknown := 0
 		for i := range key {

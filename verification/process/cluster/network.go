@@ -66,7 +66,7 @@ func newNetwork(o Options, replicas []*Replica) (*Network, error) {
 		if err != nil {
 			return nil, fmt.Errorf("the address of a replica: %w", err)
 		}
-		if err := emulator.Place(addr, i); err != nil {
+		if err := emulator.Register(addr, i); err != nil {
 			return nil, err
 		}
 		n.addrs = append(n.addrs, addr)

@@ -37,7 +37,7 @@ func History(operations []history.Operation) (history.Report, error) {
 	if err != nil || report.Verdict != history.Undecided {
 		return report, judged(report, err)
 	}
-	for _, part := range history.ByKey(operations) {
+	for _, part := range history.SplitByKey(operations) {
 		one, err := history.Check(part, searchTime)
 		if err := judged(one, err); err != nil {
 			return one, err

@@ -1,4 +1,4 @@
-package experiments
+package virtual
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/internal/events"
 )
 
@@ -14,18 +15,18 @@ import (
 const (
 	tickInterval = 20 * time.Millisecond
 	pingInterval = 250 * time.Millisecond
-	suspectAfter = time.Second
+	SuspectAfter = time.Second
 )
 
 // world is the state of one run.
 type world struct {
-	point  Point
+	point  measure.Point
 	now    time.Duration
 	events events.Queue
 	hosts  []*host
 	links  [][]link
 	load   *load
-	meter  *Meter
+	meter  *measure.Meter
 	err    error
 }
 
@@ -46,34 +47,16 @@ type link struct {
 	last time.Duration // when the last frame arrives
 }
 
-// We use a separate random stream for each purpose, to ensure that a change in one of them does not affect the rest.
-const (
-	streamCore = iota + 1
-	streamLink
-	streamArrivals
-	streamKeys
-	streamPlan
-)
-
-func stream(seed uint64, purpose, which int) *rand.Rand {
-	const odd = 0x9e3779b97f4a7c15
-	return rand.New(rand.NewPCG(seed*odd+uint64(purpose), uint64(which)*odd+1))
-}
-
-// StreamSeed returns the seed of a repetition. It does not depend on the protocol, because we want to use the same
-// requests for all protocols.
-func (p *Point) StreamSeed() uint64 { return p.Seed + uint64(p.Repeat)*1_000_003 }
-
-func newWorld(p Point) (*world, error) {
-	if err := p.validate(); err != nil {
+func newWorld(p measure.Point) (*world, error) {
+	if err := p.Validate(); err != nil {
 		return nil, err
 	}
 	w := &world{point: p}
-	w.meter = NewMeter(&w.point)
+	w.meter = measure.NewMeter(&w.point)
 	for i := range p.Replicas {
 		row := make([]link, p.Replicas)
 		for j := range row {
-			row[j] = link{rand: stream(p.StreamSeed(), streamLink, i<<8|j), way: p.Profile.OneWay(i, j)}
+			row[j] = link{rand: measure.NewStream(p.StreamSeed(), measure.StreamLink, i<<8|j), way: p.Profile.OneWay(i, j)}
 		}
 		w.links = append(w.links, row)
 		w.hosts = append(w.hosts, &host{
@@ -85,8 +68,17 @@ func newWorld(p Point) (*world, error) {
 	return w, err
 }
 
-// run executes a point.
-func run(ctx context.Context, p Point) (*Meter, error) {
+// RunPoint is the Runner for virtual time.
+func RunPoint(ctx context.Context, p measure.Point) (measure.Result, error) {
+	m, err := simulate(ctx, p)
+	if err != nil {
+		return measure.Result{}, err
+	}
+	return m.Result(), nil
+}
+
+// simulate executes a point.
+func simulate(ctx context.Context, p measure.Point) (*measure.Meter, error) {
 	w, err := newWorld(p)
 	if err != nil {
 		return nil, err
@@ -98,7 +90,7 @@ func run(ctx context.Context, p Point) (*Meter, error) {
 	if p.Fault.Crash != 0 {
 		w.events.Add(w.meter.CrashAt(), w.crashByPlan)
 	}
-	err = w.play(ctx, p.Warmup+p.Duration+DrainMax, func() bool {
+	err = w.play(ctx, p.Warmup+p.Duration+measure.DrainTimeout, func() bool {
 		return w.now >= p.Warmup+p.Duration && w.load.open == 0
 	})
 	w.meter.Finish()
@@ -135,20 +127,20 @@ func (w *world) start(i int) {
 
 func (w *world) build(h *host) (replica, error) {
 	p := &w.point
-	members := membershipOf(p.Replicas)
+	members := measure.NewMembership(p.Replicas)
 	id := members.Voters[h.column]
-	r := stream(p.StreamSeed(), streamCore, 1<<8|h.column)
+	r := measure.NewStream(p.StreamSeed(), measure.StreamCore, 1<<8|h.column)
 	if p.Protocol.Family == "epaxos" {
 		members.F, members.E = p.Protocol.F, p.Protocol.E
 		e, err := newEgalitarian(id, members, p.Tuning, r)
 		if err != nil {
 			return nil, err
 		}
-		e.sizes = func(component int) { w.meter.Component(h.column, component) }
+		e.sizes = func(component int) { w.meter.CountComponent(h.column, component) }
 		return e, nil
 	}
-	config := p.Baseline()
-	config.ID, config.Membership, config.Life, config.Rand = id, members, 1, r
+	config := p.PaxosConfig()
+	config.ID, config.Membership, config.StartNumber, config.Rand = id, members, 1, r
 	l, err := newLogged(config)
 	if err != nil {
 		return nil, err
@@ -164,7 +156,7 @@ func (w *world) tick(h *host) {
 	}
 	w.input(h, func(r replica) {
 		for j := range h.heard {
-			doubt := w.now-h.heard[j] >= suspectAfter
+			doubt := w.now-h.heard[j] >= SuspectAfter
 			if j != h.column && doubt != h.doubted[j] {
 				h.doubted[j] = doubt
 				r.suspect(w.now, j, doubt)
@@ -218,7 +210,7 @@ func (w *world) flush(h *host, inputs int) {
 	cost := time.Duration(inputs+len(out.messages)) * e.CPU
 	if out.sync {
 		cost += e.Sync
-		w.meter.sync(w.now, h.column, out.bytes)
+		w.meter.CountSync(w.now, h.column, out.bytes)
 	}
 	if w.point.Fault.Slow == h.column+1 && inputs+len(out.messages) > 0 {
 		cost += w.point.Fault.SlowBy
@@ -298,14 +290,14 @@ func (w *world) send(from int, messages []envelope) {
 			bytes += messages[i].bytes
 			background = background && messages[i].background
 			if !messages[i].background {
-				w.meter.Message(w.now, from, to)
+				w.meter.CountMessage(w.now, from, to)
 			}
 		}
 		if len(frame) == 0 {
 			continue
 		}
 		if !background {
-			w.meter.frame(w.now, bytes+frameOverhead)
+			w.meter.CountFrame(w.now, bytes+frameOverhead)
 		}
 		w.carry(from, to, frame)
 	}
@@ -345,7 +337,7 @@ func (w *world) crashByPlan() {
 			}
 		}
 	}
-	w.meter.Crash(target)
+	w.meter.RecordCrash(target)
 	w.hosts[target].replica = nil
 	w.load.stop(target)
 }

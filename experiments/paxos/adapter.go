@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Seat is a replica.Core that runs a core of this package instead of EPaxos*. This allows us to use the same store,
+// Adapter is a replica.Core that runs a core of this package instead of EPaxos*. This allows us to use the same store,
 // transport, executor and clients for the other protocols, including restarts.
 //
 // The node is not aware of logs. Records and messages are opaque bytes in the only request of an epaxos.Record or
@@ -17,7 +17,7 @@ import (
 // depend on all previous ones. A read is a command in the log that has no effect.
 //
 // A Seat supports only one epoch. It is not safe for concurrent use.
-type Seat struct {
+type Adapter struct {
 	config Config
 	core   Core
 	saved  []Record // from before the restart, until Restored
@@ -33,9 +33,9 @@ type Seat struct {
 	postponed []epaxos.ProposalID // reads that wait to be proposed
 }
 
-// NewSeat creates a core for an epoch. Membership and Life of the config are set here. Restore and Restored have to
+// NewAdapter creates a core for an epoch. Membership and Life of the config are set here. Restore and Restored have to
 // be called before any other input.
-func NewSeat(config Config, m epaxos.Membership) (*Seat, error) {
+func NewAdapter(config Config, m epaxos.Membership) (*Adapter, error) {
 	if m.Epoch != 1 {
 		return nil, fmt.Errorf("paxos: epoch %d: these protocols are for experiments and have only one epoch",
 			m.Epoch)
@@ -44,11 +44,11 @@ func NewSeat(config Config, m epaxos.Membership) (*Seat, error) {
 	if _, err := New(config); err != nil {
 		return nil, err
 	}
-	return &Seat{config: config, fast: map[epaxos.ProposalID]bool{}}, nil
+	return &Adapter{config: config, fast: map[epaxos.ProposalID]bool{}}, nil
 }
 
 // Restore replays a saved record.
-func (s *Seat) Restore(r epaxos.Record) error {
+func (s *Adapter) Restore(r epaxos.Record) error {
 	body, err := payloadOf(r.Command)
 	if err != nil {
 		return fmt.Errorf("record of another protocol: %w", err)
@@ -70,9 +70,9 @@ func (s *Seat) Restore(r epaxos.Record) error {
 
 // Restored ends the replay. All decided commands are returned for execution again. The graph will skip the ones that
 // are already included in the state.
-func (s *Seat) Restored(now time.Duration) error {
+func (s *Adapter) Restored(now time.Duration) error {
 	s.life++
-	s.config.Life = s.life
+	s.config.StartNumber = s.life
 	core, err := New(s.config)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (s *Seat) Restored(now time.Duration) error {
 }
 
 // Propose proposes a request.
-func (s *Seat) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
+func (s *Adapter) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
 	s.uses = true
 	if err := s.core.Propose(now, id, r, f); err != nil {
 		return epaxos.ErrOverloaded
@@ -96,7 +96,7 @@ func (s *Seat) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request
 
 // Read determines the point up to which we have to execute before a read can be served, using a command without
 // effect. Since Read is not allowed to fail, the command has to wait if the queue is full.
-func (s *Seat) Read(now time.Duration, id epaxos.ProposalID, _ epaxos.Footprint) {
+func (s *Adapter) Read(now time.Duration, id epaxos.ProposalID, _ epaxos.Footprint) {
 	if s.Propose(now, id, epaxos.Request{}, nil) != nil {
 		s.postponed = append(s.postponed, id)
 	}
@@ -106,10 +106,10 @@ func (s *Seat) Read(now time.Duration, id epaxos.ProposalID, _ epaxos.Footprint)
 func reads(r *epaxos.Request) bool { return len(r.Payload) == 0 && r.Session.IsZero() }
 
 // Cancel withdraws a proposal that has not been added to a command yet.
-func (s *Seat) Cancel(id epaxos.ProposalID) bool { return s.core.Cancel(id) }
+func (s *Adapter) Cancel(id epaxos.ProposalID) bool { return s.core.Cancel(id) }
 
 // Step processes a message. It ignores malformed ones.
-func (s *Seat) Step(now time.Duration, e epaxos.Envelope) {
+func (s *Adapter) Step(now time.Duration, e epaxos.Envelope) {
 	carrier, fits := e.Message.(epaxos.PreAccept)
 	if !fits {
 		s.stats.Malformed++
@@ -129,7 +129,7 @@ func (s *Seat) Step(now time.Duration, e epaxos.Envelope) {
 	s.core.Step(now, Envelope{From: e.From, To: e.To, Message: message})
 }
 
-func (s *Seat) Tick(now time.Duration) {
+func (s *Adapter) Tick(now time.Duration) {
 	for len(s.postponed) > 0 && s.Propose(now, s.postponed[0], epaxos.Request{}, nil) == nil {
 		s.postponed = s.postponed[1:]
 	}
@@ -137,14 +137,14 @@ func (s *Seat) Tick(now time.Duration) {
 }
 
 // Suspect reports that a member seems to have crashed or to be alive again.
-func (s *Seat) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
+func (s *Adapter) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
 	s.core.Suspect(now, id, suspected)
 }
 
-func (s *Seat) HasReady() bool { return s.core.HasReady() || s.uses && !s.named }
+func (s *Adapter) HasReady() bool { return s.core.HasReady() || s.uses && !s.named }
 
 // Ready returns the outputs since the last call.
-func (s *Seat) Ready() epaxos.Ready {
+func (s *Adapter) Ready() epaxos.Ready {
 	r := s.core.Ready()
 	out := epaxos.Ready{MustSync: r.MustSync}
 	if s.uses && !s.named {
@@ -170,7 +170,7 @@ func (s *Seat) Ready() epaxos.Ready {
 }
 
 // execute converts an executed command to an instance, and its reads to points in the log.
-func (s *Seat) execute(x *Execution, out *epaxos.Ready) {
+func (s *Adapter) execute(x *Execution, out *epaxos.Ready) {
 	command, proposals := x.Value.Command, x.Proposals
 	var waiting []epaxos.ProposalID
 	for i := range command.Requests {
@@ -194,7 +194,7 @@ func (s *Seat) execute(x *Execution, out *epaxos.Ready) {
 }
 
 // byPath counts a command of this replica and reports whether a fast quorum decided it.
-func (s *Seat) byPath(proposals []epaxos.ProposalID) (fast bool) {
+func (s *Adapter) byPath(proposals []epaxos.ProposalID) (fast bool) {
 	if len(proposals) == 0 {
 		return false
 	}
@@ -227,11 +227,11 @@ func split(x *Execution) (rest *epaxos.Command, proposals, waiting []epaxos.Prop
 	return rest, proposals, waiting
 }
 
-func (s *Seat) messages(all []Envelope) []epaxos.Envelope {
+func (s *Adapter) messages(all []Envelope) []epaxos.Envelope {
 	out := make([]epaxos.Envelope, 0, len(all))
 	var carrier epaxos.PreAccept
 	for i := range all {
-		if e := &all[i]; !e.Same {
+		if e := &all[i]; !e.SameAsPrevious {
 			carrier = epaxos.PreAccept{ID: s.instance(1), Command: carry(encode(e.Message))}
 		}
 		out = append(out, epaxos.Envelope{From: all[i].From, To: all[i].To, Message: carrier})
@@ -239,19 +239,21 @@ func (s *Seat) messages(all []Envelope) []epaxos.Envelope {
 	return out
 }
 
-func (s *Seat) record(r *Record) epaxos.Record {
+func (s *Adapter) record(r *Record) epaxos.Record {
 	return epaxos.Record{ID: s.instance(epaxos.Slot(max(r.Slot, 1))), Command: carry(encode(*r))}
 }
 
-func (s *Seat) lifeRecord() epaxos.Record {
+func (s *Adapter) lifeRecord() epaxos.Record {
 	return epaxos.Record{ID: s.instance(1), Command: carry(encode(life(s.life)))}
 }
 
 // instance returns an instance of the column that represents the log.
-func (s *Seat) instance(slot epaxos.Slot) epaxos.InstanceID { return s.config.Membership.ID(0, slot) }
+func (s *Adapter) instance(slot epaxos.Slot) epaxos.InstanceID {
+	return s.config.Membership.ID(0, slot)
+}
 
 // vector returns a vector that covers the log up to slot.
-func (s *Seat) vector(slot epaxos.Slot) epaxos.Dependencies {
+func (s *Adapter) vector(slot epaxos.Slot) epaxos.Dependencies {
 	v := make(epaxos.Dependencies, s.config.Membership.N())
 	v[0] = slot
 	return v
@@ -269,8 +271,8 @@ func payloadOf(c *epaxos.Command) ([]byte, error) {
 	return c.Requests[0].Payload, nil
 }
 
-// Background reports whether a message of a Seat would also be sent if there were no work.
-func Background(m epaxos.Message) bool {
+// IsHeartbeat reports whether a message of a Seat would also be sent if there were no work.
+func IsHeartbeat(m epaxos.Message) bool {
 	carrier, fits := m.(epaxos.PreAccept)
 	if !fits {
 		return false
@@ -281,18 +283,20 @@ func Background(m epaxos.Message) bool {
 
 // Chosen returns the proposals of this replica that were reported as decided by the last Ready. They will be executed
 // after all earlier slots.
-func (s *Seat) Chosen() []Chosen { return s.chosen }
+func (s *Adapter) Chosen() []Chosen { return s.chosen }
 
-func (s *Seat) Leads() bool { return s.core.Leads() }
+func (s *Adapter) IsLeader() bool { return s.core.IsLeader() }
 
 // Quiet returns false, because the core always sends heartbeats.
-func (s *Seat) Quiet() bool { return false }
+func (s *Adapter) Quiet() bool { return false }
 
-func (s *Seat) Stats() epaxos.Stats {
+func (s *Adapter) Stats() epaxos.Stats {
 	stats, of := s.stats, s.core.Stats()
 	stats.Refusals, stats.Recoveries, stats.Queued = of.Refusals, of.Elections+of.Attempts+of.Collisions, of.Queued
 	return stats
 }
 
 // Tops returns up to which slot the log is known.
-func (s *Seat) Tops() epaxos.Dependencies { return s.vector(s.numbered + epaxos.Slot(s.core.Lacks())) }
+func (s *Adapter) Tops() epaxos.Dependencies {
+	return s.vector(s.numbered + epaxos.Slot(s.core.MissingSlots()))
+}

@@ -1,4 +1,4 @@
-package experiments
+package measure
 
 import (
 	"slices"
@@ -49,8 +49,8 @@ type Call struct {
 	Measured bool
 }
 
-// Choice describes how a request was committed.
-type Choice struct {
+// Commit describes how a request was committed.
+type Commit struct {
 	Fast bool // by a fast quorum
 	Deps int  // interfering instances that were not executed at that time; -1 for other protocols
 }
@@ -61,8 +61,8 @@ type bucket struct {
 	times []time.Duration
 }
 
-// bucketWidth is the length of an interval.
-const bucketWidth = 250 * time.Millisecond
+// BucketWidth is the length of an interval.
+const BucketWidth = 250 * time.Millisecond
 
 // NewMeter returns a meter for one run.
 func NewMeter(p *Point) *Meter {
@@ -73,7 +73,7 @@ func NewMeter(p *Point) *Meter {
 	if p.Fault.Crash != 0 || p.Moving {
 		m.buckets = make([][]bucket, p.Replicas)
 		for i := range m.buckets {
-			m.buckets[i] = make([]bucket, (p.Duration+bucketWidth-1)/bucketWidth)
+			m.buckets[i] = make([]bucket, (p.Duration+BucketWidth-1)/BucketWidth)
 		}
 	}
 	return m
@@ -97,15 +97,15 @@ func (m *Meter) Abandon(c *Call) {
 	}
 }
 
-// Refuse counts a rejected request.
-func (m *Meter) Refuse(c *Call) {
+// RecordRefusal counts a rejected request.
+func (m *Meter) RecordRefusal(c *Call) {
 	if c.Measured {
 		m.regions[c.Column].refused++
 	}
 }
 
-// Chosen records that the outcome of a request is now known to the client's replica.
-func (m *Meter) Chosen(now time.Duration, c *Call, how Choice) {
+// RecordCommit records that the outcome of a request is now known to the client's replica.
+func (m *Meter) RecordCommit(now time.Duration, c *Call, how Commit) {
 	if !c.Measured {
 		return
 	}
@@ -125,8 +125,8 @@ func (m *Meter) Chosen(now time.Duration, c *Call, how Choice) {
 	}
 }
 
-// Executed records the response to a request.
-func (m *Meter) Executed(now time.Duration, c *Call) {
+// RecordResponse records the response to a request.
+func (m *Meter) RecordResponse(now time.Duration, c *Call) {
 	r := &m.regions[c.Column]
 	if c.Measured {
 		r.execution = append(r.execution, now-c.At)
@@ -138,15 +138,15 @@ func (m *Meter) Executed(now time.Duration, c *Call) {
 	r.gap = max(r.gap, now-max(r.last, m.from))
 	r.last = now
 	if m.buckets != nil {
-		b := &m.buckets[c.Column][(now-m.from)/bucketWidth]
+		b := &m.buckets[c.Column][(now-m.from)/BucketWidth]
 		b.count++
 		b.times = append(b.times, now-c.At)
 	}
 }
 
-// Component records how many instances were executed together. We only have to look at one replica, because all of
+// CountComponent records how many instances were executed together. We only have to look at one replica, because all of
 // them have the same components.
-func (m *Meter) Component(column, size int) {
+func (m *Meter) CountComponent(column, size int) {
 	if column != 0 {
 		return
 	}
@@ -158,8 +158,8 @@ func (m *Meter) Component(column, size int) {
 	}
 }
 
-// Message counts a protocol message.
-func (m *Meter) Message(now time.Duration, from, to int) {
+// CountMessage counts a protocol message.
+func (m *Meter) CountMessage(now time.Duration, from, to int) {
 	if m.during(now) {
 		m.messages++
 		m.handled[from]++
@@ -167,14 +167,14 @@ func (m *Meter) Message(now time.Duration, from, to int) {
 	}
 }
 
-func (m *Meter) frame(now time.Duration, bytes int) {
+func (m *Meter) CountFrame(now time.Duration, bytes int) {
 	if m.during(now) {
 		m.frames++
 		m.bytes += bytes
 	}
 }
 
-func (m *Meter) sync(now time.Duration, _ int, bytes int) {
+func (m *Meter) CountSync(now time.Duration, _ int, bytes int) {
 	if m.during(now) {
 		m.syncs++
 		m.syncBytes += bytes
@@ -184,8 +184,8 @@ func (m *Meter) sync(now time.Duration, _ int, bytes int) {
 // CrashAt returns the time at which the site in Fault should be stopped.
 func (m *Meter) CrashAt() time.Duration { return m.crashAt }
 
-// Crash records that a site has stopped.
-func (m *Meter) Crash(column int) { m.crashed = column }
+// RecordCrash records that a site has stopped.
+func (m *Meter) RecordCrash(column int) { m.crashed = column }
 
 // Finish completes the measurement. The time since the last response of each region also counts as a gap.
 func (m *Meter) Finish() {

@@ -1,4 +1,4 @@
-package experiments
+package report
 
 import (
 	_ "embed" // the style of pages
@@ -58,11 +58,11 @@ func (s *Section) html(b *strings.Builder, index int) {
 	if s.Note != "" {
 		fmt.Fprintf(b, "<p class=\"note\">%s</p>\n", html.EscapeString(s.Note))
 	}
-	if s.Quiet {
+	if s.Collapsed {
 		b.WriteString("<details><summary>The numbers</summary>\n")
 	}
 	s.Table.html(b, title)
-	if s.Quiet {
+	if s.Collapsed {
 		b.WriteString("</details>\n")
 	}
 	b.WriteString("</section>\n")

@@ -1,4 +1,4 @@
-package experiments
+package measure
 
 import (
 	"fmt"
@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Summary returns the Result of a completed run.
-func (m *Meter) Summary() Result {
+// Result returns the Result of a completed run.
+func (m *Meter) Result() Result {
 	p := m.point
 	r := parameters(p)
 	var commits, executions []time.Duration
@@ -26,7 +26,7 @@ func (m *Meter) Summary() Result {
 		r.Regions = append(r.Regions, Region{
 			Site: p.Profile.Sites[i], Begun: region.begun, Answered: len(region.execution), Refused: region.refused,
 			Unanswered: region.lost, Commit: latency(region.commit), Execution: latency(region.execution),
-			GapMS: millis(region.gap),
+			GapMS: Millis(region.gap),
 		})
 	}
 	slices.Sort(commits)
@@ -49,19 +49,19 @@ func (m *Meter) Summary() Result {
 func (m *Meter) account(r *Result) {
 	p := m.point
 	done := float64(m.done)
-	r.Throughput = ratio(done, p.Duration.Seconds())
-	r.Messages, r.Bytes = ratio(float64(m.messages), done), ratio(float64(m.bytes), done)
-	r.Syncs, r.SyncBytes = ratio(float64(m.syncs), done), pointer(ratio(float64(m.syncBytes), done))
-	r.Busiest = ratio(float64(slices.Max(m.handled)), done)
+	r.Throughput = Ratio(done, p.Duration.Seconds())
+	r.Messages, r.Bytes = Ratio(float64(m.messages), done), Ratio(float64(m.bytes), done)
+	r.Syncs, r.SyncBytes = Ratio(float64(m.syncs), done), pointer(Ratio(float64(m.syncBytes), done))
+	r.BusiestMessages = Ratio(float64(slices.Max(m.handled)), done)
 	if p.Protocol.Family == "epaxos" || p.Protocol.Family == "fastpaxos" {
-		r.FastShare = pointer(ratio(float64(m.fast), float64(m.counted)))
+		r.FastShare = pointer(Ratio(float64(m.fast), float64(m.counted)))
 	}
 	if p.Protocol.Family == "epaxos" {
-		r.Deps = pointer(ratio(float64(m.deps), float64(m.withDeps)))
+		r.Deps = pointer(Ratio(float64(m.deps), float64(m.withDeps)))
 		r.DepsMax = pointer(m.depsMax)
-		r.Waiting = pointer(ratio(float64(m.waiting), float64(m.withDeps)))
-		r.Component = pointer(ratio(float64(m.members), float64(m.components)))
-		r.Largest = pointer(m.largest)
+		r.WaitingShare = pointer(Ratio(float64(m.waiting), float64(m.withDeps)))
+		r.ComponentMean = pointer(Ratio(float64(m.members), float64(m.components)))
+		r.ComponentMax = pointer(m.largest)
 	}
 }
 
@@ -79,21 +79,21 @@ func parameters(p *Point) Result {
 		F: p.Protocol.F, E: p.Protocol.E, Prepare: q.Prepare, Accept: q.Accept, Fast: q.Fast,
 		Profile: p.Profile.Name, Sites: strings.Join(p.Profile.Sites, " "), Clients: strings.Join(clients, " "),
 		Load: w.Load.String(), Conflict: w.Conflict, Zipf: w.Zipf, Writes: w.Writes, Adds: w.Adds, Txns: w.Txns,
-		ValueBytes: w.Value,
+		ValueBytes: w.ValueBytes,
 		WarmupS:    p.Warmup.Seconds(), DurationS: p.Duration.Seconds(), Seed: p.Seed, Repeat: p.Repeat,
-		SyncMS: pointer(millis(e.Sync)), CPUMicros: pointer(float64(e.CPU) / float64(time.Microsecond)),
+		SyncMS: pointer(Millis(e.Sync)), CPUMicros: pointer(float64(e.CPU) / float64(time.Microsecond)),
 		Jitter: e.Jitter, Loss: e.Loss,
-		profileOf: *p,
+		point: *p,
 	}
 	r.Window, r.Gather, r.NoHomes = p.Tuning.Window, p.Tuning.Gather, p.Tuning.NoHomes
-	r.FastWaitMS, r.DisputeMS = millis(p.Tuning.FastPathWait), millis(p.Tuning.DisputedWait)
+	r.FastWaitMS, r.DisputeMS = Millis(p.Tuning.FastPathWait), Millis(p.Tuning.DisputedWait)
 	if p.Protocol.Family != "epaxos" {
 		r.F = p.Replicas - max(q.Prepare, q.Accept)
 	}
 	if w.Zipf > 0 {
 		r.Keys = w.Keys
 	}
-	if p.Protocol.Leads() {
+	if p.Protocol.HasLeader() {
 		r.Leader = p.Profile.Sites[p.Succession()[0]]
 	}
 	if p.Fault.Slow > 0 {
@@ -110,24 +110,24 @@ type Cost struct {
 	Wall  time.Duration // of the whole run
 }
 
-// Real returns the Result of a run on real replicas.
-func (m *Meter) Real(c Cost) Result {
-	r := m.Summary()
+// RealResult returns the Result of a run on real replicas.
+func (m *Meter) RealResult(c Cost) Result {
+	r := m.Result()
 	done := float64(m.done)
 	r.Mode, r.SyncMS, r.CPUMicros, r.SyncBytes = "real", nil, nil, nil
-	r.Bytes, r.Syncs = ratio(float64(c.Bytes), done), ratio(float64(c.Syncs), done)
-	r.CPU = pointer(ratio(float64(c.CPU)/float64(time.Microsecond), done))
-	r.Wall = pointer(round(c.Wall.Seconds()))
+	r.Bytes, r.Syncs = Ratio(float64(c.Bytes), done), Ratio(float64(c.Syncs), done)
+	r.CPU = pointer(Ratio(float64(c.CPU)/float64(time.Microsecond), done))
+	r.Wall = pointer(Round(c.Wall.Seconds()))
 	return r
 }
 
-func (m *Meter) timeLine() []Line {
-	var lines []Line
+func (m *Meter) timeLine() []TimeLine {
+	var lines []TimeLine
 	for i, buckets := range m.buckets {
 		if m.regions[i].begun == 0 {
 			continue
 		}
-		line := Line{Site: m.point.Profile.Sites[i]}
+		line := TimeLine{Site: m.point.Profile.Sites[i]}
 		for _, b := range buckets {
 			slices.Sort(b.times)
 			p50, most := -1.0, -1.0

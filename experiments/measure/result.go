@@ -1,4 +1,4 @@
-package experiments
+package measure
 
 import (
 	"math"
@@ -46,34 +46,37 @@ type Result struct {
 	NoHomes    bool     `json:"epaxos_no_homes"`
 	Fault      string   `json:"fault"`
 
-	Begun      int       `json:"begun"`
-	Answered   int       `json:"answered"`
-	Refused    int       `json:"refused"`
-	Unanswered int       `json:"unanswered"`
-	Commit     Latency   `json:"commit_ms"`
-	Execution  Latency   `json:"execution_ms"`
-	Throughput float64   `json:"answers_per_s"`
-	FastShare  *float64  `json:"fast_path_share"` // nil if the protocol has no fast path
-	Deps       *float64  `json:"unexecuted_dependencies_mean"`
-	DepsMax    *int      `json:"unexecuted_dependencies_max"`
-	Waiting    *float64  `json:"share_that_waits"`
-	Component  *float64  `json:"component_mean"`
-	Largest    *int      `json:"component_max"`
-	Messages   float64   `json:"messages_per_command"`
-	Bytes      float64   `json:"bytes_per_command"`
-	Syncs      float64   `json:"syncs_per_command"`
-	SyncBytes  *float64  `json:"saved_bytes_per_command"` // only in virtual time
-	Busiest    float64   `json:"busiest_replica_messages_per_command"`
-	Regions    []Region  `json:"regions"`
-	CommitCDF  []float64 `json:"commit_cdf_ms"`    // at the Quantiles
-	ExecCDF    []float64 `json:"execution_cdf_ms"` // at the Quantiles
-	CrashS     float64   `json:"crash_s"`
-	TimeLine   []Line    `json:"time_line,omitempty"`
-	CPU        *float64  `json:"cpu_us_per_command"` // only on real replicas; includes clients and network
-	Wall       *float64  `json:"wall_s"`             // only on real replicas
+	Begun           int        `json:"begun"`
+	Answered        int        `json:"answered"`
+	Refused         int        `json:"refused"`
+	Unanswered      int        `json:"unanswered"`
+	Commit          Latency    `json:"commit_ms"`
+	Execution       Latency    `json:"execution_ms"`
+	Throughput      float64    `json:"answers_per_s"`
+	FastShare       *float64   `json:"fast_path_share"` // nil if the protocol has no fast path
+	Deps            *float64   `json:"unexecuted_dependencies_mean"`
+	DepsMax         *int       `json:"unexecuted_dependencies_max"`
+	WaitingShare    *float64   `json:"share_that_waits"`
+	ComponentMean   *float64   `json:"component_mean"`
+	ComponentMax    *int       `json:"component_max"`
+	Messages        float64    `json:"messages_per_command"`
+	Bytes           float64    `json:"bytes_per_command"`
+	Syncs           float64    `json:"syncs_per_command"`
+	SyncBytes       *float64   `json:"saved_bytes_per_command"` // only in virtual time
+	BusiestMessages float64    `json:"busiest_replica_messages_per_command"`
+	Regions         []Region   `json:"regions"`
+	CommitCDF       []float64  `json:"commit_cdf_ms"`    // at the Quantiles
+	ExecCDF         []float64  `json:"execution_cdf_ms"` // at the Quantiles
+	CrashS          float64    `json:"crash_s"`
+	TimeLine        []TimeLine `json:"time_line,omitempty"`
+	CPU             *float64   `json:"cpu_us_per_command"` // only on real replicas; includes clients and network
+	Wall            *float64   `json:"wall_s"`             // only on real replicas
 
-	profileOf Point
+	point Point
 }
+
+// Point returns the parameters of the run.
+func (r *Result) Point() Point { return r.point }
 
 // Latency is a distribution in milliseconds. All values are zero if nothing was measured.
 type Latency struct {
@@ -97,8 +100,8 @@ type Region struct {
 	GapMS      float64 `json:"longest_gap_ms"` // between two responses
 }
 
-// Line is the time line of a region, in intervals of TimeLineStep.
-type Line struct {
+// TimeLine is the time line of a region, in intervals of TimeLineStep.
+type TimeLine struct {
 	Site   string    `json:"site"`
 	Counts []int     `json:"answers"`
 	P50    []float64 `json:"p50_ms"` // -1 if there was no response
@@ -106,7 +109,7 @@ type Line struct {
 }
 
 // TimeLineStep is the length of an interval in seconds.
-const TimeLineStep = float64(bucketWidth) / float64(time.Second)
+const TimeLineStep = float64(BucketWidth) / float64(time.Second)
 
 // Quantiles are the points of the distributions in a Result. There are more of them near the tail, where they are
 // needed.
@@ -120,10 +123,10 @@ func quantiles() []float64 {
 	return append(all, 0.985, 0.99, 0.9925, 0.995, 0.9975, 0.999, 0.9995, 0.9999, 1)
 }
 
-// round limits the number of digits, to ensure that results are short and the same on every machine.
-func round(v float64) float64 { return math.Round(v*1000) / 1000 }
+// Round limits the number of digits, to ensure that results are short and the same on every machine.
+func Round(v float64) float64 { return math.Round(v*1000) / 1000 }
 
-func millis(d time.Duration) float64 { return round(float64(d) / float64(time.Millisecond)) }
+func Millis(d time.Duration) float64 { return Round(float64(d) / float64(time.Millisecond)) }
 
 // quantile returns a quantile of sorted durations, using the nearest rank.
 func quantile(sorted []time.Duration, q float64) float64 {
@@ -131,7 +134,7 @@ func quantile(sorted []time.Duration, q float64) float64 {
 		return 0
 	}
 	rank := int(math.Ceil(q*float64(len(sorted)))) - 1
-	return millis(sorted[min(max(rank, 0), len(sorted)-1)])
+	return Millis(sorted[min(max(rank, 0), len(sorted)-1)])
 }
 
 func latency(sorted []time.Duration) Latency {
@@ -144,16 +147,16 @@ func latency(sorted []time.Duration) Latency {
 		P999: quantile(sorted, 0.999), Max: quantile(sorted, 1),
 	}
 	if len(sorted) > 0 {
-		l.Mean = millis(sum / time.Duration(len(sorted)))
+		l.Mean = Millis(sum / time.Duration(len(sorted)))
 	}
 	return l
 }
 
 func pointer[T any](v T) *T { return &v }
 
-func ratio(a, b float64) float64 {
+func Ratio(a, b float64) float64 {
 	if b == 0 {
 		return 0
 	}
-	return round(a / b)
+	return Round(a / b)
 }

@@ -1,4 +1,4 @@
-package experiments
+package virtual
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
+	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/paxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -93,7 +94,7 @@ type egalitarian struct {
 // writeBack is how long executed marks can wait to be saved, as in a server.
 const writeBack = 100 * time.Millisecond
 
-func newEgalitarian(id epaxos.ReplicaID, m epaxos.Membership, t Tuning, r *rand.Rand) (*egalitarian, error) {
+func newEgalitarian(id epaxos.ReplicaID, m epaxos.Membership, t measure.Tuning, r *rand.Rand) (*egalitarian, error) {
 	index := deps.New(m.N())
 	limits, timing := epaxos.DefaultLimits(), epaxos.DefaultTiming()
 	if t.Window > 0 {
@@ -267,7 +268,7 @@ func (l *logged) suspect(now time.Duration, column int, suspected bool) {
 
 func (l *logged) busy() bool { return l.core.HasReady() }
 
-func (l *logged) leads() bool { return l.core.Leads() }
+func (l *logged) leads() bool { return l.core.IsLeader() }
 
 func (l *logged) ready() turn {
 	l.pending = l.core.Ready()
@@ -275,13 +276,13 @@ func (l *logged) ready() turn {
 	out.messages = out.messages[:0]
 	out.sync, out.bytes = l.pending.MustSync, 0
 	for _, r := range l.pending.Records {
-		out.bytes += paxos.Size(r)
+		out.bytes += paxos.EncodedSize(r)
 	}
 	for _, m := range l.pending.Messages {
 		to, _ := l.members.Column(m.To)
 		_, heartbeat := m.Message.(paxos.Heartbeat)
 		out.messages = append(out.messages, envelope{
-			to: to, message: m.Message, bytes: paxos.Size(m.Message), background: heartbeat,
+			to: to, message: m.Message, bytes: paxos.EncodedSize(m.Message), background: heartbeat,
 		})
 	}
 	return *out

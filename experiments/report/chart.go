@@ -1,4 +1,4 @@
-package experiments
+package report
 
 import (
 	"fmt"
@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/epaxos/epaxos/experiments/measure"
 )
 
 // Chart is a line chart.
@@ -18,7 +20,7 @@ type Chart struct {
 	Series []Series
 	Marks  []Mark
 
-	maxX, maxY float64 // larger values are not drawn; 0 means no limit
+	MaxX, MaxY float64 // larger values are not drawn; 0 means no limit
 }
 
 // Series is one line. A NaN in Y interrupts it.
@@ -108,10 +110,10 @@ func logarithmic(low, high, from, to float64) scale {
 // outlier is the factor by which a series has to exceed all others to be cut off.
 const outlier = 5
 
-// focus limits the axes to the range of most series. If one of them is much larger, all others would look flat.
-func (c *Chart) focus() {
-	c.maxX = limit(c.Series, func(s *Series) []float64 { return s.X })
-	c.maxY = limit(c.Series, func(s *Series) []float64 { return s.Y })
+// ClipOutliers limits the axes to the range of most series. If one of them is much larger, all others would look flat.
+func (c *Chart) ClipOutliers() {
+	c.MaxX = limit(c.Series, func(s *Series) []float64 { return s.X })
+	c.MaxY = limit(c.Series, func(s *Series) []float64 { return s.Y })
 }
 
 func limit(all []Series, values func(*Series) []float64) float64 {
@@ -164,7 +166,7 @@ func (c *Chart) scales() (x, y scale) {
 
 // shows reports whether a point is visible.
 func (c *Chart) shows(s *Series, i int) bool {
-	if c.maxX > 0 && s.X[i] > c.maxX || c.maxY > 0 && s.Y[i] > c.maxY {
+	if c.MaxX > 0 && s.X[i] > c.MaxX || c.MaxY > 0 && s.Y[i] > c.MaxY {
 		return false
 	}
 	return !math.IsNaN(s.Y[i]) && (!c.LogY || s.Y[i] > 0) && (!c.LogX || s.X[i] > 0)
@@ -174,10 +176,10 @@ func (c *Chart) shows(s *Series, i int) bool {
 func (c *Chart) classes() []int {
 	classes := make([]int, len(c.Series))
 	taken := map[int]bool{}
-	left := len(Families())
+	left := len(measure.Families())
 	for i := range c.Series {
 		family, _, _ := strings.Cut(strings.SplitN(c.Series[i].Name, "-", 2)[0], "@")
-		class := slices.Index(Families(), family)
+		class := slices.Index(measure.Families(), family)
 		if class < 0 || taken[class] {
 			class = left % styles
 			left++
@@ -197,13 +199,13 @@ func (c *Chart) SVG() string {
 	for _, v := range y.ticks {
 		fmt.Fprintf(&b, `<line class="grid" x1="%g" x2="%g" y1="%.1f" y2="%.1f"/>`, marginLeft,
 			chartWidth-marginRight, y.at(v), y.at(v))
-		fmt.Fprintf(&b, `<text class="tick" x="%g" y="%.1f" text-anchor="end">%s</text>`, marginLeft-8, y.at(v)+4, short(v))
+		fmt.Fprintf(&b, `<text class="tick" x="%g" y="%.1f" text-anchor="end">%s</text>`, marginLeft-8, y.at(v)+4, FormatNumber(v))
 	}
 	for _, v := range x.ticks {
 		fmt.Fprintf(&b, `<line class="grid" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, x.at(v), x.at(v), marginTop,
 			chartHeight-marginBottom)
 		fmt.Fprintf(&b, `<text class="tick" x="%.1f" y="%g" text-anchor="middle">%s</text>`, x.at(v),
-			chartHeight-marginBottom+18, short(v))
+			chartHeight-marginBottom+18, FormatNumber(v))
 	}
 	fmt.Fprintf(&b, "\n"+`<text class="axis" x="%g" y="%g" text-anchor="middle">%s</text>`,
 		(marginLeft+chartWidth-marginRight)/2, chartHeight-8, html.EscapeString(c.X))
@@ -246,7 +248,7 @@ func (c *Chart) line(b *strings.Builder, index int, x, y *scale) {
 		for i := range s.X {
 			if c.shows(s, i) {
 				fmt.Fprintf(b, `<circle class="dot s%d" cx="%.1f" cy="%.1f" r="3.2"><title>%s: %s at %s</title></circle>`,
-					class, x.at(s.X[i]), y.at(s.Y[i]), html.EscapeString(s.Name), short(s.Y[i]), short(s.X[i]))
+					class, x.at(s.X[i]), y.at(s.Y[i]), html.EscapeString(s.Name), FormatNumber(s.Y[i]), FormatNumber(s.X[i]))
 			}
 		}
 	}
@@ -269,16 +271,16 @@ func (c *Chart) legend() string {
 func (c *Chart) beyond(s *Series) string {
 	x, y := slices.Max(append(s.X, 0)), slices.Max(append(s.Y, 0))
 	switch {
-	case c.maxX > 0 && x > c.maxX:
-		return " (up to " + short(x) + ", not shown)"
-	case c.maxY > 0 && y > c.maxY:
-		return " (up to " + short(y) + ", not shown)"
+	case c.MaxX > 0 && x > c.MaxX:
+		return " (up to " + FormatNumber(x) + ", not shown)"
+	case c.MaxY > 0 && y > c.MaxY:
+		return " (up to " + FormatNumber(y) + ", not shown)"
 	}
 	return ""
 }
 
-// short formats a number with about four significant digits.
-func short(v float64) string {
+// FormatNumber formats a number with about four significant digits.
+func FormatNumber(v float64) string {
 	if math.Abs(v) < 1e-9 {
 		return "0"
 	}

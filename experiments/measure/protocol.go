@@ -1,4 +1,4 @@
-package experiments
+package measure
 
 import (
 	"fmt"
@@ -60,7 +60,7 @@ func oneProtocol(m []string, n int) (Protocol, error) {
 	}
 	switch p.Family {
 	case "epaxos":
-		members := membershipOf(n)
+		members := NewMembership(n)
 		p.F, p.E = members.F, members.E
 		if m[2] != "" {
 			p.F, p.E = number(m[2]), number(m[3])
@@ -98,7 +98,7 @@ func everyQuorum(n int) []Protocol {
 	return all
 }
 
-func membershipOf(n int) epaxos.Membership {
+func NewMembership(n int) epaxos.Membership {
 	ids := make([]epaxos.ReplicaID, n)
 	for i := range ids {
 		ids[i] = epaxos.ReplicaID(i + 1)
@@ -120,10 +120,10 @@ func (p Protocol) Quorums(n int) paxos.Quorums {
 	}
 }
 
-// Baseline returns the configuration of a core of package paxos, for protocols other than EPaxos*. The caller has to
+// PaxosConfig returns the configuration of a core of package paxos, for protocols other than EPaxos*. The caller has to
 // set ID, Life and Rand.
-func (p *Point) Baseline() paxos.Config {
-	members := membershipOf(p.Replicas)
+func (p *Point) PaxosConfig() paxos.Config {
+	members := NewMembership(p.Replicas)
 	config := paxos.Config{
 		Kind: paxos.KindMulti, Quorums: p.Protocol.Quorums(p.Replicas),
 		Limits: paxos.DefaultLimits(), Timing: paxos.DefaultTiming(),
@@ -140,5 +140,5 @@ func (p *Point) Baseline() paxos.Config {
 	return config
 }
 
-// Leads reports whether the protocol has a leader or coordinator.
-func (p Protocol) Leads() bool { return p.Family != "epaxos" && p.Family != "basicpaxos" }
+// HasLeader reports whether the protocol has a leader or coordinator.
+func (p Protocol) HasLeader() bool { return p.Family != "epaxos" && p.Family != "basicpaxos" }

@@ -1,4 +1,4 @@
-package experiments
+package virtual
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/workload"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -30,7 +31,7 @@ type region struct {
 
 // call is a request in progress.
 type call struct {
-	Call
+	measure.Call
 	region *region
 	client int
 	host   int // column of the replica that it was sent to
@@ -55,7 +56,7 @@ func (l *load) begin() {
 		case r == nil:
 		case l.w.point.Workload.Load.Clients > 0:
 			for client := range l.w.point.Workload.Load.Clients {
-				l.w.events.Add(r.source.Stagger(), func() { l.request(r, client) })
+				l.w.events.Add(r.source.StartDelay(), func() { l.request(r, client) })
 			}
 		default:
 			l.arrive(r)
@@ -65,8 +66,8 @@ func (l *load) begin() {
 
 // arrive schedules the next request of an open loop.
 func (l *load) arrive(r *region) {
-	l.w.events.Add(l.w.now+r.source.Wait(), func() {
-		if r.arrivals++; l.w.point.Sends(l.w.now, r.column, r.arrivals) {
+	l.w.events.Add(l.w.now+r.source.NextInterval(), func() {
+		if r.arrivals++; l.w.point.SendsArrival(l.w.now, r.column, r.arrivals) {
 			l.request(r, r.begun)
 		}
 		if !r.stopped && l.w.now < l.end() {
@@ -90,7 +91,7 @@ func (l *load) request(r *region, client int) {
 	if c.Measured {
 		l.open++
 	}
-	op := r.source.Draw()
+	op := r.source.NextOp()
 	payload := wire.AppendOp(nil, &op)
 	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
@@ -137,7 +138,7 @@ func (l *load) answered(column int, a *answer) {
 	}
 	if !c.chosen {
 		c.chosen = true
-		l.w.meter.Chosen(l.w.now, &c.Call, Choice{Fast: a.fast, Deps: a.deps})
+		l.w.meter.RecordCommit(l.w.now, &c.Call, measure.Commit{Fast: a.fast, Deps: a.deps})
 	}
 	if !a.executed {
 		return
@@ -147,7 +148,7 @@ func (l *load) answered(column int, a *answer) {
 }
 
 func (l *load) finish(c *call) {
-	l.w.meter.Executed(l.w.now, &c.Call)
+	l.w.meter.RecordResponse(l.w.now, &c.Call)
 	if c.Measured {
 		l.open--
 	}
@@ -163,7 +164,7 @@ func (l *load) refused(id epaxos.ProposalID) {
 		return
 	}
 	delete(l.calls, id)
-	l.w.meter.Refuse(&c.Call)
+	l.w.meter.RecordRefusal(&c.Call)
 	if c.Measured {
 		l.open--
 	}

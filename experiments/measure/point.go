@@ -1,7 +1,8 @@
-package experiments
+package measure
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -51,10 +52,10 @@ type Point struct {
 	Repeat     int // number of this repetition, from 0; it changes the seed
 }
 
-// DrainMax is how long a run should wait for responses after the measured time.
-const DrainMax = 20 * time.Second
+// DrainTimeout is how long a run should wait for responses after the measured time.
+const DrainTimeout = 20 * time.Second
 
-func (p *Point) validate() error {
+func (p *Point) Validate() error {
 	switch {
 	case p.Replicas < 3 || p.Replicas > epaxos.VotersMax || len(p.Profile.Sites) != p.Replicas:
 		return fmt.Errorf("%d replicas at %d sites: need at least 3, and a site for each", p.Replicas, len(p.Profile.Sites))
@@ -78,7 +79,7 @@ func (p *Point) validate() error {
 // replicas.
 func (p *Point) Source(region int) *workload.Source {
 	return workload.NewSource(&p.Workload, region, workload.Streams{
-		Arrivals: stream(p.StreamSeed(), streamArrivals, region), Keys: stream(p.StreamSeed(), streamKeys, region),
+		Arrivals: NewStream(p.StreamSeed(), streamArrivals, region), Keys: NewStream(p.StreamSeed(), streamKeys, region),
 	})
 }
 
@@ -118,3 +119,33 @@ func (p *Point) Succession() []int {
 	}
 	return order
 }
+
+const (
+	// MovePeriod is how long the demand stays in one region.
+	MovePeriod = 30 * time.Second
+	// MoveOffPeakFactor is the factor by which the other regions send fewer requests.
+	MoveOffPeakFactor = 40
+)
+
+// SendsArrival reports whether a region should send a request of an open loop. number counts its arrivals.
+func (p *Point) SendsArrival(at time.Duration, region, number int) bool {
+	return !p.Moving || number%MoveOffPeakFactor == 0 || int(max(at-p.Warmup, 0)/MovePeriod)%p.Replicas == region
+}
+
+// We use a separate random stream for each purpose, to ensure that a change in one of them does not affect the rest.
+const (
+	StreamCore = iota + 1
+	StreamLink
+	streamArrivals
+	streamKeys
+	StreamPlan
+)
+
+func NewStream(seed uint64, purpose, which int) *rand.Rand {
+	const odd = 0x9e3779b97f4a7c15
+	return rand.New(rand.NewPCG(seed*odd+uint64(purpose), uint64(which)*odd+1))
+}
+
+// StreamSeed returns the seed of a repetition. It does not depend on the protocol, because we want to use the same
+// requests for all protocols.
+func (p *Point) StreamSeed() uint64 { return p.Seed + uint64(p.Repeat)*1_000_003 }
