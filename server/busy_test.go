@@ -8,7 +8,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-func TestBusiest(t *testing.T) {
+func TestBusyKeysAreCounted(t *testing.T) {
 	var b busyKeyCounter
 	write := func(now time.Duration, key string) {
 		b.add(now, epaxos.Footprint{{Key: key, Mode: epaxos.Write}, {Key: "read", Mode: epaxos.Read}})

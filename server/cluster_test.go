@@ -90,8 +90,8 @@ func (c *cluster) dial(ctx context.Context, options ...clients.Option) *clients.
 	return client
 }
 
-// settle waits until all replicas have executed the same commands, and compares their states.
-func (c *cluster) settle(ctx context.Context) {
+// awaitConvergence waits until all replicas have executed the same commands, and compares their states.
+func (c *cluster) awaitConvergence(ctx context.Context) {
 	c.tb.Helper()
 	for {
 		digests := make([]server.Digest, len(c.servers))
@@ -146,7 +146,7 @@ func TestClusterSurvivesAbort(t *testing.T) {
 	put(100, 200)
 	c.start(2)
 	put(200, 300)
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 	for i := range c.servers {
 		c.servers[i].Abort()
 	}
@@ -159,7 +159,7 @@ func TestClusterSurvivesAbort(t *testing.T) {
 			t.Fatalf("get %d: %q, %v", i, r.Value, err)
 		}
 	}
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 }
 
 // TestEmbeddedExecute checks that a program can use its own replica without a client.
@@ -184,9 +184,9 @@ func TestEmbeddedExecute(t *testing.T) {
 	}
 }
 
-// TestWipedDirectory checks that a replica cannot be started with an empty directory, and that it stops instead of
+// TestWipedDirectoryIsRefused checks that a replica cannot be started with an empty directory, and that it stops instead of
 // voting if its peers have seen more than there is in its directory.
-func TestWipedDirectory(t *testing.T) {
+func TestWipedDirectoryIsRefused(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
 	c.startAll()
@@ -194,7 +194,7 @@ func TestWipedDirectory(t *testing.T) {
 	if _, err := client.Put(ctx, "a", []byte("b")); err != nil {
 		t.Fatal(err)
 	}
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 	c.servers[1].Abort()
 	config, err := server.Load(c.layout.Configs[1])
 	if err != nil {
@@ -271,8 +271,8 @@ func cpuSeconds() float64 {
 	return float64(usage.Utime.Nano()+usage.Stime.Nano()) / 1e9
 }
 
-// BenchmarkRest measures the load of three idle replicas in a single process, as a share of one core.
-func BenchmarkRest(b *testing.B) {
+// BenchmarkIdle measures the load of three idle replicas in a single process, as a share of one core.
+func BenchmarkIdle(b *testing.B) {
 	c := startCluster(b, 3)
 	c.startAll()
 	time.Sleep(2 * time.Second)
@@ -293,7 +293,7 @@ func TestReplicaLeavesTheNetworkAfterAnError(t *testing.T) {
 	if _, err := client.Put(ctx, "a", []byte("b")); err != nil {
 		t.Fatal(err)
 	}
-	c.servers[0].Fault()
+	c.servers[0].InjectDataLoss()
 	<-c.servers[0].Done()
 	for silent := false; !silent; {
 		for _, p := range c.servers[1].Status().Peers {

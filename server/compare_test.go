@@ -10,10 +10,10 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-// forgetful is a state machine that applies nothing.
-type forgetful struct{ kv.Machine }
+// noopMachine is a state machine that applies nothing.
+type noopMachine struct{ kv.Machine }
 
-func (forgetful) Apply(execution.View, []byte) ([]byte, error) { return nil, nil }
+func (noopMachine) Apply(execution.View, []byte) ([]byte, error) { return nil, nil }
 
 func TestDivergedReplicaRetires(t *testing.T) {
 	ctx := testContext(t)
@@ -32,7 +32,7 @@ func TestDivergedReplicaRetires(t *testing.T) {
 	}
 	c.tune(&config)
 	config.Conn, c.conns[2] = c.conns[2], nil
-	diverged, err := server.Open(config, forgetful{})
+	diverged, err := server.Open(config, noopMachine{})
 	if err != nil {
 		t.Fatal(err)
 	}

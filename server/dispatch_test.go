@@ -13,8 +13,8 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-// withoutQuorum returns a replica whose peers have stopped, so that its calls stay in flight.
-func withoutQuorum(ctx context.Context, t *testing.T) *server.Server {
+// startWithoutQuorum returns a replica whose peers have stopped, so that its calls stay in flight.
+func startWithoutQuorum(ctx context.Context, t *testing.T) *server.Server {
 	c := startCluster(t, 3)
 	c.startAll()
 	must(c.dial(ctx).Get(ctx, "k", clients.AtReplica(1)))(t)
@@ -23,7 +23,7 @@ func withoutQuorum(ctx context.Context, t *testing.T) *server.Server {
 			t.Fatal(err)
 		}
 	}
-	t.Cleanup(c.servers[0].Fault) // Close would wait for the calls
+	t.Cleanup(c.servers[0].InjectDataLoss) // Close would wait for the calls
 	return c.servers[0]
 }
 
@@ -46,7 +46,7 @@ func txnOn(n int, kind wire.OpKind) wire.Op {
 
 func TestContendedKeysDoNotDelayOtherKeys(t *testing.T) {
 	ctx := testContext(t)
-	s, command := withoutQuorum(ctx, t), gateway.Request{Kind: wire.RequestCommand}
+	s, command := startWithoutQuorum(ctx, t), gateway.Request{Kind: wire.RequestCommand}
 	for range 600 {
 		propose(s, command, txnOn(8, wire.OpPut))
 	}
@@ -62,7 +62,7 @@ func TestContendedKeysDoNotDelayOtherKeys(t *testing.T) {
 
 func TestStaleReadsDoNotWaitForOtherReads(t *testing.T) {
 	ctx := testContext(t)
-	s, get := withoutQuorum(ctx, t), wire.Op{Kind: wire.OpGet, Key: []byte("k")}
+	s, get := startWithoutQuorum(ctx, t), wire.Op{Kind: wire.OpGet, Key: []byte("k")}
 	for range 5000 {
 		propose(s, gateway.Request{Kind: wire.RequestRead, Consistency: wire.Linearizable}, get)
 	}

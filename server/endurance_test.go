@@ -18,13 +18,13 @@ import (
 )
 
 var (
-	endure   = flag.Int("commands", 0, "commands of TestEndurance; 0 is few")
-	every    = flag.Int("every", 500_000, "commands between two lines of TestEndurance")
-	conflict = flag.Float64("conflict", 2, "percent of the commands of TestEndurance that go to one key")
+	commandsFlag = flag.Int("commands", 0, "commands of TestEndurance; 0 is few")
+	everyFlag    = flag.Int("every", 500_000, "commands between two lines of TestEndurance")
+	conflictFlag = flag.Float64("conflict", 2, "percent of the commands of TestEndurance that go to one key")
 )
 
-// endurance is one line of the output of TestEndurance.
-type endurance struct {
+// resourceUsage is one line of the output of TestEndurance.
+type resourceUsage struct {
 	Commands  int64   `json:"commands"`
 	Seconds   float64 `json:"seconds"`
 	HeapBytes uint64  `json:"heap_bytes"` // of all replicas, after a garbage collection
@@ -35,11 +35,11 @@ type endurance struct {
 	Fast      float64 `json:"fast"`       // fast path commits per instance
 }
 
-func (c *cluster) endurance(commands int64, since time.Time) endurance {
+func (c *cluster) measureUsage(commands int64, since time.Time) resourceUsage {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	e := endurance{Commands: commands, Seconds: time.Since(since).Seconds(), HeapBytes: m.HeapAlloc}
+	e := resourceUsage{Commands: commands, Seconds: time.Since(since).Seconds(), HeapBytes: m.HeapAlloc}
 	var fast, led uint64
 	for _, s := range c.servers {
 		status := s.StatusNow()
@@ -55,23 +55,23 @@ func (c *cluster) endurance(commands int64, since time.Time) endurance {
 // TestEndurance runs -commands writes and prints the memory and disk usage. At the end, the idle replicas must have
 // deleted all data that isn't needed, and a crashed replica must be able to restart with the rest.
 func TestEndurance(t *testing.T) {
-	commands := *endure
+	commands := *commandsFlag
 	if commands == 0 {
 		commands = 20_000
 		longtest.Only(t, "writes 20,000 times")
 	}
 	c := startCluster(t, 3)
 	c.startAll()
-	c.write(t, commands)
+	c.runWriters(t, commands)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	c.settle(ctx)
-	c.forgotten(ctx, t)
+	c.awaitConvergence(ctx)
+	c.awaitTruncation(ctx, t)
 	c.servers[1].Abort()
 	c.start(1)
-	c.write(t, 500)
-	c.settle(ctx)
+	c.runWriters(t, 500)
+	c.awaitConvergence(ctx)
 	for i, s := range c.servers {
 		if status := s.StatusNow(); status.Malformed > 0 {
 			t.Errorf("replica %d called %d messages malformed", i+1, status.Malformed)
@@ -79,8 +79,8 @@ func TestEndurance(t *testing.T) {
 	}
 }
 
-// write runs many writers at each replica.
-func (c *cluster) write(t *testing.T, commands int) {
+// runWriters runs many writers at each replica.
+func (c *cluster) runWriters(t *testing.T, commands int) {
 	const writers, keys = 200, 10_000
 	var done atomic.Int64
 	var all sync.WaitGroup
@@ -88,23 +88,23 @@ func (c *cluster) write(t *testing.T, commands int) {
 	for i := range writers * len(c.servers) {
 		s := c.servers[i%len(c.servers)]
 		all.Go(func() {
-			draw := rand.New(rand.NewPCG(uint64(i), 1))
+			random := rand.New(rand.NewPCG(uint64(i), 1))
 			value := make([]byte, 64)
 			for {
 				n := done.Add(1)
 				if n > int64(commands) {
 					return
 				}
-				key := fmt.Sprintf("k%d", draw.IntN(keys))
-				if draw.Float64()*100 < *conflict {
+				key := fmt.Sprintf("k%d", random.IntN(keys))
+				if random.Float64()*100 < *conflictFlag {
 					key = "hot"
 				}
 				op := wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: value}
 				if !c.put(t, s, wire.AppendOp(nil, &op)) {
 					return
 				}
-				if n%int64(*every) == 0 {
-					line, err := json.Marshal(c.endurance(n, began))
+				if n%int64(*everyFlag) == 0 {
+					line, err := json.Marshal(c.measureUsage(n, began))
 					if err != nil {
 						t.Error(err)
 					}
@@ -114,7 +114,7 @@ func (c *cluster) write(t *testing.T, commands int) {
 		})
 	}
 	all.Wait()
-	line, _ := json.Marshal(c.endurance(int64(commands), began)) //nolint:errcheck // contains only numbers
+	line, _ := json.Marshal(c.measureUsage(int64(commands), began)) //nolint:errcheck // contains only numbers
 	t.Logf("%s", line)
 }
 
@@ -134,9 +134,9 @@ func (c *cluster) put(t *testing.T, s *server.Server, payload []byte) bool {
 	return false
 }
 
-// forgotten waits until the replicas have deleted the executed instances, except for a rest that is too small to be
+// awaitTruncation waits until the replicas have deleted the executed instances, except for a rest that is too small to be
 // deleted.
-func (c *cluster) forgotten(ctx context.Context, t *testing.T) {
+func (c *cluster) awaitTruncation(ctx context.Context, t *testing.T) {
 	const keptMax = 500
 	for {
 		pending := ""

@@ -10,17 +10,17 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-var expiring = flag.Int("expiring", 2000, "number of keys for TestKeysExpire")
+var expiringFlag = flag.Int("expiring", 2000, "number of keys for TestKeysExpire")
 
 // All keys expire at the same moment, which is the worst case.
 func TestKeysExpire(t *testing.T) {
 	c := startCluster(t, 3)
 	c.startAll()
 	began := time.Now()
-	end := began.Add(time.Duration(*expiring) * 100 * time.Microsecond)
-	for key := 0; key < *expiring; {
+	end := began.Add(time.Duration(*expiringFlag) * 100 * time.Microsecond)
+	for key := 0; key < *expiringFlag; {
 		txn, ttl := wire.Op{Kind: wire.OpTxn}, wire.Expiry{TTL: uint64(max(time.Until(end).Milliseconds(), 1))}
-		for ; len(txn.Then) < wire.OpsMax && key < *expiring; key++ {
+		for ; len(txn.Then) < wire.OpsMax && key < *expiringFlag; key++ {
 			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "session/%08d", key), Expiry: ttl})
 		}
 		if !c.put(t, c.servers[key%len(c.servers)], wire.AppendOp(nil, &txn)) {

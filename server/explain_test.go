@@ -21,7 +21,7 @@ func TestSlowWrites(t *testing.T) {
 		return leader.Execute(ctx, wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key)}))
 	}
 	must(c.dial(ctx).Put(ctx, "other", nil))(t)
-	c.settle(ctx) // the Commit may still be on its way
+	c.awaitConvergence(ctx) // the Commit may still be on its way
 	c.servers[1].Abort()
 	c.servers[2].Abort()
 	done := make(chan error, 1)
@@ -70,5 +70,5 @@ func TestSlowWrites(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	c.start(2)
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 }

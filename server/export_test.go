@@ -2,10 +2,10 @@ package server
 
 import "github.com/epaxos/epaxos/internal/gateway"
 
-// Fault stops the replica as if a peer had seen data that is missing on its disk.
-func (s *Server) Fault() { s.inbox.do(func() { s.backgroundErr = ErrDataLost }) }
+// InjectDataLoss stops the replica as if a peer had seen data that is missing on its disk.
+func (s *Server) InjectDataLoss() { s.inbox.do(func() { s.backgroundErr = ErrDataLost }) }
 
-var WithoutLaggard = membersWithout
+var MembersWithout = membersWithout
 
 var LimitLog = limitLog
 

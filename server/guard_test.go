@@ -15,8 +15,8 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-// TestEviction checks that a missing voter of four is removed, and that none of the remaining three ever is.
-func TestEviction(t *testing.T) {
+// TestStoppedVoterIsEvicted checks that a missing voter of four is removed, and that none of the remaining three ever is.
+func TestStoppedVoterIsEvicted(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 4)
 	// Use the limit for instances, because three of four replicas might all be required to commit a command.
@@ -29,7 +29,7 @@ func TestEviction(t *testing.T) {
 		}
 	}
 	put()
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 	c.servers[3].Abort()
 	c.servers[3] = nil
 	for c.servers[0].StatusNow().Members.Epoch == 1 {
@@ -93,7 +93,7 @@ func TestEvictionKeepsF(t *testing.T) {
 		{5, 2, 2, 9, 1, "none"},
 	} {
 		got := "none"
-		if next, turn := server.WithoutLaggard(members(c.n, c.f, c.e), c.laggard, c.self); next != nil {
+		if next, turn := server.MembersWithout(members(c.n, c.f, c.e), c.laggard, c.self); next != nil {
 			got = fmt.Sprintf("f=%d e=%d turn %d", next.F, next.E, turn)
 			if err := next.Validate(); err != nil || next.Epoch != 8 || len(next.Voters) != c.n-1 {
 				t.Errorf("%+v: %+v, %v", c, next, err)

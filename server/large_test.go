@@ -61,7 +61,7 @@ func TestLargestRequests(t *testing.T) {
 	if err := must(client.CreateSnapshot(ctx, time.Minute))(t).Save(ctx, io.Discard); err != nil {
 		t.Errorf("backup: %v", err)
 	}
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 }
 
 // Rules X11 and X12, as a client sees them.

@@ -32,7 +32,7 @@ func awaitAbsent(ctx context.Context, t *testing.T, c *clients.Client, key strin
 		if !r.Found {
 			return r
 		}
-		rest(ctx, 20*time.Millisecond)
+		sleep(ctx, 20*time.Millisecond)
 	}
 }
 
@@ -47,21 +47,21 @@ func TestLeaseKeepsItsKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lasting, err := other.GrantLease(ctx, 9*time.Second)
+	longLease, err := other.GrantLease(ctx, 9*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
-	under := clients.WithLease(lease.ID())
+	withLease := clients.WithLease(lease.ID())
 	for _, key := range []string{"a", "b", "c", "d", "e"} {
-		mustPut(ctx, t, holder, key, under)
+		mustPut(ctx, t, holder, key, withLease)
 	}
 	_, err = holder.Txn(ctx).If(clients.CompareLease("a", clients.Equal, lease.ID()), clients.CompareLease("z", clients.Equal, clients.LeaseID{})).
-		Then(clients.OpPutIfAbsent("f", []byte("1"), under), clients.OpAdd("f", 1)).Commit()
+		Then(clients.OpPutIfAbsent("f", []byte("1"), withLease), clients.OpAdd("f", 1)).Commit()
 	if err != nil {
 		t.Fatal(err)
 	}
 	mustPut(ctx, t, other, "b")
-	mustPut(ctx, t, other, "c", clients.WithLease(lasting.ID()))
+	mustPut(ctx, t, other, "c", clients.WithLease(longLease.ID()))
 	if _, err := other.Delete(ctx, "d"); err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func TestLeaseKeepsItsKeys(t *testing.T) {
 	if err != nil || !slices.Equal(info.Keys, []string{"a", "e", "f"}) || info.TTL != lease.TTL() {
 		t.Fatalf("the lease is %+v, %v", info, err)
 	}
-	rest(ctx, lease.TTL()+time.Second)
+	sleep(ctx, lease.TTL()+time.Second)
 	if lease.Err() != nil {
 		t.Fatalf("a lease that is kept alive ends: %v", lease.Err())
 	}
@@ -91,37 +91,37 @@ func TestLeaseKeepsItsKeys(t *testing.T) {
 			t.Errorf("key %q after the end of the lease: %+v, %v, want found %v", key, r, err, found)
 		}
 	}
-	if _, err := holder.Put(ctx, "a", nil, under); !errors.Is(err, clients.ErrLeaseGone) || clients.OutcomeOf(err) != clients.NotApplied {
+	if _, err := holder.Put(ctx, "a", nil, withLease); !errors.Is(err, clients.ErrLeaseGone) || clients.OutcomeOf(err) != clients.NotApplied {
 		t.Errorf("a put under a lease that is gone: %v", err)
 	}
 	if again := mustPut(ctx, t, other, "a"); again.Version != before.Version+2 {
 		t.Errorf("the next life of a key begins with version %d, want %d behind the end of the lease", again.Version, before.Version+2)
 	}
 	for _, err := range []error{
-		second(holder.KeepAliveOnce(ctx, lease.ID())), second(holder.LeaseInfo(ctx, lease.ID())), second(holder.ResumeLease(ctx, lease.ID())),
+		errorOf(holder.KeepAliveOnce(ctx, lease.ID())), errorOf(holder.LeaseInfo(ctx, lease.ID())), errorOf(holder.ResumeLease(ctx, lease.ID())),
 	} {
 		if !errors.Is(err, clients.ErrLeaseGone) {
 			t.Errorf("of a lease that is gone: %v", err)
 		}
 	}
-	if err := other.RevokeLease(ctx, lasting.ID()); err != nil {
+	if err := other.RevokeLease(ctx, longLease.ID()); err != nil {
 		t.Fatal(err)
 	}
 	if r, err := other.Get(ctx, "c"); err != nil || r.Found {
 		t.Errorf("a key of a lease that was revoked is %+v, %v", r, err)
 	}
 	select {
-	case <-lasting.Done():
-		if !errors.Is(lasting.Err(), clients.ErrLeaseGone) {
-			t.Errorf("a lease that others revoked says %v", lasting.Err())
+	case <-longLease.Done():
+		if !errors.Is(longLease.Err(), clients.ErrLeaseGone) {
+			t.Errorf("a lease that others revoked says %v", longLease.Err())
 		}
 	case <-ctx.Done():
 		t.Error("a lease that others revoked does not say so")
 	}
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 }
 
-func second[T any](_ T, err error) error { return err }
+func errorOf[T any](_ T, err error) error { return err }
 
 // TestConcurrentRevokeAndAttach revokes a lease while keys are being attached to it at all replicas. Afterwards, keys
 // that were put successfully must no longer exist, and the other puts must have returned the right error.
@@ -167,5 +167,5 @@ func TestConcurrentRevokeAndAttach(t *testing.T) {
 		}
 		t.Logf("%d attached, %d rejected", attached, refused)
 	}
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 }

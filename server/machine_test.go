@@ -10,17 +10,19 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-// faulty is a state machine that rejects some requests and fails when executing others.
-type faulty struct{}
+// failingMachine is a state machine that rejects some requests and fails when executing others.
+type failingMachine struct{}
 
-func (faulty) Footprint(payload []byte) (epaxos.Footprint, error) {
+func (failingMachine) Footprint(payload []byte) (epaxos.Footprint, error) {
 	if string(payload) == "reject" {
 		return nil, errors.New("no such account")
 	}
 	return epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}, nil
 }
 
-func (faulty) Apply(execution.View, []byte) ([]byte, error) { return nil, errors.New("no money") }
+func (failingMachine) Apply(execution.View, []byte) ([]byte, error) {
+	return nil, errors.New("no money")
+}
 
 // TestErrorsOfAStateMachine checks that clients receive the reason for which a request was rejected. If the state
 // machine fails, the replica must stop with this error, and must not start again.
@@ -35,7 +37,7 @@ func TestErrorsOfAStateMachine(t *testing.T) {
 	const rejected = "epaxos: invalid request (not applied) at replica 1: no such account"
 	const failed = "apply request 1 of 1: the state machine returned an error: no money"
 
-	replica, err := server.Open(config, faulty{})
+	replica, err := server.Open(config, failingMachine{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +55,7 @@ func TestErrorsOfAStateMachine(t *testing.T) {
 	}
 	<-replica.Done()
 	config.Conn = nil
-	if _, err := server.Open(config, faulty{}); err == nil || !strings.HasSuffix(err.Error(), failed) {
+	if _, err := server.Open(config, failingMachine{}); err == nil || !strings.HasSuffix(err.Error(), failed) {
 		t.Errorf("after a restart: %v", err)
 	}
 }

@@ -23,9 +23,9 @@ func freeAddr(t *testing.T) string {
 	return conn.LocalAddr().String()
 }
 
-// TestMembers checks that a program can add, promote, update and remove replicas, and that a change has no effect if
+// TestMembershipChanges checks that a program can add, promote, update and remove replicas, and that a change has no effect if
 // it would stop the cluster.
-func TestMembers(t *testing.T) {
+func TestMembershipChanges(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
 	c.startAll()

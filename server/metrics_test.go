@@ -12,19 +12,19 @@ import (
 )
 
 var (
-	description = regexp.MustCompile(`fqName: "(\w+)", help: "(.*?[^\\])",.* variableLabels: {([^}]*)}`)
-	mentioned   = regexp.MustCompile(`\bepaxos_\w+`)
+	metricDescPattern = regexp.MustCompile(`fqName: "(\w+)", help: "(.*?[^\\])",.* variableLabels: {([^}]*)}`)
+	metricNamePattern = regexp.MustCompile(`\bepaxos_\w+`)
 )
 
-// described returns the names of all metrics, and a table that describes them.
-func described(t *testing.T) (names map[string]bool, table string) {
+// describeMetrics returns the names of all metrics, and a table that describes them.
+func describeMetrics(t *testing.T) (names map[string]bool, table string) {
 	all := make(chan *prometheus.Desc, 100)
 	collector{&Server{latency: newLatency(), phases: newPhaseHistograms(), failures: newFailures()}}.Describe(all)
 	close(all)
 	names = map[string]bool{}
 	table = "| metric | labels | meaning |\n|---|---|---|\n"
 	for desc := range all {
-		found := description.FindStringSubmatch(desc.String())
+		found := metricDescPattern.FindStringSubmatch(desc.String())
 		if found == nil {
 			t.Fatalf("the format of %v has changed", desc)
 		}
@@ -42,7 +42,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, table := described(t)
+	_, table := describeMetrics(t)
 	before, rest, _ := strings.Cut(string(text), "| metric |")
 	_, after, _ := strings.Cut(rest, "\n\n")
 	want := before + table + "\n" + after
@@ -59,13 +59,13 @@ func TestMetricsAreDocumented(t *testing.T) {
 
 // TestDashboardAndAlerts checks that the dashboard and the alerts only use existing metrics.
 func TestDashboardAndAlerts(t *testing.T) {
-	names, _ := described(t)
+	names, _ := describeMetrics(t)
 	for _, file := range []string{"deploy/grafana/dashboard.json", "deploy/prometheus/alerts.yml", "server/admin/live.html"} {
 		text, err := os.ReadFile(filepath.Join("..", file))
 		if err != nil {
 			t.Fatal(err)
 		}
-		used := mentioned.FindAllString(string(text), -1)
+		used := metricNamePattern.FindAllString(string(text), -1)
 		if len(used) == 0 {
 			t.Errorf("%s uses no metrics", file)
 		}

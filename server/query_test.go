@@ -14,20 +14,20 @@ import (
 	"github.com/epaxos/epaxos/storage"
 )
 
-// slowState is a state with reads that take a second and may fail.
-type slowState struct {
+// slowSnapshot is a state with reads that take a second and may fail.
+type slowSnapshot struct {
 	storage.Snapshot // nil
 
-	fails error
-	open  *atomic.Int64
+	err  error
+	open *atomic.Int64
 }
 
-func (s *slowState) ScanHeads(_, _ []byte, _ storage.HeadVisitor) error {
+func (s *slowSnapshot) ScanHeads(_, _ []byte, _ storage.HeadVisitor) error {
 	time.Sleep(time.Second)
-	return s.fails
+	return s.err
 }
 
-func (s *slowState) Close() { s.open.Add(-1) }
+func (s *slowSnapshot) Close() { s.open.Add(-1) }
 
 // TestQueriesEnd checks that every long read returns one result and releases its resources. This must hold if it
 // succeeds, if it fails, if there are too many reads, and if the client is no longer waiting.
@@ -51,7 +51,7 @@ func TestQueriesEnd(t *testing.T) {
 				done:   func(Reply, error) { answered[i].Add(1) },
 			}
 			states.Add(1)
-			state := &slowState{fails: failures[random.IntN(len(failures))], open: &states}
+			state := &slowSnapshot{err: failures[random.IntN(len(failures))], open: &states}
 			s.startQuery(c, &replica.Answer{Snapshot: state}, Reply{})
 		}
 		time.Sleep(queriesMax * time.Second)

@@ -15,16 +15,16 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// tally counts the outcomes that the clients of a run have received.
-type tally struct{ acknowledged, applied, never, unresolved atomic.Int64 }
+// outcomeCounts counts the outcomes that the clients of a run have received.
+type outcomeCounts struct{ acknowledged, applied, notApplied, unresolved atomic.Int64 }
 
-func (t *tally) String() string {
+func (t *outcomeCounts) String() string {
 	return fmt.Sprintf("%d acknowledged, %d unknown and found applied, %d unknown and found not applied, %d not resolvable",
-		t.acknowledged.Load(), t.applied.Load(), t.never.Load(), t.unresolved.Load())
+		t.acknowledged.Load(), t.applied.Load(), t.notApplied.Load(), t.unresolved.Load())
 }
 
 // increment adds 1 to a counter with a timeout. If the outcome is unknown, it is looked up.
-func (t *tally) increment(ctx context.Context, client *clients.Client, key string, patience time.Duration) error {
+func (t *outcomeCounts) increment(ctx context.Context, client *clients.Client, key string, patience time.Duration) error {
 	once, cancel := context.WithTimeout(ctx, patience)
 	_, err := client.Increment(once, key, 1)
 	cancel()
@@ -53,7 +53,7 @@ func (t *tally) increment(ctx context.Context, client *clients.Client, key strin
 			t.applied.Add(1)
 			return nil
 		default:
-			t.never.Add(1)
+			t.notApplied.Add(1)
 			return nil
 		}
 	}
@@ -75,7 +75,7 @@ func TestIncrementsTakeEffectOnce(t *testing.T) {
 	defer cancel()
 	c := startCluster(t, 3)
 	c.startAll()
-	var told tally
+	var told outcomeCounts
 	var wg sync.WaitGroup
 	counting, stop := context.WithTimeout(ctx, length)
 	defer stop()
@@ -99,9 +99,9 @@ func TestIncrementsTakeEffectOnce(t *testing.T) {
 	for kills := 0; counting.Err() == nil; kills++ {
 		victim := random.IntN(3)
 		c.servers[victim].Abort()
-		rest(counting, time.Duration(100+random.IntN(500))*time.Millisecond)
+		sleep(counting, time.Duration(100+random.IntN(500))*time.Millisecond)
 		c.start(victim)
-		rest(counting, time.Second)
+		sleep(counting, time.Second)
 	}
 	wg.Wait()
 	client := c.dial(ctx)
@@ -118,11 +118,11 @@ func TestIncrementsTakeEffectOnce(t *testing.T) {
 	if want := told.acknowledged.Load() + told.applied.Load(); sum != want || told.unresolved.Load() > 0 {
 		t.Errorf("violation of once: the counters are %d, want %d", sum, want)
 	}
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 	t.Logf("counters %d: %v", sum, &told)
 }
 
-func rest(ctx context.Context, pause time.Duration) {
+func sleep(ctx context.Context, pause time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(pause):

@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/clients"
 )
 
-// TestSlowest adds writes to the list and checks which ones it keeps.
-func TestSlowest(t *testing.T) {
+// TestSlowLogKeepsTheSlowestWrites adds writes to the list and checks which ones it keeps.
+func TestSlowLogKeepsTheSlowestWrites(t *testing.T) {
 	var s slowLog
 	now := time.Duration(0)
 	add := func(id string, took time.Duration) {

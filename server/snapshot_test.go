@@ -81,11 +81,11 @@ func TestSnapshots(t *testing.T) {
 			t.Errorf("replica %d has status %+v", i+1, s)
 		}
 	}
-	c.endSnapshots(ctx, snapshot)
+	c.checkRestartAndRelease(ctx, snapshot)
 }
 
-// endSnapshots restarts replicas until none of them has a snapshot.
-func (c *cluster) endSnapshots(ctx context.Context, snapshot *clients.Snapshot) {
+// checkRestartAndRelease restarts replicas until none of them has a snapshot.
+func (c *cluster) checkRestartAndRelease(ctx context.Context, snapshot *clients.Snapshot) {
 	c.tb.Helper()
 	c.servers[0].Abort()
 	c.start(0)
@@ -127,7 +127,7 @@ func TestBackupSurvivesReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	crashed := 0
-	err = snapshot.Save(ctx, writer(func(b []byte) (int, error) {
+	err = snapshot.Save(ctx, writerFunc(func(b []byte) (int, error) {
 		if len(b) > 128<<10 && crashed < 2 {
 			c.servers[crashed].Abort()
 			crashed++
@@ -147,9 +147,9 @@ func TestBackupSurvivesReplicas(t *testing.T) {
 	}
 }
 
-type writer func([]byte) (int, error)
+type writerFunc func([]byte) (int, error)
 
-func (w writer) Write(b []byte) (int, error) { return w(b) }
+func (w writerFunc) Write(b []byte) (int, error) { return w(b) }
 
 // TestSnapshotTTL checks that the lifetime of a snapshot is limited.
 func TestSnapshotTTL(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/epaxos/epaxos/internal/bootstrap"
 )
 
-// TestUsers sends every kind of request as a user who is only allowed to access a few keys.
-func TestUsers(t *testing.T) {
+// TestPermissionsCoverEveryRequest sends every kind of request as a user who is only allowed to access a few keys.
+func TestPermissionsCoverEveryRequest(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
 	c.startAll()
@@ -47,38 +47,38 @@ func TestUsers(t *testing.T) {
 		allowed bool // for a user who may write shop/ and read config/
 		do      func(*clients.Client) error
 	}{
-		{"put", true, func(c *clients.Client) error { return second(c.Put(ctx, "shop/1", nil)) }},
-		{"put elsewhere", false, func(c *clients.Client) error { return second(c.Put(ctx, "config/a", nil)) }},
-		{"get", true, func(c *clients.Client) error { return second(c.Get(ctx, "config/a")) }},
-		{"get elsewhere", false, func(c *clients.Client) error { return second(c.Get(ctx, "other")) }},
+		{"put", true, func(c *clients.Client) error { return errorOf(c.Put(ctx, "shop/1", nil)) }},
+		{"put elsewhere", false, func(c *clients.Client) error { return errorOf(c.Put(ctx, "config/a", nil)) }},
+		{"get", true, func(c *clients.Client) error { return errorOf(c.Get(ctx, "config/a")) }},
+		{"get elsewhere", false, func(c *clients.Client) error { return errorOf(c.Get(ctx, "other")) }},
 		{"stale get elsewhere", false, func(c *clients.Client) error {
-			return second(c.Get(ctx, "other", clients.Stale))
+			return errorOf(c.Get(ctx, "other", clients.Stale))
 		}},
-		{"range", true, func(c *clients.Client) error { return each(c.Scan(ctx, clients.Prefix("shop/"))) }},
-		{"range of everything", false, func(c *clients.Client) error { return each(c.Scan(ctx, clients.Prefix(""))) }},
+		{"range", true, func(c *clients.Client) error { return firstError(c.Scan(ctx, clients.Prefix("shop/"))) }},
+		{"range of everything", false, func(c *clients.Client) error { return firstError(c.Scan(ctx, clients.Prefix(""))) }},
 		{"delete a range", false, func(c *clients.Client) error {
-			return second(c.DeleteRange(ctx, clients.Prefix("config/")))
+			return errorOf(c.DeleteRange(ctx, clients.Prefix("config/")))
 		}},
 		{"transaction", true, func(c *clients.Client) error {
-			return second(c.Txn(ctx).If(clients.CompareCount(clients.Prefix("config/"), clients.Equal, 1)).
+			return errorOf(c.Txn(ctx).If(clients.CompareCount(clients.Prefix("config/"), clients.Equal, 1)).
 				Then(clients.OpPut("shop/2", nil)).Commit())
 		}},
 		{"transaction with one other key", false, func(c *clients.Client) error {
-			return second(c.Txn(ctx).Then(clients.OpPut("shop/2", nil)).Else(clients.OpGet("other")).Commit())
+			return errorOf(c.Txn(ctx).Then(clients.OpPut("shop/2", nil)).Else(clients.OpGet("other")).Commit())
 		}},
 		{"lease", true, func(c *clients.Client) error {
 			lease, err := c.GrantLease(ctx, time.Minute)
 			if err != nil {
 				return err
 			}
-			return errors.Join(second(c.Put(ctx, "shop/3", nil, clients.WithLease(lease.ID()))), c.RevokeLease(ctx, lease.ID()))
+			return errors.Join(errorOf(c.Put(ctx, "shop/3", nil, clients.WithLease(lease.ID()))), c.RevokeLease(ctx, lease.ID()))
 		}},
 		{"snapshot", true, func(c *clients.Client) error {
 			snapshot, err := c.CreateSnapshot(ctx, time.Minute)
 			if err != nil {
 				return err
 			}
-			return errors.Join(second(snapshot.Get(ctx, "shop/1")), snapshot.Release(ctx))
+			return errors.Join(errorOf(snapshot.Get(ctx, "shop/1")), snapshot.Release(ctx))
 		}},
 		{"extend the snapshot of another user", false, func(c *clients.Client) error {
 			return c.OpenSnapshot(backup.ID()).Extend(ctx, time.Minute)
@@ -88,27 +88,27 @@ func TestUsers(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			return second(snapshot.Get(ctx, "other"))
+			return errorOf(snapshot.Get(ctx, "other"))
 		}},
 		{"backup", false, func(c *clients.Client) error {
 			snapshot, err := c.CreateSnapshot(ctx, time.Minute)
 			if err != nil {
 				return err
 			}
-			return snapshot.Save(ctx, writer(func(b []byte) (int, error) { return len(b), nil }))
+			return snapshot.Save(ctx, writerFunc(func(b []byte) (int, error) { return len(b), nil }))
 		}},
-		{"watch", true, func(c *clients.Client) error { return second(c.Watch(ctx, clients.Prefix("shop/"))) }},
-		{"watch elsewhere", false, func(c *clients.Client) error { return second(c.Watch(ctx, clients.Prefix(""))) }},
-		{"list users", false, func(c *clients.Client) error { return second(c.Admin().Users(ctx)) }},
+		{"watch", true, func(c *clients.Client) error { return errorOf(c.Watch(ctx, clients.Prefix("shop/"))) }},
+		{"watch elsewhere", false, func(c *clients.Client) error { return errorOf(c.Watch(ctx, clients.Prefix(""))) }},
+		{"list users", false, func(c *clients.Client) error { return errorOf(c.Admin().Users(ctx)) }},
 		{"change users", false, func(c *clients.Client) error { return c.Admin().SetUser(ctx, clients.User{Name: "shop", Admin: true}) }},
-		{"commands on a key", true, func(c *clients.Client) error { return second(c.Admin().InFlight(ctx, 1, "config/a")) }},
-		{"commands on another key", false, func(c *clients.Client) error { return second(c.Admin().InFlight(ctx, 1, "other")) }},
-		{"slow writes", false, func(c *clients.Client) error { return second(c.Admin().SlowWrites(ctx, 1)) }},
-		{"list leases", false, func(c *clients.Client) error { return each(c.Leases(ctx)) }},
+		{"commands on a key", true, func(c *clients.Client) error { return errorOf(c.Admin().InFlight(ctx, 1, "config/a")) }},
+		{"commands on another key", false, func(c *clients.Client) error { return errorOf(c.Admin().InFlight(ctx, 1, "other")) }},
+		{"slow writes", false, func(c *clients.Client) error { return errorOf(c.Admin().SlowWrites(ctx, 1)) }},
+		{"list leases", false, func(c *clients.Client) error { return firstError(c.Leases(ctx)) }},
 	}
 	check := func(who string, client *clients.Client, allowed func(i int) bool) {
 		t.Helper()
-		c.settle(ctx) // stale reads use the rights that their replica has executed (rule U5)
+		c.awaitConvergence(ctx) // stale reads use the rights that their replica has executed (rule U5)
 		for i, r := range requests {
 			err := r.do(client)
 			if allowed(i) && err != nil || !allowed(i) && !errors.Is(err, clients.ErrForbidden) {
@@ -147,27 +147,27 @@ func TestUsers(t *testing.T) {
 // checkEarlyRefusal checks that forbidden requests are not replicated (rule U2).
 func (c *cluster) checkEarlyRefusal(ctx context.Context, shop *clients.Client) {
 	t := c.tb
-	before := c.executed(ctx)
+	before := c.executedCount(ctx)
 	for range 50 {
 		if _, err := shop.Put(ctx, "config/a", nil); !errors.Is(err, clients.ErrForbidden) {
 			t.Fatal(err)
 		}
-		if err := each(shop.Scan(ctx, clients.Prefix(""))); !errors.Is(err, clients.ErrForbidden) {
+		if err := firstError(shop.Scan(ctx, clients.Prefix(""))); !errors.Is(err, clients.ErrForbidden) {
 			t.Fatal(err)
 		}
 		if _, err := shop.Admin().Users(ctx); !errors.Is(err, clients.ErrForbidden) {
 			t.Fatal(err)
 		}
 	}
-	if n := c.executed(ctx) - before; n > 25 { // sessions may be kept alive meanwhile
+	if n := c.executedCount(ctx) - before; n > 25 { // sessions may be kept alive meanwhile
 		t.Errorf("150 denied requests cause %d commands", n)
 	}
 }
 
-// executed returns the number of commands that the cluster has executed.
-func (c *cluster) executed(ctx context.Context) (n epaxos.Slot) {
+// executedCount returns the number of commands that the cluster has executed.
+func (c *cluster) executedCount(ctx context.Context) (n epaxos.Slot) {
 	c.tb.Helper()
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 	d, err := c.servers[0].Digest()
 	if err != nil {
 		c.tb.Fatal(err)
@@ -178,8 +178,8 @@ func (c *cluster) executed(ctx context.Context) (n epaxos.Slot) {
 	return n
 }
 
-// each returns the first error of an iteration.
-func each[T any](all iter.Seq2[T, error]) error {
+// firstError returns the first error of an iteration.
+func firstError[T any](all iter.Seq2[T, error]) error {
 	for _, err := range all {
 		if err != nil {
 			return err
@@ -211,7 +211,7 @@ func TestNewUserAtReplicaThatIsBehind(t *testing.T) {
 }
 
 // A refusal before replication only covers one copy of a request (rule U2).
-func TestRefusalsAreHonest(t *testing.T) {
+func TestRefusalOnlyCoversOneCopy(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 1)
 	c.startAll()

@@ -14,8 +14,8 @@ import (
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
-// shown formats an event.
-func shown(e clients.Event) string {
+// formatEvent formats an event.
+func formatEvent(e clients.Event) string {
 	switch e.Type {
 	case clients.EventPut, clients.EventState:
 		return fmt.Sprintf("%v %s=%s@%d", e.Type, e.Key, e.Value, e.Version)
@@ -28,14 +28,14 @@ func shown(e clients.Event) string {
 	}
 }
 
-func expect(ctx context.Context, t *testing.T, w *clients.Watch, want ...string) {
+func wantEvents(ctx context.Context, t *testing.T, w *clients.Watch, want ...string) {
 	t.Helper()
 	for _, one := range want {
 		e, err := w.Next(ctx)
 		if err != nil {
 			t.Fatalf("want %q: %v", one, err)
 		}
-		if got := shown(e); got != one {
+		if got := formatEvent(e); got != one {
 			t.Fatalf("got %q, want %q", got, one)
 		}
 	}
@@ -60,31 +60,31 @@ func TestWatch(t *testing.T) {
 	must(client.Put(ctx, "a/1", []byte("x")))(t)
 	must(client.Put(ctx, "b", []byte("other")))(t)
 	w := must(client.Watch(ctx, clients.Prefix("a/"), clients.WithState()))(t)
-	expect(ctx, t, w, "state a/1=x@1", "current")
+	wantEvents(ctx, t, w, "state a/1=x@1", "current")
 	point := must(client.Watch(ctx, clients.SingleKey("a/2")))(t)
 	must(client.Put(ctx, "a/2", []byte("y")))(t)
 	must(client.Put(ctx, "b", []byte("unseen")))(t)
 	must(client.Delete(ctx, "a/1"))(t)
-	expect(ctx, t, w, "put a/2=y@1", "delete a/1@2")
-	expect(ctx, t, point, "put a/2=y@1")
+	wantEvents(ctx, t, w, "put a/2=y@1", "delete a/1@2")
+	wantEvents(ctx, t, point, "put a/2=y@1")
 	token := w.Token()
 	must(client.Txn(ctx).Then(
 		clients.OpPut("a/3", []byte("1")), clients.OpPut("a/4", []byte("1")), clients.OpPut("a/3", []byte("2")),
 	).Commit())(t)
 	must(client.Add(ctx, "a/3", 5))(t)
-	expect(ctx, t, w, "put a/3=1@1", "put a/4=1@1", "put a/3=2@2", "add a/3+5")
+	wantEvents(ctx, t, w, "put a/3=1@1", "put a/4=1@1", "put a/3=2@2", "add a/3+5")
 	other := c.dial(ctx)
 	again := must(other.Watch(ctx, clients.Prefix("a/"), clients.FromToken(token)))(t)
-	expect(ctx, t, again, "put a/3=1@1", "put a/4=1@1")
+	wantEvents(ctx, t, again, "put a/3=1@1", "put a/4=1@1")
 	text := again.Token().String()
 	third := must(clients.ParseWatchToken(text))(t)
 	last := must(client.Watch(ctx, clients.Prefix("a/"), clients.FromToken(third)))(t)
-	expect(ctx, t, last, "put a/3=2@2", "add a/3+5")
+	wantEvents(ctx, t, last, "put a/3=2@2", "add a/3+5")
 }
 
-// TestWatchedCopy checks that a copy can be kept up to date by following a watch with values. Several clients add to
+// TestWatchKeepsACopyCurrent checks that a copy can be kept up to date by following a watch with values. Several clients add to
 // the same keys, write and delete them, and a replica crashes.
-func TestWatchedCopy(t *testing.T) {
+func TestWatchKeepsACopyCurrent(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
 	c.startAll()
@@ -123,7 +123,7 @@ func TestWatchedCopy(t *testing.T) {
 		switch e.Type {
 		case clients.EventState, clients.EventPut:
 			if e.Version < followed[e.Key].version {
-				t.Errorf("violation of order: %s after version %d", shown(e), followed[e.Key].version)
+				t.Errorf("violation of order: %s after version %d", formatEvent(e), followed[e.Key].version)
 			}
 			followed[e.Key] = value{string(e.Value), e.Version}
 		case clients.EventDelete:
@@ -131,7 +131,7 @@ func TestWatchedCopy(t *testing.T) {
 		case clients.EventResync:
 			clear(followed)
 		case clients.EventAdd:
-			t.Errorf("%s", shown(e))
+			t.Errorf("%s", formatEvent(e))
 		}
 	}
 	for range 50 {
@@ -150,35 +150,35 @@ func TestWatchedCopy(t *testing.T) {
 	}
 }
 
-// onlooker follows a watch and checks each event.
-type onlooker struct {
-	versions map[string]uint64
-	unsure   map[string]bool // may have been deleted before a resync
-	events   int
-	resyncs  int
+// watchChecker follows a watch and checks each event.
+type watchChecker struct {
+	versions     map[string]uint64
+	maybeDeleted map[string]bool // may have been deleted before a resync
+	events       int
+	resyncs      int
 }
 
-// see returns an error if the event cannot be the next one.
-func (o *onlooker) see(e clients.Event) error {
+// checkEvent returns an error if the event cannot be the next one.
+func (o *watchChecker) checkEvent(e clients.Event) error {
 	o.events++
 	before := o.versions[e.Key]
 	switch e.Type {
 	case clients.EventResync:
 		o.resyncs++
 		for key := range o.versions {
-			o.unsure[key] = true
+			o.maybeDeleted[key] = true
 		}
 	case clients.EventState:
 		if e.Version < before {
 			return fmt.Errorf("violation of watch: %s goes back from version %d to %d", e.Key, before, e.Version)
 		}
 		o.versions[e.Key] = e.Version
-		delete(o.unsure, e.Key)
+		delete(o.maybeDeleted, e.Key)
 	case clients.EventAdd:
 		o.versions[e.Key]++
 	case clients.EventPut, clients.EventDelete:
-		follows := e.Version == before+1 || o.unsure[e.Key] && e.Version > before
-		delete(o.unsure, e.Key)
+		follows := e.Version == before+1 || o.maybeDeleted[e.Key] && e.Version > before
+		delete(o.maybeDeleted, e.Key)
 		if !follows {
 			return fmt.Errorf("violation of watch: %s: version %d after %d", e.Key, e.Version, before)
 		}
@@ -190,7 +190,7 @@ func (o *onlooker) see(e clients.Event) error {
 
 // watch follows a watch until it has seen all changes. From time to time it is stopped, and another client continues
 // with its token.
-func (o *onlooker) watch(ctx context.Context, c *cluster, random *rand.Rand, done func(map[string]uint64) bool) error {
+func (o *watchChecker) watch(ctx context.Context, c *cluster, random *rand.Rand, done func(map[string]uint64) bool) error {
 	client := c.dial(ctx, clients.WithPolicy(clients.Policy{StallAfter: 300 * time.Millisecond}))
 	w, err := client.Watch(ctx, clients.Prefix("k"), clients.WithState())
 	for err == nil && !done(o.versions) {
@@ -200,7 +200,7 @@ func (o *onlooker) watch(ctx context.Context, c *cluster, random *rand.Rand, don
 		cancel()
 		switch {
 		case err == nil:
-			err = o.see(e)
+			err = o.checkEvent(e)
 		case ctx.Err() == nil && clients.IsRetryable(err):
 			err = nil
 		}
@@ -242,11 +242,11 @@ func TestWatchersMissNothing(t *testing.T) {
 		want := final.Load()
 		return want != nil && maps.Equal(seen, *want)
 	}
-	onlookers := make([]*onlooker, 6)
-	for i := range onlookers {
+	checkers := make([]*watchChecker, 6)
+	for i := range checkers {
 		// The keys may have been deleted before the watch begins.
-		o := &onlooker{versions: map[string]uint64{}, unsure: map[string]bool{"k0": true, "k1": true, "k2": true, "k3": true, "k4": true}}
-		onlookers[i] = o
+		o := &watchChecker{versions: map[string]uint64{}, maybeDeleted: map[string]bool{"k0": true, "k1": true, "k2": true, "k3": true, "k4": true}}
+		checkers[i] = o
 		random := rand.New(rand.NewPCG(2, uint64(i)))
 		watchers.Go(func() {
 			if err := o.watch(ctx, c, random, done); err != nil {
@@ -258,12 +258,12 @@ func TestWatchersMissNothing(t *testing.T) {
 	for writing.Err() == nil {
 		victim := random.IntN(3)
 		c.servers[victim].Abort()
-		rest(writing, time.Duration(100+random.IntN(300))*time.Millisecond)
+		sleep(writing, time.Duration(100+random.IntN(300))*time.Millisecond)
 		c.start(victim)
-		rest(writing, time.Second)
+		sleep(writing, time.Second)
 	}
 	writers.Wait()
-	c.settle(ctx)
+	c.awaitConvergence(ctx)
 	client := c.dial(ctx)
 	want := map[string]uint64{}
 	for i := range 5 { // a put returns the version, and is the last change
@@ -272,7 +272,7 @@ func TestWatchersMissNothing(t *testing.T) {
 	}
 	final.Store(&want)
 	watchers.Wait()
-	for i, o := range onlookers {
+	for i, o := range checkers {
 		t.Logf("onlooker %d: %d events, %d resyncs", i, o.events, o.resyncs)
 	}
 }
@@ -287,13 +287,13 @@ func TestWatchesLeaveADrainingReplica(t *testing.T) {
 	told := make(chan string, 1)
 	go func() {
 		e, err := w.Next(ctx)
-		told <- fmt.Sprint(shown(e), err)
+		told <- fmt.Sprint(formatEvent(e), err)
 	}()
 	for open := 0; open == 0; {
 		for _, s := range c.servers {
 			open += s.Status().Watches
 		}
-		rest(ctx, 10*time.Millisecond)
+		sleep(ctx, 10*time.Millisecond)
 	}
 	for _, s := range c.servers[:2] {
 		draining, cancel := context.WithTimeout(ctx, 5*time.Second)

@@ -16,7 +16,7 @@ import (
 	"github.com/epaxos/epaxos/internal/config"
 )
 
-func accessCommand(sh *shell) *cobra.Command {
+func accessCommand(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "access",
 		Short: "Manage users and their permissions",
@@ -24,12 +24,12 @@ func accessCommand(sh *shell) *cobra.Command {
 that "epaxos init" creates belongs to the user "client", who is an administrator.`,
 		GroupID: groupCluster,
 	}
-	cmd.AddCommand(accessAddCommand(sh), accessListCommand(sh), accessRemoveCommand(sh))
+	cmd.AddCommand(accessAddCommand(env), accessListCommand(env), accessRemoveCommand(env))
 	return cmd
 }
 
-func accessAddCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh}
+func accessAddCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env}
 	var user clients.User
 	var clusterDir string
 	cmd := &cobra.Command{
@@ -42,7 +42,7 @@ snapshots end. A user who was removed before gets a new key and certificate.
 Users may read the keys with a prefix of --read or --write, and write those with one of
 --write. An empty prefix means all keys. A range must be within a single prefix.
 
-The authority signs the certificate, so run this where "epaxos init" created the cluster.` + clientHelp,
+The authority signs the certificate, so run this where "epaxos init" created the cluster.` + ExitHelpSuffix,
 		Example: "  epaxos access add shop --write shop/ --read config/\n" +
 			"  epaxos put shop/1 open --profile cluster/shop.yaml",
 		Args: cobra.ExactArgs(1),
@@ -61,14 +61,14 @@ The authority signs the certificate, so run this where "epaxos init" created the
 	flags.StringVar(&clusterDir, "cluster-dir", "",
 		"`directory` that init or restore created (default: that of the profile)")
 	cmd.MarkFlagsOneRequired("read", "write", "admin")
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
 		user.Name = args[0]
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 			if clusterDir == "" {
 				clusterDir = filepath.Dir(c.profile)
 			}
 			// The certificate can be created first, because it is useless without any rights.
-			file, made, err := bootstrap.NewUser(clusterDir, user.Name)
+			file, created, err := bootstrap.NewUser(clusterDir, user.Name)
 			if err != nil {
 				return fmt.Errorf("create a certificate for user %q: %w", user.Name, err)
 			}
@@ -79,10 +79,10 @@ The authority signs the certificate, so run this where "epaxos init" created the
 			if err != nil {
 				return fmt.Errorf("user %q has the rights, but may need a new certificate: %w", user.Name, err)
 			}
-			if made {
-				fmt.Fprintf(sh.out, "created %s and %s\n", file, filepath.Join(clusterDir, user.Name))
+			if created {
+				fmt.Fprintf(env.Stdout, "created %s and %s\n", file, filepath.Join(clusterDir, user.Name))
 			} else if replaced {
-				fmt.Fprintf(sh.out, "replaced the revoked key and certificate in %s\n", filepath.Join(clusterDir, user.Name))
+				fmt.Fprintf(env.Stdout, "replaced the revoked key and certificate in %s\n", filepath.Join(clusterDir, user.Name))
 			}
 			return nil
 		})
@@ -105,31 +105,31 @@ func replaceRevoked(ctx context.Context, client *clients.Client, clusterDir, nam
 	return bootstrap.ReplaceRevoked(clusterDir, name, users[at].NotBefore)
 }
 
-func accessListCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh}
+func accessListCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env}
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List all users and their permissions",
-		Long:  "Lists all users and their permissions." + clientHelp,
+		Long:  "Lists all users and their permissions." + ExitHelpSuffix,
 		Args:  cobra.NoArgs,
 	}
 	c.addFlags(cmd, timeoutDefault)
-	cmd.RunE = does(func(ctx context.Context, _ []string) error {
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, _ []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 			users, err := client.Admin().Users(ctx)
 			if err != nil {
 				return err
 			}
-			if c.output == formJSON {
-				return printJSON(sh.out, users)
+			if c.output == FormatJSON {
+				return printJSON(env.Stdout, users)
 			}
-			t := newTable(sh.out, "USER", "ADMIN", "READ", "WRITE", "QUOTA")
+			t := newTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE", "QUOTA")
 			for _, u := range users {
 				quota := "-"
 				if u.Quota > 0 {
 					quota = config.Bytes(u.Quota).String()
 				}
-				t.row(u.Name, yes(u.Admin), prefixes(u.Read), prefixes(u.Write), quota)
+				t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write), quota)
 			}
 			return t.flush()
 		})
@@ -137,14 +137,14 @@ func accessListCommand(sh *shell) *cobra.Command {
 	return cmd
 }
 
-func yes(b bool) string {
+func yesOrDash(b bool) string {
 	if b {
 		return "yes"
 	}
 	return "-"
 }
 
-func prefixes(all []string) string {
+func formatPrefixes(all []string) string {
 	if len(all) == 0 {
 		return "-"
 	}
@@ -155,20 +155,20 @@ func prefixes(all []string) string {
 	return strings.Join(quoted, " ")
 }
 
-func accessRemoveCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh}
+func accessRemoveCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env}
 	cmd := &cobra.Command{
 		Use:   "remove NAME",
 		Short: "Remove a user",
 		Long: `Removes a user, and revokes all certificates that were issued for it so far. They stay
 revoked if the name is added again. Each replica disconnects the user as soon as it has
 executed the change. The user's sessions, leases and snapshots end, and its locks are
-free after about ten seconds.` + clientHelp,
+free after about ten seconds.` + ExitHelpSuffix,
 		Args: cobra.ExactArgs(1),
 	}
 	c.addFlags(cmd, timeoutDefault)
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 			return client.Admin().SetUser(ctx, clients.User{Name: args[0]})
 		})
 	})

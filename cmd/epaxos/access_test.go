@@ -7,28 +7,28 @@ import (
 	"testing"
 )
 
-// TestNameIsUsedAgain checks that a stolen key stays useless when its user is added again, even after a renewal.
-func TestNameIsUsedAgain(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 1)}
-	cluster, thief := filepath.Dir(env[profileEnv]), t.TempDir()
-	do := func(succeeds bool, says string, args ...string) {
+// TestRevokedKeyStaysRevoked checks that a stolen key stays useless when its user is added again, even after a renewal.
+func TestRevokedKeyStaysRevoked(t *testing.T) {
+	vars := map[string]string{profileEnv: startReplicas(t, 1)}
+	cluster, stolenDir := filepath.Dir(vars[profileEnv]), t.TempDir()
+	do := func(succeeds bool, wantText string, args ...string) {
 		t.Helper()
-		if got := invoke(t.Context(), "", env, args...); (got.code == 0) != succeeds || !strings.Contains(got.out+got.err, says) {
-			t.Fatalf("%v: %+v, want %q", args, got, says)
+		if got := invoke(t.Context(), "", vars, args...); (got.code == 0) != succeeds || !strings.Contains(got.out+got.err, wantText) {
+			t.Fatalf("%v: %+v, want %q", args, got, wantText)
 		}
 	}
 	do(true, "created", "access", "add", "shop", "--write", "shop/")
-	if err := os.CopyFS(filepath.Join(thief, "shop"), os.DirFS(filepath.Join(cluster, "shop"))); err != nil {
+	if err := os.CopyFS(filepath.Join(stolenDir, "shop"), os.DirFS(filepath.Join(cluster, "shop"))); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Link(filepath.Join(cluster, "shop.yaml"), filepath.Join(thief, "shop.yaml")); err != nil {
+	if err := os.Link(filepath.Join(cluster, "shop.yaml"), filepath.Join(stolenDir, "shop.yaml")); err != nil {
 		t.Fatal(err)
 	}
 	do(true, "", "access", "remove", "shop")
-	do(false, "does not exist", "get", "shop/a", "--profile", filepath.Join(thief, "shop.yaml"))
+	do(false, "does not exist", "get", "shop/a", "--profile", filepath.Join(stolenDir, "shop.yaml"))
 	do(true, "replaced", "access", "add", "shop", "--write", "shop/")
 	do(true, "valid until", "certificate", "renew", "--cluster-dir", cluster,
-		filepath.Join(thief, "shop", "cert.pem"), filepath.Join(cluster, "shop", "cert.pem"))
-	do(false, "revoked", "get", "shop/a", "--profile", filepath.Join(thief, "shop.yaml"))
+		filepath.Join(stolenDir, "shop", "cert.pem"), filepath.Join(cluster, "shop", "cert.pem"))
+	do(false, "revoked", "get", "shop/a", "--profile", filepath.Join(stolenDir, "shop.yaml"))
 	do(true, "ok", "put", "shop/a", "1", "--profile", filepath.Join(cluster, "shop.yaml"))
 }

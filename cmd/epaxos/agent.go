@@ -35,7 +35,7 @@ type agentFlags struct {
 	logFormat   string
 }
 
-func agentCommand(sh *shell) *cobra.Command {
+func agentCommand(env *Env) *cobra.Command {
 	var f agentFlags
 	cmd := &cobra.Command{
 		Use:   "agent",
@@ -64,7 +64,9 @@ Consul token or Redis password.`,
 	flags.DurationVar(&f.timeout, "timeout", timeoutDefault, "time limit for each request to the cluster")
 	flags.StringVar(&f.logFormat, "log-format", "text", "`format` of the log: text or json")
 	cmd.MarkFlagsOneRequired("http", "redis")
-	cmd.RunE = does(func(ctx context.Context, _ []string) error { return logged(sh, cmd, f.logFormat, f.run(ctx, sh)) })
+	cmd.RunE = RunFunc(func(ctx context.Context, _ []string) error {
+		return logErrorAsJSON(env, cmd, f.logFormat, f.run(ctx, env))
+	})
 	return cmd
 }
 
@@ -75,18 +77,18 @@ type agentProtocol struct {
 	start func(l net.Listener, users *agent.Users, ended chan<- error) (stop func(context.Context))
 }
 
-func (f *agentFlags) run(ctx context.Context, sh *shell) error {
-	ctx, restore := interruptible(ctx)
+func (f *agentFlags) run(ctx context.Context, env *Env) error {
+	ctx, restore := CancelOnSignal(ctx)
 	defer restore()
 	if f.logFormat != "text" && f.logFormat != logJSON {
-		return usage("--log-format %q: must be text or json", f.logFormat)
+		return UsageErrorf("--log-format %q: must be text or json", f.logFormat)
 	}
 	if f.redisPrefix == "" {
-		return usage("--redis-prefix must not be empty: it protects other keys from FLUSHALL")
+		return UsageErrorf("--redis-prefix must not be empty: it protects other keys from FLUSHALL")
 	}
-	limitMemory(0, sh.env)
-	log := logger(sh, config.Log{Format: f.logFormat})
-	users, err := f.connect(ctx, sh, log)
+	limitMemory(0, env.LookupEnv)
+	log := newLogger(env, config.Log{Format: f.logFormat})
+	users, err := f.connect(ctx, env, log)
 	if err != nil {
 		return err
 	}
@@ -106,31 +108,31 @@ func (f *agentFlags) run(ctx context.Context, sh *shell) error {
 		}
 		stop := p.start(listener, users, ended)
 		defer func() {
-			drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTime)
+			drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
 			defer cancel()
 			stop(drain)
 		}()
-		fmt.Fprintf(sh.out, "serving %s at %s as user %q\n", p.name, listener.Addr(), users.Default().Name)
+		fmt.Fprintf(env.Stdout, "serving %s at %s as user %q\n", p.name, listener.Addr(), users.Default().Name)
 	}
 	select {
 	case err := <-ended:
 		return err
 	case <-ctx.Done():
-		log.Info("stopping", "reason", context.Cause(ctx), "drain", drainTime)
+		log.Info("stopping", "reason", context.Cause(ctx), "drain", drainTimeout)
 		return nil
 	}
 }
 
-func (f *agentFlags) connect(ctx context.Context, sh *shell, log *slog.Logger) (*agent.Users, error) {
-	c := connection{sh: sh, profile: f.profile, timeout: f.timeout, output: formTable, forms: []string{formTable}}
-	if _, err := c.check(); err != nil {
+func (f *agentFlags) connect(ctx context.Context, env *Env, log *slog.Logger) (*agent.Users, error) {
+	c := ClientFlags{Env: env, profile: f.profile, timeout: f.timeout, output: FormatTable, Formats: []string{FormatTable}}
+	if _, err := c.LoadProfile(); err != nil {
 		return nil, err
 	}
 	accounts := make([]agent.Account, len(f.users))
 	for i, user := range f.users {
 		profile, file, ok := strings.Cut(user, "=")
 		if !ok {
-			return nil, usage("--user %q: must be the path of a profile, \"=\", and the path of a file with a secret", user)
+			return nil, UsageErrorf("--user %q: must be the path of a profile, \"=\", and the path of a file with a secret", user)
 		}
 		secret, err := readSecret(file)
 		if err != nil {
@@ -169,9 +171,9 @@ func (f *agentFlags) listen(address string) (net.Listener, error) {
 	addr, err := net.ResolveTCPAddr("tcp", address)
 	switch {
 	case err != nil:
-		return nil, usage("cannot listen at %q: %v", address, err)
+		return nil, UsageErrorf("cannot listen at %q: %v", address, err)
 	case !addr.IP.IsLoopback() && !f.allowRemote:
-		return nil, usage("other machines could connect to %s without TLS: use 127.0.0.1, or set --allow-remote", address)
+		return nil, UsageErrorf("other machines could connect to %s without TLS: use 127.0.0.1, or set --allow-remote", address)
 	}
 	return net.Listen("tcp", addr.String())
 }

@@ -25,24 +25,24 @@ import (
 
 // benchmark is one run of `epaxos bench`.
 type benchmark struct {
-	connection
-	more        []string // endpoints
-	load        string
-	at          string
-	spec        workload.Spec
-	consistency string
-	unnamed     bool
-	connections int
-	warmup      time.Duration
-	duration    time.Duration
-	seed        uint64
-	quiet       bool
-	hdr, out    string
+	ClientFlags
+	extraEndpoints  []string // endpoints
+	load            string
+	at              string
+	spec            workload.Spec
+	consistency     string
+	noSession       bool
+	connections     int
+	warmup          time.Duration
+	duration        time.Duration
+	seed            uint64
+	quiet           bool
+	hdrFile, outDir string
 
-	reached []string       // initial endpoints
-	status  *server.Status // of one replica, before the benchmark
-	regions []benchRegion
-	clients []*clients.Client // to be closed
+	initialEndpoints []string       // initial endpoints
+	status           *server.Status // of one replica, before the benchmark
+	regions          []benchRegion
+	clients          []*clients.Client // to be closed
 }
 
 // benchRegion is a group of clients that use the same replica.
@@ -52,8 +52,8 @@ type benchRegion struct {
 	addr    string            // of that replica
 }
 
-func benchCommand(sh *shell) *cobra.Command {
-	b := &benchmark{connection: connection{sh: sh}}
+func benchCommand(env *Env) *cobra.Command {
+	b := &benchmark{ClientFlags: ClientFlags{Env: env}}
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Benchmark a running cluster",
@@ -73,28 +73,28 @@ operations to one key that all regions share. With --zipf or --uniform, the regi
 --keys keys.
 
 Ctrl-C stops sending, waits for open operations and prints the results. Press it again to
-stop at once.` + clientHelp,
+stop at once.` + ExitHelpSuffix,
 		Example: "  epaxos bench --load closed:64\n" +
 			"  epaxos bench --at each --load open:200 --conflict 10 --out results",
 		Args: cobra.NoArgs, GroupID: groupCluster,
 	}
 	b.addBenchFlags(cmd)
-	cmd.RunE = does(func(ctx context.Context, _ []string) error { return b.run(ctx) })
+	cmd.RunE = RunFunc(func(ctx context.Context, _ []string) error { return b.run(ctx) })
 	return cmd
 }
 
 const (
-	benchWarmup   = 2 * time.Second
-	benchDuration = 10 * time.Second
-	benchKeys     = 100_000
-	benchValue    = 16
+	benchWarmup     = 2 * time.Second
+	benchDuration   = 10 * time.Second
+	benchKeys       = 100_000
+	benchValueBytes = 16
 )
 
 func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	b.addFlags(cmd, timeoutDefault)
 	flags.Lookup("timeout").Usage = "time limit for each operation, and for connecting"
-	flags.StringSliceVar(&b.more, "endpoints", nil, "like --endpoint, separated by commas")
+	flags.StringSliceVar(&b.extraEndpoints, "endpoints", nil, "like --endpoint, separated by commas")
 	flags.StringVar(&b.load, "load", "closed:16",
 		"load in each region: closed:CLIENTS or open:RATE (operations per second)")
 	flags.StringVar(&b.at, "at", "nearest", "replicas to use: nearest, each, or a list of IDs or names")
@@ -105,40 +105,40 @@ func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 	flags.Float64Var(&b.spec.Writes, "writes", 100, "percentage of puts; the rest are gets")
 	flags.Float64Var(&b.spec.Adds, "adds", 0, "percentage of adds to counters")
 	flags.Float64Var(&b.spec.Txns, "txns", 0, "percentage of transactions with two puts")
-	flags.IntVar(&b.spec.ValueBytes, "value", benchValue, "size of a value in bytes")
+	flags.IntVar(&b.spec.ValueBytes, "value", benchValueBytes, "size of a value in bytes")
 	flags.StringVar(&b.consistency, "consistency", "linearizable", "consistency of gets: linearizable, session or stale")
-	flags.BoolVar(&b.unnamed, "no-session", false, "do not use sessions: cheaper, but unknown outcomes cannot be resolved")
+	flags.BoolVar(&b.noSession, "no-session", false, "do not use sessions: cheaper, but unknown outcomes cannot be resolved")
 	flags.IntVar(&b.connections, "connections", 1, "connections to each replica, per region")
 	flags.DurationVar(&b.warmup, "warmup", benchWarmup, "time before the measurement")
 	flags.DurationVar(&b.duration, "duration", benchDuration, "length of the measurement")
 	flags.Uint64Var(&b.seed, "seed", 1, "seed for the random choices of the clients")
 	flags.BoolVar(&b.quiet, "quiet", false, "do not print the progress")
-	flags.StringVar(&b.hdr, "hdr", "", "write the latency distribution to this `file`, in the text format of HdrHistogram")
-	flags.StringVar(&b.out, "out", "",
+	flags.StringVar(&b.hdrFile, "hdr", "", "write the latency distribution to this `file`, in the text format of HdrHistogram")
+	flags.StringVar(&b.outDir, "out", "",
 		"write results.csv, results.json, report.html and run.json to this `directory`")
 }
 
-// check validates the flags and applies defaults.
-func (b *benchmark) check() (profile.Profile, error) {
+// validate validates the flags and applies defaults.
+func (b *benchmark) validate() (profile.Profile, error) {
 	load, err := workload.ParseLoad(b.load)
 	if err != nil {
-		return profile.Profile{}, usage("--load: %v", err)
+		return profile.Profile{}, UsageErrorf("--load: %v", err)
 	}
 	b.spec.Load = load
-	b.endpoints = append(b.endpoints, b.more...)
+	b.endpoints = append(b.endpoints, b.extraEndpoints...)
 	if err := b.spec.Validate(); err != nil {
-		return profile.Profile{}, usage("%v", err)
+		return profile.Profile{}, UsageErrorf("%v", err)
 	}
 	switch {
 	case consistencies[b.consistency] == 0 && b.consistency != "linearizable":
-		return profile.Profile{}, usage("--consistency %q: must be linearizable, session or stale", b.consistency)
+		return profile.Profile{}, UsageErrorf("--consistency %q: must be linearizable, session or stale", b.consistency)
 	case b.connections < 1 || b.connections > benchConnectionsMax:
-		return profile.Profile{}, usage("--connections %d: must be 1 to %d", b.connections, benchConnectionsMax)
+		return profile.Profile{}, UsageErrorf("--connections %d: must be 1 to %d", b.connections, benchConnectionsMax)
 	case b.warmup < 0 || b.duration <= 0:
-		return profile.Profile{}, usage("--warmup %v, --duration %v: --duration must be positive, and --warmup not negative",
+		return profile.Profile{}, UsageErrorf("--warmup %v, --duration %v: --duration must be positive, and --warmup not negative",
 			b.warmup, b.duration)
 	}
-	return b.connection.check()
+	return b.ClientFlags.LoadProfile()
 }
 
 const (
@@ -149,13 +149,13 @@ const (
 )
 
 func (b *benchmark) run(ctx context.Context) error {
-	access, err := b.check()
+	access, err := b.validate()
 	if err != nil {
 		return err
 	}
-	b.reached = access.Endpoints
+	b.initialEndpoints = access.Endpoints
 	defer b.close()
-	if err := b.locate(ctx, access); err != nil {
+	if err := b.findRegions(ctx, access); err != nil {
 		return err
 	}
 	config := bench.Config{Load: b.spec.Load, Warmup: b.warmup, Duration: b.duration, Drain: b.timeout}
@@ -167,10 +167,10 @@ func (b *benchmark) run(ctx context.Context) error {
 		config.Regions = append(config.Regions, region)
 	}
 	if !b.quiet {
-		config.OnSecond = b.live
-		fmt.Fprintf(b.sh.err, "%s\n", b.describe())
+		config.OnSecond = b.printProgress
+		fmt.Fprintf(b.Env.Stderr, "%s\n", b.describe())
 	}
-	ctx, operations, stop := interrupts(ctx)
+	ctx, operations, stop := interruptContexts(ctx)
 	defer stop()
 	config.OperationContext = operations
 	began := time.Now()
@@ -184,8 +184,8 @@ func (b *benchmark) run(ctx context.Context) error {
 	return b.report(outcome, resolved, time.Since(began))
 }
 
-// interrupts cancels the first context at the first interrupt, and the second one at the second interrupt.
-func interrupts(parent context.Context) (load, operations context.Context, stop func()) {
+// interruptContexts cancels the first context at the first interrupt, and the second one at the second interrupt.
+func interruptContexts(parent context.Context) (load, operations context.Context, stop func()) {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	load, endLoad := context.WithCancel(parent)
@@ -212,7 +212,7 @@ func (b *benchmark) dial(
 	ctx, cancel := context.WithTimeout(ctx, b.timeout)
 	defer cancel()
 	options := append([]clients.Option{clients.WithName("epaxos bench"), clients.WithTimeout(b.timeout)}, more...)
-	if b.unnamed {
+	if b.noSession {
 		options = append(options, clients.WithoutSession())
 	}
 	c, err := dial(ctx, access, options...)
@@ -231,15 +231,15 @@ func (b *benchmark) close() {
 	closing.Wait()
 }
 
-// locate finds the voters and the replicas that --at selects.
-func (b *benchmark) locate(ctx context.Context, access profile.Profile) error {
+// findRegions finds the voters and the replicas that --at selects.
+func (b *benchmark) findRegions(ctx context.Context, access profile.Profile) error {
 	c, err := b.dial(ctx, access)
 	if err != nil {
 		return err
 	}
 	asking, cancel := context.WithTimeout(ctx, b.timeout)
 	defer cancel()
-	if b.status, err = ask(asking, c, 0); err != nil {
+	if b.status, err = FetchStatus(asking, c, 0); err != nil {
 		return err
 	}
 	voters := b.status.Members.Voters
@@ -258,7 +258,7 @@ func (b *benchmark) locate(ctx context.Context, access profile.Profile) error {
 			return m.Name == wanted || strconv.FormatUint(uint64(m.Replica), 10) == wanted
 		})
 		if i < 0 {
-			return usage("--at %s: there is no voter with the ID or name %q", b.at, wanted)
+			return UsageErrorf("--at %s: there is no voter with the ID or name %q", b.at, wanted)
 		}
 		b.regions = append(b.regions, regionOf(&voters[i]))
 	}
@@ -283,21 +283,21 @@ func (b *benchmark) connect(ctx context.Context, access profile.Profile, index i
 	if !b.spec.Load.IsOpen() {
 		inFlight = b.spec.Load.Clients
 	}
-	var stay []clients.Option
+	var pinOptions []clients.Option
 	if r.addr != "" {
 		// The client must stay at this replica, so that its writes and the commands of its session have the same leader.
 		// Otherwise, they would interfere with each other.
 		access.Endpoints = []string{r.addr}
-		stay = []clients.Option{clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour})}
+		pinOptions = []clients.Option{clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour})}
 	}
 	place := bench.Routing{Replica: r.replica, Consistency: consistencies[b.consistency]}
 	for range min(b.connections, inFlight) {
-		c, err := b.dial(ctx, access, append(stay, clients.WithInFlight(inFlight))...)
+		c, err := b.dial(ctx, access, append(pinOptions, clients.WithInFlight(inFlight))...)
 		if err != nil {
 			return region, err
 		}
-		reaching, cancel := context.WithTimeout(ctx, b.timeout)
-		_, err = ask(reaching, c, r.replica)
+		statusCtx, cancel := context.WithTimeout(ctx, b.timeout)
+		_, err = FetchStatus(statusCtx, c, r.replica)
 		cancel()
 		if err != nil {
 			return region, fmt.Errorf("connect to %s: %w", r.name, err)

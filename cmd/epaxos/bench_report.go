@@ -19,21 +19,21 @@ import (
 // describe returns one line about the load.
 func (b *benchmark) describe() string {
 	text := fmt.Sprintf("%s in each of %s; %s; %v of warm-up, %v measured", b.spec.Load,
-		numbered(len(b.regions), "region"), b.mix(), b.warmup, b.duration)
-	if b.unnamed {
+		formatCount(len(b.regions), "region"), b.describeWorkload(), b.warmup, b.duration)
+	if b.noSession {
 		text += "; without sessions"
 	}
 	return text
 }
 
-func numbered(n int, what string) string {
+func formatCount(n int, what string) string {
 	if n == 1 {
 		return "1 " + what
 	}
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-func (b *benchmark) mix() string {
+func (b *benchmark) describeWorkload() string {
 	s := &b.spec
 	var parts []string
 	for _, p := range []struct {
@@ -57,43 +57,43 @@ func (b *benchmark) mix() string {
 	return text + fmt.Sprintf("; %g %% on one key", s.Conflict)
 }
 
-// live prints the progress of one second.
-func (b *benchmark) live(s bench.SecondStats) {
+// printProgress prints the progress of one second.
+func (b *benchmark) printProgress(s bench.SecondStats) {
 	note := ""
 	if s.Warmup {
 		note = "  (warm-up)"
 	}
-	fmt.Fprintf(b.sh.err, "%7.1fs %8d/s  p50 %s  p99 %s  max %s  open %d  errors %d%s\n", s.At.Seconds(), s.Answers,
-		milliseconds(s.P50), milliseconds(s.P99), milliseconds(s.Max), s.Open, s.Errors, note)
+	fmt.Fprintf(b.Env.Stderr, "%7.1fs %8d/s  p50 %s  p99 %s  max %s  open %d  errors %d%s\n", s.At.Seconds(), s.Answers,
+		FormatMillis(s.P50), FormatMillis(s.P99), FormatMillis(s.Max), s.Open, s.Errors, note)
 }
 
 // report prints the results and writes the files.
 func (b *benchmark) report(o *bench.Outcome, resolved bench.Resolved, wall time.Duration) error {
 	result := b.result(o, wall)
-	if b.hdr != "" {
-		if err := writeFile(b.hdr, o.Total.WriteHDR); err != nil {
+	if b.hdrFile != "" {
+		if err := writeFile(b.hdrFile, o.Total.WriteHDR); err != nil {
 			return err
 		}
 	}
-	if b.out != "" {
-		options := experiments.Options{Name: "bench", Out: b.out, Version: version.String()}
-		if err := options.Write(b.page(o, &result), []measure.Result{result}, wall); err != nil {
+	if b.outDir != "" {
+		options := experiments.Options{Name: "bench", Out: b.outDir, Version: version.String()}
+		if err := options.Write(b.htmlReport(o, &result), []measure.Result{result}, wall); err != nil {
 			return err
 		}
 	}
 	var err error
-	if b.output == formJSON {
-		err = printJSON(b.sh.out, b.document(o, &result, resolved))
+	if b.output == FormatJSON {
+		err = printJSON(b.Env.Stdout, b.jsonReport(o, &result, resolved))
 	} else {
-		err = b.table(o, resolved)
+		err = b.printTable(o, resolved)
 	}
 	switch {
 	case err != nil:
 		return err
 	case o.Measured <= 0:
-		return &failure{code: exitFailed, err: fmt.Errorf("interrupted during the warm-up: there are no results")}
+		return &ExitError{code: exitFailed, err: fmt.Errorf("interrupted during the warm-up: there are no results")}
 	case o.Total.Begun > 0 && o.Total.Answered == 0:
-		return &failure{code: exitUnavailable, err: fmt.Errorf("all operations failed: see the causes above")}
+		return &ExitError{code: exitUnavailable, err: fmt.Errorf("all operations failed: see the causes above")}
 	}
 	return nil
 }
@@ -139,9 +139,9 @@ func (b *benchmark) result(o *bench.Outcome, wall time.Duration) measure.Result 
 	return r
 }
 
-// table prints the results as a table.
-func (b *benchmark) table(o *bench.Outcome, resolved bench.Resolved) error {
-	out := b.sh.out
+// printTable prints the results as a table.
+func (b *benchmark) printTable(o *bench.Outcome, resolved bench.Resolved) error {
+	out := b.Env.Stdout
 	if o.Interrupted {
 		fmt.Fprintf(out, "interrupted after %.1fs of the measurement\n", o.Measured.Seconds())
 	}
@@ -153,10 +153,10 @@ func (b *benchmark) table(o *bench.Outcome, resolved bench.Resolved) error {
 			fast = fmt.Sprintf("%.1f%%", 100*float64(p.Fast)/float64(p.Commands))
 		}
 		if whole {
-			gap, rate, errors = milliseconds(p.Gap), fmt.Sprintf("%.1f", o.Rate(p)), strconv.Itoa(p.Errors())
+			gap, rate, errors = FormatMillis(p.Gap), fmt.Sprintf("%.1f", o.Rate(p)), strconv.Itoa(p.Errors())
 		}
 		ms := func(v float64) string { return fmt.Sprintf("%.1fms", v) }
-		t.row(p.Name, p.Answered, rate, ms(l.Mean), ms(l.P50), ms(l.P90), ms(l.P99), ms(l.P999), ms(l.Max), fast, gap, errors)
+		t.AddRow(p.Name, p.Answered, rate, ms(l.Mean), ms(l.P50), ms(l.P90), ms(l.P99), ms(l.P999), ms(l.Max), fast, gap, errors)
 	}
 	line(&o.Total, true)
 	if len(o.Regions) > 1 {
@@ -166,7 +166,7 @@ func (b *benchmark) table(o *bench.Outcome, resolved bench.Resolved) error {
 	}
 	if len(o.Kinds) > 1 {
 		for _, name := range bench.Kinds {
-			if kind, there := o.Kinds[name]; there {
+			if kind, exists := o.Kinds[name]; exists {
 				line(&kind, false)
 			}
 		}
@@ -178,26 +178,26 @@ func (b *benchmark) table(o *bench.Outcome, resolved bench.Resolved) error {
 		fmt.Fprintf(out, "\nLatency includes the delay before sending: %.2fms (p50), %.2fms (p99).\n",
 			o.SendDelay.P50, o.SendDelay.P99)
 	}
-	return b.failures(o, resolved)
+	return b.printFailures(o, resolved)
 }
 
-// failures prints the operations that failed.
-func (b *benchmark) failures(o *bench.Outcome, resolved bench.Resolved) error {
+// printFailures prints the operations that failed.
+func (b *benchmark) printFailures(o *bench.Outcome, resolved bench.Resolved) error {
 	if len(o.Failures) == 0 {
 		return nil
 	}
-	out := b.sh.out
+	out := b.Env.Stdout
 	fmt.Fprintln(out)
 	t := newTable(out, "ERROR", "OUTCOME", "OPERATIONS")
 	for _, f := range o.FailureList() {
-		t.row(f.Cause, f.Outcome, o.Failures[f])
+		t.AddRow(f.Cause, f.Outcome, o.Failures[f])
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
 	switch {
 	case o.Total.Unknown == 0:
-	case b.unnamed:
+	case b.noSession:
 		fmt.Fprintln(out, "\nOperations with an unknown outcome may have taken effect, or may still do so.")
 	default:
 		fmt.Fprintf(out, "\nUnknown outcomes, checked afterwards: %d applied, %d not applied, %d still unknown.\n",
@@ -206,13 +206,13 @@ func (b *benchmark) failures(o *bench.Outcome, resolved bench.Resolved) error {
 	return nil
 }
 
-type benchFailure struct {
+type benchFailureJSON struct {
 	Cause      string `json:"cause"`
 	Outcome    string `json:"outcome"`
 	Operations int    `json:"operations"`
 }
 
-type benchSecond struct {
+type benchSecondJSON struct {
 	At      float64 `json:"at_s"` // since the start of the measurement
 	Answers int     `json:"answers"`
 	Errors  int     `json:"errors"`
@@ -222,8 +222,8 @@ type benchSecond struct {
 	Max     float64 `json:"max_ms"`
 }
 
-// benchDocument is the JSON output of "epaxos bench".
-type benchDocument struct {
+// benchJSON is the JSON output of "epaxos bench".
+type benchJSON struct {
 	Version     string                     `json:"version"`
 	Machine     string                     `json:"machine"`
 	Processors  int                        `json:"processors"`
@@ -238,26 +238,26 @@ type benchDocument struct {
 	Operations  map[string]measure.Latency `json:"operations_ms"`
 	Counts      map[string]int             `json:"operations_answered"`
 	Late        measure.Latency            `json:"sent_late_ms"`
-	Failures    []benchFailure             `json:"failures"`
-	Unknown     benchResolved              `json:"unknown"`
-	Seconds     []benchSecond              `json:"seconds"`
+	Failures    []benchFailureJSON         `json:"failures"`
+	Unknown     benchUnknownJSON           `json:"unknown"`
+	Seconds     []benchSecondJSON          `json:"seconds"`
 }
 
-// benchResolved counts the operations with an unknown outcome, and what turned out afterwards.
-type benchResolved struct {
+// benchUnknownJSON counts the operations with an unknown outcome, and what turned out afterwards.
+type benchUnknownJSON struct {
 	Operations int `json:"operations"`
 	Applied    int `json:"applied"`
 	NotApplied int `json:"not_applied"`
 	Unknown    int `json:"unknown_for_good"`
 }
 
-func (b *benchmark) document(o *bench.Outcome, result *measure.Result, resolved bench.Resolved) benchDocument {
-	d := benchDocument{
+func (b *benchmark) jsonReport(o *bench.Outcome, result *measure.Result, resolved bench.Resolved) benchJSON {
+	d := benchJSON{
 		Version: version.String(), Machine: runtime.GOOS + "/" + runtime.GOARCH, Processors: runtime.NumCPU(),
-		Endpoints: b.reached, At: b.at, Connections: b.connections, Sessions: !b.unnamed, TimeoutS: b.timeout.Seconds(),
+		Endpoints: b.initialEndpoints, At: b.at, Connections: b.connections, Sessions: !b.noSession, TimeoutS: b.timeout.Seconds(),
 		Shared: b.spec.Shared || b.spec.Zipf > 0, Interrupted: o.Interrupted, Result: result,
 		Operations: map[string]measure.Latency{}, Counts: map[string]int{}, Late: o.SendDelay,
-		Failures: []benchFailure{}, Seconds: []benchSecond{}, Unknown: benchResolved{
+		Failures: []benchFailureJSON{}, Seconds: []benchSecondJSON{}, Unknown: benchUnknownJSON{
 			Operations: o.Total.Unknown, Applied: resolved.Applied, NotApplied: resolved.NotApplied, Unknown: resolved.Unknown,
 		},
 	}
@@ -265,11 +265,11 @@ func (b *benchmark) document(o *bench.Outcome, result *measure.Result, resolved 
 		d.Operations[name], d.Counts[name] = kind.Summary(), kind.Answered
 	}
 	for _, f := range o.FailureList() {
-		d.Failures = append(d.Failures, benchFailure{f.Cause, f.Outcome.String(), o.Failures[f]})
+		d.Failures = append(d.Failures, benchFailureJSON{f.Cause, f.Outcome.String(), o.Failures[f]})
 	}
 	ms := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 	for _, s := range o.Seconds {
-		d.Seconds = append(d.Seconds, benchSecond{
+		d.Seconds = append(d.Seconds, benchSecondJSON{
 			At: ms(s.At) / 1000, Answers: s.Answers, Errors: s.Errors, Open: s.Open,
 			P50: ms(s.P50), P99: ms(s.P99), Max: ms(s.Max),
 		})
@@ -277,8 +277,8 @@ func (b *benchmark) document(o *bench.Outcome, result *measure.Result, resolved 
 	return d
 }
 
-// page returns the HTML report.
-func (b *benchmark) page(o *bench.Outcome, r *measure.Result) htmlreport.Report {
+// htmlReport returns the HTML report.
+func (b *benchmark) htmlReport(o *bench.Outcome, r *measure.Result) htmlreport.Report {
 	note := b.describe() + "; replicas " + r.Sites + "."
 	report := htmlreport.Report{Title: "Benchmark of a running cluster", Intro: []string{
 		"Measured by the clients. With an open loop, latency includes the delay before sending.",
@@ -298,19 +298,19 @@ func (b *benchmark) page(o *bench.Outcome, r *measure.Result) htmlreport.Report 
 		tail.Series = append(tail.Series, p.TailSeries())
 	}
 	regions.Chart = tail
-	course := htmlreport.Section{Title: "Second by second", Note: note, Collapsed: true, Table: htmlreport.Table{
+	timeline := htmlreport.Section{Title: "Second by second", Note: note, Collapsed: true, Table: htmlreport.Table{
 		Header: []string{"second", "responses", "errors", "open", "p50", "p99", "max"},
 	}}
 	rate := &htmlreport.Chart{Title: "Responses per second", X: "seconds", Y: "responses per second"}
 	answers := htmlreport.Series{Name: "responses"}
 	for _, s := range o.Seconds {
 		at := fmt.Sprintf("%.1f", s.At.Seconds())
-		course.Table.Rows = append(course.Table.Rows, []string{at, strconv.Itoa(s.Answers), strconv.Itoa(s.Errors),
-			strconv.Itoa(s.Open), milliseconds(s.P50), milliseconds(s.P99), milliseconds(s.Max)})
+		timeline.Table.Rows = append(timeline.Table.Rows, []string{at, strconv.Itoa(s.Answers), strconv.Itoa(s.Errors),
+			strconv.Itoa(s.Open), FormatMillis(s.P50), FormatMillis(s.P99), FormatMillis(s.Max)})
 		answers.X, answers.Y = append(answers.X, s.At.Seconds()), append(answers.Y, float64(s.Answers))
 	}
 	rate.Series = []htmlreport.Series{answers}
-	course.Chart = rate
-	report.Sections = []htmlreport.Section{regions, course}
+	timeline.Chart = rate
+	report.Sections = []htmlreport.Section{regions, timeline}
 	return report
 }

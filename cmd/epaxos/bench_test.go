@@ -30,17 +30,17 @@ func TestBenchUsage(t *testing.T) {
 
 // TestBench checks that all output formats agree, and that --out writes the same files as an experiment.
 func TestBench(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 3)}
+	vars := map[string]string{profileEnv: startReplicas(t, 3)}
 	dir := t.TempDir()
 	hdr, out := filepath.Join(dir, "latency.hgrm"), filepath.Join(dir, "results")
 	short := []string{"bench", "--warmup", "100ms", "--duration", "500ms"}
 
-	end := invoke(t.Context(), "", env, append(short, "--at", "each", "--load", "open:100", "--writes", "40", "--adds", "20",
+	end := invoke(t.Context(), "", vars, append(short, "--at", "each", "--load", "open:100", "--writes", "40", "--adds", "20",
 		"--txns", "10", "--conflict", "30", "--hdr", hdr, "--out", out, "-o", "json")...)
 	if end.code != exitOK {
 		t.Fatalf("exit code %d: %s", end.code, end.err)
 	}
-	var document benchDocument
+	var document benchJSON
 	if err := json.Unmarshal([]byte(end.out), &document); err != nil {
 		t.Fatalf("%v: %s", err, end.out)
 	}
@@ -62,12 +62,12 @@ func TestBench(t *testing.T) {
 		}
 	}
 
-	end = invoke(t.Context(), "", env, append(short, "--load", "closed:4", "--at", "2", "--no-session", "--consistency", "stale",
+	end = invoke(t.Context(), "", vars, append(short, "--load", "closed:4", "--at", "2", "--no-session", "--consistency", "stale",
 		"--writes", "50", "--zipf", "0.9", "--keys", "100")...)
 	if end.code != exitOK || !strings.Contains(end.out, "PER SECOND") || !strings.Contains(end.err, "without sessions") {
 		t.Errorf("exit code %d, output %q, error %q", end.code, end.out, end.err)
 	}
-	end = invoke(t.Context(), "", env, append(short, "--at", "1,nowhere")...)
+	end = invoke(t.Context(), "", vars, append(short, "--at", "1,nowhere")...)
 	if end.code != exitUsage || !strings.Contains(end.err, `there is no voter with the ID or name "nowhere"`) {
 		t.Errorf("exit code %d, error %q", end.code, end.err)
 	}

@@ -11,17 +11,17 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
-func certificateCommand(sh *shell) *cobra.Command {
+func certificateCommand(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "certificate",
 		Short:   "Renew certificates",
 		GroupID: groupCluster,
 	}
-	cmd.AddCommand(certificateRenewCommand(sh))
+	cmd.AddCommand(certificateRenewCommand(env))
 	return cmd
 }
 
-func certificateRenewCommand(sh *shell) *cobra.Command {
+func certificateRenewCommand(env *Env) *cobra.Command {
 	var clusterDir string
 	cmd := &cobra.Command{
 		Use:   "renew FILE... --cluster-dir DIR",
@@ -36,8 +36,8 @@ The file is not secret.`,
 		Args:    cobra.MinimumNArgs(1),
 	}
 	cmd.Flags().StringVar(&clusterDir, "cluster-dir", "", "`directory` that init or restore created (required)")
-	required(cmd, "cluster-dir")
-	cmd.RunE = does(func(_ context.Context, files []string) error {
+	markRequired(cmd, "cluster-dir")
+	cmd.RunE = RunFunc(func(_ context.Context, files []string) error {
 		authority, err := identity.LoadAuthority(filepath.Join(clusterDir, "authority"))
 		if err != nil {
 			return err
@@ -47,7 +47,7 @@ The file is not secret.`,
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(sh.out, "%s: valid until %s\n", file, renewed.NotAfter.Format(time.DateOnly))
+			fmt.Fprintf(env.Stdout, "%s: valid until %s\n", file, renewed.NotAfter.Format(time.DateOnly))
 		}
 		return nil
 	})

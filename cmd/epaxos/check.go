@@ -23,8 +23,8 @@ type finding struct {
 	advice  string // what to do; empty if nothing is wrong
 }
 
-func checkCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh}
+func checkCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env}
 	var file string
 	cmd := &cobra.Command{
 		Use:   "check [--config FILE] [--profile FILE]",
@@ -42,20 +42,20 @@ The exit code is 1 if there is something to fix.`,
 		Args: cobra.NoArgs, GroupID: groupCluster,
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration `file` of the replica on this machine")
-	c.forms = []string{formTable}
+	c.Formats = []string{FormatTable}
 	c.addFlags(cmd, timeoutDefault)
-	cmd.RunE = does(func(ctx context.Context, _ []string) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, _ []string) error {
 		var all []finding
 		if file != "" {
-			settings, err := config.Load(config.Source{File: file, Env: sh.env})
+			settings, err := config.Load(config.Source{File: file, Env: env.LookupEnv})
 			if err != nil {
 				return fmt.Errorf("invalid configuration:\n%w", err)
 			}
 			all = checkMachine(ctx, settings)
 		}
 		if file == "" || c.profile != "" {
-			err := c.with(ctx, func(ctx context.Context, client *clients.Client) error {
-				replicas, err := askAll(ctx, client)
+			err := c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+				replicas, err := FetchAllStatuses(ctx, client)
 				all = append(all, checkCluster(replicas)...)
 				return err
 			})
@@ -63,20 +63,20 @@ The exit code is 1 if there is something to fix.`,
 				return err
 			}
 		}
-		return report(sh.out, all)
+		return printFindings(env.Stdout, all)
 	})
 	return cmd
 }
 
-// report prints the findings, and then what to do.
-func report(out io.Writer, all []finding) error {
+// printFindings prints the findings, and then what to do.
+func printFindings(out io.Writer, all []finding) error {
 	t := newTable(out, "CHECK", "RESULT", "")
 	problems := 0
 	for _, f := range all {
 		if f.advice != "" {
 			problems++
 		}
-		t.row(f.subject, keyword(f.advice == "", "ok", "FIX"), f.detail)
+		t.AddRow(f.subject, Choose(f.advice == "", "ok", "FIX"), f.detail)
 	}
 	if err := t.flush(); err != nil {
 		return err
@@ -90,12 +90,12 @@ func report(out io.Writer, all []finding) error {
 			fmt.Fprintf(out, "%s: %s\n", f.subject, f.advice)
 		}
 	}
-	return &failure{code: exitFailed, err: fmt.Errorf("%d of %d checks found a problem", problems, len(all))}
+	return &ExitError{code: exitFailed, err: fmt.Errorf("%d of %d checks found a problem", problems, len(all))}
 }
 
 // checkCluster examines the status of all members.
 func checkCluster(replicas []replicaStatus) []finding {
-	newest := newestOf(replicas)
+	newest := NewestStatus(replicas)
 	if newest == nil {
 		return []finding{{"cluster", "no replica responds", "start the replicas, or repair the network"}}
 	}
@@ -103,7 +103,7 @@ func checkCluster(replicas []replicaStatus) []finding {
 	all := make([]finding, 1, 2+len(replicas))
 	for i := range replicas {
 		one := &replicas[i]
-		if serves(*one) {
+		if canServeWrites(*one) {
 			serving++
 		}
 		if one.Reachable {
@@ -121,10 +121,10 @@ func checkCluster(replicas []replicaStatus) []finding {
 		all[0].advice = "writes are blocked: start the replicas that are down, or repair the network between them. " +
 			"If too many of them are lost forever, see \"epaxos member force-new-cluster --help\""
 	case spare == 0:
-		all[0].advice = "the next failure will block writes: " + keyword(serving < len(newest.Members.Voters),
+		all[0].advice = "the next failure will block writes: " + Choose(serving < len(newest.Members.Voters),
 			"start or replace the replicas that are down", "add members with \"epaxos member add\"")
 	}
-	version := finding{subject: "version", detail: told(strings.Join(slices.Sorted(maps.Keys(versions)), ", "))}
+	version := finding{subject: "version", detail: Sanitize(strings.Join(slices.Sorted(maps.Keys(versions)), ", "))}
 	switch {
 	case len(versions) > 1:
 		version.advice = "the replicas run different versions: finish the upgrade"
@@ -157,13 +157,13 @@ func checkData(replicas []replicaStatus) finding {
 	return f
 }
 
-// skewMax is the largest acceptable difference between clocks. The status may be a second old.
-const skewMax = 5 * time.Second
+// clockSkewMax is the largest acceptable difference between clocks. The status may be a second old.
+const clockSkewMax = 5 * time.Second
 
 func checkReplica(one *replicaStatus, newest *clients.Status, all []replicaStatus) finding {
 	f := finding{subject: fmt.Sprintf("replica %d", one.Replica)}
 	if !one.Reachable {
-		f.detail = told(one.Addr) + " does not respond"
+		f.detail = Sanitize(one.Addr) + " does not respond"
 		f.advice = "start it. If it is running, look at its log and check that its UDP port is open. If it is lost, " +
 			"run \"epaxos member replace\""
 		return f
@@ -171,21 +171,21 @@ func checkReplica(one *replicaStatus, newest *clients.Status, all []replicaStatu
 	s := one.Status
 	var advice []string
 	if reason := s.NotReady(); reason != "" {
-		advice = append(advice, "it cannot serve requests: "+told(reason))
+		advice = append(advice, "it cannot serve requests: "+Sanitize(reason))
 	}
 	if s.Members.Epoch < newest.Members.Epoch {
 		advice = append(advice, "it does not know the current members yet: check its connections to the others")
 	}
-	if s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > heldLong {
+	if s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > blockedTruncationThreshold {
 		advice = append(advice, fmt.Sprintf("it keeps %s of log for replica %d, which makes no progress",
-			amount(s.LogBytes), s.HeldBy))
+			formatBytes(s.LogBytes), s.HeldBy))
 	}
-	if skew := time.Since(s.Time); skew.Abs() > skewMax {
+	if skew := time.Since(s.Time); skew.Abs() > clockSkewMax {
 		advice = append(advice, fmt.Sprintf("its clock differs by %v from the clock here: synchronize both, because "+
 			"certificates and logs depend on them", skew.Abs().Round(time.Second)))
 	}
 	for _, warning := range s.Warnings {
-		advice = append(advice, told(warning))
+		advice = append(advice, Sanitize(warning))
 	}
 	for _, peer := range s.Peers {
 		running := slices.ContainsFunc(all, func(r replicaStatus) bool {
@@ -193,14 +193,14 @@ func checkReplica(one *replicaStatus, newest *clients.Status, all []replicaStatu
 		})
 		if running && !peer.Up {
 			advice = append(advice, fmt.Sprintf("it is not connected to replica %d: %s", peer.Replica,
-				told(cmp.Or(peer.LastError, "it is still trying"))))
+				Sanitize(cmp.Or(peer.LastError, "it is still trying"))))
 		}
 	}
 	f.advice = strings.Join(advice, "; ")
-	f.detail = state(s)
+	f.detail = formatState(s)
 	if f.advice != "" && s.NotReady() == "" {
 		f.detail = "running" // "ok" would contradict the advice
 	}
-	f.detail += fmt.Sprintf(", %s free", amount(s.DiskFree))
+	f.detail += fmt.Sprintf(", %s free", formatBytes(s.DiskFree))
 	return f
 }

@@ -54,8 +54,8 @@ func checkCertificate(settings config.Config) (*identity.Credential, finding) {
 
 const (
 	syncSamples = 50
-	// syncSlow is the duration of a sync from which we report a problem, because each write waits for several of them.
-	syncSlow = 10 * time.Millisecond
+	// slowSyncThreshold is the duration of a sync from which we report a problem, because each write waits for several of them.
+	slowSyncThreshold = 10 * time.Millisecond
 )
 
 // checkDisk measures how long a small write to the data directory takes until it is durable.
@@ -85,16 +85,16 @@ func checkDisk(settings config.Config) finding {
 	}
 	slices.Sort(took)
 	median, slow := took[syncSamples/2], took[syncSamples*95/100]
-	f.detail = fmt.Sprintf("a sync takes %s, 5 %% of them more than %s", milliseconds(median), milliseconds(slow))
-	if slow > syncSlow {
+	f.detail = fmt.Sprintf("a sync takes %s, 5 %% of them more than %s", FormatMillis(median), FormatMillis(slow))
+	if slow > slowSyncThreshold {
 		f.advice = "each write waits for several syncs: use a faster disk, if possible with power-loss protection, or " +
 			"stop other programs that write to it"
 	}
 	return f
 }
 
-// buffersMin is the size of the socket buffers that quic-go requests.
-const buffersMin = 7 << 20
+// socketBufferMin is the size of the socket buffers that quic-go requests.
+const socketBufferMin = 7 << 20
 
 // checkBuffers checks the limits for socket buffers on Linux. There are no such files on other systems.
 func checkBuffers() finding {
@@ -105,8 +105,8 @@ func checkBuffers() finding {
 			f.detail = "unknown"
 			continue
 		}
-		if limit, _ := strconv.Atoi(strings.TrimSpace(string(text))); limit < buffersMin {
-			f.detail = fmt.Sprintf("%s is %s", name, amount(uint64(limit)))
+		if limit, _ := strconv.Atoi(strings.TrimSpace(string(text))); limit < socketBufferMin {
+			f.detail = fmt.Sprintf("%s is %s", name, formatBytes(uint64(limit)))
 			f.advice = "the kernel drops packets under load: run \"sysctl -w net.core.rmem_max=7500000 " +
 				"net.core.wmem_max=7500000\", and make it permanent in /etc/sysctl.d"
 		}
@@ -144,6 +144,6 @@ func checkPeer(ctx context.Context, credential *identity.Credential, m config.Me
 			"this. The error was: %v", m.Addr, err)
 		return f
 	}
-	f.detail = fmt.Sprintf("%s responds after %s", m.Addr, milliseconds(time.Since(start)))
+	f.detail = fmt.Sprintf("%s responds after %s", m.Addr, FormatMillis(time.Since(start)))
 	return f
 }

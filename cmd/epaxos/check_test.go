@@ -15,15 +15,15 @@ import (
 func TestCheck(t *testing.T) {
 	profile := startReplicas(t, 3)
 	file := filepath.Join(filepath.Dir(profile), "n1", "config.yaml")
-	var got ended
-	for tries := 0; tries < 100 && !strings.Contains(squeeze(got.out), "quorum ok 3"); tries++ { // they are connecting
+	var got commandResult
+	for tries := 0; tries < 100 && !strings.Contains(collapseSpaces(got.out), "quorum ok 3"); tries++ { // they are connecting
 		got = invoke(t.Context(), "", nil, "check", "--config", file, "--profile", profile)
 	}
 	for _, line := range []string{
 		"certificate ok valid until", "address ok", "so the replica seems to be running", "disk ",
 		"replica 2 ok ", "quorum ok 3 voters can serve writes, 2 are required", "version ok",
 	} {
-		if !strings.Contains(squeeze(got.out), line) {
+		if !strings.Contains(collapseSpaces(got.out), line) {
 			t.Errorf("the output lacks %q", line)
 		}
 	}
@@ -34,10 +34,10 @@ func TestCheck(t *testing.T) {
 
 // TestCheckStoppedMachine examines a machine without a data directory while the cluster is not running.
 func TestCheckStoppedMachine(t *testing.T) {
-	layout := made(t)
+	layout := initCluster(t)
 	got := invoke(t.Context(), "", nil, "check", "--config", layout.Configs[0], "--timeout", "1s")
 	for _, text := range []string{"certificate ok", "replica 2 FIX", "replica 3 FIX", "allow UDP to 127.0.0.1"} {
-		if !strings.Contains(squeeze(got.out), text) || got.code != exitFailed {
+		if !strings.Contains(collapseSpaces(got.out), text) || got.code != exitFailed {
 			t.Errorf("the output lacks %q: %+v", text, got)
 		}
 	}

@@ -23,22 +23,22 @@ import (
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
-// ended is the result of a command.
-type ended struct {
+// commandResult is the result of a command.
+type commandResult struct {
 	code     int
 	out, err string
 }
 
 // invoke runs a command line in this process. The environment only contains env.
-func invoke(ctx context.Context, in string, env map[string]string, args ...string) ended {
+func invoke(ctx context.Context, in string, vars map[string]string, args ...string) commandResult {
 	var out, errs bytes.Buffer
-	sh := &shell{in: strings.NewReader(in), out: &out, err: &errs, patience: time.Minute}
-	sh.env = func(name string) (string, bool) {
-		value, found := env[name]
+	env := &Env{Stdin: strings.NewReader(in), Stdout: &out, Stderr: &errs, CompletionTimeout: time.Minute}
+	env.LookupEnv = func(name string) (string, bool) {
+		value, found := vars[name]
 		return value, found
 	}
-	code := run(ctx, sh, args)
-	return ended{code, out.String(), errs.String()}
+	code := run(ctx, env, args)
+	return commandResult{code, out.String(), errs.String()}
 }
 
 // startReplicas starts a cluster in this process and returns the client profile. Since tests with a cluster spend
@@ -51,7 +51,7 @@ func startReplicas(t *testing.T, n int) (profile string) {
 
 // TestCommands runs a sequence of commands on one cluster. Each step sees the effects of the previous ones.
 func TestCommands(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 3)}
+	vars := map[string]string{profileEnv: startReplicas(t, 3)}
 	for i, c := range []struct {
 		in   string
 		args string
@@ -164,15 +164,15 @@ func TestCommands(t *testing.T) {
 		{"", "put " + strings.Repeat("k", 5000) + " v", 1, "", "invalid request"},
 		{strings.Repeat("v", 1<<20+1), "put big", 1, "", "longer than"},
 	} {
-		got := invoke(t.Context(), c.in, env, strings.Fields(c.args)...)
-		if got.code != c.code || !strings.Contains(squeeze(got.out), squeeze(c.says)) ||
+		got := invoke(t.Context(), c.in, vars, strings.Fields(c.args)...)
+		if got.code != c.code || !strings.Contains(collapseSpaces(got.out), collapseSpaces(c.says)) ||
 			!strings.Contains(got.err, c.errs) || c.errs == "" && got.err != "" {
 			t.Errorf("step %d, %.60s: %+v, want code %d, output %q, error %q", i, c.args, got, c.code, c.says, c.errs)
 		}
 	}
 }
 
-func squeeze(s string) string { return strings.Join(strings.Fields(s), " ") }
+func collapseSpaces(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 // TestUsage checks that invalid arguments cause exit code 2, without connecting to a cluster.
 func TestUsage(t *testing.T) {
@@ -241,8 +241,8 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// TestUnreachable connects to a port that does not respond.
-func TestUnreachable(t *testing.T) {
+// TestUnreachableClusterIsUnavailable connects to a port that does not respond.
+func TestUnreachableClusterIsUnavailable(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "c")
 	silent, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -252,50 +252,50 @@ func TestUnreachable(t *testing.T) {
 	if _, err := server.Init(dir, silent.LocalAddr().String()); err != nil {
 		t.Fatal(err)
 	}
-	env := map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
+	vars := map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
 	for _, command := range []string{"put a b", "get a", "status"} {
 		args := append(strings.Fields(command), "--timeout", "50ms")
-		if got := invoke(t.Context(), "", env, args...); got.code != exitUnavailable ||
+		if got := invoke(t.Context(), "", vars, args...); got.code != exitUnavailable ||
 			!strings.Contains(got.err, silent.LocalAddr().String()) {
 			t.Errorf("%s: %+v", command, got)
 		}
 	}
 }
 
-// full is a device without space.
-type full struct{}
+// fullDevice is a device without space.
+type fullDevice struct{}
 
-func (full) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
+func (fullDevice) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// TestUnprinted checks that a command doesn't report success or failure if its output was lost.
-func TestUnprinted(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 1)}
+// TestLostOutputHasItsOwnExitCode checks that a command doesn't report success or failure if its output was lost.
+func TestLostOutputHasItsOwnExitCode(t *testing.T) {
+	vars := map[string]string{profileEnv: startReplicas(t, 1)}
 	for _, c := range []struct {
 		args string
 		code int
 	}{
-		{"version", exitUnprinted}, {"get --help", exitUnprinted}, {"get", exitUsage}, {"lock a -- true", exitOK},
-		{"put colour blue", exitUnprinted}, {"put colour blue -o raw", exitOK}, {"put colour red -o json", exitUnprinted},
-		{"cas colour green --expect red", exitUnprinted}, {"range", exitUnprinted}, {"watch colour --state", exitUnprinted},
-		{"get colour --timeout 1ns", exitUsage}, {"init --dir " + filepath.Join(t.TempDir(), "new"), exitUnprinted},
+		{"version", ExitOutputLost}, {"get --help", ExitOutputLost}, {"get", exitUsage}, {"lock a -- true", exitOK},
+		{"put colour blue", ExitOutputLost}, {"put colour blue -o raw", exitOK}, {"put colour red -o json", ExitOutputLost},
+		{"cas colour green --expect red", ExitOutputLost}, {"range", ExitOutputLost}, {"watch colour --state", ExitOutputLost},
+		{"get colour --timeout 1ns", exitUsage}, {"init --dir " + filepath.Join(t.TempDir(), "new"), ExitOutputLost},
 	} {
 		var errs strings.Builder
-		sh := &shell{in: strings.NewReader(""), out: full{}, err: &errs, env: func(name string) (string, bool) {
-			value, found := env[name]
+		env := &Env{Stdin: strings.NewReader(""), Stdout: fullDevice{}, Stderr: &errs, LookupEnv: func(name string) (string, bool) {
+			value, found := vars[name]
 			return value, found
 		}}
-		if code := run(t.Context(), sh, strings.Fields(c.args)); code != c.code ||
-			(code == exitUnprinted) != strings.Contains(errs.String(), "has run, but its output is incomplete: no space") {
+		if code := run(t.Context(), env, strings.Fields(c.args)); code != c.code ||
+			(code == ExitOutputLost) != strings.Contains(errs.String(), "has run, but its output is incomplete: no space") {
 			t.Errorf("%s: exit code %d, want %d: %s", c.args, code, c.code, errs.String())
 		}
 	}
-	if got := invoke(t.Context(), "", env, "get", "colour", "-o", "raw"); got.out != "green" {
+	if got := invoke(t.Context(), "", vars, "get", "colour", "-o", "raw"); got.out != "green" {
 		t.Errorf("the commands have not run: %+v", got)
 	}
 }
 
-// TestCodeOf checks the exit codes for errors of clients.
-func TestCodeOf(t *testing.T) {
+// TestExitCodesOfClientErrors checks the exit codes for errors of clients.
+func TestExitCodesOfClientErrors(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		code int
@@ -313,14 +313,14 @@ func TestCodeOf(t *testing.T) {
 		{&clients.Error{Code: clients.CodeUnavailable, Outcome: clients.NotApplied}, exitUnavailable},
 		{&clients.Error{Code: clients.CodeInternal, Outcome: clients.NotApplied}, exitUnavailable},
 	} {
-		if got := codeOf(c.err); got != c.code {
+		if got := exitCodeFor(c.err); got != c.code {
 			t.Errorf("%v: code %d, want %d", c.err, got, c.code)
 		}
 	}
 }
 
-// TestAdvice checks that the errors of operations mention a command that helps.
-func TestAdvice(t *testing.T) {
+// TestErrorsSuggestACommand checks that the errors of operations mention a command that helps.
+func TestErrorsSuggestACommand(t *testing.T) {
 	id := clients.RequestID{Session: clients.SessionID{1}, Number: 17}
 	status, settle, session := `"epaxos status"`, "\n  epaxos session settle "+id.String(), "use a new session"
 	for _, c := range []struct {
@@ -339,7 +339,7 @@ func TestAdvice(t *testing.T) {
 		{clients.CodeHistory, clients.Unknown, exitForgotten, []string{session}},
 		{clients.CodeSessionGone, clients.NotApplied, exitFailed, nil},
 	} {
-		root := &cobra.Command{RunE: does(func(context.Context, []string) error {
+		root := &cobra.Command{RunE: RunFunc(func(context.Context, []string) error {
 			return fmt.Errorf("at last: %w", &clients.Error{Code: c.code, Outcome: c.outcome, Request: id})
 		})}
 		code, err := execute(t.Context(), root, nil)
@@ -354,25 +354,25 @@ func TestAdvice(t *testing.T) {
 	}
 }
 
-// TestOmitted prints a transaction if the values did not fit into the response.
-func TestOmitted(t *testing.T) {
+// TestOmittedValuesAreMarked prints a transaction if the values did not fit into the response.
+func TestOmittedValuesAreMarked(t *testing.T) {
 	var out bytes.Buffer
-	c := connection{sh: &shell{out: &out}, output: formTable}
+	c := ClientFlags{Env: &Env{Stdout: &out}, output: FormatTable}
 	steps := []step{{Op: "get", Key: "a"}, {Op: "get", Key: "b"}, {Op: "get", Key: "c"}}
 	result := clients.TxnResult{Succeeded: true, Replica: 2, Results: []clients.Result{
 		{Succeeded: true, Found: true, Value: []byte("here"), Version: 3},
 		{Succeeded: true, Found: true, Omitted: true, Version: 4},
 		{Succeeded: true},
 	}}
-	if err := c.showTxn(steps, result); err != nil {
+	if err := c.printTxn(steps, result); err != nil {
 		t.Fatal(err)
 	}
-	if got := squeeze(out.String()); !strings.Contains(got, "get a ok here 3 get b ok (too large) 4 get c not found - 0") {
+	if got := collapseSpaces(out.String()); !strings.Contains(got, "get a ok here 3 get b ok (too large) 4 get c not found - 0") {
 		t.Errorf("%s", out.String())
 	}
 	out.Reset()
-	c.output = formJSON
-	if err := c.showTxn(steps, result); err != nil {
+	c.output = FormatJSON
+	if err := c.printTxn(steps, result); err != nil {
 		t.Fatal(err)
 	}
 	var body struct{ Results []map[string]any }
@@ -413,7 +413,7 @@ func TestStatusTable(t *testing.T) {
 		{Replica: 3, Addr: "c:1", Reachable: true, Status: &fresh},
 	}
 	var out bytes.Buffer
-	if err := showStatus(&shell{out: &out}, all); err != nil {
+	if err := printStatus(&Env{Stdout: &out}, all); err != nil {
 		t.Fatal(err)
 	}
 	for _, line := range []string{
@@ -425,12 +425,12 @@ func TestStatusTable(t *testing.T) {
 		"from 3 down ? -",
 		"replica 1: the certificate expired",
 	} {
-		if !strings.Contains(squeeze(out.String()), line) {
+		if !strings.Contains(collapseSpaces(out.String()), line) {
 			t.Errorf("the table lacks %q:\n%s", line, out.String())
 		}
 	}
-	err := showStatus(&shell{out: io.Discard}, []replicaStatus{{Replica: 1}})
-	if failed, ok := errors.AsType[*failure](err); !ok || failed.code != exitUnavailable {
+	err := printStatus(&Env{Stdout: io.Discard}, []replicaStatus{{Replica: 1}})
+	if failed, ok := errors.AsType[*ExitError](err); !ok || failed.code != exitUnavailable {
 		t.Errorf("nobody answers: %v", err)
 	}
 	if _, err := json.Marshal(all); err != nil {
@@ -438,8 +438,8 @@ func TestStatusTable(t *testing.T) {
 	}
 }
 
-// TestServes checks that only a healthy voter with a quorum counts as serving writes.
-func TestServes(t *testing.T) {
+// TestOnlyHealthyVotersServeWrites checks that only a healthy voter with a quorum counts as serving writes.
+func TestOnlyHealthyVotersServeWrites(t *testing.T) {
 	voters := clients.Members{Voters: []clients.Member{{Replica: 1}, {Replica: 2}, {Replica: 3}}}
 	up, down := clients.PeerStatus{Replica: 2, Up: true}, clients.PeerStatus{Replica: 3}
 	healthy := server.Status{
@@ -457,7 +457,7 @@ func TestServes(t *testing.T) {
 		{healthy, "ok", true}, {alone, "no quorum", false}, {full, "disk full", false}, {fresh, "waiting for a quorum", false},
 		{learner, "ok", false},
 	} {
-		if got := state(&c.status); got != c.state || serves(replicaStatus{Reachable: true, Status: &c.status}) != c.serves {
+		if got := formatState(&c.status); got != c.state || canServeWrites(replicaStatus{Reachable: true, Status: &c.status}) != c.serves {
 			t.Errorf("%d: state %s, want %s; serves must be %t", i, got, c.state, c.serves)
 		}
 	}
@@ -478,8 +478,8 @@ func TestMembersOf(t *testing.T) {
 	}
 }
 
-// TestCancelled cancels a command while it is waiting, like an interrupt.
-func TestCancelled(t *testing.T) {
+// TestCancelledConnectIsUnavailable cancels a command while it is waiting, like an interrupt.
+func TestCancelledConnectIsUnavailable(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	dir := filepath.Join(t.TempDir(), "c")
 	if _, err := server.Init(dir, "127.0.0.1:9"); err != nil {

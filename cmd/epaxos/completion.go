@@ -25,7 +25,7 @@ and replicas are completed, too, if EPAXOS_PROFILE is set. How to load it:
   fish        epaxos completion fish > ~/.config/fish/completions/epaxos.fish
   powershell  epaxos completion powershell | Out-String | Invoke-Expression`
 
-func completionCommand(sh *shell) *cobra.Command {
+func completionCommand(env *Env) *cobra.Command {
 	shells := []string{"bash", "zsh", "fish", "powershell"}
 	return &cobra.Command{
 		Use: "completion " + strings.Join(shells, "|"), Short: "Print a completion script for your shell",
@@ -35,73 +35,73 @@ func completionCommand(sh *shell) *cobra.Command {
 			err := fmt.Errorf("unsupported shell %s", args[0])
 			switch root := cmd.Root(); args[0] {
 			case "bash":
-				err = root.GenBashCompletionV2(sh.out, true)
+				err = root.GenBashCompletionV2(env.Stdout, true)
 			case "zsh":
-				err = root.GenZshCompletion(sh.out)
+				err = root.GenZshCompletion(env.Stdout)
 			case "fish":
-				err = root.GenFishCompletion(sh.out, true)
+				err = root.GenFishCompletion(env.Stdout, true)
 			case "powershell":
-				err = root.GenPowerShellCompletionWithDesc(sh.out)
+				err = root.GenPowerShellCompletionWithDesc(env.Stdout)
 			}
 			if err != nil {
-				return &failure{code: exitFailed, err: fmt.Errorf("write the script: %w", err)}
+				return &ExitError{code: exitFailed, err: fmt.Errorf("write the script: %w", err)}
 			}
 			return nil
 		},
 	}
 }
 
-// suggestion returns the completions for an argument or flag value.
-type suggestion func(a *asking, prefix string) ([]cobra.Completion, cobra.ShellCompDirective)
+// completer returns the completions for an argument or flag value.
+type completer func(a *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective)
 
-// placeholders contains the completions for arguments, by their names in the usage line.
-var placeholders = map[string]suggestion{
-	"KEY": keys, "FROM": keys, "TO": keys, "PREFIX": keys,
-	"ID": replicas, "REPLICA": replicas,
-	"FILE": files, "DIR": directories,
-	"SETTING": words(presetNames()...),
+// argumentCompleters contains the completions for arguments, by their names in the usage line.
+var argumentCompleters = map[string]completer{
+	"KEY": completeKeys, "FROM": completeKeys, "TO": completeKeys, "PREFIX": completeKeys,
+	"ID": completeReplicas, "REPLICA": completeReplicas,
+	"FILE": completeFiles, "DIR": completeDirs,
+	"SETTING": completeWords(settingNames()...),
 }
 
-// flagValues contains the completions for flag values, by the names of the flags.
-var flagValues = map[string]suggestion{
-	"profile": files, "config": files, "history": files, "json": files, "trace": files,
-	"dir": directories, "out": directories, "cluster-dir": directories,
-	"endpoint": endpoints, "output": forms, "replica": replicas, "prefix": keys, "file": files,
-	"consistency": words("linearizable\tevery write acknowledged before",
+// flagCompleters contains the completions for flag values, by the names of the flags.
+var flagCompleters = map[string]completer{
+	"profile": completeFiles, "config": completeFiles, "history": completeFiles, "json": completeFiles, "trace": completeFiles,
+	"dir": completeDirs, "out": completeDirs, "cluster-dir": completeDirs,
+	"endpoint": completeEndpoints, "output": completeFormats, "replica": completeReplicas, "prefix": completeKeys, "file": completeFiles,
+	"consistency": completeWords("linearizable\tevery write acknowledged before",
 		"session\teverything covered by --token", "stale\tthe state of the nearest replica"),
-	"log-level": words("debug", "info", "warn", "error"), "log-format": words("text", "json"),
+	"log-level": completeWords("debug", "info", "warn", "error"), "log-format": completeWords("text", "json"),
 }
 
-// completions registers completions for the arguments and flags of all commands.
-func completions(sh *shell, cmd *cobra.Command) {
+// registerCompletions registers completions for the arguments and flags of all commands.
+func registerCompletions(env *Env, cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
-		completions(sh, sub)
+		registerCompletions(env, sub)
 	}
 	if cmd.ValidArgsFunction == nil && len(cmd.ValidArgs) == 0 && !cmd.HasSubCommands() {
-		places := argumentsOf(cmd)
+		placeholders := placeholdersOf(cmd)
 		cmd.ValidArgsFunction = func(
 			cmd *cobra.Command, args []string, prefix string,
 		) ([]cobra.Completion, cobra.ShellCompDirective) {
-			if len(args) >= len(places) {
+			if len(args) >= len(placeholders) {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			return placeholders[places[len(args)]].answer(&asking{sh, cmd}, prefix)
+			return argumentCompleters[placeholders[len(args)]].complete(&completionRequest{env, cmd}, prefix)
 		}
 	}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		suggest := flagValues[f.Name]
-		if _, there := cmd.GetFlagCompletionFunc(f.Name); there {
+		completer := flagCompleters[f.Name]
+		if _, exists := cmd.GetFlagCompletionFunc(f.Name); exists {
 			return
 		}
 		_ = cmd.RegisterFlagCompletionFunc(f.Name, // it exists, and has no other
 			func(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
-				return suggest.answer(&asking{sh, cmd}, prefix)
+				return completer.complete(&completionRequest{env, cmd}, prefix)
 			})
 	})
 }
 
-// answer returns the completions that begin with the prefix, because not every shell filters them. s may be nil.
-func (s suggestion) answer(a *asking, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+// complete returns the completions that begin with the prefix, because not every shell filters them. s may be nil.
+func (s completer) complete(a *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if s == nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
@@ -111,36 +111,36 @@ func (s suggestion) answer(a *asking, prefix string) ([]cobra.Completion, cobra.
 	}), directive
 }
 
-// argumentsOf lists the placeholders of a usage line, in order, such as FROM and TO of "range [FROM [TO]]".
-func argumentsOf(cmd *cobra.Command) []string {
-	var places []string
+// placeholdersOf lists the placeholders of a usage line, in order, such as FROM and TO of "range [FROM [TO]]".
+func placeholdersOf(cmd *cobra.Command) []string {
+	var placeholders []string
 	for _, word := range strings.Fields(cmd.Use)[1:] {
 		word = strings.Trim(word, "[]…")
 		if word == "|" || strings.HasPrefix(word, "-") {
 			break
 		}
-		places = append(places, word)
+		placeholders = append(placeholders, word)
 	}
-	return places
+	return placeholders
 }
 
-// asking is a request for completions.
-type asking struct {
-	sh  *shell
+// completionRequest is a request for completions.
+type completionRequest struct {
+	env *Env
 	cmd *cobra.Command
 }
 
-// connect calls f with a client, provided that it can connect in time. Errors are ignored, because nothing must be
+// withClient calls f with a client, provided that it can connect in time. Errors are ignored, because nothing must be
 // printed for completions.
-func (a *asking) connect(f func(context.Context, *clients.Client)) {
-	c := &connection{sh: a.sh, forms: []string{formTable}, output: formTable, timeout: a.sh.patience}
+func (a *completionRequest) withClient(f func(context.Context, *clients.Client)) {
+	c := &ClientFlags{Env: a.env, Formats: []string{FormatTable}, output: FormatTable, timeout: a.env.CompletionTimeout}
 	if profile := a.cmd.Flags().Lookup("profile"); profile != nil {
 		c.profile = profile.Value.String()
 	}
 	if endpoints, err := a.cmd.Flags().GetStringArray("endpoint"); err == nil {
 		c.endpoints = endpoints
 	}
-	_ = c.with(a.cmd.Context(), func(ctx context.Context, client *clients.Client) error {
+	_ = c.WithClient(a.cmd.Context(), func(ctx context.Context, client *clients.Client) error {
 		f(ctx, client)
 		return nil
 	})
@@ -148,9 +148,9 @@ func (a *asking) connect(f func(context.Context, *clients.Client)) {
 
 // Limits for completing keys.
 const (
-	keysOffered = 100
-	keysPages   = 16
-	keysPage    = 64
+	keyCompletionsMax = 100
+	keyPagesMax       = 16
+	keysPerPage       = 64
 )
 
 // safeInShells reports whether a word can be used without quotes in all shells. The completion scripts do not escape
@@ -162,22 +162,22 @@ func safeInShells(word string) bool {
 	})
 }
 
-// keys completes keys in the same way as paths in a file system, up to the next slash. We use stale reads, because
+// completeKeys completes keys in the same way as paths in a file system, up to the next slash. We use stale reads, because
 // they don't need a round trip between regions.
-func keys(a *asking, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func completeKeys(a *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	var found []cobra.Completion
 	directive := cobra.ShellCompDirectiveNoFileComp
-	a.connect(func(ctx context.Context, client *clients.Client) {
+	a.withClient(func(ctx context.Context, client *clients.Client) {
 		span := clients.Prefix(prefix)
-		for range keysPages {
-			page, err := client.Range(ctx, span, clients.KeysOnly(), clients.Limit(keysPage), clients.Stale)
+		for range keyPagesMax {
+			page, err := client.Range(ctx, span, clients.KeysOnly(), clients.Limit(keysPerPage), clients.Stale)
 			if err != nil {
 				return
 			}
 			span.From = page.Next
-			folder := ""
+			dir := ""
 			for _, pair := range page.Pairs {
-				if folder != "" && strings.HasPrefix(pair.Key, folder) {
+				if dir != "" && strings.HasPrefix(pair.Key, dir) {
 					continue
 				}
 				name := pair.Key
@@ -187,83 +187,83 @@ func keys(a *asking, prefix string) ([]cobra.Completion, cobra.ShellCompDirectiv
 				if !safeInShells(name) {
 					continue
 				}
-				if folder = ""; strings.HasSuffix(name, "/") {
-					folder, directive = name, directive|cobra.ShellCompDirectiveNoSpace
+				if dir = ""; strings.HasSuffix(name, "/") {
+					dir, directive = name, directive|cobra.ShellCompDirectiveNoSpace
 				}
 				found = append(found, name)
 			}
-			if len(found) >= keysOffered || !page.More() {
+			if len(found) >= keyCompletionsMax || !page.More() {
 				return
 			}
-			if folder != "" {
-				if span.From = clients.Prefix(folder).End; span.From == "" {
+			if dir != "" {
+				if span.From = clients.Prefix(dir).End; span.From == "" {
 					return
 				}
 			}
 		}
 	})
-	return found[:min(len(found), keysOffered)], directive
+	return found[:min(len(found), keyCompletionsMax)], directive
 }
 
-// replicas completes the IDs of the members.
-func replicas(a *asking, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+// completeReplicas completes the IDs of the members.
+func completeReplicas(a *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	var found []cobra.Completion
-	a.connect(func(ctx context.Context, client *clients.Client) {
-		all, _, err := askMembers(ctx, client)
+	a.withClient(func(ctx context.Context, client *clients.Client) {
+		all, _, err := FetchMembers(ctx, client)
 		if err != nil {
 			return
 		}
 		for _, one := range all {
 			about := strings.TrimSpace(one.Name + " " + one.Addr)
-			found = append(found, cobra.CompletionWithDesc(strconv.FormatUint(uint64(one.Replica), 10), told(about)))
+			found = append(found, cobra.CompletionWithDesc(strconv.FormatUint(uint64(one.Replica), 10), Sanitize(about)))
 		}
 	})
 	return found, cobra.ShellCompDirectiveNoFileComp
 }
 
-// endpoints completes the addresses in the profile.
-func endpoints(a *asking, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	c := &connection{sh: a.sh, forms: []string{formTable}, output: formTable, timeout: a.sh.patience}
+// completeEndpoints completes the addresses in the profile.
+func completeEndpoints(a *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	c := &ClientFlags{Env: a.env, Formats: []string{FormatTable}, output: FormatTable, timeout: a.env.CompletionTimeout}
 	c.profile, _ = a.cmd.Flags().GetString("profile")
-	access, err := c.check()
+	access, err := c.LoadProfile()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	return access.Endpoints, cobra.ShellCompDirectiveNoFileComp
 }
 
-// formAnnotation is the annotation of the flag --output that lists the supported formats.
-const formAnnotation = "epaxos-forms"
+// formatsAnnotation is the annotation of the flag --output that lists the supported formats.
+const formatsAnnotation = "epaxos-forms"
 
-// formsOf returns the formats that can be used with a flag --output.
-func formsOf(f *pflag.Flag) []string {
-	if forms := f.Annotations[formAnnotation]; len(forms) > 0 {
-		return forms
+// OutputFormats returns the formats that can be used with a flag --output.
+func OutputFormats(f *pflag.Flag) []string {
+	if formats := f.Annotations[formatsAnnotation]; len(formats) > 0 {
+		return formats
 	}
-	return []string{formTable, formJSON}
+	return []string{FormatTable, FormatJSON}
 }
 
-func forms(a *asking, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	return formsOf(a.cmd.Flags().Lookup("output")), cobra.ShellCompDirectiveNoFileComp
+func completeFormats(a *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	return OutputFormats(a.cmd.Flags().Lookup("output")), cobra.ShellCompDirectiveNoFileComp
 }
 
-func words(all ...string) suggestion {
-	return func(*asking, string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func completeWords(all ...string) completer {
+	return func(*completionRequest, string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		return all, cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
-func files(*asking, string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func completeFiles(*completionRequest, string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	return nil, cobra.ShellCompDirectiveDefault
 }
 
-func directories(*asking, string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func completeDirs(*completionRequest, string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	return nil, cobra.ShellCompDirectiveFilterDirs
 }
 
-// candidates parses the output of cobra's completion command: one completion per line, followed by a tab and a
+// parseCandidates parses the output of cobra's completion command: one completion per line, followed by a tab and a
 // description, and a line with the directive at the end.
-func candidates(offered, last string) []prompt.Candidate {
+func parseCandidates(offered, last string) []prompt.Candidate {
 	lines := strings.Split(strings.TrimSuffix(offered, "\n"), "\n")
 	number, err := strconv.Atoi(strings.TrimPrefix(lines[len(lines)-1], ":"))
 	if err != nil {
@@ -276,7 +276,7 @@ func candidates(offered, last string) []prompt.Candidate {
 		if !isFlag {
 			flag, value = "", last
 		}
-		return paths(flag, value, directive&cobra.ShellCompDirectiveFilterDirs != 0)
+		return pathCandidates(flag, value, directive&cobra.ShellCompDirectiveFilterDirs != 0)
 	}
 	var all []prompt.Candidate
 	for _, line := range lines[:len(lines)-1] {
@@ -286,13 +286,13 @@ func candidates(offered, last string) []prompt.Candidate {
 		}
 		more := directive&cobra.ShellCompDirectiveNoSpace != 0 &&
 			(strings.HasSuffix(text, "/") || strings.HasSuffix(text, "="))
-		all = append(all, prompt.Candidate{Text: text, About: about, More: more})
+		all = append(all, prompt.Candidate{Text: text, About: about, Partial: more})
 	}
 	return all
 }
 
-// paths completes names of files or directories.
-func paths(flag, begin string, directories bool) []prompt.Candidate {
+// pathCandidates completes names of files or directories.
+func pathCandidates(flag, begin string, directories bool) []prompt.Candidate {
 	dir, base := filepath.Split(begin)
 	entries, err := os.ReadDir(filepath.Clean("./" + dir))
 	if filepath.IsAbs(dir) {
@@ -309,7 +309,7 @@ func paths(flag, begin string, directories bool) []prompt.Candidate {
 		}
 		one := prompt.Candidate{Text: dir + name}
 		if entry.IsDir() {
-			one.Text, one.More = one.Text+"/", true
+			one.Text, one.Partial = one.Text+"/", true
 		}
 		if flag != "" {
 			one.Text = flag + "=" + one.Text

@@ -19,12 +19,12 @@ import (
 // of the next one.
 func TestComplete(t *testing.T) {
 	profile := startReplicas(t, 3)
-	env := map[string]string{profileEnv: profile}
+	vars := map[string]string{profileEnv: profile}
 	in := "put colour blue\nput jobs/1/a 1\nput jobs/1/b 1\nput jobs/2 1\nput job 1\n"
 	for i := range 200 {
 		in += fmt.Sprintf("put many/%03d/x 1\n", i)
 	}
-	if got := invoke(t.Context(), in, env, "shell"); got.code != exitOK {
+	if got := invoke(t.Context(), in, vars, "shell"); got.code != exitOK {
 		t.Fatalf("%+v", got)
 	}
 	const nospace = "2"
@@ -57,7 +57,7 @@ func TestComplete(t *testing.T) {
 		{[]string{"sess"}, []string{"session"}},
 		{[]string{"session", "se"}, []string{"settle"}},
 	} {
-		got := invoke(t.Context(), "", env, append([]string{cobra.ShellCompRequestCmd}, c.words...)...)
+		got := invoke(t.Context(), "", vars, append([]string{cobra.ShellCompRequestCmd}, c.words...)...)
 		lines := strings.Split(strings.TrimSuffix(got.out, "\n"), "\n")
 		var offered []string
 		for _, line := range lines[:len(lines)-1] {
@@ -68,11 +68,11 @@ func TestComplete(t *testing.T) {
 			t.Errorf("%q: offered %q, want %q; %+v", c.words, offered, c.want, got)
 		}
 	}
-	got := invoke(t.Context(), "", env, cobra.ShellCompRequestCmd, "get", "many/")
-	if n := strings.Count(got.out, "many/"); n != keysOffered {
+	got := invoke(t.Context(), "", vars, cobra.ShellCompRequestCmd, "get", "many/")
+	if n := strings.Count(got.out, "many/"); n != keyCompletionsMax {
 		t.Errorf("%d of 200 keys are offered", n)
 	}
-	got = invoke(t.Context(), "", env, cobra.ShellCompRequestCmd, "get", "--endpoint", "")
+	got = invoke(t.Context(), "", vars, cobra.ShellCompRequestCmd, "get", "--endpoint", "")
 	if strings.Count(got.out, "127.0.0.1:") != 3 {
 		t.Errorf("endpoints: %+v", got)
 	}
@@ -81,7 +81,7 @@ func TestComplete(t *testing.T) {
 // TestUnsafeKeysAreNotOffered uses keys that contain commands. They must not be offered, because the scripts do not
 // escape completions, so the shell would execute the commands.
 func TestUnsafeKeysAreNotOffered(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 1)}
+	vars := map[string]string{profileEnv: startReplicas(t, 1)}
 	in := "put jobs/fine-1.a:b+c@d 1\nput jobs/größe 1\n"
 	for i, name := range []string{
 		"$(touch x)", "`touch x`", "a;touch x", "a|b", "a&b", "a>b", "a<b", "a b", "'", "\\", "*", "?", "[a]", "{a,b}", "!!", "#a", "a=b",
@@ -89,20 +89,20 @@ func TestUnsafeKeysAreNotOffered(t *testing.T) {
 	} {
 		in += fmt.Sprintf("put %q 1\nput %q 1\n", fmt.Sprintf("jobs/%s%d", name, i), fmt.Sprintf("%s%d/jobs", name, i))
 	}
-	if got := invoke(t.Context(), in+"put -- -rf 1\n", env, "shell"); got.code != exitOK {
+	if got := invoke(t.Context(), in+"put -- -rf 1\n", vars, "shell"); got.code != exitOK {
 		t.Fatalf("%+v", got)
 	}
 	for prefix, want := range map[string]string{"jobs/": "jobs/fine-1.a:b+c@d\njobs/größe\n:4\n", "": "jobs/\n:6\n", "-": ":4\n"} {
-		got := invoke(t.Context(), "", env, cobra.ShellCompRequestCmd, "get", "--", prefix)
+		got := invoke(t.Context(), "", vars, cobra.ShellCompRequestCmd, "get", "--", prefix)
 		if got.out != want {
 			t.Errorf("%q: offered %q, want %q", prefix, got.out, want)
 		}
 	}
 }
 
-// TestCompletionIsComplete checks that every argument in a usage line has a completion, or is known to be free text. So
+// TestEveryArgumentHasACompleter checks that every argument in a usage line has a completion, or is known to be free text. So
 // no new command can lack its completions.
-func TestCompletionIsComplete(t *testing.T) {
+func TestEveryArgumentHasACompleter(t *testing.T) {
 	free := []string{"SNAPSHOT", "FILE...", "LEASE", "VALUE", "NAME", "NUMBER", "SESSION", "SESSION/NUMBER",
 		"bash|zsh|fish|powershell", "TTL|never"}
 	var walk func(cmd *cobra.Command)
@@ -110,8 +110,8 @@ func TestCompletionIsComplete(t *testing.T) {
 		for _, sub := range cmd.Commands() {
 			walk(sub)
 		}
-		for _, place := range argumentsOf(cmd) {
-			if placeholders[place] == nil && !slices.Contains(free, place) {
+		for _, place := range placeholdersOf(cmd) {
+			if argumentCompleters[place] == nil && !slices.Contains(free, place) {
 				t.Errorf("%s: no completion for %s: add it to placeholders, or to free", cmd.CommandPath(), place)
 			}
 		}
@@ -119,7 +119,7 @@ func TestCompletionIsComplete(t *testing.T) {
 			t.Errorf("%s: a command without help", cmd.CommandPath())
 		}
 	}
-	walk(rootCommand(&shell{}))
+	walk(rootCommand(&Env{}))
 }
 
 // TestCompletionScripts checks the syntax of the scripts with the shells that are installed.
@@ -162,7 +162,7 @@ func TestShellCompletes(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "folder"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	r := &repl{sh: &shell{env: func(string) (string, bool) { return "", false }, patience: time.Minute}}
+	r := &repl{env: &Env{LookupEnv: func(string) (string, bool) { return "", false }, CompletionTimeout: time.Minute}}
 	for _, c := range []struct {
 		words []string
 		last  string
@@ -176,7 +176,7 @@ func TestShellCompletes(t *testing.T) {
 		{[]string{"get", "k"}, "--consistency=st", []prompt.Candidate{{Text: "--consistency=stale"}}},
 		{[]string{"get", "k"}, "--consist", []prompt.Candidate{{Text: "--consistency"}}},
 		{[]string{"get"}, "k", nil}, // no cluster
-		{[]string{"txn"}, dir + "/", []prompt.Candidate{{Text: dir + "/folder/", More: true}, {Text: dir + "/one"}, {Text: dir + "/two"}}},
+		{[]string{"txn"}, dir + "/", []prompt.Candidate{{Text: dir + "/folder/", Partial: true}, {Text: dir + "/one"}, {Text: dir + "/two"}}},
 		{[]string{"txn"}, dir + "/.h", []prompt.Candidate{{Text: dir + "/.hidden"}}},
 		{[]string{"get", "--profile"}, dir + "/t", []prompt.Candidate{{Text: dir + "/two"}}},
 		{[]string{"get"}, "--profile=" + dir + "/t", []prompt.Candidate{{Text: "--profile=" + dir + "/two"}}},

@@ -14,17 +14,17 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// reading contains the flags of commands that read keys.
-type reading struct {
+// readFlags contains the flags of commands that read keys.
+type readFlags struct {
 	consistency string
 	token       string
 	replica     uint32
 	snapshot    string
 	flags       *pflag.FlagSet
-	chosen      []clients.ReadOption // set by check
+	options     []clients.ReadOption // set by check
 }
 
-const readingHelp = `
+const readFlagsHelp = `
 
 --consistency selects what the read returns:
   linearizable  every write that was acknowledged before
@@ -39,8 +39,8 @@ var consistencies = map[string]clients.Consistency{
 	"linearizable": clients.Linearizable, "session": clients.SessionConsistent, "stale": clients.Stale,
 }
 
-func (r *reading) add(cmd *cobra.Command) {
-	cmd.Long += readingHelp
+func (r *readFlags) register(cmd *cobra.Command) {
+	cmd.Long += readFlagsHelp
 	cmd.Flags().StringVar(&r.consistency, "consistency", "linearizable",
 		"`level` of the read: linearizable, session or stale")
 	cmd.Flags().StringVar(&r.token, "token", "", "read `token` of an earlier command, for session reads")
@@ -49,35 +49,35 @@ func (r *reading) add(cmd *cobra.Command) {
 	r.flags = cmd.Flags()
 }
 
-// check validates the flags before we connect.
-func (r *reading) check() (err error) {
-	r.chosen, err = r.options()
+// validate validates the flags before we connect.
+func (r *readFlags) validate() (err error) {
+	r.options, err = r.parse()
 	return err
 }
 
-func (r *reading) options() ([]clients.ReadOption, error) {
+func (r *readFlags) parse() ([]clients.ReadOption, error) {
 	consistency, known := consistencies[r.consistency]
 	if !known {
-		return nil, usage("--consistency %q: must be linearizable, session or stale", r.consistency)
+		return nil, UsageErrorf("--consistency %q: must be linearizable, session or stale", r.consistency)
 	}
 	options := []clients.ReadOption{consistency}
 	if r.token != "" {
 		token, err := clients.ParseReadToken(r.token)
 		if err != nil {
-			return nil, usage("--token: %v", err)
+			return nil, UsageErrorf("--token: %v", err)
 		}
 		if consistency != clients.SessionConsistent {
-			return nil, usage("--token: needs --consistency session")
+			return nil, UsageErrorf("--token: needs --consistency session")
 		}
 		options = append(options, token)
 	}
 	if r.snapshot != "" {
 		id, err := clients.ParseSnapshotID(r.snapshot)
 		if err != nil {
-			return nil, usage("--snapshot: %v", err)
+			return nil, UsageErrorf("--snapshot: %v", err)
 		}
 		if r.flags.Changed("consistency") || r.token != "" {
-			return nil, usage("--snapshot cannot be combined with --consistency or --token")
+			return nil, UsageErrorf("--snapshot cannot be combined with --consistency or --token")
 		}
 		options = append(options, clients.AtSnapshot(id))
 	}
@@ -95,7 +95,7 @@ func checkMember(ctx context.Context, client *clients.Client, replica uint32) er
 	if id == 0 || slices.ContainsFunc(client.Replicas(), connected) {
 		return nil
 	}
-	status, err := ask(ctx, client, 0)
+	status, err := FetchStatus(ctx, client, 0)
 	if err != nil {
 		return err
 	}
@@ -110,59 +110,59 @@ func checkMember(ctx context.Context, client *clients.Client, replica uint32) er
 	return fmt.Errorf("replica %d is not a member: the members are %s", id, strings.Join(known, ", "))
 }
 
-// way describes how a range was read.
-func (r *reading) way(page clients.Page) string {
+// rangeSource describes how a range was read.
+func (r *readFlags) rangeSource(page clients.Page) string {
 	switch {
 	case r.snapshot != "":
 		return "from the snapshot"
 	case r.consistency != "linearizable":
-		return "locally" + r.old(page.Age)
+		return "locally" + r.ageSuffix(page.Age)
 	default:
-		return "on the " + path(page.Fast) + " path"
+		return "on the " + pathName(page.Fast) + " path"
 	}
 }
 
-// path describes how a key was read.
-func (r *reading) path(age time.Duration) string {
+// keySource describes how a key was read.
+func (r *readFlags) keySource(age time.Duration) string {
 	if r.consistency == "linearizable" && r.snapshot == "" {
 		return "quorum"
 	}
-	return "local" + r.old(age)
+	return "local" + r.ageSuffix(age)
 }
 
-// old returns the age of a stale read in a readable form.
-func (r *reading) old(age time.Duration) string {
+// ageSuffix returns the age of a stale read in a readable form.
+func (r *readFlags) ageSuffix(age time.Duration) string {
 	switch {
 	case r.consistency != "stale":
 		return ""
 	case age < 0:
 		return " (age unknown)"
 	}
-	return " (up to " + milliseconds(age) + " old)"
+	return " (up to " + FormatMillis(age) + " old)"
 }
 
-// shownAge returns the age of a stale read in milliseconds, or nil if it is unknown or the read was not stale.
-func (r *reading) shownAge(age time.Duration) *float64 {
+// ageMillis returns the age of a stale read in milliseconds, or nil if it is unknown or the read was not stale.
+func (r *readFlags) ageMillis(age time.Duration) *float64 {
 	if r.consistency != "stale" || age < 0 {
 		return nil
 	}
 	return new(float64(age.Microseconds()) / 1000)
 }
 
-// addRequest adds the flag --request.
-func (c *connection) addRequest(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&c.request, "request", "",
+// AddRequestFlag adds the flag --request.
+func (c *ClientFlags) AddRequestFlag(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&c.requestID, "request", "",
 		"request ID, `SESSION/NUMBER`: repeating the command with it has no further effect; see epaxos session")
 }
 
-// named adds the value of --request to the context. The command must send at most one write with it.
-func (c *connection) named(ctx context.Context) (context.Context, error) {
-	if c.request == "" {
+// withRequestID adds the value of --request to the context. The command must send at most one write with it.
+func (c *ClientFlags) withRequestID(ctx context.Context) (context.Context, error) {
+	if c.requestID == "" {
 		return ctx, nil
 	}
-	id, err := clients.ParseRequestID(c.request)
+	id, err := clients.ParseRequestID(c.requestID)
 	if err != nil {
-		return nil, usage("--request: %v", err)
+		return nil, UsageErrorf("--request: %v", err)
 	}
 	return clients.WithRequestID(ctx, id), nil
 }

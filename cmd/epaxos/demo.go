@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/internal/version"
 )
 
-func demoCommand(sh *shell) *cobra.Command {
-	o := demo.Options{Out: sh.out}
+func demoCommand(env *Env) *cobra.Command {
+	o := demo.Options{Out: env.Stdout}
 	var kill string
 	cmd := &cobra.Command{
 		Use:   "demo",
@@ -51,23 +51,23 @@ The exit code is 1 if an operation failed for another reason than --kill, or if
 	flags.StringVar(&o.Trace, "trace", "", "write every message and log record of the replicas to this file")
 	flags.BoolVar(&o.Keep, "keep", false, "keep the cluster running until interrupted")
 	flags.Uint64Var(&o.Seed, "seed", 1, "seed for the random choices of the clients")
-	cmd.RunE = does(func(ctx context.Context, _ []string) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, _ []string) error {
 		if kill != "" {
 			k, err := demo.ParseKill(kill)
 			if err != nil {
-				return usage("--%v", err)
+				return UsageErrorf("--%v", err)
 			}
 			o.Kill = &k
 		}
 		if err := o.Validate(); err != nil {
-			return usage("%v", err)
+			return UsageErrorf("%v", err)
 		}
 		o.Version = version.String()
-		limitMemory(0, sh.env)
+		limitMemory(0, env.LookupEnv)
 		ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 		defer stop()
 		if _, err := demo.Run(ctx, o); err != nil {
-			return &failure{code: exitFailed, err: fmt.Errorf("demo: %w", err)}
+			return &ExitError{code: exitFailed, err: fmt.Errorf("demo: %w", err)}
 		}
 		return nil
 	})

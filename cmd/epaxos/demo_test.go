@@ -27,7 +27,7 @@ func TestDemoUsage(t *testing.T) {
 	}
 }
 
-func TestDemoFails(t *testing.T) {
+func TestDemoFailsWithoutTempDir(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "absent"))
 	end := invoke(t.Context(), "", nil, "demo")
 	if end.code != exitFailed || !strings.Contains(end.err, "make a directory for the replicas") {

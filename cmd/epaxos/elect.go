@@ -26,56 +26,56 @@ uses: whoever deletes or writes these keys can end the leadership.
 The exit code is 7 if the leadership was lost, because the cluster did not hear from
 this process for --ttl.`
 
-func electCommand(sh *shell) *cobra.Command {
-	t := &tenure{connection: connection{sh: sh, forms: []string{formTable, formJSON, formRaw}}}
+func electCommand(env *Env) *cobra.Command {
+	t := &lockRunner{ClientFlags: ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON, FormatRaw}}}
 	observe := false
 	cmd := &cobra.Command{
 		Use: "elect NAME [VALUE]", Short: "Take part in a leader election, or observe it", GroupID: groupData,
 		Example: "  epaxos elect primary 10.0.0.7:5432\n  epaxos elect primary --observe",
-		Long:    electHelp + clientHelp,
+		Long:    electHelp + ExitHelpSuffix,
 		Args:    cobra.RangeArgs(1, 2),
 	}
-	t.flags(cmd)
+	t.addLockFlags(cmd)
 	cmd.Flags().BoolVar(&observe, "observe", false, "only print the leaders")
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
 		switch {
 		case observe && len(args) == 1:
 			return t.observe(ctx, args[0])
 		case observe || len(args) == 1:
-			return usage("either VALUE or --observe is required, but not both")
+			return UsageErrorf("either VALUE or --observe is required, but not both")
 		}
-		return t.during(ctx, func(ctx context.Context, s *recipes.Session) error {
+		return t.withSession(ctx, func(ctx context.Context, s *recipes.Session) error {
 			return t.lead(ctx, s, args[0], []byte(args[1]))
 		})
 	})
 	return cmd
 }
 
-func (t *tenure) lead(ctx context.Context, s *recipes.Session, name string, value []byte) error {
-	campaigning := ctx
+func (t *lockRunner) lead(ctx context.Context, s *recipes.Session, name string, value []byte) error {
+	campaignCtx := ctx
 	if t.wait > 0 {
 		var cancel context.CancelFunc
-		campaigning, cancel = context.WithTimeout(ctx, t.wait)
+		campaignCtx, cancel = context.WithTimeout(ctx, t.wait)
 		defer cancel()
 	}
-	leadership, err := recipes.NewElection(s, name).Campaign(campaigning, value)
+	leadership, err := recipes.NewElection(s, name).Campaign(campaignCtx, value)
 	if err != nil {
-		return t.notHeld(ctx, err)
+		return t.acquireError(ctx, err)
 	}
-	if err := t.show(&shownTenure{Name: name, Token: leadership.Token(), text: textOf(value)}); err != nil {
+	if err := t.print(&lockJSON{Name: name, Token: leadership.Token(), valueJSON: newValueJSON(value)}); err != nil {
 		return err
 	}
-	return t.until(ctx, leadership.Lost(), leadership.Resign)
+	return t.holdUntilSignal(ctx, leadership.Lost(), leadership.Resign)
 }
 
 // observe prints leaders until it is interrupted.
-func (t *tenure) observe(ctx context.Context, name string) error {
+func (t *lockRunner) observe(ctx context.Context, name string) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	return t.hold(ctx, func(ctx context.Context, client *clients.Client) error { return t.follow(ctx, client, name) })
+	return t.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error { return t.printLeaders(ctx, client, name) })
 }
 
-func (t *tenure) follow(ctx context.Context, client *clients.Client, name string) error {
+func (t *lockRunner) printLeaders(ctx context.Context, client *clients.Client, name string) error {
 	for leader, err := range recipes.Observe(ctx, client, name) {
 		if ctx.Err() != nil {
 			return nil
@@ -83,14 +83,14 @@ func (t *tenure) follow(ctx context.Context, client *clients.Client, name string
 		if err != nil {
 			return err
 		}
-		if t.output == formJSON {
-			err = printJSON(t.sh.out, &shownTenure{Name: name, Token: leader.Token, text: textOf(leader.Value)})
+		if t.output == FormatJSON {
+			err = printJSON(t.Env.Stdout, &lockJSON{Name: name, Token: leader.Token, valueJSON: newValueJSON(leader.Value)})
 		} else { // one line each, so that scripts can read them as they appear
 			value := ""
 			if leader.Token != 0 {
 				value = printable(leader.Value)
 			}
-			_, err = fmt.Fprintf(t.sh.out, "%d\t%s\n", leader.Token, value)
+			_, err = fmt.Fprintf(t.Env.Stdout, "%d\t%s\n", leader.Token, value)
 		}
 		if err != nil {
 			return err

@@ -23,9 +23,9 @@ const (
 	exitUnavailable = 4
 	exitSuperseded  = 5
 	exitRetired     = 6
-	exitLost        = 7
+	ExitLockLost    = 7
 	exitForgotten   = 8
-	exitUnprinted   = 9
+	ExitOutputLost  = 9
 )
 
 const exitHelp = `Exit codes:
@@ -40,36 +40,36 @@ const exitHelp = `Exit codes:
   8  forgotten: the write may have taken effect, but its session has ended; do not retry
   9  unprinted: the command has run, but could not write all of its output`
 
-// failure is the error of a command that has been run. All other errors are caused by its arguments.
-type failure struct {
+// ExitError is the error of a command that has been run. All other errors are caused by its arguments.
+type ExitError struct {
 	code int
 	err  error // nil if the output of the command already explains it
 }
 
-func (f *failure) Error() string {
+func (f *ExitError) Error() string {
 	if f.err == nil {
 		return fmt.Sprintf("exit code %d", f.code)
 	}
 	return f.err.Error()
 }
 
-func (f *failure) Unwrap() error { return f.err }
+func (f *ExitError) Unwrap() error { return f.err }
 
 // run runs a command line and returns the exit code of the process.
-func run(ctx context.Context, sh *shell, args []string) int {
-	out := &output{to: sh.out}
-	checked := *sh
-	checked.out = out
+func run(ctx context.Context, env *Env, args []string) int {
+	out := &checkedWriter{w: env.Stdout}
+	checked := *env
+	checked.Stdout = out
 	code, err := execute(ctx, rootCommand(&checked), args)
-	if failed := out.failed(); failed != nil && (code == exitOK || code == exitFailed) {
+	if failed := out.firstError(); failed != nil && (code == exitOK || code == exitFailed) {
 		// A command that cannot print its result returns ExitFailed, although it may have changed something.
-		code, err = exitUnprinted, fmt.Errorf("the command has run, but its output is incomplete: %w", failed)
+		code, err = ExitOutputLost, fmt.Errorf("the command has run, but its output is incomplete: %w", failed)
 	}
 	switch {
 	case err != nil && code == exitUsage:
-		fmt.Fprintf(sh.err, "epaxos: %v\nRun \"epaxos help\", or the command with --help, to see its usage.\n", err)
+		fmt.Fprintf(env.Stderr, "epaxos: %v\nRun \"epaxos help\", or the command with --help, to see its usage.\n", err)
 	case err != nil:
-		fmt.Fprintf(sh.err, "epaxos: %v\n", err)
+		fmt.Fprintf(env.Stderr, "epaxos: %v\n", err)
 	}
 	return code
 }
@@ -81,7 +81,7 @@ func execute(ctx context.Context, root *cobra.Command, args []string) (int, erro
 	if err == nil {
 		return exitOK, nil
 	}
-	failed, ran := errors.AsType[*failure](err)
+	failed, ran := errors.AsType[*ExitError](err)
 	switch {
 	case !ran:
 		return exitUsage, err
@@ -102,7 +102,7 @@ func adviceFor(e *clients.Error) (text string) {
 		text = "\n\"epaxos status\" shows whether enough replicas are running and connected."
 	}
 	switch {
-	case forgotten(e):
+	case isOutcomeForgotten(e):
 		text += "\nThe write may have taken effect before, but the cluster no longer knows. Read what it changes. If you " +
 			"repeat it, use a new session."
 	case e.Outcome == clients.Unknown && !e.Request.IsZero():
@@ -112,8 +112,8 @@ func adviceFor(e *clients.Error) (text string) {
 	return text
 }
 
-// forgotten reports whether it is no longer possible to determine the outcome of a write.
-func forgotten(e *clients.Error) bool {
+// isOutcomeForgotten reports whether it is no longer possible to determine the outcome of a write.
+func isOutcomeForgotten(e *clients.Error) bool {
 	switch e.Code {
 	case clients.CodeSessionGone, clients.CodeSessionCovered, clients.CodeHistory:
 		return e.Outcome == clients.Unknown
@@ -121,26 +121,26 @@ func forgotten(e *clients.Error) bool {
 	return false
 }
 
-// does adapts a function to cobra. It wraps the errors of f in an ExitError, so that they are not reported as usage
+// RunFunc adapts a function to cobra. It wraps the errors of f in an ExitError, so that they are not reported as usage
 // errors.
-func does(f func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+func RunFunc(f func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		err := f(cmd.Context(), args)
 		if err == nil {
 			return nil
 		}
-		if _, coded := errors.AsType[*failure](err); coded {
+		if _, coded := errors.AsType[*ExitError](err); coded {
 			return err
 		}
 		if wrong, ok := errors.AsType[*usageError](err); ok {
 			return wrong
 		}
-		return &failure{code: codeOf(err), err: err}
+		return &ExitError{code: exitCodeFor(err), err: err}
 	}
 }
 
-// endingSignals returns the signals that end a process. SIGHUP is not included if it is ignored because of nohup.
-func endingSignals() []os.Signal {
+// TerminationSignals returns the signals that end a process. SIGHUP is not included if it is ignored because of nohup.
+func TerminationSignals() []os.Signal {
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
@@ -148,10 +148,10 @@ func endingSignals() []os.Signal {
 	return signals
 }
 
-// interruptible returns a context that the first signal cancels. This allows a command to delete unfinished files. A
+// CancelOnSignal returns a context that the first signal cancels. This allows a command to delete unfinished files. A
 // second signal ends the process immediately.
-func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, stop := signal.NotifyContext(ctx, endingSignals()...)
+func CancelOnSignal(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, stop := signal.NotifyContext(ctx, TerminationSignals()...)
 	context.AfterFunc(ctx, stop)
 	return ctx, stop
 }
@@ -161,16 +161,16 @@ type usageError struct{ text string }
 
 func (e *usageError) Error() string { return e.text }
 
-func usage(format string, args ...any) error { return &usageError{fmt.Sprintf(format, args...)} }
+func UsageErrorf(format string, args ...any) error { return &usageError{fmt.Sprintf(format, args...)} }
 
-// codeOf returns the exit code for an error of an operation.
-func codeOf(err error) int {
+// exitCodeFor returns the exit code for an error of an operation.
+func exitCodeFor(err error) int {
 	e, ok := errors.AsType[*clients.Error](err)
 	if !ok {
 		return exitFailed
 	}
 	switch {
-	case forgotten(e):
+	case isOutcomeForgotten(e):
 		return exitForgotten
 	case e.Outcome == clients.Unknown:
 		return exitUnknown

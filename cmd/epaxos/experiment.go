@@ -15,7 +15,7 @@ import (
 	"github.com/epaxos/epaxos/internal/version"
 )
 
-func experimentCommand(sh *shell) *cobra.Command {
+func experimentCommand(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "experiment",
 		Short: "Compare EPaxos with other Paxos protocols",
@@ -30,7 +30,7 @@ them. docs/experiments.md explains the method and the results.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	for _, name := range experiments.Names() {
-		cmd.AddCommand(oneExperiment(sh, name))
+		cmd.AddCommand(experimentSubcommand(env, name))
 	}
 	return cmd
 }
@@ -40,7 +40,7 @@ type experimentFlags struct {
 	mode, replicas, conflicts, zipf, clients string
 }
 
-func oneExperiment(sh *shell, name string) *cobra.Command {
+func experimentSubcommand(env *Env, name string) *cobra.Command {
 	o, err := experiments.Defaults(name)
 	if err != nil {
 		panic(err) // Names lists it
@@ -53,28 +53,28 @@ func oneExperiment(sh *shell, name string) *cobra.Command {
 	defineExperimentFlags(cmd.Flags(), &o, &f)
 	var quiet bool
 	cmd.Flags().BoolVar(&quiet, "quiet", false, "do not print the progress")
-	cmd.RunE = does(func(ctx context.Context, _ []string) error {
-		if err := f.into(&o); err != nil {
-			return usage("%v", err)
+	cmd.RunE = RunFunc(func(ctx context.Context, _ []string) error {
+		if err := f.parseInto(&o); err != nil {
+			return UsageErrorf("%v", err)
 		}
-		if err := f.choose(cmd.Flags(), &o); err != nil {
-			return usage("%v", err)
+		if err := f.applyMode(cmd.Flags(), &o); err != nil {
+			return UsageErrorf("%v", err)
 		}
 		if err := o.Validate(); err != nil {
-			return usage("%v", err)
+			return UsageErrorf("%v", err)
 		}
 		o.Version = version.String()
-		o.Terminal = sh.out
+		o.Terminal = env.Stdout
 		if !quiet {
-			o.Progress = sh.err
+			o.Progress = env.Stderr
 		}
 		ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 		defer stop()
 		if _, err := experiments.Run(ctx, o); err != nil {
-			return &failure{code: exitFailed, err: fmt.Errorf("experiment %s: %w", name, err)}
+			return &ExitError{code: exitFailed, err: fmt.Errorf("experiment %s: %w", name, err)}
 		}
 		if o.Out != "" {
-			fmt.Fprintf(sh.out, "\nresults.csv, results.json, report.html and run.json are in %s\n", o.Out)
+			fmt.Fprintf(env.Stdout, "\nresults.csv, results.json, report.html and run.json are in %s\n", o.Out)
 		}
 		return nil
 	})
@@ -86,9 +86,9 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 		"list of epaxos, epaxos-f1e1, epaxos-all, basicpaxos, multipaxos, flexiblepaxos-q2, fastpaxos, and multipaxos@SITE")
 	flags.StringVar(&f.mode, "mode", "sim",
 		"sim for virtual time, real for real replicas with emulated distances, or both")
-	flags.StringVar(&f.replicas, "replicas", list(o.Replicas), "numbers of replicas, such as 3,5,7")
+	flags.StringVar(&f.replicas, "replicas", joinNumbers(o.Replicas), "numbers of replicas, such as 3,5,7")
 	if len(o.Conflicts) > 0 {
-		flags.StringVar(&f.conflicts, "conflicts", list(o.Conflicts),
+		flags.StringVar(&f.conflicts, "conflicts", joinNumbers(o.Conflicts),
 			"percentages of requests on one shared key, such as 0,2,100")
 	}
 	if o.Name == "conflict-rate" {
@@ -96,7 +96,7 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 		flags.IntVar(&o.Keys, "keys", o.Keys, "number of shared keys for --zipf")
 	}
 	if o.Name == "scale" {
-		flags.StringVar(&f.clients, "clients", list(o.Clients),
+		flags.StringVar(&f.clients, "clients", joinNumbers(o.Clients),
 			"clients in each of the five regions, such as 1,100,2000, or none")
 	}
 	if o.Name == "slow-replica" {
@@ -134,8 +134,8 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 	flags.StringVar(&o.Out, "out", "", "write results.csv, results.json, report.html and run.json to this directory")
 }
 
-// choose applies --mode. Some flags are only available in virtual time.
-func (f *experimentFlags) choose(flags *pflag.FlagSet, o *experiments.Options) error {
+// applyMode applies --mode. Some flags are only available in virtual time.
+func (f *experimentFlags) applyMode(flags *pflag.FlagSet, o *experiments.Options) error {
 	switch f.mode {
 	case "sim":
 		return nil
@@ -155,7 +155,7 @@ func (f *experimentFlags) choose(flags *pflag.FlagSet, o *experiments.Options) e
 	return nil
 }
 
-func (f *experimentFlags) into(o *experiments.Options) error {
+func (f *experimentFlags) parseInto(o *experiments.Options) error {
 	if o.Repeat < 1 || o.Repeat > 1000 {
 		return fmt.Errorf("--repeat %d: must be 1 to 1000", o.Repeat)
 	}
@@ -197,7 +197,7 @@ func (f *experimentFlags) into(o *experiments.Options) error {
 	return err
 }
 
-func list[T int | float64](values []T) string {
+func joinNumbers[T int | float64](values []T) string {
 	texts := make([]string, len(values))
 	for i, v := range values {
 		texts[i] = fmt.Sprint(v)

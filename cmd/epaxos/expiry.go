@@ -15,7 +15,7 @@ type ttlFlag time.Duration
 
 func (f *ttlFlag) Type() string { return "duration" }
 
-func (f *ttlFlag) String() string { return keyword(*f == 0, "", time.Duration(*f).String()) }
+func (f *ttlFlag) String() string { return Choose(*f == 0, "", time.Duration(*f).String()) }
 
 func (f *ttlFlag) Set(text string) error {
 	ttl, err := time.ParseDuration(text)
@@ -33,7 +33,7 @@ type putFlags struct {
 	keepTTL bool
 }
 
-func (f *putFlags) add(cmd *cobra.Command) {
+func (f *putFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.lease, "lease", "", "attach the key to this `lease`; see epaxos lease")
 	cmd.Flags().Var(&f.ttl, "ttl", "delete the key after this time")
 	cmd.Flags().BoolVar(&f.keepTTL, "keep-ttl", false, "do not remove the expiry of the key")
@@ -44,7 +44,7 @@ func (f *putFlags) options() (options []clients.PutOption, err error) {
 	if f.lease != "" {
 		id, err := clients.ParseLeaseID(f.lease)
 		if err != nil {
-			return nil, usage("--lease: %v", err)
+			return nil, UsageErrorf("--lease: %v", err)
 		}
 		options = append(options, clients.WithLease(id))
 	}
@@ -57,9 +57,9 @@ func (f *putFlags) options() (options []clients.PutOption, err error) {
 	return options, nil
 }
 
-func expireCommand(sh *shell) *cobra.Command {
+func expireCommand(env *Env) *cobra.Command {
 	var ttl ttlFlag
-	o := newOperation(sh, &cobra.Command{
+	o := newKeyCommand(env, &cobra.Command{
 		Use:   "expire KEY TTL|never",
 		Short: "Delete a key after some time",
 		Long: "Sets the time to live of a key, or removes it. The cluster deletes the key when the time has\n" +
@@ -68,9 +68,9 @@ func expireCommand(sh *shell) *cobra.Command {
 		Example: "  epaxos expire cart/7 30m\n  epaxos expire cart/7 never",
 		Args:    cobra.ExactArgs(2),
 	})
-	o.check = func(args []string) error {
+	o.validate = func(args []string) error {
 		if err := ttl.Set(args[1]); err != nil && args[1] != "never" {
-			return usage("TTL %q: %v, or never", args[1], err)
+			return UsageErrorf("TTL %q: %v, or never", args[1], err)
 		}
 		return nil
 	}
@@ -84,10 +84,10 @@ func expireCommand(sh *shell) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := o.show(shownOf("expire", args[0], result)); err != nil {
+		if err := o.printResult(newResultJSON("expire", args[0], result)); err != nil {
 			return err
 		}
-		return failedUnless(result.Found)
+		return failUnless(result.Found)
 	}
 	return o.cmd
 }

@@ -6,7 +6,7 @@ import (
 )
 
 func TestExpireCommand(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 1)}
+	vars := map[string]string{profileEnv: startReplicas(t, 1)}
 	for _, step := range []struct {
 		args string
 		code int
@@ -25,8 +25,8 @@ func TestExpireCommand(t *testing.T) {
 		{"expire a 30", exitUsage, "such as 30s"},
 		{"put a 1 --ttl 0s", exitUsage, "at least 1ms"},
 	} {
-		e := invoke(t.Context(), "", env, strings.Fields(step.args)...)
-		if e.code != step.code || !strings.Contains(squeeze(e.out+e.err), step.says) {
+		e := invoke(t.Context(), "", vars, strings.Fields(step.args)...)
+		if e.code != step.code || !strings.Contains(collapseSpaces(e.out+e.err), step.says) {
 			t.Fatalf("epaxos %s: %+v, want code %d and %q", step.args, e, step.code, step.says)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-func explainCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh}
+func explainCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env}
 	cmd := &cobra.Command{
 		Use:   "explain KEY",
 		Short: "Show what is in flight on a key, and what waits for what",
@@ -26,23 +26,23 @@ write is finished when its replica has the votes of a quorum and all earlier wri
 finished. "3.17" is the 17th write that replica 3 leads for its clients. If the members
 have changed, the epoch comes first, as in "e2:3.17".
 
-You need the right to read the key.` + clientHelp,
+You need the right to read the key.` + ExitHelpSuffix,
 		Args: cobra.ExactArgs(1), GroupID: groupCluster,
 	}
 	c.addFlags(cmd, statusTimeout)
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 			list := func(ctx context.Context, replica epaxos.ReplicaID) ([]clients.CommandInfo, error) {
 				return client.Admin().InFlight(ctx, replica, args[0])
 			}
-			all, status, err := listAll(ctx, client, 0, list)
+			all, status, err := fetchCommandLists(ctx, client, 0, list)
 			if err != nil {
 				return err
 			}
-			if c.output == formJSON {
-				return printJSON(sh.out, all)
+			if c.output == FormatJSON {
+				return printJSON(env.Stdout, all)
 			}
-			return newExplanation(all, status).show(sh, args[0])
+			return newExplanation(all, status).print(env, args[0])
 		})
 	})
 	return cmd
@@ -50,27 +50,27 @@ You need the right to read the key.` + clientHelp,
 
 // explanation combines what all replicas know about the commands in flight on a key.
 type explanation struct {
-	commands []clients.CommandInfo // oldest first
-	silent   []epaxos.ReplicaID    // replicas that do not respond to us or to others
-	late     []epaxos.ReplicaID    // replicas that have not executed commands which are finished
-	replicas int
-	quorum   int
+	commands     []clients.CommandInfo // oldest first
+	unresponsive []epaxos.ReplicaID    // replicas that do not respond to us or to others
+	lagging      []epaxos.ReplicaID    // replicas that have not executed commands which are finished
+	replicas     int
+	quorum       int
 }
 
 func newExplanation(all []commandList, status *server.Status) *explanation {
 	e := &explanation{replicas: len(all), quorum: status.SlowQuorum}
 	for _, one := range all {
-		if !one.Reachable || silent(status, one.Replica) {
-			e.silent = append(e.silent, one.Replica)
+		if !one.Reachable || suspects(status, one.Replica) {
+			e.unresponsive = append(e.unresponsive, one.Replica)
 		}
 	}
 	known := map[string]int{}
 	for _, one := range all {
 		for _, command := range one.Commands {
 			leads := command.Leader == one.Replica
-			if !leads && !slices.Contains(e.silent, command.Leader) && !lists(all, command.Leader, command.ID) {
-				if !slices.Contains(e.late, one.Replica) {
-					e.late = append(e.late, one.Replica)
+			if !leads && !slices.Contains(e.unresponsive, command.Leader) && !reportsCommand(all, command.Leader, command.ID) {
+				if !slices.Contains(e.lagging, one.Replica) {
+					e.lagging = append(e.lagging, one.Replica)
 				}
 				continue
 			}
@@ -88,57 +88,57 @@ func newExplanation(all []commandList, status *server.Status) *explanation {
 	return e
 }
 
-// lists reports whether a replica has reported a command.
-func lists(all []commandList, replica epaxos.ReplicaID, id string) bool {
+// reportsCommand reports whether a replica has reported a command.
+func reportsCommand(all []commandList, replica epaxos.ReplicaID, id string) bool {
 	at := slices.IndexFunc(all, func(one commandList) bool { return one.Replica == replica })
 	return at >= 0 && slices.ContainsFunc(all[at].Commands, func(c clients.CommandInfo) bool { return c.ID == id })
 }
 
-func (e *explanation) show(sh *shell, key string) error {
+func (e *explanation) print(env *Env, key string) error {
 	if len(e.commands) > 0 {
-		t := newTable(sh.out, "WRITE", "REPLICA", "KEY", "AGE", "STATE")
+		t := newTable(env.Stdout, "WRITE", "REPLICA", "KEY", "AGE", "STATE")
 		for i := range e.commands {
 			c := &e.commands[i]
-			t.row(cmp.Or(c.ID, "-"), c.Leader, keyNames(c.Keys, c.MoreKeys), lasted(c.Micros), e.state(c))
+			t.AddRow(cmp.Or(c.ID, "-"), c.Leader, formatKeys(c.Keys, c.MoreKeys), formatMicros(c.Micros), e.state(c))
 		}
 		if err := t.flush(); err != nil {
 			return err
 		}
-		fmt.Fprintln(sh.out)
+		fmt.Fprintln(env.Stdout)
 	}
-	fmt.Fprintln(sh.out, e.advice(key))
+	fmt.Fprintln(env.Stdout, e.advice(key))
 	return nil
 }
 
 // state says what a command waits for.
 func (e *explanation) state(c *clients.CommandInfo) string {
-	gone := slices.Contains(e.silent, c.Leader)
+	leaderDown := slices.Contains(e.unresponsive, c.Leader)
 	switch {
 	case c.Phase == clients.PhaseQueue:
 		return fmt.Sprintf("%d queued: %s", c.Requests, cmp.Or(c.Limit, "the replica is busy"))
 	case c.Phase == clients.PhaseExecution && c.WaitsFor != "":
-		return "committed; waits for " + e.front(c)
+		return "committed; waits for " + e.blockerName(c)
 	case c.Phase == clients.PhaseExecution:
 		return "committed; runs next"
-	case gone && c.RecoveredBy != 0:
+	case leaderDown && c.RecoveredBy != 0:
 		return fmt.Sprintf("replica %d does not respond; replica %d finishes it", c.Leader, c.RecoveredBy)
-	case gone:
+	case leaderDown:
 		return fmt.Sprintf("replica %d does not respond; another one will finish it", c.Leader)
 	case len(c.MissingVotes) > 0:
-		return "waits for votes; none yet from " + replicaNames(c.MissingVotes)
+		return "waits for votes; none yet from " + formatReplicas(c.MissingVotes)
 	default:
 		return "waits for votes"
 	}
 }
 
-// front names the command that another one waits for. This can be one on another key, if a transaction uses both.
-func (e *explanation) front(c *clients.CommandInfo) string {
+// blockerName names the command that another one waits for. This can be one on another key, if a transaction uses both.
+func (e *explanation) blockerName(c *clients.CommandInfo) string {
 	if slices.ContainsFunc(e.commands, func(other clients.CommandInfo) bool { return other.ID == c.WaitsFor }) {
 		return c.WaitsFor
 	}
 	for _, w := range c.WaitedFor {
 		if w.ID == c.WaitsFor && len(w.Keys) > 0 {
-			return fmt.Sprintf("%s on %s", w.ID, keyNames(w.Keys, w.MoreKeys))
+			return fmt.Sprintf("%s on %s", w.ID, formatKeys(w.Keys, w.MoreKeys))
 		}
 	}
 	return c.WaitsFor
@@ -147,22 +147,22 @@ func (e *explanation) front(c *clients.CommandInfo) string {
 // advice says what to do.
 func (e *explanation) advice(key string) string {
 	queued := func(c clients.CommandInfo) bool { return c.Phase == clients.PhaseQueue && c.Limit == limitPerKey }
-	gone := func(c clients.CommandInfo) bool { return slices.Contains(e.silent, c.Leader) }
+	leaderDown := func(c clients.CommandInfo) bool { return slices.Contains(e.unresponsive, c.Leader) }
 	switch {
-	case e.replicas-len(e.silent) < e.quorum:
+	case e.replicas-len(e.unresponsive) < e.quorum:
 		return fmt.Sprintf("Only %d of %d replicas respond, but a write needs %d: start %s, or repair the network.",
-			e.replicas-len(e.silent), e.replicas, e.quorum, replicaNames(e.silent))
-	case len(e.commands) == 0 && len(e.late) > 0:
+			e.replicas-len(e.unresponsive), e.replicas, e.quorum, formatReplicas(e.unresponsive))
+	case len(e.commands) == 0 && len(e.lagging) > 0:
 		return fmt.Sprintf("All writes to %s are finished, but %s has not executed some of them yet.",
-			printable([]byte(key)), replicaNames(e.late))
-	case len(e.commands) == 0 && len(e.silent) > 0:
+			printable([]byte(key)), formatReplicas(e.lagging))
+	case len(e.commands) == 0 && len(e.unresponsive) > 0:
 		return fmt.Sprintf("The replicas that respond know of no write to %s in flight, but there is no response from %s.",
-			printable([]byte(key)), replicaNames(e.silent))
+			printable([]byte(key)), formatReplicas(e.unresponsive))
 	case len(e.commands) == 0:
 		return fmt.Sprintf("No write to %s is in flight. \"epaxos slow\" lists earlier ones.", printable([]byte(key)))
-	case slices.ContainsFunc(e.commands, gone):
+	case slices.ContainsFunc(e.commands, leaderDown):
 		return fmt.Sprintf("Wait: the others finish the writes of %s, usually within seconds. Later writes do not wait "+
-			"for it.", replicaNames(e.silent))
+			"for it.", formatReplicas(e.unresponsive))
 	case slices.ContainsFunc(e.commands, queued):
 		return "This key gets more writes than the cluster can order. Use several keys, or \"epaxos add\" for counters."
 	case len(e.commands) > 1:

@@ -78,17 +78,17 @@ func TestExplanation(t *testing.T) {
 			all[id-1].Reachable = false
 		}
 		var out bytes.Buffer
-		if err := newExplanation(all, status).show(&shell{out: &out}, "k"); err != nil {
+		if err := newExplanation(all, status).print(&Env{Stdout: &out}, "k"); err != nil {
 			t.Fatal(err)
 		}
-		if got := squeeze(out.String()); !strings.Contains(got, c.want) {
+		if got := collapseSpaces(out.String()); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
 }
 
-// TestWhySlow checks the explanation of each phase.
-func TestWhySlow(t *testing.T) {
+// TestSlowReason checks the explanation of each phase.
+func TestSlowReason(t *testing.T) {
 	spent := func(phase clients.Phase, c clients.CommandInfo) clients.CommandInfo {
 		c.Micros, c.Phases = 1000, map[clients.Phase]int64{clients.PhaseSync: 10, phase: 900}
 		return c
@@ -115,7 +115,7 @@ func TestWhySlow(t *testing.T) {
 		},
 		{spent(clients.PhaseReply, clients.CommandInfo{}), "no CPU time"},
 	} {
-		if got := whySlow(&c.command); !strings.Contains(got, c.want) {
+		if got := slowReason(&c.command); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: got %q, want %q", c.command, got, c.want)
 		}
 	}

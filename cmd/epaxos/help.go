@@ -13,15 +13,15 @@ import (
 // sectionAnnotation is the annotation of a flag that the help lists in a separate section, after the other flags.
 const sectionAnnotation = "epaxos-section"
 
-// moveFlags moves flags to another section of the help.
-func moveFlags(flags *pflag.FlagSet, section string, names ...string) {
+// SetFlagSection moves flags to another section of the help.
+func SetFlagSection(flags *pflag.FlagSet, section string, names ...string) {
 	for _, name := range names {
 		_ = flags.SetAnnotation(name, sectionAnnotation, []string{section}) // the flag exists
 	}
 }
 
-// helpOf replaces the usage text of all commands, and moves the exit codes to the end of it.
-func helpOf(root *cobra.Command) {
+// InstallHelp replaces the usage text of all commands, and moves the exit codes to the end of it.
+func InstallHelp(root *cobra.Command) {
 	root.SetUsageFunc(func(cmd *cobra.Command) error {
 		_, err := fmt.Fprint(cmd.OutOrStderr(), usageText(cmd))
 		return err
@@ -33,14 +33,14 @@ func helpOf(root *cobra.Command) {
 		}
 		if before, after, found := strings.Cut(cmd.Long, exitHelp); found {
 			cmd.Long = strings.TrimSpace(before) + strings.TrimRight("\n\n"+strings.TrimSpace(after), "\n")
-			cmd.Annotations = map[string]string{exitsAnnotation: ""}
+			cmd.Annotations = map[string]string{exitCodesAnnotation: ""}
 		}
 	}
 	walk(root)
 }
 
-// exitsAnnotation marks commands whose help ends with the exit codes.
-const exitsAnnotation = "epaxos-exits"
+// exitCodesAnnotation marks commands whose help ends with the exit codes.
+const exitCodesAnnotation = "epaxos-exits"
 
 func usageText(cmd *cobra.Command) string {
 	var text strings.Builder
@@ -59,13 +59,13 @@ func usageText(cmd *cobra.Command) string {
 	}
 	section("Examples", cmd.Example)
 	for _, group := range cmd.Groups() {
-		section(strings.TrimSuffix(group.Title, ":"), commandsOf(cmd, group.ID))
+		section(strings.TrimSuffix(group.Title, ":"), formatCommands(cmd, group.ID))
 	}
 	title := "Commands"
 	if len(cmd.Groups()) > 0 {
 		title = "Other commands"
 	}
-	section(title, commandsOf(cmd, ""))
+	section(title, formatCommands(cmd, ""))
 	if !cmd.HasAvailableSubCommands() {
 		sections := map[string]*pflag.FlagSet{}
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
@@ -82,7 +82,7 @@ func usageText(cmd *cobra.Command) string {
 			}
 		}
 	}
-	if _, exits := cmd.Annotations[exitsAnnotation]; exits {
+	if _, exits := cmd.Annotations[exitCodesAnnotation]; exits {
 		title, codes, _ := strings.Cut(exitHelp, ":\n")
 		section(title, codes)
 	}
@@ -98,8 +98,8 @@ func flagUsages(flags *pflag.FlagSet) string {
 	return strings.ReplaceAll(flags.FlagUsages(), values, strings.Repeat(" ", len(values)))
 }
 
-// commandsOf lists the subcommands of a group, one per line.
-func commandsOf(cmd *cobra.Command, group string) string {
+// formatCommands lists the subcommands of a group, one per line.
+func formatCommands(cmd *cobra.Command, group string) string {
 	var text strings.Builder
 	for _, sub := range cmd.Commands() {
 		if sub.GroupID == group && (sub.IsAvailableCommand() || sub.Name() == "help") {

@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/internal/bootstrap"
 )
 
-func initCommand(sh *shell) *cobra.Command {
+func initCommand(env *Env) *cobra.Command {
 	var o bootstrap.Options
 	var f, e string
 	cmd := &cobra.Command{
@@ -38,25 +38,25 @@ at the given address. Existing files are never overwritten.`,
 	flags.StringArrayVar(&o.Names, "name", nil, "`site` or region of a replica; repeat it for each replica")
 	flags.StringVar(&f, "f", "auto", fFlagHelp)
 	flags.StringVar(&e, "e", "auto", eFlagHelp)
-	required(cmd, "dir")
+	markRequired(cmd, "dir")
 	cmd.MarkFlagsMutuallyExclusive("addr", "host")
 	cmd.MarkFlagsMutuallyExclusive("addr", "base-port")
-	cmd.RunE = does(func(context.Context, []string) error {
+	cmd.RunE = RunFunc(func(context.Context, []string) error {
 		if len(o.Addrs) > 0 && !flags.Changed("replicas") {
 			o.Replicas = len(o.Addrs)
 		}
 		var err error
-		if o.F, err = quorumFlag("f", f); err != nil {
+		if o.F, err = parseQuorumFlag("f", f); err != nil {
 			return err
 		}
-		if o.E, err = quorumFlag("e", e); err != nil {
+		if o.E, err = parseQuorumFlag("e", e); err != nil {
 			return err
 		}
 		layout, err := bootstrap.Init(o)
 		if err != nil {
 			return err
 		}
-		introduce(sh, o.Dir, layout)
+		printNextSteps(env, o.Dir, layout)
 		return nil
 	})
 	return cmd
@@ -68,21 +68,21 @@ const (
 	eFlagHelp = "`number` of replicas that may fail before writes need a second round trip; auto is the largest possible"
 )
 
-// quorumFlag parses a number or "auto", for which it returns nil.
-func quorumFlag(name, text string) (*int, error) {
+// parseQuorumFlag parses a number or "auto", for which it returns nil.
+func parseQuorumFlag(name, text string) (*int, error) {
 	if text == "auto" {
 		return nil, nil
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 0 {
-		return nil, usage("--%s %q: must be a number or auto", name, text)
+		return nil, UsageErrorf("--%s %q: must be a number or auto", name, text)
 	}
 	return &n, nil
 }
 
-// introduce prints what was created and which commands to use next. The paths are relative to the directory that the
+// printNextSteps prints what was created and which commands to use next. The paths are relative to the directory that the
 // user passed.
-func introduce(sh *shell, dir string, layout bootstrap.Layout) {
+func printNextSteps(env *Env, dir string, layout bootstrap.Layout) {
 	path := func(absolute string) string {
 		inside, err := filepath.Rel(layout.Dir, absolute)
 		if err != nil {
@@ -90,18 +90,18 @@ func introduce(sh *shell, dir string, layout bootstrap.Layout) {
 		}
 		return filepath.Join(dir, inside)
 	}
-	fmt.Fprintf(sh.out, "created cluster %s with %d replicas in %s\n\nStart each replica:\n",
+	fmt.Fprintf(env.Stdout, "created cluster %s with %d replicas in %s\n\nStart each replica:\n",
 		layout.Cluster, len(layout.Configs), dir)
 	for _, config := range layout.Configs {
-		fmt.Fprintf(sh.out, "  epaxos serve --config %s\n", path(config))
+		fmt.Fprintf(env.Stdout, "  epaxos serve --config %s\n", path(config))
 	}
-	fmt.Fprintf(sh.out, "\nThen use the cluster:\n  epaxos put colour blue --profile %s\n", path(layout.Profile))
-	fmt.Fprintf(sh.out, "\nKeep %s in a safe place, away from the replicas: its key can sign certificates.\n",
+	fmt.Fprintf(env.Stdout, "\nThen use the cluster:\n  epaxos put colour blue --profile %s\n", path(layout.Profile))
+	fmt.Fprintf(env.Stdout, "\nKeep %s in a safe place, away from the replicas: its key can sign certificates.\n",
 		path(layout.Authority))
 }
 
-// required marks a flag as required. It panics if there is no such flag.
-func required(cmd *cobra.Command, flag string) {
+// markRequired marks a flag as required. It panics if there is no such flag.
+func markRequired(cmd *cobra.Command, flag string) {
 	if err := cmd.MarkFlagRequired(flag); err != nil {
 		panic(err)
 	}

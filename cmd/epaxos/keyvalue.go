@@ -12,41 +12,41 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-const clientHelp = "\n\n" + exitHelp
+const ExitHelpSuffix = "\n\n" + exitHelp
 
-// operation is a command that reads or writes keys.
-type operation struct {
-	connection
-	cmd   *cobra.Command
-	check func(args []string) error // validates the arguments before we connect; may be nil
-	run   func(ctx context.Context, client *clients.Client, args []string) error
+// keyCommand is a command that reads or writes keys.
+type keyCommand struct {
+	ClientFlags
+	cmd      *cobra.Command
+	validate func(args []string) error // validates the arguments before we connect; may be nil
+	run      func(ctx context.Context, client *clients.Client, args []string) error
 }
 
-func newOperation(sh *shell, cmd *cobra.Command) *operation {
-	o := &operation{connection: connection{sh: sh, forms: []string{formTable, formJSON, formRaw}}, cmd: cmd}
+func newKeyCommand(env *Env, cmd *cobra.Command) *keyCommand {
+	o := &keyCommand{ClientFlags: ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON, FormatRaw}}, cmd: cmd}
 	cmd.GroupID = groupData
-	cmd.Long += clientHelp
+	cmd.Long += ExitHelpSuffix
 	o.addFlags(cmd, timeoutDefault)
 	if name := cmd.Name(); name != "get" && name != "range" {
-		o.addRequest(cmd)
+		o.AddRequestFlag(cmd)
 	}
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
-		if o.check != nil {
-			if err := o.check(args); err != nil {
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+		if o.validate != nil {
+			if err := o.validate(args); err != nil {
 				return err
 			}
 		}
-		return o.with(ctx, func(ctx context.Context, client *clients.Client) error {
-			o.seen = client.ReadToken
+		return o.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			o.readToken = client.ReadToken
 			return o.run(ctx, client, args)
 		})
 	})
 	return o
 }
 
-func getCommand(sh *shell) *cobra.Command {
-	var how reading
-	o := newOperation(sh, &cobra.Command{
+func getCommand(env *Env) *cobra.Command {
+	var opts readFlags
+	o := newKeyCommand(env, &cobra.Command{
 		Use:   "get KEY",
 		Short: "Read a key",
 		Long: "Reads a key. Values that are not plain text are printed as quoted Go strings. With\n" +
@@ -55,41 +55,41 @@ func getCommand(sh *shell) *cobra.Command {
 			"  epaxos get colour --consistency stale    # fast, but may be outdated",
 		Args: cobra.ExactArgs(1),
 	})
-	how.add(o.cmd)
-	o.check = func([]string) error { return how.check() }
+	opts.register(o.cmd)
+	o.validate = func([]string) error { return opts.validate() }
 	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
-		if err := checkMember(ctx, client, how.replica); err != nil {
+		if err := checkMember(ctx, client, opts.replica); err != nil {
 			return err
 		}
-		result, err := client.Get(ctx, args[0], how.chosen...)
+		result, err := client.Get(ctx, args[0], opts.options...)
 		if err != nil {
 			return err
 		}
-		if o.output == formRaw {
-			return o.raw(args[0], result)
+		if o.output == FormatRaw {
+			return o.printRawValue(args[0], result)
 		}
-		s := shownOf("get", args[0], result)
-		s.path, s.AgeMS = how.path(result.Age), how.shownAge(result.Age)
-		if err := o.show(s); err != nil {
+		s := newResultJSON("get", args[0], result)
+		s.path, s.AgeMS = opts.keySource(result.Age), opts.ageMillis(result.Age)
+		if err := o.printResult(s); err != nil {
 			return err
 		}
-		return failedUnless(result.Found)
+		return failUnless(result.Found)
 	}
 	return o.cmd
 }
 
-func (o *operation) raw(key string, result clients.Result) error {
+func (o *keyCommand) printRawValue(key string, result clients.Result) error {
 	if !result.Found {
 		return fmt.Errorf("key %s does not exist", printable([]byte(key)))
 	}
-	_, err := o.sh.out.Write(result.Value)
+	_, err := o.Env.Stdout.Write(result.Value)
 	return err
 }
 
-func putCommand(sh *shell) *cobra.Command {
+func putCommand(env *Env) *cobra.Command {
 	var absent, previous bool
-	var how putFlags
-	o := newOperation(sh, &cobra.Command{
+	var opts putFlags
+	o := newKeyCommand(env, &cobra.Command{
 		Use:   "put KEY [VALUE]",
 		Short: "Write a key",
 		Long: "Writes a key. Without VALUE, it reads the value from standard input. To write a value\n" +
@@ -101,13 +101,13 @@ func putCommand(sh *shell) *cobra.Command {
 			"  epaxos put owner ann --if-absent",
 		Args: cobra.RangeArgs(1, 2),
 	})
-	how.add(o.cmd)
+	opts.register(o.cmd)
 	o.cmd.Flags().BoolVar(&absent, "if-absent", false, "write only if the key does not exist")
 	o.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
 	o.cmd.MarkFlagsMutuallyExclusive("if-absent", "previous")
-	value := o.takesValue()
+	value := o.valueArg()
 	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
-		options, err := how.options()
+		options, err := opts.options()
 		if err != nil {
 			return err
 		}
@@ -122,16 +122,16 @@ func putCommand(sh *shell) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := o.show(shownOf(op, args[0], result)); err != nil {
+		if err := o.printResult(newResultJSON(op, args[0], result)); err != nil {
 			return err
 		}
-		return failedUnless(result.Succeeded)
+		return failUnless(result.Succeeded)
 	}
 	return o.cmd
 }
 
-func appendCommand(sh *shell) *cobra.Command {
-	o := newOperation(sh, &cobra.Command{
+func appendCommand(env *Env) *cobra.Command {
+	o := newKeyCommand(env, &cobra.Command{
 		Use:   "append KEY [VALUE]",
 		Short: "Append to the value of a key",
 		Long: "Appends to the value of a key, which is created if it does not exist. Without VALUE, it\n" +
@@ -139,34 +139,34 @@ func appendCommand(sh *shell) *cobra.Command {
 		Example: "  date | epaxos append log",
 		Args:    cobra.RangeArgs(1, 2),
 	})
-	value := o.takesValue()
+	value := o.valueArg()
 	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		result, err := client.Append(ctx, args[0], *value)
 		if err != nil {
 			return err
 		}
-		return o.show(shownOf("append", args[0], result))
+		return o.printResult(newResultJSON("append", args[0], result))
 	}
 	return o.cmd
 }
 
-// takesValue adds a value to a command: its second argument, or else standard input. It is read before we connect,
+// valueArg adds a value to a command: its second argument, or else standard input. It is read before we connect,
 // because typing it may take longer than the timeout.
-func (o *operation) takesValue() *[]byte {
+func (o *keyCommand) valueArg() *[]byte {
 	value := new([]byte)
-	o.check = func(args []string) (err error) {
-		*value, err = valueOf(o.sh, args[1:])
+	o.validate = func(args []string) (err error) {
+		*value, err = readValue(o.Env, args[1:])
 		return err
 	}
 	return value
 }
 
-// valueOf returns the value from the arguments, or else from standard input.
-func valueOf(sh *shell, args []string) ([]byte, error) {
+// readValue returns the value from the arguments, or else from standard input.
+func readValue(env *Env, args []string) ([]byte, error) {
 	if len(args) > 0 {
 		return []byte(args[0]), nil
 	}
-	value, err := io.ReadAll(io.LimitReader(sh.read("the value"), wire.ValueMax+1))
+	value, err := io.ReadAll(io.LimitReader(env.PromptInput("the value"), wire.ValueMax+1))
 	if err != nil {
 		return nil, fmt.Errorf("read the value from standard input: %w", err)
 	}
@@ -176,8 +176,8 @@ func valueOf(sh *shell, args []string) ([]byte, error) {
 	return value, nil
 }
 
-func incrementCommand(sh *shell) *cobra.Command {
-	o := newOperation(sh, &cobra.Command{
+func incrementCommand(env *Env) *cobra.Command {
+	o := newKeyCommand(env, &cobra.Command{
 		Use:     "incr KEY",
 		Aliases: []string{"increment"},
 		Short:   "Add to a counter, and print the sum",
@@ -187,11 +187,11 @@ func incrementCommand(sh *shell) *cobra.Command {
 		Example: "  TICKET=$(epaxos incr tickets -o raw)",
 		Args:    cobra.ExactArgs(1),
 	})
-	return o.count("incr", (*clients.Client).Increment)
+	return o.counterCommand("incr", (*clients.Client).Increment)
 }
 
-func addCommand(sh *shell) *cobra.Command {
-	o := newOperation(sh, &cobra.Command{
+func addCommand(env *Env) *cobra.Command {
+	o := newKeyCommand(env, &cobra.Command{
 		Use:   "add KEY",
 		Short: "Add to a counter without reading it",
 		Long: "Adds to a counter like \"epaxos incr\", but prints neither the sum nor the version. In return,\n" +
@@ -201,7 +201,7 @@ func addCommand(sh *shell) *cobra.Command {
 	})
 	var ttl ttlFlag
 	o.cmd.Flags().Var(&ttl, "ttl", "delete the key after this time; further adds with the same TTL do not postpone it")
-	return o.count("add", func(c *clients.Client, ctx context.Context, key string, by int64) (clients.Result, error) {
+	return o.counterCommand("add", func(c *clients.Client, ctx context.Context, key string, by int64) (clients.Result, error) {
 		if ttl > 0 {
 			return c.AddWithTTL(ctx, key, by, time.Duration(ttl))
 		}
@@ -209,10 +209,10 @@ func addCommand(sh *shell) *cobra.Command {
 	})
 }
 
-// counting is Increment or Add.
-type counting func(client *clients.Client, ctx context.Context, key string, delta int64) (clients.Result, error)
+// counterFunc is Increment or Add.
+type counterFunc func(client *clients.Client, ctx context.Context, key string, delta int64) (clients.Result, error)
 
-func (o *operation) count(name string, add counting) *cobra.Command {
+func (o *keyCommand) counterCommand(name string, add counterFunc) *cobra.Command {
 	var by int64
 	o.cmd.Flags().Int64Var(&by, "by", 1, "number to add; can be negative")
 	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
@@ -220,17 +220,17 @@ func (o *operation) count(name string, add counting) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return o.show(shownOf(name, args[0], result))
+		return o.printResult(newResultJSON(name, args[0], result))
 	}
 	return o.cmd
 }
 
-func compareAndSetCommand(sh *shell) *cobra.Command {
+func compareAndSetCommand(env *Env) *cobra.Command {
 	var expect string
 	var version uint64
 	var absent bool
-	var how putFlags
-	o := newOperation(sh, &cobra.Command{
+	var opts putFlags
+	o := newKeyCommand(env, &cobra.Command{
 		Use:   "cas KEY [VALUE] --expect OLD | --version N | --absent",
 		Short: "Write a key if it has an expected value or version",
 		Long: "Compare and set: writes a key if it has the expected value or version, or does not exist.\n" +
@@ -242,19 +242,19 @@ func compareAndSetCommand(sh *shell) *cobra.Command {
 			"  epaxos cas colour green --version 7",
 		Args: cobra.RangeArgs(1, 2),
 	})
-	how.add(o.cmd)
+	opts.register(o.cmd)
 	flags := o.cmd.Flags()
 	flags.StringVar(&expect, "expect", "", "expected `value`")
 	flags.Uint64Var(&version, "version", 0, "expected version")
 	flags.BoolVar(&absent, "absent", false, "expect that the key does not exist")
 	o.cmd.MarkFlagsMutuallyExclusive("expect", "version", "absent")
 	o.cmd.MarkFlagsOneRequired("expect", "version", "absent")
-	value := o.takesValue()
+	value := o.valueArg()
 	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		if flags.Changed("absent") && !absent {
-			return usage("--absent=false is not allowed: use --expect or --version")
+			return UsageErrorf("--absent=false is not allowed: use --expect or --version")
 		}
-		options, err := how.options()
+		options, err := opts.options()
 		if err != nil {
 			return err
 		}
@@ -268,18 +268,18 @@ func compareAndSetCommand(sh *shell) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := o.show(shownOf("cas", args[0], result)); err != nil {
+		if err := o.printResult(newResultJSON("cas", args[0], result)); err != nil {
 			return err
 		}
-		return failedUnless(result.Succeeded)
+		return failUnless(result.Succeeded)
 	}
 	return o.cmd
 }
 
-// failedUnless returns exit code 1 if an operation has failed. This is already mentioned in its output.
-func failedUnless(ok bool) error {
+// failUnless returns exit code 1 if an operation has failed. This is already mentioned in its output.
+func failUnless(ok bool) error {
 	if ok {
 		return nil
 	}
-	return &failure{code: exitFailed}
+	return &ExitError{code: exitFailed}
 }

@@ -17,7 +17,7 @@ running processes: if a process crashes, its keys disappear after the time to li
 lease, attach keys to it with --lease, and keep it alive. Writing a key again without
 --lease detaches it.`
 
-func leaseCommand(sh *shell) *cobra.Command {
+func leaseCommand(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "lease", Short: "Create keys that disappear when their owner stops",
 		Long: leaseHelp, GroupID: groupData,
@@ -27,100 +27,100 @@ func leaseCommand(sh *shell) *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(leaseGrant(sh), leaseKeep(sh), leaseList(sh), leaseShow(sh), leaseRevoke(sh))
+	cmd.AddCommand(leaseGrantCommand(env), leaseKeepCommand(env), leaseListCommand(env), leaseShowCommand(env), leaseRevokeCommand(env))
 	return cmd
 }
 
-// shownLease is the JSON output of these commands.
-type shownLease struct {
+// leaseJSON is the JSON output of these commands.
+type leaseJSON struct {
 	Lease string    `json:"lease"`
 	State string    `json:"state"` // granted, alive or revoked
 	TTL   float64   `json:"ttl_s,omitempty"`
-	Keys  []keyText `json:"keys,omitempty"`
+	Keys  []keyJSON `json:"keys,omitempty"`
 }
 
-func (c *connection) showLease(id clients.LeaseID, state string, ttl time.Duration) error {
-	return c.showLeases([]clients.LeaseID{id}, state, ttl)
+func (c *ClientFlags) printLease(id clients.LeaseID, state string, ttl time.Duration) error {
+	return c.printLeases([]clients.LeaseID{id}, state, ttl)
 }
 
-func (c *connection) showLeases(ids []clients.LeaseID, state string, ttl time.Duration) error {
-	t := newTable(c.sh.out, "LEASE", "STATE", "TTL")
+func (c *ClientFlags) printLeases(ids []clients.LeaseID, state string, ttl time.Duration) error {
+	t := newTable(c.Env.Stdout, "LEASE", "STATE", "TTL")
 	for _, id := range ids {
 		err := error(nil)
 		switch c.output {
-		case formJSON:
-			err = printJSON(c.sh.out, shownLease{Lease: id.String(), State: state, TTL: ttl.Seconds()})
-		case formRaw:
-			_, err = fmt.Fprintln(c.sh.out, id)
+		case FormatJSON:
+			err = printJSON(c.Env.Stdout, leaseJSON{Lease: id.String(), State: state, TTL: ttl.Seconds()})
+		case FormatRaw:
+			_, err = fmt.Fprintln(c.Env.Stdout, id)
 		default:
-			t.row(id, state, leaseTTL(ttl))
+			t.AddRow(id, state, formatTTL(ttl))
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if c.output != formTable {
+	if c.output != FormatTable {
 		return nil
 	}
 	return t.flush()
 }
 
-func leaseTTL(ttl time.Duration) string {
+func formatTTL(ttl time.Duration) string {
 	if ttl == 0 {
 		return "-"
 	}
 	return ttl.String()
 }
 
-func leaseGrant(sh *shell) *cobra.Command {
+func leaseGrantCommand(env *Env) *cobra.Command {
 	var ttl time.Duration
-	cmd := sessionAct(sh, &cobra.Command{Use: "grant", Short: "Create a lease", Args: cobra.NoArgs},
-		func(ctx context.Context, c *connection, client *clients.Client, _ []string) error {
+	cmd := ClientCommand(env, &cobra.Command{Use: "grant", Short: "Create a lease", Args: cobra.NoArgs},
+		func(ctx context.Context, c *ClientFlags, client *clients.Client, _ []string) error {
 			if ttl < time.Second || ttl > clients.LeaseTTLMax {
-				return usage("--ttl %v: must be between 1s and %v", ttl, clients.LeaseTTLMax)
+				return UsageErrorf("--ttl %v: must be between 1s and %v", ttl, clients.LeaseTTLMax)
 			}
 			lease, err := client.GrantLease(ctx, ttl)
 			if err != nil {
 				return err
 			}
 			lease.Close() // it is kept alive by whoever gets its id
-			return c.showLease(lease.ID(), "granted", ttl)
+			return c.printLease(lease.ID(), "granted", ttl)
 		})
 	cmd.Flags().DurationVar(&ttl, "ttl", time.Minute, "the lease ends if it is not kept alive for this time")
 	return cmd
 }
 
-func leaseKeep(sh *shell) *cobra.Command {
-	c := &connection{sh: sh, forms: []string{formTable, formJSON, formRaw}}
+func leaseKeepCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON, FormatRaw}}
 	var loop bool
 	cmd := &cobra.Command{
 		Use: "keep LEASE", Short: "Keep a lease alive", Args: cobra.ExactArgs(1),
 		Long: "Renews a lease, which restarts its time to live. With --loop, it continues until it is interrupted, or\n" +
-			"exits with 1 if the lease has ended. Interrupting it does not end the lease." + clientHelp,
+			"exits with 1 if the lease has ended. Interrupting it does not end the lease." + ExitHelpSuffix,
 	}
 	c.addFlags(cmd, timeoutDefault)
 	cmd.Flags().BoolVar(&loop, "loop", false, "continue until interrupted")
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
 		id, err := clients.ParseLeaseID(args[0])
 		if err != nil {
-			return usage("%v", err)
+			return UsageErrorf("%v", err)
 		}
 		if loop {
-			return c.hold(ctx, func(ctx context.Context, client *clients.Client) error { return c.keepLease(ctx, client, id) })
+			return c.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error { return c.keepLease(ctx, client, id) })
 		}
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 			ttl, err := client.KeepAliveOnce(ctx, id)
 			if err != nil {
 				return err
 			}
-			return c.showLease(id, "alive", ttl)
+			return c.printLease(id, "alive", ttl)
 		})
 	})
 	return cmd
 }
 
 // keepLease keeps a lease alive until it is lost or the command is interrupted.
-func (c *connection) keepLease(ctx context.Context, client *clients.Client, id clients.LeaseID) error {
+func (c *ClientFlags) keepLease(ctx context.Context, client *clients.Client, id clients.LeaseID) error {
 	first, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	lease, err := client.ResumeLease(first, id)
@@ -128,7 +128,7 @@ func (c *connection) keepLease(ctx context.Context, client *clients.Client, id c
 		return err
 	}
 	defer lease.Close()
-	if err := c.showLease(id, "alive", lease.TTL()); err != nil {
+	if err := c.printLease(id, "alive", lease.TTL()); err != nil {
 		return err
 	}
 	select {
@@ -139,87 +139,87 @@ func (c *connection) keepLease(ctx context.Context, client *clients.Client, id c
 	}
 }
 
-func leaseList(sh *shell) *cobra.Command {
-	show := func(s clients.LeaseInfo) shownInfo {
-		return shownInfo{s.ID.String(), s.Holder, s.TTL.Seconds(), s.Idle.Seconds(), s.Count}
+func leaseListCommand(env *Env) *cobra.Command {
+	toJSON := func(s clients.LeaseInfo) sessionInfoJSON {
+		return sessionInfoJSON{s.ID.String(), s.Holder, s.TTL.Seconds(), s.Idle.Seconds(), s.Count}
 	}
-	return listCommand(sh, "leases", (*clients.Client).Leases, show, "With -o raw, it prints only the IDs.")
+	return listCommand(env, "leases", (*clients.Client).Leases, toJSON, "With -o raw, it prints only the IDs.")
 }
 
 // listCommand lists leases, or other sessions.
 func listCommand[T any](
-	sh *shell, what string, list func(*clients.Client, context.Context) iter.Seq2[T, error], show func(T) shownInfo,
+	env *Env, what string, list func(*clients.Client, context.Context) iter.Seq2[T, error], toJSON func(T) sessionInfoJSON,
 	more string,
 ) *cobra.Command {
-	return sessionAct(sh, &cobra.Command{
+	return ClientCommand(env, &cobra.Command{
 		Use: "list", Short: "List all " + what, Args: cobra.NoArgs,
 		Long: "Lists all " + what + ", with the time to live, the time since the last keep-alive, and the client\n" +
 			"that opened each. " + more,
-	}, func(ctx context.Context, c *connection, client *clients.Client, _ []string) error {
-		all := []shownInfo{}
+	}, func(ctx context.Context, c *ClientFlags, client *clients.Client, _ []string) error {
+		all := []sessionInfoJSON{}
 		for info, err := range list(client, ctx) {
 			if err != nil {
 				return err
 			}
-			all = append(all, show(info))
+			all = append(all, toJSON(info))
 		}
-		if c.output == formJSON {
-			return printJSON(c.sh.out, all)
+		if c.output == FormatJSON {
+			return printJSON(c.Env.Stdout, all)
 		}
-		if c.output == formRaw {
+		if c.output == FormatRaw {
 			for _, s := range all {
-				if _, err := fmt.Fprintln(c.sh.out, s.ID); err != nil {
+				if _, err := fmt.Fprintln(c.Env.Stdout, s.ID); err != nil {
 					return fmt.Errorf("write the output: %w", err)
 				}
 			}
 			return nil
 		}
-		t := newTable(c.sh.out, "ID", "TTL", "SILENT", "KEYS", "HOLDER")
+		t := newTable(c.Env.Stdout, "ID", "TTL", "SILENT", "KEYS", "HOLDER")
 		for _, s := range all {
-			t.row(s.ID, seconds(s.TTL), seconds(s.Silent), s.Keys, printable([]byte(s.Holder)))
+			t.AddRow(s.ID, formatSeconds(s.TTL), formatSeconds(s.Idle), s.Keys, printable([]byte(s.Holder)))
 		}
 		return t.flush()
 	})
 }
 
-// shownInfo is a session or a lease in a list, as JSON.
-type shownInfo struct {
+// sessionInfoJSON is a session or a lease in a list, as JSON.
+type sessionInfoJSON struct {
 	ID     string  `json:"id"`
 	Holder string  `json:"holder"`
 	TTL    float64 `json:"ttl_s"`
-	Silent float64 `json:"silent_s"`
+	Idle   float64 `json:"silent_s"`
 	Keys   int     `json:"keys"`
 }
 
-func seconds(s float64) string { return fmt.Sprintf("%.0fs", s) }
+func formatSeconds(s float64) string { return fmt.Sprintf("%.0fs", s) }
 
-func leaseShow(sh *shell) *cobra.Command {
-	return sessionAct(sh, &cobra.Command{
+func leaseShowCommand(env *Env) *cobra.Command {
+	return ClientCommand(env, &cobra.Command{
 		Use: "show LEASE", Short: "Print the keys of a lease", Args: cobra.ExactArgs(1),
-	}, func(ctx context.Context, c *connection, client *clients.Client, args []string) error {
+	}, func(ctx context.Context, c *ClientFlags, client *clients.Client, args []string) error {
 		id, err := clients.ParseLeaseID(args[0])
 		if err != nil {
-			return usage("%v", err)
+			return UsageErrorf("%v", err)
 		}
 		info, err := client.LeaseInfo(ctx, id)
 		if err != nil {
 			return err
 		}
-		if c.output == formJSON {
-			s := shownLease{Lease: args[0], State: "alive", TTL: info.TTL.Seconds()}
+		if c.output == FormatJSON {
+			s := leaseJSON{Lease: args[0], State: "alive", TTL: info.TTL.Seconds()}
 			for _, key := range info.Keys {
-				s.Keys = append(s.Keys, keyText(key))
+				s.Keys = append(s.Keys, keyJSON(key))
 			}
-			return printJSON(c.sh.out, s)
+			return printJSON(c.Env.Stdout, s)
 		}
-		if c.output == formTable {
-			if err := c.showLease(id, "alive", info.TTL); err != nil {
+		if c.output == FormatTable {
+			if err := c.printLease(id, "alive", info.TTL); err != nil {
 				return err
 			}
-			fmt.Fprintf(c.sh.out, "\n%s\n", counted(len(info.Keys)))
+			fmt.Fprintf(c.Env.Stdout, "\n%s\n", formatKeyCount(len(info.Keys)))
 		}
 		for _, key := range info.Keys {
-			if _, err := fmt.Fprintln(c.sh.out, printable([]byte(key))); err != nil {
+			if _, err := fmt.Fprintln(c.Env.Stdout, printable([]byte(key))); err != nil {
 				return fmt.Errorf("write the output: %w", err)
 			}
 		}
@@ -227,16 +227,16 @@ func leaseShow(sh *shell) *cobra.Command {
 	})
 }
 
-func leaseRevoke(sh *shell) *cobra.Command {
-	return sessionAct(sh, &cobra.Command{
+func leaseRevokeCommand(env *Env) *cobra.Command {
+	return ClientCommand(env, &cobra.Command{
 		Use: "revoke LEASE…", Short: "End leases and delete their keys", Args: cobra.MinimumNArgs(1),
 		Example: "  epaxos lease list -o raw | xargs epaxos lease revoke     # all of them",
-	}, func(ctx context.Context, c *connection, client *clients.Client, args []string) error {
+	}, func(ctx context.Context, c *ClientFlags, client *clients.Client, args []string) error {
 		var ids []clients.LeaseID
 		for _, text := range args {
 			id, err := clients.ParseLeaseID(text)
 			if err != nil {
-				return usage("%v", err)
+				return UsageErrorf("%v", err)
 			}
 			ids = append(ids, id)
 		}
@@ -260,11 +260,11 @@ func leaseRevoke(sh *shell) *cobra.Command {
 		if len(revoked) == 0 {
 			return failed
 		}
-		return errors.Join(failed, c.showLeases(revoked, "revoked", 0))
+		return errors.Join(failed, c.printLeases(revoked, "revoked", 0))
 	})
 }
 
-var errNoLease = errors.New("must be 32 hexadecimal digits, or - for none")
+var errInvalidLease = errors.New("must be 32 hexadecimal digits, or - for none")
 
 // parseLease reads a lease in a transaction.
 func parseLease(text string) (clients.LeaseID, error) {
@@ -273,7 +273,7 @@ func parseLease(text string) (clients.LeaseID, error) {
 	}
 	id, err := clients.ParseLeaseID(text)
 	if err != nil {
-		return id, fmt.Errorf("lease %q: %w", text, errNoLease)
+		return id, fmt.Errorf("lease %q: %w", text, errInvalidLease)
 	}
 	return id, nil
 }

@@ -15,12 +15,12 @@ import (
 
 // TestLeaseCommand checks that only the keys of a lease are deleted when it ends.
 func TestLeaseCommand(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 3)}
-	epaxos := func(code int, says, in string, args ...string) string {
+	vars := map[string]string{profileEnv: startReplicas(t, 3)}
+	epaxos := func(code int, wantText, in string, args ...string) string {
 		t.Helper()
-		e := invoke(t.Context(), in, env, args...)
-		if e.code != code || !strings.Contains(squeeze(e.out+e.err), says) {
-			t.Fatalf("epaxos %v: %+v, want code %d and %q", args, e, code, says)
+		e := invoke(t.Context(), in, vars, args...)
+		if e.code != code || !strings.Contains(collapseSpaces(e.out+e.err), wantText) {
+			t.Fatalf("epaxos %v: %+v, want code %d and %q", args, e, code, wantText)
 		}
 		return e.out
 	}
@@ -56,21 +56,21 @@ func TestLeaseCommand(t *testing.T) {
 	kept := strings.TrimSpace(epaxos(exitOK, "", "", "lease", "grant", "--ttl", "4s", "-o", "raw"))
 	epaxos(exitOK, "k ok", "", "put", "k", "1", "--lease", kept)
 	ctx, interrupt := context.WithCancel(t.Context())
-	over := make(chan ended, 1)
-	go func() { over <- invoke(ctx, "", env, "lease", "keep", kept, "--loop") }()
+	done := make(chan commandResult, 1)
+	go func() { done <- invoke(ctx, "", vars, "lease", "keep", kept, "--loop") }()
 	select {
-	case e := <-over:
+	case e := <-done:
 		t.Errorf("keep --loop ends by itself: %+v", e)
 	case <-time.After(5 * time.Second): // longer than the time to live
 	}
 	epaxos(exitOK, "k ok", "", "get", "k")
 	interrupt()
-	if e := <-over; e.code != exitOK || !strings.Contains(e.out, kept) {
+	if e := <-done; e.code != exitOK || !strings.Contains(e.out, kept) {
 		t.Errorf("interrupted, keep --loop ends with %+v", e)
 	}
-	go func() { over <- invoke(t.Context(), "", env, "lease", "keep", kept, "--loop") }()
+	go func() { done <- invoke(t.Context(), "", vars, "lease", "keep", kept, "--loop") }()
 	epaxos(exitOK, "revoked", "", "lease", "revoke", kept)
-	if e := <-over; e.code != exitFailed || !strings.Contains(e.err, "the lease is gone") {
+	if e := <-done; e.code != exitFailed || !strings.Contains(e.err, "the lease is gone") {
 		t.Errorf("of a lease that was revoked, keep --loop says %+v", e)
 	}
 
@@ -79,13 +79,13 @@ func TestLeaseCommand(t *testing.T) {
 	epaxos(exitFailed, "d not found", "", "get", "d")
 	epaxos(exitOK, "c ok 2", "", "get", "c")
 	epaxos(exitFailed, "the lease is gone", "", "lease", "show", lease)
-	restoreWithoutLeases(t, file, env)
+	checkRestoreEndsLeases(t, file, vars)
 }
 
-// restoreWithoutLeases checks that leases and their keys end soon after a restore, and that versions continue.
-func restoreWithoutLeases(t *testing.T, file string, env map[string]string) {
+// checkRestoreEndsLeases checks that leases and their keys end soon after a restore, and that versions continue.
+func checkRestoreEndsLeases(t *testing.T, file string, vars map[string]string) {
 	dir := filepath.Join(t.TempDir(), "restored")
-	if e := invoke(t.Context(), "", env, "snapshot", "restore", file, "--out", dir, "--addr", freeAddr(t)); e.code != exitOK {
+	if e := invoke(t.Context(), "", vars, "snapshot", "restore", file, "--out", dir, "--addr", freeAddr(t)); e.code != exitOK {
 		t.Fatalf("%+v", e)
 	}
 	config, err := server.Load(filepath.Join(dir, "n1", "config.yaml"))
@@ -101,9 +101,9 @@ func restoreWithoutLeases(t *testing.T, file string, env map[string]string) {
 			t.Error(err)
 		}
 	})
-	env = map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
+	vars = map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if e := invoke(t.Context(), "", env, "get", "b"); e.code != exitOK { // it is deleted soon after the start
+		if e := invoke(t.Context(), "", vars, "get", "b"); e.code != exitOK { // it is deleted soon after the start
 			break
 		}
 	}
@@ -116,20 +116,20 @@ func restoreWithoutLeases(t *testing.T, file string, env map[string]string) {
 		{"c ok 2 1000000000002", exitOK, []string{"get", "c"}},
 		{"b ok - 1000000000004", exitOK, []string{"put", "b", "3"}}, // put, set, end of the lease, put
 	} {
-		if e := invoke(t.Context(), "", env, c.args...); e.code != c.code || !strings.Contains(squeeze(e.out), c.says) {
+		if e := invoke(t.Context(), "", vars, c.args...); e.code != c.code || !strings.Contains(collapseSpaces(e.out), c.says) {
 			t.Errorf("restored, %v: %+v, want %q", c.args, e, c.says)
 		}
 	}
 }
 
-// TestLeaseFlag parses lease IDs.
-func TestLeaseFlag(t *testing.T) {
+// TestParseLease parses lease IDs.
+func TestParseLease(t *testing.T) {
 	for text, want := range map[string]clients.LeaseID{"-": {}, strings.Repeat("0a", 16): {10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10}} {
 		if got, err := parseLease(text); err != nil || got != want {
 			t.Errorf("%q is lease %v, %v", text, got, err)
 		}
 	}
-	if _, err := parseLease("none"); !errors.Is(err, errNoLease) {
+	if _, err := parseLease("none"); !errors.Is(err, errInvalidLease) {
 		t.Errorf("no lease: %v", err)
 	}
 }

@@ -51,16 +51,16 @@ const (
 	lockTokenEnv = "EPAXOS_LOCK_TOKEN"
 )
 
-// tenure contains what lock and elect share: both of them hold something until the process is interrupted.
-type tenure struct {
-	connection
-	ttl    time.Duration
-	wait   time.Duration
-	shared bool // --read
-	rw     bool // --write
+// lockRunner contains what lock and elect share: both of them hold something until the process is interrupted.
+type lockRunner struct {
+	ClientFlags
+	ttl       time.Duration
+	wait      time.Duration
+	readLock  bool // --read
+	writeLock bool // --write
 }
 
-func (t *tenure) flags(cmd *cobra.Command) {
+func (t *lockRunner) addLockFlags(cmd *cobra.Command) {
 	t.addFlags(cmd, timeoutDefault)
 	cmd.Flags().Lookup("timeout").Usage = "time limit for connecting and for each request"
 	cmd.Flags().DurationVar(&t.ttl, "ttl", recipes.TTLDefault,
@@ -68,43 +68,43 @@ func (t *tenure) flags(cmd *cobra.Command) {
 	cmd.Flags().DurationVar(&t.wait, "wait", 0, "stop waiting after this time; 0 waits forever")
 }
 
-func lockCommand(sh *shell) *cobra.Command {
-	t := &tenure{connection: connection{sh: sh, forms: []string{formTable, formJSON, formRaw}}}
+func lockCommand(env *Env) *cobra.Command {
+	t := &lockRunner{ClientFlags: ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON, FormatRaw}}}
 	cmd := &cobra.Command{
 		Use: "lock NAME [-- COMMAND…]", Short: "Run a command while holding a lock", GroupID: groupData,
 		Example: "  epaxos lock reports -- ./nightly.sh\n" +
 			"  epaxos lock reports --wait 1s -- ./nightly.sh || echo \"already running elsewhere\"",
-		Long: lockHelp + clientHelp,
+		Long: lockHelp + ExitHelpSuffix,
 		Args: cobra.MinimumNArgs(1),
 	}
-	t.flags(cmd)
-	cmd.Flags().BoolVar(&t.rw, "write", false, "take a readers-writer lock for writing")
-	cmd.Flags().BoolVar(&t.shared, "read", false, "take a readers-writer lock for reading")
+	t.addLockFlags(cmd)
+	cmd.Flags().BoolVar(&t.writeLock, "write", false, "take a readers-writer lock for writing")
+	cmd.Flags().BoolVar(&t.readLock, "read", false, "take a readers-writer lock for reading")
 	cmd.MarkFlagsMutuallyExclusive("read", "write")
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
-		return t.during(ctx, func(ctx context.Context, s *recipes.Session) error { return t.lock(ctx, s, args[0], args[1:]) })
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+		return t.withSession(ctx, func(ctx context.Context, s *recipes.Session) error { return t.lock(ctx, s, args[0], args[1:]) })
 	})
 	return cmd
 }
 
-// during opens a session for f and closes it afterwards, which releases all locks that are still being held. Signals
+// withSession opens a session for f and closes it afterwards, which releases all locks that are still being held. Signals
 // cancel the context of f.
-func (t *tenure) during(ctx context.Context, f func(context.Context, *recipes.Session) error) error {
+func (t *lockRunner) withSession(ctx context.Context, f func(context.Context, *recipes.Session) error) error {
 	if t.ttl < time.Second || t.wait < 0 {
-		return usage("--ttl %v, --wait %v: --ttl must be at least 1s, and --wait must not be negative", t.ttl, t.wait)
+		return UsageErrorf("--ttl %v, --wait %v: --ttl must be at least 1s, and --wait must not be negative", t.ttl, t.wait)
 	}
-	access, err := t.check()
+	access, err := t.LoadProfile()
 	if err != nil {
 		return err
 	}
-	dialing, dialed := context.WithTimeout(ctx, t.timeout)
-	defer dialed()
-	client, err := dial(dialing, access, clients.WithTimeout(t.timeout))
+	dialCtx, cancelDial := context.WithTimeout(ctx, t.timeout)
+	defer cancelDial()
+	client, err := dial(dialCtx, access, clients.WithTimeout(t.timeout))
 	if err != nil {
 		return err
 	}
 	defer client.Close() //nolint:errcheck // we have all responses
-	session, err := recipes.NewSession(dialing, client, t.ttl)
+	session, err := recipes.NewSession(dialCtx, client, t.ttl)
 	if err != nil {
 		return err
 	}
@@ -116,100 +116,100 @@ func (t *tenure) during(ctx context.Context, f func(context.Context, *recipes.Se
 		}
 		_ = session.Close(ctx) // if this fails, the lease expires
 	}()
-	interrupted, stop := signal.NotifyContext(ctx, append(endingSignals(), syscall.SIGQUIT)...)
+	interrupted, stop := signal.NotifyContext(ctx, append(TerminationSignals(), syscall.SIGQUIT)...)
 	defer stop()
 	return f(interrupted, session)
 }
 
 // lock acquires the lock and runs the command.
-func (t *tenure) lock(ctx context.Context, s *recipes.Session, name string, command []string) error {
+func (t *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, command []string) error {
 	lock, err := t.acquire(ctx, s, name)
 	if err != nil {
-		return t.notHeld(ctx, err)
+		return t.acquireError(ctx, err)
 	}
 	if len(command) == 0 {
-		if err := t.show(&shownTenure{Name: name, Token: lock.Token()}); err != nil {
+		if err := t.print(&lockJSON{Name: name, Token: lock.Token()}); err != nil {
 			return err
 		}
-		return t.until(ctx, lock.Lost(), lock.Unlock)
+		return t.holdUntilSignal(ctx, lock.Lost(), lock.Unlock)
 	}
-	env := append(os.Environ(), lockNameEnv+"="+name, fmt.Sprintf("%s=%d", lockTokenEnv, lock.Token()))
-	code, err := t.run(ctx, lock.Lost(), env, command)
+	vars := append(os.Environ(), lockNameEnv+"="+name, fmt.Sprintf("%s=%d", lockTokenEnv, lock.Token()))
+	code, err := t.runChild(ctx, lock.Lost(), vars, command)
 	if lost := s.Err(); lost != nil {
-		return &failure{code: exitLost, err: errors.Join(err, fmt.Errorf("lost the lock while the command ran: %w", lost))}
+		return &ExitError{code: ExitLockLost, err: errors.Join(err, fmt.Errorf("lost the lock while the command ran: %w", lost))}
 	}
-	giving, cancel := context.WithTimeout(context.Background(), t.timeout)
+	releaseCtx, cancel := context.WithTimeout(context.Background(), t.timeout)
 	defer cancel()
-	if unlocking := lock.Unlock(giving); errors.Is(unlocking, recipes.ErrLost) {
-		return &failure{code: exitLost, err: unlocking}
+	if unlockErr := lock.Unlock(releaseCtx); errors.Is(unlockErr, recipes.ErrLost) {
+		return &ExitError{code: ExitLockLost, err: unlockErr}
 	}
 	if code != exitOK || err != nil {
-		return &failure{code: code, err: err}
+		return &ExitError{code: code, err: err}
 	}
 	return nil
 }
 
-func (t *tenure) acquire(ctx context.Context, s *recipes.Session, name string) (*recipes.Lock, error) {
+func (t *lockRunner) acquire(ctx context.Context, s *recipes.Session, name string) (*recipes.Lock, error) {
 	if t.wait > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, t.wait)
 		defer cancel()
 	}
 	switch {
-	case t.shared:
+	case t.readLock:
 		return recipes.NewRWMutex(s, name).RLock(ctx)
-	case t.rw:
+	case t.writeLock:
 		return recipes.NewRWMutex(s, name).Lock(ctx)
 	}
 	return recipes.NewMutex(s, name).Lock(ctx)
 }
 
-// notHeld returns the error for a lock or leadership that we did not get.
-func (t *tenure) notHeld(ctx context.Context, err error) error {
+// acquireError returns the error for a lock or leadership that we did not get.
+func (t *lockRunner) acquireError(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil: // interrupted
-		return &failure{code: exitSignal + int(syscall.SIGINT)}
+		return &ExitError{code: exitSignal + int(syscall.SIGINT)}
 	case errors.Is(err, recipes.ErrLost):
-		return &failure{code: exitLost, err: err}
+		return &ExitError{code: ExitLockLost, err: err}
 	case errors.Is(err, context.DeadlineExceeded):
-		return &failure{code: exitFailed, err: fmt.Errorf("still held by others after %v: %w", t.wait, err)}
+		return &ExitError{code: exitFailed, err: fmt.Errorf("still held by others after %v: %w", t.wait, err)}
 	}
 	return err
 }
 
-// until waits for a signal, and then releases what we hold.
-func (t *tenure) until(ctx context.Context, lost <-chan struct{}, leave func(context.Context) error) error {
+// holdUntilSignal waits for a signal, and then releases what we hold.
+func (t *lockRunner) holdUntilSignal(ctx context.Context, lost <-chan struct{}, release func(context.Context) error) error {
 	select {
 	case <-lost:
-		return &failure{code: exitLost, err: recipes.ErrLost}
+		return &ExitError{code: ExitLockLost, err: recipes.ErrLost}
 	case <-ctx.Done():
 	}
-	giving, cancel := context.WithTimeout(context.Background(), t.timeout)
+	releaseCtx, cancel := context.WithTimeout(context.Background(), t.timeout)
 	defer cancel()
-	err := leave(giving)
+	err := release(releaseCtx)
 	if errors.Is(err, recipes.ErrLost) {
-		return &failure{code: exitLost, err: err}
+		return &ExitError{code: ExitLockLost, err: err}
 	}
 	return err
 }
 
-// shownTenure is the JSON output of lock and elect.
-type shownTenure struct {
+// lockJSON is the JSON output of lock and elect.
+type lockJSON struct {
 	Name  string `json:"name"`
 	Token uint64 `json:"token"` // 0 if there is no leader
-	text
+	valueJSON
 }
 
-func (t *tenure) show(s *shownTenure) error {
+func (t *lockRunner) print(s *lockJSON) error {
 	switch t.output {
-	case formJSON:
-		return printJSON(t.sh.out, s)
-	case formRaw:
-		_, err := fmt.Fprintln(t.sh.out, s.Token)
+	case FormatJSON:
+		return printJSON(t.Env.Stdout, s)
+	case FormatRaw:
+		_, err := fmt.Fprintln(t.Env.Stdout, s.Token)
 		return err
 	default:
 	}
-	table := newTable(t.sh.out, "NAME", "TOKEN")
-	table.row(s.Name, s.Token)
+	table := newTable(t.Env.Stdout, "NAME", "TOKEN")
+	table.AddRow(s.Name, s.Token)
 	return table.flush()
 }

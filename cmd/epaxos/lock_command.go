@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// killAfter is the time between SIGTERM and SIGKILL.
-const killAfter = 5 * time.Second
+// killDelay is the time between SIGTERM and SIGKILL.
+const killDelay = 5 * time.Second
 
 // guardScript runs in the process group of a command. Its input ends when this process ends, even if it was killed
 // with SIGKILL. The script then ends the whole group.
@@ -24,9 +24,9 @@ const guardScript = `trap '' HUP INT QUIT TERM; read _; kill -TERM 0; sleep "$0"
 
 // processGroup contains a command and all processes that it starts.
 type processGroup struct {
-	id    int // process ID of the guard
-	guard *exec.Cmd
-	alive io.Closer // input of the guard
+	id         int // process ID of the guard
+	guard      *exec.Cmd
+	guardStdin io.Closer // input of the guard
 }
 
 // newProcessGroup starts a group whose processes get SIGTERM when this process dies, and SIGKILL after the grace time.
@@ -41,7 +41,7 @@ func newProcessGroup(grace time.Duration) (*processGroup, error) {
 	if err := guard.Start(); err != nil {
 		return nil, fmt.Errorf("start the guard of the command: %w", err)
 	}
-	return &processGroup{id: guard.Process.Pid, guard: guard, alive: alive}, nil
+	return &processGroup{id: guard.Process.Pid, guard: guard, guardStdin: alive}, nil
 }
 
 func (g *processGroup) signal(s syscall.Signal) { _ = syscall.Kill(-g.id, s) } // fails only if the group is empty
@@ -50,7 +50,7 @@ func (g *processGroup) signal(s syscall.Signal) { _ = syscall.Kill(-g.id, s) } /
 func (g *processGroup) close(grace time.Duration) {
 	_ = g.guard.Process.Kill()
 	_ = g.guard.Wait()
-	_ = g.alive.Close()
+	_ = g.guardStdin.Close()
 	g.signal(syscall.SIGTERM)
 	for end := time.Now().Add(grace); syscall.Kill(-g.id, 0) == nil && time.Now().Before(end); {
 		time.Sleep(5 * time.Millisecond)
@@ -58,24 +58,24 @@ func (g *processGroup) close(grace time.Duration) {
 	g.signal(syscall.SIGKILL)
 }
 
-// run runs a command in a process group of its own until it ends, the lock is lost, or ctx is cancelled by a signal.
+// runChild runs a command in a process group of its own until it ends, the lock is lost, or ctx is cancelled by a signal.
 // When run returns, there are no processes left in the group. It returns the exit code of the command.
-func (t *tenure) run(ctx context.Context, lost <-chan struct{}, env, command []string) (code int, err error) {
+func (t *lockRunner) runChild(ctx context.Context, lost <-chan struct{}, vars, command []string) (code int, err error) {
 	// The loss of a lock is noticed a tenth of its TTL before another process can acquire it. If this process crashes,
 	// there is at least half of the TTL left.
-	graceLost, graceDead := min(killAfter, t.ttl/20), min(killAfter, t.ttl/4)
+	graceLost, graceDead := min(killDelay, t.ttl/20), min(killDelay, t.ttl/4)
 	group, err := newProcessGroup(graceDead)
 	if err != nil {
 		return exitNotExecutable, err
 	}
-	grace := killAfter
+	grace := killDelay
 	defer func() { group.close(grace) }()
 
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = t.sh.childIn(), t.sh.childOut(), t.sh.err, env
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = t.Env.ChildStdin(), t.Env.ChildStdout(), t.Env.Stderr, vars
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: group.id}
-	cmd.WaitDelay = killAfter
-	defer lendTerminal(cmd)()
+	cmd.WaitDelay = killDelay
+	defer setForeground(cmd)()
 	if err := cmd.Start(); err != nil {
 		code = exitNotExecutable
 		if errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
@@ -92,7 +92,7 @@ func (t *tenure) run(ctx context.Context, lost <-chan struct{}, env, command []s
 	for {
 		select {
 		case <-ended:
-			return exitCodeOf(cmd.ProcessState), nil
+			return childExitCode(cmd.ProcessState), nil
 		case <-interrupted:
 			interrupted, deadline = nil, time.After(grace)
 			group.signal(syscall.SIGTERM)
@@ -106,18 +106,18 @@ func (t *tenure) run(ctx context.Context, lost <-chan struct{}, env, command []s
 	}
 }
 
-// exitCodeOf returns the exit code that a shell would report.
-func exitCodeOf(state *os.ProcessState) int {
+// childExitCode returns the exit code that a shell would report.
+func childExitCode(state *os.ProcessState) int {
 	if status, ok := state.Sys().(syscall.WaitStatus); ok && status.Signaled() {
 		return exitSignal + int(status.Signal())
 	}
 	return state.ExitCode()
 }
 
-// lendTerminal makes the process group of a command the foreground group of the terminal, provided that we are the
+// setForeground makes the process group of a command the foreground group of the terminal, provided that we are the
 // foreground group now. Call the returned function to take the terminal back. Until then, Ctrl-Z is ignored, because
 // no shell would be able to resume the command.
-func lendTerminal(cmd *exec.Cmd) (takeBack func()) {
+func setForeground(cmd *exec.Cmd) (restore func()) {
 	terminal, ok := cmd.Stdin.(*os.File)
 	if !ok {
 		return func() {}

@@ -17,7 +17,7 @@ import (
 
 // TestLock checks that a command can use the token in its environment, and that epaxos returns its exit code.
 func TestLock(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 1)}
+	vars := map[string]string{profileEnv: startReplicas(t, 1)}
 	for i, c := range []struct {
 		args string
 		code int
@@ -42,16 +42,16 @@ func TestLock(t *testing.T) {
 		for i := range words {
 			words[i] = strings.ReplaceAll(words[i], "¬", " ")
 		}
-		got := invoke(t.Context(), "", env, words...)
-		if got.code != c.code || squeeze(got.out) != c.says || !strings.Contains(got.err, c.errs) ||
+		got := invoke(t.Context(), "", vars, words...)
+		if got.code != c.code || collapseSpaces(got.out) != c.says || !strings.Contains(got.err, c.errs) ||
 			c.errs == "" && got.err != "" {
 			t.Errorf("step %d, %s: %+v, want code %d, output %q, error %q", i, c.args, got, c.code, c.says, c.errs)
 		}
 	}
 }
 
-// hold acquires a lock and returns a function that releases it.
-func hold(t *testing.T, ctx context.Context, file, name string) (release func()) {
+// holdLock acquires a lock and returns a function that releases it.
+func holdLock(t *testing.T, ctx context.Context, file, name string) (release func()) {
 	t.Helper()
 	client, err := profile.Dial(ctx, file)
 	if err != nil {
@@ -74,14 +74,14 @@ func hold(t *testing.T, ctx context.Context, file, name string) (release func())
 	}
 }
 
-// TestLockEnds checks that --wait limits the time to wait for a lock, and that the command ends if the lock is lost.
-func TestLockEnds(t *testing.T) {
+// TestLockTimeoutAndLoss checks that --wait limits the time to wait for a lock, and that the command ends if the lock is lost.
+func TestLockTimeoutAndLoss(t *testing.T) {
 	file := startReplicas(t, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	env := map[string]string{profileEnv: file}
-	release := hold(t, ctx, file, "a")
-	if got := invoke(ctx, "", env, "lock", "a", "--wait", "50ms", "--", "true"); got.code != exitFailed ||
+	vars := map[string]string{profileEnv: file}
+	release := holdLock(t, ctx, file, "a")
+	if got := invoke(ctx, "", vars, "lock", "a", "--wait", "50ms", "--", "true"); got.code != exitFailed ||
 		!strings.Contains(got.err, "still held by others") {
 		t.Errorf("a lock that is held: %+v", got)
 	}
@@ -97,11 +97,11 @@ func TestLockEnds(t *testing.T) {
 	code := make(chan int, 1)
 	var errs bytes.Buffer
 	go func() {
-		sh := &shell{in: strings.NewReader(""), out: in, err: &errs, env: func(name string) (string, bool) {
-			value, found := env[name]
+		env := &Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: &errs, LookupEnv: func(name string) (string, bool) {
+			value, found := vars[name]
 			return value, found
 		}}
-		code <- run(ctx, sh, []string{"lock", "a", "--ttl", "5s", "--", "sh", "-c", "echo running; exec sleep 60"})
+		code <- run(ctx, env, []string{"lock", "a", "--ttl", "5s", "--", "sh", "-c", "echo running; exec sleep 60"})
 	}()
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil || line != "running\n" {
 		t.Fatalf("%q, %v", line, err)
@@ -117,25 +117,25 @@ func TestLockEnds(t *testing.T) {
 	if err := client.RevokeLease(ctx, lease); err != nil {
 		t.Fatal(err)
 	}
-	if got := <-code; got != exitLost {
+	if got := <-code; got != ExitLockLost {
 		t.Errorf("code %d after the lock was lost: %s", got, errs.String())
 	}
 }
 
 // TestElect checks that an interrupted leader resigns, and that observers see this.
 func TestElect(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 1)}
+	vars := map[string]string{profileEnv: startReplicas(t, 1)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	start := func(ctx context.Context, args ...string) (*bufio.Reader, chan int) {
 		out, in := io.Pipe()
 		code := make(chan int, 1)
 		go func() {
-			sh := &shell{in: strings.NewReader(""), out: in, err: in, env: func(name string) (string, bool) {
-				value, found := env[name]
+			env := &Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: in, LookupEnv: func(name string) (string, bool) {
+				value, found := vars[name]
 				return value, found
 			}}
-			code <- run(ctx, sh, args)
+			code <- run(ctx, env, args)
 			_ = in.Close()
 		}()
 		return bufio.NewReader(out), code

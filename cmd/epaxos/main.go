@@ -14,48 +14,48 @@ import (
 )
 
 func main() {
-	os.Exit(run(context.Background(), system(), os.Args[1:]))
+	os.Exit(run(context.Background(), ProcessEnv(), os.Args[1:]))
 }
 
-// shell is the environment of a command: its input, output and variables. Tests replace it.
-type shell struct {
-	in       io.Reader
-	out, err io.Writer
-	env      func(name string) (value string, found bool)
-	environ  []string      // all variables, as "NAME=value"
-	child    io.Reader     // input of programs that a command of "epaxos shell" starts; may be nil
-	held     *held         // shared by the commands of "epaxos shell"; nil outside of it
-	patience time.Duration // timeout of completions
+// Env is the environment of a command: its input, output and variables. Tests replace it.
+type Env struct {
+	Stdin             io.Reader
+	Stdout, Stderr    io.Writer
+	LookupEnv         func(name string) (value string, found bool)
+	Environ           []string      // all variables, as "NAME=value"
+	ShellStdin        io.Reader     // input of programs that a command of "epaxos shell" starts; may be nil
+	Shared            *SharedClient // shared by the commands of "epaxos shell"; nil outside of it
+	CompletionTimeout time.Duration // timeout of completions
 }
 
-// childIn returns the input for a program that a command starts. In "epaxos shell", this must not include the lines
+// ChildStdin returns the input for a program that a command starts. In "epaxos shell", this must not include the lines
 // that follow, because they are commands.
-func (sh *shell) childIn() io.Reader {
-	if sh.held == nil {
-		return sh.in
+func (env *Env) ChildStdin() io.Reader {
+	if env.Shared == nil {
+		return env.Stdin
 	}
-	return sh.child
+	return env.ShellStdin
 }
 
-// childOut returns the output for a program that a command starts. If possible, it is a file, which may be a terminal.
-func (sh *shell) childOut() io.Writer {
-	if own, ok := sh.out.(*output); ok {
-		return own.to
+// ChildStdout returns the output for a program that a command starts. If possible, it is a file, which may be a terminal.
+func (env *Env) ChildStdout() io.Writer {
+	if own, ok := env.Stdout.(*checkedWriter); ok {
+		return own.w
 	}
-	return sh.out
+	return env.Stdout
 }
 
-// read returns the input. If it is a terminal, we print a prompt first. Otherwise, it would look as if the command
+// PromptInput returns the input. If it is a terminal, we print a prompt first. Otherwise, it would look as if the command
 // hangs.
-func (sh *shell) read(what string) io.Reader {
-	if file, ok := sh.in.(*os.File); ok && prompt.IsTerminal(file) {
-		fmt.Fprintf(sh.err, "Type %s, then press Ctrl-D at the beginning of a line.\n", what)
+func (env *Env) PromptInput(what string) io.Reader {
+	if file, ok := env.Stdin.(*os.File); ok && prompt.IsTerminal(file) {
+		fmt.Fprintf(env.Stderr, "Type %s, then press Ctrl-D at the beginning of a line.\n", what)
 	}
-	return sh.in
+	return env.Stdin
 }
 
-func system() *shell {
-	return &shell{
-		in: os.Stdin, out: os.Stdout, err: os.Stderr, env: os.LookupEnv, environ: os.Environ(), patience: time.Second,
+func ProcessEnv() *Env {
+	return &Env{
+		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, LookupEnv: os.LookupEnv, Environ: os.Environ(), CompletionTimeout: time.Second,
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-func memberCommand(sh *shell) *cobra.Command {
+func memberCommand(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "member",
 		Short: "List and change the members of the cluster",
@@ -34,33 +34,33 @@ effect, and its exit code is 5.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		memberListCommand(sh), memberAddCommand(sh), memberRemoveCommand(sh), memberReplaceCommand(sh),
-		memberPromoteCommand(sh), memberSetCommand(sh), memberRaiseCommand(sh),
-		memberUpdateCommand(sh), memberForceCommand(sh),
+		memberListCommand(env), memberAddCommand(env), memberRemoveCommand(env), memberReplaceCommand(env),
+		memberPromoteCommand(env), memberSetCommand(env), memberRaiseCommand(env),
+		memberUpdateCommand(env), memberForceCommand(env),
 	)
 	return cmd
 }
 
-// changeTimeout is how long a change can take, and waitTimeout is how long it can take until the new replica has been
+// changeTimeout is how long a change can take, and catchUpTimeout is how long it can take until the new replica has been
 // started and has caught up.
 const (
-	changeTimeout = 30 * time.Second
-	waitTimeout   = 15 * time.Minute
+	changeTimeout  = 30 * time.Second
+	catchUpTimeout = 15 * time.Minute
 )
 
-// change is a membership change.
-type change struct {
-	connection
-	f, e   string // "auto" or a number
-	force  bool
-	client *clients.Client
-	before clients.Members // newest members that any replica reported
-	all    []replicaStatus
+// memberChange is a membership change.
+type memberChange struct {
+	ClientFlags
+	f, e     string // "auto" or a number
+	force    bool
+	client   *clients.Client
+	members  clients.Members // newest members that any replica reported
+	statuses []replicaStatus
 }
 
-func (c *change) addFlags(cmd *cobra.Command, timeout time.Duration, quorums bool) {
+func (c *memberChange) addFlags(cmd *cobra.Command, timeout time.Duration, quorums bool) {
 	c.f, c.e = "auto", "auto"
-	c.connection.addFlags(cmd, timeout)
+	c.ClientFlags.addFlags(cmd, timeout)
 	c.dialTimeout = changeTimeout
 	if quorums {
 		cmd.Flags().StringVar(&c.f, "f", "auto", fFlagHelp)
@@ -71,50 +71,50 @@ func (c *change) addFlags(cmd *cobra.Command, timeout time.Duration, quorums boo
 }
 
 // run connects, fetches the members, and calls f.
-func (c *change) run(ctx context.Context, f func(context.Context) error) error {
-	return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
+func (c *memberChange) run(ctx context.Context, f func(context.Context) error) error {
+	return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 		c.client = client
-		if err := c.look(ctx); err != nil {
+		if err := c.refresh(ctx); err != nil {
 			return err
 		}
 		return f(ctx)
 	})
 }
 
-// look fetches the status of all replicas.
-func (c *change) look(ctx context.Context) error {
-	all, newest, err := askMembers(ctx, c.client)
+// refresh fetches the status of all replicas.
+func (c *memberChange) refresh(ctx context.Context) error {
+	all, newest, err := FetchMembers(ctx, c.client)
 	if err != nil {
 		return err
 	}
-	c.all, c.before = all, newest.Members
+	c.statuses, c.members = all, newest.Members
 	return nil
 }
 
-// lookUntil waits until a replica reports an epoch. The first replica to execute the change may be the one that is
+// awaitEpoch waits until a replica reports an epoch. The first replica to execute the change may be the one that is
 // being removed.
-func (c *change) lookUntil(ctx context.Context, epoch uint64) error {
+func (c *memberChange) awaitEpoch(ctx context.Context, epoch uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	for {
-		err := c.look(ctx)
-		if err == nil && c.before.Epoch >= epoch {
+		err := c.refresh(ctx)
+		if err == nil && c.members.Epoch >= epoch {
 			return nil
 		}
-		if pause(ctx); ctx.Err() != nil {
+		if sleepBeforeRetry(ctx); ctx.Err() != nil {
 			return cmp.Or(err, fmt.Errorf("no replica that responds has begun epoch %d: \"epaxos member list\" shows when "+
 				"one has", epoch))
 		}
 	}
 }
 
-// quorums applies --f and --e.
-func (c *change) quorums(next *clients.Members) error {
-	f, err := quorumFlag("f", c.f)
+// applyQuorumFlags applies --f and --e.
+func (c *memberChange) applyQuorumFlags(next *clients.Members) error {
+	f, err := parseQuorumFlag("f", c.f)
 	if err != nil {
 		return err
 	}
-	e, err := quorumFlag("e", c.e)
+	e, err := parseQuorumFlag("e", c.e)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (c *change) quorums(next *clients.Members) error {
 }
 
 // propose changes the members. It returns when the change has taken effect.
-func (c *change) propose(ctx context.Context, next clients.Members) error {
+func (c *memberChange) propose(ctx context.Context, next clients.Members) error {
 	var options []clients.ChangeOption
 	if c.force {
 		options = append(options, clients.Force())
@@ -132,84 +132,84 @@ func (c *change) propose(ctx context.Context, next clients.Members) error {
 	after, err := c.client.Admin().ChangeMembers(ctx, next, options...)
 	switch {
 	case errors.Is(err, clients.ErrSuperseded):
-		return &failure{code: exitSuperseded, err: fmt.Errorf("nothing was changed: %w", err)}
+		return &ExitError{code: exitSuperseded, err: fmt.Errorf("nothing was changed: %w", err)}
 	case clients.OutcomeOf(err) == clients.Unknown:
 		return fmt.Errorf("change the members; see \"epaxos member list\" for the current members: %w", err)
 	case err != nil:
 		return fmt.Errorf("change the members: %w", err)
 	}
-	c.before = after
+	c.members = after
 	return nil
 }
 
 // status returns the status of a replica, or nil if it did not respond.
-func (c *change) status(id epaxos.ReplicaID) *replicaStatus {
-	for i := range c.all {
-		if c.all[i].Replica == id && c.all[i].Reachable {
-			return &c.all[i]
+func (c *memberChange) status(id epaxos.ReplicaID) *replicaStatus {
+	for i := range c.statuses {
+		if c.statuses[i].Replica == id && c.statuses[i].Reachable {
+			return &c.statuses[i]
 		}
 	}
 	return nil
 }
 
-// member parses the id of a member.
-func (c *change) member(text string) (m clients.Member, votes bool, err error) {
+// findMember parses the id of a member.
+func (c *memberChange) findMember(text string) (m clients.Member, votes bool, err error) {
 	id, err := strconv.ParseUint(text, 10, 32)
 	if err != nil || id == 0 {
-		return m, false, usage("%q is not the ID of a replica", text)
+		return m, false, UsageErrorf("%q is not the ID of a replica", text)
 	}
-	m, votes, found := c.before.Find(epaxos.ReplicaID(id))
+	m, votes, found := c.members.Find(epaxos.ReplicaID(id))
 	if !found {
 		return m, false, fmt.Errorf("replica %d is not a member: see \"epaxos member list\"", id)
 	}
 	return m, votes, nil
 }
 
-// say prints the progress, on standard error if the output is JSON.
-func (c *change) say(format string, args ...any) {
-	out := c.sh.out
-	if c.output == formJSON {
-		out = c.sh.err
+// progressf prints the progress, on standard error if the output is JSON.
+func (c *memberChange) progressf(format string, args ...any) {
+	out := c.Env.Stdout
+	if c.output == FormatJSON {
+		out = c.Env.Stderr
 	}
 	fmt.Fprintf(out, format+"\n", args...)
 }
 
-// done updates the profile and prints the new members.
-func (c *change) done(ctx context.Context) error {
-	if err := c.lookUntil(ctx, c.before.Epoch); err != nil {
+// finish updates the profile and prints the new members.
+func (c *memberChange) finish(ctx context.Context) error {
+	if err := c.awaitEpoch(ctx, c.members.Epoch); err != nil {
 		return err
 	}
 	if err := c.updateProfile(); err != nil {
 		return err
 	}
-	return showMembers(&c.connection, c.all)
+	return printMembers(&c.ClientFlags, c.statuses)
 }
 
 // updateProfile writes the addresses of the current voters to the profile, so that later commands can find them. If a
 // voter is not listening at its new address yet, we keep the endpoint where it responds now.
-func (c *change) updateProfile() error {
+func (c *memberChange) updateProfile() error {
 	var endpoints []string
-	for _, v := range c.before.Voters {
+	for _, v := range c.members.Voters {
 		endpoints = append(endpoints, v.Addr)
 	}
 	voters := len(endpoints)
 	for _, r := range c.client.Replicas() {
-		if _, votes, _ := c.before.Find(r.Replica); votes && !slices.Contains(endpoints, r.Via) {
+		if _, votes, _ := c.members.Find(r.Replica); votes && !slices.Contains(endpoints, r.Via) {
 			endpoints = append(endpoints, r.Via)
 		}
 	}
-	changed, err := profile.Update(c.profile, c.before.History, endpoints)
+	changed, err := profile.Update(c.profile, c.members.History, endpoints)
 	if changed {
-		c.say("updated the addresses in %s for epoch %d; update its copies, too", c.profile, c.before.Epoch)
+		c.progressf("updated the addresses in %s for epoch %d; update its copies, too", c.profile, c.members.Epoch)
 	}
 	if old := endpoints[voters:]; changed && len(old) > 0 {
-		c.say("it keeps %s until the next change, because a replica still responds there", strings.Join(old, ", "))
+		c.progressf("it keeps %s until the next change, because a replica still responds there", strings.Join(old, ", "))
 	}
 	return err
 }
 
-// pause waits before the next attempt.
-func pause(ctx context.Context) {
+// sleepBeforeRetry waits before the next attempt.
+func sleepBeforeRetry(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(200 * time.Millisecond):

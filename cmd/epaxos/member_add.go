@@ -18,11 +18,11 @@ import (
 	"github.com/epaxos/epaxos/internal/identity"
 )
 
-// addition is a new replica.
-type addition struct {
-	change
+// memberAddition is a new replica.
+type memberAddition struct {
+	memberChange
 	clusterDir string
-	out        string
+	outDir     string
 	addr, name string
 	learner    bool // do not promote it
 	voter      bool // add it as a voter
@@ -30,19 +30,19 @@ type addition struct {
 	joined     bootstrap.JoinResult
 }
 
-func (a *addition) addFlags(cmd *cobra.Command) {
-	a.change.addFlags(cmd, waitTimeout, true)
+func (a *memberAddition) addFlags(cmd *cobra.Command) {
+	a.memberChange.addFlags(cmd, catchUpTimeout, true)
 	flags := cmd.Flags()
 	flags.StringVar(&a.clusterDir, "cluster-dir", "",
 		"`directory` that init or restore created (default: that of the profile)")
 	flags.StringVar(&a.addr, "addr", "", "`host:port` of the new replica (required)")
-	flags.StringVar(&a.out, "out", "", "`directory` to create for the new replica (default n<ID> in --cluster-dir)")
+	flags.StringVar(&a.outDir, "out", "", "`directory` to create for the new replica (default n<ID> in --cluster-dir)")
 	flags.BoolVar(&a.noWait, "no-wait", false, "do not wait for the new replica")
-	required(cmd, "addr")
+	markRequired(cmd, "addr")
 }
 
-func memberAddCommand(sh *shell) *cobra.Command {
-	a := &addition{change: change{connection: connection{sh: sh}}}
+func memberAddCommand(env *Env) *cobra.Command {
+	a := &memberAddition{memberChange: memberChange{ClientFlags: ClientFlags{Env: env}}}
 	cmd := &cobra.Command{
 		Use:   "add [NAME] --addr HOST:PORT",
 		Short: "Add a replica",
@@ -52,7 +52,7 @@ command there. Meanwhile, "member add" waits until the replica has caught up, an
 it a voter.
 
 If you interrupt it, run "epaxos member promote" later. NAME is the site or region.` +
-			clientHelp,
+			ExitHelpSuffix,
 		Example: "  epaxos member add --addr d.example:7400 --profile cluster/client.yaml\n" +
 			"  epaxos member add tokyo --addr d.example:7400 --learner --no-wait",
 		Args: cobra.MaximumNArgs(1),
@@ -61,7 +61,7 @@ If you interrupt it, run "epaxos member promote" later. NAME is the site or regi
 	cmd.Flags().BoolVar(&a.learner, "learner", false, "do not make it a voter")
 	cmd.Flags().BoolVar(&a.voter, "voter", false, "make it a voter at once, before it has caught up")
 	cmd.MarkFlagsMutuallyExclusive("learner", "voter")
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
 		if len(args) > 0 {
 			a.name = args[0]
 		}
@@ -70,22 +70,22 @@ If you interrupt it, run "epaxos member promote" later. NAME is the site or regi
 	return cmd
 }
 
-func memberReplaceCommand(sh *shell) *cobra.Command {
-	a := &addition{change: change{connection: connection{sh: sh}}}
+func memberReplaceCommand(env *Env) *cobra.Command {
+	a := &memberAddition{memberChange: memberChange{ClientFlags: ClientFlags{Env: env}}}
 	cmd := &cobra.Command{
 		Use:   "replace ID --addr HOST:PORT",
 		Short: "Replace a replica with a new one",
 		Long: `Replaces a replica that is lost or retires by a new one, like "epaxos member add" and
 "epaxos member remove" in one step. If the old replica still runs, it stays until the new
-one has caught up. If it is down, the new one can use its address.` + clientHelp,
+one has caught up. If it is down, the new one can use its address.` + ExitHelpSuffix,
 		Example: "  epaxos member replace 3 --addr c.example:7400",
 		Args:    cobra.ExactArgs(1),
 	}
 	a.addFlags(cmd)
 	cmd.Flags().StringVar(&a.name, "name", "", "`site` or region of the new replica (default that of the old one)")
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
 		return a.run(ctx, func(ctx context.Context) error {
-			old, votes, err := a.member(args[0])
+			old, votes, err := a.findMember(args[0])
 			if err != nil {
 				return err
 			}
@@ -99,12 +99,12 @@ one has caught up. If it is down, the new one can use its address.` + clientHelp
 
 // add performs the steps. If there is an old replica, the step that gives its role to the new one also removes the
 // old one.
-func (a *addition) add(ctx context.Context, old epaxos.ReplicaID) error {
-	id := a.before.NextReplica
+func (a *memberAddition) add(ctx context.Context, old epaxos.ReplicaID) error {
+	id := a.members.NextReplica
 	if err := a.makeDirectory(id); err != nil {
 		return err
 	}
-	next, final := a.before.Clone(), a.learner || a.voter
+	next, final := a.members.Clone(), a.learner || a.voter
 	next.NextReplica = id + 1
 	if final {
 		next.Remove(old)
@@ -112,72 +112,72 @@ func (a *addition) add(ctx context.Context, old epaxos.ReplicaID) error {
 	own := a.joined.Member
 	if a.voter {
 		next.Voters = append(next.Voters, own)
-		if err := a.quorums(&next); err != nil {
-			return a.undo(err)
+		if err := a.applyQuorumFlags(&next); err != nil {
+			return a.removeUnusedDir(err)
 		}
 	} else {
 		next.Learners = append(next.Learners, own)
 	}
 	if err := a.propose(ctx, next); err != nil {
-		return a.undo(err)
+		return a.removeUnusedDir(err)
 	}
 	role := clients.RoleLearner
 	if a.voter {
 		role = clients.RoleVoter
 	}
-	a.say("replica %d is a %s in epoch %d; start it:\n  epaxos serve --config %s", id, role, a.before.Epoch,
+	a.progressf("replica %d is a %s in epoch %d; start it:\n  epaxos serve --config %s", id, role, a.members.Epoch,
 		a.joined.Config)
 	if a.noWait {
 		if !final {
-			a.say("when it has caught up, make it a voter:\n  epaxos member promote %d", id)
+			a.progressf("when it has caught up, make it a voter:\n  epaxos member promote %d", id)
 		}
 		if !final && old != 0 {
-			a.say("then remove the old one:\n  epaxos member remove %d", old)
+			a.progressf("then remove the old one:\n  epaxos member remove %d", old)
 		}
-		return a.done(ctx)
+		return a.finish(ctx)
 	}
-	if err := a.await(ctx, id, role); err != nil {
+	if err := a.awaitRole(ctx, id, role); err != nil {
 		return err
 	}
 	if final {
-		return a.done(ctx)
+		return a.finish(ctx)
 	}
 	return a.promote(ctx, id, old)
 }
 
 // promote makes a learner a voter. If old is not 0, it replaces that voter.
-func (c *change) promote(ctx context.Context, id, old epaxos.ReplicaID) error {
-	if err := c.lookUntil(ctx, c.before.Epoch); err != nil {
+func (c *memberChange) promote(ctx context.Context, id, old epaxos.ReplicaID) error {
+	if err := c.awaitEpoch(ctx, c.members.Epoch); err != nil {
 		return err
 	}
-	own, votes, found := c.before.Find(id)
+	own, votes, found := c.members.Find(id)
 	if !found || votes {
 		return fmt.Errorf("replica %d is not a learner: see \"epaxos member list\"", id)
 	}
-	next := c.before.Clone()
+	next := c.members.Clone()
 	next.Remove(id)
 	next.Remove(old)
 	next.Voters = append(next.Voters, own)
-	if err := c.quorums(&next); err != nil {
+	if err := c.applyQuorumFlags(&next); err != nil {
 		return err
 	}
 	if err := c.propose(ctx, next); err != nil {
 		return err
 	}
-	c.say("replica %d becomes a voter in epoch %d", id, c.before.Epoch)
-	if err := c.await(ctx, id, clients.RoleVoter); err != nil {
+	c.progressf("replica %d becomes a voter in epoch %d", id, c.members.Epoch)
+	if err := c.awaitRole(ctx, id, clients.RoleVoter); err != nil {
 		return err
 	}
-	return c.done(ctx)
+	return c.finish(ctx)
 }
 
-func (a *addition) makeDirectory(id epaxos.ReplicaID) error {
+func (a *memberAddition) makeDirectory(id epaxos.ReplicaID) error {
 	why := "--cluster-dir"
 	if a.clusterDir == "" {
 		a.clusterDir, why = filepath.Dir(a.profile), "the profile "+a.profile
 	}
 	joined, err := bootstrap.Join(bootstrap.JoinOptions{
-		Dir: a.clusterDir, Out: a.out, Cluster: identity.ClusterID(a.cluster), Members: a.before, Addr: a.addr, Name: a.name,
+		Dir: a.clusterDir, Out: a.outDir, Cluster: identity.ClusterID(a.cluster), Members: a.members, Addr: a.addr, Name: a.name,
 	})
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w\nWhat to do: run this where you ran \"epaxos init\", or set --cluster-dir to the directory "+
@@ -188,34 +188,34 @@ func (a *addition) makeDirectory(id epaxos.ReplicaID) error {
 	}
 	a.joined = joined
 	if joined.Created {
-		a.say("created the directory of replica %d: %s", id, joined.Dir)
-		if a.out == "" {
-			a.say("it is there because of %s; --out selects another directory", why)
+		a.progressf("created the directory of replica %d: %s", id, joined.Dir)
+		if a.outDir == "" {
+			a.progressf("it is there because of %s; --out selects another directory", why)
 		}
 	}
 	return nil
 }
 
-// undo deletes the directory of a replica, provided that the replica has certainly not been added to the cluster. In
+// removeUnusedDir deletes the directory of a replica, provided that the replica has certainly not been added to the cluster. In
 // this case, its ID can be used again.
-func (a *addition) undo(err error) error {
+func (a *memberAddition) removeUnusedDir(err error) error {
 	if errors.Is(err, clients.ErrOutcomeUnknown) || !a.joined.Created {
 		return err
 	}
 	return errors.Join(err, os.RemoveAll(a.joined.Dir))
 }
 
-// await waits until a replica has its new role and has caught up.
-func (c *change) await(ctx context.Context, id epaxos.ReplicaID, role clients.Role) error {
+// awaitRole waits until a replica has its new role and has caught up.
+func (c *memberChange) awaitRole(ctx context.Context, id epaxos.ReplicaID, role clients.Role) error {
 	last, seen := "", time.Time{}
 	err := c.client.Admin().AwaitMember(ctx, id, role, func(missing string) {
 		if missing != last || time.Since(seen) > 5*time.Second {
-			c.say("  replica %d %s", id, told(missing))
+			c.progressf("  replica %d %s", id, Sanitize(missing))
 			last, seen = missing, time.Now()
 		}
 	})
 	if err != nil {
-		return &failure{code: exitFailed, err: fmt.Errorf("replica %d is a member now, but has not caught up; "+
+		return &ExitError{code: exitFailed, err: fmt.Errorf("replica %d is a member now, but has not caught up; "+
 			"\"epaxos member list\" shows how far it is: %w", id, err)}
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-func memberForceCommand(sh *shell) *cobra.Command {
+func memberForceCommand(env *Env) *cobra.Command {
 	var file string
 	var yes bool
 	cmd := &cobra.Command{
@@ -31,23 +31,23 @@ others with "epaxos member add". NEVER start another old replica again.`,
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration `file` of the surviving replica (required)")
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the loss of data")
-	required(cmd, "config")
-	cmd.RunE = does(func(context.Context, []string) error {
+	markRequired(cmd, "config")
+	cmd.RunE = RunFunc(func(context.Context, []string) error {
 		settings, err := config.Load(config.Source{File: file})
 		if err != nil {
 			return fmt.Errorf("cannot use the configuration:\n%w", err)
 		}
 		survivor, err := server.OpenSurvivor(serverConfig(settings), kv.Machine{})
 		if err != nil {
-			return explained(fmt.Errorf("recover the cluster with replica %d: %w", settings.Replica, err))
+			return WithAdvice(fmt.Errorf("recover the cluster with replica %d: %w", settings.Replica, err))
 		}
-		return errors.Join(force(sh, survivor, settings, file, yes), survivor.Close())
+		return errors.Join(forceNewCluster(env, survivor, settings, file, yes), survivor.Close())
 	})
 	return cmd
 }
 
-func force(sh *shell, survivor *server.Survivor, settings config.Config, file string, yes bool) error {
-	warn(sh, survivor, settings)
+func forceNewCluster(env *Env, survivor *server.Survivor, settings config.Config, file string, yes bool) error {
+	printLosses(env, survivor, settings)
 	if !yes {
 		return errors.New("nothing was changed: use --yes to confirm")
 	}
@@ -55,32 +55,32 @@ func force(sh *shell, survivor *server.Survivor, settings config.Config, file st
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(sh.out, "\nreplica %d is the only member of cluster %s, in epoch %d; start it, and add others:\n"+
+	fmt.Fprintf(env.Stdout, "\nreplica %d is the only member of cluster %s, in epoch %d; start it, and add others:\n"+
 		"  epaxos serve --config %s\n  epaxos member add --addr HOST:PORT --endpoint %s\n",
-		settings.Replica, settings.Cluster, members.Epoch, file, told(members.Voters[0].Addr))
+		settings.Replica, settings.Cluster, members.Epoch, file, Sanitize(members.Voters[0].Addr))
 	return nil
 }
 
-// warn prints what may be lost.
-func warn(sh *shell, s *server.Survivor, settings config.Config) {
-	fmt.Fprintf(sh.out, "replica %d of cluster %s is a %s in epoch %d, of %d voters\n", settings.Replica,
+// printLosses prints what may be lost.
+func printLosses(env *Env, s *server.Survivor, settings config.Config) {
+	fmt.Fprintf(env.Stdout, "replica %d of cluster %s is a %s in epoch %d, of %d voters\n", settings.Replica,
 		settings.Cluster, s.Role, s.Members.Epoch, len(s.Members.Voters))
 	if s.NewestEpoch > s.Members.Epoch {
-		fmt.Fprintf(sh.out, "it knows that epoch %d exists: everything since the end of epoch %d is lost\n", s.NewestEpoch,
+		fmt.Fprintf(env.Stdout, "it knows that epoch %d exists: everything since the end of epoch %d is lost\n", s.NewestEpoch,
 			s.Members.Epoch)
 	}
 	missing := 0
 	for _, l := range s.Losses {
 		if l.Missing > 0 {
-			fmt.Fprintf(sh.out, "  %d commands of replica %d, between %d and %d, are lost, because it has not executed them\n",
+			fmt.Fprintf(env.Stdout, "  %d commands of replica %d, between %d and %d, are lost, because it has not executed them\n",
 				l.Missing, l.Replica, l.From, l.To)
 			missing += l.Missing
 		}
 	}
 	if missing == 0 && s.Role == clients.RoleVoter {
-		fmt.Fprintln(sh.out, "it has executed all commands that it knows")
+		fmt.Fprintln(env.Stdout, "it has executed all commands that it knows")
 	}
-	fmt.Fprint(sh.out, `
+	fmt.Fprint(env.Stdout, `
 Writes that only the other replicas knew are lost, even if clients got an acknowledgement. NEVER start another
 old member again, neither on its directory nor on a copy: enough of them would form a second cluster with the
 same ID.

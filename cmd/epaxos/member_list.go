@@ -14,8 +14,8 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-func memberListCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh}
+func memberListCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env}
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the members of the cluster",
@@ -23,24 +23,24 @@ func memberListCommand(sh *shell) *cobra.Command {
 
   EPOCH   number of the membership that the replica knows; all should be equal
   LAG     commands that a voter is behind, or the age of a learner's state
-  SILENT  time since a voter that is behind last made progress` + clientHelp,
+  SILENT  time since a voter that is behind last made progress` + ExitHelpSuffix,
 		Args: cobra.NoArgs,
 	}
 	c.addFlags(cmd, statusTimeout)
-	cmd.RunE = does(func(ctx context.Context, _ []string) error {
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
-			all, _, err := askMembers(ctx, client)
+	cmd.RunE = RunFunc(func(ctx context.Context, _ []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			all, _, err := FetchMembers(ctx, client)
 			if err != nil {
 				return err
 			}
-			return showMembers(c, all)
+			return printMembers(c, all)
 		})
 	})
 	return cmd
 }
 
-// listed is the JSON output of "epaxos member list".
-type listed struct {
+// memberListJSON is the JSON output of "epaxos member list".
+type memberListJSON struct {
 	Cluster     string           `json:"cluster"`
 	Epoch       uint64           `json:"epoch"`
 	F           int              `json:"f"`
@@ -49,37 +49,37 @@ type listed struct {
 	FastQuorum  int              `json:"fast_quorum"`
 	Format      uint32           `json:"format"`
 	NextReplica epaxos.ReplicaID `json:"next_replica"`
-	Members     []listedMember   `json:"members"`
+	Members     []memberJSON     `json:"members"`
 }
 
-type listedMember struct {
-	Replica   epaxos.ReplicaID `json:"replica"`
-	Name      string           `json:"name,omitempty"`
-	Addr      string           `json:"addr"`
-	Role      clients.Role     `json:"role"`
-	State     string           `json:"state"`
-	Reachable bool             `json:"reachable"`
-	Epoch     uint64           `json:"epoch,omitempty"` // that the replica is in
-	Formats   []uint32         `json:"formats,omitempty"`
-	Lag       uint64           `json:"lag_instances"`
-	LagMS     int64            `json:"lag_progress_ms"` // since its last progress, if it is behind
-	Holds     bool             `json:"holds_back"`      // the others keep their logs for it
-	AgeMS     int64            `json:"age_ms"`          // of a learner's state, at most
+type memberJSON struct {
+	Replica          epaxos.ReplicaID `json:"replica"`
+	Name             string           `json:"name,omitempty"`
+	Addr             string           `json:"addr"`
+	Role             clients.Role     `json:"role"`
+	State            string           `json:"state"`
+	Reachable        bool             `json:"reachable"`
+	Epoch            uint64           `json:"epoch,omitempty"` // that the replica is in
+	Formats          []uint32         `json:"formats,omitempty"`
+	Lag              uint64           `json:"lag_instances"`
+	LagMS            int64            `json:"lag_progress_ms"` // since its last progress, if it is behind
+	BlocksTruncation bool             `json:"holds_back"`      // the others keep their logs for it
+	AgeMS            int64            `json:"age_ms"`          // of a learner's state, at most
 }
 
-// showMembers prints the members of the newest epoch that any replica has reported.
-func showMembers(c *connection, all []replicaStatus) error {
-	newest := newestOf(all)
+// printMembers prints the members of the newest epoch that any replica has reported.
+func printMembers(c *ClientFlags, all []replicaStatus) error {
+	newest := NewestStatus(all)
 	if newest == nil {
-		return &failure{code: exitUnavailable, err: fmt.Errorf("no replica answered")}
+		return &ExitError{code: exitUnavailable, err: fmt.Errorf("no replica answered")}
 	}
-	list := listOf(newest, all)
-	if c.output == formJSON {
-		return printJSON(c.sh.out, list)
+	list := newMemberListJSON(newest, all)
+	if c.output == FormatJSON {
+		return printJSON(c.Env.Stdout, list)
 	}
-	fmt.Fprintf(c.sh.out, "cluster %s: epoch %d of %s, f=%d, e=%d; quorums: %d slow, %d fast; format level %d\n\n",
-		told(list.Cluster), list.Epoch, votersOf(newest), list.F, list.E, list.SlowQuorum, list.FastQuorum, list.Format)
-	t := newTable(c.sh.out, "REPLICA", "NAME", "ADDRESS", "ROLE", "STATE", "EPOCH", "LAG", "SILENT")
+	fmt.Fprintf(c.Env.Stdout, "cluster %s: epoch %d of %s, f=%d, e=%d; quorums: %d slow, %d fast; format level %d\n\n",
+		Sanitize(list.Cluster), list.Epoch, formatMemberCounts(newest), list.F, list.E, list.SlowQuorum, list.FastQuorum, list.Format)
+	t := newTable(c.Env.Stdout, "REPLICA", "NAME", "ADDRESS", "ROLE", "STATE", "EPOCH", "LAG", "SILENT")
 	for _, m := range list.Members {
 		epoch, lag, silent := "-", "-", "-"
 		if m.Reachable {
@@ -94,17 +94,17 @@ func showMembers(c *connection, all []replicaStatus) error {
 		if m.Lag > 0 {
 			silent = (time.Duration(m.LagMS) * time.Millisecond).Truncate(time.Second).String()
 		}
-		t.row(m.Replica, told(m.Name), told(m.Addr), m.Role, m.State, epoch, lag, silent)
+		t.AddRow(m.Replica, Sanitize(m.Name), Sanitize(m.Addr), m.Role, m.State, epoch, lag, silent)
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
-	showHeld(c.sh, all)
-	showEpochHeld(c.sh, all)
+	printBlockedTruncation(c.Env, all)
+	printRetainedEpoch(c.Env, all)
 	return nil
 }
 
-func votersOf(s *server.Status) string {
+func formatMemberCounts(s *server.Status) string {
 	voters, learners := len(s.Members.Voters), len(s.Members.Learners)
 	text := fmt.Sprintf("%d %s", voters, plural(voters, "voter"))
 	if learners > 0 {
@@ -120,29 +120,29 @@ func plural(n int, word string) string {
 	return word + "s"
 }
 
-func listOf(newest *server.Status, all []replicaStatus) listed {
+func newMemberListJSON(newest *server.Status, all []replicaStatus) memberListJSON {
 	m := &newest.Members
-	list := listed{
+	list := memberListJSON{
 		Cluster: newest.Cluster, Epoch: m.Epoch, F: m.F, E: m.E, SlowQuorum: newest.SlowQuorum,
 		FastQuorum: newest.FastQuorum, Format: m.Format, NextReplica: m.NextReplica,
 	}
 	for _, v := range m.Voters {
-		list.Members = append(list.Members, memberOf(v, clients.RoleVoter, newest, all))
+		list.Members = append(list.Members, newMemberJSON(v, clients.RoleVoter, newest, all))
 	}
 	for _, l := range m.Learners {
-		list.Members = append(list.Members, memberOf(l, clients.RoleLearner, newest, all))
+		list.Members = append(list.Members, newMemberJSON(l, clients.RoleLearner, newest, all))
 	}
 	return list
 }
 
-func memberOf(m clients.Member, role clients.Role, newest *server.Status, all []replicaStatus) listedMember {
-	one := listedMember{Replica: m.Replica, Name: m.Name, Addr: m.Addr, Role: role, State: "unreachable"}
+func newMemberJSON(m clients.Member, role clients.Role, newest *server.Status, all []replicaStatus) memberJSON {
+	one := memberJSON{Replica: m.Replica, Name: m.Name, Addr: m.Addr, Role: role, State: "unreachable"}
 	for _, r := range all {
 		if !r.Reachable {
 			continue
 		}
 		if r.Replica == m.Replica {
-			one.Reachable, one.State, one.Epoch = true, state(r.Status), r.Status.Members.Epoch
+			one.Reachable, one.State, one.Epoch = true, formatState(r.Status), r.Status.Members.Epoch
 			one.Formats, one.AgeMS = r.Status.Formats, r.Status.Transfer.LagMS
 		}
 		if r.Status.Members.Epoch != newest.Members.Epoch {
@@ -153,26 +153,26 @@ func memberOf(m clients.Member, role clients.Role, newest *server.Status, all []
 				one.Lag, one.LagMS = lag.Instances, lag.ProgressMS
 			}
 		}
-		one.Holds = one.Holds || r.Status.HeldBy == m.Replica
+		one.BlocksTruncation = one.BlocksTruncation || r.Status.HeldBy == m.Replica
 	}
 	return one
 }
 
-// askMembers fetches the status of all members. The one with the newest epoch is also returned separately.
-func askMembers(ctx context.Context, client *clients.Client) ([]replicaStatus, *server.Status, error) {
-	all, err := askAll(ctx, client)
+// FetchMembers fetches the status of all members. The one with the newest epoch is also returned separately.
+func FetchMembers(ctx context.Context, client *clients.Client) ([]replicaStatus, *server.Status, error) {
+	all, err := FetchAllStatuses(ctx, client)
 	if err != nil {
 		return nil, nil, err
 	}
-	newest := newestOf(all)
+	newest := NewestStatus(all)
 	if newest == nil {
-		return nil, nil, &failure{code: exitUnavailable, err: fmt.Errorf("no replica answered")}
+		return nil, nil, &ExitError{code: exitUnavailable, err: fmt.Errorf("no replica answered")}
 	}
 	return all, newest, nil
 }
 
-// newestOf returns the status with the newest epoch, or nil if no replica responded.
-func newestOf(all []replicaStatus) *server.Status {
+// NewestStatus returns the status with the newest epoch, or nil if no replica responded.
+func NewestStatus(all []replicaStatus) *server.Status {
 	var newest *server.Status
 	for i := range all {
 		if s := all[i].Status; all[i].Reachable && s.Role != clients.RoleJoining &&
@@ -198,10 +198,10 @@ func membersOf(s *server.Status) []replicaStatus {
 	return all
 }
 
-// highest returns the highest format level that all members support.
-func (c *change) highest() (uint32, error) {
+// highestCommonFormat returns the highest format level that all members support.
+func (c *memberChange) highestCommonFormat() (uint32, error) {
 	level := uint32(0)
-	for _, m := range slices.Concat(c.before.Voters, c.before.Learners) {
+	for _, m := range slices.Concat(c.members.Voters, c.members.Learners) {
 		s := c.status(m.Replica)
 		switch {
 		case s == nil && c.force:

@@ -54,17 +54,17 @@ func freeAddr(t *testing.T) string {
 	return conn.LocalAddr().String()
 }
 
-// TestMembers adds, promotes, replaces and removes replicas, using one command each.
-func TestMembers(t *testing.T) {
+// TestMemberCommands adds, promotes, replaces and removes replicas, using one command each.
+func TestMemberCommands(t *testing.T) {
 	profile := startReplicas(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	env := map[string]string{profileEnv: profile}
-	do := func(code int, says string, args ...string) ended {
+	vars := map[string]string{profileEnv: profile}
+	do := func(code int, wantText string, args ...string) commandResult {
 		t.Helper()
-		got := invoke(ctx, "", env, args...)
-		if got.code != code || !strings.Contains(squeeze(got.out+got.err), says) {
-			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, says)
+		got := invoke(ctx, "", vars, args...)
+		if got.code != code || !strings.Contains(collapseSpaces(got.out+got.err), wantText) {
+			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, wantText)
 		}
 		return got
 	}
@@ -110,7 +110,7 @@ func TestMembers(t *testing.T) {
 	do(1, "is not a member", "member", "remove", "5")
 	do(2, "is not the ID of a replica", "member", "remove", "zero")
 	do(1, "run this where you ran \"epaxos init\"", "member", "add", "--addr", freeAddr(t), "--cluster-dir", t.TempDir())
-	do(1, "have the same address", "member", "add", "--addr", addrOf(t, do(0, "", "member", "list", "-o", "json"), 0), "--no-wait")
+	do(1, "have the same address", "member", "add", "--addr", memberAddr(t, do(0, "", "member", "list", "-o", "json"), 0), "--no-wait")
 	do(0, "blue", "get", "colour", "-o", "raw")
 
 	// A replica that gets another name keeps its address.
@@ -130,16 +130,16 @@ func TestMembers(t *testing.T) {
 // TestUnreachableAddress gives the only replica an address that does not respond. The profile must stay usable.
 func TestUnreachableAddress(t *testing.T) {
 	profile := startReplicas(t, 1)
-	env := map[string]string{profileEnv: profile}
-	do := func(code int, says string, args ...string) ended {
+	vars := map[string]string{profileEnv: profile}
+	do := func(code int, wantText string, args ...string) commandResult {
 		t.Helper()
-		got := invoke(t.Context(), "", env, args...)
-		if got.code != code || !strings.Contains(squeeze(got.out+got.err), says) {
-			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, says)
+		got := invoke(t.Context(), "", vars, args...)
+		if got.code != code || !strings.Contains(collapseSpaces(got.out+got.err), wantText) {
+			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, wantText)
 		}
 		return got
 	}
-	here, nowhere := addrOf(t, do(0, "", "member", "list", "-o", "json"), 0), freeAddr(t)
+	here, nowhere := memberAddr(t, do(0, "", "member", "list", "-o", "json"), 0), freeAddr(t)
 	do(0, "to undo this: epaxos member update 1 --addr "+here, "member", "update", "1", "--addr", nowhere)
 	do(0, "ok", "put", "colour", "blue")
 	do(0, "1 lima "+nowhere, "member", "update", "1", "--name", "lima")
@@ -152,45 +152,45 @@ func TestUnreachableAddress(t *testing.T) {
 
 // TestAllAddressesChange checks that addresses can be corrected if most voters do not respond at the old ones.
 func TestAllAddressesChange(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 3)}
-	do := func(says string, args ...string) ended {
+	vars := map[string]string{profileEnv: startReplicas(t, 3)}
+	do := func(wantText string, args ...string) commandResult {
 		t.Helper()
-		got := invoke(t.Context(), "", env, args...)
-		if got.code != 0 || !strings.Contains(squeeze(got.out+got.err), says) {
-			t.Fatalf("%v: %+v, want %q", args, got, says)
+		got := invoke(t.Context(), "", vars, args...)
+		if got.code != 0 || !strings.Contains(collapseSpaces(got.out+got.err), wantText) {
+			t.Fatalf("%v: %+v, want %q", args, got, wantText)
 		}
 		return got
 	}
 	list := do("", "member", "list", "-o", "json")
-	first, third := addrOf(t, list, 0), addrOf(t, list, 2)
+	first, third := memberAddr(t, list, 0), memberAddr(t, list, 2)
 	do("replica 1 is at", "member", "update", "1", "--addr", freeAddr(t), "--endpoint", third)
 	do("replica 2 is at", "member", "update", "2", "--addr", freeAddr(t), "--endpoint", third)
 	do("replica 1 is at "+first, "member", "update", "1", "--addr", first, "--endpoint", third)
 }
 
-func addrOf(t *testing.T, got ended, i int) string {
+func memberAddr(t *testing.T, got commandResult, i int) string {
 	t.Helper()
-	var list listed
+	var list memberListJSON
 	if err := json.Unmarshal([]byte(got.out), &list); err != nil {
 		t.Fatal(err)
 	}
 	return list.Members[i].Addr
 }
 
-// TestSuperseded checks that the second of two changes to the same epoch has no effect and returns the right exit
+// TestSecondChangeOfAnEpochIsSuperseded checks that the second of two changes to the same epoch has no effect and returns the right exit
 // code.
-func TestSuperseded(t *testing.T) {
-	c := &change{connection: connection{sh: &shell{out: new(strings.Builder)}, profile: startReplicas(t, 1)}}
+func TestSecondChangeOfAnEpochIsSuperseded(t *testing.T) {
+	c := &memberChange{ClientFlags: ClientFlags{Env: &Env{Stdout: new(strings.Builder)}, profile: startReplicas(t, 1)}}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	c.forms, c.output, c.timeout, c.f, c.e = []string{formTable, formJSON}, formTable, changeTimeout, "auto", "auto"
+	c.Formats, c.output, c.timeout, c.f, c.e = []string{FormatTable, FormatJSON}, FormatTable, changeTimeout, "auto", "auto"
 	err := c.run(ctx, func(ctx context.Context) error {
-		next := c.before.Clone()
+		next := c.members.Clone()
 		if err := c.propose(ctx, next); err != nil {
 			return err
 		}
 		err := c.propose(ctx, next)
-		if failed, ok := err.(*failure); !ok || failed.code != exitSuperseded { //nolint:errorlint // as run takes it
+		if failed, ok := err.(*ExitError); !ok || failed.code != exitSuperseded { //nolint:errorlint // as run takes it
 			t.Errorf("the second of two changes: %v", err)
 		}
 		return nil
@@ -235,12 +235,12 @@ func TestForceNewCluster(t *testing.T) {
 		t.Cleanup(replica.Abort)
 		return replica
 	}
-	env := map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
-	do := func(code int, says string, args ...string) {
+	vars := map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
+	do := func(code int, wantText string, args ...string) {
 		t.Helper()
-		got := invoke(ctx, "", env, args...)
-		if got.code != code || !strings.Contains(squeeze(got.out+got.err), says) {
-			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, says)
+		got := invoke(ctx, "", vars, args...)
+		if got.code != code || !strings.Contains(collapseSpaces(got.out+got.err), wantText) {
+			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, wantText)
 		}
 	}
 	var replicas []*server.Server
@@ -251,7 +251,7 @@ func TestForceNewCluster(t *testing.T) {
 	do(1, "stop it first", "member", "force-new-cluster", "--config", configs[1])
 	for _, r := range replicas {
 		for s := r.StatusNow(); s.Pending > 0 || s.Behind() > 0 || s.Executed[0]+s.Executed[1]+s.Executed[2] == 0; s = r.StatusNow() {
-			pause(ctx)
+			sleepBeforeRetry(ctx)
 		}
 	}
 	if err := replicas[1].Close(); err != nil {

@@ -16,11 +16,11 @@ const mappedBytes = 64 << 20
 
 // limitMemory makes Go collect garbage more often if the process comes close to the limit. By default, we use three
 // quarters of the available memory. For the collector, GOMEMLIMIT takes precedence. It returns the limit.
-func limitMemory(limit config.Bytes, env func(string) (string, bool)) config.Bytes {
+func limitMemory(limit config.Bytes, vars func(string) (string, bool)) config.Bytes {
 	if limit == 0 {
 		limit = config.Bytes(machineMemory(os.ReadFile) / 4 * 3)
 	}
-	if value, _ := env("GOMEMLIMIT"); value == "" && limit > 0 {
+	if value, _ := vars("GOMEMLIMIT"); value == "" && limit > 0 {
 		debug.SetMemoryLimit(int64(limit - min(limit/4, mappedBytes)))
 	}
 	return limit

@@ -17,18 +17,18 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// output is the standard output of a command. It remembers the first error.
-type output struct {
-	to  io.Writer
+// checkedWriter is the standard output of a command. It remembers the first error.
+type checkedWriter struct {
+	w   io.Writer
 	mu  sync.Mutex
 	err error
 }
 
-func (o *output) Write(p []byte) (int, error) {
+func (o *checkedWriter) Write(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil // a full device would return an error
 	}
-	n, err := o.to.Write(p)
+	n, err := o.w.Write(p)
 	if err != nil {
 		o.mu.Lock()
 		o.err = cmp.Or(o.err, err)
@@ -37,52 +37,52 @@ func (o *output) Write(p []byte) (int, error) {
 	return n, err
 }
 
-func (o *output) failed() error {
+func (o *checkedWriter) firstError() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.err
 }
 
-// text is a value in JSON. It is a string if it is valid UTF-8. Otherwise, base64 is used in a different field, so that
+// valueJSON is a value in JSON. It is a string if it is valid UTF-8. Otherwise, base64 is used in a different field, so that
 // no byte is changed.
-type text struct {
+type valueJSON struct {
 	Text  *string `json:"value,omitempty"`
 	Bytes []byte  `json:"value_base64,omitempty"`
 }
 
-func textOf(b []byte) text {
+func newValueJSON(b []byte) valueJSON {
 	if utf8.Valid(b) {
-		return text{Text: new(string(b))}
+		return valueJSON{Text: new(string(b))}
 	}
-	return text{Bytes: b}
+	return valueJSON{Bytes: b}
 }
 
-// keyText is a key in JSON. It is a string if it is valid UTF-8, and {"base64": "…"} otherwise, so that two keys never
+// keyJSON is a key in JSON. It is a string if it is valid UTF-8, and {"base64": "…"} otherwise, so that two keys never
 // look the same.
-type keyText string
+type keyJSON string
 
 // MarshalJSON implements json.Marshaler.
-func (k keyText) MarshalJSON() ([]byte, error) {
+func (k keyJSON) MarshalJSON() ([]byte, error) {
 	if utf8.ValidString(string(k)) {
 		return json.Marshal(string(k))
 	}
 	return json.Marshal(map[string][]byte{"base64": []byte(k)})
 }
 
-// shown is the result of one operation, as JSON.
-type shown struct {
+// resultJSON is the result of one operation, as JSON.
+type resultJSON struct {
 	Op        string  `json:"op,omitempty"`
-	Key       keyText `json:"key,omitempty"`
+	Key       keyJSON `json:"key,omitempty"`
 	Succeeded bool    `json:"succeeded"`
 	Found     bool    `json:"found"`
-	text
+	valueJSON
 	Omitted bool             `json:"omitted,omitempty"` // the value did not fit into the response
 	Version uint64           `json:"version"`
 	Lease   string           `json:"lease,omitempty"` // to which the key is attached
 	Expires time.Time        `json:"expires,omitzero"`
-	Pairs   []shownPair      `json:"pairs,omitempty"` // of a range
+	Pairs   []pairJSON       `json:"pairs,omitempty"` // of a range
 	Count   *int             `json:"count,omitempty"`
-	Next    keyText          `json:"next,omitempty"` // first key of the next page
+	Next    keyJSON          `json:"next,omitempty"` // first key of the next page
 	Replica epaxos.ReplicaID `json:"replica,omitempty"`
 	Fast    bool             `json:"fast"`
 	Home    epaxos.ReplicaID `json:"home,omitempty"`
@@ -93,27 +93,27 @@ type shown struct {
 	leaseGone bool
 }
 
-// shownPair is one key of a range, as JSON.
-type shownPair struct {
-	Key keyText `json:"key"`
-	text
+// pairJSON is one key of a range, as JSON.
+type pairJSON struct {
+	Key keyJSON `json:"key"`
+	valueJSON
 	Version uint64 `json:"version"`
 }
 
-func shownPairs(pairs []clients.Pair) []shownPair {
-	all := make([]shownPair, len(pairs))
+func newPairsJSON(pairs []clients.Pair) []pairJSON {
+	all := make([]pairJSON, len(pairs))
 	for i, p := range pairs {
-		all[i] = shownPair{Key: keyText(p.Key), Version: p.Version}
+		all[i] = pairJSON{Key: keyJSON(p.Key), Version: p.Version}
 		if p.Value != nil {
-			all[i].text = textOf(p.Value)
+			all[i].valueJSON = newValueJSON(p.Value)
 		}
 	}
 	return all
 }
 
-func shownOf(op, key string, r clients.Result) shown {
-	s := shown{
-		Op: op, Key: keyText(key), Succeeded: r.Succeeded, Found: r.Found, Omitted: r.Omitted, Version: r.Version,
+func newResultJSON(op, key string, r clients.Result) resultJSON {
+	s := resultJSON{
+		Op: op, Key: keyJSON(key), Succeeded: r.Succeeded, Found: r.Found, Omitted: r.Omitted, Version: r.Version,
 		Replica: r.Replica, Fast: r.Fast, Home: r.Home,
 	}
 	if !r.Lease.IsZero() {
@@ -123,33 +123,33 @@ func shownOf(op, key string, r clients.Result) shown {
 		s.Expires = r.Expires.UTC()
 	}
 	s.leaseGone = r.LeaseGone
-	if stepKinds[op].ranged {
-		s.Pairs, s.Count, s.Next = shownPairs(r.Page.Pairs), &r.Page.Count, keyText(r.Page.Next)
+	if stepKinds[op].usesRange {
+		s.Pairs, s.Count, s.Next = newPairsJSON(r.Page.Pairs), &r.Page.Count, keyJSON(r.Page.Next)
 		return s
 	}
-	if r.Value != nil || showsValue[op] && r.Found && !r.Omitted {
-		s.text = textOf(r.Value)
+	if r.Value != nil || returnsValue[op] && r.Found && !r.Omitted {
+		s.valueJSON = newValueJSON(r.Value)
 	}
 	return s
 }
 
-// showsValue contains the operations that return the value of an existing key, which may be empty.
-var showsValue = map[string]bool{"get": true, "swap": true, "take": true}
+// returnsValue contains the operations that return the value of an existing key, which may be empty.
+var returnsValue = map[string]bool{"get": true, "swap": true, "take": true}
 
-// value returns the table cell for the value.
-func (s *shown) value() string {
+// valueCell returns the table cell for the value.
+func (s *resultJSON) valueCell() string {
 	switch {
 	case s.Omitted:
 		return "(too large)"
 	case s.Count != nil && s.Next != "":
-		return fmt.Sprintf("(%s, more from %s)", counted(*s.Count), printable([]byte(s.Next)))
+		return fmt.Sprintf("(%s, more from %s)", formatKeyCount(*s.Count), printable([]byte(s.Next)))
 	case s.Count != nil:
-		return "(" + counted(*s.Count) + ")"
+		return "(" + formatKeyCount(*s.Count) + ")"
 	}
-	return s.text.printable()
+	return s.valueJSON.printable()
 }
 
-func (t *text) printable() string {
+func (t *valueJSON) printable() string {
 	switch {
 	case t.Text != nil:
 		return printable([]byte(*t.Text))
@@ -159,17 +159,17 @@ func (t *text) printable() string {
 	return "-"
 }
 
-// missing contains the operations that have no effect if the key does not exist.
-var missing = map[string]bool{"get": true, "del": true, "take": true, "expire": true}
+// needsExistingKey contains the operations that have no effect if the key does not exist.
+var needsExistingKey = map[string]bool{"get": true, "del": true, "take": true, "expire": true}
 
-// outcome returns the table cell for the result.
-func (s *shown) outcome() string {
+// resultCell returns the table cell for the result.
+func (s *resultJSON) resultCell() string {
 	switch {
 	case s.leaseGone:
 		return "lease ended"
 	case !s.Succeeded:
 		return "not as expected"
-	case missing[s.Op] && !s.Found:
+	case needsExistingKey[s.Op] && !s.Found:
 		return "not found"
 	case !s.Expires.IsZero():
 		return "expires in " + max(time.Until(s.Expires), 0).Round(time.Second).String()
@@ -177,33 +177,33 @@ func (s *shown) outcome() string {
 	return "ok"
 }
 
-func (c *connection) show(s shown) error {
-	if c.seen != nil {
-		s.Token = c.seen().String()
+func (c *ClientFlags) printResult(s resultJSON) error {
+	if c.readToken != nil {
+		s.Token = c.readToken().String()
 	}
 	switch c.output {
-	case formJSON:
-		return printJSON(c.sh.out, s)
-	case formRaw:
-		return c.showRaw(s.bytes())
+	case FormatJSON:
+		return printJSON(c.Env.Stdout, s)
+	case FormatRaw:
+		return c.printRaw(s.bytes())
 	}
 	if s.Home != 0 {
 		s.path = fmt.Sprintf("home %d", s.Home)
 	}
-	t := newTable(c.sh.out, "KEY", "RESULT", "VALUE", "VERSION", "REPLICA", "PATH")
-	t.row(printable([]byte(s.Key)), s.outcome(), s.value(), s.Version, s.Replica, cmp.Or(s.path, path(s.Fast)))
+	t := newTable(c.Env.Stdout, "KEY", "RESULT", "VALUE", "VERSION", "REPLICA", "PATH")
+	t.AddRow(printable([]byte(s.Key)), s.resultCell(), s.valueCell(), s.Version, s.Replica, cmp.Or(s.path, pathName(s.Fast)))
 	return t.flush()
 }
 
-// showRaw writes bytes as they are.
-func (c *connection) showRaw(value []byte) error {
-	if _, err := c.sh.out.Write(value); err != nil {
+// printRaw writes bytes as they are.
+func (c *ClientFlags) printRaw(value []byte) error {
+	if _, err := c.Env.Stdout.Write(value); err != nil {
 		return fmt.Errorf("write the output: %w", err)
 	}
 	return nil
 }
 
-func path(fast bool) string { return keyword(fast, "fast", "slow") }
+func pathName(fast bool) string { return Choose(fast, "fast", "slow") }
 
 // printable returns bytes as text that is safe to print on a terminal. Plain text isn't changed, and other text is
 // converted to a quoted Go string. Different bytes never look the same.
@@ -236,11 +236,11 @@ func newTable(out io.Writer, head ...string) table {
 	for i, name := range head {
 		cells[i] = name
 	}
-	t.row(cells...)
+	t.AddRow(cells...)
 	return t
 }
 
-func (t table) row(cells ...any) {
+func (t table) AddRow(cells ...any) {
 	for i, cell := range cells {
 		if i > 0 {
 			fmt.Fprint(t.w, "\t")

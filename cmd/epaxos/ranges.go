@@ -27,7 +27,7 @@ type rangeFlags struct {
 	cmd    *cobra.Command
 }
 
-func (f *rangeFlags) add(cmd *cobra.Command) {
+func (f *rangeFlags) register(cmd *cobra.Command) {
 	f.cmd = cmd
 	cmd.Flags().StringVar(&f.prefix, "prefix", "", "use the keys that begin with this `prefix`")
 }
@@ -37,7 +37,7 @@ func (f *rangeFlags) span(args []string) (clients.Span, error) {
 	var span clients.Span
 	switch prefixed := f.cmd.Flags().Changed("prefix"); {
 	case prefixed && len(args) > 0:
-		return span, usage("use either --prefix, or FROM and TO")
+		return span, UsageErrorf("use either --prefix, or FROM and TO")
 	case prefixed:
 		return clients.Prefix(f.prefix), nil
 	}
@@ -50,22 +50,22 @@ func (f *rangeFlags) span(args []string) (clients.Span, error) {
 	return span, nil
 }
 
-// shownPage is a part of a range, as JSON.
-type shownPage struct {
-	Pairs   []shownPair      `json:"pairs,omitempty"`
+// pageJSON is a part of a range, as JSON.
+type pageJSON struct {
+	Pairs   []pairJSON       `json:"pairs,omitempty"`
 	Count   int              `json:"count"`
-	Next    keyText          `json:"next,omitempty"`
+	Next    keyJSON          `json:"next,omitempty"`
 	Replica epaxos.ReplicaID `json:"replica"`
 	Fast    bool             `json:"fast"`
 	AgeMS   *float64         `json:"age_ms,omitempty"` // maximum age of a stale read, if known
 }
 
-func rangeCommand(sh *shell) *cobra.Command {
+func rangeCommand(env *Env) *cobra.Command {
 	var flags rangeFlags
-	var how reading
+	var opts readFlags
 	var limit int
 	var keys, count, all bool
-	o := newOperation(sh, &cobra.Command{
+	o := newKeyCommand(env, &cobra.Command{
 		Use:   "range [FROM [TO]]",
 		Short: "Read a range of keys",
 		Long:  rangeHelp,
@@ -74,27 +74,27 @@ func rangeCommand(sh *shell) *cobra.Command {
 			"  epaxos range --keys-only --all -o raw",
 		Args: cobra.MaximumNArgs(2),
 	})
-	flags.add(o.cmd)
-	how.add(o.cmd)
+	flags.register(o.cmd)
+	opts.register(o.cmd)
 	o.cmd.Flags().IntVar(&limit, "limit", 0, "maximum `number` of keys; with --all, per step; 0 is no limit")
 	o.cmd.Flags().BoolVar(&keys, "keys-only", false, "do not print the values")
 	o.cmd.Flags().BoolVar(&count, "count-only", false, "only print the number of keys")
 	o.cmd.Flags().BoolVar(&all, "all", false, "read the whole range, in several steps")
 	o.cmd.MarkFlagsMutuallyExclusive("keys-only", "count-only")
 	var span clients.Span
-	o.check = func(args []string) (err error) {
+	o.validate = func(args []string) (err error) {
 		if limit < 0 {
-			return usage("--limit %d: must not be negative", limit)
+			return UsageErrorf("--limit %d: must not be negative", limit)
 		}
 		span, err = flags.span(args)
-		return cmp.Or(err, how.check())
+		return cmp.Or(err, opts.validate())
 	}
 	o.run = func(ctx context.Context, client *clients.Client, _ []string) error {
-		if err := checkMember(ctx, client, how.replica); err != nil {
+		if err := checkMember(ctx, client, opts.replica); err != nil {
 			return err
 		}
 		options := []clients.RangeOption{clients.Limit(limit)}
-		for _, option := range how.chosen {
+		for _, option := range opts.options {
 			options = append(options, option)
 		}
 		switch {
@@ -103,16 +103,16 @@ func rangeCommand(sh *shell) *cobra.Command {
 		case count:
 			options = append(options, clients.CountOnly())
 		}
-		page, err := pages(span, all, func(span clients.Span) (clients.Page, error) {
+		page, err := readPages(span, all, func(span clients.Span) (clients.Page, error) {
 			return client.Range(ctx, span, options...)
 		})
-		return errors.Join(o.showPage(page, !count, &how), err)
+		return errors.Join(o.printPage(page, !count, &opts), err)
 	}
 	return o.cmd
 }
 
-// pages combines several pages of a range. If there is an error, the pages before it are returned.
-func pages(span clients.Span, all bool, read func(clients.Span) (clients.Page, error)) (clients.Page, error) {
+// readPages combines several pages of a range. If there is an error, the pages before it are returned.
+func readPages(span clients.Span, all bool, read func(clients.Span) (clients.Page, error)) (clients.Page, error) {
 	whole, err := read(span)
 	for err == nil && all && whole.More() {
 		var next clients.Page
@@ -128,25 +128,25 @@ func pages(span clients.Span, all bool, read func(clients.Span) (clients.Page, e
 	return whole, err
 }
 
-func (o *operation) showPage(page clients.Page, pairs bool, how *reading) error {
-	s := shownPage{
-		Pairs: shownPairs(page.Pairs), Count: page.Count, Next: keyText(page.Next), Replica: page.Replica, Fast: page.Fast,
-		AgeMS: how.shownAge(page.Age),
+func (o *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) error {
+	s := pageJSON{
+		Pairs: newPairsJSON(page.Pairs), Count: page.Count, Next: keyJSON(page.Next), Replica: page.Replica, Fast: page.Fast,
+		AgeMS: opts.ageMillis(page.Age),
 	}
 	if page.Replica == 0 { // there was no response
 		return nil
 	}
 	switch o.output {
-	case formJSON:
-		return printJSON(o.sh.out, s)
-	case formRaw:
-		return o.showRaw(rawPage(page, pairs))
+	case FormatJSON:
+		return printJSON(o.Env.Stdout, s)
+	case FormatRaw:
+		return o.printRaw(rawPage(page, pairs))
 	}
 	if pairs {
-		t := newTable(o.sh.out, "KEY", "VALUE", "VERSION")
+		t := newTable(o.Env.Stdout, "KEY", "VALUE", "VERSION")
 		for i := range s.Pairs {
 			p := &s.Pairs[i]
-			t.row(printable([]byte(p.Key)), p.printable(), p.Version)
+			t.AddRow(printable([]byte(p.Key)), p.printable(), p.Version)
 		}
 		if err := t.flush(); err != nil {
 			return err
@@ -156,7 +156,7 @@ func (o *operation) showPage(page clients.Page, pairs bool, how *reading) error 
 	if s.Next != "" {
 		more = ", more from " + printable([]byte(s.Next))
 	}
-	_, err := fmt.Fprintf(o.sh.out, "%s%s, read by replica %d %s\n", counted(s.Count), more, s.Replica, how.way(page))
+	_, err := fmt.Fprintf(o.Env.Stdout, "%s%s, read by replica %d %s\n", formatKeyCount(s.Count), more, s.Replica, opts.rangeSource(page))
 	return err
 }
 
@@ -176,17 +176,17 @@ func rawPage(page clients.Page, pairs bool) []byte {
 	return text
 }
 
-func counted(keys int) string {
+func formatKeyCount(keys int) string {
 	if keys == 1 {
 		return "1 key"
 	}
 	return fmt.Sprintf("%d keys", keys)
 }
 
-func deleteCommand(sh *shell) *cobra.Command {
+func deleteCommand(env *Env) *cobra.Command {
 	var flags rangeFlags
 	var previous, all bool
-	o := newOperation(sh, &cobra.Command{
+	o := newKeyCommand(env, &cobra.Command{
 		Use:     "del KEY | --prefix PREFIX",
 		Aliases: []string{"delete"},
 		Short:   "Delete a key, or all keys with a prefix",
@@ -195,17 +195,17 @@ func deleteCommand(sh *shell) *cobra.Command {
 		Example: "  epaxos del colour\n  epaxos del --prefix user/",
 		Args:    cobra.MaximumNArgs(1),
 	})
-	flags.add(o.cmd)
+	flags.register(o.cmd)
 	o.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
 	o.cmd.Flags().BoolVar(&all, "all", false, "with an empty prefix: delete all keys of the cluster")
 	o.cmd.MarkFlagsMutuallyExclusive("prefix", "previous")
 	prefixed := func() bool { return o.cmd.Flags().Changed("prefix") }
-	o.check = func(args []string) error {
+	o.validate = func(args []string) error {
 		if prefixed() == (len(args) == 1) {
-			return usage("use either a key or --prefix")
+			return UsageErrorf("use either a key or --prefix")
 		}
 		if prefixed() && flags.prefix == "" && !all {
-			return usage("an empty prefix would delete every key of the cluster: add --all if you want that")
+			return UsageErrorf("an empty prefix would delete every key of the cluster: add --all if you want that")
 		}
 		return nil
 	}
@@ -221,38 +221,38 @@ func deleteCommand(sh *shell) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := o.show(shownOf(op, args[0], result)); err != nil {
+		if err := o.printResult(newResultJSON(op, args[0], result)); err != nil {
 			return err
 		}
-		return failedUnless(result.Found)
+		return failUnless(result.Found)
 	}
 	return o.cmd
 }
 
-func (o *operation) deletePrefix(ctx context.Context, client *clients.Client, prefix string) error {
-	page, err := pages(clients.Prefix(prefix), true, func(span clients.Span) (clients.Page, error) {
+func (o *keyCommand) deletePrefix(ctx context.Context, client *clients.Client, prefix string) error {
+	page, err := readPages(clients.Prefix(prefix), true, func(span clients.Span) (clients.Page, error) {
 		return client.DeleteRange(ctx, span)
 	})
-	if err := o.showCount("deleted", page, err); err != nil {
+	if err := o.printCount("deleted", page, err); err != nil {
 		return err
 	}
-	return failedUnless(page.Count > 0)
+	return failUnless(page.Count > 0)
 }
 
-// showCount prints the number of keys that have been processed, even if there was an error.
-func (o *operation) showCount(done string, page clients.Page, err error) error {
+// printCount prints the number of keys that have been processed, even if there was an error.
+func (o *keyCommand) printCount(done string, page clients.Page, err error) error {
 	switch {
 	case page.Replica == 0:
 		return err
-	case o.output == formJSON:
-		err = errors.Join(printJSON(o.sh.out, shownPage{
-			Count: page.Count, Next: keyText(page.Next), Replica: page.Replica, Fast: page.Fast,
+	case o.output == FormatJSON:
+		err = errors.Join(printJSON(o.Env.Stdout, pageJSON{
+			Count: page.Count, Next: keyJSON(page.Next), Replica: page.Replica, Fast: page.Fast,
 		}), err)
-	case o.output == formRaw:
-		err = errors.Join(o.showRaw(fmt.Appendln(nil, page.Count)), err)
+	case o.output == FormatRaw:
+		err = errors.Join(o.printRaw(fmt.Appendln(nil, page.Count)), err)
 	default:
-		_, failed := fmt.Fprintf(o.sh.out, "%s %s, by replica %d on the %s path\n",
-			counted(page.Count), done, page.Replica, path(page.Fast))
+		_, failed := fmt.Fprintf(o.Env.Stdout, "%s %s, by replica %d on the %s path\n",
+			formatKeyCount(page.Count), done, page.Replica, pathName(page.Fast))
 		err = errors.Join(failed, err)
 	}
 	return err

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func rootCommand(sh *shell) *cobra.Command {
+func rootCommand(env *Env) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "epaxos",
 		Short: "A replicated key-value store without a leader",
@@ -22,9 +22,9 @@ to the same key is in progress.
 		SilenceUsage:  true,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	root.SetIn(sh.in)
-	root.SetOut(sh.out)
-	root.SetErr(sh.err)
+	root.SetIn(env.Stdin)
+	root.SetOut(env.Stdout)
+	root.SetErr(env.Stderr)
 	root.CompletionOptions.DisableDefaultCmd = true // completionCommand replaces it
 	root.AddGroup(
 		&cobra.Group{ID: groupCluster, Title: "Run a cluster:"},
@@ -32,21 +32,21 @@ to the same key is in progress.
 		&cobra.Group{ID: groupCoordination, Title: "Coordinate programs:"},
 	)
 	root.AddCommand(
-		demoCommand(sh), experimentCommand(sh), benchCommand(sh), initCommand(sh), serveCommand(sh), statusCommand(sh),
-		slowCommand(sh), explainCommand(sh), agentCommand(sh),
-		checkCommand(sh), memberCommand(sh), accessCommand(sh), certificateCommand(sh), snapshotCommand(sh),
-		getCommand(sh), rangeCommand(sh), putCommand(sh), appendCommand(sh), deleteCommand(sh), incrementCommand(sh),
-		addCommand(sh), expireCommand(sh), compareAndSetCommand(sh), txnCommand(sh), sessionCommand(sh),
-		watchCommand(sh), leaseCommand(sh), lockCommand(sh), electCommand(sh),
-		shellCommand(sh), completionCommand(sh), versionCommand(sh),
+		demoCommand(env), experimentCommand(env), benchCommand(env), initCommand(env), serveCommand(env), statusCommand(env),
+		slowCommand(env), explainCommand(env), agentCommand(env),
+		checkCommand(env), memberCommand(env), accessCommand(env), certificateCommand(env), snapshotCommand(env),
+		getCommand(env), rangeCommand(env), putCommand(env), appendCommand(env), deleteCommand(env), incrementCommand(env),
+		addCommand(env), expireCommand(env), compareAndSetCommand(env), txnCommand(env), sessionCommand(env),
+		watchCommand(env), leaseCommand(env), lockCommand(env), electCommand(env),
+		shellCommand(env), completionCommand(env), versionCommand(env),
 	)
 	for _, cmd := range root.Commands() {
-		if slices.Contains(coordination, cmd.Name()) {
+		if slices.Contains(coordinationCommands, cmd.Name()) {
 			cmd.GroupID = groupCoordination
 		}
 	}
-	completions(sh, root)
-	helpOf(root)
+	registerCompletions(env, root)
+	InstallHelp(root)
 	return root
 }
 
@@ -58,4 +58,4 @@ const (
 	groupCoordination = "coordination"
 )
 
-var coordination = []string{"watch", "lease", "lock", "elect", "session"}
+var coordinationCommands = []string{"watch", "lease", "lock", "elect", "session"}

@@ -25,11 +25,11 @@ type script struct {
 type condition struct {
 	Key      string `json:"key"`
 	Relation string `json:"relation"`
-	text
+	valueJSON
 	Number  *int64  `json:"number"`
 	Version *uint64 `json:"version"`
 	Exists  *bool   `json:"exists"`
-	reach
+	keyRange
 	Count *uint64 `json:"count"`
 	Lease string  `json:"lease"` // - for none
 
@@ -40,23 +40,23 @@ type condition struct {
 type step struct {
 	Op  string `json:"op"`
 	Key string `json:"key"`
-	text
+	valueJSON
 	Delta *int64 `json:"delta"`
-	reach
+	keyRange
 	Limit int    `json:"limit"`
 	Lease string `json:"lease"`
 
 	lease clients.LeaseID
 }
 
-// reach is a range: the keys with a prefix, or those from From up to but not including To.
-type reach struct {
+// keyRange is a range: the keys with a prefix, or those from From up to but not including To.
+type keyRange struct {
 	Prefix *string `json:"prefix"`
 	From   string  `json:"from"`
 	To     string  `json:"to"`
 }
 
-func (r *reach) span() clients.Span {
+func (r *keyRange) span() clients.Span {
 	if r.Prefix != nil {
 		return clients.Prefix(*r.Prefix)
 	}
@@ -64,7 +64,7 @@ func (r *reach) span() clients.Span {
 }
 
 // check validates the range. It must be empty if it isn't used by the operation.
-func (r *reach) check(needed bool) error {
+func (r *keyRange) check(needed bool) error {
 	bounds := r.From != "" || r.To != ""
 	switch {
 	case r.Prefix != nil && bounds:
@@ -77,34 +77,34 @@ func (r *reach) check(needed bool) error {
 
 // stepKind describes a type of operation.
 type stepKind struct {
-	value  bool // requires a value
-	delta  bool // supports a delta
-	ranged bool // uses a range instead of a key
-	limit  bool // supports a limit
-	leased bool // supports a lease
-	make   func(s *step) clients.Op
+	needsValue  bool // requires a value
+	allowsDelta bool // supports a delta
+	usesRange   bool // uses a range instead of a key
+	allowsLimit bool // supports a limit
+	allowsLease bool // supports a lease
+	newOp       func(s *step) clients.Op
 }
 
 var stepKinds = map[string]stepKind{
-	"get": {make: func(s *step) clients.Op { return clients.OpGet(s.Key) }},
-	"put": {value: true, leased: true, make: func(s *step) clients.Op {
+	"get": {newOp: func(s *step) clients.Op { return clients.OpGet(s.Key) }},
+	"put": {needsValue: true, allowsLease: true, newOp: func(s *step) clients.Op {
 		return clients.OpPut(s.Key, s.bytes(), clients.WithLease(s.lease))
 	}},
-	"put-if-absent": {value: true, leased: true, make: func(s *step) clients.Op {
+	"put-if-absent": {needsValue: true, allowsLease: true, newOp: func(s *step) clients.Op {
 		return clients.OpPutIfAbsent(s.Key, s.bytes(), clients.WithLease(s.lease), clients.WithCurrentValue())
 	}},
-	"append": {value: true, make: func(s *step) clients.Op { return clients.OpAppend(s.Key, s.bytes()) }},
-	"swap": {value: true, leased: true, make: func(s *step) clients.Op {
+	"append": {needsValue: true, newOp: func(s *step) clients.Op { return clients.OpAppend(s.Key, s.bytes()) }},
+	"swap": {needsValue: true, allowsLease: true, newOp: func(s *step) clients.Op {
 		return clients.OpSwap(s.Key, s.bytes(), clients.WithLease(s.lease))
 	}},
-	"take": {make: func(s *step) clients.Op { return clients.OpTake(s.Key) }},
-	"del":  {make: func(s *step) clients.Op { return clients.OpDelete(s.Key) }},
-	"incr": {delta: true, make: func(s *step) clients.Op { return clients.OpIncrement(s.Key, s.delta()) }},
-	"add":  {delta: true, make: func(s *step) clients.Op { return clients.OpAdd(s.Key, s.delta()) }},
-	"range": {ranged: true, limit: true, make: func(s *step) clients.Op {
+	"take": {newOp: func(s *step) clients.Op { return clients.OpTake(s.Key) }},
+	"del":  {newOp: func(s *step) clients.Op { return clients.OpDelete(s.Key) }},
+	"incr": {allowsDelta: true, newOp: func(s *step) clients.Op { return clients.OpIncrement(s.Key, s.delta()) }},
+	"add":  {allowsDelta: true, newOp: func(s *step) clients.Op { return clients.OpAdd(s.Key, s.delta()) }},
+	"range": {usesRange: true, allowsLimit: true, newOp: func(s *step) clients.Op {
 		return clients.OpRange(s.span(), clients.Limit(s.Limit))
 	}},
-	"del-range": {ranged: true, make: func(s *step) clients.Op { return clients.OpDeleteRange(s.span()) }},
+	"del-range": {usesRange: true, newOp: func(s *step) clients.Op { return clients.OpDeleteRange(s.span()) }},
 }
 
 func stepNames() string { return strings.Join(slices.Sorted(maps.Keys(stepKinds)), ", ") }
@@ -115,17 +115,17 @@ var relations = map[string]clients.Relation{
 }
 
 // bytes returns the value, which is empty if it is not set.
-func (t *text) bytes() []byte {
+func (t *valueJSON) bytes() []byte {
 	if t.Text != nil {
 		return []byte(*t.Text)
 	}
 	return t.Bytes
 }
 
-// given counts how many of the two fields are set.
-func (t *text) given() int { return count(t.Text != nil, t.Bytes != nil) }
+// fieldsSet counts how many of the two fields are set.
+func (t *valueJSON) fieldsSet() int { return countTrue(t.Text != nil, t.Bytes != nil) }
 
-func count(all ...bool) (n int) {
+func countTrue(all ...bool) (n int) {
 	for _, one := range all {
 		if one {
 			n++
@@ -153,7 +153,7 @@ func (c *condition) compare() clients.Compare {
 	}
 }
 
-func (s *step) operation() clients.Op { return stepKinds[s.Op].make(s) }
+func (s *step) operation() clients.Op { return stepKinds[s.Op].newOp(s) }
 
 func (s *step) delta() int64 {
 	if s.Delta == nil {
@@ -162,10 +162,10 @@ func (s *step) delta() int64 {
 	return *s.Delta
 }
 
-// name returns the key to print with the result.
-func (s *step) name() string {
+// displayKey returns the key to print with the result.
+func (s *step) displayKey() string {
 	switch {
-	case !stepKinds[s.Op].ranged:
+	case !stepKinds[s.Op].usesRange:
 		return s.Key
 	case s.Prefix != nil:
 		return *s.Prefix
@@ -183,8 +183,8 @@ func parseScript(name string, content []byte) (script, error) {
 	number := 0
 	for line := range strings.Lines(string(content)) {
 		number++
-		if column, err := s.line(line); err != nil {
-			return script{}, usage("%s:%d:%d: %v", name, number, column, err)
+		if column, err := s.parseLine(line); err != nil {
+			return script{}, UsageErrorf("%s:%d:%d: %v", name, number, column, err)
 		}
 	}
 	return s, s.check(name)
@@ -197,8 +197,8 @@ func parseJSON(name string, content []byte) (script, error) {
 	err := decoder.Decode(&s)
 	if err == nil {
 		if _, err := decoder.Token(); err != io.EOF {
-			return script{}, usage("%s:%s: unexpected data after the closing brace", name,
-				placeOf(content, decoder.InputOffset()))
+			return script{}, UsageErrorf("%s:%s: unexpected data after the closing brace", name,
+				positionOf(content, decoder.InputOffset()))
 		}
 		return s, s.check(name)
 	}
@@ -208,11 +208,11 @@ func parseJSON(name string, content []byte) (script, error) {
 	} else if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		offset = wrong.Offset
 	}
-	return script{}, usage("%s:%s: invalid JSON: %v", name, placeOf(content, offset), err)
+	return script{}, UsageErrorf("%s:%s: invalid JSON: %v", name, positionOf(content, offset), err)
 }
 
-// placeOf returns the position of a byte as LINE:COLUMN. Both count from 1.
-func placeOf(content []byte, offset int64) string {
+// positionOf returns the position of a byte as LINE:COLUMN. Both count from 1.
+func positionOf(content []byte, offset int64) string {
 	before := content[:min(max(offset, 0), int64(len(content)))]
 	begin := bytes.LastIndexByte(before, '\n') + 1
 	return fmt.Sprintf("%d:%d", bytes.Count(before, []byte("\n"))+1, max(utf8.RuneCount(before[begin:]), 1))
@@ -221,11 +221,11 @@ func placeOf(content []byte, offset int64) string {
 // check applies defaults and validates the transaction.
 func (s *script) check(name string) error {
 	if len(s.If)+len(s.Then)+len(s.Else) == 0 {
-		return usage("%s: the transaction is empty: see \"epaxos txn --help\"", name)
+		return UsageErrorf("%s: the transaction is empty: see \"epaxos txn --help\"", name)
 	}
 	for i := range s.If {
 		if err := s.If[i].check(); err != nil {
-			return usage("%s: condition %d: %v", name, i+1, err)
+			return UsageErrorf("%s: condition %d: %v", name, i+1, err)
 		}
 	}
 	for _, branch := range []struct {
@@ -234,7 +234,7 @@ func (s *script) check(name string) error {
 	}{{"then", s.Then}, {"else", s.Else}} {
 		for i := range branch.steps {
 			if err := branch.steps[i].check(); err != nil {
-				return usage("%s: operation %d of %s: %v", name, i+1, branch.name, err)
+				return UsageErrorf("%s: operation %d of %s: %v", name, i+1, branch.name, err)
 			}
 		}
 	}
@@ -248,7 +248,7 @@ func (c *condition) check() error {
 	if _, known := relations[c.Relation]; !known {
 		return fmt.Errorf("relation %q: must be =, !=, <, <=, > or >=", c.Relation)
 	}
-	if c.given()+count(c.Number != nil, c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != "") != 1 {
+	if c.fieldsSet()+countTrue(c.Number != nil, c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != "") != 1 {
 		return errors.New("exactly one of value, value_base64, number, version, exists, count and lease is required")
 	}
 	if err := c.checkLease(); err != nil {
@@ -257,7 +257,7 @@ func (c *condition) check() error {
 	if c.Exists != nil && c.Relation != "=" {
 		return errors.New("exists does not support a relation")
 	}
-	return c.reach.check(c.Count != nil)
+	return c.keyRange.check(c.Count != nil)
 }
 
 func (c *condition) checkLease() (err error) {
@@ -276,20 +276,20 @@ func (s *step) check() error {
 	switch {
 	case !known:
 		return fmt.Errorf("unknown operation %q: must be one of %s", s.Op, stepNames())
-	case kind.value && s.given() != 1:
+	case kind.needsValue && s.fieldsSet() != 1:
 		return fmt.Errorf("%s requires either value or value_base64", s.Op)
-	case !kind.value && s.given() > 0:
+	case !kind.needsValue && s.fieldsSet() > 0:
 		return fmt.Errorf("%s does not support a value", s.Op)
-	case !kind.delta && s.Delta != nil:
+	case !kind.allowsDelta && s.Delta != nil:
 		return fmt.Errorf("%s does not support a delta", s.Op)
-	case !kind.limit && s.Limit != 0, s.Limit < 0:
+	case !kind.allowsLimit && s.Limit != 0, s.Limit < 0:
 		return fmt.Errorf("%s does not support limit %d", s.Op, s.Limit)
-	case !kind.leased && s.Lease != "":
+	case !kind.allowsLease && s.Lease != "":
 		return fmt.Errorf("%s does not support a lease", s.Op)
-	case kind.ranged && s.Key != "":
+	case kind.usesRange && s.Key != "":
 		return fmt.Errorf("%s does not support a key: use prefix, or from and to", s.Op)
 	}
-	err := s.reach.check(kind.ranged)
+	err := s.keyRange.check(kind.usesRange)
 	if err == nil && s.Lease != "" {
 		s.lease, err = parseLease(s.Lease)
 	}

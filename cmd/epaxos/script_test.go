@@ -147,7 +147,7 @@ func FuzzParseScript(f *testing.F) {
 		}
 		for i := range s.If {
 			if c := &s.If[i]; relations[c.Relation] == 0 ||
-				c.given()+count(c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != "") != 1 {
+				c.fieldsSet()+countTrue(c.Version != nil, c.Exists != nil, c.Count != nil, c.Lease != "") != 1 {
 				t.Errorf("violation of integrity: accepted %+v", c)
 			}
 			s.If[i].compare()
@@ -178,10 +178,10 @@ func FuzzStatus(f *testing.F) {
 			all[i].Reachable, all[i].Status = i%2 == 0, status
 		}
 		var out bytes.Buffer
-		if err := showStatus(&shell{out: &out}, all); err != nil {
+		if err := printStatus(&Env{Stdout: &out}, all); err != nil {
 			t.Errorf("%s: %v", body, err)
 		}
-		if err := showMembers(&connection{sh: &shell{out: &out}}, all); err != nil && newestOf(all) != nil {
+		if err := printMembers(&ClientFlags{Env: &Env{Stdout: &out}}, all); err != nil && NewestStatus(all) != nil {
 			t.Errorf("%s: %v", body, err)
 		}
 		if bytes.ContainsFunc(out.Bytes(), func(r rune) bool { return unicode.IsControl(r) && r != '\n' }) {

@@ -9,34 +9,34 @@ import (
 	"unicode/utf8"
 )
 
-// misplaced is an error in one word of a line, or at the end of the line if there is no such word.
-type misplaced struct {
+// syntaxError is an error in one word of a line, or at the end of the line if there is no such word.
+type syntaxError struct {
 	word int // from 0
 	text string
 }
 
-func (m *misplaced) Error() string { return m.text }
+func (m *syntaxError) Error() string { return m.text }
 
-func at(word int, format string, args ...any) error {
-	return &misplaced{word, fmt.Sprintf(format, args...)}
+func syntaxErrorf(word int, format string, args ...any) error {
+	return &syntaxError{word, fmt.Sprintf(format, args...)}
 }
 
-// line parses one line. If it returns an error, column is its position, counted from 1.
-func (s *script) line(line string) (column int, err error) {
-	words, columns, err := split(line)
+// parseLine parses one line. If it returns an error, column is its position, counted from 1.
+func (s *script) parseLine(line string) (column int, err error) {
+	words, columns, err := splitWords(line)
 	if err == nil && len(words) > 0 {
-		err = s.words(words)
+		err = s.parseWords(words)
 	}
 	if err == nil {
 		return 0, nil
 	}
-	if m, ok := errors.AsType[*misplaced](err); ok && m.word < len(columns) {
+	if m, ok := errors.AsType[*syntaxError](err); ok && m.word < len(columns) {
 		return columns[m.word], err
 	}
 	return utf8.RuneCountInString(strings.TrimRightFunc(line, unicode.IsSpace)) + 1, err
 }
 
-func (s *script) words(words []string) error {
+func (s *script) parseWords(words []string) error {
 	switch words[0] {
 	case "then", "else":
 		one, err := parseStep(words)
@@ -64,12 +64,12 @@ func parseCondition(words []string) (condition, error) {
 	case "if-exists", "if-absent":
 		need = 2
 	default:
-		return condition{}, at(0, "unknown word %q: must be then, else, if, if-version, if-exists, if-absent, if-count "+
+		return condition{}, syntaxErrorf(0, "unknown word %q: must be then, else, if, if-version, if-exists, if-absent, if-count "+
 			"or if-lease", words[0])
 	}
 	if len(words) != need {
-		return condition{}, at(min(need, len(words)), "wrong number of arguments: %s requires %s; quote words that "+
-			"contain spaces", words[0], keyword(need == 2, "a key", "a key, a relation and a value"))
+		return condition{}, syntaxErrorf(min(need, len(words)), "wrong number of arguments: %s requires %s; quote words that "+
+			"contain spaces", words[0], Choose(need == 2, "a key", "a key, a relation and a value"))
 	}
 	switch words[0] {
 	case "if-exists":
@@ -78,7 +78,7 @@ func parseCondition(words []string) (condition, error) {
 		return condition{Key: words[1], Exists: new(false)}, nil
 	}
 	if _, known := relations[words[2]]; !known {
-		return condition{}, at(2, "relation %q: must be =, !=, <, <=, > or >=", words[2])
+		return condition{}, syntaxErrorf(2, "relation %q: must be =, !=, <, <=, > or >=", words[2])
 	}
 	switch words[0] {
 	case "if-lease":
@@ -88,14 +88,14 @@ func parseCondition(words []string) (condition, error) {
 		if err == nil && words[2] != "=" && words[2] != "!=" {
 			return condition{Key: words[1], Relation: words[2], Number: &number}, nil
 		}
-		return condition{Key: words[1], Relation: words[2], text: textOf([]byte(words[3]))}, nil
+		return condition{Key: words[1], Relation: words[2], valueJSON: newValueJSON([]byte(words[3]))}, nil
 	}
 	number, err := strconv.ParseUint(words[3], 10, 64)
 	switch {
 	case err != nil:
-		return condition{}, at(3, "%s %q is not a whole number", strings.TrimPrefix(words[0], "if-"), words[3])
+		return condition{}, syntaxErrorf(3, "%s %q is not a whole number", strings.TrimPrefix(words[0], "if-"), words[3])
 	case words[0] == "if-count":
-		return condition{reach: reach{Prefix: &words[1]}, Relation: words[2], Count: &number}, nil
+		return condition{keyRange: keyRange{Prefix: &words[1]}, Relation: words[2], Count: &number}, nil
 	default:
 		return condition{Key: words[1], Relation: words[2], Version: &number}, nil
 	}
@@ -104,23 +104,23 @@ func parseCondition(words []string) (condition, error) {
 // parseStep parses an operation, which begins with "then" or "else".
 func parseStep(words []string) (step, error) {
 	if len(words) == 1 {
-		return step{}, at(1, "missing operation: must be one of %s", stepNames())
+		return step{}, syntaxErrorf(1, "missing operation: must be one of %s", stepNames())
 	}
 	s := step{Op: words[1]}
 	kind, known := stepKinds[s.Op]
 	if !known {
-		return step{}, at(1, "unknown operation %q: must be one of %s", s.Op, stepNames())
+		return step{}, syntaxErrorf(1, "unknown operation %q: must be one of %s", s.Op, stepNames())
 	}
-	if kind.leased && len(words) == 6 && words[4] == "under" {
+	if kind.allowsLease && len(words) == 6 && words[4] == "under" {
 		s.Lease, words = words[5], words[:4]
 	}
-	least := 3 + count(kind.value)
-	most := least + count(kind.delta, kind.limit)
+	least := 3 + countTrue(kind.needsValue)
+	most := least + countTrue(kind.allowsDelta, kind.allowsLimit)
 	if len(words) < least || len(words) > most {
-		return step{}, at(min(most, len(words)), "wrong number of arguments for %s: see \"epaxos txn --help\"; quote words "+
+		return step{}, syntaxErrorf(min(most, len(words)), "wrong number of arguments for %s: see \"epaxos txn --help\"; quote words "+
 			"that contain spaces", s.Op)
 	}
-	if kind.ranged {
+	if kind.usesRange {
 		s.Prefix = &words[2]
 	} else {
 		s.Key = words[2]
@@ -128,27 +128,27 @@ func parseStep(words []string) (step, error) {
 	if len(words) == 3 {
 		return s, nil
 	}
-	if kind.value {
-		s.text = textOf([]byte(words[3]))
+	if kind.needsValue {
+		s.valueJSON = newValueJSON([]byte(words[3]))
 		return s, nil
 	}
 	number, err := strconv.ParseInt(words[3], 10, 64)
 	switch {
 	case err != nil:
-		return step{}, at(3, "%q is not a whole number", words[3])
-	case kind.delta:
+		return step{}, syntaxErrorf(3, "%q is not a whole number", words[3])
+	case kind.allowsDelta:
 		s.Delta = &number
 	case number < 0:
-		return step{}, at(3, "%s does not support limit %d", s.Op, number)
+		return step{}, syntaxErrorf(3, "%s does not support limit %d", s.Op, number)
 	default:
 		s.Limit = int(number)
 	}
 	return s, nil
 }
 
-// split returns the words of a line and their columns, counted from 1. Quoted words can contain any characters, and #
+// splitWords returns the words of a line and their columns, counted from 1. Quoted words can contain any characters, and #
 // begins a comment.
-func split(line string) (words []string, columns []int, err error) {
+func splitWords(line string) (words []string, columns []int, err error) {
 	whole := line
 	for {
 		line = strings.TrimLeftFunc(line, unicode.IsSpace)
@@ -166,16 +166,16 @@ func split(line string) (words []string, columns []int, err error) {
 		}
 		quoted, err := strconv.QuotedPrefix(line)
 		if err != nil {
-			return nil, columns, at(len(words), "%s is not a valid quoted string",
+			return nil, columns, syntaxErrorf(len(words), "%s is not a valid quoted string",
 				strings.TrimSpace(line))
 		}
 		word, err := strconv.Unquote(quoted)
 		if err != nil {
-			return nil, columns, at(len(words), "%s is not a valid quoted string: %v", quoted, err)
+			return nil, columns, syntaxErrorf(len(words), "%s is not a valid quoted string: %v", quoted, err)
 		}
 		line = line[len(quoted):]
 		if line != "" && !strings.ContainsRune(" \t\r\n", rune(line[0])) {
-			return nil, columns, at(len(words), "missing space between %s and %q", quoted, line[:1])
+			return nil, columns, syntaxErrorf(len(words), "missing space between %s and %q", quoted, line[:1])
 		}
 		words = append(words, word)
 	}

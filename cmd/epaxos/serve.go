@@ -21,13 +21,13 @@ import (
 	"github.com/epaxos/epaxos/server/admin"
 )
 
-// drainTime is how long we wait for open requests when the replica is being shut down.
-const drainTime = 5 * time.Second
+// drainTimeout is how long we wait for open requests when the replica is being shut down.
+const drainTimeout = 5 * time.Second
 
 // configEnv is the variable with the name of the configuration file. It is used if --config is not set.
 const configEnv = "EPAXOS_CONFIG"
 
-func serveCommand(sh *shell) *cobra.Command {
+func serveCommand(env *Env) *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use:   "serve --config FILE",
@@ -52,31 +52,31 @@ replica must never be started again. The error message says what to do.`,
 	cmd.Flags().StringVar(&file, "config", "", "configuration `file` that init created (default $"+configEnv+")")
 	config.AddFlags(cmd.Flags())
 	for _, key := range config.Keys() {
-		moveFlags(cmd.Flags(), "Settings, which override the file", key.Flag())
+		SetFlagSection(cmd.Flags(), "Settings, which override the file", key.Flag())
 	}
-	cmd.RunE = does(func(ctx context.Context, _ []string) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, _ []string) error {
 		if file == "" {
-			file, _ = sh.env(configEnv)
+			file, _ = env.LookupEnv(configEnv)
 		}
-		settings, err := config.Load(config.Source{File: file, Flags: cmd.Flags(), Env: sh.env})
+		settings, err := config.Load(config.Source{File: file, Flags: cmd.Flags(), Env: env.LookupEnv})
 		switch {
 		case err != nil && file == "":
 			err = fmt.Errorf("no configuration file: set --config or %s. Without a file:\n%w", configEnv, err)
 		case err != nil:
 			err = fmt.Errorf("invalid configuration:\n%w", err)
 		default:
-			settings.Limits.Memory = limitMemory(settings.Limits.Memory, sh.env)
-			err = serve(ctx, sh, settings)
+			settings.Limits.Memory = limitMemory(settings.Limits.Memory, env.LookupEnv)
+			err = serve(ctx, env, settings)
 		}
-		return logged(sh, cmd, settings.Log.Format, err)
+		return logErrorAsJSON(env, cmd, settings.Log.Format, err)
 	})
 	return cmd
 }
 
-// logged writes the error to the log if the log format is JSON, so that the same parser can read all output.
-func logged(sh *shell, cmd *cobra.Command, format string, err error) error {
+// logErrorAsJSON writes the error to the log if the log format is JSON, so that the same parser can read all output.
+func logErrorAsJSON(env *Env, cmd *cobra.Command, format string, err error) error {
 	if format == "" { // the configuration is invalid
-		format, _ = sh.env("EPAXOS_LOG_FORMAT")
+		format, _ = env.LookupEnv("EPAXOS_LOG_FORMAT")
 		if flag := cmd.Flags().Lookup("log-format"); flag.Changed {
 			format = flag.Value.String()
 		}
@@ -84,29 +84,29 @@ func logged(sh *shell, cmd *cobra.Command, format string, err error) error {
 	if err == nil || format != logJSON {
 		return err
 	}
-	logger(sh, config.Log{Format: logJSON}).Error(err.Error())
-	if failed, ok := errors.AsType[*failure](err); ok {
-		return &failure{code: failed.code}
+	newLogger(env, config.Log{Format: logJSON}).Error(err.Error())
+	if failed, ok := errors.AsType[*ExitError](err); ok {
+		return &ExitError{code: failed.code}
 	}
-	return &failure{code: exitFailed}
+	return &ExitError{code: exitFailed}
 }
 
 // serverConfig converts settings to the configuration of a replica.
 var serverConfig = hooks.ServerConfig.(func(config.Config) server.Config)
 
-func serve(ctx context.Context, sh *shell, settings config.Config) error {
-	ctx, restore := interruptible(ctx)
+func serve(ctx context.Context, env *Env, settings config.Config) error {
+	ctx, restore := CancelOnSignal(ctx)
 	defer restore()
 	configuration := serverConfig(settings)
-	configuration.Logger = logger(sh, settings.Log)
-	for _, name := range config.UnknownVariables(sh.environ, configEnv, profileEnv, historyEnv) {
+	configuration.Logger = newLogger(env, settings.Log)
+	for _, name := range config.UnknownVariables(env.Environ, configEnv, profileEnv, historyEnv) {
 		configuration.Logger.Warn("unknown setting in the environment: see docs/configuration.md", "name", name)
 	}
 	replica, err := server.Open(configuration, kv.Machine{})
 	if err != nil {
-		return explained(fmt.Errorf("start replica %d: %w", settings.Replica, err))
+		return WithAdvice(fmt.Errorf("start replica %d: %w", settings.Replica, err))
 	}
-	warnOfIgnored(configuration.Logger, settings, replica.Status().Members)
+	warnIgnoredSettings(configuration.Logger, settings, replica.Status().Members)
 	if address := settings.AdminAddress(); address != "" {
 		stop, err := serveAdmin(replica, address, settings.Admin.PProf)
 		switch {
@@ -115,24 +115,24 @@ func serve(ctx context.Context, sh *shell, settings config.Config) error {
 		case settings.Admin.Listen == config.AdminAuto:
 			configuration.Logger.Warn("no metrics and health checks: set admin.listen to a free address", "error", err)
 		default:
-			return errors.Join(explained(err), replica.Close())
+			return errors.Join(WithAdvice(err), replica.Close())
 		}
 	}
-	fmt.Fprintf(sh.out, "replica %d of cluster %s listens at %s\n",
+	fmt.Fprintf(env.Stdout, "replica %d of cluster %s listens at %s\n",
 		settings.Replica, settings.Cluster, settings.Listen)
 	select {
 	case <-replica.Done():
-		return explained(fmt.Errorf("replica %d stopped: %w", settings.Replica, replica.Close()))
+		return WithAdvice(fmt.Errorf("replica %d stopped: %w", settings.Replica, replica.Close()))
 	case <-ctx.Done():
 	}
-	configuration.Logger.Info("stopping", "reason", context.Cause(ctx), "drain", drainTime)
-	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTime)
+	configuration.Logger.Info("stopping", "reason", context.Cause(ctx), "drain", drainTimeout)
+	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
 	defer cancel()
 	if err := replica.Drain(drain); err != nil {
 		configuration.Logger.Warn("some requests did not finish in time", "error", err)
 	}
 	if err := replica.Close(); err != nil {
-		return explained(fmt.Errorf("stop replica %d: %w", settings.Replica, err))
+		return WithAdvice(fmt.Errorf("stop replica %d: %w", settings.Replica, err))
 	}
 	return nil
 }
@@ -155,8 +155,8 @@ func serveAdmin(replica *server.Server, address string, profiles bool) (stop fun
 	return func() { web.Close() }, nil //nolint:errcheck // nothing depends on it
 }
 
-// warnOfIgnored logs settings that only apply to the first epoch, if the cluster has changed them since then.
-func warnOfIgnored(log *slog.Logger, settings config.Config, members clients.Members) {
+// warnIgnoredSettings logs settings that only apply to the first epoch, if the cluster has changed them since then.
+func warnIgnoredSettings(log *slog.Logger, settings config.Config, members clients.Members) {
 	for _, s := range []struct {
 		name             string
 		configured, real int
@@ -170,42 +170,42 @@ func warnOfIgnored(log *slog.Logger, settings config.Config, members clients.Mem
 
 const logJSON = "json"
 
-func logger(sh *shell, settings config.Log) *slog.Logger {
+func newLogger(env *Env, settings config.Log) *slog.Logger {
 	options := &slog.HandlerOptions{Level: settings.Level}
 	if settings.Format == logJSON {
-		return slog.New(slog.NewJSONHandler(sh.err, options))
+		return slog.New(slog.NewJSONHandler(env.Stderr, options))
 	}
-	return slog.New(slog.NewTextHandler(sh.err, options))
+	return slog.New(slog.NewTextHandler(env.Stderr, options))
 }
 
-// explained adds what can be done about an error by the operator.
-func explained(err error) error {
-	for _, known := range advice {
+// WithAdvice adds what can be done about an error by the operator.
+func WithAdvice(err error) error {
+	for _, known := range adviceByError {
 		if !errors.Is(err, known.fault) {
 			continue
 		}
 		err = fmt.Errorf("%w\n%s", err, known.text)
 		if known.retired {
-			return &failure{code: exitRetired, err: err}
+			return &ExitError{code: exitRetired, err: err}
 		}
 		return err
 	}
 	return err
 }
 
-const retire = "Never start this replica again, neither on this directory nor on a copy, because it may have lost " +
+const retireAdvice = "Never start this replica again, neither on this directory nor on a copy, because it may have lost " +
 	"votes that others rely on. Replace it: run \"epaxos member replace ID --addr HOST:PORT\" where you ran " +
 	"\"epaxos init\". The cluster keeps working meanwhile, as long as a quorum of replicas is up."
 
-var advice = []struct {
+var adviceByError = []struct {
 	fault   error
 	text    string
 	retired bool // the replica must never be started again
 }{
-	{server.ErrDataLost, "What to do: " + retire, true},
-	{server.ErrDamaged, "What to do: check the disk. " + retire, true},
-	{server.ErrDiverged, "What to do: keep the directory, and report a bug. " + retire, true},
-	{server.ErrRetired, "What to do: " + retire, true},
+	{server.ErrDataLost, "What to do: " + retireAdvice, true},
+	{server.ErrDamaged, "What to do: check the disk. " + retireAdvice, true},
+	{server.ErrDiverged, "What to do: keep the directory, and report a bug. " + retireAdvice, true},
+	{server.ErrRetired, "What to do: " + retireAdvice, true},
 	{server.ErrForeign, "What to do: correct dir, or replica, cluster and incarnation, in the configuration. Each " +
 		"replica needs its own directory and configuration.", false},
 	{server.ErrFormat, "What to do: start the version of epaxos that wrote the directory. Nothing was changed.", false},

@@ -18,8 +18,8 @@ import (
 	"github.com/epaxos/epaxos/internal/config"
 )
 
-// made creates a cluster of three replicas. The test can damage its files.
-func made(t *testing.T) bootstrap.Layout {
+// initCluster creates a cluster of three replicas. The test can damage its files.
+func initCluster(t *testing.T) bootstrap.Layout {
 	t.Helper()
 	layout, err := bootstrap.Init(bootstrap.Options{Dir: filepath.Join(t.TempDir(), "cluster"), Replicas: 3})
 	if err != nil {
@@ -28,8 +28,8 @@ func made(t *testing.T) bootstrap.Layout {
 	return layout
 }
 
-// edit replaces a text in a file. It fails if the file does not contain it.
-func edit(t *testing.T, path, from, to string) {
+// replaceInFile replaces a text in a file. It fails if the file does not contain it.
+func replaceInFile(t *testing.T, path, from, to string) {
 	t.Helper()
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -43,8 +43,8 @@ func edit(t *testing.T, path, from, to string) {
 	}
 }
 
-// TestServeRefuses checks that we explain why a replica must not be started, and what to do.
-func TestServeRefuses(t *testing.T) {
+// TestServeExplainsStartupErrors checks that we explain why a replica must not be started, and what to do.
+func TestServeExplainsStartupErrors(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		damage func(t *testing.T, l bootstrap.Layout)
@@ -57,32 +57,32 @@ func TestServeRefuses(t *testing.T) {
 			[]string{"/client/client, but this is replica 1", "correct tls.cert and tls.key"}},
 		{"key of another replica", nil, "--tls-key n2/tls/key.pem", []string{"the key does not match the certificate"}},
 		{"authority of another cluster", func(t *testing.T, l bootstrap.Layout) {
-			copyFile(t, filepath.Join(made(t).Authority, "ca.pem"), filepath.Join(l.Dir, "n1", "tls", "ca.pem"))
+			copyFile(t, filepath.Join(initCluster(t).Authority, "ca.pem"), filepath.Join(l.Dir, "n1", "tls", "ca.pem"))
 		}, "", []string{"it was not issued by the authority"}},
 		{"certificate missing", func(t *testing.T, l bootstrap.Layout) {
-			remove(t, filepath.Join(l.Dir, "n1", "tls", "cert.pem"))
+			removeFile(t, filepath.Join(l.Dir, "n1", "tls", "cert.pem"))
 		}, "", []string{"n1/tls/cert.pem: no such file"}},
 		{"directory of another replica", nil, "--dir n2/data",
 			[]string{"belongs to another replica", "What to do: correct dir"}},
 		{"directory missing", nil, "--dir nowhere", []string{"data directory is empty", "What to do: mount the disk"}},
 		{"directory emptied", func(t *testing.T, l bootstrap.Layout) {
-			remove(t, filepath.Join(l.Dir, "n1", "data", "identity"))
+			removeFile(t, filepath.Join(l.Dir, "n1", "data", "identity"))
 		}, "", []string{"data directory is empty", "Do not create an empty directory"}},
 		{"identity damaged", func(t *testing.T, l bootstrap.Layout) {
-			edit(t, filepath.Join(l.Dir, "n1", "data", "identity"), "checksum ", "checksum 1")
+			replaceInFile(t, filepath.Join(l.Dir, "n1", "data", "identity"), "checksum ", "checksum 1")
 		}, "", []string{"damaged", "Never start this replica again"}},
 		{"older format", func(t *testing.T, l bootstrap.Layout) {
-			edit(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 2", "epaxos-storage 0")
+			replaceInFile(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 2", "epaxos-storage 0")
 		}, "", []string{"it has format 0, this program reads 1", "start the version of epaxos that wrote"}},
 		{"newer format", func(t *testing.T, l bootstrap.Layout) {
-			edit(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 2", "epaxos-storage 9")
+			replaceInFile(t, filepath.Join(l.Dir, "n1", "data", "identity"), "epaxos-storage 2", "epaxos-storage 9")
 		}, "", []string{"it has format 9, this program reads 1", "start the version of epaxos that wrote"}},
 		{"another incarnation", nil, "--incarnation 5", []string{"incarnation: is 0x5, but members contains"}},
 		{"address of another machine", nil, "--listen 192.0.2.1:7401",
 			[]string{"192.0.2.1:7401", "does not belong to this machine"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			layout := made(t)
+			layout := initCluster(t)
 			if c.damage != nil {
 				c.damage(t, layout)
 			}
@@ -96,9 +96,9 @@ func TestServeRefuses(t *testing.T) {
 			if got.code != want || got.out != "" {
 				t.Errorf("%+v, want code %d", got, want)
 			}
-			for _, says := range c.says {
-				if !strings.Contains(got.err, says) {
-					t.Errorf("%q lacks %q", got.err, says)
+			for _, wantText := range c.says {
+				if !strings.Contains(got.err, wantText) {
+					t.Errorf("%q lacks %q", got.err, wantText)
 				}
 			}
 		})
@@ -116,7 +116,7 @@ func copyFile(t *testing.T, from, to string) {
 	}
 }
 
-func remove(t *testing.T, path string) {
+func removeFile(t *testing.T, path string) {
 	t.Helper()
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
@@ -130,7 +130,7 @@ func TestServeAddressInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer taken.Close() //nolint:errcheck // it has nothing to save
-	layout := made(t)
+	layout := initCluster(t)
 	got := invoke(t.Context(), "", nil, "serve", "--config", layout.Configs[0], "--listen", taken.LocalAddr().String())
 	if got.code != exitFailed || !strings.Contains(got.err, "Is this replica already running?") {
 		t.Errorf("%+v", got)
@@ -142,32 +142,32 @@ func TestServeConfiguration(t *testing.T) {
 	if got.code != exitFailed || !strings.Contains(got.err, configEnv) || !strings.Contains(got.err, "tls.key: is not set") {
 		t.Errorf("no configuration: %+v", got)
 	}
-	layout := made(t)
-	env := map[string]string{configEnv: layout.Configs[0], "EPAXOS_F": "2", "EPAXOS_LIMITS_QUEUE": "many"}
-	got = invoke(t.Context(), "", env, "serve", "--f", "1")
+	layout := initCluster(t)
+	vars := map[string]string{configEnv: layout.Configs[0], "EPAXOS_F": "2", "EPAXOS_LIMITS_QUEUE": "many"}
+	got = invoke(t.Context(), "", vars, "serve", "--f", "1")
 	if got.code != exitFailed || !strings.Contains(got.err, `environment EPAXOS_LIMITS_QUEUE: limits.queue: "many"`) ||
 		strings.Contains(got.err, "EPAXOS_F:") {
 		t.Errorf("environment: %+v", got)
 	}
-	got = invoke(t.Context(), "", env, "serve", "--log-format", "json")
+	got = invoke(t.Context(), "", vars, "serve", "--log-format", "json")
 	if got.code != exitFailed || !strings.HasPrefix(got.err, `{"time":`) || strings.Count(got.err, "\n") != 1 {
 		t.Errorf("a fatal error in a JSON log: %+v", got)
 	}
 }
 
-// TestServeEndsWithTheTerminal checks that a replica logs the reason why it stops, as well as unknown settings in its
+// TestServeStopsOnHangup checks that a replica logs the reason why it stops, as well as unknown settings in its
 // environment.
-func TestServeEndsWithTheTerminal(t *testing.T) {
+func TestServeStopsOnHangup(t *testing.T) {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // otherwise we ignore it if the tests run under nohup
-	layout := made(t)
+	layout := initCluster(t)
 	out, in := io.Pipe()
 	var log strings.Builder
-	sh := &shell{
-		out: in, err: &log, env: func(string) (string, bool) { return "", false },
-		environ: []string{"EPAXOS_LIMIT_QUEUE=3", "EPAXOS_LIMITS_QUEUE=", "EPAXOS_SERVICE_HOST=x", "EPAXOS_PORT=y", "HOME=/"},
+	env := &Env{
+		Stdout: in, Stderr: &log, LookupEnv: func(string) (string, bool) { return "", false },
+		Environ: []string{"EPAXOS_LIMIT_QUEUE=3", "EPAXOS_LIMITS_QUEUE=", "EPAXOS_SERVICE_HOST=x", "EPAXOS_PORT=y", "HOME=/"},
 	}
 	ended := make(chan int)
-	go func() { ended <- run(t.Context(), sh, []string{"serve", "--config", layout.Configs[0]}) }()
+	go func() { ended <- run(t.Context(), env, []string{"serve", "--config", layout.Configs[0]}) }()
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil {
 		t.Fatalf("%q, %v", line, err)
 	}
@@ -185,7 +185,7 @@ func TestServeEndsWithTheTerminal(t *testing.T) {
 func TestLogger(t *testing.T) {
 	for format, want := range map[string]string{"text": "level=WARN msg=now", "json": `"level":"WARN","msg":"now"`} {
 		var out strings.Builder
-		log := logger(&shell{err: &out}, config.Log{Level: slog.LevelWarn, Format: format})
+		log := newLogger(&Env{Stderr: &out}, config.Log{Level: slog.LevelWarn, Format: format})
 		log.Info("never")
 		log.Warn("now")
 		if got := out.String(); !strings.Contains(got, want) || strings.Contains(got, "never") {
@@ -222,7 +222,7 @@ func TestMachineMemory(t *testing.T) {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
 	}
-	if explained(fs.ErrExist) != fs.ErrExist {
+	if WithAdvice(fs.ErrExist) != fs.ErrExist {
 		t.Error("an error without advice stays itself")
 	}
 }

@@ -23,7 +23,7 @@ A session remembers 1024 requests. Use a checkpoint to make room. It expires if 
 used for its time to live. Then the cluster no longer knows which requests took effect, and
 rejects all of them with exit code 8.`
 
-func sessionCommand(sh *shell) *cobra.Command {
+func sessionCommand(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "session", Short: "Repeat writes safely after failures",
 		Long: sessionHelp, GroupID: groupData,
@@ -35,95 +35,95 @@ func sessionCommand(sh *shell) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		sessionOpen(sh), sessionList(sh), sessionKeep(sh), sessionCheckpoint(sh), sessionSettle(sh), sessionClose(sh),
+		sessionOpenCommand(env), sessionListCommand(env), sessionKeepCommand(env), sessionCheckpointCommand(env), sessionSettleCommand(env), sessionCloseCommand(env),
 	)
 	return cmd
 }
 
-// sessionAct creates a subcommand that connects to the cluster.
-func sessionAct(
-	sh *shell, cmd *cobra.Command, act func(context.Context, *connection, *clients.Client, []string) error,
+// ClientCommand creates a subcommand that connects to the cluster.
+func ClientCommand(
+	env *Env, cmd *cobra.Command, run func(context.Context, *ClientFlags, *clients.Client, []string) error,
 ) *cobra.Command {
-	c := &connection{sh: sh, forms: []string{formTable, formJSON, formRaw}}
+	c := &ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON, FormatRaw}}
 	if cmd.Long == "" {
 		cmd.Long = cmd.Short + "."
 	}
-	cmd.Long += clientHelp
+	cmd.Long += ExitHelpSuffix
 	c.addFlags(cmd, timeoutDefault)
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error { return act(ctx, c, client, args) })
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error { return run(ctx, c, client, args) })
 	})
 	return cmd
 }
 
-// shownSession is the JSON output of these commands.
-type shownSession struct {
+// sessionJSON is the JSON output of these commands.
+type sessionJSON struct {
 	Session string `json:"session,omitempty"`
 	Request string `json:"request,omitempty"`
 	Outcome string `json:"outcome,omitempty"` // applied, not applied or unknown
-	*shown
+	*resultJSON
 }
 
-func (c *connection) showSession(s *shownSession, word, state string) error {
+func (c *ClientFlags) printSession(s *sessionJSON, word, state string) error {
 	switch c.output {
-	case formJSON:
-		return printJSON(c.sh.out, s)
-	case formRaw:
-		_, err := fmt.Fprintln(c.sh.out, word)
+	case FormatJSON:
+		return printJSON(c.Env.Stdout, s)
+	case FormatRaw:
+		_, err := fmt.Fprintln(c.Env.Stdout, word)
 		return err
 	default:
 	}
-	t := newTable(c.sh.out, "NAME", "STATE")
-	t.row(word, state)
+	t := newTable(c.Env.Stdout, "NAME", "STATE")
+	t.AddRow(word, state)
 	return t.flush()
 }
 
-func sessionOpen(sh *shell) *cobra.Command {
+func sessionOpenCommand(env *Env) *cobra.Command {
 	var ttl time.Duration
-	cmd := sessionAct(sh, &cobra.Command{
+	cmd := ClientCommand(env, &cobra.Command{
 		Use: "open", Short: "Open a session", Args: cobra.NoArgs,
 		Long: "Opens a session and prints its ID. Save the ID before the first request, because you need it\n" +
 			"to repeat a request after a crash.",
 		Example: "  S=$(epaxos session open --ttl 1h -o raw)",
 	},
-		func(ctx context.Context, c *connection, client *clients.Client, _ []string) error {
+		func(ctx context.Context, c *ClientFlags, client *clients.Client, _ []string) error {
 			if ttl < time.Second {
-				return usage("--ttl %v: must be at least 1s", ttl)
+				return UsageErrorf("--ttl %v: must be at least 1s", ttl)
 			}
 			id, err := client.Raw().OpenSession(ctx, ttl)
 			if err != nil {
 				return err
 			}
-			return c.showSession(&shownSession{Session: id.String()}, id.String(), "open")
+			return c.printSession(&sessionJSON{Session: id.String()}, id.String(), "open")
 		})
 	cmd.Flags().DurationVar(&ttl, "ttl", 10*time.Minute, "the session expires if it is not used for this time")
 	return cmd
 }
 
-func sessionList(sh *shell) *cobra.Command {
-	show := func(s clients.SessionInfo) shownInfo {
-		return shownInfo{ID: s.ID.String(), Holder: s.Holder, TTL: s.TTL.Seconds(), Silent: s.Idle.Seconds()}
+func sessionListCommand(env *Env) *cobra.Command {
+	toJSON := func(s clients.SessionInfo) sessionInfoJSON {
+		return sessionInfoJSON{ID: s.ID.String(), Holder: s.Holder, TTL: s.TTL.Seconds(), Idle: s.Idle.Seconds()}
 	}
 	list := func(c *clients.Client, ctx context.Context) iter.Seq2[clients.SessionInfo, error] {
 		return c.Admin().Sessions(ctx)
 	}
-	return listCommand(sh, "sessions", list, show,
+	return listCommand(env, "sessions", list, toJSON,
 		"Go clients have one each. Leases are listed apart.")
 }
 
-func sessionKeep(sh *shell) *cobra.Command {
-	return sessionAct(sh, &cobra.Command{
+func sessionKeepCommand(env *Env) *cobra.Command {
+	return ClientCommand(env, &cobra.Command{
 		Use: "keep SESSION", Short: "Keep a session alive", Args: cobra.ExactArgs(1),
 		Long: "Renews a session, which restarts its time to live. Each request in the session does this, too.",
-	}, func(ctx context.Context, c *connection, client *clients.Client, args []string) error {
+	}, func(ctx context.Context, c *ClientFlags, client *clients.Client, args []string) error {
 		return c.changeSession(args[0], "open", func(id clients.SessionID) error { return client.Raw().KeepSession(ctx, id) })
 	})
 }
 
-func sessionClose(sh *shell) *cobra.Command {
-	return sessionAct(sh, &cobra.Command{
+func sessionCloseCommand(env *Env) *cobra.Command {
+	return ClientCommand(env, &cobra.Command{
 		Use: "close SESSION", Short: "End a session", Args: cobra.ExactArgs(1),
-	}, func(ctx context.Context, c *connection, client *clients.Client, args []string) error {
+	}, func(ctx context.Context, c *ClientFlags, client *clients.Client, args []string) error {
 		return c.changeSession(args[0], "closed", func(id clients.SessionID) error {
 			if err := client.Raw().KeepSession(ctx, id); err != nil { // closing a session that does not exist is no error
 				return err
@@ -133,14 +133,14 @@ func sessionClose(sh *shell) *cobra.Command {
 	})
 }
 
-func sessionCheckpoint(sh *shell) *cobra.Command {
-	return sessionAct(sh, &cobra.Command{
+func sessionCheckpointCommand(env *Env) *cobra.Command {
+	return ClientCommand(env, &cobra.Command{
 		Use: "checkpoint SESSION NUMBER", Short: "Forget the requests below a number",
 		Args: cobra.ExactArgs(2),
-	}, func(ctx context.Context, c *connection, client *clients.Client, args []string) error {
+	}, func(ctx context.Context, c *ClientFlags, client *clients.Client, args []string) error {
 		number, err := strconv.ParseUint(args[1], 10, 64)
 		if err != nil {
-			return usage("NUMBER %q: must be a whole number", args[1])
+			return UsageErrorf("NUMBER %q: must be a whole number", args[1])
 		}
 		return c.changeSession(args[0], "open", func(id clients.SessionID) error {
 			return client.Raw().CheckpointSession(ctx, id, number)
@@ -148,50 +148,50 @@ func sessionCheckpoint(sh *shell) *cobra.Command {
 	})
 }
 
-func (c *connection) changeSession(text, state string, change func(clients.SessionID) error) error {
+func (c *ClientFlags) changeSession(text, state string, change func(clients.SessionID) error) error {
 	id, err := clients.ParseSessionID(text)
 	if err != nil {
-		return usage("%v", err)
+		return UsageErrorf("%v", err)
 	}
 	if err := change(id); err != nil {
 		return err
 	}
-	return c.showSession(&shownSession{Session: id.String()}, id.String(), state)
+	return c.printSession(&sessionJSON{Session: id.String()}, id.String(), state)
 }
 
-func sessionSettle(sh *shell) *cobra.Command {
-	return sessionAct(sh, &cobra.Command{
+func sessionSettleCommand(env *Env) *cobra.Command {
+	return ClientCommand(env, &cobra.Command{
 		Use: "settle SESSION/NUMBER", Short: "Find out whether a request took effect",
 		Long: "Reports whether a request took effect, and makes that final: if it did not, it never will. Exits\n" +
 			"with 0 and prints the result if it took effect, with 1 if it did not, and with 8 if the cluster no\n" +
 			"longer knows, because the session has ended or has a later checkpoint.",
 		Example: "  epaxos session settle $S/17",
 		Args:    cobra.ExactArgs(1),
-	}, settle)
+	}, settleRequest)
 }
 
-func settle(ctx context.Context, c *connection, client *clients.Client, args []string) error {
+func settleRequest(ctx context.Context, c *ClientFlags, client *clients.Client, args []string) error {
 	id, err := clients.ParseRequestID(args[0])
 	if err != nil {
-		return usage("%v", err)
+		return UsageErrorf("%v", err)
 	}
 	r, err := client.Outcome(ctx, id)
 	e, failed := errors.AsType[*clients.Error](err)
-	unresolved := failed && forgotten(e)
+	unresolved := failed && isOutcomeForgotten(e)
 	if err != nil && !unresolved {
 		return err
 	}
-	s := &shownSession{Session: id.Session.String(), Request: id.String(), Outcome: r.Outcome.String()}
+	s := &sessionJSON{Session: id.Session.String(), Request: id.String(), Outcome: r.Outcome.String()}
 	if r.Outcome == clients.Applied && r.Result != nil {
 		if value, err := r.Value(); err == nil {
-			s.shown = new(shownOf("", "", value))
+			s.resultJSON = new(newResultJSON("", "", value))
 		}
 	}
-	if err := c.showSession(s, args[0], s.Outcome); err != nil {
+	if err := c.printSession(s, args[0], s.Outcome); err != nil {
 		return err
 	}
 	if unresolved {
-		return &failure{code: exitForgotten}
+		return &ExitError{code: exitForgotten}
 	}
-	return failedUnless(r.Outcome == clients.Applied)
+	return failUnless(r.Outcome == clients.Applied)
 }

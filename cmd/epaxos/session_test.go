@@ -11,10 +11,10 @@ import (
 // its outcome.
 func TestSessionCommand(t *testing.T) {
 	profile := startReplicas(t, 3)
-	env := map[string]string{profileEnv: profile}
+	vars := map[string]string{profileEnv: profile}
 	epaxos := func(code int, args ...string) string {
 		t.Helper()
-		e := invoke(t.Context(), "", env, args...)
+		e := invoke(t.Context(), "", vars, args...)
 		if e.code != code {
 			t.Fatalf("epaxos %v: code %d, want %d\n%s%s", args, e.code, code, e.out, e.err)
 		}
@@ -48,12 +48,12 @@ func TestSessionCommand(t *testing.T) {
 	epaxos(exitUsage, "session", "keep", "17")
 }
 
-// TestReadsByChoiceCommand checks that a session read includes all writes that the read token of another command
+// TestConsistencyFlag checks that a session read includes all writes that the read token of another command
 // covers.
-func TestReadsByChoiceCommand(t *testing.T) {
+func TestConsistencyFlag(t *testing.T) {
 	profile := startReplicas(t, 3)
-	env := map[string]string{profileEnv: profile}
-	put := invoke(t.Context(), "", env, "put", "k", "v", "-o", "json")
+	vars := map[string]string{profileEnv: profile}
+	put := invoke(t.Context(), "", vars, "put", "k", "v", "-o", "json")
 	var told struct {
 		Token string `json:"token"`
 	}
@@ -72,18 +72,18 @@ func TestReadsByChoiceCommand(t *testing.T) {
 		{exitUsage, "--token", []string{"--token", told.Token}},
 		{exitUsage, "--token", []string{"--consistency", "session", "--token", "x"}},
 	} {
-		e := invoke(t.Context(), "", env, append([]string{"get", "k"}, c.args...)...)
+		e := invoke(t.Context(), "", vars, append([]string{"get", "k"}, c.args...)...)
 		if e.code != c.code || !strings.Contains(e.out+e.err, c.shows) || c.code == exitOK && !strings.Contains(e.out, " v ") {
 			t.Errorf("get k %v: code %d, %s%s, want %d and %s", c.args, e.code, e.out, e.err, c.code, c.shows)
 		}
 	}
 	for _, stale := range [][]string{{"get", "k", "--replica", "1"}, {"range", "--replica", "2"}} {
 		stale = append(stale, "--consistency", "stale")
-		if e := invoke(t.Context(), "", env, stale...); e.code > exitFailed || !strings.Contains(e.out, "(age unknown)") {
+		if e := invoke(t.Context(), "", vars, stale...); e.code > exitFailed || !strings.Contains(e.out, "(age unknown)") {
 			t.Errorf("the first stale read of a replica: %+v", e)
 		}
 		for deadline := time.Now().Add(time.Minute); ; {
-			e := invoke(t.Context(), "", env, stale...)
+			e := invoke(t.Context(), "", vars, stale...)
 			if strings.Contains(e.out, " (up to ") {
 				break
 			}
@@ -92,7 +92,7 @@ func TestReadsByChoiceCommand(t *testing.T) {
 			}
 		}
 	}
-	e := invoke(t.Context(), "", env, "range", "--consistency", "session", "--token", told.Token)
+	e := invoke(t.Context(), "", vars, "range", "--consistency", "session", "--token", told.Token)
 	if e.code != exitOK || !strings.Contains(e.out, " locally") {
 		t.Errorf("range: %+v", e)
 	}

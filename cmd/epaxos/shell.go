@@ -47,13 +47,13 @@ With --keep-going, it continues, and exits with the code of the first failure.`
 // historyEnv is the variable with the name of the history file. It is used if --history is not set.
 const historyEnv = "EPAXOS_HISTORY"
 
-func shellCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh, forms: []string{formTable, formJSON, formRaw}}
+func shellCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON, FormatRaw}}
 	var keepGoing bool
 	var history string
 	cmd := &cobra.Command{
 		Use: "shell [FILE]", Short: "Run commands interactively or from a file",
-		Long: shellHelp + clientHelp, GroupID: groupData,
+		Long: shellHelp + ExitHelpSuffix, GroupID: groupData,
 		Example: "  epaxos shell --profile cluster/client.yaml\n" +
 			"  printf 'put a 1\\nincr a\\nget a\\n' | epaxos shell -o raw",
 		Args: cobra.MaximumNArgs(1),
@@ -62,8 +62,8 @@ func shellCommand(sh *shell) *cobra.Command {
 	cmd.Flags().BoolVarP(&keepGoing, "keep-going", "k", false,
 		"continue after a command that fails")
 	cmd.Flags().StringVar(&history, "history", "", "history `file` (default $"+historyEnv+"); \"\" disables it")
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
-		access, err := c.check()
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+		access, err := c.LoadProfile()
 		if err != nil {
 			return err
 		}
@@ -73,20 +73,20 @@ func shellCommand(sh *shell) *cobra.Command {
 				r.settings[name] = f.Value.String()
 			}
 		}
-		shared := *sh
-		shared.held = &held{profile: c.profile, endpoints: c.endpoints}
-		defer shared.held.close()
-		r.sh = &shared
+		shared := *env
+		shared.Shared = &SharedClient{profile: c.profile, endpoints: c.endpoints}
+		defer shared.Shared.close()
+		r.env = &shared
 		if !cmd.Flags().Changed("history") {
-			history = historyFile(sh.env)
+			history = historyFile(env.LookupEnv)
 		}
-		closing, err := r.open(args, history)
+		closing, err := r.openInput(args, history)
 		if err != nil {
 			return err
 		}
 		defer closing() //nolint:errcheck // we only read it
 		if r.interactive {
-			r.greet(ctx, c, access)
+			r.connectAndGreet(ctx, c, access)
 		}
 		return r.loop(ctx)
 	})
@@ -94,54 +94,54 @@ func shellCommand(sh *shell) *cobra.Command {
 }
 
 // historyFile returns the default history file, or "" for none.
-func historyFile(env func(string) (string, bool)) string {
-	if file, set := env(historyEnv); set {
+func historyFile(vars func(string) (string, bool)) string {
+	if file, set := vars(historyEnv); set {
 		return file
 	}
-	if state, _ := env("XDG_STATE_HOME"); filepath.IsAbs(state) {
+	if state, _ := vars("XDG_STATE_HOME"); filepath.IsAbs(state) {
 		return filepath.Join(state, "epaxos", "history")
 	}
-	if home, _ := env("HOME"); filepath.IsAbs(home) {
+	if home, _ := vars("HOME"); filepath.IsAbs(home) {
 		return filepath.Join(home, ".local", "state", "epaxos", "history")
 	}
 	return ""
 }
 
-// open opens the source of the commands: a file, the terminal or a pipe.
-func (r *repl) open(args []string, history string) (closing func() error, err error) {
+// openInput opens the source of the commands: a file, the terminal or a pipe.
+func (r *repl) openInput(args []string, history string) (closing func() error, err error) {
 	closing = func() error { return nil }
 	if len(args) == 1 {
 		file, err := os.Open(args[0])
 		if err != nil {
 			return nil, fmt.Errorf("read the commands: %w", err)
 		}
-		r.lines = prompt.Plain(file)
+		r.lines = prompt.NewPlainReader(file)
 		return file.Close, nil
 	}
-	in, isFile := r.sh.in.(*os.File)
-	out, toFile := r.sh.childOut().(*os.File)
+	in, isFile := r.env.Stdin.(*os.File)
+	out, toFile := r.env.ChildStdout().(*os.File)
 	if !isFile || !toFile || !prompt.IsTerminal(in) || !prompt.IsTerminal(out) {
-		r.lines = prompt.Plain(r.sh.in)
+		r.lines = prompt.NewPlainReader(r.env.Stdin)
 		return closing, nil
 	}
 	r.interactive, r.history = true, &prompt.History{}
 	if history != "" {
 		if r.history, err = prompt.OpenHistory(history); err != nil {
-			fmt.Fprintf(r.sh.err, "epaxos: %v; the history ends with this shell\n", err)
+			fmt.Fprintf(r.env.Stderr, "epaxos: %v; the history ends with this shell\n", err)
 		}
 	}
 	r.lines = prompt.NewTerminal(in, out, r.history, r.complete)
-	r.screen.out, r.sh.out = out, &r.screen
+	r.screen.out, r.env.Stdout = out, &r.screen
 	r.interrupts = make(chan os.Signal, 1)
 	signal.Notify(r.interrupts, os.Interrupt)
 	return func() error { signal.Stop(r.interrupts); return nil }, nil
 }
 
-// greet connects before the first prompt is shown, to make the first command and the first completion fast.
-func (r *repl) greet(ctx context.Context, c *connection, access profile.Profile) {
-	shared := connection{sh: r.sh, profile: c.profile, timeout: c.timeout}
-	err := r.interruptible(ctx, func(ctx context.Context) error {
-		client, _, err := shared.client(ctx, access)
+// connectAndGreet connects before the first prompt is shown, to make the first command and the first completion fast.
+func (r *repl) connectAndGreet(ctx context.Context, c *ClientFlags, access profile.Profile) {
+	shared := ClientFlags{Env: r.env, profile: c.profile, timeout: c.timeout}
+	err := r.runInterruptible(ctx, func(ctx context.Context) error {
+		client, _, err := shared.Connect(ctx, access)
 		if err != nil {
 			return err
 		}
@@ -151,60 +151,60 @@ func (r *repl) greet(ctx context.Context, c *connection, access profile.Profile)
 				near = fmt.Sprintf("replica %d", replica.Replica)
 			}
 		}
-		fmt.Fprintf(r.sh.out, "connected to %s of cluster %x\n", near, access.Cluster)
+		fmt.Fprintf(r.env.Stdout, "connected to %s of cluster %x\n", near, access.Cluster)
 		return nil
 	})
 	if err != nil {
-		fmt.Fprintf(r.sh.err, "epaxos: %v\nEach command will try to connect again.\n", err)
+		fmt.Fprintf(r.env.Stderr, "epaxos: %v\nEach command will try to connect again.\n", err)
 	}
-	fmt.Fprintln(r.sh.out, `Type "help" for a list of commands. Tab completes, and Ctrl-D leaves.`)
+	fmt.Fprintln(r.env.Stdout, `Type "help" for a list of commands. Tab completes, and Ctrl-D leaves.`)
 }
 
-// held contains the client that all commands of a shell share. It doesn't connect until it is needed.
-type held struct {
+// SharedClient contains the client that all commands of a shell share. It doesn't connect until it is needed.
+type SharedClient struct {
 	profile   string
 	endpoints []string // instead of those of the profile
 	mu        sync.Mutex
-	dialled   *clients.Client
+	client    *clients.Client
 }
 
-func (h *held) client(ctx context.Context, access profile.Profile) (*clients.Client, error) {
+func (h *SharedClient) Connect(ctx context.Context, access profile.Profile) (*clients.Client, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.dialled != nil {
-		return h.dialled, nil
+	if h.client != nil {
+		return h.client, nil
 	}
 	if len(h.endpoints) > 0 {
 		access.Endpoints = h.endpoints
 	}
 	client, err := dial(ctx, access)
-	h.dialled = client
+	h.client = client
 	return client, err
 }
 
-func (h *held) close() {
-	if h.dialled != nil {
-		_ = h.dialled.Close() // we have all responses
+func (h *SharedClient) close() {
+	if h.client != nil {
+		_ = h.client.Close() // we have all responses
 	}
 }
 
-// following is the standard input of a command in a shell. It consists of the following lines, up to a single dot.
-type following struct {
+// inlineInput is the standard input of a command in a shell. It consists of the following lines, up to a single dot.
+type inlineInput struct {
 	r      *repl
 	begun  bool
 	ended  bool
 	unread []byte
 }
 
-func (f *following) Read(p []byte) (int, error) {
+func (f *inlineInput) Read(p []byte) (int, error) {
 	for len(f.unread) == 0 {
 		if f.ended {
 			return 0, io.EOF
 		}
 		if !f.begun && f.r.interactive {
-			fmt.Fprintln(f.r.sh.out, `End the input with a line that contains only a dot (.).`)
+			fmt.Fprintln(f.r.env.Stdout, `End the input with a line that contains only a dot (.).`)
 		}
-		line, err := f.r.next(f.r.lines.Continue, "... ")
+		line, err := f.r.readLine(f.r.lines.ReadContinuation, "... ")
 		if err != nil && !errors.Is(err, io.EOF) {
 			return 0, err
 		}

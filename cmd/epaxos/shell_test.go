@@ -18,7 +18,7 @@ import (
 
 // TestShell runs commands from a pipe. Each command sees the effects of the previous ones.
 func TestShell(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 3)}
+	vars := map[string]string{profileEnv: startReplicas(t, 3)}
 	for i, c := range []struct {
 		in    string
 		flags string
@@ -56,10 +56,10 @@ func TestShell(t *testing.T) {
 		{"get never", "-o raw", exitFailed, "", "key never does not exist"},
 		{"help", "", 0, "Control this shell:", ""},
 		{"status", "", 0, "3 of 3 replicas respond", ""},
-		{strings.Repeat("x", prompt.LongestLine+1), "", exitFailed, "", "longer than"},
+		{strings.Repeat("x", prompt.LineBytesMax+1), "", exitFailed, "", "longer than"},
 	} {
-		got := invoke(t.Context(), c.in, env, append([]string{"shell"}, strings.Fields(c.flags)...)...)
-		if got.code != c.code || !strings.Contains(squeeze(got.out), c.says) || !strings.Contains(got.err, c.errs) ||
+		got := invoke(t.Context(), c.in, vars, append([]string{"shell"}, strings.Fields(c.flags)...)...)
+		if got.code != c.code || !strings.Contains(collapseSpaces(got.out), c.says) || !strings.Contains(got.err, c.errs) ||
 			c.errs == "" && got.err != "" {
 			t.Errorf("step %d, %.60q: %+v, want code %d, output %q, error %q", i, c.in, got, c.code, c.says, c.errs)
 		}
@@ -68,7 +68,7 @@ func TestShell(t *testing.T) {
 	if err := os.WriteFile(script, []byte("incr n\nget n -o raw"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := invoke(t.Context(), "get none", env, "shell", script); got.code != exitOK || !strings.HasSuffix(got.out, "\n9") {
+	if got := invoke(t.Context(), "get none", vars, "shell", script); got.code != exitOK || !strings.HasSuffix(got.out, "\n9") {
 		t.Errorf("from a file: %+v", got)
 	}
 }
@@ -78,8 +78,8 @@ func TestShell(t *testing.T) {
 func TestShellHoldsOneSession(t *testing.T) {
 	profile := startReplicas(t, 3)
 	var held *clients.Client
-	lines := scripted{do: func(r *repl, n int) (string, error) {
-		switch client := r.sh.held.dialled; {
+	lines := scriptedInput{do: func(r *repl, n int) (string, error) {
+		switch client := r.env.Shared.client; {
 		case n == 0:
 			return "put k 1", nil
 		case client == nil, held != nil && client != held:
@@ -92,51 +92,51 @@ func TestShellHoldsOneSession(t *testing.T) {
 		}
 		return "", io.EOF
 	}}
-	out, code := dialogue(t, profile, &lines)
-	if code != exitOK || strings.Count(squeeze(out), "k ok 1 1") != 4 {
+	out, code := runInteractive(t, profile, &lines)
+	if code != exitOK || strings.Count(collapseSpaces(out), "k ok 1 1") != 4 {
 		t.Errorf("code %d: %s", code, out)
 	}
 }
 
-// scripted returns the lines that a user enters, depending on the output so far.
-type scripted struct {
+// scriptedInput returns the lines that a user enters, depending on the output so far.
+type scriptedInput struct {
 	do      func(r *repl, n int) (string, error)
 	r       *repl
 	n       int
 	prompts []string
 }
 
-func (s *scripted) Line(prompt string) (string, error) {
+func (s *scriptedInput) ReadLine(prompt string) (string, error) {
 	s.prompts = append(s.prompts, prompt)
 	s.n++
 	return s.do(s.r, s.n-1)
 }
 
-func (s *scripted) Continue(prompt string) (string, error) { return s.Line(prompt) }
+func (s *scriptedInput) ReadContinuation(prompt string) (string, error) { return s.ReadLine(prompt) }
 
-// dialogue runs an interactive shell.
-func dialogue(t *testing.T, profile string, lines *scripted) (string, int) {
+// runInteractive runs an interactive shell.
+func runInteractive(t *testing.T, profile string, lines *scriptedInput) (string, int) {
 	t.Helper()
 	var out bytes.Buffer
-	sh := &shell{
-		out: &out, err: &out, env: func(string) (string, bool) { return "", false }, held: &held{profile: profile},
+	env := &Env{
+		Stdout: &out, Stderr: &out, LookupEnv: func(string) (string, bool) { return "", false }, Shared: &SharedClient{profile: profile},
 	}
-	defer sh.held.close()
+	defer env.Shared.close()
 	r := &repl{
-		sh: sh, lines: lines, screen: screen{out: &out}, interactive: true, history: &prompt.History{}, interrupts: make(chan os.Signal, 1),
+		env: env, lines: lines, screen: cursorWriter{out: &out}, interactive: true, history: &prompt.History{}, interrupts: make(chan os.Signal, 1),
 		settings: map[string]string{},
 	}
-	lines.r, sh.out = r, &r.screen
+	lines.r, env.Stdout = r, &r.screen
 	if err := r.loop(t.Context()); err != nil {
 		t.Error(err)
 	}
-	return out.String(), r.code
+	return out.String(), r.lastCode
 }
 
 // TestShellInterrupted checks that Ctrl-C clears the current line or stops the current command, but not the shell.
 func TestShellInterrupted(t *testing.T) {
 	profile := startReplicas(t, 1)
-	lines := scripted{do: func(r *repl, n int) (string, error) {
+	lines := scriptedInput{do: func(r *repl, n int) (string, error) {
 		switch n {
 		case 0:
 			return "", prompt.ErrInterrupted
@@ -159,18 +159,18 @@ func TestShellInterrupted(t *testing.T) {
 			return "", io.EOF
 		}
 	}}
-	out, _ := dialogue(t, profile, &lines)
-	for _, says := range []string{"interrupted", "unknown command", "k not found - 0", "k ok - 1", "fast v KEY RESULT", "k ok v 1"} {
-		if !strings.Contains(squeeze(out), says) {
-			t.Errorf("the dialogue lacks %q:\n%s", says, out)
+	out, _ := runInteractive(t, profile, &lines)
+	for _, wantText := range []string{"interrupted", "unknown command", "k not found - 0", "k ok - 1", "fast v KEY RESULT", "k ok v 1"} {
+		if !strings.Contains(collapseSpaces(out), wantText) {
+			t.Errorf("the dialogue lacks %q:\n%s", wantText, out)
 		}
 	}
 	want := []string{"epaxos> ", "epaxos> ", "... ", "epaxos [1]> ", "epaxos [2]> ", "epaxos [1]> ", "epaxos> ", "epaxos> ", "epaxos> "}
 	if !slices.Equal(lines.prompts, want) {
 		t.Errorf("prompts %q, want %q", lines.prompts, want)
 	}
-	r := &repl{interrupts: make(chan os.Signal, 1), screen: screen{out: io.Discard}}
-	err := r.interruptible(t.Context(), func(ctx context.Context) error {
+	r := &repl{interrupts: make(chan os.Signal, 1), screen: cursorWriter{out: io.Discard}}
+	err := r.runInterruptible(t.Context(), func(ctx context.Context) error {
 		r.interrupts <- os.Interrupt
 		<-ctx.Done()
 		return ctx.Err()

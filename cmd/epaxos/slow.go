@@ -18,8 +18,8 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-func slowCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh}
+func slowCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env}
 	limit := 0
 	cmd := &cobra.Command{
 		Use:   "slow [REPLICA]",
@@ -33,28 +33,28 @@ all replicas. Each replica remembers the 32 slowest writes that it has led.
   EXECUTE  until the commit was on disk and all earlier writes were executed
   WHY      what took longest
 
-Only administrators can run it.` + clientHelp,
+Only administrators can run it.` + ExitHelpSuffix,
 		Args: cobra.MaximumNArgs(1), GroupID: groupCluster,
 	}
 	c.addFlags(cmd, statusTimeout)
 	cmd.Flags().IntVar(&limit, "limit", 20, "`number` of writes to print")
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
 		only := uint64(0)
 		if len(args) > 0 {
 			var err error
 			if only, err = strconv.ParseUint(args[0], 10, 32); err != nil || only == 0 {
-				return usage("replica %q: must be the ID of a replica", args[0])
+				return UsageErrorf("replica %q: must be the ID of a replica", args[0])
 			}
 		}
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
-			all, _, err := listAll(ctx, client, epaxos.ReplicaID(only), client.Admin().SlowWrites)
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			all, _, err := fetchCommandLists(ctx, client, epaxos.ReplicaID(only), client.Admin().SlowWrites)
 			if err != nil {
 				return err
 			}
-			if c.output == formJSON {
-				return printJSON(sh.out, all)
+			if c.output == FormatJSON {
+				return printJSON(env.Stdout, all)
 			}
-			return showSlow(sh, all, limit)
+			return printSlowWrites(env, all, limit)
 		})
 	})
 	return cmd
@@ -70,12 +70,12 @@ type commandList struct {
 	Commands  []clients.CommandInfo `json:"commands"`
 }
 
-// listAll gets a list from all members, or only from one. It also returns the status of the nearest replica.
-func listAll(
+// fetchCommandLists gets a list from all members, or only from one. It also returns the status of the nearest replica.
+func fetchCommandLists(
 	ctx context.Context, client *clients.Client, only epaxos.ReplicaID,
 	list func(context.Context, epaxos.ReplicaID) ([]clients.CommandInfo, error),
 ) ([]commandList, *server.Status, error) {
-	known, err := ask(ctx, client, 0)
+	known, err := FetchStatus(ctx, client, 0)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -93,11 +93,11 @@ func listAll(
 	for i := range all {
 		one := &all[i]
 		asking.Go(func() {
-			patience := statusTimeout
-			if silent(known, one.Replica) {
-				patience /= 6
+			timeout := statusTimeout
+			if suspects(known, one.Replica) {
+				timeout /= 6
 			}
-			ctx, cancel := context.WithTimeout(ctx, patience)
+			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
 			commands, err := list(ctx, one.Replica)
 			if errors.Is(err, clients.ErrForbidden) {
@@ -112,14 +112,14 @@ func listAll(
 	return all, known, cmp.Or(denied...)
 }
 
-// silent reports whether a replica has no connection to another one, or suspects that it has crashed.
-func silent(by *server.Status, replica epaxos.ReplicaID) bool {
+// suspects reports whether a replica has no connection to another one, or suspects that it has crashed.
+func suspects(by *server.Status, replica epaxos.ReplicaID) bool {
 	return slices.ContainsFunc(by.Peers, func(p clients.PeerStatus) bool {
 		return p.Replica == replica && (!p.Up || p.Suspected)
 	})
 }
 
-func showSlow(sh *shell, all []commandList, limit int) error {
+func printSlowWrites(env *Env, all []commandList, limit int) error {
 	type row struct {
 		replica epaxos.ReplicaID
 		clients.CommandInfo
@@ -131,32 +131,32 @@ func showSlow(sh *shell, all []commandList, limit int) error {
 		}
 	}
 	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(b.Micros, a.Micros) })
-	t := newTable(sh.out, "TIME", "STARTED", "REPLICA", "KEY", "QUEUE", "SYNC", "VOTES", "EXECUTE", "WHY")
+	t := newTable(env.Stdout, "TIME", "STARTED", "REPLICA", "KEY", "QUEUE", "SYNC", "VOTES", "EXECUTE", "WHY")
 	for i := range rows[:min(len(rows), limit)] {
 		r := &rows[i]
 		started := "in flight"
 		if r.Phase == "" {
 			started = time.Since(r.Began).Truncate(time.Second).String() + " ago"
 		}
-		cells := []any{lasted(r.Micros), started, r.replica, keyNames(r.Keys, r.MoreKeys)}
+		cells := []any{formatMicros(r.Micros), started, r.replica, formatKeys(r.Keys, r.MoreKeys)}
 		for _, phase := range clients.Phases[:4] {
 			cell := "-"
 			if spent, reached := r.Phases[phase]; reached {
-				cell = lasted(spent)
+				cell = formatMicros(spent)
 			}
 			cells = append(cells, cell)
 		}
-		t.row(append(cells, whySlow(&r.CommandInfo))...)
+		t.AddRow(append(cells, slowReason(&r.CommandInfo))...)
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
-	showSilent(sh, all)
+	printUnresponsive(env, all)
 	return nil
 }
 
-// showSilent prints which replicas have not responded.
-func showSilent(sh *shell, all []commandList) {
+// printUnresponsive prints which replicas have not responded.
+func printUnresponsive(env *Env, all []commandList) {
 	var silent []epaxos.ReplicaID
 	for _, one := range all {
 		if !one.Reachable {
@@ -164,12 +164,12 @@ func showSilent(sh *shell, all []commandList) {
 		}
 	}
 	if len(silent) > 0 {
-		fmt.Fprintf(sh.out, "\n%s did not respond\n", replicaNames(silent))
+		fmt.Fprintf(env.Stdout, "\n%s did not respond\n", formatReplicas(silent))
 	}
 }
 
-// lasted formats microseconds with three digits.
-func lasted(micros int64) string {
+// formatMicros formats microseconds with three digits.
+func formatMicros(micros int64) string {
 	d := time.Duration(micros) * time.Microsecond
 	switch {
 	case d >= time.Minute:
@@ -181,7 +181,7 @@ func lasted(micros int64) string {
 	}
 }
 
-func keyNames(keys []string, more int) string {
+func formatKeys(keys []string, more int) string {
 	if len(keys) == 0 {
 		return "(session)" // or keys that the user may not read
 	}
@@ -198,8 +198,8 @@ func keyNames(keys []string, more int) string {
 // limitPerKey is the setting that delays writes to a busy key.
 const limitPerKey = "limits.in_flight_per_key"
 
-// whySlow says what has delayed a write most.
-func whySlow(c *clients.CommandInfo) string {
+// slowReason says what has delayed a write most.
+func slowReason(c *clients.CommandInfo) string {
 	longest := clients.PhaseQueue
 	for _, phase := range clients.Phases {
 		if c.Phases[phase] > c.Phases[longest] {
@@ -216,7 +216,7 @@ func whySlow(c *clients.CommandInfo) string {
 	case longest == clients.PhaseQueue:
 		return "the replica was busy with earlier writes, probably its disk"
 	case longest == clients.PhaseVotes && len(c.MissingVotes) > 0:
-		return "no vote yet from " + replicaNames(c.MissingVotes)
+		return "no vote yet from " + formatReplicas(c.MissingVotes)
 	case longest == clients.PhaseVotes && c.RecoveredBy != 0:
 		return fmt.Sprintf("replica %d had to finish it", c.RecoveredBy)
 	case longest == clients.PhaseVotes && c.Disputed:
@@ -226,7 +226,7 @@ func whySlow(c *clients.CommandInfo) string {
 	case longest == clients.PhaseVotes:
 		return fmt.Sprintf("waited for the vote of replica %d", c.LastVote)
 	case longest == clients.PhaseExecution && len(c.WaitedFor) > 0:
-		return waited(c)
+		return describeWaits(c)
 	case longest == clients.PhaseReply:
 		return "no CPU time at this replica"
 	default:
@@ -234,27 +234,27 @@ func whySlow(c *clients.CommandInfo) string {
 	}
 }
 
-// waited describes the commands that a write has waited for.
-func waited(c *clients.CommandInfo) string {
+// describeWaits describes the commands that a write has waited for.
+func describeWaits(c *clients.CommandInfo) string {
 	w := &c.WaitedFor[0]
 	text := fmt.Sprintf("waited for a write of replica %d", w.Leader)
 	if len(w.Keys) > 0 && !slices.Equal(w.Keys, c.Keys) {
-		text += " to " + keyNames(w.Keys, w.MoreKeys)
+		text += " to " + formatKeys(w.Keys, w.MoreKeys)
 	}
 	if w.RecoveredBy != 0 {
 		text += fmt.Sprintf(", which replica %d had to finish", w.RecoveredBy)
 	}
 	if others := len(c.WaitedFor) - 1 + c.MoreWaits; others > 0 && 2*w.Micros < c.Phases[clients.PhaseExecution] {
-		text += fmt.Sprintf(" (%s), and for %d others", lasted(w.Micros), others)
+		text += fmt.Sprintf(" (%s), and for %d others", formatMicros(w.Micros), others)
 	}
 	return text
 }
 
-// replicaNames returns a text like "replica 3" or "replicas 3, 4".
-func replicaNames(ids []epaxos.ReplicaID) string {
+// formatReplicas returns a text like "replica 3" or "replicas 3, 4".
+func formatReplicas(ids []epaxos.ReplicaID) string {
 	names := make([]string, len(ids))
 	for i, id := range ids {
 		names[i] = fmt.Sprint(id)
 	}
-	return keyword(len(ids) == 1, "replica ", "replicas ") + strings.Join(names, ", ")
+	return Choose(len(ids) == 1, "replica ", "replicas ") + strings.Join(names, ", ")
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-func snapshotCommand(sh *shell) *cobra.Command {
+func snapshotCommand(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
 		Short: "Create, read, back up and restore snapshots",
@@ -30,17 +30,17 @@ every write that was acknowledged before it was created. Read from it with the f
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		snapshotCreateCommand(sh), snapshotReleaseCommand(sh),
-		snapshotSaveCommand(sh), snapshotVerifyCommand(sh), snapshotRestoreCommand(sh),
+		snapshotCreateCommand(env), snapshotReleaseCommand(env),
+		snapshotSaveCommand(env), snapshotVerifyCommand(env), snapshotRestoreCommand(env),
 	)
 	return cmd
 }
 
-// savingTimeout is long enough for large states over slow links.
-const savingTimeout = time.Hour
+// saveTimeout is long enough for large states over slow links.
+const saveTimeout = time.Hour
 
-func snapshotSaveCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh}
+func snapshotSaveCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env}
 	var replica uint32
 	cmd := &cobra.Command{
 		Use:   "save FILE",
@@ -49,53 +49,53 @@ func snapshotSaveCommand(sh *shell) *cobra.Command {
 write that was acknowledged before the command started. It appears under its name only
 when it is complete and verified. With - as FILE, it goes to standard output: verify the
 copy with "epaxos snapshot verify".` +
-			clientHelp,
+			ExitHelpSuffix,
 		Example: "  epaxos snapshot save backup.snapshot --profile cluster/client.yaml\n" +
 			"  epaxos snapshot save - | gzip > backup.snapshot.gz",
 		Args: cobra.ExactArgs(1),
 	}
-	c.addFlags(cmd, savingTimeout)
+	c.addFlags(cmd, saveTimeout)
 	c.dialTimeout = changeTimeout
 	cmd.Flags().Uint32Var(&replica, "replica", 0, "`ID` of the replica to read from; 0 is the nearest")
 	cmd.Flags().Lookup("timeout").Usage = "time limit for the whole command; it fails earlier if no replica responds"
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
-		ctx, stop := interruptible(ctx)
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+		ctx, stop := CancelOnSignal(ctx)
 		defer stop()
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 			if err := checkMember(ctx, client, replica); err != nil {
 				return err
 			}
 			if replica != 0 {
-				if _, err := ask(ctx, client, epaxos.ReplicaID(replica)); err != nil {
+				if _, err := FetchStatus(ctx, client, epaxos.ReplicaID(replica)); err != nil {
 					return fmt.Errorf("replica %d does not respond: %w", replica, err)
 				}
 			}
-			info, err := saveSnapshot(ctx, client, epaxos.ReplicaID(replica), args[0], c.sh.out)
-			if err != nil || args[0] == standardOutput {
+			info, err := saveSnapshot(ctx, client, epaxos.ReplicaID(replica), args[0], c.Env.Stdout)
+			if err != nil || args[0] == stdoutFileName {
 				return err
 			}
-			return showSnapshot(c.sh, c.output, args[0], info)
+			return printBackup(c.Env, c.output, args[0], info)
 		})
 	})
 	return cmd
 }
 
-// standardOutput can be used as the name of a file, and means the output of the command.
-const standardOutput = "-"
+// stdoutFileName can be used as the name of a file, and means the output of the command.
+const stdoutFileName = "-"
 
 func saveSnapshot(
 	ctx context.Context, client *clients.Client, replica epaxos.ReplicaID, path string, out io.Writer,
 ) (info backup.Info, err error) {
 	var file *backup.File
-	if path != standardOutput {
+	if path != stdoutFileName {
 		if file, err = backup.Create(path); err != nil {
 			return info, err
 		}
 		out = file
 	}
-	creating, cancel := context.WithTimeout(ctx, changeTimeout)
+	createCtx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	snapshot, err := client.CreateSnapshot(creating, time.Minute) // Save extends it
+	snapshot, err := client.CreateSnapshot(createCtx, time.Minute) // Save extends it
 	if err == nil {
 		err = snapshot.Save(ctx, out, clients.AtReplica(replica))
 		_ = snapshot.Release(context.WithoutCancel(ctx)) // otherwise it expires
@@ -115,28 +115,28 @@ func saveSnapshot(
 	return backup.Read(path, nil)
 }
 
-func snapshotVerifyCommand(sh *shell) *cobra.Command {
-	output := formTable
+func snapshotVerifyCommand(env *Env) *cobra.Command {
+	output := FormatTable
 	cmd := &cobra.Command{
 		Use:   "verify FILE",
 		Short: "Verify a backup",
 		Long:  "Verifies the checksums of a backup, and prints what it contains. Exits with 1 if it is damaged.",
 		Args:  cobra.ExactArgs(1),
 	}
-	cmd.Flags().StringVarP(&output, "output", "o", formTable, "output `format`: table or json")
-	cmd.RunE = does(func(_ context.Context, args []string) error {
+	cmd.Flags().StringVarP(&output, "output", "o", FormatTable, "output `format`: table or json")
+	cmd.RunE = RunFunc(func(_ context.Context, args []string) error {
 		info, err := backup.Read(args[0], nil)
 		if err != nil {
 			return err
 		}
-		return showSnapshot(sh, output, args[0], info)
+		return printBackup(env, output, args[0], info)
 	})
 	return cmd
 }
 
-func snapshotRestoreCommand(sh *shell) *cobra.Command {
+func snapshotRestoreCommand(env *Env) *cobra.Command {
 	var o bootstrap.Options
-	var strangers bool
+	var newAuthority bool
 	cmd := &cobra.Command{
 		Use:   "restore FILE --out DIR --addr HOST:PORT …",
 		Short: "Create a cluster from a backup",
@@ -159,20 +159,20 @@ Users get the rights that they had at the time of the backup. The command lists 
 	flags.StringSliceVar(&o.Names, "name", nil, "`site` or region of one replica, once for each")
 	flags.StringVar(&o.Authority, "cluster-dir", "",
 		"`directory` that init created for the cluster, which contains its authority (default: that of $"+profileEnv+")")
-	flags.BoolVar(&strangers, "new-authority", false,
+	flags.BoolVar(&newAuthority, "new-authority", false,
 		"create a cluster with a new authority; existing client certificates will not be valid")
-	required(cmd, "out")
-	required(cmd, "addr")
+	markRequired(cmd, "out")
+	markRequired(cmd, "addr")
 	cmd.MarkFlagsMutuallyExclusive("cluster-dir", "new-authority")
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
-		if o.Authority == "" && !strangers {
-			profile, _ := sh.env(profileEnv)
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+		if o.Authority == "" && !newAuthority {
+			profile, _ := env.LookupEnv(profileEnv)
 			if profile == "" {
-				return usage("set --cluster-dir to the directory that init created, or use --new-authority if it is lost")
+				return UsageErrorf("set --cluster-dir to the directory that init created, or use --new-authority if it is lost")
 			}
 			o.Authority = filepath.Dir(profile)
 		}
-		ctx, stop := interruptible(ctx)
+		ctx, stop := CancelOnSignal(ctx)
 		defer stop()
 		o.RaiseVersion = func(value []byte) ([]byte, error) {
 			if ctx.Err() != nil {
@@ -188,25 +188,25 @@ Users get the rights that they had at the time of the backup. The command lists 
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(sh.out, "restored %d keys, %s, of cluster %x\n", info.Keys, amount(info.Bytes), info.Cluster)
-		introduce(sh, o.Dir, layout)
-		return showRestoredUsers(sh, layout.Users)
+		fmt.Fprintf(env.Stdout, "restored %d keys, %s, of cluster %x\n", info.Keys, formatBytes(info.Bytes), info.Cluster)
+		printNextSteps(env, o.Dir, layout)
+		return printRestoredUsers(env, layout.Users)
 	})
 	return cmd
 }
 
-func showRestoredUsers(sh *shell, users []wire.User) error {
-	fmt.Fprint(sh.out, "\nThese users have access. The backup knows nothing of later removals and revoked keys:\n"+
+func printRestoredUsers(env *Env, users []wire.User) error {
+	fmt.Fprint(env.Stdout, "\nThese users have access. The backup knows nothing of later removals and revoked keys:\n"+
 		"repeat them with \"epaxos access\" before you let clients reach the cluster.\n")
-	t := newTable(sh.out, "USER", "ADMIN", "READ", "WRITE")
+	t := newTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE")
 	for _, u := range users {
-		t.row(u.Name, yes(u.Admin), prefixes(u.Read), prefixes(u.Write))
+		t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write))
 	}
 	return t.flush()
 }
 
-// shownSnapshot is a snapshot as JSON.
-type shownSnapshot struct {
+// backupJSON is a snapshot as JSON.
+type backupJSON struct {
 	File    string         `json:"file"`
 	Created time.Time      `json:"created,omitzero"`
 	Cluster string         `json:"cluster"`
@@ -219,20 +219,20 @@ type shownSnapshot struct {
 	Bytes   uint64         `json:"bytes"`
 }
 
-func showSnapshot(sh *shell, output, file string, info backup.Info) error {
-	s := shownSnapshot{
+func printBackup(env *Env, output, file string, info backup.Info) error {
+	s := backupJSON{
 		File: file, Created: info.Created, Cluster: hex.EncodeToString(info.Cluster[:]),
 		History: info.Members.History, Epoch: uint64(info.Members.Epoch),
 		Voters: len(info.Members.Voters), Format: info.Members.Format, Parts: info.Parts, Keys: info.Keys, Bytes: info.Bytes,
 	}
-	if output == formJSON {
-		return printJSON(sh.out, s)
+	if output == FormatJSON {
+		return printJSON(env.Stdout, s)
 	}
 	created := "at an unknown time"
 	if !s.Created.IsZero() {
 		created = s.Created.Format(time.DateTime) + " UTC"
 	}
-	fmt.Fprintf(sh.out, "%s is sound: %d keys, %s, saved %s\nfrom cluster %s, history %v, epoch %d\n", file, s.Keys,
-		amount(s.Bytes), created, s.Cluster, s.History, s.Epoch)
+	fmt.Fprintf(env.Stdout, "%s is sound: %d keys, %s, saved %s\nfrom cluster %s, history %v, epoch %d\n", file, s.Keys,
+		formatBytes(s.Bytes), created, s.Cluster, s.History, s.Epoch)
 	return nil
 }

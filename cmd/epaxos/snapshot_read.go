@@ -18,44 +18,44 @@ Each replica keeps up to 16 snapshots until their time to live ends. It deletes 
 earlier if it restarts, if its disk gets full, or after 1 GiB of writes. Reads work as long
 as one replica still has the snapshot.`
 
-// shownSnapshotID is the JSON output of the commands that create and release snapshots.
-type shownSnapshotID struct {
+// snapshotJSON is the JSON output of the commands that create and release snapshots.
+type snapshotJSON struct {
 	Snapshot string `json:"snapshot"`
 	State    string `json:"state"` // kept or released
 	TTLMS    int64  `json:"ttl_ms,omitempty"`
 }
 
-func (c *connection) showSnapshotID(s *shownSnapshotID) error {
+func (c *ClientFlags) printSnapshotID(s *snapshotJSON) error {
 	switch c.output {
-	case formJSON:
-		return printJSON(c.sh.out, s)
-	case formRaw:
-		_, err := fmt.Fprintln(c.sh.out, s.Snapshot)
+	case FormatJSON:
+		return printJSON(c.Env.Stdout, s)
+	case FormatRaw:
+		_, err := fmt.Fprintln(c.Env.Stdout, s.Snapshot)
 		return err
 	default:
 	}
-	t := newTable(c.sh.out, "SNAPSHOT", "STATE")
-	t.row(s.Snapshot, s.State)
+	t := newTable(c.Env.Stdout, "SNAPSHOT", "STATE")
+	t.AddRow(s.Snapshot, s.State)
 	return t.flush()
 }
 
-func snapshotCreateCommand(sh *shell) *cobra.Command {
+func snapshotCreateCommand(env *Env) *cobra.Command {
 	var ttl time.Duration
-	cmd := sessionAct(sh, &cobra.Command{
+	cmd := ClientCommand(env, &cobra.Command{
 		Use: "create", Short: "Create a snapshot to read from", Args: cobra.NoArgs,
 		Long: snapshotCreateHelp,
 		Example: "  S=$(epaxos snapshot create --ttl 5m -o raw)\n" +
 			"  epaxos range --prefix orders/ --all --snapshot $S\n" +
 			"  epaxos snapshot release $S",
-	}, func(ctx context.Context, c *connection, client *clients.Client, _ []string) error {
+	}, func(ctx context.Context, c *ClientFlags, client *clients.Client, _ []string) error {
 		if ttl < time.Second || ttl > clients.SnapshotTTLMax {
-			return usage("--ttl %v: must be 1s to %v", ttl, clients.SnapshotTTLMax)
+			return UsageErrorf("--ttl %v: must be 1s to %v", ttl, clients.SnapshotTTLMax)
 		}
 		snapshot, err := client.CreateSnapshot(ctx, ttl)
 		if err != nil {
 			return err
 		}
-		return c.showSnapshotID(&shownSnapshotID{
+		return c.printSnapshotID(&snapshotJSON{
 			Snapshot: snapshot.ID().String(), State: "kept", TTLMS: ttl.Milliseconds(),
 		})
 	})
@@ -63,17 +63,17 @@ func snapshotCreateCommand(sh *shell) *cobra.Command {
 	return cmd
 }
 
-func snapshotReleaseCommand(sh *shell) *cobra.Command {
-	return sessionAct(sh, &cobra.Command{
+func snapshotReleaseCommand(env *Env) *cobra.Command {
+	return ClientCommand(env, &cobra.Command{
 		Use: "release SNAPSHOT", Short: "Delete a snapshot that is no longer needed", Args: cobra.ExactArgs(1),
-	}, func(ctx context.Context, c *connection, client *clients.Client, args []string) error {
+	}, func(ctx context.Context, c *ClientFlags, client *clients.Client, args []string) error {
 		id, err := clients.ParseSnapshotID(args[0])
 		if err != nil {
-			return usage("%v", err)
+			return UsageErrorf("%v", err)
 		}
 		if err := client.OpenSnapshot(id).Release(ctx); err != nil {
 			return err
 		}
-		return c.showSnapshotID(&shownSnapshotID{Snapshot: id.String(), State: "released"})
+		return c.printSnapshotID(&snapshotJSON{Snapshot: id.String(), State: "released"})
 	})
 }

@@ -8,12 +8,12 @@ import (
 // TestSnapshotRead checks that get and range read from a snapshot until it is released.
 func TestSnapshotRead(t *testing.T) {
 	profile := startReplicas(t, 3)
-	env := map[string]string{profileEnv: profile}
-	epaxos := func(code int, shows string, args ...string) string {
+	vars := map[string]string{profileEnv: profile}
+	epaxos := func(code int, wantText string, args ...string) string {
 		t.Helper()
-		e := invoke(t.Context(), "", env, args...)
-		if e.code != code || !strings.Contains(e.out+e.err, shows) {
-			t.Fatalf("epaxos %v: code %d, want %d and %q\n%s%s", args, e.code, code, shows, e.out, e.err)
+		e := invoke(t.Context(), "", vars, args...)
+		if e.code != code || !strings.Contains(e.out+e.err, wantText) {
+			t.Fatalf("epaxos %v: code %d, want %d and %q\n%s%s", args, e.code, code, wantText, e.out, e.err)
 		}
 		return e.out
 	}

@@ -15,23 +15,23 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-// TestSnapshot saves a snapshot while there are writes, and restores it in a new cluster.
-func TestSnapshot(t *testing.T) {
-	env := map[string]string{profileEnv: startReplicas(t, 3)}
+// TestBackupAndRestore saves a snapshot while there are writes, and restores it in a new cluster.
+func TestBackupAndRestore(t *testing.T) {
+	vars := map[string]string{profileEnv: startReplicas(t, 3)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "a.snapshot")
-	do := func(code int, says string, args ...string) {
+	do := func(code int, wantText string, args ...string) {
 		t.Helper()
-		got := invoke(ctx, "", env, args...)
-		if got.code != code || !strings.Contains(squeeze(got.out+got.err), says) {
-			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, says)
+		got := invoke(ctx, "", vars, args...)
+		if got.code != code || !strings.Contains(collapseSpaces(got.out+got.err), wantText) {
+			t.Fatalf("%v: %+v, want code %d and %q", args, got, code, wantText)
 		}
 	}
 	large := strings.Repeat("v", 150_000)
 	for i := range 8 { // more than one part
-		if got := invoke(ctx, large, env, "put", fmt.Sprintf("k%d", i)); got.code != 0 {
+		if got := invoke(ctx, large, vars, "put", fmt.Sprintf("k%d", i)); got.code != 0 {
 			t.Fatalf("%+v", got)
 		}
 	}
@@ -42,23 +42,23 @@ func TestSnapshot(t *testing.T) {
 	go func() {
 		defer close(writer)
 		for writing.Err() == nil {
-			invoke(ctx, "", env, "incr", "m")
+			invoke(ctx, "", vars, "incr", "m")
 		}
 	}()
 	do(0, "is sound:", "snapshot", "save", file)
 	written()
 	<-writer
 	do(0, "ok", "put", "late", "1")
-	session := strings.TrimSpace(invoke(ctx, "", env, "session", "open", "-o", "raw").out)
+	session := strings.TrimSpace(invoke(ctx, "", vars, "session", "open", "-o", "raw").out)
 	do(0, "ok", "put", "named", "1", "--request", session+"/1")
-	_, token, told := strings.Cut(invoke(ctx, "", env, "watch", "late", "--state", "--count", "1").err, "--token ")
-	snapshot := strings.TrimSpace(invoke(ctx, "", env, "snapshot", "create", "-o", "raw").out)
+	_, token, told := strings.Cut(invoke(ctx, "", vars, "watch", "late", "--state", "--count", "1").err, "--token ")
+	snapshot := strings.TrimSpace(invoke(ctx, "", vars, "snapshot", "create", "-o", "raw").out)
 	if !told || session == "" || snapshot == "" {
 		t.Fatalf("token %q, session %q, snapshot %q", token, session, snapshot)
 	}
 	do(1, "never overwritten", "snapshot", "save", file)
 	piped := filepath.Join(dir, "piped.snapshot")
-	if got := invoke(ctx, "", env, "snapshot", "save", "-"); got.code != 0 || os.WriteFile(piped, []byte(got.out), 0o600) != nil {
+	if got := invoke(ctx, "", vars, "snapshot", "save", "-"); got.code != 0 || os.WriteFile(piped, []byte(got.out), 0o600) != nil {
 		t.Fatalf("code %d, %s", got.code, got.err)
 	}
 	do(0, "is sound:", "snapshot", "verify", piped)
@@ -71,8 +71,8 @@ func TestSnapshot(t *testing.T) {
 	}
 	bad := filepath.Join(dir, "bad.snapshot")
 	for _, damaged := range [][]byte{
-		content[:len(content)/2], append(content[:len(content):len(content)], 0), flipped(content, len(content)/2),
-		flipped(content, 3), flipped(content, len(content)-1), content[:len(content)-32], nil,
+		content[:len(content)/2], append(content[:len(content):len(content)], 0), flipBit(content, len(content)/2),
+		flipBit(content, 3), flipBit(content, len(content)-1), content[:len(content)-32], nil,
 	} {
 		if err := os.WriteFile(bad, damaged, 0o600); err != nil {
 			t.Fatal(err)
@@ -83,7 +83,7 @@ func TestSnapshot(t *testing.T) {
 
 	interrupted, interrupt := context.WithCancel(ctx)
 	interrupt()
-	got := invoke(interrupted, "", env, "snapshot", "restore", file, "--out", filepath.Join(dir, "some"), "--addr", freeAddr(t))
+	got := invoke(interrupted, "", vars, "snapshot", "restore", file, "--out", filepath.Join(dir, "some"), "--addr", freeAddr(t))
 	if left, _ := filepath.Glob(filepath.Join(dir, "*some*")); got.code != exitFailed || len(left) > 0 {
 		t.Errorf("an interrupted restore: %+v, and leaves %v", got, left)
 	}
@@ -108,12 +108,12 @@ func TestSnapshot(t *testing.T) {
 	}
 	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different history.
 	do(0, "41", "get", "n", "-o", "raw", "--endpoint", fresh.Endpoints[0])
-	former, err := profile.Load(env[profileEnv])
+	oldProfile, err := profile.Load(vars[profileEnv])
 	if err != nil {
 		t.Fatal(err)
 	}
-	env[profileEnv] = filepath.Join(restored, "client.yaml")
-	for _, replica := range former.Endpoints { // the old replicas are still running, and must not respond
+	vars[profileEnv] = filepath.Join(restored, "client.yaml")
+	for _, replica := range oldProfile.Endpoints { // the old replicas are still running, and must not respond
 		do(exitUnavailable, "restored", "get", "n", "--consistency", "stale", "--endpoint", replica)
 	}
 	do(0, "resync", "watch", "late", "--token", strings.Fields(token)[0], "--count", "1", "-o", "raw")
@@ -125,8 +125,8 @@ func TestSnapshot(t *testing.T) {
 	do(1, "does not exist", "get", "late", "-o", "raw")
 	do(0, "ok 42 1000000000002", "incr", "n")
 	do(0, "ok - 1000000000001", "put", "never seen", "1")
-	for out := ""; !strings.Contains(squeeze(out), "data ok equal on replicas [1 2 3]"); {
-		if out = invoke(ctx, "", env, "check").out; ctx.Err() != nil {
+	for out := ""; !strings.Contains(collapseSpaces(out), "data ok equal on replicas [1 2 3]"); {
+		if out = invoke(ctx, "", vars, "check").out; ctx.Err() != nil {
 			t.Fatalf("the restored replicas do not agree: %s", out)
 		}
 	}
@@ -134,15 +134,15 @@ func TestSnapshot(t *testing.T) {
 	do(0, `shop - - "shop/"`, "access", "list")
 }
 
-func flipped(content []byte, at int) []byte {
+func flipBit(content []byte, at int) []byte {
 	c := append([]byte(nil), content...)
 	c[at] ^= 1
 	return c
 }
 
-// TestUnfinishedBackup checks that "snapshot save" does not wait for a replica that is down, and that no file is left
+// TestFailedBackupLeavesNoFile checks that "snapshot save" does not wait for a replica that is down, and that no file is left
 // behind.
-func TestUnfinishedBackup(t *testing.T) { // not in parallel: it sends a signal to its process
+func TestFailedBackupLeavesNoFile(t *testing.T) { // not in parallel: it sends a signal to its process
 	dir := filepath.Join(t.TempDir(), "cluster")
 	configs, err := server.Init(dir, freeAddr(t), freeAddr(t), freeAddr(t))
 	if err != nil {
@@ -161,12 +161,12 @@ func TestUnfinishedBackup(t *testing.T) { // not in parallel: it sends a signal 
 		t.Cleanup(replica.Abort)
 		replicas = append(replicas, replica)
 	}
-	env := map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
+	vars := map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
 	backups := t.TempDir()
-	save := func(flags ...string) ended {
-		return invoke(t.Context(), "", env, append([]string{"snapshot", "save", filepath.Join(backups, "b")}, flags...)...)
+	save := func(flags ...string) commandResult {
+		return invoke(t.Context(), "", vars, append([]string{"snapshot", "save", filepath.Join(backups, "b")}, flags...)...)
 	}
-	if got := invoke(t.Context(), "", env, "put", "colour", "blue"); got.code != exitOK {
+	if got := invoke(t.Context(), "", vars, "put", "colour", "blue"); got.code != exitOK {
 		t.Fatalf("%+v", got)
 	}
 	replicas[2].Abort()
@@ -174,15 +174,15 @@ func TestUnfinishedBackup(t *testing.T) { // not in parallel: it sends a signal 
 		t.Errorf("save from a replica that is down: %+v", got)
 	}
 	for _, args := range []string{"snapshot save b", "get colour", "range"} {
-		got := invoke(t.Context(), "", env, append(strings.Fields(args), "--replica", "9")...)
+		got := invoke(t.Context(), "", vars, append(strings.Fields(args), "--replica", "9")...)
 		if got.code != exitFailed || !strings.Contains(got.err, "replica 9 is not a member: the members are 1, 2, 3") {
 			t.Errorf("%s from a replica that does not exist: %+v", args, got)
 		}
 	}
 
 	replicas[1].Abort() // without a quorum, the backup cannot begin
-	over := make(chan ended, 1)
-	go func() { over <- save() }()
+	done := make(chan commandResult, 1)
+	go func() { done <- save() }()
 	for {
 		if partial, _ := os.ReadDir(backups); len(partial) > 0 {
 			break
@@ -192,7 +192,7 @@ func TestUnfinishedBackup(t *testing.T) { // not in parallel: it sends a signal 
 	if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if got := <-over; got.code != exitFailed || !strings.Contains(got.err, "terminated") {
+	if got := <-done; got.code != exitFailed || !strings.Contains(got.err, "terminated") {
 		t.Errorf("interrupted: %+v", got)
 	}
 	if left, err := os.ReadDir(backups); err != nil || len(left) > 0 {

@@ -21,8 +21,8 @@ import (
 // replica.
 const statusTimeout = 3 * time.Second
 
-func statusCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh}
+func statusCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env}
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of every replica",
@@ -36,23 +36,23 @@ func statusCommand(sh *shell) *cobra.Command {
   WAITING    commands and requests that are not finished
 
 The exit code is 4 if no replica can serve writes.` +
-			clientHelp,
+			ExitHelpSuffix,
 		Args: cobra.NoArgs, GroupID: groupCluster,
 	}
 	c.addFlags(cmd, statusTimeout)
-	cmd.RunE = does(func(ctx context.Context, _ []string) error {
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
-			replicas, err := askAll(ctx, client)
+	cmd.RunE = RunFunc(func(ctx context.Context, _ []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			replicas, err := FetchAllStatuses(ctx, client)
 			if err != nil {
 				return err
 			}
-			if c.output == formJSON {
-				err = printJSON(sh.out, replicas)
+			if c.output == FormatJSON {
+				err = printJSON(env.Stdout, replicas)
 			} else {
-				err = showStatus(c.sh, replicas)
+				err = printStatus(c.Env, replicas)
 			}
-			if err == nil && !slices.ContainsFunc(replicas, serves) {
-				err = &failure{code: exitUnavailable, err: errors.New("no replica can reach a quorum, so writes are blocked: " +
+			if err == nil && !slices.ContainsFunc(replicas, canServeWrites) {
+				err = &ExitError{code: exitUnavailable, err: errors.New("no replica can reach a quorum, so writes are blocked: " +
 					"start the replicas that are down, or repair the network between them")}
 			}
 			return err
@@ -71,10 +71,10 @@ type replicaStatus struct {
 	Status    *server.Status   `json:"status,omitempty"`
 }
 
-// askAll fetches the status of all members, sorted by replica ID. If one of them is already in a newer epoch, it starts
+// FetchAllStatuses fetches the status of all members, sorted by replica ID. If one of them is already in a newer epoch, it starts
 // again with the members of that epoch.
-func askAll(ctx context.Context, client *clients.Client) ([]replicaStatus, error) {
-	known, err := ask(ctx, client, 0)
+func FetchAllStatuses(ctx context.Context, client *clients.Client) ([]replicaStatus, error) {
+	known, err := FetchStatus(ctx, client, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func askAll(ctx context.Context, client *clients.Client) ([]replicaStatus, error
 		for i := range all {
 			one := &all[i]
 			asking.Go(func() {
-				status, err := ask(ctx, client, one.Replica)
+				status, err := FetchStatus(ctx, client, one.Replica)
 				if err != nil {
 					one.Error = err.Error()
 					return
@@ -93,7 +93,7 @@ func askAll(ctx context.Context, client *clients.Client) ([]replicaStatus, error
 			})
 		}
 		asking.Wait()
-		newest := newestOf(all)
+		newest := NewestStatus(all)
 		if newest == nil || newest.Members.Epoch <= known.Members.Epoch || ctx.Err() != nil {
 			return all, nil
 		}
@@ -101,50 +101,50 @@ func askAll(ctx context.Context, client *clients.Client) ([]replicaStatus, error
 	}
 }
 
-func ask(ctx context.Context, client *clients.Client, replica epaxos.ReplicaID) (*server.Status, error) {
+func FetchStatus(ctx context.Context, client *clients.Client, replica epaxos.ReplicaID) (*server.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	return client.Admin().Status(ctx, replica)
 }
 
-// told makes a text from a replica safe to print. It returns "-" if the text is empty.
-func told(text string) string {
+// Sanitize makes a text from a replica safe to print. It returns "-" if the text is empty.
+func Sanitize(text string) string {
 	if text == "" {
 		return "-"
 	}
 	return printable([]byte(text))
 }
 
-func showStatus(sh *shell, all []replicaStatus) error {
+func printStatus(env *Env, all []replicaStatus) error {
 	up := 0
-	var some *server.Status
+	var sample *server.Status
 	for _, one := range all {
 		if one.Reachable {
 			up++
-			some = one.Status
+			sample = one.Status
 		}
 	}
-	if some == nil {
-		return &failure{code: exitUnavailable, err: fmt.Errorf("no replica responded")}
+	if sample == nil {
+		return &ExitError{code: exitUnavailable, err: fmt.Errorf("no replica responded")}
 	}
-	fmt.Fprintf(sh.out, "cluster %s: %d of %d replicas respond; quorums: %d slow, %d fast\n\n",
-		told(some.Cluster), up, len(all), some.SlowQuorum, some.FastQuorum)
-	t := newTable(sh.out, "REPLICA", "NAME", "ADDRESS", "STATE", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST",
+	fmt.Fprintf(env.Stdout, "cluster %s: %d of %d replicas respond; quorums: %d slow, %d fast\n\n",
+		Sanitize(sample.Cluster), up, len(all), sample.SlowQuorum, sample.FastQuorum)
+	t := newTable(env.Stdout, "REPLICA", "NAME", "ADDRESS", "STATE", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST",
 		"FORWARDED", "WAITING", "DISK", "FREE")
 	for _, one := range all {
-		name, addr := told(one.Name), told(one.Addr)
+		name, addr := Sanitize(one.Name), Sanitize(one.Addr)
 		if !one.Reachable {
-			t.row(one.Replica, name, addr, "unreachable", "-", "-", "-", "-", "-", "-", "-", "-", "-")
+			t.AddRow(one.Replica, name, addr, "unreachable", "-", "-", "-", "-", "-", "-", "-", "-", "-")
 			continue
 		}
 		s := one.Status
-		t.row(one.Replica, name, addr, state(s), uptime(s), fmt.Sprint(s.Executed), s.Behind(), s.Led, fastShare(s),
-			s.Forwarded, s.Pending+s.InFlight+s.Queued, amount(s.DiskBytes), amount(s.DiskFree))
+		t.AddRow(one.Replica, name, addr, formatState(s), formatUptime(s), fmt.Sprint(s.Executed), s.Behind(), s.Led, formatFastShare(s),
+			s.Forwarded, s.Pending+s.InFlight+s.Queued, formatBytes(s.DiskBytes), formatBytes(s.DiskFree))
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
-	if err := showPaths(sh, all); err != nil {
+	if err := printRoundTrips(env, all); err != nil {
 		return err
 	}
 	for _, one := range all {
@@ -152,19 +152,19 @@ func showStatus(sh *shell, all []replicaStatus) error {
 			continue
 		}
 		for _, warning := range one.Status.Warnings {
-			fmt.Fprintf(sh.out, "\nreplica %d: %s\n", one.Replica, told(warning))
+			fmt.Fprintf(env.Stdout, "\nreplica %d: %s\n", one.Replica, Sanitize(warning))
 		}
 	}
-	showHeld(sh, all)
-	showEpochHeld(sh, all)
+	printBlockedTruncation(env, all)
+	printRetainedEpoch(env, all)
 	return nil
 }
 
-// heldLong is how long a replica can prevent the deletion of old commands before we report it.
-const heldLong = 10 * time.Second
+// blockedTruncationThreshold is how long a replica can prevent the deletion of old commands before we report it.
+const blockedTruncationThreshold = 10 * time.Second
 
-// showHeld prints the replica that prevents the other replicas from deleting their logs.
-func showHeld(sh *shell, all []replicaStatus) {
+// printBlockedTruncation prints the replica that prevents the other replicas from deleting their logs.
+func printBlockedTruncation(env *Env, all []replicaStatus) {
 	var longest *server.Status
 	for _, one := range all {
 		if one.Reachable && (longest == nil || one.Status.HeldMS > longest.HeldMS) {
@@ -172,20 +172,20 @@ func showHeld(sh *shell, all []replicaStatus) {
 		}
 	}
 	held := time.Duration(longest.HeldMS) * time.Millisecond
-	if longest.HeldBy == 0 || held < heldLong {
+	if longest.HeldBy == 0 || held < blockedTruncationThreshold {
 		return
 	}
-	fmt.Fprintf(sh.out, "\nreplica %d is %d commands behind and has made no progress for %v. Until it catches up, the "+
+	fmt.Fprintf(env.Stdout, "\nreplica %d is %d commands behind and has made no progress for %v. Until it catches up, the "+
 		"others\ncannot delete their logs. Replica %d already keeps %s.\n", longest.HeldBy, longest.HeldInstances,
-		held.Truncate(time.Second), longest.Replica, amount(longest.LogBytes))
+		held.Truncate(time.Second), longest.Replica, formatBytes(longest.LogBytes))
 }
 
-// epochHeldMuch is how much disk space the initial state of an epoch can use before we report it.
-const epochHeldMuch = 64 << 20
+// retainedEpochThreshold is how much disk space the initial state of an epoch can use before we report it.
+const retainedEpochThreshold = 64 << 20
 
-// showEpochHeld prints the voters for which the initial state of the epoch is still kept.
-func showEpochHeld(sh *shell, all []replicaStatus) {
-	newest := newestOf(all)
+// printRetainedEpoch prints the voters for which the initial state of the epoch is still kept.
+func printRetainedEpoch(env *Env, all []replicaStatus) {
+	newest := NewestStatus(all)
 	if newest == nil {
 		return
 	}
@@ -195,7 +195,7 @@ func showEpochHeld(sh *shell, all []replicaStatus) {
 			most = one.Status
 		}
 	}
-	if most == nil || most.EpochBytes < epochHeldMuch {
+	if most == nil || most.EpochBytes < retainedEpochThreshold {
 		return
 	}
 	var absent []string
@@ -206,33 +206,33 @@ func showEpochHeld(sh *shell, all []replicaStatus) {
 			}
 		}
 	}
-	fmt.Fprintf(sh.out, "\nSome voters have not entered epoch %d yet (%s). Until they do, the others keep its initial "+
+	fmt.Fprintf(env.Stdout, "\nSome voters have not entered epoch %d yet (%s). Until they do, the others keep its initial "+
 		"state for them:\nreplica %d cannot free %s of disk space. Start these voters, or replace or remove them.\n",
-		newest.Members.Epoch, cmp.Or(strings.Join(absent, ", "), "unknown"), most.Replica, amount(most.EpochBytes))
+		newest.Members.Epoch, cmp.Or(strings.Join(absent, ", "), "unknown"), most.Replica, formatBytes(most.EpochBytes))
 }
 
-// showPaths prints the round-trip times that the replicas have measured.
-func showPaths(sh *shell, all []replicaStatus) error {
-	fmt.Fprintln(sh.out)
+// printRoundTrips prints the round-trip times that the replicas have measured.
+func printRoundTrips(env *Env, all []replicaStatus) error {
+	fmt.Fprintln(env.Stdout)
 	head := []string{"ROUND TRIP"}
 	for _, to := range all {
 		head = append(head, fmt.Sprintf("TO %d", to.Replica))
 	}
-	t := newTable(sh.out, head...)
+	t := newTable(env.Stdout, head...)
 	for _, from := range all {
 		if !from.Reachable {
 			continue
 		}
 		cells := []any{fmt.Sprintf("from %d", from.Replica)}
 		for _, to := range all {
-			cells = append(cells, pathTo(from.Status, to.Replica))
+			cells = append(cells, formatRoundTrip(from.Status, to.Replica))
 		}
-		t.row(cells...)
+		t.AddRow(cells...)
 	}
 	return t.flush()
 }
 
-func pathTo(from *server.Status, to epaxos.ReplicaID) string {
+func formatRoundTrip(from *server.Status, to epaxos.ReplicaID) string {
 	for _, peer := range from.Peers {
 		switch {
 		case peer.Replica != to:
@@ -243,35 +243,35 @@ func pathTo(from *server.Status, to epaxos.ReplicaID) string {
 		case peer.RTTMicros == 0:
 			return "?"
 		default:
-			return milliseconds(time.Duration(peer.RTTMicros) * time.Microsecond)
+			return FormatMillis(time.Duration(peer.RTTMicros) * time.Microsecond)
 		}
 	}
 	return "-"
 }
 
-// state returns the value of the STATE column.
-func state(s *server.Status) string {
-	return cmp.Or(s.NotReady(), keyword(s.SlownessMS > 0, "slow", "ok"))
+// formatState returns the value of the STATE column.
+func formatState(s *server.Status) string {
+	return cmp.Or(s.NotReady(), Choose(s.SlownessMS > 0, "slow", "ok"))
 }
 
-// serves reports whether a replica is able to serve writes.
-func serves(one replicaStatus) bool {
+// canServeWrites reports whether a replica is able to serve writes.
+func canServeWrites(one replicaStatus) bool {
 	return one.Reachable && one.Status.Role == clients.RoleVoter && one.Status.NotReady() == ""
 }
 
-func uptime(s *server.Status) string {
+func formatUptime(s *server.Status) string {
 	return (time.Duration(s.UptimeMS) * time.Millisecond).Truncate(time.Second).String()
 }
 
-func fastShare(s *server.Status) string {
+func formatFastShare(s *server.Status) string {
 	if s.Fast+s.Slow == 0 {
 		return "-"
 	}
 	return fmt.Sprintf("%.1f%%", 100*float64(s.Fast)/float64(s.Fast+s.Slow))
 }
 
-// amount formats a number of bytes, such as "44.0KiB".
-func amount(bytes uint64) string {
+// formatBytes formats a number of bytes, such as "44.0KiB".
+func formatBytes(bytes uint64) string {
 	value, units := float64(bytes), []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"}
 	for len(units) > 1 && value >= 1024 {
 		value, units = value/1024, units[1:]

@@ -57,36 +57,36 @@ without running it. Transactions wait for each other if one writes what the othe
 If the values do not fit into one response, some are marked as too large: read these keys
 one by one. The exit code is 1 if a condition did not hold, also if "else" succeeded.`
 
-func txnCommand(sh *shell) *cobra.Command {
-	c := &connection{sh: sh, forms: []string{formTable, formJSON}}
+func txnCommand(env *Env) *cobra.Command {
+	c := &ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON}}
 	cmd := &cobra.Command{
 		Use:   "txn [FILE]",
 		Short: "Run several operations atomically, under conditions",
-		Long:  txnHelp + clientHelp,
+		Long:  txnHelp + ExitHelpSuffix,
 		Example: "  printf 'if a = 1\\nthen put a 2\\nelse get a\\n' | epaxos txn\n" +
 			"  epaxos txn transfer.txn --dry-run",
 		Args: cobra.MaximumNArgs(1), GroupID: groupData,
 	}
 	c.addFlags(cmd, timeoutDefault)
-	c.addRequest(cmd)
+	c.AddRequestFlag(cmd)
 	var dry bool
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "check the transaction and print which keys it uses, without running it")
-	cmd.RunE = does(func(ctx context.Context, args []string) error {
-		s, err := readScript(sh, args)
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+		s, err := readScript(env, args)
 		if err != nil {
 			return err
 		}
 		if dry {
-			return c.showFootprint(s)
+			return c.printFootprint(s)
 		}
-		return c.with(ctx, func(ctx context.Context, client *clients.Client) error {
-			return c.transact(ctx, client, s)
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			return c.runTxn(ctx, client, s)
 		})
 	})
 	return cmd
 }
 
-func readScript(sh *shell, args []string) (script, error) {
+func readScript(env *Env, args []string) (script, error) {
 	name, in := "<stdin>", io.Reader(nil)
 	if len(args) == 1 && args[0] != "-" {
 		name = args[0]
@@ -97,7 +97,7 @@ func readScript(sh *shell, args []string) (script, error) {
 		defer file.Close()
 		in = file
 	} else {
-		in = sh.read("the transaction")
+		in = env.PromptInput("the transaction")
 	}
 	content, err := io.ReadAll(io.LimitReader(in, scriptBytesMax+1))
 	if err != nil {
@@ -109,7 +109,7 @@ func readScript(sh *shell, args []string) (script, error) {
 	return parseScript(name, content)
 }
 
-func (c *connection) transact(ctx context.Context, client *clients.Client, s script) error {
+func (c *ClientFlags) runTxn(ctx context.Context, client *clients.Client, s script) error {
 	txn := s.build(client.Txn(ctx))
 	result, err := txn.Commit()
 	if err != nil {
@@ -119,10 +119,10 @@ func (c *connection) transact(ctx context.Context, client *clients.Client, s scr
 	if !result.Succeeded {
 		steps = s.Else
 	}
-	if err := c.showTxn(steps, result); err != nil {
+	if err := c.printTxn(steps, result); err != nil {
 		return err
 	}
-	return failedUnless(result.Succeeded)
+	return failUnless(result.Succeeded)
 }
 
 func (s *script) build(txn *clients.Txn) *clients.Txn {
@@ -138,83 +138,83 @@ func (s *script) build(txn *clients.Txn) *clients.Txn {
 	return txn
 }
 
-// shownAccess is one key or range of a footprint, as JSON.
-type shownAccess struct {
+// accessJSON is one key or range of a footprint, as JSON.
+type accessJSON struct {
 	Access string   `json:"access"` // read, write or add
-	Key    keyText  `json:"key,omitempty"`
-	From   *keyText `json:"from,omitempty"` // start of a range; it ends before To, or at the last key if To is empty
-	To     keyText  `json:"to,omitempty"`
+	Key    keyJSON  `json:"key,omitempty"`
+	From   *keyJSON `json:"from,omitempty"` // start of a range; it ends before To, or at the last key if To is empty
+	To     keyJSON  `json:"to,omitempty"`
 }
 
-var modes = map[epaxos.Mode]string{epaxos.Read: "read", epaxos.Write: "write", epaxos.Add: "add"}
+var accessModeNames = map[epaxos.Mode]string{epaxos.Read: "read", epaxos.Write: "write", epaxos.Add: "add"}
 
-// showFootprint validates a transaction in the same way as a replica, and prints its footprint.
-func (c *connection) showFootprint(s script) error {
-	if !slices.Contains(c.forms, c.output) {
-		return usage("--output %q: must be %s", c.output, choices(c.forms))
+// printFootprint validates a transaction in the same way as a replica, and prints its footprint.
+func (c *ClientFlags) printFootprint(s script) error {
+	if !slices.Contains(c.Formats, c.output) {
+		return UsageErrorf("--output %q: must be %s", c.output, JoinChoices(c.Formats))
 	}
 	footprint, err := kv.Machine{}.Footprint(s.build(new(clients.Client).Txn(context.Background())).Payload())
 	if err != nil {
 		return err
 	}
-	all := make([]shownAccess, len(footprint))
+	all := make([]accessJSON, len(footprint))
 	for i, a := range footprint {
-		all[i] = shownAccess{Access: modes[a.Mode], Key: keyText(a.Key)}
+		all[i] = accessJSON{Access: accessModeNames[a.Mode], Key: keyJSON(a.Key)}
 		if a.Range {
-			all[i] = shownAccess{Access: modes[a.Mode], From: new(keyText(a.Key)), To: keyText(a.End)}
+			all[i] = accessJSON{Access: accessModeNames[a.Mode], From: new(keyJSON(a.Key)), To: keyJSON(a.End)}
 		}
 	}
-	if c.output == formJSON {
-		return printJSON(c.sh.out, map[string]any{"footprint": all})
+	if c.output == FormatJSON {
+		return printJSON(c.Env.Stdout, map[string]any{"footprint": all})
 	}
-	fmt.Fprintf(c.sh.out, "%d %s, then %d %s, else %d; not run\n", len(s.If), plural(len(s.If), "condition"),
+	fmt.Fprintf(c.Env.Stdout, "%d %s, then %d %s, else %d; not run\n", len(s.If), plural(len(s.If), "condition"),
 		len(s.Then), plural(len(s.Then), "operation"), len(s.Else))
-	t := newTable(c.sh.out, "ACCESS", "KEY", "TO")
+	t := newTable(c.Env.Stdout, "ACCESS", "KEY", "TO")
 	for _, a := range all {
 		switch {
 		case a.From == nil:
-			t.row(a.Access, printable([]byte(a.Key)), "-")
+			t.AddRow(a.Access, printable([]byte(a.Key)), "-")
 		case a.To == "":
-			t.row(a.Access, printable([]byte(*a.From)), "(the end)")
+			t.AddRow(a.Access, printable([]byte(*a.From)), "(the end)")
 		default:
-			t.row(a.Access, printable([]byte(*a.From)), printable([]byte(a.To)))
+			t.AddRow(a.Access, printable([]byte(*a.From)), printable([]byte(a.To)))
 		}
 	}
 	return t.flush()
 }
 
-// shownTxn is the result of a transaction, as JSON.
-type shownTxn struct {
+// txnJSON is the result of a transaction, as JSON.
+type txnJSON struct {
 	Succeeded bool             `json:"succeeded"`
 	Replica   epaxos.ReplicaID `json:"replica"`
 	Fast      bool             `json:"fast"`
 	Home      epaxos.ReplicaID `json:"home,omitempty"`
-	Results   []shown          `json:"results"`
+	Results   []resultJSON     `json:"results"`
 }
 
-func (c *connection) showTxn(steps []step, result clients.TxnResult) error {
-	s := shownTxn{
-		Succeeded: result.Succeeded, Replica: result.Replica, Fast: result.Fast, Home: result.Home, Results: []shown{},
+func (c *ClientFlags) printTxn(steps []step, result clients.TxnResult) error {
+	s := txnJSON{
+		Succeeded: result.Succeeded, Replica: result.Replica, Fast: result.Fast, Home: result.Home, Results: []resultJSON{},
 	}
 	for i, r := range result.Results {
-		s.Results = append(s.Results, shownOf(steps[i].Op, steps[i].name(), r))
+		s.Results = append(s.Results, newResultJSON(steps[i].Op, steps[i].displayKey(), r))
 	}
-	if c.output == formJSON {
-		return printJSON(c.sh.out, s)
+	if c.output == FormatJSON {
+		return printJSON(c.Env.Stdout, s)
 	}
-	fmt.Fprintf(c.sh.out, "%s, led by replica %d on the %s path\n",
-		keyword(s.Succeeded, "then: all conditions held", "else: a condition did not hold"),
-		cmp.Or(s.Home, s.Replica), path(s.Fast))
+	fmt.Fprintf(c.Env.Stdout, "%s, led by replica %d on the %s path\n",
+		Choose(s.Succeeded, "then: all conditions held", "else: a condition did not hold"),
+		cmp.Or(s.Home, s.Replica), pathName(s.Fast))
 	if len(s.Results) == 0 {
 		return nil
 	}
-	t := newTable(c.sh.out, "OP", "KEY", "RESULT", "VALUE", "VERSION")
+	t := newTable(c.Env.Stdout, "OP", "KEY", "RESULT", "VALUE", "VERSION")
 	for i := range s.Results {
 		r := &s.Results[i]
-		t.row(r.Op, printable([]byte(r.Key)), r.outcome(), r.value(), r.Version)
+		t.AddRow(r.Op, printable([]byte(r.Key)), r.resultCell(), r.valueCell(), r.Version)
 		for j := range r.Pairs {
 			p := &r.Pairs[j]
-			t.row("", printable([]byte(p.Key)), "", p.printable(), p.Version)
+			t.AddRow("", printable([]byte(p.Key)), "", p.printable(), p.Version)
 		}
 	}
 	return t.flush()

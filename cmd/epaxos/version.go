@@ -11,13 +11,13 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-func versionCommand(sh *shell) *cobra.Command {
+func versionCommand(env *Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
 		Short: "Print the version and the supported format levels",
 		Args:  cobra.NoArgs,
-		RunE: does(func(context.Context, []string) error {
-			fmt.Fprintf(sh.out, "epaxos %s\nsupports format levels %d to %d\nbuilt with %s for %s/%s\n",
+		RunE: RunFunc(func(context.Context, []string) error {
+			fmt.Fprintf(env.Stdout, "epaxos %s\nsupports format levels %d to %d\nbuilt with %s for %s/%s\n",
 				version.String(), wire.FormatMin, wire.Format, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 			return nil
 		}),

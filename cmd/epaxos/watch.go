@@ -28,138 +28,138 @@ means that some changes are no longer available. The current keys follow again.
 At the end, it prints a watch token to standard error. Another watch can continue from there with --token.
 With -o json, every line contains one.`
 
-// watching contains the flags of the watch command.
-type watching struct {
-	connection
-	span  rangeFlags
-	state bool
-	sums  bool
-	token string
-	count int
+// watchRunner contains the flags of the watch command.
+type watchRunner struct {
+	ClientFlags
+	span       rangeFlags
+	withState  bool
+	withValues bool
+	token      string
+	count      int
 }
 
-// shownEvent is one line of watch, as JSON.
-type shownEvent struct {
+// eventJSON is one line of watch, as JSON.
+type eventJSON struct {
 	Type string  `json:"type"`
-	Key  keyText `json:"key,omitempty"`
-	text
+	Key  keyJSON `json:"key,omitempty"`
+	valueJSON
 	Version uint64 `json:"version,omitempty"`
 	Delta   *int64 `json:"delta,omitempty"`
 	Change  string `json:"change,omitempty"` // identifies the change, the same at every replica
 	Token   string `json:"token"`            // another watch can continue from here
 }
 
-func watchCommand(sh *shell) *cobra.Command {
-	w := &watching{connection: connection{sh: sh, forms: []string{formTable, formJSON, formRaw}}}
+func watchCommand(env *Env) *cobra.Command {
+	w := &watchRunner{ClientFlags: ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON, FormatRaw}}}
 	cmd := &cobra.Command{
 		Use: "watch [KEY | FROM TO]", Short: "Print changes of keys as they happen", GroupID: groupData,
 		Example: "  epaxos watch colour\n" +
 			"  epaxos watch --prefix user/ --state\n" +
 			"  epaxos watch --prefix user/ --token $TOKEN -o json",
-		Long: watchHelp + clientHelp,
+		Long: watchHelp + ExitHelpSuffix,
 		Args: cobra.MaximumNArgs(2),
 	}
 	w.addFlags(cmd, timeoutDefault)
 	cmd.Flags().Lookup("timeout").Usage = "time limit for connecting"
-	w.span.add(cmd)
-	cmd.Flags().BoolVar(&w.state, "state", false, "first print the current keys")
-	cmd.Flags().BoolVar(&w.sums, "values", false, "after an add, print the new value")
+	w.span.register(cmd)
+	cmd.Flags().BoolVar(&w.withState, "state", false, "first print the current keys")
+	cmd.Flags().BoolVar(&w.withValues, "values", false, "after an add, print the new value")
 	cmd.Flags().StringVar(&w.token, "token", "", "continue from the watch `token` of an earlier watch of the same keys")
 	cmd.Flags().IntVar(&w.count, "count", 0, "exit after this many lines; 0 is no limit")
 	cmd.MarkFlagsMutuallyExclusive("state", "token")
-	cmd.RunE = does(w.run)
+	cmd.RunE = RunFunc(w.run)
 	return cmd
 }
 
-func (w *watching) run(ctx context.Context, args []string) error {
+func (w *watchRunner) run(ctx context.Context, args []string) error {
 	span, err := w.span.span(args)
 	switch {
 	case err != nil:
 		return err
 	case w.count < 0:
-		return usage("--count %d: must not be negative", w.count)
+		return UsageErrorf("--count %d: must not be negative", w.count)
 	case len(args) == 1:
 		span = clients.SingleKey(args[0])
 	}
 	var options []clients.WatchOption
-	if w.state {
+	if w.withState {
 		options = append(options, clients.WithState())
 	}
-	if w.sums {
+	if w.withValues {
 		options = append(options, clients.WithValues())
 	}
 	if w.token != "" {
 		token, err := clients.ParseWatchToken(w.token)
 		if err != nil {
-			return usage("--token: %v", err)
+			return UsageErrorf("--token: %v", err)
 		}
 		options = append(options, clients.FromToken(token))
 	}
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	return w.hold(ctx, func(ctx context.Context, client *clients.Client) error {
-		beginning, cancel := context.WithTimeout(ctx, w.timeout)
+	return w.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
+		startCtx, cancel := context.WithTimeout(ctx, w.timeout)
 		defer cancel()
-		watch, err := client.Watch(beginning, span, options...)
+		watch, err := client.Watch(startCtx, span, options...)
 		if err != nil {
 			return err
 		}
-		return w.print(ctx, watch)
+		return w.printEvents(ctx, watch)
 	})
 }
 
-// print prints events until --count is reached or the command is interrupted.
-func (w *watching) print(ctx context.Context, watch *clients.Watch) error {
+// printEvents prints events until --count is reached or the command is interrupted.
+func (w *watchRunner) printEvents(ctx context.Context, watch *clients.Watch) error {
 	for n := 0; w.count == 0 || n < w.count; n++ {
 		e, err := watch.Next(ctx)
 		if ctx.Err() != nil {
 			break
 		}
 		if err == nil {
-			err = w.line(&e, watch)
+			err = w.printEvent(&e, watch)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if w.output != formJSON {
-		fmt.Fprintf(w.sh.err, "to continue: --token %v\n", watch.Token())
+	if w.output != FormatJSON {
+		fmt.Fprintf(w.Env.Stderr, "to continue: --token %v\n", watch.Token())
 	}
 	return nil
 }
 
-func (w *watching) line(e *clients.Event, watch *clients.Watch) error {
-	if w.output == formJSON {
-		encoder := json.NewEncoder(w.sh.out) // one line per event, unlike printJSON
+func (w *watchRunner) printEvent(e *clients.Event, watch *clients.Watch) error {
+	if w.output == FormatJSON {
+		encoder := json.NewEncoder(w.Env.Stdout) // one line per event, unlike printJSON
 		encoder.SetEscapeHTML(false)
-		return encoder.Encode(shownEventOf(e, watch.Token()))
+		return encoder.Encode(newEventJSON(e, watch.Token()))
 	}
 	version, value := fmt.Sprint(e.Version), ""
 	switch e.Type {
 	case clients.EventPut, clients.EventState:
-		if value = string(e.Value); w.output != formRaw {
+		if value = string(e.Value); w.output != FormatRaw {
 			value = printable(e.Value)
 		}
 	case clients.EventAdd:
 		version, value = "-", fmt.Sprintf("%+d", e.Delta)
 	case clients.EventDelete:
 	default:
-		_, err := fmt.Fprintln(w.sh.out, e.Type)
+		_, err := fmt.Fprintln(w.Env.Stdout, e.Type)
 		return err
 	}
 	key := e.Key
-	if w.output != formRaw {
+	if w.output != FormatRaw {
 		key = printable([]byte(key))
 	}
-	_, err := fmt.Fprintf(w.sh.out, "%v\t%s\t%s\t%s\n", e.Type, key, version, value)
+	_, err := fmt.Fprintf(w.Env.Stdout, "%v\t%s\t%s\t%s\n", e.Type, key, version, value)
 	return err
 }
 
-func shownEventOf(e *clients.Event, token clients.WatchToken) *shownEvent {
-	s := &shownEvent{Type: e.Type.String(), Key: keyText(e.Key), Version: e.Version, Token: token.String()}
+func newEventJSON(e *clients.Event, token clients.WatchToken) *eventJSON {
+	s := &eventJSON{Type: e.Type.String(), Key: keyJSON(e.Key), Version: e.Version, Token: token.String()}
 	switch e.Type {
 	case clients.EventPut, clients.EventState:
-		s.text = textOf(e.Value)
+		s.valueJSON = newValueJSON(e.Value)
 	case clients.EventAdd:
 		s.Delta = &e.Delta
 	default:

@@ -190,7 +190,7 @@ var byteUnits = []struct {
 // Default returns a Config with all defaults. Settings that are required are empty.
 func Default() Config {
 	var c Config
-	if err := decode(merged(keys), &c); err != nil {
+	if err := decode(newViper(keys), &c); err != nil {
 		panic("config: a default does not fit its setting: " + err.Error())
 	}
 	return c

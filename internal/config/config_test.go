@@ -14,7 +14,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-const good = `cluster: "000102030405060708090a0b0c0d0e0f"
+const validConfig = `cluster: "000102030405060708090a0b0c0d0e0f"
 replica: 2
 incarnation: 0x2b
 name: "virginia"
@@ -41,7 +41,7 @@ tls:
 history: 694427c1a1b2c3d4
 `
 
-func write(t testing.TB, text string) string {
+func writeTempFile(t testing.TB, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "replica.yaml")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -52,15 +52,15 @@ func write(t testing.TB, text string) string {
 
 func load(t testing.TB, text string) (Config, error) {
 	t.Helper()
-	return Load(Source{File: write(t, text)})
+	return Load(Source{File: writeTempFile(t, text)})
 }
 
-// TestLoadAtOnce loads configurations concurrently. It is only useful with the race detector.
-func TestLoadAtOnce(t *testing.T) {
+// TestConcurrentLoads loads configurations concurrently. It is only useful with the race detector.
+func TestConcurrentLoads(t *testing.T) {
 	var loads sync.WaitGroup
 	for range 100 {
 		loads.Go(func() {
-			if err := kindCluster.read("000102030405060708090a0b0c0d0e0f"); err != nil {
+			if err := kindCluster.validate("000102030405060708090a0b0c0d0e0f"); err != nil {
 				t.Error(err)
 			}
 		})
@@ -70,7 +70,7 @@ func TestLoadAtOnce(t *testing.T) {
 
 // TestLoad checks every field of a file. It fails if the table and the struct use different names.
 func TestLoad(t *testing.T) {
-	path := write(t, good+`f: 1
+	path := writeTempFile(t, validConfig+`f: 1
 e: 0
 limits: {in_flight: 7, in_flight_per_key: 2, queue: 9, client_requests: 11, peer_queue_bytes: 3MiB}
 timing: {tick: 2ms, heartbeat: 20ms, suspect: 1.5s, resend: 200ms, recover_stagger: 300ms}
@@ -91,9 +91,9 @@ log: {level: warn, format: json}
 		Dir:    filepath.Join(dir, "data"),
 		Listen: ":7000",
 		Members: []Member{
-			{ID: 1, Addr: "a.example:7000", Fingerprint: repeated(0x11), Incarnation: 42},
-			{ID: 2, Addr: "b.example:7000", Fingerprint: repeated(0x22), Incarnation: 43, Name: "virginia"},
-			{ID: 3, Addr: "c.example:7000", Fingerprint: repeated(0x33), Incarnation: 44},
+			{ID: 1, Addr: "a.example:7000", Fingerprint: filledFingerprint(0x11), Incarnation: 42},
+			{ID: 2, Addr: "b.example:7000", Fingerprint: filledFingerprint(0x22), Incarnation: 43, Name: "virginia"},
+			{ID: 3, Addr: "c.example:7000", Fingerprint: filledFingerprint(0x33), Incarnation: 44},
 		},
 		Format: 1, F: 1, E: 0,
 		TLS:             TLS{CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "replica.pem"), Key: "/secret/replica.key"},
@@ -110,7 +110,7 @@ log: {level: warn, format: json}
 	}
 }
 
-func repeated(b byte) (f Fingerprint) {
+func filledFingerprint(b byte) (f Fingerprint) {
 	for i := range f {
 		f[i] = b
 	}
@@ -118,7 +118,7 @@ func repeated(b byte) (f Fingerprint) {
 }
 
 func TestDefaults(t *testing.T) {
-	c, err := load(t, good)
+	c, err := load(t, validConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +164,7 @@ func TestMembership(t *testing.T) {
 
 // TestPrecedence sets a key in all sources, and then removes the one with the highest precedence each time.
 func TestPrecedence(t *testing.T) {
-	path := write(t, good+"limits: {queue: 100, in_flight: 50}\n")
+	path := writeTempFile(t, validConfig+"limits: {queue: 100, in_flight: 50}\n")
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	AddFlags(flags)
 	if err := flags.Parse([]string{"--limits-queue=300"}); err != nil {
@@ -238,7 +238,7 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 	if !reflect.DeepEqual(byFlags, byEnv) {
 		t.Errorf("flags gave\n%+v\nenvironment gave\n%+v", byFlags, byEnv)
 	}
-	if want := (Member{ID: 2, Addr: "b:1", Fingerprint: repeated(0x22), Incarnation: 43, Name: "virginia"}); byEnv.Members[1] != want {
+	if want := (Member{ID: 2, Addr: "b:1", Fingerprint: filledFingerprint(0x22), Incarnation: 43, Name: "virginia"}); byEnv.Members[1] != want {
 		t.Errorf("member: %+v", byEnv.Members[1])
 	}
 	d := reflect.ValueOf(Default())
@@ -251,7 +251,7 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 
 // TestWriteJoin writes the configuration of a replica that is joining a cluster. It contains a boolean.
 func TestWriteJoin(t *testing.T) {
-	c, err := load(t, strings.Replace(good, "replica: 2", "replica: 9\njoin: true", 1))
+	c, err := load(t, strings.Replace(validConfig, "replica: 2", "replica: 9\njoin: true", 1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -266,11 +266,11 @@ func TestWriteJoin(t *testing.T) {
 
 // TestWrite checks that Load returns what was written, even if it is called in a different working directory.
 func TestWrite(t *testing.T) {
-	c, err := load(t, good+"timing: {tick: 5ms}\nname: 'quote \" and \\ é'\n")
+	c, err := load(t, validConfig+"timing: {tick: 5ms}\nname: 'quote \" and \\ é'\n")
 	if err == nil {
 		t.Fatal("a repeated key was accepted")
 	}
-	c, err = load(t, strings.Replace(good, `"virginia"`, `'quote " and \ é # x'`, 1)+"timing: {tick: 5ms}\nf: 0\n")
+	c, err = load(t, strings.Replace(validConfig, `"virginia"`, `'quote " and \ é # x'`, 1)+"timing: {tick: 5ms}\nf: 0\n")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -340,13 +340,13 @@ func TestDocumentation(t *testing.T) {
 	}
 }
 
-// TestTable checks that the table and the structs have the same keys, and that every default is valid.
-func TestTable(t *testing.T) {
+// TestKeysMatchStructFields checks that the table and the structs have the same keys, and that every default is valid.
+func TestKeysMatchStructFields(t *testing.T) {
 	named := map[string]bool{}
 	for _, k := range Keys() {
 		named[k.Name] = true
 		if !k.Required && k.Default != "" {
-			if err := k.kind.read(k.Default); err != nil {
+			if err := k.kind.validate(k.Default); err != nil {
 				t.Errorf("default of %s: %v", k.Name, err)
 			}
 		}
@@ -354,7 +354,7 @@ func TestTable(t *testing.T) {
 			t.Errorf("help of %s: %q", k.Name, k.Help)
 		}
 	}
-	for _, field := range leaves(reflect.TypeFor[Config](), "") {
+	for _, field := range leafKeys(reflect.TypeFor[Config](), "") {
 		if !named[field] {
 			t.Errorf("field %s is not in the table", field)
 		}
@@ -365,13 +365,13 @@ func TestTable(t *testing.T) {
 	}
 }
 
-func leaves(typ reflect.Type, path string) []string {
+func leafKeys(typ reflect.Type, path string) []string {
 	var names []string
 	for i := range typ.NumField() {
 		field := typ.Field(i)
-		name := join(path, field.Tag.Get("mapstructure"))
+		name := joinKey(path, field.Tag.Get("mapstructure"))
 		if field.Type.Kind() == reflect.Struct {
-			names = append(names, leaves(field.Type, name)...)
+			names = append(names, leafKeys(field.Type, name)...)
 		} else {
 			names = append(names, name)
 		}

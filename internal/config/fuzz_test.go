@@ -26,41 +26,41 @@ var yamlSeeds = []string{
 
 // FuzzLoad checks that the loader never crashes, and that accepted configurations can be written and read again.
 func FuzzLoad(f *testing.F) {
-	f.Add([]byte(good))
+	f.Add([]byte(validConfig))
 	for _, seed := range yamlSeeds {
 		f.Add([]byte(seed))
-		f.Add([]byte(good + seed))
+		f.Add([]byte(validConfig + seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		hostile.CheckAllocations(t, yamlFactor, len(data), func() { _, _ = parseFile("fuzz.yaml", data, keys) })
 		in, err := parseFile("fuzz.yaml", data, keys)
 		if err != nil {
-			told(t, err)
+			checkErrorNamesFile(t, err)
 			return
 		}
 		var c Config
 		if err := (Source{}).load(in, &c); err != nil {
-			told(t, err)
+			checkErrorNamesFile(t, err)
 			var problems *Error
 			if !errors.As(err, &problems) {
 				t.Fatalf("violation of integrity: the table let through what the struct refuses: %v", err)
 			}
 			return
 		}
-		again(t, c)
+		checkRoundTrip(t, c)
 	})
 }
 
-// told fails unless the error contains the name of the file.
-func told(t *testing.T, err error) {
+// checkErrorNamesFile fails unless the error contains the name of the file.
+func checkErrorNamesFile(t *testing.T, err error) {
 	t.Helper()
 	if text := err.Error(); !strings.Contains(text, "fuzz.yaml") && !strings.Contains(text, "is not set") {
 		t.Errorf("the error names no file: %v", err)
 	}
 }
 
-// again writes a configuration and reads it.
-func again(t *testing.T, c Config) {
+// checkRoundTrip writes a configuration and reads it.
+func checkRoundTrip(t *testing.T, c Config) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "again.yaml")
 	if err := Write(path, c); err != nil {
@@ -70,14 +70,14 @@ func again(t *testing.T, c Config) {
 	if err != nil {
 		t.Fatalf("violation of integrity: what was written is refused: %v", err)
 	}
-	absolute(t, &c)
-	absolute(t, &read)
+	makePathsAbsolute(t, &c)
+	makePathsAbsolute(t, &read)
 	if !reflect.DeepEqual(read, c) {
 		t.Fatalf("violation of integrity: wrote\n%+v\nread\n%+v", c, read)
 	}
 }
 
-func absolute(t *testing.T, c *Config) {
+func makePathsAbsolute(t *testing.T, c *Config) {
 	for _, path := range []*string{&c.Dir, &c.TLS.CA, &c.TLS.Cert, &c.TLS.Key} {
 		var err error
 		if *path, err = filepath.Abs(*path); err != nil {
@@ -97,12 +97,12 @@ func FuzzProfile(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		in, err := parseFile("fuzz.yaml", data, profileKeys)
 		if err != nil {
-			told(t, err)
+			checkErrorNamesFile(t, err)
 			return
 		}
 		p, err := in.profile()
 		if err != nil {
-			told(t, err)
+			checkErrorNamesFile(t, err)
 			return
 		}
 		path := filepath.Join(t.TempDir(), "again.yaml")
@@ -133,15 +133,15 @@ func FuzzSetting(f *testing.F) {
 		f.Add(byte(i+12), text)
 	}
 	path := filepath.Join(f.TempDir(), "fuzz.yaml")
-	if err := os.WriteFile(path, []byte(good), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte(validConfig), 0o600); err != nil {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, which byte, text string) {
 		k := keys[int(which)%len(keys)]
-		hostile.CheckAllocations(t, hostile.AllocFactor, len(text), func() { _ = k.kind.read(text) })
+		hostile.CheckAllocations(t, hostile.AllocFactor, len(text), func() { _ = k.kind.validate(text) })
 		c, err := Load(Source{File: path, Env: environment{k.Env(): text}.lookup})
 		if err == nil {
-			again(t, c)
+			checkRoundTrip(t, c)
 			return
 		}
 		if !strings.Contains(err.Error(), k.Env()) && !strings.Contains(err.Error(), "fuzz.yaml") &&

@@ -141,7 +141,7 @@ var keys = []Key{
 		Help: "serve profiles at /debug/pprof/ of this address"},
 	{Name: "log.level", kind: kindLevel, Default: "info",
 		Help: "minimum log level: debug, info, warn or error"},
-	{Name: "log.format", kind: kindFormat, Default: "text",
+	{Name: "log.format", kind: kindLogFormat, Default: "text",
 		Help: "log format: text or json"},
 }
 

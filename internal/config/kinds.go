@@ -18,13 +18,13 @@ import (
 
 // kind is the type of a setting.
 type kind struct {
-	name string
-	tags []string                   // allowed YAML types
-	read func(text string) error    // validates a text from any source
-	list *[]Key                     // in a file, a list of groups with these keys
-	flat bool                       // in a file, a list of texts
-	path bool                       // in a file, relative to its directory
-	text func(value any) (s string) // formats a value for the file; nil is fmt.Sprint
+	name         string
+	tags         []string                   // allowed YAML types
+	validate     func(text string) error    // validates a text from any source
+	itemKeys     *[]Key                     // in a file, a list of groups with these keys
+	isScalarList bool                       // in a file, a list of texts
+	isPath       bool                       // in a file, relative to its directory
+	formatter    func(value any) (s string) // formats a value for the file; nil is fmt.Sprint
 }
 
 const (
@@ -37,52 +37,52 @@ const (
 // The YAML types that a kind accepts. An identifier may look like a number ("1234…", "0x2f", "12e4…"), so only its text
 // counts.
 var (
-	textual = []string{tagString}
-	number  = []string{tagInt}
-	either  = []string{tagString, tagInt}
-	digits  = []string{tagString, tagInt, tagFloat}
+	stringTags      = []string{tagString}
+	intTags         = []string{tagInt}
+	stringOrIntTags = []string{tagString, tagInt}
+	hexTags         = []string{tagString, tagInt, tagFloat}
 )
 
 var (
-	kindCluster     = &kind{name: "32 hex digits", tags: digits, read: readText[ClusterID]}
-	kindHistory     = &kind{name: "16 hex digits", tags: digits, read: readText[epaxos.History]}
-	kindFingerprint = &kind{name: "64 hex digits", tags: digits, read: readText[Fingerprint]}
-	kindReplica     = &kind{name: "id", tags: number, read: wrap(parseReplica)}
-	kindIncarnation = &kind{name: "number", tags: either, read: wrap(parseIncarnation),
-		text: func(v any) string { return fmt.Sprintf("%#x", v) }}
-	kindCount    = &kind{name: "count", tags: number, read: wrap(parseCount)}
-	kindQuorum   = &kind{name: "count or auto", tags: either, read: wrap(parseQuorum), text: quorumText}
-	kindName     = &kind{name: "text", tags: textual, read: readPrintable}
-	kindPath     = &kind{name: "path", tags: textual, read: readPrintable, path: true}
-	kindAddress  = &kind{name: "host:port", tags: textual, read: readAddress}
-	kindAdmin    = &kind{name: "host:port, auto or off", tags: textual, read: readAdmin}
-	kindDuration = &kind{name: "duration", tags: textual, read: wrap(parseDuration)}
-	kindBytes    = &kind{name: "bytes", tags: either, read: wrap(ParseBytes)}
-	kindLevel    = &kind{name: "level", tags: textual, read: wrap(parseLevel),
-		text: func(v any) string { return strings.ToLower(fmt.Sprint(v)) }}
-	kindBool      = &kind{name: "true or false", tags: []string{tagBool}, read: wrap(parseBool)}
-	kindFormat    = &kind{name: "text or json", tags: textual, read: readFormat}
-	kindMembers   = &kind{name: "members", list: &memberKeys, read: wrap(parseMembers)}
-	kindAddresses = &kind{name: "list of host:port", tags: textual, flat: true, read: readAddress}
+	kindCluster     = &kind{name: "32 hex digits", tags: hexTags, validate: validateText[ClusterID]}
+	kindHistory     = &kind{name: "16 hex digits", tags: hexTags, validate: validateText[epaxos.History]}
+	kindFingerprint = &kind{name: "64 hex digits", tags: hexTags, validate: validateText[Fingerprint]}
+	kindReplica     = &kind{name: "id", tags: intTags, validate: validatorOf(parseReplica)}
+	kindIncarnation = &kind{name: "number", tags: stringOrIntTags, validate: validatorOf(parseIncarnation),
+		formatter: func(v any) string { return fmt.Sprintf("%#x", v) }}
+	kindCount    = &kind{name: "count", tags: intTags, validate: validatorOf(parseCount)}
+	kindQuorum   = &kind{name: "count or auto", tags: stringOrIntTags, validate: validatorOf(parseQuorum), formatter: formatQuorum}
+	kindName     = &kind{name: "text", tags: stringTags, validate: validatePrintable}
+	kindPath     = &kind{name: "path", tags: stringTags, validate: validatePrintable, isPath: true}
+	kindAddress  = &kind{name: "host:port", tags: stringTags, validate: validateAddress}
+	kindAdmin    = &kind{name: "host:port, auto or off", tags: stringTags, validate: validateAdminAddress}
+	kindDuration = &kind{name: "duration", tags: stringTags, validate: validatorOf(parseDuration)}
+	kindBytes    = &kind{name: "bytes", tags: stringOrIntTags, validate: validatorOf(ParseBytes)}
+	kindLevel    = &kind{name: "level", tags: stringTags, validate: validatorOf(parseLevel),
+		formatter: func(v any) string { return strings.ToLower(fmt.Sprint(v)) }}
+	kindBool      = &kind{name: "true or false", tags: []string{tagBool}, validate: validatorOf(parseBool)}
+	kindLogFormat = &kind{name: "text or json", tags: stringTags, validate: validateLogFormat}
+	kindMembers   = &kind{name: "members", itemKeys: &memberKeys, validate: validatorOf(parseMembers)}
+	kindAddresses = &kind{name: "list of host:port", tags: stringTags, isScalarList: true, validate: validateAddress}
 )
 
-func wrap[T any](parse func(string) (T, error)) func(string) error {
+func validatorOf[T any](parse func(string) (T, error)) func(string) error {
 	return func(text string) error {
 		_, err := parse(text)
 		return err
 	}
 }
 
-// readText decodes into a new value, because several goroutines may read files at the same time.
-func readText[T any, P interface {
+// validateText decodes into a new value, because several goroutines may read files at the same time.
+func validateText[T any, P interface {
 	*T
 	UnmarshalText(text []byte) error
 }](text string) error {
 	return P(new(T)).UnmarshalText([]byte(text))
 }
 
-// parseWhole rejects leading zeros, because 010 would be read as 8 by Go and YAML.
-func parseWhole(text string, limit uint64) (uint64, error) {
+// parseUint rejects leading zeros, because 010 would be read as 8 by Go and YAML.
+func parseUint(text string, limit uint64) (uint64, error) {
 	if text == "" || strings.Trim(text, "0123456789") != "" {
 		return 0, fmt.Errorf("%q is not a whole number", text)
 	}
@@ -96,10 +96,10 @@ func parseWhole(text string, limit uint64) (uint64, error) {
 	return n, nil
 }
 
-func parseReplica(text string) (uint64, error) { return parseWhole(text, math.MaxUint32) }
+func parseReplica(text string) (uint64, error) { return parseUint(text, math.MaxUint32) }
 
 func parseCount(text string) (int, error) {
-	n, err := parseWhole(text, math.MaxInt32)
+	n, err := parseUint(text, math.MaxInt32)
 	return int(n), err
 }
 
@@ -113,7 +113,7 @@ func parseQuorum(text string) (int, error) {
 	return parseCount(text)
 }
 
-func quorumText(value any) string {
+func formatQuorum(value any) string {
 	if value == Auto {
 		return "auto"
 	}
@@ -123,7 +123,7 @@ func quorumText(value any) string {
 func parseIncarnation(text string) (uint64, error) {
 	hexadecimal, isHex := strings.CutPrefix(text, "0x")
 	if !isHex {
-		return parseWhole(text, math.MaxUint64)
+		return parseUint(text, math.MaxUint64)
 	}
 	n, err := strconv.ParseUint(hexadecimal, 16, 64)
 	if err != nil {
@@ -147,14 +147,14 @@ func parseDuration(text string) (time.Duration, error) {
 func ParseBytes(text string) (Bytes, error) {
 	for _, unit := range byteUnits {
 		if count, ok := strings.CutSuffix(text, unit.name); ok {
-			n, err := parseWhole(count, uint64(math.MaxInt64/unit.size))
+			n, err := parseUint(count, uint64(math.MaxInt64/unit.size))
 			return Bytes(n) * unit.size, err
 		}
 	}
 	if strings.Trim(text, "0123456789") != "" {
 		return 0, fmt.Errorf("%q is not a size: write a whole number, optionally with KiB, MiB or GiB", text)
 	}
-	n, err := parseWhole(text, math.MaxInt64)
+	n, err := parseUint(text, math.MaxInt64)
 	return Bytes(n), err
 }
 
@@ -174,37 +174,37 @@ func parseBool(text string) (bool, error) {
 	return text == "true", nil
 }
 
-func readFormat(text string) error {
+func validateLogFormat(text string) error {
 	if text != "text" && text != "json" {
 		return fmt.Errorf("%q is not a format: text or json", text)
 	}
 	return nil
 }
 
-func readPrintable(text string) error {
+func validatePrintable(text string) error {
 	if !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
 		return fmt.Errorf("%q contains control characters or is not UTF-8", text)
 	}
 	return nil
 }
 
-// readAddress only checks the syntax. Names are resolved when we connect.
-func readAddress(text string) error {
+// validateAddress only checks the syntax. Names are resolved when we connect.
+func validateAddress(text string) error {
 	_, port, err := net.SplitHostPort(text)
 	if err != nil {
 		return fmt.Errorf("%q is not host:port", text)
 	}
-	if n, err := parseWhole(port, math.MaxUint16); err != nil || n == 0 {
+	if n, err := parseUint(port, math.MaxUint16); err != nil || n == 0 {
 		return fmt.Errorf("%q has no port between 1 and 65535", text)
 	}
-	return readPrintable(text)
+	return validatePrintable(text)
 }
 
-func readAdmin(text string) error {
+func validateAdminAddress(text string) error {
 	if text == AdminAuto || text == adminOff {
 		return nil
 	}
-	if err := readAddress(text); err != nil {
+	if err := validateAddress(text); err != nil {
 		return fmt.Errorf("%w, auto or off", err)
 	}
 	return nil
@@ -223,7 +223,7 @@ func parseMembers(text string) ([]any, error) {
 		texts := append([]string{id}, fields...)
 		member := make(map[string]any, len(texts))
 		for j, value := range texts {
-			if err := memberKeys[j].kind.read(value); err != nil {
+			if err := memberKeys[j].kind.validate(value); err != nil {
 				return nil, fmt.Errorf("entry %d: %s: %w", i+1, memberKeys[j].Name, err)
 			}
 			member[memberKeys[j].Name] = value
@@ -233,8 +233,8 @@ func parseMembers(text string) ([]any, error) {
 	return members, nil
 }
 
-// resolve converts a path that is relative to dir to one that does not depend on dir.
-func resolve(dir, path string) string {
+// resolvePath converts a path that is relative to dir to one that does not depend on dir.
+func resolvePath(dir, path string) string {
 	if path == "" || filepath.IsAbs(path) {
 		return path
 	}

@@ -24,17 +24,17 @@ type Source struct {
 
 // Problem is an error in one setting.
 type Problem struct {
-	Place string // file and line, flag, environment variable or "default"; empty if there is no value
-	Key   string
-	Text  string
+	Location string // file and line, flag, environment variable or "default"; empty if there is no value
+	Key      string
+	Text     string
 }
 
 // String returns one line: place, key and reason.
 func (p Problem) String() string {
-	if p.Place == "" {
+	if p.Location == "" {
 		return p.Key + ": " + p.Text
 	}
-	return p.Place + ": " + p.Key + ": " + p.Text
+	return p.Location + ": " + p.Key + ": " + p.Text
 }
 
 // Error contains all problems of a configuration.
@@ -64,7 +64,7 @@ type flagValue struct {
 func (v *flagValue) String() string { return v.text }
 func (v *flagValue) Type() string   { return v.kind.name }
 func (v *flagValue) Set(text string) error {
-	if err := v.kind.read(text); err != nil {
+	if err := v.kind.validate(text); err != nil {
 		return err
 	}
 	v.text = text
@@ -75,7 +75,7 @@ func (v *flagValue) Set(text string) error {
 // returned. Any other error means that the file could not be read.
 func Load(source Source) (Config, error) {
 	var c Config
-	in := &file{}
+	in := &parsedFile{}
 	if source.File != "" {
 		var err error
 		if in, err = readFile(source.File, keys); err != nil {
@@ -88,39 +88,39 @@ func Load(source Source) (Config, error) {
 	return c, nil
 }
 
-func (source Source) load(in *file, c *Config) error {
-	l := loader{v: merged(keys), places: map[string]string{}, problems: in.problems}
+func (source Source) load(in *parsedFile, c *Config) error {
+	l := loader{v: newViper(keys), locations: map[string]string{}, problems: in.problems}
 	if err := l.v.MergeConfigMap(in.settings); err != nil {
 		return fmt.Errorf("merge %s: %w", in.name, err)
 	}
-	for key, place := range in.places {
-		l.places[key] = place
+	for key, location := range in.locations {
+		l.locations[key] = location
 	}
-	if err := l.environment(source.Env); err != nil {
+	if err := l.mergeEnv(source.Env); err != nil {
 		return err
 	}
-	if err := l.flags(source.Flags); err != nil {
+	if err := l.mergeFlags(source.Flags); err != nil {
 		return err
 	}
-	l.required(keys)
+	l.checkRequired(keys)
 	if len(l.problems) > 0 {
 		return &Error{Problems: l.problems}
 	}
 	if err := decode(l.v, c); err != nil {
 		return err
 	}
-	return l.locate(c.check())
+	return l.errorWithLocations(c.check())
 }
 
 // loader merges the sources in viper, and records the source of each key.
 type loader struct {
-	v        *viper.Viper
-	places   map[string]string
-	problems []Problem
+	v         *viper.Viper
+	locations map[string]string
+	problems  []Problem
 }
 
-// merged returns a new viper with the defaults of a table.
-func merged(table []Key) *viper.Viper {
+// newViper returns a new viper with the defaults of a table.
+func newViper(table []Key) *viper.Viper {
 	v := viper.New()
 	for _, k := range table {
 		if !k.Required {
@@ -130,9 +130,9 @@ func merged(table []Key) *viper.Viper {
 	return v
 }
 
-// environment merges environment variables, which take precedence over the file. We can't use viper's binding,
+// mergeEnv merges environment variables, which take precedence over the file. We can't use viper's binding,
 // because it reads the environment of the process, which tests cannot replace.
-func (l *loader) environment(lookup func(string) (string, bool)) error {
+func (l *loader) mergeEnv(lookup func(string) (string, bool)) error {
 	if lookup == nil {
 		return nil
 	}
@@ -141,20 +141,20 @@ func (l *loader) environment(lookup func(string) (string, bool)) error {
 		if !found || text == "" {
 			continue
 		}
-		place := "environment " + k.Env()
-		l.places[k.Name] = place
-		if err := k.kind.read(text); err != nil {
-			l.problems = append(l.problems, Problem{Place: place, Key: k.Name, Text: err.Error()})
+		location := "environment " + k.Env()
+		l.locations[k.Name] = location
+		if err := k.kind.validate(text); err != nil {
+			l.problems = append(l.problems, Problem{Location: location, Key: k.Name, Text: err.Error()})
 			continue
 		}
-		if err := l.v.MergeConfigMap(nest(k.Name, text)); err != nil {
-			return fmt.Errorf("merge %s: %w", place, err)
+		if err := l.v.MergeConfigMap(nestedMap(k.Name, text)); err != nil {
+			return fmt.Errorf("merge %s: %w", location, err)
 		}
 	}
 	return nil
 }
 
-func (l *loader) flags(flags *pflag.FlagSet) error {
+func (l *loader) mergeFlags(flags *pflag.FlagSet) error {
 	if flags == nil {
 		return nil
 	}
@@ -163,7 +163,7 @@ func (l *loader) flags(flags *pflag.FlagSet) error {
 		if flag == nil || !flag.Changed {
 			continue // ignore its default, so that we notice missing required keys
 		}
-		l.places[k.Name] = "flag --" + k.Flag()
+		l.locations[k.Name] = "flag --" + k.Flag()
 		if err := l.v.BindPFlag(k.Name, flag); err != nil {
 			return fmt.Errorf("bind flag --%s: %w", k.Flag(), err)
 		}
@@ -171,41 +171,41 @@ func (l *loader) flags(flags *pflag.FlagSet) error {
 	return nil
 }
 
-func (l *loader) required(table []Key) {
+func (l *loader) checkRequired(table []Key) {
 	for _, k := range table {
 		// Invalid values have already been reported.
-		if _, given := l.places[k.Name]; k.Required && !given {
+		if _, given := l.locations[k.Name]; k.Required && !given {
 			text := fmt.Sprintf("is not set: set it in the file, with --%s or with %s", k.Flag(), k.Env())
 			l.problems = append(l.problems, Problem{Key: k.Name, Text: text})
 		}
 	}
 }
 
-// locate sets the place of each problem. This is the place of its key, or of the group that contains it.
-func (l *loader) locate(problems []Problem) error {
+// errorWithLocations sets the place of each problem. This is the place of its key, or of the group that contains it.
+func (l *loader) errorWithLocations(problems []Problem) error {
 	if len(problems) == 0 {
 		return nil
 	}
 	for i := range problems {
 		key := problems[i].Key
-		for key != "" && problems[i].Place == "" {
-			problems[i].Place = l.places[key]
+		for key != "" && problems[i].Location == "" {
+			problems[i].Location = l.locations[key]
 			key = key[:max(strings.LastIndexAny(key, ".["), 0)]
 		}
-		if problems[i].Place == "" {
-			problems[i].Place = "default" // a default conflicts with other settings
+		if problems[i].Location == "" {
+			problems[i].Location = "default" // a default conflicts with other settings
 		}
 	}
 	return &Error{Problems: problems}
 }
 
-// nest converts a dotted name into nested maps.
-func nest(name, text string) map[string]any {
+// nestedMap converts a dotted name into nested maps.
+func nestedMap(name, text string) map[string]any {
 	first, rest, inner := strings.Cut(name, ".")
 	if !inner {
 		return map[string]any{first: text}
 	}
-	return map[string]any{first: nest(rest, text)}
+	return map[string]any{first: nestedMap(rest, text)}
 }
 
 // decode fills a struct from the merged texts. Since all of them are valid, an error means that the table does not

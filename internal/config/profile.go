@@ -28,11 +28,11 @@ func LoadProfile(path string) (Profile, error) {
 	return in.profile()
 }
 
-func (f *file) profile() (Profile, error) {
-	l := loader{v: merged(profileKeys), places: f.places, problems: f.problems}
+func (f *parsedFile) profile() (Profile, error) {
+	l := loader{v: newViper(profileKeys), locations: f.locations, problems: f.problems}
 	for _, k := range profileKeys {
-		if _, given := f.places[k.Name]; !given && k.Required {
-			l.problems = append(l.problems, Problem{Place: f.name, Key: k.Name, Text: "is not set"})
+		if _, given := f.locations[k.Name]; !given && k.Required {
+			l.problems = append(l.problems, Problem{Location: f.name, Key: k.Name, Text: "is not set"})
 		}
 	}
 	if len(l.problems) > 0 {
@@ -45,7 +45,7 @@ func (f *file) profile() (Profile, error) {
 	if err := decode(l.v, &p); err != nil {
 		return Profile{}, err
 	}
-	if err := l.locate(p.check()); err != nil {
+	if err := l.errorWithLocations(p.check()); err != nil {
 		return Profile{}, err
 	}
 	return p, nil
@@ -57,9 +57,9 @@ func WriteProfile(path string, p Profile) error {
 		return fmt.Errorf("write profile: %w", err)
 	}
 	w := writer{dir: filepath.Dir(path), value: reflect.ValueOf(p)}
-	w.line("# Client profile: how to connect to the cluster.")
-	w.table(profileKeys)
-	return w.create(path)
+	w.writeLine("# Client profile: how to connect to the cluster.")
+	w.writeKeys(profileKeys)
+	return w.createFile(path)
 }
 
 // Validate returns all problems as an *Error, or nil.
@@ -72,13 +72,13 @@ func (p Profile) Validate() error {
 
 func (p Profile) check() []Problem {
 	ch := &checker{}
-	ch.that(p.Cluster != ClusterID{}, "cluster", "is zero: use the ID that init created")
-	ch.that(len(p.Endpoints) > 0, "endpoints", "is empty: list at least one replica")
+	ch.require(p.Cluster != ClusterID{}, "cluster", "is zero: use the ID that init created")
+	ch.require(len(p.Endpoints) > 0, "endpoints", "is empty: list at least one replica")
 	for i, endpoint := range p.Endpoints {
-		ch.reachable(fmt.Sprintf("endpoints[%d]", i), endpoint)
+		ch.requireReachable(fmt.Sprintf("endpoints[%d]", i), endpoint)
 	}
 	for _, path := range []struct{ key, value string }{{"ca", p.CA}, {"cert", p.Cert}, {"key", p.Key}} {
-		ch.path(path.key, path.value)
+		ch.requirePath(path.key, path.value)
 	}
 	return ch.problems
 }

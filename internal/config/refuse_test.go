@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// TestRefused makes one setting of a valid file invalid, and checks the whole message. FILE is replaced with the name
+// TestInvalidFilesAreRefused makes one setting of a valid file invalid, and checks the whole message. FILE is replaced with the name
 // of the file.
-func TestRefused(t *testing.T) {
+func TestInvalidFilesAreRefused(t *testing.T) {
 	for _, test := range []struct{ name, old, new, want string }{
 		{"unknown key", "dir: data", "dri: data\ndir: data",
 			"FILE:5: dri: unknown key; did you mean dir?"},
@@ -59,10 +59,10 @@ func TestRefused(t *testing.T) {
 			"FILE: not YAML: unknown anchor 'x' referenced"},
 		{"two documents", "dir: data", "dir: data\n---\nx: 1",
 			"FILE: contains more than one YAML document"},
-		{"not a mapping", good, "- a\n", "FILE:1: the file: must be a group of keys, but is a list"},
+		{"not a mapping", validConfig, "- a\n", "FILE:1: the file: must be a group of keys, but is a list"},
 		{"group as scalar", "dir: data", "dir: data\nlimits: 5",
 			"FILE:6: limits: must be a group of keys, but is the number 5"},
-		{"list as scalar", good[strings.Index(good, "members:"):strings.Index(good, "tls:")], "members: none\n",
+		{"list as scalar", validConfig[strings.Index(validConfig, "members:"):strings.Index(validConfig, "tls:")], "members: none\n",
 			`FILE:7: members: must be a list, but is the text "none"`},
 		{"bare duration", "dir: data", "dir: data\ntiming: {tick: 5}",
 			`FILE:6: timing.tick: "5" has no unit: write 5ms or 5s`},
@@ -116,10 +116,10 @@ func TestRefused(t *testing.T) {
 				"FILE:7: log.color: unknown key"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			if !strings.Contains(good, test.old) {
+			if !strings.Contains(validConfig, test.old) {
 				t.Fatalf("the good file lacks %q", test.old)
 			}
-			path := write(t, strings.Replace(good, test.old, test.new, 1))
+			path := writeTempFile(t, strings.Replace(validConfig, test.old, test.new, 1))
 			_, err := Load(Source{File: path})
 			if err == nil {
 				t.Fatal("accepted")
@@ -187,7 +187,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 		"log.level":                {[]string{"trace"}, "debug, info, warn, error"},
 		"log.format":               {[]string{"logfmt"}, "text or json"},
 	}
-	path := write(t, good)
+	path := writeTempFile(t, validConfig)
 	for _, k := range Keys() {
 		if len(beyond[k.Name].values) == 0 {
 			t.Errorf("%s: what is beyond its bounds?", k.Name)
@@ -209,7 +209,7 @@ func TestEveryKeyHasItsBounds(t *testing.T) {
 }
 
 func TestRefusedFlagAndEnvironment(t *testing.T) {
-	path := write(t, good)
+	path := writeTempFile(t, validConfig)
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	AddFlags(flags)
 	err := flags.Parse([]string{"--timing-tick=5"})
@@ -266,7 +266,7 @@ func TestProfileRefused(t *testing.T) {
 		{"cluster: 0123456789abcdef0123456789abcdef\nendpoints: []\nca: a\ncert: b\nkey: c\n",
 			"FILE:2: endpoints: is empty: list at least one replica"},
 	} {
-		path := write(t, test.text)
+		path := writeTempFile(t, test.text)
 		_, err := LoadProfile(path)
 		if err == nil || strings.ReplaceAll(err.Error(), path, "FILE") != test.want {
 			t.Errorf("got %v, want %s", err, test.want)

@@ -34,28 +34,28 @@ func (c Config) Validate() error {
 // checker collects problems.
 type checker struct{ problems []Problem }
 
-func (ch *checker) that(holds bool, key, format string, args ...any) bool {
+func (ch *checker) require(holds bool, key, format string, args ...any) bool {
 	if !holds {
 		ch.problems = append(ch.problems, Problem{Key: key, Text: fmt.Sprintf(format, args...)})
 	}
 	return holds
 }
 
-func (ch *checker) text(key, value string, bytesMax int) {
-	ch.that(len(value) <= bytesMax, key, "has %d bytes, but the limit is %d", len(value), bytesMax)
-	if err := readPrintable(value); err != nil {
-		ch.that(false, key, "%v", err)
+func (ch *checker) requireText(key, value string, bytesMax int) {
+	ch.require(len(value) <= bytesMax, key, "has %d bytes, but the limit is %d", len(value), bytesMax)
+	if err := validatePrintable(value); err != nil {
+		ch.require(false, key, "%v", err)
 	}
 }
 
-func (ch *checker) path(key, value string) {
-	ch.that(value != "", key, "is empty: set a path")
-	ch.text(key, value, pathBytesMax)
+func (ch *checker) requirePath(key, value string) {
+	ch.require(value != "", key, "is empty: set a path")
+	ch.requireText(key, value, pathBytesMax)
 }
 
 // CheckReachable returns an error if it would be impossible to connect to the address from other machines.
 func CheckReachable(address string) error {
-	if err := readAddress(address); err != nil {
+	if err := validateAddress(address); err != nil {
 		return err
 	}
 	if host, _, _ := net.SplitHostPort(address); slices.Contains([]string{"", "0.0.0.0", "::"}, host) {
@@ -64,13 +64,13 @@ func CheckReachable(address string) error {
 	return nil
 }
 
-func (ch *checker) reachable(key, address string) {
+func (ch *checker) requireReachable(key, address string) {
 	err := CheckReachable(address)
-	ch.that(err == nil, key, "%v", err)
+	ch.require(err == nil, key, "%v", err)
 }
 
-func (ch *checker) between(key string, value, low, high int) {
-	ch.that(low <= value && value <= high, key, "%d is invalid: must be between %d and %d", value, low, high)
+func (ch *checker) requireBetween(key string, value, low, high int) {
+	ch.require(low <= value && value <= high, key, "%d is invalid: must be between %d and %d", value, low, high)
 }
 
 func (c Config) check() []Problem {
@@ -80,101 +80,101 @@ func (c Config) check() []Problem {
 	c.checkQuorums(ch)
 	c.checkLimits(ch)
 	c.checkTiming(ch)
-	c.checkUpkeep(ch)
-	c.checkShell(ch)
+	c.checkMaintenance(ch)
+	c.checkNetworkAndLog(ch)
 	return ch.problems
 }
 
 func (c Config) checkIdentity(ch *checker) {
-	ch.that(c.Cluster != ClusterID{}, "cluster", "is zero: use the ID that init created")
-	ch.that(c.History != 0, "history", "is zero: use the one that init created")
-	ch.that(c.Replica != 0, "replica", "0 is invalid: IDs start at 1")
-	ch.that(c.Incarnation != 0, "incarnation", "0 is invalid: use the one that init created")
-	ch.text("name", c.Name, nameBytesMax)
+	ch.require(c.Cluster != ClusterID{}, "cluster", "is zero: use the ID that init created")
+	ch.require(c.History != 0, "history", "is zero: use the one that init created")
+	ch.require(c.Replica != 0, "replica", "0 is invalid: IDs start at 1")
+	ch.require(c.Incarnation != 0, "incarnation", "0 is invalid: use the one that init created")
+	ch.requireText("name", c.Name, nameBytesMax)
 	for _, path := range []struct{ key, value string }{
 		{"dir", c.Dir}, {"tls.ca", c.TLS.CA}, {"tls.cert", c.TLS.Cert}, {"tls.key", c.TLS.Key},
 	} {
-		ch.path(path.key, path.value)
+		ch.requirePath(path.key, path.value)
 	}
-	if err := readAddress(c.Listen); err != nil {
-		ch.that(false, "listen", "%v", err)
+	if err := validateAddress(c.Listen); err != nil {
+		ch.require(false, "listen", "%v", err)
 	}
 }
 
 func (c Config) checkMembers(ch *checker) {
 	n := len(c.Members)
-	if !ch.that(n > 0, "members", "is empty: list the voters of the first epoch, or, with join, the replicas to contact") {
+	if !ch.require(n > 0, "members", "is empty: list the voters of the first epoch, or, with join, the replicas to contact") {
 		return
 	}
-	ch.that(n <= epaxos.VotersMax, "members", "has %d entries, but the limit is %d", n, epaxos.VotersMax)
+	ch.require(n <= epaxos.VotersMax, "members", "has %d entries, but the limit is %d", n, epaxos.VotersMax)
 	for i, member := range c.Members {
 		key := fmt.Sprintf("members[%d]", i)
 		member.check(ch, key)
 		for j, other := range c.Members[:i] {
-			ch.that(other.ID != member.ID, key+".id", "%d is also the ID of members[%d]", member.ID, j)
-			ch.that(other.Addr != member.Addr, key+".addr", "%s is also the address of members[%d]", member.Addr, j)
-			ch.that(other.Fingerprint != member.Fingerprint, key+".fingerprint",
+			ch.require(other.ID != member.ID, key+".id", "%d is also the ID of members[%d]", member.ID, j)
+			ch.require(other.Addr != member.Addr, key+".addr", "%s is also the address of members[%d]", member.Addr, j)
+			ch.require(other.Fingerprint != member.Fingerprint, key+".fingerprint",
 				"is also the fingerprint of members[%d]: each replica needs its own key", j)
 		}
 	}
 	self, listed := c.Self()
 	if c.Join {
-		ch.that(!listed, "join", "is true, but members contains replica %d itself: only list the replicas to contact",
+		ch.require(!listed, "join", "is true, but members contains replica %d itself: only list the replicas to contact",
 			c.Replica)
 		return
 	}
-	ch.that(listed || c.Replica == 0, "members", "does not contain replica %d, which this file configures", c.Replica)
+	ch.require(listed || c.Replica == 0, "members", "does not contain replica %d, which this file configures", c.Replica)
 	if listed {
-		ch.that(self.Incarnation == c.Incarnation, "incarnation",
+		ch.require(self.Incarnation == c.Incarnation, "incarnation",
 			"is %#x, but members contains %#x for replica %d", c.Incarnation, self.Incarnation, c.Replica)
 	}
 }
 
 func (m Member) check(ch *checker, key string) {
-	ch.that(m.ID != 0, key+".id", "0 is invalid: IDs start at 1")
-	ch.that(m.Fingerprint != Fingerprint{}, key+".fingerprint", "is zero: use the one that init created")
-	ch.that(m.Incarnation != 0, key+".incarnation", "0 is invalid: use the one that init created")
-	ch.text(key+".name", m.Name, nameBytesMax)
-	ch.reachable(key+".addr", m.Addr)
+	ch.require(m.ID != 0, key+".id", "0 is invalid: IDs start at 1")
+	ch.require(m.Fingerprint != Fingerprint{}, key+".fingerprint", "is zero: use the one that init created")
+	ch.require(m.Incarnation != 0, key+".incarnation", "0 is invalid: use the one that init created")
+	ch.requireText(key+".name", m.Name, nameBytesMax)
+	ch.requireReachable(key+".addr", m.Addr)
 }
 
 func (c Config) checkQuorums(ch *checker) {
 	n, m := len(c.Members), c.Membership()
 	// With a larger f, two quorums need not intersect.
-	if !ch.that(m.F >= 0 && n >= 2*m.F+1, "f",
+	if !ch.require(m.F >= 0 && n >= 2*m.F+1, "f",
 		"%d is too large with %d members: must be at most %d", m.F, n, max(n-1, 0)/2) {
 		return
 	}
 	largest := epaxos.LargestE(n, m.F)
-	ch.that(m.E >= 0 && m.E <= largest, "e",
+	ch.require(m.E >= 0 && m.E <= largest, "e",
 		"%d is too large with %d members and f=%d: must be at most %d", m.E, n, m.F, largest)
 }
 
 func (c Config) checkLimits(ch *checker) {
-	ch.between("limits.in_flight", c.Limits.InFlight, 1, 1<<16)
-	ch.between("limits.in_flight_per_key", c.Limits.InFlightPerKey, 1, 1<<16)
-	ch.between("limits.queue", c.Limits.Queue, 1, 1<<20)
-	ch.between("limits.homes", c.Limits.Homes, 0, 1<<20)
-	ch.between("limits.client_requests", c.Limits.ClientRequests, 1, 1<<16)
-	ch.bytes("limits.peer_queue_bytes", c.Limits.PeerQueueBytes, peerQueueBytesMin, 1*GiB)
-	ch.between("limits.watches", c.Limits.Watches, 1, 1<<20)
-	ch.that(c.Limits.Memory == 0 || c.Limits.Memory >= memoryMin, "limits.memory",
+	ch.requireBetween("limits.in_flight", c.Limits.InFlight, 1, 1<<16)
+	ch.requireBetween("limits.in_flight_per_key", c.Limits.InFlightPerKey, 1, 1<<16)
+	ch.requireBetween("limits.queue", c.Limits.Queue, 1, 1<<20)
+	ch.requireBetween("limits.homes", c.Limits.Homes, 0, 1<<20)
+	ch.requireBetween("limits.client_requests", c.Limits.ClientRequests, 1, 1<<16)
+	ch.requireBytesBetween("limits.peer_queue_bytes", c.Limits.PeerQueueBytes, peerQueueBytesMin, 1*GiB)
+	ch.requireBetween("limits.watches", c.Limits.Watches, 1, 1<<20)
+	ch.require(c.Limits.Memory == 0 || c.Limits.Memory >= memoryMin, "limits.memory",
 		"%v is too small: must be 0 or at least %v", c.Limits.Memory, memoryMin)
-	ch.bytes("limits.expiry_bytes", c.Limits.ExpiryBytes, MiB, 64*GiB)
-	ch.bytes("watch.journal_bytes", c.Watch.JournalBytes, journalBytesMin, 16*GiB)
-	ch.bytes("limits.transfer_rate", c.Limits.TransferRate, transferRateMin, 4*GiB)
-	ch.that(c.Storage.ReserveBytes >= reserveBytesMin, "storage.reserve_bytes",
+	ch.requireBytesBetween("limits.expiry_bytes", c.Limits.ExpiryBytes, MiB, 64*GiB)
+	ch.requireBytesBetween("watch.journal_bytes", c.Watch.JournalBytes, journalBytesMin, 16*GiB)
+	ch.requireBytesBetween("limits.transfer_rate", c.Limits.TransferRate, transferRateMin, 4*GiB)
+	ch.require(c.Storage.ReserveBytes >= reserveBytesMin, "storage.reserve_bytes",
 		"%v is too small: must be at least %v, because a full disk would crash the store",
 		c.Storage.ReserveBytes, reserveBytesMin)
 }
 
-func (ch *checker) bytes(key string, value, low, high Bytes) {
-	ch.that(low <= value && value <= high, key, "%v is invalid: must be between %v and %v", value, low, high)
+func (ch *checker) requireBytesBetween(key string, value, low, high Bytes) {
+	ch.require(low <= value && value <= high, key, "%v is invalid: must be between %v and %v", value, low, high)
 }
 
 func (c Config) checkTiming(ch *checker) {
 	t := c.Timing
-	ch.that(tickMin <= t.Tick && t.Tick <= tickMax, "timing.tick",
+	ch.require(tickMin <= t.Tick && t.Tick <= tickMax, "timing.tick",
 		"%v is invalid: must be between %v and %v", t.Tick, tickMin, tickMax)
 	for _, period := range []struct {
 		key   string
@@ -183,50 +183,50 @@ func (c Config) checkTiming(ch *checker) {
 		{"timing.heartbeat", t.Heartbeat}, {"timing.suspect", t.Suspect},
 		{"timing.resend", t.Resend}, {"timing.recover_stagger", t.RecoverStagger},
 	} {
-		ch.that(t.Tick <= period.value && period.value <= periodMax, period.key,
+		ch.require(t.Tick <= period.value && period.value <= periodMax, period.key,
 			"%v is invalid: must be between one tick (%v) and %v", period.value, t.Tick, periodMax)
 	}
-	ch.that(t.Suspect >= 3*t.Heartbeat, "timing.suspect",
+	ch.require(t.Suspect >= 3*t.Heartbeat, "timing.suspect",
 		"%v is too short: must be at least three heartbeats (%v), to tolerate lost packets",
 		t.Suspect, 3*t.Heartbeat)
 }
 
 const (
-	upkeepPeriodMin = time.Second
-	upkeepPeriodMax = 365 * 24 * time.Hour
-	evictAfterMin   = 10 * time.Second
-	evictLagMin     = 1000
-	evictBytesMin   = 64 * MiB // a few seconds of log must not remove a replica
-	formatMax       = 1 << 16  // above all known levels
+	maintenancePeriodMin = time.Second
+	maintenancePeriodMax = 365 * 24 * time.Hour
+	evictAfterMin        = 10 * time.Second
+	evictLagMin          = 1000
+	evictBytesMin        = 64 * MiB // a few seconds of log must not remove a replica
+	formatMax            = 1 << 16  // above all known levels
 )
 
-// checkUpkeep checks settings that can be disabled with zero.
-func (c Config) checkUpkeep(ch *checker) {
+// checkMaintenance checks settings that can be disabled with zero.
+func (c Config) checkMaintenance(ch *checker) {
 	checkPeriod := func(name string, period time.Duration) {
-		ch.that(period == 0 || upkeepPeriodMin <= period && period <= upkeepPeriodMax, name,
-			"%v is invalid: must be 0s or between %v and %v", period, upkeepPeriodMin, upkeepPeriodMax)
+		ch.require(period == 0 || maintenancePeriodMin <= period && period <= maintenancePeriodMax, name,
+			"%v is invalid: must be 0s or between %v and %v", period, maintenancePeriodMin, maintenancePeriodMax)
 	}
 	checkPeriod("storage.scrub_period", c.Storage.ScrubPeriod)
 	checkPeriod("storage.compare_period", c.Storage.ComparePeriod)
-	ch.between("format", c.Format, 1, formatMax)
-	ch.between("format_max", c.FormatMax, 0, formatMax)
+	ch.requireBetween("format", c.Format, 1, formatMax)
+	ch.requireBetween("format_max", c.FormatMax, 0, formatMax)
 	after := c.Eviction.EvictAfter
-	ch.that(after == 0 || after >= max(evictAfterMin, 3*c.Timing.Suspect), "membership.evict_after",
+	ch.require(after == 0 || after >= max(evictAfterMin, 3*c.Timing.Suspect), "membership.evict_after",
 		"%v is too short: must be 0s or at least %v, so that a restart does not remove a replica", after,
 		max(evictAfterMin, 3*c.Timing.Suspect))
-	ch.that(c.Eviction.EvictBytes == 0 || c.Eviction.EvictBytes >= evictBytesMin, "membership.evict_bytes",
+	ch.require(c.Eviction.EvictBytes == 0 || c.Eviction.EvictBytes >= evictBytesMin, "membership.evict_bytes",
 		"%v is too small: must be 0 or at least %v", c.Eviction.EvictBytes, evictBytesMin)
-	ch.that(c.Eviction.EvictLag == 0 || c.Eviction.EvictLag >= evictLagMin, "membership.evict_lag",
+	ch.require(c.Eviction.EvictLag == 0 || c.Eviction.EvictLag >= evictLagMin, "membership.evict_lag",
 		"%d is too small: must be 0 or at least %d, because load bursts can cause smaller lags",
 		c.Eviction.EvictLag, evictLagMin)
 }
 
-func (c Config) checkShell(ch *checker) {
-	ch.between("peer_connections", c.PeerConnections, 1, peerConnectionsMax)
-	if err := readAdmin(c.Admin.Listen); err != nil {
-		ch.that(false, "admin.listen", "%v", err)
+func (c Config) checkNetworkAndLog(ch *checker) {
+	ch.requireBetween("peer_connections", c.PeerConnections, 1, peerConnectionsMax)
+	if err := validateAdminAddress(c.Admin.Listen); err != nil {
+		ch.require(false, "admin.listen", "%v", err)
 	}
-	if err := readFormat(c.Log.Format); err != nil {
-		ch.that(false, "log.format", "%v", err)
+	if err := validateLogFormat(c.Log.Format); err != nil {
+		ch.require(false, "log.format", "%v", err)
 	}
 }

@@ -19,10 +19,10 @@ func Write(path string, c Config) error {
 		return fmt.Errorf("write configuration: %w", err)
 	}
 	w := writer{dir: filepath.Dir(path), value: reflect.ValueOf(c)}
-	w.line("# Configuration of one replica. Settings that are commented out have their default.")
-	w.line("# Relative paths start at the directory of this file. docs/configuration.md describes all settings.")
-	w.table(keys)
-	return w.create(path)
+	w.writeLine("# Configuration of one replica. Settings that are commented out have their default.")
+	w.writeLine("# Relative paths start at the directory of this file. docs/configuration.md describes all settings.")
+	w.writeKeys(keys)
+	return w.createFile(path)
 }
 
 // writer formats a struct in the order of a table.
@@ -33,28 +33,28 @@ type writer struct {
 	group string
 }
 
-func (w *writer) line(format string, args ...any) { fmt.Fprintf(&w.Builder, format+"\n", args...) }
+func (w *writer) writeLine(format string, args ...any) { fmt.Fprintf(&w.Builder, format+"\n", args...) }
 
-func (w *writer) table(table []Key) {
+func (w *writer) writeKeys(table []Key) {
 	for _, k := range table {
 		group, name, grouped := strings.Cut(k.Name, ".")
 		if !grouped {
 			group, name = "", k.Name
 		}
 		if group != w.group || !grouped {
-			w.line("")
+			w.writeLine("")
 		}
 		if group != w.group && grouped {
-			w.line("%s%s:", w.comment(w.allDefault(group, table)), group)
+			w.writeLine("%s%s:", w.commentPrefix(w.allDefault(group, table)), group)
 		}
 		w.group = group
-		w.key(k, name, grouped && w.allDefault(group, table))
+		w.writeKey(k, name, grouped && w.allDefault(group, table))
 	}
 }
 
-// key writes one setting. If hidden is set, the whole group is commented out.
-func (w *writer) key(k Key, name string, hidden bool) {
-	value := lookup(w.value, k.Name)
+// writeKey writes one setting. If hidden is set, the whole group is commented out.
+func (w *writer) writeKey(k Key, name string, hidden bool) {
+	value := fieldByKey(w.value, k.Name)
 	indent := ""
 	if w.group != "" {
 		indent = "  "
@@ -62,36 +62,36 @@ func (w *writer) key(k Key, name string, hidden bool) {
 	if hidden {
 		indent = "# " + indent
 	}
-	w.line("%s# %s", indent, k.Help)
+	w.writeLine("%s# %s", indent, k.Help)
 	switch {
-	case k.kind.list != nil:
-		w.line("%s:", name)
+	case k.kind.itemKeys != nil:
+		w.writeLine("%s:", name)
 		for i := range value.Len() {
-			w.entry(value.Index(i), *k.kind.list)
+			w.writeListItem(value.Index(i), *k.kind.itemKeys)
 		}
-	case k.kind.flat:
-		w.line("%s:", name)
+	case k.kind.isScalarList:
+		w.writeLine("%s:", name)
 		for i := range value.Len() {
-			w.line("  - %s", w.scalar(k.kind, value.Index(i)))
+			w.writeLine("  - %s", w.formatScalar(k.kind, value.Index(i)))
 		}
 	default:
-		w.line("%s%s%s: %s", indent, w.comment(!hidden && w.isDefault(k)), name, w.scalar(k.kind, value))
+		w.writeLine("%s%s%s: %s", indent, w.commentPrefix(!hidden && w.isDefault(k)), name, w.formatScalar(k.kind, value))
 	}
 }
 
-func (w *writer) entry(value reflect.Value, table []Key) {
+func (w *writer) writeListItem(value reflect.Value, table []Key) {
 	bullet := "- "
 	for _, k := range table {
-		field := lookup(value, k.Name)
+		field := fieldByKey(value, k.Name)
 		if !k.Required && field.IsZero() {
 			continue
 		}
-		w.line("  %s%s: %s", bullet, k.Name, w.scalar(k.kind, field))
+		w.writeLine("  %s%s: %s", bullet, k.Name, w.formatScalar(k.kind, field))
 		bullet = "  "
 	}
 }
 
-func (w *writer) comment(out bool) string {
+func (w *writer) commentPrefix(out bool) string {
 	if out {
 		return "# "
 	}
@@ -99,7 +99,7 @@ func (w *writer) comment(out bool) string {
 }
 
 func (w *writer) isDefault(k Key) bool {
-	return !k.Required && k.kind.format(lookup(w.value, k.Name)) == k.Default
+	return !k.Required && k.kind.format(fieldByKey(w.value, k.Name)) == k.Default
 }
 
 func (w *writer) allDefault(group string, table []Key) bool {
@@ -111,10 +111,10 @@ func (w *writer) allDefault(group string, table []Key) bool {
 	return true
 }
 
-func (w *writer) scalar(k *kind, value reflect.Value) string {
+func (w *writer) formatScalar(k *kind, value reflect.Value) string {
 	text := k.format(value)
-	if k.path {
-		text = relative(w.dir, text)
+	if k.isPath {
+		text = relativePath(w.dir, text)
 	}
 	switch k {
 	case kindName, kindPath, kindAddress, kindAddresses, kindCluster, kindHistory, kindFingerprint:
@@ -124,19 +124,19 @@ func (w *writer) scalar(k *kind, value reflect.Value) string {
 }
 
 func (k *kind) format(value reflect.Value) string {
-	if k.text != nil {
-		return k.text(value.Interface())
+	if k.formatter != nil {
+		return k.formatter(value.Interface())
 	}
 	return fmt.Sprint(value.Interface())
 }
 
-// lookup returns the field for a key.
-func lookup(value reflect.Value, name string) reflect.Value {
+// fieldByKey returns the field for a key.
+func fieldByKey(value reflect.Value, name string) reflect.Value {
 	first, rest, inner := strings.Cut(name, ".")
 	for i := range value.NumField() {
 		if value.Type().Field(i).Tag.Get("mapstructure") == first {
 			if inner {
-				return lookup(value.Field(i), rest)
+				return fieldByKey(value.Field(i), rest)
 			}
 			return value.Field(i)
 		}
@@ -144,8 +144,8 @@ func lookup(value reflect.Value, name string) reflect.Value {
 	panic("config: the table has a key without a field: " + name)
 }
 
-// relative is the inverse of resolve.
-func relative(dir, path string) string {
+// relativePath is the inverse of resolve.
+func relativePath(dir, path string) string {
 	base, errBase := filepath.Abs(dir)
 	target, errTarget := filepath.Abs(path)
 	if errBase != nil || errTarget != nil {
@@ -157,7 +157,7 @@ func relative(dir, path string) string {
 	return target
 }
 
-func (w *writer) create(path string) error {
+func (w *writer) createFile(path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("write configuration: %s exists: move it away first", path)

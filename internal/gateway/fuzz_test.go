@@ -11,10 +11,12 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// holder is a proposer that responds to all requests at the end, in the order in which they were received.
-type holder struct{ dones []func(Answer) }
+// deferredProposer is a proposer that responds to all requests at the end, in the order in which they were received.
+type deferredProposer struct{ callbacks []func(Answer) }
 
-func (h *holder) Propose(_ Request, done func(Answer)) { h.dones = append(h.dones, done) }
+func (h *deferredProposer) Propose(_ Request, done func(Answer)) {
+	h.callbacks = append(h.callbacks, done)
+}
 
 // FuzzRead passes the bytes from a client after its hello to a connection. Each request must get one response, unless
 // the connection is closed with a reason.
@@ -38,7 +40,7 @@ func FuzzRead(f *testing.F) {
 	f.Add(clientproto.AppendFrame(nil, func(b []byte) []byte { return wire.AppendClientHello(b, &wire.ClientHello{FormatMin: 1, FormatMax: 1}) }))
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, stream []byte) {
-		proposer := &holder{}
+		proposer := &deferredProposer{}
 		config := Config{Proposer: proposer, Replica: 3, OpenPerConnMax: 4, OpenMax: 6, OutboxMax: 4096}
 		g := &Gateway{config: config.withDefaults(), timerWake: make(chan struct{}, 1)}
 		g.shares = newShares(&g.config)
@@ -49,7 +51,7 @@ func FuzzRead(f *testing.F) {
 		if errors.Is(err, wire.ErrMalformed) && (!closes || why.code != clientproto.CloseMalformed) {
 			t.Fatalf("violation of integrity: the client does not receive the error %v", err)
 		}
-		for _, done := range proposer.dones {
+		for _, done := range proposer.callbacks {
 			done(Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied})
 			done(Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}) // only the first answer counts
 		}
@@ -68,12 +70,12 @@ func FuzzRead(f *testing.F) {
 func checkOutbox(t *testing.T, stream, outbox []byte) {
 	t.Helper()
 	asked := map[uint64]int{}
-	for _, body := range bodies(stream) {
+	for _, body := range frameBodies(stream) {
 		if r, err := wire.DecodeClientRequest(body); err == nil {
 			asked[r.ID]++
 		}
 	}
-	for _, body := range bodies(outbox) {
+	for _, body := range frameBodies(outbox) {
 		r, err := wire.DecodeClientResponse(body)
 		if err != nil {
 			t.Fatalf("violation of integrity: the gateway sent a malformed response: %v", err)
@@ -84,7 +86,7 @@ func checkOutbox(t *testing.T, stream, outbox []byte) {
 	}
 }
 
-func bodies(stream []byte) (all [][]byte) {
+func frameBodies(stream []byte) (all [][]byte) {
 	frames := wire.NewFrameReader(bytes.NewReader(stream), wire.ClientFrameMax)
 	for {
 		body, err := frames.Next()

@@ -29,7 +29,7 @@ import (
 
 const ms = time.Millisecond
 
-var cluster = [16]byte{1, 2, 3}
+var clusterID = [16]byte{1, 2, 3}
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -47,31 +47,31 @@ var certificate = func() tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}
 }()
 
-// answering is a function that implements Proposer.
-type answering func(gateway.Request, func(gateway.Answer))
+// proposerFunc is a function that implements Proposer.
+type proposerFunc func(gateway.Request, func(gateway.Answer))
 
-func (a answering) Propose(request gateway.Request, done func(gateway.Answer)) { a(request, done) }
+func (a proposerFunc) Propose(request gateway.Request, done func(gateway.Answer)) { a(request, done) }
 
 func echo(request gateway.Request, done func(gateway.Answer)) {
 	done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: request.Payload})
 }
 
-// holding keeps every request until the test responds to it.
-type holding struct {
-	mu    sync.Mutex
-	dones []func(gateway.Answer)
+// manualProposer keeps every request until the test responds to it.
+type manualProposer struct {
+	mu        sync.Mutex
+	callbacks []func(gateway.Answer)
 }
 
-func (h *holding) Propose(_ gateway.Request, done func(gateway.Answer)) {
+func (h *manualProposer) Propose(_ gateway.Request, done func(gateway.Answer)) {
 	h.mu.Lock()
-	h.dones = append(h.dones, done)
+	h.callbacks = append(h.callbacks, done)
 	h.mu.Unlock()
 }
 
-func (h *holding) answerAll(answer gateway.Answer) int {
+func (h *manualProposer) answerAll(answer gateway.Answer) int {
 	h.mu.Lock()
-	dones := h.dones
-	h.dones = nil
+	dones := h.callbacks
+	h.callbacks = nil
 	h.mu.Unlock()
 	for _, done := range dones {
 		done(answer)
@@ -79,29 +79,29 @@ func (h *holding) answerAll(answer gateway.Answer) int {
 	return len(dones)
 }
 
-var ok = gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}
+var okAnswer = gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}
 
-// rig is a gateway on a simulated network without delay. It must run inside a synctest bubble.
-type rig struct {
+// fixture is a gateway on a simulated network without delay. It must run inside a synctest bubble.
+type fixture struct {
 	t       *testing.T
-	gate    *gateway.Gateway
+	gateway *gateway.Gateway
 	address *net.UDPAddr
 	sockets []net.PacketConn
 	user    func(*tls.CertificateRequestInfo) (*tls.Certificate, error) // of the next connections
 	served  chan error                                                  // results of Serve
 }
 
-func newRig(t *testing.T, config gateway.Config) *rig {
+func newFixture(t *testing.T, config gateway.Config) *fixture {
 	t.Helper()
 	network := &simnet.Simnet{Router: &simnet.PerfectRouter{}}
-	r := &rig{t: t, address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7000}, served: make(chan error, 16)}
+	r := &fixture{t: t, address: &net.UDPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 7000}, served: make(chan error, 16)}
 	server := network.NewEndpoint(r.address, simnet.NodeBiDiLinkSettings{})
 	for i := range 5 {
 		r.sockets = append(r.sockets, network.NewEndpoint(
 			&net.UDPAddr{IP: net.IPv4(10, 0, 1, byte(i)), Port: 9000}, simnet.NodeBiDiLinkSettings{}))
 	}
-	config.Cluster, config.Replica = cluster, 7
-	r.gate = gateway.New(config)
+	config.Cluster, config.Replica = clusterID, 7
+	r.gateway = gateway.New(config)
 	transport := &quic.Transport{Conn: server}
 	listener, err := transport.Listen(&tls.Config{
 		Certificates: []tls.Certificate{certificate}, NextProtos: []string{clientproto.ALPN}, ClientAuth: tls.RequestClientCert,
@@ -116,11 +116,11 @@ func newRig(t *testing.T, config gateway.Config) *rig {
 			if err != nil {
 				return
 			}
-			wg.Go(func() { r.served <- r.gate.Serve(conn) })
+			wg.Go(func() { r.served <- r.gateway.Serve(conn) })
 		}
 	})
 	t.Cleanup(func() {
-		r.gate.Close()
+		r.gateway.Close()
 		listener.Close()
 		transport.Close()
 		server.Close()
@@ -130,10 +130,10 @@ func newRig(t *testing.T, config gateway.Config) *rig {
 	return r
 }
 
-// as makes the next connections belong to a user.
-func (r *rig) as(user string) *rig {
+// asUser makes the next connections belong to a user.
+func (r *fixture) asUser(user string) *fixture {
 	r.t.Helper()
-	authority, err := identity.NewAuthority(cluster, time.Now())
+	authority, err := identity.NewAuthority(clusterID, time.Now())
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -145,8 +145,8 @@ func (r *rig) as(user string) *rig {
 	return r
 }
 
-// peer is a client that sends raw bytes, which allows it to misbehave.
-type peer struct {
+// rawClient is a client that sends raw bytes, which allows it to misbehave.
+type rawClient struct {
 	t      *testing.T
 	conn   *quic.Conn
 	stream *quic.Stream
@@ -154,7 +154,7 @@ type peer struct {
 }
 
 // connect opens a connection and its stream, without sending anything.
-func (r *rig) connect() *peer {
+func (r *fixture) connect() *rawClient {
 	r.t.Helper()
 	socket := r.sockets[0]
 	r.sockets = r.sockets[1:]
@@ -170,32 +170,32 @@ func (r *rig) connect() *peer {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return &peer{t: r.t, conn: conn, stream: stream, frames: wire.NewFrameReader(stream, wire.ClientFrameMax)}
+	return &rawClient{t: r.t, conn: conn, stream: stream, frames: wire.NewFrameReader(stream, wire.ClientFrameMax)}
 }
 
-// greet connects and exchanges hellos.
-func (r *rig) greet() *peer {
+// handshake connects and exchanges hellos.
+func (r *fixture) handshake() *rawClient {
 	r.t.Helper()
 	p := r.connect()
-	p.sendHello(wire.ClientHello{Cluster: cluster, FormatMin: wire.FormatMin, FormatMax: wire.Format, Name: "peer"})
-	if hello := p.hello(); hello.Replica != 7 || hello.Cluster != cluster || hello.Draining {
+	p.sendHello(wire.ClientHello{Cluster: clusterID, FormatMin: wire.FormatMin, FormatMax: wire.Format, Name: "peer"})
+	if hello := p.readHello(); hello.Replica != 7 || hello.Cluster != clusterID || hello.Draining {
 		r.t.Fatalf("hello %+v", hello)
 	}
 	return p
 }
 
-func (p *peer) send(raw []byte) {
+func (p *rawClient) send(raw []byte) {
 	p.t.Helper()
 	if _, err := p.stream.Write(raw); err != nil {
 		p.t.Fatal(err)
 	}
 }
 
-func (p *peer) sendHello(hello wire.ClientHello) {
+func (p *rawClient) sendHello(hello wire.ClientHello) {
 	p.send(clientproto.AppendFrame(nil, func(b []byte) []byte { return wire.AppendClientHello(b, &hello) }))
 }
 
-func (p *peer) request(requests ...wire.ClientRequest) {
+func (p *rawClient) sendRequest(requests ...wire.ClientRequest) {
 	p.t.Helper()
 	var raw []byte
 	for i := range requests {
@@ -204,7 +204,7 @@ func (p *peer) request(requests ...wire.ClientRequest) {
 	p.send(raw)
 }
 
-func (p *peer) next() []byte {
+func (p *rawClient) readFrame() []byte {
 	p.t.Helper()
 	body, err := p.frames.Next()
 	if err != nil {
@@ -213,18 +213,18 @@ func (p *peer) next() []byte {
 	return body
 }
 
-func (p *peer) hello() wire.ServerHello {
+func (p *rawClient) readHello() wire.ServerHello {
 	p.t.Helper()
-	hello, err := wire.DecodeServerHello(p.next())
+	hello, err := wire.DecodeServerHello(p.readFrame())
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	return hello
 }
 
-func (p *peer) response() wire.ClientResponse {
+func (p *rawClient) readResponse() wire.ClientResponse {
 	p.t.Helper()
-	response, err := wire.DecodeClientResponse(p.next())
+	response, err := wire.DecodeClientResponse(p.readFrame())
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -232,9 +232,9 @@ func (p *peer) response() wire.ClientResponse {
 }
 
 // wantResponse reads a response and checks it.
-func (p *peer) wantResponse(id uint64, code wire.Code, outcome wire.Outcome, retry bool) {
+func (p *rawClient) wantResponse(id uint64, code wire.Code, outcome wire.Outcome, retry bool) {
 	p.t.Helper()
-	r := p.response()
+	r := p.readResponse()
 	if r.ID != id || r.Code != code || r.Outcome != outcome || r.Retry != retry || r.Replica != 7 {
 		r.Result = nil // it may be large
 		p.t.Errorf("response %+v, want id %d, code %d, outcome %d, retry %v", r, id, code, outcome, retry)
@@ -242,7 +242,7 @@ func (p *peer) wantResponse(id uint64, code wire.Code, outcome wire.Outcome, ret
 }
 
 // wantClosed checks that the gateway closed the connection with the right code and reason.
-func (p *peer) wantClosed(code quic.ApplicationErrorCode, reason string) {
+func (p *rawClient) wantClosed(code quic.ApplicationErrorCode, reason string) {
 	p.t.Helper()
 	for {
 		_, err := p.frames.Next()
@@ -270,13 +270,13 @@ func TestHellos(t *testing.T) {
 	}{
 		{"another cluster", wire.ClientHello{Cluster: [16]byte{9}, FormatMin: 1, FormatMax: 1},
 			clientproto.CloseWrongCluster, "correct its configuration"},
-		{"too new", wire.ClientHello{Cluster: cluster, FormatMin: wire.Format + 1, FormatMax: wire.Format + 5},
+		{"too new", wire.ClientHello{Cluster: clusterID, FormatMin: wire.Format + 1, FormatMax: wire.Format + 5},
 			clientproto.CloseNoFormat, "upgrade the older"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, gateway.Config{Proposer: answering(echo)})
+				r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo)})
 				p := r.connect()
 				p.sendHello(test.hello)
 				p.wantClosed(test.code, test.reason)
@@ -288,16 +288,16 @@ func TestHellos(t *testing.T) {
 	}
 	t.Run("any cluster, newer formats too", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			p := newRig(t, gateway.Config{Proposer: answering(echo)}).connect()
+			p := newFixture(t, gateway.Config{Proposer: proposerFunc(echo)}).connect()
 			p.sendHello(wire.ClientHello{FormatMin: wire.Format, FormatMax: wire.Format + 5})
-			if hello := p.hello(); hello.Format != wire.Format {
+			if hello := p.readHello(); hello.Format != wire.Format {
 				t.Errorf("hello %+v", hello)
 			}
 		})
 	})
 	t.Run("none in time", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, gateway.Config{Proposer: answering(echo), HelloTimeout: time.Second})
+			r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), HelloTimeout: time.Second})
 			p := r.connect()
 			start := time.Now()
 			p.send([]byte{0})
@@ -336,12 +336,12 @@ func TestHostileFrames(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, gateway.Config{Proposer: &holding{}})
-				other := r.greet()
-				p := r.greet()
+				r := newFixture(t, gateway.Config{Proposer: &manualProposer{}})
+				other := r.handshake()
+				p := r.handshake()
 				p.send(test.raw)
 				p.wantClosed(clientproto.CloseMalformed, "read requests")
-				other.request(wire.ClientRequest{ID: 5, Kind: wire.RequestPing})
+				other.sendRequest(wire.ClientRequest{ID: 5, Kind: wire.RequestPing})
 				other.wantResponse(5, wire.CodeOK, wire.OutcomeApplied, false)
 			})
 		})
@@ -350,15 +350,15 @@ func TestHostileFrames(t *testing.T) {
 
 func TestRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, gateway.Config{
-			Proposer: answering(echo), Status: func() []byte { return []byte("{}") },
-		}).greet()
-		p.request(command(1), wire.ClientRequest{ID: 2, Kind: wire.RequestStatus},
+		p := newFixture(t, gateway.Config{
+			Proposer: proposerFunc(echo), Status: func() []byte { return []byte("{}") },
+		}).handshake()
+		p.sendRequest(command(1), wire.ClientRequest{ID: 2, Kind: wire.RequestStatus},
 			wire.ClientRequest{ID: 3, Kind: wire.RequestPing})
-		if r := p.response(); r.ID != 1 || string(r.Result) != "p" {
+		if r := p.readResponse(); r.ID != 1 || string(r.Result) != "p" {
 			t.Errorf("response %+v", r)
 		}
-		if r := p.response(); r.ID != 2 || string(r.Result) != "{}" {
+		if r := p.readResponse(); r.ID != 2 || string(r.Result) != "{}" {
 			t.Errorf("response %+v", r)
 		}
 		p.wantResponse(3, wire.CodeOK, wire.OutcomeApplied, false)
@@ -367,32 +367,32 @@ func TestRequests(t *testing.T) {
 
 func TestOpenRequestsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &holding{}
-		r := newRig(t, gateway.Config{Proposer: h, OpenPerConnMax: 2, OpenMax: 3})
-		p, q := r.greet(), r.greet()
-		p.request(command(1), command(2), command(3))
+		h := &manualProposer{}
+		r := newFixture(t, gateway.Config{Proposer: h, OpenPerConnMax: 2, OpenMax: 3})
+		p, q := r.handshake(), r.handshake()
+		p.sendRequest(command(1), command(2), command(3))
 		p.wantResponse(3, wire.CodeOverloaded, wire.OutcomeNotApplied, true)
-		q.request(command(1), command(2))
+		q.sendRequest(command(1), command(2))
 		q.wantResponse(2, wire.CodeOverloaded, wire.OutcomeNotApplied, true)
-		if got := r.gate.Open(); got != 3 {
+		if got := r.gateway.Open(); got != 3 {
 			t.Errorf("%d are open, want 3", got)
 		}
 
 		p.conn.CloseWithError(0, "")
 		synctest.Wait()
-		q.request(command(3))
+		q.sendRequest(command(3))
 		q.wantResponse(3, wire.CodeOverloaded, wire.OutcomeNotApplied, true) // the proposer still has them
 
-		if n := h.answerAll(ok); n != 3 {
+		if n := h.answerAll(okAnswer); n != 3 {
 			t.Errorf("the proposer had %d requests, want 3", n)
 		}
 		q.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
-		q.request(command(4), command(5)) // as many as at first
+		q.sendRequest(command(4), command(5)) // as many as at first
 		synctest.Wait()
-		h.answerAll(ok)
+		h.answerAll(okAnswer)
 		q.wantResponse(4, wire.CodeOK, wire.OutcomeApplied, false)
 		q.wantResponse(5, wire.CodeOK, wire.OutcomeApplied, false)
-		if got := r.gate.Open(); got != 0 {
+		if got := r.gateway.Open(); got != 0 {
 			t.Errorf("%d are open, want none", got)
 		}
 	})
@@ -400,29 +400,29 @@ func TestOpenRequestsAreBounded(t *testing.T) {
 
 func TestConnectionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, gateway.Config{Proposer: answering(echo), ConnsMax: 1})
-		r.greet()
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), ConnsMax: 1})
+		r.handshake()
 		r.connect().wantClosed(clientproto.CloseCrowded, "use another")
 	})
 }
 
 func TestDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &holding{}
-		r := newRig(t, gateway.Config{Proposer: h, RequestTimeout: 10 * time.Second})
-		p := r.greet()
+		h := &manualProposer{}
+		r := newFixture(t, gateway.Config{Proposer: h, RequestTimeout: 10 * time.Second})
+		p := r.handshake()
 		start := time.Now()
 		request := func(id uint64, timeout time.Duration) wire.ClientRequest {
 			c := command(id)
 			c.Timeout = uint64(timeout.Microseconds())
 			return c
 		}
-		p.request(request(1, 300*ms), request(2, 100*ms), request(3, 0), request(4, 100*time.Hour))
+		p.sendRequest(request(1, 300*ms), request(2, 100*ms), request(3, 0), request(4, 100*time.Hour))
 		for _, want := range []struct {
 			id    uint64
 			after time.Duration
 		}{{2, 100 * ms}, {1, 300 * ms}, {3, 10 * time.Second}, {4, 10 * time.Second}} {
-			response := p.response()
+			response := p.readResponse()
 			late := time.Since(start) - want.after
 			if want.id < 3 && response.ID != want.id || late < 0 || late > 50*ms {
 				t.Errorf("response %d came %v after the deadline of %d", response.ID, late, want.id)
@@ -431,28 +431,28 @@ func TestDeadlines(t *testing.T) {
 				t.Errorf("response %+v", response)
 			}
 		}
-		if got := r.gate.Open(); got != 4 {
+		if got := r.gateway.Open(); got != 4 {
 			t.Errorf("%d are open, want the 4 that the proposer has", got)
 		}
-		h.answerAll(ok) // too late, so these are ignored
-		p.request(command(5))
+		h.answerAll(okAnswer) // too late, so these are ignored
+		p.sendRequest(command(5))
 		synctest.Wait()
-		h.answerAll(ok)
+		h.answerAll(okAnswer)
 		p.wantResponse(5, wire.CodeOK, wire.OutcomeApplied, false)
 	})
 }
 
 func TestASecondAnswerHasNoEffect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, gateway.Config{Proposer: answering(func(_ gateway.Request, done func(gateway.Answer)) {
-			done(ok)
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(func(_ gateway.Request, done func(gateway.Answer)) {
+			done(okAnswer)
 			done(gateway.Answer{Code: wire.CodeInternal})
 		})})
-		p := r.greet()
-		p.request(command(1), command(2))
+		p := r.handshake()
+		p.sendRequest(command(1), command(2))
 		p.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
 		p.wantResponse(2, wire.CodeOK, wire.OutcomeApplied, false)
-		if got := r.gate.Open(); got != 0 {
+		if got := r.gateway.Open(); got != 0 {
 			t.Errorf("%d are open", got)
 		}
 	})
@@ -463,15 +463,15 @@ func TestLongAnswersFit(t *testing.T) {
 		answer := gateway.Answer{
 			Code: wire.CodeInvalid, Outcome: wire.OutcomeNotApplied, Detail: strings.Repeat("ü", 40_000),
 		}
-		propose := answering(func(_ gateway.Request, done func(gateway.Answer)) { done(answer) })
-		r := newRig(t, gateway.Config{Proposer: propose})
-		p := r.greet()
-		p.request(command(1))
-		if got := p.response(); len(got.Detail) > wire.DetailMax || !strings.HasPrefix(got.Detail, "üü") {
+		propose := proposerFunc(func(_ gateway.Request, done func(gateway.Answer)) { done(answer) })
+		r := newFixture(t, gateway.Config{Proposer: propose})
+		p := r.handshake()
+		p.sendRequest(command(1))
+		if got := p.readResponse(); len(got.Detail) > wire.DetailMax || !strings.HasPrefix(got.Detail, "üü") {
 			t.Errorf("a detail of %d bytes", len(got.Detail))
 		}
 		answer = gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, wire.ClientFrameMax)}
-		p.request(command(2))
+		p.sendRequest(command(2))
 		p.wantResponse(2, wire.CodeInvalid, wire.OutcomeApplied, false)
 	})
 }
@@ -479,14 +479,14 @@ func TestLongAnswersFit(t *testing.T) {
 func TestSlowClientsAreDisconnected(t *testing.T) {
 	const size = 16 << 10
 	reply := gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, size)}
-	proposer := answering(func(_ gateway.Request, done func(gateway.Answer)) { done(reply) })
+	proposer := proposerFunc(func(_ gateway.Request, done func(gateway.Answer)) { done(reply) })
 	t.Run("too much", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			h := &holding{}
-			r := newRig(t, gateway.Config{Proposer: h, OutboxMax: 1 << 20})
-			p := r.greet()
+			h := &manualProposer{}
+			r := newFixture(t, gateway.Config{Proposer: h, OutboxMax: 1 << 20})
+			p := r.handshake()
 			for id := range uint64(200) {
-				p.request(command(id + 1))
+				p.sendRequest(command(id + 1))
 			}
 			synctest.Wait()
 			h.answerAll(reply) // 3.2 MB, of which 0.5 MB fit into the flow control window
@@ -499,15 +499,15 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	})
 	t.Run("requests are rejected long before", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, gateway.Config{Proposer: proposer, OutboxMax: 1 << 20})
-			p := r.greet()
+			r := newFixture(t, gateway.Config{Proposer: proposer, OutboxMax: 1 << 20})
+			p := r.handshake()
 			for id := range uint64(200) {
-				p.request(command(id + 1))
+				p.sendRequest(command(id + 1))
 			}
 			synctest.Wait()
 			refused := 0
 			for range 200 {
-				if response := p.response(); response.Code == wire.CodeOverloaded && response.Retry {
+				if response := p.readResponse(); response.Code == wire.CodeOverloaded && response.Retry {
 					refused++
 				}
 			}
@@ -518,10 +518,10 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	})
 	t.Run("too long", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, gateway.Config{Proposer: proposer, WriteTimeout: 2 * time.Second})
-			p := r.greet()
+			r := newFixture(t, gateway.Config{Proposer: proposer, WriteTimeout: 2 * time.Second})
+			p := r.handshake()
 			for id := range uint64(100) {
-				p.request(command(id + 1))
+				p.sendRequest(command(id + 1))
 			}
 			err := <-r.served
 			if err == nil || !strings.Contains(err.Error(), "has not read anything") {
@@ -533,30 +533,30 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 
 func TestDrainAndClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &holding{}
-		r := newRig(t, gateway.Config{Proposer: h})
-		p := r.greet()
+		h := &manualProposer{}
+		r := newFixture(t, gateway.Config{Proposer: h})
+		p := r.handshake()
 		silent := r.connect() // has not sent its hello
-		p.request(command(1))
+		p.sendRequest(command(1))
 		synctest.Wait()
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := r.gate.Drain(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		if err := r.gateway.Drain(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("drain with a request open: %v", err)
 		}
-		if hello := p.hello(); !hello.Draining {
+		if hello := p.readHello(); !hello.Draining {
 			t.Errorf("hello %+v", hello)
 		}
-		p.request(command(2))
+		p.sendRequest(command(2))
 		p.wantResponse(2, wire.CodeUnavailable, wire.OutcomeNotApplied, true)
 
-		h.answerAll(ok)
-		if err := r.gate.Drain(t.Context()); err != nil {
+		h.answerAll(okAnswer)
+		if err := r.gateway.Drain(t.Context()); err != nil {
 			t.Errorf("drain: %v", err)
 		}
 		closed := make(chan struct{})
-		go func() { r.gate.Close(); close(closed) }()
+		go func() { r.gateway.Close(); close(closed) }()
 		p.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
 		if _, err := p.frames.Next(); err == nil {
 			t.Error("the stream continues after Close")
@@ -572,16 +572,16 @@ func TestDrainAndClose(t *testing.T) {
 // disconnects.
 func TestCloseWithAClientThatDoesNotRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &holding{}
-		r := newRig(t, gateway.Config{Proposer: h})
-		p := r.greet()
+		h := &manualProposer{}
+		r := newFixture(t, gateway.Config{Proposer: h})
+		p := r.handshake()
 		for id := range uint64(100) {
-			p.request(command(id + 1))
+			p.sendRequest(command(id + 1))
 		}
 		synctest.Wait()
 		h.answerAll(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, 64<<10)})
 		start := time.Now()
-		r.gate.Close()
+		r.gateway.Close()
 		if waited := time.Since(start); waited > 2*time.Second {
 			t.Errorf("Close took %v", waited)
 		}
@@ -591,10 +591,10 @@ func TestCloseWithAClientThatDoesNotRead(t *testing.T) {
 	})
 }
 
-func TestAnIdleConnectionIsClosedInGoodOrder(t *testing.T) {
+func TestIdleConnectionClosesGracefully(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, gateway.Config{Proposer: answering(echo)})
-		p := r.greet()
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo)})
+		p := r.handshake()
 		p.conn.CloseWithError(0, "")
 		if err := <-r.served; err != nil {
 			t.Errorf("Serve: %v", err)
@@ -604,28 +604,28 @@ func TestAnIdleConnectionIsClosedInGoodOrder(t *testing.T) {
 
 func TestMembersAreAnnounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, gateway.Config{Proposer: answering(echo), Epoch: 3})
-		p := r.greet()
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), Epoch: 3})
+		p := r.handshake()
 		eight := []wire.MemberInfo{{Replica: 8, Endpoint: "10.0.0.8:7000", Role: wire.RoleLearner}}
-		r.gate.SetMembers(2, nil)   // outdated
-		r.gate.SetMembers(4, eight) // announced
-		r.gate.SetMembers(4, eight) // unchanged
-		if hello := p.hello(); hello.Epoch != 4 || !slices.Equal(hello.Members, eight) {
+		r.gateway.SetMembers(2, nil)   // outdated
+		r.gateway.SetMembers(4, eight) // announced
+		r.gateway.SetMembers(4, eight) // unchanged
+		if hello := p.readHello(); hello.Epoch != 4 || !slices.Equal(hello.Members, eight) {
 			t.Errorf("hello %+v", hello)
 		}
-		p.request(wire.ClientRequest{ID: 1, Kind: wire.RequestPing})
+		p.sendRequest(wire.ClientRequest{ID: 1, Kind: wire.RequestPing})
 		p.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false) // and not another hello
 	})
 }
 
 func TestDepartWaitsForTheLastClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, gateway.Config{Proposer: &holding{}})
-		p, q := r.greet(), r.greet()
+		r := newFixture(t, gateway.Config{Proposer: &manualProposer{}})
+		p, q := r.handshake(), r.handshake()
 		departed := make(chan error, 1)
-		go func() { departed <- r.gate.Depart(t.Context()) }()
-		p.hello()
-		p.request(command(1)) // was in flight
+		go func() { departed <- r.gateway.Depart(t.Context()) }()
+		p.readHello()
+		p.sendRequest(command(1)) // was in flight
 		p.wantResponse(1, wire.CodeUnavailable, wire.OutcomeNotApplied, true)
 		p.conn.CloseWithError(0, "")
 		time.Sleep(time.Second)
@@ -642,7 +642,7 @@ func TestDepartWaitsForTheLastClient(t *testing.T) {
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := r.gate.Depart(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		if err := r.gateway.Depart(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("depart with a client that stays: %v", err)
 		}
 	})

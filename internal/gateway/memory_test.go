@@ -9,17 +9,17 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// TestUnreadAnswersAreLimitedInAll checks that the clients with the most unread responses are disconnected if the
+// TestUnreadAnswersHaveAGlobalLimit checks that the clients with the most unread responses are disconnected if the
 // limit for all clients together is exceeded.
-func TestUnreadAnswersAreLimitedInAll(t *testing.T) {
+func TestUnreadAnswersHaveAGlobalLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &holding{}
-		r := newRig(t, gateway.Config{Proposer: h, OutboxMax: 8 << 20, UnsentMax: 4 << 20})
-		reader := r.greet()
+		h := &manualProposer{}
+		r := newFixture(t, gateway.Config{Proposer: h, OutboxMax: 8 << 20, UnsentMax: 4 << 20})
+		reader := r.handshake()
 		for range 4 {
-			p := r.greet()
+			p := r.handshake()
 			for id := range uint64(100) {
-				p.request(command(id + 1))
+				p.sendRequest(command(id + 1))
 			}
 		}
 		synctest.Wait()
@@ -29,9 +29,9 @@ func TestUnreadAnswersAreLimitedInAll(t *testing.T) {
 				t.Errorf("violation of boundedness: Serve: %v", err)
 			}
 		}
-		reader.request(command(1))
+		reader.sendRequest(command(1))
 		synctest.Wait()
-		h.answerAll(ok)
+		h.answerAll(okAnswer)
 		reader.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
 	})
 }
@@ -41,19 +41,19 @@ func TestUnreadAnswersAreLimitedInAll(t *testing.T) {
 func TestReadsOfSlowClientsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var requests []gateway.Request
-		r := newRig(t, gateway.Config{OutboxMax: 1 << 20, Proposer: answering(func(q gateway.Request, done func(gateway.Answer)) {
+		r := newFixture(t, gateway.Config{OutboxMax: 1 << 20, Proposer: proposerFunc(func(q gateway.Request, done func(gateway.Answer)) {
 			if requests = append(requests, q); len(requests) == 1 {
 				return // it stays open
 			}
 			done(gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: make([]byte, 900<<10)})
 		})})
-		p := r.greet()
-		p.request(command(1), command(2))
+		p := r.handshake()
+		p.sendRequest(command(1), command(2))
 		synctest.Wait()
 		if !requests[0].Unread() {
 			t.Error("violation of boundedness: the client still counts as a reader")
 		}
-		p.response()
+		p.readResponse()
 		synctest.Wait()
 		if requests[0].Unread() {
 			t.Error("the client has read everything, but does not count as a reader")
@@ -64,16 +64,16 @@ func TestReadsOfSlowClientsAreRejected(t *testing.T) {
 // TestRequestsAreLimitedByTheirBytes checks that the size of unanswered requests is limited.
 func TestRequestsAreLimitedByTheirBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &holding{}
-		r := newRig(t, gateway.Config{Proposer: h, RequestsMax: 1 << 20})
-		p := r.greet()
+		h := &manualProposer{}
+		r := newFixture(t, gateway.Config{Proposer: h, RequestsMax: 1 << 20})
+		p := r.handshake()
 		long := wire.ClientRequest{Kind: wire.RequestCommand, Payload: make([]byte, 300<<10)}
 		for range 2 {
 			for long.ID = 1; long.ID <= 4; long.ID++ {
-				p.request(long)
+				p.sendRequest(long)
 			}
 			p.wantResponse(4, wire.CodeOverloaded, wire.OutcomeNotApplied, true)
-			h.answerAll(ok)
+			h.answerAll(okAnswer)
 			for id := range uint64(3) {
 				p.wantResponse(id+1, wire.CodeOK, wire.OutcomeApplied, false)
 			}

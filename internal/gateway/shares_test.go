@@ -20,19 +20,19 @@ func TestSharesSurviveReconnects(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h := &holding{}
+				h := &manualProposer{}
 				test.config.Proposer, test.config.Admin = h, func(user string) bool { return user == "admin" }
-				r := newRig(t, test.config)
+				r := newFixture(t, test.config)
 				flood := func(user string, want int) {
 					t.Helper()
-					p, before := r.as(user).greet(), r.gate.Open()
+					p, before := r.asUser(user).handshake(), r.gateway.Open()
 					for test.request.ID = range uint64(20) {
-						p.request(test.request)
+						p.sendRequest(test.request)
 					}
 					synctest.Wait()
 					p.conn.CloseWithError(0, "")
 					<-r.served
-					if got := r.gate.Open() - before; got != want {
+					if got := r.gateway.Open() - before; got != want {
 						t.Errorf("%s got %d, want %d", user, got, want)
 					}
 				}
@@ -40,7 +40,7 @@ func TestSharesSurviveReconnects(t *testing.T) {
 				flood("greedy", 0)
 				flood("second", 3)
 				flood("admin", 1)
-				h.answerAll(ok)
+				h.answerAll(okAnswer)
 				flood("greedy", 12)
 			})
 		})
@@ -49,31 +49,31 @@ func TestSharesSurviveReconnects(t *testing.T) {
 
 func TestConnectionsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, gateway.Config{Proposer: answering(echo), ConnsMax: 4}).as("greedy")
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), ConnsMax: 4}).asUser("greedy")
 		for range 3 {
-			r.greet()
+			r.handshake()
 		}
 		r.connect().wantClosed(clientproto.CloseCrowded, `user "greedy" has 3 connections`)
-		r.as("modest").greet()
+		r.asUser("modest").handshake()
 	})
 }
 
 func TestIncompleteRequestsCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, gateway.Config{Proposer: answering(echo), RequestsMax: 400 << 10}).as("greedy")
-		stuck, same, other := r.greet(), r.greet(), r.as("modest").greet()
+		r := newFixture(t, gateway.Config{Proposer: proposerFunc(echo), RequestsMax: 400 << 10}).asUser("greedy")
+		stuck, same, other := r.handshake(), r.handshake(), r.asUser("modest").handshake()
 		stuck.send(append(wire.AppendFrameLength(nil, 280<<10), make([]byte, 40<<10)...))
 		synctest.Wait()
 		large := wire.ClientRequest{ID: 1, Kind: wire.RequestCommand, Payload: make([]byte, 50<<10)}
-		same.request(large, command(2))
+		same.sendRequest(large, command(2))
 		same.wantResponse(1, wire.CodeOverloaded, wire.OutcomeNotApplied, true)
 		same.wantResponse(2, wire.CodeOK, wire.OutcomeApplied, false)
-		other.request(large)
+		other.sendRequest(large)
 		other.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
 
 		stuck.conn.CloseWithError(0, "")
 		<-r.served
-		same.request(large)
+		same.sendRequest(large)
 		same.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false)
 	})
 }
@@ -81,17 +81,17 @@ func TestIncompleteRequestsCount(t *testing.T) {
 // A user must not get the clients of others disconnected by spreading unread responses over many connections.
 func TestUnreadResponsesCountForTheirUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &holding{}
-		r := newRig(t, gateway.Config{Proposer: h, UnsentMax: 4 << 20}).as("greedy")
+		h := &manualProposer{}
+		r := newFixture(t, gateway.Config{Proposer: h, UnsentMax: 4 << 20}).asUser("greedy")
 		for range 4 {
-			r.greet().request(command(1))
+			r.handshake().sendRequest(command(1))
 		}
 		synctest.Wait()
-		answer := ok
+		answer := okAnswer
 		answer.Result = make([]byte, 900<<10)
 		h.answerAll(answer)
-		modest := r.as("modest").greet()
-		modest.request(command(1))
+		modest := r.asUser("modest").handshake()
+		modest.sendRequest(command(1))
 		synctest.Wait()
 		answer.Result = make([]byte, 1<<20)
 		h.answerAll(answer)

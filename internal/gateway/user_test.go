@@ -10,34 +10,34 @@ import (
 
 const ms = time.Millisecond
 
-// queue is a replica that executes one request at a time, in simulated time.
-type queue struct {
-	user    user
-	now     time.Duration
-	waiting []waiting
-	refused int
-	timely  int // responses before the deadline
+// simulatedReplica is a replica that executes one request at a time, in simulated time.
+type simulatedReplica struct {
+	user           user
+	now            time.Duration
+	waiting        []queuedRequest
+	refused        int
+	answeredInTime int // responses before the deadline
 }
 
-type waiting struct {
+type queuedRequest struct {
 	since time.Duration
 	ahead int
 }
 
-func newQueue() *queue {
-	return &queue{}
+func newSimulatedReplica() *simulatedReplica {
+	return &simulatedReplica{}
 }
 
-func (q *queue) request(allowed time.Duration) {
+func (q *simulatedReplica) request(allowed time.Duration) {
 	ahead := len(q.waiting)
 	if q.user.checkQueueDelay(ahead, allowed) != nil {
 		q.refused++
 		return
 	}
-	q.waiting = append(q.waiting, waiting{q.now, ahead})
+	q.waiting = append(q.waiting, queuedRequest{q.now, ahead})
 }
 
-func (q *queue) serve(allowed time.Duration) {
+func (q *simulatedReplica) serve(allowed time.Duration) {
 	if len(q.waiting) == 0 {
 		return
 	}
@@ -46,14 +46,14 @@ func (q *queue) serve(allowed time.Duration) {
 	took := q.now - first.since
 	q.user.updateServiceTime(first.ahead, took, allowed, len(q.waiting) > 0)
 	if took <= allowed {
-		q.timely++
+		q.answeredInTime++
 	}
 }
 
 // Without early refusal, the replica would soon answer every request too late.
 func TestAnOverloadedReplicaAnswersInTime(t *testing.T) {
 	for _, load := range []int{1, 2, 4, 8} { // requests for each one that the replica can execute
-		q := newQueue()
+		q := newSimulatedReplica()
 		const seconds = 20
 		for ; q.now < seconds*time.Second; q.now += ms {
 			for range load {
@@ -63,14 +63,14 @@ func TestAnOverloadedReplicaAnswersInTime(t *testing.T) {
 				q.serve(time.Second)
 			}
 		}
-		if most := seconds * 960; q.timely < most*9/10 {
-			t.Errorf("load %d: %d responses were in time, and %d were possible", load, q.timely, most)
+		if most := seconds * 960; q.answeredInTime < most*9/10 {
+			t.Errorf("load %d: %d responses were in time, and %d were possible", load, q.answeredInTime, most)
 		}
 	}
 }
 
 func TestAUserCanRecoverFromAnOverload(t *testing.T) {
-	q := newQueue()
+	q := newSimulatedReplica()
 	for ; q.now < 5*time.Second; q.now += ms { // 100 per second, and then 1,000
 		for range 4 {
 			q.request(time.Second)
@@ -98,7 +98,7 @@ func TestAUserCanRecoverFromAnOverload(t *testing.T) {
 
 // If a response takes long because other regions are far away, it would not help to send less.
 func TestDistanceIsNotAnOverload(t *testing.T) {
-	q := newQueue()
+	q := newSimulatedReplica()
 	for range 10_000 {
 		for range 100 {
 			q.request(100 * ms)

@@ -15,9 +15,9 @@ import (
 
 // These are the limits of a history. Another program may have written the file, so we must never read more than this.
 const (
-	historyLines = 1000
-	lineBytesMax = 4096
-	historyBytes = historyLines * lineBytesMax
+	historyLinesMax     = 1000
+	historyLineBytesMax = 4096
+	historyBytesMax     = historyLinesMax * historyLineBytesMax
 )
 
 // History contains the entered lines, most recent first, and saves them in a file that only the owner can read. The
@@ -27,9 +27,9 @@ const (
 // Several shells can append to the same file. They see each other's lines when they are started. The zero value just
 // keeps the lines in memory. A History is not safe for concurrent use.
 type History struct {
-	path  string // empty if there is no file
-	lines []string
-	fault error // first error of the file; we do not write after it
+	path     string // empty if there is no file
+	lines    []string
+	writeErr error // first error of the file; we do not write after it
 }
 
 // OpenHistory reads a history file. If it doesn't exist, the file and its directory are created. If an error is
@@ -44,13 +44,13 @@ func OpenHistory(path string) (*History, error) {
 		return h, fmt.Errorf("open the history: %w", err)
 	}
 	for line := range strings.Lines(string(content)) {
-		if line = strings.TrimSuffix(line, "\n"); keeps(line) {
+		if line = strings.TrimSuffix(line, "\n"); belongsInHistory(line) {
 			h.lines = append(h.lines, line)
 		}
 	}
-	h.lines = h.lines[max(0, len(h.lines)-historyLines):]
+	h.lines = h.lines[max(0, len(h.lines)-historyLinesMax):]
 	h.path = path
-	if strings.Count(string(content), "\n") > historyLines+historyLines/10 || total > historyBytes {
+	if strings.Count(string(content), "\n") > historyLinesMax+historyLinesMax/10 || total > historyBytesMax {
 		err = h.rewrite()
 	} else {
 		err = h.append("")
@@ -76,7 +76,7 @@ func readTail(path string) ([]byte, int64, error) {
 	if !info.Mode().IsRegular() {
 		return nil, 0, fmt.Errorf("%s is not a regular file", path)
 	}
-	from := max(0, info.Size()-historyBytes)
+	from := max(0, info.Size()-historyBytesMax)
 	content := make([]byte, info.Size()-from)
 	n, err := file.ReadAt(content, from)
 	content = content[:n] // may be shorter if the file was truncated in the meantime
@@ -86,29 +86,29 @@ func readTail(path string) ([]byte, int64, error) {
 	if n > 0 {
 		err = nil
 	}
-	return content, info.Size(), ignoreEnd(err)
+	return content, info.Size(), ignoreEOF(err)
 }
 
-// keeps reports whether a line belongs in the history.
-func keeps(line string) bool {
-	return line != "" && len(line) <= lineBytesMax && line[0] != ' ' && utf8.ValidString(line) &&
+// belongsInHistory reports whether a line belongs in the history.
+func belongsInHistory(line string) bool {
+	return line != "" && len(line) <= historyLineBytesMax && line[0] != ' ' && utf8.ValidString(line) &&
 		!strings.ContainsFunc(line, func(r rune) bool { return !unicode.IsPrint(r) && r != '\t' })
 }
 
 // Add adds a line. The editor ignores errors, so they are returned by Err.
 func (h *History) Add(line string) {
 	line = strings.TrimRightFunc(line, unicode.IsSpace)
-	if !keeps(line) || len(h.lines) > 0 && h.lines[len(h.lines)-1] == line {
+	if !belongsInHistory(line) || len(h.lines) > 0 && h.lines[len(h.lines)-1] == line {
 		return
 	}
 	h.lines = append(h.lines, line)
-	if len(h.lines) > historyLines {
-		h.lines = slices.Delete(h.lines, 0, len(h.lines)-historyLines)
+	if len(h.lines) > historyLinesMax {
+		h.lines = slices.Delete(h.lines, 0, len(h.lines)-historyLinesMax)
 	}
-	if h.path == "" || h.fault != nil {
+	if h.path == "" || h.writeErr != nil {
 		return
 	}
-	h.fault = h.append(line + "\n")
+	h.writeErr = h.append(line + "\n")
 }
 
 // Len returns the number of lines.
@@ -118,7 +118,7 @@ func (h *History) Len() int { return len(h.lines) }
 func (h *History) At(i int) string { return h.lines[len(h.lines)-1-i] }
 
 // Err returns the reason if lines are no longer being written to the file, or nil.
-func (h *History) Err() error { return h.fault }
+func (h *History) Err() error { return h.writeErr }
 
 // append appends to the file, to which other shells may have written in the meantime.
 func (h *History) append(text string) error {

@@ -17,7 +17,7 @@ func linesOf(h *History) []string {
 	return all
 }
 
-func open(t *testing.T, path string) *History {
+func mustOpenHistory(t *testing.T, path string) *History {
 	t.Helper()
 	h, err := OpenHistory(path)
 	if err != nil {
@@ -28,9 +28,9 @@ func open(t *testing.T, path string) *History {
 
 func TestHistory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new", "history")
-	h := open(t, path)
+	h := mustOpenHistory(t, path)
 	for _, line := range []string{
-		"get a", "get a", "", " put password x", "get b ", "get\x1b[2J", "get \xff", strings.Repeat("x", lineBytesMax+1), "get a",
+		"get a", "get a", "", " put password x", "get b ", "get\x1b[2J", "get \xff", strings.Repeat("x", historyLineBytesMax+1), "get a",
 	} {
 		h.Add(line)
 	}
@@ -38,10 +38,10 @@ func TestHistory(t *testing.T) {
 	if got := linesOf(h); !slices.Equal(got, want) || h.Err() != nil {
 		t.Errorf("%q, %v, want %q", got, h.Err(), want)
 	}
-	other := open(t, path)
+	other := mustOpenHistory(t, path)
 	other.Add("from another shell")
 	h.Add("get c")
-	if got := linesOf(open(t, path)); !slices.Equal(got, append([]string{"get c", "from another shell"}, want...)) {
+	if got := linesOf(mustOpenHistory(t, path)); !slices.Equal(got, append([]string{"get c", "from another shell"}, want...)) {
 		t.Errorf("read again: %q", got)
 	}
 	info, err := os.Stat(path)
@@ -53,22 +53,22 @@ func TestHistory(t *testing.T) {
 // TestHistoryIsBounded checks that neither the memory nor the file grows without limit.
 func TestHistoryIsBounded(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "history")
-	h := open(t, path)
-	for i := range 2 * historyLines {
+	h := mustOpenHistory(t, path)
+	for i := range 2 * historyLinesMax {
 		h.Add(fmt.Sprintf("get %d", i))
 	}
-	if h.Len() != historyLines {
+	if h.Len() != historyLinesMax {
 		t.Errorf("%d lines in memory", h.Len())
 	}
-	again := open(t, path)
+	again := mustOpenHistory(t, path)
 	content, err := os.ReadFile(path)
-	if err != nil || strings.Count(string(content), "\n") != historyLines || !slices.Equal(linesOf(again), linesOf(h)) {
+	if err != nil || strings.Count(string(content), "\n") != historyLinesMax || !slices.Equal(linesOf(again), linesOf(h)) {
 		t.Errorf("%d bytes in the file, %v; the latest of %d is %q", len(content), err, again.Len(), again.At(0))
 	}
-	if err := os.WriteFile(path, []byte(strings.Repeat("x", 2*historyBytes)+"\nget a\n"), 0o644); err != nil {
+	if err := os.WriteFile(path, []byte(strings.Repeat("x", 2*historyBytesMax)+"\nget a\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if got := linesOf(open(t, path)); !slices.Equal(got, []string{"get a"}) {
+	if got := linesOf(mustOpenHistory(t, path)); !slices.Equal(got, []string{"get a"}) {
 		t.Errorf("%d lines from a file that is too long", len(got))
 	}
 	if info, err := os.Stat(path); err != nil || info.Size() != 6 || info.Mode().Perm() != 0o600 {

@@ -11,32 +11,32 @@ import (
 // ErrInterrupted is returned if Ctrl-C was pressed while reading a line.
 var ErrInterrupted = errors.New("interrupted")
 
-type Lines interface {
-	// Line shows a prompt and returns the next line without its line ending. The prompt is only visible in a terminal.
+type LineReader interface {
+	// ReadLine shows a prompt and returns the next line without its line ending. The prompt is only visible in a terminal.
 	// io.EOF is returned at the end of the input or if Ctrl-D is pressed on an empty line, and ErrInterrupted after
 	// Ctrl-C.
-	Line(prompt string) (string, error)
-	// Continue is like Line, but reads the continuation of the previous line. There is no completion, and the line is not
+	ReadLine(prompt string) (string, error)
+	// ReadContinuation is like Line, but reads the continuation of the previous line. There is no completion, and the line is not
 	// added to the history.
-	Continue(prompt string) (string, error)
+	ReadContinuation(prompt string) (string, error)
 }
 
-// LongestLine is the maximum length of a line for Plain, in bytes.
-const LongestLine = 1 << 20
+// LineBytesMax is the maximum length of a line for Plain, in bytes.
+const LineBytesMax = 1 << 20
 
-// Plain reads lines from a file or pipe, without showing prompts.
-func Plain(in io.Reader) Lines { return &plain{in: bufio.NewReader(in)} }
+// NewPlainReader reads lines from a file or pipe, without showing prompts.
+func NewPlainReader(in io.Reader) LineReader { return &plainReader{in: bufio.NewReader(in)} }
 
-type plain struct{ in *bufio.Reader }
+type plainReader struct{ in *bufio.Reader }
 
-func (p *plain) Continue(prompt string) (string, error) { return p.Line(prompt) }
+func (p *plainReader) ReadContinuation(prompt string) (string, error) { return p.ReadLine(prompt) }
 
-func (p *plain) Line(string) (string, error) {
+func (p *plainReader) ReadLine(string) (string, error) {
 	var line strings.Builder
 	for {
 		part, err := p.in.ReadSlice('\n')
-		if line.Len()+len(part) > LongestLine {
-			return "", fmt.Errorf("a line is longer than %d bytes", LongestLine)
+		if line.Len()+len(part) > LineBytesMax {
+			return "", fmt.Errorf("a line is longer than %d bytes", LineBytesMax)
 		}
 		line.Write(part)
 		switch {
@@ -50,7 +50,7 @@ func (p *plain) Line(string) (string, error) {
 	}
 }
 
-func ignoreEnd(err error) error {
+func ignoreEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return nil
 	}

@@ -76,7 +76,7 @@ func TestRealTerminal(t *testing.T) {
 		{"\x04", "", io.EOF},
 	} {
 		typed = c.typed
-		line, err := terminal.Line("> ")
+		line, err := terminal.ReadLine("> ")
 		if line != c.line || !errors.Is(err, c.err) {
 			t.Errorf("%q: %q, %v, want %q, %v", c.typed, line, err, c.line, c.err)
 		}

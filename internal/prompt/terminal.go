@@ -17,9 +17,9 @@ import (
 
 // Candidate is a possible completion.
 type Candidate struct {
-	Text  string
-	About string // short description; may be empty
-	More  bool   // the word is not complete, so no space follows
+	Text    string
+	About   string // short description; may be empty
+	Partial bool   // the word is not complete, so no space follows
 }
 
 // Completer returns the candidates for the last word. words contains the previous ones.
@@ -76,11 +76,11 @@ func newTerminal(in io.Reader, out io.Writer, history *History, complete Complet
 	return t
 }
 
-// Line implements Lines.
-func (t *Terminal) Line(prompt string) (string, error) { return t.read(prompt, false) }
+// ReadLine implements Lines.
+func (t *Terminal) ReadLine(prompt string) (string, error) { return t.read(prompt, false) }
 
-// Continue implements Lines.
-func (t *Terminal) Continue(prompt string) (string, error) { return t.read(prompt, true) }
+// ReadContinuation implements Lines.
+func (t *Terminal) ReadContinuation(prompt string) (string, error) { return t.read(prompt, true) }
 
 func (t *Terminal) read(prompt string, quiet bool) (string, error) {
 	restore, err := t.raw()
@@ -170,7 +170,7 @@ func (t *Terminal) key(line string, pos int, key rune) (string, int, bool) {
 	if key != '\t' || t.quiet || t.complete == nil {
 		return "", 0, false
 	}
-	words, last, ok := Cursor(line[:pos])
+	words, last, ok := SplitAtCursor(line[:pos])
 	if !ok {
 		return "", 0, false
 	}
@@ -181,12 +181,12 @@ func (t *Terminal) key(line string, pos int, key rune) (string, int, bool) {
 	if len(candidates) == 0 {
 		return "", 0, false
 	}
-	text := common(candidates)
+	text := commonPrefix(candidates)
 	if len(candidates) > 1 && text == last.Text {
 		t.list(candidates)
 		return line, pos, true
 	}
-	text = requote(text, last.Quote, len(candidates) == 1 && !candidates[0].More)
+	text = requote(text, last.Quote, len(candidates) == 1 && !candidates[0].Partial)
 	return line[:last.Start] + text + line[pos:], last.Start + len(text), true
 }
 
@@ -205,8 +205,8 @@ func requote(text string, quote byte, whole bool) string {
 	return text
 }
 
-// common returns the longest common prefix of sorted candidates.
-func common(candidates []Candidate) string {
+// commonPrefix returns the longest common prefix of sorted candidates.
+func commonPrefix(candidates []Candidate) string {
 	first, last := candidates[0].Text, candidates[len(candidates)-1].Text // these differ the most
 	n := 0
 	for n < min(len(first), len(last)) && first[n] == last[n] {

@@ -10,12 +10,12 @@ import (
 	"testing"
 )
 
-// offered is a Completer for commands, and for the keys after get.
-func offered(words []string, last string) []Candidate {
+// testCompleter is a Completer for commands, and for the keys after get.
+func testCompleter(words []string, last string) []Candidate {
 	if len(words) == 0 {
 		return []Candidate{{Text: "get", About: "Read"}, {Text: "put"}, {Text: "range"}, {Text: "get", About: "again"}}
 	}
-	return []Candidate{{Text: "jobs/", More: true}, {Text: "job x"}, {Text: "日本"}, {Text: "日木"}, {Text: "nothing to do with " + last}}
+	return []Candidate{{Text: "jobs/", Partial: true}, {Text: "job x"}, {Text: "日本"}, {Text: "日木"}, {Text: "nothing to do with " + last}}
 }
 
 func TestTerminal(t *testing.T) {
@@ -43,18 +43,18 @@ func TestTerminal(t *testing.T) {
 		{"in a comment", "get # j\t\r", []string{"get # j", "^D"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			terminal := newTerminal(strings.NewReader(c.typed), io.Discard, &History{}, offered)
-			if got := dialogue(t, terminal); !slices.Equal(got, c.want) {
+			terminal := newTerminal(strings.NewReader(c.typed), io.Discard, &History{}, testCompleter)
+			if got := readAllLines(t, terminal); !slices.Equal(got, c.want) {
 				t.Errorf("%q reads as %q, want %q", c.typed, got, c.want)
 			}
 		})
 	}
 }
 
-func dialogue(t *testing.T, lines Lines) (all []string) {
+func readAllLines(t *testing.T, lines LineReader) (all []string) {
 	t.Helper()
 	for {
-		line, err := lines.Line("> ")
+		line, err := lines.ReadLine("> ")
 		switch {
 		case errors.Is(err, ErrInterrupted):
 			all = append(all, "^C")
@@ -85,7 +85,7 @@ func TestCandidatesAreListed(t *testing.T) {
 		var screen bytes.Buffer
 		complete := func([]string, string) []Candidate { return c.all }
 		terminal := newTerminal(strings.NewReader("a\t\r"), &screen, &History{}, complete)
-		if _, err := terminal.Line("> "); err != nil || !strings.Contains(screen.String(), c.shows) {
+		if _, err := terminal.ReadLine("> "); err != nil || !strings.Contains(screen.String(), c.shows) {
 			t.Errorf("%s: %v, %q does not contain %q", c.name, err, screen.String(), c.shows)
 		}
 	}
@@ -94,14 +94,14 @@ func TestCandidatesAreListed(t *testing.T) {
 // TestContinue checks that continued lines are neither completed nor saved in the history.
 func TestContinue(t *testing.T) {
 	history := &History{}
-	terminal := newTerminal(strings.NewReader("put a\rra\tsecret\rx\x03get b\r"), io.Discard, history, offered)
+	terminal := newTerminal(strings.NewReader("put a\rra\tsecret\rx\x03get b\r"), io.Discard, history, testCompleter)
 	for _, want := range []struct {
 		read func(string) (string, error)
 		line string
 		err  error
 	}{
-		{terminal.Line, "put a", nil}, {terminal.Continue, "rasecret", nil}, {terminal.Continue, "", ErrInterrupted},
-		{terminal.Line, "get b", nil},
+		{terminal.ReadLine, "put a", nil}, {terminal.ReadContinuation, "rasecret", nil}, {terminal.ReadContinuation, "", ErrInterrupted},
+		{terminal.ReadLine, "get b", nil},
 	} {
 		if line, err := want.read("> "); line != want.line || !errors.Is(err, want.err) {
 			t.Errorf("%q, %v, want %q, %v", line, err, want.line, want.err)
@@ -122,7 +122,7 @@ func TestTerminalIsRestored(t *testing.T) {
 		return func() error { raw = false; return nil }, nil
 	}
 	for range 3 {
-		_, _ = terminal.Line("> ")
+		_, _ = terminal.ReadLine("> ")
 		if raw {
 			t.Error("the terminal stays raw")
 		}
@@ -131,25 +131,25 @@ func TestTerminalIsRestored(t *testing.T) {
 		t.Errorf("raw for %d lines", times)
 	}
 	terminal.raw = func() (func() error, error) { return nil, errors.New("gone") }
-	if _, err := terminal.Line("> "); err == nil {
+	if _, err := terminal.ReadLine("> "); err == nil {
 		t.Error("no error from a closed terminal")
 	}
 }
 
 func TestPlain(t *testing.T) {
-	got := dialogue(t, Plain(strings.NewReader("get a\r\n\n"+strings.Repeat("x", 5000)+"\nlast")))
+	got := readAllLines(t, NewPlainReader(strings.NewReader("get a\r\n\n"+strings.Repeat("x", 5000)+"\nlast")))
 	if want := []string{"get a", "", strings.Repeat("x", 5000), "last", "^D"}; !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
-	endless := Plain(repeating('x'))
-	if _, err := endless.Continue("> "); err == nil || errors.Is(err, io.EOF) {
+	endless := NewPlainReader(endlessReader('x'))
+	if _, err := endless.ReadContinuation("> "); err == nil || errors.Is(err, io.EOF) {
 		t.Errorf("a line without end: %v", err)
 	}
 }
 
-type repeating byte
+type endlessReader byte
 
-func (r repeating) Read(p []byte) (int, error) {
+func (r endlessReader) Read(p []byte) (int, error) {
 	for i := range p {
 		p[i] = byte(r)
 	}
@@ -162,9 +162,9 @@ func FuzzTerminal(f *testing.F) {
 		f.Add(typed)
 	}
 	f.Fuzz(func(t *testing.T, typed string) {
-		terminal := newTerminal(strings.NewReader(typed), io.Discard, &History{}, offered)
+		terminal := newTerminal(strings.NewReader(typed), io.Discard, &History{}, testCompleter)
 		for range len(typed) + 2 {
-			if _, err := terminal.Line("> "); err != nil && !errors.Is(err, ErrInterrupted) {
+			if _, err := terminal.ReadLine("> "); err != nil && !errors.Is(err, ErrInterrupted) {
 				if !errors.Is(err, io.EOF) {
 					t.Fatal(err)
 				}

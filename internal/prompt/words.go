@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// errOpen is returned if a line ends within quotes.
-var errOpen = errors.New("a quote is not closed")
+// errUnclosedQuote is returned if a line ends within quotes.
+var errUnclosedQuote = errors.New("a quote is not closed")
 
 // Split splits a line into words at white space. 'Single quotes' preserve their content, "double quotes" support the
 // escape sequences of Go such as "\n" and "\xff", and a backslash escapes the next character. If a word begins with
@@ -19,7 +19,7 @@ func Split(line string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if last.open {
+	if last.started {
 		words = append(words, last.Text)
 	}
 	return words, nil
@@ -27,21 +27,21 @@ func Split(line string) ([]string, error) {
 
 // Word is the word before the cursor.
 type Word struct {
-	Start int    // start of the word in the line, in bytes
-	Text  string // the text so far, without quotes
-	Quote byte   // the open quote, or 0
-	open  bool   // the word has begun, even if it is ""
+	Start   int    // start of the word in the line, in bytes
+	Text    string // the text so far, without quotes
+	Quote   byte   // the open quote, or 0
+	started bool   // the word has begun, even if it is ""
 }
 
-// Cursor splits the part of a line before the cursor into complete words and the word that is being typed. The latter
+// SplitAtCursor splits the part of a line before the cursor into complete words and the word that is being typed. The latter
 // is empty after a space. It returns false if there is nothing to be completed, because the cursor is in a comment or
 // Split would return an error.
-func Cursor(before string) ([]string, Word, bool) {
+func SplitAtCursor(before string) ([]string, Word, bool) {
 	words, last, err := scan(before)
-	if err != nil && !errors.Is(err, errOpen) || last.Start < 0 {
+	if err != nil && !errors.Is(err, errUnclosedQuote) || last.Start < 0 {
 		return nil, Word{}, false
 	}
-	if !last.open {
+	if !last.started {
 		last.Start = len(before)
 	}
 	return words, last, true
@@ -55,7 +55,7 @@ func scan(line string) ([]string, Word, error) {
 	for at := 0; at < len(line); {
 		r, size := utf8.DecodeRuneInString(line[at:])
 		if unicode.IsSpace(r) {
-			if last.open {
+			if last.started {
 				words = append(words, word.String())
 				word.Reset()
 				last = Word{}
@@ -63,17 +63,17 @@ func scan(line string) ([]string, Word, error) {
 			at += size
 			continue
 		}
-		if !last.open {
+		if !last.started {
 			if r == '#' {
 				return words, Word{Start: -1}, nil
 			}
-			last = Word{Start: at, open: true}
+			last = Word{Start: at, started: true}
 		}
-		piece, length, err := next(line[at:])
+		piece, length, err := scanPiece(line[at:])
 		word.WriteString(piece)
 		if err != nil {
 			last.Text = word.String()
-			if errors.Is(err, errOpen) && line[at] != '\\' {
+			if errors.Is(err, errUnclosedQuote) && line[at] != '\\' {
 				last.Quote = line[at]
 			}
 			return words, last, err
@@ -84,21 +84,21 @@ func scan(line string) ([]string, Word, error) {
 	return words, last, nil
 }
 
-// next reads one part of a word: a quoted string or a character.
-func next(rest string) (piece string, length int, err error) {
+// scanPiece reads one part of a word: a quoted string or a character.
+func scanPiece(rest string) (piece string, length int, err error) {
 	switch rest[0] {
 	case '\'':
 		end := strings.IndexByte(rest[1:], '\'')
 		if end < 0 {
-			return rest[1:], 0, errOpen
+			return rest[1:], 0, errUnclosedQuote
 		}
 		return rest[1 : 1+end], end + 2, nil
 	case '"':
-		return quoted(rest)
+		return scanQuoted(rest)
 	case '\\':
 		_, size := utf8.DecodeRuneInString(rest[1:])
 		if size == 0 {
-			return "", 0, errOpen
+			return "", 0, errUnclosedQuote
 		}
 		return rest[1 : 1+size], 1 + size, nil
 	default:
@@ -107,8 +107,8 @@ func next(rest string) (piece string, length int, err error) {
 	}
 }
 
-// quoted reads a string in double quotes.
-func quoted(rest string) (string, int, error) {
+// scanQuoted reads a string in double quotes.
+func scanQuoted(rest string) (string, int, error) {
 	end := 1
 	for end < len(rest) && rest[end] != '"' {
 		if rest[end] == '\\' {
@@ -122,7 +122,7 @@ func quoted(rest string) (string, int, error) {
 		if err != nil {
 			piece = rest[1:]
 		}
-		return piece, 0, errOpen
+		return piece, 0, errUnclosedQuote
 	}
 	piece, err := strconv.Unquote(rest[:end+1])
 	if err != nil {

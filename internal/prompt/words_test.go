@@ -56,14 +56,14 @@ func TestCursor(t *testing.T) {
 		{`get 'a b`, []string{"get"}, Word{Start: 4, Text: "a b", Quote: '\''}},
 		{`get x"a\`, []string{"get"}, Word{Start: 4, Text: "xa", Quote: '"'}},
 	} {
-		words, last, ok := Cursor(c.before)
-		last.open = false
+		words, last, ok := SplitAtCursor(c.before)
+		last.started = false
 		if !ok || !slices.Equal(words, c.words) || last != c.last {
 			t.Errorf("%q: %q, %+v, %t, want %q, %+v", c.before, words, last, ok, c.words, c.last)
 		}
 	}
 	for _, before := range []string{"get a # b", `get "\q" x`} {
-		if _, _, ok := Cursor(before); ok {
+		if _, _, ok := SplitAtCursor(before); ok {
 			t.Errorf("%q can be completed", before)
 		}
 	}
@@ -76,7 +76,7 @@ func FuzzSplit(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, line string) {
 		words, err := Split(line)
-		_, last, ok := Cursor(line)
+		_, last, ok := SplitAtCursor(line)
 		if ok && (last.Start < 0 || last.Start > len(line)) {
 			t.Fatalf("the word under the cursor begins at %d of %d", last.Start, len(line))
 		}
