@@ -5,12 +5,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
 // TestRevokedKeyStaysRevoked checks that a stolen key stays useless when its user is added again, even after a renewal.
 func TestRevokedKeyStaysRevoked(t *testing.T) {
-	vars := map[string]string{profileEnv: startReplicas(t, 1)}
-	cluster, stolenDir := filepath.Dir(vars[profileEnv]), t.TempDir()
+	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
+	cluster, stolenDir := filepath.Dir(vars[cli.ProfileEnv]), t.TempDir()
 	do := func(succeeds bool, wantText string, args ...string) {
 		t.Helper()
 		if got := invoke(t.Context(), "", vars, args...); (got.code == 0) != succeeds || !strings.Contains(got.out+got.err, wantText) {

@@ -6,6 +6,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/experiments/measure"
 )
 
 func TestBenchUsage(t *testing.T) {
@@ -22,7 +25,7 @@ func TestBenchUsage(t *testing.T) {
 		{nil, "no profile"},
 	} {
 		end := invoke(t.Context(), "", nil, append([]string{"bench"}, c.args...)...)
-		if end.code != exitUsage || !strings.Contains(end.err, c.why) || end.out != "" {
+		if end.code != cli.ExitUsage || !strings.Contains(end.err, c.why) || end.out != "" {
 			t.Errorf("%v: exit code %d, output %q, error %q; want an error about %q", c.args, end.code, end.out, end.err, c.why)
 		}
 	}
@@ -30,17 +33,20 @@ func TestBenchUsage(t *testing.T) {
 
 // TestBench checks that all output formats agree, and that --out writes the same files as an experiment.
 func TestBench(t *testing.T) {
-	vars := map[string]string{profileEnv: startReplicas(t, 3)}
+	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 3)}
 	dir := t.TempDir()
 	hdr, out := filepath.Join(dir, "latency.hgrm"), filepath.Join(dir, "results")
 	short := []string{"bench", "--warmup", "100ms", "--duration", "500ms"}
 
 	end := invoke(t.Context(), "", vars, append(short, "--at", "each", "--load", "open:100", "--writes", "40", "--adds", "20",
 		"--txns", "10", "--conflict", "30", "--hdr", hdr, "--out", out, "-o", "json")...)
-	if end.code != exitOK {
+	if end.code != cli.ExitOK {
 		t.Fatalf("exit code %d: %s", end.code, end.err)
 	}
-	var document benchJSON
+	var document struct {
+		Result measure.Result
+		Counts map[string]int `json:"operations_answered"`
+	}
 	if err := json.Unmarshal([]byte(end.out), &document); err != nil {
 		t.Fatalf("%v: %s", err, end.out)
 	}
@@ -64,11 +70,11 @@ func TestBench(t *testing.T) {
 
 	end = invoke(t.Context(), "", vars, append(short, "--load", "closed:4", "--at", "2", "--no-session", "--consistency", "stale",
 		"--writes", "50", "--zipf", "0.9", "--keys", "100")...)
-	if end.code != exitOK || !strings.Contains(end.out, "PER SECOND") || !strings.Contains(end.err, "without sessions") {
+	if end.code != cli.ExitOK || !strings.Contains(end.out, "PER SECOND") || !strings.Contains(end.err, "without sessions") {
 		t.Errorf("exit code %d, output %q, error %q", end.code, end.out, end.err)
 	}
 	end = invoke(t.Context(), "", vars, append(short, "--at", "1,nowhere")...)
-	if end.code != exitUsage || !strings.Contains(end.err, `there is no voter with the ID or name "nowhere"`) {
+	if end.code != cli.ExitUsage || !strings.Contains(end.err, `there is no voter with the ID or name "nowhere"`) {
 		t.Errorf("exit code %d, error %q", end.code, end.err)
 	}
 }

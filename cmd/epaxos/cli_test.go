@@ -3,22 +3,14 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
 	"net"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/spf13/cobra"
-
-	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
 )
@@ -32,7 +24,7 @@ type commandResult struct {
 // invoke runs a command line in this process. The environment only contains env.
 func invoke(ctx context.Context, in string, vars map[string]string, args ...string) commandResult {
 	var out, errs bytes.Buffer
-	env := &Env{Stdin: strings.NewReader(in), Stdout: &out, Stderr: &errs, CompletionTimeout: time.Minute}
+	env := &cli.Env{Stdin: strings.NewReader(in), Stdout: &out, Stderr: &errs, CompletionTimeout: time.Minute}
 	env.LookupEnv = func(name string) (string, bool) {
 		value, found := vars[name]
 		return value, found
@@ -51,7 +43,7 @@ func startReplicas(t *testing.T, n int) (profile string) {
 
 // TestCommands runs a sequence of commands on one cluster. Each step sees the effects of the previous ones.
 func TestCommands(t *testing.T) {
-	vars := map[string]string{profileEnv: startReplicas(t, 3)}
+	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 3)}
 	for i, c := range []struct {
 		in   string
 		args string
@@ -176,7 +168,7 @@ func collapseSpaces(s string) string { return strings.Join(strings.Fields(s), " 
 
 // TestUsage checks that invalid arguments cause exit code 2, without connecting to a cluster.
 func TestUsage(t *testing.T) {
-	profile := map[string]string{profileEnv: "does-not-matter.yaml"}
+	profile := map[string]string{cli.ProfileEnv: "does-not-matter.yaml"}
 	for _, c := range []struct {
 		in, args, says string
 	}{
@@ -222,21 +214,21 @@ func TestUsage(t *testing.T) {
 		{"", "status all", "unknown command"},
 	} {
 		got := invoke(t.Context(), c.in, profile, strings.Fields(c.args)...)
-		if got.code != exitUsage || !strings.Contains(got.err, c.says) || got.out != "" {
+		if got.code != cli.ExitUsage || !strings.Contains(got.err, c.says) || got.out != "" {
 			t.Errorf("%s: %+v, want code 2 and %q", c.args, got, c.says)
 		}
 	}
-	if got := invoke(t.Context(), "", nil, "get", "a"); got.code != exitUsage || !strings.Contains(got.err, profileEnv) {
+	if got := invoke(t.Context(), "", nil, "get", "a"); got.code != cli.ExitUsage || !strings.Contains(got.err, cli.ProfileEnv) {
 		t.Errorf("no profile: %+v", got)
 	}
-	if got := invoke(t.Context(), "", profile, "get", "a"); got.code != exitFailed ||
+	if got := invoke(t.Context(), "", profile, "get", "a"); got.code != cli.ExitFailed ||
 		!strings.Contains(got.err, "does-not-matter.yaml") {
 		t.Errorf("no such profile: %+v", got)
 	}
-	if got := invoke(t.Context(), "", nil, "version"); got.code != exitOK || !strings.Contains(got.out, "format levels") {
+	if got := invoke(t.Context(), "", nil, "version"); got.code != cli.ExitOK || !strings.Contains(got.out, "format levels") {
 		t.Errorf("version: %+v", got)
 	}
-	if got := invoke(t.Context(), "", nil); got.code != exitOK || !strings.Contains(got.out, "Exit codes:") {
+	if got := invoke(t.Context(), "", nil); got.code != cli.ExitOK || !strings.Contains(got.out, "Exit codes:") {
 		t.Errorf("no command: %+v", got)
 	}
 }
@@ -252,10 +244,10 @@ func TestUnreachableClusterIsUnavailable(t *testing.T) {
 	if _, err := server.Init(dir, silent.LocalAddr().String()); err != nil {
 		t.Fatal(err)
 	}
-	vars := map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
+	vars := map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}
 	for _, command := range []string{"put a b", "get a", "status"} {
 		args := append(strings.Fields(command), "--timeout", "50ms")
-		if got := invoke(t.Context(), "", vars, args...); got.code != exitUnavailable ||
+		if got := invoke(t.Context(), "", vars, args...); got.code != cli.ExitUnavailable ||
 			!strings.Contains(got.err, silent.LocalAddr().String()) {
 			t.Errorf("%s: %+v", command, got)
 		}
@@ -269,212 +261,28 @@ func (fullDevice) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
 // TestLostOutputHasItsOwnExitCode checks that a command doesn't report success or failure if its output was lost.
 func TestLostOutputHasItsOwnExitCode(t *testing.T) {
-	vars := map[string]string{profileEnv: startReplicas(t, 1)}
+	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
 	for _, c := range []struct {
 		args string
 		code int
 	}{
-		{"version", ExitOutputLost}, {"get --help", ExitOutputLost}, {"get", exitUsage}, {"lock a -- true", exitOK},
-		{"put colour blue", ExitOutputLost}, {"put colour blue -o raw", exitOK}, {"put colour red -o json", ExitOutputLost},
-		{"cas colour green --expect red", ExitOutputLost}, {"range", ExitOutputLost}, {"watch colour --state", ExitOutputLost},
-		{"get colour --timeout 1ns", exitUsage}, {"init --dir " + filepath.Join(t.TempDir(), "new"), ExitOutputLost},
+		{"version", cli.ExitOutputLost}, {"get --help", cli.ExitOutputLost}, {"get", cli.ExitUsage}, {"lock a -- true", cli.ExitOK},
+		{"put colour blue", cli.ExitOutputLost}, {"put colour blue -o raw", cli.ExitOK}, {"put colour red -o json", cli.ExitOutputLost},
+		{"cas colour green --expect red", cli.ExitOutputLost}, {"range", cli.ExitOutputLost}, {"watch colour --state", cli.ExitOutputLost},
+		{"get colour --timeout 1ns", cli.ExitUsage}, {"init --dir " + filepath.Join(t.TempDir(), "new"), cli.ExitOutputLost},
 	} {
 		var errs strings.Builder
-		env := &Env{Stdin: strings.NewReader(""), Stdout: fullDevice{}, Stderr: &errs, LookupEnv: func(name string) (string, bool) {
+		env := &cli.Env{Stdin: strings.NewReader(""), Stdout: fullDevice{}, Stderr: &errs, LookupEnv: func(name string) (string, bool) {
 			value, found := vars[name]
 			return value, found
 		}}
 		if code := run(t.Context(), env, strings.Fields(c.args)); code != c.code ||
-			(code == ExitOutputLost) != strings.Contains(errs.String(), "has run, but its output is incomplete: no space") {
+			(code == cli.ExitOutputLost) != strings.Contains(errs.String(), "has run, but its output is incomplete: no space") {
 			t.Errorf("%s: exit code %d, want %d: %s", c.args, code, c.code, errs.String())
 		}
 	}
 	if got := invoke(t.Context(), "", vars, "get", "colour", "-o", "raw"); got.out != "green" {
 		t.Errorf("the commands have not run: %+v", got)
-	}
-}
-
-// TestExitCodesOfClientErrors checks the exit codes for errors of clients.
-func TestExitCodesOfClientErrors(t *testing.T) {
-	for _, c := range []struct {
-		err  error
-		code int
-	}{
-		{io.ErrUnexpectedEOF, exitFailed},
-		{&clients.Error{Code: clients.CodeInvalid, Outcome: clients.NotApplied}, exitFailed},
-		{&clients.Error{Code: clients.CodeCanceled, Outcome: clients.NotApplied}, exitFailed},
-		{&clients.Error{Code: clients.CodeProtocol, Outcome: clients.Applied}, exitFailed},
-		{&clients.Error{Code: clients.CodeTimeout, Outcome: clients.Applied}, exitFailed},
-		{&clients.Error{Code: clients.CodeTimeout, Outcome: clients.Unknown}, exitUnknown},
-		{&clients.Error{Code: clients.CodeCanceled, Outcome: clients.Unknown}, exitUnknown},
-		{fmt.Errorf("at last: %w", &clients.Error{Code: clients.CodeInternal, Outcome: clients.Unknown}), exitUnknown},
-		{&clients.Error{Code: clients.CodeTimeout, Outcome: clients.NotApplied}, exitUnavailable},
-		{&clients.Error{Code: clients.CodeOverloaded, Outcome: clients.NotApplied}, exitUnavailable},
-		{&clients.Error{Code: clients.CodeUnavailable, Outcome: clients.NotApplied}, exitUnavailable},
-		{&clients.Error{Code: clients.CodeInternal, Outcome: clients.NotApplied}, exitUnavailable},
-	} {
-		if got := exitCodeFor(c.err); got != c.code {
-			t.Errorf("%v: code %d, want %d", c.err, got, c.code)
-		}
-	}
-}
-
-// TestErrorsSuggestACommand checks that the errors of operations mention a command that helps.
-func TestErrorsSuggestACommand(t *testing.T) {
-	id := clients.RequestID{Session: clients.SessionID{1}, Number: 17}
-	status, settle, session := `"epaxos status"`, "\n  epaxos session settle "+id.String(), "use a new session"
-	for _, c := range []struct {
-		code    clients.Code
-		outcome clients.Outcome
-		exit    int
-		advice  []string
-	}{
-		{clients.CodeTimeout, clients.Unknown, exitUnknown, []string{status, settle}},
-		{clients.CodeTimeout, clients.NotApplied, exitUnavailable, []string{status}},
-		{clients.CodeUnavailable, clients.NotApplied, exitUnavailable, []string{status}},
-		{clients.CodeInternal, clients.Unknown, exitUnknown, []string{settle}},
-		{clients.CodeInvalid, clients.NotApplied, exitFailed, nil},
-		{clients.CodeSessionGone, clients.Unknown, exitForgotten, []string{session}},
-		{clients.CodeSessionCovered, clients.Unknown, exitForgotten, []string{session}},
-		{clients.CodeHistory, clients.Unknown, exitForgotten, []string{session}},
-		{clients.CodeSessionGone, clients.NotApplied, exitFailed, nil},
-	} {
-		root := &cobra.Command{RunE: RunFunc(func(context.Context, []string) error {
-			return fmt.Errorf("at last: %w", &clients.Error{Code: c.code, Outcome: c.outcome, Request: id})
-		})}
-		code, err := execute(t.Context(), root, nil)
-		if code != c.exit {
-			t.Errorf("%v, %v: exit code %d, want %d", c.code, c.outcome, code, c.exit)
-		}
-		for _, text := range []string{status, settle, session} {
-			if want := slices.Contains(c.advice, text); strings.Contains(err.Error(), text) != want {
-				t.Errorf("%v, %v: contains %q must be %t: %v", c.code, c.outcome, text, want, err)
-			}
-		}
-	}
-}
-
-// TestOmittedValuesAreMarked prints a transaction if the values did not fit into the response.
-func TestOmittedValuesAreMarked(t *testing.T) {
-	var out bytes.Buffer
-	c := ClientFlags{Env: &Env{Stdout: &out}, output: FormatTable}
-	steps := []step{{Op: "get", Key: "a"}, {Op: "get", Key: "b"}, {Op: "get", Key: "c"}}
-	result := clients.TxnResult{Succeeded: true, Replica: 2, Results: []clients.Result{
-		{Succeeded: true, Found: true, Value: []byte("here"), Version: 3},
-		{Succeeded: true, Found: true, Omitted: true, Version: 4},
-		{Succeeded: true},
-	}}
-	if err := c.printTxn(steps, result); err != nil {
-		t.Fatal(err)
-	}
-	if got := collapseSpaces(out.String()); !strings.Contains(got, "get a ok here 3 get b ok (too large) 4 get c not found - 0") {
-		t.Errorf("%s", out.String())
-	}
-	out.Reset()
-	c.output = FormatJSON
-	if err := c.printTxn(steps, result); err != nil {
-		t.Fatal(err)
-	}
-	var body struct{ Results []map[string]any }
-	if err := json.Unmarshal(out.Bytes(), &body); err != nil {
-		t.Fatal(err)
-	}
-	if b := body.Results[1]; b["omitted"] != true || b["value"] != nil || body.Results[0]["omitted"] != nil {
-		t.Errorf("%s", out.String())
-	}
-}
-
-func TestPrintable(t *testing.T) {
-	for _, c := range []struct{ value, shown string }{
-		{"plain", "plain"}, {"two words", "two words"}, {"日本", "日本"}, {`in"side`, `in"side`},
-		{"", `""`}, {"-", `"-"`}, {`"quoted"`, `"\"quoted\""`}, {" edge", `" edge"`}, {"a\tb", `"a\tb"`},
-		{"\x1b[31mred", `"\x1b[31mred"`}, {"\xff", `"\xff"`}, {"right\u202eleft", `"right\u202eleft"`},
-	} {
-		if got := printable([]byte(c.value)); got != c.shown {
-			t.Errorf("%q is shown as %s, want %s", c.value, got, c.shown)
-		}
-	}
-}
-
-// TestStatusTable prints states that are rare in a live cluster.
-func TestStatusTable(t *testing.T) {
-	peer := clients.PeerStatus{Replica: 2, Addr: "b:1", Up: true, RTTMicros: 70_500}
-	status := server.Status{
-		Replica: 1, Name: "paris", Cluster: "c0ffee", UptimeMS: 3_600_500, FastQuorum: 2, SlowQuorum: 2,
-		Executed: []uint64{10, 4, 0}, HighestSlots: []uint64{12, 4, 1}, Pending: 2, InFlight: 1, Queued: 4,
-		Led: 12, Fast: 3, Slow: 1, DiskBytes: 5 << 20, DiskFree: 100 << 30, DiskFull: "disk is full", Admitted: true,
-		Warnings: []string{"the certificate expired"},
-		Peers:    []clients.PeerStatus{peer, {Replica: 3, Suspected: true, Up: true}},
-	}
-	fresh := server.Status{Replica: 3, Cluster: "c0ffee", Peers: []clients.PeerStatus{{Replica: 1}, {Replica: 2, Up: true}}}
-	all := []replicaStatus{
-		{Replica: 1, Name: "paris", Addr: "a:1", Reachable: true, Status: &status},
-		{Replica: 2, Addr: "b:1", Error: "deadline"},
-		{Replica: 3, Addr: "c:1", Reachable: true, Status: &fresh},
-	}
-	var out bytes.Buffer
-	if err := printStatus(&Env{Stdout: &out}, all); err != nil {
-		t.Fatal(err)
-	}
-	for _, line := range []string{
-		"cluster c0ffee: 2 of 3 replicas respond",
-		"1 paris a:1 disk full 1h0m0s [10 4 0] 3 12 75.0% 0 7 5.0MiB 100GiB",
-		"2 - b:1 unreachable - - - - - - - -",
-		"3 - c:1 waiting for a quorum 0s [] 0 0 - 0 0 0B 0B",
-		"from 1 - 70.5ms suspected",
-		"from 3 down ? -",
-		"replica 1: the certificate expired",
-	} {
-		if !strings.Contains(collapseSpaces(out.String()), line) {
-			t.Errorf("the table lacks %q:\n%s", line, out.String())
-		}
-	}
-	err := printStatus(&Env{Stdout: io.Discard}, []replicaStatus{{Replica: 1}})
-	if failed, ok := errors.AsType[*ExitError](err); !ok || failed.code != exitUnavailable {
-		t.Errorf("nobody answers: %v", err)
-	}
-	if _, err := json.Marshal(all); err != nil {
-		t.Error(err)
-	}
-}
-
-// TestOnlyHealthyVotersServeWrites checks that only a healthy voter with a quorum counts as serving writes.
-func TestOnlyHealthyVotersServeWrites(t *testing.T) {
-	voters := clients.Members{Voters: []clients.Member{{Replica: 1}, {Replica: 2}, {Replica: 3}}}
-	up, down := clients.PeerStatus{Replica: 2, Up: true}, clients.PeerStatus{Replica: 3}
-	healthy := server.Status{
-		Replica: 1, Role: clients.RoleVoter, Members: voters, SlowQuorum: 2, Admitted: true,
-		Peers: []clients.PeerStatus{up, down, {Replica: 4, Up: true}}, // 4 is a learner
-	}
-	alone, full, fresh, learner := healthy, healthy, healthy, healthy
-	alone.Peers = []clients.PeerStatus{{Replica: 2, Up: true, Suspected: true}, down, {Replica: 4, Up: true}}
-	full.DiskFull, fresh.Admitted, learner.Role = "full", false, clients.RoleLearner
-	for i, c := range []struct {
-		status server.Status
-		state  string
-		serves bool
-	}{
-		{healthy, "ok", true}, {alone, "no quorum", false}, {full, "disk full", false}, {fresh, "waiting for a quorum", false},
-		{learner, "ok", false},
-	} {
-		if got := formatState(&c.status); got != c.state || canServeWrites(replicaStatus{Reachable: true, Status: &c.status}) != c.serves {
-			t.Errorf("%d: state %s, want %s; serves must be %t", i, got, c.state, c.serves)
-		}
-	}
-}
-
-func TestMembersOf(t *testing.T) {
-	members := clients.Members{
-		Voters: []clients.Member{{Replica: 1, Addr: "a"}, {Replica: 4, Addr: "d"}}, Learners: []clients.Member{{Replica: 3}},
-	}
-	for self, want := range map[uint32]string{2: "[1 2 3 4]", 3: "[1 3 4]", 5: "[1 3 4 5]"} {
-		var ids []uint32
-		for _, one := range membersOf(&server.Status{Replica: epaxos.ReplicaID(self), Members: members}) {
-			ids = append(ids, uint32(one.Replica))
-		}
-		if fmt.Sprint(ids) != want {
-			t.Errorf("members seen by %d: %v", self, ids)
-		}
 	}
 }
 
@@ -486,8 +294,8 @@ func TestCancelledConnectIsUnavailable(t *testing.T) {
 		t.Fatal(err)
 	}
 	time.AfterFunc(10*time.Millisecond, cancel)
-	got := invoke(ctx, "", map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}, "put", "a", "b")
-	if got.code != exitUnavailable {
+	got := invoke(ctx, "", map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}, "put", "a", "b")
+	if got.code != cli.ExitUnavailable {
 		t.Errorf("%+v", got)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/prompt"
 )
 
@@ -25,7 +26,7 @@ and replicas are completed, too, if EPAXOS_PROFILE is set. How to load it:
   fish        epaxos completion fish > ~/.config/fish/completions/epaxos.fish
   powershell  epaxos completion powershell | Out-String | Invoke-Expression`
 
-func completionCommand(env *Env) *cobra.Command {
+func completionCommand(env *cli.Env) *cobra.Command {
 	shells := []string{"bash", "zsh", "fish", "powershell"}
 	return &cobra.Command{
 		Use: "completion " + strings.Join(shells, "|"), Short: "Print a completion script for your shell",
@@ -44,7 +45,7 @@ func completionCommand(env *Env) *cobra.Command {
 				err = root.GenPowerShellCompletionWithDesc(env.Stdout)
 			}
 			if err != nil {
-				return &ExitError{code: exitFailed, err: fmt.Errorf("write the script: %w", err)}
+				return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("write the script: %w", err)}
 			}
 			return nil
 		},
@@ -73,7 +74,7 @@ var flagCompleters = map[string]completer{
 }
 
 // registerCompletions registers completions for the arguments and flags of all commands.
-func registerCompletions(env *Env, cmd *cobra.Command) {
+func registerCompletions(env *cli.Env, cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		registerCompletions(env, sub)
 	}
@@ -126,19 +127,19 @@ func placeholdersOf(cmd *cobra.Command) []string {
 
 // completionRequest is a request for completions.
 type completionRequest struct {
-	env *Env
+	env *cli.Env
 	cmd *cobra.Command
 }
 
 // withClient calls f with a client, provided that it can connect in time. Errors are ignored, because nothing must be
 // printed for completions.
 func (a *completionRequest) withClient(f func(context.Context, *clients.Client)) {
-	c := &ClientFlags{Env: a.env, Formats: []string{FormatTable}, output: FormatTable, timeout: a.env.CompletionTimeout}
+	c := &cli.ClientFlags{Env: a.env, Formats: []string{cli.FormatTable}, Output: cli.FormatTable, Timeout: a.env.CompletionTimeout}
 	if profile := a.cmd.Flags().Lookup("profile"); profile != nil {
-		c.profile = profile.Value.String()
+		c.Profile = profile.Value.String()
 	}
 	if endpoints, err := a.cmd.Flags().GetStringArray("endpoint"); err == nil {
-		c.endpoints = endpoints
+		c.Endpoints = endpoints
 	}
 	_ = c.WithClient(a.cmd.Context(), func(ctx context.Context, client *clients.Client) error {
 		f(ctx, client)
@@ -209,13 +210,13 @@ func completeKeys(a *completionRequest, prefix string) ([]cobra.Completion, cobr
 func completeReplicas(a *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	var found []cobra.Completion
 	a.withClient(func(ctx context.Context, client *clients.Client) {
-		all, _, err := FetchMembers(ctx, client)
+		all, _, err := cli.FetchMembers(ctx, client)
 		if err != nil {
 			return
 		}
 		for _, one := range all {
 			about := strings.TrimSpace(one.Name + " " + one.Addr)
-			found = append(found, cobra.CompletionWithDesc(strconv.FormatUint(uint64(one.Replica), 10), Sanitize(about)))
+			found = append(found, cobra.CompletionWithDesc(strconv.FormatUint(uint64(one.Replica), 10), cli.Sanitize(about)))
 		}
 	})
 	return found, cobra.ShellCompDirectiveNoFileComp
@@ -223,8 +224,8 @@ func completeReplicas(a *completionRequest, _ string) ([]cobra.Completion, cobra
 
 // completeEndpoints completes the addresses in the profile.
 func completeEndpoints(a *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	c := &ClientFlags{Env: a.env, Formats: []string{FormatTable}, output: FormatTable, timeout: a.env.CompletionTimeout}
-	c.profile, _ = a.cmd.Flags().GetString("profile")
+	c := &cli.ClientFlags{Env: a.env, Formats: []string{cli.FormatTable}, Output: cli.FormatTable, Timeout: a.env.CompletionTimeout}
+	c.Profile, _ = a.cmd.Flags().GetString("profile")
 	access, err := c.LoadProfile()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
@@ -232,19 +233,8 @@ func completeEndpoints(a *completionRequest, _ string) ([]cobra.Completion, cobr
 	return access.Endpoints, cobra.ShellCompDirectiveNoFileComp
 }
 
-// formatsAnnotation is the annotation of the flag --output that lists the supported formats.
-const formatsAnnotation = "epaxos-forms"
-
-// OutputFormats returns the formats that can be used with a flag --output.
-func OutputFormats(f *pflag.Flag) []string {
-	if formats := f.Annotations[formatsAnnotation]; len(formats) > 0 {
-		return formats
-	}
-	return []string{FormatTable, FormatJSON}
-}
-
 func completeFormats(a *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	return OutputFormats(a.cmd.Flags().Lookup("output")), cobra.ShellCompDirectiveNoFileComp
+	return cli.OutputFormats(a.cmd.Flags().Lookup("output")), cobra.ShellCompDirectiveNoFileComp
 }
 
 func completeWords(all ...string) completer {

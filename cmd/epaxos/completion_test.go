@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/prompt"
 )
 
@@ -19,12 +20,12 @@ import (
 // of the next one.
 func TestComplete(t *testing.T) {
 	profile := startReplicas(t, 3)
-	vars := map[string]string{profileEnv: profile}
+	vars := map[string]string{cli.ProfileEnv: profile}
 	in := "put colour blue\nput jobs/1/a 1\nput jobs/1/b 1\nput jobs/2 1\nput job 1\n"
 	for i := range 200 {
 		in += fmt.Sprintf("put many/%03d/x 1\n", i)
 	}
-	if got := invoke(t.Context(), in, vars, "shell"); got.code != exitOK {
+	if got := invoke(t.Context(), in, vars, "shell"); got.code != cli.ExitOK {
 		t.Fatalf("%+v", got)
 	}
 	const nospace = "2"
@@ -64,7 +65,7 @@ func TestComplete(t *testing.T) {
 			text, _, _ := strings.Cut(line, "\t")
 			offered = append(offered, text)
 		}
-		if got.code != exitOK || !slices.Equal(offered, c.want) {
+		if got.code != cli.ExitOK || !slices.Equal(offered, c.want) {
 			t.Errorf("%q: offered %q, want %q; %+v", c.words, offered, c.want, got)
 		}
 	}
@@ -81,7 +82,7 @@ func TestComplete(t *testing.T) {
 // TestUnsafeKeysAreNotOffered uses keys that contain commands. They must not be offered, because the scripts do not
 // escape completions, so the shell would execute the commands.
 func TestUnsafeKeysAreNotOffered(t *testing.T) {
-	vars := map[string]string{profileEnv: startReplicas(t, 1)}
+	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
 	in := "put jobs/fine-1.a:b+c@d 1\nput jobs/größe 1\n"
 	for i, name := range []string{
 		"$(touch x)", "`touch x`", "a;touch x", "a|b", "a&b", "a>b", "a<b", "a b", "'", "\\", "*", "?", "[a]", "{a,b}", "!!", "#a", "a=b",
@@ -89,7 +90,7 @@ func TestUnsafeKeysAreNotOffered(t *testing.T) {
 	} {
 		in += fmt.Sprintf("put %q 1\nput %q 1\n", fmt.Sprintf("jobs/%s%d", name, i), fmt.Sprintf("%s%d/jobs", name, i))
 	}
-	if got := invoke(t.Context(), in+"put -- -rf 1\n", vars, "shell"); got.code != exitOK {
+	if got := invoke(t.Context(), in+"put -- -rf 1\n", vars, "shell"); got.code != cli.ExitOK {
 		t.Fatalf("%+v", got)
 	}
 	for prefix, want := range map[string]string{"jobs/": "jobs/fine-1.a:b+c@d\njobs/größe\n:4\n", "": "jobs/\n:6\n", "-": ":4\n"} {
@@ -112,14 +113,14 @@ func TestEveryArgumentHasACompleter(t *testing.T) {
 		}
 		for _, place := range placeholdersOf(cmd) {
 			if argumentCompleters[place] == nil && !slices.Contains(free, place) {
-				t.Errorf("%s: no completion for %s: add it to placeholders, or to free", cmd.CommandPath(), place)
+				t.Errorf("%s: no completion for %s: add it to argumentCompleters, or to free", cmd.CommandPath(), place)
 			}
 		}
 		if cmd.Runnable() && cmd.HasParent() && cmd.Short == "" {
 			t.Errorf("%s: a command without help", cmd.CommandPath())
 		}
 	}
-	walk(rootCommand(&Env{}))
+	walk(rootCommand(&cli.Env{}))
 }
 
 // TestCompletionScripts checks the syntax of the scripts with the shells that are installed.
@@ -128,7 +129,7 @@ func TestCompletionScripts(t *testing.T) {
 		"bash": {"-n"}, "zsh": {"-n"}, "fish": {"--no-execute"}, "powershell": nil,
 	} {
 		got := invoke(t.Context(), "", nil, "completion", shell)
-		if got.code != exitOK || !strings.Contains(got.out, cobra.ShellCompRequestCmd) {
+		if got.code != cli.ExitOK || !strings.Contains(got.out, cobra.ShellCompRequestCmd) {
 			t.Errorf("%s: %+v", shell, got.code)
 			continue
 		}
@@ -145,7 +146,7 @@ func TestCompletionScripts(t *testing.T) {
 		}
 	}
 	for _, args := range []string{"completion", "completion tcsh", "completion bash zsh"} {
-		if got := invoke(t.Context(), "", nil, strings.Fields(args)...); got.code != exitUsage {
+		if got := invoke(t.Context(), "", nil, strings.Fields(args)...); got.code != cli.ExitUsage {
 			t.Errorf("%s: %+v", args, got)
 		}
 	}
@@ -162,7 +163,7 @@ func TestShellCompletes(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "folder"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	r := &repl{env: &Env{LookupEnv: func(string) (string, bool) { return "", false }, CompletionTimeout: time.Minute}}
+	r := &repl{env: &cli.Env{LookupEnv: func(string) (string, bool) { return "", false }, CompletionTimeout: time.Minute}}
 	for _, c := range []struct {
 		words []string
 		last  string

@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
 func TestDemoUsage(t *testing.T) {
@@ -21,7 +23,7 @@ func TestDemoUsage(t *testing.T) {
 		{[]string{"3"}, "unknown command"},
 	} {
 		end := invoke(t.Context(), "", nil, append([]string{"demo"}, c.args...)...)
-		if end.code != exitUsage || !strings.Contains(end.err, c.why) || end.out != "" {
+		if end.code != cli.ExitUsage || !strings.Contains(end.err, c.why) || end.out != "" {
 			t.Errorf("%v: exit code %d, output %q, error %q; want an error about %q", c.args, end.code, end.out, end.err, c.why)
 		}
 	}
@@ -30,7 +32,7 @@ func TestDemoUsage(t *testing.T) {
 func TestDemoFailsWithoutTempDir(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "absent"))
 	end := invoke(t.Context(), "", nil, "demo")
-	if end.code != exitFailed || !strings.Contains(end.err, "make a directory for the replicas") {
+	if end.code != cli.ExitFailed || !strings.Contains(end.err, "make a directory for the replicas") {
 		t.Errorf("exit code %d, error %q", end.code, end.err)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
 func TestExperimentUsage(t *testing.T) {
@@ -28,7 +30,7 @@ func TestExperimentUsage(t *testing.T) {
 		{[]string{"family", "3"}, "unknown command"},
 	} {
 		end := invoke(t.Context(), "", nil, append([]string{"experiment"}, c.args...)...)
-		if end.code != exitUsage || !strings.Contains(end.err, c.why) || end.out != "" {
+		if end.code != cli.ExitUsage || !strings.Contains(end.err, c.why) || end.out != "" {
 			t.Errorf("%v: exit code %d, output %q, error %q; want an error about %q", c.args, end.code, end.out, end.err, c.why)
 		}
 	}

@@ -13,11 +13,12 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/clients/recipes"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
 // TestLock checks that a command can use the token in its environment, and that epaxos returns its exit code.
 func TestLock(t *testing.T) {
-	vars := map[string]string{profileEnv: startReplicas(t, 1)}
+	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
 	for i, c := range []struct {
 		args string
 		code int
@@ -79,9 +80,9 @@ func TestLockTimeoutAndLoss(t *testing.T) {
 	file := startReplicas(t, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	vars := map[string]string{profileEnv: file}
+	vars := map[string]string{cli.ProfileEnv: file}
 	release := holdLock(t, ctx, file, "a")
-	if got := invoke(ctx, "", vars, "lock", "a", "--wait", "50ms", "--", "true"); got.code != exitFailed ||
+	if got := invoke(ctx, "", vars, "lock", "a", "--wait", "50ms", "--", "true"); got.code != cli.ExitFailed ||
 		!strings.Contains(got.err, "still held by others") {
 		t.Errorf("a lock that is held: %+v", got)
 	}
@@ -97,7 +98,7 @@ func TestLockTimeoutAndLoss(t *testing.T) {
 	code := make(chan int, 1)
 	var errs bytes.Buffer
 	go func() {
-		env := &Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: &errs, LookupEnv: func(name string) (string, bool) {
+		env := &cli.Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: &errs, LookupEnv: func(name string) (string, bool) {
 			value, found := vars[name]
 			return value, found
 		}}
@@ -117,21 +118,21 @@ func TestLockTimeoutAndLoss(t *testing.T) {
 	if err := client.RevokeLease(ctx, lease); err != nil {
 		t.Fatal(err)
 	}
-	if got := <-code; got != ExitLockLost {
+	if got := <-code; got != cli.ExitLockLost {
 		t.Errorf("code %d after the lock was lost: %s", got, errs.String())
 	}
 }
 
 // TestElect checks that an interrupted leader resigns, and that observers see this.
 func TestElect(t *testing.T) {
-	vars := map[string]string{profileEnv: startReplicas(t, 1)}
+	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	start := func(ctx context.Context, args ...string) (*bufio.Reader, chan int) {
 		out, in := io.Pipe()
 		code := make(chan int, 1)
 		go func() {
-			env := &Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: in, LookupEnv: func(name string) (string, bool) {
+			env := &cli.Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: in, LookupEnv: func(name string) (string, bool) {
 				value, found := vars[name]
 				return value, found
 			}}
@@ -159,14 +160,14 @@ func TestElect(t *testing.T) {
 		t.Errorf("observed %q, want %q", got, want)
 	}
 	resign()
-	if code := <-led; code != exitOK {
+	if code := <-led; code != cli.ExitOK {
 		t.Errorf("a leader that resigns ends with %d", code)
 	}
 	if got := line(observer); got != "0\t" {
 		t.Errorf("after: %q", got)
 	}
 	stop()
-	if code := <-observed; code != exitOK {
+	if code := <-observed; code != cli.ExitOK {
 		t.Errorf("an observer ends with %d", code)
 	}
 }

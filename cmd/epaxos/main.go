@@ -5,57 +5,16 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"io"
 	"os"
-	"time"
 
-	"github.com/epaxos/epaxos/internal/prompt"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
 func main() {
-	os.Exit(run(context.Background(), ProcessEnv(), os.Args[1:]))
+	os.Exit(run(context.Background(), cli.ProcessEnv(), os.Args[1:]))
 }
 
-// Env is the environment of a command: its input, output and variables. Tests replace it.
-type Env struct {
-	Stdin             io.Reader
-	Stdout, Stderr    io.Writer
-	LookupEnv         func(name string) (value string, found bool)
-	Environ           []string      // all variables, as "NAME=value"
-	ShellStdin        io.Reader     // input of programs that a command of "epaxos shell" starts; may be nil
-	Shared            *SharedClient // shared by the commands of "epaxos shell"; nil outside of it
-	CompletionTimeout time.Duration // timeout of completions
-}
-
-// ChildStdin returns the input for a program that a command starts. In "epaxos shell", this must not include the lines
-// that follow, because they are commands.
-func (env *Env) ChildStdin() io.Reader {
-	if env.Shared == nil {
-		return env.Stdin
-	}
-	return env.ShellStdin
-}
-
-// ChildStdout returns the output for a program that a command starts. If possible, it is a file, which may be a terminal.
-func (env *Env) ChildStdout() io.Writer {
-	if own, ok := env.Stdout.(*checkedWriter); ok {
-		return own.w
-	}
-	return env.Stdout
-}
-
-// PromptInput returns the input. If it is a terminal, we print a prompt first. Otherwise, it would look as if the command
-// hangs.
-func (env *Env) PromptInput(what string) io.Reader {
-	if file, ok := env.Stdin.(*os.File); ok && prompt.IsTerminal(file) {
-		fmt.Fprintf(env.Stderr, "Type %s, then press Ctrl-D at the beginning of a line.\n", what)
-	}
-	return env.Stdin
-}
-
-func ProcessEnv() *Env {
-	return &Env{
-		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, LookupEnv: os.LookupEnv, Environ: os.Environ(), CompletionTimeout: time.Second,
-	}
+// run runs a command line and returns the exit code of the process.
+func run(ctx context.Context, env *cli.Env, args []string) int {
+	return cli.Run(ctx, env, rootCommand, args)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	clientprofile "github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 )
@@ -59,7 +60,7 @@ func TestMemberCommands(t *testing.T) {
 	profile := startReplicas(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	vars := map[string]string{profileEnv: profile}
+	vars := map[string]string{cli.ProfileEnv: profile}
 	do := func(code int, wantText string, args ...string) commandResult {
 		t.Helper()
 		got := invoke(ctx, "", vars, args...)
@@ -130,7 +131,7 @@ func TestMemberCommands(t *testing.T) {
 // TestUnreachableAddress gives the only replica an address that does not respond. The profile must stay usable.
 func TestUnreachableAddress(t *testing.T) {
 	profile := startReplicas(t, 1)
-	vars := map[string]string{profileEnv: profile}
+	vars := map[string]string{cli.ProfileEnv: profile}
 	do := func(code int, wantText string, args ...string) commandResult {
 		t.Helper()
 		got := invoke(t.Context(), "", vars, args...)
@@ -152,7 +153,7 @@ func TestUnreachableAddress(t *testing.T) {
 
 // TestAllAddressesChange checks that addresses can be corrected if most voters do not respond at the old ones.
 func TestAllAddressesChange(t *testing.T) {
-	vars := map[string]string{profileEnv: startReplicas(t, 3)}
+	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 3)}
 	do := func(wantText string, args ...string) commandResult {
 		t.Helper()
 		got := invoke(t.Context(), "", vars, args...)
@@ -170,34 +171,11 @@ func TestAllAddressesChange(t *testing.T) {
 
 func memberAddr(t *testing.T, got commandResult, i int) string {
 	t.Helper()
-	var list memberListJSON
+	var list struct{ Members []struct{ Addr string } }
 	if err := json.Unmarshal([]byte(got.out), &list); err != nil {
 		t.Fatal(err)
 	}
 	return list.Members[i].Addr
-}
-
-// TestSecondChangeOfAnEpochIsSuperseded checks that the second of two changes to the same epoch has no effect and returns the right exit
-// code.
-func TestSecondChangeOfAnEpochIsSuperseded(t *testing.T) {
-	c := &memberChange{ClientFlags: ClientFlags{Env: &Env{Stdout: new(strings.Builder)}, profile: startReplicas(t, 1)}}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	c.Formats, c.output, c.timeout, c.f, c.e = []string{FormatTable, FormatJSON}, FormatTable, changeTimeout, "auto", "auto"
-	err := c.run(ctx, func(ctx context.Context) error {
-		next := c.members.Clone()
-		if err := c.propose(ctx, next); err != nil {
-			return err
-		}
-		err := c.propose(ctx, next)
-		if failed, ok := err.(*ExitError); !ok || failed.code != exitSuperseded { //nolint:errorlint // as run takes it
-			t.Errorf("the second of two changes: %v", err)
-		}
-		return nil
-	})
-	if err != nil {
-		t.Error(err)
-	}
 }
 
 // replaceIn replaces a text in a file.
@@ -235,7 +213,7 @@ func TestForceNewCluster(t *testing.T) {
 		t.Cleanup(replica.Abort)
 		return replica
 	}
-	vars := map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
+	vars := map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}
 	do := func(code int, wantText string, args ...string) {
 		t.Helper()
 		got := invoke(ctx, "", vars, args...)
@@ -251,7 +229,7 @@ func TestForceNewCluster(t *testing.T) {
 	do(1, "stop it first", "member", "force-new-cluster", "--config", configs[1])
 	for _, r := range replicas {
 		for s := r.StatusNow(); s.Pending > 0 || s.Behind() > 0 || s.Executed[0]+s.Executed[1]+s.Executed[2] == 0; s = r.StatusNow() {
-			sleepBeforeRetry(ctx)
+			time.Sleep(10 * time.Millisecond)
 		}
 	}
 	if err := replicas[1].Close(); err != nil {

@@ -1,12 +1,16 @@
 package main
 
 import (
-	"slices"
-
 	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/admin"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/daemon"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/data"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/lab"
 )
 
-func rootCommand(env *Env) *cobra.Command {
+func rootCommand(env *cli.Env) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "epaxos",
 		Short: "A replicated key-value store without a leader",
@@ -14,11 +18,11 @@ func rootCommand(env *Env) *cobra.Command {
 writes. A write takes one round trip to the nearest quorum, unless another write
 to the same key is in progress.
 
-` + exitHelp,
+` + cli.ExitHelp,
 		Example: `  epaxos demo                  # try it: five replicas and their clients in one process
   epaxos init --dir cluster    # create a cluster; prints the next steps`,
 		Args:          cobra.NoArgs,
-		SilenceErrors: true, // run prints errors
+		SilenceErrors: true, // cli.Run prints errors
 		SilenceUsage:  true,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -27,35 +31,15 @@ to the same key is in progress.
 	root.SetErr(env.Stderr)
 	root.CompletionOptions.DisableDefaultCmd = true // completionCommand replaces it
 	root.AddGroup(
-		&cobra.Group{ID: groupCluster, Title: "Run a cluster:"},
-		&cobra.Group{ID: groupData, Title: "Read and write:"},
-		&cobra.Group{ID: groupCoordination, Title: "Coordinate programs:"},
+		&cobra.Group{ID: cli.GroupCluster, Title: "Run a cluster:"},
+		&cobra.Group{ID: cli.GroupData, Title: "Read and write:"},
+		&cobra.Group{ID: cli.GroupCoordination, Title: "Coordinate programs:"},
 	)
-	root.AddCommand(
-		demoCommand(env), experimentCommand(env), benchCommand(env), initCommand(env), serveCommand(env), statusCommand(env),
-		slowCommand(env), explainCommand(env), agentCommand(env),
-		checkCommand(env), memberCommand(env), accessCommand(env), certificateCommand(env), snapshotCommand(env),
-		getCommand(env), rangeCommand(env), putCommand(env), appendCommand(env), deleteCommand(env), incrementCommand(env),
-		addCommand(env), expireCommand(env), compareAndSetCommand(env), txnCommand(env), sessionCommand(env),
-		watchCommand(env), leaseCommand(env), lockCommand(env), electCommand(env),
-		shellCommand(env), completionCommand(env), versionCommand(env),
-	)
-	for _, cmd := range root.Commands() {
-		if slices.Contains(coordinationCommands, cmd.Name()) {
-			cmd.GroupID = groupCoordination
-		}
+	for _, commands := range []func(*cli.Env) []*cobra.Command{data.Commands, admin.Commands, daemon.Commands, lab.Commands} {
+		root.AddCommand(commands(env)...)
 	}
+	root.AddCommand(shellCommand(env), completionCommand(env), versionCommand(env))
 	registerCompletions(env, root)
-	InstallHelp(root)
+	cli.InstallHelp(root)
 	return root
 }
-
-// Groups of commands in the help.
-const (
-	groupCluster = "cluster"
-	groupData    = "data"
-
-	groupCoordination = "coordination"
-)
-
-var coordinationCommands = []string{"watch", "lease", "lock", "elect", "session"}

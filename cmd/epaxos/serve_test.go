@@ -3,8 +3,6 @@ package main
 import (
 	"bufio"
 	"io"
-	"io/fs"
-	"log/slog"
 	"net"
 	"os"
 	"os/signal"
@@ -14,8 +12,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/bootstrap"
-	"github.com/epaxos/epaxos/internal/config"
 )
 
 // initCluster creates a cluster of three replicas. The test can damage its files.
@@ -89,9 +87,9 @@ func TestServeExplainsStartupErrors(t *testing.T) {
 			t.Chdir(layout.Dir)
 			args := append([]string{"serve", "--config", "n1/config.yaml"}, strings.Fields(c.flags)...)
 			got := invoke(t.Context(), "", nil, args...)
-			want := exitFailed
+			want := cli.ExitFailed
 			if slices.Contains(c.says, "Never start this replica again") {
-				want = exitRetired
+				want = cli.ExitRetired
 			}
 			if got.code != want || got.out != "" {
 				t.Errorf("%+v, want code %d", got, want)
@@ -132,25 +130,25 @@ func TestServeAddressInUse(t *testing.T) {
 	defer taken.Close() //nolint:errcheck // it has nothing to save
 	layout := initCluster(t)
 	got := invoke(t.Context(), "", nil, "serve", "--config", layout.Configs[0], "--listen", taken.LocalAddr().String())
-	if got.code != exitFailed || !strings.Contains(got.err, "Is this replica already running?") {
+	if got.code != cli.ExitFailed || !strings.Contains(got.err, "Is this replica already running?") {
 		t.Errorf("%+v", got)
 	}
 }
 
 func TestServeConfiguration(t *testing.T) {
 	got := invoke(t.Context(), "", nil, "serve")
-	if got.code != exitFailed || !strings.Contains(got.err, configEnv) || !strings.Contains(got.err, "tls.key: is not set") {
+	if got.code != cli.ExitFailed || !strings.Contains(got.err, "EPAXOS_CONFIG") || !strings.Contains(got.err, "tls.key: is not set") {
 		t.Errorf("no configuration: %+v", got)
 	}
 	layout := initCluster(t)
-	vars := map[string]string{configEnv: layout.Configs[0], "EPAXOS_F": "2", "EPAXOS_LIMITS_QUEUE": "many"}
+	vars := map[string]string{"EPAXOS_CONFIG": layout.Configs[0], "EPAXOS_F": "2", "EPAXOS_LIMITS_QUEUE": "many"}
 	got = invoke(t.Context(), "", vars, "serve", "--f", "1")
-	if got.code != exitFailed || !strings.Contains(got.err, `environment EPAXOS_LIMITS_QUEUE: limits.queue: "many"`) ||
+	if got.code != cli.ExitFailed || !strings.Contains(got.err, `environment EPAXOS_LIMITS_QUEUE: limits.queue: "many"`) ||
 		strings.Contains(got.err, "EPAXOS_F:") {
 		t.Errorf("environment: %+v", got)
 	}
 	got = invoke(t.Context(), "", vars, "serve", "--log-format", "json")
-	if got.code != exitFailed || !strings.HasPrefix(got.err, `{"time":`) || strings.Count(got.err, "\n") != 1 {
+	if got.code != cli.ExitFailed || !strings.HasPrefix(got.err, `{"time":`) || strings.Count(got.err, "\n") != 1 {
 		t.Errorf("a fatal error in a JSON log: %+v", got)
 	}
 }
@@ -162,7 +160,7 @@ func TestServeStopsOnHangup(t *testing.T) {
 	layout := initCluster(t)
 	out, in := io.Pipe()
 	var log strings.Builder
-	env := &Env{
+	env := &cli.Env{
 		Stdout: in, Stderr: &log, LookupEnv: func(string) (string, bool) { return "", false },
 		Environ: []string{"EPAXOS_LIMIT_QUEUE=3", "EPAXOS_LIMITS_QUEUE=", "EPAXOS_SERVICE_HOST=x", "EPAXOS_PORT=y", "HOME=/"},
 	}
@@ -174,55 +172,10 @@ func TestServeStopsOnHangup(t *testing.T) {
 	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
-	if code := <-ended; code != exitOK || !strings.Contains(log.String(), "hangup") {
+	if code := <-ended; code != cli.ExitOK || !strings.Contains(log.String(), "hangup") {
 		t.Errorf("code %d\n%s", code, &log)
 	}
 	if got := strings.Count(log.String(), "unknown setting"); got != 1 || !strings.Contains(log.String(), "name=EPAXOS_LIMIT_QUEUE") {
 		t.Errorf("%d warnings\n%s", got, &log)
-	}
-}
-
-func TestLogger(t *testing.T) {
-	for format, want := range map[string]string{"text": "level=WARN msg=now", "json": `"level":"WARN","msg":"now"`} {
-		var out strings.Builder
-		log := newLogger(&Env{Stderr: &out}, config.Log{Level: slog.LevelWarn, Format: format})
-		log.Info("never")
-		log.Warn("now")
-		if got := out.String(); !strings.Contains(got, want) || strings.Contains(got, "never") {
-			t.Errorf("%s: %s", format, got)
-		}
-	}
-}
-
-func TestMachineMemory(t *testing.T) {
-	const meminfo = "MemTotal:       16384 kB\nMemFree:  1 kB\n"
-	const v2, v1 = "/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"
-	for _, c := range []struct {
-		name  string
-		files map[string]string
-		want  int64
-	}{
-		{"no file", nil, 0},
-		{"machine", map[string]string{"/proc/meminfo": meminfo}, 16 << 20},
-		{"no limit", map[string]string{"/proc/meminfo": meminfo, v2: "max\n"}, 16 << 20},
-		{"limit", map[string]string{"/proc/meminfo": meminfo, v2: "1048576\n"}, 1 << 20},
-		{"limit above", map[string]string{"/proc/meminfo": meminfo, v2: "104857600\n"}, 16 << 20},
-		{"version 1", map[string]string{v1: "2097152\n"}, 2 << 20},
-		{"malformed", map[string]string{"/proc/meminfo": "MemTotal: lots kB", v2: "-1"}, 0},
-		{"overflow", map[string]string{"/proc/meminfo": "MemTotal: 9223372036854775807 kB"}, 0},
-	} {
-		got := machineMemory(func(name string) ([]byte, error) {
-			content, found := c.files[name]
-			if !found {
-				return nil, fs.ErrNotExist
-			}
-			return []byte(content), nil
-		})
-		if got != c.want {
-			t.Errorf("%s: %d, want %d", c.name, got, c.want)
-		}
-	}
-	if WithAdvice(fs.ErrExist) != fs.ErrExist {
-		t.Error("an error without advice stays itself")
 	}
 }

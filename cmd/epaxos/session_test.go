@@ -5,13 +5,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
 // TestSessionCommand checks that a write with a request ID takes effect only once, and that it is possible to look up
 // its outcome.
 func TestSessionCommand(t *testing.T) {
 	profile := startReplicas(t, 3)
-	vars := map[string]string{profileEnv: profile}
+	vars := map[string]string{cli.ProfileEnv: profile}
 	epaxos := func(code int, args ...string) string {
 		t.Helper()
 		e := invoke(t.Context(), "", vars, args...)
@@ -20,39 +22,39 @@ func TestSessionCommand(t *testing.T) {
 		}
 		return e.out
 	}
-	s := strings.TrimSpace(epaxos(exitOK, "session", "open", "-o", "raw"))
+	s := strings.TrimSpace(epaxos(cli.ExitOK, "session", "open", "-o", "raw"))
 	for range 3 {
-		if out := epaxos(exitOK, "incr", "n", "--request", s+"/1"); !strings.Contains(out, " 1 ") {
+		if out := epaxos(cli.ExitOK, "incr", "n", "--request", s+"/1"); !strings.Contains(out, " 1 ") {
 			t.Errorf("violation of once: a repeated increment shows %s", out)
 		}
 	}
-	epaxos(exitFailed, "incr", "other", "--request", s+"/1")
-	epaxos(exitFailed, "get", "other")
-	if out := epaxos(exitOK, "session", "list", "-o", "raw"); !strings.Contains(out, s) {
+	epaxos(cli.ExitFailed, "incr", "other", "--request", s+"/1")
+	epaxos(cli.ExitFailed, "get", "other")
+	if out := epaxos(cli.ExitOK, "session", "list", "-o", "raw"); !strings.Contains(out, s) {
 		t.Errorf("session %s is not listed: %s", s, out)
 	}
-	epaxos(exitOK, "session", "settle", s+"/1")
-	epaxos(exitFailed, "session", "settle", s+"/2")
-	epaxos(exitFailed, "incr", "n", "--request", s+"/2")
-	if out := epaxos(exitOK, "get", "n", "-o", "raw"); out != "1" {
+	epaxos(cli.ExitOK, "session", "settle", s+"/1")
+	epaxos(cli.ExitFailed, "session", "settle", s+"/2")
+	epaxos(cli.ExitFailed, "incr", "n", "--request", s+"/2")
+	if out := epaxos(cli.ExitOK, "get", "n", "-o", "raw"); out != "1" {
 		t.Errorf("violation of once: the counter is %s, want 1", out)
 	}
-	epaxos(exitOK, "session", "keep", s)
-	epaxos(exitOK, "session", "checkpoint", s, "3")
-	epaxos(exitForgotten, "session", "settle", s+"/1")
-	epaxos(exitOK, "session", "close", s)
-	epaxos(exitFailed, "session", "close", s)
-	epaxos(exitForgotten, "session", "settle", s+"/3")
-	epaxos(exitForgotten, "incr", "n", "--request", s+"/3")
-	epaxos(exitUsage, "incr", "n", "--request", "17")
-	epaxos(exitUsage, "session", "keep", "17")
+	epaxos(cli.ExitOK, "session", "keep", s)
+	epaxos(cli.ExitOK, "session", "checkpoint", s, "3")
+	epaxos(cli.ExitForgotten, "session", "settle", s+"/1")
+	epaxos(cli.ExitOK, "session", "close", s)
+	epaxos(cli.ExitFailed, "session", "close", s)
+	epaxos(cli.ExitForgotten, "session", "settle", s+"/3")
+	epaxos(cli.ExitForgotten, "incr", "n", "--request", s+"/3")
+	epaxos(cli.ExitUsage, "incr", "n", "--request", "17")
+	epaxos(cli.ExitUsage, "session", "keep", "17")
 }
 
 // TestConsistencyFlag checks that a session read includes all writes that the read token of another command
 // covers.
 func TestConsistencyFlag(t *testing.T) {
 	profile := startReplicas(t, 3)
-	vars := map[string]string{profileEnv: profile}
+	vars := map[string]string{cli.ProfileEnv: profile}
 	put := invoke(t.Context(), "", vars, "put", "k", "v", "-o", "json")
 	var told struct {
 		Token string `json:"token"`
@@ -65,21 +67,21 @@ func TestConsistencyFlag(t *testing.T) {
 		shows string
 		args  []string
 	}{
-		{exitOK, "quorum", nil},
-		{exitOK, "local", []string{"--consistency", "session", "--token", told.Token, "--replica", "3"}},
-		{exitOK, "quorum", []string{"--replica", "2"}},
-		{exitUsage, "--consistency", []string{"--consistency", "strong"}},
-		{exitUsage, "--token", []string{"--token", told.Token}},
-		{exitUsage, "--token", []string{"--consistency", "session", "--token", "x"}},
+		{cli.ExitOK, "quorum", nil},
+		{cli.ExitOK, "local", []string{"--consistency", "session", "--token", told.Token, "--replica", "3"}},
+		{cli.ExitOK, "quorum", []string{"--replica", "2"}},
+		{cli.ExitUsage, "--consistency", []string{"--consistency", "strong"}},
+		{cli.ExitUsage, "--token", []string{"--token", told.Token}},
+		{cli.ExitUsage, "--token", []string{"--consistency", "session", "--token", "x"}},
 	} {
 		e := invoke(t.Context(), "", vars, append([]string{"get", "k"}, c.args...)...)
-		if e.code != c.code || !strings.Contains(e.out+e.err, c.shows) || c.code == exitOK && !strings.Contains(e.out, " v ") {
+		if e.code != c.code || !strings.Contains(e.out+e.err, c.shows) || c.code == cli.ExitOK && !strings.Contains(e.out, " v ") {
 			t.Errorf("get k %v: code %d, %s%s, want %d and %s", c.args, e.code, e.out, e.err, c.code, c.shows)
 		}
 	}
 	for _, stale := range [][]string{{"get", "k", "--replica", "1"}, {"range", "--replica", "2"}} {
 		stale = append(stale, "--consistency", "stale")
-		if e := invoke(t.Context(), "", vars, stale...); e.code > exitFailed || !strings.Contains(e.out, "(age unknown)") {
+		if e := invoke(t.Context(), "", vars, stale...); e.code > cli.ExitFailed || !strings.Contains(e.out, "(age unknown)") {
 			t.Errorf("the first stale read of a replica: %+v", e)
 		}
 		for deadline := time.Now().Add(time.Minute); ; {
@@ -93,7 +95,7 @@ func TestConsistencyFlag(t *testing.T) {
 		}
 	}
 	e := invoke(t.Context(), "", vars, "range", "--consistency", "session", "--token", told.Token)
-	if e.code != exitOK || !strings.Contains(e.out, " locally") {
+	if e.code != cli.ExitOK || !strings.Contains(e.out, " locally") {
 		t.Errorf("range: %+v", e)
 	}
 }

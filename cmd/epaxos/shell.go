@@ -8,12 +8,11 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"sync"
 
 	"github.com/spf13/cobra"
 
-	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/prompt"
 )
 
@@ -44,25 +43,22 @@ saved, and --history "" disables it.
 With FILE or a pipe, it stops at the first command that fails, and exits with its code.
 With --keep-going, it continues, and exits with the code of the first failure.`
 
-// historyEnv is the variable with the name of the history file. It is used if --history is not set.
-const historyEnv = "EPAXOS_HISTORY"
-
-func shellCommand(env *Env) *cobra.Command {
-	c := &ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON, FormatRaw}}
+func shellCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable, cli.FormatJSON, cli.FormatRaw}}
 	var keepGoing bool
 	var history string
 	cmd := &cobra.Command{
 		Use: "shell [FILE]", Short: "Run commands interactively or from a file",
-		Long: shellHelp + ExitHelpSuffix, GroupID: groupData,
+		Long: shellHelp + cli.ExitHelpSuffix, GroupID: cli.GroupData,
 		Example: "  epaxos shell --profile cluster/client.yaml\n" +
 			"  printf 'put a 1\\nincr a\\nget a\\n' | epaxos shell -o raw",
 		Args: cobra.MaximumNArgs(1),
 	}
-	c.addFlags(cmd, timeoutDefault)
+	c.AddFlags(cmd, cli.TimeoutDefault)
 	cmd.Flags().BoolVarP(&keepGoing, "keep-going", "k", false,
 		"continue after a command that fails")
-	cmd.Flags().StringVar(&history, "history", "", "history `file` (default $"+historyEnv+"); \"\" disables it")
-	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+	cmd.Flags().StringVar(&history, "history", "", "history `file` (default $"+cli.HistoryEnv+"); \"\" disables it")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		access, err := c.LoadProfile()
 		if err != nil {
 			return err
@@ -74,8 +70,8 @@ func shellCommand(env *Env) *cobra.Command {
 			}
 		}
 		shared := *env
-		shared.Shared = &SharedClient{profile: c.profile, endpoints: c.endpoints}
-		defer shared.Shared.close()
+		shared.Shared = &cli.SharedClient{Profile: c.Profile, Endpoints: c.Endpoints}
+		defer shared.Shared.Close()
 		r.env = &shared
 		if !cmd.Flags().Changed("history") {
 			history = historyFile(env.LookupEnv)
@@ -94,14 +90,14 @@ func shellCommand(env *Env) *cobra.Command {
 }
 
 // historyFile returns the default history file, or "" for none.
-func historyFile(vars func(string) (string, bool)) string {
-	if file, set := vars(historyEnv); set {
+func historyFile(lookupEnv func(string) (string, bool)) string {
+	if file, set := lookupEnv(cli.HistoryEnv); set {
 		return file
 	}
-	if state, _ := vars("XDG_STATE_HOME"); filepath.IsAbs(state) {
+	if state, _ := lookupEnv("XDG_STATE_HOME"); filepath.IsAbs(state) {
 		return filepath.Join(state, "epaxos", "history")
 	}
-	if home, _ := vars("HOME"); filepath.IsAbs(home) {
+	if home, _ := lookupEnv("HOME"); filepath.IsAbs(home) {
 		return filepath.Join(home, ".local", "state", "epaxos", "history")
 	}
 	return ""
@@ -138,8 +134,8 @@ func (r *repl) openInput(args []string, history string) (closing func() error, e
 }
 
 // connectAndGreet connects before the first prompt is shown, to make the first command and the first completion fast.
-func (r *repl) connectAndGreet(ctx context.Context, c *ClientFlags, access profile.Profile) {
-	shared := ClientFlags{Env: r.env, profile: c.profile, timeout: c.timeout}
+func (r *repl) connectAndGreet(ctx context.Context, c *cli.ClientFlags, access profile.Profile) {
+	shared := cli.ClientFlags{Env: r.env, Profile: c.Profile, Timeout: c.Timeout}
 	err := r.runInterruptible(ctx, func(ctx context.Context) error {
 		client, _, err := shared.Connect(ctx, access)
 		if err != nil {
@@ -158,34 +154,6 @@ func (r *repl) connectAndGreet(ctx context.Context, c *ClientFlags, access profi
 		fmt.Fprintf(r.env.Stderr, "epaxos: %v\nEach command will try to connect again.\n", err)
 	}
 	fmt.Fprintln(r.env.Stdout, `Type "help" for a list of commands. Tab completes, and Ctrl-D leaves.`)
-}
-
-// SharedClient contains the client that all commands of a shell share. It doesn't connect until it is needed.
-type SharedClient struct {
-	profile   string
-	endpoints []string // instead of those of the profile
-	mu        sync.Mutex
-	client    *clients.Client
-}
-
-func (h *SharedClient) Connect(ctx context.Context, access profile.Profile) (*clients.Client, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.client != nil {
-		return h.client, nil
-	}
-	if len(h.endpoints) > 0 {
-		access.Endpoints = h.endpoints
-	}
-	client, err := dial(ctx, access)
-	h.client = client
-	return client, err
-}
-
-func (h *SharedClient) close() {
-	if h.client != nil {
-		_ = h.client.Close() // we have all responses
-	}
 }
 
 // inlineInput is the standard input of a command in a shell. It consists of the following lines, up to a single dot.

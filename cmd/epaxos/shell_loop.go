@@ -16,12 +16,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/prompt"
 )
 
 // repl runs the commands of one shell.
 type repl struct {
-	env         *Env
+	env         *cli.Env
 	lines       prompt.LineReader
 	history     *prompt.History // nil unless interactive
 	interactive bool
@@ -45,7 +46,7 @@ func (r *repl) loop(ctx context.Context) error {
 		line, err := r.readLine(r.lines.ReadLine, r.prompt())
 		switch {
 		case errors.Is(err, prompt.ErrInterrupted):
-			r.lastCode = exitOK
+			r.lastCode = cli.ExitOK
 			continue
 		case errors.Is(err, io.EOF):
 			if r.interactive {
@@ -56,7 +57,7 @@ func (r *repl) loop(ctx context.Context) error {
 			return fmt.Errorf("read commands: %w", err)
 		}
 		r.runLine(ctx, line)
-		if r.lastCode != exitOK && !r.interactive && !r.keepGoing {
+		if r.lastCode != cli.ExitOK && !r.interactive && !r.keepGoing {
 			break
 		}
 	}
@@ -93,10 +94,10 @@ func (s *cursorWriter) finishLine() {
 // exitError returns the exit code of the shell. In an interactive shell, it is 0, because the user has already seen all
 // errors.
 func (r *repl) exitError() error {
-	if r.interactive || r.firstFailure == exitOK {
+	if r.interactive || r.firstFailure == cli.ExitOK {
 		return nil
 	}
-	return &ExitError{code: r.firstFailure}
+	return &cli.ExitError{Code: r.firstFailure}
 }
 
 func (r *repl) readLine(read func(string) (string, error), prompt string) (string, error) {
@@ -106,7 +107,7 @@ func (r *repl) readLine(read func(string) (string, error), prompt string) (strin
 }
 
 func (r *repl) prompt() string {
-	if r.lastCode == exitOK {
+	if r.lastCode == cli.ExitOK {
 		return "epaxos> "
 	}
 	return fmt.Sprintf("epaxos [%d]> ", r.lastCode)
@@ -121,13 +122,13 @@ func (r *repl) runLine(ctx context.Context, line string) {
 	}
 	switch {
 	case err != nil:
-		r.lastCode = exitUsage
+		r.lastCode = cli.ExitUsage
 	case len(words) == 0:
 		return
 	default:
 		// Some commands don't return an error if they are interrupted.
 		_ = r.runInterruptible(ctx, func(ctx context.Context) error {
-			r.lastCode, err = execute(ctx, r.rootCommand(), words)
+			r.lastCode, err = cli.Execute(ctx, r.rootCommand(), words)
 			return nil
 		})
 	}
@@ -136,10 +137,10 @@ func (r *repl) runLine(ctx context.Context, line string) {
 		fmt.Fprintf(r.env.Stderr, "epaxos: %v\n", err)
 	case err != nil:
 		fmt.Fprintf(r.env.Stderr, "epaxos: line %d: %v\n", at, err)
-	case !r.interactive && !r.keepGoing && r.lastCode != exitOK: // the user must see where the script stopped
+	case !r.interactive && !r.keepGoing && r.lastCode != cli.ExitOK: // the user must see where the script stopped
 		fmt.Fprintf(r.env.Stderr, "epaxos: line %d failed with exit code %d\n", at, r.lastCode)
 	}
-	if r.firstFailure == exitOK {
+	if r.firstFailure == cli.ExitOK {
 		r.firstFailure = r.lastCode
 	}
 }
@@ -180,11 +181,11 @@ func (r *repl) rootCommand() *cobra.Command {
 			root.RemoveCommand(cmd)
 		}
 	}
-	root.Short, root.Long, root.Example = "Commands of the shell", shellHelp+ExitHelpSuffix, ""
+	root.Short, root.Long, root.Example = "Commands of the shell", shellHelp+cli.ExitHelpSuffix, ""
 	root.AddGroup(&cobra.Group{ID: groupShell, Title: "Control this shell:"})
 	root.AddCommand(r.exitCommand(), r.setCommand(), r.unsetCommand(), r.historyCommand())
 	registerCompletions(&inner, root)
-	InstallHelp(root)
+	cli.InstallHelp(root)
 	for name, value := range r.settings {
 		setFlagDefault(root, name, value)
 	}
@@ -204,7 +205,7 @@ func setFlagDefault(cmd *cobra.Command, name, value string) {
 		setFlagDefault(sub, name, value)
 	}
 	f := cmd.Flags().Lookup(name)
-	if f == nil || name == "output" && !slices.Contains(OutputFormats(f), value) {
+	if f == nil || name == "output" && !slices.Contains(cli.OutputFormats(f), value) {
 		return
 	}
 	if f.Value.Set(value) == nil {
@@ -215,7 +216,7 @@ func setFlagDefault(cmd *cobra.Command, name, value string) {
 func (r *repl) exitCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "exit", Aliases: []string{"quit"}, Short: "Leave the shell", Args: cobra.NoArgs, GroupID: groupShell,
-		RunE: RunFunc(func(context.Context, []string) error {
+		RunE: cli.RunFunc(func(context.Context, []string) error {
 			r.exited = true
 			return nil
 		}),
@@ -225,24 +226,24 @@ func (r *repl) exitCommand() *cobra.Command {
 // settingValidators contains the flags that can be changed with "set", and how to validate them.
 var settingValidators = map[string]func(value string) error{
 	"output": func(value string) error {
-		if formats := []string{FormatTable, FormatJSON, FormatRaw}; !slices.Contains(formats, value) {
-			return UsageErrorf("output %q: must be %s", value, JoinChoices(formats))
+		if formats := []string{cli.FormatTable, cli.FormatJSON, cli.FormatRaw}; !slices.Contains(formats, value) {
+			return cli.UsageErrorf("output %q: must be %s", value, cli.JoinChoices(formats))
 		}
 		return nil
 	},
 	"consistency": func(value string) error {
-		_, err := (&readFlags{consistency: value}).parse()
+		_, err := cli.ParseConsistency(value)
 		return err
 	},
 	"timeout": func(value string) error {
 		if d, err := time.ParseDuration(value); err != nil || d < time.Millisecond {
-			return UsageErrorf("timeout %q: must be a duration of at least 1ms, such as 5s", value)
+			return cli.UsageErrorf("timeout %q: must be a duration of at least 1ms, such as 5s", value)
 		}
 		return nil
 	},
 	"replica": func(value string) error {
 		if id, err := strconv.ParseUint(value, 10, 32); err != nil || id == 0 {
-			return UsageErrorf("replica %q: must be the ID of a replica", value)
+			return cli.UsageErrorf("replica %q: must be the ID of a replica", value)
 		}
 		return nil
 	},
@@ -256,7 +257,7 @@ func (r *repl) setCommand() *cobra.Command {
 		Long: "Sets a flag for all later commands that support it: " + strings.Join(settingNames(), ", ") +
 			".\nWithout arguments, it prints the current settings.",
 		Args: cobra.MaximumNArgs(2), GroupID: groupShell,
-		RunE: RunFunc(func(_ context.Context, args []string) error {
+		RunE: cli.RunFunc(func(_ context.Context, args []string) error {
 			if len(args) == 0 {
 				for _, name := range slices.Sorted(maps.Keys(r.settings)) {
 					fmt.Fprintf(r.env.Stdout, "set %s %s\n", name, prompt.Quote(r.settings[name]))
@@ -266,9 +267,9 @@ func (r *repl) setCommand() *cobra.Command {
 			check, known := settingValidators[args[0]]
 			switch {
 			case !known:
-				return UsageErrorf("set %s: must be one of %s", args[0], strings.Join(settingNames(), ", "))
+				return cli.UsageErrorf("set %s: must be one of %s", args[0], strings.Join(settingNames(), ", "))
 			case len(args) == 1:
-				return UsageErrorf("set %s: missing value", args[0])
+				return cli.UsageErrorf("set %s: missing value", args[0])
 			}
 			if err := check(args[1]); err != nil {
 				return err
@@ -282,9 +283,9 @@ func (r *repl) setCommand() *cobra.Command {
 func (r *repl) unsetCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "unset SETTING", Short: "Undo set", Args: cobra.ExactArgs(1), GroupID: groupShell,
-		RunE: RunFunc(func(_ context.Context, args []string) error {
+		RunE: cli.RunFunc(func(_ context.Context, args []string) error {
 			if _, known := settingValidators[args[0]]; !known {
-				return UsageErrorf("unset %s: must be one of %s", args[0], strings.Join(settingNames(), ", "))
+				return cli.UsageErrorf("unset %s: must be one of %s", args[0], strings.Join(settingNames(), ", "))
 			}
 			delete(r.settings, args[0])
 			return nil
@@ -295,7 +296,7 @@ func (r *repl) unsetCommand() *cobra.Command {
 func (r *repl) historyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "history", Short: "Show earlier lines", Args: cobra.NoArgs, GroupID: groupShell,
-		RunE: RunFunc(func(context.Context, []string) error {
+		RunE: cli.RunFunc(func(context.Context, []string) error {
 			if r.history == nil {
 				return nil
 			}
@@ -317,7 +318,7 @@ func (r *repl) complete(words []string, last string) []prompt.Candidate {
 	root.SetOut(&out)
 	root.SetErr(io.Discard)
 	args := append([]string{cobra.ShellCompRequestCmd}, words...)
-	if _, err := execute(context.Background(), root, append(args, last)); err != nil {
+	if _, err := cli.Execute(context.Background(), root, append(args, last)); err != nil {
 		return nil
 	}
 	return parseCandidates(out.String(), last)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,12 +14,14 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/clients"
+	clientprofile "github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/prompt"
 )
 
 // TestShell runs commands from a pipe. Each command sees the effects of the previous ones.
 func TestShell(t *testing.T) {
-	vars := map[string]string{profileEnv: startReplicas(t, 3)}
+	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 3)}
 	for i, c := range []struct {
 		in    string
 		flags string
@@ -39,24 +42,24 @@ func TestShell(t *testing.T) {
 		{"put text\none\n\ntwo\n.\nget text", "", 0, `text ok "one\n\ntwo" 1`, ""},
 		{"put bytes \"\\xff\"\nget bytes", "", 0, `bytes ok "\xff" 1`, ""},
 		{"exit\nput never 1", "", 0, "", ""},
-		{"get none\nput never 1", "", exitFailed, "none not found", "line 1 failed with exit code 1"},
-		{"get colour\nput 'never", "", exitUsage, "dark blue", "line 2: a quote is not closed"},
-		{"paint\nget none\nput once 1", "-k", exitUsage, "once ok - 1", "line 1: unknown command \"paint\""},
-		{"get a b", "", exitUsage, "", "line 1: accepts 1 arg"},
-		{"serve\nput never 1", "", exitUsage, "", "unknown command \"serve\""},
-		{"shell", "", exitUsage, "", "unknown command \"shell\""},
-		{"set size 1", "", exitUsage, "", "must be one of consistency, output, replica, timeout"},
-		{"set consistency strong", "", exitUsage, "", "must be linearizable, session or stale"},
-		{"set timeout soon", "", exitUsage, "", "must be a duration"},
-		{"set replica x", "", exitUsage, "", "must be the ID"},
-		{"set output xml", "", exitUsage, "", "must be table, json or raw"},
-		{"set output", "", exitUsage, "", "missing value"},
-		{"unset size", "", exitUsage, "", "must be one of"},
-		{"get colour\n", "does-not-exist.epaxos", exitFailed, "", "read the commands"},
-		{"get never", "-o raw", exitFailed, "", "key never does not exist"},
+		{"get none\nput never 1", "", cli.ExitFailed, "none not found", "line 1 failed with exit code 1"},
+		{"get colour\nput 'never", "", cli.ExitUsage, "dark blue", "line 2: a quote is not closed"},
+		{"paint\nget none\nput once 1", "-k", cli.ExitUsage, "once ok - 1", "line 1: unknown command \"paint\""},
+		{"get a b", "", cli.ExitUsage, "", "line 1: accepts 1 arg"},
+		{"serve\nput never 1", "", cli.ExitUsage, "", "unknown command \"serve\""},
+		{"shell", "", cli.ExitUsage, "", "unknown command \"shell\""},
+		{"set size 1", "", cli.ExitUsage, "", "must be one of consistency, output, replica, timeout"},
+		{"set consistency strong", "", cli.ExitUsage, "", "must be linearizable, session or stale"},
+		{"set timeout soon", "", cli.ExitUsage, "", "must be a duration"},
+		{"set replica x", "", cli.ExitUsage, "", "must be the ID"},
+		{"set output xml", "", cli.ExitUsage, "", "must be table, json or raw"},
+		{"set output", "", cli.ExitUsage, "", "missing value"},
+		{"unset size", "", cli.ExitUsage, "", "must be one of"},
+		{"get colour\n", "does-not-exist.epaxos", cli.ExitFailed, "", "read the commands"},
+		{"get never", "-o raw", cli.ExitFailed, "", "key never does not exist"},
 		{"help", "", 0, "Control this shell:", ""},
 		{"status", "", 0, "3 of 3 replicas respond", ""},
-		{strings.Repeat("x", prompt.LineBytesMax+1), "", exitFailed, "", "longer than"},
+		{strings.Repeat("x", prompt.LineBytesMax+1), "", cli.ExitFailed, "", "longer than"},
 	} {
 		got := invoke(t.Context(), c.in, vars, append([]string{"shell"}, strings.Fields(c.flags)...)...)
 		if got.code != c.code || !strings.Contains(collapseSpaces(got.out), c.says) || !strings.Contains(got.err, c.errs) ||
@@ -68,7 +71,7 @@ func TestShell(t *testing.T) {
 	if err := os.WriteFile(script, []byte("incr n\nget n -o raw"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := invoke(t.Context(), "get none", vars, "shell", script); got.code != exitOK || !strings.HasSuffix(got.out, "\n9") {
+	if got := invoke(t.Context(), "get none", vars, "shell", script); got.code != cli.ExitOK || !strings.HasSuffix(got.out, "\n9") {
 		t.Errorf("from a file: %+v", got)
 	}
 }
@@ -77,15 +80,14 @@ func TestShell(t *testing.T) {
 // for all writes.
 func TestShellHoldsOneSession(t *testing.T) {
 	profile := startReplicas(t, 3)
-	var held *clients.Client
+	var first *clients.Client
 	lines := scriptedInput{do: func(r *repl, n int) (string, error) {
-		switch client := r.env.Shared.client; {
-		case n == 0:
+		if n == 0 {
 			return "put k 1", nil
-		case client == nil, held != nil && client != held:
-			t.Error("the connection was not kept")
-		default:
-			held = client
+		}
+		client, err := r.env.Shared.Connect(t.Context(), clientprofile.Profile{}) // fails unless it is connected
+		if first = cmp.Or(first, client); err != nil || client != first {
+			t.Errorf("the connection was not kept: %v", err)
 		}
 		if n < 5 {
 			return "get k --consistency session --replica " + fmt.Sprint(1+n%3), nil
@@ -93,7 +95,7 @@ func TestShellHoldsOneSession(t *testing.T) {
 		return "", io.EOF
 	}}
 	out, code := runInteractive(t, profile, &lines)
-	if code != exitOK || strings.Count(collapseSpaces(out), "k ok 1 1") != 4 {
+	if code != cli.ExitOK || strings.Count(collapseSpaces(out), "k ok 1 1") != 4 {
 		t.Errorf("code %d: %s", code, out)
 	}
 }
@@ -118,10 +120,10 @@ func (s *scriptedInput) ReadContinuation(prompt string) (string, error) { return
 func runInteractive(t *testing.T, profile string, lines *scriptedInput) (string, int) {
 	t.Helper()
 	var out bytes.Buffer
-	env := &Env{
-		Stdout: &out, Stderr: &out, LookupEnv: func(string) (string, bool) { return "", false }, Shared: &SharedClient{profile: profile},
+	env := &cli.Env{
+		Stdout: &out, Stderr: &out, LookupEnv: func(string) (string, bool) { return "", false }, Shared: &cli.SharedClient{Profile: profile},
 	}
-	defer env.Shared.close()
+	defer env.Shared.Close()
 	r := &repl{
 		env: env, lines: lines, screen: cursorWriter{out: &out}, interactive: true, history: &prompt.History{}, interrupts: make(chan os.Signal, 1),
 		settings: map[string]string{},
@@ -189,8 +191,8 @@ func TestHistoryFile(t *testing.T) {
 		{map[string]string{"HOME": "/h/ann"}, "/h/ann/.local/state/epaxos/history"},
 		{map[string]string{"HOME": "/h/ann", "XDG_STATE_HOME": "/state"}, "/state/epaxos/history"},
 		{map[string]string{"HOME": "/h/ann", "XDG_STATE_HOME": "relative"}, "/h/ann/.local/state/epaxos/history"},
-		{map[string]string{"HOME": "/h/ann", historyEnv: "/h"}, "/h"},
-		{map[string]string{"HOME": "/h/ann", historyEnv: ""}, ""},
+		{map[string]string{"HOME": "/h/ann", cli.HistoryEnv: "/h"}, "/h"},
+		{map[string]string{"HOME": "/h/ann", cli.HistoryEnv: ""}, ""},
 	} {
 		got := historyFile(func(name string) (string, bool) { value, found := c.env[name]; return value, found })
 		if filepath.ToSlash(got) != c.want {

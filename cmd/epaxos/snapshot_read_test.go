@@ -3,12 +3,14 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
 
 // TestSnapshotRead checks that get and range read from a snapshot until it is released.
 func TestSnapshotRead(t *testing.T) {
 	profile := startReplicas(t, 3)
-	vars := map[string]string{profileEnv: profile}
+	vars := map[string]string{cli.ProfileEnv: profile}
 	epaxos := func(code int, wantText string, args ...string) string {
 		t.Helper()
 		e := invoke(t.Context(), "", vars, args...)
@@ -17,19 +19,19 @@ func TestSnapshotRead(t *testing.T) {
 		}
 		return e.out
 	}
-	epaxos(exitOK, "", "put", "k", "old")
-	snapshot := strings.TrimSpace(epaxos(exitOK, "", "snapshot", "create", "--ttl", "5m", "-o", "raw"))
-	epaxos(exitOK, "", "put", "k", "new")
-	epaxos(exitOK, "", "put", "l", "new")
-	epaxos(exitOK, "old", "get", "k", "--snapshot", snapshot, "--replica", "2")
-	epaxos(exitOK, "local", "get", "k", "--snapshot", snapshot)
-	if out := epaxos(exitOK, "old", "range", "--snapshot", snapshot); strings.Contains(out, "new") {
+	epaxos(cli.ExitOK, "", "put", "k", "old")
+	snapshot := strings.TrimSpace(epaxos(cli.ExitOK, "", "snapshot", "create", "--ttl", "5m", "-o", "raw"))
+	epaxos(cli.ExitOK, "", "put", "k", "new")
+	epaxos(cli.ExitOK, "", "put", "l", "new")
+	epaxos(cli.ExitOK, "old", "get", "k", "--snapshot", snapshot, "--replica", "2")
+	epaxos(cli.ExitOK, "local", "get", "k", "--snapshot", snapshot)
+	if out := epaxos(cli.ExitOK, "old", "range", "--snapshot", snapshot); strings.Contains(out, "new") {
 		t.Errorf("violation of linearizability: in the snapshot there is %s", out)
 	}
-	epaxos(exitUsage, "--snapshot", "get", "k", "--snapshot", snapshot, "--consistency", "stale")
-	epaxos(exitUsage, "--snapshot", "get", "k", "--snapshot", "x")
-	epaxos(exitUsage, "--ttl", "snapshot", "create", "--ttl", "2h")
-	epaxos(exitUsage, "snapshot", "snapshot", "release", "x")
-	epaxos(exitOK, "released", "snapshot", "release", snapshot)
-	epaxos(exitFailed, "snapshot gone", "get", "k", "--snapshot", snapshot)
+	epaxos(cli.ExitUsage, "--snapshot", "get", "k", "--snapshot", snapshot, "--consistency", "stale")
+	epaxos(cli.ExitUsage, "--snapshot", "get", "k", "--snapshot", "x")
+	epaxos(cli.ExitUsage, "--ttl", "snapshot", "create", "--ttl", "2h")
+	epaxos(cli.ExitUsage, "snapshot", "snapshot", "release", "x")
+	epaxos(cli.ExitOK, "released", "snapshot", "release", snapshot)
+	epaxos(cli.ExitFailed, "snapshot gone", "get", "k", "--snapshot", snapshot)
 }

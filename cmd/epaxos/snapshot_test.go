@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
 )
 
 // TestBackupAndRestore saves a snapshot while there are writes, and restores it in a new cluster.
 func TestBackupAndRestore(t *testing.T) {
-	vars := map[string]string{profileEnv: startReplicas(t, 3)}
+	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 3)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
@@ -84,7 +85,7 @@ func TestBackupAndRestore(t *testing.T) {
 	interrupted, interrupt := context.WithCancel(ctx)
 	interrupt()
 	got := invoke(interrupted, "", vars, "snapshot", "restore", file, "--out", filepath.Join(dir, "some"), "--addr", freeAddr(t))
-	if left, _ := filepath.Glob(filepath.Join(dir, "*some*")); got.code != exitFailed || len(left) > 0 {
+	if left, _ := filepath.Glob(filepath.Join(dir, "*some*")); got.code != cli.ExitFailed || len(left) > 0 {
 		t.Errorf("an interrupted restore: %+v, and leaves %v", got, left)
 	}
 
@@ -108,16 +109,16 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different history.
 	do(0, "41", "get", "n", "-o", "raw", "--endpoint", fresh.Endpoints[0])
-	oldProfile, err := profile.Load(vars[profileEnv])
+	oldProfile, err := profile.Load(vars[cli.ProfileEnv])
 	if err != nil {
 		t.Fatal(err)
 	}
-	vars[profileEnv] = filepath.Join(restored, "client.yaml")
+	vars[cli.ProfileEnv] = filepath.Join(restored, "client.yaml")
 	for _, replica := range oldProfile.Endpoints { // the old replicas are still running, and must not respond
-		do(exitUnavailable, "restored", "get", "n", "--consistency", "stale", "--endpoint", replica)
+		do(cli.ExitUnavailable, "restored", "get", "n", "--consistency", "stale", "--endpoint", replica)
 	}
 	do(0, "resync", "watch", "late", "--token", strings.Fields(token)[0], "--count", "1", "-o", "raw")
-	do(exitForgotten, "history", "put", "named", "2", "--request", session+"/1")
+	do(cli.ExitForgotten, "history", "put", "named", "2", "--request", session+"/1")
 	do(1, "history", "session", "keep", session)
 	do(1, "history", "get", "n", "--snapshot", snapshot)
 	do(0, "41", "get", "n", "-o", "raw")
@@ -161,21 +162,21 @@ func TestFailedBackupLeavesNoFile(t *testing.T) { // not in parallel: it sends a
 		t.Cleanup(replica.Abort)
 		replicas = append(replicas, replica)
 	}
-	vars := map[string]string{profileEnv: filepath.Join(dir, "client.yaml")}
+	vars := map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}
 	backups := t.TempDir()
 	save := func(flags ...string) commandResult {
 		return invoke(t.Context(), "", vars, append([]string{"snapshot", "save", filepath.Join(backups, "b")}, flags...)...)
 	}
-	if got := invoke(t.Context(), "", vars, "put", "colour", "blue"); got.code != exitOK {
+	if got := invoke(t.Context(), "", vars, "put", "colour", "blue"); got.code != cli.ExitOK {
 		t.Fatalf("%+v", got)
 	}
 	replicas[2].Abort()
-	if got := save("--replica", "3"); got.code != exitUnavailable || !strings.Contains(got.err, "replica 3 does not respond") {
+	if got := save("--replica", "3"); got.code != cli.ExitUnavailable || !strings.Contains(got.err, "replica 3 does not respond") {
 		t.Errorf("save from a replica that is down: %+v", got)
 	}
 	for _, args := range []string{"snapshot save b", "get colour", "range"} {
 		got := invoke(t.Context(), "", vars, append(strings.Fields(args), "--replica", "9")...)
-		if got.code != exitFailed || !strings.Contains(got.err, "replica 9 is not a member: the members are 1, 2, 3") {
+		if got.code != cli.ExitFailed || !strings.Contains(got.err, "replica 9 is not a member: the members are 1, 2, 3") {
 			t.Errorf("%s from a replica that does not exist: %+v", args, got)
 		}
 	}
@@ -192,7 +193,7 @@ func TestFailedBackupLeavesNoFile(t *testing.T) { // not in parallel: it sends a
 	if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if got := <-done; got.code != exitFailed || !strings.Contains(got.err, "terminated") {
+	if got := <-done; got.code != cli.ExitFailed || !strings.Contains(got.err, "terminated") {
 		t.Errorf("interrupted: %+v", got)
 	}
 	if left, err := os.ReadDir(backups); err != nil || len(left) > 0 {

@@ -1,0 +1,177 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/internal/config"
+)
+
+func accessCommand(env *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "access",
+		Short: "Manage users and their permissions",
+		Long: `Manages users. The certificate of a client contains the name of its user. The certificate
+that "epaxos init" creates belongs to the user "client", who is an administrator.`,
+		GroupID: cli.GroupCluster,
+	}
+	cmd.AddCommand(accessAddCommand(env), accessListCommand(env), accessRemoveCommand(env))
+	return cmd
+}
+
+func accessAddCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env}
+	var user clients.User
+	var clusterDir string
+	cmd := &cobra.Command{
+		Use:   "add NAME",
+		Short: "Add a user, or change the permissions of a user",
+		Long: `Adds a user, and creates a certificate and a profile. If the user exists, this replaces
+the rights and keeps the certificate. If the user loses a right, its sessions, leases and
+snapshots end. A user who was removed before gets a new key and certificate.
+
+Users may read the keys with a prefix of --read or --write, and write those with one of
+--write. An empty prefix means all keys. A range must be within a single prefix.
+
+The authority signs the certificate, so run this where "epaxos init" created the cluster.` + cli.ExitHelpSuffix,
+		Example: "  epaxos access add shop --write shop/ --read config/\n" +
+			"  epaxos put shop/1 open --profile cluster/shop.yaml",
+		Args: cobra.ExactArgs(1),
+	}
+	c.AddFlags(cmd, cli.TimeoutDefault)
+	flags := cmd.Flags()
+	flags.StringArrayVar(&user.Read, "read", nil, "`prefix` of keys to read; repeat it for several")
+	flags.StringArrayVar(&user.Write, "write", nil, "`prefix` of keys to read and write; repeat it for several")
+	flags.BoolVar(&user.Admin, "admin", false, "full access, including changes of members and users, and backups")
+	flags.Func("quota", "`size` of the keys and values under the prefixes of --write, such as 10GiB (default: no limit)",
+		func(text string) error {
+			size, err := config.ParseBytes(text)
+			user.Quota = uint64(size)
+			return err
+		})
+	flags.StringVar(&clusterDir, "cluster-dir", "",
+		"`directory` that init or restore created (default: that of the profile)")
+	cmd.MarkFlagsOneRequired("read", "write", "admin")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		user.Name = args[0]
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			if clusterDir == "" {
+				clusterDir = filepath.Dir(c.Profile)
+			}
+			// The certificate can be created first, because it is useless without any rights.
+			file, created, err := bootstrap.NewUser(clusterDir, user.Name)
+			if err != nil {
+				return fmt.Errorf("create a certificate for user %q: %w", user.Name, err)
+			}
+			if err := client.Admin().SetUser(ctx, user); err != nil {
+				return err
+			}
+			replaced, err := replaceRevoked(ctx, client, clusterDir, user.Name)
+			if err != nil {
+				return fmt.Errorf("user %q has the rights, but may need a new certificate: %w", user.Name, err)
+			}
+			if created {
+				fmt.Fprintf(env.Stdout, "created %s and %s\n", file, filepath.Join(clusterDir, user.Name))
+			} else if replaced {
+				fmt.Fprintf(env.Stdout, "replaced the revoked key and certificate in %s\n", filepath.Join(clusterDir, user.Name))
+			}
+			return nil
+		})
+	})
+	return cmd
+}
+
+// replaceRevoked gives a user a new key and certificate if a removal has revoked those in clusterDir.
+func replaceRevoked(ctx context.Context, client *clients.Client, clusterDir, name string) (replaced bool, err error) {
+	users, err := client.Admin().Users(ctx)
+	if errors.Is(err, clients.ErrForbidden) { // the caller has changed its own rights, so its certificate is valid
+		return false, nil
+	}
+	at := slices.IndexFunc(users, func(u clients.User) bool { return u.Name == name })
+	if at < 0 || users[at].NotBefore.IsZero() {
+		return false, err
+	}
+	// Certificates count in seconds, so the new one is not valid in the second of the removal.
+	time.Sleep(min(time.Until(users[at].NotBefore), time.Second))
+	return bootstrap.ReplaceRevoked(clusterDir, name, users[at].NotBefore)
+}
+
+func accessListCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env}
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "List all users and their permissions",
+		Long:  "Lists all users and their permissions." + cli.ExitHelpSuffix,
+		Args:  cobra.NoArgs,
+	}
+	c.AddFlags(cmd, cli.TimeoutDefault)
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			users, err := client.Admin().Users(ctx)
+			if err != nil {
+				return err
+			}
+			if c.Output == cli.FormatJSON {
+				return cli.PrintJSON(env.Stdout, users)
+			}
+			t := cli.NewTable(env.Stdout, "USER", "ADMIN", "READ", "WRITE", "QUOTA")
+			for _, u := range users {
+				quota := "-"
+				if u.Quota > 0 {
+					quota = config.Bytes(u.Quota).String()
+				}
+				t.AddRow(u.Name, yesOrDash(u.Admin), formatPrefixes(u.Read), formatPrefixes(u.Write), quota)
+			}
+			return t.Flush()
+		})
+	})
+	return cmd
+}
+
+func yesOrDash(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "-"
+}
+
+func formatPrefixes(all []string) string {
+	if len(all) == 0 {
+		return "-"
+	}
+	quoted := make([]string, len(all))
+	for i, prefix := range all {
+		quoted[i] = fmt.Sprintf("%q", prefix)
+	}
+	return strings.Join(quoted, " ")
+}
+
+func accessRemoveCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env}
+	cmd := &cobra.Command{
+		Use:   "remove NAME",
+		Short: "Remove a user",
+		Long: `Removes a user, and revokes all certificates that were issued for it so far. They stay
+revoked if the name is added again. Each replica disconnects the user as soon as it has
+executed the change. The user's sessions, leases and snapshots end, and its locks are
+free after about ten seconds.` + cli.ExitHelpSuffix,
+		Args: cobra.ExactArgs(1),
+	}
+	c.AddFlags(cmd, cli.TimeoutDefault)
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			return client.Admin().SetUser(ctx, clients.User{Name: args[0]})
+		})
+	})
+	return cmd
+}

@@ -1,0 +1,24 @@
+// Package admin contains the commands of operators: they create and inspect a cluster, and manage its members,
+// users, certificates and backups.
+package admin
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+)
+
+// Commands returns the top-level commands of this package.
+func Commands(env *cli.Env) []*cobra.Command {
+	return []*cobra.Command{
+		initCommand(env),
+		statusCommand(env),
+		slowCommand(env),
+		explainCommand(env),
+		checkCommand(env),
+		memberCommand(env),
+		accessCommand(env),
+		certificateCommand(env),
+		snapshotCommand(env),
+	}
+}

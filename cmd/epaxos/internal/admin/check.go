@@ -1,0 +1,207 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/config"
+)
+
+// finding is the result of one check.
+type finding struct {
+	subject string // such as "disk"
+	detail  string
+	advice  string // what to do; empty if nothing is wrong
+}
+
+func checkCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env}
+	var file string
+	cmd := &cobra.Command{
+		Use:   "check [--config FILE] [--profile FILE]",
+		Short: "Check a machine or a cluster for problems",
+		Long: `With --config, examines the machine of a replica: configuration, certificate, clock,
+disk, socket buffers, its own address, and whether the other replicas respond. Run it
+before the first start, and when something seems wrong. It changes nothing.
+
+With a client profile, examines the running cluster: members, versions, failures that
+it can still survive, whether its replicas have the same data, and their warnings.
+
+The exit code is 1 if there is something to fix.`,
+		Example: "  epaxos check --config cluster/n1/config.yaml\n" +
+			"  epaxos check --profile cluster/client.yaml",
+		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
+	}
+	cmd.Flags().StringVar(&file, "config", "", "configuration `file` of the replica on this machine")
+	c.Formats = []string{cli.FormatTable}
+	c.AddFlags(cmd, cli.TimeoutDefault)
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		var all []finding
+		if file != "" {
+			settings, err := config.Load(config.Source{File: file, Env: env.LookupEnv})
+			if err != nil {
+				return fmt.Errorf("invalid configuration:\n%w", err)
+			}
+			all = checkMachine(ctx, settings)
+		}
+		if file == "" || c.Profile != "" {
+			err := c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+				replicas, err := cli.FetchAllStatuses(ctx, client)
+				all = append(all, checkCluster(replicas)...)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return printFindings(env.Stdout, all)
+	})
+	return cmd
+}
+
+// printFindings prints the findings, and then what to do.
+func printFindings(out io.Writer, all []finding) error {
+	t := cli.NewTable(out, "CHECK", "RESULT", "")
+	problems := 0
+	for _, f := range all {
+		if f.advice != "" {
+			problems++
+		}
+		t.AddRow(f.subject, cli.Choose(f.advice == "", "ok", "FIX"), f.detail)
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	if problems == 0 {
+		return nil
+	}
+	fmt.Fprintln(out)
+	for _, f := range all {
+		if f.advice != "" {
+			fmt.Fprintf(out, "%s: %s\n", f.subject, f.advice)
+		}
+	}
+	return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("%d of %d checks found a problem", problems, len(all))}
+}
+
+// checkCluster examines the status of all members.
+func checkCluster(replicas []cli.ReplicaStatus) []finding {
+	newest := cli.NewestStatus(replicas)
+	if newest == nil {
+		return []finding{{"cluster", "no replica responds", "start the replicas, or repair the network"}}
+	}
+	serving, versions, old := 0, map[string]bool{}, []string{}
+	all := make([]finding, 1, 2+len(replicas))
+	for i := range replicas {
+		one := &replicas[i]
+		if canServeWrites(*one) {
+			serving++
+		}
+		if one.Reachable {
+			versions[one.Status.Version] = true
+			if highest := one.Status.Formats; len(highest) == 2 && highest[1] > newest.Members.Format {
+				old = append(old, fmt.Sprint(one.Replica))
+			}
+		}
+		all = append(all, checkReplica(one, newest, replicas))
+	}
+	all[0] = finding{subject: "quorum", detail: fmt.Sprintf("%d voters can serve writes, %d are required",
+		serving, newest.SlowQuorum)}
+	switch spare := serving - newest.SlowQuorum; {
+	case spare < 0:
+		all[0].advice = "writes are blocked: start the replicas that are down, or repair the network between them. " +
+			"If too many of them are lost forever, see \"epaxos member force-new-cluster --help\""
+	case spare == 0:
+		all[0].advice = "the next failure will block writes: " + cli.Choose(serving < len(newest.Members.Voters),
+			"start or replace the replicas that are down", "add members with \"epaxos member add\"")
+	}
+	version := finding{subject: "version", detail: cli.Sanitize(strings.Join(slices.Sorted(maps.Keys(versions)), ", "))}
+	switch {
+	case len(versions) > 1:
+		version.advice = "the replicas run different versions: finish the upgrade"
+	case len(old) == len(replicas):
+		version.advice = fmt.Sprintf("all replicas support a higher format level than %d: run \"epaxos member "+
+			"raise-format\" to use new features", newest.Members.Format)
+	}
+	return append(all, checkData(replicas), version)
+}
+
+// checkData reports a difference that any replica has found in its last comparison, or else the newest result.
+func checkData(replicas []cli.ReplicaStatus) finding {
+	f := finding{subject: "data", detail: "not compared yet (storage.compare_period)"}
+	var newest *clients.ComparisonStatus
+	for _, one := range replicas {
+		if !one.Reachable || one.Status.Comparison == nil {
+			continue
+		}
+		c := one.Status.Comparison
+		age := (time.Duration(c.AgeMS) * time.Millisecond).Round(time.Second)
+		if len(c.Different) > 0 {
+			f.detail = fmt.Sprintf("replicas %d differed from %d, %v ago", c.Different, c.Equal, age)
+			f.advice = "see \"The replicas have different data\" in docs/operations.md"
+			return f
+		}
+		if newest == nil || c.AgeMS < newest.AgeMS {
+			newest, f.detail = c, fmt.Sprintf("equal on replicas %d, %v ago", c.Equal, age)
+		}
+	}
+	return f
+}
+
+// clockSkewMax is the largest acceptable difference between clocks. The status may be a second old.
+const clockSkewMax = 5 * time.Second
+
+func checkReplica(one *cli.ReplicaStatus, newest *clients.Status, all []cli.ReplicaStatus) finding {
+	f := finding{subject: fmt.Sprintf("replica %d", one.Replica)}
+	if !one.Reachable {
+		f.detail = cli.Sanitize(one.Addr) + " does not respond"
+		f.advice = "start it. If it is running, look at its log and check that its UDP port is open. If it is lost, " +
+			"run \"epaxos member replace\""
+		return f
+	}
+	s := one.Status
+	var advice []string
+	if reason := s.NotReady(); reason != "" {
+		advice = append(advice, "it cannot serve requests: "+cli.Sanitize(reason))
+	}
+	if s.Members.Epoch < newest.Members.Epoch {
+		advice = append(advice, "it does not know the current members yet: check its connections to the others")
+	}
+	if s.HeldBy != 0 && time.Duration(s.HeldMS)*time.Millisecond > blockedTruncationThreshold {
+		advice = append(advice, fmt.Sprintf("it keeps %s of log for replica %d, which makes no progress",
+			formatBytes(s.LogBytes), s.HeldBy))
+	}
+	if skew := time.Since(s.Time); skew.Abs() > clockSkewMax {
+		advice = append(advice, fmt.Sprintf("its clock differs by %v from the clock here: synchronize both, because "+
+			"certificates and logs depend on them", skew.Abs().Round(time.Second)))
+	}
+	for _, warning := range s.Warnings {
+		advice = append(advice, cli.Sanitize(warning))
+	}
+	for _, peer := range s.Peers {
+		running := slices.ContainsFunc(all, func(r cli.ReplicaStatus) bool {
+			return r.Reachable && r.Replica == peer.Replica
+		})
+		if running && !peer.Up {
+			advice = append(advice, fmt.Sprintf("it is not connected to replica %d: %s", peer.Replica,
+				cli.Sanitize(cmp.Or(peer.LastError, "it is still trying"))))
+		}
+	}
+	f.advice = strings.Join(advice, "; ")
+	f.detail = formatState(s)
+	if f.advice != "" && s.NotReady() == "" {
+		f.detail = "running" // "ok" would contradict the advice
+	}
+	f.detail += fmt.Sprintf(", %s free", formatBytes(s.DiskFree))
+	return f
+}

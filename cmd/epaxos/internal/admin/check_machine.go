@@ -1,0 +1,150 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/internal/config"
+	"github.com/epaxos/epaxos/internal/identity"
+	"github.com/epaxos/epaxos/transport"
+)
+
+// checkMachine examines the machine of a replica, which may be running.
+func checkMachine(ctx context.Context, settings config.Config) []finding {
+	credential, certificate := checkCertificate(settings)
+	all := []finding{certificate, checkDisk(settings), checkBuffers(), checkAddress(settings.Listen)}
+	if credential == nil {
+		return all
+	}
+	peers := slices.DeleteFunc(slices.Clone(settings.Members), func(m config.Member) bool {
+		return m.ID == settings.Replica
+	})
+	found := make([]finding, len(peers))
+	var checks sync.WaitGroup
+	for i, m := range peers {
+		checks.Go(func() { found[i] = checkPeer(ctx, credential, m) })
+	}
+	checks.Wait()
+	return append(all, found...)
+}
+
+func checkCertificate(settings config.Config) (*identity.Credential, finding) {
+	f := finding{subject: "certificate", detail: settings.TLS.Cert}
+	credential, err := identity.LoadFiles(identity.Files{
+		CA: settings.TLS.CA, Cert: settings.TLS.Cert, Key: settings.TLS.Key,
+	})
+	if err != nil {
+		f.advice = err.Error()
+		return nil, f
+	}
+	f.detail = "valid until " + credential.Expiry().Format(time.DateOnly)
+	f.advice = strings.Join(credential.Warnings(time.Now()), "; ")
+	return credential, f
+}
+
+const (
+	syncSamples = 50
+	// slowSyncThreshold is the duration of a sync from which we report a problem, because each write waits for several of them.
+	slowSyncThreshold = 10 * time.Millisecond
+)
+
+// checkDisk measures how long a small write to the data directory takes until it is durable.
+func checkDisk(settings config.Config) finding {
+	f := finding{subject: "disk", detail: settings.Dir}
+	file, err := os.CreateTemp(settings.Dir, "check-*")
+	if errors.Is(err, fs.ErrNotExist) {
+		f.advice = "the data directory does not exist: mount its disk, or correct dir"
+		return f
+	}
+	if err != nil {
+		f.advice = err.Error()
+		return f
+	}
+	defer file.Close()           //nolint:errcheck // it contains nothing
+	err = os.Remove(file.Name()) // now it disappears with this process, however that ends
+	took := make([]time.Duration, syncSamples)
+	for i := range took {
+		start := time.Now()
+		_, writeErr := file.Write(make([]byte, 4096))
+		err = errors.Join(err, writeErr, file.Sync())
+		took[i] = time.Since(start)
+	}
+	if err != nil {
+		f.advice = err.Error()
+		return f
+	}
+	slices.Sort(took)
+	median, slow := took[syncSamples/2], took[syncSamples*95/100]
+	f.detail = fmt.Sprintf("a sync takes %s, 5 %% of them more than %s", cli.FormatMillis(median), cli.FormatMillis(slow))
+	if slow > slowSyncThreshold {
+		f.advice = "each write waits for several syncs: use a faster disk, if possible with power-loss protection, or " +
+			"stop other programs that write to it"
+	}
+	return f
+}
+
+// socketBufferMin is the size of the socket buffers that quic-go requests.
+const socketBufferMin = 7 << 20
+
+// checkBuffers checks the limits for socket buffers on Linux. There are no such files on other systems.
+func checkBuffers() finding {
+	f := finding{subject: "socket buffers", detail: "large enough"}
+	for _, name := range []string{"rmem_max", "wmem_max"} {
+		text, err := os.ReadFile("/proc/sys/net/core/" + name)
+		if err != nil {
+			f.detail = "unknown"
+			continue
+		}
+		if limit, _ := strconv.Atoi(strings.TrimSpace(string(text))); limit < socketBufferMin {
+			f.detail = fmt.Sprintf("%s is %s", name, formatBytes(uint64(limit)))
+			f.advice = "the kernel drops packets under load: run \"sysctl -w net.core.rmem_max=7500000 " +
+				"net.core.wmem_max=7500000\", and make it permanent in /etc/sysctl.d"
+		}
+	}
+	return f
+}
+
+// checkAddress reports whether the replica can use the address. If the replica is running, it is already using it.
+func checkAddress(address string) finding {
+	f := finding{subject: "address", detail: address + " is free"}
+	conn, err := net.ListenPacket("udp", address)
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		f.detail = address + " is in use, so the replica seems to be running"
+	case err != nil:
+		f.advice = err.Error() + ": correct listen"
+	default:
+		conn.Close() //nolint:errcheck // nothing was sent
+	}
+	return f
+}
+
+// checkPeer connects to another replica and verifies its certificate, in the same way as the transport.
+func checkPeer(ctx context.Context, credential *identity.Credential, m config.Member) finding {
+	f := finding{subject: fmt.Sprintf("replica %d", m.ID)}
+	ctx, cancel := context.WithTimeout(ctx, cli.StatusTimeout)
+	defer cancel()
+	start := time.Now()
+	err := transport.Probe(ctx, credential, identity.Member{
+		Replica: m.ID, Fingerprint: identity.Fingerprint(m.Fingerprint), Addr: m.Addr,
+	})
+	if err != nil {
+		f.detail = m.Addr + " cannot be reached"
+		f.advice = fmt.Sprintf("start it, or allow UDP to %s in both directions. If it was replaced or removed, ignore "+
+			"this. The error was: %v", m.Addr, err)
+		return f
+	}
+	f.detail = fmt.Sprintf("%s responds after %s", m.Addr, cli.FormatMillis(time.Since(start)))
+	return f
+}

@@ -1,0 +1,76 @@
+package admin
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+func TestCheckCluster(t *testing.T) {
+	replicas := func() []cli.ReplicaStatus {
+		members := clients.Members{Epoch: 2, Format: 1}
+		for id := epaxos.ReplicaID(1); id <= 3; id++ {
+			members.Voters = append(members.Voters, clients.Member{Replica: id})
+		}
+		var all []cli.ReplicaStatus
+		for id := epaxos.ReplicaID(1); id <= 3; id++ {
+			s := &clients.Status{
+				Replica: id, Role: clients.RoleVoter, Members: members, Formats: []uint32{1, 1}, Version: "v1", Time: time.Now(),
+				Admitted: true, SlowQuorum: 2,
+			}
+			for peer := epaxos.ReplicaID(1); peer <= 3; peer++ {
+				if peer != id {
+					s.Peers = append(s.Peers, clients.PeerStatus{Replica: peer, Up: true})
+				}
+			}
+			all = append(all, cli.ReplicaStatus{Replica: id, Reachable: true, Status: s})
+		}
+		return all
+	}
+	stop := func(all []cli.ReplicaStatus, i int) { all[i].Reachable, all[i].Status = false, nil }
+	for _, c := range []struct {
+		name   string
+		change func(all []cli.ReplicaStatus)
+		advice string // of the first problem; empty if there must be none
+	}{
+		{"healthy", func([]cli.ReplicaStatus) {}, ""},
+		{"one is down", func(all []cli.ReplicaStatus) { stop(all, 1) }, "the next failure will block writes: start or replace"},
+		{"two are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 2) }, "writes are blocked"},
+		{"all are down", func(all []cli.ReplicaStatus) { stop(all, 0); stop(all, 1); stop(all, 2) }, "start the replicas"},
+		{"old members", func(all []cli.ReplicaStatus) { all[2].Status.Members.Epoch = 1 }, "does not know the current members"},
+		{"clock", func(all []cli.ReplicaStatus) { all[0].Status.Time = time.Now().Add(time.Hour) }, "its clock differs by 1h0m0s"},
+		{"link", func(all []cli.ReplicaStatus) {
+			all[0].Status.Peers[1] = clients.PeerStatus{Replica: 3, LastError: "timeout"}
+		}, "it is not connected to replica 3: timeout"},
+		{"warning", func(all []cli.ReplicaStatus) { all[0].Status.Warnings = []string{"renew it"} }, "renew it"},
+		{"different data", func(all []cli.ReplicaStatus) {
+			all[0].Status.Comparison = &clients.ComparisonStatus{Equal: []clients.ReplicaID{1, 2}, Majority: true}
+			all[1].Status.Comparison = &clients.ComparisonStatus{AgeMS: 9, Different: []clients.ReplicaID{3}}
+		}, "different data"},
+		{"upgrade", func(all []cli.ReplicaStatus) { all[0].Status.Version = "v2" }, "finish the upgrade"},
+		{"new format", func(all []cli.ReplicaStatus) {
+			for i := range all {
+				all[i].Status.Formats[1] = 2
+			}
+		}, "raise-format"},
+	} {
+		all := replicas()
+		c.change(all)
+		advice := ""
+		for _, f := range checkCluster(all) {
+			if advice == "" {
+				advice = f.advice
+			}
+			if f.advice != "" && strings.HasPrefix(f.detail, "ok") {
+				t.Errorf("%s: %s is %q, but needs %q", c.name, f.subject, f.detail, f.advice)
+			}
+		}
+		if (advice == "") != (c.advice == "") || !strings.Contains(advice, c.advice) {
+			t.Errorf("%s: %q, want %q", c.name, advice, c.advice)
+		}
+	}
+}

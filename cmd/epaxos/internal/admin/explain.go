@@ -1,0 +1,175 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/server"
+)
+
+func explainCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env}
+	cmd := &cobra.Command{
+		Use:   "explain KEY",
+		Short: "Show what is in flight on a key, and what waits for what",
+		Long: `Shows which writes to a key are in flight, and why they are not finished. Reads of
+several keys are included.
+
+Writes to the same key run one after the other, in the same order on all replicas. A
+write is finished when its replica has the votes of a quorum and all earlier writes are
+finished. "3.17" is the 17th write that replica 3 leads for its clients. If the members
+have changed, the epoch comes first, as in "e2:3.17".
+
+You need the right to read the key.` + cli.ExitHelpSuffix,
+		Args: cobra.ExactArgs(1), GroupID: cli.GroupCluster,
+	}
+	c.AddFlags(cmd, cli.StatusTimeout)
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			list := func(ctx context.Context, replica epaxos.ReplicaID) ([]clients.CommandInfo, error) {
+				return client.Admin().InFlight(ctx, replica, args[0])
+			}
+			all, status, err := fetchCommandLists(ctx, client, 0, list)
+			if err != nil {
+				return err
+			}
+			if c.Output == cli.FormatJSON {
+				return cli.PrintJSON(env.Stdout, all)
+			}
+			return newExplanation(all, status).print(env, args[0])
+		})
+	})
+	return cmd
+}
+
+// explanation combines what all replicas know about the commands in flight on a key.
+type explanation struct {
+	commands     []clients.CommandInfo // oldest first
+	unresponsive []epaxos.ReplicaID    // replicas that do not respond to us or to others
+	lagging      []epaxos.ReplicaID    // replicas that have not executed commands which are finished
+	replicas     int
+	quorum       int
+}
+
+func newExplanation(all []commandList, status *server.Status) *explanation {
+	e := &explanation{replicas: len(all), quorum: status.SlowQuorum}
+	for _, one := range all {
+		if !one.Reachable || suspects(status, one.Replica) {
+			e.unresponsive = append(e.unresponsive, one.Replica)
+		}
+	}
+	known := map[string]int{}
+	for _, one := range all {
+		for _, command := range one.Commands {
+			leads := command.Leader == one.Replica
+			if !leads && !slices.Contains(e.unresponsive, command.Leader) && !reportsCommand(all, command.Leader, command.ID) {
+				if !slices.Contains(e.lagging, one.Replica) {
+					e.lagging = append(e.lagging, one.Replica)
+				}
+				continue
+			}
+			at, found := known[command.ID]
+			switch {
+			case !found || command.ID == "":
+				known[command.ID] = len(e.commands)
+				e.commands = append(e.commands, command)
+			case leads, len(command.MissingVotes) > 0 && e.commands[at].Leader != one.Replica:
+				e.commands[at] = command // its leader knows most, and then the replica that finishes it
+			}
+		}
+	}
+	slices.SortStableFunc(e.commands, func(a, b clients.CommandInfo) int { return cmp.Compare(b.Micros, a.Micros) })
+	return e
+}
+
+// reportsCommand reports whether a replica has reported a command.
+func reportsCommand(all []commandList, replica epaxos.ReplicaID, id string) bool {
+	at := slices.IndexFunc(all, func(one commandList) bool { return one.Replica == replica })
+	return at >= 0 && slices.ContainsFunc(all[at].Commands, func(c clients.CommandInfo) bool { return c.ID == id })
+}
+
+func (e *explanation) print(env *cli.Env, key string) error {
+	if len(e.commands) > 0 {
+		t := cli.NewTable(env.Stdout, "WRITE", "REPLICA", "KEY", "AGE", "STATE")
+		for i := range e.commands {
+			c := &e.commands[i]
+			t.AddRow(cmp.Or(c.ID, "-"), c.Leader, formatKeys(c.Keys, c.MoreKeys), formatMicros(c.Micros), e.state(c))
+		}
+		if err := t.Flush(); err != nil {
+			return err
+		}
+		fmt.Fprintln(env.Stdout)
+	}
+	fmt.Fprintln(env.Stdout, e.advice(key))
+	return nil
+}
+
+// state says what a command waits for.
+func (e *explanation) state(c *clients.CommandInfo) string {
+	leaderDown := slices.Contains(e.unresponsive, c.Leader)
+	switch {
+	case c.Phase == clients.PhaseQueue:
+		return fmt.Sprintf("%d queued: %s", c.Requests, cmp.Or(c.Limit, "the replica is busy"))
+	case c.Phase == clients.PhaseExecution && c.WaitsFor != "":
+		return "committed; waits for " + e.blockerName(c)
+	case c.Phase == clients.PhaseExecution:
+		return "committed; runs next"
+	case leaderDown && c.RecoveredBy != 0:
+		return fmt.Sprintf("replica %d does not respond; replica %d finishes it", c.Leader, c.RecoveredBy)
+	case leaderDown:
+		return fmt.Sprintf("replica %d does not respond; another one will finish it", c.Leader)
+	case len(c.MissingVotes) > 0:
+		return "waits for votes; none yet from " + formatReplicas(c.MissingVotes)
+	default:
+		return "waits for votes"
+	}
+}
+
+// blockerName names the command that another one waits for. This can be one on another key, if a transaction uses both.
+func (e *explanation) blockerName(c *clients.CommandInfo) string {
+	if slices.ContainsFunc(e.commands, func(other clients.CommandInfo) bool { return other.ID == c.WaitsFor }) {
+		return c.WaitsFor
+	}
+	for _, w := range c.WaitedFor {
+		if w.ID == c.WaitsFor && len(w.Keys) > 0 {
+			return fmt.Sprintf("%s on %s", w.ID, formatKeys(w.Keys, w.MoreKeys))
+		}
+	}
+	return c.WaitsFor
+}
+
+// advice says what to do.
+func (e *explanation) advice(key string) string {
+	queued := func(c clients.CommandInfo) bool { return c.Phase == clients.PhaseQueue && c.Limit == limitPerKey }
+	leaderDown := func(c clients.CommandInfo) bool { return slices.Contains(e.unresponsive, c.Leader) }
+	switch {
+	case e.replicas-len(e.unresponsive) < e.quorum:
+		return fmt.Sprintf("Only %d of %d replicas respond, but a write needs %d: start %s, or repair the network.",
+			e.replicas-len(e.unresponsive), e.replicas, e.quorum, formatReplicas(e.unresponsive))
+	case len(e.commands) == 0 && len(e.lagging) > 0:
+		return fmt.Sprintf("All writes to %s are finished, but %s has not executed some of them yet.",
+			cli.Printable([]byte(key)), formatReplicas(e.lagging))
+	case len(e.commands) == 0 && len(e.unresponsive) > 0:
+		return fmt.Sprintf("The replicas that respond know of no write to %s in flight, but there is no response from %s.",
+			cli.Printable([]byte(key)), formatReplicas(e.unresponsive))
+	case len(e.commands) == 0:
+		return fmt.Sprintf("No write to %s is in flight. \"epaxos slow\" lists earlier ones.", cli.Printable([]byte(key)))
+	case slices.ContainsFunc(e.commands, leaderDown):
+		return fmt.Sprintf("Wait: the others finish the writes of %s, usually within seconds. Later writes do not wait "+
+			"for it.", formatReplicas(e.unresponsive))
+	case slices.ContainsFunc(e.commands, queued):
+		return "This key gets more writes than the cluster can order. Use several keys, or \"epaxos add\" for counters."
+	case len(e.commands) > 1:
+		return "These writes wait for each other. If this is too slow, send all writes to this key to one replica, use " +
+			"several keys,\nor \"epaxos add\" for counters."
+	default:
+		return "Nothing else delays this write."
+	}
+}

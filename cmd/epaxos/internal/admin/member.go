@@ -1,0 +1,218 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+func memberCommand(env *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "member",
+		Short: "List and change the members of the cluster",
+		Long: `Lists and changes the members of a running cluster. Clients follow by themselves.
+
+Voters decide about writes. Learners only copy the state. A new replica starts as a learner,
+and becomes a voter when it has caught up.
+
+If two people change the members at the same time, one change wins. The other one has no
+effect, and its exit code is 5.`,
+		Example: "  epaxos member add --addr d.example:7400          # add a replica\n" +
+			"  epaxos member replace 3 --addr c.example:7400    # replace a broken one",
+		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(
+		memberListCommand(env), memberAddCommand(env), memberRemoveCommand(env), memberReplaceCommand(env),
+		memberPromoteCommand(env), memberSetCommand(env), memberRaiseCommand(env),
+		memberUpdateCommand(env), memberForceCommand(env),
+	)
+	return cmd
+}
+
+// changeTimeout is how long a change can take, and catchUpTimeout is how long it can take until the new replica has been
+// started and has caught up.
+const (
+	changeTimeout  = 30 * time.Second
+	catchUpTimeout = 15 * time.Minute
+)
+
+// memberChange is a membership change.
+type memberChange struct {
+	cli.ClientFlags
+	f, e     string // "auto" or a number
+	force    bool
+	client   *clients.Client
+	members  clients.Members // newest members that any replica reported
+	statuses []cli.ReplicaStatus
+}
+
+func (c *memberChange) addFlags(cmd *cobra.Command, timeout time.Duration, quorums bool) {
+	c.f, c.e = "auto", "auto"
+	c.ClientFlags.AddFlags(cmd, timeout)
+	c.DialTimeout = changeTimeout
+	if quorums {
+		cmd.Flags().StringVar(&c.f, "f", "auto", fFlagHelp)
+		cmd.Flags().StringVar(&c.e, "e", "auto",
+			eFlagHelp)
+	}
+	cmd.Flags().BoolVar(&c.force, "force", false, "allow it even if too few voters are running, or only one remains")
+}
+
+// run connects, fetches the members, and calls f.
+func (c *memberChange) run(ctx context.Context, f func(context.Context) error) error {
+	return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+		c.client = client
+		if err := c.refresh(ctx); err != nil {
+			return err
+		}
+		return f(ctx)
+	})
+}
+
+// refresh fetches the status of all replicas.
+func (c *memberChange) refresh(ctx context.Context) error {
+	all, newest, err := cli.FetchMembers(ctx, c.client)
+	if err != nil {
+		return err
+	}
+	c.statuses, c.members = all, newest.Members
+	return nil
+}
+
+// awaitEpoch waits until a replica reports an epoch. The first replica to execute the change may be the one that is
+// being removed.
+func (c *memberChange) awaitEpoch(ctx context.Context, epoch uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	for {
+		err := c.refresh(ctx)
+		if err == nil && c.members.Epoch >= epoch {
+			return nil
+		}
+		if sleepBeforeRetry(ctx); ctx.Err() != nil {
+			return cmp.Or(err, fmt.Errorf("no replica that responds has begun epoch %d: \"epaxos member list\" shows when "+
+				"one has", epoch))
+		}
+	}
+}
+
+// applyQuorumFlags applies --f and --e.
+func (c *memberChange) applyQuorumFlags(next *clients.Members) error {
+	f, err := parseQuorumFlag("f", c.f)
+	if err != nil {
+		return err
+	}
+	e, err := parseQuorumFlag("e", c.e)
+	if err != nil {
+		return err
+	}
+	auto := -1
+	next.SetFaultTolerance(*cmp.Or(f, &auto), *cmp.Or(e, &auto))
+	return nil
+}
+
+// propose changes the members. It returns when the change has taken effect.
+func (c *memberChange) propose(ctx context.Context, next clients.Members) error {
+	var options []clients.ChangeOption
+	if c.force {
+		options = append(options, clients.Force())
+	}
+	after, err := c.client.Admin().ChangeMembers(ctx, next, options...)
+	switch {
+	case errors.Is(err, clients.ErrSuperseded):
+		return &cli.ExitError{Code: cli.ExitSuperseded, Err: fmt.Errorf("nothing was changed: %w", err)}
+	case clients.OutcomeOf(err) == clients.Unknown:
+		return fmt.Errorf("change the members; see \"epaxos member list\" for the current members: %w", err)
+	case err != nil:
+		return fmt.Errorf("change the members: %w", err)
+	}
+	c.members = after
+	return nil
+}
+
+// status returns the status of a replica, or nil if it did not respond.
+func (c *memberChange) status(id epaxos.ReplicaID) *cli.ReplicaStatus {
+	for i := range c.statuses {
+		if c.statuses[i].Replica == id && c.statuses[i].Reachable {
+			return &c.statuses[i]
+		}
+	}
+	return nil
+}
+
+// findMember parses the id of a member.
+func (c *memberChange) findMember(text string) (m clients.Member, votes bool, err error) {
+	id, err := strconv.ParseUint(text, 10, 32)
+	if err != nil || id == 0 {
+		return m, false, cli.UsageErrorf("%q is not the ID of a replica", text)
+	}
+	m, votes, found := c.members.Find(epaxos.ReplicaID(id))
+	if !found {
+		return m, false, fmt.Errorf("replica %d is not a member: see \"epaxos member list\"", id)
+	}
+	return m, votes, nil
+}
+
+// progressf prints the progress, on standard error if the output is JSON.
+func (c *memberChange) progressf(format string, args ...any) {
+	out := c.Env.Stdout
+	if c.Output == cli.FormatJSON {
+		out = c.Env.Stderr
+	}
+	fmt.Fprintf(out, format+"\n", args...)
+}
+
+// finish updates the profile and prints the new members.
+func (c *memberChange) finish(ctx context.Context) error {
+	if err := c.awaitEpoch(ctx, c.members.Epoch); err != nil {
+		return err
+	}
+	if err := c.updateProfile(); err != nil {
+		return err
+	}
+	return printMembers(&c.ClientFlags, c.statuses)
+}
+
+// updateProfile writes the addresses of the current voters to the profile, so that later commands can find them. If a
+// voter is not listening at its new address yet, we keep the endpoint where it responds now.
+func (c *memberChange) updateProfile() error {
+	var endpoints []string
+	for _, v := range c.members.Voters {
+		endpoints = append(endpoints, v.Addr)
+	}
+	voters := len(endpoints)
+	for _, r := range c.client.Replicas() {
+		if _, votes, _ := c.members.Find(r.Replica); votes && !slices.Contains(endpoints, r.Via) {
+			endpoints = append(endpoints, r.Via)
+		}
+	}
+	changed, err := profile.Update(c.Profile, c.members.History, endpoints)
+	if changed {
+		c.progressf("updated the addresses in %s for epoch %d; update its copies, too", c.Profile, c.members.Epoch)
+	}
+	if old := endpoints[voters:]; changed && len(old) > 0 {
+		c.progressf("it keeps %s until the next change, because a replica still responds there", strings.Join(old, ", "))
+	}
+	return err
+}
+
+// sleepBeforeRetry waits before the next attempt.
+func sleepBeforeRetry(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(200 * time.Millisecond):
+	}
+}

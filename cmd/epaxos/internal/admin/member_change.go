@@ -1,0 +1,198 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+)
+
+func memberRemoveCommand(env *cli.Env) *cobra.Command {
+	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	cmd := &cobra.Command{
+		Use:   "remove ID",
+		Short: "Remove a replica",
+		Long: `Removes a replica. If it is running, it stops by itself. Its directory can never be used
+again.` + cli.ExitHelpSuffix,
+		Args: cobra.ExactArgs(1),
+	}
+	c.addFlags(cmd, changeTimeout, true)
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		return c.run(ctx, func(ctx context.Context) error {
+			old, votes, err := c.findMember(args[0])
+			if err != nil {
+				return err
+			}
+			next := c.members.Clone()
+			next.Remove(old.Replica)
+			if votes {
+				if err := c.applyQuorumFlags(&next); err != nil {
+					return err
+				}
+			}
+			if err := c.propose(ctx, next); err != nil {
+				return err
+			}
+			c.progressf("removed replica %d in epoch %d", old.Replica, c.members.Epoch)
+			if votes && next.F == 0 {
+				c.progressf("the cluster stops if any replica fails now: add one with \"epaxos member add\"")
+			}
+			return c.finish(ctx)
+		})
+	})
+	return cmd
+}
+
+func memberPromoteCommand(env *cli.Env) *cobra.Command {
+	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	cmd := &cobra.Command{
+		Use:   "promote ID",
+		Short: "Make a learner a voter",
+		Long:  `Waits until a learner has caught up, and makes it a voter.` + cli.ExitHelpSuffix,
+		Args:  cobra.ExactArgs(1),
+	}
+	c.addFlags(cmd, catchUpTimeout, true)
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		return c.run(ctx, func(ctx context.Context) error {
+			m, votes, err := c.findMember(args[0])
+			if err != nil {
+				return err
+			}
+			if votes {
+				return cli.UsageErrorf("replica %d is a voter already", m.Replica)
+			}
+			if err := c.awaitRole(ctx, m.Replica, clients.RoleLearner); err != nil {
+				return err
+			}
+			return c.promote(ctx, m.Replica, 0)
+		})
+	})
+	return cmd
+}
+
+func memberSetCommand(env *cli.Env) *cobra.Command {
+	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	cmd := &cobra.Command{
+		Use:   "set --f N --e N",
+		Short: "Change how many replicas may fail",
+		Long: `Changes f and e. Of n voters, f may fail without stopping the cluster, and e without
+slowing writes down. Slow quorums have n-f voters, and fast quorums have n-e.` + cli.ExitHelpSuffix,
+		Args: cobra.NoArgs,
+	}
+	c.addFlags(cmd, changeTimeout, true)
+	cmd.MarkFlagsOneRequired("f", "e")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		return c.run(ctx, func(ctx context.Context) error {
+			next := c.members.Clone()
+			if err := c.applyQuorumFlags(&next); err != nil {
+				return err
+			}
+			if err := c.propose(ctx, next); err != nil {
+				return err
+			}
+			c.progressf("f=%d, e=%d from epoch %d on", next.F, next.E, c.members.Epoch)
+			return c.finish(ctx)
+		})
+	})
+	return cmd
+}
+
+func memberRaiseCommand(env *cli.Env) *cobra.Command {
+	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	cmd := &cobra.Command{
+		Use:   "raise-format",
+		Short: "Enable new features after an upgrade",
+		Long: `Raises the format level of the cluster to the highest that all members support. Run it after
+you have upgraded every replica. Older versions cannot join afterwards, and you cannot undo
+it.` + cli.ExitHelpSuffix,
+		Args: cobra.NoArgs,
+	}
+	c.addFlags(cmd, changeTimeout, false)
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		return c.run(ctx, func(ctx context.Context) error {
+			level, err := c.highestCommonFormat()
+			if err != nil {
+				return err
+			}
+			next := c.members.Clone()
+			if next.Format >= level {
+				c.progressf("the format level is %d already, the highest that all members support", next.Format)
+				return c.finish(ctx)
+			}
+			next.Format = level
+			if err := c.propose(ctx, next); err != nil {
+				return err
+			}
+			c.progressf("format level %d from epoch %d on", level, c.members.Epoch)
+			return c.finish(ctx)
+		})
+	})
+	return cmd
+}
+
+func memberUpdateCommand(env *cli.Env) *cobra.Command {
+	c := &memberChange{ClientFlags: cli.ClientFlags{Env: env}}
+	var addr, name string
+	cmd := &cobra.Command{
+		Use:   "update ID --addr HOST:PORT --name NAME",
+		Short: "Change the address or name of a replica",
+		Long: `Changes the address or name of a replica. To move a replica to another machine, run this
+command, stop the replica, move its directory, correct listen in its configuration, and start
+it there.
+
+If all replicas have moved already, no address in the profile works. Name one of the new ones
+with --endpoint.` + cli.ExitHelpSuffix,
+		Example: "  epaxos member update 3 --addr new.example:7400\n" +
+			"  epaxos member update 3 --addr new.example:7400 --endpoint new.example:7400    # it is there already",
+		Args: cobra.ExactArgs(1),
+	}
+	c.addFlags(cmd, changeTimeout, false)
+	cmd.Flags().StringVar(&addr, "addr", "", "`host:port` where others reach it from now on")
+	cmd.Flags().StringVar(&name, "name", "", "its `site` or region")
+	cmd.MarkFlagsOneRequired("addr", "name")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		return c.run(ctx, func(ctx context.Context) error {
+			m, _, err := c.findMember(args[0])
+			if err != nil {
+				return err
+			}
+			next := c.members.Clone()
+			next.Update(m.Replica, addr, name)
+			if err := c.propose(ctx, next); err != nil {
+				return err
+			}
+			c.progressf("replica %d is at %s from epoch %d on", m.Replica, cmp.Or(addr, m.Addr), c.members.Epoch)
+			if addr != "" && addr != m.Addr {
+				c.progressf("to undo this:\n  epaxos member update %d --addr %s", m.Replica, m.Addr)
+			}
+			return c.finish(ctx)
+		})
+	})
+	return cmd
+}
+
+// highestCommonFormat returns the highest format level that all members support.
+func (c *memberChange) highestCommonFormat() (uint32, error) {
+	level := uint32(0)
+	for _, m := range slices.Concat(c.members.Voters, c.members.Learners) {
+		s := c.status(m.Replica)
+		switch {
+		case s == nil && c.force:
+			continue
+		case s == nil:
+			return 0, fmt.Errorf("replica %d does not respond, so we do not know its formats; start it, remove it, or "+
+				"use --force", m.Replica)
+		case len(s.Status.Formats) != 2:
+			return 0, fmt.Errorf("replica %d does not report its formats: upgrade it first", m.Replica)
+		}
+		if most := s.Status.Formats[1]; level == 0 || most < level {
+			level = most
+		}
+	}
+	return level, nil
+}

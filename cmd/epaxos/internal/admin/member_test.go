@@ -1,0 +1,34 @@
+package admin
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server/servertest"
+)
+
+// TestSecondChangeOfAnEpochIsSuperseded checks that the second of two changes to the same epoch has no effect and returns the right exit
+// code.
+func TestSecondChangeOfAnEpochIsSuperseded(t *testing.T) {
+	c := &memberChange{ClientFlags: cli.ClientFlags{Env: &cli.Env{Stdout: new(strings.Builder)}, Profile: servertest.StartCluster(t, 1)}}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	c.Formats, c.Output, c.Timeout, c.f, c.e = []string{cli.FormatTable, cli.FormatJSON}, cli.FormatTable, changeTimeout, "auto", "auto"
+	err := c.run(ctx, func(ctx context.Context) error {
+		next := c.members.Clone()
+		if err := c.propose(ctx, next); err != nil {
+			return err
+		}
+		err := c.propose(ctx, next)
+		if failed, ok := err.(*cli.ExitError); !ok || failed.Code != cli.ExitSuperseded { //nolint:errorlint // as run takes it
+			t.Errorf("the second of two changes: %v", err)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}

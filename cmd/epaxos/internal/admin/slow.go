@@ -1,0 +1,261 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/server"
+)
+
+func slowCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env}
+	limit := 0
+	cmd := &cobra.Command{
+		Use:   "slow [REPLICA]",
+		Short: "List the slowest writes, and why they were slow",
+		Long: `Lists the slowest writes of the last five to ten minutes and those in flight, of one or
+all replicas. Each replica remembers the 32 slowest writes that it has led.
+
+  QUEUE    until the replica has proposed the write
+  SYNC     until it was on the disk of this replica
+  VOTES    until a quorum had voted: one round trip, or two on the slow path
+  EXECUTE  until the commit was on disk and all earlier writes were executed
+  WHY      what took longest
+
+Only administrators can run it.` + cli.ExitHelpSuffix,
+		Args: cobra.MaximumNArgs(1), GroupID: cli.GroupCluster,
+	}
+	c.AddFlags(cmd, cli.StatusTimeout)
+	cmd.Flags().IntVar(&limit, "limit", 20, "`number` of writes to print")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		only := uint64(0)
+		if len(args) > 0 {
+			var err error
+			if only, err = strconv.ParseUint(args[0], 10, 32); err != nil || only == 0 {
+				return cli.UsageErrorf("replica %q: must be the ID of a replica", args[0])
+			}
+		}
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			all, _, err := fetchCommandLists(ctx, client, epaxos.ReplicaID(only), client.Admin().SlowWrites)
+			if err != nil {
+				return err
+			}
+			if c.Output == cli.FormatJSON {
+				return cli.PrintJSON(env.Stdout, all)
+			}
+			return printSlowWrites(env, all, limit)
+		})
+	})
+	return cmd
+}
+
+// commandList contains the commands that one replica has reported. It is the JSON output of "epaxos slow" and "epaxos
+// explain".
+type commandList struct {
+	Replica   epaxos.ReplicaID      `json:"replica"`
+	Name      string                `json:"name,omitempty"`
+	Reachable bool                  `json:"reachable"`
+	Error     string                `json:"error,omitempty"`
+	Commands  []clients.CommandInfo `json:"commands"`
+}
+
+// fetchCommandLists gets a list from all members, or only from one. It also returns the status of the nearest replica.
+func fetchCommandLists(
+	ctx context.Context, client *clients.Client, only epaxos.ReplicaID,
+	list func(context.Context, epaxos.ReplicaID) ([]clients.CommandInfo, error),
+) ([]commandList, *server.Status, error) {
+	known, err := cli.FetchStatus(ctx, client, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	var all []commandList
+	for _, m := range cli.MembersOf(known) {
+		if only == 0 || m.Replica == only {
+			all = append(all, commandList{Replica: m.Replica, Name: m.Name})
+		}
+	}
+	if len(all) == 0 {
+		return nil, nil, fmt.Errorf("the cluster has no replica %d", only)
+	}
+	denied := make([]error, len(all))
+	var wg sync.WaitGroup
+	for i := range all {
+		one := &all[i]
+		wg.Go(func() {
+			timeout := cli.StatusTimeout
+			if suspects(known, one.Replica) {
+				timeout /= 6
+			}
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			commands, err := list(ctx, one.Replica)
+			if errors.Is(err, clients.ErrForbidden) {
+				denied[i] = err
+			} else if err != nil {
+				one.Error = err.Error()
+			}
+			one.Reachable, one.Commands = err == nil, commands
+		})
+	}
+	wg.Wait()
+	return all, known, cmp.Or(denied...)
+}
+
+// suspects reports whether a replica has no connection to another one, or suspects that it has crashed.
+func suspects(by *server.Status, replica epaxos.ReplicaID) bool {
+	return slices.ContainsFunc(by.Peers, func(p clients.PeerStatus) bool {
+		return p.Replica == replica && (!p.Up || p.Suspected)
+	})
+}
+
+func printSlowWrites(env *cli.Env, all []commandList, limit int) error {
+	type row struct {
+		replica epaxos.ReplicaID
+		clients.CommandInfo
+	}
+	var rows []row
+	for _, one := range all {
+		for _, command := range one.Commands {
+			rows = append(rows, row{one.Replica, command})
+		}
+	}
+	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(b.Micros, a.Micros) })
+	t := cli.NewTable(env.Stdout, "TIME", "STARTED", "REPLICA", "KEY", "QUEUE", "SYNC", "VOTES", "EXECUTE", "WHY")
+	for i := range rows[:min(len(rows), limit)] {
+		r := &rows[i]
+		started := "in flight"
+		if r.Phase == "" {
+			started = time.Since(r.Began).Truncate(time.Second).String() + " ago"
+		}
+		cells := []any{formatMicros(r.Micros), started, r.replica, formatKeys(r.Keys, r.MoreKeys)}
+		for _, phase := range clients.Phases[:4] {
+			cell := "-"
+			if spent, reached := r.Phases[phase]; reached {
+				cell = formatMicros(spent)
+			}
+			cells = append(cells, cell)
+		}
+		t.AddRow(append(cells, slowReason(&r.CommandInfo))...)
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	printUnresponsive(env, all)
+	return nil
+}
+
+// printUnresponsive prints which replicas have not responded.
+func printUnresponsive(env *cli.Env, all []commandList) {
+	var silent []epaxos.ReplicaID
+	for _, one := range all {
+		if !one.Reachable {
+			silent = append(silent, one.Replica)
+		}
+	}
+	if len(silent) > 0 {
+		fmt.Fprintf(env.Stdout, "\n%s did not respond\n", formatReplicas(silent))
+	}
+}
+
+// formatMicros formats microseconds with three digits.
+func formatMicros(micros int64) string {
+	d := time.Duration(micros) * time.Microsecond
+	switch {
+	case d >= time.Minute:
+		return d.Round(time.Second).String()
+	case d >= time.Second:
+		return fmt.Sprintf("%.3gs", d.Seconds())
+	default:
+		return fmt.Sprintf("%.3gms", float64(micros)/1000)
+	}
+}
+
+func formatKeys(keys []string, more int) string {
+	if len(keys) == 0 {
+		return "(session)" // or keys that the user may not read
+	}
+	names := make([]string, len(keys))
+	for i, key := range keys {
+		names[i] = cli.Printable([]byte(key))
+	}
+	if more > 0 {
+		names = append(names, fmt.Sprintf("%d more", more))
+	}
+	return strings.Join(names, ", ")
+}
+
+// limitPerKey is the setting that delays writes to a busy key.
+const limitPerKey = "limits.in_flight_per_key"
+
+// slowReason says what has delayed a write most.
+func slowReason(c *clients.CommandInfo) string {
+	longest := clients.PhaseQueue
+	for _, phase := range clients.Phases {
+		if c.Phases[phase] > c.Phases[longest] {
+			longest = phase
+		}
+	}
+	switch {
+	case 2*c.StalledMicros > c.Micros:
+		return "the replica was stopped, or its disk did not respond"
+	case longest == clients.PhaseQueue && c.Limit == limitPerKey:
+		return "too many writes to this key at once (" + c.Limit + ")"
+	case longest == clients.PhaseQueue && c.Limit != "":
+		return "too many writes at this replica at once (" + c.Limit + ")"
+	case longest == clients.PhaseQueue:
+		return "the replica was busy with earlier writes, probably its disk"
+	case longest == clients.PhaseVotes && len(c.MissingVotes) > 0:
+		return "no vote yet from " + formatReplicas(c.MissingVotes)
+	case longest == clients.PhaseVotes && c.RecoveredBy != 0:
+		return fmt.Sprintf("replica %d had to finish it", c.RecoveredBy)
+	case longest == clients.PhaseVotes && c.Disputed:
+		return "another write to this key was in flight, so it needed two round trips"
+	case longest == clients.PhaseVotes && !c.Fast:
+		return "too few votes for the fast path, so it needed two round trips"
+	case longest == clients.PhaseVotes:
+		return fmt.Sprintf("waited for the vote of replica %d", c.LastVote)
+	case longest == clients.PhaseExecution && len(c.WaitedFor) > 0:
+		return describeWaits(c)
+	case longest == clients.PhaseReply:
+		return "no CPU time at this replica"
+	default:
+		return "the disk of this replica"
+	}
+}
+
+// describeWaits describes the commands that a write has waited for.
+func describeWaits(c *clients.CommandInfo) string {
+	w := &c.WaitedFor[0]
+	text := fmt.Sprintf("waited for a write of replica %d", w.Leader)
+	if len(w.Keys) > 0 && !slices.Equal(w.Keys, c.Keys) {
+		text += " to " + formatKeys(w.Keys, w.MoreKeys)
+	}
+	if w.RecoveredBy != 0 {
+		text += fmt.Sprintf(", which replica %d had to finish", w.RecoveredBy)
+	}
+	if others := len(c.WaitedFor) - 1 + c.MoreWaits; others > 0 && 2*w.Micros < c.Phases[clients.PhaseExecution] {
+		text += fmt.Sprintf(" (%s), and for %d others", formatMicros(w.Micros), others)
+	}
+	return text
+}
+
+// formatReplicas returns a text like "replica 3" or "replicas 3, 4".
+func formatReplicas(ids []epaxos.ReplicaID) string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = fmt.Sprint(id)
+	}
+	return cli.Choose(len(ids) == 1, "replica ", "replicas ") + strings.Join(names, ", ")
+}

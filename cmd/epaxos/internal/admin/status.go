@@ -1,0 +1,225 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/server"
+)
+
+func statusCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env}
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the state of every replica",
+		Long: `Shows the state of every replica and the round-trip times between them.
+
+  EXECUTED   commands executed, one number for each replica that led them
+  BEHIND     commands that the replica knows but has not executed yet
+  LED        commands that this replica has led
+  FAST       how many of them committed after one round trip
+  FORWARDED  requests that it has sent to the home of a key that several replicas write
+  WAITING    commands and requests that are not finished
+
+The exit code is 4 if no replica can serve writes.` +
+			cli.ExitHelpSuffix,
+		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
+	}
+	c.AddFlags(cmd, cli.StatusTimeout)
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			replicas, err := cli.FetchAllStatuses(ctx, client)
+			if err != nil {
+				return err
+			}
+			if c.Output == cli.FormatJSON {
+				err = cli.PrintJSON(env.Stdout, replicas)
+			} else {
+				err = printStatus(c.Env, replicas)
+			}
+			if err == nil && !slices.ContainsFunc(replicas, canServeWrites) {
+				err = &cli.ExitError{Code: cli.ExitUnavailable, Err: errors.New("no replica can reach a quorum, so writes are blocked: " +
+					"start the replicas that are down, or repair the network between them")}
+			}
+			return err
+		})
+	})
+	return cmd
+}
+
+func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
+	up := 0
+	var sample *server.Status
+	for _, one := range all {
+		if one.Reachable {
+			up++
+			sample = one.Status
+		}
+	}
+	if sample == nil {
+		return &cli.ExitError{Code: cli.ExitUnavailable, Err: fmt.Errorf("no replica responded")}
+	}
+	fmt.Fprintf(env.Stdout, "cluster %s: %d of %d replicas respond; quorums: %d slow, %d fast\n\n",
+		cli.Sanitize(sample.Cluster), up, len(all), sample.SlowQuorum, sample.FastQuorum)
+	t := cli.NewTable(env.Stdout, "REPLICA", "NAME", "ADDRESS", "STATE", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST",
+		"FORWARDED", "WAITING", "DISK", "FREE")
+	for _, one := range all {
+		name, addr := cli.Sanitize(one.Name), cli.Sanitize(one.Addr)
+		if !one.Reachable {
+			t.AddRow(one.Replica, name, addr, "unreachable", "-", "-", "-", "-", "-", "-", "-", "-", "-")
+			continue
+		}
+		s := one.Status
+		t.AddRow(one.Replica, name, addr, formatState(s), formatUptime(s), fmt.Sprint(s.Executed), s.Behind(), s.Led, formatFastShare(s),
+			s.Forwarded, s.Pending+s.InFlight+s.Queued, formatBytes(s.DiskBytes), formatBytes(s.DiskFree))
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	if err := printRoundTrips(env, all); err != nil {
+		return err
+	}
+	for _, one := range all {
+		if !one.Reachable {
+			continue
+		}
+		for _, warning := range one.Status.Warnings {
+			fmt.Fprintf(env.Stdout, "\nreplica %d: %s\n", one.Replica, cli.Sanitize(warning))
+		}
+	}
+	printBlockedTruncation(env, all)
+	printRetainedEpoch(env, all)
+	return nil
+}
+
+// blockedTruncationThreshold is how long a replica can prevent the deletion of old commands before we report it.
+const blockedTruncationThreshold = 10 * time.Second
+
+// printBlockedTruncation prints the replica that prevents the other replicas from deleting their logs.
+func printBlockedTruncation(env *cli.Env, all []cli.ReplicaStatus) {
+	var longest *server.Status
+	for _, one := range all {
+		if one.Reachable && (longest == nil || one.Status.HeldMS > longest.HeldMS) {
+			longest = one.Status
+		}
+	}
+	held := time.Duration(longest.HeldMS) * time.Millisecond
+	if longest.HeldBy == 0 || held < blockedTruncationThreshold {
+		return
+	}
+	fmt.Fprintf(env.Stdout, "\nreplica %d is %d commands behind and has made no progress for %v. Until it catches up, the "+
+		"others\ncannot delete their logs. Replica %d already keeps %s.\n", longest.HeldBy, longest.HeldInstances,
+		held.Truncate(time.Second), longest.Replica, formatBytes(longest.LogBytes))
+}
+
+// retainedEpochThreshold is how much disk space the initial state of an epoch can use before we report it.
+const retainedEpochThreshold = 64 << 20
+
+// printRetainedEpoch prints the voters for which the initial state of the epoch is still kept.
+func printRetainedEpoch(env *cli.Env, all []cli.ReplicaStatus) {
+	newest := cli.NewestStatus(all)
+	if newest == nil {
+		return
+	}
+	var most *server.Status
+	for _, one := range all {
+		if one.Reachable && one.Status.EpochHeld && (most == nil || one.Status.EpochBytes > most.EpochBytes) {
+			most = one.Status
+		}
+	}
+	if most == nil || most.EpochBytes < retainedEpochThreshold {
+		return
+	}
+	var absent []string
+	for _, v := range newest.Members.Voters {
+		for _, one := range all {
+			if one.Replica == v.Replica && (!one.Reachable || one.Status.Members.Epoch < newest.Members.Epoch) {
+				absent = append(absent, fmt.Sprint(v.Replica))
+			}
+		}
+	}
+	fmt.Fprintf(env.Stdout, "\nSome voters have not entered epoch %d yet (%s). Until they do, the others keep its initial "+
+		"state for them:\nreplica %d cannot free %s of disk space. Start these voters, or replace or remove them.\n",
+		newest.Members.Epoch, cmp.Or(strings.Join(absent, ", "), "unknown"), most.Replica, formatBytes(most.EpochBytes))
+}
+
+// printRoundTrips prints the round-trip times that the replicas have measured.
+func printRoundTrips(env *cli.Env, all []cli.ReplicaStatus) error {
+	fmt.Fprintln(env.Stdout)
+	head := []string{"ROUND TRIP"}
+	for _, to := range all {
+		head = append(head, fmt.Sprintf("TO %d", to.Replica))
+	}
+	t := cli.NewTable(env.Stdout, head...)
+	for _, from := range all {
+		if !from.Reachable {
+			continue
+		}
+		cells := []any{fmt.Sprintf("from %d", from.Replica)}
+		for _, to := range all {
+			cells = append(cells, formatRoundTrip(from.Status, to.Replica))
+		}
+		t.AddRow(cells...)
+	}
+	return t.Flush()
+}
+
+func formatRoundTrip(from *server.Status, to epaxos.ReplicaID) string {
+	for _, peer := range from.Peers {
+		switch {
+		case peer.Replica != to:
+		case !peer.Up:
+			return "down"
+		case peer.Suspected:
+			return "suspected"
+		case peer.RTTMicros == 0:
+			return "?"
+		default:
+			return cli.FormatMillis(time.Duration(peer.RTTMicros) * time.Microsecond)
+		}
+	}
+	return "-"
+}
+
+// formatState returns the value of the STATE column.
+func formatState(s *server.Status) string {
+	return cmp.Or(s.NotReady(), cli.Choose(s.SlownessMS > 0, "slow", "ok"))
+}
+
+// canServeWrites reports whether a replica is able to serve writes.
+func canServeWrites(one cli.ReplicaStatus) bool {
+	return one.Reachable && one.Status.Role == clients.RoleVoter && one.Status.NotReady() == ""
+}
+
+func formatUptime(s *server.Status) string {
+	return (time.Duration(s.UptimeMS) * time.Millisecond).Truncate(time.Second).String()
+}
+
+func formatFastShare(s *server.Status) string {
+	if s.Fast+s.Slow == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.1f%%", 100*float64(s.Fast)/float64(s.Fast+s.Slow))
+}
+
+// formatBytes formats a number of bytes, such as "44.0KiB".
+func formatBytes(bytes uint64) string {
+	value, units := float64(bytes), []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"}
+	for len(units) > 1 && value >= 1024 {
+		value, units = value/1024, units[1:]
+	}
+	if units[0] == "B" || value >= 100 {
+		return fmt.Sprintf("%.0f%s", value, units[0])
+	}
+	return fmt.Sprintf("%.1f%s", value, units[0])
+}

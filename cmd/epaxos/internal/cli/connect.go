@@ -1,0 +1,254 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/profile"
+)
+
+// ClientFlags contains the flags of all commands that connect to a cluster.
+type ClientFlags struct {
+	Env       *Env
+	Profile   string
+	Endpoints []string
+	Timeout   time.Duration
+	Output    string
+	Formats   []string // possible values of Output
+	requestID string   // ID of the write; may be empty
+
+	DialTimeout time.Duration // set if Timeout is much longer than connecting may take
+	Cluster     [16]byte      // of the profile, once connected
+	deadline    time.Time     // when the timeout ends
+}
+
+// Values of --output.
+const (
+	FormatTable = "table"
+	FormatJSON  = "json"
+	FormatRaw   = "raw"
+)
+
+const (
+	// ProfileEnv is the variable with the default of --profile.
+	ProfileEnv = "EPAXOS_PROFILE"
+	// TimeoutDefault is the default of --timeout for most commands.
+	TimeoutDefault = 10 * time.Second
+	// sessionTTL is the TTL of a command's session, and so the time in which an unknown outcome can be looked up.
+	sessionTTL = 10 * time.Minute
+)
+
+// AddFlags defines the flags on cmd. timeout is the default of --timeout.
+func (c *ClientFlags) AddFlags(cmd *cobra.Command, timeout time.Duration) {
+	if len(c.Formats) == 0 {
+		c.Formats = []string{FormatTable, FormatJSON}
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&c.Profile, "profile", "", "client profile, a `file` that init created (default $"+ProfileEnv+")")
+	flags.StringArrayVar(&c.Endpoints, "endpoint", nil,
+		"`host:port` of a replica, instead of those in the profile; can be repeated")
+	flags.DurationVar(&c.Timeout, "timeout", timeout, "time limit for the whole command")
+	flags.StringVarP(&c.Output, "output", "o", FormatTable, "output `format`: "+JoinChoices(c.Formats))
+	_ = flags.SetAnnotation("output", formatsAnnotation, c.Formats) // the flag exists
+	SetFlagSection(flags, "Connection", "profile", "endpoint", "timeout")
+}
+
+// WithClient connects, calls f and disconnects. The timeout also limits f.
+func (c *ClientFlags) WithClient(ctx context.Context, f func(context.Context, *clients.Client) error) error {
+	return c.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
+		ctx, cancel := context.WithDeadline(ctx, c.deadline)
+		defer cancel()
+		return f(ctx, client)
+	})
+}
+
+// WithClientNoDeadline is like WithClient, but the timeout only applies to connecting. It is for commands that run until they are
+// interrupted.
+func (c *ClientFlags) WithClientNoDeadline(ctx context.Context, f func(context.Context, *clients.Client) error) error {
+	access, err := c.LoadProfile()
+	if err != nil {
+		return err
+	}
+	c.deadline = time.Now().Add(c.Timeout)
+	requestCtx, err := c.withRequestID(ctx)
+	if err != nil {
+		return err
+	}
+	c.Cluster = access.Cluster
+	client, done, err := c.Connect(ctx, access)
+	if err != nil {
+		return err
+	}
+	defer done()
+	return f(requestCtx, client)
+}
+
+// Connect returns the shared client of "epaxos shell", or creates a new one. The caller must call the returned function
+// to release it.
+func (c *ClientFlags) Connect(ctx context.Context, access profile.Profile) (*clients.Client, func(), error) {
+	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, cmp.Or(c.DialTimeout, c.Timeout)))
+	defer cancel()
+	if c.Env.Shared != nil && len(c.Endpoints) == 0 && c.Profile == c.Env.Shared.Profile {
+		client, err := c.Env.Shared.Connect(ctx, access)
+		return client, func() {}, err
+	}
+	// A session requires one more round trip for writes. However, it gives them request IDs, which allow the user to
+	// look up unknown outcomes.
+	client, err := Dial(ctx, access, clients.WithTimeout(c.Timeout), clients.WithSessionTTL(sessionTTL))
+	if err != nil {
+		return nil, nil, err
+	}
+	return client, func() { _ = client.Close() }, nil // we have all responses
+}
+
+// Dial connects to the cluster of a profile. Its errors have the exit code ExitUnavailable.
+func Dial(ctx context.Context, access profile.Profile, options ...clients.Option) (*clients.Client, error) {
+	options = append([]clients.Option{
+		clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.History),
+		clients.WithName("epaxos command"),
+	}, options...)
+	client, err := clients.Dial(ctx, access.Endpoints, options...)
+	if err != nil {
+		err = fmt.Errorf("connect to the cluster at %s: %w", strings.Join(access.Endpoints, ", "), err)
+		if errors.Is(err, context.DeadlineExceeded) {
+			err = fmt.Errorf("%w\nIf replicas are running at other addresses, name one of them with --endpoint HOST:PORT", err)
+		}
+		return nil, &ExitError{Code: ExitUnavailable, Err: err}
+	}
+	return client, nil
+}
+
+// LoadProfile validates the flags, applies defaults and reads the profile.
+func (c *ClientFlags) LoadProfile() (profile.Profile, error) {
+	switch {
+	case !slices.Contains(c.Formats, c.Output):
+		return profile.Profile{}, UsageErrorf("--output %q: must be %s", c.Output, JoinChoices(c.Formats))
+	case c.Timeout < time.Millisecond:
+		return profile.Profile{}, UsageErrorf("--timeout %v: must be at least 1ms", c.Timeout)
+	}
+	for _, endpoint := range c.Endpoints {
+		if _, _, err := net.SplitHostPort(endpoint); err != nil {
+			return profile.Profile{}, UsageErrorf("--endpoint %q: must be host:port", endpoint)
+		}
+	}
+	if c.Profile == "" && c.Env.Shared != nil {
+		c.Profile = c.Env.Shared.Profile
+	}
+	if c.Profile == "" {
+		c.Profile, _ = c.Env.LookupEnv(ProfileEnv)
+	}
+	if c.Profile == "" {
+		return profile.Profile{}, UsageErrorf("no profile: set --profile or %s to the client.yaml that init created",
+			ProfileEnv)
+	}
+	access, err := profile.Load(c.Profile)
+	if err != nil {
+		return profile.Profile{}, err
+	}
+	for _, warning := range access.Warnings {
+		fmt.Fprintf(c.Env.Stderr, "epaxos: warning: %s\n", warning)
+	}
+	if len(c.Endpoints) > 0 {
+		access.Endpoints = c.Endpoints
+	}
+	return access, nil
+}
+
+// SharedClient contains the client that all commands of a shell share. It doesn't connect until it is needed.
+type SharedClient struct {
+	Profile   string
+	Endpoints []string // instead of those of the profile
+	mu        sync.Mutex
+	client    *clients.Client
+}
+
+// Connect returns the client. It dials unless an earlier call has succeeded.
+func (s *SharedClient) Connect(ctx context.Context, access profile.Profile) (*clients.Client, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.client != nil {
+		return s.client, nil
+	}
+	if len(s.Endpoints) > 0 {
+		access.Endpoints = s.Endpoints
+	}
+	client, err := Dial(ctx, access)
+	s.client = client
+	return client, err
+}
+
+// Close closes the client, if it has connected.
+func (s *SharedClient) Close() {
+	if s.client != nil {
+		_ = s.client.Close() // we have all responses
+	}
+}
+
+// ClientCommand creates a subcommand that connects to the cluster.
+func ClientCommand(
+	env *Env, cmd *cobra.Command, run func(context.Context, *ClientFlags, *clients.Client, []string) error,
+) *cobra.Command {
+	c := &ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON, FormatRaw}}
+	if cmd.Long == "" {
+		cmd.Long = cmd.Short + "."
+	}
+	cmd.Long += ExitHelpSuffix
+	c.AddFlags(cmd, TimeoutDefault)
+	cmd.RunE = RunFunc(func(ctx context.Context, args []string) error {
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error { return run(ctx, c, client, args) })
+	})
+	return cmd
+}
+
+// AddRequestFlag adds the flag --request.
+func (c *ClientFlags) AddRequestFlag(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&c.requestID, "request", "",
+		"request ID, `SESSION/NUMBER`: repeating the command with it has no further effect; see epaxos session")
+}
+
+// withRequestID adds the value of --request to the context. The command must send at most one write with it.
+func (c *ClientFlags) withRequestID(ctx context.Context) (context.Context, error) {
+	if c.requestID == "" {
+		return ctx, nil
+	}
+	id, err := clients.ParseRequestID(c.requestID)
+	if err != nil {
+		return nil, UsageErrorf("--request: %v", err)
+	}
+	return clients.WithRequestID(ctx, id), nil
+}
+
+var consistencies = map[string]clients.Consistency{
+	"linearizable": clients.Linearizable, "session": clients.SessionConsistent, "stale": clients.Stale,
+}
+
+// formatsAnnotation is the annotation of the flag --output that lists the supported formats.
+const formatsAnnotation = "epaxos-forms"
+
+// OutputFormats returns the formats that can be used with a flag --output.
+func OutputFormats(f *pflag.Flag) []string {
+	if formats := f.Annotations[formatsAnnotation]; len(formats) > 0 {
+		return formats
+	}
+	return []string{FormatTable, FormatJSON}
+}
+
+// ParseConsistency parses the value of --consistency.
+func ParseConsistency(name string) (clients.Consistency, error) {
+	consistency, known := consistencies[name]
+	if !known {
+		return 0, UsageErrorf("--consistency %q: must be linearizable, session or stale", name)
+	}
+	return consistency, nil
+}

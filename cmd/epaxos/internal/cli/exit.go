@@ -1,0 +1,190 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+)
+
+// The exit codes of every command.
+const (
+	ExitOK          = 0
+	ExitFailed      = 1
+	ExitUsage       = 2
+	ExitUnknown     = 3
+	ExitUnavailable = 4
+	ExitSuperseded  = 5
+	ExitRetired     = 6
+	ExitLockLost    = 7
+	ExitForgotten   = 8
+	ExitOutputLost  = 9
+)
+
+// ExitHelp describes the exit codes.
+const ExitHelp = `Exit codes:
+  0  success
+  1  failed: for example, no such key, or a comparison did not hold
+  2  usage error: unknown command or flag, malformed argument
+  3  outcome unknown: the write may have taken effect, or may still do so
+  4  unavailable: no replica answered in time; nothing was changed
+  5  superseded: another membership change came first; nothing was changed
+  6  retired: this replica was removed or has lost data; never start it again
+  7  lost: the lock or leadership ended too early
+  8  forgotten: the write may have taken effect, but its session has ended; do not retry
+  9  unprinted: the command has run, but could not write all of its output`
+
+// ExitHelpSuffix ends the long help of a command that lists the exit codes.
+const ExitHelpSuffix = "\n\n" + ExitHelp
+
+// ExitError is the error of a command that has been run. All other errors are caused by its arguments.
+type ExitError struct {
+	Code int
+	Err  error // nil if the output of the command already explains it
+}
+
+func (f *ExitError) Error() string {
+	if f.Err == nil {
+		return fmt.Sprintf("exit code %d", f.Code)
+	}
+	return f.Err.Error()
+}
+
+func (f *ExitError) Unwrap() error { return f.Err }
+
+// Run runs a command line with the commands of newRoot, prints its error, and returns the exit code of the process.
+func Run(ctx context.Context, env *Env, newRoot func(*Env) *cobra.Command, args []string) int {
+	out := &checkedWriter{w: env.Stdout}
+	checked := *env
+	checked.Stdout = out
+	code, err := Execute(ctx, newRoot(&checked), args)
+	if failed := out.firstError(); failed != nil && (code == ExitOK || code == ExitFailed) {
+		// A command that cannot print its result returns ExitFailed, although it may have changed something.
+		code, err = ExitOutputLost, fmt.Errorf("the command has run, but its output is incomplete: %w", failed)
+	}
+	switch {
+	case err != nil && code == ExitUsage:
+		fmt.Fprintf(env.Stderr, "epaxos: %v\nRun \"epaxos help\", or the command with --help, to see its usage.\n", err)
+	case err != nil:
+		fmt.Fprintf(env.Stderr, "epaxos: %v\n", err)
+	}
+	return code
+}
+
+// Execute runs a command. It returns the exit code, and the error to print, if any.
+func Execute(ctx context.Context, root *cobra.Command, args []string) (int, error) {
+	root.SetArgs(args)
+	err := root.ExecuteContext(ctx)
+	if err == nil {
+		return ExitOK, nil
+	}
+	failed, ran := errors.AsType[*ExitError](err)
+	switch {
+	case !ran:
+		return ExitUsage, err
+	case failed.Err == nil:
+		return failed.Code, nil
+	}
+	// Errors of package clients already begin with the name of the program.
+	text := strings.TrimPrefix(failed.Err.Error(), "epaxos: ")
+	if e, ok := errors.AsType[*clients.Error](failed.Err); ok {
+		text += adviceFor(e)
+	}
+	return failed.Code, errors.New(text)
+}
+
+// adviceFor returns what can be done about the error of an operation.
+func adviceFor(e *clients.Error) (text string) {
+	if e.Outcome != clients.Applied && (e.Code == clients.CodeTimeout || e.Code == clients.CodeUnavailable) {
+		text = "\n\"epaxos status\" shows whether enough replicas are running and connected."
+	}
+	switch {
+	case IsOutcomeForgotten(e):
+		text += "\nThe write may have taken effect before, but the cluster no longer knows. Read what it changes. If you " +
+			"repeat it, use a new session."
+	case e.Outcome == clients.Unknown && !e.Request.IsZero():
+		text += fmt.Sprintf("\nThe write may have taken effect, or may do so later. This command reports the outcome "+
+			"and makes it final:\n  epaxos session settle %v", e.Request)
+	}
+	return text
+}
+
+// IsOutcomeForgotten reports whether it is no longer possible to determine the outcome of a write.
+func IsOutcomeForgotten(e *clients.Error) bool {
+	switch e.Code {
+	case clients.CodeSessionGone, clients.CodeSessionCovered, clients.CodeHistory:
+		return e.Outcome == clients.Unknown
+	}
+	return false
+}
+
+// RunFunc adapts a function to cobra. It wraps the errors of f in an ExitError, so that they are not reported as usage
+// errors.
+func RunFunc(f func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		err := f(cmd.Context(), args)
+		if err == nil {
+			return nil
+		}
+		if _, coded := errors.AsType[*ExitError](err); coded {
+			return err
+		}
+		if wrong, ok := errors.AsType[*UsageError](err); ok {
+			return wrong
+		}
+		return &ExitError{Code: exitCodeFor(err), Err: err}
+	}
+}
+
+// TerminationSignals returns the signals that end a process. SIGHUP is not included if it is ignored because of nohup.
+func TerminationSignals() []os.Signal {
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) {
+		signals = append(signals, syscall.SIGHUP)
+	}
+	return signals
+}
+
+// CancelOnSignal returns a context that the first signal cancels. This allows a command to delete unfinished files. A
+// second signal ends the process immediately.
+func CancelOnSignal(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, stop := signal.NotifyContext(ctx, TerminationSignals()...)
+	context.AfterFunc(ctx, stop)
+	return ctx, stop
+}
+
+// UsageError is an error in the arguments that cobra cannot detect.
+type UsageError struct{ text string }
+
+func (e *UsageError) Error() string { return e.text }
+
+// UsageErrorf returns a *UsageError.
+func UsageErrorf(format string, args ...any) error { return &UsageError{fmt.Sprintf(format, args...)} }
+
+// exitCodeFor returns the exit code for an error of an operation.
+func exitCodeFor(err error) int {
+	e, ok := errors.AsType[*clients.Error](err)
+	if !ok {
+		return ExitFailed
+	}
+	switch {
+	case IsOutcomeForgotten(e):
+		return ExitForgotten
+	case e.Outcome == clients.Unknown:
+		return ExitUnknown
+	case e.Outcome == clients.Applied:
+		return ExitFailed // it took effect, but we cannot decode its result
+	}
+	switch e.Code {
+	case clients.CodeUnavailable, clients.CodeOverloaded, clients.CodeTooManyRecords, clients.CodeTimeout, clients.CodeInternal:
+		return ExitUnavailable
+	}
+	return ExitFailed
+}

@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"sync"
+	"text/tabwriter"
+	"time"
+	"unicode"
+	"unicode/utf8"
+)
+
+// checkedWriter is the standard output of a command. It remembers the first error.
+type checkedWriter struct {
+	w   io.Writer
+	mu  sync.Mutex
+	err error
+}
+
+func (o *checkedWriter) Write(p []byte) (int, error) {
+	if len(p) == 0 {
+		return 0, nil // a full device would return an error
+	}
+	n, err := o.w.Write(p)
+	if err != nil {
+		o.mu.Lock()
+		o.err = cmp.Or(o.err, err)
+		o.mu.Unlock()
+	}
+	return n, err
+}
+
+func (o *checkedWriter) firstError() error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.err
+}
+
+// Printable returns bytes as text that is safe to print on a terminal. Plain text isn't changed, and other text is
+// converted to a quoted Go string. Different bytes never look the same.
+func Printable(b []byte) string {
+	s := string(b)
+	plain := s != "" && utf8.ValidString(s) && !strings.HasPrefix(s, `"`) && s != "-" &&
+		s == strings.TrimSpace(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) })
+	if plain {
+		return s
+	}
+	return strconv.Quote(s)
+}
+
+// PrintJSON writes a value as indented JSON.
+func PrintJSON(out io.Writer, value any) error {
+	encoder := json.NewEncoder(out)
+	encoder.SetEscapeHTML(false)
+	encoder.SetIndent("", "  ")
+	if err := encoder.Encode(value); err != nil {
+		return fmt.Errorf("write the output: %w", err)
+	}
+	return nil
+}
+
+// Table writes aligned columns.
+type Table struct{ w *tabwriter.Writer }
+
+// NewTable returns a table with a header row.
+func NewTable(out io.Writer, head ...string) Table {
+	t := Table{tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)}
+	cells := make([]any, len(head))
+	for i, name := range head {
+		cells[i] = name
+	}
+	t.AddRow(cells...)
+	return t
+}
+
+// AddRow adds a row. Flush reports errors.
+func (t Table) AddRow(cells ...any) {
+	for i, cell := range cells {
+		if i > 0 {
+			fmt.Fprint(t.w, "\t")
+		}
+		fmt.Fprint(t.w, cell)
+	}
+	fmt.Fprintln(t.w)
+}
+
+// Flush aligns the rows and writes them.
+func (t Table) Flush() error {
+	if err := t.w.Flush(); err != nil {
+		return fmt.Errorf("write the output: %w", err)
+	}
+	return nil
+}
+
+// JoinChoices formats alternatives as "a, b or c".
+func JoinChoices(formats []string) string {
+	last := len(formats) - 1
+	return strings.Join(formats[:last], ", ") + " or " + formats[last]
+}
+
+// Choose returns one of two texts, depending on a condition.
+func Choose(yes bool, whenYes, whenNo string) string {
+	if yes {
+		return whenYes
+	}
+	return whenNo
+}
+
+// FormatMillis formats a duration, such as "70.5ms".
+func FormatMillis(d time.Duration) string {
+	return fmt.Sprintf("%.1fms", float64(d.Microseconds())/1000)
+}
+
+// Sanitize makes a text from a replica safe to print. It returns "-" if the text is empty.
+func Sanitize(text string) string {
+	if text == "" {
+		return "-"
+	}
+	return Printable([]byte(text))
+}
+
+// Plural appends an s to a word unless n is 1.
+func Plural(n int, word string) string {
+	if n == 1 {
+		return word
+	}
+	return word + "s"
+}

@@ -1,0 +1,34 @@
+package daemon
+
+import (
+	"os"
+	"runtime"
+
+	"golang.org/x/sys/unix"
+)
+
+// Linux may delay the timers of a thread by its timer slack, in nanoseconds.
+const (
+	timerSlackDefault = 50_000
+	timerSlack        = 500_000
+)
+
+// init lets Linux delay the timers of a replica by half a millisecond. While a process is busy, a thread of Go's
+// runtime wakes up after every 20 microseconds plus the slack. With the default slack, it uses a tenth of our CPU
+// time. A thread inherits the slack of its creator, and this one is already running. So we start the program again,
+// in the same process.
+func init() {
+	if len(os.Args) < 2 || os.Args[1] != "serve" {
+		return
+	}
+	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
+	program, unknown := os.Executable()
+	if err != nil || unknown != nil || slack != timerSlackDefault { // otherwise somebody has set it, perhaps we
+		return
+	}
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	if unix.Prctl(unix.PR_SET_TIMERSLACK, timerSlack, 0, 0, 0) == nil {
+		_ = unix.Exec(program, os.Args, os.Environ()) // if this fails, we only use more CPU time
+	}
+}

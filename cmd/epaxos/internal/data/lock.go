@@ -1,0 +1,216 @@
+package data
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/recipes"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+)
+
+const lockHelp = `Waits for the lock, runs the command, and releases the lock. Without a command, it
+prints the fencing token and holds the lock until it is interrupted.
+
+The command finds the name and the token in EPAXOS_LOCK_NAME and EPAXOS_LOCK_TOKEN.
+Each holder gets a larger token. Pass it to the resource that the lock protects, and
+have the resource reject smaller tokens than it has seen. Only this protects against
+a holder that was paused, for example because the machine slept.
+
+The keys that begin with NAME/ belong to the lock. Choose a name that no other data uses:
+whoever deletes or writes these keys can take the lock away from its holder.
+
+The lock is lost if the cluster does not hear from this process for --ttl. All
+processes that the command has started end before anyone else can get the lock: they
+receive SIGTERM, and then SIGKILL. The same happens when the command ends, and when
+epaxos itself receives a signal, even SIGKILL. After SIGINT, SIGTERM, SIGHUP or
+SIGQUIT, they have 5 seconds. Processes that leave the process group (setsid) are not
+stopped.
+
+The exit code is that of the command, or 128 plus the number of the signal that ended
+it; 126 or 127 if the command cannot run; 7 if the lock was lost; or 1 if --wait ended
+before the lock was free. If the command itself can return 7 or 1, change its code:
+epaxos lock NAME -- sh -c './nightly.sh || exit 100'`
+
+// Shells also use these exit codes for commands that cannot be run.
+const (
+	exitNotExecutable = 126
+	exitNotFound      = 127
+	exitSignal        = 128 // plus the number of the signal
+)
+
+// Environment variables of the command.
+const (
+	lockNameEnv  = "EPAXOS_LOCK_NAME"
+	lockTokenEnv = "EPAXOS_LOCK_TOKEN"
+)
+
+// lockRunner contains what lock and elect share: both of them hold something until the process is interrupted.
+type lockRunner struct {
+	cli.ClientFlags
+	ttl       time.Duration
+	wait      time.Duration
+	readLock  bool // --read
+	writeLock bool // --write
+}
+
+func (t *lockRunner) addLockFlags(cmd *cobra.Command) {
+	t.AddFlags(cmd, cli.TimeoutDefault)
+	cmd.Flags().Lookup("timeout").Usage = "time limit for connecting and for each request"
+	cmd.Flags().DurationVar(&t.ttl, "ttl", recipes.TTLDefault,
+		"others can take over if the cluster does not hear from this process for this time")
+	cmd.Flags().DurationVar(&t.wait, "wait", 0, "stop waiting after this time; 0 waits forever")
+}
+
+func lockCommand(env *cli.Env) *cobra.Command {
+	t := &lockRunner{ClientFlags: cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable, cli.FormatJSON, cli.FormatRaw}}}
+	cmd := &cobra.Command{
+		Use: "lock NAME [-- COMMAND…]", Short: "Run a command while holding a lock", GroupID: cli.GroupCoordination,
+		Example: "  epaxos lock reports -- ./nightly.sh\n" +
+			"  epaxos lock reports --wait 1s -- ./nightly.sh || echo \"already running elsewhere\"",
+		Long: lockHelp + cli.ExitHelpSuffix,
+		Args: cobra.MinimumNArgs(1),
+	}
+	t.addLockFlags(cmd)
+	cmd.Flags().BoolVar(&t.writeLock, "write", false, "take a readers-writer lock for writing")
+	cmd.Flags().BoolVar(&t.readLock, "read", false, "take a readers-writer lock for reading")
+	cmd.MarkFlagsMutuallyExclusive("read", "write")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		return t.withSession(ctx, func(ctx context.Context, s *recipes.Session) error { return t.lock(ctx, s, args[0], args[1:]) })
+	})
+	return cmd
+}
+
+// withSession opens a session for f and closes it afterwards, which releases all locks that are still being held. Signals
+// cancel the context of f.
+func (t *lockRunner) withSession(ctx context.Context, f func(context.Context, *recipes.Session) error) error {
+	if t.ttl < time.Second || t.wait < 0 {
+		return cli.UsageErrorf("--ttl %v, --wait %v: --ttl must be at least 1s, and --wait must not be negative", t.ttl, t.wait)
+	}
+	access, err := t.LoadProfile()
+	if err != nil {
+		return err
+	}
+	dialCtx, cancelDial := context.WithTimeout(ctx, t.Timeout)
+	defer cancelDial()
+	client, err := cli.Dial(dialCtx, access, clients.WithTimeout(t.Timeout))
+	if err != nil {
+		return err
+	}
+	defer client.Close() //nolint:errcheck // we have all responses
+	session, err := recipes.NewSession(dialCtx, client, t.ttl)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.Background(), t.Timeout)
+		defer cancel()
+		if session.Err() != nil {
+			cancel() // the lease has ended, or will end soon
+		}
+		_ = session.Close(ctx) // if this fails, the lease expires
+	}()
+	interrupted, stop := signal.NotifyContext(ctx, append(cli.TerminationSignals(), syscall.SIGQUIT)...)
+	defer stop()
+	return f(interrupted, session)
+}
+
+// lock acquires the lock and runs the command.
+func (t *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, command []string) error {
+	lock, err := t.acquire(ctx, s, name)
+	if err != nil {
+		return t.acquireError(ctx, err)
+	}
+	if len(command) == 0 {
+		if err := t.print(&lockJSON{Name: name, Token: lock.Token()}); err != nil {
+			return err
+		}
+		return t.holdUntilSignal(ctx, lock.Lost(), lock.Unlock)
+	}
+	vars := append(os.Environ(), lockNameEnv+"="+name, fmt.Sprintf("%s=%d", lockTokenEnv, lock.Token()))
+	code, err := t.runChild(ctx, lock.Lost(), vars, command)
+	if lost := s.Err(); lost != nil {
+		return &cli.ExitError{Code: cli.ExitLockLost, Err: errors.Join(err, fmt.Errorf("lost the lock while the command ran: %w", lost))}
+	}
+	releaseCtx, cancel := context.WithTimeout(context.Background(), t.Timeout)
+	defer cancel()
+	if unlockErr := lock.Unlock(releaseCtx); errors.Is(unlockErr, recipes.ErrLost) {
+		return &cli.ExitError{Code: cli.ExitLockLost, Err: unlockErr}
+	}
+	if code != cli.ExitOK || err != nil {
+		return &cli.ExitError{Code: code, Err: err}
+	}
+	return nil
+}
+
+func (t *lockRunner) acquire(ctx context.Context, s *recipes.Session, name string) (*recipes.Lock, error) {
+	if t.wait > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, t.wait)
+		defer cancel()
+	}
+	switch {
+	case t.readLock:
+		return recipes.NewRWMutex(s, name).RLock(ctx)
+	case t.writeLock:
+		return recipes.NewRWMutex(s, name).Lock(ctx)
+	}
+	return recipes.NewMutex(s, name).Lock(ctx)
+}
+
+// acquireError returns the error for a lock or leadership that we did not get.
+func (t *lockRunner) acquireError(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() != nil: // interrupted
+		return &cli.ExitError{Code: exitSignal + int(syscall.SIGINT)}
+	case errors.Is(err, recipes.ErrLost):
+		return &cli.ExitError{Code: cli.ExitLockLost, Err: err}
+	case errors.Is(err, context.DeadlineExceeded):
+		return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("still held by others after %v: %w", t.wait, err)}
+	}
+	return err
+}
+
+// holdUntilSignal waits for a signal, and then releases what we hold.
+func (t *lockRunner) holdUntilSignal(ctx context.Context, lost <-chan struct{}, release func(context.Context) error) error {
+	select {
+	case <-lost:
+		return &cli.ExitError{Code: cli.ExitLockLost, Err: recipes.ErrLost}
+	case <-ctx.Done():
+	}
+	releaseCtx, cancel := context.WithTimeout(context.Background(), t.Timeout)
+	defer cancel()
+	err := release(releaseCtx)
+	if errors.Is(err, recipes.ErrLost) {
+		return &cli.ExitError{Code: cli.ExitLockLost, Err: err}
+	}
+	return err
+}
+
+// lockJSON is the JSON output of lock and elect.
+type lockJSON struct {
+	Name  string `json:"name"`
+	Token uint64 `json:"token"` // 0 if there is no leader
+	valueJSON
+}
+
+func (t *lockRunner) print(s *lockJSON) error {
+	switch t.Output {
+	case cli.FormatJSON:
+		return cli.PrintJSON(t.Env.Stdout, s)
+	case cli.FormatRaw:
+		_, err := fmt.Fprintln(t.Env.Stdout, s.Token)
+		return err
+	default:
+	}
+	table := cli.NewTable(t.Env.Stdout, "NAME", "TOKEN")
+	table.AddRow(s.Name, s.Token)
+	return table.Flush()
+}

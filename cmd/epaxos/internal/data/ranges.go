@@ -1,0 +1,260 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+const rangeHelp = `Reads the keys with a prefix, the keys from FROM up to but not including TO, or all keys.
+Keys are in the order of their bytes.
+
+A response can only contain so much. If there is more, the last line shows the next key.
+With --all, the command reads everything, but in several steps: later keys can be newer.
+Use --snapshot to read everything from one moment.
+
+With -o raw, it prints one line for each key: the key, a tab and the value.`
+
+// rangeFlags select a range of keys.
+type rangeFlags struct {
+	prefix string
+	cmd    *cobra.Command
+}
+
+func (f *rangeFlags) register(cmd *cobra.Command) {
+	f.cmd = cmd
+	cmd.Flags().StringVar(&f.prefix, "prefix", "", "use the keys that begin with this `prefix`")
+}
+
+// span returns the selected range. The default is all keys.
+func (f *rangeFlags) span(args []string) (clients.Span, error) {
+	var span clients.Span
+	switch prefixed := f.cmd.Flags().Changed("prefix"); {
+	case prefixed && len(args) > 0:
+		return span, cli.UsageErrorf("use either --prefix, or FROM and TO")
+	case prefixed:
+		return clients.Prefix(f.prefix), nil
+	}
+	if len(args) > 0 {
+		span.From = args[0]
+	}
+	if len(args) > 1 {
+		span.End = args[1]
+	}
+	return span, nil
+}
+
+// pageJSON is a part of a range, as JSON.
+type pageJSON struct {
+	Pairs   []pairJSON       `json:"pairs,omitempty"`
+	Count   int              `json:"count"`
+	Next    keyJSON          `json:"next,omitempty"`
+	Replica epaxos.ReplicaID `json:"replica"`
+	Fast    bool             `json:"fast"`
+	AgeMS   *float64         `json:"age_ms,omitempty"` // maximum age of a stale read, if known
+}
+
+func rangeCommand(env *cli.Env) *cobra.Command {
+	var flags rangeFlags
+	var opts readFlags
+	var limit int
+	var keys, count, all bool
+	o := newKeyCommand(env, &cobra.Command{
+		Use:   "range [FROM [TO]]",
+		Short: "Read a range of keys",
+		Long:  rangeHelp,
+		Example: "  epaxos range --prefix user/ --limit 10\n" +
+			"  epaxos range user/a user/n --count-only\n" +
+			"  epaxos range --keys-only --all -o raw",
+		Args: cobra.MaximumNArgs(2),
+	})
+	flags.register(o.cmd)
+	opts.register(o.cmd)
+	o.cmd.Flags().IntVar(&limit, "limit", 0, "maximum `number` of keys; with --all, per step; 0 is no limit")
+	o.cmd.Flags().BoolVar(&keys, "keys-only", false, "do not print the values")
+	o.cmd.Flags().BoolVar(&count, "count-only", false, "only print the number of keys")
+	o.cmd.Flags().BoolVar(&all, "all", false, "read the whole range, in several steps")
+	o.cmd.MarkFlagsMutuallyExclusive("keys-only", "count-only")
+	var span clients.Span
+	o.validate = func(args []string) (err error) {
+		if limit < 0 {
+			return cli.UsageErrorf("--limit %d: must not be negative", limit)
+		}
+		span, err = flags.span(args)
+		return cmp.Or(err, opts.validate())
+	}
+	o.run = func(ctx context.Context, client *clients.Client, _ []string) error {
+		if err := cli.CheckMember(ctx, client, opts.replica); err != nil {
+			return err
+		}
+		options := []clients.RangeOption{clients.Limit(limit)}
+		for _, option := range opts.options {
+			options = append(options, option)
+		}
+		switch {
+		case keys:
+			options = append(options, clients.KeysOnly())
+		case count:
+			options = append(options, clients.CountOnly())
+		}
+		page, err := readPages(span, all, func(span clients.Span) (clients.Page, error) {
+			return client.Range(ctx, span, options...)
+		})
+		return errors.Join(o.printPage(page, !count, &opts), err)
+	}
+	return o.cmd
+}
+
+// readPages combines several pages of a range. If there is an error, the pages before it are returned.
+func readPages(span clients.Span, all bool, read func(clients.Span) (clients.Page, error)) (clients.Page, error) {
+	whole, err := read(span)
+	for err == nil && all && whole.More() {
+		var next clients.Page
+		if next, err = read(clients.Span{From: whole.Next, End: span.End}); err == nil {
+			whole.Pairs = append(whole.Pairs, next.Pairs...)
+			whole.Count += next.Count
+			whole.Next, whole.Replica, whole.Fast = next.Next, next.Replica, whole.Fast && next.Fast
+			if whole.Age >= 0 && (next.Age < 0 || next.Age > whole.Age) {
+				whole.Age = next.Age
+			}
+		}
+	}
+	return whole, err
+}
+
+func (o *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) error {
+	s := pageJSON{
+		Pairs: newPairsJSON(page.Pairs), Count: page.Count, Next: keyJSON(page.Next), Replica: page.Replica, Fast: page.Fast,
+		AgeMS: opts.ageMillis(page.Age),
+	}
+	if page.Replica == 0 { // there was no response
+		return nil
+	}
+	switch o.Output {
+	case cli.FormatJSON:
+		return cli.PrintJSON(o.Env.Stdout, s)
+	case cli.FormatRaw:
+		return o.printRaw(rawPage(page, pairs))
+	}
+	if pairs {
+		t := cli.NewTable(o.Env.Stdout, "KEY", "VALUE", "VERSION")
+		for i := range s.Pairs {
+			p := &s.Pairs[i]
+			t.AddRow(cli.Printable([]byte(p.Key)), p.printable(), p.Version)
+		}
+		if err := t.Flush(); err != nil {
+			return err
+		}
+	}
+	more := ""
+	if s.Next != "" {
+		more = ", more from " + cli.Printable([]byte(s.Next))
+	}
+	_, err := fmt.Fprintf(o.Env.Stdout, "%s%s, read by replica %d %s\n", formatKeyCount(s.Count), more, s.Replica, opts.rangeSource(page))
+	return err
+}
+
+// rawPage returns one line per key, with the value after a tab, or only the number of keys.
+func rawPage(page clients.Page, pairs bool) []byte {
+	if !pairs {
+		return fmt.Appendln(nil, page.Count)
+	}
+	var text []byte
+	for _, pair := range page.Pairs {
+		text = append(text, pair.Key...)
+		if pair.Value != nil {
+			text = append(append(text, '\t'), pair.Value...)
+		}
+		text = append(text, '\n')
+	}
+	return text
+}
+
+func formatKeyCount(keys int) string {
+	if keys == 1 {
+		return "1 key"
+	}
+	return fmt.Sprintf("%d keys", keys)
+}
+
+func deleteCommand(env *cli.Env) *cobra.Command {
+	var flags rangeFlags
+	var previous, all bool
+	o := newKeyCommand(env, &cobra.Command{
+		Use:     "del KEY | --prefix PREFIX",
+		Aliases: []string{"delete"},
+		Short:   "Delete a key, or all keys with a prefix",
+		Long: "Deletes a key, or all keys with a prefix. If there are many keys, it deletes them in several steps.\n" +
+			"Exits with 1 if there was nothing to delete.",
+		Example: "  epaxos del colour\n  epaxos del --prefix user/",
+		Args:    cobra.MaximumNArgs(1),
+	})
+	flags.register(o.cmd)
+	o.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
+	o.cmd.Flags().BoolVar(&all, "all", false, "with an empty prefix: delete all keys of the cluster")
+	o.cmd.MarkFlagsMutuallyExclusive("prefix", "previous")
+	prefixed := func() bool { return o.cmd.Flags().Changed("prefix") }
+	o.validate = func(args []string) error {
+		if prefixed() == (len(args) == 1) {
+			return cli.UsageErrorf("use either a key or --prefix")
+		}
+		if prefixed() && flags.prefix == "" && !all {
+			return cli.UsageErrorf("an empty prefix would delete every key of the cluster: add --all if you want that")
+		}
+		return nil
+	}
+	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
+		if prefixed() {
+			return o.deletePrefix(ctx, client, flags.prefix)
+		}
+		del, op := client.Delete, "del"
+		if previous {
+			del, op = client.Take, "take"
+		}
+		result, err := del(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		if err := o.printResult(newResultJSON(op, args[0], result)); err != nil {
+			return err
+		}
+		return failUnless(result.Found)
+	}
+	return o.cmd
+}
+
+func (o *keyCommand) deletePrefix(ctx context.Context, client *clients.Client, prefix string) error {
+	page, err := readPages(clients.Prefix(prefix), true, func(span clients.Span) (clients.Page, error) {
+		return client.DeleteRange(ctx, span)
+	})
+	if err := o.printCount("deleted", page, err); err != nil {
+		return err
+	}
+	return failUnless(page.Count > 0)
+}
+
+// printCount prints the number of keys that have been processed, even if there was an error.
+func (o *keyCommand) printCount(done string, page clients.Page, err error) error {
+	switch {
+	case page.Replica == 0:
+		return err
+	case o.Output == cli.FormatJSON:
+		err = errors.Join(cli.PrintJSON(o.Env.Stdout, pageJSON{
+			Count: page.Count, Next: keyJSON(page.Next), Replica: page.Replica, Fast: page.Fast,
+		}), err)
+	case o.Output == cli.FormatRaw:
+		err = errors.Join(o.printRaw(fmt.Appendln(nil, page.Count)), err)
+	default:
+		_, failed := fmt.Fprintf(o.Env.Stdout, "%s %s, by replica %d on the %s path\n",
+			formatKeyCount(page.Count), done, page.Replica, pathName(page.Fast))
+		err = errors.Join(failed, err)
+	}
+	return err
+}

@@ -1,0 +1,119 @@
+package data
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+)
+
+// readFlags contains the flags of commands that read keys.
+type readFlags struct {
+	consistency string
+	token       string
+	replica     uint32
+	snapshot    string
+	flags       *pflag.FlagSet
+	options     []clients.ReadOption // set by validate
+}
+
+const readFlagsHelp = `
+
+--consistency selects what the read returns:
+  linearizable  every write that was acknowledged before
+  session       at least everything covered by --token, which earlier commands
+                print with -o json
+  stale         what the nearest replica has, and how old it is at most; the replica
+                only knows this after the first stale read
+
+--snapshot reads from a snapshot instead: see "epaxos snapshot create".`
+
+func (r *readFlags) register(cmd *cobra.Command) {
+	cmd.Long += readFlagsHelp
+	cmd.Flags().StringVar(&r.consistency, "consistency", "linearizable",
+		"`level` of the read: linearizable, session or stale")
+	cmd.Flags().StringVar(&r.token, "token", "", "read `token` of an earlier command, for session reads")
+	cmd.Flags().Uint32Var(&r.replica, "replica", 0, "`ID` of the replica to read from")
+	cmd.Flags().StringVar(&r.snapshot, "snapshot", "", "`ID` of a snapshot to read from (see epaxos snapshot create)")
+	r.flags = cmd.Flags()
+}
+
+// validate validates the flags before we connect.
+func (r *readFlags) validate() (err error) {
+	r.options, err = r.parse()
+	return err
+}
+
+func (r *readFlags) parse() ([]clients.ReadOption, error) {
+	consistency, err := cli.ParseConsistency(r.consistency)
+	if err != nil {
+		return nil, err
+	}
+	options := []clients.ReadOption{consistency}
+	if r.token != "" {
+		token, err := clients.ParseReadToken(r.token)
+		if err != nil {
+			return nil, cli.UsageErrorf("--token: %v", err)
+		}
+		if consistency != clients.SessionConsistent {
+			return nil, cli.UsageErrorf("--token: needs --consistency session")
+		}
+		options = append(options, token)
+	}
+	if r.snapshot != "" {
+		id, err := clients.ParseSnapshotID(r.snapshot)
+		if err != nil {
+			return nil, cli.UsageErrorf("--snapshot: %v", err)
+		}
+		if r.flags.Changed("consistency") || r.token != "" {
+			return nil, cli.UsageErrorf("--snapshot cannot be combined with --consistency or --token")
+		}
+		options = append(options, clients.AtSnapshot(id))
+	}
+	if r.replica != 0 {
+		options = append(options, clients.AtReplica(clients.ReplicaID(r.replica)))
+	}
+	return options, nil
+}
+
+// rangeSource describes how a range was read.
+func (r *readFlags) rangeSource(page clients.Page) string {
+	switch {
+	case r.snapshot != "":
+		return "from the snapshot"
+	case r.consistency != "linearizable":
+		return "locally" + r.ageSuffix(page.Age)
+	default:
+		return "on the " + pathName(page.Fast) + " path"
+	}
+}
+
+// keySource describes how a key was read.
+func (r *readFlags) keySource(age time.Duration) string {
+	if r.consistency == "linearizable" && r.snapshot == "" {
+		return "quorum"
+	}
+	return "local" + r.ageSuffix(age)
+}
+
+// ageSuffix returns the age of a stale read in a readable form.
+func (r *readFlags) ageSuffix(age time.Duration) string {
+	switch {
+	case r.consistency != "stale":
+		return ""
+	case age < 0:
+		return " (age unknown)"
+	}
+	return " (up to " + cli.FormatMillis(age) + " old)"
+}
+
+// ageMillis returns the age of a stale read in milliseconds, or nil if it is unknown or the read was not stale.
+func (r *readFlags) ageMillis(age time.Duration) *float64 {
+	if r.consistency != "stale" || age < 0 {
+		return nil
+	}
+	return new(float64(age.Microseconds()) / 1000)
+}

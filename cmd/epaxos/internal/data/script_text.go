@@ -1,0 +1,184 @@
+package data
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+)
+
+// syntaxError is an error in one word of a line, or at the end of the line if there is no such word.
+type syntaxError struct {
+	word int // from 0
+	text string
+}
+
+func (m *syntaxError) Error() string { return m.text }
+
+func syntaxErrorf(word int, format string, args ...any) error {
+	return &syntaxError{word, fmt.Sprintf(format, args...)}
+}
+
+// parseLine parses one line. If it returns an error, column is its position, counted from 1.
+func (s *script) parseLine(line string) (column int, err error) {
+	words, columns, err := splitWords(line)
+	if err == nil && len(words) > 0 {
+		err = s.parseWords(words)
+	}
+	if err == nil {
+		return 0, nil
+	}
+	if m, ok := errors.AsType[*syntaxError](err); ok && m.word < len(columns) {
+		return columns[m.word], err
+	}
+	return utf8.RuneCountInString(strings.TrimRightFunc(line, unicode.IsSpace)) + 1, err
+}
+
+func (s *script) parseWords(words []string) error {
+	switch words[0] {
+	case "then", "else":
+		one, err := parseStep(words)
+		if err != nil {
+			return err
+		}
+		if words[0] == "then" {
+			s.Then = append(s.Then, one)
+		} else {
+			s.Else = append(s.Else, one)
+		}
+		return nil
+	}
+	c, err := parseCondition(words)
+	if err == nil {
+		s.If = append(s.If, c)
+	}
+	return err
+}
+
+func parseCondition(words []string) (condition, error) {
+	need := 4
+	switch words[0] {
+	case "if", "if-version", "if-count", "if-lease":
+	case "if-exists", "if-absent":
+		need = 2
+	default:
+		return condition{}, syntaxErrorf(0, "unknown word %q: must be then, else, if, if-version, if-exists, if-absent, if-count "+
+			"or if-lease", words[0])
+	}
+	if len(words) != need {
+		return condition{}, syntaxErrorf(min(need, len(words)), "wrong number of arguments: %s requires %s; quote words that "+
+			"contain spaces", words[0], cli.Choose(need == 2, "a key", "a key, a relation and a value"))
+	}
+	switch words[0] {
+	case "if-exists":
+		return condition{Key: words[1], Exists: new(true)}, nil
+	case "if-absent":
+		return condition{Key: words[1], Exists: new(false)}, nil
+	}
+	if _, known := relations[words[2]]; !known {
+		return condition{}, syntaxErrorf(2, "relation %q: must be =, !=, <, <=, > or >=", words[2])
+	}
+	switch words[0] {
+	case "if-lease":
+		return condition{Key: words[1], Relation: words[2], Lease: words[3]}, nil
+	case "if":
+		number, err := strconv.ParseInt(words[3], 10, 64)
+		if err == nil && words[2] != "=" && words[2] != "!=" {
+			return condition{Key: words[1], Relation: words[2], Number: &number}, nil
+		}
+		return condition{Key: words[1], Relation: words[2], valueJSON: newValueJSON([]byte(words[3]))}, nil
+	}
+	number, err := strconv.ParseUint(words[3], 10, 64)
+	switch {
+	case err != nil:
+		return condition{}, syntaxErrorf(3, "%s %q is not a whole number", strings.TrimPrefix(words[0], "if-"), words[3])
+	case words[0] == "if-count":
+		return condition{keyRange: keyRange{Prefix: &words[1]}, Relation: words[2], Count: &number}, nil
+	default:
+		return condition{Key: words[1], Relation: words[2], Version: &number}, nil
+	}
+}
+
+// parseStep parses an operation, which begins with "then" or "else".
+func parseStep(words []string) (step, error) {
+	if len(words) == 1 {
+		return step{}, syntaxErrorf(1, "missing operation: must be one of %s", stepNames())
+	}
+	s := step{Op: words[1]}
+	kind, known := stepKinds[s.Op]
+	if !known {
+		return step{}, syntaxErrorf(1, "unknown operation %q: must be one of %s", s.Op, stepNames())
+	}
+	if kind.allowsLease && len(words) == 6 && words[4] == "under" {
+		s.Lease, words = words[5], words[:4]
+	}
+	least := 3 + countTrue(kind.needsValue)
+	most := least + countTrue(kind.allowsDelta, kind.allowsLimit)
+	if len(words) < least || len(words) > most {
+		return step{}, syntaxErrorf(min(most, len(words)), "wrong number of arguments for %s: see \"epaxos txn --help\"; quote words "+
+			"that contain spaces", s.Op)
+	}
+	if kind.usesRange {
+		s.Prefix = &words[2]
+	} else {
+		s.Key = words[2]
+	}
+	if len(words) == 3 {
+		return s, nil
+	}
+	if kind.needsValue {
+		s.valueJSON = newValueJSON([]byte(words[3]))
+		return s, nil
+	}
+	number, err := strconv.ParseInt(words[3], 10, 64)
+	switch {
+	case err != nil:
+		return step{}, syntaxErrorf(3, "%q is not a whole number", words[3])
+	case kind.allowsDelta:
+		s.Delta = &number
+	case number < 0:
+		return step{}, syntaxErrorf(3, "%s does not support limit %d", s.Op, number)
+	default:
+		s.Limit = int(number)
+	}
+	return s, nil
+}
+
+// splitWords returns the words of a line and their columns, counted from 1. Quoted words can contain any characters, and #
+// begins a comment.
+func splitWords(line string) (words []string, columns []int, err error) {
+	whole := line
+	for {
+		line = strings.TrimLeftFunc(line, unicode.IsSpace)
+		if line == "" || line[0] == '#' {
+			return words, columns, nil
+		}
+		columns = append(columns, utf8.RuneCountInString(whole[:len(whole)-len(line)])+1)
+		if line[0] != '"' {
+			end := strings.IndexFunc(line, unicode.IsSpace)
+			if end < 0 {
+				end = len(line)
+			}
+			words, line = append(words, line[:end]), line[end:]
+			continue
+		}
+		quoted, err := strconv.QuotedPrefix(line)
+		if err != nil {
+			return nil, columns, syntaxErrorf(len(words), "%s is not a valid quoted string",
+				strings.TrimSpace(line))
+		}
+		word, err := strconv.Unquote(quoted)
+		if err != nil {
+			return nil, columns, syntaxErrorf(len(words), "%s is not a valid quoted string: %v", quoted, err)
+		}
+		line = line[len(quoted):]
+		if line != "" && !strings.ContainsRune(" \t\r\n", rune(line[0])) {
+			return nil, columns, syntaxErrorf(len(words), "missing space between %s and %q", quoted, line[:1])
+		}
+		words = append(words, word)
+	}
+}

@@ -1,0 +1,222 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/execution/kv"
+)
+
+// scriptBytesMax is larger than any transaction that a replica would accept.
+const scriptBytesMax = 8 << 20
+
+const txnHelp = `Runs several operations atomically. If all conditions hold, it runs the operations
+after "then", otherwise those after "else". It reads the transaction from FILE or from
+standard input, one line per condition or operation:
+
+  # a comment
+  if KEY = VALUE             also !=; a missing key equals no value
+  if KEY >= N                also <=, < and >; compares numbers, and a missing key counts as 0.
+                             If N is not a whole number, it compares bytes
+  if-version KEY = N         the version that get prints; 0 if the key does not exist
+  if-exists KEY              also if-absent KEY
+  if-count PREFIX = N        number of keys with a prefix
+  if-lease KEY = LEASE       lease of the key; - for none
+  then put KEY VALUE         also append, and put-if-absent
+  then put KEY VALUE under LEASE    also with put-if-absent and swap
+  then swap KEY VALUE        put, and return the previous value
+  then incr KEY [N]          add N (default 1), and return the sum
+  then add KEY [N]           add N without returning the sum, which is faster
+  else get KEY
+  else del KEY
+  else take KEY              delete, and return the previous value
+  else range PREFIX [N]      return the keys with a prefix, at most N
+  else del-range PREFIX      delete the keys with a prefix
+
+Quote words that contain spaces or binary data like Go strings: "two words\x00".
+
+The transaction can also be a JSON object. Use value_base64 for binary values, and from
+and to instead of prefix for other ranges. The default relation is "=":
+
+  {"if":   [{"key": "a", "relation": ">", "number": 5}, {"key": "b", "version": 0}, {"key": "c", "exists": true},
+            {"prefix": "q/", "relation": "<", "count": 9}],
+   "then": [{"op": "put", "key": "b", "value": "new"}, {"op": "incr", "key": "n", "delta": 2}],
+   "else": [{"op": "get", "key": "a"}, {"op": "range", "from": "q/", "to": "q/5", "limit": 9}]}
+
+--dry-run checks the transaction and prints the keys that it reads, writes and adds to,
+without running it. Transactions wait for each other if one writes what the other uses.
+
+If the values do not fit into one response, some are marked as too large: read these keys
+one by one. The exit code is 1 if a condition did not hold, also if "else" succeeded.`
+
+func txnCommand(env *cli.Env) *cobra.Command {
+	c := &cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable, cli.FormatJSON}}
+	cmd := &cobra.Command{
+		Use:   "txn [FILE]",
+		Short: "Run several operations atomically, under conditions",
+		Long:  txnHelp + cli.ExitHelpSuffix,
+		Example: "  printf 'if a = 1\\nthen put a 2\\nelse get a\\n' | epaxos txn\n" +
+			"  epaxos txn transfer.txn --dry-run",
+		Args: cobra.MaximumNArgs(1), GroupID: cli.GroupData,
+	}
+	c.AddFlags(cmd, cli.TimeoutDefault)
+	c.AddRequestFlag(cmd)
+	var dry bool
+	cmd.Flags().BoolVar(&dry, "dry-run", false, "check the transaction and print which keys it uses, without running it")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
+		s, err := readScript(env, args)
+		if err != nil {
+			return err
+		}
+		if dry {
+			return printFootprint(c, s)
+		}
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			return runTxn(ctx, c, client, s)
+		})
+	})
+	return cmd
+}
+
+func readScript(env *cli.Env, args []string) (script, error) {
+	name, in := "<stdin>", io.Reader(nil)
+	if len(args) == 1 && args[0] != "-" {
+		name = args[0]
+		file, err := os.Open(args[0])
+		if err != nil {
+			return script{}, fmt.Errorf("read the transaction: %w", err)
+		}
+		defer file.Close()
+		in = file
+	} else {
+		in = env.PromptInput("the transaction")
+	}
+	content, err := io.ReadAll(io.LimitReader(in, scriptBytesMax+1))
+	if err != nil {
+		return script{}, fmt.Errorf("read the transaction: %w", err)
+	}
+	if len(content) > scriptBytesMax {
+		return script{}, fmt.Errorf("the transaction is longer than %d bytes", scriptBytesMax)
+	}
+	return parseScript(name, content)
+}
+
+func runTxn(ctx context.Context, c *cli.ClientFlags, client *clients.Client, s script) error {
+	txn := s.build(client.Txn(ctx))
+	result, err := txn.Commit()
+	if err != nil {
+		return err
+	}
+	steps := s.Then
+	if !result.Succeeded {
+		steps = s.Else
+	}
+	if err := printTxn(c, steps, result); err != nil {
+		return err
+	}
+	return failUnless(result.Succeeded)
+}
+
+func (s *script) build(txn *clients.Txn) *clients.Txn {
+	for _, condition := range s.If {
+		txn.If(condition.compare())
+	}
+	for _, step := range s.Then {
+		txn.Then(step.operation())
+	}
+	for _, step := range s.Else {
+		txn.Else(step.operation())
+	}
+	return txn
+}
+
+// accessJSON is one key or range of a footprint, as JSON.
+type accessJSON struct {
+	Access string   `json:"access"` // read, write or add
+	Key    keyJSON  `json:"key,omitempty"`
+	From   *keyJSON `json:"from,omitempty"` // start of a range; it ends before To, or at the last key if To is empty
+	To     keyJSON  `json:"to,omitempty"`
+}
+
+var accessModeNames = map[epaxos.Mode]string{epaxos.Read: "read", epaxos.Write: "write", epaxos.Add: "add"}
+
+// printFootprint validates a transaction in the same way as a replica, and prints its footprint.
+func printFootprint(c *cli.ClientFlags, s script) error {
+	if !slices.Contains(c.Formats, c.Output) {
+		return cli.UsageErrorf("--output %q: must be %s", c.Output, cli.JoinChoices(c.Formats))
+	}
+	footprint, err := kv.Machine{}.Footprint(s.build(new(clients.Client).Txn(context.Background())).Payload())
+	if err != nil {
+		return err
+	}
+	all := make([]accessJSON, len(footprint))
+	for i, a := range footprint {
+		all[i] = accessJSON{Access: accessModeNames[a.Mode], Key: keyJSON(a.Key)}
+		if a.Range {
+			all[i] = accessJSON{Access: accessModeNames[a.Mode], From: new(keyJSON(a.Key)), To: keyJSON(a.End)}
+		}
+	}
+	if c.Output == cli.FormatJSON {
+		return cli.PrintJSON(c.Env.Stdout, map[string]any{"footprint": all})
+	}
+	fmt.Fprintf(c.Env.Stdout, "%d %s, then %d %s, else %d; not run\n", len(s.If), cli.Plural(len(s.If), "condition"),
+		len(s.Then), cli.Plural(len(s.Then), "operation"), len(s.Else))
+	t := cli.NewTable(c.Env.Stdout, "ACCESS", "KEY", "TO")
+	for _, a := range all {
+		switch {
+		case a.From == nil:
+			t.AddRow(a.Access, cli.Printable([]byte(a.Key)), "-")
+		case a.To == "":
+			t.AddRow(a.Access, cli.Printable([]byte(*a.From)), "(the end)")
+		default:
+			t.AddRow(a.Access, cli.Printable([]byte(*a.From)), cli.Printable([]byte(a.To)))
+		}
+	}
+	return t.Flush()
+}
+
+// txnJSON is the result of a transaction, as JSON.
+type txnJSON struct {
+	Succeeded bool             `json:"succeeded"`
+	Replica   epaxos.ReplicaID `json:"replica"`
+	Fast      bool             `json:"fast"`
+	Home      epaxos.ReplicaID `json:"home,omitempty"`
+	Results   []resultJSON     `json:"results"`
+}
+
+func printTxn(c *cli.ClientFlags, steps []step, result clients.TxnResult) error {
+	s := txnJSON{
+		Succeeded: result.Succeeded, Replica: result.Replica, Fast: result.Fast, Home: result.Home, Results: []resultJSON{},
+	}
+	for i, r := range result.Results {
+		s.Results = append(s.Results, newResultJSON(steps[i].Op, steps[i].displayKey(), r))
+	}
+	if c.Output == cli.FormatJSON {
+		return cli.PrintJSON(c.Env.Stdout, s)
+	}
+	fmt.Fprintf(c.Env.Stdout, "%s, led by replica %d on the %s path\n",
+		cli.Choose(s.Succeeded, "then: all conditions held", "else: a condition did not hold"),
+		cmp.Or(s.Home, s.Replica), pathName(s.Fast))
+	if len(s.Results) == 0 {
+		return nil
+	}
+	t := cli.NewTable(c.Env.Stdout, "OP", "KEY", "RESULT", "VALUE", "VERSION")
+	for i := range s.Results {
+		r := &s.Results[i]
+		t.AddRow(r.Op, cli.Printable([]byte(r.Key)), r.resultCell(), r.valueCell(), r.Version)
+		for j := range r.Pairs {
+			p := &r.Pairs[j]
+			t.AddRow("", cli.Printable([]byte(p.Key)), "", p.printable(), p.Version)
+		}
+	}
+	return t.Flush()
+}

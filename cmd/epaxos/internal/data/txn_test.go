@@ -1,0 +1,41 @@
+package data
+
+import (
+	"bytes"
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+)
+
+// TestOmittedValuesAreMarked prints a transaction if the values did not fit into the response.
+func TestOmittedValuesAreMarked(t *testing.T) {
+	var out bytes.Buffer
+	c := &cli.ClientFlags{Env: &cli.Env{Stdout: &out}, Output: cli.FormatTable}
+	steps := []step{{Op: "get", Key: "a"}, {Op: "get", Key: "b"}, {Op: "get", Key: "c"}}
+	result := clients.TxnResult{Succeeded: true, Replica: 2, Results: []clients.Result{
+		{Succeeded: true, Found: true, Value: []byte("here"), Version: 3},
+		{Succeeded: true, Found: true, Omitted: true, Version: 4},
+		{Succeeded: true},
+	}}
+	if err := printTxn(c, steps, result); err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join(strings.Fields(out.String()), " "); !strings.Contains(got, "get a ok here 3 get b ok (too large) 4 get c not found - 0") {
+		t.Errorf("%s", out.String())
+	}
+	out.Reset()
+	c.Output = cli.FormatJSON
+	if err := printTxn(c, steps, result); err != nil {
+		t.Fatal(err)
+	}
+	var body struct{ Results []map[string]any }
+	if err := json.Unmarshal(out.Bytes(), &body); err != nil {
+		t.Fatal(err)
+	}
+	if b := body.Results[1]; b["omitted"] != true || b["value"] != nil || body.Results[0]["omitted"] != nil {
+		t.Errorf("%s", out.String())
+	}
+}

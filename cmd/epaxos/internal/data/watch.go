@@ -1,0 +1,172 @@
+package data
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+)
+
+const watchHelp = `Prints each change of a key, of all keys with a prefix, of the keys from FROM up to but
+not including TO, or of all keys. It runs until it is interrupted.
+
+Each line contains the type of the change (put, delete or add), the key, its version and
+its value. For an add, the value is the number that was added, and there is no version. With
+--values, the line contains the new value instead, and its type is state.
+The changes of one key are complete and in order, even if connections or replicas fail.
+Changes of different keys can be in any order.
+
+--state first prints the current keys, followed by the line "current". The line "resync"
+means that some changes are no longer available. The current keys follow again.
+
+At the end, it prints a watch token to standard error. Another watch can continue from there with --token.
+With -o json, every line contains one.`
+
+// watchRunner contains the flags of the watch command.
+type watchRunner struct {
+	cli.ClientFlags
+	span       rangeFlags
+	withState  bool
+	withValues bool
+	token      string
+	count      int
+}
+
+// eventJSON is one line of watch, as JSON.
+type eventJSON struct {
+	Type string  `json:"type"`
+	Key  keyJSON `json:"key,omitempty"`
+	valueJSON
+	Version uint64 `json:"version,omitempty"`
+	Delta   *int64 `json:"delta,omitempty"`
+	Change  string `json:"change,omitempty"` // identifies the change, the same at every replica
+	Token   string `json:"token"`            // another watch can continue from here
+}
+
+func watchCommand(env *cli.Env) *cobra.Command {
+	w := &watchRunner{ClientFlags: cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable, cli.FormatJSON, cli.FormatRaw}}}
+	cmd := &cobra.Command{
+		Use: "watch [KEY | FROM TO]", Short: "Print changes of keys as they happen", GroupID: cli.GroupCoordination,
+		Example: "  epaxos watch colour\n" +
+			"  epaxos watch --prefix user/ --state\n" +
+			"  epaxos watch --prefix user/ --token $TOKEN -o json",
+		Long: watchHelp + cli.ExitHelpSuffix,
+		Args: cobra.MaximumNArgs(2),
+	}
+	w.AddFlags(cmd, cli.TimeoutDefault)
+	cmd.Flags().Lookup("timeout").Usage = "time limit for connecting"
+	w.span.register(cmd)
+	cmd.Flags().BoolVar(&w.withState, "state", false, "first print the current keys")
+	cmd.Flags().BoolVar(&w.withValues, "values", false, "after an add, print the new value")
+	cmd.Flags().StringVar(&w.token, "token", "", "continue from the watch `token` of an earlier watch of the same keys")
+	cmd.Flags().IntVar(&w.count, "count", 0, "exit after this many lines; 0 is no limit")
+	cmd.MarkFlagsMutuallyExclusive("state", "token")
+	cmd.RunE = cli.RunFunc(w.run)
+	return cmd
+}
+
+func (w *watchRunner) run(ctx context.Context, args []string) error {
+	span, err := w.span.span(args)
+	switch {
+	case err != nil:
+		return err
+	case w.count < 0:
+		return cli.UsageErrorf("--count %d: must not be negative", w.count)
+	case len(args) == 1:
+		span = clients.SingleKey(args[0])
+	}
+	var options []clients.WatchOption
+	if w.withState {
+		options = append(options, clients.WithState())
+	}
+	if w.withValues {
+		options = append(options, clients.WithValues())
+	}
+	if w.token != "" {
+		token, err := clients.ParseWatchToken(w.token)
+		if err != nil {
+			return cli.UsageErrorf("--token: %v", err)
+		}
+		options = append(options, clients.FromToken(token))
+	}
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	return w.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
+		startCtx, cancel := context.WithTimeout(ctx, w.Timeout)
+		defer cancel()
+		watch, err := client.Watch(startCtx, span, options...)
+		if err != nil {
+			return err
+		}
+		return w.printEvents(ctx, watch)
+	})
+}
+
+// printEvents prints events until --count is reached or the command is interrupted.
+func (w *watchRunner) printEvents(ctx context.Context, watch *clients.Watch) error {
+	for n := 0; w.count == 0 || n < w.count; n++ {
+		e, err := watch.Next(ctx)
+		if ctx.Err() != nil {
+			break
+		}
+		if err == nil {
+			err = w.printEvent(&e, watch)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if w.Output != cli.FormatJSON {
+		fmt.Fprintf(w.Env.Stderr, "to continue: --token %v\n", watch.Token())
+	}
+	return nil
+}
+
+func (w *watchRunner) printEvent(e *clients.Event, watch *clients.Watch) error {
+	if w.Output == cli.FormatJSON {
+		encoder := json.NewEncoder(w.Env.Stdout) // one line per event, unlike PrintJSON
+		encoder.SetEscapeHTML(false)
+		return encoder.Encode(newEventJSON(e, watch.Token()))
+	}
+	version, value := fmt.Sprint(e.Version), ""
+	switch e.Type {
+	case clients.EventPut, clients.EventState:
+		if value = string(e.Value); w.Output != cli.FormatRaw {
+			value = cli.Printable(e.Value)
+		}
+	case clients.EventAdd:
+		version, value = "-", fmt.Sprintf("%+d", e.Delta)
+	case clients.EventDelete:
+	default:
+		_, err := fmt.Fprintln(w.Env.Stdout, e.Type)
+		return err
+	}
+	key := e.Key
+	if w.Output != cli.FormatRaw {
+		key = cli.Printable([]byte(key))
+	}
+	_, err := fmt.Fprintf(w.Env.Stdout, "%v\t%s\t%s\t%s\n", e.Type, key, version, value)
+	return err
+}
+
+func newEventJSON(e *clients.Event, token clients.WatchToken) *eventJSON {
+	s := &eventJSON{Type: e.Type.String(), Key: keyJSON(e.Key), Version: e.Version, Token: token.String()}
+	switch e.Type {
+	case clients.EventPut, clients.EventState:
+		s.valueJSON = newValueJSON(e.Value)
+	case clients.EventAdd:
+		s.Delta = &e.Delta
+	default:
+	}
+	if !e.Change.Instance.IsZero() {
+		s.Change = fmt.Sprintf("%v/%d", e.Change.Instance, e.Change.Index)
+	}
+	return s
+}

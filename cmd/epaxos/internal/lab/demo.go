@@ -1,0 +1,77 @@
+package lab
+
+import (
+	"context"
+	"fmt"
+	"os/signal"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/daemon"
+	"github.com/epaxos/epaxos/experiments/demo"
+	"github.com/epaxos/epaxos/internal/version"
+)
+
+func demoCommand(env *cli.Env) *cobra.Command {
+	o := demo.Options{Out: env.Stdout}
+	var kill string
+	cmd := &cobra.Command{
+		Use:   "demo",
+		Short: "Run a demo cluster in this process and measure it",
+		Long: `Runs a cluster with clients in several regions, all in this process. The replicas
+use real sockets and disks. Only the distance between regions is emulated. At the
+end it prints what the clients of each region measured.
+
+The clients of a region use its own replica, and fail over to another one if it
+crashes. Each client sends its next operation when it has the response to the last
+one. The measurement starts after one second of warm-up.
+
+--rtt selects the round-trip times between regions: wan3, wan5 or wan7, which were
+measured between regions of AWS; a JSON file such as
+{"sites": ["A", "B", "C"], "rtt_ms": [[0, 80, 90], [80, 0, 40], [90, 40, 0]]};
+or none, to measure throughput.
+
+The exit code is 1 if an operation failed for another reason than --kill, or if
+--verify found a wrong result.`,
+		Example: "  epaxos demo\n" +
+			"  epaxos demo --kill 2@5s --verify                     # crash a replica, and check all results\n" +
+			"  epaxos demo --rtt none --writes 100 --clients 100    # throughput",
+		Args: cobra.NoArgs, GroupID: cli.GroupCluster,
+	}
+	flags := cmd.Flags()
+	flags.IntVar(&o.Replicas, "replicas", demo.ReplicasDefault, "number of replicas: 3, 5 or 7")
+	flags.DurationVar(&o.Duration, "duration", demo.DurationDefault, "length of the measurement")
+	flags.IntVar(&o.Clients, "clients", demo.ClientsDefault, "clients in each region")
+	flags.Float64Var(&o.Conflict, "conflict", 0, "percentage of operations on one key that all regions share")
+	flags.Float64Var(&o.Writes, "writes", demo.WritesDefault, "percentage of writes; the rest are reads")
+	flags.StringVar(&o.RTT, "rtt", demo.RTTDefault, "round-trip times: wan3, wan5, wan7, a file, or none")
+	flags.StringVar(&kill, "kill", "", "crash a replica, as REPLICA@TIME since the start of the measurement, such as 2@5s")
+	flags.BoolVar(&o.Verify, "verify", false, "check that all results are linearizable and that the replicas agree")
+	flags.StringVar(&o.JSON, "json", "", "write the report to this file, as JSON")
+	flags.StringVar(&o.Trace, "trace", "", "write every message and log record of the replicas to this file")
+	flags.BoolVar(&o.Keep, "keep", false, "keep the cluster running until interrupted")
+	flags.Uint64Var(&o.Seed, "seed", 1, "seed for the random choices of the clients")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		if kill != "" {
+			k, err := demo.ParseKill(kill)
+			if err != nil {
+				return cli.UsageErrorf("--%v", err)
+			}
+			o.Kill = &k
+		}
+		if err := o.Validate(); err != nil {
+			return cli.UsageErrorf("%v", err)
+		}
+		o.Version = version.String()
+		daemon.LimitMemory(0, env.LookupEnv)
+		ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
+		defer stop()
+		if _, err := demo.Run(ctx, o); err != nil {
+			return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("demo: %w", err)}
+		}
+		return nil
+	})
+	return cmd
+}

@@ -1,0 +1,207 @@
+package lab
+
+import (
+	"context"
+	"fmt"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/experiments"
+	"github.com/epaxos/epaxos/experiments/live"
+	"github.com/epaxos/epaxos/internal/version"
+)
+
+func experimentCommand(env *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "experiment",
+		Short: "Compare EPaxos with other Paxos protocols",
+		Long: `Compares EPaxos with Basic Paxos, Multi-Paxos, Flexible Paxos and Fast Paxos.
+
+By default, it simulates replicas and their network in virtual time. That is much faster
+than real time, and the same options always produce the same results. With --mode real, it
+runs complete replicas with real sockets and disks, and only emulates the distance between
+them. docs/experiments.md explains the method and the results.`,
+		Example: "  epaxos experiment family --out results    # writes results/report.html",
+		Args:    cobra.NoArgs, GroupID: cli.GroupCluster,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	for _, name := range experiments.Names() {
+		cmd.AddCommand(experimentSubcommand(env, name))
+	}
+	return cmd
+}
+
+// experimentFlags contains the flags whose text is parsed into experiments.Options.
+type experimentFlags struct {
+	mode, replicas, conflicts, zipf, clients string
+}
+
+func experimentSubcommand(env *cli.Env, name string) *cobra.Command {
+	o, err := experiments.Defaults(name)
+	if err != nil {
+		panic(err) // Names lists it
+	}
+	var f experimentFlags
+	cmd := &cobra.Command{
+		Use: name, Short: experiments.Describe(name), Args: cobra.NoArgs,
+		Example: fmt.Sprintf("  epaxos experiment %s --out results", name),
+	}
+	defineExperimentFlags(cmd.Flags(), &o, &f)
+	var quiet bool
+	cmd.Flags().BoolVar(&quiet, "quiet", false, "do not print the progress")
+	cmd.RunE = cli.RunFunc(func(ctx context.Context, _ []string) error {
+		if err := f.parseInto(&o); err != nil {
+			return cli.UsageErrorf("%v", err)
+		}
+		if err := f.applyMode(cmd.Flags(), &o); err != nil {
+			return cli.UsageErrorf("%v", err)
+		}
+		if err := o.Validate(); err != nil {
+			return cli.UsageErrorf("%v", err)
+		}
+		o.Version = version.String()
+		o.Terminal = env.Stdout
+		if !quiet {
+			o.Progress = env.Stderr
+		}
+		ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
+		defer stop()
+		if _, err := experiments.Run(ctx, o); err != nil {
+			return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("experiment %s: %w", name, err)}
+		}
+		if o.Out != "" {
+			fmt.Fprintf(env.Stdout, "\nresults.csv, results.json, report.html and run.json are in %s\n", o.Out)
+		}
+		return nil
+	})
+	return cmd
+}
+
+func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *experimentFlags) {
+	flags.StringVar(&o.Protocols, "protocols", o.Protocols,
+		"list of epaxos, epaxos-f1e1, epaxos-all, basicpaxos, multipaxos, flexiblepaxos-q2, fastpaxos, and multipaxos@SITE")
+	flags.StringVar(&f.mode, "mode", "sim",
+		"sim for virtual time, real for real replicas with emulated distances, or both")
+	flags.StringVar(&f.replicas, "replicas", joinNumbers(o.Replicas), "numbers of replicas, such as 3,5,7")
+	if len(o.Conflicts) > 0 {
+		flags.StringVar(&f.conflicts, "conflicts", joinNumbers(o.Conflicts),
+			"percentages of requests on one shared key, such as 0,2,100")
+	}
+	if o.Name == "conflict-rate" {
+		flags.StringVar(&f.zipf, "zipf", "", "use shared keys with these Zipf exponents, such as 0.5,0.99,1.2")
+		flags.IntVar(&o.Keys, "keys", o.Keys, "number of shared keys for --zipf")
+	}
+	if o.Name == "scale" {
+		flags.StringVar(&f.clients, "clients", joinNumbers(o.Clients),
+			"clients in each of the five regions, such as 1,100,2000, or none")
+	}
+	if o.Name == "slow-replica" {
+		flags.DurationVar(&o.SlowBy, "slow", o.SlowBy, "delay added to each turn of the slow replica")
+	}
+	flags.StringVar(&o.RTT, "rtt", o.RTT,
+		"round-trip times: sosp13, nsdi21, cloud5, aws7, gcp7, wan3, wan5, wan7, uniform:MS, or a file")
+	flags.StringVar(&o.Load, "load", o.Load, "load in each region: open:RATE (requests per second) or closed:CLIENTS")
+	flags.Float64Var(&o.Writes, "writes", o.Writes, "percentage of puts; the rest are gets")
+	flags.Float64Var(&o.Adds, "adds", o.Adds, "percentage of adds to counters")
+	flags.Float64Var(&o.Txns, "txns", o.Txns, "percentage of transactions with two puts")
+	flags.IntVar(&o.Value, "value", o.Value, "size of a value in bytes")
+	flags.DurationVar(&o.Warmup, "warmup", o.Warmup, "time before the measurement")
+	flags.DurationVar(&o.Duration, "duration", o.Duration, "length of the measurement")
+	flags.IntVar(&o.Repeat, "repeat", o.Repeat,
+		"runs of each measurement, with different seeds; above 1, tables show 95 % confidence intervals")
+	flags.Uint64Var(&o.Seed, "seed", o.Seed, "seed for all random choices")
+	flags.DurationVar(&o.Emulation.Sync, "sync", o.Emulation.Sync, "time of a disk sync")
+	flags.DurationVar(&o.Emulation.CPU, "cpu", o.Emulation.CPU, "CPU time per message, at both ends")
+	flags.Float64Var(&o.Emulation.Jitter, "jitter", o.Emulation.Jitter, "maximum extra delay of a frame, in percent")
+	if o.Name != "loss" {
+		flags.Float64Var(&o.Emulation.Loss, "loss", o.Emulation.Loss, "percentage of frames that are lost and sent again")
+	}
+	flags.IntVar(&o.Tuning.Window, "epaxos-window", 0,
+		"EPaxos: commands in flight per key and replica; 0 is the default")
+	flags.DurationVar(&o.Tuning.FastPathWait, "epaxos-fast-path-wait", 0,
+		"EPaxos: how long a slow quorum waits for a fast one; 0 is the default")
+	flags.DurationVar(&o.Tuning.DisputedWait, "epaxos-disputed-wait", 0,
+		"EPaxos: the same after a different reply, which normally ends the wait")
+	flags.IntVar(&o.Tuning.Gather, "epaxos-gather", 0,
+		"EPaxos: requests for one key that are packed into one command; 0 is the default, 1 disables it")
+	flags.BoolVar(&o.Tuning.NoHomes, "epaxos-no-homes", false,
+		"EPaxos: every replica leads its own commands, even on contended keys")
+	flags.IntVar(&o.Workers, "workers", 0, "parallel runs; 0 is one per CPU")
+	flags.StringVar(&o.Out, "out", "", "write results.csv, results.json, report.html and run.json to this directory")
+}
+
+// applyMode applies --mode. Some flags are only available in virtual time.
+func (f *experimentFlags) applyMode(flags *pflag.FlagSet, o *experiments.Options) error {
+	switch f.mode {
+	case "sim":
+		return nil
+	case "both":
+		o.Real, o.Both = live.Run, true
+		return nil
+	case "real":
+	default:
+		return fmt.Errorf("--mode %s: must be sim, real or both", f.mode)
+	}
+	for _, name := range []string{"sync", "cpu", "workers"} {
+		if flags.Changed(name) {
+			return fmt.Errorf("--%s requires --mode sim", name)
+		}
+	}
+	o.Real, o.Emulation.Sync, o.Emulation.CPU = live.Run, 0, 0
+	return nil
+}
+
+func (f *experimentFlags) parseInto(o *experiments.Options) error {
+	if o.Repeat < 1 || o.Repeat > 1000 {
+		return fmt.Errorf("--repeat %d: must be 1 to 1000", o.Repeat)
+	}
+	numbers := func(flag, text string) ([]float64, error) {
+		if text == "" || text == "none" {
+			return nil, nil
+		}
+		all, err := experiments.ParseNumbers(text)
+		if err != nil {
+			return nil, fmt.Errorf("--%s: %w", flag, err)
+		}
+		return all, nil
+	}
+	whole := func(flag, text string) ([]int, error) {
+		all, err := numbers(flag, text)
+		var ints []int
+		for _, v := range all {
+			if v != float64(int(v)) {
+				return nil, fmt.Errorf("--%s: %v is not a whole number", flag, v)
+			}
+			ints = append(ints, int(v))
+		}
+		return ints, err
+	}
+	var err error
+	if o.Replicas, err = whole("replicas", f.replicas); err != nil {
+		return err
+	}
+	if len(o.Replicas) == 0 {
+		return fmt.Errorf("--replicas: at least one number is required")
+	}
+	if o.Conflicts, err = numbers("conflicts", f.conflicts); err != nil {
+		return err
+	}
+	if o.Zipf, err = numbers("zipf", f.zipf); err != nil {
+		return err
+	}
+	o.Clients, err = whole("clients", f.clients)
+	return err
+}
+
+func joinNumbers[T int | float64](values []T) string {
+	texts := make([]string, len(values))
+	for i, v := range values {
+		texts[i] = fmt.Sprint(v)
+	}
+	return strings.Join(texts, ",")
+}
