@@ -198,11 +198,9 @@ func (p *replayer) boot() {
 	members := p.x.shape.membership()
 	limits := epaxos.DefaultLimits()
 	limits.InFlight = p.x.window(members.Voters[p.column])
-	timing := epaxos.DefaultTiming()
-	timing.DisputedWait = timing.FastPathWait // wait for a fast quorum in all cases, so that we explore every end of this wait
 	r, err := epaxos.New(epaxos.Config{
 		ID: members.Voters[p.column], Membership: members, Index: deps.New(members.N()), Limits: limits,
-		Rand: seeded(1), Timing: timing,
+		Rand: seeded(1), Timing: epaxos.DefaultTiming(),
 	})
 	if err != nil {
 		panic(err)

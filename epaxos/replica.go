@@ -28,8 +28,7 @@ type Limits struct {
 	Homes          int // contended keys that can have a home; 0 disables this
 }
 
-// Timing contains delays. They affect progress but never safety. All of them must be positive, except for
-// DisputedWait.
+// Timing contains delays. They affect progress but never safety. All of them must be positive.
 type Timing struct {
 	Resend       time.Duration // until we send a request again
 	Fetch        time.Duration // until we fetch an undecided or unknown instance
@@ -38,10 +37,6 @@ type Timing struct {
 	Gossip       time.Duration // between two Gossip messages to the same peer
 	Silence      time.Duration // until we suspect a peer that we are waiting for, in addition to its round trip
 	FastPathWait time.Duration // the longest time that a slow quorum waits for a fast one
-	// DisputedWait limits this time if one of the replies differs. By default, we don't wait. In our measurements
-	// (docs/experiments.md), only 1 to 2 % more commands could be committed on the fast path by waiting, whereas the
-	// tail latency doubled under contention, because commands that depend on the instance have to wait as well.
-	DisputedWait time.Duration
 }
 
 // DefaultLimits returns limits that are suitable for the default storage options.
@@ -167,9 +162,6 @@ func New(config Config) (*Replica, error) {
 	t := config.Timing
 	if min(t.Resend, t.Fetch, t.Recover, t.Stagger, t.Gossip, t.Silence, t.FastPathWait) <= 0 {
 		return nil, fmt.Errorf("timing %+v: all must be positive", t)
-	}
-	if t.DisputedWait < 0 {
-		return nil, fmt.Errorf("timing %+v: DisputedWait must not be negative", t)
 	}
 	n := config.Membership.N()
 	r := &Replica{

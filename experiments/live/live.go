@@ -133,7 +133,6 @@ func (r *run) prepare(c *server.Config) {
 	if t.NoHomes {
 		c.Limits.Homes = 0
 	}
-	c.Timing.Core.DisputedWait += t.DisputedWait
 	c.ClientRequests = openMax
 	adapt := hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))
 	adapt(c, r.probes[c.Replica-1].adapt(c.Limits, c.Timing.Core))

@@ -23,7 +23,6 @@ type Emulation struct {
 type Tuning struct {
 	Window       int           // our own commands on one key that are proposed and not executed
 	FastPathWait time.Duration // how long a slow quorum waits for a fast one
-	DisputedWait time.Duration // additional wait if the replies already differ
 	Gather       int           // waiting requests for a key that are combined into one command; 1 disables this
 	NoHomes      bool          // every replica leads its own commands, even on contended keys
 }

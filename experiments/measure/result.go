@@ -42,7 +42,6 @@ type Result struct {
 	Window     int      `json:"epaxos_key_window"`
 	Gather     int      `json:"epaxos_gather"`
 	FastWaitMS float64  `json:"epaxos_fast_path_wait_ms"`
-	DisputeMS  float64  `json:"epaxos_disputed_wait_ms"`
 	NoHomes    bool     `json:"epaxos_no_homes"`
 	Fault      string   `json:"fault"`
 

@@ -86,7 +86,7 @@ func parameters(p *Point) Result {
 		point: *p,
 	}
 	r.Window, r.Gather, r.NoHomes = p.Tuning.Window, p.Tuning.Gather, p.Tuning.NoHomes
-	r.FastWaitMS, r.DisputeMS = Millis(p.Tuning.FastPathWait), Millis(p.Tuning.DisputedWait)
+	r.FastWaitMS = Millis(p.Tuning.FastPathWait)
 	if p.Protocol.Family != "epaxos" {
 		r.F = p.Replicas - max(q.Prepare, q.Accept)
 	}

@@ -106,7 +106,6 @@ func newEgalitarian(id epaxos.ReplicaID, m epaxos.Membership, t measure.Tuning, 
 	if t.FastPathWait > 0 {
 		timing.FastPathWait = t.FastPathWait
 	}
-	timing.DisputedWait += t.DisputedWait
 	if t.NoHomes {
 		limits.Homes = 0
 	}

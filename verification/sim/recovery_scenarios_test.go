@@ -65,7 +65,6 @@ func newScenario(t *testing.T, e, number int) *scenario {
 		break
 	}
 	s.requestsLeft, s.setup.suspectAfter = 0, time.Hour // suspicions come only from suspect
-	s.setup.timing.DisputedWait = s.setup.timing.FastPathWait
 	s.a, s.b = s.members.ID(0, 1), s.members.ID(3, 1)
 	for i := range s.members.Voters {
 		s.start(i)

@@ -228,9 +228,6 @@ func (s *setup) drawTiming(r *rand.Rand) {
 		s.suspectAfter = randomDuration(r, trip+100*time.Millisecond, trip+600*time.Millisecond)
 	}
 	s.timing.Silence = s.suspectAfter / 4
-	if s.timing.FastPathWait%2 == 0 {
-		s.timing.DisputedWait = s.timing.FastPathWait // a valid setting that we do not ship
-	}
 	if r.IntN(4) == 0 {
 		s.timing = epaxos.DefaultTiming()
 	}

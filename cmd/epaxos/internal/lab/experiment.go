@@ -125,8 +125,6 @@ func defineExperimentFlags(flags *pflag.FlagSet, o *experiments.Options, f *expe
 		"EPaxos: commands in flight per key and replica; 0 is the default")
 	flags.DurationVar(&o.Tuning.FastPathWait, "epaxos-fast-path-wait", 0,
 		"EPaxos: how long a slow quorum waits for a fast one; 0 is the default")
-	flags.DurationVar(&o.Tuning.DisputedWait, "epaxos-disputed-wait", 0,
-		"EPaxos: the same after a different reply, which normally ends the wait")
 	flags.IntVar(&o.Tuning.Gather, "epaxos-gather", 0,
 		"EPaxos: requests for one key that are packed into one command; 0 is the default, 1 disables it")
 	flags.BoolVar(&o.Tuning.NoHomes, "epaxos-no-homes", false,
