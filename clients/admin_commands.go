@@ -65,7 +65,7 @@ type WaitInfo struct {
 // SlowWrites returns the slowest writes that a replica has led in the last five to ten minutes, including those in
 // flight. If replica is 0, it asks the nearest one. Only administrators can call it.
 func (a Admin) SlowWrites(ctx context.Context, replica ReplicaID) ([]CommandInfo, error) {
-	return a.commandInfos(ctx, Request{ReadOnly: true, Replica: replica}, wire.RequestSlow)
+	return a.commandInfos(ctx, Request{ReadOnly: true, Replica: replica}, wire.RequestSlowLog)
 }
 
 // InFlight returns the commands on a key that a replica has not executed, oldest first. If replica is 0, it asks the

@@ -225,7 +225,7 @@ func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.History)
 	if id := f.id.Load(); id != nil {
 		request.Session, request.Number = id.Session, id.Number
 	}
-	if f.kind != wire.RequestRead && f.kind != wire.RequestCopy && f.kind != wire.RequestWatch {
+	if f.kind != wire.RequestRead && f.kind != wire.RequestSnapshotPart && f.kind != wire.RequestWatch {
 		return
 	}
 	if !f.request.Snapshot.IsZero() {
@@ -240,7 +240,7 @@ func (f *Future) fillHeader(request *wire.ClientRequest, history epaxos.History)
 		if seen := f.client.ReadToken(); seen.token.History == history && (token.isZero() || token.token.History == history) {
 			token.merge(seen.token)
 		}
-		request.Token = wire.AppendToken(nil, &token.token)
+		request.Token = wire.AppendReadToken(nil, &token.token)
 	}
 }
 

@@ -29,19 +29,19 @@ func TestClientSwitchesToANewerHistory(t *testing.T) {
 			t.Fatal(err)
 		}
 		old := c.ReadToken()
-		var asked []wire.Token
+		var asked []wire.ReadToken
 		after := newMachineInHistory(2)
 		w.setHandler(func(r gateway.Request, done func(gateway.Answer)) {
 			if r.Kind != wire.RequestRead {
 				after.Propose(r, done)
 				return
 			}
-			token, err := wire.DecodeToken(r.Token)
+			token, err := wire.DecodeReadToken(r.Token)
 			if err != nil {
 				t.Error(err)
 			}
 			if asked = append(asked, token); token.History == 1 {
-				done(gateway.Answer{Code: wire.CodeHistory, Outcome: wire.OutcomeNotApplied})
+				done(gateway.Answer{Code: wire.CodeWrongHistory, Outcome: wire.OutcomeNotApplied})
 				return
 			}
 			after.Propose(r, done)

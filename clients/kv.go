@@ -182,7 +182,7 @@ func decodeResult(reply *Reply) (wire.Result, error) {
 	switch result.Status {
 	case wire.OpWrongType:
 		cause = ErrWrongType
-	case wire.OpLimited:
+	case wire.OpLimitExceeded:
 		cause = ErrLimit
 	case wire.OpLeaseGone:
 		cause = ErrLeaseGone
@@ -206,7 +206,7 @@ func isReadOnly(op *wire.Op) bool { return op.Kind == wire.OpGet || op.Kind == w
 
 func publicResult(r *wire.Result, reply Reply) Result {
 	return Result{
-		Succeeded: r.Status == wire.OpOK || r.Status == wire.OpTooLarge, Omitted: r.Status == wire.OpTooLarge,
+		Succeeded: r.Status == wire.OpOK || r.Status == wire.OpResultTooLarge, Omitted: r.Status == wire.OpResultTooLarge,
 		Found: r.Found, Value: r.Value, Version: r.Version, Page: publicPage(r, reply),
 		Lease: LeaseID(r.Lease), LeaseGone: r.Status == wire.OpLeaseGone, Expires: expiresAt(r.Expires),
 		Replica: reply.Replica, Fast: reply.Fast, Home: reply.Home, Age: reply.Age,

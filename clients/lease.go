@@ -94,14 +94,14 @@ func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, err
 }
 
 func (c *Client) grant(ctx context.Context, ttl time.Duration) (wire.SessionResult, error) {
-	op := wire.SessionOp{Kind: wire.SessionGrant, TTL: uint64(ttl.Milliseconds())}
+	op := wire.SessionOp{Kind: wire.SessionGrantLease, TTL: uint64(ttl.Milliseconds())}
 	return c.createSession(ctx, &op)
 }
 
 // ResumeLease keeps an existing lease alive, for example that of a process that has ended.
 func (c *Client) ResumeLease(ctx context.Context, id LeaseID) (*Lease, error) {
 	sent := time.Now()
-	result, err := c.leaseOp(ctx, id, wire.SessionKeep)
+	result, err := c.leaseOp(ctx, id, wire.SessionKeepAlive)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (c *Client) ResumeLease(ctx context.Context, id LeaseID) (*Lease, error) {
 // KeepAliveOnce keeps a lease alive once, but not in the background. The lease exists for at least the returned time,
 // counted from the call.
 func (c *Client) KeepAliveOnce(ctx context.Context, id LeaseID) (ttl time.Duration, err error) {
-	result, err := c.leaseOp(ctx, id, wire.SessionKeep)
+	result, err := c.leaseOp(ctx, id, wire.SessionKeepAlive)
 	if err != nil {
 		return 0, err
 	}
@@ -153,7 +153,7 @@ func (c *Client) listSessions(ctx context.Context, leases bool) iter.Seq2[LeaseI
 				s := &page.Sessions[i]
 				next.After = s.ID
 				info := LeaseInfo{
-					ID: LeaseID(s.ID), Holder: s.Holder, TTL: ttlOf(s.TTL), Idle: ttlOf(s.Silent),
+					ID: LeaseID(s.ID), Holder: s.Holder, TTL: ttlOf(s.TTL), Idle: ttlOf(s.Idle),
 					Count: int(min(s.Keys, wire.LeaseKeysMax)),
 				}
 				if !yield(info, nil) {
@@ -169,7 +169,7 @@ func (c *Client) listSessions(ctx context.Context, leases bool) iter.Seq2[LeaseI
 
 func (c *Client) sessionsPage(ctx context.Context, r *wire.SessionsRequest) (wire.SessionsPage, error) {
 	request := Request{Payload: wire.AppendSessionsRequest(nil, r), ReadOnly: true}
-	reply, err := c.start(ctx, request, wire.RequestSessions).Wait()
+	reply, err := c.start(ctx, request, wire.RequestListSessions).Wait()
 	if err != nil {
 		return wire.SessionsPage{}, err
 	}
@@ -191,7 +191,7 @@ func (c *Client) LeaseInfo(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 
 func (c *Client) leaseOp(ctx context.Context, id LeaseID, kind wire.SessionKind) (wire.SessionResult, error) {
 	f, result, err := c.doSessionOp(ctx, SessionID(id), &wire.SessionOp{Kind: kind})
-	if err == nil && result.Gone {
+	if err == nil && result.NotFound {
 		err = &Error{
 			Code: CodeSessionGone, Outcome: NotApplied, Replica: ReplicaID(f.replica.Load()),
 			Detail: "the lease is gone: " + c.sessionGoneReason(SessionID(id)),
@@ -317,7 +317,7 @@ func (l *Lease) keepAliveLoop(sent time.Time) {
 		}
 		sent = time.Now()
 		ctx, cancel := context.WithTimeout(l.ctx, max(interval, retryDelayMin))
-		_, err := l.client.leaseOp(ctx, l.id, wire.SessionKeep)
+		_, err := l.client.leaseOp(ctx, l.id, wire.SessionKeepAlive)
 		cancel()
 		switch {
 		case err == nil:

@@ -32,7 +32,7 @@ type keepAliveRecorder struct {
 func (l *keepAliveRecorder) do(request *gateway.Request) gateway.Answer {
 	if request.Kind == wire.RequestSession {
 		if op, err := wire.DecodeSessionOp(request.Payload); err == nil &&
-			(op.Kind.Opens() || op.Kind == wire.SessionKeep) {
+			(op.Kind.Opens() || op.Kind == wire.SessionKeepAlive) {
 			l.mu.Lock()
 			l.lastExecuted = time.Now()
 			l.keepAlives++

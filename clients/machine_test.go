@@ -64,20 +64,20 @@ func (m *machine) do(request *gateway.Request) gateway.Answer {
 	}
 	answer := gateway.Answer{
 		Code: wire.CodeOK, Outcome: wire.OutcomeApplied, Result: results[0].Value,
-		Token: wire.AppendToken(nil, &wire.Token{History: m.history, Epoch: 1, Deps: epaxos.Dependencies{m.slot}}),
+		Token: wire.AppendReadToken(nil, &wire.ReadToken{History: m.history, Epoch: 1, Deps: epaxos.Dependencies{m.slot}}),
 	}
 	switch results[0].Status {
 	case state.Executed:
 	case state.SessionGone:
-		answer.Code, answer.Outcome = wire.CodeSessionGone, wire.OutcomeUnknown
+		answer.Code, answer.Outcome = wire.CodeSessionExpired, wire.OutcomeUnknown
 	case state.BelowFloor:
-		answer.Code, answer.Outcome = wire.CodeSessionCovered, wire.OutcomeUnknown
+		answer.Code, answer.Outcome = wire.CodeBelowCheckpoint, wire.OutcomeUnknown
 	case state.BeyondWindow:
-		answer.Code, answer.Outcome = wire.CodeSessionWindow, wire.OutcomeUnknown
+		answer.Code, answer.Outcome = wire.CodeBeyondWindow, wire.OutcomeUnknown
 	case state.NeverApplied:
 		answer.Code, answer.Outcome = wire.CodeSettled, wire.OutcomeNotApplied
 	case state.RequestIDReused:
-		answer.Code, answer.Outcome = wire.CodeNameUsed, wire.OutcomeNotApplied
+		answer.Code, answer.Outcome = wire.CodeRequestIDReused, wire.OutcomeNotApplied
 	}
 	return answer
 }

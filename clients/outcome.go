@@ -45,7 +45,7 @@ func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) 
 		switch {
 		case err != nil:
 			return Resolution{Outcome: Unknown}, err
-		case result.Gone:
+		case result.NotFound:
 			c.session.markExpired(id.Session)
 			return Resolution{Outcome: Unknown}, unknownOutcomeError(id, CodeSessionGone, c.sessionGoneReason(id.Session))
 		case result.Outcome == wire.OutcomeApplied, result.Outcome == wire.OutcomeNotApplied:
@@ -67,7 +67,7 @@ func (c *Client) Outcome(ctx context.Context, id RequestID) (Resolution, error) 
 func (c *Client) sessionGoneReason(id SessionID) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !id.Of(c.history) {
+	if !id.InHistory(c.history) {
 		return "it belongs to an earlier history of the cluster, which has since been restored from a snapshot or " +
 			"continued by one replica"
 	}
@@ -84,7 +84,7 @@ func (c *Client) doSessionOp(
 ) (*Future, wire.SessionResult, error) {
 	f := &Future{
 		client: c, ctx: ctx, request: Request{Payload: wire.AppendSessionOp(nil, op)}, kind: wire.RequestSession,
-		sessionUpkeep: op.Kind == wire.SessionKeep || op.Kind == wire.SessionCheckpoint,
+		sessionUpkeep: op.Kind == wire.SessionKeepAlive || op.Kind == wire.SessionCheckpoint,
 	}
 	f.id.Store(&RequestID{Session: id})
 	f.start()
@@ -105,7 +105,7 @@ func (c *Client) doSessionOp(
 // createSession executes an operation that creates a session or a lease.
 func (c *Client) createSession(ctx context.Context, op *wire.SessionOp) (wire.SessionResult, error) {
 	f, result, err := c.doSessionOp(ctx, SessionID{}, op)
-	if err == nil && result.Gone { // the random ID was already taken
+	if err == nil && result.NotFound { // the random ID was already taken
 		err = protocolError(ReplicaID(f.replica.Load()), errors.New("the replica has not created a session"))
 	}
 	return result, err
@@ -139,11 +139,11 @@ func (c *Client) mergeResponseToken(token []byte) {
 	if len(token) == 0 {
 		return
 	}
-	t, err := wire.DecodeToken(token)
+	t, err := wire.DecodeReadToken(token)
 	if err != nil {
 		return
 	}
 	c.readTokenMu.Lock()
-	c.readToken.token.Raise(t)
+	c.readToken.token.Merge(t)
 	c.readTokenMu.Unlock()
 }

@@ -47,7 +47,7 @@ func (r Raw) OpenSession(ctx context.Context, ttl time.Duration) (SessionID, err
 
 // KeepSession keeps a session alive for another period of its TTL.
 func (r Raw) KeepSession(ctx context.Context, id SessionID) error {
-	return r.sessionOp(ctx, id, wire.SessionOp{Kind: wire.SessionKeep})
+	return r.sessionOp(ctx, id, wire.SessionOp{Kind: wire.SessionKeepAlive})
 }
 
 // CheckpointSession allows the cluster to forget the requests of a session below a number. Call it when their results
@@ -64,7 +64,7 @@ func (r Raw) CloseSession(ctx context.Context, id SessionID) error {
 
 func (r Raw) sessionOp(ctx context.Context, id SessionID, op wire.SessionOp) error {
 	_, result, err := r.client.doSessionOp(ctx, id, &op)
-	if err == nil && result.Gone {
+	if err == nil && result.NotFound {
 		return &Error{Code: CodeSessionGone, Outcome: NotApplied, Detail: r.client.sessionGoneReason(id)}
 	}
 	return err

@@ -42,13 +42,13 @@ func TestTokensOfSessionReads(t *testing.T) {
 		if err := token.UnmarshalText(text); err != nil {
 			t.Fatal(err)
 		}
-		read := func(c *clients.Client, options ...clients.ReadOption) wire.Token {
+		read := func(c *clients.Client, options ...clients.ReadOption) wire.ReadToken {
 			if _, err := c.Get(t.Context(), "k", options...); err != nil {
 				t.Fatal(err)
 			}
 			reads := w.replicas[1].proposer.reads()
 			r := reads[len(reads)-1]
-			sent, err := wire.DecodeToken(r.Token)
+			sent, err := wire.DecodeReadToken(r.Token)
 			if err != nil || r.Consistency != wire.SessionConsistency {
 				t.Fatalf("consistency %d, %v", r.Consistency, err)
 			}

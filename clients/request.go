@@ -135,7 +135,7 @@ func (l copyReadOptions) applyRead(request *Request) {
 // ReadToken identifies a state of the cluster: everything that has been written and read by a client. If it is passed
 // to another client, even in another process, this state is included in that client's session reads. The zero ReadToken
 // does not cover anything. A ReadToken is a ReadOption that implies SessionConsistent.
-type ReadToken struct{ token wire.Token }
+type ReadToken struct{ token wire.ReadToken }
 
 // String returns a text that ParseReadToken can parse.
 func (t ReadToken) String() string {
@@ -180,9 +180,9 @@ func (t *ReadToken) UnmarshalText(text []byte) (err error) {
 }
 
 // merge makes the token cover another one, too.
-func (t *ReadToken) merge(other wire.Token) {
+func (t *ReadToken) merge(other wire.ReadToken) {
 	other.Deps = other.Deps.Clone()
-	t.token.Raise(other)
+	t.token.Merge(other)
 }
 
 func (t ReadToken) isZero() bool { return t.token.Epoch == 0 }

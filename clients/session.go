@@ -235,7 +235,7 @@ func (s *session) nextOp(now time.Time) (op wire.SessionOp, id SessionID, due bo
 		ttl := max(s.ttl.Milliseconds(), 1)
 		return wire.SessionOp{Kind: wire.SessionOpen, TTL: uint64(ttl)}, id, s.openRequested
 	case !now.Before(s.keepAliveAt):
-		return wire.SessionOp{Kind: wire.SessionKeep}, s.id, true
+		return wire.SessionOp{Kind: wire.SessionKeepAlive}, s.id, true
 	case covered:
 		return wire.SessionOp{Kind: wire.SessionCheckpoint, Number: to}, s.id, true
 	default:
@@ -270,14 +270,14 @@ func (s *session) execute(op wire.SessionOp, id SessionID) error {
 	}
 	s.mu.Lock()
 	switch {
-	case result.Gone:
+	case result.NotFound:
 		s.markExpiredLocked(id)
 	case op.Kind == wire.SessionOpen:
 		s.openErr.Store(nil)
 		s.id, s.openRequested = result.ID, false
 		s.floor, s.firstUnresolved, s.next = result.Session.Floor, result.Session.Floor, result.Session.Floor
 		s.keepAliveAt = began.Add(s.ttl / 3)
-	case op.Kind == wire.SessionKeep && id == s.id:
+	case op.Kind == wire.SessionKeepAlive && id == s.id:
 		s.keepAliveAt = began.Add(s.ttl / 3)
 	case op.Kind == wire.SessionCheckpoint && id == s.id:
 		// If the checkpoint was sent twice, it may have been executed twice. The outcomes are only contained in the first

@@ -327,8 +327,8 @@ func TestSessionKeepAliveAndClose(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2*time.Minute + time.Second)
-		if kinds[wire.SessionKeep].Load() != 6 {
-			t.Errorf("%d keep-alives in 2 minutes, want 6", kinds[wire.SessionKeep].Load())
+		if kinds[wire.SessionKeepAlive].Load() != 6 {
+			t.Errorf("%d keep-alives in 2 minutes, want 6", kinds[wire.SessionKeepAlive].Load())
 		}
 		if err := c.Close(); err != nil || kinds[wire.SessionClose].Load() != 1 {
 			t.Errorf("%v, %d sessions were closed, want 1", err, kinds[wire.SessionClose].Load())
@@ -558,7 +558,7 @@ func TestCheckpointAtTheLimitOfRecords(t *testing.T) {
 		w.replicas[1].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
 			switch op, _ := wire.DecodeSessionOp(r.Payload); {
 			case r.Number > floor.Load():
-				done(gateway.Answer{Code: wire.CodeRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
+				done(gateway.Answer{Code: wire.CodeTooManyRecords, Outcome: wire.OutcomeNotApplied, Retry: true})
 				return
 			case r.Kind == wire.RequestSession && op.Kind == wire.SessionCheckpoint:
 				floor.Store(op.Number)

@@ -173,7 +173,7 @@ func (s *Snapshot) Save(ctx context.Context, w io.Writer, options ...ReadOption)
 func (s *Snapshot) readPart(ctx context.Context, request Request) (Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
-	return s.client.start(ctx, request, wire.RequestCopy).Wait()
+	return s.client.start(ctx, request, wire.RequestSnapshotPart).Wait()
 }
 
 // partTimeout is how long Save tries to read a part from any replica.
@@ -220,12 +220,12 @@ const extendTimeout = 2 * time.Second
 func (s *Snapshot) extend(ctx context.Context, ttl time.Duration) (extended int, failed error) {
 	ctx, cancel := context.WithTimeout(ctx, extendTimeout)
 	defer cancel()
-	x := wire.Extension{Snapshot: s.id.id, TTL: uint64(ttl.Milliseconds())}
-	payload := wire.AppendExtension(nil, x)
+	x := wire.SnapshotExtension{Snapshot: s.id.id, TTL: uint64(ttl.Milliseconds())}
+	payload := wire.AppendSnapshotExtension(nil, x)
 	var futures []*Future
 	for _, replica := range s.client.voters() {
 		request := Request{Payload: payload, ReadOnly: true, Replica: replica}
-		futures = append(futures, s.client.start(ctx, request, wire.RequestExtend))
+		futures = append(futures, s.client.start(ctx, request, wire.RequestExtendSnapshot))
 	}
 	for _, f := range futures {
 		if _, err := f.Wait(); err != nil {

@@ -106,11 +106,11 @@ func TestReleaseReachesAllReplicas(t *testing.T) {
 		}
 		for id, r := range w.replicas {
 			got := r.proposer.handled
-			if len(got) != 1 || got[0].Kind != wire.RequestExtend {
+			if len(got) != 1 || got[0].Kind != wire.RequestExtendSnapshot {
 				t.Errorf("replica %d received %+v", id, got)
 				continue
 			}
-			x, err := wire.DecodeExtension(got[0].Payload)
+			x, err := wire.DecodeSnapshotExtension(got[0].Payload)
 			if err != nil || x.Snapshot.String() != testSnapshotID.String() || x.TTL != 0 {
 				t.Errorf("replica %d released %+v, %v", id, x, err)
 			}
@@ -125,10 +125,10 @@ func serveSnapshotParts(t *testing.T, since string) func(gateway.Request, func(g
 		answer := gateway.Answer{Code: wire.CodeOK, Outcome: wire.OutcomeApplied}
 		after := string(request.Payload)
 		switch {
-		case request.Kind == wire.RequestExtend:
+		case request.Kind == wire.RequestExtendSnapshot:
 			done(answer)
 			return
-		case request.Kind != wire.RequestCopy || request.Consistency != wire.SnapshotConsistency:
+		case request.Kind != wire.RequestSnapshotPart || request.Consistency != wire.SnapshotConsistency:
 			t.Errorf("received %+v", request)
 		case after < since:
 			refuseSnapshotGone(request, done)
@@ -136,7 +136,7 @@ func serveSnapshotParts(t *testing.T, since string) func(gateway.Request, func(g
 		}
 		part := wire.SnapshotPart{Last: after == "b"}
 		if after == "" {
-			part.Head = &wire.SnapshotHead{Members: wire.Members{Epoch: 1, NextReplica: 2}}
+			part.Header = &wire.SnapshotHeader{Members: wire.Members{Epoch: 1, NextReplica: 2}}
 		}
 		next := map[string]string{"": "a", "a": "b", "b": "c"}[after]
 		part.Entries = []wire.SnapshotEntry{{Key: []byte(next), Value: []byte("v")}}
@@ -172,7 +172,7 @@ func TestSaveSnapshot(t *testing.T) {
 		}
 		extended := 0
 		for _, r := range w.replicas[2].proposer.handled {
-			if r.Kind == wire.RequestExtend {
+			if r.Kind == wire.RequestExtendSnapshot {
 				extended++
 			}
 		}
@@ -203,9 +203,9 @@ func (w writerFunc) Write(b []byte) (int, error) { return w(b) }
 
 // TestSaveRejectsMalformedParts checks that Save rejects parts that cannot follow each other.
 func TestSaveRejectsMalformedParts(t *testing.T) {
-	head := &wire.SnapshotHead{Members: wire.Members{Epoch: 1, NextReplica: 2}}
+	head := &wire.SnapshotHeader{Members: wire.Members{Epoch: 1, NextReplica: 2}}
 	for name, part := range map[string]wire.SnapshotPart{
-		"no head": {Last: true}, "no end": {Head: head}, "twice": {Head: head, Entries: []wire.SnapshotEntry{{Key: []byte("a")}}},
+		"no head": {Last: true}, "no end": {Header: head}, "twice": {Header: head, Entries: []wire.SnapshotEntry{{Key: []byte("a")}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -212,7 +212,7 @@ func (w *Watch) advanceToken(e *wire.WatchEvent) {
 		w.token = w.endToken
 		return
 	}
-	w.token.token.Pass(e, w.pending, &w.endToken.token)
+	w.token.token.Advance(e, w.pending, &w.endToken.token)
 }
 
 // poll sends one request and handles the response.
@@ -239,7 +239,7 @@ func (w *Watch) sendPoll(
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	poll := wire.WatchRequest{
-		From: []byte(w.span.From), End: []byte(w.span.End), State: w.withState,
+		From: []byte(w.span.From), End: []byte(w.span.End), WithState: w.withState,
 		Wait: uint64(wait.Milliseconds()),
 	}
 	request := Request{ReadOnly: true, Replica: at}
@@ -306,7 +306,7 @@ func (w *Watch) bufferEvents(replica ReplicaID, result wire.WatchResult) error {
 	case len(result.Events) == 0 && w.marker == 0:
 		w.token = w.endToken
 	case !w.started: // with the state, of which no event has been returned yet
-		w.token = WatchToken{wire.WatchToken{Span: token.Span, Cursor: []byte(w.span.From)}}
+		w.token = WatchToken{wire.WatchToken{RangeHash: token.RangeHash, Cursor: []byte(w.span.From)}}
 	}
 	w.started = true
 	return nil

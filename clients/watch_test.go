@@ -58,7 +58,7 @@ func (s *watchReplica) restart(behind epaxos.Slot) {
 	s.watches = watch.New(1<<20, 100)
 	executed := wire.InstanceSet{Epoch: 1}
 	if behind > 0 {
-		executed.AddUpTo(1, 1, behind)
+		executed.AddRange(1, 1, behind)
 	}
 	s.watches.Restart(executed)
 	s.executed = int(behind)
@@ -108,12 +108,12 @@ func (s *watchReplica) propose(request gateway.Request, done func(gateway.Answer
 
 func (s *watchReplica) poll(request gateway.Request, done func(gateway.Answer)) {
 	r, err := wire.DecodeWatchRequest(request.Payload)
-	poll := watch.Poll{From: string(r.From), End: string(r.End), State: r.State, BytesMax: 1 << 10}
+	poll := watch.Poll{From: string(r.From), End: string(r.End), WithState: r.WithState, BytesMax: 1 << 10}
 	if len(r.Token) > 0 && err == nil {
 		var token wire.WatchToken
 		token, err = wire.DecodeWatchToken(r.Token)
 		poll.Token = &token
-	} else if after, wrong := wire.DecodeToken(request.Token); wrong == nil && len(after.Deps) > 0 {
+	} else if after, wrong := wire.DecodeReadToken(request.Token); wrong == nil && len(after.Deps) > 0 {
 		poll.Ready = func() bool { return int(after.Deps[0]) <= s.executed }
 	}
 	s.lastPollID++
@@ -130,7 +130,7 @@ func (s *watchReplica) poll(request gateway.Request, done func(gateway.Answer)) 
 	time.AfterFunc(time.Duration(r.Wait)*time.Millisecond, func() {
 		s.cluster.mu.Lock()
 		defer s.cluster.mu.Unlock()
-		s.finishPoll(poll.ID, s.watches.End(poll.ID))
+		s.finishPoll(poll.ID, s.watches.Expire(poll.ID))
 	})
 }
 

@@ -41,11 +41,11 @@ func (t *WatchToken) UnmarshalText(text []byte) (err error) {
 }
 
 func (t WatchToken) clone() WatchToken {
-	t.token.Told = t.token.Told.Clone()
+	t.token.Delivered = t.token.Delivered.Clone()
 	t.token.Cursor = bytes.Clone(t.token.Cursor)
-	if t.token.Part != nil {
-		part := *t.token.Part
-		t.token.Part = &part
+	if t.token.Partial != nil {
+		part := *t.token.Partial
+		t.token.Partial = &part
 	}
 	return t
 }

@@ -30,7 +30,7 @@ func benchmarkCommands(b *testing.B, index *Index, footprints []epaxos.Footprint
 			for column := range into {
 				into[column] = epaxos.Slot(floor)
 			}
-			index.Forget(into, 2048)
+			index.Truncate(into, 2048)
 		}
 	}
 }

@@ -95,10 +95,10 @@ func (x *Index) allAbove(floor epaxos.Dependencies) []epaxos.Position {
 	return found
 }
 
-// Forget removes instances up to floor, which must be the truncation vector G of the replica and must never decrease.
+// Truncate removes instances up to floor, which must be the truncation vector G of the replica and must never decrease.
 // To spread the cost over several turns, one call will only look at the given number of keys and ranges. The next
 // call continues there. It returns true when it has reached the end and is going to start again.
-func (x *Index) Forget(floor epaxos.Dependencies, entries int) (round bool) {
+func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (round bool) {
 	x.floor.Raise(floor)
 	for column := range x.all {
 		x.all[column].forget(x.floor[column])

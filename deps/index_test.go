@@ -97,7 +97,7 @@ func TestForgetGoesRound(t *testing.T) {
 	for i := range 1000 {
 		index.Insert(0, epaxos.Slot(1+i), point(epaxos.Write, string(rune('a'+i))))
 	}
-	index.Forget(epaxos.Dependencies{900}, 500)
+	index.Truncate(epaxos.Dependencies{900}, 500)
 	if n := index.Len(); n != 500 {
 		t.Errorf("after one step of 500: %d keys, want 500", n)
 	}
@@ -185,10 +185,10 @@ func TestForgetPassesOverFreeEntries(t *testing.T) {
 		index.Insert(0, slot, point(epaxos.Write, fmt.Sprint(slot)))
 	}
 	for floor := (epaxos.Dependencies{many}); index.Len() > 0; {
-		index.Forget(floor, many)
+		index.Truncate(floor, many)
 	}
 	calls := 1
-	for !index.Forget(epaxos.Dependencies{many}, 512) {
+	for !index.Truncate(epaxos.Dependencies{many}, 512) {
 		calls++
 	}
 	if calls > 64 {

@@ -155,7 +155,7 @@ func TestForgetChangesNothingAboveTheFloor(t *testing.T) {
 				for i := range floor {
 					floor[i] = max(floor[i], epaxos.Slot(rapid.IntRange(0, int(next[i])).Draw(t, "floor")))
 				}
-				index.Forget(floor, rapid.IntRange(0, 600).Draw(t, "entries"))
+				index.Truncate(floor, rapid.IntRange(0, 600).Draw(t, "entries"))
 			case 1:
 				compareAnswers(t, index, slow, g.footprint(t), raised(floor, slotsUpTo(t, 30)))
 			default:
@@ -176,7 +176,7 @@ func TestForgetChangesNothingAboveTheFloor(t *testing.T) {
 // forgetAll finishes the current pass through the index and does another one.
 func forgetAll(index *Index, floor epaxos.Dependencies) {
 	for range 2 {
-		for !index.Forget(floor, 100) {
+		for !index.Truncate(floor, 100) {
 			continue
 		}
 	}
@@ -207,7 +207,7 @@ func TestManyKeysUnderRanges(t *testing.T) {
 				slow.Insert(i%testColumns, epaxos.Slot(1+i/testColumns), footprint)
 			}
 			floor := epaxos.Dependencies{keys / 5, keys / 6, 0}
-			index.Forget(floor, 10*keys)
+			index.Truncate(floor, 10*keys)
 			rapid.Check(t, func(t *rapid.T) {
 				g := generator{keys: keys, ranges: true}
 				compareAnswers(t, index, slow, g.footprint(t), raised(floor, slotsUpTo(t, keys/testColumns)))

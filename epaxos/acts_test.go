@@ -151,7 +151,7 @@ func (g *stage) propose(at int) bool {
 			g.spread(id)
 			defer g.propose(at)
 		}
-	} else if s.replica == nil || s.replica.Tops()[at] < slot {
+	} else if s.replica == nil || s.replica.HighestSlots()[at] < slot {
 		return false // it has crashed, or too many commands are in flight
 	}
 	g.ids = append(g.ids, id)

@@ -69,7 +69,7 @@ const restingGossip = 8
 // gossip regularly informs all voters how far each column has been executed.
 func (r *Replica) gossip() {
 	last := &r.gossiped
-	news := !last.Executed.Equal(r.executed) || !last.Tops.Equal(r.tops) || !last.Stable.Equal(r.stable)
+	news := !last.Executed.Equal(r.executed) || !last.HighestSlots.Equal(r.tops) || !last.Stable.Equal(r.stable)
 	due := r.gossipedAt + r.timing.Gossip
 	if !news {
 		due = r.gossipedAt + restingGossip*r.timing.Gossip
@@ -79,16 +79,16 @@ func (r *Replica) gossip() {
 	}
 	r.gossipedAt = r.now
 	r.gossiped = Gossip{
-		Epoch: r.members.Epoch, Executed: r.executed.Clone(), Tops: r.tops.Clone(), Stable: r.stable.Clone(),
-		Trips: slices.Clone(r.homes.trips[r.column]), Stall: r.peers[r.column].stall,
+		Epoch: r.members.Epoch, Executed: r.executed.Clone(), HighestSlots: r.tops.Clone(), Stable: r.stable.Clone(),
+		RoundTrips: slices.Clone(r.homes.trips[r.column]), Stall: r.peers[r.column].stall,
 	}
 	r.broadcast(0, r.gossiped)
 }
 
 func (r *Replica) onGossip(from int, m Gossip) bool {
-	if m.Epoch != r.members.Epoch || !r.validVector(m.Executed) || !r.validVector(m.Tops) ||
-		!r.validVector(m.Stable) || !m.Executed.CoversAll(m.Stable) || !m.Tops.CoversAll(m.Executed) ||
-		slices.Max(m.Tops) > numberMax || len(m.Trips) > r.members.N() {
+	if m.Epoch != r.members.Epoch || !r.validVector(m.Executed) || !r.validVector(m.HighestSlots) ||
+		!r.validVector(m.Stable) || !m.Executed.CoversAll(m.Stable) || !m.HighestSlots.CoversAll(m.Executed) ||
+		slices.Max(m.HighestSlots) > numberMax || len(m.RoundTrips) > r.members.N() {
 		return false
 	}
 	p := &r.peers[from]
@@ -106,10 +106,10 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	p.behind = p.behind && p.executed.CoversAll(m.Executed) // otherwise it makes progress
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
-	copy(r.homes.trips[from], m.Trips)
+	copy(r.homes.trips[from], m.RoundTrips)
 	p.stall = m.Stall
-	copy(p.tops, m.Tops)
-	r.learnSlots(m.Tops)
+	copy(p.tops, m.HighestSlots)
+	r.learnSlots(m.HighestSlots)
 	r.raiseWatermarks()
 	return true
 }
@@ -150,9 +150,9 @@ func (r *Replica) Restored(now time.Duration) error {
 	return nil
 }
 
-// Forgotten returns an instance that should exist on this replica, because a peer has seen it, but does not. This
+// LostInstance returns an instance that should exist on this replica, because a peer has seen it, but does not. This
 // means that promises or votes were lost by the disk, so this replica must stop voting.
-func (r *Replica) Forgotten() (InstanceID, bool) {
+func (r *Replica) LostInstance() (InstanceID, bool) {
 	if top := r.tops[r.column]; top >= r.nextSlot {
 		return r.members.ID(r.column, top), true
 	}

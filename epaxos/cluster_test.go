@@ -145,7 +145,7 @@ func (c *cluster) tick(i int, r *epaxos.Replica) {
 		if s.replica != r {
 			return
 		}
-		r.Blocked(c.now, s.graph.Blockers())
+		r.ReportBlockers(c.now, s.graph.Blockers())
 		r.Tick(c.now)
 		c.turn(i)
 		c.tick(i, r)
@@ -217,12 +217,12 @@ func (c *cluster) turn(i int) {
 
 // sendEarly sends what may leave before the save (rule S9), and removes it from the messages of the turn.
 func (c *cluster) sendEarly(i int, ready *epaxos.Ready) bool {
-	if ready.Early == 0 {
+	if ready.EarlySlot == 0 {
 		return false
 	}
 	var rest []epaxos.Envelope
 	for _, e := range ready.Messages {
-		if m, asks := e.Message.(epaxos.PreAccept); !asks || m.ID.Slot != ready.Early {
+		if m, asks := e.Message.(epaxos.PreAccept); !asks || m.ID.Slot != ready.EarlySlot {
 			rest = append(rest, e)
 			continue
 		}
@@ -480,7 +480,7 @@ func (c *cluster) count(s epaxos.Stats) {
 	c.total.NoOps += s.NoOps
 	c.total.Reproposed += s.Reproposed
 	c.total.Malformed += s.Malformed
-	c.total.Forgotten += s.Forgotten
+	c.total.Truncated += s.Truncated
 }
 
 // heal ends all faults and reports the crashed replicas to the remaining ones.
@@ -508,9 +508,9 @@ func (c *cluster) unsettled() string {
 		if s.replica == nil {
 			continue
 		}
-		if !s.replica.Decided().Equal(s.replica.Tops()) || s.graph.Pending() > 0 {
+		if !s.replica.Decided().Equal(s.replica.HighestSlots()) || s.graph.Pending() > 0 {
 			return fmt.Sprintf("r%d decided %v of %v, %d wait, blocked by %v", c.members.Voters[i], s.replica.Decided(),
-				s.replica.Tops(), s.graph.Pending(), s.graph.Blockers())
+				s.replica.HighestSlots(), s.graph.Pending(), s.graph.Blockers())
 		}
 	}
 	return ""

@@ -26,8 +26,8 @@ const (
 	SpaceControl
 	// SpaceEpoch is used by commands that end an epoch. It doesn't contain any data.
 	SpaceEpoch
-	// SpaceRemains holds the versions of deleted keys. It should only be used in footprints by the service itself.
-	SpaceRemains
+	// SpaceTombstones holds the versions of deleted keys. It should only be used in footprints by the service itself.
+	SpaceTombstones
 	// SpaceTimers holds the remaining time of keys that expire. In a footprint, it marks the commands that delete them.
 	SpaceTimers
 )
@@ -50,8 +50,8 @@ type Footprint []Access
 // command of its epoch (docs/protocol.md, M).
 func (f Footprint) EndsEpoch() bool { return len(f) == 1 && f[0].Space == SpaceEpoch }
 
-// Controls reports whether the service should execute the command, and not the state machine.
-func (f Footprint) Controls() bool { return len(f) > 0 && f[0].Space >= SpaceControl }
+// IsControl reports whether the service should execute the command, and not the state machine.
+func (f Footprint) IsControl() bool { return len(f) > 0 && f[0].Space >= SpaceControl }
 
 // ReadsOnly reports whether the command only reads keys of the state machine. Only the command leader needs to
 // execute such a command.
@@ -64,8 +64,8 @@ func (f Footprint) ReadsOnly() bool {
 	return len(f) > 0
 }
 
-// Point reports whether the footprint is a single key.
-func (f Footprint) Point() bool { return len(f) == 1 && !f[0].Range && f[0].Mode != Everything }
+// IsSingleKey reports whether the footprint is a single key.
+func (f Footprint) IsSingleKey() bool { return len(f) == 1 && !f[0].Range && f[0].Mode != Everything }
 
 // Request is a request of a client. Session and Number identify it, to ensure that it will take effect only once.
 // Both are zero if the client does not use a session.

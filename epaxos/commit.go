@@ -23,7 +23,7 @@ func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependen
 	}
 	if value.Kind == Full {
 		r.ready.Led = append(r.ready.Led, Led{
-			ID: in.id, Proposals: in.proposals, Fast: fast, Disputed: in.disputed, Decided: r.now, LastVote: last,
+			ID: in.id, Proposals: in.proposals, Fast: fast, Disputed: in.disputed, DecidedAt: r.now, LastVote: last,
 		})
 	}
 }
@@ -93,7 +93,7 @@ func (r *Replica) onCommit(from int, m Commit) bool {
 	led := in.proposals != nil && value.Kind == Full
 	r.commit(in, m.Ballot, value, m.Deps, false)
 	if led {
-		r.ready.Led = append(r.ready.Led, Led{ID: in.id, Proposals: in.proposals, Decided: r.now})
+		r.ready.Led = append(r.ready.Led, Led{ID: in.id, Proposals: in.proposals, DecidedAt: r.now})
 	}
 	return true
 }

@@ -55,7 +55,7 @@ func (p *player) forget(at epaxos.ReplicaID, f epaxos.Footprint) {
 	_ = p.at(at).Propose(p.now, p.proposed, epaxos.Request{Number: uint64(p.proposed)}, f)
 	ready := p.at(at).Ready()
 	for _, e := range ready.Messages {
-		if m, asks := e.Message.(epaxos.PreAccept); asks && m.ID.Slot == ready.Early {
+		if m, asks := e.Message.(epaxos.PreAccept); asks && m.ID.Slot == ready.EarlySlot {
 			p.must(p.at(at).disk.forbidsEarly(m))
 			p.must(p.ledger.sent(e))
 			p.wire = append(p.wire, e)

@@ -38,10 +38,10 @@ func (r *Replica) hold() {
 	}
 }
 
-// End should be called when a Reconfigure was executed as the last of these instances. It returns the commands of
+// EndEpoch should be called when a Reconfigure was executed as the last of these instances. It returns the commands of
 // this replica that have not been executed, because they can no longer be executed in this epoch (rule M3). They are
 // ordered by slot, and those without an instance by proposal. After End, only Step with a Fetch may be called.
-func (r *Replica) End(now time.Duration, executed []InstanceID) []Unfinished {
+func (r *Replica) EndEpoch(now time.Duration, executed []InstanceID) []Unfinished {
 	r.ended = true
 	r.advance(now)
 	for _, id := range executed {
@@ -84,9 +84,9 @@ func (a *admission) drain() []Unfinished {
 	return left
 }
 
-// Adopt proposes a command that the previous epoch left unfinished. The limit of the queue does not apply, because
+// ProposeUnfinished proposes a command that the previous epoch left unfinished. The limit of the queue does not apply, because
 // the command has already been admitted.
-func (r *Replica) Adopt(now time.Duration, u Unfinished) {
+func (r *Replica) ProposeUnfinished(now time.Duration, u Unfinished) {
 	r.advance(now)
 	r.admission.queued += len(u.Proposals)
 	r.admit(newPending(u.Command, u.Proposals))

@@ -173,11 +173,11 @@ func TestM6Unfinished(t *testing.T) {
 	if !l.Cancel(6) {
 		t.Fatal("what waits cannot be cancelled")
 	}
-	left := l.End(0, []epaxos.InstanceID{slot(1), ending})
+	left := l.EndEpoch(0, []epaxos.InstanceID{slot(1), ending})
 	if got, want := proposals(left), []epaxos.ProposalID{2, 3, 4, 5, 7}; !slices.Equal(got, want) {
 		t.Fatalf("left are %v, want %v", got, want)
 	}
-	if again := l.End(0, nil); len(again) > 0 {
+	if again := l.EndEpoch(0, nil); len(again) > 0 {
 		t.Errorf("violation of once: given back twice: %v", proposals(again))
 	}
 }
@@ -191,13 +191,13 @@ func TestM6Adopted(t *testing.T) {
 	for id := range epaxos.ProposalID(5) {
 		l.propose(id+1, write(string(rune('a'+id))))
 	}
-	left := l.End(0, nil)
+	left := l.EndEpoch(0, nil)
 	if len(left) != 5 {
 		t.Fatalf("left are %v", proposals(left))
 	}
 	next := newLone(t, 2, limits)
 	for _, u := range left {
-		next.Adopt(0, u)
+		next.ProposeUnfinished(0, u)
 	}
 	next.turn()
 	if err := next.Propose(0, 9, epaxos.Request{}, write("z")); err == nil {
@@ -226,7 +226,7 @@ func TestM7FormerTellsDecisions(t *testing.T) {
 	l.hear(2, epaxos.Commit{
 		ID: ending, Value: epaxos.Value{Kind: epaxos.Known}, Deps: epaxos.Dependencies{1, 0, 0},
 	})
-	l.End(0, []epaxos.InstanceID{slot(1), ending})
+	l.EndEpoch(0, []epaxos.InstanceID{slot(1), ending})
 	l.sent = nil
 	unknown := epaxos.InstanceID{Epoch: 1, Replica: 3, Slot: 7}
 	l.hear(3, epaxos.Fetch{IDs: []epaxos.InstanceID{slot(1), ending, unknown}})
@@ -248,7 +248,7 @@ func TestTheCoreTakesNoTransfer(t *testing.T) {
 	l := knowing(t)
 	l.sent = nil
 	for _, m := range []epaxos.Message{
-		epaxos.Ended{Epoch: 2, Decided: true}, epaxos.StateRequest{Epoch: 1, Since: 3}, epaxos.StateChunk{At: 3, Epoch: 2},
+		epaxos.Ended{Epoch: 2, ServesFetch: true}, epaxos.StateRequest{Epoch: 1, Since: 3}, epaxos.StateChunk{At: 3, Epoch: 2},
 	} {
 		l.hear(2, m)
 		if epaxos.EpochOf(m) != 0 || len(l.sent) > 0 {

@@ -272,7 +272,7 @@ func (p *replayer) propose(command int) bool {
 func (p *replayer) forget() bool {
 	ready := p.replica.Ready()
 	for _, e := range ready.Messages {
-		if m, asks := e.Message.(epaxos.PreAccept); asks && m.ID.Slot == ready.Early {
+		if m, asks := e.Message.(epaxos.PreAccept); asks && m.ID.Slot == ready.EarlySlot {
 			p.must(p.disk.forbidsEarly(e.Message))
 			p.sent = append(p.sent, e)
 		}

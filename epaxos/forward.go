@@ -9,13 +9,13 @@ import (
 
 // Requests on contended keys are forwarded to their home (docs/protocol.md, N).
 
-// Unattended marks proposals that no client of this replica is waiting for.
-const Unattended ProposalID = 1 << 63
+// InternalProposal marks proposals that no client of this replica is waiting for.
+const InternalProposal ProposalID = 1 << 63
 
 // A command that was forwarded has a proposal of its own at the home, which contains the ID of the sender. A copy that
 // the sender leads later has one, too.
 const (
-	forwardedMark        = Unattended | 1<<62
+	forwardedMark        = InternalProposal | 1<<62
 	senderShift          = 30
 	sequenceMax   uint64 = 1<<senderShift - 1
 )
@@ -118,7 +118,7 @@ func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 // The other half is for the clients of this replica.
 func (r *Replica) onForward(from int, m Forward) bool {
 	if m.Epoch != r.members.Epoch || m.Command == nil || len(m.Command.Requests) != 1 ||
-		!m.Command.Requests[0].named() || m.Command.Footprint.Controls() {
+		!m.Command.Requests[0].named() || m.Command.Footprint.IsControl() {
 		return false
 	}
 	if 2*r.admission.queued < r.admission.limits.Queue {
@@ -152,27 +152,27 @@ func (r *Replica) checkForwards() {
 		return true
 	})
 	for _, f := range late {
-		r.stats.Late++
+		r.stats.ForwardTimeouts++
 		r.leadFor(r.column, f.command)
 	}
 }
 
-// Attended is a request that was executed, and that this replica had forwarded for a client.
-type Attended struct {
-	Request  int // in the command
+// ForwardedRequest is a request that was executed, and that this replica had forwarded for a client.
+type ForwardedRequest struct {
+	Index    int // in the command
 	Proposal ProposalID
 	Fast     bool // the command was probably committed on the fast path
 }
 
-// Attend should be called for each command when it was executed. It returns the requests in it that this replica has
+// TakeForwarded should be called for each command when it was executed. It returns the requests in it that this replica has
 // forwarded. Each of them is returned only once, even if several copies are executed (rule N3). deferred reports
 // whether the i-th request was deferred, in which case we keep waiting for it.
-func (r *Replica) Attend(id InstanceID, command *Command, deferred func(i int) bool) []Attended {
+func (r *Replica) TakeForwarded(id InstanceID, command *Command, deferred func(i int) bool) []ForwardedRequest {
 	w := &r.forwards
 	if len(w.open) == 0 {
 		return nil
 	}
-	var attended []Attended
+	var attended []ForwardedRequest
 	for i := range command.Requests {
 		name := nameOf(&command.Requests[i])
 		f := w.open[name]
@@ -183,14 +183,14 @@ func (r *Replica) Attend(id InstanceID, command *Command, deferred func(i int) b
 		w.heard[f.home] = r.now
 		in := r.known(id)
 		fast := in != nil && in.accepted.IsZero() && in.deps.Equal(in.initial)
-		attended = append(attended, Attended{Request: i, Proposal: f.proposal, Fast: fast})
+		attended = append(attended, ForwardedRequest{Index: i, Proposal: f.proposal, Fast: fast})
 	}
 	return attended
 }
 
-// Abandon stops waiting for a request that this replica has forwarded, and returns its proposal. Its outcome is
+// AbandonForwarded stops waiting for a request that this replica has forwarded, and returns its proposal. Its outcome is
 // unknown, because the home may still lead it. ok is false if this replica does not wait for the request.
-func (r *Replica) Abandon(request *Request) (id ProposalID, ok bool) {
+func (r *Replica) AbandonForwarded(request *Request) (id ProposalID, ok bool) {
 	f := r.forwards.open[nameOf(request)]
 	if f == nil || !f.sameAs(request) {
 		return 0, false

@@ -69,7 +69,7 @@ const sentMax = 16
 
 func (g *target) settle() {
 	g.t.Helper()
-	if _, forgot := g.replica.Forgotten(); forgot {
+	if _, forgot := g.replica.LostInstance(); forgot {
 		return
 	}
 	ready := g.replica.Ready()
@@ -144,7 +144,7 @@ func (g *target) input(h *hostile.FuzzInput) {
 	case 2:
 		g.replica.Suspect(g.now, epaxos.ReplicaID(1+h.IntN(g.members.N())), h.IntN(3) > 0)
 	case 3:
-		g.replica.Blocked(g.now, h.IDs())
+		g.replica.ReportBlockers(g.now, h.IDs())
 	case 4:
 		if h.IntN(4) == 0 {
 			g.crash()
@@ -175,7 +175,7 @@ func (g *target) exhaust(h *hostile.FuzzInput) {
 	}
 	for !h.Empty() {
 		g.input(h)
-		if _, forgot := g.replica.Forgotten(); forgot {
+		if _, forgot := g.replica.LostInstance(); forgot {
 			return
 		}
 	}
@@ -218,7 +218,7 @@ func FuzzRestore(f *testing.F) {
 		} else if err != nil {
 			return // the replica has rejected the log
 		}
-		if _, forgot := g.replica.Forgotten(); !forgot {
+		if _, forgot := g.replica.LostInstance(); !forgot {
 			g.exhaust(h)
 		}
 	})
@@ -289,7 +289,7 @@ func hostileKinds() map[string]func(i int) epaxos.Message {
 		"TryRecover": func(i int) epaxos.Message { return epaxos.TryRecover{IDs: ids(i)} },
 		"Fetch":      func(i int) epaxos.Message { return epaxos.Fetch{IDs: ids(i)} },
 		"Gossip": func(i int) epaxos.Message {
-			return epaxos.Gossip{Epoch: 1, Executed: vector, Stable: vector, Tops: epaxos.Dependencies{0, 0, epaxos.Slot(i * 1000)}}
+			return epaxos.Gossip{Epoch: 1, Executed: vector, Stable: vector, HighestSlots: epaxos.Dependencies{0, 0, epaxos.Slot(i * 1000)}}
 		},
 		"Truncated": func(i int) epaxos.Message { return epaxos.Truncated{ID: id(i)} },
 	}

@@ -73,7 +73,7 @@ func (p *player) unsettled() string {
 	live := p.live()
 	for _, id := range live {
 		a := p.at(id)
-		if !a.Quiet() || a.Stats().InFlightBytes > 0 || a.graph.Pending() > 0 || !a.Tops().Equal(p.at(live[0]).Tops()) {
+		if !a.Quiet() || a.Stats().InFlightBytes > 0 || a.graph.Pending() > 0 || !a.HighestSlots().Equal(p.at(live[0]).HighestSlots()) {
 			return p.status(id)
 		}
 	}
@@ -87,7 +87,7 @@ func (p *player) status(id epaxos.ReplicaID) string {
 		return fmt.Sprintf("r%d is down", id)
 	}
 	stats := a.Stats()
-	line := fmt.Sprintf("r%d heard of %s, decided %s, executed %s", id, p.members.FormatDeps(a.Tops()),
+	line := fmt.Sprintf("r%d heard of %s, decided %s, executed %s", id, p.members.FormatDeps(a.HighestSlots()),
 		p.members.FormatDeps(a.Decided()), p.members.FormatDeps(a.graph.Executed()))
 	if stats.InFlight > 0 || stats.Queued > 0 {
 		line += fmt.Sprintf("; leads %d, queues %d", stats.InFlight, stats.Queued)

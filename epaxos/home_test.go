@@ -71,14 +71,14 @@ func (w *wan) turn(i int) {
 		for _, l := range ready.Led {
 			w.led[i]++
 			for _, p := range l.Proposals {
-				if p&epaxos.Unattended == 0 {
+				if p&epaxos.InternalProposal == 0 {
 					w.answers[p]++
 				}
 			}
 		}
 		for _, d := range ready.Committed {
 			if d.Command != nil {
-				for _, a := range r.Attend(d.ID, d.Command, func(int) bool { return false }) {
+				for _, a := range r.TakeForwarded(d.ID, d.Command, func(int) bool { return false }) {
 					w.answers[a.Proposal]++
 				}
 			}
@@ -180,7 +180,7 @@ func TestLateHome(t *testing.T) {
 		} else {
 			w.run(epaxos.DefaultTiming().Resend + 300*time.Millisecond)
 		}
-		if w.answers[id] != 1 || w.replicas[0].Stats().Late != 1 {
+		if w.answers[id] != 1 || w.replicas[0].Stats().ForwardTimeouts != 1 {
 			t.Errorf("violation of progress: %s: %d responses, %+v", silent, w.answers[id], w.replicas[0].Stats())
 		}
 	}
@@ -192,11 +192,11 @@ func TestForwardedRequestsAtTheEndOfAnEpoch(t *testing.T) {
 	w := contended(t)
 	id := w.write(0)
 	w.run(61 * time.Millisecond)
-	left := w.replicas[0].End(w.now, nil)
+	left := w.replicas[0].EndEpoch(w.now, nil)
 	if len(left) != 1 || len(left[0].Proposals) != 1 || left[0].Proposals[0] != id {
 		t.Errorf("violation of once: the sender still has %+v, want request %d", left, id)
 	}
-	if left := w.replicas[2].End(w.now, nil); len(left) != 0 {
+	if left := w.replicas[2].EndEpoch(w.now, nil); len(left) != 0 {
 		t.Errorf("violation of once: the home still has %+v", left)
 	}
 }
@@ -210,7 +210,7 @@ func TestForwardedRequestWithTheNameOfAnother(t *testing.T) {
 		{Session: name.Session, Number: name.Number, Payload: []byte("other")},
 		{Session: name.Session, Number: name.Number, User: "other"},
 	} {
-		if a := w.replicas[0].Attend(epaxos.InstanceID{}, &epaxos.Command{Requests: []epaxos.Request{other}}, func(int) bool { return false }); len(a) > 0 {
+		if a := w.replicas[0].TakeForwarded(epaxos.InstanceID{}, &epaxos.Command{Requests: []epaxos.Request{other}}, func(int) bool { return false }); len(a) > 0 {
 			t.Errorf("violation of once: %+v counts as the request of proposal %d", other, a[0].Proposal)
 		}
 	}

@@ -61,13 +61,13 @@ func TestG2EntitlementG3Malformed(t *testing.T) {
 		"a leader that does not vote":   epaxos.Recover{ID: at(1, 9, 1), Ballot: own(5)},
 		"more votes than replicas":      epaxos.Waiting{ID: a, Count: 4},
 		"gossip of the wrong length": epaxos.Gossip{
-			Epoch: 1, Executed: zero, Tops: make(epaxos.Dependencies, 2), Stable: zero,
+			Epoch: 1, Executed: zero, HighestSlots: make(epaxos.Dependencies, 2), Stable: zero,
 		},
 		"stable and not executed": epaxos.Gossip{
-			Epoch: 1, Executed: zero, Tops: epaxos.Dependencies{1, 0, 0}, Stable: epaxos.Dependencies{1, 0, 0},
+			Epoch: 1, Executed: zero, HighestSlots: epaxos.Dependencies{1, 0, 0}, Stable: epaxos.Dependencies{1, 0, 0},
 		},
 		"executed and never heard of": epaxos.Gossip{
-			Epoch: 1, Executed: epaxos.Dependencies{1, 0, 0}, Tops: zero, Stable: zero,
+			Epoch: 1, Executed: epaxos.Dependencies{1, 0, 0}, HighestSlots: zero, Stable: zero,
 		},
 		"forgotten in slot 0": epaxos.Truncated{ID: at(1, 1, 0)},
 		"nothing":             nil,
@@ -79,7 +79,7 @@ func TestG2EntitlementG3Malformed(t *testing.T) {
 				if len(p.at(3).disk.state) > 0 || len(p.wire) > 0 {
 					t.Fatal("something came of it")
 				}
-				if tops := p.at(3).Tops(); !tops.Equal(zero) {
+				if tops := p.at(3).HighestSlots(); !tops.Equal(zero) {
 					t.Fatalf("it made %v known", tops)
 				}
 			})
@@ -158,17 +158,17 @@ func TestW5LateReportOfACommit(t *testing.T) {
 func TestS8ForgottenSlot(t *testing.T) {
 	p := newPlayer(shape{3, 1, 1}.membership(), epaxos.DefaultLimits())
 	r := p.at(1)
-	if id, forgot := r.Forgotten(); forgot {
+	if id, forgot := r.LostInstance(); forgot {
 		t.Fatalf("a fresh replica has forgotten %v", id)
 	}
 	r.Step(p.now, epaxos.Envelope{From: 2, To: 1, Message: epaxos.Gossip{
-		Epoch: 1, Executed: make(epaxos.Dependencies, 3), Tops: epaxos.Dependencies{1, 0, 0},
+		Epoch: 1, Executed: make(epaxos.Dependencies, 3), HighestSlots: epaxos.Dependencies{1, 0, 0},
 		Stable: make(epaxos.Dependencies, 3),
 	}})
 	if err := r.Propose(p.now, 1, epaxos.Request{}, write("x")); err != nil {
 		t.Fatal(err)
 	}
-	if id, forgot := r.Forgotten(); !forgot || id.Slot != 1 {
+	if id, forgot := r.LostInstance(); !forgot || id.Slot != 1 {
 		t.Fatalf("slot %d is used twice", id.Slot)
 	}
 }
@@ -181,7 +181,7 @@ func TestG5AFarNumberIsAHint(t *testing.T) {
 	for range 20 {
 		p.now += time.Second
 		r.Step(p.now, epaxos.Envelope{From: 2, To: 1, Message: epaxos.Gossip{
-			Epoch: 1, Executed: none, Tops: epaxos.Dependencies{1 << 40, 1 << 50, 1 << 60}, Stable: none,
+			Epoch: 1, Executed: none, HighestSlots: epaxos.Dependencies{1 << 40, 1 << 50, 1 << 60}, Stable: none,
 		}})
 		r.Tick(p.now)
 		for _, e := range r.Ready().Messages {
@@ -192,10 +192,10 @@ func TestG5AFarNumberIsAHint(t *testing.T) {
 			}
 		}
 	}
-	if id, forgot := r.Forgotten(); forgot {
+	if id, forgot := r.LostInstance(); forgot {
 		t.Errorf("it believes that it has forgotten %v", id)
 	}
-	if tops := r.Tops(); !tops.Equal(none) {
+	if tops := r.HighestSlots(); !tops.Equal(none) {
 		t.Errorf("it sends %v to other replicas", tops)
 	}
 }

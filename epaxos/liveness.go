@@ -222,9 +222,9 @@ func (r *Replica) updateSuspicion(column int) {
 	r.flushRequests()
 }
 
-// Blocked reports the unknown or undecided instances that committed commands are waiting for. They will be fetched or
+// ReportBlockers reports the unknown or undecided instances that committed commands are waiting for. They will be fetched or
 // recovered first.
-func (r *Replica) Blocked(now time.Duration, ids []InstanceID) {
+func (r *Replica) ReportBlockers(now time.Duration, ids []InstanceID) {
 	r.advance(now)
 	for _, id := range ids {
 		in := r.locate(id)

@@ -146,12 +146,12 @@ type Fetch struct {
 
 // Gossip reports the progress of the sender in each column.
 type Gossip struct {
-	Epoch    Epoch
-	Executed Dependencies    // E: the sender has executed all slots up to here and saved the effects
-	Tops     Dependencies    // the highest known slot of each column
-	Stable   Dependencies    // S: every voter has executed all slots up to here and saved the effects
-	Trips    []time.Duration // the round-trip time to each voter; 0 if unknown
-	Stall    time.Duration   // how long the sender usually stalls (rule L12); 0 if unknown
+	Epoch        Epoch
+	Executed     Dependencies    // E: the sender has executed all slots up to here and saved the effects
+	HighestSlots Dependencies    // the highest known slot of each column
+	Stable       Dependencies    // S: every voter has executed all slots up to here and saved the effects
+	RoundTrips   []time.Duration // the round-trip time to each voter; 0 if unknown
+	Stall        time.Duration   // how long the sender usually stalls (rule L12); 0 if unknown
 }
 
 // Probe checks that a voter processes messages. The receiver returns it with Reply set.

@@ -131,7 +131,7 @@ func (p *player) settle(id epaxos.ReplicaID) {
 			p.violated("progress", "a turn of r%d does not end", id)
 		}
 		ready := a.Ready()
-		if slot, forgot := a.Forgotten(); forgot {
+		if slot, forgot := a.LostInstance(); forgot {
 			p.violated("durability", "r%d has forgotten %v", id, slot)
 		}
 		p.save(id, ready)
@@ -298,7 +298,7 @@ func (p *player) step(e epaxos.Envelope) {
 
 func (p *player) tick(id epaxos.ReplicaID) {
 	if a := p.at(id); a.Replica != nil {
-		a.Blocked(p.now, a.graph.Blockers())
+		a.ReportBlockers(p.now, a.graph.Blockers())
 		a.Tick(p.now)
 		p.settle(id)
 	}

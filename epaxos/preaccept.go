@@ -33,7 +33,7 @@ func (r *Replica) lead(command *Command, proposals []ProposalID, limit Limit) {
 	}
 	r.broadcast(0, PreAccept{ID: id, Command: command, Initial: in.initial, Senders: r.senders(proposals)})
 	if id.Slot == r.early {
-		r.ready.Early = id.Slot
+		r.ready.EarlySlot = id.Slot
 	}
 	r.watchOver(in)
 	r.concludePreAccept(in)

@@ -21,8 +21,8 @@ func TestSilentHome(t *testing.T) {
 		if r.Isolated() != (i == 2) {
 			t.Errorf("replica %d: isolated is %t", i+1, r.Isolated())
 		}
-		if i != 2 && r.Decided()[2] < r.Tops()[2] {
-			t.Errorf("violation of progress: replica %d has decided %v of %v", i+1, r.Decided(), r.Tops())
+		if i != 2 && r.Decided()[2] < r.HighestSlots()[2] {
+			t.Errorf("violation of progress: replica %d has decided %v of %v", i+1, r.Decided(), r.HighestSlots())
 		}
 	}
 	w.drops = func(epaxos.Envelope) bool { return false }
@@ -85,7 +85,7 @@ func TestSlowReplica(t *testing.T) {
 	} {
 		for end := w.now + step.lasts; w.now < end; {
 			for i, r := range w.replicas {
-				r.Stalled(w.now, step.stalls[i]*time.Millisecond)
+				r.ReportStall(w.now, step.stalls[i]*time.Millisecond)
 			}
 			clear(w.led)
 			w.load(100*time.Millisecond, 0, 1, 2, 3, 4)

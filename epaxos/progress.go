@@ -4,13 +4,13 @@ import "time"
 
 // Progress is what this replica knows about an instance, for operators.
 type Progress struct {
-	ID        InstanceID
-	Command   *Command      // nil if unknown
-	Known     time.Duration // since when this replica knows the instance
-	Committed time.Duration // since when this replica knows the decision, or 0
-	Recovered ReplicaID     // the replica that has continued after the command leader, or 0
-	Leads     bool          // this replica leads the current attempt to commit the instance
-	Silent    []ReplicaID   // voters that have not responded in this attempt
+	ID           InstanceID
+	Command      *Command      // nil if unknown
+	KnownAt      time.Duration // since when this replica knows the instance
+	CommittedAt  time.Duration // since when this replica knows the decision, or 0
+	RecoveredBy  ReplicaID     // the replica that has continued after the command leader, or 0
+	Leads        bool          // this replica leads the current attempt to commit the instance
+	MissingVotes []ReplicaID   // voters that have not responded in this attempt
 }
 
 // Progress returns what this replica knows about an instance. It returns false if it knows nothing, or has deleted it.
@@ -20,16 +20,16 @@ func (r *Replica) Progress(id InstanceID) (Progress, bool) {
 		return Progress{}, false
 	}
 	p := Progress{
-		ID: id, Command: in.command, Known: in.known, Recovered: in.promised.Replica,
+		ID: id, Command: in.command, KnownAt: in.known, RecoveredBy: in.promised.Replica,
 	}
 	if in.phase == Committed {
-		p.Committed, p.Recovered = max(in.since, 1), in.accepted.Replica
+		p.CommittedAt, p.RecoveredBy = max(in.since, 1), in.accepted.Replica
 	}
 	if in.round != nil {
 		p.Leads = true
 		for column, voter := range r.members.Voters {
 			if column != r.column && !in.round.votes.has(column) {
-				p.Silent = append(p.Silent, voter)
+				p.MissingVotes = append(p.MissingVotes, voter)
 			}
 		}
 	}

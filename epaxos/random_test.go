@@ -59,7 +59,7 @@ func TestRandomSchedules(t *testing.T) {
 			}
 			t.Logf("fast %d slow %d recoveries %d validations %d waits %d no-ops %d again %d forgotten %d, slowest end %v",
 				total.Fast, total.Slow, total.Recoveries, total.Validations, total.Waits, total.NoOps, total.Reproposed,
-				total.Forgotten, slowest)
+				total.Truncated, slowest)
 			if total.Malformed > 0 {
 				t.Error(violation("integrity", "%d messages of correct replicas were called malformed", total.Malformed))
 			}

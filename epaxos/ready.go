@@ -13,10 +13,10 @@ type ConflictIndex interface {
 	Raise(footprint Footprint, into Dependencies)
 	// Above returns the instances above floor that interfere with the footprint, ordered by column and slot.
 	Above(footprint Footprint, floor Dependencies) []Position
-	// Forget removes instances up to floor, which must never decrease. One call will only look at the given number of
+	// Truncate removes instances up to floor, which must never decrease. One call will only look at the given number of
 	// keys and ranges, and the next call continues there. It returns true when it has reached the end and is going to
 	// start again. For removed instances, Raise may return any value up to the floor.
-	Forget(floor Dependencies, entries int) (round bool)
+	Truncate(floor Dependencies, entries int) (round bool)
 	// Len returns the number of distinct keys and ranges.
 	Len() int
 }
@@ -36,9 +36,9 @@ type Ready struct {
 	Records  []Record
 	MustSync bool // messages or decisions rely on a record: sync before you continue
 	Messages []Envelope
-	// Early is an own slot whose PreAccepts may be sent before Records are saved, provided that all earlier records are
+	// EarlySlot is an own slot whose PreAccepts may be sent before Records are saved, provided that all earlier records are
 	// synced (rule S9). It is 0 if there is none.
-	Early     Slot
+	EarlySlot Slot
 	Learned   []Learned
 	Committed []Decision
 	Proposed  []Proposed
@@ -74,6 +74,6 @@ type Led struct {
 	Proposals []ProposalID
 	Fast      bool
 	Disputed  bool          // it took the slow path because a voter knew other dependencies
-	Decided   time.Duration // when this replica committed it
+	DecidedAt time.Duration // when this replica committed it
 	LastVote  ReplicaID     // the voter whose answer completed the quorum; 0 if another replica has committed it
 }

@@ -135,8 +135,8 @@ type Stats struct {
 	Recoveries, Validations, Waits  uint64 // recovery attempts, and how many reached line 57 and line 68
 	NoOps, Reproposed               uint64 // own instances that became no-ops, and requests proposed again
 	Refusals, Malformed, Fetched    uint64 // refused ballots, invalid messages, and fetched instances
-	Forwarded, Late                 uint64 // requests sent to a home, and how many of them were led here after all
-	Forgotten                       uint64 // instances deleted because all voters have executed them
+	Forwarded, ForwardTimeouts      uint64 // requests sent to a home, and how many of them were led here after all
+	Truncated                       uint64 // instances deleted because all voters have executed them
 	Queued, InFlight, InFlightBytes int    // current values
 }
 
@@ -364,9 +364,9 @@ func (r *Replica) Stats() Stats {
 // Membership returns the membership of the epoch.
 func (r *Replica) Membership() Membership { return r.members }
 
-// Tops returns the highest known slot of each column. Decided returns the prefix of committed instances.
-func (r *Replica) Tops() Dependencies    { return r.tops.Clone() }
-func (r *Replica) Decided() Dependencies { return r.decided.Clone() }
+// HighestSlots returns the highest known slot of each column. Decided returns the prefix of committed instances.
+func (r *Replica) HighestSlots() Dependencies { return r.tops.Clone() }
+func (r *Replica) Decided() Dependencies      { return r.decided.Clone() }
 
 func (r *Replica) advance(now time.Duration) { r.now = max(r.now, now) }
 

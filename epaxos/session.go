@@ -39,8 +39,8 @@ func NewSessionID(history History, random [12]byte) SessionID {
 	return id
 }
 
-// Of reports whether the session was opened in this history.
-func (id SessionID) Of(history History) bool {
+// InHistory reports whether the session was opened in this history.
+func (id SessionID) InHistory(history History) bool {
 	return binary.BigEndian.Uint32(id[:]) == uint32(history)
 }
 

@@ -22,9 +22,9 @@ type stalls struct {
 	longest time.Duration // in the current period
 }
 
-// Stalled should be called after each sync. d is the longest time since the previous call in which the replica could
+// ReportStall should be called after each sync. d is the longest time since the previous call in which the replica could
 // not process inputs, because it was waiting for the disk or the processor.
-func (r *Replica) Stalled(now, d time.Duration) {
+func (r *Replica) ReportStall(now, d time.Duration) {
 	r.advance(now)
 	s := &r.stalls
 	s.longest = max(s.longest, min(d, time.Minute), time.Microsecond)

@@ -59,7 +59,7 @@ func (m Membership) FormatMessage(message Message) string {
 		return fmt.Sprintf("Fetch %v", v.IDs)
 	case Gossip:
 		return fmt.Sprintf("Gossip executed=%s tops=%s stable=%s",
-			m.FormatDeps(v.Executed), m.FormatDeps(v.Tops), m.FormatDeps(v.Stable))
+			m.FormatDeps(v.Executed), m.FormatDeps(v.HighestSlots), m.FormatDeps(v.Stable))
 	case Truncated:
 		return fmt.Sprintf("Truncated %v", v.ID)
 	case Probe:

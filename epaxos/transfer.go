@@ -6,31 +6,31 @@ package epaxos
 // Ended is the response to any message about an epoch that has already ended on the sender. The sender can only
 // report what was committed in it.
 type Ended struct {
-	Epoch   Epoch // the current epoch of the sender
-	Decided bool  // the sender still responds to Fetch for the previous epoch
+	Epoch       Epoch // the current epoch of the sender
+	ServesFetch bool  // the sender still responds to Fetch for the previous epoch
 }
 
 // StateRequest requests the next part of the receiver's applied state.
 type StateRequest struct {
-	Epoch Epoch  // the current epoch of the sender; 0 if it has no state yet
-	Since uint64 // the sender has the state as of this group of the receiver's log; 0 if it has none
-	At    uint64 // requests the state as of this group; 0 leaves the choice to the receiver
-	After []byte // requests the part after this key
-	Sum   uint64 // checksum of all previous parts
+	Epoch    Epoch  // the current epoch of the sender; 0 if it has no state yet
+	Since    uint64 // the sender has the state as of this group of the receiver's log; 0 if it has none
+	At       uint64 // requests the state as of this group; 0 leaves the choice to the receiver
+	After    []byte // requests the part after this key
+	Checksum uint64 // checksum of all previous parts
 }
 
 // StateChunk is a part of the applied state: the changes between two groups of the sender's log.
 type StateChunk struct {
-	Since    uint64
-	At       uint64
-	Epoch    Epoch  // the epoch of the state
-	Boundary bool   // the state with which this epoch began on the sender
-	After    []byte // from the request
-	Writes   []StateWrite
-	Sum      uint64       // checksum of all parts including this one; the last one also covers the metadata
-	Last     bool         // no parts follow
-	Gone     bool         // the requested state is no longer available: start again; all other fields are unset
-	Executed Dependencies // E of this state
+	Since       uint64
+	At          uint64
+	Epoch       Epoch  // the epoch of the state
+	EpochStart  bool   // the state with which this epoch began on the sender
+	After       []byte // from the request
+	Writes      []StateWrite
+	Checksum    uint64       // checksum of all parts including this one; the last one also covers the metadata
+	Last        bool         // no parts follow
+	Unavailable bool         // the requested state is no longer available: start again; all other fields are unset
+	Executed    Dependencies // E of this state
 }
 
 // StateWrite sets or deletes a key of the applied state.

@@ -84,7 +84,7 @@ func (p *patience) takesTurn(now time.Duration, s *site, messages []epaxos.Envel
 				p.heard[id] = max(p.heard[id], m.Count)
 				begun++
 			case first < p.turn:
-				if why := p.ended(a, s.replica.Tops(), s.replica.Watermarks().Stable); why != "" {
+				if why := p.ended(a, s.replica.HighestSlots(), s.replica.Watermarks().Stable); why != "" {
 					return violation("progress", "r%d waits on with %v at %v: %s", e.From, id, a.ballot, why)
 				}
 			}

@@ -56,7 +56,7 @@ func (r *Replica) RestoreTruncated(floor Dependencies) error {
 		r.peers[i].stable.Raise(floor)
 	}
 	r.nextSlot = max(r.nextSlot, floor[r.column]+1)
-	r.index.Forget(floor, 0)
+	r.index.Truncate(floor, 0)
 	return nil
 }
 
@@ -100,7 +100,7 @@ func (r *Replica) forget() {
 			}
 			r.instances.drop(column, slot)
 			w.dropped[column] = slot
-			r.stats.Forgotten++
+			r.stats.Truncated++
 		}
 	}
 	if !w.sweeping && !w.swept.Equal(w.truncated) {
@@ -108,7 +108,7 @@ func (r *Replica) forget() {
 		copy(w.swept, w.truncated)
 	}
 	if size := r.index.Len(); w.sweeping {
-		w.sweeping = !r.index.Forget(w.truncated, forgetKeys+max(size/forgetRound, forgetPerNew*(size-w.indexed)))
+		w.sweeping = !r.index.Truncate(w.truncated, forgetKeys+max(size/forgetRound, forgetPerNew*(size-w.indexed)))
 	}
 	w.indexed = r.index.Len()
 }
@@ -178,7 +178,7 @@ type Watermarks struct {
 type Lag struct {
 	Replica   ReplicaID
 	Instances uint64        // executed by this replica, and not by the voter as far as we know
-	For       time.Duration // since its last reported progress
+	Duration  time.Duration // since its last reported progress
 }
 
 // Watermarks returns a copy of the watermarks.
@@ -195,7 +195,7 @@ func (r *Replica) Watermarks() Watermarks {
 			lag.Instances += uint64(slot - min(slot, r.peers[i].executed[column]))
 		}
 		if lag.Instances > 0 {
-			lag.For = r.now - r.peers[i].behindSince
+			lag.Duration = r.now - r.peers[i].behindSince
 		}
 		w.Lags = append(w.Lags, lag)
 	}
@@ -205,9 +205,9 @@ func (r *Replica) Watermarks() Watermarks {
 // Truncated returns G without copying it. The result is valid until the next input and must not be changed.
 func (r *Replica) Truncated() Dependencies { return r.truncated }
 
-// Rewrite saves the complete state of an instance again, so that its older records can be deleted. It returns false
+// RewriteRecord saves the complete state of an instance again, so that its older records can be deleted. It returns false
 // if the instance has been deleted and doesn't need a record.
-func (r *Replica) Rewrite(id InstanceID) bool {
+func (r *Replica) RewriteRecord(id InstanceID) bool {
 	in := r.known(id)
 	if in == nil {
 		return false

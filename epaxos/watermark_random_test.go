@@ -223,13 +223,13 @@ func TestRandomForgetting(t *testing.T) {
 					runOf((*cluster).forgetful, t, *seed+uint64(i), s.membership(), true)
 					t.Fatalf("seed %d failed once and not again: the core is not deterministic", *seed+uint64(i))
 				}
-				total.Forgotten += c.total.Forgotten
+				total.Truncated += c.total.Truncated
 				total.Validations += c.total.Validations
 				total.Malformed += c.total.Malformed
 			}
-			t.Logf("forgotten %d, validations %d", total.Forgotten, total.Validations)
-			if total.Forgotten == 0 || total.Malformed > 0 {
-				t.Errorf("%d instances were forgotten, %d messages were malformed", total.Forgotten, total.Malformed)
+			t.Logf("forgotten %d, validations %d", total.Truncated, total.Validations)
+			if total.Truncated == 0 || total.Malformed > 0 {
+				t.Errorf("%d instances were forgotten, %d messages were malformed", total.Truncated, total.Malformed)
 			}
 		})
 	}

@@ -171,15 +171,15 @@ func TestK3ForgetsWhatAllHaveExecuted(t *testing.T) {
 	for i := range tr.replicas {
 		tr.wantTruncated(i, 0, 0, 0)
 	}
-	if lags := tr.replicas[0].Watermarks().Lags; lags[1].Replica != 3 || lags[1].Instances != 200 || lags[1].For == 0 {
+	if lags := tr.replicas[0].Watermarks().Lags; lags[1].Replica != 3 || lags[1].Instances != 200 || lags[1].Duration == 0 {
 		t.Fatalf("no replica reports that r3 is behind: %+v", lags)
 	}
 	tr.hold = func(epaxos.Envelope) bool { return false }
 	tr.pass(12) // r3 seldom repeats gossip that contains nothing new
 	for i, r := range tr.replicas {
 		tr.wantTruncated(i, 100, 100, 0)
-		if s := r.Stats(); s.Forgotten != 200 {
-			t.Errorf("r%d has dropped %d instances of 200", i+1, s.Forgotten)
+		if s := r.Stats(); s.Truncated != 200 {
+			t.Errorf("r%d has dropped %d instances of 200", i+1, s.Truncated)
 		}
 		if !r.Quiet() {
 			t.Errorf("r%d still has something to do", i+1)
@@ -361,10 +361,10 @@ func TestK6ForgottenStaysForgotten(t *testing.T) {
 			if answered != test.answered || !answered && len(tr.sent) > 0 || len(tr.records[2]) > saved {
 				t.Errorf("sends %+v and saves %d records", tr.sent, len(tr.records[2])-saved)
 			}
-			if tr.replicas[2].Rewrite(a) || tr.replicas[2].Stats().Malformed > 0 {
+			if tr.replicas[2].RewriteRecord(a) || tr.replicas[2].Stats().Malformed > 0 {
 				t.Error("it is known again, or the message was called malformed")
 			}
-			if _, forgot := tr.replicas[2].Forgotten(); forgot {
+			if _, forgot := tr.replicas[2].LostInstance(); forgot {
 				t.Error("a replica that has executed it should not stop")
 			}
 		})
@@ -375,14 +375,14 @@ func TestK6ForgottenStaysForgotten(t *testing.T) {
 func TestK6LostWhatItExecuted(t *testing.T) {
 	tr := newTrio(t)
 	none := make(epaxos.Dependencies, 3)
-	told := epaxos.Gossip{Epoch: 1, Executed: none, Stable: none, Tops: epaxos.Dependencies{0, 4, 0}}
+	told := epaxos.Gossip{Epoch: 1, Executed: none, Stable: none, HighestSlots: epaxos.Dependencies{0, 4, 0}}
 	tr.deliver(epaxos.Envelope{From: 2, To: 1, Message: told})
 	tr.deliver(epaxos.Envelope{From: 2, To: 1, Message: epaxos.Truncated{ID: tr.members.ID(1, 4)}})
-	if _, forgot := tr.replicas[0].Forgotten(); forgot {
+	if _, forgot := tr.replicas[0].LostInstance(); forgot {
 		t.Fatal("one peer alone ends r1")
 	}
 	tr.deliver(epaxos.Envelope{From: 3, To: 1, Message: epaxos.Truncated{ID: tr.members.ID(1, 4)}})
-	if id, forgot := tr.replicas[0].Forgotten(); !forgot || id != tr.members.ID(1, 4) {
+	if id, forgot := tr.replicas[0].LostInstance(); !forgot || id != tr.members.ID(1, 4) {
 		t.Fatalf("r1 does not notice: %v", id)
 	}
 }
@@ -414,8 +414,8 @@ func TestK7RestartOnWhatIsKept(t *testing.T) {
 	tr.pass(8)
 	for i, r := range tr.replicas {
 		tr.wantTruncated(i, 6, 5, 5)
-		if !r.Decided().Equal(r.Tops()) {
-			t.Errorf("r%d has decided %v of %v", i+1, r.Decided(), r.Tops())
+		if !r.Decided().Equal(r.HighestSlots()) {
+			t.Errorf("r%d has decided %v of %v", i+1, r.Decided(), r.HighestSlots())
 		}
 	}
 	if err := tr.replicas[0].RestoreTruncated(epaxos.Dependencies{1}); err == nil {
@@ -429,7 +429,7 @@ func TestK7RewrittenRecordIsWhole(t *testing.T) {
 	tr.hold = func(e epaxos.Envelope) bool { return e.To == 3 }
 	a := tr.put(0, "x")
 	r := tr.replicas[0]
-	if !r.Rewrite(a) {
+	if !r.RewriteRecord(a) {
 		t.Fatal("an instance that is known is not rewritten")
 	}
 	old := len(tr.records[0])
@@ -491,7 +491,7 @@ func TestK6TruncatedBeyondWhatIsKnown(t *testing.T) {
 	tr := newTrio(t)
 	unknown := epaxos.Truncated{ID: epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: 77}}
 	tr.replicas[0].Step(tr.now, epaxos.Envelope{From: 2, To: 1, Message: unknown})
-	if id, forgot := tr.replicas[0].Forgotten(); forgot {
+	if id, forgot := tr.replicas[0].LostInstance(); forgot {
 		t.Fatalf("believes that it has forgotten %v", id)
 	}
 }

@@ -13,7 +13,7 @@ func (n *Node) admit(request *epaxos.Request, f epaxos.Footprint) error {
 	case err != nil:
 		n.fatalErr = err
 		return err
-	case !u.Admin && (n.space == spaceCritical || n.space == spaceLow && f.Controls()):
+	case !u.Admin && (n.space == spaceCritical || n.space == spaceLow && f.IsControl()):
 		return ErrDiskLow
 	case request.Number == 0 && !request.Session.IsZero():
 		return n.sessions.Admit(u, request)

@@ -58,7 +58,7 @@ func TestTimersAreShared(t *testing.T) {
 
 func TestExpiringLeasesDoNotDelayOthers(t *testing.T) {
 	c := newTestCluster(t, 1)
-	grant := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionGrant, TTL: 1000})
+	grant := wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionGrantLease, TTL: 1000})
 	const many = 600
 	c.setUser(wire.User{Name: "greedy", Read: []string{""}})
 	other := sessionOf(many + 1)

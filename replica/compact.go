@@ -205,7 +205,7 @@ func (c *compactor) rewriteLiveRecords(e *epoch, floor epaxos.Dependencies) (gro
 			column, _ := e.membership.Column(id.Replica)
 			if id.Epoch == e.members.Epoch && !floor.Covers(column, id.Slot) && !strays[id] {
 				strays[id] = true
-				e.epaxos.Rewrite(id)
+				e.epaxos.RewriteRecord(id)
 			}
 		}
 		return nil
@@ -226,6 +226,6 @@ func (n *Node) takeTruncation() (rest wire.Group, drop int) {
 	n.compactor.plan = nil
 	return wire.Group{
 		Executed: n.executedAbove(), Prefix: n.executedPrefix(), Truncated: plan.floor, Epoch: n.members.Epoch,
-		Origin: n.receiver.origin, Heard: n.peers.takePositions(),
+		Origin: n.receiver.origin, PeerPositions: n.peers.takePositions(),
 	}, plan.groups
 }

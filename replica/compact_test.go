@@ -48,7 +48,7 @@ func TestNoRewriteWithoutDeletion(t *testing.T) {
 	for _, from := range []epaxos.ReplicaID{2, 3} {
 		executed := epaxos.Dependencies{0, 15_000, 0}
 		n.Deliver(now, from, wire.FrameHeader{Group: 1}, []epaxos.Message{epaxos.Gossip{
-			Epoch: 1, Executed: executed, Stable: executed, Tops: epaxos.Dependencies{0, 25_000, 0},
+			Epoch: 1, Executed: executed, Stable: executed, HighestSlots: epaxos.Dependencies{0, 25_000, 0},
 		}})
 	}
 	before := store.LastGroup()

@@ -71,7 +71,7 @@ type Core interface {
 	Restore(record epaxos.Record) error
 	Restored(now time.Duration) error
 	Stats() epaxos.Stats
-	Tops() epaxos.Dependencies
+	HighestSlots() epaxos.Dependencies
 }
 
 // Order receives the decisions and returns the next command to execute. It is the *graph.Graph itself, unless

@@ -57,7 +57,7 @@ func TestReplicaWithLostDataIsSilent(t *testing.T) {
 	detectable := 0
 	for kept := range last {
 		for _, peer := range []*replica.Node{nodes[0], nodes[2]} {
-			if hello := peer.Hello(2); int(hello.Heard.Group) > kept {
+			if hello := peer.Hello(2); int(hello.PeerPosition.Group) > kept {
 				detectable++
 				checkSilentAfterDataLoss(t, newRecordingStore(t, stores[1].batches[:kept]), hello)
 			}
@@ -147,7 +147,7 @@ func checkSilentAfterDataLoss(t *testing.T, disk *recordingStore, hello wire.Hel
 	kept := disk.LastGroup()
 	if messages, err := ask(10 * time.Second); err != nil || len(messages) > 0 {
 		t.Fatalf("violation of promise: on probation, with %d groups of %d, the replica sends %v, %v",
-			kept, hello.Heard.Group, messages, err)
+			kept, hello.PeerPosition.Group, messages, err)
 	}
 	if err := n.HandleHello(11*time.Second, hello); err != nil && !errors.Is(err, replica.ErrDataLost) {
 		t.Fatal(err)
@@ -155,7 +155,7 @@ func checkSilentAfterDataLoss(t *testing.T, disk *recordingStore, hello wire.Hel
 	messages, err := ask(12 * time.Second)
 	if len(messages) > 0 || !errors.Is(err, replica.ErrDataLost) {
 		t.Fatalf("violation of promise: with %d groups of the %d that replica %d has heard of, the replica sends %v, %v",
-			kept, hello.Heard.Group, hello.Replica, messages, err)
+			kept, hello.PeerPosition.Group, hello.Replica, messages, err)
 	}
 }
 
@@ -186,7 +186,7 @@ func TestPowerFailureWithLostSync(t *testing.T) {
 					c.runFor(later)
 					c.mustAnswer(write)
 					c.restartWithLostSync(faulty, kept, last)
-					read := c.read((faulty+1)%3, "k", wire.Linearizable, wire.Token{})
+					read := c.read((faulty+1)%3, "k", wire.Linearizable, wire.ReadToken{})
 					c.runFor(10 * time.Second)
 					if got := c.resultValue(read); got != "v" {
 						t.Errorf("violation of durability: the write is lost, the read shows %q", got)

@@ -139,7 +139,7 @@ func (n *Node) refuseDeferred(r *deferredRequest, reason error, answers []Answer
 	if r.proposal&internalProposal == 0 {
 		return append(answers, Answer{Proposal: r.proposal, Aborted: true, Cause: reason})
 	}
-	if id, forwarded := n.epaxos.Abandon(&r.request); forwarded {
+	if id, forwarded := n.epaxos.AbandonForwarded(&r.request); forwarded {
 		return append(answers, Answer{Proposal: id, Unknown: true, Cause: reason})
 	}
 	return answers

@@ -56,7 +56,7 @@ func (n *Node) measureStorage() {
 // checkStorage returns an error if a request could add data for which there is no space.
 func (n *Node) checkStorage(u *wire.User, payload []byte, f epaxos.Footprint) error {
 	above := u.Quota > 0 && n.state.Usage(u.Name) >= u.Quota
-	if !above && n.space == spaceAmple || f.Controls() || f.ReadsOnly() {
+	if !above && n.space == spaceAmple || f.IsControl() || f.ReadsOnly() {
 		return nil
 	}
 	switch m, knows := n.config.Machine.(execution.Grower); {

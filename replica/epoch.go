@@ -186,7 +186,7 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) state.Re
 	switch {
 	case err != nil:
 		result.Refused = "a malformed request"
-	case !user.Admin && (c.Kind != wire.ControlSnapshot || user.None()):
+	case !user.Admin && (c.Kind != wire.ControlSnapshot || user.HasNoRights()):
 		return state.Result{Status: state.Forbidden}
 	case c.Kind == wire.ControlSnapshot:
 		n.snapshots.AddPending(v.ID, user, c.TTL)
@@ -200,14 +200,14 @@ func (n *Node) executeControl(v *graph.Vertex, request *epaxos.Request) state.Re
 			n.timers.NotePeerExpiry(n.now, c.Timers)
 		}
 		n.fatalErr = cmp.Or(n.fatalErr, n.state.Expire(n.config.Machine, v.Command.Footprint, c.Timers))
-	case c.Kind == wire.ControlRaise:
+	case c.Kind == wire.ControlRaiseFloor:
 		n.fatalErr = cmp.Or(n.fatalErr, n.state.RaiseTombstoneFloor(c.Floor))
-	case c.Kind == wire.ControlCollect:
+	case c.Kind == wire.ControlCollectTombstones:
 		n.fatalErr = cmp.Or(n.fatalErr, n.state.CollectTombstones(string(c.From), string(c.End), c.Floor))
 	case n.nextMembers != nil || !v.Command.Footprint.EndsEpoch():
 		result.Refused = "a Reconfigure must be a command of its own"
 	default:
-		if err := n.members.Succeed(c.Members); err != nil {
+		if err := n.members.ValidateNext(c.Members); err != nil {
 			result.Refused = err.Error()
 			break
 		}
@@ -239,11 +239,11 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 	n.sender.pinBoundary(n.nextMembers.Epoch)
 	n.receiver.origin = nil
 	old, marks := n.epaxos, n.epaxos.Watermarks()
-	left := old.End(n.now, n.lastExecuted)
+	left := old.EndEpoch(n.now, n.lastExecuted)
 	n.previous = previousEpoch{
 		core: old,
 		gossip: epaxos.Gossip{
-			Epoch: n.members.Epoch, Executed: marks.Executed, Tops: old.Tops(), Stable: marks.Stable,
+			Epoch: n.members.Epoch, Executed: marks.Executed, HighestSlots: old.HighestSlots(), Stable: marks.Stable,
 		},
 	}
 	n.pending, n.hasState, n.holdsInitialState = epaxos.Ready{}, true, true
@@ -253,7 +253,7 @@ func (n *Node) endEpoch(answers []Answer) ([]Answer, error) {
 	}
 	for _, u := range left {
 		if n.core != nil && !u.Command.Footprint.EndsEpoch() {
-			n.epaxos.Adopt(n.now, u)
+			n.epaxos.ProposeUnfinished(n.now, u)
 			continue
 		}
 		for _, proposal := range u.Proposals {

@@ -28,7 +28,7 @@ const endedInterval = 200 * time.Millisecond
 // previous epoch is sent as well, so that the peer can fetch its decisions.
 func (n *Node) sendEnded(p *peer, decided bool) {
 	p.endedSentAt = n.now
-	n.send(p.Replica, epaxos.Ended{Epoch: n.members.Epoch, Decided: decided})
+	n.send(p.Replica, epaxos.Ended{Epoch: n.members.Epoch, ServesFetch: decided})
 	if decided {
 		n.send(p.Replica, n.previous.gossip)
 	}

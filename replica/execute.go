@@ -15,9 +15,9 @@ import (
 type Answer struct {
 	Proposal epaxos.ProposalID
 	Result   []byte
-	Status   state.Status  // of a session's request
-	Token    wire.Token    // covers everything that the result may show
-	AsOf     time.Duration // of a stale read: it includes every write acknowledged before this time; 0 if unknown
+	Status   state.Status   // of a session's request
+	Token    wire.ReadToken // covers everything that the result may show
+	AsOf     time.Duration  // of a stale read: it includes every write acknowledged before this time; 0 if unknown
 	// Aborted means that the epoch ended before the request was executed, and that this replica cannot propose it again.
 	// It never takes effect.
 	Aborted bool
@@ -150,7 +150,7 @@ func (n *Node) apply(v *graph.Vertex) ([]state.Result, error) {
 	switch {
 	case v.Command.Footprint.ReadsOnly():
 		return nil, nil
-	case !v.Command.Footprint.Controls():
+	case !v.Command.Footprint.IsControl():
 		return n.state.Execute(n.config.Machine, v)
 	}
 	results := make([]state.Result, len(v.Command.Requests))
@@ -178,10 +178,10 @@ func (n *Node) submitDecisions() {
 func (n *Node) appendAnswers(v *graph.Vertex, results []state.Result, answers []Answer) ([]Answer, error) {
 	if results != nil {
 		deferred := func(i int) bool { return results[i].Status == state.Deferred }
-		for _, a := range n.epaxos.Attend(v.ID, v.Command, deferred) {
+		for _, a := range n.epaxos.TakeForwarded(v.ID, v.Command, deferred) {
 			answers = append(answers, Answer{
 				Proposal: a.Proposal, Led: epaxos.Led{ID: v.ID, Fast: a.Fast}, Delay: v.Delay,
-				Result: results[a.Request].Value, Status: results[a.Request].Status,
+				Result: results[a.Index].Value, Status: results[a.Index].Status,
 			})
 		}
 	}

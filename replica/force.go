@@ -50,7 +50,7 @@ func OpenSurvivor(config Config) (*Survivor, error) {
 	if n.core == nil {
 		return s, nil
 	}
-	executed, above, tops := n.executedPrefix(), n.executedAbove(), n.core.Tops()
+	executed, above, tops := n.executedPrefix(), n.executedAbove(), n.core.HighestSlots()
 	for column, replica := range n.membership.Voters {
 		l := Loss{Replica: replica, From: executed[column] + 1, To: tops[column]}
 		if l.To >= l.From {

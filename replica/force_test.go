@@ -86,7 +86,7 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.start(0)
-	if got := c.resultValue(c.readAndRun(0, "a", wire.Stale, wire.Token{})); got != "third" {
+	if got := c.resultValue(c.readAndRun(0, "a", wire.Stale, wire.ReadToken{})); got != "third" {
 		t.Errorf("violation of durability: a is %q", got)
 	}
 }
@@ -130,7 +130,7 @@ func TestForceBeginsAHistory(t *testing.T) {
 		t.Fatal(err)
 	}
 	// More commands may have been executed in the lost cluster, so the token may contain instance IDs that are used again.
-	lost.Told = wire.InstanceSet{Epoch: 2, Columns: []wire.InstanceColumn{{Replica: 2, Prefix: 1000}}}
+	lost.Delivered = wire.InstanceSet{Epoch: 2, Columns: []wire.InstanceColumn{{Replica: 2, Prefix: 1000}}}
 	if r := c.poll(1, wire.AppendWatchToken(nil, &lost)); !r.Resync {
 		t.Errorf("violation of linearizability: a watch by a token of the history before: %+v", r)
 	}

@@ -105,7 +105,7 @@ func (v *fuzzNode) sendHello(h *hostile.FuzzInput) {
 	case 3:
 		hello.Group = h.Slot()
 	case 4:
-		hello.PeerIncarnation, hello.Heard = uint64(h.IntN(3)), wire.Position{Group: h.Slot(), Seal: h.Slot()}
+		hello.PeerIncarnation, hello.PeerPosition = uint64(h.IntN(3)), wire.Position{Group: h.Slot(), Seal: h.Slot()}
 	case 5:
 		body := h.Take(40)
 		var err error
@@ -167,17 +167,17 @@ func (v *fuzzNode) applyInput(h *hostile.FuzzInput) {
 func crossEpochMessage(h *hostile.FuzzInput) epaxos.Message {
 	switch h.IntN(3) {
 	case 0:
-		return epaxos.Ended{Epoch: epaxos.Epoch(1 + h.IntN(3)), Decided: h.IntN(2) == 0}
+		return epaxos.Ended{Epoch: epaxos.Epoch(1 + h.IntN(3)), ServesFetch: h.IntN(2) == 0}
 	case 1:
 		return epaxos.StateRequest{
 			Epoch: epaxos.Epoch(h.IntN(3)), Since: uint64(h.IntN(4)), At: uint64(h.IntN(4)),
-			After: h.Take(h.IntN(3)), Sum: h.Slot(),
+			After: h.Take(h.IntN(3)), Checksum: h.Slot(),
 		}
 	default:
 		return epaxos.StateChunk{
 			Since: uint64(h.IntN(2)), At: uint64(h.IntN(3)), Epoch: epaxos.Epoch(h.IntN(4)),
-			Boundary: h.IntN(2) == 0, Writes: []epaxos.StateWrite{{Key: h.Take(2), Value: h.Take(3)}},
-			Sum: h.Slot(), Last: h.IntN(2) == 0, Gone: h.IntN(4) == 0,
+			EpochStart: h.IntN(2) == 0, Writes: []epaxos.StateWrite{{Key: h.Take(2), Value: h.Take(3)}},
+			Checksum: h.Slot(), Last: h.IntN(2) == 0, Unavailable: h.IntN(4) == 0,
 		}
 	}
 }

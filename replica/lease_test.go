@@ -88,13 +88,13 @@ func TestLeaseCloseRacesWithAttach(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ended, attached := c.sessionResult(ends).Gone, result.Status == wire.OpOK
+	ended, attached := c.sessionResult(ends).NotFound, result.Status == wire.OpOK
 	if ended == attached || c.exists(2, "a") == ended || c.exists(2, "b") == ended {
 		t.Fatalf("violation of once: ended %v, attached %v, a %v, b %v", ended, attached, c.exists(2, "a"), c.exists(2, "b"))
 	}
 	again := c.proposeSessionOp(1, lease, wire.SessionOp{Kind: wire.SessionClose})
 	c.runFor(time.Second)
-	if !c.sessionResult(again).Gone || c.exists(0, "a") || c.exists(0, "b") {
+	if !c.sessionResult(again).NotFound || c.exists(0, "a") || c.exists(0, "b") {
 		t.Error("violation of once: a key outlives its lease")
 	}
 }

@@ -48,7 +48,7 @@ func TestLeasesLeaveRoomForSessions(t *testing.T) {
 		c.lastProposal++
 		return c.nodes[0].Propose(c.now, c.lastProposal, request, nil)
 	}
-	if err := propose(wire.SessionGrant); !errors.Is(err, sessions.ErrTooManyLeases) {
+	if err := propose(wire.SessionGrantLease); !errors.Is(err, sessions.ErrTooManyLeases) {
 		t.Errorf("a lease more: %v", err)
 	}
 	if err := propose(wire.SessionOpen); err != nil {
@@ -93,7 +93,7 @@ func TestOneUserCannotTakeAllLeases(t *testing.T) {
 		kind    wire.SessionKind
 		refused bool
 	}{
-		{"leaky", wire.SessionGrant, true}, {"leaky", wire.SessionOpen, false}, {"other", wire.SessionGrant, false},
+		{"leaky", wire.SessionGrantLease, true}, {"leaky", wire.SessionOpen, false}, {"other", wire.SessionGrantLease, false},
 	} {
 		op := wire.SessionOp{Kind: test.kind, TTL: 1000}
 		c.lastProposal++

@@ -103,7 +103,7 @@ func (n *Node) Propose(now time.Duration, id epaxos.ProposalID, request epaxos.R
 
 // internalProposal marks proposals that are made by the node itself. There is no client that is waiting for their
 // results.
-const internalProposal = epaxos.Unattended
+const internalProposal = epaxos.InternalProposal
 
 // nextInternalID returns an ID for a proposal of the node itself.
 func (n *Node) nextInternalID() epaxos.ProposalID {
@@ -179,7 +179,7 @@ func (n *Node) step(p *peer, m epaxos.Message) {
 		return
 	case epaxos.Ended:
 		n.peers.noteEpoch(p, m.Epoch)
-		p.hasDecisions = m.Decided
+		p.hasDecisions = m.ServesFetch
 		if p.wasMember && !p.member && n.admitted && n.now-p.endedSentAt >= endedInterval {
 			n.sendEnded(p, false) // the peer was removed and waits for this message (rule M12)
 		}
@@ -230,7 +230,7 @@ func (n *Node) Tick(now time.Duration) {
 	n.measureStorage()
 	if n.core != nil {
 		if blocked := n.graph.Blockers(); len(blocked) > 0 {
-			n.epaxos.Blocked(n.now, blocked)
+			n.epaxos.ReportBlockers(n.now, blocked)
 		}
 		n.core.Tick(n.now)
 		n.deferred.due = true // the queue of the core may have room again
@@ -290,7 +290,7 @@ func (n *Node) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
 // Busy reports whether Save and Execute still have work to do without further input.
 func (n *Node) Busy() bool {
 	return n.core != nil && n.core.HasReady() || len(n.pending.Messages) > 0 || n.nextMembers != nil && n.admitted ||
-		n.workLeft || n.receiver.note.Whole && n.receiver.verified.lastKey == nil
+		n.workLeft || n.receiver.note.Complete && n.receiver.verified.lastKey == nil
 }
 
 // Queued returns the number of requests that wait because a limit has been reached.
@@ -305,7 +305,7 @@ func (n *Node) Queued() int {
 func (n *Node) Quiet() bool {
 	return (n.core == nil || n.core.Quiet() && n.timers.Quiet(n.now) && n.sessions.Quiet()) &&
 		!n.unsaved.dirty && n.unsaved.batch == nil && n.diskFullErr == nil &&
-		n.compactor.plan == nil && !n.transferring() && !n.watches.Due() && n.collector.cursor == "" && !n.measuringUsage
+		n.compactor.plan == nil && !n.transferring() && !n.watches.HasWork() && n.collector.cursor == "" && !n.measuringUsage
 }
 
 func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }

@@ -142,12 +142,12 @@ func (ps *peerSet) recordPosition(id epaxos.ReplicaID, incarnation uint64, posit
 }
 
 // takePositions returns the positions to be saved with the next group.
-func (ps *peerSet) takePositions() []wire.Heard {
-	var heard []wire.Heard
+func (ps *peerSet) takePositions() []wire.PeerPosition {
+	var heard []wire.PeerPosition
 	for _, p := range ps.all {
 		if p.positionUnsaved {
 			p.positionUnsaved = false
-			heard = append(heard, wire.Heard{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.position})
+			heard = append(heard, wire.PeerPosition{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.position})
 		}
 	}
 	return heard

@@ -19,7 +19,7 @@ func TestFalsePeerClaimsAreHarmless(t *testing.T) {
 	c.putKeys(3, "before")
 	honest := c.nodes[2].Hello(1)
 	far := honest
-	far.Heard.Group = 1 << 60
+	far.PeerPosition.Group = 1 << 60
 	ahead, members := honest, honest.Members.Clone()
 	members.Epoch = math.MaxUint32
 	ahead.Members = &members
@@ -37,7 +37,7 @@ func TestFalsePeerClaimsAreHarmless(t *testing.T) {
 	}
 	old, proven := c.stores[0].Clone(), honest
 	c.putKeys(3, "more")
-	proven.Heard = c.nodes[0].Position()
+	proven.PeerPosition = c.nodes[0].Position()
 	c.stores[0], c.configs[0].Store = old, old
 	c.start(0)
 	if err := c.nodes[0].HandleHello(c.now, proven); !errors.Is(err, replica.ErrDataLost) {

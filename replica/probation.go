@@ -39,7 +39,7 @@ func (n *Node) Hello(to epaxos.ReplicaID) wire.Hello {
 		hello.Members = &members
 	}
 	if p := n.peers.find(to); p != nil {
-		hello.PeerIncarnation, hello.Heard = p.Incarnation, p.position
+		hello.PeerIncarnation, hello.PeerPosition = p.Incarnation, p.position
 	}
 	return hello
 }
@@ -54,9 +54,9 @@ func (n *Node) HandleHello(now time.Duration, h wire.Hello) error {
 		return err
 	}
 	last := n.config.Store.LastGroup()
-	if h.Heard.Group > last && h.Heard.Seal == n.config.signPosition(h.Heard.Group) {
+	if h.PeerPosition.Group > last && h.PeerPosition.Seal == n.config.signPosition(h.PeerPosition.Group) {
 		n.fatalErr = fmt.Errorf("replica %d knows group %d of this replica, but the log ends at group %d: %w",
-			h.Replica, h.Heard.Group, last, ErrDataLost)
+			h.Replica, h.PeerPosition.Group, last, ErrDataLost)
 	}
 	if n.fatalErr != nil {
 		return n.fatalErr

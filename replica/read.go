@@ -21,7 +21,7 @@ var ErrOtherHistory = errors.New("it belongs to another history: the cluster was
 	"snapshot, or continued by a single replica")
 
 // fromOtherHistory reports whether a token belongs to a different history (rule Q8).
-func (e *epoch) fromOtherHistory(t *wire.Token) bool {
+func (e *epoch) fromOtherHistory(t *wire.ReadToken) bool {
 	return t.Epoch != 0 && t.History != e.members.History
 }
 
@@ -32,7 +32,7 @@ type Read struct {
 	User        string           // see epaxos.Request
 	Footprint   epaxos.Footprint // may only contain reads
 	Consistency wire.Consistency
-	Token       wire.Token        // for SessionConsistency
+	Token       wire.ReadToken    // for SessionConsistency
 	Snapshot    epaxos.InstanceID // for SnapshotConsistency
 	Admin       bool              // only check that the user is an administrator
 
@@ -83,7 +83,7 @@ func (n *Node) Read(now time.Duration, r Read) error {
 	if r.Consistency != wire.SnapshotConsistency && !r.Footprint.ReadsOnly() {
 		return errors.New("a read must not write, and can only read keys of the state machine")
 	}
-	if r.Consistency == wire.Linearizable && !r.Footprint.Point() {
+	if r.Consistency == wire.Linearizable && !r.Footprint.IsSingleKey() {
 		return errors.New("a linearizable read of several keys must be a command")
 	}
 	switch {
@@ -141,7 +141,7 @@ func (n *Node) probeStaleness() {
 
 // fromEarlierEpoch reports whether a token belongs to an earlier epoch. If so, this replica has executed all instances
 // that it covers.
-func (e *epoch) fromEarlierEpoch(t wire.Token) bool { return t.Epoch < e.members.Epoch }
+func (e *epoch) fromEarlierEpoch(t wire.ReadToken) bool { return t.Epoch < e.members.Epoch }
 
 // CancelRead removes a read. Its result is not returned.
 func (n *Node) CancelRead(id epaxos.ProposalID) { n.reads.cancelled[id] = struct{}{} }
@@ -169,7 +169,7 @@ func (rs *readQueue) setReadPoints(m *wire.Members, points []epaxos.ReadPoint) {
 	}
 	for i := range rs.waiting {
 		if r := &rs.waiting[i]; deps[r.Proposal] != nil {
-			r.hasReadPoint, r.Token = true, wire.Token{History: m.History, Epoch: m.Epoch, Deps: deps[r.Proposal]}
+			r.hasReadPoint, r.Token = true, wire.ReadToken{History: m.History, Epoch: m.Epoch, Deps: deps[r.Proposal]}
 		}
 	}
 }
@@ -314,7 +314,7 @@ func (e *epoch) setTokens(answers []Answer) {
 	if len(answers) == 0 || e.graph == nil {
 		return
 	}
-	token := wire.Token{History: e.members.History, Epoch: e.members.Epoch, Deps: e.graph.HighestExecuted()}
+	token := wire.ReadToken{History: e.members.History, Epoch: e.members.Epoch, Deps: e.graph.HighestExecuted()}
 	for i := range answers {
 		if !answers[i].readsSnapshot {
 			answers[i].Token = token

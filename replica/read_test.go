@@ -13,7 +13,7 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-func (c *testCluster) read(i int, key string, consistency wire.Consistency, token wire.Token) epaxos.ProposalID {
+func (c *testCluster) read(i int, key string, consistency wire.Consistency, token wire.ReadToken) epaxos.ProposalID {
 	c.t.Helper()
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte(key)})
 	footprint, err := kv.Machine{}.Footprint(payload)
@@ -49,7 +49,7 @@ func TestLinearizableRead(t *testing.T) {
 	w := c.put(0, "k", "new")
 	c.runFor(0)
 	c.mustAnswer(w)
-	stale, read := c.read(2, "k", wire.Stale, wire.Token{}), c.read(2, "k", wire.Linearizable, wire.Token{})
+	stale, read := c.read(2, "k", wire.Stale, wire.ReadToken{}), c.read(2, "k", wire.Linearizable, wire.ReadToken{})
 	c.runFor(0)
 	if got := c.resultValue(stale); got != "" {
 		t.Fatalf("the stale read shows %q: the test shows nothing", got)
@@ -75,7 +75,7 @@ func TestReadIgnoresRepliesFromBeforeRestart(t *testing.T) {
 		}
 		return e.To == 3
 	}
-	c.read(2, "k", wire.Linearizable, wire.Token{})
+	c.read(2, "k", wire.Linearizable, wire.ReadToken{})
 	c.runFor(0)
 	if len(late) != 2 {
 		t.Fatalf("%d replies, want 2", len(late))
@@ -87,7 +87,7 @@ func TestReadIgnoresRepliesFromBeforeRestart(t *testing.T) {
 	c.crash(2)
 	c.exchangeHellos()
 	c.runFor(0)
-	read := c.read(2, "k", wire.Linearizable, wire.Token{})
+	read := c.read(2, "k", wire.Linearizable, wire.ReadToken{})
 	c.runFor(0)
 	for _, e := range late[:2] {
 		c.nodes[2].Deliver(c.now, e.From, wire.FrameHeader{}, []epaxos.Message{e.Message})
@@ -132,7 +132,7 @@ func TestReadShowsAddsInRealTimeOrder(t *testing.T) {
 		first := c.add(1, "sum", 100)
 		c.runFor(0)
 		c.mustAnswer(first)
-		read := c.read(0, "sum", wire.Linearizable, wire.Token{})
+		read := c.read(0, "sum", wire.Linearizable, wire.ReadToken{})
 		c.runFor(0)
 		if _, early := c.answers[read]; early {
 			t.Fatal("violation of linearizability: the read is served without the first add")
@@ -182,7 +182,7 @@ func TestReadWaitsForExecutionBacklog(t *testing.T) {
 		c.runFor(0)
 		c.mustAnswer(w)
 	}
-	read := c.read(2, "k", wire.Linearizable, wire.Token{})
+	read := c.read(2, "k", wire.Linearizable, wire.ReadToken{})
 	c.runFor(0)
 	slices.Reverse(decided) // so that the replica can order both at the same time
 	c.nodes[2].Deliver(c.now, 1, wire.FrameHeader{}, append(preAccepts, decided...))
@@ -198,7 +198,7 @@ func TestReadsDoNotWrite(t *testing.T) {
 	c.put(0, "k", "v")
 	c.runFor(5 * time.Second)
 	before := c.stores[1].LastGroup()
-	id := c.read(1, "k", wire.Linearizable, wire.Token{})
+	id := c.read(1, "k", wire.Linearizable, wire.ReadToken{})
 	c.runFor(0)
 	if got := c.resultValue(id); got != "v" || c.stores[1].LastGroup() != before {
 		t.Errorf("it shows %q, and the log goes from group %d to %d", got, before, c.stores[1].LastGroup())
@@ -241,7 +241,7 @@ func TestSessionRead(t *testing.T) {
 func TestReadAcrossEpochs(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.drop = func(e epaxos.Envelope) bool { return e.To == 3 || e.From == 3 }
-	read := c.read(2, "k", wire.Linearizable, wire.Token{})
+	read := c.read(2, "k", wire.Linearizable, wire.ReadToken{})
 	c.runFor(0)
 	c.reconfigure(0, func(m *wire.Members) { m.E = 0 })
 	c.runFor(2 * time.Second)
@@ -264,7 +264,7 @@ func TestInvalidReadsAreRejected(t *testing.T) {
 		}
 	}
 	err := c.nodes[0].Read(c.now, replica.Read{
-		Consistency: wire.SessionConsistency, Token: wire.Token{Epoch: 9},
+		Consistency: wire.SessionConsistency, Token: wire.ReadToken{Epoch: 9},
 		Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "k"}},
 	})
 	if !errors.Is(err, replica.ErrBehind) {
@@ -309,7 +309,7 @@ func TestLearnerBecomesIdle(t *testing.T) {
 		m.F, m.E = 0, 0
 	})
 	c.runFor(5 * time.Second)
-	first, second := c.read(2, "k", wire.Stale, wire.Token{}), c.read(2, "k", wire.Stale, wire.Token{})
+	first, second := c.read(2, "k", wire.Stale, wire.ReadToken{}), c.read(2, "k", wire.Stale, wire.ReadToken{})
 	c.turn(2)
 	c.mustAnswer(first)
 	if _, answered := c.answers[second]; answered || !c.nodes[2].Busy() {
@@ -322,7 +322,7 @@ func TestLearnerBecomesIdle(t *testing.T) {
 	}
 }
 
-func (c *testCluster) readAndRun(i int, key string, consistency wire.Consistency, token wire.Token) epaxos.ProposalID {
+func (c *testCluster) readAndRun(i int, key string, consistency wire.Consistency, token wire.ReadToken) epaxos.ProposalID {
 	c.t.Helper()
 	id := c.read(i, key, consistency, token)
 	c.runFor(0)

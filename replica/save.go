@@ -43,14 +43,14 @@ func (n *Node) BeforeSave(now time.Duration) []epaxos.Envelope {
 	if n.fatalErr != nil || n.nextMembers != nil || p.MustSync { // an earlier turn has unsynced records
 		return nil
 	}
-	p.Early = 0
+	p.EarlySlot = 0
 	n.takeReady()
-	if p.Early == 0 || n.fatalErr != nil {
+	if p.EarlySlot == 0 || n.fatalErr != nil {
 		return nil
 	}
 	var early, rest []epaxos.Envelope
 	for _, e := range p.Messages {
-		if m, ok := e.Message.(epaxos.PreAccept); ok && m.ID.Slot == p.Early && m.ID.Replica == n.config.ID {
+		if m, ok := e.Message.(epaxos.PreAccept); ok && m.ID.Slot == p.EarlySlot && m.ID.Replica == n.config.ID {
 			early = append(early, e)
 		} else {
 			rest = append(rest, e)
@@ -134,7 +134,7 @@ func (n *Node) takeReady() {
 	if n.core == nil {
 		return
 	}
-	if id, forgot := n.epaxos.Forgotten(); forgot && n.fatalErr == nil {
+	if id, forgot := n.epaxos.LostInstance(); forgot && n.fatalErr == nil {
 		n.fatalErr = fmt.Errorf("peers know instance %v of this replica: %w", id, ErrDataLost)
 	}
 	if !n.core.HasReady() {
@@ -152,7 +152,7 @@ func (n *Node) takeReady() {
 	}
 	p := &n.pending
 	p.MustSync = p.MustSync || ready.MustSync
-	p.Messages, p.Early = concat(p.Messages, ready.Messages), ready.Early
+	p.Messages, p.EarlySlot = concat(p.Messages, ready.Messages), ready.EarlySlot
 	p.Learned = concat(p.Learned, ready.Learned)
 	p.Committed = concat(p.Committed, ready.Committed)
 	p.Proposed = concat(p.Proposed, ready.Proposed)
@@ -200,7 +200,7 @@ func (n *Node) flush(withState bool) error {
 func (n *Node) buildBatch(withState bool) {
 	u := &n.unsaved
 	u.batch = &storage.Batch{}
-	rest := wire.Group{Heard: n.peers.takePositions()}
+	rest := wire.Group{PeerPositions: n.peers.takePositions()}
 	if withState {
 		for _, w := range n.state.TakeWrites() {
 			u.batch.Writes = append(u.batch.Writes, storage.Write(w))
@@ -211,7 +211,7 @@ func (n *Node) buildBatch(withState bool) {
 		if n.compactor.plan != nil {
 			rest, u.batch.DropGroups = n.takeTruncation()
 		}
-		u.prefix, rest.Rest = n.executedPrefix(), n.restOfComponent()
+		u.prefix, rest.ComponentRest = n.executedPrefix(), n.restOfComponent()
 	}
 	u.batch.Group = wire.AppendGroupRecords(u.buffer[:0], u.records, u.recordCount, &rest)
 	u.records, u.recordCount = u.records[:0], 0

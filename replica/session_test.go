@@ -25,7 +25,7 @@ func (c *testCluster) openSession(i int, ttl time.Duration) epaxos.SessionID {
 
 func (c *testCluster) grantLease(i int, ttl time.Duration) epaxos.SessionID {
 	c.t.Helper()
-	return c.createSession(i, wire.SessionGrant, ttl)
+	return c.createSession(i, wire.SessionGrantLease, ttl)
 }
 
 func (c *testCluster) createSession(i int, kind wire.SessionKind, ttl time.Duration) epaxos.SessionID {
@@ -120,7 +120,7 @@ func TestSessionsOpenedAcrossAnEpoch(t *testing.T) {
 		if a.Token.Epoch != 2 {
 			t.Fatalf("the session was opened in epoch %d: the test shows nothing", a.Token.Epoch)
 		}
-		if r := c.sessionResult(id); r.Gone || r.ID != sessionOf(id) {
+		if r := c.sessionResult(id); r.NotFound || r.ID != sessionOf(id) {
 			t.Errorf("violation of once: session %v: %+v", sessionOf(id), r)
 		}
 	}

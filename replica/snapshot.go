@@ -16,7 +16,7 @@ const snapshotReadTimeout = time.Second
 
 // createsSnapshot reports whether a control request creates a snapshot.
 func createsSnapshot(request *epaxos.Request, f epaxos.Footprint) bool {
-	if !f.Controls() || f.EndsEpoch() {
+	if !f.IsControl() || f.EndsEpoch() {
 		return false
 	}
 	c, err := wire.DecodeControl(request.Payload)
@@ -43,7 +43,7 @@ func (e *epoch) awaitSnapshot(now time.Duration, r *pendingRead) error {
 	if e.core == nil || !votes || r.Snapshot.Epoch < e.members.Epoch {
 		return nil // there is nothing to wait for
 	}
-	r.Token = wire.Token{Epoch: r.Snapshot.Epoch, Deps: make(epaxos.Dependencies, e.membership.N())}
+	r.Token = wire.ReadToken{Epoch: r.Snapshot.Epoch, Deps: make(epaxos.Dependencies, e.membership.N())}
 	r.Token.Deps[column] = r.Snapshot.Slot
 	return nil
 }

@@ -124,7 +124,7 @@ func TestSnapshotIsReleased(t *testing.T) {
 	snapshot, group := c.snapshotID(asked), c.stores[0].LastGroup()
 	c.put(0, "a", "after")
 	c.runFor(time.Second)
-	c.read(0, "a", wire.Stale, wire.Token{})
+	c.read(0, "a", wire.Stale, wire.ReadToken{})
 	read := c.readSnapshot(0, snapshot)
 	c.turn(0)
 	if _, answered := c.answers[read]; answered {

@@ -63,8 +63,8 @@ func (n *Node) replay() error {
 	floor := make(epaxos.Dependencies, n.membership.N())
 	var rest []epaxos.InstanceID
 	err := scanGroups(n.config.Store, func(_ uint64, _ int, g *wire.Group) error {
-		if len(g.Rest) > 0 {
-			rest = g.Rest
+		if len(g.ComponentRest) > 0 {
+			rest = g.ComponentRest
 		}
 		for _, id := range g.Executed {
 			n.graph.Restore(id) // ignores other epochs
@@ -122,7 +122,7 @@ func (n *Node) replayRecords() error {
 				return err
 			}
 		}
-		for _, h := range g.Heard {
+		for _, h := range g.PeerPositions {
 			n.peers.recordPosition(h.Replica, h.Incarnation, h.Position)
 		}
 		if g.Origin != nil {

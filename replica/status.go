@@ -44,13 +44,13 @@ func (n *Node) Status() Status {
 		Role: n.role, Members: n.members, Admitted: n.admitted, Group: n.config.Store.LastGroup(),
 		Executed: n.executedPrefix(), Transfer: n.receiver.status(n.now), DiskLow: n.space != spaceAmple,
 		Snapshots: n.snapshots.Status(n.now), Comparison: n.comparer.result,
-		Watches: n.watches.Waiting(), JournalBytes: n.watches.Bytes(),
+		Watches: n.watches.OpenPolls(), JournalBytes: n.watches.Bytes(),
 		ExpiringKeys: n.timers.Len(),
 	}
 	s.Transfer.SentBytes = n.sender.sentBytes
 	s.Sessions, s.Leases = n.sessions.Counts()
 	if n.core != nil {
-		s.HighestSlots, s.Stats, s.Watermarks = n.core.Tops(), n.core.Stats(), n.epaxos.Watermarks()
+		s.HighestSlots, s.Stats, s.Watermarks = n.core.HighestSlots(), n.core.Stats(), n.epaxos.Watermarks()
 		s.Pending = n.graph.Pending()
 	}
 	c := &n.compactor
@@ -77,7 +77,7 @@ func (n *Node) State() *state.State { return n.state }
 func (n *Node) NoteStall(now, d time.Duration) {
 	n.advanceClock(now)
 	if n.core != nil {
-		n.epaxos.Stalled(n.now, d)
+		n.epaxos.ReportStall(n.now, d)
 	}
 }
 

@@ -31,13 +31,13 @@ func TestProgressReportsBlockingCommand(t *testing.T) {
 		t.Errorf("in flight: %s", got)
 	}
 	p, known := c.nodes[0].Progress(own)
-	if !known || p.Committed == 0 || p.Leads || p.Delay == nil || p.Delay.Current != lost {
+	if !known || p.CommittedAt == 0 || p.Leads || p.Delay == nil || p.Delay.Current != lost {
 		t.Errorf("the second write: %+v, delay %+v", p, p.Delay)
 	}
-	if p, known := c.nodes[0].Progress(lost); !known || p.Committed != 0 || p.Delay != nil {
+	if p, known := c.nodes[0].Progress(lost); !known || p.CommittedAt != 0 || p.Delay != nil {
 		t.Errorf("the first write at replica 1: %+v", p)
 	}
-	if p, _ := c.nodes[2].Progress(lost); !p.Leads || fmt.Sprint(p.Silent) != "[1 2]" {
+	if p, _ := c.nodes[2].Progress(lost); !p.Leads || fmt.Sprint(p.MissingVotes) != "[1 2]" {
 		t.Errorf("the first write at its leader: %+v", p)
 	}
 
@@ -47,7 +47,7 @@ func TestProgressReportsBlockingCommand(t *testing.T) {
 		a.Delay.Longest[0].Duration < time.Second {
 		t.Errorf("the second write reports %+v, delay %+v", a.Led, a.Delay)
 	}
-	if p, _ := c.nodes[0].Progress(lost); p.Recovered != 1 && p.Recovered != 2 {
+	if p, _ := c.nodes[0].Progress(lost); p.RecoveredBy != 1 && p.RecoveredBy != 2 {
 		t.Errorf("the first write after its recovery: %+v", p)
 	}
 	if a := c.mustAnswer(other); a.Delay != nil {

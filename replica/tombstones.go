@@ -72,13 +72,13 @@ func (n *Node) collectTombstones() error {
 	}
 	if covered {
 		c.due = true // until a round finds nothing to collect
-		n.proposeCleanup(&wire.Control{Kind: wire.ControlCollect, Floor: floor, From: []byte(from), End: []byte(c.cursor)})
+		n.proposeCleanup(&wire.Control{Kind: wire.ControlCollectTombstones, Floor: floor, From: []byte(from), End: []byte(c.cursor)})
 	}
 	if c.cursor == "" {
 		c.nextRoundAt = n.now + collectPause
 		if c.aboveFloor >= n.config.TombstonesMax {
 			c.due = true
-			n.proposeCleanup(&wire.Control{Kind: wire.ControlRaise, Floor: c.highestVersion})
+			n.proposeCleanup(&wire.Control{Kind: wire.ControlRaiseFloor, Floor: c.highestVersion})
 		}
 	}
 	return nil

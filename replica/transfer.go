@@ -120,7 +120,7 @@ func (n *Node) advanceTransfers() error {
 
 // finishTurn installs a state that has been received completely. It is the last part of a turn.
 func (n *Node) finishTurn(answers []Answer) ([]Answer, error) {
-	if !n.receiver.note.Whole || n.diskFullErr != nil {
+	if !n.receiver.note.Complete || n.diskFullErr != nil {
 		return answers, nil
 	}
 	return n.installState(answers)

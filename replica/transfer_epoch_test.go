@@ -67,7 +67,7 @@ func TestUnknownOutcomeIsNotReportedAsAborted(t *testing.T) {
 		c.nodes[i].Suspect(c.now, 3, false)
 	}
 	c.runFor(15 * time.Second)
-	id := c.read(2, "lost", wire.Stale, wire.Token{})
+	id := c.read(2, "lost", wire.Stale, wire.ReadToken{})
 	c.runFor(0)
 	if c.resultValue(id) != "value" {
 		t.Fatal("the test shows nothing: it did not happen")
@@ -396,8 +396,8 @@ func TestUnavailableStateIsReportedAsGone(t *testing.T) {
 		for _, e := range messages {
 			if chunk, ok := e.Message.(epaxos.StateChunk); ok && e.To == test.from {
 				found++
-				if chunk.Gone != test.gone {
-					t.Errorf("%s: gone is %v, want %v", name, chunk.Gone, test.gone)
+				if chunk.Unavailable != test.gone {
+					t.Errorf("%s: gone is %v, want %v", name, chunk.Unavailable, test.gone)
 				}
 			}
 		}

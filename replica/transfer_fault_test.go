@@ -186,10 +186,10 @@ func TestCorruptChunksAreIgnored(t *testing.T) {
 		"it claims to be all": func(c *epaxos.StateChunk) { c.Last = true },
 		"it is not the last":  func(c *epaxos.StateChunk) { c.Last = !c.Last },
 		"the epoch is later":  func(c *epaxos.StateChunk) { c.Epoch++ },
-		"no beginning":        func(c *epaxos.StateChunk) { c.Boundary = false },
+		"no beginning":        func(c *epaxos.StateChunk) { c.EpochStart = false },
 		"of another group":    func(c *epaxos.StateChunk) { c.At++ },
 		"deletes":             func(c *epaxos.StateChunk) { c.Writes[0].Delete = true },
-		"another sum":         func(c *epaxos.StateChunk) { c.Sum++ },
+		"another sum":         func(c *epaxos.StateChunk) { c.Checksum++ },
 		"behind another key":  func(c *epaxos.StateChunk) { c.After = append(slices.Clone(c.After), 7) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -237,7 +237,7 @@ type corruptingStore struct {
 }
 
 func (f *corruptingStore) Stage(writes []storage.Write, note []byte) error {
-	if decoded, err := wire.DecodeNote(note); err == nil && !decoded.Whole && *f.flips > 0 && len(writes) > 0 {
+	if decoded, err := wire.DecodeStagingProgress(note); err == nil && !decoded.Complete && *f.flips > 0 && len(writes) > 0 {
 		*f.flips--
 		writes = slices.Clone(writes)
 		writes[0].Value = append(slices.Clone(writes[0].Value), 'x')

@@ -95,7 +95,7 @@ func (c *verifyProgress) captureMembers(w storage.Write) {
 func (r *stateReceiver) verifyStaged() error {
 	note, c, size := &r.note, &r.verified, 0
 	if c.lastKey == nil {
-		c.sum = initialChecksum(0, note.Origin.Group, note.Epoch, note.Boundary)
+		c.sum = initialChecksum(0, note.Origin.Group, note.Epoch, note.EpochStart)
 	}
 	err := r.store.ScanStaged(c.lastKey, func(key, value []byte) error {
 		if size >= verifyChunksPerTurn*r.chunkBytes {
@@ -112,7 +112,7 @@ func (r *stateReceiver) verifyStaged() error {
 		return errStopIteration
 	case err != nil:
 		return fmt.Errorf("read the staged state: %w", err)
-	case finalChecksum(c.sum) != note.Sum:
+	case finalChecksum(c.sum) != note.Checksum:
 		return fmt.Errorf("%w: the staged state differs from the one that replica %d has sent",
 			errNotInstallable, note.Origin.Replica)
 	default:
@@ -139,7 +139,7 @@ func (r *stateReceiver) checkInstallable(members *wire.Members) error {
 	case found && self.Incarnation != r.incarnation:
 		return fmt.Errorf("%w: epoch %d contains incarnation %x of replica %d, but this directory has %x", errNotInstallable,
 			members.Epoch, self.Incarnation, r.self, r.incarnation)
-	case votes && !r.note.Boundary:
+	case votes && !r.note.EpochStart:
 		return fmt.Errorf("%w: this replica votes in epoch %d, so it needs the state at the beginning of the epoch",
 			errNotInstallable, members.Epoch)
 	default:
@@ -155,7 +155,7 @@ func (n *Node) saveReceived(votes bool) error {
 	group := wire.Group{Origin: &origin}
 	for _, p := range n.peers.all {
 		if p.position.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
-			group.Heard = append(group.Heard, wire.Heard{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.position})
+			group.PeerPositions = append(group.PeerPositions, wire.PeerPosition{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.position})
 		}
 	}
 	batch := storage.Batch{Group: wire.AppendGroup(nil, &group), Writes: r.writes, Adopt: r.baseGroup == 0}
@@ -187,10 +187,10 @@ func (n *Node) saveReceived(votes bool) error {
 func (r *stateReceiver) finishTransfer(now time.Duration) {
 	r.asOf, r.endedAt = r.startedAt, now
 	r.nextTransferAt = now + min(max(roundInterval, roundPauseFactor*(now-r.startedAt)), roundIntervalMax)
-	if r.baseGroup == 0 || r.note.Boundary || r.peers.newestEpoch() > r.note.Epoch { // there are more changes already
+	if r.baseGroup == 0 || r.note.EpochStart || r.peers.newestEpoch() > r.note.Epoch { // there are more changes already
 		r.nextTransferAt = now
 	}
-	r.source, r.baseGroup, r.note, r.stateChosen, r.waiting = 0, 0, wire.Note{}, false, false
+	r.source, r.baseGroup, r.note, r.stateChosen, r.waiting = 0, 0, wire.StagingProgress{}, false, false
 	r.writes, r.writeBytes, r.staged, r.verified = nil, 0, false, verifyProgress{}
 	r.needsFullState, r.failedSource, r.lastError = false, 0, ""
 	r.rounds++
@@ -200,7 +200,7 @@ func (r *stateReceiver) finishTransfer(now time.Duration) {
 // in it. Only a replica that executed its end can determine this (rule M6).
 func (n *Node) beginInstalledEpoch(members wire.Members, votes bool, answers []Answer) ([]Answer, error) {
 	if n.core != nil {
-		for _, u := range n.epaxos.End(n.now, n.lastExecuted) {
+		for _, u := range n.epaxos.EndEpoch(n.now, n.lastExecuted) {
 			for _, proposal := range u.Proposals {
 				n.deferred.remove(proposal)
 				if proposal&internalProposal == 0 {

@@ -28,11 +28,11 @@ type receiverConfig struct {
 type stateReceiver struct {
 	receiverConfig
 
-	source         epaxos.ReplicaID // 0 if there is no transfer
-	baseGroup      uint64           // we have the state up to this group of the source; 0 requests the full state
-	note           wire.Note        // origin and progress
-	stateChosen    bool             // the source has chosen a state
-	waiting        bool             // for a response
+	source         epaxos.ReplicaID     // 0 if there is no transfer
+	baseGroup      uint64               // we have the state up to this group of the source; 0 requests the full state
+	note           wire.StagingProgress // origin and progress
+	stateChosen    bool                 // the source has chosen a state
+	waiting        bool                 // for a response
 	requestedAt    time.Duration
 	answeredAt     time.Duration      // when the source last responded
 	timeout        time.Duration      // how long we wait for a response
@@ -80,7 +80,7 @@ func (r *stateReceiver) restoreTransfer() error {
 	if err != nil || body == nil {
 		return err
 	}
-	note, err := wire.DecodeNote(body)
+	note, err := wire.DecodeStagingProgress(body)
 	if err != nil { // the checksum is correct, so it was written like this
 		return fmt.Errorf("note of the staged state: %w: %w", storage.ErrFormat, err)
 	}
@@ -101,9 +101,9 @@ func (r *stateReceiver) tick(now time.Duration) {
 		}
 	case r.isObsolete(r.note.Epoch):
 		r.abortTransfer(now, "")
-	case !r.note.Whole && r.chunk == nil && (!r.waiting || now-r.requestedAt >= r.timeout):
+	case !r.note.Complete && r.chunk == nil && (!r.waiting || now-r.requestedAt >= r.timeout):
 		r.retryChunk(now)
-	case r.note.Whole && now-r.requestedAt >= recipientTimeout/4:
+	case r.note.Complete && now-r.requestedAt >= recipientTimeout/4:
 		r.requestChunk(now) // keeps the state pinned at the source; we do not need the response
 		r.waiting = false
 	}
@@ -173,7 +173,7 @@ func (r *stateReceiver) beginTransfer(now time.Duration) {
 	}
 	*r = stateReceiver{
 		receiverConfig: r.receiverConfig,
-		source:         p.Replica, note: wire.Note{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
+		source:         p.Replica, note: wire.StagingProgress{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
 		mustDropStaged: r.mustDropStaged, needsFullState: r.needsFullState, timeout: max(r.timeout, requestTimeout),
 		origin: r.origin, asOf: r.asOf, installedOnProbation: r.installedOnProbation,
 		executedSlots: r.executedSlots, progressAt: r.progressAt, startedAt: now, answeredAt: now, rounds: r.rounds,
@@ -248,7 +248,7 @@ func (r *stateReceiver) requestChunk(now time.Duration) {
 	r.waiting, r.requestedAt = true, now
 	request := epaxos.StateRequest{Epoch: r.epoch.stateEpoch(), Since: r.baseGroup}
 	if r.stateChosen {
-		request.At, request.After, request.Sum = r.note.Origin.Group, r.note.After, r.note.Sum
+		request.At, request.After, request.Checksum = r.note.Origin.Group, r.note.After, r.note.Checksum
 	}
 	r.send(r.source, request)
 }
@@ -288,7 +288,7 @@ func (r *stateReceiver) abortTransfer(now time.Duration, reason string) {
 	}
 	r.failedSource, r.nextTransferAt, r.endedAt = r.source, now+transferRetryDelay, now
 	r.mustDropStaged = r.mustDropStaged || r.staged
-	r.source, r.baseGroup, r.note, r.stateChosen, r.waiting = 0, 0, wire.Note{}, false, false
+	r.source, r.baseGroup, r.note, r.stateChosen, r.waiting = 0, 0, wire.StagingProgress{}, false, false
 	r.chunk, r.writes, r.writeBytes, r.staged, r.verified = nil, nil, 0, false, verifyProgress{}
 }
 
@@ -299,16 +299,16 @@ func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateC
 		r.stateChosen && m.At != r.note.Origin.Group {
 		return
 	}
-	if m.Gone {
+	if m.Unavailable {
 		r.onStateGone(now, p)
 		return
 	}
-	if m.At == 0 || m.Epoch == 0 || r.stateChosen && (m.Epoch != r.note.Epoch || m.Boundary != r.note.Boundary) {
+	if m.At == 0 || m.Epoch == 0 || r.stateChosen && (m.Epoch != r.note.Epoch || m.EpochStart != r.note.EpochStart) {
 		return
 	}
-	sum := r.note.Sum
+	sum := r.note.Checksum
 	if !r.stateChosen {
-		sum = initialChecksum(m.Since, m.At, m.Epoch, m.Boundary)
+		sum = initialChecksum(m.Since, m.At, m.Epoch, m.EpochStart)
 	}
 	after := r.note.After
 	for _, w := range m.Writes {
@@ -320,7 +320,7 @@ func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateC
 	if m.Last {
 		sum = finalChecksum(sum)
 	}
-	if sum != m.Sum || len(m.Writes) == 0 && !m.Last {
+	if sum != m.Checksum || len(m.Writes) == 0 && !m.Last {
 		return
 	}
 	r.peers.noteEpoch(p, m.Epoch)
@@ -352,7 +352,7 @@ func (r *stateReceiver) saveChunk(now time.Duration) error {
 	}
 	c := r.chunk
 	note := r.note
-	note.Origin.Group, note.Epoch, note.Boundary, note.Sum, note.Whole = c.At, c.Epoch, c.Boundary, c.Sum, c.Last
+	note.Origin.Group, note.Epoch, note.EpochStart, note.Checksum, note.Complete = c.At, c.Epoch, c.EpochStart, c.Checksum, c.Last
 	size := 0
 	writes := make([]storage.Write, len(c.Writes))
 	for i, w := range c.Writes {
@@ -362,7 +362,7 @@ func (r *stateReceiver) saveChunk(now time.Duration) error {
 	}
 	switch {
 	case r.baseGroup == 0:
-		err := r.store.Stage(writes, wire.AppendNote(nil, &note))
+		err := r.store.Stage(writes, wire.AppendStagingProgress(nil, &note))
 		if errors.Is(err, storage.ErrBatchTooLarge) {
 			r.abortTransfer(now, fmt.Sprintf("replica %d: %v", r.source, err))
 			return nil
@@ -381,7 +381,7 @@ func (r *stateReceiver) saveChunk(now time.Duration) error {
 	}
 	r.note, r.stateChosen, r.chunk = note, true, nil
 	r.bytes, r.keys = r.bytes+uint64(size), r.keys+uint64(len(writes))
-	if !note.Whole {
+	if !note.Complete {
 		r.requestChunk(now)
 	}
 	return nil

@@ -105,13 +105,13 @@ func (s *stateSender) refill(now time.Duration) {
 func (s *stateSender) nextChunk(a *recipient, r *epaxos.StateRequest) (epaxos.StateChunk, error) {
 	c := epaxos.StateChunk{Since: r.Since, At: r.At, Epoch: s.epoch.members.Epoch, After: r.After}
 	if r.At == 0 && !s.chooseState(a, r) || r.At != 0 && !s.resume(a, r.At) {
-		c.Gone = true
+		c.Unavailable = true
 		return c, nil
 	}
 	v := &a.target
-	c.At, c.Epoch, c.Boundary, c.Executed, c.Sum = v.group, v.epoch, v.boundary, v.executed, r.Sum
+	c.At, c.Epoch, c.EpochStart, c.Executed, c.Checksum = v.group, v.epoch, v.boundary, v.executed, r.Checksum
 	if r.After == nil {
-		c.Sum = initialChecksum(r.Since, v.group, v.epoch, v.boundary)
+		c.Checksum = initialChecksum(r.Since, v.group, v.epoch, v.boundary)
 	}
 	size := 0
 	err := s.store.Changes(r.Since, v.group, r.After, func(w storage.Write) error {
@@ -121,18 +121,18 @@ func (s *stateSender) nextChunk(a *recipient, r *epaxos.StateRequest) (epaxos.St
 		}
 		size += more
 		write := epaxos.StateWrite{Key: bytes.Clone(w.Key), Value: bytes.Clone(w.Value), Delete: w.Delete}
-		c.Writes, c.Sum = append(c.Writes, write), extendChecksum(c.Sum, write)
+		c.Writes, c.Checksum = append(c.Writes, write), extendChecksum(c.Checksum, write)
 		s.sentBytes += uint64(len(w.Key) + len(w.Value))
 		return nil
 	})
 	switch {
 	case errors.Is(err, errStopIteration):
 	case errors.Is(err, storage.ErrGone):
-		c = epaxos.StateChunk{Since: r.Since, At: r.At, Epoch: s.epoch.members.Epoch, After: r.After, Gone: true}
+		c = epaxos.StateChunk{Since: r.Since, At: r.At, Epoch: s.epoch.members.Epoch, After: r.After, Unavailable: true}
 	case err != nil:
 		return c, fmt.Errorf("read the state of group %d for replica %d: %w", v.group, a.replica, err)
 	default:
-		c.Last, c.Sum = true, finalChecksum(c.Sum)
+		c.Last, c.Checksum = true, finalChecksum(c.Checksum)
 	}
 	s.credit -= size
 	return c, nil

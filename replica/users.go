@@ -32,8 +32,8 @@ func (n *Node) Forbids(request *epaxos.Request, f epaxos.Footprint) bool {
 	case err != nil || u.Admin:
 		n.fatalErr = cmp.Or(n.fatalErr, err)
 		return false
-	case f.Controls():
-		return u.None() || !createsSnapshot(request, f)
+	case f.IsControl():
+		return u.HasNoRights() || !createsSnapshot(request, f)
 	case request.Number == 0 && !request.Session.IsZero():
 		f = state.SessionFootprint(request, nil)
 	}
@@ -62,7 +62,7 @@ func (n *Node) CheckSnapshot(user string, id epaxos.InstanceID) error {
 		return err
 	}
 	_, owner, found := n.snapshots.Lookup(id)
-	if !u.Admin && (u.None() || found && owner != user) {
+	if !u.Admin && (u.HasNoRights() || found && owner != user) {
 		return state.Forbidden
 	}
 	return nil

@@ -58,13 +58,13 @@ func TestLeaseOfAnotherUser(t *testing.T) {
 	c.setUser(wire.User{Name: "eve", Read: []string{""}, Write: []string{"eve/"}})
 	c.setUser(wire.User{Name: "owner", Write: []string{"locks/"}})
 	lease := sessionOf(1)
-	if v := c.sessionOpAs("owner", lease, wire.SessionGrant); v != state.Executed {
+	if v := c.sessionOpAs("owner", lease, wire.SessionGrantLease); v != state.Executed {
 		t.Fatalf("grant a lease: status %d", v)
 	}
 	if v := c.putAs("owner", "locks/a", epaxos.SessionID{}, lease); v != state.Executed {
 		t.Fatalf("put with a lease: status %d", v)
 	}
-	for _, kind := range []wire.SessionKind{wire.SessionKeep, wire.SessionInspect, wire.SessionSettle, wire.SessionClose} {
+	for _, kind := range []wire.SessionKind{wire.SessionKeepAlive, wire.SessionInspect, wire.SessionSettle, wire.SessionClose} {
 		if v := c.sessionOpAs("eve", lease, kind); v != state.Forbidden {
 			t.Errorf("operation %d on the lease of another user: status %d", kind, v)
 		}
@@ -81,8 +81,8 @@ func TestLeaseOfAnotherUser(t *testing.T) {
 
 	c.setUser(wire.User{Name: "owner"})
 	for range 6 {
-		c.sessionOpAs("eve", lease, wire.SessionKeep)
-		c.sessionOpAs("owner", lease, wire.SessionKeep)
+		c.sessionOpAs("eve", lease, wire.SessionKeepAlive)
+		c.sessionOpAs("owner", lease, wire.SessionKeepAlive)
 		c.putAs("owner", "locks/b", lease, epaxos.SessionID{}) // was executed before
 		c.runFor(3 * time.Second)
 	}
@@ -132,7 +132,7 @@ func TestRevokedRightEndsLeasesAndSnapshots(t *testing.T) {
 			c := newTestCluster(t, 3)
 			c.setUser(full)
 			lease := sessionOf(1)
-			grant := wire.SessionOp{Kind: wire.SessionGrant, TTL: wire.LeaseTTLMax}
+			grant := wire.SessionOp{Kind: wire.SessionGrantLease, TTL: wire.LeaseTTLMax}
 			c.propose(1, epaxos.Request{Session: lease, Payload: wire.AppendSessionOp(nil, &grant), User: "shop"}, nil)
 			snapshot := wire.Control{Kind: wire.ControlSnapshot, TTL: 60_000}
 			c.propose(0, epaxos.Request{Payload: wire.AppendControl(nil, &snapshot), User: "shop"}, snapshot.Footprint())
@@ -153,7 +153,7 @@ func TestRevokedRightEndsLeasesAndSnapshots(t *testing.T) {
 			}
 			for range 5 {
 				if name != "removed" { // a silent lease must end, too
-					c.sessionOpAs("shop", lease, wire.SessionKeep)
+					c.sessionOpAs("shop", lease, wire.SessionKeepAlive)
 				}
 				c.runFor(3 * time.Second)
 			}

@@ -30,15 +30,15 @@ var (
 	// ErrInvalidWatch means that no replica can serve this watch.
 	ErrInvalidWatch = errors.New("this cannot be watched")
 	// ErrTooManyPolls means that too many polls are already waiting at this replica.
-	ErrTooManyPolls = watch.ErrCrowded
+	ErrTooManyPolls = watch.ErrTooManyPolls
 )
 
 // Poll is one request of a watch for the next changes.
 type Poll struct {
 	Proposal epaxos.ProposalID
 	Request  wire.WatchRequest
-	User     string     // see epaxos.Request
-	After    wire.Token // for a new watch: its first result must include everything that this token covers
+	User     string         // see epaxos.Request
+	After    wire.ReadToken // for a new watch: its first result must include everything that this token covers
 }
 
 // initWatches creates the journal. It stays empty if the state machine does not report changes.
@@ -65,7 +65,7 @@ func (n *Node) Watch(now time.Duration, p Poll) error {
 		return cmp.Or(err, error(state.Forbidden))
 	}
 	err = n.watches.Open(poll)
-	if errors.Is(err, watch.ErrSpan) {
+	if errors.Is(err, watch.ErrRangeMismatch) {
 		return fmt.Errorf("%w: %w", ErrInvalidWatch, err)
 	}
 	return err
@@ -74,7 +74,7 @@ func (n *Node) Watch(now time.Duration, p Poll) error {
 func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 	r := &p.Request
 	poll := watch.Poll{
-		ID: p.Proposal, User: p.User, From: string(r.From), End: string(r.End), State: r.State,
+		ID: p.Proposal, User: p.User, From: string(r.From), End: string(r.End), WithState: r.WithState,
 		BytesMax: int(min(r.BytesMax, wire.WatchBytesMax)),
 		History:  n.members.History,
 	}
@@ -88,7 +88,7 @@ func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 		if err != nil {
 			return poll, fmt.Errorf("%w: its token: %w", ErrInvalidWatch, err)
 		}
-		if token.History == n.members.History && token.Told.Epoch > n.members.Epoch {
+		if token.History == n.members.History && token.Delivered.Epoch > n.members.Epoch {
 			return poll, ErrBehind
 		}
 		poll.Token = &token
@@ -108,10 +108,10 @@ func (n *Node) newPoll(p *Poll) (watch.Poll, error) {
 
 // EndWatch removes a poll after its timeout. It returns an empty result with a current token, or nil if this replica
 // doesn't know whether there were changes.
-func (n *Node) EndWatch(id epaxos.ProposalID) (result []byte) { return n.watches.End(id) }
+func (n *Node) EndWatch(id epaxos.ProposalID) (result []byte) { return n.watches.Expire(id) }
 
 // AbortWatches removes all polls, which causes the clients to continue at other replicas.
-func (n *Node) AbortWatches() []Answer { return appendAborted(n.watches.Void(), nil) }
+func (n *Node) AbortWatches() []Answer { return appendAborted(n.watches.AbortAll(), nil) }
 
 func appendAborted(ids []epaxos.ProposalID, answers []Answer) []Answer {
 	for _, id := range ids {
@@ -130,7 +130,7 @@ func (n *Node) serveWatches(answers []Answer) ([]Answer, error) {
 	if err != nil {
 		n.fatalErr = fmt.Errorf("watch: %w", err)
 	}
-	n.workLeft = n.workLeft || n.watches.Due()
+	n.workLeft = n.workLeft || n.watches.HasWork()
 	for _, a := range responses {
 		answers = append(answers, Answer{Proposal: a.ID, Result: a.Result})
 	}
@@ -163,7 +163,7 @@ func (n *Node) restartWatches(answers []Answer) []Answer {
 	executed := wire.InstanceSet{Epoch: n.members.Epoch}
 	if n.graph != nil {
 		for column, slot := range n.graph.Executed() {
-			executed.AddUpTo(n.membership.Voters[column], 1, slot)
+			executed.AddRange(n.membership.Voters[column], 1, slot)
 		}
 		for _, id := range n.graph.ExecutedAbove() {
 			executed.Add(id.Replica, id.Slot)
@@ -177,6 +177,6 @@ func (n *Node) continueWatches(answers []Answer) []Answer {
 	if n.core == nil {
 		return n.restartWatches(answers)
 	}
-	n.watches.Begin(n.members.Epoch)
+	n.watches.BeginEpoch(n.members.Epoch)
 	return answers
 }

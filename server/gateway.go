@@ -33,7 +33,7 @@ func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 			request:  epaxos.Request{Payload: r.Payload, User: r.User, Issued: r.Issued},
 			deadline: request.Deadline, done: answered,
 		})
-	case wire.RequestCopy:
+	case wire.RequestSnapshotPart:
 		p.s.submitSnapshotPart(&request, answered)
 	case wire.RequestSession:
 		p.s.submitSession(r, request.Client, request.Deadline, answered)
@@ -41,11 +41,11 @@ func (p proposer) Propose(request gateway.Request, done func(gateway.Answer)) {
 		p.s.submitRead(&request, answered)
 	case wire.RequestWatch:
 		p.s.submitWatch(&request, answered)
-	case wire.RequestSessions:
+	case wire.RequestListSessions:
 		p.s.listSessions(&request, answered)
-	case wire.RequestExtend:
+	case wire.RequestExtendSnapshot:
 		p.s.extendSnapshot(&request, answered)
-	case wire.RequestSlow, wire.RequestInFlight:
+	case wire.RequestSlowLog, wire.RequestInFlight:
 		p.s.listCommands(&request, answered)
 	default:
 		p.s.submit(&call{
@@ -101,19 +101,19 @@ var errorCodes = []struct {
 	code  wire.Code
 	retry bool
 }{
-	{state.SessionGone, wire.CodeSessionGone, false},
-	{state.BelowFloor, wire.CodeSessionCovered, false},
-	{state.BeyondWindow, wire.CodeSessionWindow, false},
+	{state.SessionGone, wire.CodeSessionExpired, false},
+	{state.BelowFloor, wire.CodeBelowCheckpoint, false},
+	{state.BeyondWindow, wire.CodeBeyondWindow, false},
 	{state.NeverApplied, wire.CodeSettled, false},
-	{state.RequestIDReused, wire.CodeNameUsed, false},
+	{state.RequestIDReused, wire.CodeRequestIDReused, false},
 	{state.Forbidden, wire.CodeForbidden, false},
-	{replica.ErrQuotaExceeded, wire.CodeQuota, false},
-	{replica.ErrOtherHistory, wire.CodeHistory, false},
+	{replica.ErrQuotaExceeded, wire.CodeOverQuota, false},
+	{replica.ErrOtherHistory, wire.CodeWrongHistory, false},
 	{ErrInvalid, wire.CodeInvalid, false},
 	{replica.ErrInvalidWatch, wire.CodeInvalid, false},
 	{snapshots.ErrGone, wire.CodeSnapshotGone, false},
 	{state.OverBudget, wire.CodeOverBudget, false},
-	{sessions.ErrTooManyRecords, wire.CodeRecords, true},
+	{sessions.ErrTooManyRecords, wire.CodeTooManyRecords, true},
 	{gateway.ErrShare, wire.CodeOverloaded, true},
 	{epaxos.ErrOverloaded, wire.CodeOverloaded, true},
 	{replica.ErrTooManyReads, wire.CodeOverloaded, true},

@@ -267,10 +267,10 @@ func (s *Server) checkLags(now time.Duration, n *replica.Status) {
 			l = &laggingVoter{}
 		}
 		s.lagging[lag.Replica] = l
-		if lag.For >= lagWarningDelay && (l.warnedAt == 0 || now-l.warnedAt >= lagWarningInterval) {
+		if lag.Duration >= lagWarningDelay && (l.warnedAt == 0 || now-l.warnedAt >= lagWarningInterval) {
 			l.warnedAt = now
 			s.log.Warn("a replica holds the others back: repair, remove or replace it (epaxos member)",
-				"laggard", lag.Replica, "instances", lag.Instances, "silent", lag.For.Truncate(time.Second))
+				"laggard", lag.Replica, "instances", lag.Instances, "silent", lag.Duration.Truncate(time.Second))
 		}
 		s.considerEviction(now, l, lag, n)
 	}
@@ -278,7 +278,7 @@ func (s *Server) checkLags(now time.Duration, n *replica.Status) {
 
 func (s *Server) considerEviction(now time.Duration, l *laggingVoter, lag epaxos.Lag, n *replica.Status) {
 	limits := &s.config.Eviction
-	over := limits.After > 0 && lag.For >= limits.After ||
+	over := limits.After > 0 && lag.Duration >= limits.After ||
 		limits.Instances > 0 && lag.Instances >= limits.Instances ||
 		limits.LogBytes > 0 && n.LogBytes >= limits.LogBytes && lag.Replica == n.LargestLag.Replica
 	if !over || n.Role != replica.Voter || !n.Admitted {
@@ -294,7 +294,7 @@ func (s *Server) considerEviction(now time.Duration, l *laggingVoter, lag epaxos
 	}
 	l.evictionDueAt = now // if this attempt fails, try again after another round of turns
 	s.log.Warn("evicting a replica that holds the others back", "laggard", lag.Replica, "instances", lag.Instances,
-		"silent", lag.For.Truncate(time.Second), "epoch", next.Epoch)
+		"silent", lag.Duration.Truncate(time.Second), "epoch", next.Epoch)
 	control := wire.Control{Kind: wire.ControlReconfigure, Members: next}
 	payload := wire.AppendControl(nil, &control)
 	s.enqueue(&call{

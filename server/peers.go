@@ -83,7 +83,7 @@ func (o *outbox) write(messages []epaxos.Envelope) {
 			*buffer = wire.AppendFrameHeader(*buffer, header)
 		}
 		*buffer = wire.AppendMessage(*buffer, e.Message)
-		if len(*buffer) >= wire.FrameFull {
+		if len(*buffer) >= wire.FrameFlushBytes {
 			o.flush(e.To, lane)
 		}
 	}

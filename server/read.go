@@ -29,7 +29,7 @@ func (s *Server) submitRead(r *gateway.Request, done func(Reply, error)) {
 		return
 	}
 	c := &call{deadline: r.Deadline, unread: r.Unread, reserve: r.Reserve, done: done}
-	if read.Consistency == wire.Linearizable && !read.Footprint.Point() {
+	if read.Consistency == wire.Linearizable && !read.Footprint.IsSingleKey() {
 		c.request, c.footprint = epaxos.Request{Payload: r.Payload, User: r.User}, read.Footprint
 		s.enqueueCommand(c)
 		return
@@ -50,7 +50,7 @@ func (s *Server) parseRead(r *gateway.Request) (*replica.Read, error) {
 	switch r.Consistency {
 	case wire.Linearizable, wire.Stale:
 	case wire.SessionConsistency:
-		if read.Token, err = wire.DecodeToken(r.Token); err != nil {
+		if read.Token, err = wire.DecodeReadToken(r.Token); err != nil {
 			err = fmt.Errorf("its token: %w", err)
 		}
 	case wire.SnapshotConsistency:
@@ -275,7 +275,7 @@ func (s *Server) submitWatch(r *gateway.Request, done func(Reply, error)) {
 	request, err := wire.DecodeWatchRequest(r.Payload)
 	poll := &replica.Poll{Request: request, User: r.User}
 	if err == nil && len(r.Token) > 0 {
-		poll.After, err = wire.DecodeToken(r.Token)
+		poll.After, err = wire.DecodeReadToken(r.Token)
 	}
 	if err != nil {
 		done(Reply{Outcome: NotApplied}, wrapInvalid(err))
@@ -343,7 +343,7 @@ func (s *Server) checkHistory(snapshot wire.SnapshotID) error {
 
 // extendSnapshot changes how long this replica keeps a snapshot.
 func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
-	x, err := wire.DecodeExtension(r.Payload)
+	x, err := wire.DecodeSnapshotExtension(r.Payload)
 	if err == nil {
 		err = s.checkHistory(x.Snapshot)
 	}
@@ -391,7 +391,7 @@ func (s *Server) readSnapshotPart(state state.Reader, after []byte) ([]byte, err
 		if err != nil {
 			return nil, err
 		}
-		part.Head = &wire.SnapshotHead{Cluster: s.config.Cluster, Members: members}
+		part.Header = &wire.SnapshotHeader{Cluster: s.config.Cluster, Members: members}
 	}
 	err := state.Scan(from, nil, func(key, value []byte) error {
 		size := len(key) + len(value)

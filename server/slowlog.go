@@ -85,7 +85,7 @@ func (s *Server) InFlight(key string) (all []clients.CommandInfo) {
 func (s *Server) listCommands(r *gateway.Request, done func(Reply, error)) {
 	list := func() (all []clients.CommandInfo, err error) {
 		err = s.node.CheckAdmin(r.User)
-		if r.Kind == wire.RequestSlow {
+		if r.Kind == wire.RequestSlowLog {
 			if err != nil {
 				return nil, err
 			}
@@ -230,10 +230,10 @@ func (s *Server) recordFinished(c *call, a *replica.Answer, executed time.Durati
 		return
 	}
 	if p.proposed == 0 { // the home of its key has led it, and we only know when it was executed
-		p.proposed, p.synced, a.Led.Decided, a.Led.LastVote = p.arrived, p.arrived, executed, a.Led.ID.Replica
+		p.proposed, p.synced, a.Led.DecidedAt, a.Led.LastVote = p.arrived, p.arrived, executed, a.Led.ID.Replica
 	}
 	now := s.now()
-	ends := [...]time.Duration{p.arrived, p.proposed, p.synced, max(p.synced, a.Led.Decided), executed, now}
+	ends := [...]time.Duration{p.arrived, p.proposed, p.synced, max(p.synced, a.Led.DecidedAt), executed, now}
 	for i, phase := range s.phases.observers {
 		phase.Observe((ends[i+1] - ends[i]).Seconds())
 	}
@@ -300,8 +300,8 @@ func (s *Server) describeCall(now time.Duration, c *call, v *viewer) clients.Com
 	ends := []time.Duration{p.arrived, p.proposed, p.synced}
 	if instance, known := s.node.Progress(p.instance); known {
 		one = s.describeInstance(now, &instance, v)
-		if instance.Committed > 0 {
-			ends = append(ends, max(p.synced, instance.Committed))
+		if instance.CommittedAt > 0 {
+			ends = append(ends, max(p.synced, instance.CommittedAt))
 		}
 	}
 	s.addCall(&one, c, v, append(ends, now)...)
@@ -334,16 +334,16 @@ func (s *Server) addTime(one *clients.CommandInfo, from, to time.Duration) {
 // describeInstance describes a command that is not executed.
 func (s *Server) describeInstance(now time.Duration, p *replica.Progress, v *viewer) clients.CommandInfo {
 	one := clients.CommandInfo{
-		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes, RecoveredBy: p.Recovered, MissingVotes: p.Silent,
+		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes, RecoveredBy: p.RecoveredBy, MissingVotes: p.MissingVotes,
 	}
 	if p.Command != nil {
 		one.Keys, one.MoreKeys = v.keys(p.Command.Footprint)
 		one.Requests = len(p.Command.Requests)
 	}
-	if p.Committed > 0 {
+	if p.CommittedAt > 0 {
 		one.Phase = clients.PhaseExecution
 	}
-	s.addTime(&one, p.Known, now)
+	s.addTime(&one, p.KnownAt, now)
 	s.addDelay(&one, p.Delay, v)
 	return one
 }
@@ -353,7 +353,7 @@ func (s *Server) describeFinished(c *call, a *replica.Answer, ends []time.Durati
 	everything := &viewer{node: s.node, admin: true}
 	one := clients.CommandInfo{ID: a.Led.ID.String(), Fast: a.Led.Fast, Disputed: a.Led.Disputed, LastVote: a.Led.LastVote}
 	if p, known := s.node.Progress(a.Led.ID); known && p.Command != nil {
-		one.Requests, one.RecoveredBy = len(p.Command.Requests), p.Recovered
+		one.Requests, one.RecoveredBy = len(p.Command.Requests), p.RecoveredBy
 	}
 	s.addCall(&one, c, everything, ends...)
 	s.addDelay(&one, a.Delay, everything)
@@ -372,7 +372,7 @@ func (s *Server) addDelay(one *clients.CommandInfo, d *graph.Delay, v *viewer) {
 	for _, held := range d.Longest {
 		w := clients.WaitInfo{ID: held.Instance.String(), Leader: held.Instance.Replica, Micros: held.Duration.Microseconds()}
 		if p, known := s.node.Progress(held.Instance); known {
-			w.RecoveredBy = p.Recovered
+			w.RecoveredBy = p.RecoveredBy
 			if p.Command != nil {
 				w.Keys, w.MoreKeys = v.keys(p.Command.Footprint)
 			}

@@ -92,14 +92,14 @@ func (s *Server) publishStatus() {
 	}
 	status.GroupFirst, status.LogBytes, status.Collectable = n.GroupFirst, uint64(n.LogBytes), n.ObsoleteGroups
 	status.HeldBy, status.HeldInstances = n.LargestLag.Replica, n.LargestLag.Instances
-	status.HeldMS = n.LargestLag.For.Milliseconds()
+	status.HeldMS = n.LargestLag.Duration.Milliseconds()
 	status.Queued += s.scheduler.queued
 	status.Name = nameOf(&status.Members, s.config.Replica)
 	status.Executed, status.HighestSlots = slots(n.Executed), slots(n.HighestSlots)
 	status.Stable, status.Truncated = slots(n.Watermarks.Stable), slots(n.Watermarks.Truncated)
 	for _, lag := range n.Watermarks.Lags {
 		status.Lags = append(status.Lags, clients.LagStatus{
-			Replica: lag.Replica, Instances: lag.Instances, ProgressMS: lag.For.Milliseconds(),
+			Replica: lag.Replica, Instances: lag.Instances, ProgressMS: lag.Duration.Milliseconds(),
 		})
 	}
 	for _, snapshot := range n.Snapshots {

@@ -143,9 +143,9 @@ func (s *Server) submitControl(c *call) {
 	control, err := wire.DecodeControl(c.request.Payload)
 	switch {
 	case err != nil:
-	case control.Kind == wire.ControlRaise || control.Kind == wire.ControlCollect || control.Kind == wire.ControlExpire:
+	case control.Kind == wire.ControlRaiseFloor || control.Kind == wire.ControlCollectTombstones || control.Kind == wire.ControlExpire:
 		err = errors.New("only replicas may clean up deleted or expired keys")
-	case control.User != nil && control.User.None():
+	case control.User != nil && control.User.HasNoRights():
 		c.request.Payload = stampRemoval(&control, time.Now())
 	case control.Members != nil:
 		err = s.checkMembers(control.Members)
@@ -288,7 +288,7 @@ func (s *Server) respond(answers []replica.Answer) {
 		}
 		if a.Token.Epoch != 0 {
 			if token == nil {
-				token = wire.AppendToken(nil, &a.Token)
+				token = wire.AppendReadToken(nil, &a.Token)
 			}
 			reply.token = token
 		}
@@ -327,7 +327,7 @@ func (c *call) outcome(a *replica.Answer) (Outcome, error) {
 	case state.NeverApplied, state.RequestIDReused, state.Forbidden, state.OverBudget:
 		return NotApplied, a.Status
 	case state.SessionGone:
-		if !c.request.Session.Of(a.Token.History) {
+		if !c.request.Session.InHistory(a.Token.History) {
 			return Unknown, fmt.Errorf("%w: %w", a.Status, replica.ErrOtherHistory)
 		}
 	}
@@ -428,7 +428,7 @@ func (s *Server) submitSession(request epaxos.Request, holder string, deadline t
 	}
 	c := &call{request: request, deadline: deadline, done: done, class: classSession}
 	switch op.Kind {
-	case wire.SessionOpen, wire.SessionGrant:
+	case wire.SessionOpen, wire.SessionGrantLease:
 		op.Holder = holder
 		c.request.Session = s.newSessionID()
 	case wire.SessionClose:
@@ -470,7 +470,7 @@ func (s *Server) retryClose(c *call, done func(Reply, error)) func(Reply, error)
 			return
 		}
 		result, err := wire.DecodeSessionResult(reply.Result)
-		if attempts++; err == nil && !result.Gone {
+		if attempts++; err == nil && !result.NotFound {
 			if attempts < closeAttempts {
 				s.enqueueCommand(c)
 				return

@@ -27,7 +27,7 @@ type simLease struct {
 func (p *process) grant(ctx context.Context, ttl time.Duration) (lease, error) {
 	began := time.Now()
 	r, err := p.doSessionOp(ctx, epaxos.SessionID{}, wire.SessionOp{
-		Kind: wire.SessionGrant, TTL: uint64(ttl.Milliseconds()),
+		Kind: wire.SessionGrantLease, TTL: uint64(ttl.Milliseconds()),
 	})
 	if err != nil {
 		return nil, err
@@ -78,10 +78,10 @@ func (l *simLease) keepAliveLoop() {
 		}
 		l.p.waitWhilePaused([]byte("keep"))
 		sent := time.Now()
-		r, err := l.p.doSessionOp(ctx, l.id, wire.SessionOp{Kind: wire.SessionKeep})
+		r, err := l.p.doSessionOp(ctx, l.id, wire.SessionOp{Kind: wire.SessionKeepAlive})
 		switch {
 		case err != nil:
-		case r.Gone:
+		case r.NotFound:
 			l.end(clients.ErrLeaseGone)
 			return
 		default:
@@ -93,7 +93,7 @@ func (l *simLease) keepAliveLoop() {
 		sessionID := l.p.session
 		l.p.sim.mu.Unlock()
 		if !sessionID.IsZero() {
-			if r, err := l.p.doSessionOp(ctx, sessionID, wire.SessionOp{Kind: wire.SessionKeep}); err == nil && r.Gone {
+			if r, err := l.p.doSessionOp(ctx, sessionID, wire.SessionOp{Kind: wire.SessionKeepAlive}); err == nil && r.NotFound {
 				l.p.dropSession(sessionID)
 			}
 		}
@@ -123,7 +123,7 @@ func (l *simLease) Revoke(ctx context.Context) error {
 	l.end(clients.ErrClosed)
 	for {
 		r, err := l.p.doSessionOp(ctx, l.id, wire.SessionOp{Kind: wire.SessionClose})
-		if err == nil && r.Gone || ctx.Err() != nil || l.p.killed() {
+		if err == nil && r.NotFound || ctx.Err() != nil || l.p.killed() {
 			return err
 		}
 	}

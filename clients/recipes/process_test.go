@@ -382,7 +382,7 @@ func (p *process) resolveOutcome(ctx context.Context, id clients.RequestID) (cli
 	switch {
 	case err != nil:
 		return clients.Unknown, err
-	case r.Gone:
+	case r.NotFound:
 		p.dropSession(id.Session)
 		return clients.Unknown, nil
 	}

@@ -73,7 +73,7 @@ func (e *executor) expire(op *wire.Op) wire.Result {
 	switch {
 	case !rec.found || op.Expiry.TTL == 0 && rec.expiry.ttl == 0:
 	case e.grownBytes+rec.size > wire.GrowthMax: // the value is written again
-		result.Status = wire.OpLimited
+		result.Status = wire.OpLimitExceeded
 	default:
 		e.grownBytes += rec.size
 		rec.expiry.set(&op.Expiry, rec.version+1)
@@ -105,7 +105,7 @@ func (Machine) RequestChecksum(payload []byte) uint32 {
 	if op, err := wire.DecodeOp(payload); err == nil && maskTTLs(&op) {
 		payload = wire.AppendOp(nil, &op)
 	}
-	return wire.PayloadSum(payload)
+	return wire.PayloadChecksum(payload)
 }
 
 // maskTTLs replaces all TTLs of a request with a constant. It reports whether there are any.

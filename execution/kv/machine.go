@@ -126,7 +126,7 @@ func (e *executor) resultWithValue(key []byte, rec record, status wire.OpStatus)
 	case !rec.found:
 		return rec.result(status)
 	case e.resultBytes+rec.size > e.resultBytesMax:
-		return rec.result(wire.OpTooLarge)
+		return rec.result(wire.OpResultTooLarge)
 	default:
 		return e.get(key).result(status)
 	}
@@ -154,7 +154,7 @@ func (e *executor) set(op *wire.Op, before record) wire.Result {
 		case execution.LeaseGone:
 			return wire.Result{Status: wire.OpLeaseGone, Found: before.found, Version: before.visibleVersion()}
 		case execution.LeaseFull:
-			return wire.Result{Status: wire.OpLimited, Found: before.found, Version: before.visibleVersion()}
+			return wire.Result{Status: wire.OpLimitExceeded, Found: before.found, Version: before.visibleVersion()}
 		case execution.Attached:
 		}
 	}
@@ -188,7 +188,7 @@ func (e *executor) append(op *wire.Op) wire.Result {
 	rec := e.getHead(op.Key)
 	length := rec.size + len(op.Value)
 	if length > wire.ValueMax || e.grownBytes+length > wire.GrowthMax {
-		return wire.Result{Status: wire.OpLimited, Found: rec.found, Version: rec.visibleVersion()}
+		return wire.Result{Status: wire.OpLimitExceeded, Found: rec.found, Version: rec.visibleVersion()}
 	}
 	e.grownBytes += length
 	value := append(make([]byte, 0, length), e.get(op.Key).value...)
@@ -232,7 +232,7 @@ func (e *executor) transaction(op *wire.Op) wire.Result {
 	for i := 0; i < len(op.Compares) && result.Succeeded; i++ {
 		holds, known := e.evaluate(&op.Compares[i])
 		if !known {
-			return wire.Result{Status: wire.OpLimited}
+			return wire.Result{Status: wire.OpLimitExceeded}
 		}
 		result.Succeeded = holds
 	}
@@ -241,7 +241,7 @@ func (e *executor) transaction(op *wire.Op) wire.Result {
 		branch = op.Else
 	}
 	if !e.attachToLeases(branch) {
-		return wire.Result{Status: wire.OpLimited}
+		return wire.Result{Status: wire.OpLimitExceeded}
 	}
 	for i := range branch {
 		if branch[i].Kind == wire.OpTxn {
@@ -251,7 +251,7 @@ func (e *executor) transaction(op *wire.Op) wire.Result {
 		opResult := e.apply(&branch[i])
 		if e.resultBytes+len(opResult.Value) > e.resultBytesMax {
 			// The operation has taken effect, but the result is too large for a frame.
-			opResult.Status, opResult.Value = wire.OpTooLarge, nil
+			opResult.Status, opResult.Value = wire.OpResultTooLarge, nil
 		}
 		e.resultBytes += len(opResult.Value)
 		result.Results = append(result.Results, opResult)

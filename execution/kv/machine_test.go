@@ -379,7 +379,7 @@ func TestRecordEncodingIsStable(t *testing.T) {
 		t.Errorf("got %q, want %q", saved, want)
 	}
 	b.do(remove("k"))
-	saved, _, _ = b.state.Get(epaxos.SpaceRemains, "k")
+	saved, _, _ = b.state.Get(epaxos.SpaceTombstones, "k")
 	if want := string(binary.BigEndian.AppendUint64(nil, 1<<63+3)); string(saved) != want {
 		t.Errorf("deleted: got %q, want %q", saved, want)
 	}
@@ -435,7 +435,7 @@ func TestTransactionResultIsBounded(t *testing.T) {
 	total, omitted := 0, 0
 	for _, r := range result.Results {
 		total += len(r.Value)
-		if r.Status == wire.OpTooLarge {
+		if r.Status == wire.OpResultTooLarge {
 			omitted++
 		}
 	}

@@ -151,7 +151,7 @@ func TestRangeWorkIsBounded(t *testing.T) {
 		Kind: wire.OpTxn, Compares: []wire.Compare{countIs("", "", wire.Less, wire.ScanWriteMax+1)},
 		Then: []wire.Op{put("then", "")}, Else: []wire.Op{put("else", "")},
 	}
-	if got := b.do(txn); got.Status != wire.OpLimited || got.Results != nil {
+	if got := b.do(txn); got.Status != wire.OpLimitExceeded || got.Results != nil {
 		t.Errorf("a condition that cannot be decided: %+v", got)
 	}
 	for _, branch := range []string{"then", "else"} {

@@ -47,7 +47,7 @@ func newBudgetTest(t *testing.T) *budgetTest {
 	b := &budgetTest{t: t, store: &countingStore{Store: memstore.New(memstore.Options{})}}
 	b.State = state.New(b.store)
 	b.sessionOp(budgetSession, wire.SessionOp{Kind: wire.SessionOpen, TTL: 1})
-	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionGrant, TTL: 1})
+	b.sessionOp(budgetLease, wire.SessionOp{Kind: wire.SessionGrantLease, TTL: 1})
 	for i := range 3 {
 		b.do(0, 0, wire.Op{
 			Kind: wire.OpPut, Key: fmt.Append(nil, "big", i), Value: make([]byte, wire.ValueMax), Lease: budgetLease,

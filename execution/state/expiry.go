@@ -24,7 +24,7 @@ func (v *view) updateTimer(key string, value []byte) error {
 	if err != nil {
 		return err
 	}
-	if before, after := timerOf(v.expirer, key, c.value), timerOf(v.expirer, key, value); !before.Same(&after) {
+	if before, after := timerOf(v.expirer, key, c.value), timerOf(v.expirer, key, value); !before.SameExpiry(&after) {
 		v.state.putTimer(after)
 	}
 	return nil
@@ -35,7 +35,7 @@ func timerOf(m execution.Expirer, key string, value []byte) wire.Timer {
 	if len(value) > 0 {
 		if ttl, stamp := m.Expiry(headOf(value)); ttl > 0 {
 			ms := min(uint64((ttl-1)/time.Millisecond+1), wire.TTLMax)
-			return wire.Timer{Key: key, Stamp: stamp, TTL: ms, Left: ms}
+			return wire.Timer{Key: key, Stamp: stamp, TTL: ms, Remaining: ms}
 		}
 	}
 	return wire.Timer{Key: key}
@@ -54,7 +54,7 @@ func (s *State) putTimer(t wire.Timer) {
 		s.Delete(epaxos.SpaceTimers, t.Key)
 		return
 	}
-	s.Put(epaxos.SpaceTimers, t.Key, wire.AppendTimer(nil, &wire.Timer{Stamp: t.Stamp, TTL: t.TTL, Left: t.Left}))
+	s.Put(epaxos.SpaceTimers, t.Key, wire.AppendTimer(nil, &wire.Timer{Stamp: t.Stamp, TTL: t.TTL, Remaining: t.Remaining}))
 }
 
 // OnTimer sets a function that is called whenever a timer changes. A deleted timer has no TTL. The function must not
@@ -88,14 +88,14 @@ func (v *view) expire(t *wire.Timer) error {
 	if v.expirer == nil || !v.checkAccess(t.Key, accessWrite) {
 		return nil
 	}
-	if t.Left > 0 {
+	if t.Remaining > 0 {
 		return v.state.shortenTimer(t)
 	}
 	c, err := v.state.load(epaxos.SpaceState, t.Key)
 	if err != nil {
 		return err
 	}
-	if now := timerOf(v.expirer, t.Key, c.value); now.Same(t) {
+	if now := timerOf(v.expirer, t.Key, c.value); now.SameExpiry(t) {
 		v.DeleteWithTombstone(t.Key, v.expirer.Expired(headOf(c.value)))
 	}
 	return nil
@@ -108,7 +108,7 @@ func (s *State) shortenTimer(t *wire.Timer) error {
 		return err
 	}
 	stored, err := wire.DecodeTimer(body)
-	if err == nil && stored.Same(t) && t.Left < stored.Left {
+	if err == nil && stored.SameExpiry(t) && t.Remaining < stored.Remaining {
 		s.putTimer(*t)
 	}
 	return err

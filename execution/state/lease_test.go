@@ -122,7 +122,7 @@ func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 		for _, key := range s.attached(lease) {
 			before[key] = s.get(key).Version
 		}
-		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind}, s.attached(lease)); !r.Gone {
+		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind}, s.attached(lease)); !r.NotFound {
 			t.Fatalf("the lease does not end: %+v", r)
 		}
 		for key, want := range stays {
@@ -158,7 +158,7 @@ func TestStaleExpiryHasNoEffect(t *testing.T) {
 	lease := s.grant()
 	s.put("a", lease)
 	s.put("b", lease)
-	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionKeep}, nil); r.Gone || r.Session.Version != 1 {
+	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionKeepAlive}, nil); r.NotFound || r.Session.Version != 1 {
 		t.Fatalf("%+v", r)
 	}
 	both := []string{"a", "b"}
@@ -167,7 +167,7 @@ func TestStaleExpiryHasNoEffect(t *testing.T) {
 		"without a key":           s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}, both[:1]),
 		"closed without a key":    s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionClose}, both[1:]),
 	} {
-		if r.Gone || !s.get("a").Found || !s.get("b").Found || !slices.Equal(s.attached(lease), both) {
+		if r.NotFound || !s.get("a").Found || !s.get("b").Found || !slices.Equal(s.attached(lease), both) {
 			t.Errorf("violation of once: an end that is %s has an effect: %+v", name, r)
 		}
 	}
@@ -175,7 +175,7 @@ func TestStaleExpiryHasNoEffect(t *testing.T) {
 	for i := range 38 { // makes the footprint large enough to be sorted; these keys are not in the list
 		many = append(many, fmt.Sprintf("z%d", i))
 	}
-	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}, many); !r.Gone {
+	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}, many); !r.NotFound {
 		t.Errorf("the end of the lease: %+v", r)
 	}
 	if s.get("a").Found || s.get("b").Found {
@@ -219,7 +219,7 @@ func TestLeaseLimits(t *testing.T) {
 	for i := range wire.LeaseKeysMax {
 		s.put(fmt.Sprint(i), lease)
 	}
-	if r := s.do(putWithLease("more", lease)); r.Status != wire.OpLimited || s.get("more").Found {
+	if r := s.do(putWithLease("more", lease)); r.Status != wire.OpLimitExceeded || s.get("more").Found {
 		t.Errorf("key %d: %+v", wire.LeaseKeysMax+1, r)
 	}
 	s.put("7", lease) // already attached
@@ -234,17 +234,17 @@ func TestLeaseLimits(t *testing.T) {
 		t.Errorf("%d keys, 7 among them: %v", len(r.Keys), slices.Contains(r.Keys, "7"))
 	}
 	s.put("more", lease)
-	if r := s.do(putWithLease("even more", lease)); r.Status != wire.OpLimited {
+	if r := s.do(putWithLease("even more", lease)); r.Status != wire.OpLimitExceeded {
 		t.Errorf("key %d: %+v", wire.LeaseKeysMax+1, r)
 	}
 	key := strings.Repeat("k", wire.KeyMax-4)
 	for i := range wire.LeaseBytesMax / wire.KeyMax {
 		s.put(fmt.Sprintf("%s%04d", key, i), long)
 	}
-	if r := s.do(putWithLease("k", long)); r.Status != wire.OpLimited {
+	if r := s.do(putWithLease("k", long)); r.Status != wire.OpLimitExceeded {
 		t.Errorf("a byte more: %+v", r)
 	}
-	if r := s.leaseOp(long, wire.SessionOp{Kind: wire.SessionClose}, s.attached(long)); !r.Gone {
+	if r := s.leaseOp(long, wire.SessionOp{Kind: wire.SessionClose}, s.attached(long)); !r.NotFound {
 		t.Errorf("a lease with long keys does not end: %+v", r)
 	}
 }

@@ -68,7 +68,7 @@ func (s *State) packedRecord(id epaxos.SessionID, number uint64) (record wire.Se
 		return record, false, err
 	}
 	return wire.SessionRecord{
-		Executed: pack[at]&packedExecutedBit != 0, Sum: binary.BigEndian.Uint32(pack[at+2:]),
+		Executed: pack[at]&packedExecutedBit != 0, Checksum: binary.BigEndian.Uint32(pack[at+2:]),
 		Result: pack[at+packedHeaderBytes : end : end],
 	}, true, nil
 }
@@ -89,7 +89,7 @@ func (s *State) putPackedRecord(id epaxos.SessionID, number uint64, record wire.
 	if record.Executed {
 		head[0] |= packedExecutedBit
 	}
-	binary.BigEndian.PutUint32(head[2:], record.Sum)
+	binary.BigEndian.PutUint32(head[2:], record.Checksum)
 	s.recordedBytes += packedHeaderBytes + len(record.Result) - (end - at)
 	// The pack must be copied, because the slice may belong to the store or to a reader of an earlier state.
 	s.Put(epaxos.SpaceSession, key, slices.Concat(pack[:at], head[:], record.Result, pack[end:]))

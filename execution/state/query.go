@@ -57,7 +57,7 @@ func Query(
 
 // inFootprint reports whether a key is included in a footprint. The last version of a deleted key belongs to that key.
 func inFootprint(footprint epaxos.Footprint, space epaxos.Space, key string) bool {
-	if space == epaxos.SpaceRemains {
+	if space == epaxos.SpaceTombstones {
 		if space = epaxos.SpaceState; key == floorKey {
 			return true
 		}

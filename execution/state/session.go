@@ -106,7 +106,7 @@ func (s *State) Execute(m execution.StateMachine, v *graph.Vertex) ([]Result, er
 		u, err := s.SenderRights(request)
 		switch {
 		case err != nil:
-		case u.None():
+		case u.HasNoRights():
 			results[i].Status = Forbidden
 		case request.Session.IsZero():
 			results[i], err = s.executeIfPermitted(m, a)
@@ -164,7 +164,7 @@ func (s *State) executeOnce(m execution.StateMachine, request attempt) (Result, 
 		return Result{Status: OverBudget}, nil
 	case found && !record.Executed:
 		return Result{Status: NeverApplied}, nil
-	case found && record.Sum != requestChecksum(m, request.Payload):
+	case found && record.Checksum != requestChecksum(m, request.Payload):
 		return Result{Status: RequestIDReused}, nil
 	case found:
 		return Result{Value: record.Result}, nil
@@ -179,7 +179,7 @@ func (s *State) executeOnce(m execution.StateMachine, request attempt) (Result, 
 	case OverBudget:
 		record.Result = []byte(overBudgetMark)
 	case Executed:
-		record = wire.SessionRecord{Executed: true, Sum: requestChecksum(m, request.Payload), Result: result.Value}
+		record = wire.SessionRecord{Executed: true, Checksum: requestChecksum(m, request.Payload), Result: result.Value}
 	}
 	return result, s.putRecord(request.Request, record)
 }
@@ -241,7 +241,7 @@ func requestChecksum(m execution.StateMachine, payload []byte) uint32 {
 	if s, ok := m.(execution.Checksummer); ok {
 		return s.RequestChecksum(payload)
 	}
-	return wire.PayloadSum(payload)
+	return wire.PayloadChecksum(payload)
 }
 
 // executeSessionOp executes an operation on a session. A session that is not usable can only be ended, and
@@ -260,12 +260,12 @@ func (s *State) executeSessionOp(m execution.StateMachine, request attempt) (Res
 		return Result{}, err
 	}
 	op, malformed := wire.DecodeSessionOp(request.Payload)
-	result := wire.SessionResult{Gone: true}
+	result := wire.SessionResult{NotFound: true}
 	switch {
 	case malformed != nil:
-	case op.Kind.Opens() && !found && request.Session.Of(s.history):
+	case op.Kind.Opens() && !found && request.Session.InHistory(s.history):
 		result = wire.SessionResult{ID: request.Session, Session: wire.Session{
-			Floor: 1, TTL: op.TTL, Holder: op.Holder, User: request.User, Lease: op.Kind == wire.SessionGrant,
+			Floor: 1, TTL: op.TTL, Holder: op.Holder, User: request.User, Lease: op.Kind == wire.SessionGrantLease,
 			Generation: u.Generation,
 		}}
 		s.putSession(request.Session, &result.Session)
@@ -287,7 +287,7 @@ func (s *State) executeSessionOp(m execution.StateMachine, request attempt) (Res
 func (o *sessionOperation) execute(op *wire.SessionOp) (r wire.SessionResult, err error) {
 	s, id, session := o.State, o.id, o.session
 	switch op.Kind {
-	case wire.SessionKeep:
+	case wire.SessionKeepAlive:
 		session.Version++
 		s.putSession(id, session)
 	case wire.SessionCheckpoint:
@@ -297,10 +297,10 @@ func (o *sessionOperation) execute(op *wire.SessionOp) (r wire.SessionResult, er
 		r.Outcome, r.Result, err = s.settle(id, session, op.Number)
 	case wire.SessionExpire:
 		if op.Version == session.Version {
-			r.Gone, err = o.end()
+			r.NotFound, err = o.end()
 		}
 	case wire.SessionClose:
-		r.Gone, err = o.end()
+		r.NotFound, err = o.end()
 	case wire.SessionInspect:
 		r.Keys, err = o.inspect()
 	default:

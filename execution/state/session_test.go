@@ -82,12 +82,12 @@ func increment(key string) wire.Op {
 }
 
 func (s *sessionTest) open() epaxos.SessionID  { return s.begin(wire.SessionOpen) }
-func (s *sessionTest) grant() epaxos.SessionID { return s.begin(wire.SessionGrant) }
+func (s *sessionTest) grant() epaxos.SessionID { return s.begin(wire.SessionGrantLease) }
 
 func (s *sessionTest) begin(kind wire.SessionKind) epaxos.SessionID {
 	s.t.Helper()
 	id := sessionOf(0, uint64(s.slot)+1)
-	if r := s.sessionOp(id, wire.SessionOp{Kind: kind, TTL: 1000}); r.Gone || r.ID != id {
+	if r := s.sessionOp(id, wire.SessionOp{Kind: kind, TTL: 1000}); r.NotFound || r.ID != id {
 		s.t.Fatalf("open a session: %+v", r)
 	}
 	return id
@@ -174,17 +174,17 @@ func TestSessionEnds(t *testing.T) {
 	id := s.open()
 	s.increment(id, 1)
 	before := s.counterValue()
-	s.sessionOp(id, wire.SessionOp{Kind: wire.SessionKeep})
-	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionExpire, Version: 0}); r.Gone {
+	s.sessionOp(id, wire.SessionOp{Kind: wire.SessionKeepAlive})
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionExpire, Version: 0}); r.NotFound {
 		t.Error("it expired after a keep-alive")
 	}
-	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}); !r.Gone {
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionExpire, Version: 1}); !r.NotFound {
 		t.Errorf("it does not expire: %+v", r)
 	}
 	if r := s.increment(id, 1); r.Status != state.SessionGone || s.counterValue() != before {
 		t.Errorf("violation of once: a copy after the end: %+v", r)
 	}
-	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); !r.Gone {
+	if r := s.sessionOp(id, wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 9}); !r.NotFound {
 		t.Errorf("a checkpoint after the end: %+v", r)
 	}
 	for _, w := range s.state.TakeWrites() {
@@ -251,7 +251,7 @@ func drawCopies(t *testing.T, r *rand.Rand) []graph.Vertex {
 		case 1:
 			command = sessionCommand(session, wire.SessionOp{Kind: wire.SessionSettle, Number: number})
 		case 2:
-			command = sessionCommand(session, wire.SessionOp{Kind: wire.SessionKeep})
+			command = sessionCommand(session, wire.SessionOp{Kind: wire.SessionKeepAlive})
 		case 3:
 			command = sessionCommand(session, wire.SessionOp{Kind: wire.SessionExpire, Version: uint64(r.IntN(2))})
 		}
@@ -291,13 +291,13 @@ func TestSessionOfAnotherHistory(t *testing.T) {
 		t.Errorf("violation of once: a new request: %+v", r)
 	}
 	for _, kind := range []wire.SessionKind{
-		wire.SessionKeep, wire.SessionSettle, wire.SessionCheckpoint, wire.SessionOpen, wire.SessionGrant,
+		wire.SessionKeepAlive, wire.SessionSettle, wire.SessionCheckpoint, wire.SessionOpen, wire.SessionGrantLease,
 	} {
-		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind, Number: 1, TTL: 1}, s.attached(lease)); !r.Gone || r.Outcome != 0 {
+		if r := s.leaseOp(lease, wire.SessionOp{Kind: kind, Number: 1, TTL: 1}, s.attached(lease)); !r.NotFound || r.Outcome != 0 {
 			t.Errorf("operation %d: %+v", kind, r)
 		}
 	}
-	if r := s.leaseOp(sessionOf(0, 99), wire.SessionOp{Kind: wire.SessionOpen, TTL: 1}, nil); !r.Gone {
+	if r := s.leaseOp(sessionOf(0, 99), wire.SessionOp{Kind: wire.SessionOpen, TTL: 1}, nil); !r.NotFound {
 		t.Errorf("a session of the history before can be opened: %+v", r)
 	}
 	if r := s.do(putWithLease("late", lease)); r.Status != wire.OpLeaseGone || s.get("late").Found {
@@ -306,7 +306,7 @@ func TestSessionOfAnotherHistory(t *testing.T) {
 	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionInspect}, s.attached(lease)); fmt.Sprint(r.Keys) != "[leased]" {
 		t.Errorf("inspected: %+v", r)
 	}
-	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire}, s.attached(lease)); !r.Gone || s.get("leased").Found {
+	if r := s.leaseOp(lease, wire.SessionOp{Kind: wire.SessionExpire}, s.attached(lease)); !r.NotFound || s.get("leased").Found {
 		t.Errorf("the end of the lease: %+v", r)
 	}
 }

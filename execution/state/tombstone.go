@@ -21,7 +21,7 @@ func (s *State) tombstoneOrFloor(key string) (value []byte, found bool, err erro
 	if err != nil {
 		return nil, false, err
 	}
-	floor, raised, err := s.Get(epaxos.SpaceRemains, floorKey)
+	floor, raised, err := s.Get(epaxos.SpaceTombstones, floorKey)
 	if bytes.Compare(floor, tombstone) > 0 {
 		tombstone = floor
 	}
@@ -33,7 +33,7 @@ func (s *State) tombstone(key string) (tombstone []byte, found bool, err error) 
 	if s.noTombstones {
 		return nil, false, nil
 	}
-	return s.Get(epaxos.SpaceRemains, key)
+	return s.Get(epaxos.SpaceTombstones, key)
 }
 
 // DetectTombstones finds out whether there are any tombstones. If not, each write of a new key saves a lookup.
@@ -56,13 +56,13 @@ func (s *State) set(key string, value []byte) error {
 
 // deleteWithTombstone removes a key. Its tombstone is stored, unless the floor is at least as high.
 func (s *State) deleteWithTombstone(key string, tombstone []byte) error {
-	floor, _, err := s.Get(epaxos.SpaceRemains, floorKey)
+	floor, _, err := s.Get(epaxos.SpaceTombstones, floorKey)
 	if err != nil {
 		return err
 	}
 	s.write(epaxos.SpaceState, key, nil, false)
 	if bytes.Compare(tombstone, floor) > 0 {
-		s.write(epaxos.SpaceRemains, key, tombstone, true)
+		s.write(epaxos.SpaceTombstones, key, tombstone, true)
 		s.noTombstones = false
 		s.tombstonesWritten++
 	}
@@ -76,7 +76,7 @@ func (s *State) removeTombstone(key string) error {
 	}
 	_, hasTombstone, err := s.tombstone(key)
 	if hasTombstone {
-		s.write(epaxos.SpaceRemains, key, nil, false)
+		s.write(epaxos.SpaceTombstones, key, nil, false)
 	}
 	return err
 }
@@ -87,7 +87,7 @@ func (s *State) TombstonesWritten() uint64 { return s.tombstonesWritten }
 // TombstoneFloor returns the lowest tombstone that a request sees of any key without a value, or nil if there is no
 // floor.
 func (s *State) TombstoneFloor() ([]byte, error) {
-	floor, _, err := s.Get(epaxos.SpaceRemains, floorKey)
+	floor, _, err := s.Get(epaxos.SpaceTombstones, floorKey)
 	return floor, err
 }
 
@@ -95,7 +95,7 @@ func (s *State) TombstoneFloor() ([]byte, error) {
 func (s *State) RaiseTombstoneFloor(to []byte) error {
 	floor, err := s.TombstoneFloor()
 	if err == nil && bytes.Compare(to, floor) > 0 {
-		s.write(epaxos.SpaceRemains, floorKey, to, true)
+		s.write(epaxos.SpaceTombstones, floorKey, to, true)
 	}
 	return err
 }
@@ -103,7 +103,7 @@ func (s *State) RaiseTombstoneFloor(to []byte) error {
 // ScanTombstones visits the tombstones of the keys in [from, to) in ascending order, until visit returns false. If to
 // is empty, there is no upper bound.
 func (s *State) ScanTombstones(from, to string, visit func(key string, tombstone []byte) bool) error {
-	return s.Scan(epaxos.SpaceRemains, max(from, floorKey+"\x00"), to, visit)
+	return s.Scan(epaxos.SpaceTombstones, max(from, floorKey+"\x00"), to, visit)
 }
 
 // CollectTombstones deletes the tombstones of the keys in [from, to) that are not above floor. Requests do not notice
@@ -124,7 +124,7 @@ func (s *State) CollectTombstones(from, to string, floor []byte) error {
 		return true
 	})
 	for _, key := range keys {
-		s.write(epaxos.SpaceRemains, key, nil, false)
+		s.write(epaxos.SpaceTombstones, key, nil, false)
 	}
 	return err
 }

@@ -51,7 +51,7 @@ func (s *State) Users() (all []wire.User, err error) {
 		var u wire.User
 		if u, err = wire.DecodeUser(body); u.Name == wire.FirstUser {
 			first = u
-		} else if !u.None() {
+		} else if !u.HasNoRights() {
 			all = append(all, u)
 		}
 		return err == nil
@@ -59,7 +59,7 @@ func (s *State) Users() (all []wire.User, err error) {
 	if err = cmp.Or(accessErr, err); err != nil {
 		return nil, fmt.Errorf("rights of users: %w", err)
 	}
-	if !first.None() {
+	if !first.HasNoRights() {
 		all = append(all, first)
 	}
 	slices.SortFunc(all, func(a, b wire.User) int { return strings.Compare(a.Name, b.Name) })
@@ -86,9 +86,9 @@ func (s *State) SetUser(u *wire.User) (refused string, err error) {
 		return "an administrator cannot have a quota", nil
 	case !u.Admin && !slices.ContainsFunc(others, func(other wire.User) bool { return other.Admin }):
 		return "there would be no administrator left", nil
-	case !u.None() && len(others) >= wire.UsersMax-1:
+	case !u.HasNoRights() && len(others) >= wire.UsersMax-1:
 		return "there are too many users", nil
-	case !u.None() && len(wire.AppendUsersResult(nil, &wire.UsersResult{Users: append(others, *u)})) > usersBytesMax:
+	case !u.HasNoRights() && len(wire.AppendUsersResult(nil, &wire.UsersResult{Users: append(others, *u)})) > usersBytesMax:
 		return "all users together have too many prefixes", nil // nobody could list them
 	}
 	s.Put(epaxos.SpaceControl, wire.UserPrefix+u.Name, wire.AppendUser(nil, u))
@@ -100,9 +100,9 @@ func (s *State) SetUser(u *wire.User) (refused string, err error) {
 // changedUser returns the record that replaces old if the user gets the rights of u (rules U11 and U13).
 func changedUser(old *wire.User, u wire.User) *wire.User {
 	switch {
-	case !u.None():
+	case !u.HasNoRights():
 		u.NotBefore = old.NotBefore
-	case old.None():
+	case old.HasNoRights():
 		u.NotBefore = max(u.NotBefore, old.NotBefore)
 	default: // even if the clock has not advanced since the last removal
 		u.NotBefore = max(u.NotBefore, old.NotBefore+1)
@@ -135,7 +135,7 @@ func (s *State) SenderRights(request *epaxos.Request) (*wire.User, error) {
 // belongs to an earlier history (rule O8), or if its user has lost a right since it was opened (rule U13).
 func (s *State) SessionUsable(id epaxos.SessionID, session *wire.Session) (bool, error) {
 	u, err := s.User(session.User)
-	return err == nil && id.Of(s.history) && session.Generation == u.Generation && !u.None(), err
+	return err == nil && id.InHistory(s.history) && session.Generation == u.Generation && !u.HasNoRights(), err
 }
 
 // usableSession is like Session, but only finds a session that is usable.
@@ -164,7 +164,7 @@ func (s *State) DeniesFootprint(u *wire.User, footprint epaxos.Footprint) (bool,
 	if u.Admin {
 		return false, nil
 	}
-	if u.None() || !permits(u, footprint) {
+	if u.HasNoRights() || !permits(u, footprint) {
 		return true, nil
 	}
 	for i := range footprint {

@@ -173,7 +173,7 @@ func (m *modelTest) step() {
 		m.disk.saveWrites(m.state)
 		m.state = state.New(m.disk)
 	case k < 96:
-		m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionKeep})
+		m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionKeepAlive})
 	case k < 97:
 		m.sessionOp(session.id, wire.SessionOp{Kind: wire.SessionClose})
 		m.models = slices.Delete(m.models, at, at+1)

@@ -296,7 +296,7 @@ func (s *Adapter) Stats() epaxos.Stats {
 	return stats
 }
 
-// Tops returns up to which slot the log is known.
-func (s *Adapter) Tops() epaxos.Dependencies {
+// HighestSlots returns up to which slot the log is known.
+func (s *Adapter) HighestSlots() epaxos.Dependencies {
 	return s.vector(s.numbered + epaxos.Slot(s.core.MissingSlots()))
 }

@@ -152,7 +152,7 @@ func (b *base) together() int {
 
 // alone reports whether a request needs its own command. This is required for requests that control the service
 // itself.
-func (r *request) alone() bool { return r.footprint.Controls() }
+func (r *request) alone() bool { return r.footprint.IsControl() }
 
 // unfinished removes finished commands from the front of the list and returns the rest.
 func (b *base) unfinished() []*command {

@@ -133,7 +133,7 @@ func (e *egalitarian) step(now time.Duration, from int, message any) {
 func (e *egalitarian) tick(now time.Duration) {
 	e.now = now
 	if blocked := e.graph.Blockers(); len(blocked) > 0 {
-		e.core.Blocked(now, blocked)
+		e.core.ReportBlockers(now, blocked)
 	}
 	e.core.Tick(now)
 }
@@ -161,7 +161,7 @@ func (e *egalitarian) ready() turn {
 		_, gossip := m.Message.(epaxos.Gossip)
 		_, probe := m.Message.(epaxos.Probe)
 		asked, asks := m.Message.(epaxos.PreAccept)
-		early := asks && asked.ID.Slot == e.pending.Early
+		early := asks && asked.ID.Slot == e.pending.EarlySlot
 		e.scratch = wire.AppendMessage(e.scratch[:0], m.Message)
 		out.messages = append(out.messages, envelope{
 			to: to, message: m.Message, bytes: len(e.scratch), early: early, background: gossip || probe,
@@ -199,7 +199,7 @@ func (e *egalitarian) execute(now time.Duration) ([]answer, error) {
 			if err != nil {
 				return nil, fmt.Errorf("execute %v: %w", v.ID, err)
 			}
-			for _, a := range e.core.Attend(v.ID, v.Command, func(int) bool { return false }) {
+			for _, a := range e.core.TakeForwarded(v.ID, v.Command, func(int) bool { return false }) {
 				answers = append(answers, answer{proposal: a.Proposal, executed: true, fast: a.Fast})
 			}
 			l, here := e.led[v.ID]

@@ -219,7 +219,7 @@ func (w *world) flush(h *host, inputs int) {
 		out.messages = w.sendEarly(h, out.messages, cost-e.Sync)
 	}
 	if e, measures := h.replica.(*egalitarian); measures && out.sync {
-		e.core.Stalled(w.now, cost)
+		e.core.ReportStall(w.now, cost)
 	}
 	if cost == 0 {
 		w.finish(h, out)

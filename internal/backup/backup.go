@@ -48,11 +48,11 @@ type Info struct {
 
 // add adds the next part. Its keys must follow those of the previous parts.
 func (i *Info) add(p *wire.SnapshotPart, last []byte) (newest []byte, err error) {
-	if (i.Parts == 0) != (p.Head != nil) {
+	if (i.Parts == 0) != (p.Header != nil) {
 		return nil, fmt.Errorf("%w: part %d is in the wrong place", ErrDamaged, i.Parts+1)
 	}
-	if p.Head != nil {
-		i.Cluster, i.Members = p.Head.Cluster, p.Head.Members
+	if p.Header != nil {
+		i.Cluster, i.Members = p.Header.Cluster, p.Header.Members
 	}
 	i.Parts++
 	for _, e := range p.Entries {

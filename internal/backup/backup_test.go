@@ -23,11 +23,11 @@ func testSnapshot(tb testing.TB) []byte {
 		tb.Fatal(err)
 	}
 	w := NewWriter(file)
-	head := &wire.SnapshotHead{Cluster: [16]byte{7}, Members: wire.Members{
+	head := &wire.SnapshotHeader{Cluster: [16]byte{7}, Members: wire.Members{
 		Epoch: 3, Format: 2, NextReplica: 2, Voters: []wire.Member{{Replica: 1, Incarnation: 5, Addr: "a:1"}},
 	}}
 	for _, part := range []wire.SnapshotPart{
-		{Head: head, Entries: []wire.SnapshotEntry{{Key: []byte("\x00a"), Value: []byte("1")}}},
+		{Header: head, Entries: []wire.SnapshotEntry{{Key: []byte("\x00a"), Value: []byte("1")}}},
 		{Entries: []wire.SnapshotEntry{{Key: []byte("\x00b")}, {Key: []byte("\x01members")}}},
 		{Last: true},
 	} {
@@ -88,18 +88,18 @@ func TestCreated(t *testing.T) {
 
 // The writer must reject parts that don't follow the previous ones.
 func TestParts(t *testing.T) {
-	head := &wire.SnapshotHead{Cluster: [16]byte{7}, Members: wire.Members{
+	head := &wire.SnapshotHeader{Cluster: [16]byte{7}, Members: wire.Members{
 		Epoch: 3, Format: 2, NextReplica: 2, Voters: []wire.Member{{Replica: 1, Incarnation: 5, Addr: "a:1"}},
 	}}
 	a, b := []wire.SnapshotEntry{{Key: []byte("a")}}, []wire.SnapshotEntry{{Key: []byte("b")}}
 	for name, parts := range map[string][]wire.SnapshotPart{
 		"no head":         {{Entries: a}},
-		"a second head":   {{Head: head, Entries: a}, {Head: head, Entries: b}},
-		"a key twice":     {{Head: head, Entries: a}, {Entries: a}},
-		"keys descending": {{Head: head, Entries: b}, {Entries: a}},
-		"an empty key":    {{Head: head, Entries: []wire.SnapshotEntry{{}}}},
-		"beyond the last": {{Head: head, Last: true}, {Entries: a}},
-		"no last":         {{Head: head, Entries: a}},
+		"a second head":   {{Header: head, Entries: a}, {Header: head, Entries: b}},
+		"a key twice":     {{Header: head, Entries: a}, {Entries: a}},
+		"keys descending": {{Header: head, Entries: b}, {Entries: a}},
+		"an empty key":    {{Header: head, Entries: []wire.SnapshotEntry{{}}}},
+		"beyond the last": {{Header: head, Last: true}, {Entries: a}},
+		"no last":         {{Header: head, Entries: a}},
 	} {
 		w := NewWriter(io.Discard)
 		var err error

@@ -58,7 +58,7 @@ func Restore(o Options, snapshot string) (Layout, backup.Info, error) {
 		return Layout{}, info, errors.Join(err, os.RemoveAll(layout.Dir))
 	}
 	for _, name := range slices.Sorted(maps.Keys(users)) {
-		if u := users[name]; !u.None() {
+		if u := users[name]; !u.HasNoRights() {
 			layout.Users = append(layout.Users, u)
 		}
 	}
@@ -121,12 +121,12 @@ func (o *Options) restoreState(c config.Config, snapshot string) (err error) {
 			if space == epaxos.SpaceControl && !o.isRestored(string(e.Key[1:])) {
 				continue
 			}
-			if o.RaiseVersion != nil && (space == epaxos.SpaceState || space == epaxos.SpaceRemains) {
+			if o.RaiseVersion != nil && (space == epaxos.SpaceState || space == epaxos.SpaceTombstones) {
 				after, err := o.RaiseVersion(e.Value)
 				if err != nil {
 					return fmt.Errorf("key %q of the snapshot: %w", e.Key[1:], err)
 				}
-				e.Value, floor = after, floor || space == epaxos.SpaceRemains && len(e.Key) == 1
+				e.Value, floor = after, floor || space == epaxos.SpaceTombstones && len(e.Key) == 1
 			}
 			if bytes += len(e.Key) + len(e.Value); bytes > restoreBatchBytes {
 				if err := save(); err != nil {
@@ -141,7 +141,7 @@ func (o *Options) restoreState(c config.Config, snapshot string) (err error) {
 	if err == nil && o.RaiseVersion != nil && !floor {
 		var lowest []byte
 		lowest, err = o.RaiseVersion(nil)
-		batch.Writes = append(batch.Writes, storage.Write{Key: []byte{byte(epaxos.SpaceRemains)}, Value: lowest})
+		batch.Writes = append(batch.Writes, storage.Write{Key: []byte{byte(epaxos.SpaceTombstones)}, Value: lowest})
 	}
 	if err != nil {
 		return err

@@ -215,8 +215,8 @@ func (c *conn) resendHello() {
 
 func (c *conn) handle(r *wire.ClientRequest) error {
 	switch r.Kind {
-	case wire.RequestCommand, wire.RequestControl, wire.RequestCopy, wire.RequestSession, wire.RequestRead,
-		wire.RequestWatch, wire.RequestExtend, wire.RequestSessions, wire.RequestSlow, wire.RequestInFlight:
+	case wire.RequestCommand, wire.RequestControl, wire.RequestSnapshotPart, wire.RequestSession, wire.RequestRead,
+		wire.RequestWatch, wire.RequestExtendSnapshot, wire.RequestListSessions, wire.RequestSlowLog, wire.RequestInFlight:
 		return c.submit(r)
 	case wire.RequestStatus:
 		c.reply(r.ID, c.status())

@@ -29,7 +29,7 @@ func (c *conn) readFrame(input *bufio.Reader) error {
 	}
 	announced := binary.BigEndian.Uint32(header)
 	if announced > wire.ClientFrameMax {
-		return fmt.Errorf("%w: its header announces %d bytes, but the limit is %d", wire.ErrFrame, announced,
+		return fmt.Errorf("%w: its header announces %d bytes, but the limit is %d", wire.ErrFrameTooLarge, announced,
 			wire.ClientFrameMax)
 	}
 	size := wire.FrameLengthBytes + int(announced)

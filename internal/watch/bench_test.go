@@ -29,7 +29,7 @@ func BenchmarkExecuted(b *testing.B) {
 				w := New(64<<20, 1<<20)
 				w.Restart(wire.InstanceSet{Epoch: 1})
 				token := func(from, end string) *wire.WatchToken {
-					return &wire.WatchToken{Span: wire.SpanSum([]byte(from), []byte(end)), Told: wire.InstanceSet{Epoch: 1}}
+					return &wire.WatchToken{RangeHash: wire.RangeHash([]byte(from), []byte(end)), Delivered: wire.InstanceSet{Epoch: 1}}
 				}
 				for i := range points + ranges {
 					p := Poll{ID: epaxos.ProposalID(i + 1), From: fmt.Sprintf("watched%d", i)}
@@ -70,12 +70,12 @@ func BenchmarkPoll(b *testing.B) {
 	for range 200_000 {
 		executes("other")
 	}
-	told := wire.WatchToken{Span: wire.SpanSum([]byte("k"), []byte("k\x00")), Told: w.journal.executed.Clone()}
+	told := wire.WatchToken{RangeHash: wire.RangeHash([]byte("k"), []byte("k\x00")), Delivered: w.journal.executed.Clone()}
 	id := epaxos.ProposalID(0)
 	for b.Loop() {
 		id++
 		token := told
-		token.Told = told.Told.Clone()
+		token.Delivered = told.Delivered.Clone()
 		if err := w.Open(Poll{ID: id, From: "k", End: "k\x00", Token: &token}); err != nil {
 			b.Fatal(err)
 		}

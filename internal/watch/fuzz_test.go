@@ -11,12 +11,12 @@ import (
 // to decode it, including its token.
 func FuzzToken(f *testing.F) {
 	set := wire.InstanceSet{Epoch: 2}
-	set.AddUpTo(1, 1, 3)
+	set.AddRange(1, 1, 3)
 	set.Add(2, 7)
 	for _, token := range []wire.WatchToken{
-		{}, {Told: set}, {Told: set, Part: &wire.WatchPart{Replica: 1, Slot: 4, Index: 1}}, {Told: set, Cursor: []byte("k")},
-		{Told: wire.InstanceSet{Epoch: 1}, Part: &wire.WatchPart{Replica: 9, Slot: 1 << 60, Index: 1<<32 - 1}, Cursor: []byte{}},
-		{Told: wire.InstanceSet{Epoch: 9}, Cursor: []byte{0xff}},
+		{}, {Delivered: set}, {Delivered: set, Partial: &wire.PartialInstance{Replica: 1, Slot: 4, Index: 1}}, {Delivered: set, Cursor: []byte("k")},
+		{Delivered: wire.InstanceSet{Epoch: 1}, Partial: &wire.PartialInstance{Replica: 9, Slot: 1 << 60, Index: 1<<32 - 1}, Cursor: []byte{}},
+		{Delivered: wire.InstanceSet{Epoch: 9}, Cursor: []byte{0xff}},
 	} {
 		f.Add(wire.AppendWatchToken(nil, &token), uint8(0))
 	}
@@ -30,16 +30,16 @@ func FuzzToken(f *testing.F) {
 		for slot := epaxos.Slot(1); slot < 300; slot++ {
 			w.Executed(1+epaxos.ReplicaID(slot%3), slot*(1+epaxos.Slot(gaps)), putOf("k", 3))
 		}
-		w.Begin(2)
+		w.BeginEpoch(2)
 		for slot := epaxos.Slot(1); slot < 9; slot++ {
 			w.Executed(1, slot, append(putOf("k", 3), putOf("l", 3)...))
 		}
-		token.Span = wire.SpanSum([]byte("a"), []byte("z"))
+		token.RangeHash = wire.RangeHash([]byte("a"), []byte("z"))
 		if err := w.Open(Poll{ID: 1, From: "a", End: "z", Token: &token, BytesMax: 100}); err != nil {
 			return // it refers to other keys
 		}
 		answers := serve(t, w)
-		result := w.End(1)
+		result := w.Expire(1)
 		if len(answers) == 1 {
 			result = answers[0].Result
 		}

@@ -238,7 +238,7 @@ func (r *modelReplica) execute(at int) {
 	r.w.note("replica %d executes %v", r.index, one.id)
 	if one.ends {
 		r.epoch++
-		r.watches.Begin(r.epoch)
+		r.watches.BeginEpoch(r.epoch)
 		r.saved = len(r.executed) // the end of an epoch is always saved
 	}
 }
@@ -355,7 +355,7 @@ func (c *watcher) watches(key string) bool { return within(key, c.from, c.end) }
 // ask opens a poll at a replica.
 func (c *watcher) ask(r *modelReplica) {
 	c.w.proposals++
-	p := Poll{ID: c.w.proposals, From: c.from, End: c.end, State: c.withState, BytesMax: []int{1, 60, 0}[c.w.IntN(3)]}
+	p := Poll{ID: c.w.proposals, From: c.from, End: c.end, WithState: c.withState, BytesMax: []int{1, 60, 0}[c.w.IntN(3)]}
 	if c.begun {
 		token, err := wire.DecodeWatchToken(wire.AppendWatchToken(nil, &c.token))
 		if err != nil {
@@ -376,7 +376,7 @@ func (c *watcher) ask(r *modelReplica) {
 func (c *watcher) giveUp() {
 	r := c.waiting
 	delete(r.polls, c.poll)
-	result := r.watches.End(c.poll)
+	result := r.watches.Expire(c.poll)
 	if result == nil {
 		c.w.stats.stalls++
 		c.answered(nil)
@@ -418,7 +418,7 @@ func (c *watcher) answered(result *wire.WatchResult) {
 		} else {
 			c.change(e)
 		}
-		c.token.Pass(e, result.Events[i+1:], &after)
+		c.token.Advance(e, result.Events[i+1:], &after)
 	}
 	if take < len(result.Events) {
 		c.exact()
@@ -436,7 +436,7 @@ func (c *watcher) answered(result *wire.WatchResult) {
 	case cursor != nil && after.Cursor != nil && !bytes.Equal(cursor, after.Cursor):
 		c.states(cursor, after.Cursor, &after, nil)
 	}
-	if after.Part != nil {
+	if after.Partial != nil {
 		c.w.stats.parts++
 	}
 	c.exact()
@@ -449,8 +449,8 @@ func (c *watcher) exact() {
 			continue
 		}
 		for _, one := range c.w.truths[key] {
-			named := c.token.Told.Has(one.id)
-			if p := c.token.Part; p != nil && (epaxos.InstanceID{Epoch: c.token.Told.Epoch, Replica: p.Replica, Slot: p.Slot}) == one.id {
+			named := c.token.Delivered.Has(one.id)
+			if p := c.token.Partial; p != nil && (epaxos.InstanceID{Epoch: c.token.Delivered.Epoch, Replica: p.Replica, Slot: p.Slot}) == one.id {
 				named = named || one.index < p.Index
 			}
 			if told := c.told[key][truth0{one.id, one.index}]; told != named {
@@ -473,7 +473,7 @@ func (c *watcher) begin(after *wire.WatchToken, now bool) {
 		}
 		return
 	}
-	c.token = wire.WatchToken{Span: after.Span, Cursor: []byte(c.from)}
+	c.token = wire.WatchToken{RangeHash: after.RangeHash, Cursor: []byte(c.from)}
 }
 
 // adopt marks all changes of a key that a token covers as received.
@@ -481,7 +481,7 @@ func (c *watcher) adopt(key string, token *wire.WatchToken) {
 	before := c.told[key]
 	c.told[key] = map[truth0]bool{}
 	for _, one := range c.w.truths[key] {
-		if token.Told.Has(one.id) {
+		if token.Delivered.Has(one.id) {
 			c.told[key][truth0{one.id, one.index}] = true
 		}
 	}

@@ -17,7 +17,7 @@ const (
 
 // fits reports whether a set is small enough for a token.
 func (j *Journal) fits(told *wire.InstanceSet) bool {
-	return len(wire.AppendWatchToken(nil, &wire.WatchToken{Told: *told})) <= j.tokenMax
+	return len(wire.AppendWatchToken(nil, &wire.WatchToken{Delivered: *told})) <= j.tokenMax
 }
 
 // verdict is the next state of a poll.
@@ -32,7 +32,7 @@ const (
 // telling computes the response to one poll.
 type telling struct {
 	journal *Journal
-	site    Site
+	site    StateReader
 	poll    *poll
 	result  wire.WatchResult
 	err     error
@@ -52,9 +52,9 @@ func (t *telling) run() verdict {
 	}
 	p.Ready = nil
 	if p.Token == nil {
-		p.Token = &wire.WatchToken{History: p.History, Span: wire.SpanSum([]byte(p.From), []byte(p.End))}
+		p.Token = &wire.WatchToken{History: p.History, RangeHash: wire.RangeHash([]byte(p.From), []byte(p.End))}
 		p.Token.Cursor = []byte(p.From)
-		if !p.State {
+		if !p.WithState {
 			return t.now()
 		}
 	}
@@ -66,15 +66,15 @@ func (t *telling) run() verdict {
 	if token.Cursor != nil {
 		// The current values have to include all changes that the token covers. Otherwise, the client would never receive
 		// them.
-		if !j.executed.Covers(&token.Told) {
+		if !j.executed.Covers(&token.Delivered) {
 			return stalls
 		}
 		if t.end = string(token.Cursor); t.end == p.From {
-			return t.state(&token.Told)
+			return t.state(&token.Delivered)
 		}
 	}
 	if p.seen == 0 {
-		position, ok := j.locate(&token.Told)
+		position, ok := j.locate(&token.Delivered)
 		if !ok {
 			return t.resync()
 		}
@@ -93,24 +93,24 @@ func (t *telling) now() verdict {
 		t.poll.Token = nil
 		return stalls
 	}
-	return t.answer(wire.WatchToken{Told: *executed})
+	return t.answer(wire.WatchToken{Delivered: *executed})
 }
 
 // resync makes the client read the current values, as soon as this replica has executed all commands that the client
 // has seen.
 func (t *telling) resync() verdict {
 	token := *t.poll.Token
-	token.Told = token.Told.Clone()
+	token.Delivered = token.Delivered.Clone()
 	if t.poll.lean { // the token covers exactly this set, and the client must not see older values
 		if !t.journal.fits(&t.journal.executed) {
 			return stalls
 		}
-		token.Told = t.journal.executed
+		token.Delivered = t.journal.executed
 	}
-	if token.Part != nil {
-		token.Told.Add(token.Part.Replica, token.Part.Slot)
+	if token.Partial != nil {
+		token.Delivered.Add(token.Partial.Replica, token.Partial.Slot)
 	}
-	token.Part, token.Cursor = nil, []byte(t.poll.From)
+	token.Partial, token.Cursor = nil, []byte(t.poll.From)
 	t.result = wire.WatchResult{Resync: true, More: true}
 	return t.answer(token)
 }
@@ -118,8 +118,8 @@ func (t *telling) resync() verdict {
 // changes adds the changes of the steps before a position.
 func (t *telling) changes(to uint64) verdict {
 	p, j := t.poll, t.journal
-	told := p.Token.Told.Clone()
-	if part := p.Token.Part; part != nil {
+	told := p.Token.Delivered.Clone()
+	if part := p.Token.Partial; part != nil {
 		// If the client has received only a part of an instance, we have to return the rest of it first. If a command was
 		// executed before it here and is missing in the token, it does not interfere with this instance.
 		switch next, found := t.part(&told, part); {
@@ -149,8 +149,8 @@ func (t *telling) changes(to uint64) verdict {
 	case stopped == j.next && p.Token.Cursor != nil:
 		return t.state(&told)
 	case len(t.result.Events) == 0 && stopped == j.next:
-		if p.Token.Part != nil { // another replica has returned all of it
-			p.Token.Told, p.Token.Part = told, nil
+		if p.Token.Partial != nil { // another replica has returned all of it
+			p.Token.Delivered, p.Token.Partial = told, nil
 		}
 		return waits
 	}
@@ -158,7 +158,7 @@ func (t *telling) changes(to uint64) verdict {
 }
 
 // part returns the rest of an instance. If the instance isn't in the journal, found is false and v is the result.
-func (t *telling) part(told *wire.InstanceSet, part *wire.WatchPart) (v verdict, found bool) {
+func (t *telling) part(told *wire.InstanceSet, part *wire.PartialInstance) (v verdict, found bool) {
 	id := epaxos.InstanceID{Epoch: told.Epoch, Replica: part.Replica, Slot: part.Slot}
 	if !t.journal.executed.Has(id) {
 		return stalls, false
@@ -181,7 +181,7 @@ func (t *telling) part(told *wire.InstanceSet, part *wire.WatchPart) (v verdict,
 		rest := *part
 		rest.Index = uint32(next)
 		t.result.More = true
-		return t.answer(wire.WatchToken{Told: *told, Part: &rest, Cursor: t.poll.Token.Cursor}), true
+		return t.answer(wire.WatchToken{Delivered: *told, Partial: &rest, Cursor: t.poll.Token.Cursor}), true
 	}
 	return waits, true
 }
@@ -189,17 +189,17 @@ func (t *telling) part(told *wire.InstanceSet, part *wire.WatchPart) (v verdict,
 // stop ends the response before a change. Its index and the position of its step identify the change.
 func (t *telling) stop(told *wire.InstanceSet, position uint64, index int) verdict {
 	t.result.More = position < t.journal.next
-	token := wire.WatchToken{Told: told.Clone(), Cursor: t.poll.Token.Cursor}
+	token := wire.WatchToken{Delivered: told.Clone(), Cursor: t.poll.Token.Cursor}
 	executed := t.journal.executedBefore(position)
-	token.Told.Unite(&executed)
+	token.Delivered.Merge(&executed)
 	if index > 0 {
 		t.journal.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []execution.Change) bool {
 
-			token.Part = &wire.WatchPart{Replica: id.Replica, Slot: id.Slot, Index: uint32(index)}
+			token.Partial = &wire.PartialInstance{Replica: id.Replica, Slot: id.Slot, Index: uint32(index)}
 			return false
 		})
 	}
-	if t.journal.fits(&token.Told) {
+	if t.journal.fits(&token.Delivered) {
 		return t.answer(token)
 	}
 	return t.shorten(told, token, position)
@@ -211,12 +211,12 @@ func (t *telling) shorten(told *wire.InstanceSet, token wire.WatchToken, positio
 	executed := t.journal.executedBefore(position)
 	prefixes := executed.Prefixes()
 	if told.Epoch == executed.Epoch { // otherwise nothing above the prefixes matters
-		token.Told = told.Clone()
-		token.Told.Unite(&prefixes)
+		token.Delivered = told.Clone()
+		token.Delivered.Merge(&prefixes)
 		for _, id := range t.whole {
-			token.Told.Add(id.Replica, id.Slot)
+			token.Delivered.Add(id.Replica, id.Slot)
 		}
-		if t.journal.fits(&token.Told) {
+		if t.journal.fits(&token.Delivered) {
 			return t.answer(token)
 		}
 	}
@@ -226,7 +226,7 @@ func (t *telling) shorten(told *wire.InstanceSet, token wire.WatchToken, positio
 			continue
 		}
 		shorter := told.Clone()
-		shorter.Unite(&s.before)
+		shorter.Merge(&s.before)
 		if !t.journal.fits(&shorter) {
 			continue
 		}
@@ -309,7 +309,7 @@ func (t *telling) state(told *wire.InstanceSet) verdict {
 		t.err = err
 	}
 	t.result.Current, t.result.More = cursor == nil, cursor != nil
-	return t.answer(wire.WatchToken{Told: *executed, Cursor: cursor})
+	return t.answer(wire.WatchToken{Delivered: *executed, Cursor: cursor})
 }
 
 // hold adds the current value of a key. It returns false if the response is full.
@@ -326,7 +326,7 @@ func (t *telling) hold(key string, saved []byte) bool {
 
 // answer completes the response with a token.
 func (t *telling) answer(token wire.WatchToken) verdict {
-	token.History, token.Span = t.poll.Token.History, t.poll.Token.Span
+	token.History, token.RangeHash = t.poll.Token.History, t.poll.Token.RangeHash
 	t.result.Token = wire.AppendWatchToken(nil, &token)
 	return answers
 }

@@ -11,33 +11,33 @@ import (
 )
 
 var (
-	// ErrCrowded means that too many polls are already open.
-	ErrCrowded = errors.New("too many watches wait at this replica: use another, or try again later")
-	// ErrSpan means that the token belongs to a watch of different keys.
-	ErrSpan = errors.New("the token belongs to a watch of other keys")
+	// ErrTooManyPolls means that too many polls are already open.
+	ErrTooManyPolls = errors.New("too many watches wait at this replica: use another, or try again later")
+	// ErrRangeMismatch means that the token belongs to a watch of different keys.
+	ErrRangeMismatch = errors.New("the token belongs to a watch of other keys")
 )
 
 // Poll is a client's request for the changes in [From, End) that its token does not cover.
 type Poll struct {
-	ID       epaxos.ProposalID
-	User     string
-	From     string
-	End      string           // if empty, there is no upper bound
-	History  epaxos.History   // of the cluster
-	Token    *wire.WatchToken // nil for a new watch
-	State    bool             // a new watch first returns the current values
-	BytesMax int
-	Ready    func() bool // reports whether a new watch can begin here; may be nil
+	ID        epaxos.ProposalID
+	User      string
+	From      string
+	End       string           // if empty, there is no upper bound
+	History   epaxos.History   // of the cluster
+	Token     *wire.WatchToken // nil for a new watch
+	WithState bool             // a new watch first returns the current values
+	BytesMax  int
+	Ready     func() bool // reports whether a new watch can begin here; may be nil
 }
 
-// Answer is the response to a poll.
-type Answer struct {
+// Response is the response to a poll.
+type Response struct {
 	ID     epaxos.ProposalID
 	Result []byte // an encoded wire.WatchResult
 }
 
-// Site is used to read the state of the replica.
-type Site interface {
+// StateReader is used to read the state of the replica.
+type StateReader interface {
 	// Event is implemented by execution.Watchable.
 	Event(c *execution.Change) (e execution.Event, ok bool, err error)
 	// Scan is State.Scan for the keys of the state machine.
@@ -90,11 +90,11 @@ func New(bytesMax, openMax int) *Watches {
 // instances were executed. If a client might have missed changes, it will receive the current values.
 func (w *Watches) Restart(executed wire.InstanceSet) (void []epaxos.ProposalID) {
 	w.journal.restart(executed)
-	return w.Void()
+	return w.AbortAll()
 }
 
-// Begin starts the next epoch.
-func (w *Watches) Begin(epoch epaxos.Epoch) { w.journal.begin(epoch) }
+// BeginEpoch starts the next epoch.
+func (w *Watches) BeginEpoch(epoch epaxos.Epoch) { w.journal.begin(epoch) }
 
 // Executed adds an executed instance of the current epoch. The changes must not be modified afterwards. Repeated
 // calls for the same instance have no effect.
@@ -115,7 +115,7 @@ const missedMax = 256
 // ripen finds the polls that are waiting for a change of a key. The change is in the last step.
 func (w *Watches) ripen(key string, id epaxos.InstanceID) {
 	for p := range w.waiting.candidates(key) {
-		if p.missed++; p.missed < missedMax && (!within(key, p.From, p.End) || p.Token.Told.Has(id)) {
+		if p.missed++; p.missed < missedMax && (!within(key, p.From, p.End) || p.Token.Delivered.Has(id)) {
 			continue
 		}
 		w.waiting.remove(p)
@@ -130,16 +130,16 @@ func within(key, from, end string) bool { return from <= key && (end == "" || ke
 func (w *Watches) Open(p Poll) error {
 	switch {
 	case len(w.open) >= w.openMax:
-		return ErrCrowded
-	case p.Token != nil && (p.Token.Span != wire.SpanSum([]byte(p.From), []byte(p.End)) || !p.cursorWithin()):
-		return ErrSpan
+		return ErrTooManyPolls
+	case p.Token != nil && (p.Token.RangeHash != wire.RangeHash([]byte(p.From), []byte(p.End)) || !p.cursorWithin()):
+		return ErrRangeMismatch
 	}
 	if p.BytesMax <= 0 || p.BytesMax > wire.WatchBytesMax {
 		p.BytesMax = wire.WatchBytesMax
 	}
 	one := &poll{Poll: p}
 	if p.Token != nil && p.Token.History != p.History {
-		one.lost, one.Token = true, &wire.WatchToken{History: p.History, Span: p.Token.Span}
+		one.lost, one.Token = true, &wire.WatchToken{History: p.History, RangeHash: p.Token.RangeHash}
 	}
 	w.open[p.ID] = one
 	w.stalled = append(w.stalled, one)
@@ -165,11 +165,11 @@ const (
 
 // Serve returns the responses to the polls for which there are changes. If Due returns true after that, it should be
 // called again.
-func (w *Watches) Serve(site Site) ([]Answer, error) {
+func (w *Watches) Serve(site StateReader) ([]Response, error) {
 	if len(w.ripe)+len(w.stalled) == 0 {
 		return nil, nil
 	}
-	var answers []Answer
+	var answers []Response
 	var events []wire.WatchEvent // of the previous answer, to be used again
 	var budget share.Budget
 	var t telling // one for all, because it escapes, and stalled polls come back in every turn
@@ -198,7 +198,7 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 		default:
 			delete(w.open, p.ID)
 			result := make([]byte, 0, t.bytes+len(t.result.Token)+8*(1+len(t.result.Events)))
-			answers = append(answers, Answer{ID: p.ID, Result: wire.AppendWatchResult(result, &t.result)})
+			answers = append(answers, Response{ID: p.ID, Result: wire.AppendWatchResult(result, &t.result)})
 			events = t.result.Events
 			work = max(work, 1./serveMax, float64(len(answers[len(answers)-1].Result))/serveBytesMax)
 		}
@@ -211,16 +211,16 @@ func (w *Watches) Serve(site Site) ([]Answer, error) {
 func (w *Watches) wait(p *poll) {
 	j := &w.journal
 	p.seen, p.missed = j.next, 0
-	if j.executed.Covers(&p.Token.Told) && j.fits(&j.executed) {
-		p.Token.Told, p.lean = wire.InstanceSet{}, true // saves memory while many polls wait
+	if j.executed.Covers(&p.Token.Delivered) && j.fits(&j.executed) {
+		p.Token.Delivered, p.lean = wire.InstanceSet{}, true // saves memory while many polls wait
 	}
 	p.place = placeWaiting
 	w.waiting.add(p)
 }
 
-// End removes a poll after its timeout. If there were no changes, it returns an empty result with a token that covers
+// Expire removes a poll after its timeout. If there were no changes, it returns an empty result with a token that covers
 // all instances that have been executed here. Otherwise, it returns nil, and the client can poll any replica.
-func (w *Watches) End(id epaxos.ProposalID) (result []byte) {
+func (w *Watches) Expire(id epaxos.ProposalID) (result []byte) {
 	p := w.open[id]
 	if p == nil {
 		return nil
@@ -231,16 +231,16 @@ func (w *Watches) End(id epaxos.ProposalID) (result []byte) {
 	}
 	w.waiting.remove(p)
 	token := *p.Token
-	token.Told = token.Told.Clone()
-	token.Told.Unite(&w.journal.executed)
-	if !w.journal.fits(&token.Told) {
+	token.Delivered = token.Delivered.Clone()
+	token.Delivered.Merge(&w.journal.executed)
+	if !w.journal.fits(&token.Delivered) {
 		return nil
 	}
 	return wire.AppendWatchResult(nil, &wire.WatchResult{Token: wire.AppendWatchToken(nil, &token)})
 }
 
-// Void removes all polls and returns them in their order.
-func (w *Watches) Void() []epaxos.ProposalID {
+// AbortAll removes all polls and returns them in their order.
+func (w *Watches) AbortAll() []epaxos.ProposalID {
 	ids := make([]epaxos.ProposalID, 0, len(w.open))
 	//lint:ordered they are sorted below
 	for id := range w.open {
@@ -252,11 +252,11 @@ func (w *Watches) Void() []epaxos.ProposalID {
 	return ids
 }
 
-// Due reports whether Serve should be called again.
-func (w *Watches) Due() bool { return len(w.ripe) > 0 }
+// HasWork reports whether Serve should be called again.
+func (w *Watches) HasWork() bool { return len(w.ripe) > 0 }
 
-// Waiting returns the number of open polls.
-func (w *Watches) Waiting() int { return len(w.open) }
+// OpenPolls returns the number of open polls.
+func (w *Watches) OpenPolls() int { return len(w.open) }
 
 // Bytes returns the size of the journal.
 func (w *Watches) Bytes() int { return w.journal.bytes }

@@ -17,15 +17,15 @@ func fresh(openMax int) *Watches {
 }
 
 func pollOf(id epaxos.ProposalID, from, end string) Poll {
-	span := wire.SpanSum([]byte(from), []byte(end))
-	return Poll{ID: id, From: from, End: end, Token: &wire.WatchToken{Span: span, Told: wire.InstanceSet{Epoch: 1}}}
+	span := wire.RangeHash([]byte(from), []byte(end))
+	return Poll{ID: id, From: from, End: end, Token: &wire.WatchToken{RangeHash: span, Delivered: wire.InstanceSet{Epoch: 1}}}
 }
 
 func putOf(key string, bytes int) []execution.Change {
 	return []execution.Change{{Key: key, Kind: execution.ChangePut, Value: make([]byte, bytes)}}
 }
 
-func serve(t *testing.T, w *Watches) []Answer {
+func serve(t *testing.T, w *Watches) []Response {
 	t.Helper()
 	answers, err := w.Serve(benchSite{})
 	if err != nil {
@@ -43,7 +43,7 @@ func TestOnlyWhoWatchesIsWoken(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if answers := serve(t, w); len(answers) > 0 || w.Due() {
+	if answers := serve(t, w); len(answers) > 0 || w.HasWork() {
 		t.Fatalf("%d answers before anything has changed", len(answers))
 	}
 	w.Executed(1, 1, putOf("b", 1))
@@ -59,8 +59,8 @@ func TestOnlyWhoWatchesIsWoken(t *testing.T) {
 			t.Errorf("the poll of %q is answered: %v", spans[id], woken[id+1])
 		}
 	}
-	if w.Waiting() != 3 {
-		t.Errorf("%d polls wait, want 3", w.Waiting())
+	if w.OpenPolls() != 3 {
+		t.Errorf("%d polls wait, want 3", w.OpenPolls())
 	}
 }
 
@@ -77,7 +77,7 @@ func TestManyAreToldInParts(t *testing.T) {
 		serve(t, w)
 		w.Executed(1, 1, putOf("k", c.bytes))
 		told := map[epaxos.ProposalID]bool{}
-		for calls := 0; w.Due(); calls++ {
+		for calls := 0; w.HasWork(); calls++ {
 			answers := serve(t, w)
 			if calls == 0 && len(answers) != c.first {
 				t.Errorf("%d answers at first, want %d", len(answers), c.first)
@@ -89,8 +89,8 @@ func TestManyAreToldInParts(t *testing.T) {
 				told[a.ID] = true
 			}
 		}
-		if len(told) != c.polls || w.Waiting() != 0 {
-			t.Errorf("%d of %d polls are answered, %d wait", len(told), c.polls, w.Waiting())
+		if len(told) != c.polls || w.OpenPolls() != 0 {
+			t.Errorf("%d of %d polls are answered, %d wait", len(told), c.polls, w.OpenPolls())
 		}
 	}
 }
@@ -99,17 +99,17 @@ func TestPollsAreBounded(t *testing.T) {
 	w := fresh(2)
 	for i := range 3 {
 		err := w.Open(pollOf(epaxos.ProposalID(i+1), fmt.Sprint(i), ""))
-		if want := i == 2; errors.Is(err, ErrCrowded) != want {
+		if want := i == 2; errors.Is(err, ErrTooManyPolls) != want {
 			t.Errorf("poll %d: %v", i, err)
 		}
 	}
 	other := pollOf(4, "x", "y")
 	other.End = "z"
-	w.End(1)
-	if err := w.Open(other); !errors.Is(err, ErrSpan) {
+	w.Expire(1)
+	if err := w.Open(other); !errors.Is(err, ErrRangeMismatch) {
 		t.Errorf("a token of other keys: %v", err)
 	}
-	if ids := w.Void(); len(ids) != 1 || ids[0] != 2 || w.Waiting() != 0 {
+	if ids := w.AbortAll(); len(ids) != 1 || ids[0] != 2 || w.OpenPolls() != 0 {
 		t.Errorf("%v are taken back, want 2 alone", ids)
 	}
 }
@@ -124,7 +124,7 @@ func TestCursorOutsideOfTheRange(t *testing.T) {
 	}{{"k\x00", "k", true}, {"k\x00", "k\x00", true}, {"", "z", true}, {"", "a", false}, {"m", "", false}, {"m", "n", false}} {
 		p := pollOf(epaxos.ProposalID(i+1), "k", c.end)
 		p.Token.Cursor = []byte(c.cursor)
-		if err := w.Open(p); c.ok != (err == nil) || !c.ok && !errors.Is(err, ErrSpan) {
+		if err := w.Open(p); c.ok != (err == nil) || !c.ok && !errors.Is(err, ErrRangeMismatch) {
 			t.Errorf("cursor %q for keys from k to %q: %v", c.cursor, c.end, err)
 		}
 	}
@@ -199,11 +199,11 @@ func (s *deletedSite) Scan(_, _ string, _ func(string, []byte) bool) error {
 func TestScansWithoutResultsCount(t *testing.T) {
 	w := fresh(10)
 	for id := range epaxos.ProposalID(10) {
-		if err := w.Open(Poll{ID: id, From: "k", State: true}); err != nil {
+		if err := w.Open(Poll{ID: id, From: "k", WithState: true}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if answers, err := w.Serve(&deletedSite{}); err != nil || len(answers) != 1 || !w.Due() {
+	if answers, err := w.Serve(&deletedSite{}); err != nil || len(answers) != 1 || !w.HasWork() {
 		t.Errorf("%d scans in one turn, want 1: %v", len(answers), err)
 	}
 }

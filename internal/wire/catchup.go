@@ -15,20 +15,20 @@ func (e *encoder) gossip(m *epaxos.Gossip) {
 	e.message(TypeGossip, 6)
 	e.uint(uint64(m.Epoch))
 	e.dependencies(m.Executed)
-	e.dependencies(m.Tops)
+	e.dependencies(m.HighestSlots)
 	e.dependencies(m.Stable)
-	e.trips(m.Trips)
+	e.trips(m.RoundTrips)
 	e.delay(m.Stall)
 }
 
 func (d *decoder) gossip() epaxos.Message {
 	return epaxos.Gossip{
-		Epoch:    d.epoch("epoch"),
-		Executed: d.dependencies("executed"),
-		Tops:     d.dependencies("tops"),
-		Stable:   d.dependencies("stable"),
-		Trips:    d.trips("trips"),
-		Stall:    d.delay("stall"),
+		Epoch:        d.epoch("epoch"),
+		Executed:     d.dependencies("executed"),
+		HighestSlots: d.dependencies("tops"),
+		Stable:       d.dependencies("stable"),
+		RoundTrips:   d.trips("trips"),
+		Stall:        d.delay("stall"),
 	}
 }
 

@@ -19,16 +19,16 @@ var gossipCodec = messageCodec("gossip",
 	func(t *rapid.T) epaxos.Message {
 		return epaxos.Gossip{
 			Epoch:    epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)),
-			Executed: drawDependencies(t), Tops: drawDependencies(t), Stable: drawDependencies(t),
+			Executed: drawDependencies(t), HighestSlots: drawDependencies(t), Stable: drawDependencies(t),
 		}
 	},
 	messageSample{"usual", epaxos.Gossip{
-		Epoch: 1, Executed: epaxos.Dependencies{40, 300, 7}, Tops: epaxos.Dependencies{44, 310, 7},
+		Epoch: 1, Executed: epaxos.Dependencies{40, 300, 7}, HighestSlots: epaxos.Dependencies{44, 310, 7},
 		Stable: epaxos.Dependencies{40, 290, 6},
 	}},
 	messageSample{"round trips", epaxos.Gossip{
-		Epoch: 1, Executed: epaxos.Dependencies{40, 300}, Tops: epaxos.Dependencies{44, 310},
-		Stable: epaxos.Dependencies{40, 290}, Trips: []time.Duration{0, 70 * time.Millisecond},
+		Epoch: 1, Executed: epaxos.Dependencies{40, 300}, HighestSlots: epaxos.Dependencies{44, 310},
+		Stable: epaxos.Dependencies{40, 290}, RoundTrips: []time.Duration{0, 70 * time.Millisecond},
 	}},
 )
 

@@ -38,8 +38,8 @@ type ClientRequest struct {
 	Number  uint64
 	Payload []byte
 
-	Consistency Consistency // with RequestRead and RequestCopy
-	// Token is set for SessionConsistency and for the first RequestWatch of a watch (see AppendToken). Everything that
+	Consistency Consistency // with RequestRead and RequestSnapshotPart
+	// Token is set for SessionConsistency and for the first RequestWatch of a watch (see AppendReadToken). Everything that
 	// it covers has to be included in the result. For SnapshotConsistency, it is the ID of the snapshot (see
 	// AppendSnapshotID).
 	Token []byte
@@ -49,18 +49,18 @@ type ClientRequest struct {
 type RequestKind uint8
 
 const (
-	RequestCommand  RequestKind = iota + 1 // execute Payload as a command of the state machine
-	RequestStatus                          // the status of the replica; Response.Result is JSON
-	RequestPing                            // measures the round-trip time
-	RequestControl                         // execute Payload, a Control; Response.Result is a ControlResult
-	RequestCopy                            // Response.Result is the SnapshotPart after the key in Payload; see Token
-	RequestSession                         // execute Payload, a SessionOp; Response.Result is a SessionResult
-	RequestRead                            // execute Payload, which only reads, with the given Consistency
-	RequestWatch                           // Payload is a WatchRequest, Response.Result a WatchResult; see Token
-	RequestExtend                          // Payload is an Extension of a snapshot at this replica
-	RequestSessions                        // Payload is a SessionsRequest, Response.Result a SessionsPage
-	RequestSlow                            // the slowest writes of the replica; Response.Result is JSON
-	RequestInFlight                        // the commands on the key in Payload; Response.Result is JSON
+	RequestCommand        RequestKind = iota + 1 // execute Payload as a command of the state machine
+	RequestStatus                                // the status of the replica; Response.Result is JSON
+	RequestPing                                  // measures the round-trip time
+	RequestControl                               // execute Payload, a Control; Response.Result is a ControlResult
+	RequestSnapshotPart                          // Response.Result is the SnapshotPart after the key in Payload; see Token
+	RequestSession                               // execute Payload, a SessionOp; Response.Result is a SessionResult
+	RequestRead                                  // execute Payload, which only reads, with the given Consistency
+	RequestWatch                                 // Payload is a WatchRequest, Response.Result a WatchResult; see Token
+	RequestExtendSnapshot                        // Payload is an Extension of a snapshot at this replica
+	RequestListSessions                          // Payload is a SessionsRequest, Response.Result a SessionsPage
+	RequestSlowLog                               // the slowest writes of the replica; Response.Result is JSON
+	RequestInFlight                              // the commands on the key in Payload; Response.Result is JSON
 )
 
 // Consistency determines which writes have to be included in a read.
@@ -84,7 +84,7 @@ type ClientResponse struct {
 	Home    epaxos.ReplicaID // the leader of a forwarded request, or 0
 	Result  []byte
 	Detail  string // an explanation for humans; empty with CodeOK
-	Token   []byte // covers everything that the result may include (see AppendToken); may be empty
+	Token   []byte // covers everything that the result may include (see AppendReadToken); may be empty
 	Age     uint64 // of a stale read, in microseconds; see AgeUnknown
 }
 
@@ -105,21 +105,21 @@ const (
 
 	// The following codes are only used for requests of sessions.
 
-	CodeSessionGone    // the session has expired or was closed
-	CodeSessionCovered // the number is below the last checkpoint
-	CodeSessionWindow  // the number is too high
-	CodeSettled        // the request was settled before it was executed, so it never will be
-	CodeNameUsed       // a different request with the same number was executed
+	CodeSessionExpired  // the session has expired or was closed
+	CodeBelowCheckpoint // the number is below the last checkpoint
+	CodeBeyondWindow    // the number is too high
+	CodeSettled         // the request was settled before it was executed, so it never will be
+	CodeRequestIDReused // a different request with the same number was executed
 
-	CodeHistory // a token or snapshot belongs to another history of the cluster
+	CodeWrongHistory // a token or snapshot belongs to another history of the cluster
 
 	CodeSnapshotGone // with SnapshotConsistency: this replica does not have the state at the snapshot
 
 	CodeForbidden // the user may not do this
 
-	CodeOverBudget // the request exceeds BudgetMax; no copy of it takes effect
-	CodeQuota      // the user has reached the storage quota
-	CodeRecords    // the sessions of the user hold too many results; the client must make a checkpoint
+	CodeOverBudget     // the request exceeds BudgetMax; no copy of it takes effect
+	CodeOverQuota      // the user has reached the storage quota
+	CodeTooManyRecords // the sessions of the user hold too many results; the client must make a checkpoint
 )
 
 // Outcome specifies whether a request has taken effect. For a request of a session, OutcomeNotApplied only refers to

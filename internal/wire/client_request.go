@@ -55,7 +55,7 @@ func (d *decoder) clientRequest() ClientRequest {
 	}
 	if extra >= 2 { // early versions of format 1 have no reads
 		r.Consistency = Consistency(d.uint("consistency", 0, math.MaxUint8))
-		r.Token = d.bytes("token", TokenMax)
+		r.Token = d.bytes("token", ReadTokenMax)
 		extra -= 2
 	}
 	d.skip(extra)

@@ -19,7 +19,7 @@ var clientRequestCodec = codec[ClientRequest]{
 		}},
 		{"read", ClientRequest{
 			ID: 2, Kind: RequestRead, Timeout: 1, Payload: []byte("payload"), Consistency: SessionConsistency,
-			Token: AppendToken(nil, &tokenCodec.samples[1].value),
+			Token: AppendReadToken(nil, &tokenCodec.samples[1].value),
 		}},
 		{"of a later version", ClientRequest{ID: 1, Kind: 200, Payload: []byte{}}},
 	},

@@ -43,7 +43,7 @@ func (d *decoder) clientResponse() ClientResponse {
 		Detail:  d.text("detail", DetailMax),
 	}
 	if extra >= 2 { // early versions of format 1 have no tokens
-		r.Token = d.bytes("token", TokenMax)
+		r.Token = d.bytes("token", ReadTokenMax)
 		r.Age = d.uint64("age")
 		extra -= 2
 		if extra > 0 {

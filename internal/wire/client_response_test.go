@@ -20,10 +20,10 @@ var clientResponseCodec = codec[ClientResponse]{
 		}},
 		{"read", ClientResponse{
 			ID: 3, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Age: 70_000,
-			Token: AppendToken(nil, &tokenCodec.samples[1].value),
+			Token: AppendReadToken(nil, &tokenCodec.samples[1].value),
 		}},
 		{"of an expired session", ClientResponse{
-			ID: 4, Code: CodeSessionGone, Outcome: OutcomeUnknown, Replica: 2, Detail: "the session is gone",
+			ID: 4, Code: CodeSessionExpired, Outcome: OutcomeUnknown, Replica: 2, Detail: "the session is gone",
 		}},
 	},
 	generate: func(t *rapid.T) ClientResponse {

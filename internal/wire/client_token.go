@@ -7,17 +7,17 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Token contains what a client has seen: all instances up to Deps in Epoch, and all earlier epochs, in one history of
+// ReadToken contains what a client has seen: all instances up to Deps in Epoch, and all earlier epochs, in one history of
 // the cluster (rule Q4 in docs/protocol.md). The zero token is empty.
-type Token struct {
+type ReadToken struct {
 	History epaxos.History
 	Epoch   epaxos.Epoch
 	Deps    epaxos.Dependencies
 }
 
-// Raise extends the token, so that other is covered as well. The memory of other might be reused. If the histories
+// Merge extends the token, so that other is covered as well. The memory of other might be reused. If the histories
 // differ, the later one is used.
-func (t *Token) Raise(other Token) {
+func (t *ReadToken) Merge(other ReadToken) {
 	switch {
 	case other.History != t.History:
 		if other.History > t.History {
@@ -58,8 +58,8 @@ func DecodeSnapshotID(body []byte) (SnapshotID, error) {
 	})
 }
 
-// AppendToken appends [history, epoch, [slots...]].
-func AppendToken(dst []byte, t *Token) []byte {
+// AppendReadToken appends [history, epoch, [slots...]].
+func AppendReadToken(dst []byte, t *ReadToken) []byte {
 	e := appendTo(dst)
 	e.array(3)
 	e.history(t.History)
@@ -68,11 +68,11 @@ func AppendToken(dst []byte, t *Token) []byte {
 	return e.done()
 }
 
-// DecodeToken decodes the output of AppendToken.
-func DecodeToken(body []byte) (Token, error) {
-	return decode("Token", body, func(d *decoder) Token {
+// DecodeReadToken decodes the output of AppendReadToken.
+func DecodeReadToken(body []byte) (ReadToken, error) {
+	return decode("Token", body, func(d *decoder) ReadToken {
 		d.exactly("token", 3)
-		return Token{
+		return ReadToken{
 			History: d.history(), Epoch: epaxos.Epoch(d.uint("epoch", 0, math.MaxUint32)), Deps: d.dependencies("slots"),
 		}
 	})

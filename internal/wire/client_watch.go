@@ -13,7 +13,7 @@ import (
 type WatchRequest struct {
 	From, End []byte
 	Token     []byte // see AppendWatchToken; empty for a new watch
-	State     bool   // a new watch first returns the current values
+	WithState bool   // a new watch first returns the current values
 	BytesMax  uint64 // approximate size of the events in the response; 0 is WatchBytesMax
 	Wait      uint64 // milliseconds until an empty response is sent
 }
@@ -53,49 +53,49 @@ type WatchEvent struct {
 // WatchToken contains the changes of a range of keys that a client has received: those of the instances in Told. It
 // can be used with any replica.
 type WatchToken struct {
-	History epaxos.History // history of the cluster
-	Span    uint64         // the range, see SpanSum; the token is only valid for this range
-	Told    InstanceSet
-	// Part is set if the client has received only some of the changes of an instance.
-	Part *WatchPart
+	History   epaxos.History // history of the cluster
+	RangeHash uint64         // the range, see RangeHash; the token is only valid for this range
+	Delivered InstanceSet
+	// Partial is set if the client has received only some of the changes of an instance.
+	Partial *PartialInstance
 	// Cursor is set while the client is still receiving the current values. It is the first key whose value is missing.
 	// Told only applies to the keys before it.
 	Cursor []byte
 }
 
-// WatchPart is an instance of which a client has received the changes before Index.
-type WatchPart struct {
+// PartialInstance is an instance of which a client has received the changes before Index.
+type PartialInstance struct {
 	Replica epaxos.ReplicaID
 	Slot    epaxos.Slot
 	Index   uint32
 }
 
-// Pass adds an event of a response to the token. following contains the remaining events of this response, and after
+// Advance adds an event of a response to the token. following contains the remaining events of this response, and after
 // is the token of the complete response.
-func (t *WatchToken) Pass(e *WatchEvent, following []WatchEvent, after *WatchToken) {
+func (t *WatchToken) Advance(e *WatchEvent, following []WatchEvent, after *WatchToken) {
 	if e.Kind == WatchState { // all changes in the response come before
-		t.Told, t.Part = after.Told.Clone(), nil
+		t.Delivered, t.Partial = after.Delivered.Clone(), nil
 		t.Cursor = append(bytes.Clone(e.Key), 0)
 		return
 	}
 	id := e.Instance
-	if p := t.Part; p != nil && (epaxos.InstanceID{Epoch: t.Told.Epoch, Replica: p.Replica, Slot: p.Slot}) != id {
-		t.Told.Add(p.Replica, p.Slot) // the rest of this instance comes first
-		t.Part = nil
+	if p := t.Partial; p != nil && (epaxos.InstanceID{Epoch: t.Delivered.Epoch, Replica: p.Replica, Slot: p.Slot}) != id {
+		t.Delivered.Add(p.Replica, p.Slot) // the rest of this instance comes first
+		t.Partial = nil
 	}
-	if id.Epoch > t.Told.Epoch {
-		t.Told = InstanceSet{Epoch: id.Epoch} // the client has received everything from the earlier epochs
+	if id.Epoch > t.Delivered.Epoch {
+		t.Delivered = InstanceSet{Epoch: id.Epoch} // the client has received everything from the earlier epochs
 	}
 	if len(following) > 0 && following[0].Instance == id {
-		t.Part = &WatchPart{Replica: id.Replica, Slot: id.Slot, Index: e.Index + 1}
+		t.Partial = &PartialInstance{Replica: id.Replica, Slot: id.Slot, Index: e.Index + 1}
 		return
 	}
-	t.Told.Add(id.Replica, id.Slot)
-	t.Part = nil
+	t.Delivered.Add(id.Replica, id.Slot)
+	t.Partial = nil
 }
 
-// SpanSum returns a checksum of a range, to ensure that a token isn't used for a different range by mistake.
-func SpanSum(from, end []byte) uint64 {
+// RangeHash returns a checksum of a range, to ensure that a token isn't used for a different range by mistake.
+func RangeHash(from, end []byte) uint64 {
 	e := appendTo(nil)
 	e.array(2)
 	e.blob(string(from))
@@ -119,7 +119,7 @@ func AppendWatchRequest(dst []byte, r *WatchRequest) []byte {
 	e.bytes(r.From)
 	e.bytes(r.End)
 	e.bytes(r.Token)
-	e.bool(r.State)
+	e.bool(r.WithState)
 	e.uint(r.BytesMax)
 	e.uint(r.Wait)
 	return e.done()
@@ -131,7 +131,7 @@ func DecodeWatchRequest(body []byte) (WatchRequest, error) {
 		extra := d.fields("array", watchRequestFields)
 		r := WatchRequest{
 			From: d.bytes("from", KeyMax), End: d.bytes("end", KeyMax), Token: d.bytes("token", WatchTokenMax),
-			State: d.bool("state"), BytesMax: d.uint64("bytes"), Wait: d.uint64("wait"),
+			WithState: d.bool("state"), BytesMax: d.uint64("bytes"), Wait: d.uint64("wait"),
 		}
 		d.skip(extra)
 		return r
@@ -203,16 +203,16 @@ func AppendWatchToken(dst []byte, t *WatchToken) []byte {
 	e := appendTo(dst)
 	e.array(6)
 	e.history(t.History)
-	e.uint(t.Span)
-	e.uint(uint64(t.Told.Epoch))
-	e.instanceColumns(t.Told.Columns)
-	if t.Part == nil {
+	e.uint(t.RangeHash)
+	e.uint(uint64(t.Delivered.Epoch))
+	e.instanceColumns(t.Delivered.Columns)
+	if t.Partial == nil {
 		e.nil()
 	} else {
 		e.array(3)
-		e.uint(uint64(t.Part.Replica))
-		e.uint(uint64(t.Part.Slot))
-		e.uint(uint64(t.Part.Index))
+		e.uint(uint64(t.Partial.Replica))
+		e.uint(uint64(t.Partial.Slot))
+		e.uint(uint64(t.Partial.Index))
 	}
 	e.bytes(t.Cursor)
 	return e.done()
@@ -223,12 +223,12 @@ func AppendWatchToken(dst []byte, t *WatchToken) []byte {
 func DecodeWatchToken(body []byte) (WatchToken, error) {
 	return decode("WatchToken", body, func(d *decoder) WatchToken {
 		d.exactly("array", 6)
-		t := WatchToken{History: d.history(), Span: d.uint64("span")}
-		t.Told.Epoch = d.epochOrNone("epoch")
-		t.Told.Columns = d.instanceColumns()
+		t := WatchToken{History: d.history(), RangeHash: d.uint64("span")}
+		t.Delivered.Epoch = d.epochOrNone("epoch")
+		t.Delivered.Columns = d.instanceColumns()
 		if !d.nil("part") {
 			d.exactly("part", 3)
-			t.Part = &WatchPart{
+			t.Partial = &PartialInstance{
 				Replica: d.replica("part replica"), Slot: d.setSlot("part slot", 1),
 				Index: uint32(d.uint("part index", 0, math.MaxUint32)),
 			}

@@ -31,11 +31,11 @@ var watchRequestCodec = codec[WatchRequest]{
 	samples: []sample[WatchRequest]{
 		{"all keys from now on", WatchRequest{From: []byte{}, End: []byte{}}},
 		{"goes on", WatchRequest{From: []byte("a"), End: []byte("b"), Token: []byte{1, 2}, BytesMax: 4096, Wait: 10000}},
-		{"with the state", WatchRequest{From: []byte("a"), End: []byte("a\x00"), State: true}},
+		{"with the state", WatchRequest{From: []byte("a"), End: []byte("a\x00"), WithState: true}},
 	},
 	generate: func(t *rapid.T) WatchRequest {
 		return WatchRequest{
-			From: drawBytes(t), End: drawBytes(t), Token: drawBytes(t), State: rapid.Bool().Draw(t, "state"),
+			From: drawBytes(t), End: drawBytes(t), Token: drawBytes(t), WithState: rapid.Bool().Draw(t, "state"),
 			BytesMax: drawNumber(t, 0, math.MaxUint64), Wait: drawNumber(t, 0, math.MaxUint64),
 		}
 	},
@@ -79,20 +79,20 @@ var watchTokenCodec = codec[WatchToken]{
 	samples: []sample[WatchToken]{
 		{"nothing", WatchToken{}},
 		{"some", WatchToken{
-			History: 0x694427c1a1b2c3d4, Span: 0xfedcba9876543210,
-			Told: InstanceSet{Epoch: 3, Columns: []InstanceColumn{
+			History: 0x694427c1a1b2c3d4, RangeHash: 0xfedcba9876543210,
+			Delivered: InstanceSet{Epoch: 3, Columns: []InstanceColumn{
 				{Replica: 1, Prefix: 300, Above: []InstanceRun{{302, 302}, {400, 70000}}}, {Replica: 5, Above: []InstanceRun{{2, 9}}},
 				{Replica: 6, Prefix: 12},
 			}},
-			Part: &WatchPart{Replica: 5, Slot: 11, Index: 17},
+			Partial: &PartialInstance{Replica: 5, Slot: 11, Index: 17},
 		}},
-		{"in the state", WatchToken{Told: InstanceSet{Epoch: 1, Columns: []InstanceColumn{{Replica: 1, Prefix: 2}}}, Cursor: []byte("k")}},
+		{"in the state", WatchToken{Delivered: InstanceSet{Epoch: 1, Columns: []InstanceColumn{{Replica: 1, Prefix: 2}}}, Cursor: []byte("k")}},
 		{"before the first key", WatchToken{Cursor: []byte{}}},
 	},
 	generate: func(t *rapid.T) WatchToken {
-		token := WatchToken{History: drawHistory(t), Span: drawNumber(t, 0, math.MaxUint64), Told: drawSet(t), Cursor: drawBytes(t)}
+		token := WatchToken{History: drawHistory(t), RangeHash: drawNumber(t, 0, math.MaxUint64), Delivered: drawSet(t), Cursor: drawBytes(t)}
 		if rapid.Bool().Draw(t, "part") {
-			token.Part = &WatchPart{
+			token.Partial = &PartialInstance{
 				Replica: epaxos.ReplicaID(drawNumber(t, 1, math.MaxUint32)), Slot: epaxos.Slot(drawNumber(t, 1, slotMax)),
 				Index: uint32(drawNumber(t, 0, math.MaxUint32)),
 			}
@@ -112,13 +112,13 @@ func FuzzDecodeWatchToken(f *testing.F)   { watchTokenCodec.fuzz(f) }
 func TestSpanSum(t *testing.T) {
 	seen := map[uint64]string{}
 	for _, span := range [][2]string{{"", ""}, {"a", ""}, {"", "a"}, {"a", "b"}, {"ab", ""}, {"a", "\x00b"}, {"a\x00", "b"}} {
-		sum := SpanSum([]byte(span[0]), []byte(span[1]))
+		sum := RangeHash([]byte(span[0]), []byte(span[1]))
 		if other, twice := seen[sum]; twice {
 			t.Errorf("%q has the sum of %s", span, other)
 		}
 		seen[sum] = span[0] + ".." + span[1]
 	}
-	if SpanSum(nil, nil) != SpanSum([]byte{}, []byte{}) {
+	if RangeHash(nil, nil) != RangeHash([]byte{}, []byte{}) {
 		t.Error("nil is another span than an empty key")
 	}
 }

@@ -1,8 +1,6 @@
 package wire
 
-import (
-	"github.com/epaxos/epaxos/epaxos"
-)
+import "github.com/epaxos/epaxos/epaxos"
 
 // ControlKind is the kind of a Control request.
 type ControlKind uint8
@@ -13,11 +11,11 @@ const (
 	// ControlSnapshot makes each replica keep the state at this point in the execution order, so that clients can read
 	// it. The instance identifies the snapshot.
 	ControlSnapshot
-	// ControlRaise raises the floor of the versions of deleted keys. Like ControlCollect, only replicas should propose
+	// ControlRaiseFloor raises the floor of the versions of deleted keys. Like ControlCollectTombstones, only replicas should propose
 	// it.
-	ControlRaise
-	// ControlCollect deletes the versions of deleted keys in a range that are not above the floor.
-	ControlCollect
+	ControlRaiseFloor
+	// ControlCollectTombstones deletes the versions of deleted keys in a range that are not above the floor.
+	ControlCollectTombstones
 	// ControlUser changes the rights of a user, and returns all users.
 	ControlUser
 	// ControlExpire stores the remaining time of keys, and deletes those that have none left. Only replicas should
@@ -33,9 +31,9 @@ type Control struct {
 	Kind    ControlKind
 	Members *Members // for ControlReconfigure
 	TTL     uint64   // for ControlSnapshot: how long to keep the state, in milliseconds, from 1 to SnapshotTTLMax
-	Floor   []byte   // for ControlRaise and ControlCollect
-	From    []byte   // for ControlCollect
-	End     []byte   // for ControlCollect; no upper bound if empty
+	Floor   []byte   // for ControlRaiseFloor and ControlCollectTombstones
+	From    []byte   // for ControlCollectTombstones
+	End     []byte   // for ControlCollectTombstones; no upper bound if empty
 	User    *User    // for ControlUser; nil changes nothing
 	Timers  []Timer  // for ControlExpire
 }
@@ -44,16 +42,16 @@ type Control struct {
 const FloorMax = 1 << 10
 
 // Footprint returns the footprint of the request. It interferes with all commands, to ensure that the request has the
-// same place in the execution order everywhere. There are two exceptions. ControlCollect just interferes with
+// same place in the execution order everywhere. There are two exceptions. ControlCollectTombstones just interferes with
 // other collections, because it has no visible effect. ControlExpire writes its keys.
 func (c *Control) Footprint() epaxos.Footprint {
 	space := epaxos.SpaceControl
 	switch c.Kind {
 	case ControlReconfigure:
 		space = epaxos.SpaceEpoch
-	case ControlCollect:
+	case ControlCollectTombstones:
 		return epaxos.Footprint{{
-			Mode: epaxos.Write, Space: epaxos.SpaceRemains, Range: true, Key: string(c.From), End: string(c.End),
+			Mode: epaxos.Write, Space: epaxos.SpaceTombstones, Range: true, Key: string(c.From), End: string(c.End),
 		}}
 	case ControlExpire:
 		footprint := epaxos.Footprint{{Mode: epaxos.Read, Space: epaxos.SpaceTimers}}
@@ -73,9 +71,9 @@ func AppendControl(dst []byte, c *Control) []byte {
 	e.array(2)
 	e.uint(uint64(c.Kind))
 	switch {
-	case c.Kind == ControlRaise:
+	case c.Kind == ControlRaiseFloor:
 		e.bytes(c.Floor)
-	case c.Kind == ControlCollect:
+	case c.Kind == ControlCollectTombstones:
 		e.array(3)
 		e.bytes(c.Floor)
 		e.bytes(c.From)
@@ -107,10 +105,10 @@ func (d *decoder) control() Control {
 	case ControlSnapshot:
 		c.TTL = d.uint("ttl", 1, SnapshotTTLMax)
 		return c
-	case ControlRaise:
+	case ControlRaiseFloor:
 		c.Floor = d.bytes("floor", FloorMax)
 		return c
-	case ControlCollect:
+	case ControlCollectTombstones:
 		d.exactly("collection", 3)
 		c.Floor, c.From, c.End = d.bytes("floor", FloorMax), d.bytes("from", KeyMax+1), d.bytes("end", KeyMax+1)
 		return c

@@ -187,7 +187,7 @@ func TestCheckCommand(t *testing.T) {
 			ID: largestID, Ballot: ballot, Phase: epaxos.Committed, Accepted: ballot,
 			Value: epaxos.Value{Kind: epaxos.Full, Command: c}, Deps: deps, Initial: deps,
 		})
-		if _, _, err := DecodeFrame(body); err != nil || FrameFull+len(body) > PeerFrameMax {
+		if _, _, err := DecodeFrame(body); err != nil || FrameFlushBytes+len(body) > PeerFrameMax {
 			t.Errorf("a frame of %d bytes, at most %d are allowed: %v", len(body), PeerFrameMax, err)
 		}
 	}

@@ -21,14 +21,14 @@ type Expiry struct {
 
 // Timer is the remaining time of a key that expires (section E of docs/protocol.md).
 type Timer struct {
-	Key   string
-	Stamp uint64 // together with TTL, identifies one expiry of the key
-	TTL   uint64 // in milliseconds
-	Left  uint64 // the part of TTL that has not passed yet
+	Key       string
+	Stamp     uint64 // together with TTL, identifies one expiry of the key
+	TTL       uint64 // in milliseconds
+	Remaining uint64 // the part of TTL that has not passed yet
 }
 
-// Same reports whether two timers of a key measure the same expiry.
-func (t *Timer) Same(other *Timer) bool { return t.Stamp == other.Stamp && t.TTL == other.TTL }
+// SameExpiry reports whether two timers of a key measure the same expiry.
+func (t *Timer) SameExpiry(other *Timer) bool { return t.Stamp == other.Stamp && t.TTL == other.TTL }
 
 // AppendTimer appends [key, stamp, ttl, left].
 func AppendTimer(dst []byte, t *Timer) []byte {
@@ -45,14 +45,14 @@ func (e *encoder) timer(t *Timer) {
 	e.blob(t.Key)
 	e.uint(t.Stamp)
 	e.uint(t.TTL)
-	e.uint(t.Left)
+	e.uint(t.Remaining)
 }
 
 func (d *decoder) timer() Timer {
 	d.exactly("timer", 4)
 	return Timer{
 		Key: string(d.view("key", CommandMax)), Stamp: d.uint64("stamp"),
-		TTL: d.uint("ttl", 1, TTLMax), Left: d.uint("left", 0, TTLMax),
+		TTL: d.uint("ttl", 1, TTLMax), Remaining: d.uint("left", 0, TTLMax),
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 
 var timerCodec = codec[Timer]{
 	name: "timer", fixed: true,
-	samples:  []sample[Timer]{{"half", Timer{Key: "a", Stamp: 7, TTL: 300, Left: 150}}},
+	samples:  []sample[Timer]{{"half", Timer{Key: "a", Stamp: 7, TTL: 300, Remaining: 150}}},
 	generate: drawTimer,
 	encode:   func(dst []byte, t Timer) []byte { return AppendTimer(dst, &t) }, decode: DecodeTimer,
 }

@@ -41,8 +41,8 @@ func AppendGroupRecords(dst, records []byte, count int, rest *Group) []byte {
 // marks encodes all fields of a group except the records.
 func (e *encoder) marks(g *Group) {
 	e.instances(g.Executed)
-	e.array(len(g.Heard))
-	for _, h := range g.Heard {
+	e.array(len(g.PeerPositions))
+	for _, h := range g.PeerPositions {
 		e.array(heardFields)
 		e.uint(uint64(h.Replica))
 		e.uint(h.Incarnation)
@@ -56,7 +56,7 @@ func (e *encoder) marks(g *Group) {
 	} else {
 		e.origin(g.Origin)
 	}
-	e.instances(g.Rest)
+	e.instances(g.ComponentRest)
 }
 
 func (e *encoder) origin(o *Origin) {
@@ -81,9 +81,9 @@ func (d *decoder) group() Group {
 	}
 	g.Executed = d.instances("executed")
 	if n := d.array("heard", heardMin, math.MaxInt); n > 0 {
-		g.Heard = make([]Heard, 0, n)
+		g.PeerPositions = make([]PeerPosition, 0, n)
 		for i := 0; i < n && d.ok(); i++ {
-			g.Heard = append(g.Heard, d.heard())
+			g.PeerPositions = append(g.PeerPositions, d.heard())
 		}
 	}
 	g.Truncated, g.Prefix, g.Epoch = d.dependencies("truncated"), d.dependencies("prefix"), 1
@@ -99,7 +99,7 @@ func (d *decoder) group() Group {
 		extra--
 	}
 	if extra > 0 {
-		g.Rest = d.instances("rest")
+		g.ComponentRest = d.instances("rest")
 		extra--
 	}
 	d.skip(extra)
@@ -114,9 +114,9 @@ func (d *decoder) origin() Origin {
 	}
 }
 
-func (d *decoder) heard() Heard {
+func (d *decoder) heard() PeerPosition {
 	extra := d.fields("heard", heardFields)
-	h := Heard{
+	h := PeerPosition{
 		Replica: d.replica("heard replica"), Incarnation: d.uint64("heard incarnation"),
 		Position: d.position(),
 	}

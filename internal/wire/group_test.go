@@ -27,7 +27,7 @@ var groupCodec = codec[Group]{
 				},
 			},
 			Executed: []epaxos.InstanceID{id(3, 40), id(3, 41)},
-			Heard: []Heard{
+			PeerPositions: []PeerPosition{
 				{Replica: 1, Incarnation: math.MaxUint64, Position: Position{Group: 17, Seal: 1 << 60}},
 				{Replica: 2, Position: Position{Group: 300}},
 			},
@@ -36,9 +36,9 @@ var groupCodec = codec[Group]{
 			Executed:  []epaxos.InstanceID{id(3, 44)},
 			Truncated: epaxos.Dependencies{290, 0, 40}, Prefix: epaxos.Dependencies{300, 9, 42}, Epoch: 2,
 		}},
-		{"a part of a component", Group{Executed: []epaxos.InstanceID{id(1, 7)}, Rest: []epaxos.InstanceID{id(2, 7)}}},
+		{"a part of a component", Group{Executed: []epaxos.InstanceID{id(1, 7)}, ComponentRest: []epaxos.InstanceID{id(2, 7)}}},
 		{"a state taken over", Group{
-			Heard: []Heard{{Replica: 1, Incarnation: 5, Position: Position{Group: 17}}}, Epoch: 2,
+			PeerPositions: []PeerPosition{{Replica: 1, Incarnation: 5, Position: Position{Group: 17}}}, Epoch: 2,
 			Origin: &Origin{Replica: 1, Incarnation: 5, Group: 16, Probation: true},
 		}},
 	},
@@ -49,9 +49,9 @@ var groupCodec = codec[Group]{
 			origin = &o
 		}
 		return Group{
-			Records: drawList(t, 4, drawRecord), Executed: drawInstances(t), Rest: drawInstances(t),
-			Heard: drawList(t, 4, func(t *rapid.T) Heard {
-				return Heard{
+			Records: drawList(t, 4, drawRecord), Executed: drawInstances(t), ComponentRest: drawInstances(t),
+			PeerPositions: drawList(t, 4, func(t *rapid.T) PeerPosition {
+				return PeerPosition{
 					Replica: drawReplica(t), Incarnation: drawNumber(t, 0, math.MaxUint64),
 					Position: drawPosition(t),
 				}

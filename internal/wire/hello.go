@@ -19,7 +19,7 @@ func AppendHello(dst []byte, h Hello) []byte {
 	e.uint(uint64(h.FormatMax))
 	e.position(h.Position)
 	e.uint(h.PeerIncarnation)
-	e.position(h.Heard)
+	e.position(h.PeerPosition)
 	if h.Members == nil {
 		e.nil()
 	} else {
@@ -42,7 +42,7 @@ func (d *decoder) hello() Hello {
 		FormatMax:       uint32(d.uint("format max", 1, math.MaxUint32)),
 		Position:        d.position(),
 		PeerIncarnation: d.uint64("peer incarnation"),
-		Heard:           d.position(),
+		PeerPosition:    d.position(),
 	}
 	if !d.nil("members") {
 		m := d.members()

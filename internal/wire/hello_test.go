@@ -18,9 +18,9 @@ var helloCodec = codec[Hello]{
 		{"later", Hello{
 			Cluster: clusterID, Replica: 300, Incarnation: math.MaxUint64, FormatMin: 1, FormatMax: 2,
 			Position: Position{Group: 70000, Seal: math.MaxUint64}, PeerIncarnation: 1 << 40,
-			Heard:   Position{Group: 200, Seal: 1 << 63},
-			Members: &Members{Epoch: 3, Format: 1, NextReplica: 3, Voters: []Member{{Replica: 2, Addr: "b:1"}}},
-			History: 0x694427c1a1b2c3d4,
+			PeerPosition: Position{Group: 200, Seal: 1 << 63},
+			Members:      &Members{Epoch: 3, Format: 1, NextReplica: 3, Voters: []Member{{Replica: 2, Addr: "b:1"}}},
+			History:      0x694427c1a1b2c3d4,
 		}},
 	},
 	generate: func(t *rapid.T) Hello {
@@ -34,7 +34,7 @@ var helloCodec = codec[Hello]{
 			Cluster: drawCluster(t), History: drawHistory(t), Replica: epaxos.ReplicaID(drawNumber(t, 1, math.MaxUint32)),
 			Incarnation: drawNumber(t, 0, math.MaxUint64),
 			FormatMin:   least, FormatMax: uint32(drawNumber(t, uint64(least), math.MaxUint32)),
-			Position: drawPosition(t), PeerIncarnation: drawNumber(t, 0, math.MaxUint64), Heard: drawPosition(t),
+			Position: drawPosition(t), PeerIncarnation: drawNumber(t, 0, math.MaxUint64), PeerPosition: drawPosition(t),
 			Members: members,
 		}
 	},

@@ -59,12 +59,12 @@ func (s *InstanceSet) Add(replica epaxos.ReplicaID, slot epaxos.Slot) bool {
 		c.Prefix++
 		return true
 	}
-	s.AddUpTo(replica, slot, slot)
+	s.AddRange(replica, slot, slot)
 	return true
 }
 
-// AddUpTo adds a range of instances of the current epoch, including both ends.
-func (s *InstanceSet) AddUpTo(replica epaxos.ReplicaID, first, last epaxos.Slot) {
+// AddRange adds a range of instances of the current epoch, including both ends.
+func (s *InstanceSet) AddRange(replica epaxos.ReplicaID, first, last epaxos.Slot) {
 	c := s.column(replica)
 	if c == nil {
 		at, _ := slices.BinarySearchFunc(s.Columns, replica, func(c InstanceColumn, r epaxos.ReplicaID) int {
@@ -103,9 +103,9 @@ func (s *InstanceSet) Covers(other *InstanceSet) bool {
 	return true
 }
 
-// Unite adds all instances of another set, without sharing memory. If the epochs differ, the result is the set with
+// Merge adds all instances of another set, without sharing memory. If the epochs differ, the result is the set with
 // the later epoch, because all earlier ones are included in it.
-func (s *InstanceSet) Unite(other *InstanceSet) {
+func (s *InstanceSet) Merge(other *InstanceSet) {
 	switch {
 	case other.Epoch < s.Epoch:
 		return
@@ -120,10 +120,10 @@ func (s *InstanceSet) Unite(other *InstanceSet) {
 			continue
 		}
 		if theirs.Prefix > 0 {
-			s.AddUpTo(theirs.Replica, 1, theirs.Prefix)
+			s.AddRange(theirs.Replica, 1, theirs.Prefix)
 		}
 		for _, run := range theirs.Above {
-			s.AddUpTo(theirs.Replica, run.First, run.Last)
+			s.AddRange(theirs.Replica, run.First, run.Last)
 		}
 	}
 }

@@ -81,7 +81,7 @@ func drawSmallSet(t *rapid.T) InstanceSet {
 	for range rapid.IntRange(0, 12).Draw(t, "runs") {
 		first := epaxos.Slot(rapid.IntRange(1, plainSlots).Draw(t, "first"))
 		last := min(plainSlots, first+epaxos.Slot(rapid.IntRange(0, 5).Draw(t, "more")))
-		s.AddUpTo(epaxos.ReplicaID(rapid.IntRange(1, 3).Draw(t, "replica")), first, last)
+		s.AddRange(epaxos.ReplicaID(rapid.IntRange(1, 3).Draw(t, "replica")), first, last)
 		checkShape(t, &s)
 	}
 	return s
@@ -108,7 +108,7 @@ func TestInstanceSetIsASet(t *testing.T) {
 			t.Fatalf("%+v with %v is %+v", a, id, one)
 		}
 		both := one.Clone()
-		both.Unite(&b)
+		both.Merge(&b)
 		checkShape(t, &both)
 		if got := plainOf(&both); !reflect.DeepEqual(got, pa.unite(pb)) {
 			t.Fatalf("%+v united with %+v is %+v", one, b, both)
@@ -120,10 +120,10 @@ func TestInstanceSetIsASet(t *testing.T) {
 		if !both.Covers(&prefixes) {
 			t.Fatalf("%+v has prefixes %+v", both, prefixes)
 		}
-		token := WatchToken{Told: both}
+		token := WatchToken{Delivered: both}
 		decoded, err := DecodeWatchToken(AppendWatchToken(nil, &token))
-		if err != nil || !decoded.Told.Covers(&both) || !both.Covers(&decoded.Told) {
-			t.Fatalf("%+v is read as %+v, %v", both, decoded.Told, err)
+		if err != nil || !decoded.Delivered.Covers(&both) || !both.Covers(&decoded.Delivered) {
+			t.Fatalf("%+v is read as %+v, %v", both, decoded.Delivered, err)
 		}
 	})
 }
@@ -135,7 +135,7 @@ func TestSlotsBeyondTheLastAreRefused(t *testing.T) {
 		"length": {Replica: 1, Prefix: 1, Above: []InstanceRun{{3, slotMax + 1}}},
 		"prefix": {Replica: 1, Prefix: math.MaxUint64},
 	} {
-		token := WatchToken{Told: InstanceSet{Epoch: 1, Columns: []InstanceColumn{c}}}
+		token := WatchToken{Delivered: InstanceSet{Epoch: 1, Columns: []InstanceColumn{c}}}
 		if got, err := DecodeWatchToken(AppendWatchToken(nil, &token)); err == nil {
 			t.Errorf("%s: read as %+v", name, got)
 		}

@@ -129,12 +129,12 @@ type Compare struct {
 type OpStatus uint8
 
 const (
-	OpOK            OpStatus = iota + 1
-	OpCompareFailed          // no effect; Value and Version are the current ones
-	OpWrongType              // no effect, because the value is not a decimal number
-	OpTooLarge               // it took effect, but the result is omitted because of ResultMax
-	OpLimited                // no effect, because a value or the request would exceed a limit
-	OpLeaseGone              // no effect, because the lease does not exist
+	OpOK             OpStatus = iota + 1
+	OpCompareFailed           // no effect; Value and Version are the current ones
+	OpWrongType               // no effect, because the value is not a decimal number
+	OpResultTooLarge          // it took effect, but the result is omitted because of ResultMax
+	OpLimitExceeded           // no effect, because a value or the request would exceed a limit
+	OpLeaseGone               // no effect, because the lease does not exist
 
 	statusLast = OpLeaseGone
 )

@@ -18,7 +18,7 @@ var resultCodec = codec[Result]{
 		{"transaction", Result{Status: OpOK, Succeeded: true, Results: []Result{
 			{Status: OpOK, Found: true, Value: []byte("v"), Version: 1}, {Status: OpWrongType},
 		}}},
-		{"limited", Result{Status: OpLimited}},
+		{"limited", Result{Status: OpLimitExceeded}},
 		{"range", Result{Status: OpOK, Pairs: []Pair{
 			{Key: []byte("a"), Value: []byte("v"), Version: 1}, {Key: []byte("b"), Version: 300},
 		}, Count: 2, Next: []byte("c")}},

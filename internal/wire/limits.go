@@ -16,11 +16,11 @@ const (
 	// After that, QUIC will try a larger size.
 	InitialPacketBytes = 1200
 
-	// FrameFull is the size from which a replica must not add another message to a frame.
-	FrameFull = 256 << 10
+	// FrameFlushBytes is the size from which a replica must not add another message to a frame.
+	FrameFlushBytes = 256 << 10
 	// CommandMax is the maximum Command.Size. The rest of a frame is required for earlier messages, for the lengths of
 	// RequestsMax requests and FootprintMax accesses, and for two dependency vectors.
-	CommandMax   = PeerFrameMax - FrameFull - 128<<10
+	CommandMax   = PeerFrameMax - FrameFlushBytes - 128<<10
 	RequestsMax  = 1024 // requests in one command
 	FootprintMax = 4096 // accesses of one command
 
@@ -31,12 +31,12 @@ const (
 	BudgetMax = 8 << 20    // bytes that one request reads, writes and returns
 	OpsMax    = 128        // comparisons, and operations in each branch, of a transaction
 
-	NameMax     = 64   // bytes of the name of a client or a member
-	HolderMax   = 128  // bytes of the description of a session's owner
-	EndpointMax = 256  // bytes of host:port
-	DetailMax   = 1024 // bytes of the error text in a response
-	MembersMax  = 256  // members in a message to a client
-	TokenMax    = 1024 // bytes of a token
+	NameMax      = 64   // bytes of the name of a client or a member
+	HolderMax    = 128  // bytes of the description of a session's owner
+	EndpointMax  = 256  // bytes of host:port
+	DetailMax    = 1024 // bytes of the error text in a response
+	MembersMax   = 256  // members in a message to a client
+	ReadTokenMax = 1024 // bytes of a token
 
 	WatchTokenMax  = 12 << 10  // bytes of a watch token
 	WatchEventsMax = 512       // events in a response to a watch

@@ -95,8 +95,8 @@ func (m *Members) Validate() error {
 	return nil
 }
 
-// Succeed returns an error if next is not allowed to follow m (rule M1 in docs/protocol.md).
-func (m *Members) Succeed(next *Members) error {
+// ValidateNext returns an error if next is not allowed to follow m (rule M1 in docs/protocol.md).
+func (m *Members) ValidateNext(next *Members) error {
 	if next.Epoch != m.Epoch+1 {
 		return fmt.Errorf("superseded: the change was made for epoch %d, but the current epoch is %d",
 			int64(next.Epoch)-1, m.Epoch)

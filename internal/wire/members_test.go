@@ -45,11 +45,11 @@ var controlCodec = codec[Control]{
 	samples: []sample[Control]{
 		{"reconfigure", Control{Kind: ControlReconfigure, Members: &someMembers}},
 		{"snapshot", Control{Kind: ControlSnapshot, TTL: SnapshotTTLMax}},
-		{"raise", Control{Kind: ControlRaise, Floor: []byte{1, 2, 3}}},
+		{"raise", Control{Kind: ControlRaiseFloor, Floor: []byte{1, 2, 3}}},
 		{"user", Control{Kind: ControlUser, User: &User{Name: "shop", Write: []string{"shop/"}}}},
 		{"expire", Control{Kind: ControlExpire, Timers: []Timer{{Key: "a", Stamp: 7, TTL: 300}}}},
 		{"users", Control{Kind: ControlUser}},
-		{"collect", Control{Kind: ControlCollect, Floor: []byte{1}, From: []byte("a"), End: []byte("b")}},
+		{"collect", Control{Kind: ControlCollectTombstones, Floor: []byte{1}, From: []byte("a"), End: []byte("b")}},
 	},
 	generate: func(t *rapid.T) Control {
 		switch ControlKind(drawNumber(t, uint64(ControlReconfigure), uint64(ControlExpire))) {
@@ -60,10 +60,10 @@ var controlCodec = codec[Control]{
 			return Control{Kind: ControlUser, User: &u}
 		case ControlSnapshot:
 			return Control{Kind: ControlSnapshot, TTL: drawNumber(t, 1, SnapshotTTLMax)}
-		case ControlRaise:
-			return Control{Kind: ControlRaise, Floor: drawBytes(t)}
-		case ControlCollect:
-			return Control{Kind: ControlCollect, Floor: drawBytes(t), From: drawBytes(t), End: drawBytes(t)}
+		case ControlRaiseFloor:
+			return Control{Kind: ControlRaiseFloor, Floor: drawBytes(t)}
+		case ControlCollectTombstones:
+			return Control{Kind: ControlCollectTombstones, Floor: drawBytes(t), From: drawBytes(t), End: drawBytes(t)}
 		default:
 			m := drawMembers(t)
 			return Control{Kind: ControlReconfigure, Members: &m}
@@ -118,7 +118,7 @@ func TestSucceed(t *testing.T) {
 		next := someMembers.Clone()
 		next.Epoch++
 		test.change(&next)
-		err := someMembers.Succeed(&next)
+		err := someMembers.ValidateNext(&next)
 		if test.says == "" && err != nil || test.says != "" && (err == nil || !strings.Contains(err.Error(), test.says)) {
 			t.Errorf("%s: %v, want an error that says %q", test.name, err, test.says)
 		}

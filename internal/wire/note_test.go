@@ -16,24 +16,24 @@ func drawOrigin(t *rapid.T) Origin {
 	}
 }
 
-var noteCodec = codec[Note]{
+var noteCodec = codec[StagingProgress]{
 	name: "note",
-	samples: []sample[Note]{
-		{"of a beginning", Note{
-			Origin: Origin{Replica: 3, Incarnation: 1 << 40, Group: 300}, Epoch: 2, Boundary: true,
-			After: []byte("key"), Sum: 1 << 60,
+	samples: []sample[StagingProgress]{
+		{"of a beginning", StagingProgress{
+			Origin: Origin{Replica: 3, Incarnation: 1 << 40, Group: 300}, Epoch: 2, EpochStart: true,
+			After: []byte("key"), Checksum: 1 << 60,
 		}},
-		{"whole", Note{Origin: Origin{Replica: 1, Probation: true}, Epoch: 7, Whole: true}},
+		{"whole", StagingProgress{Origin: Origin{Replica: 1, Probation: true}, Epoch: 7, Complete: true}},
 	},
-	generate: func(t *rapid.T) Note {
-		return Note{
+	generate: func(t *rapid.T) StagingProgress {
+		return StagingProgress{
 			Origin: drawOrigin(t), Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)),
-			Boundary: rapid.Bool().Draw(t, "boundary"), After: drawBytes(t), Sum: drawNumber(t, 0, math.MaxUint64),
-			Whole: rapid.Bool().Draw(t, "whole"),
+			EpochStart: rapid.Bool().Draw(t, "boundary"), After: drawBytes(t), Checksum: drawNumber(t, 0, math.MaxUint64),
+			Complete: rapid.Bool().Draw(t, "whole"),
 		}
 	},
-	encode: func(dst []byte, n Note) []byte { return AppendNote(dst, &n) },
-	decode: DecodeNote,
+	encode: func(dst []byte, n StagingProgress) []byte { return AppendStagingProgress(dst, &n) },
+	decode: DecodeStagingProgress,
 }
 
 func TestNote(t *testing.T)       { noteCodec.test(t) }

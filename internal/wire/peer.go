@@ -20,7 +20,7 @@ type Hello struct {
 	FormatMax       uint32
 	Position                 // of the sender's log
 	PeerIncarnation uint64   // incarnation of the receiver, according to the sender's members
-	Heard           Position // the newest position of the receiver's log that the sender knows
+	PeerPosition    Position // the newest position of the receiver's log that the sender knows
 	Members         *Members // current members of the sender; nil if it has no state yet
 }
 
@@ -44,10 +44,10 @@ type FrameHeader Position
 
 // Group is the log group that a replica saves in one turn.
 type Group struct {
-	Records  []epaxos.Record
-	Executed []epaxos.InstanceID // executed since the last group; their writes are in the same transaction
-	Rest     []epaxos.InstanceID // not executed yet, but in one component with an instance that is (rule X10)
-	Heard    []Heard             // the newest log positions of peers, if they have changed
+	Records       []epaxos.Record
+	Executed      []epaxos.InstanceID // executed since the last group; their writes are in the same transaction
+	ComponentRest []epaxos.InstanceID // not executed yet, but in one component with an instance that is (rule X10)
+	PeerPositions []PeerPosition      // the newest log positions of peers, if they have changed
 
 	// These are set if older groups were deleted with this one. In this case, the group has to contain all executed
 	// marks above Prefix and the positions of all peers. Records up to Truncated are no longer needed, and all instances
@@ -66,8 +66,8 @@ type Origin struct {
 	Probation   bool   // the receiver was on probation
 }
 
-// Heard is the newest known log position of a peer.
-type Heard struct {
+// PeerPosition is the newest known log position of a peer.
+type PeerPosition struct {
 	Replica     epaxos.ReplicaID
 	Incarnation uint64
 	Position

@@ -16,8 +16,8 @@ type SessionKind uint8
 const (
 	// SessionOpen creates a session. The replica that proposes the operation chooses the ID.
 	SessionOpen SessionKind = iota + 1
-	// SessionKeep keeps the session alive.
-	SessionKeep
+	// SessionKeepAlive keeps the session alive.
+	SessionKeepAlive
 	// SessionCheckpoint deletes all records below Number, because they are no longer needed by the client.
 	SessionCheckpoint
 	// SessionSettle returns the outcome of request Number. If the request has not been executed yet, it never will be.
@@ -28,21 +28,21 @@ const (
 	SessionClose
 	// SessionInspect returns the keys that are attached to the session, and cleans up its list of keys.
 	SessionInspect
-	// SessionGrant creates a lease, which is a session to which keys can be attached.
-	SessionGrant
+	// SessionGrantLease creates a lease, which is a session to which keys can be attached.
+	SessionGrantLease
 
-	sessionLast = SessionGrant
+	sessionLast = SessionGrantLease
 )
 
 // Opens reports whether the operation creates a session.
-func (k SessionKind) Opens() bool { return k == SessionOpen || k == SessionGrant }
+func (k SessionKind) Opens() bool { return k == SessionOpen || k == SessionGrantLease }
 
 // SessionOp is an operation on a session.
 type SessionOp struct {
 	Kind    SessionKind
 	Number  uint64 // for SessionCheckpoint and SessionSettle
-	TTL     uint64 // for SessionOpen and SessionGrant: the session may expire after this many milliseconds of silence
-	Holder  string // for SessionOpen and SessionGrant: describes the client
+	TTL     uint64 // for SessionOpen and SessionGrantLease: the session may expire after this many milliseconds of silence
+	Holder  string // for SessionOpen and SessionGrantLease: describes the client
 	Version uint64 // for SessionExpire
 }
 
@@ -63,13 +63,13 @@ type Session struct {
 
 // SessionResult is the result of an operation on a session.
 type SessionResult struct {
-	Gone    bool             // the session does not exist
-	ID      epaxos.SessionID // for SessionOpen
-	Session Session          // after the operation, if it exists
-	Outcome Outcome          // for SessionSettle; final unless the number is out of range
-	Result  []byte           // if Outcome is OutcomeApplied
-	Missing []uint64         // for SessionCheckpoint: numbers below the new floor that were never applied
-	Keys    []string         // for SessionInspect: the attached keys in ascending order
+	NotFound bool             // the session does not exist
+	ID       epaxos.SessionID // for SessionOpen
+	Session  Session          // after the operation, if it exists
+	Outcome  Outcome          // for SessionSettle; final unless the number is out of range
+	Result   []byte           // if Outcome is OutcomeApplied
+	Missing  []uint64         // for SessionCheckpoint: numbers below the new floor that were never applied
+	Keys     []string         // for SessionInspect: the attached keys in ascending order
 }
 
 // AppendSessionOp appends [kind, number, ttl, version, holder].
@@ -151,7 +151,7 @@ func (d *decoder) session() Session {
 func AppendSessionResult(dst []byte, r *SessionResult) []byte {
 	e := appendTo(dst)
 	e.array(sessionResultFields + min(1, len(r.Keys)))
-	e.bool(r.Gone)
+	e.bool(r.NotFound)
 	e.sessionID(&r.ID)
 	e.session(&r.Session)
 	e.uint(uint64(r.Outcome))
@@ -174,7 +174,7 @@ func DecodeSessionResult(body []byte) (SessionResult, error) {
 	return decode("SessionResult", body, func(d *decoder) SessionResult {
 		n := d.array("array", 1, sessionResultFields+1)
 		r := SessionResult{
-			Gone: d.bool("gone"), ID: d.sessionIDOrNone("id"), Session: d.session(),
+			NotFound: d.bool("gone"), ID: d.sessionIDOrNone("id"), Session: d.session(),
 			Outcome: Outcome(d.uint("outcome", 0, uint64(OutcomeUnknown))), Result: d.bytes("result", ClientFrameMax),
 		}
 		if n := d.array("missing", 1, math.MaxInt); n > 0 {
@@ -209,12 +209,12 @@ func (d *decoder) keys(field string) []string {
 // SessionRecord is the record of a request of a session.
 type SessionRecord struct {
 	Executed bool   // if false, the request was settled and will never be executed
-	Sum      uint32 // checksum of the payload, see PayloadSum
+	Checksum uint32 // checksum of the payload, see PayloadChecksum
 	Result   []byte
 }
 
-// PayloadSum returns a checksum that is used to distinguish requests with the same number.
-func PayloadSum(payload []byte) uint32 { return crc32.Checksum(payload, castagnoli) }
+// PayloadChecksum returns a checksum that is used to distinguish requests with the same number.
+func PayloadChecksum(payload []byte) uint32 { return crc32.Checksum(payload, castagnoli) }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -223,7 +223,7 @@ func AppendSessionRecord(dst []byte, r *SessionRecord) []byte {
 	e := appendTo(dst)
 	e.array(3)
 	e.bool(r.Executed)
-	e.uint(uint64(r.Sum))
+	e.uint(uint64(r.Checksum))
 	e.bytes(r.Result)
 	return e.done()
 }
@@ -241,7 +241,7 @@ func DecodeSessionRecord(body []byte) (SessionRecord, error) {
 	return decode("SessionRecord", body, func(d *decoder) SessionRecord {
 		d.exactly("array", 3)
 		return SessionRecord{
-			Executed: d.bool("executed"), Sum: uint32(d.uint("sum", 0, math.MaxUint32)),
+			Executed: d.bool("executed"), Checksum: uint32(d.uint("sum", 0, math.MaxUint32)),
 			Result: d.bytes("result", ClientFrameMax),
 		}
 	})

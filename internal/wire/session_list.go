@@ -19,7 +19,7 @@ type SessionInfo struct {
 	ID     epaxos.SessionID
 	Holder string // describes the client
 	TTL    uint64 // milliseconds
-	Silent uint64 // milliseconds since the last sign of life that this replica has seen
+	Idle   uint64 // milliseconds since the last sign of life that this replica has seen
 	Keys   uint64 // number of attached keys
 }
 
@@ -59,7 +59,7 @@ func AppendSessionsPage(dst []byte, p *SessionsPage) []byte {
 		e.sessionID(&s.ID)
 		e.text(s.Holder)
 		e.uint(s.TTL)
-		e.uint(s.Silent)
+		e.uint(s.Idle)
 		e.uint(s.Keys)
 	}
 	e.bool(p.More)
@@ -77,7 +77,7 @@ func DecodeSessionsPage(body []byte) (SessionsPage, error) {
 				d.exactly("session", sessionInfoFields)
 				p.Sessions = append(p.Sessions, SessionInfo{
 					ID: d.sessionID("id"), Holder: d.text("holder", HolderMax),
-					TTL: d.uint64("ttl"), Silent: d.uint64("silent"), Keys: d.uint64("keys"),
+					TTL: d.uint64("ttl"), Idle: d.uint64("silent"), Keys: d.uint64("keys"),
 				})
 			}
 		}

@@ -23,13 +23,13 @@ var sessionsPageCodec = codec[SessionsPage]{
 	samples: []sample[SessionsPage]{
 		{"none", SessionsPage{}},
 		{"some", SessionsPage{More: true, Sessions: []SessionInfo{
-			{ID: session(1), Holder: "workers 10.0.0.7", TTL: 30000, Silent: 200, Keys: 3}, {ID: session(2), TTL: 1},
+			{ID: session(1), Holder: "workers 10.0.0.7", TTL: 30000, Idle: 200, Keys: 3}, {ID: session(2), TTL: 1},
 		}}},
 	},
 	generate: func(t *rapid.T) SessionsPage {
 		return SessionsPage{More: rapid.Bool().Draw(t, "more"), Sessions: drawList(t, 9, func(t *rapid.T) SessionInfo {
 			return SessionInfo{
-				ID: session(rapid.Byte().Draw(t, "id")), Holder: drawString(t), TTL: drawAny(t), Silent: drawAny(t),
+				ID: session(rapid.Byte().Draw(t, "id")), Holder: drawString(t), TTL: drawAny(t), Idle: drawAny(t),
 				Keys: drawAny(t),
 			}
 		})}

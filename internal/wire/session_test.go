@@ -27,7 +27,7 @@ var sessionOpCodec = codec[SessionOp]{
 	name: "session_op", fixed: true,
 	samples: []sample[SessionOp]{
 		{"open", SessionOp{Kind: SessionOpen, TTL: 30000}},
-		{"grant", SessionOp{Kind: SessionGrant, TTL: 30000, Holder: "workers 10.0.0.7"}},
+		{"grant", SessionOp{Kind: SessionGrantLease, TTL: 30000, Holder: "workers 10.0.0.7"}},
 		{"expire", SessionOp{Kind: SessionExpire, Version: 300}},
 		{"inspect", SessionOp{Kind: SessionInspect}},
 		{"checkpoint", SessionOp{Kind: SessionCheckpoint, Number: 70000}},
@@ -55,7 +55,7 @@ var sessionCodec = codec[Session]{
 var sessionResultCodec = codec[SessionResult]{
 	name: "session_result", fixed: true,
 	samples: []sample[SessionResult]{
-		{"gone", SessionResult{Gone: true}},
+		{"gone", SessionResult{NotFound: true}},
 		{"opened", SessionResult{ID: session(2), Session: Session{Floor: 1, TTL: 30000}}},
 		{"settled", SessionResult{Session: Session{Floor: 1}, Outcome: OutcomeApplied, Result: []byte("x")}},
 		{"inspected", SessionResult{Session: Session{Floor: 1}, Keys: []string{"a", "\xff"}}},
@@ -63,7 +63,7 @@ var sessionResultCodec = codec[SessionResult]{
 	},
 	generate: func(t *rapid.T) SessionResult {
 		return SessionResult{
-			Gone: rapid.Bool().Draw(t, "gone"), ID: drawSession(t), Session: drawKept(t),
+			NotFound: rapid.Bool().Draw(t, "gone"), ID: drawSession(t), Session: drawKept(t),
 			Outcome: Outcome(rapid.IntRange(0, int(OutcomeUnknown)).Draw(t, "outcome")), Result: drawBytes(t),
 			Missing: drawList(t, 9, drawAny),
 			Keys:    drawList(t, 9, func(t *rapid.T) string { return string(drawBytes(t)) }),
@@ -74,10 +74,10 @@ var sessionResultCodec = codec[SessionResult]{
 
 var sessionRecordCodec = codec[SessionRecord]{
 	name: "session_record", fixed: true,
-	samples: []sample[SessionRecord]{{"executed", SessionRecord{Executed: true, Sum: 70000, Result: []byte("x")}}},
+	samples: []sample[SessionRecord]{{"executed", SessionRecord{Executed: true, Checksum: 70000, Result: []byte("x")}}},
 	generate: func(t *rapid.T) SessionRecord {
 		return SessionRecord{
-			Executed: rapid.Bool().Draw(t, "executed"), Sum: rapid.Uint32().Draw(t, "sum"), Result: drawBytes(t),
+			Executed: rapid.Bool().Draw(t, "executed"), Checksum: rapid.Uint32().Draw(t, "sum"), Result: drawBytes(t),
 		}
 	},
 	encode: func(dst []byte, r SessionRecord) []byte { return AppendSessionRecord(dst, &r) }, decode: DecodeSessionRecord,

@@ -1,20 +1,20 @@
 package wire
 
-// Extension determines how long a replica should keep a snapshot.
-type Extension struct {
+// SnapshotExtension determines how long a replica should keep a snapshot.
+type SnapshotExtension struct {
 	Snapshot SnapshotID
 	TTL      uint64 // keep it for at least this many milliseconds from now; 0 drops it at once
 }
 
 // SnapshotPart is a part of a snapshot. A snapshot file consists of these parts.
 type SnapshotPart struct {
-	Head    *SnapshotHead // only in the first part
+	Header  *SnapshotHeader // only in the first part
 	Entries []SnapshotEntry
 	Last    bool // this is the last part
 }
 
-// SnapshotHead describes the origin of a snapshot.
-type SnapshotHead struct {
+// SnapshotHeader describes the origin of a snapshot.
+type SnapshotHeader struct {
 	Cluster [16]byte
 	Members Members // at the time of the snapshot
 }
@@ -30,8 +30,8 @@ const (
 	snapshotEntryMin    = 1 + snapshotEntryFields
 )
 
-// AppendExtension appends [history, instance, ttl].
-func AppendExtension(dst []byte, x Extension) []byte {
+// AppendSnapshotExtension appends [history, instance, ttl].
+func AppendSnapshotExtension(dst []byte, x SnapshotExtension) []byte {
 	e := appendTo(dst)
 	e.array(3)
 	e.history(x.Snapshot.History)
@@ -40,11 +40,11 @@ func AppendExtension(dst []byte, x Extension) []byte {
 	return e.done()
 }
 
-// DecodeExtension decodes the output of AppendExtension.
-func DecodeExtension(body []byte) (Extension, error) {
-	return decode("Extension", body, func(d *decoder) Extension {
+// DecodeSnapshotExtension decodes the output of AppendSnapshotExtension.
+func DecodeSnapshotExtension(body []byte) (SnapshotExtension, error) {
+	return decode("Extension", body, func(d *decoder) SnapshotExtension {
 		d.exactly("extension", 3)
-		return Extension{
+		return SnapshotExtension{
 			Snapshot: SnapshotID{History: d.history(), Instance: d.instance("instance")},
 			TTL:      d.uint("ttl", 0, SnapshotTTLMax),
 		}
@@ -55,12 +55,12 @@ func DecodeExtension(body []byte) (Extension, error) {
 func AppendSnapshotPart(dst []byte, p *SnapshotPart) []byte {
 	e := appendTo(dst)
 	e.array(3)
-	if p.Head == nil {
+	if p.Header == nil {
 		e.nil()
 	} else {
 		e.array(2)
-		e.bytes(p.Head.Cluster[:])
-		e.members(&p.Head.Members)
+		e.bytes(p.Header.Cluster[:])
+		e.members(&p.Header.Members)
 	}
 	e.array(len(p.Entries))
 	for i := range p.Entries {
@@ -82,7 +82,7 @@ func (d *decoder) snapshotPart() SnapshotPart {
 	var p SnapshotPart
 	if !d.nil("head") {
 		d.exactly("head", 2)
-		p.Head = &SnapshotHead{Cluster: d.cluster(), Members: d.members()}
+		p.Header = &SnapshotHeader{Cluster: d.cluster(), Members: d.members()}
 	}
 	if n := d.array("entries", snapshotEntryMin, ClientFrameMax); n > 0 {
 		p.Entries = make([]SnapshotEntry, 0, n)

@@ -6,25 +6,25 @@ import (
 	"pgregory.net/rapid"
 )
 
-var extensionCodec = codec[Extension]{
+var extensionCodec = codec[SnapshotExtension]{
 	name: "extension", fixed: true,
-	samples: []sample[Extension]{
-		{"keep", Extension{Snapshot: SnapshotID{History: 7, Instance: id(2, 300)}, TTL: SnapshotTTLMax}},
-		{"drop", Extension{Snapshot: SnapshotID{History: 7, Instance: id(2, 300)}}},
+	samples: []sample[SnapshotExtension]{
+		{"keep", SnapshotExtension{Snapshot: SnapshotID{History: 7, Instance: id(2, 300)}, TTL: SnapshotTTLMax}},
+		{"drop", SnapshotExtension{Snapshot: SnapshotID{History: 7, Instance: id(2, 300)}}},
 	},
-	generate: func(t *rapid.T) Extension {
-		return Extension{
+	generate: func(t *rapid.T) SnapshotExtension {
+		return SnapshotExtension{
 			Snapshot: SnapshotID{History: drawHistory(t), Instance: drawInstance(t)}, TTL: drawNumber(t, 0, SnapshotTTLMax),
 		}
 	},
-	encode: AppendExtension, decode: DecodeExtension,
+	encode: AppendSnapshotExtension, decode: DecodeSnapshotExtension,
 }
 
 var snapshotPartCodec = codec[SnapshotPart]{
 	name: "snapshot_part", fixed: true,
 	samples: []sample[SnapshotPart]{
 		{"first", SnapshotPart{
-			Head:    &SnapshotHead{Cluster: [16]byte{1, 2}, Members: someMembers},
+			Header:  &SnapshotHeader{Cluster: [16]byte{1, 2}, Members: someMembers},
 			Entries: []SnapshotEntry{{Key: []byte("\x00a"), Value: []byte("b")}, {Key: []byte("\x00c")}},
 		}},
 		{"last", SnapshotPart{Last: true}},
@@ -32,7 +32,7 @@ var snapshotPartCodec = codec[SnapshotPart]{
 	generate: func(t *rapid.T) SnapshotPart {
 		p := SnapshotPart{Last: rapid.Bool().Draw(t, "last")}
 		if rapid.Bool().Draw(t, "head") {
-			p.Head = &SnapshotHead{
+			p.Header = &SnapshotHeader{
 				Cluster: [16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "cluster")),
 				Members: drawMembers(t),
 			}

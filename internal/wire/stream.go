@@ -7,8 +7,8 @@ import (
 	"io"
 )
 
-// ErrFrame means that a frame exceeds the size limit. It wraps ErrMalformed.
-var ErrFrame = fmt.Errorf("%w frame", ErrMalformed)
+// ErrFrameTooLarge means that a frame exceeds the size limit. It wraps ErrMalformed.
+var ErrFrameTooLarge = fmt.Errorf("%w frame", ErrMalformed)
 
 // FrameLengthBytes is the size of the length before each frame.
 const FrameLengthBytes = 4
@@ -41,7 +41,7 @@ func NewFrameReader(r io.Reader, max int) *FrameReader {
 // Next returns the body of the next frame, which is valid until the next call.
 //
 // io.EOF is returned if the stream ends between two frames. The error wraps io.ErrUnexpectedEOF if the stream ends
-// within a frame, and ErrFrame if a frame is too long. All errors are final.
+// within a frame, and ErrFrameTooLarge if a frame is too long. All errors are final.
 func (f *FrameReader) Next() ([]byte, error) {
 	if cap(f.buf) > frameKept {
 		f.buf = nil
@@ -54,7 +54,7 @@ func (f *FrameReader) Next() ([]byte, error) {
 	}
 	length := uint64(binary.BigEndian.Uint32(f.length[:]))
 	if length > uint64(f.max) {
-		return nil, fmt.Errorf("%w: its header announces %d bytes, but the limit is %d", ErrFrame, length, f.max)
+		return nil, fmt.Errorf("%w: its header announces %d bytes, but the limit is %d", ErrFrameTooLarge, length, f.max)
 	}
 	if err := f.fill(int(length)); err != nil {
 		return nil, fmt.Errorf("read a frame of %d bytes: %w", length, err)

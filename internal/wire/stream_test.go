@@ -70,19 +70,19 @@ func TestFrameReaderErrors(t *testing.T) {
 		{"cut in the length", strings.NewReader("\x00\x00"), io.ErrUnexpectedEOF, "read the length"},
 		{"cut before the body", bytes.NewReader(AppendFrameLength(nil, 10)), io.ErrUnexpectedEOF, "10 bytes"},
 		{"cut in the body", strings.NewReader("\x00\x00\x00\x0ahello"), io.ErrUnexpectedEOF, "10 bytes"},
-		{"one too long", bytes.NewReader(AppendFrameLength(nil, 101)), ErrFrame, "101 bytes, but the limit is 100"},
-		{"4 GiB", strings.NewReader("\xff\xff\xff\xff"), ErrFrame, "4294967295 bytes, but the limit is 100"},
+		{"one too long", bytes.NewReader(AppendFrameLength(nil, 101)), ErrFrameTooLarge, "101 bytes, but the limit is 100"},
+		{"4 GiB", strings.NewReader("\xff\xff\xff\xff"), ErrFrameTooLarge, "4294967295 bytes, but the limit is 100"},
 		{"broken", iotest.ErrReader(broken), broken, "read the length"},
 	} {
 		_, err := NewFrameReader(c.stream, 100).Next()
 		if !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: error %v, want %v that says %q", c.name, err, c.want, c.says)
 		}
-		if c.want != ErrFrame && errors.Is(err, ErrMalformed) {
+		if c.want != ErrFrameTooLarge && errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: a stream that ends is not malformed: %v", c.name, err)
 		}
 	}
-	if !errors.Is(ErrFrame, ErrMalformed) {
+	if !errors.Is(ErrFrameTooLarge, ErrMalformed) {
 		t.Error("a frame that is too long is not malformed")
 	}
 }

@@ -5,11 +5,11 @@ import "github.com/epaxos/epaxos/epaxos"
 func (e *encoder) ended(m *epaxos.Ended) {
 	e.message(TypeEnded, 2)
 	e.uint(uint64(m.Epoch))
-	e.bool(m.Decided)
+	e.bool(m.ServesFetch)
 }
 
 func (d *decoder) ended() epaxos.Message {
-	return epaxos.Ended{Epoch: d.epoch("epoch"), Decided: d.bool("decided")}
+	return epaxos.Ended{Epoch: d.epoch("epoch"), ServesFetch: d.bool("decided")}
 }
 
 func (e *encoder) stateRequest(m *epaxos.StateRequest) {
@@ -18,13 +18,13 @@ func (e *encoder) stateRequest(m *epaxos.StateRequest) {
 	e.uint(m.Since)
 	e.uint(m.At)
 	e.bytes(m.After)
-	e.uint(m.Sum)
+	e.uint(m.Checksum)
 }
 
 func (d *decoder) stateRequest() epaxos.Message {
 	return epaxos.StateRequest{
 		Epoch: d.epochOrNone("epoch"), Since: d.uint64("since"), At: d.uint64("at"),
-		After: d.bytes("after", PeerFrameMax), Sum: d.uint64("sum"),
+		After: d.bytes("after", PeerFrameMax), Checksum: d.uint64("sum"),
 	}
 }
 
@@ -38,7 +38,7 @@ func (e *encoder) stateChunk(m *epaxos.StateChunk) {
 	e.uint(m.Since)
 	e.uint(m.At)
 	e.uint(uint64(m.Epoch))
-	e.bool(m.Boundary)
+	e.bool(m.EpochStart)
 	e.bytes(m.After)
 	e.array(len(m.Writes))
 	for i := range m.Writes {
@@ -48,15 +48,15 @@ func (e *encoder) stateChunk(m *epaxos.StateChunk) {
 		e.bytes(w.Value)
 		e.bool(w.Delete)
 	}
-	e.uint(m.Sum)
+	e.uint(m.Checksum)
 	e.bool(m.Last)
-	e.bool(m.Gone)
+	e.bool(m.Unavailable)
 	e.dependencies(m.Executed)
 }
 
 func (d *decoder) stateChunk() epaxos.Message {
 	m := epaxos.StateChunk{
-		Since: d.uint64("since"), At: d.uint64("at"), Epoch: d.epochOrNone("epoch"), Boundary: d.bool("boundary"),
+		Since: d.uint64("since"), At: d.uint64("at"), Epoch: d.epochOrNone("epoch"), EpochStart: d.bool("boundary"),
 		After: d.bytes("after", PeerFrameMax),
 	}
 	if n := d.array("writes", stateWriteMin, PeerFrameMax); n > 0 {
@@ -68,7 +68,7 @@ func (d *decoder) stateChunk() epaxos.Message {
 			})
 		}
 	}
-	m.Sum, m.Last, m.Gone = d.uint64("sum"), d.bool("last"), d.bool("gone")
+	m.Checksum, m.Last, m.Unavailable = d.uint64("sum"), d.bool("last"), d.bool("gone")
 	m.Executed = d.dependencies("executed")
 	return m
 }

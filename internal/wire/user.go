@@ -29,8 +29,8 @@ type User struct {
 	Generation uint64 // how often the user has lost a right (rule U13)
 }
 
-// None reports whether the user has no right.
-func (u *User) None() bool { return !u.Admin && len(u.Read) == 0 && len(u.Write) == 0 }
+// HasNoRights reports whether the user has no right.
+func (u *User) HasNoRights() bool { return !u.Admin && len(u.Read) == 0 && len(u.Write) == 0 }
 
 // Revoked reports whether a certificate of the user is revoked. See epaxos.Request for issued.
 func (u *User) Revoked(issued uint64) bool { return issued != 0 && issued < u.NotBefore }

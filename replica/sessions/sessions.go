@@ -141,7 +141,7 @@ func (t *Tracker) Admit(u *wire.User, request *epaxos.Request) error {
 		return fmt.Errorf("operation on session %v: %w", request.Session, err)
 	case op.Kind == wire.SessionOpen:
 		return t.sessions.CheckRoom(u.Name, u.Admin, ErrTooMany)
-	case op.Kind == wire.SessionGrant:
+	case op.Kind == wire.SessionGrantLease:
 		return t.leases.CheckRoom(u.Name, u.Admin, ErrTooManyLeases)
 	default:
 		return nil
@@ -200,7 +200,7 @@ func (t *Tracker) update(now time.Duration, id epaxos.SessionID, kind wire.Sessi
 		t.open[id] = timer
 	}
 	timer.ttl = time.Duration(min(session.TTL, wire.LeaseTTLMax)) * time.Millisecond
-	if !id.Of(t.history) {
+	if !id.InHistory(t.history) {
 		timer.ttl = min(timer.ttl, otherHistoryTTL)
 	}
 	usable, err := t.state.SessionUsable(id, &session)
@@ -357,7 +357,7 @@ func (t *Tracker) Page(now time.Duration, r *wire.SessionsRequest) (page wire.Se
 		silent := now - t.open[id].activeAt
 		page.Sessions = append(page.Sessions, wire.SessionInfo{
 			ID: id, Holder: session.Holder, TTL: session.TTL, Keys: session.Keys,
-			Silent: uint64(silent.Milliseconds()),
+			Idle: uint64(silent.Milliseconds()),
 		})
 	}
 	return page, nil

@@ -104,9 +104,9 @@ func (ts *Timers) Update(now time.Duration, user string, to wire.Timer) {
 	if ts.byKey == nil {
 		return // load finds it
 	}
-	ends := now + time.Duration(to.Left)*time.Millisecond
+	ends := now + time.Duration(to.Remaining)*time.Millisecond
 	if old := ts.byKey[to.Key]; old != nil {
-		if old.Same(&to) {
+		if old.SameExpiry(&to) {
 			ends = min(ends, old.expiresAt)
 		}
 		if old.index >= 0 {
@@ -132,7 +132,7 @@ func (ts *Timers) takeBatch(now, dueBy time.Duration) (taken []*timer, control *
 	control = &wire.Control{Kind: wire.ControlExpire}
 	for size := 0; ts.dueBy(dueBy) && len(taken) < wire.TimersMax && size < batchBytesMax; {
 		t := heap.Pop(&ts.queue).(*timer)
-		t.Left = uint64(max(t.expiresAt-now+time.Millisecond-1, 0) / time.Millisecond)
+		t.Remaining = uint64(max(t.expiresAt-now+time.Millisecond-1, 0) / time.Millisecond)
 		taken, control.Timers = append(taken, t), append(control.Timers, t.Timer)
 		size += len(t.Key)
 	}

@@ -41,7 +41,7 @@ func (o *ordering) addOne(node int, op *wire.Op, r *wire.Result) {
 		return
 	}
 	t := o.key(op.Key)
-	switch ok := r.Status == wire.OpOK || r.Status == wire.OpTooLarge; {
+	switch ok := r.Status == wire.OpOK || r.Status == wire.OpResultTooLarge; {
 	case op.Kind == wire.OpPut:
 		t.put(node, r.Version, op.Value)
 	case op.Kind == wire.OpDelete || op.Kind == wire.OpTake || op.Kind == wire.OpSwap:
@@ -60,7 +60,7 @@ func (o *ordering) addOne(node int, op *wire.Op, r *wire.Result) {
 	case op.Kind == wire.OpAdd && ok:
 		t.unknown++
 	case op.Kind == wire.OpAdd: // not a number, so the result has no version
-	case op.Kind == wire.OpIncrement || op.Kind == wire.OpAppend || r.Status == wire.OpTooLarge || !r.Found:
+	case op.Kind == wire.OpIncrement || op.Kind == wire.OpAppend || r.Status == wire.OpResultTooLarge || !r.Found:
 		t.saw(node, r.Version)
 	default:
 		t.found(node, r.Version, r.Value)
@@ -79,7 +79,7 @@ func (t *timeline) replaced(node int, op *wire.Op, r *wire.Result) {
 	switch {
 	case !r.Found:
 		t.saw(node, 0)
-	case op.Kind == wire.OpDelete || r.Status == wire.OpTooLarge:
+	case op.Kind == wire.OpDelete || r.Status == wire.OpResultTooLarge:
 		t.saw(node, r.Version-1)
 	default:
 		t.found(node, r.Version-1, r.Value)

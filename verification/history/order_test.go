@@ -328,7 +328,7 @@ func TestLongHistory(t *testing.T) {
 		return o.Op.Kind == wire.OpGet && o.Outcome == wire.OutcomeApplied && o.Result.Version > 100
 	})
 	history[18_000+stale].Result.Version = 50
-	history[18_000+stale].Result.Value, history[18_000+stale].Result.Status = nil, wire.OpTooLarge
+	history[18_000+stale].Result.Value, history[18_000+stale].Result.Status = nil, wire.OpResultTooLarge
 	if report, err = CheckOrder(history); err != nil || report.Verdict != Illegal {
 		t.Errorf("after a stale read at the end: %v, %v", report.Verdict, err)
 	}

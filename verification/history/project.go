@@ -51,7 +51,7 @@ func (o *Operation) single() []Operation {
 		if o.Outcome == wire.OutcomeApplied {
 			one.Result = o.Result.Results[i]
 		}
-		if one.Result.Status != wire.OpTooLarge {
+		if one.Result.Status != wire.OpResultTooLarge {
 			all = append(all, one)
 		}
 	}

@@ -178,10 +178,10 @@ func (in *FuzzInput) Message() epaxos.Message {
 
 // gossip usually returns consistent vectors, because almost all messages would otherwise be rejected.
 func (in *FuzzInput) gossip() epaxos.Message {
-	g := epaxos.Gossip{Epoch: 1, Executed: in.Vector(), Tops: in.Vector(), Stable: in.Vector()}
-	if in.IntN(3) > 0 && len(g.Stable) == len(g.Executed) && len(g.Executed) == len(g.Tops) {
+	g := epaxos.Gossip{Epoch: 1, Executed: in.Vector(), HighestSlots: in.Vector(), Stable: in.Vector()}
+	if in.IntN(3) > 0 && len(g.Stable) == len(g.Executed) && len(g.Executed) == len(g.HighestSlots) {
 		g.Executed.Raise(g.Stable)
-		g.Tops.Raise(g.Executed)
+		g.HighestSlots.Raise(g.Executed)
 	}
 	return g
 }

@@ -212,9 +212,9 @@ func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
 			user: request.User, revocations: m.revocations(request.User), ttl: time.Duration(op.TTL) * time.Millisecond,
 		}
 		m.owners[id], o.renewedAt = o, m.sim.now
-	case o == nil, sessions.byID[id].ended, op.Kind == wire.SessionKeep && o.revocations != m.revocations(o.user):
+	case o == nil, sessions.byID[id].ended, op.Kind == wire.SessionKeepAlive && o.revocations != m.revocations(o.user):
 		return
-	case op.Kind == wire.SessionKeep:
+	case op.Kind == wire.SessionKeepAlive:
 		o.renewedAt = m.sim.now
 	case (op.Kind == wire.SessionClose || op.Kind == wire.SessionExpire) && slices.ContainsFunc(o.attachedKeys, omitted):
 		return

@@ -168,7 +168,7 @@ func (c *checker) onSync(host int, batch storage.Batch) {
 		}
 	}
 	c.sim.failOn(c.checkTruncation(host, &group, batch.DropGroups))
-	c.savePositions(host, group.Heard)
+	c.savePositions(host, group.PeerPositions)
 	disk := c.sim.hosts[host].disk
 	c.sim.failOn(c.checkHold(host, &batch))
 	if c.isVoter(host, epoch) && !batch.Adopt {
@@ -266,7 +266,7 @@ func (c *checker) reload(host int, d *disk) {
 		}
 		log.replayGroup(&group)
 		installed = group.Origin != nil
-		c.savePositions(host, group.Heard)
+		c.savePositions(host, group.PeerPositions)
 		return nil
 	})
 	if err != nil {
@@ -321,7 +321,7 @@ func (c *checker) checkTurn(host int) {
 	if !h.isVoter() || c.sim.options.protocol != nil {
 		return
 	}
-	c.sim.failOn(c.bounds.checkTurn(host, h.core.Stats(), h.core.Tops()))
+	c.sim.failOn(c.bounds.checkTurn(host, h.core.Stats(), h.core.HighestSlots()))
 	if h.node.DiskFull() != nil || h.node.Busy() {
 		return // the decisions have not reached the executor yet
 	}
@@ -390,12 +390,12 @@ func (o *checkedOrder) Pop() *graph.Vertex {
 
 // expectRequests determines what a command must do.
 func (o *checkedOrder) expectRequests(v *graph.Vertex) {
-	if v.Command.Footprint.Controls() {
+	if v.Command.Footprint.IsControl() {
 		if f := v.Command.Footprint; !f.EndsEpoch() && f[0].Mode == epaxos.Everything {
 			o.snapshot = v.ID
 		}
 		c, err := wire.DecodeControl(v.Command.Requests[0].Payload)
-		if err == nil && c.Kind == wire.ControlRaise && o.host == 0 {
+		if err == nil && c.Kind == wire.ControlRaiseFloor && o.host == 0 {
 			o.sim.report.FloorsRaised++
 		}
 		o.sim.checker.access.applyControl(v)

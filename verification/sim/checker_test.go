@@ -229,12 +229,12 @@ func TestDetectsWrongResults(t *testing.T) {
 
 func TestDetectsWrongHelloPositions(t *testing.T) {
 	sim := idleSimulator(1)
-	heard := wire.Group{Heard: []wire.Heard{{Replica: 2, Incarnation: 1, Position: wire.Position{Group: 5}}}}
+	heard := wire.Group{PeerPositions: []wire.PeerPosition{{Replica: 2, Incarnation: 1, Position: wire.Position{Group: 5}}}}
 	sim.checker.onSync(0, storage.Batch{Group: wire.AppendGroup(nil, &heard)})
-	sim.checker.checkHello(0, 1, &wire.Hello{Heard: wire.Position{Group: 6}})
+	sim.checker.checkHello(0, 1, &wire.Hello{PeerPosition: wire.Position{Group: 6}})
 	sim.checker.checkHello(0, 2, &wire.Hello{})
 	wantNone(t, sim.err)
-	sim.checker.checkHello(0, 1, &wire.Hello{Heard: wire.Position{Group: 4}})
+	sim.checker.checkHello(0, 1, &wire.Hello{PeerPosition: wire.Position{Group: 4}})
 	wantViolation(t, sim.err, "durability", "r1", "r2", "4")
 	sim = idleSimulator(1)
 	sim.checker.checkHello(0, 1, &wire.Hello{Position: wire.Position{Group: 1}})

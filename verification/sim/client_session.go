@@ -85,7 +85,7 @@ func (s *clientSession) startRequest(i int, o *operation, footprint epaxos.Footp
 	}
 	if sim.now-s.keptAliveAt > time.Duration(s.ttl)*time.Millisecond/3 {
 		s.keptAliveAt = sim.now
-		s.send(i, &sessionRequest{owner: s, session: s.id, op: wire.SessionOp{Kind: wire.SessionKeep}})
+		s.send(i, &sessionRequest{owner: s, session: s.id, op: wire.SessionOp{Kind: wire.SessionKeepAlive}})
 	}
 	if s.next-s.floor >= s.window {
 		return false
@@ -299,7 +299,7 @@ func (s *clientSession) finishNotApplied(o *operation) {
 }
 
 // finishApplied ends a request with its result.
-func (s *clientSession) finishApplied(i int, o *operation, body []byte, token wire.Token) {
+func (s *clientSession) finishApplied(i int, o *operation, body []byte, token wire.ReadToken) {
 	sim := s.client.sim
 	result, err := wire.DecodeResult(body)
 	if err != nil {
@@ -367,7 +367,7 @@ func (s *clientSession) onSessionEnd(id epaxos.SessionID) {
 }
 
 // onSessionOpAnswer processes the response to an operation on the session.
-func (s *clientSession) onSessionOpAnswer(i int, e *sessionRequest, r *wire.SessionResult, token wire.Token) {
+func (s *clientSession) onSessionOpAnswer(i int, e *sessionRequest, r *wire.SessionResult, token wire.ReadToken) {
 	switch {
 	case e.op.Kind == wire.SessionOpen:
 		s.opening = false
@@ -377,16 +377,16 @@ func (s *clientSession) onSessionOpAnswer(i int, e *sessionRequest, r *wire.Sess
 		return
 	case e.op.Kind == wire.SessionSettle:
 		s.onSettle(i, e, r, token)
-	case e.op.Kind == wire.SessionCheckpoint && e.session == s.id && !r.Gone:
+	case e.op.Kind == wire.SessionCheckpoint && e.session == s.id && !r.NotFound:
 		s.onCheckpoint(r, e.onlyCheckpoint && s.openCheckpoints == 1)
 	}
-	if r.Gone {
+	if r.NotFound {
 		s.onSessionEnd(e.session)
 	}
 }
 
 // onSettle processes the outcome of an abandoned request.
-func (s *clientSession) onSettle(i int, e *sessionRequest, r *wire.SessionResult, token wire.Token) {
+func (s *clientSession) onSettle(i int, e *sessionRequest, r *wire.SessionResult, token wire.ReadToken) {
 	for _, o := range slices.Clone(s.open) {
 		if o.id.session != e.session || o.id.number != e.op.Number {
 			continue

@@ -166,9 +166,9 @@ func (c *checker) checkCompacted(host int) *Violation {
 	w, usage := h.core.Watermarks(), h.disk.Store.Usage()
 	setting := c.sim.setup.compaction
 	most := uint64(setting.Groups + 2*setting.Segment + 2)
-	if kept := usage.GroupLast + 1 - usage.GroupFirst; !w.Truncated.Equal(h.core.Tops()) || kept > most {
+	if kept := usage.GroupLast + 1 - usage.GroupFirst; !w.Truncated.Equal(h.core.HighestSlots()) || kept > most {
 		return violationf("boundedness", "r%d is idle with %v of %v truncated and %d groups, at most %d", c.id(host),
-			w.Truncated, h.core.Tops(), kept, most)
+			w.Truncated, h.core.HighestSlots(), kept, most)
 	}
 	return nil
 }
@@ -190,7 +190,7 @@ func (c *checker) checkIndexTruncation(host int) *Violation {
 		before = append(before, h.index.Above(d.Command.Footprint, half))
 	}
 	for range 2 { // the first call may only finish a sweep that is in progress
-		for !h.index.Forget(half, 16) {
+		for !h.index.Truncate(half, 16) {
 			continue
 		}
 	}
@@ -200,7 +200,7 @@ func (c *checker) checkIndexTruncation(host int) *Violation {
 				c.id(host), half, d.ID, after, before[i])
 		}
 	}
-	for !h.index.Forget(executed, 16) {
+	for !h.index.Truncate(executed, 16) {
 		continue
 	}
 	everything := epaxos.Footprint{{Mode: epaxos.Everything}}

@@ -200,7 +200,7 @@ func (h *hostEffects) addMark(m executedMark) []pointKey {
 // writersOf returns the set of marked accesses that may have written a key.
 func (h *hostEffects) writersOf(key pointKey) digest {
 	sum := h.keys[key]
-	if key.space == epaxos.SpaceRemains || key.space == epaxos.SpaceTimers { // both change together with their key
+	if key.space == epaxos.SpaceTombstones || key.space == epaxos.SpaceTimers { // both change together with their key
 		sum.add(h.writersOf(pointKey{epaxos.SpaceState, key.key}))
 	}
 	if session, ok := sessionOf(key); ok { // a change of a session may delete its records

@@ -179,11 +179,11 @@ func TestCommandIsNotReproposedAtCommit(t *testing.T) {
 	one := s.put(0, "k")
 	s.runUntil(s.now + 10*time.Millisecond)
 	other := s.put(1, "k")
-	s.await(t, "b is known where the Reconfigure begins", func() bool { return s.hosts[3].core.Tops()[1] > 0 })
+	s.await(t, "b is known where the Reconfigure begins", func() bool { return s.hosts[3].core.HighestSlots()[1] > 0 })
 	s.runUntil(s.now + 10*time.Millisecond)
 	s.reconfigure(t, 3, removeVoter(4))
 	s.await(t, "the Reconfigure is known to two more", func() bool {
-		return s.hosts[2].core.Tops()[3] > 0 && s.hosts[4].core.Tops()[3] > 0
+		return s.hosts[2].core.HighestSlots()[3] > 0 && s.hosts[4].core.HighestSlots()[3] > 0
 	})
 	s.runUntil(s.now + 20*time.Millisecond)
 	s.drops = anyOf(slices.Concat(first, last, []messageFilter{{id: x, kind: typePreAccept, to: []int{1, 3}}})...)

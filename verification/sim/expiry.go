@@ -46,7 +46,7 @@ type dueTimer struct {
 // expectExpiries remembers which keys a command may delete.
 func (o *checkedOrder) expectExpiries(id epaxos.InstanceID, timers []wire.Timer) {
 	for i, t := range timers {
-		if t.Left == 0 {
+		if t.Remaining == 0 {
 			o.dueTimers = append(o.dueTimers, dueTimer{t, requestPosition{id, i}})
 		}
 	}

@@ -87,13 +87,13 @@ func (g corrupter) corrupt(message epaxos.Message) []epaxos.Message {
 			epaxos.Refusal{ID: m.ID, Promised: epaxos.Ballot{Number: math.MaxUint64, Replica: 1}})
 	case epaxos.Gossip:
 		return []epaxos.Message{
-			nil, epaxos.Gossip{Epoch: m.Epoch + 2, Executed: m.Executed, Tops: m.Tops, Stable: m.Stable},
-			epaxos.Gossip{Epoch: m.Epoch, Executed: shortVector(m.Executed), Tops: m.Tops, Stable: m.Stable},
-			epaxos.Gossip{Epoch: m.Epoch, Executed: m.Executed, Tops: shortVector(m.Tops), Stable: m.Stable},
-			epaxos.Gossip{Epoch: m.Epoch, Executed: m.Executed, Tops: m.Tops, Stable: shortVector(m.Stable)},
+			nil, epaxos.Gossip{Epoch: m.Epoch + 2, Executed: m.Executed, HighestSlots: m.HighestSlots, Stable: m.Stable},
+			epaxos.Gossip{Epoch: m.Epoch, Executed: shortVector(m.Executed), HighestSlots: m.HighestSlots, Stable: m.Stable},
+			epaxos.Gossip{Epoch: m.Epoch, Executed: m.Executed, HighestSlots: shortVector(m.HighestSlots), Stable: m.Stable},
+			epaxos.Gossip{Epoch: m.Epoch, Executed: m.Executed, HighestSlots: m.HighestSlots, Stable: shortVector(m.Stable)},
 			epaxos.Gossip{
-				Epoch: m.Epoch, Executed: m.Executed, Tops: m.Tops, Stable: m.Stable,
-				Trips: make([]time.Duration, g.members.N()+1),
+				Epoch: m.Epoch, Executed: m.Executed, HighestSlots: m.HighestSlots, Stable: m.Stable,
+				RoundTrips: make([]time.Duration, g.members.N()+1),
 			},
 		}
 	case epaxos.Probe:

@@ -192,7 +192,7 @@ func (sim *simulator) nextMembers(change *membershipChange, i int) *wire.Members
 	if e := change.rand.IntN(next.E + 1); change.rand.IntN(3) == 0 {
 		next.E = e
 	}
-	if base.Succeed(&next) != nil || sim.lostVoters(next.Membership()) > next.F {
+	if base.ValidateNext(&next) != nil || sim.lostVoters(next.Membership()) > next.F {
 		return nil
 	}
 	return &next

@@ -240,7 +240,7 @@ func reasonUnless(valid bool, reason string) string {
 }
 
 // savePositions records the positions of peers' logs that a replica has saved.
-func (c *checker) savePositions(host int, heard []wire.Heard) {
+func (c *checker) savePositions(host int, heard []wire.PeerPosition) {
 	for _, h := range heard {
 		c.positions[host][h.Replica] = max(c.positions[host][h.Replica], h.Group)
 	}
@@ -251,9 +251,9 @@ func (c *checker) savePositions(host int, heard []wire.Heard) {
 // (docs/protocol.md, rule S8).
 func (c *checker) checkHello(from, to int, h *wire.Hello) {
 	last, heard := c.sim.hosts[from].disk.LastGroup(), c.positions[from][c.id(to)]
-	if h.Group != last || h.Heard.Group < heard {
+	if h.Group != last || h.PeerPosition.Group < heard {
 		c.sim.failf("durability", "r%d sends r%d a hello with its group %d and the peer's group %d, "+
 			"but it has saved %d and %d",
-			c.id(from), c.id(to), h.Group, h.Heard.Group, last, heard)
+			c.id(from), c.id(to), h.Group, h.PeerPosition.Group, last, heard)
 	}
 }

@@ -145,7 +145,7 @@ func (sim *simulator) runQuery(i int, o *operation, a replica.Answer) {
 }
 
 // observe checks the versions in a response, and records them for later reads.
-func (c *client) observe(i int, o *operation, r *wire.Result, token wire.Token) {
+func (c *client) observe(i int, o *operation, r *wire.Result, token wire.ReadToken) {
 	versions := map[string]uint64{}
 	versionsOf(&o.op, r, versions)
 	for _, l := range o.required {
@@ -210,10 +210,10 @@ func versionsOf(op *wire.Op, r *wire.Result, into map[string]uint64) {
 }
 
 // mergeToken adds another token to the client's token.
-func (c *client) mergeToken(token wire.Token) {
-	own := wire.Token{Epoch: c.token.Epoch, Deps: slices.Clone(c.token.Deps)}
-	own.Raise(wire.Token{Epoch: token.Epoch, Deps: slices.Clone(token.Deps)})
-	c.token = wire.Token{Epoch: own.Epoch, Deps: own.Deps}
+func (c *client) mergeToken(token wire.ReadToken) {
+	own := wire.ReadToken{Epoch: c.token.Epoch, Deps: slices.Clone(c.token.Deps)}
+	own.Merge(wire.ReadToken{Epoch: token.Epoch, Deps: slices.Clone(token.Deps)})
+	c.token = wire.ReadToken{Epoch: own.Epoch, Deps: own.Deps}
 }
 
 // adoptToken sometimes merges the token of another client, with the versions that it has seen.

@@ -321,7 +321,7 @@ func TestCatchUpNeedsSeveralFetches(t *testing.T) {
 	s.drops = func(_, to int, _ epaxos.Message) bool { return to == 4 }
 	c := s.newClient(randomStream(s.options.Seed, streamWork, 0))
 	c.conflictBurst = &activeFault{} // a client without pauses
-	for i := 0; s.hosts[0].core.Tops()[0] < 1100 && s.err == nil; s.runUntil(s.now + 50*time.Millisecond) {
+	for i := 0; s.hosts[0].core.HighestSlots()[0] < 1100 && s.err == nil; s.runUntil(s.now + 50*time.Millisecond) {
 		for range 40 {
 			i++
 			key := fmt.Appendf(nil, "k%d", i)

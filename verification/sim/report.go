@@ -129,10 +129,10 @@ func addStats(t *epaxos.Stats, s epaxos.Stats) {
 	t.Reproposed += s.Reproposed
 	t.Refusals += s.Refusals
 	t.Forwarded += s.Forwarded
-	t.Late += s.Late
+	t.ForwardTimeouts += s.ForwardTimeouts
 	t.Malformed += s.Malformed
 	t.Fetched += s.Fetched
-	t.Forgotten += s.Forgotten
+	t.Truncated += s.Truncated
 }
 
 // String returns a summary in one line.
@@ -148,9 +148,9 @@ func (r Report) String() string {
 		r.Meaningful, r.Seeds, r.Answered, r.Unknown, r.Refused, r.SessionRequests, r.Duplicates, r.Settled, r.NotApplied,
 		r.ClientRestarts, r.SessionReads, r.StaleReads, r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
 		r.Watches, r.Reconnects, r.Resyncs, r.Events, r.Denied, r.LeasedKeysDeleted,
-		s.Fast, s.Slow, s.Recoveries, s.Validations, s.Waits, s.NoOps, s.Reproposed, s.Fetched, s.Forwarded, s.Late,
+		s.Fast, s.Slow, s.Recoveries, s.Validations, s.Waits, s.NoOps, s.Reproposed, s.Fetched, s.Forwarded, s.ForwardTimeouts,
 		r.Deferred, r.Crashes, r.LostReplicas, r.LostFrames,
-		s.Forgotten, r.GroupsTruncated, r.FloorsRaised, r.Epochs, r.StatesInstalled, r.UnknownPeers, r.Aborted,
+		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.Epochs, r.StatesInstalled, r.UnknownPeers, r.Aborted,
 		r.RefusedChanges, r.Retired)
 	var kinds []string
 	for kind, n := range r.Faults {

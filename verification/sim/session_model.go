@@ -97,7 +97,7 @@ func (s *modelSession) inWindow(number uint64) bool {
 
 func (s *modelSession) apply(op *wire.SessionOp) {
 	switch op.Kind {
-	case wire.SessionKeep:
+	case wire.SessionKeepAlive:
 		s.version++
 	case wire.SessionCheckpoint:
 		s.floor = max(s.floor, min(op.Number, s.floor+wire.SessionWindow))
@@ -145,7 +145,7 @@ func (c *checker) checkSessionAnswer(host int, id epaxos.SessionID, op *wire.Ses
 	session := c.sessions.byID[id]
 	valid := r.Session.Floor <= session.floor
 	switch {
-	case r.Gone:
+	case r.NotFound:
 		valid = session.ended
 	case op.Kind == wire.SessionCheckpoint:
 		applied := func(number uint64) bool { return number >= session.floor || session.outcomes[number].applied }
@@ -183,7 +183,7 @@ func (c *checker) checkMissing(id epaxos.SessionID, from uint64, r *wire.Session
 // checkNewSession checks that a client receives a new session of its own.
 func (c *checker) checkNewSession(host int, r *wire.SessionResult) {
 	s := c.sessions
-	if s.byID[r.ID] == nil || s.issued[r.ID] || r.Gone || r.Session.Floor != 1 {
+	if s.byID[r.ID] == nil || s.issued[r.ID] || r.NotFound || r.Session.Floor != 1 {
 		c.sim.failf("once", "r%d opens session %+v; given before: %v", replicaOf(host), *r,
 			s.issued[r.ID])
 	}

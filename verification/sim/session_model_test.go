@@ -25,7 +25,7 @@ func simulatorWithSession() (*simulator, epaxos.SessionID) {
 		run(epaxos.Request{Session: id, Payload: wire.AppendSessionOp(nil, &op)})
 	}
 	operate(wire.SessionOp{Kind: wire.SessionOpen, TTL: 1})
-	operate(wire.SessionOp{Kind: wire.SessionKeep})
+	operate(wire.SessionOp{Kind: wire.SessionKeepAlive})
 	operate(wire.SessionOp{Kind: wire.SessionCheckpoint, Number: 4})
 	run(epaxos.Request{Session: id, Number: 5})
 	sim.checker.results[requestPosition{instanceID(1, 4), 0}] = []byte("five")
@@ -108,9 +108,9 @@ func TestDetectsWrongSessionResults(t *testing.T) {
 		result wire.SessionResult
 		fine   bool
 	}{
-		"kept":                {wire.SessionOp{Kind: wire.SessionKeep}, wire.SessionResult{Session: kept}, true},
-		"gone, and it is not": {wire.SessionOp{Kind: wire.SessionKeep}, wire.SessionResult{Gone: true}, false},
-		"a floor of its own": {wire.SessionOp{Kind: wire.SessionKeep},
+		"kept":                {wire.SessionOp{Kind: wire.SessionKeepAlive}, wire.SessionResult{Session: kept}, true},
+		"gone, and it is not": {wire.SessionOp{Kind: wire.SessionKeepAlive}, wire.SessionResult{NotFound: true}, false},
+		"a floor of its own": {wire.SessionOp{Kind: wire.SessionKeepAlive},
 			wire.SessionResult{Session: wire.Session{Floor: 5}}, false},
 		"checkpoint":             {checkpoint, wire.SessionResult{Session: kept, Missing: []uint64{1, 2, 3}}, true},
 		"missing, and it is not": {checkpoint, wire.SessionResult{Session: kept, Missing: []uint64{5}}, false},

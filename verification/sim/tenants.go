@@ -89,7 +89,7 @@ func (t *tenantWorkload) sendRequest() {
 	case n == 1, lease.IsZero(), sim.checker.sessions.byID[lease].ended && n < 10:
 		t.grant(i, user, request)
 	case n < 6:
-		kinds := []wire.SessionKind{wire.SessionKeep, wire.SessionKeep, wire.SessionKeep, wire.SessionClose}
+		kinds := []wire.SessionKind{wire.SessionKeepAlive, wire.SessionKeepAlive, wire.SessionKeepAlive, wire.SessionClose}
 		request.Session, request.Payload = lease, wire.AppendSessionOp(nil, &wire.SessionOp{Kind: kinds[n-2]})
 		t.propose(i, request, nil, t.statusChecker(i, request, t.acknowledged))
 	case n < 16:
@@ -176,7 +176,7 @@ func (t *tenantWorkload) changeRights(i, user int) {
 }
 
 func (t *tenantWorkload) grant(i, user int, request epaxos.Request) {
-	op := wire.SessionOp{Kind: wire.SessionGrant, TTL: 300 + t.rand.Uint64N(shortTTLMax-300)}
+	op := wire.SessionOp{Kind: wire.SessionGrantLease, TTL: 300 + t.rand.Uint64N(shortTTLMax-300)}
 	if t.rand.IntN(12) == 0 {
 		op.TTL = wire.LeaseTTLMax
 	}

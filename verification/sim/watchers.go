@@ -100,7 +100,7 @@ func (w *watcher) pollAnyReplica() {
 func (w *watcher) poll(i int) bool {
 	sim, h := w.sim, w.sim.hosts[i]
 	request := wire.WatchRequest{
-		From: []byte(w.from), End: []byte(w.end), Token: w.token, State: w.withValues,
+		From: []byte(w.from), End: []byte(w.end), Token: w.token, WithState: w.withValues,
 		BytesMax: []uint64{1, 60, 400, 1 << 16}[w.rand.IntN(4)],
 	}
 	request, err := wire.DecodeWatchRequest(wire.AppendWatchRequest(nil, &request))
@@ -220,7 +220,7 @@ func (w *watcher) applyPart(i int, result *wire.WatchResult) {
 	}
 	for n := range 1 + w.rand.IntN(len(result.Events)-1) {
 		w.apply(i, &result.Events[n])
-		token.Pass(&result.Events[n], result.Events[n+1:], &after)
+		token.Advance(&result.Events[n], result.Events[n+1:], &after)
 	}
 	w.token = wire.AppendWatchToken(nil, &token)
 	if w.readingState {

@@ -42,7 +42,7 @@ type client struct {
 	valueCount    int
 	versions      map[string]uint64 // by key: the last version in a result
 	history       []*operation
-	token         wire.Token        // covers everything that it has seen
+	token         wire.ReadToken    // covers everything that it has seen
 	seen          map[string]uint64 // by key: the versions that the token covers
 	session       *clientSession    // nil without a session
 }
