@@ -77,7 +77,7 @@ failover: ## measure what clients notice when a real process is killed, paused, 
 	LONG=1 .ci/must-test $(GO) test -count=1 -v -run TestHomeFails ./verification/process -args -failover=5s
 
 life: ## grow a cluster of real processes to 7 replicas and back under load: OPERATIONS= between changes
-	.ci/must-test $(GO) test -count=1 -v -timeout 0 -run 'TestLife|TestCatchUp' ./verification/process -args -life=$(or $(OPERATIONS),5000)
+	.ci/must-test $(GO) test -count=1 -v -timeout 0 -run 'TestResizeUnderLoad|TestCatchUp' ./verification/process -args -life=$(or $(OPERATIONS),5000)
 
 bench: ## run the benchmarks: PACKAGES= selects packages
 	$(GO) test -run '^$$' -bench . -benchmem $(PACKAGES)

@@ -10,9 +10,9 @@ import (
 	"github.com/epaxos/epaxos/experiments/report"
 )
 
-// both runs the same points in virtual time and then on real replicas, using the same requests, and compares the
+// runBothModes runs the same points in virtual time and then on real replicas, using the same requests, and compares the
 // results. The results of virtual time are returned first.
-func (o *Options) both(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
+func (o *Options) runBothModes(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
 	model, actual := *o, *o
 	model.Real, actual.Emulation = nil, networkOnly(o.Emulation)
 	simulated, err := model.runAll(ctx, points)
@@ -23,16 +23,16 @@ func (o *Options) both(ctx context.Context, points []measure.Point) (report.Repo
 	for i := range points {
 		points[i].Emulation = networkOnly(points[i].Emulation)
 	}
-	played, err := actual.runAll(ctx, points)
+	measured, err := actual.runAll(ctx, points)
 	if err != nil {
 		return report.Report{}, nil, err
 	}
-	e := find(o.Name)
-	page := e.show(&model, simulated)
-	all := []report.Section{compare(grouped(simulated), grouped(played))}
-	all = append(all, titled("In virtual time: ", page.Sections)...)
-	page.Sections = append(all, titled("On real replicas: ", e.show(&actual, played).Sections)...)
-	return page, append(simulated, played...), nil
+	e := findExperiment(o.Name)
+	page := e.report(&model, simulated)
+	all := []report.Section{modeComparison(groupRepetitions(simulated), groupRepetitions(measured))}
+	all = append(all, prefixTitles("In virtual time: ", page.Sections)...)
+	page.Sections = append(all, prefixTitles("On real replicas: ", e.report(&actual, measured).Sections)...)
+	return page, append(simulated, measured...), nil
 }
 
 // networkOnly returns the emulation that is needed for real replicas: the network, but not disks and processors.
@@ -41,31 +41,31 @@ func networkOnly(e measure.Emulation) measure.Emulation {
 	return e
 }
 
-// titled adds a prefix to the titles. The sections are hidden on the terminal, where only the comparison should be
+// prefixTitles adds a prefix to the titles. The sections are hidden on the terminal, where only the comparison should be
 // shown.
-func titled(prefix string, sections []report.Section) []report.Section {
+func prefixTitles(prefix string, sections []report.Section) []report.Section {
 	for i := range sections {
 		sections[i].Title, sections[i].PageOnly = prefix+sections[i].Title, true
 	}
 	return sections
 }
 
-// compare shows the results of the same points, in the same order, next to each other.
-func compare(simulated, played []group) report.Section {
+// modeComparison shows the results of the same points, in the same order, next to each other.
+func modeComparison(simulated, measured []repetitions) report.Section {
 	t := report.Table{Header: []string{
 		"run", "n", "conflict %", "chosen p50: virtual", "real", "more %", "answered p50: virtual", "real", "more %",
 		"mean of the sites' p50: virtual", "real", "more %", "p99: virtual", "real", "fast %: virtual", "real",
 	}}
 	for i, model := range simulated {
-		actual := played[i]
-		row := []string{nameOf(&model[0]), fmt.Sprint(model[0].Replicas), report.FormatNumber(model[0].Conflict)}
+		actual := measured[i]
+		row := []string{runLabel(&model[0]), fmt.Sprint(model[0].Replicas), report.FormatNumber(model[0].Conflict)}
 		for _, m := range []metric{commitP50, execP50, siteP50} {
 			v, _ := model.mean(m)
 			r, _ := actual.mean(m)
-			row = append(row, model.text(m, "%.1f"), actual.text(m, "%.1f"), fmt.Sprintf("%+.1f", 100*(r/v-1)))
+			row = append(row, model.format(m, "%.1f"), actual.format(m, "%.1f"), fmt.Sprintf("%+.1f", 100*(r/v-1)))
 		}
 		for _, m := range []metric{execP99, fastShare} {
-			row = append(row, model.text(m, "%.1f"), actual.text(m, "%.1f"))
+			row = append(row, model.format(m, "%.1f"), actual.format(m, "%.1f"))
 		}
 		t.Rows = append(t.Rows, row)
 	}
@@ -78,8 +78,8 @@ func compare(simulated, played []group) report.Section {
 	}
 }
 
-// nameOf identifies a run within its experiment.
-func nameOf(r *measure.Result) string {
+// runLabel identifies a run within its experiment.
+func runLabel(r *measure.Result) string {
 	name := r.Protocol
 	if _, phase, phased := strings.Cut(r.Experiment, ": "); phased {
 		name += ", " + phase

@@ -10,18 +10,18 @@ import (
 	"github.com/epaxos/epaxos/experiments/virtual"
 )
 
-// TestBoth checks that each point is run in both modes, that disks and processors are not emulated for real replicas,
+// TestBothModesRunEachPoint checks that each point is run in both modes, that disks and processors are not emulated for real replicas,
 // and that the report contains both.
-func TestBoth(t *testing.T) {
+func TestBothModesRunEachPoint(t *testing.T) {
 	o, err := Defaults("family")
 	if err != nil {
 		t.Fatal(err)
 	}
 	o.Replicas, o.Protocols, o.Duration, o.Warmup = []int{3}, "epaxos,multipaxos", 300*time.Millisecond, 100*time.Millisecond
 	o.Both, o.Repeat = true, 2
-	played := 0
+	measured := 0
 	o.Real = func(ctx context.Context, p measure.Point) (measure.Result, error) {
-		played++
+		measured++
 		if p.Emulation.Sync != 0 || p.Emulation.CPU != 0 || p.Emulation.Jitter != o.Emulation.Jitter {
 			t.Errorf("played with %+v", p.Emulation)
 		}
@@ -29,16 +29,16 @@ func TestBoth(t *testing.T) {
 		r.Mode, r.Execution.P50 = "real", 2*r.Execution.P50
 		return r, err
 	}
-	points, err := o.plan()
+	points, err := o.points()
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, results, err := o.play(t.Context(), points)
+	page, results, err := o.runAndReport(t.Context(), points)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if played != 12 || len(results) != 24 || results[0].Mode != "sim" || results[12].Mode != "real" {
-		t.Fatalf("%d played, %d results", played, len(results))
+	if measured != 12 || len(results) != 24 || results[0].Mode != "sim" || results[12].Mode != "real" {
+		t.Fatalf("%d played, %d results", measured, len(results))
 	}
 	table := page.Sections[0].Table
 	if len(table.Rows) != 6 || table.Rows[0][0] != "epaxos, quiet" || table.Rows[5][0] != "multipaxos, failure" {

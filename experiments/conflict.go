@@ -10,7 +10,7 @@ import (
 
 func conflictPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
-	err := o.each(func(p measure.Point) {
+	err := o.forEachBasePoint(func(p measure.Point) {
 		for _, c := range o.Conflicts {
 			p.Workload.Conflict, p.Workload.Zipf = c, 0
 			points = append(points, p)
@@ -23,8 +23,8 @@ func conflictPoints(o *Options) ([]measure.Point, error) {
 	return points, err
 }
 
-func showConflict(o *Options, results []measure.Result) report.Report {
-	groups := grouped(results)
+func conflictReport(o *Options, results []measure.Result) report.Report {
+	groups := groupRepetitions(results)
 	page := report.Report{
 		Title: "Latency by conflict rate",
 		Intro: []string{
@@ -34,57 +34,57 @@ func showConflict(o *Options, results []measure.Result) report.Report {
 		},
 	}
 	for _, n := range o.Replicas {
-		mine := where(groups, withReplicas(n))
-		if len(mine) == 0 {
+		selected := filter(groups, withReplicas(n))
+		if len(selected) == 0 {
 			continue
 		}
-		head := fmt.Sprintf("%d replicas at %s", n, mine[0][0].Sites)
+		heading := fmt.Sprintf("%d replicas at %s", n, selected[0][0].Sites)
 		if len(o.Conflicts) > 0 {
-			fixed := where(mine, func(r *measure.Result) bool { return r.Zipf == 0 })
-			page.Sections = append(page.Sections, sweep(o, fixed, head, "conflict %",
+			fixed := filter(selected, func(r *measure.Result) bool { return r.Zipf == 0 })
+			page.Sections = append(page.Sections, sweepSections(o, fixed, heading, "conflict %",
 				func(r *measure.Result) float64 { return r.Conflict })...)
 		}
 		if len(o.Zipf) > 0 {
-			skewed := where(mine, func(r *measure.Result) bool { return r.Zipf > 0 })
-			page.Sections = append(page.Sections, sweep(o, skewed, head, "zipf exponent",
+			skewed := filter(selected, func(r *measure.Result) bool { return r.Zipf > 0 })
+			page.Sections = append(page.Sections, sweepSections(o, skewed, heading, "zipf exponent",
 				func(r *measure.Result) float64 { return r.Zipf })...)
 		}
 	}
 	return page
 }
 
-// sweep shows how latency depends on one parameter.
-func sweep(o *Options, groups []group, head, parameter string, value metric) []report.Section {
-	note := parametersText(o, head)
+// sweepSections shows how latency depends on one parameter.
+func sweepSections(o *Options, groups []repetitions, heading, parameter string, value metric) []report.Section {
+	note := parametersText(o, heading)
 	lines := func(title string, m metric) report.Section {
-		title += ", " + head
+		title += ", " + heading
 		return report.Section{
-			Title: title, Note: note, Collapsed: true, Chart: chartOf(groups, title, parameter, value, m),
-			Table: pivot(groups, parameter, value, m),
+			Title: title, Note: note, Collapsed: true, Chart: metricChart(groups, title, parameter, value, m),
+			Table: pivotTable(groups, parameter, value, m),
 		}
 	}
 	name := func(r *measure.Result) []string { return []string{r.Protocol, report.FormatNumber(value(r))} }
 	sections := []report.Section{
-		{Title: "All numbers, " + head, Note: "Milliseconds. " + note, Table: tableOf(groups, []string{"protocol",
-			parameter}, name, []columnOf{
+		{Title: "All numbers, " + heading, Note: "Milliseconds. " + note, Table: metricTable(groups, []string{"protocol",
+			parameter}, name, []metricColumn{
 			{"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"}, {"answered mean", execMean, "%.1f"},
 			{"p50", execP50, "%.1f"},
 			{"p90", execP90, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"}, {"fast %", fastShare, "%.1f"},
-			{"answers/s", throughput, "%.0f"}, {"msgs/cmd", messages, "%.1f"}, {"bytes/cmd", bytesSent, "%.0f"},
+			{"answers/s", throughput, "%.0f"}, {"msgs/cmd", messagesPerCommand, "%.1f"}, {"bytes/cmd", bytesPerCommand, "%.0f"},
 		})},
 		lines("Median until chosen", commitP50), lines("99th percentile until chosen", commitP99),
 		lines("Median response time", execP50), lines("99th percentile of the response time", execP99),
 	}
-	egalitarian := where(groups, func(r *measure.Result) bool { return r.Family == "epaxos" })
-	if len(egalitarian) > 0 {
+	epaxosGroups := filter(groups, func(r *measure.Result) bool { return r.Family == "epaxos" })
+	if len(epaxosGroups) > 0 {
 		sections = append(sections, report.Section{
-			Title: "EPaxos* with conflicts, " + head,
+			Title: "EPaxos* with conflicts, " + heading,
 			Note: "Dependencies count interfering commands that were not executed at the leader when the command was " +
 				"chosen; waits is the share of commands with any; components are those that execute as one. " + note,
-			Chart: chartOf(egalitarian, "Fast path, "+head, parameter, value, fastShare),
-			Table: tableOf(egalitarian, []string{"protocol", parameter}, name, []columnOf{
-				{"fast %", fastShare, "%.1f"}, {"waits %", waiting, "%.1f"}, {"dependencies", depsMean, "%.2f"},
-				{"component mean", component, "%.2f"}, {"component max", largest, "%.0f"}, {"answered p99.9", execP999, "%.1f"},
+			Chart: metricChart(epaxosGroups, "Fast path, "+heading, parameter, value, fastShare),
+			Table: metricTable(epaxosGroups, []string{"protocol", parameter}, name, []metricColumn{
+				{"fast %", fastShare, "%.1f"}, {"waits %", waitingShare, "%.1f"}, {"dependencies", depsMean, "%.2f"},
+				{"component mean", componentMean, "%.2f"}, {"component max", componentMax, "%.0f"}, {"answered p99.9", execP999, "%.1f"},
 				{"max", execMax, "%.1f"},
 			}),
 		})
@@ -94,29 +94,29 @@ func sweep(o *Options, groups []group, head, parameter string, value metric) []r
 	for _, g := range groups {
 		top = max(top, value(&g[0]))
 	}
-	most := where(groups, func(r *measure.Result) bool { return value(r) == top })
+	highest := filter(groups, func(r *measure.Result) bool { return value(r) == top })
 	return append(sections, tailSection(fmt.Sprintf("Response times at %s %s, %s", parameter, report.FormatNumber(top),
-		head), note, most))
+		heading), note, highest))
 }
 
-// chartOf draws a metric by a parameter, with one line for each protocol.
-func chartOf(groups []group, title, parameter string, value, m metric) *report.Chart {
+// metricChart draws a metric by a parameter, with one line for each protocol.
+func metricChart(groups []repetitions, title, parameter string, value, m metric) *report.Chart {
 	c := &report.Chart{Title: title, X: parameter, Y: "milliseconds", LogY: true}
 	for _, protocol := range protocolsOf(groups) {
 		s := report.Series{Name: protocol}
-		for _, g := range where(groups, withProtocol(protocol)) {
+		for _, g := range filter(groups, withProtocol(protocol)) {
 			y, _ := g.mean(m)
 			s.X, s.Y = append(s.X, value(&g[0])), append(s.Y, y)
 		}
 		c.Series = append(c.Series, s)
 	}
 	c.ClipOutliers()
-	c.LogY = spread(c) > 4
+	c.LogY = maxMinRatio(c) > 4
 	return c
 }
 
-// spread returns the ratio of the largest and the smallest value.
-func spread(c *report.Chart) float64 {
+// maxMinRatio returns the ratio of the largest and the smallest value.
+func maxMinRatio(c *report.Chart) float64 {
 	low, high := math.Inf(1), 0.0
 	for _, s := range c.Series {
 		for _, y := range s.Y {
@@ -128,16 +128,16 @@ func spread(c *report.Chart) float64 {
 	return high / low
 }
 
-// pivot returns the table for such a chart, with a row for each protocol and a column for each value.
-func pivot(groups []group, parameter string, value, m metric) report.Table {
+// pivotTable returns the table for such a chart, with a row for each protocol and a column for each value.
+func pivotTable(groups []repetitions, parameter string, value, m metric) report.Table {
 	t := report.Table{Header: []string{"protocol, by " + parameter}}
 	for _, protocol := range protocolsOf(groups) {
 		row := []string{protocol}
-		for _, g := range where(groups, withProtocol(protocol)) {
+		for _, g := range filter(groups, withProtocol(protocol)) {
 			if len(t.Rows) == 0 {
 				t.Header = append(t.Header, report.FormatNumber(value(&g[0])))
 			}
-			row = append(row, g.text(m, "%.1f"))
+			row = append(row, g.format(m, "%.1f"))
 		}
 		t.Rows = append(t.Rows, row)
 	}

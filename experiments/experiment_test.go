@@ -17,8 +17,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/virtual"
 )
 
-// brief returns options for a very short experiment.
-func brief(t *testing.T, name string) Options {
+// shortOptions returns options for a very short experiment.
+func shortOptions(t *testing.T, name string) Options {
 	t.Helper()
 	o, err := Defaults(name)
 	if err != nil {
@@ -28,9 +28,9 @@ func brief(t *testing.T, name string) Options {
 	o.Protocols = "epaxos,multipaxos,fastpaxos"
 	switch name {
 	case "family":
-		o.Protocols = everyProtocol
+		o.Protocols = allProtocols
 	case "conflict-rate":
-		o.Protocols, o.Conflicts, o.Zipf, o.Keys = everyProtocol, []float64{0, 100}, []float64{0.99}, 100
+		o.Protocols, o.Conflicts, o.Zipf, o.Keys = allProtocols, []float64{0, 100}, []float64{0.99}, 100
 	case "plan":
 		o.Protocols = "epaxos,multipaxos"
 	case "scale":
@@ -39,8 +39,8 @@ func brief(t *testing.T, name string) Options {
 	return o
 }
 
-// outputs runs an experiment and returns its files except run.json.
-func outputs(t *testing.T, o Options) map[string]string {
+// runToFiles runs an experiment and returns its files except run.json.
+func runToFiles(t *testing.T, o Options) map[string]string {
 	t.Helper()
 	o.Out = t.TempDir()
 	if _, err := Run(context.Background(), o); err != nil {
@@ -66,18 +66,18 @@ func TestSameSeedSameBytes(t *testing.T) {
 	for _, name := range names {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			o := brief(t, name)
+			o := shortOptions(t, name)
 			o.Workers = 1
-			first := outputs(t, o)
+			first := runToFiles(t, o)
 			o.Workers = 4
-			second := outputs(t, o)
+			second := runToFiles(t, o)
 			for file, content := range first {
 				if content != second[file] {
 					t.Errorf("%s differs between two runs", file)
 				}
 			}
 			o.Seed++
-			if outputs(t, o)["results.json"] == first["results.json"] {
+			if runToFiles(t, o)["results.json"] == first["results.json"] {
 				t.Error("another seed gives the same results")
 			}
 			checkCSV(t, first["results.csv"])
@@ -151,17 +151,17 @@ func checkPage(t *testing.T, page string) {
 	}
 }
 
-// TestLatencyMeetsTheLimit checks that latencies are equal to the theoretical minimum if there are no conflicts. For
+// TestLatencyEqualsTheoreticalMinimum checks that latencies are equal to the theoretical minimum if there are no conflicts. For
 // EPaxos, this is the round trip to the nearest fast quorum and two syncs. For Multi-Paxos, it is the round trips
 // to the leader and to its quorum, and two syncs.
-func TestLatencyMeetsTheLimit(t *testing.T) {
+func TestLatencyEqualsTheoreticalMinimum(t *testing.T) {
 	o, err := Defaults("family")
 	if err != nil {
 		t.Fatal(err)
 	}
 	o.Duration, o.Load, o.Emulation.Jitter = 40*time.Second, "open:0.5", 0
 	for _, name := range []string{"epaxos", "multipaxos@VA", "basicpaxos", "fastpaxos"} {
-		base, err := o.base(5)
+		base, err := o.basePoint(5)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -191,9 +191,9 @@ func TestLatencyMeetsTheLimit(t *testing.T) {
 	}
 }
 
-// TestProcessorsCost checks that latency increases with the processor time for messages, and that a leader has to
+// TestProcessorTimeRaisesLatency checks that latency increases with the processor time for messages, and that a leader has to
 // handle more messages than any replica of a protocol without one, as long as there are few requests in each turn.
-func TestProcessorsCost(t *testing.T) {
+func TestProcessorTimeRaisesLatency(t *testing.T) {
 	o, err := Defaults("scale")
 	if err != nil {
 		t.Fatal(err)
@@ -202,7 +202,7 @@ func TestProcessorsCost(t *testing.T) {
 	o.Duration, o.Warmup = 2*time.Second, 1500*time.Millisecond
 	rate := map[string]float64{}
 	for _, name := range []string{"epaxos", "multipaxos"} {
-		p, err := o.base(5)
+		p, err := o.basePoint(5)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -250,7 +250,7 @@ func TestParseProtocols(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestInvalidOptionsAreRejected(t *testing.T) {
 	cases := map[string]func(*Options){
 		"profile":     func(o *Options) { o.RTT = "nowhere" },
 		"too few":     func(o *Options) { o.Replicas = []int{9} },
@@ -262,25 +262,25 @@ func TestRefusals(t *testing.T) {
 		"loss":        func(o *Options) { o.Emulation.Loss = 99 },
 		"no duration": func(o *Options) { o.Duration = -1 },
 	}
-	for name, spoil := range cases {
-		o := brief(t, "conflict-rate")
-		spoil(&o)
+	for name, invalidate := range cases {
+		o := shortOptions(t, "conflict-rate")
+		invalidate(&o)
 		if _, err := Run(context.Background(), o); err == nil {
 			t.Errorf("%s: taken", name)
 		}
 	}
 }
 
-func TestInterrupted(t *testing.T) {
+func TestCancelledExperimentFails(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if _, err := Run(ctx, brief(t, "family")); err == nil {
+	if _, err := Run(ctx, shortOptions(t, "family")); err == nil {
 		t.Error("no error from a cancelled experiment")
 	}
 }
 
-func TestTerminal(t *testing.T) {
-	o := brief(t, "conflict-rate")
+func TestTerminalShowsIntervalsAndProgress(t *testing.T) {
+	o := shortOptions(t, "conflict-rate")
 	o.Repeat, o.Protocols, o.Replicas, o.Conflicts, o.Zipf = 3, "epaxos", []int{3}, []float64{50}, []float64{0.99}
 	var out, bar bytes.Buffer
 	o.Terminal, o.Progress = &out, &bar

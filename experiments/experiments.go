@@ -12,10 +12,10 @@ import (
 // experiment defines the runs that are required to answer a question, and how to present the results.
 type experiment struct {
 	name     string
-	short    string
+	summary  string
 	defaults Options
 	points   func(o *Options) ([]measure.Point, error)
-	show     func(o *Options, results []measure.Result) report.Report
+	report   func(o *Options, results []measure.Result) report.Report
 }
 
 // Names returns the names of all experiments.
@@ -29,25 +29,25 @@ func Names() []string {
 
 // Describe returns a one-line description of an experiment.
 func Describe(name string) string {
-	if e := find(name); e != nil {
-		return e.short
+	if e := findExperiment(name); e != nil {
+		return e.summary
 	}
 	return ""
 }
 
 // Defaults returns the default options of an experiment.
 func Defaults(name string) (Options, error) {
-	e := find(name)
+	e := findExperiment(name)
 	if e == nil {
 		return Options{}, fmt.Errorf("experiment %q is unknown: use one of %s", name, strings.Join(Names(), ", "))
 	}
 	o := e.defaults
 	o.Name = name
-	fill(&o)
+	setSharedDefaults(&o)
 	return o, nil
 }
 
-func find(name string) *experiment {
+func findExperiment(name string) *experiment {
 	for i := range experiments {
 		if experiments[i].name == name {
 			return &experiments[i]
@@ -56,12 +56,12 @@ func find(name string) *experiment {
 	return nil
 }
 
-const everyProtocol = "epaxos-all,basicpaxos,multipaxos,flexiblepaxos,fastpaxos"
+const allProtocols = "epaxos-all,basicpaxos,multipaxos,flexiblepaxos,fastpaxos"
 
-// fill sets the defaults that the experiments share.
-func fill(o *Options) {
+// setSharedDefaults sets the defaults that the experiments share.
+func setSharedDefaults(o *Options) {
 	if o.Protocols == "" {
-		o.Protocols = everyProtocol
+		o.Protocols = allProtocols
 	}
 	if o.Replicas == nil {
 		o.Replicas = []int{3, 5}
@@ -87,71 +87,71 @@ func fill(o *Options) {
 // The experiments are listed in this order in the help.
 var experiments = []experiment{
 	{
-		name: "family", short: "Latency and cost of each protocol: without conflicts, on one key, and when a site fails",
-		points: familyPoints, show: showFamily,
+		name: "family", summary: "Latency and cost of each protocol: without conflicts, on one key, and when a site fails",
+		points: familyPoints, report: familyReport,
 	},
 	{
-		name: "conflict-rate", short: "Latency by the share of requests that interfere, or by skew (--zipf)",
+		name: "conflict-rate", summary: "Latency by the share of requests that interfere, or by skew (--zipf)",
 		defaults: Options{Conflicts: []float64{0, 2, 10, 25, 50, 75, 100}},
-		points:   conflictPoints, show: showConflict,
+		points:   conflictPoints, report: conflictReport,
 	},
 	{
-		name: "hot-key", short: "All clients use one key: adds, which commute, and puts, with and without batching",
+		name: "hot-key", summary: "All clients use one key: adds, which commute, and puts, with and without batching",
 		defaults: Options{Protocols: "epaxos,multipaxos", Replicas: []int{5}, Load: "closed:20"},
-		points:   hotPoints, show: showHot,
+		points:   hotKeyPoints, report: hotKeyReport,
 	},
 	{
-		name: "moving-key", short: "The demand for a hot key moves to another region every 30 s",
+		name: "moving-key", summary: "The demand for a hot key moves to another region every 30 s",
 		defaults: Options{Protocols: "epaxos,multipaxos", Replicas: []int{5}, Duration: 6 * measure.MovePeriod},
-		points:   movingPoints, show: showMoving,
+		points:   movingKeyPoints, report: movingKeyReport,
 	},
 	{
-		name: "failover", short: "Response times while a site fails, the leader's if there is one",
+		name: "failover", summary: "Response times while a site fails, the leader's if there is one",
 		defaults: Options{
 			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{5}, Conflicts: []float64{2, 50},
 			Duration: 15 * time.Second, RTT: "sosp13",
 		},
-		points: failoverPoints, show: showFailover,
+		points: failoverPoints, report: failoverReport,
 	},
 	{
-		name: "slow-replica", short: "One replica is slow, the leader if there is one",
+		name: "slow-replica", summary: "One replica is slow, the leader if there is one",
 		defaults: Options{
 			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{5}, Conflicts: []float64{2},
 			SlowBy: 100 * time.Millisecond,
 		},
-		points: slowPoints, show: showSlow,
+		points: slowReplicaPoints, report: slowReplicaReport,
 	},
 	{
-		name: "loss", short: "Lost packets are sent again, and delay those behind them",
+		name: "loss", summary: "Lost packets are sent again, and delay those behind them",
 		defaults: Options{
 			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{5}, Conflicts: []float64{2},
 		},
-		points: lossPoints, show: showLoss,
+		points: lossPoints, report: lossReport,
 	},
 	{
-		name: "skew", short: "Only some regions have clients",
+		name: "skew", summary: "Only some regions have clients",
 		defaults: Options{
 			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{5}, Conflicts: []float64{2},
 		},
-		points: skewPoints, show: showSkew,
+		points: skewPoints, report: skewReport,
 	},
 	{
-		name: "scale", short: "Cost of a command with 3 to 13 replicas, and with more clients",
+		name: "scale", summary: "Cost of a command with 3 to 13 replicas, and with more clients",
 		defaults: Options{
 			Protocols: "epaxos,multipaxos,flexiblepaxos,fastpaxos", Replicas: []int{3, 5, 7, 9, 11, 13},
 			Conflicts: []float64{2}, RTT: "uniform:80", Load: "closed:10", Duration: 4 * time.Second, Warmup: 2 * time.Second,
 			Clients: []int{1, 10, 100, 1000, 2000}, Emulation: measure.Emulation{Jitter: 2, Sync: time.Millisecond,
 				CPU: 5 * time.Microsecond},
 		},
-		points: scalePoints, show: showScale,
+		points: scalePoints, report: scaleReport,
 	},
 	{
-		name: "plan", short: "Predict the latency of all replica placements, and measure the best",
+		name: "plan", summary: "Predict the latency of all replica placements, and measure the best",
 		defaults: Options{
 			Protocols: "epaxos,multipaxos", Replicas: []int{3, 5}, Conflicts: []float64{2}, RTT: "aws7",
 			Duration: 30 * time.Second,
 		},
-		points: planPoints, show: showPlan,
+		points: planPoints, report: planReport,
 	},
 }
 

@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	familyQuiet     = "family: quiet"
-	familyContended = "family: contended"
-	familyFailure   = "family: failure"
+	familyNoConflicts = "family: quiet"
+	familyContended   = "family: contended"
+	familyFailure     = "family: failure"
 )
 
 func familyPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
-	err := o.each(func(p measure.Point) {
-		quiet := p
-		quiet.Experiment = familyQuiet
+	err := o.forEachBasePoint(func(p measure.Point) {
+		noConflicts := p
+		noConflicts.Experiment = familyNoConflicts
 		contended := p
 		contended.Experiment, contended.Workload.Conflict = familyContended, 100
 		failure := p
 		failure.Experiment, failure.Fault.Crash = familyFailure, -1
-		points = append(points, quiet, contended, failure)
+		points = append(points, noConflicts, contended, failure)
 	})
 	return points, err
 }
@@ -35,8 +35,8 @@ func inPhase(phase string) func(*measure.Result) bool {
 	return func(r *measure.Result) bool { return r.Experiment == phase }
 }
 
-func showFamily(o *Options, results []measure.Result) report.Report {
-	groups := grouped(results)
+func familyReport(o *Options, results []measure.Result) report.Report {
+	groups := groupRepetitions(results)
 	page := report.Report{
 		Title: "The Paxos family, measured", Finding: familyFinding(groups),
 		Intro: []string{
@@ -46,21 +46,21 @@ func showFamily(o *Options, results []measure.Result) report.Report {
 	}
 	// The finding is about the largest cluster, so it should be shown first.
 	for _, n := range slices.Backward(slices.Sorted(slices.Values(o.Replicas))) {
-		page.Sections = append(page.Sections, familySections(o, where(groups, withReplicas(n)), n)...)
+		page.Sections = append(page.Sections, familySections(o, filter(groups, withReplicas(n)), n)...)
 	}
-	page.Sections = append(page.Sections, report.Section{Title: "How they differ", PageOnly: true, Table: familyWords(groups)})
+	page.Sections = append(page.Sections, report.Section{Title: "How they differ", PageOnly: true, Table: familyProperties(groups)})
 	return page
 }
 
-func familyFinding(groups []group) string {
-	most := 0
+func familyFinding(groups []repetitions) string {
+	highest := 0
 	for _, g := range groups {
-		most = max(most, g[0].Replicas)
+		highest = max(highest, g[0].Replicas)
 	}
 	values := func(phase string, m metric) []any {
 		var all []any
 		for _, family := range []string{"epaxos", "multipaxos"} {
-			found := where(groups, withReplicas(most), inPhase(phase), func(r *measure.Result) bool { return r.Family == family })
+			found := filter(groups, withReplicas(highest), inPhase(phase), func(r *measure.Result) bool { return r.Family == family })
 			if len(found) == 0 {
 				return nil
 			}
@@ -69,19 +69,19 @@ func familyFinding(groups []group) string {
 		}
 		return all
 	}
-	quiet := values(familyQuiet, execP50)
-	if quiet == nil {
+	noConflicts := values(familyNoConflicts, execP50)
+	if noConflicts == nil {
 		return ""
 	}
-	return fmt.Sprintf("With %d replicas, ", most) +
-		fmt.Sprintf("EPaxos answers half of all requests within %.0f ms where Multi-Paxos needs %.0f ms. ", quiet...) +
+	return fmt.Sprintf("With %d replicas, ", highest) +
+		fmt.Sprintf("EPaxos answers half of all requests within %.0f ms where Multi-Paxos needs %.0f ms. ", noConflicts...) +
 		fmt.Sprintf("If all requests write one key, these are %.0f and %.0f ms. ", values(familyContended, execP50)...) +
 		fmt.Sprintf("When a site fails, the clients of other sites wait at most %.0f and %.0f ms.",
 			values(familyFailure, worstGap)...)
 }
 
-// familyWords describes properties of the protocols that are not measured.
-func familyWords(groups []group) report.Table {
+// familyProperties describes properties of the protocols that are not measured.
+func familyProperties(groups []repetitions) report.Table {
 	t := report.Table{Header: []string{
 		"protocol", "leader", "without conflicts", "with conflicts", "concurrent writes",
 		"if the leader fails",
@@ -120,71 +120,71 @@ func familyWords(groups []group) report.Table {
 	return t
 }
 
-func familySections(o *Options, groups []group, n int) []report.Section {
+func familySections(o *Options, groups []repetitions, n int) []report.Section {
 	if len(groups) == 0 {
 		return nil
 	}
-	quiet, contended := where(groups, inPhase(familyQuiet)), where(groups, inPhase(familyContended))
-	head := fmt.Sprintf("%d replicas at %s", n, quiet[0][0].Sites)
-	parameters := parametersText(o, head)
+	noConflicts, contended := filter(groups, inPhase(familyNoConflicts)), filter(groups, inPhase(familyContended))
+	heading := fmt.Sprintf("%d replicas at %s", n, noConflicts[0][0].Sites)
+	parameters := parametersText(o, heading)
 	return []report.Section{
-		tailSection("Response times without conflicts, "+head, parameters, quiet),
-		tailSection("Response times with all requests on one key, "+head, parameters, contended),
-		{Title: "Overview, " + head, Table: familyOverview(groups, quiet),
+		tailSection("Response times without conflicts, "+heading, parameters, noConflicts),
+		tailSection("Response times with all requests on one key, "+heading, parameters, contended),
+		{Title: "Overview, " + heading, Table: familyOverview(groups, noConflicts),
 			Note: "Response times in milliseconds. The gap is the longest time without a response in any other region when a " +
 				"site fails. " + parameters},
-		{Title: "Costs without conflicts, " + head, Collapsed: true, Table: familyCosts(quiet),
+		{Title: "Costs without conflicts, " + heading, Collapsed: true, Table: familyCosts(noConflicts),
 			Note: "A command is chosen when the client's replica knows its outcome. Messages do not include heartbeats. " +
 				"The busiest replica's messages include those that it receives. " + parameters},
-		{Title: "Median until chosen, by region and without conflicts, " + head, Collapsed: true, Table: familyRegions(quiet),
+		{Title: "Median until chosen, by region and without conflicts, " + heading, Collapsed: true, Table: familyRegions(noConflicts),
 			Note: "Milliseconds. The limit is the round trip to the nearest fast quorum of EPaxos*, without syncs. A " +
 				"dash means that the region had no responses in the measured time."},
 	}
 }
 
 // familyOverview has one row for each protocol. The column names say which phase the numbers come from.
-func familyOverview(groups, quiet []group) report.Table {
+func familyOverview(groups, noConflicts []repetitions) report.Table {
 	t := report.Table{Header: []string{
 		"protocol", "leader", "crashes survived", "no conflicts: p50", "no conflicts: p99", "one key: p50", "one key: p99",
 		"site fails: gap",
 	}}
-	for _, g := range quiet {
+	for _, g := range noConflicts {
 		r := &g[0]
-		contended := where(groups, inPhase(familyContended), withProtocol(r.Protocol))[0]
-		failure := where(groups, inPhase(familyFailure), withProtocol(r.Protocol))[0]
+		contended := filter(groups, inPhase(familyContended), withProtocol(r.Protocol))[0]
+		failure := filter(groups, inPhase(familyFailure), withProtocol(r.Protocol))[0]
 		t.Rows = append(t.Rows, []string{
-			r.Protocol, cmp.Or(r.Leader, "–"), fmt.Sprint(r.F), g.text(execP50, "%.1f"), g.text(execP99, "%.1f"),
-			contended.text(execP50, "%.1f"), contended.text(execP99, "%.1f"), failure.text(worstGap, "%.0f"),
+			r.Protocol, cmp.Or(r.Leader, "–"), fmt.Sprint(r.F), g.format(execP50, "%.1f"), g.format(execP99, "%.1f"),
+			contended.format(execP50, "%.1f"), contended.format(execP99, "%.1f"), failure.format(worstGap, "%.0f"),
 		})
 	}
 	return t
 }
 
-func familyCosts(quiet []group) report.Table {
-	return tableOf(quiet, []string{"protocol", "quorums 1/2/fast"}, func(r *measure.Result) []string {
+func familyCosts(noConflicts []repetitions) report.Table {
+	return metricTable(noConflicts, []string{"protocol", "quorums 1/2/fast"}, func(r *measure.Result) []string {
 		fast := "–"
 		if r.Fast > 0 {
 			fast = fmt.Sprint(r.Fast)
 		}
 		return []string{r.Protocol, fmt.Sprintf("%d/%d/%s", r.Prepare, r.Accept, fast)}
-	}, []columnOf{
+	}, []metricColumn{
 		{"chosen p50", commitP50, "%.1f"}, {"chosen p99", commitP99, "%.1f"}, {"fast %", fastShare, "%.1f"},
-		{"msgs/cmd", messages, "%.1f"}, {"busiest", busiest, "%.1f"}, {"bytes/cmd", bytesSent, "%.0f"},
-		{"syncs/cmd", syncs, "%.1f"},
+		{"msgs/cmd", messagesPerCommand, "%.1f"}, {"busiest", busiestMessages, "%.1f"}, {"bytes/cmd", bytesPerCommand, "%.0f"},
+		{"syncs/cmd", syncsPerCommand, "%.1f"},
 	})
 }
 
-func familyRegions(quiet []group) report.Table {
-	sites := strings.Fields(quiet[0][0].Sites)
+func familyRegions(noConflicts []repetitions) report.Table {
+	sites := strings.Fields(noConflicts[0][0].Sites)
 	t := report.Table{Header: append([]string{"protocol"}, sites...)}
-	for _, g := range quiet {
+	for _, g := range noConflicts {
 		row := []string{g[0].Protocol}
 		for _, site := range sites {
-			row = append(row, g.text(ofRegion(site, func(r *measure.Region) float64 { return r.Commit.P50 }), "%.1f"))
+			row = append(row, g.format(regionMetric(site, func(r *measure.Region) float64 { return r.Commit.P50 }), "%.1f"))
 		}
 		t.Rows = append(t.Rows, row)
 	}
-	for _, g := range quiet {
+	for _, g := range noConflicts {
 		if g[0].Family == "epaxos" {
 			row := []string{"limit of " + g[0].Protocol}
 			for i := range sites {
@@ -197,10 +197,10 @@ func familyRegions(quiet []group) report.Table {
 }
 
 // tailSection shows the percentage of requests that take longer than a given time, to make the tail visible.
-func tailSection(title, note string, groups []group) report.Section {
+func tailSection(title, note string, groups []repetitions) report.Section {
 	chart := &report.Chart{Title: title, X: "response time in milliseconds",
 		Y: "percent of requests that take longer", LogY: true}
-	table := tableOf(groups, []string{"protocol"}, func(r *measure.Result) []string { return []string{r.Protocol} }, []columnOf{
+	table := metricTable(groups, []string{"protocol"}, func(r *measure.Result) []string { return []string{r.Protocol} }, []metricColumn{
 		{"p50", execP50, "%.1f"}, {"p90", execP90, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"},
 		{"max", execMax, "%.1f"}, {"answers/s", throughput, "%.0f"}, {"unanswered", unanswered, "%.0f"},
 	})

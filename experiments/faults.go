@@ -26,7 +26,7 @@ func (o *Options) firstConflict() float64 {
 
 func failoverPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
-	err := o.each(func(p measure.Point) {
+	err := o.forEachBasePoint(func(p measure.Point) {
 		p.Fault.Crash = -1
 		for _, c := range o.Conflicts {
 			p.Workload.Conflict = c
@@ -36,8 +36,8 @@ func failoverPoints(o *Options) ([]measure.Point, error) {
 	return points, err
 }
 
-func showFailover(o *Options, results []measure.Result) report.Report {
-	groups := grouped(results)
+func failoverReport(o *Options, results []measure.Result) report.Report {
+	groups := groupRepetitions(results)
 	page := report.Report{
 		Title: "Failure of a site",
 		Intro: []string{
@@ -49,44 +49,44 @@ func showFailover(o *Options, results []measure.Result) report.Report {
 	}
 	for _, n := range o.Replicas {
 		for _, c := range o.Conflicts {
-			mine := where(groups, withReplicas(n), withConflict(c))
-			if len(mine) == 0 {
+			selected := filter(groups, withReplicas(n), withConflict(c))
+			if len(selected) == 0 {
 				continue
 			}
-			head := fmt.Sprintf("%d replicas at %s, conflicts %g %%", n, mine[0][0].Sites, c)
-			note := parametersText(o, head)
+			heading := fmt.Sprintf("%d replicas at %s, conflicts %g %%", n, selected[0][0].Sites, c)
+			note := parametersText(o, heading)
 			page.Sections = append(page.Sections, report.Section{
-				Title: "Longest time without a response, " + head, Note: "Milliseconds, by region. " + note, Table: gaps(mine),
-			}, timeLineSection("Responses per second in the other regions, "+head, note, mine, false),
-				timeLineSection("Slowest response in each quarter of a second in the other regions, "+head, note, mine, true))
+				Title: "Longest time without a response, " + heading, Note: "Milliseconds, by region. " + note, Table: gapTable(selected),
+			}, timeLineSection("Responses per second in the other regions, "+heading, note, selected, false),
+				timeLineSection("Slowest response in each quarter of a second in the other regions, "+heading, note, selected, true))
 		}
 	}
 	return page
 }
 
-func gaps(groups []group) report.Table {
+func gapTable(groups []repetitions) report.Table {
 	sites := strings.Fields(groups[0][0].Sites)
 	t := report.Table{Header: append([]string{"protocol", "stops", "worst"}, sites...)}
 	t.Header = append(t.Header, "unanswered", "answered p50", "p99", "max")
 	for _, g := range groups {
 		r := &g[0]
-		row := []string{r.Protocol, r.Fault, g.text(worstGap, "%.0f")}
+		row := []string{r.Protocol, r.Fault, g.format(worstGap, "%.0f")}
 		for _, site := range sites {
 			if r.Fault == "site "+site+" stops" {
 				row = append(row, "–")
 				continue
 			}
-			row = append(row, g.text(ofRegion(site, func(x *measure.Region) float64 { return x.GapMS }), "%.0f"))
+			row = append(row, g.format(regionMetric(site, func(x *measure.Region) float64 { return x.GapMS }), "%.0f"))
 		}
-		row = append(row, g.text(unanswered, "%.0f"), g.text(execP50, "%.1f"), g.text(execP99, "%.1f"),
-			g.text(execMax, "%.0f"))
+		row = append(row, g.format(unanswered, "%.0f"), g.format(execP50, "%.1f"), g.format(execP99, "%.1f"),
+			g.format(execMax, "%.0f"))
 		t.Rows = append(t.Rows, row)
 	}
 	return t
 }
 
 // timeLineSection combines all regions whose site has not failed. Only the first repetition is shown.
-func timeLineSection(title, note string, groups []group, slowest bool) report.Section {
+func timeLineSection(title, note string, groups []repetitions, slowest bool) report.Section {
 	chart := &report.Chart{Title: title, X: "seconds", Y: "responses per second"}
 	if slowest {
 		chart.Y = "milliseconds"
@@ -96,19 +96,19 @@ func timeLineSection(title, note string, groups []group, slowest bool) report.Se
 		r := &g[0]
 		s := report.Series{Name: r.Protocol}
 		for i := 0; len(r.TimeLine) > 0 && i < len(r.TimeLine[0].Counts); i++ {
-			count, most := 0, math.NaN()
+			count, highest := 0, math.NaN()
 			for _, line := range r.TimeLine {
 				if r.Fault == "site "+line.Site+" stops" {
 					continue
 				}
 				count += line.Counts[i]
-				if line.Max[i] >= 0 && (math.IsNaN(most) || line.Max[i] > most) {
-					most = line.Max[i]
+				if line.Max[i] >= 0 && (math.IsNaN(highest) || line.Max[i] > highest) {
+					highest = line.Max[i]
 				}
 			}
 			s.X = append(s.X, measure.Round(float64(i)*measure.TimeLineStep))
 			if slowest {
-				s.Y = append(s.Y, most)
+				s.Y = append(s.Y, highest)
 			} else {
 				s.Y = append(s.Y, float64(count)/measure.TimeLineStep)
 			}
@@ -133,9 +133,9 @@ func timeLineSection(title, note string, groups []group, slowest bool) report.Se
 	return report.Section{Title: title, Note: note, Chart: chart, Table: t, Collapsed: true}
 }
 
-func slowPoints(o *Options) ([]measure.Point, error) {
+func slowReplicaPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
-	err := o.each(func(p measure.Point) {
+	err := o.forEachBasePoint(func(p measure.Point) {
 		p.Workload.Conflict = o.firstConflict()
 		points = append(points, p)
 		p.Fault.Slow, p.Fault.SlowBy = p.Succession()[0]+1, o.SlowBy
@@ -146,9 +146,9 @@ func slowPoints(o *Options) ([]measure.Point, error) {
 	return points, err
 }
 
-func showSlow(o *Options, results []measure.Result) report.Report {
-	page := plainReport(o, results, plain{
-		title: "One slow replica", name: "slow",
+func slowReplicaReport(o *Options, results []measure.Result) report.Report {
+	page := sweepReport(o, results, parameterSweep{
+		title: "One slow replica", parameter: "slow",
 		intro: "Each turn of one replica takes longer. This is either the best leader or the worst one.",
 		value: func(r *measure.Result) string {
 			if r.Fault == "" {
@@ -158,18 +158,18 @@ func showSlow(o *Options, results []measure.Result) report.Report {
 		},
 	})
 	for _, n := range o.Replicas {
-		mine := where(grouped(results), withReplicas(n))
-		if len(mine) == 0 {
+		selected := filter(groupRepetitions(results), withReplicas(n))
+		if len(selected) == 0 {
 			continue
 		}
-		var columns []columnOf
-		for _, site := range strings.Fields(mine[0][0].Sites) {
-			columns = append(columns, columnOf{site, ofRegion(site, func(x *measure.Region) float64 { return x.Execution.P99 }), "%.0f"})
+		var columns []metricColumn
+		for _, site := range strings.Fields(selected[0][0].Sites) {
+			columns = append(columns, metricColumn{site, regionMetric(site, func(x *measure.Region) float64 { return x.Execution.P99 }), "%.0f"})
 		}
-		naming := func(r *measure.Result) []string { return []string{r.Protocol, cmp.Or(r.Fault, "none")} }
+		rowLabels := func(r *measure.Result) []string { return []string{r.Protocol, cmp.Or(r.Fault, "none")} }
 		page.Sections = append(page.Sections, report.Section{
 			Title: fmt.Sprintf("99th percentile by region, %d replicas", n), Note: "Milliseconds.",
-			Table: tableOf(mine, []string{"protocol", "slow"}, naming, columns),
+			Table: metricTable(selected, []string{"protocol", "slow"}, rowLabels, columns),
 		})
 	}
 	return page
@@ -177,7 +177,7 @@ func showSlow(o *Options, results []measure.Result) report.Report {
 
 func lossPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
-	err := o.each(func(p measure.Point) {
+	err := o.forEachBasePoint(func(p measure.Point) {
 		p.Workload.Conflict = o.firstConflict()
 		for _, loss := range []float64{0, 0.1, 1, 5} {
 			p.Emulation.Loss = loss
@@ -187,9 +187,9 @@ func lossPoints(o *Options) ([]measure.Point, error) {
 	return points, err
 }
 
-func showLoss(o *Options, results []measure.Result) report.Report {
-	return plainReport(o, results, plain{
-		title: "Lost packets", name: "loss %",
+func lossReport(o *Options, results []measure.Result) report.Report {
+	return sweepReport(o, results, parameterSweep{
+		title: "Lost packets", parameter: "loss %",
 		intro: "A frame is lost with this probability and sent again after 9/8 of a round trip. Later frames on " +
 			"the same link wait for it, as in a TCP stream.",
 		value: func(r *measure.Result) string { return report.FormatNumber(r.Loss) },
@@ -198,7 +198,7 @@ func showLoss(o *Options, results []measure.Result) report.Report {
 
 func skewPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
-	err := o.each(func(p measure.Point) {
+	err := o.forEachBasePoint(func(p measure.Point) {
 		p.Workload.Conflict = o.firstConflict()
 		points = append(points, p)
 		for i := range p.Replicas {
@@ -209,52 +209,52 @@ func skewPoints(o *Options) ([]measure.Point, error) {
 	return points, err
 }
 
-func showSkew(o *Options, results []measure.Result) report.Report {
-	return plainReport(o, results, plain{
-		title: "Clients in some regions", name: "clients at",
+func skewReport(o *Options, results []measure.Result) report.Report {
+	return sweepReport(o, results, parameterSweep{
+		title: "Clients in some regions", parameter: "clients at",
 		intro: "All clients are in one region, or each region has the same number. The leader is placed where it is best " +
 			"for them.",
 		value: func(r *measure.Result) string { return r.Clients },
 	})
 }
 
-// plain describes a report on one parameter.
-type plain struct {
+// parameterSweep describes a report on one parameter.
+type parameterSweep struct {
 	title, intro string
-	name         string // of the parameter
+	parameter    string // of the parameter
 	value        func(*measure.Result) string
 }
 
-// plainReport has one table for each number of replicas.
-func plainReport(o *Options, results []measure.Result, p plain) report.Report {
-	title, name, value := p.title, p.name, p.value
-	groups := grouped(results)
+// sweepReport has one table for each number of replicas.
+func sweepReport(o *Options, results []measure.Result, p parameterSweep) report.Report {
+	title, name, value := p.title, p.parameter, p.value
+	groups := groupRepetitions(results)
 	page := report.Report{Title: title, Intro: []string{p.intro}}
 	for _, n := range o.Replicas {
-		mine := where(groups, withReplicas(n))
-		if len(mine) == 0 {
+		selected := filter(groups, withReplicas(n))
+		if len(selected) == 0 {
 			continue
 		}
-		head := fmt.Sprintf("%d replicas at %s", n, mine[0][0].Sites)
-		naming := func(r *measure.Result) []string { return []string{r.Protocol, value(r), leaderText(r)} }
+		heading := fmt.Sprintf("%d replicas at %s", n, selected[0][0].Sites)
+		rowLabels := func(r *measure.Result) []string { return []string{r.Protocol, value(r), leaderText(r)} }
 		page.Sections = append(page.Sections, report.Section{
-			Title: title + ", " + head,
-			Note:  "Milliseconds. " + parametersText(o, fmt.Sprintf("%s, conflicts %g %%", head, o.firstConflict())),
-			Table: tableOf(mine, []string{"protocol", name, "leader"}, naming, []columnOf{
+			Title: title + ", " + heading,
+			Note:  "Milliseconds. " + parametersText(o, fmt.Sprintf("%s, conflicts %g %%", heading, o.firstConflict())),
+			Table: metricTable(selected, []string{"protocol", name, "leader"}, rowLabels, []metricColumn{
 				{"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"}, {"answered p50", execP50, "%.1f"}, {"p99",
 					execP99, "%.1f"},
 				{"p99.9", execP999, "%.1f"}, {"fast %", fastShare, "%.1f"}, {"answers/s", throughput, "%.0f"},
 			}),
 		})
 		var values []string
-		for _, g := range mine {
+		for _, g := range selected {
 			if v := value(&g[0]); !slices.Contains(values, v) {
 				values = append(values, v)
 			}
 		}
 		for _, v := range values {
-			same := where(mine, func(r *measure.Result) bool { return value(r) == v })
-			s := tailSection(fmt.Sprintf("%s: %s %s, %s", title, name, v, head), "", same)
+			same := filter(selected, func(r *measure.Result) bool { return value(r) == v })
+			s := tailSection(fmt.Sprintf("%s: %s %s, %s", title, name, v, heading), "", same)
 			s.Collapsed = true
 			page.Sections = append(page.Sections, s)
 		}
@@ -274,7 +274,7 @@ const manyClients = 100
 
 func scalePoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
-	err := o.each(func(p measure.Point) {
+	err := o.forEachBasePoint(func(p measure.Point) {
 		p.Workload.Conflict = o.firstConflict()
 		points = append(points, p)
 	})
@@ -285,7 +285,7 @@ func scalePoints(o *Options) ([]measure.Point, error) {
 	growing.Replicas = []int{5}
 	for _, clients := range o.Clients {
 		growing.Load = workload.Load{Clients: clients}.String()
-		err := growing.each(func(p measure.Point) {
+		err := growing.forEachBasePoint(func(p measure.Point) {
 			p.Workload.Conflict = o.firstConflict()
 			if clients > manyClients { // they send enough requests in a second
 				p.Warmup, p.Duration = min(p.Warmup, 2*time.Second), min(p.Duration, time.Second)
@@ -300,16 +300,16 @@ func scalePoints(o *Options) ([]measure.Point, error) {
 	return points, err
 }
 
-func showScale(o *Options, results []measure.Result) report.Report {
-	groups := grouped(results)
-	columns := []columnOf{
+func scaleReport(o *Options, results []measure.Result) report.Report {
+	groups := groupRepetitions(results)
+	columns := []metricColumn{
 		{"answers/s", throughput, "%.0f"}, {"answered p50", execP50, "%.1f"}, {"p99", execP99, "%.1f"}, {"msgs/cmd",
-			messages, "%.2f"},
-		{"busiest", busiest, "%.2f"}, {"bytes/cmd", bytesSent, "%.0f"}, {"syncs/cmd", syncs, "%.3f"}, {"fast %",
+			messagesPerCommand, "%.2f"},
+		{"busiest", busiestMessages, "%.2f"}, {"bytes/cmd", bytesPerCommand, "%.0f"}, {"syncs/cmd", syncsPerCommand, "%.3f"}, {"fast %",
 			fastShare, "%.1f"},
 	}
-	size := where(groups, inPhase("scale"))
-	growing := where(groups, inPhase("scale: clients"))
+	size := filter(groups, inPhase("scale"))
+	growing := filter(groups, inPhase("scale: clients"))
 	byReplicas := func(r *measure.Result) float64 { return float64(r.Replicas) }
 	byClients := func(r *measure.Result) float64 {
 		load, _ := workload.ParseLoad(r.Load)
@@ -320,22 +320,22 @@ func showScale(o *Options, results []measure.Result) report.Report {
 			"all of its processor's time. All requests of one turn share an instance or a slot, so a command " +
 			"becomes cheaper with load.",
 	}}
-	chart := chartOf(size, "Messages of the busiest replica for each command", "replicas", byReplicas, busiest)
+	chart := metricChart(size, "Messages of the busiest replica for each command", "replicas", byReplicas, busiestMessages)
 	chart.Y, chart.LogY = "messages", false
 	page.Sections = append(page.Sections, report.Section{
 		Title: chart.Title, Chart: chart, Note: parametersText(o, "All sites at the same distance"),
-		Table: tableOf(size, []string{"protocol", "replicas"}, func(r *measure.Result) []string {
+		Table: metricTable(size, []string{"protocol", "replicas"}, func(r *measure.Result) []string {
 			return []string{r.Protocol, fmt.Sprint(r.Replicas)}
 		}, columns),
 	})
 	if len(growing) > 0 {
-		chart := chartOf(growing, "Responses per second by clients in each of 5 regions", "clients in each region",
+		chart := metricChart(growing, "Responses per second by clients in each of 5 regions", "clients in each region",
 			byClients, throughput)
 		chart.Y = "responses per second"
 		page.Sections = append(page.Sections, report.Section{
 			Title: chart.Title, Chart: chart, Note: parametersText(o,
 				"Five replicas, all sites at the same distance, closed loops"),
-			Table: tableOf(growing, []string{"protocol", "clients"}, func(r *measure.Result) []string {
+			Table: metricTable(growing, []string{"protocol", "clients"}, func(r *measure.Result) []string {
 				return []string{r.Protocol, report.FormatNumber(byClients(r))}
 			}, columns),
 		})

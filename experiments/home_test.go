@@ -7,8 +7,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/measure"
 )
 
-// resultsOf runs an experiment with five replicas in virtual time.
-func resultsOf(t *testing.T, name string, change func(*Options)) []measure.Result {
+// runWithFiveReplicas runs an experiment with five replicas in virtual time.
+func runWithFiveReplicas(t *testing.T, name string, change func(*Options)) []measure.Result {
 	t.Helper()
 	if raceDetector {
 		t.Skip("virtual time has no concurrency")
@@ -19,7 +19,7 @@ func resultsOf(t *testing.T, name string, change func(*Options)) []measure.Resul
 	}
 	o.Protocols, o.Replicas = "epaxos", []int{5}
 	change(&o)
-	points, err := o.plan()
+	points, err := o.points()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func resultsOf(t *testing.T, name string, change func(*Options)) []measure.Resul
 }
 
 func TestSkewedKeysAreNotSlowerThanALeader(t *testing.T) {
-	results := resultsOf(t, "conflict-rate", func(o *Options) {
+	results := runWithFiveReplicas(t, "conflict-rate", func(o *Options) {
 		o.Protocols, o.Conflicts, o.Zipf, o.Warmup = "epaxos,multipaxos", nil, []float64{0.99}, 2*time.Second
 	})
 	if ours, theirs := results[0].Execution, results[1].Execution; ours.P99 > 1.03*theirs.P99 || ours.Mean > theirs.Mean {
@@ -40,14 +40,14 @@ func TestSkewedKeysAreNotSlowerThanALeader(t *testing.T) {
 }
 
 func TestHomeMovesWithinSeconds(t *testing.T) {
-	results := resultsOf(t, "moving-key", func(o *Options) { o.Duration = 2 * measure.MovePeriod })
-	if m := movesOf(&results[0])[0]; m.site != "VA" || m.median > 76 || m.settled > 5 {
+	results := runWithFiveReplicas(t, "moving-key", func(o *Options) { o.Duration = 2 * measure.MovePeriod })
+	if m := demandMoves(&results[0])[0]; m.site != "VA" || m.median > 76 || m.settlingTime > 5 {
 		t.Errorf("%+v, want the round trip to the quorum of VA within 5 s", m)
 	}
 }
 
 func TestSlowReplicaSlowsNobodyElse(t *testing.T) {
-	results := resultsOf(t, "slow-replica", func(o *Options) {
+	results := runWithFiveReplicas(t, "slow-replica", func(o *Options) {
 		o.RTT, o.Conflicts, o.Warmup, o.Duration = "uniform:80", []float64{25}, 5*time.Second, 5*time.Second
 	})
 	for _, slow := range results[1:] {

@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	hotAddsApart = "hot-key: adds, own keys"
-	hotAdds      = "hot-key: adds, one key"
-	hotPutsApart = "hot-key: puts, own keys"
-	hotPuts      = "hot-key: puts, one key"
-	hotStream    = "hot-key: puts, one key, open loop"
+	hotAddsOwnKeys  = "hot-key: adds, own keys"
+	hotAdds         = "hot-key: adds, one key"
+	hotPutsOwnKeys  = "hot-key: puts, own keys"
+	hotPuts         = "hot-key: puts, one key"
+	hotPutsOpenLoop = "hot-key: puts, one key, open loop"
 )
 
-// unlimited is a window that is too large for any run to fill.
-const unlimited = 1 << 20
+// unlimitedWindow is a window that is too large for any run to fill.
+const unlimitedWindow = 1 << 20
 
 // hotTunings vary the number of commands on a key that can be in flight, and whether waiting requests are batched. This
 // matters most if several replicas lead them.
@@ -29,42 +29,42 @@ var hotTunings = []struct {
 	{"1 in flight, batched", measure.Tuning{Window: 1, NoHomes: true}},
 	{"1 in flight, one by one", measure.Tuning{Window: 1, Gather: 1, NoHomes: true}},
 	{"16 in flight, one by one", measure.Tuning{Window: 16, Gather: 1, NoHomes: true}},
-	{"no bound", measure.Tuning{Window: unlimited, NoHomes: true}},
+	{"no bound", measure.Tuning{Window: unlimitedWindow, NoHomes: true}},
 }
 
-// hotRate is the request rate of each region in the open loop. It is higher than what clients can achieve in a closed
+// hotOpenLoopRate is the request rate of each region in the open loop. It is higher than what clients can achieve in a closed
 // loop.
-const hotRate = 50
+const hotOpenLoopRate = 50
 
-func hotPoints(o *Options) ([]measure.Point, error) {
+func hotKeyPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
-	err := o.each(func(p measure.Point) {
+	err := o.forEachBasePoint(func(p measure.Point) {
 		add := func(phase string, adds, conflict float64, tuning measure.Tuning) {
 			p := p
 			p.Experiment, p.Tuning = phase, tuning
 			p.Workload.Adds, p.Workload.Writes, p.Workload.Conflict = adds, 100-adds, conflict
-			if phase == hotStream {
-				p.Workload.Load = workload.Load{Rate: hotRate}
+			if phase == hotPutsOpenLoop {
+				p.Workload.Load = workload.Load{Rate: hotOpenLoopRate}
 			}
 			points = append(points, p)
 		}
-		add(hotAddsApart, 100, 0, o.Tuning)
+		add(hotAddsOwnKeys, 100, 0, o.Tuning)
 		add(hotAdds, 100, 100, o.Tuning)
-		add(hotPutsApart, 0, 0, o.Tuning)
+		add(hotPutsOwnKeys, 0, 0, o.Tuning)
 		if p.Protocol.Family != "epaxos" {
 			add(hotPuts, 0, 100, o.Tuning)
-			add(hotStream, 0, 100, o.Tuning)
+			add(hotPutsOpenLoop, 0, 100, o.Tuning)
 			return
 		}
 		for _, t := range hotTunings {
 			add(hotPuts, 0, 100, t.tuning)
-			add(hotStream, 0, 100, t.tuning)
+			add(hotPutsOpenLoop, 0, 100, t.tuning)
 		}
 	})
 	return points, err
 }
 
-func hotTuning(r *measure.Result) string {
+func tuningName(r *measure.Result) string {
 	if r.Family != "epaxos" {
 		return "–"
 	}
@@ -76,8 +76,8 @@ func hotTuning(r *measure.Result) string {
 	return fmt.Sprintf("%d in flight, %d together", r.Window, r.Gather)
 }
 
-func showHot(o *Options, results []measure.Result) report.Report {
-	groups := grouped(results)
+func hotKeyReport(o *Options, results []measure.Result) report.Report {
+	groups := groupRepetitions(results)
 	page := report.Report{
 		Title: "One hot key",
 		Intro: []string{
@@ -88,21 +88,21 @@ func showHot(o *Options, results []measure.Result) report.Report {
 				"commands in flight on each of n replicas, it has at most n × M commands. Without a limit, it can grow forever.",
 		},
 	}
-	columns := []columnOf{
+	columns := []metricColumn{
 		{"answers/s", throughput, "%.0f"}, {"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"},
 		{"answered p50", execP50, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"}, {"max", execMax, "%.1f"},
-		{"fast %", fastShare, "%.1f"}, {"component", component, "%.1f"}, {"largest", largest, "%.0f"},
-		{"unanswered", unanswered, "%.0f"}, {"msgs/cmd", messages, "%.1f"},
+		{"fast %", fastShare, "%.1f"}, {"component", componentMean, "%.1f"}, {"largest", componentMax, "%.0f"},
+		{"unanswered", unanswered, "%.0f"}, {"msgs/cmd", messagesPerCommand, "%.1f"},
 	}
 	for _, n := range o.Replicas {
-		mine := where(groups, withReplicas(n))
-		if len(mine) == 0 {
+		selected := filter(groups, withReplicas(n))
+		if len(selected) == 0 {
 			continue
 		}
-		head := fmt.Sprintf("%d replicas at %s", n, mine[0][0].Sites)
-		adds := where(mine, func(r *measure.Result) bool { return r.Experiment == hotAdds || r.Experiment == hotAddsApart })
-		puts := where(mine, func(r *measure.Result) bool { return r.Experiment == hotPuts || r.Experiment == hotPutsApart })
-		open := where(mine, inPhase(hotStream))
+		heading := fmt.Sprintf("%d replicas at %s", n, selected[0][0].Sites)
+		adds := filter(selected, func(r *measure.Result) bool { return r.Experiment == hotAdds || r.Experiment == hotAddsOwnKeys })
+		puts := filter(selected, func(r *measure.Result) bool { return r.Experiment == hotPuts || r.Experiment == hotPutsOwnKeys })
+		open := filter(selected, inPhase(hotPutsOpenLoop))
 		keys := func(r *measure.Result) string {
 			if r.Conflict == 0 {
 				return "own keys"
@@ -112,36 +112,36 @@ func showHot(o *Options, results []measure.Result) report.Report {
 		byKeys := func(r *measure.Result) []string { return []string{r.Protocol, keys(r)} }
 		load := *o
 		load.Adds, load.Writes = 100, 0
-		addNote := parametersText(&load, head)
+		addNote := parametersText(&load, heading)
 		page.Sections = append(page.Sections, report.Section{
-			Title: "Adds, " + head, Note: "Milliseconds. " + addNote,
-			Table: tableOf(adds, []string{"protocol", "keys"}, byKeys, columns),
+			Title: "Adds, " + heading, Note: "Milliseconds. " + addNote,
+			Table: metricTable(adds, []string{"protocol", "keys"}, byKeys, columns),
 		})
-		naming := func(r *measure.Result) []string { return append(byKeys(r), hotTuning(r)) }
+		rowLabels := func(r *measure.Result) []string { return append(byKeys(r), tuningName(r)) }
 		names := []string{"protocol", "keys", "on a key"}
 		page.Sections = append(page.Sections, report.Section{
-			Title: "Puts in a closed loop, " + head, Note: "Milliseconds. " + parametersText(o, head),
-			Table: tableOf(puts, names, naming, columns),
+			Title: "Puts in a closed loop, " + heading, Note: "Milliseconds. " + parametersText(o, heading),
+			Table: metricTable(puts, names, rowLabels, columns),
 		})
 		stream := *o
-		stream.Load = workload.Load{Rate: hotRate}.String()
-		note := "Milliseconds. " + parametersText(&stream, head)
+		stream.Load = workload.Load{Rate: hotOpenLoopRate}.String()
+		note := "Milliseconds. " + parametersText(&stream, heading)
 		page.Sections = append(page.Sections, report.Section{
-			Title: "Puts in an open loop, " + head, Note: note,
-			Table: tableOf(open, names, naming, columns), Chart: hotChart(open, head),
+			Title: "Puts in an open loop, " + heading, Note: note,
+			Table: metricTable(open, names, rowLabels, columns), Chart: hotKeyChart(open, heading),
 		})
 	}
 	return page
 }
 
-// hotChart shows the distribution for each tuning.
-func hotChart(groups []group, head string) *report.Chart {
-	chart := tailSection("Response times on one hot key, "+head, "", groups).Chart
+// hotKeyChart shows the distribution for each tuning.
+func hotKeyChart(groups []repetitions, heading string) *report.Chart {
+	chart := tailSection("Response times on one hot key, "+heading, "", groups).Chart
 	for i := range groups {
 		r := &groups[i][0]
 		chart.Series[i].Name = r.Protocol
 		if r.Family == "epaxos" {
-			chart.Series[i].Name += ", " + hotTuning(r)
+			chart.Series[i].Name += ", " + tuningName(r)
 		}
 	}
 	return chart

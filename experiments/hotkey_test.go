@@ -9,9 +9,9 @@ import (
 	"github.com/epaxos/epaxos/experiments/virtual"
 )
 
-// TestHotKey checks that adds to a shared key are as fast as adds to separate keys. Puts to a shared key
+// TestHotKeyKeepsFastPath checks that adds to a shared key are as fast as adds to separate keys. Puts to a shared key
 // have a home and take the fast path. Without a home, no component exceeds the limit given by the windows.
-func TestHotKey(t *testing.T) {
+func TestHotKeyKeepsFastPath(t *testing.T) {
 	if raceDetector {
 		t.Skip("uses only one goroutine")
 	}
@@ -20,32 +20,32 @@ func TestHotKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.Protocols, o.Load, o.Warmup, o.Duration = "epaxos", "closed:20", time.Second, 2*time.Second
-	points, err := hotPoints(&o)
+	points, err := hotKeyPoints(&o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	results := map[string]measure.Result{}
 	for _, p := range points {
-		if p.Experiment == hotStream {
+		if p.Experiment == hotPutsOpenLoop {
 			continue
 		}
 		r, err := virtual.RunPoint(t.Context(), p)
 		if err != nil {
 			t.Fatal(err)
 		}
-		results[p.Experiment+", "+hotTuning(&r)] = r
-		if window := p.Tuning.Window; window > 0 && window < unlimited && *r.ComponentMax > window*p.Replicas {
-			t.Errorf("%s: a component of %d with %d commands in flight", hotTuning(&r), *r.ComponentMax, window)
+		results[p.Experiment+", "+tuningName(&r)] = r
+		if window := p.Tuning.Window; window > 0 && window < unlimitedWindow && *r.ComponentMax > window*p.Replicas {
+			t.Errorf("%s: a component of %d with %d commands in flight", tuningName(&r), *r.ComponentMax, window)
 		}
 	}
-	apart, adds := results[hotAddsApart+", default"], results[hotAdds+", default"]
-	if *adds.FastShare < 0.99 || math.Abs(adds.Execution.P50/apart.Execution.P50-1) > 0.1 {
+	ownKeys, adds := results[hotAddsOwnKeys+", default"], results[hotAdds+", default"]
+	if *adds.FastShare < 0.99 || math.Abs(adds.Execution.P50/ownKeys.Execution.P50-1) > 0.1 {
 		t.Errorf("adds to one key: %.3f on the fast path, median %.1f ms instead of %.1f on own keys", *adds.FastShare,
-			adds.Execution.P50, apart.Execution.P50)
+			adds.Execution.P50, ownKeys.Execution.P50)
 	}
-	ships, single := results[hotPuts+", default"], results[hotPuts+", 1 in flight, one by one"]
-	if ships.Throughput < 5*single.Throughput || *ships.FastShare < 0.9 {
-		t.Errorf("puts to one key: %.1f a second, %.1f one by one, %.3f on the fast path", ships.Throughput,
-			single.Throughput, *ships.FastShare)
+	batched, single := results[hotPuts+", default"], results[hotPuts+", 1 in flight, one by one"]
+	if batched.Throughput < 5*single.Throughput || *batched.FastShare < 0.9 {
+		t.Errorf("puts to one key: %.1f a second, %.1f one by one, %.3f on the fast path", batched.Throughput,
+			single.Throughput, *batched.FastShare)
 	}
 }

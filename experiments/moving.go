@@ -8,9 +8,9 @@ import (
 	"github.com/epaxos/epaxos/experiments/report"
 )
 
-func movingPoints(o *Options) ([]measure.Point, error) {
+func movingKeyPoints(o *Options) ([]measure.Point, error) {
 	var points []measure.Point
-	err := o.each(func(p measure.Point) {
+	err := o.forEachBasePoint(func(p measure.Point) {
 		p.Workload.Conflict, p.Moving = 100, true
 		points = append(points, p)
 	})
@@ -20,23 +20,23 @@ func movingPoints(o *Options) ([]measure.Point, error) {
 	return points, err
 }
 
-// move describes the response times of a region while it has the demand.
-type move struct {
-	site    string
-	median  float64 // milliseconds
-	settled float64 // seconds until the medians of the time line stay within 10 % of that
+// demandMove describes the response times of a region while it has the demand.
+type demandMove struct {
+	site         string
+	median       float64 // milliseconds
+	settlingTime float64 // seconds until the medians of the time line stay within 10 % of that
 }
 
-func movesOf(r *measure.Result) []move {
+func demandMoves(r *measure.Result) []demandMove {
 	const steps = int(measure.MovePeriod / measure.BucketWidth)
-	var moves []move
+	var moves []demandMove
 	for i := 1; len(r.TimeLine) == r.Replicas && (i+1)*steps <= len(r.TimeLine[0].P50); i++ {
 		line := r.TimeLine[i%r.Replicas]
 		times := line.P50[i*steps : (i+1)*steps]
-		m := move{site: line.Site, median: slices.Sorted(slices.Values(times))[steps/2]}
+		m := demandMove{site: line.Site, median: slices.Sorted(slices.Values(times))[steps/2]}
 		for step, took := range times {
 			if took > 1.1*m.median {
-				m.settled = float64(step+1) * measure.TimeLineStep
+				m.settlingTime = float64(step+1) * measure.TimeLineStep
 			}
 		}
 		moves = append(moves, m)
@@ -44,12 +44,12 @@ func movesOf(r *measure.Result) []move {
 	return moves
 }
 
-func showMoving(o *Options, results []measure.Result) report.Report {
+func movingKeyReport(o *Options, results []measure.Result) report.Report {
 	t := report.Table{Header: []string{"protocol", "replicas", "demand moves to", "its p50 ms", "reached after s"}}
-	for _, g := range grouped(results) {
-		for _, m := range movesOf(&g[0]) {
+	for _, g := range groupRepetitions(results) {
+		for _, m := range demandMoves(&g[0]) {
 			t.Rows = append(t.Rows, []string{
-				g[0].Protocol, fmt.Sprint(g[0].Replicas), m.site, fmt.Sprintf("%.1f", m.median), report.FormatNumber(m.settled),
+				g[0].Protocol, fmt.Sprint(g[0].Replicas), m.site, fmt.Sprintf("%.1f", m.median), report.FormatNumber(m.settlingTime),
 			})
 		}
 	}

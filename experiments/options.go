@@ -103,8 +103,8 @@ func (o *Options) fullProfile(n int) (wan.Profile, error) {
 	return p, nil
 }
 
-// base returns a point with the parameters that all points of an experiment share.
-func (o *Options) base(n int) (measure.Point, error) {
+// basePoint returns a point with the parameters that all points of an experiment share.
+func (o *Options) basePoint(n int) (measure.Point, error) {
 	load, err := workload.ParseLoad(o.Load)
 	if err != nil {
 		return measure.Point{}, err
@@ -117,10 +117,10 @@ func (o *Options) base(n int) (measure.Point, error) {
 	}, err
 }
 
-// each calls add with a base point for each number of replicas and each protocol.
-func (o *Options) each(add func(measure.Point)) error {
+// forEachBasePoint calls add with a base point for each number of replicas and each protocol.
+func (o *Options) forEachBasePoint(add func(measure.Point)) error {
 	for _, n := range o.Replicas {
-		base, err := o.base(n)
+		base, err := o.basePoint(n)
 		if err != nil {
 			return err
 		}
@@ -137,8 +137,8 @@ func (o *Options) each(add func(measure.Point)) error {
 	return nil
 }
 
-// repeat returns each point as often as requested.
-func (o *Options) repeat(points []measure.Point) []measure.Point {
+// repeatPoints returns each point as often as requested.
+func (o *Options) repeatPoints(points []measure.Point) []measure.Point {
 	var all []measure.Point
 	for _, p := range points {
 		for i := range max(o.Repeat, 1) {

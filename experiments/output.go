@@ -60,8 +60,8 @@ func CSV(results []measure.Result) string {
 	for i := range results {
 		r := results[i]
 		line := func(region string, gap float64) {
-			cells := append([]string{region}, cellsOf(reflect.ValueOf(r))...)
-			b.WriteString(strings.Join(append(cells, number(gap)), ",") + "\n")
+			cells := append([]string{region}, csvCells(reflect.ValueOf(r))...)
+			b.WriteString(strings.Join(append(cells, formatFloat(gap)), ",") + "\n")
 		}
 		line("all", worstGap(&r))
 		for _, region := range results[i].Regions {
@@ -94,30 +94,30 @@ func columnNames(t reflect.Type, prefix string) []string {
 	return names
 }
 
-func cellsOf(v reflect.Value) []string {
+func csvCells(v reflect.Value) []string {
 	var cells []string
 	for i := range v.NumField() {
 		f := v.Type().Field(i)
 		switch value := v.Field(i); {
 		case !f.IsExported() || f.Type.Kind() == reflect.Slice:
 		case f.Type == reflect.TypeFor[measure.Latency]():
-			cells = append(cells, cellsOf(value)...)
+			cells = append(cells, csvCells(value)...)
 		default:
-			cells = append(cells, cell(value))
+			cells = append(cells, csvCell(value))
 		}
 	}
 	return cells
 }
 
-func cell(v reflect.Value) string {
+func csvCell(v reflect.Value) string {
 	switch v.Kind() {
 	case reflect.Pointer:
 		if v.IsNil() {
 			return ""
 		}
-		return cell(v.Elem())
+		return csvCell(v.Elem())
 	case reflect.Float64:
-		return number(v.Float())
+		return formatFloat(v.Float())
 	case reflect.String:
 		text := v.String()
 		if strings.ContainsAny(text, ",\"\n") {
@@ -129,23 +129,23 @@ func cell(v reflect.Value) string {
 	}
 }
 
-func number(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
+func formatFloat(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
 
-// progress is a progress bar.
-type progress struct {
+// progressBar is a progress bar.
+type progressBar struct {
 	out   io.Writer
 	total int
 	done  int
 	began time.Time
 }
 
-func newProgress(out io.Writer, total int) *progress {
-	return &progress{out: out, total: total, began: time.Now()}
+func newProgressBar(out io.Writer, total int) *progressBar {
+	return &progressBar{out: out, total: total, began: time.Now()}
 }
 
 const progressWidth = 30
 
-func (p *progress) step(point *measure.Point) {
+func (p *progressBar) advance(point *measure.Point) {
 	p.done++
 	if p.out == nil {
 		return
@@ -156,7 +156,7 @@ func (p *progress) step(point *measure.Point) {
 		fmt.Sprintf("%s n=%d", point.Protocol.Name, point.Replicas))
 }
 
-func (p *progress) end() {
+func (p *progressBar) finish() {
 	if p.out != nil {
 		fmt.Fprintln(p.out)
 	}

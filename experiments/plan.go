@@ -26,19 +26,19 @@ type prediction struct {
 func predict(p measure.Point) prediction {
 	q := p.Protocol.Quorums(p.Replicas)
 	sync := measure.Millis(p.Emulation.Sync)
-	stretch := 1 + p.Emulation.Jitter/200 // half of the jitter, on average
+	jitterFactor := 1 + p.Emulation.Jitter/200 // half of the jitter, on average
 	leader := p.Succession()[0]
 	out := prediction{point: p}
-	var crowd *interference
+	var conflicts *conflictModel
 	if !p.Protocol.HasLeader() {
-		crowd = newInterference(&p)
+		conflicts = newConflictModel(&p)
 	}
 	for i := range p.Replicas {
 		if p.Protocol.HasLeader() {
-			way := stretch*(p.Profile.RTT[i][leader]+p.Profile.NearestQuorumRTT(leader, q.Accept)) + 2*sync
-			out.p50, out.p99 = append(out.p50, way), append(out.p99, way*(1+p.Emulation.Jitter/200))
+			latency := jitterFactor*(p.Profile.RTT[i][leader]+p.Profile.NearestQuorumRTT(leader, q.Accept)) + 2*sync
+			out.p50, out.p99 = append(out.p50, latency), append(out.p99, latency*(1+p.Emulation.Jitter/200))
 		} else {
-			p50, p99 := crowd.quantiles(i)
+			p50, p99 := conflicts.quantiles(i)
 			out.p50, out.p99 = append(out.p50, p50), append(out.p99, p99)
 		}
 		out.mean += out.p50[i] / float64(p.Replicas)
@@ -71,7 +71,7 @@ const placementSitesMax = 16
 
 // predictions returns the predictions for n replicas, best first for each protocol.
 func (o *Options) predictions(n int) ([][]prediction, error) {
-	base, err := o.base(n)
+	base, err := o.basePoint(n)
 	if err != nil {
 		return nil, err
 	}
@@ -95,14 +95,14 @@ func (o *Options) predictions(n int) ([][]prediction, error) {
 		if protocol.Family == "basicpaxos" || protocol.Family == "fastpaxos" {
 			return nil, fmt.Errorf("plan supports epaxos, multipaxos and flexiblepaxos, not %s", protocol.Family)
 		}
-		var mine []prediction
+		var selected []prediction
 		for _, profile := range placements(full, n) {
 			p := base
 			p.Protocol, p.Profile = protocol, profile
 			p.Workload.Conflict, p.Tuning.NoHomes = o.firstConflict(), true // a prediction does not know the homes
-			mine = append(mine, predict(p))
+			selected = append(selected, predict(p))
 		}
-		slices.SortStableFunc(mine, func(a, b prediction) int {
+		slices.SortStableFunc(selected, func(a, b prediction) int {
 			switch {
 			case a.mean < b.mean:
 				return -1
@@ -111,7 +111,7 @@ func (o *Options) predictions(n int) ([][]prediction, error) {
 			}
 			return 0
 		})
-		all = append(all, mine)
+		all = append(all, selected)
 	}
 	return all, nil
 }
@@ -123,19 +123,19 @@ func planPoints(o *Options) ([]measure.Point, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, mine := range all {
-			for _, p := range mine[:min(measuredPlacements, len(mine))] {
+		for _, selected := range all {
+			for _, p := range selected[:min(measuredPlacements, len(selected))] {
 				points = append(points, p.point)
 			}
-			if worst := len(mine) - 1; worst >= measuredPlacements {
-				points = append(points, mine[worst].point)
+			if worst := len(selected) - 1; worst >= measuredPlacements {
+				points = append(points, selected[worst].point)
 			}
 		}
 	}
 	return points, nil
 }
 
-func showPlan(o *Options, results []measure.Result) report.Report {
+func planReport(o *Options, results []measure.Result) report.Report {
 	page := report.Report{Title: "Where to put replicas", Intro: []string{
 		"Predictions use only round trips, quorums and the conflict rate. Clients are in the regions of the replicas. " +
 			"To verify them, we ran the best placements of each protocol and the worst one.",
@@ -143,11 +143,11 @@ func showPlan(o *Options, results []measure.Result) report.Report {
 	check := report.Table{Header: []string{"protocol, placement", "site", "p50 predicted", "measured", "p99 predicted",
 		"measured"}}
 	errors50, errors99, mean99 := 0.0, 0.0, 0.0
-	for _, g := range grouped(results) {
+	for _, g := range groupRepetitions(results) {
 		p := predict(g[0].Point())
 		for i, site := range strings.Fields(g[0].Sites) {
-			p50, _ := g.mean(ofRegion(site, func(r *measure.Region) float64 { return r.Execution.P50 }))
-			p99, _ := g.mean(ofRegion(site, func(r *measure.Region) float64 { return r.Execution.P99 }))
+			p50, _ := g.mean(regionMetric(site, func(r *measure.Region) float64 { return r.Execution.P50 }))
+			p99, _ := g.mean(regionMetric(site, func(r *measure.Region) float64 { return r.Execution.P99 }))
 			check.Rows = append(check.Rows, []string{
 				g[0].Protocol + " " + g[0].Sites, site, fmt.Sprintf("%.1f", p.p50[i]), fmt.Sprintf("%.1f", p50),
 				fmt.Sprintf("%.1f", p.p99[i]), fmt.Sprintf("%.1f", p99),
@@ -162,9 +162,9 @@ func showPlan(o *Options, results []measure.Result) report.Report {
 			continue // planPoints has reported it
 		}
 		table := report.Table{Header: []string{"protocol", "placement", "leader", "mean of medians", "worst median", "worst p99"}}
-		for _, mine := range all {
-			for i, p := range mine {
-				if i >= 8 && i < len(mine)-1 {
+		for _, selected := range all {
+			for i, p := range selected {
+				if i >= 8 && i < len(selected)-1 {
 					continue
 				}
 				leader := "–"

@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/virtual"
 )
 
-// TestPrediction checks that predictions match measurements, with and without conflicts.
-func TestPrediction(t *testing.T) {
+// TestPredictionMatchesMeasurement checks that predictions match measurements, with and without conflicts.
+func TestPredictionMatchesMeasurement(t *testing.T) {
 	if raceDetector {
 		t.Skip("uses only one goroutine")
 	}
@@ -20,7 +20,7 @@ func TestPrediction(t *testing.T) {
 	}
 	o.RTT, o.Duration = "sosp13", 15*time.Second
 	for _, c := range []struct{ conflict, within50, within99 float64 }{{0, 0.05, 0.1}, {10, 0.05, 0.35}} {
-		p, err := o.base(3)
+		p, err := o.basePoint(3)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,12 +16,12 @@ import (
 // Run executes all runs of an experiment, several at a time, and prints and writes the results. Except for run.json,
 // the files in Out only depend on the options.
 func Run(ctx context.Context, o Options) (report.Report, error) {
-	points, err := o.plan()
+	points, err := o.points()
 	if err != nil {
 		return report.Report{}, err
 	}
 	began := time.Now()
-	page, results, err := o.play(ctx, points)
+	page, results, err := o.runAndReport(ctx, points)
 	if err != nil {
 		return report.Report{}, err
 	}
@@ -32,25 +32,25 @@ func Run(ctx context.Context, o Options) (report.Report, error) {
 	return page, o.Write(page, results, time.Since(began))
 }
 
-func (o *Options) play(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
+func (o *Options) runAndReport(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
 	if o.Both {
-		return o.both(ctx, points)
+		return o.runBothModes(ctx, points)
 	}
 	results, err := o.runAll(ctx, points)
 	if err != nil {
 		return report.Report{}, nil, err
 	}
-	return find(o.Name).show(o, results), results, nil
+	return findExperiment(o.Name).report(o, results), results, nil
 }
 
 // Validate returns an error if the options are invalid.
 func (o *Options) Validate() error {
-	_, err := o.plan()
+	_, err := o.points()
 	return err
 }
 
-func (o *Options) plan() ([]measure.Point, error) {
-	e := find(o.Name)
+func (o *Options) points() ([]measure.Point, error) {
+	e := findExperiment(o.Name)
 	if e == nil {
 		return nil, fmt.Errorf("experiment %q is unknown: use one of %v", o.Name, Names())
 	}
@@ -66,7 +66,7 @@ func (o *Options) plan() ([]measure.Point, error) {
 			return nil, err
 		}
 	}
-	return o.repeat(points), nil
+	return o.repeatPoints(points), nil
 }
 
 // Runner executes the run of one point.
@@ -80,26 +80,26 @@ func (o *Options) runAll(ctx context.Context, points []measure.Point) ([]measure
 	if workers <= 0 {
 		workers = runtime.GOMAXPROCS(0)
 	}
-	play := o.Real
-	if play == nil {
-		play = virtual.RunPoint
+	runPoint := o.Real
+	if runPoint == nil {
+		runPoint = virtual.RunPoint
 	} else {
 		workers = 1 // concurrent runs would affect each other
 	}
 	results := make([]measure.Result, len(points))
 	next := make(chan int)
 	var wait sync.WaitGroup
-	progress := newProgress(o.Progress, len(points))
+	progress := newProgressBar(o.Progress, len(points))
 	var mu sync.Mutex
 	var failed error
 	for range min(workers, len(points)) {
 		wait.Go(func() {
 			for i := range next {
-				result, err := play(ctx, points[i])
+				result, err := runPoint(ctx, points[i])
 				mu.Lock()
 				if err == nil {
 					results[i] = result
-					progress.step(&points[i])
+					progress.advance(&points[i])
 				} else if failed == nil {
 					failed = fmt.Errorf("run %d of %d, %s with %d replicas: %w",
 						i+1, len(points), points[i].Protocol.Name, points[i].Replicas, err)
@@ -114,6 +114,6 @@ func (o *Options) runAll(ctx context.Context, points []measure.Point) ([]measure
 	}
 	close(next)
 	wait.Wait()
-	progress.end()
+	progress.finish()
 	return results, failed
 }

@@ -18,17 +18,17 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// fake is a target that responds after a delay, and can be stopped for a while.
-type fake struct {
-	took    time.Duration
+// fakeTarget is a target that responds after a delay, and can be stopped for a while.
+type fakeTarget struct {
+	latency time.Duration
 	stopped func() time.Duration // how long it remains stopped; nil means never
 	answer  func(n int64) Answer // result of the n-th operation; nil means that all succeed
 	started atomic.Int64
 }
 
-func (f *fake) Start(ctx context.Context, _ *wire.Op, done func(Answer)) {
+func (f *fakeTarget) Start(ctx context.Context, _ *wire.Op, done func(Answer)) {
 	n := f.started.Add(1)
-	took := f.took
+	took := f.latency
 	if f.stopped != nil {
 		took += f.stopped()
 	}
@@ -47,7 +47,7 @@ func (f *fake) Start(ctx context.Context, _ *wire.Op, done func(Answer)) {
 	}()
 }
 
-func config(load workload.Load, targets ...Target) Config {
+func newConfig(load workload.Load, targets ...Target) Config {
 	spec := &workload.Spec{Load: load, Writes: 50}
 	c := Config{Load: load, Warmup: time.Second, Duration: 10 * time.Second, Drain: time.Second}
 	for i, target := range targets {
@@ -61,8 +61,8 @@ func config(load workload.Load, targets ...Target) Config {
 	return c
 }
 
-// within checks that a value is between two bounds.
-func within(t *testing.T, what string, got, low, high float64) {
+// checkRange checks that a value is between two bounds.
+func checkRange(t *testing.T, what string, got, low, high float64) {
 	t.Helper()
 	if got < low || got > high {
 		t.Errorf("%s: %v, want %v to %v", what, got, low, high)
@@ -71,15 +71,15 @@ func within(t *testing.T, what string, got, low, high float64) {
 
 func TestClosedLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := config(workload.Load{Clients: 4}, &fake{took: 20 * time.Millisecond}, &fake{took: 50 * time.Millisecond})
+		c := newConfig(workload.Load{Clients: 4}, &fakeTarget{latency: 20 * time.Millisecond}, &fakeTarget{latency: 50 * time.Millisecond})
 		var seconds []SecondStats
 		c.OnSecond = func(s SecondStats) { seconds = append(seconds, s) }
 		o := Run(context.Background(), c)
 		// Four clients send 200 requests per second at 20 ms each, and 80 at 50 ms.
-		within(t, "rate of A", o.Rate(&o.Regions[0]), 199, 201)
-		within(t, "rate of B", o.Rate(&o.Regions[1]), 79, 81)
-		within(t, "median of B", o.Regions[1].Summary().P50, 50, 50.1)
-		within(t, "share of the fast path", float64(o.Total.Fast)/float64(o.Total.Commands), 0.49, 0.51)
+		checkRange(t, "rate of A", o.Rate(&o.Regions[0]), 199, 201)
+		checkRange(t, "rate of B", o.Rate(&o.Regions[1]), 79, 81)
+		checkRange(t, "median of B", o.Regions[1].Summary().P50, 50, 50.1)
+		checkRange(t, "share of the fast path", float64(o.Total.Fast)/float64(o.Total.Commands), 0.49, 0.51)
 		if o.Interrupted || len(o.Failures) > 0 || o.Total.Begun != o.Total.Answered || o.Measured != 10*time.Second {
 			t.Errorf("%+v", o)
 		}
@@ -104,44 +104,44 @@ func TestNoCoordinatedOmission(t *testing.T) {
 			}
 			return 7*time.Second - now
 		}
-		o := Run(context.Background(), config(workload.Load{Rate: 100}, &fake{took: time.Millisecond, stopped: stopped}))
+		o := Run(context.Background(), newConfig(workload.Load{Rate: 100}, &fakeTarget{latency: time.Millisecond, stopped: stopped}))
 		l := o.Total.Summary()
-		within(t, "begun", float64(o.Total.Begun), 900, 1100)
-		within(t, "median", l.P50, 1, 1.1)
-		within(t, "90th percentile", l.P90, 700, 1300)
-		within(t, "worst", l.Max, 1900, 2010)
-		within(t, "longest gap", float64(o.Total.Gap.Milliseconds()), 1900, 2010)
-		within(t, "start of this gap", float64(o.Regions[0].GapAt.Milliseconds()), 3900, 4010)
+		checkRange(t, "begun", float64(o.Total.Begun), 900, 1100)
+		checkRange(t, "median", l.P50, 1, 1.1)
+		checkRange(t, "90th percentile", l.P90, 700, 1300)
+		checkRange(t, "worst", l.Max, 1900, 2010)
+		checkRange(t, "longest gap", float64(o.Total.Gap.Milliseconds()), 1900, 2010)
+		checkRange(t, "start of this gap", float64(o.Regions[0].GapAt.Milliseconds()), 3900, 4010)
 	})
 }
 
-// blocking is a target that blocks in Start for a while, like a client without free slots.
-type blocking struct {
-	fake
+// blockingTarget is a target that blocks in Start for a while, like a client without free slots.
+type blockingTarget struct {
+	fakeTarget
 	until time.Time
 }
 
-func (b *blocking) Start(ctx context.Context, op *wire.Op, done func(Answer)) {
+func (b *blockingTarget) Start(ctx context.Context, op *wire.Op, done func(Answer)) {
 	time.Sleep(time.Until(b.until))
-	b.fake.Start(ctx, op, done)
+	b.fakeTarget.Start(ctx, op, done)
 }
 
-// TestBlockedStartCounts checks that latency is measured from the time when an operation was due, even if the client
+// TestLatencyIncludesBlockedStart checks that latency is measured from the time when an operation was due, even if the client
 // had to wait before it could be sent.
-func TestBlockedStartCounts(t *testing.T) {
+func TestLatencyIncludesBlockedStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &blocking{fake: fake{took: time.Millisecond}, until: time.Now().Add(4 * time.Second)}
-		o := Run(context.Background(), config(workload.Load{Rate: 100}, b))
-		within(t, "90th percentile", o.Total.Summary().P90, 1700, 2300) // three of ten seconds were delayed, by up to three seconds
-		within(t, "sent late", o.SendDelay.Max, 2900, 3010)
+		b := &blockingTarget{fakeTarget: fakeTarget{latency: time.Millisecond}, until: time.Now().Add(4 * time.Second)}
+		o := Run(context.Background(), newConfig(workload.Load{Rate: 100}, b))
+		checkRange(t, "90th percentile", o.Total.Summary().P90, 1700, 2300) // three of ten seconds were delayed, by up to three seconds
+		checkRange(t, "sent late", o.SendDelay.Max, 2900, 3010)
 	})
 }
 
-// TestNeverSent checks that an operation counts as not applied if it could not be sent in time.
-func TestNeverSent(t *testing.T) {
+// TestUnsentOperationIsNotApplied checks that an operation counts as not applied if it could not be sent in time.
+func TestUnsentOperationIsNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &blocking{until: time.Now().Add(time.Minute)}
-		o := Run(context.Background(), config(workload.Load{Rate: 10}, b))
+		b := &blockingTarget{until: time.Now().Add(time.Minute)}
+		o := Run(context.Background(), newConfig(workload.Load{Rate: 10}, b))
 		missed := o.Failures[Failure{"not sent in time", clients.NotApplied}]
 		if o.Total.Begun < 80 || missed != o.Total.Begun || o.Total.Refused != missed || o.Total.Answered != 0 {
 			t.Errorf("%d of %d not sent", missed, o.Total.Begun)
@@ -149,14 +149,14 @@ func TestNeverSent(t *testing.T) {
 	})
 }
 
-func TestOutcomes(t *testing.T) {
+func TestFailuresAreCountedByOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		truths := []func() (clients.Outcome, error){
 			func() (clients.Outcome, error) { return clients.Applied, nil },
 			func() (clients.Outcome, error) { return clients.NotApplied, nil },
 			func() (clients.Outcome, error) { return clients.Unknown, errors.New("the session is gone") },
 		}
-		f := &fake{took: time.Millisecond}
+		f := &fakeTarget{latency: time.Millisecond}
 		f.answer = func(n int64) Answer {
 			switch {
 			case n%10 == 1:
@@ -169,7 +169,7 @@ func TestOutcomes(t *testing.T) {
 			}
 			return Answer{Outcome: clients.Applied}
 		}
-		o := Run(context.Background(), config(workload.Load{Rate: 100}, f))
+		o := Run(context.Background(), newConfig(workload.Load{Rate: 100}, f))
 		p := &o.Total
 		if p.Begun != p.Answered+p.Errors() || p.Errors() != p.Refused+p.Unknown {
 			t.Errorf("some operations are missing: %+v", *p)
@@ -185,22 +185,22 @@ func TestOutcomes(t *testing.T) {
 		if r.Applied < 25 || r.NotApplied < 25 || r.Applied+r.NotApplied+r.Unknown != p.Unknown || r.Unknown < p.Unknown/2 {
 			t.Errorf("resolved %+v of %d", r, p.Unknown)
 		}
-		late, cancel := context.WithCancel(context.Background())
+		sendDelay, cancel := context.WithCancel(context.Background())
 		cancel()
-		if r := o.Resolve(late); r.Unknown != p.Unknown {
+		if r := o.Resolve(sendDelay); r.Unknown != p.Unknown {
 			t.Errorf("resolved %+v without time", r)
 		}
 	})
 }
 
-// TestInterrupt checks that an interrupt stops the load immediately, waits for operations in progress, and corrects
+// TestInterruptShortensMeasuredTime checks that an interrupt stops the load immediately, waits for operations in progress, and corrects
 // the measured time.
-func TestInterrupt(t *testing.T) {
+func TestInterruptShortensMeasuredTime(t *testing.T) {
 	for _, load := range []workload.Load{{Rate: 100}, {Clients: 5}} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 4*time.Second)
 			defer cancel()
-			o := Run(ctx, config(load, &fake{took: 1500 * time.Millisecond}))
+			o := Run(ctx, newConfig(load, &fakeTarget{latency: 1500 * time.Millisecond}))
 			if !o.Interrupted || o.Measured != 3*time.Second || o.Total.Begun != o.Total.Answered || o.Total.Begun == 0 {
 				t.Errorf("%v: %+v", load, o)
 			}
@@ -208,10 +208,10 @@ func TestInterrupt(t *testing.T) {
 	}
 }
 
-// TestSecondInterrupt checks that operations end with their context, and that their outcome is then unknown.
-func TestSecondInterrupt(t *testing.T) {
+// TestCancelledOperationsAreUnknown checks that operations end with their context, and that their outcome is then unknown.
+func TestCancelledOperationsAreUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := config(workload.Load{Clients: 5}, &fake{took: time.Hour})
+		c := newConfig(workload.Load{Clients: 5}, &fakeTarget{latency: time.Hour})
 		operations, cancel := context.WithTimeout(context.Background(), 12*time.Second)
 		defer cancel()
 		c.OperationContext = operations
@@ -223,16 +223,16 @@ func TestSecondInterrupt(t *testing.T) {
 	})
 }
 
-func TestFill(t *testing.T) {
+func TestFillResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := Run(context.Background(), config(workload.Load{Rate: 50}, &fake{took: 10 * time.Millisecond},
-			&fake{took: 30 * time.Millisecond}))
+		o := Run(context.Background(), newConfig(workload.Load{Rate: 50}, &fakeTarget{latency: 10 * time.Millisecond},
+			&fakeTarget{latency: 30 * time.Millisecond}))
 		var r measure.Result
 		o.FillResult(&r)
 		if len(r.Regions) != 2 || r.Begun != o.Total.Begun || r.FastShare == nil || r.DurationS != 10 {
 			t.Errorf("%+v", r)
 		}
-		within(t, "median of B", r.Regions[1].Execution.P50, 30, 30.1)
+		checkRange(t, "median of B", r.Regions[1].Execution.P50, 30, 30.1)
 		if len(r.ExecCDF) != len(measure.Quantiles) || r.ExecCDF[0] > r.ExecCDF[len(r.ExecCDF)-1] {
 			t.Errorf("distribution %v", r.ExecCDF)
 		}

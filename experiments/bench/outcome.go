@@ -23,7 +23,7 @@ type Outcome struct {
 	SendDelay   measure.Latency  // delay between due and sent, in milliseconds
 	Seconds     []SecondStats
 
-	unsure []Answer
+	unresolved []Answer
 }
 
 // Stats contains the operations of one region, of one kind, or all of them.
@@ -60,9 +60,9 @@ func (p *Stats) add(other *Stats) {
 func (p *Stats) Errors() int { return p.Applied + p.Refused + p.Unknown }
 
 // Summary returns the distribution in milliseconds.
-func (p *Stats) Summary() measure.Latency { return summary(p.Latency) }
+func (p *Stats) Summary() measure.Latency { return summarize(p.Latency) }
 
-func summary(h *hdrhistogram.Histogram) measure.Latency {
+func summarize(h *hdrhistogram.Histogram) measure.Latency {
 	if h.TotalCount() == 0 {
 		return measure.Latency{}
 	}
@@ -79,19 +79,19 @@ func (r *runner) outcome(interrupted bool, seconds []SecondStats) *Outcome {
 		Interrupted: interrupted, Seconds: seconds, Total: Stats{Name: "all", Latency: newHistogram()},
 		Kinds: map[string]Stats{}, Failures: map[Failure]int{},
 	}
-	late := newHistogram()
+	sendDelay := newHistogram()
 	for _, g := range r.regions {
-		rec := g.record
+		rec := g.recorder
 		rec.mu.Lock()
 		o.Measured = rec.to - rec.from
-		rec.responded(rec.to)
-		part := Stats{
-			Name: g.Name, Begun: rec.begun, Answered: rec.answered, ResponsesInWindow: rec.done, Commands: rec.commands, Fast: rec.fast,
+		rec.updateGap(rec.to)
+		stats := Stats{
+			Name: g.Name, Begun: rec.begun, Answered: rec.answered, ResponsesInWindow: rec.responsesInWindow, Commands: rec.commands, Fast: rec.fast,
 			Gap: rec.gap, GapAt: rec.gapAt, Latency: newHistogram(),
 		}
-		late.Merge(rec.late)
+		sendDelay.Merge(rec.sendDelay)
 		for name, h := range rec.kinds {
-			part.Latency.Merge(h)
+			stats.Latency.Merge(h)
 			kind, known := o.Kinds[name]
 			if !known {
 				kind = Stats{Name: name, Latency: newHistogram()}
@@ -104,19 +104,19 @@ func (r *runner) outcome(interrupted bool, seconds []SecondStats) *Outcome {
 			o.Failures[failure] += n
 			switch failure.Outcome {
 			case clients.Applied:
-				part.Applied += n
+				stats.Applied += n
 			case clients.NotApplied:
-				part.Refused += n
+				stats.Refused += n
 			default:
-				part.Unknown += n
+				stats.Unknown += n
 			}
 		}
-		o.unsure = append(o.unsure, rec.unsure...)
+		o.unresolved = append(o.unresolved, rec.unresolved...)
 		rec.mu.Unlock()
-		o.Regions = append(o.Regions, part)
-		o.Total.add(&part)
+		o.Regions = append(o.Regions, stats)
+		o.Total.add(&stats)
 	}
-	o.SendDelay = summary(late)
+	o.SendDelay = summarize(sendDelay)
 	return o
 }
 
@@ -147,7 +147,7 @@ type Resolved struct{ Applied, NotApplied, Unknown int }
 // Resolve looks up the unknown outcomes, until ctx ends.
 func (o *Outcome) Resolve(ctx context.Context) Resolved {
 	r := Resolved{Unknown: o.Total.Unknown}
-	for _, a := range o.unsure {
+	for _, a := range o.unresolved {
 		outcome, err := a.Resolve(ctx)
 		switch {
 		case ctx.Err() != nil:

@@ -14,19 +14,19 @@ import (
 
 // Histograms use microseconds with three significant digits.
 const (
-	latencyMax = 10 * time.Minute
-	digits     = 3
+	latencyMax        = 10 * time.Minute
+	significantDigits = 3
 )
 
 func newHistogram() *hdrhistogram.Histogram {
-	return hdrhistogram.New(1, latencyMax.Microseconds(), digits)
+	return hdrhistogram.New(1, latencyMax.Microseconds(), significantDigits)
 }
 
 func percentile(h *hdrhistogram.Histogram, percent float64) time.Duration {
 	return time.Duration(h.ValueAtPercentile(percent)) * time.Microsecond
 }
 
-func count(h *hdrhistogram.Histogram, d time.Duration) {
+func recordLatency(h *hdrhistogram.Histogram, d time.Duration) {
 	// This cannot fail, because the value is within the bounds of the histogram.
 	_ = h.RecordValue(min(max(d, time.Microsecond), latencyMax).Microseconds())
 }
@@ -39,8 +39,8 @@ type Failure struct {
 
 func (f Failure) String() string { return fmt.Sprintf("%s (%s)", f.Cause, f.Outcome) }
 
-// kind returns the name of an operation in tables.
-func kind(op *wire.Op) string {
+// kindName returns the name of an operation in tables.
+func kindName(op *wire.Op) string {
 	switch op.Kind {
 	case wire.OpPut:
 		return "put"
@@ -60,20 +60,20 @@ var Kinds = []string{"get", "put", "add", "txn"}
 type recorder struct {
 	from, to time.Duration // operations that are due in this interval are measured
 
-	mu       sync.Mutex
-	kinds    map[string]*hdrhistogram.Histogram
-	late     *hdrhistogram.Histogram // delay between due and sent
-	begun    int
-	answered int
-	done     int // responses in the measured time
-	commands int
-	fast     int
-	failures map[Failure]int
-	unsure   []Answer
-	last     time.Duration // last response in the measured time
-	gap      time.Duration
-	gapAt    time.Duration
-	open     int
+	mu                sync.Mutex
+	kinds             map[string]*hdrhistogram.Histogram
+	sendDelay         *hdrhistogram.Histogram // delay between due and sent
+	begun             int
+	answered          int
+	responsesInWindow int // responses in the measured time
+	commands          int
+	fast              int
+	failures          map[Failure]int
+	unresolved        []Answer
+	lastResponse      time.Duration // last response in the measured time
+	gap               time.Duration
+	gapAt             time.Duration
+	inFlight          int
 
 	recent       *hdrhistogram.Histogram // since the last call of second
 	recentErrors int
@@ -81,46 +81,46 @@ type recorder struct {
 
 func newRecorder(from, to time.Duration) *recorder {
 	return &recorder{
-		from: from, to: to, kinds: map[string]*hdrhistogram.Histogram{}, late: newHistogram(),
-		failures: map[Failure]int{}, last: from, recent: newHistogram(),
+		from: from, to: to, kinds: map[string]*hdrhistogram.Histogram{}, sendDelay: newHistogram(),
+		failures: map[Failure]int{}, lastResponse: from, recent: newHistogram(),
 	}
 }
 
-func (r *recorder) measures(due time.Duration) bool { return due >= r.from && due < r.to }
+func (r *recorder) inWindow(due time.Duration) bool { return due >= r.from && due < r.to }
 
 func (r *recorder) begin(due, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.open++
-	if r.measures(due) {
+	r.inFlight++
+	if r.inWindow(due) {
 		r.begun++
-		count(r.late, now-due)
+		recordLatency(r.sendDelay, now-due)
 	}
 }
 
-// unsureMax limits the number of unknown outcomes that are looked up at the end.
-const unsureMax = 10_000
+// unresolvedMax limits the number of unknown outcomes that are looked up at the end.
+const unresolvedMax = 10_000
 
 func (r *recorder) end(kind string, due, now time.Duration, a Answer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.open--
-	measured := r.measures(due)
+	r.inFlight--
+	measured := r.inWindow(due)
 	if a.Cause != "" {
 		r.recentErrors++
 		if !measured {
 			return
 		}
 		r.failures[Failure{a.Cause, a.Outcome}]++
-		if a.Resolve != nil && len(r.unsure) < unsureMax {
-			r.unsure = append(r.unsure, a)
+		if a.Resolve != nil && len(r.unresolved) < unresolvedMax {
+			r.unresolved = append(r.unresolved, a)
 		}
 		return
 	}
-	count(r.recent, now-due)
-	if r.measures(now) {
-		r.done++
-		r.responded(now)
+	recordLatency(r.recent, now-due)
+	if r.inWindow(now) {
+		r.responsesInWindow++
+		r.updateGap(now)
 	}
 	if !measured {
 		return
@@ -131,7 +131,7 @@ func (r *recorder) end(kind string, due, now time.Duration, a Answer) {
 		h = newHistogram()
 		r.kinds[kind] = h
 	}
-	count(h, now-due)
+	recordLatency(h, now-due)
 	if a.Command {
 		r.commands++
 		if a.Fast {
@@ -140,23 +140,23 @@ func (r *recorder) end(kind string, due, now time.Duration, a Answer) {
 	}
 }
 
-// responded updates the longest time without a response. Responses might be slightly out of order.
-func (r *recorder) responded(now time.Duration) {
-	if now-r.last > r.gap {
-		r.gap, r.gapAt = now-r.last, r.last-r.from
+// updateGap updates the longest time without a response. Responses might be slightly out of order.
+func (r *recorder) updateGap(now time.Duration) {
+	if now-r.lastResponse > r.gap {
+		r.gap, r.gapAt = now-r.lastResponse, r.lastResponse-r.from
 	}
-	r.last = max(r.last, now)
+	r.lastResponse = max(r.lastResponse, now)
 }
 
-// second adds the measurements since the previous call.
-func (r *recorder) second(latencies *hdrhistogram.Histogram, s *SecondStats) {
+// takeRecent adds the measurements since the previous call.
+func (r *recorder) takeRecent(latencies *hdrhistogram.Histogram, s *SecondStats) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	latencies.Merge(r.recent)
 	r.recent.Reset()
 	s.Errors += r.recentErrors
 	r.recentErrors = 0
-	s.Open += r.open
+	s.InFlight += r.inFlight
 }
 
 // stop ends the measured time early.
@@ -166,11 +166,11 @@ func (r *recorder) stop(now time.Duration) {
 	r.to = min(r.to, max(now, r.from))
 }
 
-// missed counts a request that was due but never sent.
-func (r *recorder) missed(due time.Duration) {
+// recordUnsent counts a request that was due but never sent.
+func (r *recorder) recordUnsent(due time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.measures(due) {
+	if r.inWindow(due) {
 		r.begun++
 		r.failures[Failure{"not sent in time", clients.NotApplied}]++
 	}

@@ -35,7 +35,7 @@ type SecondStats struct {
 	Warmup   bool
 	Answers  int
 	Errors   int
-	Open     int // operations in progress
+	InFlight int // operations in progress
 	P50, P99 time.Duration
 	Max      time.Duration
 }
@@ -43,17 +43,17 @@ type SecondStats struct {
 // runner is the state of a run.
 type runner struct {
 	Config
-	began   time.Time
-	regions []*region
-	clients sync.WaitGroup
-	open    sync.WaitGroup // operations
+	began    time.Time
+	regions  []*region
+	clients  sync.WaitGroup
+	inFlight sync.WaitGroup // operations
 }
 
 // region is a Region with its measurements.
 type region struct {
 	*Region
-	record  *recorder
-	drawing sync.Mutex // guards its Source
+	recorder *recorder
+	sourceMu sync.Mutex // guards its Source
 }
 
 // errorPause avoids that a client retries in a tight loop.
@@ -67,28 +67,28 @@ func Run(ctx context.Context, config Config) *Outcome {
 		r.OperationContext = context.Background()
 	}
 	for i := range r.Regions {
-		g := &region{Region: &r.Regions[i], record: newRecorder(r.Warmup, r.Warmup+r.Duration)}
+		g := &region{Region: &r.Regions[i], recorder: newRecorder(r.Warmup, r.Warmup+r.Duration)}
 		r.regions = append(r.regions, g)
 		if r.Load.IsOpen() {
-			r.clients.Go(func() { r.arrivals(ctx, g) })
+			r.clients.Go(func() { r.runOpenLoop(ctx, g) })
 		} else {
-			r.loops(ctx, g)
+			r.startClosedLoops(ctx, g)
 		}
 	}
-	over := make(chan struct{})
-	var watching sync.WaitGroup
+	finished := make(chan struct{})
+	var collecting sync.WaitGroup
 	var seconds []SecondStats
-	watching.Go(func() { seconds = r.watch(over) })
+	collecting.Go(func() { seconds = r.collectSeconds(finished) })
 	interrupted := !sleep(ctx, r.Warmup+r.Duration)
 	if interrupted {
 		for _, g := range r.regions {
-			g.record.stop(r.now())
+			g.recorder.stop(r.now())
 		}
 	}
 	r.clients.Wait()
-	r.open.Wait()
-	close(over)
-	watching.Wait()
+	r.inFlight.Wait()
+	close(finished)
+	collecting.Wait()
 	return r.outcome(interrupted, seconds)
 }
 
@@ -109,8 +109,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// arrivals is the open loop of a region.
-func (r *runner) arrivals(ctx context.Context, g *region) {
+// runOpenLoop is the open loop of a region.
+func (r *runner) runOpenLoop(ctx context.Context, g *region) {
 	end := r.Warmup + r.Duration
 	due := time.Duration(0)
 	for i := 0; ; i++ {
@@ -119,56 +119,56 @@ func (r *runner) arrivals(ctx context.Context, g *region) {
 			return
 		}
 		if r.now() > end+r.Drain {
-			g.record.missed(due)
+			g.recorder.recordUnsent(due)
 			continue
 		}
-		r.start(g, i, due, func(Answer) {})
+		r.startOp(g, i, due, func(Answer) {})
 	}
 }
 
-// loops starts the clients of a closed loop.
-func (r *runner) loops(ctx context.Context, g *region) {
+// startClosedLoops starts the clients of a closed loop.
+func (r *runner) startClosedLoops(ctx context.Context, g *region) {
 	for i := range r.Load.Clients {
 		stagger := g.Source.StartDelay()
 		r.clients.Go(func() {
 			answers := make(chan Answer, 1)
-			for going := sleep(ctx, stagger); going && r.now() < r.Warmup+r.Duration; {
-				r.start(g, i, r.now(), func(a Answer) { answers <- a })
+			for running := sleep(ctx, stagger); running && r.now() < r.Warmup+r.Duration; {
+				r.startOp(g, i, r.now(), func(a Answer) { answers <- a })
 				if a := <-answers; a.Cause != "" {
-					going = sleep(ctx, errorPause)
+					running = sleep(ctx, errorPause)
 				}
-				going = going && ctx.Err() == nil
+				running = running && ctx.Err() == nil
 			}
 		})
 	}
 }
 
-// start sends the next request of a region. The client number selects the target.
-func (r *runner) start(g *region, client int, due time.Duration, then func(Answer)) {
-	g.drawing.Lock()
+// startOp sends the next request of a region. The client number selects the target.
+func (r *runner) startOp(g *region, client int, due time.Duration, done func(Answer)) {
+	g.sourceMu.Lock()
 	op := g.Source.NextOp()
-	g.drawing.Unlock()
-	r.open.Add(1)
-	g.record.begin(due, r.now())
-	name := kind(&op) // the target may modify the operation
+	g.sourceMu.Unlock()
+	r.inFlight.Add(1)
+	g.recorder.begin(due, r.now())
+	name := kindName(&op) // the target may modify the operation
 	g.Targets[client%len(g.Targets)].Start(r.OperationContext, &op, func(a Answer) {
-		g.record.end(name, due, r.now(), a)
-		then(a)
-		r.open.Done()
+		g.recorder.end(name, due, r.now(), a)
+		done(a)
+		r.inFlight.Done()
 	})
 }
 
-// watch collects a summary every second until the run is over.
-func (r *runner) watch(over <-chan struct{}) []SecondStats {
+// collectSeconds collects a summary every second until the run is over.
+func (r *runner) collectSeconds(finished <-chan struct{}) []SecondStats {
 	var seconds []SecondStats
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for {
 		select {
-		case <-over:
+		case <-finished:
 			return seconds
 		case <-ticker.C:
-			s := r.second()
+			s := r.takeSecond()
 			seconds = append(seconds, s)
 			if r.OnSecond != nil {
 				r.OnSecond(s)
@@ -177,12 +177,12 @@ func (r *runner) watch(over <-chan struct{}) []SecondStats {
 	}
 }
 
-func (r *runner) second() SecondStats {
+func (r *runner) takeSecond() SecondStats {
 	at := (r.now() - r.Warmup).Round(time.Second / 10)
 	s := SecondStats{At: at, Warmup: at <= 0}
 	all := newHistogram()
 	for _, g := range r.regions {
-		g.record.second(all, &s)
+		g.recorder.takeRecent(all, &s)
 	}
 	s.Answers = int(all.TotalCount())
 	s.P50, s.P99, s.Max = percentile(all, 50), percentile(all, 99), time.Duration(all.Max())*time.Microsecond

@@ -33,23 +33,23 @@ type Routing struct {
 }
 
 // ClientTarget returns a Target that uses a client of the cluster.
-func ClientTarget(c *clients.Client, place Routing) Target { return &client{c, place} }
+func ClientTarget(c *clients.Client, routing Routing) Target { return &clientTarget{c, routing} }
 
-type client struct {
+type clientTarget struct {
 	*clients.Client
-	place Routing
+	routing Routing
 }
 
-func (c *client) Start(ctx context.Context, op *wire.Op, done func(Answer)) {
-	request := clients.Request{Payload: wire.AppendOp(nil, op), Replica: c.place.Replica}
+func (c *clientTarget) Start(ctx context.Context, op *wire.Op, done func(Answer)) {
+	request := clients.Request{Payload: wire.AppendOp(nil, op), Replica: c.routing.Replica}
 	if op.Kind == wire.OpGet {
-		request.ReadOnly, request.Consistency = true, c.place.Consistency
+		request.ReadOnly, request.Consistency = true, c.routing.Consistency
 	}
-	request.Done = func(reply clients.Reply, err error) { done(c.answer(reply, err, request.ReadOnly)) }
+	request.Done = func(reply clients.Reply, err error) { done(c.toAnswer(reply, err, request.ReadOnly)) }
 	c.Client.Raw().Start(ctx, request)
 }
 
-func (c *client) answer(reply clients.Reply, err error, reads bool) Answer {
+func (c *clientTarget) toAnswer(reply clients.Reply, err error, readOnly bool) Answer {
 	if err == nil {
 		result, err := wire.DecodeResult(reply.Result)
 		switch {
@@ -58,7 +58,7 @@ func (c *client) answer(reply clients.Reply, err error, reads bool) Answer {
 		case result.Status != wire.OpOK:
 			return Answer{Cause: "rejected by the state machine", Outcome: clients.NotApplied}
 		}
-		return Answer{Outcome: clients.Applied, Command: !reads, Fast: reply.Fast, Result: result}
+		return Answer{Outcome: clients.Applied, Command: !readOnly, Fast: reply.Fast, Result: result}
 	}
 	failed, ok := errors.AsType[*clients.Error](err)
 	if !ok {

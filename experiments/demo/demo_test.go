@@ -20,15 +20,15 @@ import (
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
-func defaults() Options {
+func defaultOptions() Options {
 	return Options{
 		Replicas: ReplicasDefault, Duration: DurationDefault, Clients: ClientsDefault,
 		Writes: WritesDefault, RTT: RTTDefault, Seed: 1, Out: io.Discard,
 	}
 }
 
-// table writes a profile with n sites at the same distance, and returns its path.
-func table(t *testing.T, n int, rtt float64) string {
+// writeProfile writes a profile with n sites at the same distance, and returns its path.
+func writeProfile(t *testing.T, n int, rtt float64) string {
 	t.Helper()
 	var file struct {
 		Sites []string    `json:"sites"`
@@ -51,7 +51,7 @@ func table(t *testing.T, n int, rtt float64) string {
 	return path
 }
 
-func TestOptionsRefused(t *testing.T) {
+func TestInvalidOptionsAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(o *Options)
@@ -66,15 +66,15 @@ func TestOptionsRefused(t *testing.T) {
 		{"kill of an unknown replica", func(o *Options) { o.Kill = &Kill{Replica: 6} }, "kill 6@0s: there are replicas 1 to 5"},
 		{"kill after the end", func(o *Options) { o.Kill = &Kill{1, o.Duration} }, "over after 15s"},
 		{"no such table", func(o *Options) { o.RTT = "wan4" }, "wan3, wan5, wan7, none, or a file"},
-		{"small table", func(o *Options) { o.RTT = table(t, 3, 1) }, "take 5 sites"},
+		{"small table", func(o *Options) { o.RTT = writeProfile(t, 3, 1) }, "take 5 sites"},
 	} {
-		o := defaults()
+		o := defaultOptions()
 		c.change(&o)
 		if err := o.Validate(); err == nil || !strings.Contains(err.Error(), c.why) {
 			t.Errorf("%s: %v, want an error about %q", c.name, err, c.why)
 		}
 	}
-	o := defaults()
+	o := defaultOptions()
 	if err := o.Validate(); err != nil {
 		t.Errorf("the defaults: %v", err)
 	}
@@ -99,7 +99,7 @@ func TestProfileTakesSitesFromOneTable(t *testing.T) {
 		sites    string
 	}{
 		{"wan5", 3, "VA CA OR"}, {"wan5", 5, "VA CA OR JP EU"}, {"wan5", 7, "VA CA OR JP EU SP SG"},
-		{"wan3", 3, "VA CA OR"}, {"wan7", 7, "VA CA OR JP EU SP SG"}, {table(t, 7, 1), 5, "A B C D E"},
+		{"wan3", 3, "VA CA OR"}, {"wan7", 7, "VA CA OR JP EU SP SG"}, {writeProfile(t, 7, 1), 5, "A B C D E"},
 	} {
 		o := Options{RTT: c.rtt, Replicas: c.replicas}
 		p, err := o.profile()
@@ -124,8 +124,8 @@ func TestClientsAreNextToTheirReplica(t *testing.T) {
 	}
 }
 
-// sample returns a report with a killed replica and an undecided check.
-func sample() *Report {
+// sampleReport returns a report with a killed replica and an undecided check.
+func sampleReport() *Report {
 	r := &Report{
 		Replicas: 3, Throughput: 35, CPUMicrosPerOp: 12.25, Linearizable: new(true), SuspicionMS: 1000,
 		Settings: Settings{RTT: "wan3", DurationMS: 2000, Clients: 10, Writes: 50, Kill: "2@1s", Verify: true, Seed: 1},
@@ -140,16 +140,16 @@ func sample() *Report {
 	return r
 }
 
-func TestTotals(t *testing.T) {
-	r := sample()
+func TestReportTotals(t *testing.T) {
+	r := sampleReport()
 	if r.TotalOps != 70 || r.Errors != 0 || r.MaxGapMS != 61 {
 		t.Errorf("%d operations of all regions, %d errors and %v ms of those not killed", r.TotalOps, r.Errors, r.MaxGapMS)
 	}
 }
 
-func TestJSON(t *testing.T) {
+func TestReportJSON(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "report.json")
-	if err := sample().write(path); err != nil {
+	if err := sampleReport().write(path); err != nil {
 		t.Fatal(err)
 	}
 	body, err := os.ReadFile(path)
@@ -181,9 +181,9 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-func TestTable(t *testing.T) {
+func TestReportTable(t *testing.T) {
 	var out bytes.Buffer
-	sample().print(&out)
+	sampleReport().print(&out)
 	want := `
   region   replica  ops  p50 ms  p99 ms  fast path  nearest quorum ms  errors  longest gap ms  at s
       VA         1   50    60.1    80.0     87.5 %               59.9       0            61.0   0.1
@@ -199,7 +199,7 @@ kill 2@1s: replicas are suspected after 1000 ms; the longest gap in other region
 	}
 }
 
-func TestVerdict(t *testing.T) {
+func TestReportErr(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(r *Report)
@@ -209,21 +209,21 @@ func TestVerdict(t *testing.T) {
 		{"errors in other regions", func(r *Report) { r.Errors = 2 }, "2 operations had no definite result"},
 		{"nothing done", func(r *Report) { r.TotalOps = 0 }, "no operation"},
 		{"undecided", func(r *Report) { r.StateEqual = nil }, "equality of the states is undecided"},
-		{"violated", func(r *Report) { r.Linearizable = new(false); r.problem("because") }, "linearizability is violated\nbecause"},
+		{"violated", func(r *Report) { r.Linearizable = new(false); r.addProblem("because") }, "linearizability is violated\nbecause"},
 		{"not requested", func(r *Report) { r.Settings.Verify, r.StateEqual, r.Linearizable = false, nil, nil }, ""},
 	} {
-		r := sample()
+		r := sampleReport()
 		r.StateEqual = new(true)
 		c.change(r)
-		err := r.verdict()
+		err := r.err()
 		if c.why == "" && err != nil || c.why != "" && (!errors.Is(err, ErrFailed) || !strings.Contains(err.Error(), c.why)) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
 }
 
-// start runs a cluster and checks that it removes its temporary files.
-func start(t *testing.T, o Options) *Report {
+// runDemo runs a cluster and checks that it removes its temporary files.
+func runDemo(t *testing.T, o Options) *Report {
 	t.Helper()
 	defer goleak.VerifyNone(t)
 	dir := t.TempDir()
@@ -247,10 +247,10 @@ func start(t *testing.T, o Options) *Report {
 	return report
 }
 
-func TestRunOnBareSockets(t *testing.T) {
-	o := defaults()
+func TestRunWithoutEmulator(t *testing.T) {
+	o := defaultOptions()
 	o.Replicas, o.Duration, o.Clients, o.RTT, o.Verify, o.Conflict = 3, 500*time.Millisecond, 4, RTTNone, true, 20
-	report := start(t, o)
+	report := runDemo(t, o)
 	if *report.Linearizable != true || *report.StateEqual != true || report.HistoryOps < report.TotalOps {
 		t.Errorf("%+v", report)
 	}
@@ -264,10 +264,10 @@ func TestRunOnBareSockets(t *testing.T) {
 // TestRunWithKill kills a replica. Its clients should switch to another one.
 func TestRunWithKill(t *testing.T) {
 	longtest.Only(t, "waits for a suspicion")
-	o := defaults()
-	o.Replicas, o.Duration, o.Clients, o.RTT, o.Verify, o.Conflict = 3, 3*time.Second, 4, table(t, 3, 20), true, 30
+	o := defaultOptions()
+	o.Replicas, o.Duration, o.Clients, o.RTT, o.Verify, o.Conflict = 3, 3*time.Second, 4, writeProfile(t, 3, 20), true, 30
 	o.Kill = &Kill{Replica: 2, At: 200 * time.Millisecond}
-	report := start(t, o)
+	report := runDemo(t, o)
 	for i, row := range report.Regions {
 		if row.Ops == 0 || row.Killed != (i == 1) || row.NearestQuorumRTTMS == nil || *row.NearestQuorumRTTMS != 20 {
 			t.Errorf("%+v", row)
@@ -275,9 +275,9 @@ func TestRunWithKill(t *testing.T) {
 	}
 }
 
-// TestRunFails checks that a failed run still writes a report.
-func TestRunFails(t *testing.T) {
-	o := defaults()
+// TestFailedRunWritesReport checks that a failed run still writes a report.
+func TestFailedRunWritesReport(t *testing.T) {
+	o := defaultOptions()
 	o.JSON = filepath.Join(t.TempDir(), "report.json")
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "absent"))
 	report, err := Run(t.Context(), o)

@@ -82,9 +82,9 @@ func (o *Options) Validate() error {
 		return fmt.Errorf("duration %v: must be between 100ms and %v", o.Duration, durationMax)
 	case o.Clients < 1 || o.Clients > clientsMax:
 		return fmt.Errorf("%d clients per region: must be between 1 and %d", o.Clients, clientsMax)
-	case !percentage(o.Conflict):
+	case !isPercentage(o.Conflict):
 		return fmt.Errorf("conflict %v: need a percentage, 0 to 100", o.Conflict)
-	case !percentage(o.Writes):
+	case !isPercentage(o.Writes):
 		return fmt.Errorf("writes %v: need a percentage, 0 to 100", o.Writes)
 	case o.Kill != nil && int(o.Kill.Replica) > o.Replicas:
 		return fmt.Errorf("kill %v: there are replicas 1 to %d", o.Kill, o.Replicas)
@@ -95,7 +95,7 @@ func (o *Options) Validate() error {
 	return err
 }
 
-func percentage(p float64) bool { return p >= 0 && p <= 100 }
+func isPercentage(p float64) bool { return p >= 0 && p <= 100 }
 
 // profile returns the round trips between the regions, or nil if nothing is emulated.
 func (o *Options) profile() (*wan.Profile, error) {

@@ -125,12 +125,12 @@ func (r *Report) add(row Region) {
 	}
 }
 
-func (r *Report) problem(format string, args ...any) {
+func (r *Report) addProblem(format string, args ...any) {
 	r.Problems = append(r.Problems, fmt.Sprintf(format, args...))
 }
 
-// verdict returns the reason if the run has failed, or nil.
-func (r *Report) verdict() error {
+// err returns the reason if the run has failed, or nil.
+func (r *Report) err() error {
 	var reasons []error
 	if r.TotalOps == 0 {
 		reasons = append(reasons, errors.New("no operation succeeded"))
@@ -141,7 +141,7 @@ func (r *Report) verdict() error {
 	}
 	if r.Settings.Verify {
 		reasons = append(reasons,
-			unproved("linearizability", r.Linearizable), unproved("equality of the states", r.StateEqual))
+			checkProved("linearizability", r.Linearizable), checkProved("equality of the states", r.StateEqual))
 	}
 	if err := errors.Join(reasons...); err != nil {
 		for _, problem := range r.Problems {
@@ -152,7 +152,7 @@ func (r *Report) verdict() error {
 	return nil
 }
 
-func unproved(what string, answer *bool) error {
+func checkProved(what string, answer *bool) error {
 	switch {
 	case answer == nil:
 		return fmt.Errorf("%s is undecided", what)
@@ -177,7 +177,7 @@ func (r *Report) write(path string) error {
 // millis converts a duration to milliseconds with three decimals.
 func millis(d time.Duration) float64 { return math.Round(float64(d)/1e3) / 1e3 }
 
-func yesNo(answer *bool, asked bool) string {
+func formatCheck(answer *bool, asked bool) string {
 	switch {
 	case !asked:
 		return "not checked"

@@ -38,15 +38,15 @@ var ErrFailed = errors.New("the demonstration failed")
 
 // run is the state of a run.
 type run struct {
-	options  Options
-	origin   time.Time
-	tracer   *tracer // nil without a trace
-	cluster  *loopback.Cluster
-	clients  []*clients.Client // by region
-	recorder *history.Recorder // nil without verification
-	page     net.Listener      // serves the live page
-	outcome  *bench.Outcome    // nil until the load has ended
-	cpu      time.Duration     // processor time since the end of the warm-up
+	options      Options
+	origin       time.Time
+	tracer       *tracer // nil without a trace
+	cluster      *loopback.Cluster
+	clients      []*clients.Client // by region
+	recorder     *history.Recorder // nil without verification
+	pageListener net.Listener      // serves the live page
+	outcome      *bench.Outcome    // nil until the load has ended
+	cpu          time.Duration     // processor time since the end of the warm-up
 }
 
 // Run runs a cluster. Progress and tables are written to Options.Out and the report to Options.JSON. The report is
@@ -68,7 +68,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		err = errors.Join(err, report.write(o.JSON))
 	}
 	if o.Keep && r.cluster != nil && ctx.Err() == nil {
-		r.keep(ctx)
+		r.keepRunning(ctx)
 	}
 	return report, errors.Join(err, r.close())
 }
@@ -89,7 +89,7 @@ func (r *run) run(ctx context.Context) (*Report, error) {
 	}
 	r.verify(ctx, report)
 	report.print(r.options.Out)
-	return report, report.verdict()
+	return report, report.err()
 }
 
 // start starts the replicas and then the clients.
@@ -110,7 +110,7 @@ func (r *run) start(ctx context.Context) error {
 		Replicas: o.Replicas, Profile: profile, Seed: o.Seed,
 		Configure: func(c *server.Config) {
 			if r.tracer != nil {
-				c.Trace = r.tracer.line
+				c.Trace = r.tracer.writeLine
 			}
 		},
 	})
@@ -120,7 +120,7 @@ func (r *run) start(ctx context.Context) error {
 	if err := r.servePage(); err != nil {
 		return err
 	}
-	r.introduce()
+	r.printIntro()
 	regions := []int{0, 1, 2, 3, 4, 5, 6}[:o.Replicas]
 	r.clients, err = r.cluster.DialAll(ctx, regions,
 		clients.WithTimeout(operationTimeout), clients.WithInFlight(max(o.Clients, 16)))
@@ -129,7 +129,7 @@ func (r *run) start(ctx context.Context) error {
 
 // servePage serves the live page with all replicas, at any free port.
 func (r *run) servePage() (err error) {
-	if r.page, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+	if r.pageListener, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		return fmt.Errorf("serve the live page: %w", err)
 	}
 	mux, urls := http.NewServeMux(), []string{}
@@ -141,11 +141,11 @@ func (r *run) servePage() (err error) {
 	}
 	mux.Handle("/{$}", admin.Page(urls...))
 	web := &http.Server{Handler: mux, ReadHeaderTimeout: time.Second}
-	go web.Serve(r.page) //nolint:errcheck // it always returns an error, when the listener is closed
+	go web.Serve(r.pageListener) //nolint:errcheck // it always returns an error, when the listener is closed
 	return nil
 }
 
-func (r *run) introduce() {
+func (r *run) printIntro() {
 	network := "sockets on loopback without delays"
 	if r.cluster.Profile != nil {
 		network = fmt.Sprintf("round trips of %s", r.cluster.Profile.Name)
@@ -153,7 +153,7 @@ func (r *run) introduce() {
 	r.printf("%d replicas and %d clients for each; %s\n", r.options.Replicas, r.options.Clients, network)
 	r.printf("%v %% puts, %v %% of the operations on one shared key; seed %d\n",
 		r.options.Writes, r.options.Conflict, r.options.Seed)
-	r.printf("watch it at http://%s\n", r.page.Addr())
+	r.printf("watch it at http://%s\n", r.pageListener.Addr())
 }
 
 // measure runs the clients until all operations have ended. If this was requested, it also kills a replica.
@@ -172,7 +172,7 @@ func (r *run) measure(ctx context.Context) error {
 	}
 	var before atomic.Int64
 	time.AfterFunc(warmUp, func() { before.Store(int64(loopback.CPUTime())) })
-	r.outcome = bench.Run(ctx, r.load(ctx))
+	r.outcome = bench.Run(ctx, r.benchConfig(ctx))
 	r.cpu = loopback.CPUTime() - time.Duration(before.Load())
 	killing.Wait()
 	if ctx.Err() != nil {
@@ -181,20 +181,20 @@ func (r *run) measure(ctx context.Context) error {
 	return errors.Join(failed, r.cluster.Err())
 }
 
-func (r *run) load(ctx context.Context) bench.Config {
+func (r *run) benchConfig(ctx context.Context) bench.Config {
 	o := &r.options
 	load := workload.Load{Clients: o.Clients}
 	spec := &workload.Spec{
 		Load: load, Conflict: o.Conflict, Writes: o.Writes, ValueBytes: valueBytes, OwnKeys: keysPerClient * o.Clients,
 	}
-	config := bench.Config{Load: load, Warmup: warmUp, Duration: o.Duration, OperationContext: ctx, OnSecond: r.progress}
+	config := bench.Config{Load: load, Warmup: warmUp, Duration: o.Duration, OperationContext: ctx, OnSecond: r.printProgress}
 	for i, client := range r.clients {
 		stream := func(purpose uint64) *rand.Rand {
 			return rand.New(rand.NewPCG(o.Seed, uint64(i)<<8|purpose))
 		}
 		target := bench.ClientTarget(client, bench.Routing{})
 		if r.recorder != nil {
-			target = &recorded{target: target, region: i, run: r}
+			target = &recordingTarget{target: target, region: i, run: r}
 		}
 		config.Regions = append(config.Regions, bench.Region{
 			Name: r.cluster.Region(i), Targets: []bench.Target{target},
@@ -204,15 +204,15 @@ func (r *run) load(ctx context.Context) bench.Config {
 	return config
 }
 
-// progress prints the results of one second.
-func (r *run) progress(s bench.SecondStats) {
+// printProgress prints the results of one second.
+func (r *run) printProgress(s bench.SecondStats) {
 	if !s.Warmup {
 		r.printf("%4.0f s %7d ops/s  p50 %6.1f ms\n", s.At.Seconds(), s.Answers, millis(s.P50))
 	}
 }
 
-// keep keeps the cluster running until the context ends.
-func (r *run) keep(ctx context.Context) {
+// keepRunning keeps the cluster running until the context ends.
+func (r *run) keepRunning(ctx context.Context) {
 	r.printf("\nthe cluster runs until you interrupt it; its endpoints are\n")
 	for i, addr := range r.cluster.Layout.Addrs {
 		r.printf("  %-4s %s\n", r.cluster.Region(i), addr)
@@ -226,8 +226,8 @@ func (r *run) close() error {
 	if r.cluster != nil {
 		errs = append(errs, r.cluster.Close())
 	}
-	if r.page != nil {
-		errs = append(errs, r.page.Close())
+	if r.pageListener != nil {
+		errs = append(errs, r.pageListener.Close())
 	}
 	if r.tracer != nil {
 		errs = append(errs, r.tracer.close())

@@ -20,21 +20,21 @@ func (r *Report) print(out io.Writer) {
 		}
 		fmt.Fprintf(table, "%s\t%s\t%d\t%.1f\t%.1f\t%s\t%s\t%d\t%.1f\t%.1f\t\n",
 			row.Name, replica, row.Ops, row.P50MS, row.P99MS,
-			optional(row.FastPath, 100, "%.1f %%"), optional(row.NearestQuorumRTTMS, 1, "%.1f"),
+			formatOptional(row.FastPath, 100, "%.1f %%"), formatOptional(row.NearestQuorumRTTMS, 1, "%.1f"),
 			row.Errors, row.MaxGapMS, row.MaxGapAtMS/1000)
 	}
 	table.Flush() //nolint:errcheck // the terminal may be closed
 	fmt.Fprintf(out, "\n%d operations, %.0f per second, %.1f us of processor time each for replicas and clients\n",
 		r.TotalOps, r.Throughput, r.CPUMicrosPerOp)
 	fmt.Fprintf(out, "errors: %d; linearizable: %s; states equal: %s\n", r.Errors,
-		yesNo(r.Linearizable, r.Settings.Verify), yesNo(r.StateEqual, r.Settings.Verify))
+		formatCheck(r.Linearizable, r.Settings.Verify), formatCheck(r.StateEqual, r.Settings.Verify))
 	if r.Settings.Kill != "" {
 		fmt.Fprintf(out, "kill %s: replicas are suspected after %.0f ms; the longest gap in other regions was %.1f ms\n",
 			r.Settings.Kill, r.SuspicionMS, r.MaxGapMS)
 	}
 }
 
-func optional(value *float64, scale float64, format string) string {
+func formatOptional(value *float64, scale float64, format string) string {
 	if value == nil {
 		return "-"
 	}

@@ -27,7 +27,7 @@ func newTracer(path string, clock func() time.Duration) (*tracer, error) {
 	return &tracer{clock: clock, file: file, buffer: bufio.NewWriterSize(file, 1<<20)}, nil
 }
 
-func (t *tracer) line(text string) {
+func (t *tracer) writeLine(text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	fmt.Fprintf(t.buffer, "%10.3f %s\n", millis(t.clock()), text) // close reports errors

@@ -13,14 +13,14 @@ import (
 	"github.com/epaxos/epaxos/verification/history"
 )
 
-// recorded is a target that adds all operations to the history.
-type recorded struct {
+// recordingTarget is a target that adds all operations to the history.
+type recordingTarget struct {
 	target bench.Target
 	region int
 	run    *run
 }
 
-func (t *recorded) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)) {
+func (t *recordingTarget) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)) {
 	o := history.Operation{Client: t.region, Op: *op, Call: t.run.clock()}
 	t.target.Start(ctx, op, func(a bench.Answer) {
 		o.Return, o.Outcome, o.Result = t.run.clock(), wire.Outcome(a.Outcome), a.Result
@@ -44,7 +44,7 @@ func (r *run) verify(ctx context.Context, report *Report) {
 	found, err := history.Check(r.recorder.Operations(), verifyTimeout)
 	wg.Wait()
 	if err != nil {
-		report.problem("the history cannot be checked: %v", err)
+		report.addProblem("the history cannot be checked: %v", err)
 		return
 	}
 	report.HistoryOps, report.HistoryKeys = found.Operations, found.Keys
@@ -53,9 +53,9 @@ func (r *run) verify(ctx context.Context, report *Report) {
 		report.Linearizable = new(true)
 	case history.Illegal:
 		report.Linearizable = new(false)
-		report.problem("the history of key %q is not linearizable: %s", found.Key, found.Detail)
+		report.addProblem("the history of key %q is not linearizable: %s", found.Key, found.Detail)
 	case history.Undecided:
-		report.problem("the history of key %q could not be checked in %v", found.Key, verifyTimeout)
+		report.addProblem("the history of key %q could not be checked in %v", found.Key, verifyTimeout)
 	}
 }
 

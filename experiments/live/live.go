@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// meetTimeout limits how long it can take until replicas and clients are connected.
-	meetTimeout = time.Minute
-	// openMax is the maximum number of concurrent requests of a region.
-	openMax = 1 << 16
+	// connectTimeout limits how long it can take until replicas and clients are connected.
+	connectTimeout = time.Minute
+	// inFlightMax is the maximum number of concurrent requests of a region.
+	inFlightMax = 1 << 16
 )
 
 // run is the state of one run.
@@ -44,7 +44,7 @@ type run struct {
 func Run(ctx context.Context, p measure.Point) (measure.Result, error) {
 	began := time.Now()
 	r := &run{point: &p, meter: measure.NewMeter(&p)}
-	cost, err := r.play(ctx)
+	cost, err := r.execute(ctx)
 	err = errors.Join(err, r.close())
 	if err != nil {
 		return measure.Result{}, err
@@ -56,13 +56,13 @@ func Run(ctx context.Context, p measure.Point) (measure.Result, error) {
 	return r.meter.RealResult(cost), nil
 }
 
-func (r *run) play(ctx context.Context) (measure.Cost, error) {
+func (r *run) execute(ctx context.Context) (measure.Cost, error) {
 	if err := r.start(ctx); err != nil {
 		return measure.Cost{}, err
 	}
 	r.begins()
 	loads, stop := r.load(ctx)
-	cost, err := r.accompany(ctx)
+	cost, err := r.measureCost(ctx)
 	if err == nil {
 		err = r.drain(ctx)
 	}
@@ -74,14 +74,14 @@ func (r *run) play(ctx context.Context) (measure.Cost, error) {
 
 // start starts the replicas and clients.
 func (r *run) start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, meetTimeout)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	p := r.point
 	n := p.Replicas
 	for column := range n {
 		r.probes = append(r.probes, &probe{run: r, column: column})
 	}
-	options := loopback.Options{Replicas: n, Profile: &p.Profile, Seed: p.StreamSeed(), Configure: r.prepare}
+	options := loopback.Options{Replicas: n, Profile: &p.Profile, Seed: p.StreamSeed(), Configure: r.configureReplica}
 	if p.Protocol.Family == "epaxos" {
 		options.F, options.E = &p.Protocol.F, &p.Protocol.E
 	}
@@ -89,11 +89,11 @@ func (r *run) start(ctx context.Context) error {
 	if r.cluster, err = loopback.New(options); err != nil {
 		return err
 	}
-	if err := r.disturb(); err != nil {
+	if err := r.configureLinks(); err != nil {
 		return err
 	}
 	dial := []clients.Option{
-		clients.WithInFlight(openMax), clients.WithTimeout(p.Warmup + p.Duration + 2*measure.DrainTimeout),
+		clients.WithInFlight(inFlightMax), clients.WithTimeout(p.Warmup + p.Duration + 2*measure.DrainTimeout),
 	}
 	if p.Protocol.Family != "epaxos" { // only homes need sessions
 		dial = append(dial, clients.WithoutSession())
@@ -118,8 +118,8 @@ func (r *run) begins() {
 	}
 }
 
-// prepare configures a replica.
-func (r *run) prepare(c *server.Config) {
+// configureReplica configures a replica.
+func (r *run) configureReplica(c *server.Config) {
 	t := r.point.Tuning
 	if t.Window > 0 {
 		c.Limits.InFlightPerKey = t.Window
@@ -133,18 +133,18 @@ func (r *run) prepare(c *server.Config) {
 	if t.NoHomes {
 		c.Limits.Homes = 0
 	}
-	c.ClientRequests = openMax
+	c.ClientRequests = inFlightMax
 	adapt := hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))
 	adapt(c, r.probes[c.Replica-1].adapt(c.Limits, c.Timing.Core))
 }
 
-// disturb sets the jitter and loss of the links between replicas.
-func (r *run) disturb() error {
+// configureLinks sets the jitter and loss of the links between replicas.
+func (r *run) configureLinks() error {
 	e := &r.point.Emulation
 	for a := range r.point.Replicas {
 		for b := range a {
-			way := float64(r.point.Profile.OneWay(a, b))
-			link := wan.Link{Loss: e.Loss / 100, Jitter: time.Duration(e.Jitter / 100 * way)}
+			oneWay := float64(r.point.Profile.OneWay(a, b))
+			link := wan.Link{Loss: e.Loss / 100, Jitter: time.Duration(e.Jitter / 100 * oneWay)}
 			if err := r.cluster.Emulator.SetLink(a, b, link); err != nil {
 				return err
 			}
@@ -156,21 +156,21 @@ func (r *run) disturb() error {
 // now returns the time on the meter's clock.
 func (r *run) now() time.Duration { return time.Since(r.origin) }
 
-// accompany waits until the measured time ends, and reads the counters at its start and end. If there is a crash in
+// measureCost waits until the measured time ends, and reads the counters at its start and end. If there is a crash in
 // the point, that site is stopped.
-func (r *run) accompany(ctx context.Context) (measure.Cost, error) {
+func (r *run) measureCost(ctx context.Context) (measure.Cost, error) {
 	p := r.point
 	end := p.Warmup + p.Duration
 	if err := r.sleepUntil(ctx, p.Warmup); err != nil {
 		return measure.Cost{}, err
 	}
-	before := r.spent(nil)
+	before := r.usage(nil)
 	if p.Fault.Crash != 0 {
 		if err := r.sleepUntil(ctx, r.meter.CrashAt()); err != nil {
 			return measure.Cost{}, err
 		}
 		last := r.statuses(nil)
-		if err := r.crash(); err != nil {
+		if err := r.crashSite(); err != nil {
 			return measure.Cost{}, err
 		}
 		before.last = last
@@ -178,21 +178,21 @@ func (r *run) accompany(ctx context.Context) (measure.Cost, error) {
 	if err := r.sleepUntil(ctx, end); err != nil {
 		return measure.Cost{}, err
 	}
-	after := r.spent(before.last)
+	after := r.usage(before.last)
 	return measure.Cost{
 		Bytes: after.bytes - before.bytes, Syncs: after.groups - before.groups, CPU: after.cpu - before.cpu,
 	}, nil
 }
 
-// spent contains the resources used since the start.
-type spent struct {
+// resourceUsage contains the resources used since the start.
+type resourceUsage struct {
 	bytes, groups uint64
 	cpu           time.Duration
 	last          []server.Status // the last status of the replicas before the crash
 }
 
-func (r *run) spent(last []server.Status) spent {
-	s := spent{cpu: loopback.CPUTime()}
+func (r *run) usage(last []server.Status) resourceUsage {
+	s := resourceUsage{cpu: loopback.CPUTime()}
 	for _, status := range r.statuses(last) {
 		s.groups += status.Groups
 		for _, peer := range status.Peers {
@@ -218,8 +218,8 @@ func (r *run) statuses(last []server.Status) []server.Status {
 	return all
 }
 
-// crash stops the replica and the clients of a site.
-func (r *run) crash() error {
+// crashSite stops the replica and the clients of a site.
+func (r *run) crashSite() error {
 	column := r.point.Fault.Crash - 1
 	if column < 0 {
 		column = r.point.Succession()[0]
@@ -231,7 +231,7 @@ func (r *run) crash() error {
 	}
 	r.mu.Lock()
 	r.meter.RecordCrash(column)
-	r.stop(column)
+	r.stopRegion(column)
 	r.mu.Unlock()
 	return r.cluster.Kill(epaxos.ReplicaID(column + 1))
 }

@@ -17,8 +17,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// tiny returns a run of one second with three replicas that are 4 ms apart.
-func tiny(t *testing.T, protocol string) measure.Point {
+// shortPoint returns a run of one second with three replicas that are 4 ms apart.
+func shortPoint(t *testing.T, protocol string) measure.Point {
 	t.Helper()
 	protocols, err := measure.ParseProtocols(protocol, 3)
 	if err != nil {
@@ -31,14 +31,14 @@ func tiny(t *testing.T, protocol string) measure.Point {
 	}
 }
 
-// TestEveryProtocol runs a point on real replicas, without checking latencies.
-func TestEveryProtocol(t *testing.T) {
+// TestEveryProtocolAnswersAllRequests runs a point on real replicas, without checking latencies.
+func TestEveryProtocolAnswersAllRequests(t *testing.T) {
 	protocols := []string{"epaxos", "multipaxos", "basicpaxos", "flexiblepaxos-q2", "fastpaxos"}
 	longtest.Only(t, "runs each protocol for seconds")
 	for _, protocol := range protocols {
 		t.Run(protocol, func(t *testing.T) {
 			t.Parallel()
-			p := tiny(t, protocol)
+			p := shortPoint(t, protocol)
 			r, err := Run(t.Context(), p)
 			if err != nil {
 				t.Fatal(err)
@@ -61,10 +61,10 @@ func TestEveryProtocol(t *testing.T) {
 	}
 }
 
-// TestInterrupted checks that a cancelled run returns an error and releases its resources.
-func TestInterrupted(t *testing.T) {
+// TestCancelledRunFails checks that a cancelled run returns an error and releases its resources.
+func TestCancelledRunFails(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	p := tiny(t, "multipaxos")
+	p := shortPoint(t, "multipaxos")
 	p.Duration = time.Hour
 	done := make(chan error, 1)
 	go func() {
@@ -77,11 +77,11 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// TestCrash stops the leader's site with its clients, and checks that all other clients still receive responses.
-func TestCrash(t *testing.T) {
+// TestOtherSitesSurviveLeaderCrash stops the leader's site with its clients, and checks that all other clients still receive responses.
+func TestOtherSitesSurviveLeaderCrash(t *testing.T) {
 	longtest.Only(t, "waits for an election")
 	t.Parallel()
-	p := tiny(t, "multipaxos")
+	p := shortPoint(t, "multipaxos")
 	p.Fault.Crash, p.Duration = -1, 2400*time.Millisecond
 	r, err := Run(t.Context(), p)
 	if err != nil {

@@ -214,8 +214,8 @@ func (r *run) region(column int) *region {
 	return r.regions[column]
 }
 
-// stop ends the clients of a region and discards their requests. The mutex must be held.
-func (r *run) stop(column int) {
+// stopRegion ends the clients of a region and discards their requests. The mutex must be held.
+func (r *run) stopRegion(column int) {
 	g := r.regions[column]
 	if g == nil {
 		return

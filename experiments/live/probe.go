@@ -32,7 +32,7 @@ func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.
 		c.NewCore = func(m epaxos.Membership) (*epaxos.Replica, error) {
 			p.members, p.index, p.led = m, deps.New(m.N()), map[epaxos.InstanceID]epaxos.Led{}
 			return epaxos.New(epaxos.Config{
-				ID: c.ID, Membership: m, Index: p.index, Rand: chance(), Limits: limits, Timing: timing,
+				ID: c.ID, Membership: m, Index: p.index, Rand: newRand(), Limits: limits, Timing: timing,
 			})
 		}
 		c.WrapCore = func(core *epaxos.Replica, graph *graph.Graph, _ *state.State) (
@@ -48,7 +48,7 @@ func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.
 			replica.Core, replica.Order, error,
 		) {
 			config := p.run.point.PaxosConfig()
-			config.ID, config.Rand = c.ID, chance()
+			config.ID, config.Rand = c.ID, newRand()
 			seat, err := paxos.NewAdapter(config, p.members)
 			p.seat = seat
 			return &probedCore{Core: seat, probe: p}, &probedGraph{Graph: graph, probe: p}, err
@@ -56,7 +56,7 @@ func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.
 	}
 }
 
-func chance() *rand.Rand {
+func newRand() *rand.Rand {
 	return rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
 }
 

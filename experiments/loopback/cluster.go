@@ -19,7 +19,7 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-const loopback = "127.0.0.1:0"
+const listenAddr = "127.0.0.1:0"
 
 // Options configures a cluster.
 type Options struct {
@@ -38,9 +38,9 @@ type Cluster struct {
 	Replicas       []*server.Server
 	SuspectTimeout time.Duration // how long a replica can be silent before it is suspected
 
-	dir     string // temporary
-	access  profile.Profile
-	options Options
+	dir           string // temporary
+	clientProfile profile.Profile
+	options       Options
 
 	mu     sync.Mutex
 	killed int // index of the killed replica, or -1
@@ -69,16 +69,16 @@ func New(o Options) (*Cluster, error) {
 // replica, and site n+i for its clients.
 func WithClientSites(p *wan.Profile) wan.Profile {
 	n := len(p.Sites)
-	twice := wan.Profile{Name: p.Name}
+	extended := wan.Profile{Name: p.Name}
 	for i := range 2 * n {
 		site := p.Sites[i%n]
 		if i >= n {
 			site += " clients"
 		}
-		twice.Sites = append(twice.Sites, site)
-		twice.RTT = append(twice.RTT, append(append([]float64(nil), p.RTT[i%n]...), p.RTT[i%n]...))
+		extended.Sites = append(extended.Sites, site)
+		extended.RTT = append(extended.RTT, append(append([]float64(nil), p.RTT[i%n]...), p.RTT[i%n]...))
 	}
-	return twice
+	return extended
 }
 
 func (c *Cluster) open(replicas int) error {
@@ -105,7 +105,7 @@ func (c *Cluster) open(replicas int) error {
 	if err != nil {
 		return err
 	}
-	if c.access, err = profile.Load(c.Layout.Profile); err != nil {
+	if c.clientProfile, err = profile.Load(c.Layout.Profile); err != nil {
 		return err
 	}
 	for _, path := range c.Layout.Configs {
@@ -130,9 +130,9 @@ func (c *Cluster) open(replicas int) error {
 // listen opens a socket at a site of the emulator, or an ordinary one if there is no emulator.
 func (c *Cluster) listen(site int) (net.PacketConn, error) {
 	if c.Emulator != nil {
-		return c.Emulator.Listen(site, "udp", loopback)
+		return c.Emulator.Listen(site, "udp", listenAddr)
 	}
-	return net.ListenPacket("udp", loopback)
+	return net.ListenPacket("udp", listenAddr)
 }
 
 // Region returns the name of region i.
@@ -146,11 +146,11 @@ func (c *Cluster) Region(i int) string {
 // dial creates the client of region i, which prefers the replica of that region.
 func (c *Cluster) dial(ctx context.Context, i int, more ...clients.Option) (*clients.Client, error) {
 	options := []clients.Option{
-		clients.WithTLS(c.access.TLS), clients.WithCluster(c.access.Cluster), clients.WithName(c.Region(i)),
+		clients.WithTLS(c.clientProfile.TLS), clients.WithCluster(c.clientProfile.Cluster), clients.WithName(c.Region(i)),
 	}
 	if c.Emulator != nil {
 		options = append(options, clients.WithPacketConn(func() (net.PacketConn, error) {
-			return c.Emulator.Listen(len(c.Profile.Sites)+i, "udp", loopback)
+			return c.Emulator.Listen(len(c.Profile.Sites)+i, "udp", listenAddr)
 		}))
 	} else {
 		// Without emulation, all replicas are equally close. The margin has to be larger than scheduling delays, because
@@ -167,13 +167,13 @@ func (c *Cluster) dial(ctx context.Context, i int, more ...clients.Option) (*cli
 // DialAll waits until the replicas are connected to each other, and creates the clients of the given regions. Each
 // client is connected to all replicas, but uses the one in its region. The result has an entry for each replica.
 func (c *Cluster) DialAll(ctx context.Context, regions []int, options ...clients.Option) ([]*clients.Client, error) {
-	if err := c.meet(ctx); err != nil {
+	if err := c.awaitConnected(ctx); err != nil {
 		return nil, err
 	}
 	all, errs := make([]*clients.Client, len(c.Replicas)), make([]error, len(c.Replicas))
 	var wg sync.WaitGroup
 	for _, i := range regions {
-		wg.Go(func() { all[i], errs[i] = c.settle(ctx, i, options) })
+		wg.Go(func() { all[i], errs[i] = c.dialLocalReplica(ctx, i, options) })
 	}
 	wg.Wait()
 	return all, errors.Join(errs...)
@@ -191,8 +191,8 @@ func CloseAll(all []*clients.Client) error {
 	return errors.Join(errs...)
 }
 
-// meet waits until all replicas have joined the cluster and are connected to each other.
-func (c *Cluster) meet(ctx context.Context) error {
+// awaitConnected waits until all replicas have joined the cluster and are connected to each other.
+func (c *Cluster) awaitConnected(ctx context.Context) error {
 	return Poll(ctx, "the replicas did not connect to each other", func() (bool, error) {
 		for _, replica := range c.Replicas {
 			if err := replica.Err(); err != nil {
@@ -212,8 +212,8 @@ func (c *Cluster) meet(ctx context.Context) error {
 	})
 }
 
-// settle returns a client of region i that is connected to all replicas and uses the one in its region.
-func (c *Cluster) settle(ctx context.Context, i int, options []clients.Option) (client *clients.Client, err error) {
+// dialLocalReplica returns a client of region i that is connected to all replicas and uses the one in its region.
+func (c *Cluster) dialLocalReplica(ctx context.Context, i int, options []clients.Option) (client *clients.Client, err error) {
 	failure := fmt.Sprintf("the clients of %s did not connect to their replica", c.Region(i))
 	err = Poll(ctx, failure, func() (done bool, err error) {
 		if client == nil {

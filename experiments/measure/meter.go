@@ -8,44 +8,44 @@ import (
 // Meter is used to measure a run. It only counts requests and messages that were sent in the measured time. All times
 // are relative to the start of the warm-up. A Meter is not safe for concurrent use.
 type Meter struct {
-	point    *Point
-	from, to time.Duration
-	crashAt  time.Duration
-	crashed  int // column, or -1
+	point         *Point
+	from, to      time.Duration
+	crashAt       time.Duration
+	crashedColumn int // column, or -1
 
-	regions    []regionMeter
-	counted    int // responses whose commit was measured
-	fast       int
-	deps       int
-	waiting    int // responses that had to wait for dependencies
-	depsMax    int
-	withDeps   int
-	components int // of one replica
-	members    int
-	large      int // components with several commands
-	largest    int
-	messages   int
-	frames     int
-	bytes      int
-	syncs      int
-	syncBytes  int
-	handled    []int // messages sent and received, by replica
-	done       int   // responses in the measured time
-	buckets    [][]bucket
+	regions           []regionMeter
+	commits           int // responses whose commit was measured
+	fastCommits       int
+	depsSum           int
+	waitingCommits    int // responses that had to wait for dependencies
+	depsMax           int
+	epaxosCommits     int
+	components        int // of one replica
+	componentSizeSum  int
+	large             int // components with several commands
+	componentMax      int
+	messages          int
+	frames            int
+	bytes             int
+	syncs             int
+	syncBytes         int
+	messagesByReplica []int // messages sent and received, by replica
+	responses         int   // responses in the measured time
+	buckets           [][]bucket
 }
 
 // regionMeter contains the measurements of one region's clients.
 type regionMeter struct {
-	begun, lost, refused int
-	commit, execution    []time.Duration
-	last                 time.Duration // of the last response
-	gap                  time.Duration // longest time between responses
+	begun, unanswered, refused int
+	commit, execution          []time.Duration
+	lastResponse               time.Duration // of the last response
+	longestGap                 time.Duration // longest time between responses
 }
 
 // Call is a request in progress.
 type Call struct {
 	Column   int // of its region
-	At       time.Duration
+	SentAt   time.Duration
 	Measured bool
 }
 
@@ -57,8 +57,8 @@ type Commit struct {
 
 // bucket is one interval of a time line.
 type bucket struct {
-	count int
-	times []time.Duration
+	count     int
+	latencies []time.Duration
 }
 
 // BucketWidth is the length of an interval.
@@ -67,8 +67,8 @@ const BucketWidth = 250 * time.Millisecond
 // NewMeter returns a meter for one run.
 func NewMeter(p *Point) *Meter {
 	m := &Meter{
-		point: p, from: p.Warmup, to: p.Warmup + p.Duration, crashAt: p.Warmup + p.Duration/3, crashed: -1,
-		regions: make([]regionMeter, p.Replicas), handled: make([]int, p.Replicas),
+		point: p, from: p.Warmup, to: p.Warmup + p.Duration, crashAt: p.Warmup + p.Duration/3, crashedColumn: -1,
+		regions: make([]regionMeter, p.Replicas), messagesByReplica: make([]int, p.Replicas),
 	}
 	if p.Fault.Crash != 0 || p.Moving {
 		m.buckets = make([][]bucket, p.Replicas)
@@ -79,11 +79,11 @@ func NewMeter(p *Point) *Meter {
 	return m
 }
 
-func (m *Meter) during(now time.Duration) bool { return now >= m.from && now < m.to }
+func (m *Meter) inWindow(now time.Duration) bool { return now >= m.from && now < m.to }
 
 // Begin should be called when a request is sent.
 func (m *Meter) Begin(now time.Duration, column int) Call {
-	c := Call{Column: column, At: now, Measured: m.during(now)}
+	c := Call{Column: column, SentAt: now, Measured: m.inWindow(now)}
 	if c.Measured {
 		m.regions[column].begun++
 	}
@@ -105,22 +105,22 @@ func (m *Meter) RecordRefusal(c *Call) {
 }
 
 // RecordCommit records that the outcome of a request is now known to the client's replica.
-func (m *Meter) RecordCommit(now time.Duration, c *Call, how Commit) {
+func (m *Meter) RecordCommit(now time.Duration, c *Call, commit Commit) {
 	if !c.Measured {
 		return
 	}
 	r := &m.regions[c.Column]
-	r.commit = append(r.commit, now-c.At)
-	m.counted++
-	if how.Fast {
-		m.fast++
+	r.commit = append(r.commit, now-c.SentAt)
+	m.commits++
+	if commit.Fast {
+		m.fastCommits++
 	}
-	if how.Deps >= 0 {
-		m.withDeps++
-		m.deps += how.Deps
-		m.depsMax = max(m.depsMax, how.Deps)
-		if how.Deps > 0 {
-			m.waiting++
+	if commit.Deps >= 0 {
+		m.epaxosCommits++
+		m.depsSum += commit.Deps
+		m.depsMax = max(m.depsMax, commit.Deps)
+		if commit.Deps > 0 {
+			m.waitingCommits++
 		}
 	}
 }
@@ -129,18 +129,18 @@ func (m *Meter) RecordCommit(now time.Duration, c *Call, how Commit) {
 func (m *Meter) RecordResponse(now time.Duration, c *Call) {
 	r := &m.regions[c.Column]
 	if c.Measured {
-		r.execution = append(r.execution, now-c.At)
+		r.execution = append(r.execution, now-c.SentAt)
 	}
-	if !m.during(now) {
+	if !m.inWindow(now) {
 		return
 	}
-	m.done++
-	r.gap = max(r.gap, now-max(r.last, m.from))
-	r.last = now
+	m.responses++
+	r.longestGap = max(r.longestGap, now-max(r.lastResponse, m.from))
+	r.lastResponse = now
 	if m.buckets != nil {
 		b := &m.buckets[c.Column][(now-m.from)/BucketWidth]
 		b.count++
-		b.times = append(b.times, now-c.At)
+		b.latencies = append(b.latencies, now-c.SentAt)
 	}
 }
 
@@ -151,8 +151,8 @@ func (m *Meter) CountComponent(column, size int) {
 		return
 	}
 	m.components++
-	m.members += size
-	m.largest = max(m.largest, size)
+	m.componentSizeSum += size
+	m.componentMax = max(m.componentMax, size)
 	if size > 1 {
 		m.large++
 	}
@@ -160,22 +160,22 @@ func (m *Meter) CountComponent(column, size int) {
 
 // CountMessage counts a protocol message.
 func (m *Meter) CountMessage(now time.Duration, from, to int) {
-	if m.during(now) {
+	if m.inWindow(now) {
 		m.messages++
-		m.handled[from]++
-		m.handled[to]++
+		m.messagesByReplica[from]++
+		m.messagesByReplica[to]++
 	}
 }
 
 func (m *Meter) CountFrame(now time.Duration, bytes int) {
-	if m.during(now) {
+	if m.inWindow(now) {
 		m.frames++
 		m.bytes += bytes
 	}
 }
 
 func (m *Meter) CountSync(now time.Duration, _ int, bytes int) {
-	if m.during(now) {
+	if m.inWindow(now) {
 		m.syncs++
 		m.syncBytes += bytes
 	}
@@ -185,16 +185,16 @@ func (m *Meter) CountSync(now time.Duration, _ int, bytes int) {
 func (m *Meter) CrashAt() time.Duration { return m.crashAt }
 
 // RecordCrash records that a site has stopped.
-func (m *Meter) RecordCrash(column int) { m.crashed = column }
+func (m *Meter) RecordCrash(column int) { m.crashedColumn = column }
 
 // Finish completes the measurement. The time since the last response of each region also counts as a gap.
 func (m *Meter) Finish() {
 	for i := range m.regions {
 		r := &m.regions[i]
-		if r.begun > 0 && i != m.crashed {
-			r.gap = max(r.gap, m.to-max(r.last, m.from))
+		if r.begun > 0 && i != m.crashedColumn {
+			r.longestGap = max(r.longestGap, m.to-max(r.lastResponse, m.from))
 		}
-		r.lost = r.begun - len(r.execution) - r.refused
+		r.unanswered = r.begun - len(r.execution) - r.refused
 		slices.Sort(r.commit)
 		slices.Sort(r.execution)
 	}

@@ -140,9 +140,9 @@ const (
 	StreamPlan
 )
 
-func NewStream(seed uint64, purpose, which int) *rand.Rand {
+func NewStream(seed uint64, purpose, index int) *rand.Rand {
 	const odd = 0x9e3779b97f4a7c15
-	return rand.New(rand.NewPCG(seed*odd+uint64(purpose), uint64(which)*odd+1))
+	return rand.New(rand.NewPCG(seed*odd+uint64(purpose), uint64(index)*odd+1))
 }
 
 // StreamSeed returns the seed of a repetition. It does not depend on the protocol, because we want to use the same

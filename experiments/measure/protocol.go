@@ -24,7 +24,7 @@ func Families() []string {
 	return []string{"epaxos", "basicpaxos", "multipaxos", "flexiblepaxos", "fastpaxos"}
 }
 
-var protocolForm = regexp.MustCompile(`^([a-z]+)(?:-f(\d+)e(\d+)|-q(\d+)|-(all))?(?:@([^,]+))?$`)
+var protocolPattern = regexp.MustCompile(`^([a-z]+)(?:-f(\d+)e(\d+)|-q(\d+)|-(all))?(?:@([^,]+))?$`)
 
 // ParseProtocols parses a list of protocols for n replicas. epaxos uses the default f and e, epaxos-f1e1 uses the
 // given ones, and epaxos-all stands for all pairs that are possible with n. flexiblepaxos-q2 has phase-2 quorums of
@@ -32,16 +32,16 @@ var protocolForm = regexp.MustCompile(`^([a-z]+)(?:-f(\d+)e(\d+)|-q(\d+)|-(all))
 func ParseProtocols(list string, n int) ([]Protocol, error) {
 	var protocols []Protocol
 	for _, text := range strings.Split(list, ",") {
-		m := protocolForm.FindStringSubmatch(strings.TrimSpace(text))
+		m := protocolPattern.FindStringSubmatch(strings.TrimSpace(text))
 		if m == nil {
 			return nil, fmt.Errorf("protocol %q: use one of %v, epaxos-f1e1, epaxos-all, "+
 				"flexiblepaxos-q2, or multipaxos@SITE", text, Families())
 		}
 		if m[5] != "" && m[1] == "epaxos" {
-			protocols = append(protocols, everyQuorum(n)...)
+			protocols = append(protocols, epaxosVariants(n)...)
 			continue
 		}
-		p, err := oneProtocol(m, n)
+		p, err := protocolFromMatch(m, n)
 		if err != nil {
 			return nil, fmt.Errorf("protocol %q: %w", text, err)
 		}
@@ -50,7 +50,7 @@ func ParseProtocols(list string, n int) ([]Protocol, error) {
 	return protocols, nil
 }
 
-func oneProtocol(m []string, n int) (Protocol, error) {
+func protocolFromMatch(m []string, n int) (Protocol, error) {
 	number := func(text string) int { v, _ := strconv.Atoi(text); return v }
 	p := Protocol{Name: m[1], Family: m[1], Leader: m[6]}
 	switch {
@@ -87,8 +87,8 @@ func oneProtocol(m []string, n int) (Protocol, error) {
 	return p, nil
 }
 
-// everyQuorum returns EPaxos* with all valid pairs of f and e that are at least 1.
-func everyQuorum(n int) []Protocol {
+// epaxosVariants returns EPaxos* with all valid pairs of f and e that are at least 1.
+func epaxosVariants(n int) []Protocol {
 	var all []Protocol
 	for f := 1; 2*f+1 <= n; f++ {
 		for e := 1; e <= epaxos.LargestE(n, f); e++ {

@@ -136,7 +136,7 @@ func quantile(sorted []time.Duration, q float64) float64 {
 	return Millis(sorted[min(max(rank, 0), len(sorted)-1)])
 }
 
-func latency(sorted []time.Duration) Latency {
+func summarize(sorted []time.Duration) Latency {
 	var sum time.Duration
 	for _, d := range sorted {
 		sum += d

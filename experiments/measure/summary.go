@@ -10,7 +10,7 @@ import (
 // Result returns the Result of a completed run.
 func (m *Meter) Result() Result {
 	p := m.point
-	r := parameters(p)
+	r := newResult(p)
 	var commits, executions []time.Duration
 	for i := range m.regions {
 		region := &m.regions[i]
@@ -19,54 +19,54 @@ func (m *Meter) Result() Result {
 		r.Begun += region.begun
 		r.Answered += len(region.execution)
 		r.Refused += region.refused
-		r.Unanswered += region.lost
+		r.Unanswered += region.unanswered
 		if region.begun == 0 {
 			continue
 		}
 		r.Regions = append(r.Regions, Region{
 			Site: p.Profile.Sites[i], Begun: region.begun, Answered: len(region.execution), Refused: region.refused,
-			Unanswered: region.lost, Commit: latency(region.commit), Execution: latency(region.execution),
-			GapMS: Millis(region.gap),
+			Unanswered: region.unanswered, Commit: summarize(region.commit), Execution: summarize(region.execution),
+			GapMS: Millis(region.longestGap),
 		})
 	}
 	slices.Sort(commits)
 	slices.Sort(executions)
-	r.Commit, r.Execution = latency(commits), latency(executions)
+	r.Commit, r.Execution = summarize(commits), summarize(executions)
 	for _, q := range Quantiles {
 		r.CommitCDF = append(r.CommitCDF, quantile(commits, q))
 		r.ExecCDF = append(r.ExecCDF, quantile(executions, q))
 	}
-	m.account(&r)
-	if m.crashed >= 0 {
-		r.Fault = fmt.Sprintf("site %s stops", p.Profile.Sites[m.crashed])
+	m.fillCosts(&r)
+	if m.crashedColumn >= 0 {
+		r.Fault = fmt.Sprintf("site %s stops", p.Profile.Sites[m.crashedColumn])
 		r.CrashS = (m.crashAt - m.from).Seconds()
 	}
 	r.TimeLine = m.timeLine()
 	return r
 }
 
-// account computes the cost of a command.
-func (m *Meter) account(r *Result) {
+// fillCosts computes the cost of a command.
+func (m *Meter) fillCosts(r *Result) {
 	p := m.point
-	done := float64(m.done)
+	done := float64(m.responses)
 	r.Throughput = Ratio(done, p.Duration.Seconds())
 	r.Messages, r.Bytes = Ratio(float64(m.messages), done), Ratio(float64(m.bytes), done)
 	r.Syncs, r.SyncBytes = Ratio(float64(m.syncs), done), pointer(Ratio(float64(m.syncBytes), done))
-	r.BusiestMessages = Ratio(float64(slices.Max(m.handled)), done)
+	r.BusiestMessages = Ratio(float64(slices.Max(m.messagesByReplica)), done)
 	if p.Protocol.Family == "epaxos" || p.Protocol.Family == "fastpaxos" {
-		r.FastShare = pointer(Ratio(float64(m.fast), float64(m.counted)))
+		r.FastShare = pointer(Ratio(float64(m.fastCommits), float64(m.commits)))
 	}
 	if p.Protocol.Family == "epaxos" {
-		r.Deps = pointer(Ratio(float64(m.deps), float64(m.withDeps)))
+		r.Deps = pointer(Ratio(float64(m.depsSum), float64(m.epaxosCommits)))
 		r.DepsMax = pointer(m.depsMax)
-		r.WaitingShare = pointer(Ratio(float64(m.waiting), float64(m.withDeps)))
-		r.ComponentMean = pointer(Ratio(float64(m.members), float64(m.components)))
-		r.ComponentMax = pointer(m.largest)
+		r.WaitingShare = pointer(Ratio(float64(m.waitingCommits), float64(m.epaxosCommits)))
+		r.ComponentMean = pointer(Ratio(float64(m.componentSizeSum), float64(m.components)))
+		r.ComponentMax = pointer(m.componentMax)
 	}
 }
 
-// parameters returns a Result with the parameters of a Point.
-func parameters(p *Point) Result {
+// newResult returns a Result with the parameters of a Point.
+func newResult(p *Point) Result {
 	q := p.Protocol.Quorums(p.Replicas)
 	w, e := &p.Workload, &p.Emulation
 	var clients []string
@@ -113,7 +113,7 @@ type Cost struct {
 // RealResult returns the Result of a run on real replicas.
 func (m *Meter) RealResult(c Cost) Result {
 	r := m.Result()
-	done := float64(m.done)
+	done := float64(m.responses)
 	r.Mode, r.SyncMS, r.CPUMicros, r.SyncBytes = "real", nil, nil, nil
 	r.Bytes, r.Syncs = Ratio(float64(c.Bytes), done), Ratio(float64(c.Syncs), done)
 	r.CPU = pointer(Ratio(float64(c.CPU)/float64(time.Microsecond), done))
@@ -129,13 +129,13 @@ func (m *Meter) timeLine() []TimeLine {
 		}
 		line := TimeLine{Site: m.point.Profile.Sites[i]}
 		for _, b := range buckets {
-			slices.Sort(b.times)
-			p50, most := -1.0, -1.0
-			if len(b.times) > 0 {
-				p50, most = quantile(b.times, 0.5), quantile(b.times, 1)
+			slices.Sort(b.latencies)
+			p50, slowest := -1.0, -1.0
+			if len(b.latencies) > 0 {
+				p50, slowest = quantile(b.latencies, 0.5), quantile(b.latencies, 1)
 			}
 			line.Counts = append(line.Counts, b.count)
-			line.P50, line.Max = append(line.P50, p50), append(line.Max, most)
+			line.P50, line.Max = append(line.P50, p50), append(line.Max, slowest)
 		}
 		lines = append(lines, line)
 	}

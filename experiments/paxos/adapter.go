@@ -18,19 +18,19 @@ import (
 //
 // A Seat supports only one epoch. It is not safe for concurrent use.
 type Adapter struct {
-	config Config
-	core   Core
-	saved  []Record // from before the restart, until Restored
-	life   uint32   // number of this start, after Restored
-	named  bool     // the life is saved
-	uses   bool     // this life may have created command IDs, so it must be saved
+	config           Config
+	core             Core
+	saved            []Record // from before the restart, until Restored
+	startNumber      uint32   // number of this start, after Restored
+	startNumberSaved bool     // the life is saved
+	hasProposed      bool     // this life may have created command IDs, so it must be saved
 
-	numbered epaxos.Slot                // number of commands that the log has executed
-	fast     map[epaxos.ProposalID]bool // decided by a fast quorum, not executed; by first proposal
-	chosen   []Chosen                   // from the last Ready
-	stats    epaxos.Stats
+	executedCount epaxos.Slot                // number of commands that the log has executed
+	fast          map[epaxos.ProposalID]bool // decided by a fast quorum, not executed; by first proposal
+	chosen        []Chosen                   // from the last Ready
+	stats         epaxos.Stats
 
-	postponed []epaxos.ProposalID // reads that wait to be proposed
+	postponedReads []epaxos.ProposalID // reads that wait to be proposed
 }
 
 // NewAdapter creates a core for an epoch. Membership and Life of the config are set here. Restore and Restored have to
@@ -48,8 +48,8 @@ func NewAdapter(config Config, m epaxos.Membership) (*Adapter, error) {
 }
 
 // Restore replays a saved record.
-func (s *Adapter) Restore(r epaxos.Record) error {
-	body, err := payloadOf(r.Command)
+func (a *Adapter) Restore(r epaxos.Record) error {
+	body, err := unwrapBytes(r.Command)
 	if err != nil {
 		return fmt.Errorf("record of another protocol: %w", err)
 	}
@@ -58,10 +58,10 @@ func (s *Adapter) Restore(r epaxos.Record) error {
 		return fmt.Errorf("paxos record: %w", err)
 	}
 	switch saved := saved.(type) {
-	case life:
-		s.life = max(s.life, uint32(saved))
+	case startNumber:
+		a.startNumber = max(a.startNumber, uint32(saved))
 	case Record:
-		s.saved = append(s.saved, saved)
+		a.saved = append(a.saved, saved)
 	default:
 		return fmt.Errorf("paxos record: it contains a message of type %T", saved)
 	}
@@ -70,25 +70,25 @@ func (s *Adapter) Restore(r epaxos.Record) error {
 
 // Restored ends the replay. All decided commands are returned for execution again. The graph will skip the ones that
 // are already included in the state.
-func (s *Adapter) Restored(now time.Duration) error {
-	s.life++
-	s.config.StartNumber = s.life
-	core, err := New(s.config)
+func (a *Adapter) Restored(now time.Duration) error {
+	a.startNumber++
+	a.config.StartNumber = a.startNumber
+	core, err := New(a.config)
 	if err != nil {
 		return err
 	}
-	for _, r := range s.saved {
+	for _, r := range a.saved {
 		core.Restore(r)
 	}
 	core.Restored(now)
-	s.core, s.saved = core, nil
+	a.core, a.saved = core, nil
 	return nil
 }
 
 // Propose proposes a request.
-func (s *Adapter) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
-	s.uses = true
-	if err := s.core.Propose(now, id, r, f); err != nil {
+func (a *Adapter) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
+	a.hasProposed = true
+	if err := a.core.Propose(now, id, r, f); err != nil {
 		return epaxos.ErrOverloaded
 	}
 	return nil
@@ -96,175 +96,175 @@ func (s *Adapter) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Requ
 
 // Read determines the point up to which we have to execute before a read can be served, using a command without
 // effect. Since Read is not allowed to fail, the command has to wait if the queue is full.
-func (s *Adapter) Read(now time.Duration, id epaxos.ProposalID, _ epaxos.Footprint) {
-	if s.Propose(now, id, epaxos.Request{}, nil) != nil {
-		s.postponed = append(s.postponed, id)
+func (a *Adapter) Read(now time.Duration, id epaxos.ProposalID, _ epaxos.Footprint) {
+	if a.Propose(now, id, epaxos.Request{}, nil) != nil {
+		a.postponedReads = append(a.postponedReads, id)
 	}
 }
 
-// reads reports whether a request belongs to Read. All requests to the state machine have a payload.
-func reads(r *epaxos.Request) bool { return len(r.Payload) == 0 && r.Session.IsZero() }
+// isRead reports whether a request belongs to Read. All requests to the state machine have a payload.
+func isRead(r *epaxos.Request) bool { return len(r.Payload) == 0 && r.Session.IsZero() }
 
 // Cancel withdraws a proposal that has not been added to a command yet.
-func (s *Adapter) Cancel(id epaxos.ProposalID) bool { return s.core.Cancel(id) }
+func (a *Adapter) Cancel(id epaxos.ProposalID) bool { return a.core.Cancel(id) }
 
 // Step processes a message. It ignores malformed ones.
-func (s *Adapter) Step(now time.Duration, e epaxos.Envelope) {
-	carrier, fits := e.Message.(epaxos.PreAccept)
-	if !fits {
-		s.stats.Malformed++
+func (a *Adapter) Step(now time.Duration, e epaxos.Envelope) {
+	wrapper, isPreAccept := e.Message.(epaxos.PreAccept)
+	if !isPreAccept {
+		a.stats.Malformed++
 		return
 	}
-	body, err := payloadOf(carrier.Command)
+	body, err := unwrapBytes(wrapper.Command)
 	if err != nil {
-		s.stats.Malformed++
+		a.stats.Malformed++
 		return
 	}
 	decoded, _ := decode(body)
 	message, ok := decoded.(Message)
 	if !ok {
-		s.stats.Malformed++
+		a.stats.Malformed++
 		return
 	}
-	s.core.Step(now, Envelope{From: e.From, To: e.To, Message: message})
+	a.core.Step(now, Envelope{From: e.From, To: e.To, Message: message})
 }
 
-func (s *Adapter) Tick(now time.Duration) {
-	for len(s.postponed) > 0 && s.Propose(now, s.postponed[0], epaxos.Request{}, nil) == nil {
-		s.postponed = s.postponed[1:]
+func (a *Adapter) Tick(now time.Duration) {
+	for len(a.postponedReads) > 0 && a.Propose(now, a.postponedReads[0], epaxos.Request{}, nil) == nil {
+		a.postponedReads = a.postponedReads[1:]
 	}
-	s.core.Tick(now)
+	a.core.Tick(now)
 }
 
 // Suspect reports that a member seems to have crashed or to be alive again.
-func (s *Adapter) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
-	s.core.Suspect(now, id, suspected)
+func (a *Adapter) Suspect(now time.Duration, id epaxos.ReplicaID, suspected bool) {
+	a.core.Suspect(now, id, suspected)
 }
 
-func (s *Adapter) HasReady() bool { return s.core.HasReady() || s.uses && !s.named }
+func (a *Adapter) HasReady() bool { return a.core.HasReady() || a.hasProposed && !a.startNumberSaved }
 
 // Ready returns the outputs since the last call.
-func (s *Adapter) Ready() epaxos.Ready {
-	r := s.core.Ready()
+func (a *Adapter) Ready() epaxos.Ready {
+	r := a.core.Ready()
 	out := epaxos.Ready{MustSync: r.MustSync}
-	if s.uses && !s.named {
+	if a.hasProposed && !a.startNumberSaved {
 		// The life has to be saved before other replicas see it. Otherwise, command IDs might be used again after a
 		// restart.
-		s.named, out.MustSync = true, true
-		out.Records = append(out.Records, s.lifeRecord())
+		a.startNumberSaved, out.MustSync = true, true
+		out.Records = append(out.Records, a.startRecord())
 	}
 	for i := range r.Records {
-		out.Records = append(out.Records, s.record(&r.Records[i]))
+		out.Records = append(out.Records, a.wrapRecord(&r.Records[i]))
 	}
-	out.Messages = s.messages(r.Messages)
-	s.chosen = r.Chosen
+	out.Messages = a.wrapMessages(r.Messages)
+	a.chosen = r.Chosen
 	for _, c := range r.Chosen {
 		if c.Fast {
-			s.fast[c.Proposals[0]] = true
+			a.fast[c.Proposals[0]] = true
 		}
 	}
 	for i := range r.Execute {
-		s.execute(&r.Execute[i], &out)
+		a.execute(&r.Execute[i], &out)
 	}
 	return out
 }
 
 // execute converts an executed command to an instance, and its reads to points in the log.
-func (s *Adapter) execute(x *Execution, out *epaxos.Ready) {
+func (a *Adapter) execute(x *Execution, out *epaxos.Ready) {
 	command, proposals := x.Value.Command, x.Proposals
 	var waiting []epaxos.ProposalID
 	for i := range command.Requests {
-		if reads(&command.Requests[i]) {
-			command, proposals, waiting = split(x)
+		if isRead(&command.Requests[i]) {
+			command, proposals, waiting = splitReads(x)
 			break
 		}
 	}
-	fast := s.byPath(x.Proposals)
+	fast := a.countCommit(x.Proposals)
 	if len(command.Requests) > 0 {
-		id := s.instance(s.numbered + 1)
-		out.Committed = append(out.Committed, epaxos.Decision{ID: id, Command: command, Deps: s.vector(s.numbered)})
-		s.numbered++
+		id := a.instance(a.executedCount + 1)
+		out.Committed = append(out.Committed, epaxos.Decision{ID: id, Command: command, Deps: a.depsUpTo(a.executedCount)})
+		a.executedCount++
 		if len(proposals) > 0 {
 			out.Led = append(out.Led, epaxos.Led{ID: id, Proposals: proposals, Fast: fast})
 		}
 	}
 	for _, id := range waiting {
-		out.Reads = append(out.Reads, epaxos.ReadPoint{Proposal: id, Deps: s.vector(s.numbered)})
+		out.Reads = append(out.Reads, epaxos.ReadPoint{Proposal: id, Deps: a.depsUpTo(a.executedCount)})
 	}
 }
 
-// byPath counts a command of this replica and reports whether a fast quorum decided it.
-func (s *Adapter) byPath(proposals []epaxos.ProposalID) (fast bool) {
+// countCommit counts a command of this replica and reports whether a fast quorum decided it.
+func (a *Adapter) countCommit(proposals []epaxos.ProposalID) (fast bool) {
 	if len(proposals) == 0 {
 		return false
 	}
-	fast = s.fast[proposals[0]]
-	delete(s.fast, proposals[0])
-	s.stats.Led++
+	fast = a.fast[proposals[0]]
+	delete(a.fast, proposals[0])
+	a.stats.Led++
 	if fast {
-		s.stats.Fast++
+		a.stats.Fast++
 	} else {
-		s.stats.Slow++
+		a.stats.Slow++
 	}
 	return fast
 }
 
-// split separates the reads of a command from its other requests.
-func split(x *Execution) (rest *epaxos.Command, proposals, waiting []epaxos.ProposalID) {
+// splitReads separates the reads of a command from its other requests.
+func splitReads(x *Execution) (rest *epaxos.Command, proposals, waiting []epaxos.ProposalID) {
 	rest = &epaxos.Command{Footprint: x.Value.Command.Footprint}
 	for i, r := range x.Value.Command.Requests {
-		mine := len(x.Proposals) > 0
+		proposedHere := len(x.Proposals) > 0
 		switch {
-		case !reads(&r):
+		case !isRead(&r):
 			rest.Requests = append(rest.Requests, r)
-			if mine {
+			if proposedHere {
 				proposals = append(proposals, x.Proposals[i])
 			}
-		case mine:
+		case proposedHere:
 			waiting = append(waiting, x.Proposals[i])
 		}
 	}
 	return rest, proposals, waiting
 }
 
-func (s *Adapter) messages(all []Envelope) []epaxos.Envelope {
+func (a *Adapter) wrapMessages(all []Envelope) []epaxos.Envelope {
 	out := make([]epaxos.Envelope, 0, len(all))
-	var carrier epaxos.PreAccept
+	var wrapper epaxos.PreAccept
 	for i := range all {
 		if e := &all[i]; !e.SameAsPrevious {
-			carrier = epaxos.PreAccept{ID: s.instance(1), Command: carry(encode(e.Message))}
+			wrapper = epaxos.PreAccept{ID: a.instance(1), Command: wrapBytes(encode(e.Message))}
 		}
-		out = append(out, epaxos.Envelope{From: all[i].From, To: all[i].To, Message: carrier})
+		out = append(out, epaxos.Envelope{From: all[i].From, To: all[i].To, Message: wrapper})
 	}
 	return out
 }
 
-func (s *Adapter) record(r *Record) epaxos.Record {
-	return epaxos.Record{ID: s.instance(epaxos.Slot(max(r.Slot, 1))), Command: carry(encode(*r))}
+func (a *Adapter) wrapRecord(r *Record) epaxos.Record {
+	return epaxos.Record{ID: a.instance(epaxos.Slot(max(r.Slot, 1))), Command: wrapBytes(encode(*r))}
 }
 
-func (s *Adapter) lifeRecord() epaxos.Record {
-	return epaxos.Record{ID: s.instance(1), Command: carry(encode(life(s.life)))}
+func (a *Adapter) startRecord() epaxos.Record {
+	return epaxos.Record{ID: a.instance(1), Command: wrapBytes(encode(startNumber(a.startNumber)))}
 }
 
 // instance returns an instance of the column that represents the log.
-func (s *Adapter) instance(slot epaxos.Slot) epaxos.InstanceID {
-	return s.config.Membership.ID(0, slot)
+func (a *Adapter) instance(slot epaxos.Slot) epaxos.InstanceID {
+	return a.config.Membership.ID(0, slot)
 }
 
-// vector returns a vector that covers the log up to slot.
-func (s *Adapter) vector(slot epaxos.Slot) epaxos.Dependencies {
-	v := make(epaxos.Dependencies, s.config.Membership.N())
+// depsUpTo returns a vector that covers the log up to slot.
+func (a *Adapter) depsUpTo(slot epaxos.Slot) epaxos.Dependencies {
+	v := make(epaxos.Dependencies, a.config.Membership.N())
 	v[0] = slot
 	return v
 }
 
-// carry wraps bytes in a command for the node.
-func carry(body []byte) *epaxos.Command {
+// wrapBytes wraps bytes in a command for the node.
+func wrapBytes(body []byte) *epaxos.Command {
 	return &epaxos.Command{Requests: []epaxos.Request{{Payload: body}}}
 }
 
-func payloadOf(c *epaxos.Command) ([]byte, error) {
+func unwrapBytes(c *epaxos.Command) ([]byte, error) {
 	if c == nil || len(c.Requests) != 1 || len(c.Footprint) != 0 {
 		return nil, errors.New("the command contains no data")
 	}
@@ -273,30 +273,30 @@ func payloadOf(c *epaxos.Command) ([]byte, error) {
 
 // IsHeartbeat reports whether a message of a Seat would also be sent if there were no work.
 func IsHeartbeat(m epaxos.Message) bool {
-	carrier, fits := m.(epaxos.PreAccept)
-	if !fits {
+	wrapper, isPreAccept := m.(epaxos.PreAccept)
+	if !isPreAccept {
 		return false
 	}
-	body, err := payloadOf(carrier.Command)
-	return err == nil && len(body) > 0 && encodings[body[0]] == reflect.TypeFor[Heartbeat]()
+	body, err := unwrapBytes(wrapper.Command)
+	return err == nil && len(body) > 0 && encodedTypes[body[0]] == reflect.TypeFor[Heartbeat]()
 }
 
 // Chosen returns the proposals of this replica that were reported as decided by the last Ready. They will be executed
 // after all earlier slots.
-func (s *Adapter) Chosen() []Chosen { return s.chosen }
+func (a *Adapter) Chosen() []Chosen { return a.chosen }
 
-func (s *Adapter) IsLeader() bool { return s.core.IsLeader() }
+func (a *Adapter) IsLeader() bool { return a.core.IsLeader() }
 
 // Quiet returns false, because the core always sends heartbeats.
-func (s *Adapter) Quiet() bool { return false }
+func (a *Adapter) Quiet() bool { return false }
 
-func (s *Adapter) Stats() epaxos.Stats {
-	stats, of := s.stats, s.core.Stats()
-	stats.Refusals, stats.Recoveries, stats.Queued = of.Refusals, of.Elections+of.Attempts+of.Collisions, of.Queued
+func (a *Adapter) Stats() epaxos.Stats {
+	stats, coreStats := a.stats, a.core.Stats()
+	stats.Refusals, stats.Recoveries, stats.Queued = coreStats.Refusals, coreStats.Elections+coreStats.Attempts+coreStats.Collisions, coreStats.Queued
 	return stats
 }
 
 // HighestSlots returns up to which slot the log is known.
-func (s *Adapter) HighestSlots() epaxos.Dependencies {
-	return s.vector(s.numbered + epaxos.Slot(s.core.MissingSlots()))
+func (a *Adapter) HighestSlots() epaxos.Dependencies {
+	return a.depsUpTo(a.executedCount + epaxos.Slot(a.core.MissingSlots()))
 }

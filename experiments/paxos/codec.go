@@ -13,20 +13,20 @@ import (
 // To run a core in a real node (see Seat), we have to encode messages and records, using msgpack. There is no need
 // for versions, because all replicas of an experiment run the same program.
 
-// life counts the starts of a replica. It is saved like a record.
-type life uint32
+// startNumber counts the starts of a replica. It is saved like a record.
+type startNumber uint32
 
-// encodings contains all types that can be encoded. The first byte of an encoding is the index of its type.
-var encodings = []reflect.Type{
+// encodedTypes contains all types that can be encoded. The first byte of an encoding is the index of its type.
+var encodedTypes = []reflect.Type{
 	reflect.TypeFor[Forward](), reflect.TypeFor[Prepare](), reflect.TypeFor[Promise](), reflect.TypeFor[Accept](),
 	reflect.TypeFor[Accepted](), reflect.TypeFor[Decide](), reflect.TypeFor[Refusal](), reflect.TypeFor[Heartbeat](),
 	reflect.TypeFor[Fetch](), reflect.TypeFor[Propose](), reflect.TypeFor[Vote](), reflect.TypeFor[Fill](),
-	reflect.TypeFor[FetchCommand](), reflect.TypeFor[Record](), reflect.TypeFor[life](),
+	reflect.TypeFor[FetchCommand](), reflect.TypeFor[Record](), reflect.TypeFor[startNumber](),
 }
 
-var indexes = func() map[reflect.Type]byte {
+var typeIndexes = func() map[reflect.Type]byte {
 	all := map[reflect.Type]byte{}
-	for i, t := range encodings {
+	for i, t := range encodedTypes {
 		all[t] = byte(i)
 	}
 	return all
@@ -52,7 +52,7 @@ func init() {
 
 // encode panics if the type of v is not in the list, because this would be a bug.
 func encode(v any) []byte {
-	index, known := indexes[reflect.TypeOf(v)]
+	index, known := typeIndexes[reflect.TypeOf(v)]
 	if !known {
 		panic(fmt.Sprintf("paxos: %T has no encoding", v))
 	}
@@ -68,12 +68,12 @@ func encode(v any) []byte {
 
 // decode returns the value that was passed to encode.
 func decode(body []byte) (any, error) {
-	if len(body) == 0 || int(body[0]) >= len(encodings) {
+	if len(body) == 0 || int(body[0]) >= len(encodedTypes) {
 		return nil, fmt.Errorf("%d bytes of another protocol", len(body))
 	}
-	value := reflect.New(encodings[body[0]])
+	value := reflect.New(encodedTypes[body[0]])
 	if err := msgpack.Unmarshal(body[1:], value.Interface()); err != nil {
-		return nil, fmt.Errorf("decode %v: %w", encodings[body[0]], err)
+		return nil, fmt.Errorf("decode %v: %w", encodedTypes[body[0]], err)
 	}
 	return value.Elem().Interface(), nil
 }

@@ -25,7 +25,7 @@ func samples() []any {
 		Decide{Slot: 4, Round: round, HasEntry: true, Entry: Entry{value}}, Refusal{Slot: 4, Promised: ballot},
 		Heartbeat{Ballot: ballot, Decided: 4, Fast: 5}, Fetch{From: 4, To: 6}, Propose{Value: value},
 		Vote{Ballot: ballot, Slot: 4, ID: value.ID}, Fill{Ballot: ballot, Slot: 4}, FetchCommand{ID: value.ID},
-		Record{Slot: 7, Promised: ballot, Voted: true, Round: round, Entry: Entry{value}}, life(300),
+		Record{Slot: 7, Promised: ballot, Voted: true, Round: round, Entry: Entry{value}}, startNumber(300),
 	}
 }
 
@@ -49,8 +49,8 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := decode(encode(got)); err != nil || !reflect.DeepEqual(again, got) {
-			t.Fatalf("%+v was decoded as %+v, %v", got, again, err)
+		if duplicate, err := decode(encode(got)); err != nil || !reflect.DeepEqual(duplicate, got) {
+			t.Fatalf("%+v was decoded as %+v, %v", got, duplicate, err)
 		}
 	})
 }

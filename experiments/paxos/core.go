@@ -157,9 +157,9 @@ func New(config Config) (Core, error) {
 	}
 	switch config.Kind {
 	case KindBasic:
-		return newBasic(config), nil
+		return newBasicPaxos(config), nil
 	case KindMulti, KindFast:
-		return newMulti(config), nil
+		return newMultiPaxos(config), nil
 	default:
 		return nil, fmt.Errorf("paxos: protocol %d is unknown", config.Kind)
 	}

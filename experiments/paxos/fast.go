@@ -4,38 +4,38 @@ import "time"
 
 // In the fast rounds of Fast Paxos, each replica votes for the commands that it has received, without the leader.
 
-// fast is the additional state of Fast Paxos.
-type fast struct {
-	open   bool // whether we may vote in the fast round of the promised ballot
-	from   Slot // the first slot of the fast round
-	free   Slot // the lowest slot that may still be free for our vote
-	values map[CommandID]Value
-	voted  map[CommandID]Slot // our votes with this ballot for commands that are not executed
-	held   []Value            // commands that wait for a fast round
-	lost   []Value            // commands that we voted for but that lost their slot
-	active []*slot            // undecided slots with votes, ordered by their first vote; may include decided ones
+// fastState is the additional state of Fast Paxos.
+type fastState struct {
+	open      bool // whether we may vote in the fast round of the promised ballot
+	firstSlot Slot // the first slot of the fast round
+	nextFree  Slot // the lowest slot that may still be free for our vote
+	values    map[CommandID]Value
+	voted     map[CommandID]Slot // our votes with this ballot for commands that are not executed
+	waiting   []Value            // commands that wait for a fast round
+	lost      []Value            // commands that we voted for but that lost their slot
+	active    []*slot            // undecided slots with votes, ordered by their first vote; may include decided ones
 }
 
-// ballotBox contains the votes of one fast round for a slot.
-type ballotBox struct {
-	ballot Ballot
-	voters columns
-	ids    []CommandID // by column
-	filled bool
-	at     time.Duration // time of the first vote or of the last retry
+// voteTally contains the votes of one fast round for a slot.
+type voteTally struct {
+	ballot       Ballot
+	voters       columnSet
+	ids          []CommandID // by column
+	fillSent     bool
+	waitingSince time.Duration // time of the first vote or of the last retry
 }
 
-// heldMax limits the number of commands that can wait for a fast round. The proposers will send the other ones again.
-const heldMax = 4096
+// waitingMax limits the number of commands that can wait for a fast round. The proposers will send the other ones again.
+const waitingMax = 4096
 
-func newFast() *fast {
-	return &fast{free: 1, values: map[CommandID]Value{}, voted: map[CommandID]Slot{}}
+func newFastState() *fastState {
+	return &fastState{nextFree: 1, values: map[CommandID]Value{}, voted: map[CommandID]Slot{}}
 }
 
-func (m *multi) stepFast(from int, message Message) {
+func (m *multiPaxos) stepFast(from int, message Message) {
 	switch msg := message.(type) {
 	case Propose:
-		m.proposed(msg.Value)
+		m.onPropose(msg.Value)
 	case Vote:
 		m.onVote(from, msg)
 	case Fill:
@@ -48,27 +48,27 @@ func (m *multi) stepFast(from int, message Message) {
 }
 
 // beginFast opens the fast round of our own term.
-func (m *multi) beginFast() {
-	m.openFast(Heartbeat{Ballot: m.ballot, Fast: m.next})
+func (m *multiPaxos) beginFast() {
+	m.openFast(Heartbeat{Ballot: m.ballot, Fast: m.nextSlot})
 }
 
 // openFast allows votes in the fast round of the promised ballot.
-func (m *multi) openFast(h Heartbeat) {
+func (m *multiPaxos) openFast(h Heartbeat) {
 	f := m.fast
-	if h.Fast == 0 || f.open && f.from == h.Fast {
+	if h.Fast == 0 || f.open && f.firstSlot == h.Fast {
 		return
 	}
-	f.open, f.from, f.free = true, h.Fast, h.Fast
+	f.open, f.firstSlot, f.nextFree = true, h.Fast, h.Fast
 	f.voted = map[CommandID]Slot{}
-	for number := f.from; number <= Slot(len(m.slots)); number++ {
-		if s := m.at(number); s.voted && !s.decided && s.round == m.round() {
+	for number := f.firstSlot; number <= Slot(len(m.slots)); number++ {
+		if s := m.findSlot(number); s.voted && !s.decided && s.round == m.fastRound() {
 			f.voted[s.entry.id()] = number // from before a restart
 		}
 	}
-	held := f.held
-	f.held = nil
-	for _, v := range held {
-		m.proposed(v)
+	waiting := f.waiting
+	f.waiting = nil
+	for _, v := range waiting {
+		m.onPropose(v)
 	}
 	for _, c := range m.unfinished() {
 		if !c.finished {
@@ -77,25 +77,25 @@ func (m *multi) openFast(h Heartbeat) {
 	}
 }
 
-// round returns the fast round of the promised ballot.
-func (m *multi) round() Round { return Round{Ballot: m.promised} }
+// fastRound returns the fast round of the promised ballot.
+func (m *multiPaxos) fastRound() Round { return Round{Ballot: m.promised} }
 
-// proposed votes for a command in the first free slot.
-func (m *multi) proposed(v Value) {
+// onPropose votes for a command in the first free slot.
+func (m *multiPaxos) onPropose(v Value) {
 	f := m.fast
 	if v.Command == nil {
 		return
 	}
 	if _, known := f.values[v.ID]; !known {
 		f.values[v.ID] = v
-		m.complete(v)
+		m.resumeSlotsWaitingFor(v)
 	}
-	if _, done := m.done[v.ID]; done {
+	if _, done := m.executed[v.ID]; done {
 		return
 	}
 	if !f.open {
-		if len(f.held) < heldMax {
-			f.held = append(f.held, v)
+		if len(f.waiting) < waitingMax {
+			f.waiting = append(f.waiting, v)
 		}
 		return
 	}
@@ -107,32 +107,32 @@ func (m *multi) proposed(v Value) {
 }
 
 // freeSlot returns the first slot of the fast round in which this replica is allowed to vote.
-func (m *multi) freeSlot() *slot {
+func (m *multiPaxos) freeSlot() *slot {
 	for {
-		s := m.slot(m.fast.free)
-		if m.free(s) {
+		s := m.slot(m.fast.nextFree)
+		if m.mayVoteFast(s) {
 			return s
 		}
-		m.fast.free++
+		m.fast.nextFree++
 	}
 }
 
-// free reports whether this replica is allowed to vote for a slot in the fast round. The slot must be undecided, and
+// mayVoteFast reports whether this replica is allowed to vote for a slot in the fast round. The slot must be undecided, and
 // we must not have voted in this round or a later one.
-func (m *multi) free(s *slot) bool {
-	return !s.decided && (!s.voted || s.round.Compare(m.round()) < 0)
+func (m *multiPaxos) mayVoteFast(s *slot) bool {
+	return !s.decided && (!s.voted || s.round.Compare(m.fastRound()) < 0)
 }
 
-func (m *multi) voteFast(s *slot, entry Entry) {
+func (m *multiPaxos) voteFast(s *slot, entry Entry) {
 	if len(entry) > 0 {
 		m.fast.voted[entry.id()] = s.number
 	}
-	m.vote(s, m.round(), entry)
+	m.vote(s, m.fastRound(), entry)
 	m.broadcast(Vote{Ballot: m.promised, Slot: s.number, ID: entry.id()})
-	m.count(s, m.column, entry.id())
+	m.countFastVote(s, m.column, entry.id())
 }
 
-func (m *multi) onVote(from int, msg Vote) {
+func (m *multiPaxos) onVote(from int, msg Vote) {
 	s := m.slot(msg.Slot)
 	if s == nil || msg.Ballot != m.promised {
 		return // the ballot is outdated, or we missed the promise of a newer one and will receive it later
@@ -140,72 +140,72 @@ func (m *multi) onVote(from int, msg Vote) {
 	if s.decided {
 		return // replicas without the decision request it
 	}
-	m.count(s, from, msg.ID)
+	m.countFastVote(s, from, msg.ID)
 }
 
-// count records a vote of the fast round.
-func (m *multi) count(s *slot, column int, id CommandID) {
-	box := s.fast
-	if box == nil || box.ballot != m.promised {
-		box = &ballotBox{ballot: m.promised, ids: make([]CommandID, m.n), at: m.now}
-		s.fast = box
+// countFastVote records a vote of the fast round.
+func (m *multiPaxos) countFastVote(s *slot, column int, id CommandID) {
+	tally := s.fastVotes
+	if tally == nil || tally.ballot != m.promised {
+		tally = &voteTally{ballot: m.promised, ids: make([]CommandID, m.n), waitingSince: m.now}
+		s.fastVotes = tally
 		m.fast.active = append(m.fast.active, s)
 	}
-	box.voters.add(column)
-	box.ids[column] = id
-	if _, done := m.done[id]; done && m.leading && !box.filled {
-		box.filled = true
-		m.fill(s) // the others may not have voted for this slot, which blocks the log
+	tally.voters.add(column)
+	tally.ids[column] = id
+	if _, done := m.executed[id]; done && m.leading && !tally.fillSent {
+		tally.fillSent = true
+		m.broadcastFill(s) // the others may not have voted for this slot, which blocks the log
 	}
-	m.judge(s)
+	m.checkFastQuorum(s)
 }
 
-// judge decides a slot if there is a fast quorum. If a fast quorum is no longer possible, the coordinator has to
+// checkFastQuorum decides a slot if there is a fast quorum. If a fast quorum is no longer possible, the coordinator has to
 // resolve the slot.
-func (m *multi) judge(s *slot) {
-	box := s.fast
-	if s.decided || box == nil || box.ballot != m.promised {
+func (m *multiPaxos) checkFastQuorum(s *slot) {
+	tally := s.fastVotes
+	if s.decided || tally == nil || tally.ballot != m.promised {
 		return
 	}
-	id, most := box.leading()
-	if most >= m.config.Quorums.Fast {
-		if entry, known := m.entry(id, s); known {
-			m.conclude(s, entry, true)
+	id, maxVotes := tally.mostVoted()
+	if maxVotes >= m.config.Quorums.Fast {
+		if entry, known := m.entryOrFetch(id, s); known {
+			m.commit(s, entry, true)
 		}
 		return
 	}
 	missing := 0
 	for column := range m.n {
-		if !box.voters.has(column) && !m.suspected[column] {
+		if !tally.voters.has(column) && !m.suspected[column] {
 			missing++
 		}
 	}
-	if m.leading && most+missing < m.config.Quorums.Fast {
-		m.settle(s)
+	if m.leading && maxVotes+missing < m.config.Quorums.Fast {
+		m.recoverCollision(s)
 	}
 }
 
-// leading returns the command with the most votes and their number.
-func (b *ballotBox) leading() (id CommandID, most int) {
-	for column, candidate := range b.ids {
-		if !b.voters.has(column) {
+// mostVoted returns the command with the most votes and their number.
+func (t *voteTally) mostVoted() (id CommandID, maxVotes int) {
+	for column, candidate := range t.ids {
+		if !t.voters.has(column) {
 			continue
 		}
 		count := 0
-		for other := range b.ids {
-			if b.voters.has(other) && b.ids[other] == candidate {
+		for other := range t.ids {
+			if t.voters.has(other) && t.ids[other] == candidate {
 				count++
 			}
 		}
-		if count > most {
-			id, most = candidate, count
+		if count > maxVotes {
+			id, maxVotes = candidate, count
 		}
 	}
-	return id, most
+	return id, maxVotes
 }
 
-// entry returns the content of a command. If we don't have it, it is requested from the replicas that voted for it.
-func (m *multi) entry(id CommandID, s *slot) (Entry, bool) {
+// entryOrFetch returns the content of a command. If we don't have it, it is requested from the replicas that voted for it.
+func (m *multiPaxos) entryOrFetch(id CommandID, s *slot) (Entry, bool) {
 	if id == (CommandID{}) {
 		return nil, true
 	}
@@ -213,67 +213,67 @@ func (m *multi) entry(id CommandID, s *slot) (Entry, bool) {
 		return Entry{v}, true
 	}
 	for column := range m.n {
-		if column != m.column && s.fast.voters.has(column) && s.fast.ids[column] == id {
+		if column != m.column && s.fastVotes.voters.has(column) && s.fastVotes.ids[column] == id {
 			m.send(column, FetchCommand{ID: id})
 		}
 	}
 	return nil, false
 }
 
-// complete continues with slots that were waiting for the content of a command.
-func (m *multi) complete(v Value) {
+// resumeSlotsWaitingFor continues with slots that were waiting for the content of a command.
+func (m *multiPaxos) resumeSlotsWaitingFor(v Value) {
 	for _, s := range m.fast.active {
-		if s.decided || s.fast == nil {
+		if s.decided || s.fastVotes == nil {
 			continue
 		}
-		for column, id := range s.fast.ids {
-			if s.fast.voters.has(column) && id == v.ID {
-				m.judge(s)
+		for column, id := range s.fastVotes.ids {
+			if s.fastVotes.voters.has(column) && id == v.ID {
+				m.checkFastQuorum(s)
 				break
 			}
 		}
 	}
 }
 
-// settle implements coordinated recovery. The votes of the fast round can also be used as promises for the classic
+// recoverCollision implements coordinated recovery. The votes of the fast round can also be used as promises for the classic
 // round of the same ballot, because their senders no longer vote in the fast round, and there is no other round
 // between the two.
-func (m *multi) settle(s *slot) {
-	box := s.fast
-	if s.decided || box.voters.count() < m.config.Quorums.Prepare || s.voted && s.round.Compare(m.round()) > 0 {
+func (m *multiPaxos) recoverCollision(s *slot) {
+	tally := s.fastVotes
+	if s.decided || tally.voters.count() < m.config.Quorums.Prepare || s.voted && s.round.Compare(m.fastRound()) > 0 {
 		return
 	}
-	entry, known := m.settlement(s)
+	entry, known := m.recoveryValue(s)
 	if !known {
 		return
 	}
 	m.stats.Collisions++
-	m.offer(s, entry)
+	m.sendAccept(s, entry)
 }
 
-// settlement returns the value that a fast quorum might have voted for. If there is none, all commands with votes
+// recoveryValue returns the value that a fast quorum might have voted for. If there is none, all commands with votes
 // that have not been executed yet are returned, to ensure that a collision doesn't delay any of them.
-func (m *multi) settlement(s *slot) (settled Entry, known bool) {
-	box := s.fast
-	id, most := box.leading()
-	if most >= m.config.Quorums.Fast+box.voters.count()-m.n {
-		return m.entry(id, s)
+func (m *multiPaxos) recoveryValue(s *slot) (merged Entry, known bool) {
+	tally := s.fastVotes
+	id, maxVotes := tally.mostVoted()
+	if maxVotes >= m.config.Quorums.Fast+tally.voters.count()-m.n {
+		return m.entryOrFetch(id, s)
 	}
-	for column, id := range box.ids {
-		if _, done := m.done[id]; done || !box.voters.has(column) || id == (CommandID{}) || settled.holds(id) {
+	for column, id := range tally.ids {
+		if _, done := m.executed[id]; done || !tally.voters.has(column) || id == (CommandID{}) || merged.contains(id) {
 			continue
 		}
-		if entry, known := m.entry(id, s); known {
-			settled = append(settled, entry...)
+		if entry, known := m.entryOrFetch(id, s); known {
+			merged = append(merged, entry...)
 		}
 	}
-	return settled, true
+	return merged, true
 }
 
-// settle chooses one of the values for which a phase-1 quorum has voted in the same fast round.
-func settle(candidates []Entry, quorum, fast, n int) Entry {
+// chooseFastValue chooses one of the values for which a phase-1 quorum has voted in the same fast round.
+func chooseFastValue(candidates []Entry, quorum, fast, n int) Entry {
 	var best Entry
-	most := 0
+	maxVotes := 0
 	for _, candidate := range candidates {
 		count := 0
 		for _, other := range candidates {
@@ -284,59 +284,59 @@ func settle(candidates []Entry, quorum, fast, n int) Entry {
 		if count >= fast+quorum-n {
 			return candidate
 		}
-		if count > most && len(candidate) > 0 {
-			best, most = candidate, count
+		if count > maxVotes && len(candidate) > 0 {
+			best, maxVotes = candidate, count
 		}
 	}
 	return best
 }
 
-// forgetVote is called when our vote of the fast round is replaced with a different value. We then have to vote for
+// releaseFastVote is called when our vote of the fast round is replaced with a different value. We then have to vote for
 // the lost command in a later slot.
-func (m *multi) forgetVote(s *slot, entry Entry) {
-	if m.fast == nil || !s.voted || s.round.Classic || len(s.entry) == 0 || entry.holds(s.entry.id()) {
+func (m *multiPaxos) releaseFastVote(s *slot, entry Entry) {
+	if m.fast == nil || !s.voted || s.round.Classic || len(s.entry) == 0 || entry.contains(s.entry.id()) {
 		return
 	}
 	id := s.entry.id()
 	if m.fast.voted[id] == s.number {
 		delete(m.fast.voted, id)
 	}
-	if _, done := m.done[id]; !done {
+	if _, done := m.executed[id]; !done {
 		m.fast.lost = append(m.fast.lost, s.entry[0])
 	}
 }
 
 // proposeLost votes again for the commands that have lost their slot.
-func (m *multi) proposeLost() {
+func (m *multiPaxos) proposeLost() {
 	lost := m.fast.lost
 	m.fast.lost = nil
 	for _, v := range lost {
 		if _, voted := m.fast.voted[v.ID]; !voted && m.fast.open {
-			m.proposed(v)
+			m.onPropose(v)
 		}
 	}
 }
 
-// fill makes all replicas vote on a slot. If a replica has no command, it votes for a no-op.
-func (m *multi) fill(s *slot) {
+// broadcastFill makes all replicas vote on a slot. If a replica has no command, it votes for a no-op.
+func (m *multiPaxos) broadcastFill(s *slot) {
 	m.broadcast(Fill{Ballot: m.promised, Slot: s.number})
-	m.fillUp(s.number)
+	m.voteNoOpsUpTo(s.number)
 }
 
-func (m *multi) onFill(from int, msg Fill) {
+func (m *multiPaxos) onFill(from int, msg Fill) {
 	s := m.slot(msg.Slot)
 	switch {
 	case s == nil || msg.Ballot != m.promised:
 	case s.decided:
 		m.send(from, Decide{Slot: s.number, Round: s.round, HasEntry: true, Entry: s.entry})
-	case s.voted && s.round == m.round():
+	case s.voted && s.round == m.fastRound():
 		m.send(from, Vote{Ballot: m.promised, Slot: s.number, ID: s.entry.id()}) // our first vote was lost
 	default:
-		m.fillUp(msg.Slot)
+		m.voteNoOpsUpTo(msg.Slot)
 	}
 }
 
-func (m *multi) fillUp(to Slot) {
+func (m *multiPaxos) voteNoOpsUpTo(to Slot) {
 	f := m.fast
 	if !f.open {
 		return
@@ -346,21 +346,21 @@ func (m *multi) fillUp(to Slot) {
 	}
 }
 
-// settleOld handles slots that have waited too long for votes.
-func (m *multi) settleOld() {
+// recoverTimedOutSlots handles slots that have waited too long for votes.
+func (m *multiPaxos) recoverTimedOutSlots() {
 	for _, s := range m.fast.active {
-		if s.decided || s.fast.ballot != m.promised || m.now-s.fast.at < m.config.Timing.VoteTimeout {
+		if s.decided || s.fastVotes.ballot != m.promised || m.now-s.fastVotes.waitingSince < m.config.Timing.VoteTimeout {
 			continue
 		}
-		s.fast.at = m.now
-		m.fill(s)
-		m.settle(s)
+		s.fastVotes.waitingSince = m.now
+		m.broadcastFill(s)
+		m.recoverCollision(s)
 	}
 }
 
-// settleAll checks all undecided slots again, because we expect fewer votes now.
-func (m *multi) settleAll() {
+// recheckFastQuorums checks all undecided slots again, because we expect fewer votes now.
+func (m *multiPaxos) recheckFastQuorums() {
 	for _, s := range m.fast.active {
-		m.judge(s)
+		m.checkFastQuorum(s)
 	}
 }

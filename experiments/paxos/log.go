@@ -9,7 +9,7 @@ import (
 )
 
 // All cores use base. It contains the acceptor's and learner's view of the log, and our own requests.
-type base struct {
+type replicatedLog struct {
 	config Config
 	column int
 	n      int
@@ -17,20 +17,20 @@ type base struct {
 	ready  Ready
 	stats  Stats
 
-	slots     []*slot // by number, from 1
-	decided   Slot    // all slots up to this one are decided and returned for execution
-	heard     Slot    // some replica knows the decisions of all slots up to this one
-	progress  []Slot  // by column: the last decided slot that each replica reported
-	fetchedAt time.Duration
-	gossiped  time.Duration
-	done      map[CommandID]struct{} // executed
-	suspected []bool
+	slots       []*slot // by number, from 1
+	decided     Slot    // all slots up to this one are decided and returned for execution
+	peerDecided Slot    // some replica knows the decisions of all slots up to this one
+	progress    []Slot  // by column: the last decided slot that each replica reported
+	fetchedAt   time.Duration
+	gossipedAt  time.Duration
+	executed    map[CommandID]struct{} // executed
+	suspected   []bool
 
-	batch  []request
-	number uint64
-	own    []*command // commands that are not executed, ordered by number; may include finished ones
-	byName map[CommandID]*command
-	queued int // requests in batch and own
+	batch             []request
+	lastCommandNumber uint64
+	own               []*command // commands that are not executed, ordered by number; may include finished ones
+	ownByID           map[CommandID]*command
+	queued            int // requests in batch and own
 }
 
 type slot struct {
@@ -41,10 +41,10 @@ type slot struct {
 	entry    Entry // the value of our vote, then of the decision
 	decided  bool
 
-	votes columns       // for our proposal
-	at    time.Duration // when we last sent the proposal
-	mine  bool          // proposed by this replica and not decided
-	fast  *ballotBox    // only for Fast
+	votes     columnSet     // for our proposal
+	sentAt    time.Duration // when we last sent the proposal
+	inFlight  bool          // proposed by this replica and not decided
+	fastVotes *voteTally    // only for Fast
 }
 
 // request was proposed in this turn but has not been added to a command yet.
@@ -58,71 +58,71 @@ type request struct {
 type command struct {
 	value     Value
 	proposals []epaxos.ProposalID
-	sent      time.Duration
+	sentAt    time.Duration
 	chosen    bool
 	finished  bool
 }
 
-func newBase(config Config) base {
+func newReplicatedLog(config Config) replicatedLog {
 	column, _ := config.Membership.Column(config.ID)
 	n := config.Membership.N()
-	return base{
+	return replicatedLog{
 		config: config, column: column, n: n, suspected: make([]bool, n), progress: make([]Slot, n),
-		done: map[CommandID]struct{}{}, byName: map[CommandID]*command{},
+		executed: map[CommandID]struct{}{}, ownByID: map[CommandID]*command{},
 	}
 }
 
-func (b *base) advance(now time.Duration) { b.now = max(b.now, now) }
+func (l *replicatedLog) advanceClock(now time.Duration) { l.now = max(l.now, now) }
 
-func (b *base) Stats() Stats {
-	stats := b.stats
-	stats.Queued = b.queued
+func (l *replicatedLog) Stats() Stats {
+	stats := l.stats
+	stats.Queued = l.queued
 	return stats
 }
 
 // Cancel withdraws a request of this turn.
-func (b *base) Cancel(id epaxos.ProposalID) bool {
-	before := len(b.batch)
-	b.batch = slices.DeleteFunc(b.batch, func(r request) bool { return r.id == id })
-	b.queued -= before - len(b.batch)
-	return len(b.batch) < before
+func (l *replicatedLog) Cancel(id epaxos.ProposalID) bool {
+	before := len(l.batch)
+	l.batch = slices.DeleteFunc(l.batch, func(r request) bool { return r.id == id })
+	l.queued -= before - len(l.batch)
+	return len(l.batch) < before
 }
 
 // Propose adds a request to the batch of this turn.
-func (b *base) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
-	b.advance(now)
-	if b.queued >= b.config.Limits.Queue {
+func (l *replicatedLog) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, f epaxos.Footprint) error {
+	l.advanceClock(now)
+	if l.queued >= l.config.Limits.Queue {
 		return ErrOverloaded
 	}
-	b.queued++
-	b.batch = append(b.batch, request{id: id, request: r, footprint: f})
+	l.queued++
+	l.batch = append(l.batch, request{id: id, request: r, footprint: f})
 	return nil
 }
 
 // HasReady reports whether Ready would return any work.
-func (b *base) HasReady() bool {
-	r := &b.ready
-	return len(b.batch)+len(r.Records)+len(r.Messages)+len(r.Chosen)+len(r.Execute) > 0
+func (l *replicatedLog) HasReady() bool {
+	r := &l.ready
+	return len(l.batch)+len(r.Records)+len(r.Messages)+len(r.Chosen)+len(r.Execute) > 0
 }
 
-// take returns and resets the outputs.
-func (b *base) take() Ready {
-	ready := b.ready
-	b.ready = Ready{}
+// takeReady returns and resets the outputs.
+func (l *replicatedLog) takeReady() Ready {
+	ready := l.ready
+	l.ready = Ready{}
 	return ready
 }
 
 // pack combines the requests of the turn into commands.
-func (b *base) pack() []*command {
-	var made []*command
-	for len(b.batch) > 0 {
-		count := b.together()
-		b.number++
-		c := &command{sent: b.now, value: Value{
-			ID: CommandID{Replica: b.config.ID, StartNumber: b.config.StartNumber, Number: b.number}, Command: &epaxos.Command{},
+func (l *replicatedLog) pack() []*command {
+	var commands []*command
+	for len(l.batch) > 0 {
+		count := l.nextCommandSize()
+		l.lastCommandNumber++
+		c := &command{sentAt: l.now, value: Value{
+			ID: CommandID{Replica: l.config.ID, StartNumber: l.config.StartNumber, Number: l.lastCommandNumber}, Command: &epaxos.Command{},
 		}}
 		keys := map[epaxos.Access]struct{}{}
-		for _, r := range b.batch[:count] {
+		for _, r := range l.batch[:count] {
 			c.proposals = append(c.proposals, r.id)
 			c.value.Command.Requests = append(c.value.Command.Requests, r.request)
 			for _, access := range r.footprint {
@@ -132,123 +132,123 @@ func (b *base) pack() []*command {
 				}
 			}
 		}
-		b.batch = b.batch[count:]
-		b.own = append(b.own, c)
-		b.byName[c.value.ID] = c
-		made = append(made, c)
+		l.batch = l.batch[count:]
+		l.own = append(l.own, c)
+		l.ownByID[c.value.ID] = c
+		commands = append(commands, c)
 	}
-	b.batch = nil
-	return made
+	l.batch = nil
+	return commands
 }
 
-// together returns the number of requests that should be combined in the next command.
-func (b *base) together() int {
+// nextCommandSize returns the number of requests that should be combined in the next command.
+func (l *replicatedLog) nextCommandSize() int {
 	count := 0
-	for count < min(len(b.batch), b.config.Limits.Pack) && !b.batch[count].alone() {
+	for count < min(len(l.batch), l.config.Limits.Pack) && !l.batch[count].needsOwnCommand() {
 		count++
 	}
 	return max(count, 1)
 }
 
-// alone reports whether a request needs its own command. This is required for requests that control the service
+// needsOwnCommand reports whether a request needs its own command. This is required for requests that control the service
 // itself.
-func (r *request) alone() bool { return r.footprint.IsControl() }
+func (r *request) needsOwnCommand() bool { return r.footprint.IsControl() }
 
 // unfinished removes finished commands from the front of the list and returns the rest.
-func (b *base) unfinished() []*command {
-	for len(b.own) > 0 && b.own[0].finished {
-		b.own[0] = nil
-		b.own = b.own[1:]
+func (l *replicatedLog) unfinished() []*command {
+	for len(l.own) > 0 && l.own[0].finished {
+		l.own[0] = nil
+		l.own = l.own[1:]
 	}
-	return b.own
+	return l.own
 }
 
-// at returns a known slot, or nil.
-func (b *base) at(number Slot) *slot {
-	if number == 0 || number > Slot(len(b.slots)) {
+// findSlot returns a known slot, or nil.
+func (l *replicatedLog) findSlot(number Slot) *slot {
+	if number == 0 || number > Slot(len(l.slots)) {
 		return nil
 	}
-	return b.slots[number-1]
+	return l.slots[number-1]
 }
 
-// slotsAhead limits how far a message can exceed the end of our log, to ensure that an invalid message does not use
+// slotsAheadMax limits how far a message can exceed the end of our log, to ensure that an invalid message does not use
 // up much memory.
-const slotsAhead = 1 << 16
+const slotsAheadMax = 1 << 16
 
 // slot returns a slot, which is created if it doesn't exist. It returns nil if the number is invalid.
-func (b *base) slot(number Slot) *slot {
-	if number == 0 || number > Slot(len(b.slots))+slotsAhead {
+func (l *replicatedLog) slot(number Slot) *slot {
+	if number == 0 || number > Slot(len(l.slots))+slotsAheadMax {
 		return nil
 	}
-	for Slot(len(b.slots)) < number {
-		b.slots = append(b.slots, &slot{number: Slot(len(b.slots)) + 1})
+	for Slot(len(l.slots)) < number {
+		l.slots = append(l.slots, &slot{number: Slot(len(l.slots)) + 1})
 	}
-	return b.slots[number-1]
+	return l.slots[number-1]
 }
 
-func (b *base) save(r Record, sync bool) {
+func (l *replicatedLog) save(r Record, sync bool) {
 	if r.EntryUnchanged {
 		r.Entry = nil
 	}
-	b.ready.Records = append(b.ready.Records, r)
-	b.ready.MustSync = b.ready.MustSync || sync
+	l.ready.Records = append(l.ready.Records, r)
+	l.ready.MustSync = l.ready.MustSync || sync
 }
 
 // vote accepts an entry. The vote must be saved before it is sent.
-func (b *base) vote(s *slot, round Round, entry Entry) {
+func (l *replicatedLog) vote(s *slot, round Round, entry Entry) {
 	if s.voted && s.round.Compare(round) > 0 {
 		panic(fmt.Sprintf("invariant: slot %d voted in round %v, then in %v", s.number, s.round, round))
 	}
 	known := s.voted && s.entry.equal(entry)
 	s.voted, s.round, s.entry = true, round, entry
-	b.save(Record{Slot: s.number, Promised: s.promised, Voted: true, Round: round, Entry: entry, EntryUnchanged: known}, true)
+	l.save(Record{Slot: s.number, Promised: s.promised, Voted: true, Round: round, Entry: entry, EntryUnchanged: known}, true)
 }
 
 // decide records the decision of a slot, and executes all slots without a gap before them.
-func (b *base) decide(s *slot, entry Entry, fast bool) {
+func (l *replicatedLog) decide(s *slot, entry Entry, fast bool) {
 	if s.decided {
 		return
 	}
 	known := s.voted && s.entry.equal(entry)
 	s.decided, s.entry = true, entry
 	// There is no need to sync this, because a quorum has saved the value.
-	b.save(Record{
+	l.save(Record{
 		Slot: s.number, Promised: s.promised, Voted: s.voted, Round: s.round, Entry: entry, EntryUnchanged: known, Decided: true,
 	}, false)
 	for _, v := range entry {
-		if c := b.byName[v.ID]; c != nil && !c.chosen {
+		if c := l.ownByID[v.ID]; c != nil && !c.chosen {
 			c.chosen = true
-			b.ready.Chosen = append(b.ready.Chosen, Chosen{Proposals: c.proposals, Fast: fast})
+			l.ready.Chosen = append(l.ready.Chosen, Chosen{Proposals: c.proposals, Fast: fast})
 		}
 	}
-	b.execute()
+	l.execute()
 }
 
 // execute returns decided commands in log order. If a command was decided twice, only the first one counts. Since all
 // replicas have the same log, they agree on which one this is.
-func (b *base) execute() {
-	for next := b.at(b.decided + 1); next != nil && next.decided; next = b.at(b.decided + 1) {
-		b.decided++
+func (l *replicatedLog) execute() {
+	for next := l.findSlot(l.decided + 1); next != nil && next.decided; next = l.findSlot(l.decided + 1) {
+		l.decided++
 		for _, v := range next.entry {
-			if _, again := b.done[v.ID]; again {
+			if _, duplicate := l.executed[v.ID]; duplicate {
 				continue
 			}
-			b.done[v.ID] = struct{}{}
+			l.executed[v.ID] = struct{}{}
 			x := Execution{Slot: next.number, Value: v}
-			if c := b.byName[v.ID]; c != nil {
+			if c := l.ownByID[v.ID]; c != nil {
 				x.Proposals = c.proposals
 				c.finished = true
-				b.queued -= len(c.proposals)
-				delete(b.byName, v.ID)
+				l.queued -= len(c.proposals)
+				delete(l.ownByID, v.ID)
 			}
-			b.ready.Execute = append(b.ready.Execute, x)
+			l.ready.Execute = append(l.ready.Execute, x)
 		}
 	}
-	b.heard = max(b.heard, b.decided)
+	l.peerDecided = max(l.peerDecided, l.decided)
 }
 
-func (b *base) restore(r Record) {
-	s := b.slot(r.Slot)
+func (l *replicatedLog) restore(r Record) {
+	s := l.slot(r.Slot)
 	if s == nil {
 		return
 	}
@@ -260,20 +260,20 @@ func (b *base) restore(r Record) {
 }
 
 // MissingSlots implements Core.
-func (b *base) MissingSlots() int { return int(b.heard - min(b.heard, b.decided)) }
+func (l *replicatedLog) MissingSlots() int { return int(l.peerDecided - min(l.peerDecided, l.decided)) }
 
-func (b *base) send(to int, m Message) {
-	b.ready.Messages = append(b.ready.Messages, Envelope{
-		From: b.config.ID, To: b.config.Membership.Voters[to], Message: m,
+func (l *replicatedLog) send(to int, m Message) {
+	l.ready.Messages = append(l.ready.Messages, Envelope{
+		From: l.config.ID, To: l.config.Membership.Voters[to], Message: m,
 	})
 }
 
-func (b *base) broadcast(m Message) {
+func (l *replicatedLog) broadcast(m Message) {
 	same := false
-	for to := range b.n {
-		if to != b.column {
-			b.send(to, m)
-			b.ready.Messages[len(b.ready.Messages)-1].SameAsPrevious = same
+	for to := range l.n {
+		if to != l.column {
+			l.send(to, m)
+			l.ready.Messages[len(l.ready.Messages)-1].SameAsPrevious = same
 			same = true
 		}
 	}
@@ -283,63 +283,63 @@ func (b *base) broadcast(m Message) {
 const fetchMax = 512
 
 // onFetch sends the requested decisions.
-func (b *base) onFetch(from int, m Fetch) {
+func (l *replicatedLog) onFetch(from int, m Fetch) {
 	if m.To < m.From || m.To-m.From >= fetchMax {
 		return
 	}
 	for number := m.From; number <= m.To; number++ {
-		if s := b.at(number); s != nil && s.decided {
-			b.send(from, Decide{Slot: number, Round: s.round, HasEntry: true, Entry: s.entry})
+		if s := l.findSlot(number); s != nil && s.decided {
+			l.send(from, Decide{Slot: number, Round: s.round, HasEntry: true, Entry: s.entry})
 		}
 	}
 }
 
 // onDecide records a decision. If we don't have the vote that it refers to, we have to request the value.
-func (b *base) onDecide(from int, m Decide) {
-	s := b.slot(m.Slot)
+func (l *replicatedLog) onDecide(from int, m Decide) {
+	s := l.slot(m.Slot)
 	switch {
 	case s == nil || s.decided:
 	case m.HasEntry:
-		b.decide(s, m.Entry, false)
+		l.decide(s, m.Entry, false)
 	case s.voted && s.round == m.Round && m.Round.Classic: // votes of one fast round may differ
-		b.decide(s, s.entry, false)
+		l.decide(s, s.entry, false)
 	default:
-		b.send(from, Fetch{From: m.Slot, To: m.Slot})
+		l.send(from, Fetch{From: m.Slot, To: m.Slot})
 	}
 }
 
-// hear records up to which slot all decisions are known to a replica.
-func (b *base) hear(column int, decided Slot) {
-	b.progress[column] = max(b.progress[column], decided)
-	b.heard = max(b.heard, decided)
+// recordProgress records up to which slot all decisions are known to a replica.
+func (l *replicatedLog) recordProgress(column int, decided Slot) {
+	l.progress[column] = max(l.progress[column], decided)
+	l.peerDecided = max(l.peerDecided, decided)
 }
 
 // catchUp requests missing decisions from a replica that has them. A crashed leader might have sent its last
 // decisions to a single replica, so it would take several times longer to find them if we just chose a random one.
-func (b *base) catchUp() {
-	if b.decided >= b.heard || b.now-b.fetchedAt < b.config.Timing.Fetch {
+func (l *replicatedLog) catchUp() {
+	if l.decided >= l.peerDecided || l.now-l.fetchedAt < l.config.Timing.Fetch {
 		return
 	}
-	var able []int
-	for column, decided := range b.progress {
-		if column != b.column && decided > b.decided && !b.suspected[column] {
-			able = append(able, column)
+	var sources []int
+	for column, decided := range l.progress {
+		if column != l.column && decided > l.decided && !l.suspected[column] {
+			sources = append(sources, column)
 		}
 	}
-	if len(able) == 0 {
+	if len(sources) == 0 {
 		return // the replicas that have it are unreachable, or will send it to others
 	}
-	b.fetchedAt = b.now
-	to := min(b.heard, b.decided+fetchMax)
-	b.send(able[b.config.Rand.IntN(len(able))], Fetch{From: b.decided + 1, To: to})
+	l.fetchedAt = l.now
+	to := min(l.peerDecided, l.decided+fetchMax)
+	l.send(sources[l.config.Rand.IntN(len(sources))], Fetch{From: l.decided + 1, To: to})
 }
 
 // gossip periodically sends our progress to the other replicas.
-func (b *base) gossip(h Heartbeat) {
-	if b.now-b.gossiped < b.config.Timing.Gossip {
+func (l *replicatedLog) gossip(h Heartbeat) {
+	if l.now-l.gossipedAt < l.config.Timing.Gossip {
 		return
 	}
-	b.gossiped = b.now
-	h.Decided = b.decided
-	b.broadcast(h)
+	l.gossipedAt = l.now
+	h.Decided = l.decided
+	l.broadcast(h)
 }

@@ -50,7 +50,7 @@ func newCluster(t *testing.T, kind Kind, q Quorums, n int) *cluster {
 		c.cores = append(c.cores, core)
 	}
 	c.tick(time.Millisecond)
-	c.settle()
+	c.deliverAll()
 	return c
 }
 
@@ -80,8 +80,8 @@ func (c *cluster) tick(d time.Duration) {
 	}
 }
 
-// round delivers all waiting messages. Responses wait for the next round.
-func (c *cluster) round() {
+// deliverRound delivers all waiting messages. Responses wait for the next round.
+func (c *cluster) deliverRound() {
 	now := c.waiting
 	c.waiting = nil
 	for _, e := range now {
@@ -93,12 +93,12 @@ func (c *cluster) round() {
 	}
 }
 
-func (c *cluster) settle() {
+func (c *cluster) deliverAll() {
 	for range 50 {
 		if len(c.waiting) == 0 {
 			return
 		}
-		c.round()
+		c.deliverRound()
 	}
 	c.t.Fatal("the cluster does not become idle")
 }
@@ -111,8 +111,8 @@ func (c *cluster) propose(i int, id epaxos.ProposalID, text string) {
 	}
 }
 
-// equalLogs checks that all live replicas have executed the same commands.
-func (c *cluster) equalLogs(commands int) {
+// checkEqualLogs checks that all live replicas have executed the same commands.
+func (c *cluster) checkEqualLogs(commands int) {
 	c.t.Helper()
 	first := -1
 	for i := range c.cores {
@@ -128,8 +128,8 @@ func (c *cluster) equalLogs(commands int) {
 	}
 }
 
-// TestDelays checks the number of message delays until the outcome is known to the client's replica.
-func TestDelays(t *testing.T) {
+// TestMessageDelaysUntilCommit checks the number of message delays until the outcome is known to the client's replica.
+func TestMessageDelaysUntilCommit(t *testing.T) {
 	cases := []struct {
 		name string
 		kind Kind
@@ -150,7 +150,7 @@ func TestDelays(t *testing.T) {
 			c.flush(tc.at)
 			delays := 0
 			for !c.chosen[1] && delays < 20 {
-				c.round()
+				c.deliverRound()
 				delays++
 			}
 			if delays != tc.want || !c.answered[1] {
@@ -159,21 +159,21 @@ func TestDelays(t *testing.T) {
 			if c.fast[1] != (tc.kind == KindFast) {
 				t.Errorf("fast: %v", c.fast[1])
 			}
-			c.settle()
-			c.equalLogs(1)
+			c.deliverAll()
+			c.checkEqualLogs(1)
 		})
 	}
 }
 
-// TestCollision checks that the coordinator resolves a collision of two commands, and that both are executed without
+// TestCoordinatorResolvesCollision checks that the coordinator resolves a collision of two commands, and that both are executed without
 // having to be sent again.
-func TestCollision(t *testing.T) {
+func TestCoordinatorResolvesCollision(t *testing.T) {
 	c := newCluster(t, KindFast, FastQuorums(3), 3)
 	c.propose(1, 1, "a")
 	c.flush(1)
 	c.propose(2, 2, "b")
 	c.flush(2)
-	c.settle()
+	c.deliverAll()
 	if !c.answered[1] || !c.answered[2] {
 		t.Fatalf("answered: %v", c.answered)
 	}
@@ -183,11 +183,11 @@ func TestCollision(t *testing.T) {
 	if got := c.cores[0].Stats().Collisions; got == 0 {
 		t.Error("the coordinator has not resolved a collision")
 	}
-	c.equalLogs(2)
+	c.checkEqualLogs(2)
 }
 
-// TestDuel checks that two competing proposers of Basic Paxos will both succeed in the end.
-func TestDuel(t *testing.T) {
+// TestCompetingProposersBothSucceed checks that two competing proposers of Basic Paxos will both succeed in the end.
+func TestCompetingProposersBothSucceed(t *testing.T) {
 	c := newCluster(t, KindBasic, Majority(3), 3)
 	c.propose(0, 1, "a")
 	c.propose(2, 2, "b")
@@ -195,7 +195,7 @@ func TestDuel(t *testing.T) {
 	c.flush(2)
 	refusals := uint64(0)
 	for range 200 {
-		c.round()
+		c.deliverRound()
 		c.tick(10 * time.Millisecond)
 		if c.answered[1] && c.answered[2] {
 			break
@@ -207,16 +207,16 @@ func TestDuel(t *testing.T) {
 	if !c.answered[1] || !c.answered[2] || refusals == 0 {
 		t.Fatalf("answered: %v, after %d refusals", c.answered, refusals)
 	}
-	c.settle()
+	c.deliverAll()
 	for range 20 {
 		c.tick(100 * time.Millisecond)
-		c.settle()
+		c.deliverAll()
 	}
-	c.equalLogs(2)
+	c.checkEqualLogs(2)
 }
 
-// TestSuccession checks that the next replica in the succession takes over when the leader is suspected.
-func TestSuccession(t *testing.T) {
+// TestNextReplicaReplacesSuspectedLeader checks that the next replica in the succession takes over when the leader is suspected.
+func TestNextReplicaReplacesSuspectedLeader(t *testing.T) {
 	for _, kind := range []Kind{KindMulti, KindFast} {
 		q := Majority(5)
 		if kind == KindFast {
@@ -225,30 +225,30 @@ func TestSuccession(t *testing.T) {
 		c := newCluster(t, kind, q, 5)
 		c.propose(0, 1, "before")
 		c.flush(0)
-		c.settle()
+		c.deliverAll()
 		c.down[0] = true
 		for i := 1; i < 5; i++ {
 			c.cores[i].Suspect(c.now, 1, true)
 			c.flush(i)
 		}
-		c.settle()
+		c.deliverAll()
 		if !c.cores[1].IsLeader() {
 			t.Fatalf("protocol %d: replica 2 does not lead", kind)
 		}
 		c.propose(3, 2, "after")
 		c.flush(3)
-		c.settle()
+		c.deliverAll()
 		c.tick(time.Second)
-		c.settle()
+		c.deliverAll()
 		if !c.answered[2] {
 			t.Errorf("protocol %d: no response from the new leader", kind)
 		}
-		c.equalLogs(2)
+		c.checkEqualLogs(2)
 	}
 }
 
-// TestRestart checks that a core continues correctly after replaying its records.
-func TestRestart(t *testing.T) {
+// TestRestartReplaysRecords checks that a core continues correctly after replaying its records.
+func TestRestartReplaysRecords(t *testing.T) {
 	c := newCluster(t, KindMulti, Majority(3), 3)
 	fresh, err := New(config(KindMulti, Majority(3), 3, 3))
 	if err != nil {
@@ -296,7 +296,7 @@ func TestVotesAreSavedFirst(t *testing.T) {
 	}
 }
 
-func TestQuorumsMustMeet(t *testing.T) {
+func TestQuorumsMustIntersect(t *testing.T) {
 	for _, q := range []Quorums{{2, 3, 0}, {6, 1, 0}, {0, 5, 0}, {3, 2, 0}} {
 		if _, err := New(config(KindMulti, q, 1, 5)); err == nil {
 			t.Errorf("quorums %+v of 5 were accepted", q)
@@ -314,8 +314,8 @@ func TestQuorumsMustMeet(t *testing.T) {
 	}
 }
 
-// TestHostile checks that invalid messages neither change anything nor use up memory.
-func TestHostile(t *testing.T) {
+// TestInvalidMessagesAreIgnored checks that invalid messages neither change anything nor use up memory.
+func TestInvalidMessagesAreIgnored(t *testing.T) {
 	for _, kind := range []Kind{KindBasic, KindMulti, KindFast} {
 		q := Majority(3)
 		if kind == KindFast {
@@ -361,8 +361,8 @@ func TestForwardedCommandIsReady(t *testing.T) {
 	}
 }
 
-// TestFetchesFromWhoHasIt checks that missing slots are requested from a replica that has them.
-func TestFetchesFromWhoHasIt(t *testing.T) {
+// TestFetchGoesToReplicaWithDecisions checks that missing slots are requested from a replica that has them.
+func TestFetchGoesToReplicaWithDecisions(t *testing.T) {
 	for seed := range 20 {
 		c := config(KindMulti, Majority(5), 2, 5)
 		c.Rand = rand.New(rand.NewPCG(uint64(seed), 1))

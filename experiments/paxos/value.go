@@ -60,8 +60,8 @@ func (e Entry) equal(other Entry) bool {
 	return true
 }
 
-// holds reports whether the entry contains a command.
-func (e Entry) holds(id CommandID) bool {
+// contains reports whether the entry contains a command.
+func (e Entry) contains(id CommandID) bool {
 	for i := range e {
 		if e[i].ID == id {
 			return true
@@ -78,14 +78,14 @@ func (e Entry) id() CommandID {
 	return e[0].ID
 }
 
-// columns is a set of replicas, identified by their column.
-type columns uint64
+// columnSet is a set of replicas, identified by their column.
+type columnSet uint64
 
-func (c columns) has(column int) bool { return c>>column&1 == 1 }
+func (c columnSet) has(column int) bool { return c>>column&1 == 1 }
 
-func (c *columns) add(column int) { *c |= 1 << column }
+func (c *columnSet) add(column int) { *c |= 1 << column }
 
-func (c columns) count() int {
+func (c columnSet) count() int {
 	count := 0
 	for ; c != 0; c &= c - 1 {
 		count++

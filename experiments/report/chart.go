@@ -40,7 +40,7 @@ const (
 	chartWidth, chartHeight = 760.0, 360.0
 	marginLeft, marginRight = 64.0, 28.0
 	marginTop, marginBottom = 14.0, 48.0
-	styles                  = 10
+	lineStyles              = 10
 	markersMax              = 24 // a line with more points has no markers
 )
 
@@ -52,7 +52,7 @@ type scale struct {
 	ticks     []float64
 }
 
-func (s *scale) at(v float64) float64 {
+func (s *scale) position(v float64) float64 {
 	low, high := s.low, s.high
 	if s.log {
 		v, low, high = math.Log10(max(v, s.low)), math.Log10(s.low), math.Log10(s.high)
@@ -60,8 +60,8 @@ func (s *scale) at(v float64) float64 {
 	return s.from + (v-low)/(high-low)*(s.to-s.from)
 }
 
-// linear returns a scale with ticks at round numbers.
-func linear(low, high, from, to float64) scale {
+// linearScale returns a scale with ticks at round numbers.
+func linearScale(low, high, from, to float64) scale {
 	if high <= low {
 		high = low + 1
 	}
@@ -79,9 +79,9 @@ func linear(low, high, from, to float64) scale {
 	return s
 }
 
-// logarithmic returns a scale with ticks at 1, 2 and 5 times each power of ten, or only at the powers if there are
+// logScale returns a scale with ticks at 1, 2 and 5 times each power of ten, or only at the powers if there are
 // many.
-func logarithmic(low, high, from, to float64) scale {
+func logScale(low, high, from, to float64) scale {
 	low = max(low, 1e-6)
 	high = max(high, low*2)
 	s := scale{log: true, from: from, to: to}
@@ -107,28 +107,28 @@ func logarithmic(low, high, from, to float64) scale {
 	return s
 }
 
-// outlier is the factor by which a series has to exceed all others to be cut off.
-const outlier = 5
+// outlierFactor is the factor by which a series has to exceed all others to be cut off.
+const outlierFactor = 5
 
 // ClipOutliers limits the axes to the range of most series. If one of them is much larger, all others would look flat.
 func (c *Chart) ClipOutliers() {
-	c.MaxX = limit(c.Series, func(s *Series) []float64 { return s.X })
-	c.MaxY = limit(c.Series, func(s *Series) []float64 { return s.Y })
+	c.MaxX = axisLimit(c.Series, func(s *Series) []float64 { return s.X })
+	c.MaxY = axisLimit(c.Series, func(s *Series) []float64 { return s.Y })
 }
 
-func limit(all []Series, values func(*Series) []float64) float64 {
+func axisLimit(all []Series, values func(*Series) []float64) float64 {
 	var largest []float64
 	for i := range all {
-		most := 0.0
+		highest := 0.0
 		for _, v := range values(&all[i]) {
 			if !math.IsNaN(v) {
-				most = max(most, v)
+				highest = max(highest, v)
 			}
 		}
-		largest = append(largest, most)
+		largest = append(largest, highest)
 	}
 	slices.Sort(largest)
-	for len(largest) > 1 && largest[len(largest)-1] > outlier*largest[len(largest)-2] {
+	for len(largest) > 1 && largest[len(largest)-1] > outlierFactor*largest[len(largest)-2] {
 		largest = largest[:len(largest)-1]
 	}
 	if len(largest) == 0 {
@@ -142,7 +142,7 @@ func (c *Chart) scales() (x, y scale) {
 	minX, maxX, minY, maxY := math.Inf(1), math.Inf(-1), math.Inf(1), math.Inf(-1)
 	for _, s := range c.Series {
 		for i := range s.X {
-			if !c.shows(&s, i) {
+			if !c.isVisible(&s, i) {
 				continue
 			}
 			minX, maxX = min(minX, s.X[i]), max(maxX, s.X[i])
@@ -154,18 +154,18 @@ func (c *Chart) scales() (x, y scale) {
 	}
 	bottom, top := chartHeight-marginBottom, marginTop
 	if c.LogY {
-		y = logarithmic(minY, maxY, bottom, top)
+		y = logScale(minY, maxY, bottom, top)
 	} else {
-		y = linear(min(minY, 0), maxY, bottom, top)
+		y = linearScale(min(minY, 0), maxY, bottom, top)
 	}
 	if c.LogX {
-		return logarithmic(minX, maxX, marginLeft, chartWidth-marginRight), y
+		return logScale(minX, maxX, marginLeft, chartWidth-marginRight), y
 	}
-	return linear(minX, maxX, marginLeft, chartWidth-marginRight), y
+	return linearScale(minX, maxX, marginLeft, chartWidth-marginRight), y
 }
 
-// shows reports whether a point is visible.
-func (c *Chart) shows(s *Series, i int) bool {
+// isVisible reports whether a point is visible.
+func (c *Chart) isVisible(s *Series, i int) bool {
 	if c.MaxX > 0 && s.X[i] > c.MaxX || c.MaxY > 0 && s.Y[i] > c.MaxY {
 		return false
 	}
@@ -176,13 +176,13 @@ func (c *Chart) shows(s *Series, i int) bool {
 func (c *Chart) classes() []int {
 	classes := make([]int, len(c.Series))
 	taken := map[int]bool{}
-	left := len(measure.Families())
+	nextClass := len(measure.Families())
 	for i := range c.Series {
 		family, _, _ := strings.Cut(strings.SplitN(c.Series[i].Name, "-", 2)[0], "@")
 		class := slices.Index(measure.Families(), family)
 		if class < 0 || taken[class] {
-			class = left % styles
-			left++
+			class = nextClass % lineStyles
+			nextClass++
 		}
 		classes[i], taken[class] = class, true
 	}
@@ -198,13 +198,13 @@ func (c *Chart) SVG() string {
 	b.WriteString("\n")
 	for _, v := range y.ticks {
 		fmt.Fprintf(&b, `<line class="grid" x1="%g" x2="%g" y1="%.1f" y2="%.1f"/>`, marginLeft,
-			chartWidth-marginRight, y.at(v), y.at(v))
-		fmt.Fprintf(&b, `<text class="tick" x="%g" y="%.1f" text-anchor="end">%s</text>`, marginLeft-8, y.at(v)+4, FormatNumber(v))
+			chartWidth-marginRight, y.position(v), y.position(v))
+		fmt.Fprintf(&b, `<text class="tick" x="%g" y="%.1f" text-anchor="end">%s</text>`, marginLeft-8, y.position(v)+4, FormatNumber(v))
 	}
 	for _, v := range x.ticks {
-		fmt.Fprintf(&b, `<line class="grid" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, x.at(v), x.at(v), marginTop,
+		fmt.Fprintf(&b, `<line class="grid" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, x.position(v), x.position(v), marginTop,
 			chartHeight-marginBottom)
-		fmt.Fprintf(&b, `<text class="tick" x="%.1f" y="%g" text-anchor="middle">%s</text>`, x.at(v),
+		fmt.Fprintf(&b, `<text class="tick" x="%.1f" y="%g" text-anchor="middle">%s</text>`, x.position(v),
 			chartHeight-marginBottom+18, FormatNumber(v))
 	}
 	fmt.Fprintf(&b, "\n"+`<text class="axis" x="%g" y="%g" text-anchor="middle">%s</text>`,
@@ -213,25 +213,25 @@ func (c *Chart) SVG() string {
 	fmt.Fprintf(&b, `<text class="axis" x="14" y="%g" text-anchor="middle" transform="rotate(-90 14 %g)">%s</text>`+"\n",
 		middle, middle, html.EscapeString(c.Y))
 	for _, m := range c.Marks {
-		fmt.Fprintf(&b, `<line class="mark" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, x.at(m.X), x.at(m.X), marginTop,
+		fmt.Fprintf(&b, `<line class="mark" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, x.position(m.X), x.position(m.X), marginTop,
 			chartHeight-marginBottom)
-		fmt.Fprintf(&b, `<text class="tick" x="%.1f" y="%g">%s</text>`+"\n", x.at(m.X)+5, marginTop+12,
+		fmt.Fprintf(&b, `<text class="tick" x="%.1f" y="%g">%s</text>`+"\n", x.position(m.X)+5, marginTop+12,
 			html.EscapeString(m.Text))
 	}
 	for i := range c.Series {
-		c.line(&b, i, &x, &y)
+		c.writeSeries(&b, i, &x, &y)
 	}
 	b.WriteString("</svg>\n")
 	return b.String()
 }
 
-func (c *Chart) line(b *strings.Builder, index int, x, y *scale) {
+func (c *Chart) writeSeries(b *strings.Builder, index int, x, y *scale) {
 	s := &c.Series[index]
 	class := c.classes()[index]
 	var path strings.Builder
 	drawing := false
 	for i := range s.X {
-		if !c.shows(s, i) {
+		if !c.isVisible(s, i) {
 			drawing = false
 			continue
 		}
@@ -240,15 +240,15 @@ func (c *Chart) line(b *strings.Builder, index int, x, y *scale) {
 			command = "L"
 		}
 		drawing = true
-		fmt.Fprintf(&path, "%s%.1f %.1f", command, x.at(s.X[i]), y.at(s.Y[i]))
+		fmt.Fprintf(&path, "%s%.1f %.1f", command, x.position(s.X[i]), y.position(s.Y[i]))
 	}
 	fmt.Fprintf(b, `<path class="line s%d" d="%s"><title>%s</title></path>`, class, path.String(),
 		html.EscapeString(s.Name))
 	if len(s.X) <= markersMax {
 		for i := range s.X {
-			if c.shows(s, i) {
+			if c.isVisible(s, i) {
 				fmt.Fprintf(b, `<circle class="dot s%d" cx="%.1f" cy="%.1f" r="3.2"><title>%s: %s at %s</title></circle>`,
-					class, x.at(s.X[i]), y.at(s.Y[i]), html.EscapeString(s.Name), FormatNumber(s.Y[i]), FormatNumber(s.X[i]))
+					class, x.position(s.X[i]), y.position(s.Y[i]), html.EscapeString(s.Name), FormatNumber(s.Y[i]), FormatNumber(s.X[i]))
 			}
 		}
 	}
@@ -261,14 +261,14 @@ func (c *Chart) legend() string {
 	b.WriteString(`<ul class="legend">`)
 	for i := range c.Series {
 		fmt.Fprintf(&b, `<li><svg viewBox="0 0 28 10" aria-hidden="true"><path class="line s%d" d="M1 5L27 5"/></svg>%s</li>`,
-			classes[i], html.EscapeString(c.Series[i].Name+c.beyond(&c.Series[i])))
+			classes[i], html.EscapeString(c.Series[i].Name+c.clippedNote(&c.Series[i])))
 	}
 	b.WriteString("</ul>\n")
 	return b.String()
 }
 
-// beyond returns a note for the legend if only a part of a series is visible.
-func (c *Chart) beyond(s *Series) string {
+// clippedNote returns a note for the legend if only a part of a series is visible.
+func (c *Chart) clippedNote(s *Series) string {
 	x, y := slices.Max(append(s.X, 0)), slices.Max(append(s.Y, 0))
 	switch {
 	case c.MaxX > 0 && x > c.MaxX:

@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// style is the complete style sheet. Lines also have different dashes, to make it possible to distinguish them
+// styleSheet is the complete style sheet. Lines also have different dashes, to make it possible to distinguish them
 // without colors.
 //
 //go:embed page.css
-var style string
+var styleSheet string
 
 // HTML returns the report as a page without external resources.
 func (r *Report) HTML() string {
@@ -20,26 +20,26 @@ func (r *Report) HTML() string {
 	b.WriteString("<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n" +
 		"<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n" +
 		"<meta name=\"color-scheme\" content=\"light dark\">\n")
-	fmt.Fprintf(&b, "<title>%s</title>\n<style>%s</style>\n</head>\n<body>\n<main>\n<h1>%s</h1>\n", title, style, title)
+	fmt.Fprintf(&b, "<title>%s</title>\n<style>%s</style>\n</head>\n<body>\n<main>\n<h1>%s</h1>\n", title, styleSheet, title)
 	if r.Finding != "" {
 		fmt.Fprintf(&b, "<p class=\"finding\">%s</p>\n", html.EscapeString(r.Finding))
 	}
 	for _, p := range r.Intro {
 		fmt.Fprintf(&b, "<p>%s</p>\n", html.EscapeString(p))
 	}
-	r.contents(&b)
+	r.writeContents(&b)
 	for i := range r.Sections {
-		r.Sections[i].html(&b, i)
+		r.Sections[i].writeHTML(&b, i)
 	}
 	b.WriteString("</main>\n</body>\n</html>\n")
 	return b.String()
 }
 
-// contentsFrom is the number of sections from which we add a table of contents.
-const contentsFrom = 4
+// contentsSectionsMin is the number of sections from which we add a table of contents.
+const contentsSectionsMin = 4
 
-func (r *Report) contents(b *strings.Builder) {
-	if len(r.Sections) < contentsFrom {
+func (r *Report) writeContents(b *strings.Builder) {
+	if len(r.Sections) < contentsSectionsMin {
 		return
 	}
 	b.WriteString("<nav aria-label=\"Contents\"><ul>\n")
@@ -49,7 +49,7 @@ func (r *Report) contents(b *strings.Builder) {
 	b.WriteString("</ul></nav>\n")
 }
 
-func (s *Section) html(b *strings.Builder, index int) {
+func (s *Section) writeHTML(b *strings.Builder, index int) {
 	title := html.EscapeString(s.Title)
 	fmt.Fprintf(b, "<section aria-labelledby=\"s%d\">\n<h2 id=\"s%d\">%s</h2>\n", index+1, index+1, title)
 	if s.Chart != nil {
@@ -61,22 +61,22 @@ func (s *Section) html(b *strings.Builder, index int) {
 	if s.Collapsed {
 		b.WriteString("<details><summary>The numbers</summary>\n")
 	}
-	s.Table.html(b, title)
+	s.Table.writeHTML(b, title)
 	if s.Collapsed {
 		b.WriteString("</details>\n")
 	}
 	b.WriteString("</section>\n")
 }
 
-// wordy is the length from which the text of a cell should be wrapped.
-const wordy = 26
+// wrapLength is the length from which the text of a cell should be wrapped.
+const wrapLength = 26
 
-// html writes the table. The first cell of a row is its header. Wide tables can be scrolled with the keyboard.
-func (t *Table) html(b *strings.Builder, label string) {
+// writeHTML writes the table. The first cell of a row is its header. Wide tables can be scrolled with the keyboard.
+func (t *Table) writeHTML(b *strings.Builder, label string) {
 	long := make([]bool, len(t.Header))
 	for _, row := range t.Rows {
 		for i, text := range row {
-			long[i] = long[i] || i > 0 && len([]rune(text)) > wordy
+			long[i] = long[i] || i > 0 && len([]rune(text)) > wrapLength
 		}
 	}
 	line := func(header bool, cells []string) {

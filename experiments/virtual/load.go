@@ -13,11 +13,11 @@ import (
 
 // load contains the clients of a run. There is no delay between a client and the replica in its region.
 type load struct {
-	w       *world
-	calls   map[epaxos.ProposalID]*call
-	regions []*region // by column; nil for regions without clients
-	next    epaxos.ProposalID
-	open    int // measured requests that wait for their response
+	sim      *simulation
+	calls    map[epaxos.ProposalID]*call
+	regions  []*region // by column; nil for regions without clients
+	lastID   epaxos.ProposalID
+	inFlight int // measured requests that wait for their response
 }
 
 // region contains the clients of one site.
@@ -32,163 +32,163 @@ type region struct {
 // call is a request in progress.
 type call struct {
 	measure.Call
-	region *region
-	client int
-	host   int // column of the replica that it was sent to
-	chosen bool
+	region    *region
+	client    int
+	host      int // column of the replica that it was sent to
+	committed bool
 }
 
-func newLoad(w *world) (*load, error) {
-	l := &load{w: w, calls: map[epaxos.ProposalID]*call{}, regions: make([]*region, w.point.Replicas)}
-	for _, column := range w.point.Regions() {
-		if column < 0 || column >= w.point.Replicas {
-			return nil, fmt.Errorf("region %d of %d", column+1, w.point.Replicas)
+func newLoad(sim *simulation) (*load, error) {
+	l := &load{sim: sim, calls: map[epaxos.ProposalID]*call{}, regions: make([]*region, sim.point.Replicas)}
+	for _, column := range sim.point.Regions() {
+		if column < 0 || column >= sim.point.Replicas {
+			return nil, fmt.Errorf("region %d of %d", column+1, sim.point.Replicas)
 		}
-		l.regions[column] = &region{column: column, source: w.point.Source(column)}
+		l.regions[column] = &region{column: column, source: sim.point.Source(column)}
 	}
 	return l, nil
 }
 
-// begin starts the clients.
-func (l *load) begin() {
+// start starts the clients.
+func (l *load) start() {
 	for _, r := range l.regions {
 		switch {
 		case r == nil:
-		case l.w.point.Workload.Load.Clients > 0:
-			for client := range l.w.point.Workload.Load.Clients {
-				l.w.events.Add(r.source.StartDelay(), func() { l.request(r, client) })
+		case l.sim.point.Workload.Load.Clients > 0:
+			for client := range l.sim.point.Workload.Load.Clients {
+				l.sim.events.Add(r.source.StartDelay(), func() { l.sendRequest(r, client) })
 			}
 		default:
-			l.arrive(r)
+			l.scheduleArrival(r)
 		}
 	}
 }
 
-// arrive schedules the next request of an open loop.
-func (l *load) arrive(r *region) {
-	l.w.events.Add(l.w.now+r.source.NextInterval(), func() {
-		if r.arrivals++; l.w.point.SendsArrival(l.w.now, r.column, r.arrivals) {
-			l.request(r, r.begun)
+// scheduleArrival schedules the next request of an open loop.
+func (l *load) scheduleArrival(r *region) {
+	l.sim.events.Add(l.sim.now+r.source.NextInterval(), func() {
+		if r.arrivals++; l.sim.point.SendsArrival(l.sim.now, r.column, r.arrivals) {
+			l.sendRequest(r, r.begun)
 		}
-		if !r.stopped && l.w.now < l.end() {
-			l.arrive(r)
+		if !r.stopped && l.sim.now < l.end() {
+			l.scheduleArrival(r)
 		}
 	})
 }
 
-func (l *load) end() time.Duration { return l.w.point.Warmup + l.w.point.Duration }
+func (l *load) end() time.Duration { return l.sim.point.Warmup + l.sim.point.Duration }
 
-// request sends a request, unless the run is already over.
-func (l *load) request(r *region, client int) {
-	h := l.nearest(r.column)
-	if r.stopped || l.w.now >= l.end() || h.replica == nil {
+// sendRequest sends a request, unless the run is already over.
+func (l *load) sendRequest(r *region, client int) {
+	h := l.selectHost(r.column)
+	if r.stopped || l.sim.now >= l.end() || h.replica == nil {
 		return
 	}
-	l.next++
+	l.lastID++
 	r.begun++
-	c := &call{Call: l.w.meter.Begin(l.w.now, r.column), region: r, client: client, host: h.column}
-	l.calls[l.next] = c
+	c := &call{Call: l.sim.meter.Begin(l.sim.now, r.column), region: r, client: client, host: h.column}
+	l.calls[l.lastID] = c
 	if c.Measured {
-		l.open++
+		l.inFlight++
 	}
 	op := r.source.NextOp()
 	payload := wire.AppendOp(nil, &op)
 	footprint, err := kv.Machine{}.Footprint(payload)
 	if err != nil {
-		l.w.err = err
+		l.sim.err = err
 		return
 	}
 	// Clients use sessions by default. We omit their records, because they have no effect on latency.
-	request := epaxos.Request{Session: epaxos.SessionID{1}, Number: uint64(l.next), Payload: payload}
-	id := l.next
-	l.travel(r.column, h.column, func() { l.w.propose(h, id, request, footprint) })
+	request := epaxos.Request{Session: epaxos.SessionID{1}, Number: uint64(l.lastID), Payload: payload}
+	id := l.lastID
+	l.afterLinkDelay(r.column, h.column, func() { l.sim.propose(h, id, request, footprint) })
 }
 
-// nearest returns the replica that the clients of a region use. Like real clients, they leave a replica that reports to
+// selectHost returns the replica that the clients of a region use. Like real clients, they leave a replica that reports to
 // be slow if another one is clearly nearer.
-func (l *load) nearest(region int) *host {
-	best := l.w.hosts[region]
+func (l *load) selectHost(region int) *host {
+	best := l.sim.hosts[region]
 	e, reports := best.replica.(*egalitarian)
 	if !reports {
 		return best
 	}
 	least := e.core.Slowness(e.members.Voters[region]) * 7 / 10
-	for _, h := range l.w.hosts {
-		if trip := 2 * l.w.links[region][h.column].way; h.column != region && trip < least {
-			best, least = h, trip
+	for _, h := range l.sim.hosts {
+		if roundTrip := 2 * l.sim.links[region][h.column].delay; h.column != region && roundTrip < least {
+			best, least = h, roundTrip
 		}
 	}
 	return best
 }
 
-// travel calls arrive when a request or a response has reached its site.
-func (l *load) travel(from, to int, arrive func()) {
+// afterLinkDelay calls arrive when a request or a response has reached its site.
+func (l *load) afterLinkDelay(from, to int, arrive func()) {
 	if from == to {
 		arrive()
 		return
 	}
-	l.w.events.Add(l.w.now+l.w.links[from][to].way, arrive)
+	l.sim.events.Add(l.sim.now+l.sim.links[from][to].delay, arrive)
 }
 
-// answered processes a result of the replica.
-func (l *load) answered(column int, a *answer) {
+// handleAnswer processes a result of the replica.
+func (l *load) handleAnswer(column int, a *answer) {
 	c := l.calls[a.proposal]
 	if c == nil || c.host != column {
 		return
 	}
-	if !c.chosen {
-		c.chosen = true
-		l.w.meter.RecordCommit(l.w.now, &c.Call, measure.Commit{Fast: a.fast, Deps: a.deps})
+	if !c.committed {
+		c.committed = true
+		l.sim.meter.RecordCommit(l.sim.now, &c.Call, measure.Commit{Fast: a.fast, Deps: a.deps})
 	}
 	if !a.executed {
 		return
 	}
 	delete(l.calls, a.proposal)
-	l.travel(column, c.region.column, func() { l.finish(c) })
+	l.afterLinkDelay(column, c.region.column, func() { l.finish(c) })
 }
 
 func (l *load) finish(c *call) {
-	l.w.meter.RecordResponse(l.w.now, &c.Call)
+	l.sim.meter.RecordResponse(l.sim.now, &c.Call)
 	if c.Measured {
-		l.open--
+		l.inFlight--
 	}
-	if l.w.point.Workload.Load.Clients > 0 {
-		l.request(c.region, c.client)
+	if l.sim.point.Workload.Load.Clients > 0 {
+		l.sendRequest(c.region, c.client)
 	}
 }
 
-// refused handles a rejected request. In a closed loop, the client will try again after a delay.
-func (l *load) refused(id epaxos.ProposalID) {
+// handleRefusal handles a rejected request. In a closed loop, the client will try again after a delay.
+func (l *load) handleRefusal(id epaxos.ProposalID) {
 	c := l.calls[id]
 	if c == nil {
 		return
 	}
 	delete(l.calls, id)
-	l.w.meter.RecordRefusal(&c.Call)
+	l.sim.meter.RecordRefusal(&c.Call)
 	if c.Measured {
-		l.open--
+		l.inFlight--
 	}
-	if l.w.point.Workload.Load.Clients > 0 {
-		l.w.events.Add(l.w.now+50*time.Millisecond, func() { l.request(c.region, c.client) })
+	if l.sim.point.Workload.Load.Clients > 0 {
+		l.sim.events.Add(l.sim.now+50*time.Millisecond, func() { l.sendRequest(c.region, c.client) })
 	}
 }
 
-// stop ends the clients of a region when its replica crashes.
-func (l *load) stop(column int) {
+// stopRegion ends the clients of a region when its replica crashes.
+func (l *load) stopRegion(column int) {
 	r := l.regions[column]
 	if r == nil {
 		return
 	}
 	r.stopped = true
-	for id := epaxos.ProposalID(1); id <= l.next; id++ {
+	for id := epaxos.ProposalID(1); id <= l.lastID; id++ {
 		c := l.calls[id]
 		if c == nil || c.region != r {
 			continue
 		}
 		delete(l.calls, id)
-		l.w.meter.Abandon(&c.Call)
+		l.sim.meter.Abandon(&c.Call)
 		if c.Measured {
-			l.open--
+			l.inFlight--
 		}
 	}
 }

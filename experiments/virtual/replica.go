@@ -15,23 +15,23 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// replica is a protocol core together with the code that is used to execute its decisions.
-type replica interface {
+// protocol is a protocol core together with the code that is used to execute its decisions.
+type protocol interface {
 	propose(now time.Duration, id epaxos.ProposalID, request epaxos.Request, f epaxos.Footprint) error
 	step(now time.Duration, from int, message any)
 	tick(now time.Duration)
 	suspect(now time.Duration, column int, suspected bool)
 	// ready returns what has to be saved and sent. The result is valid until the next call.
-	ready() turn
+	ready() turnOutput
 	// execute applies the decisions of the last ready. It should be called after saving and sending.
 	execute(now time.Duration) ([]answer, error)
 	// busy reports whether ready would return any work.
 	busy() bool
-	leads() bool
+	isLeader() bool
 }
 
-// turn is the output of a replica.
-type turn struct {
+// turnOutput is the output of a replica.
+type turnOutput struct {
 	sync     bool
 	bytes    int // of the saved records
 	messages []envelope
@@ -54,13 +54,13 @@ type answer struct {
 	deps     int // interfering instances that were not executed when it was chosen; -1 for other protocols
 }
 
-// nothing is an empty disk. A run starts without any state, and all data is kept in memory.
-type nothing struct{ state.Reader }
+// emptyDisk is an empty disk. A run starts without any state, and all data is kept in memory.
+type emptyDisk struct{ state.Reader }
 
-func (nothing) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
+func (emptyDisk) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
 
 func newState() *state.State {
-	s := state.New(nothing{})
+	s := state.New(emptyDisk{})
 	s.LimitCache(1 << 40) // evicted entries would be lost
 	return s
 }
@@ -85,7 +85,7 @@ type egalitarian struct {
 	pending epaxos.Ready
 	last    epaxos.Message // the message whose size we know
 	size    int
-	out     turn
+	out     turnOutput
 	scratch []byte
 	saved   time.Duration
 	sizes   func(component int)
@@ -144,9 +144,9 @@ func (e *egalitarian) suspect(now time.Duration, column int, suspected bool) {
 
 func (e *egalitarian) busy() bool { return e.core.HasReady() }
 
-func (e *egalitarian) leads() bool { return false }
+func (e *egalitarian) isLeader() bool { return false }
 
-func (e *egalitarian) ready() turn {
+func (e *egalitarian) ready() turnOutput {
 	e.pending = e.core.Ready()
 	out := &e.out
 	out.messages = out.messages[:0]
@@ -231,45 +231,45 @@ func (e *egalitarian) waits(d epaxos.Decision) int {
 	return waits
 }
 
-// logged runs a core of experiments/paxos.
-type logged struct {
+// paxosReplica runs a core of experiments/paxos.
+type paxosReplica struct {
 	core    paxos.Core
 	state   *state.State
 	members epaxos.Membership
 	pending paxos.Ready
-	out     turn
+	out     turnOutput
 }
 
-func newLogged(config paxos.Config) (*logged, error) {
+func newPaxosReplica(config paxos.Config) (*paxosReplica, error) {
 	core, err := paxos.New(config)
 	if err != nil {
 		return nil, err
 	}
-	return &logged{
+	return &paxosReplica{
 		core: core, state: newState(), members: config.Membership,
 	}, nil
 }
 
 // propose omits the footprint, because it isn't needed for a log. Thus, it doesn't count as sent or saved.
-func (l *logged) propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, _ epaxos.Footprint) error {
+func (l *paxosReplica) propose(now time.Duration, id epaxos.ProposalID, r epaxos.Request, _ epaxos.Footprint) error {
 	return l.core.Propose(now, id, r, nil)
 }
 
-func (l *logged) step(now time.Duration, from int, message any) {
+func (l *paxosReplica) step(now time.Duration, from int, message any) {
 	l.core.Step(now, paxos.Envelope{From: l.members.Voters[from], Message: message.(paxos.Message)})
 }
 
-func (l *logged) tick(now time.Duration) { l.core.Tick(now) }
+func (l *paxosReplica) tick(now time.Duration) { l.core.Tick(now) }
 
-func (l *logged) suspect(now time.Duration, column int, suspected bool) {
+func (l *paxosReplica) suspect(now time.Duration, column int, suspected bool) {
 	l.core.Suspect(now, l.members.Voters[column], suspected)
 }
 
-func (l *logged) busy() bool { return l.core.HasReady() }
+func (l *paxosReplica) busy() bool { return l.core.HasReady() }
 
-func (l *logged) leads() bool { return l.core.IsLeader() }
+func (l *paxosReplica) isLeader() bool { return l.core.IsLeader() }
 
-func (l *logged) ready() turn {
+func (l *paxosReplica) ready() turnOutput {
 	l.pending = l.core.Ready()
 	out := &l.out
 	out.messages = out.messages[:0]
@@ -287,7 +287,7 @@ func (l *logged) ready() turn {
 	return *out
 }
 
-func (l *logged) execute(time.Duration) ([]answer, error) {
+func (l *paxosReplica) execute(time.Duration) ([]answer, error) {
 	var answers []answer
 	for _, c := range l.pending.Chosen {
 		for _, p := range c.Proposals {

@@ -16,7 +16,7 @@ const datagramMax = 65_507
 // payloadBytes is the size of pooled buffers. It is larger than any datagram that QUIC will send.
 const payloadBytes = 1500
 
-var payloads = sync.Pool{New: func() any { return new([payloadBytes]byte) }}
+var bufferPool = sync.Pool{New: func() any { return new([payloadBytes]byte) }}
 
 // Conn is a UDP socket at a site. It implements net.PacketConn. Of the other methods of *net.UDPConn, it should only
 // have those for buffer sizes and the raw descriptor. If there were more, QUIC would use kernel offload and bypass
@@ -66,7 +66,7 @@ func (c *Conn) WriteTo(p []byte, addr net.Addr) (int, error) {
 		if delay == 0 {
 			_, err = c.socket.WriteTo(p, addr)
 		} else {
-			err = c.hold(p, remote, to, c.now().Add(delay))
+			err = c.enqueue(p, remote, to, c.now().Add(delay))
 		}
 		if err != nil {
 			return 0, err
@@ -75,28 +75,28 @@ func (c *Conn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	return len(p), nil
 }
 
-func (c *Conn) hold(p []byte, remote netip.AddrPort, to int, due time.Time) error {
-	payload := buffer(len(p))
+func (c *Conn) enqueue(p []byte, remote netip.AddrPort, to int, due time.Time) error {
+	payload := getBuffer(len(p))
 	copy(payload, p)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
-		release(payload)
+		putBuffer(payload)
 		return net.ErrClosed
 	}
-	first, ok := c.queue.put(packet{due: due, payload: payload, addr: remote, to: to})
+	first, ok := c.queue.push(packet{due: due, payload: payload, addr: remote, to: to})
 	switch {
 	case !ok:
-		release(payload)
-		c.em.overflowed()
+		putBuffer(payload)
+		c.em.countOverflow()
 	case first:
 		c.alarm.set(due.Sub(c.now()))
 	}
 	return nil
 }
 
-// deliver sends datagrams when they are due, until the connection is closed.
-func (c *Conn) deliver() {
+// deliverLoop sends datagrams when they are due, until the connection is closed.
+func (c *Conn) deliverLoop() {
 	defer close(c.done)
 	for c.alarm.wait() {
 		for {
@@ -104,11 +104,11 @@ func (c *Conn) deliver() {
 			if !ok {
 				break
 			}
-			if c.em.arrives(c.site, p.to) {
+			if c.em.checkArrival(c.site, p.to) {
 				// If the write fails, the datagram is lost. We can't report this, because WriteTo has already returned.
 				_, _ = c.socket.WriteToUDPAddrPort(p.payload, p.addr)
 			}
-			release(p.payload)
+			putBuffer(p.payload)
 		}
 	}
 }
@@ -120,9 +120,9 @@ func (c *Conn) nextDue() (packet, bool) {
 	if c.closed {
 		return packet{}, false
 	}
-	p, ok := c.queue.take(c.now())
+	p, ok := c.queue.popDue(c.now())
 	if !ok {
-		if due, waiting := c.queue.due(); waiting {
+		if due, waiting := c.queue.nextDue(); waiting {
 			c.alarm.set(due.Sub(c.now()))
 		}
 	}
@@ -142,7 +142,7 @@ func (c *Conn) Close() error {
 	c.closed = true
 	c.queue = queue{}
 	c.mu.Unlock()
-	c.em.forget(c.local)
+	c.em.unregister(c.local)
 	err := errors.Join(c.alarm.close(), c.socket.Close())
 	<-c.done
 	return err
@@ -163,15 +163,15 @@ func (c *Conn) SetWriteBuffer(bytes int) error { return c.socket.SetWriteBuffer(
 // SyscallConn returns the raw socket. QUIC uses it to check buffer sizes and to disable fragmentation.
 func (c *Conn) SyscallConn() (syscall.RawConn, error) { return c.socket.SyscallConn() }
 
-func buffer(n int) []byte {
+func getBuffer(n int) []byte {
 	if n > payloadBytes {
 		return make([]byte, n)
 	}
-	return payloads.Get().(*[payloadBytes]byte)[:n]
+	return bufferPool.Get().(*[payloadBytes]byte)[:n]
 }
 
-func release(payload []byte) {
+func putBuffer(payload []byte) {
 	if cap(payload) == payloadBytes {
-		payloads.Put((*[payloadBytes]byte)(payload[:payloadBytes]))
+		bufferPool.Put((*[payloadBytes]byte)(payload[:payloadBytes]))
 	}
 }

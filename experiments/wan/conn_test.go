@@ -14,8 +14,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// manual is a clock and an alarm that a test can control.
-type manual struct {
+// fakeClock is a clock and an alarm that a test can control.
+type fakeClock struct {
 	mu     sync.Mutex
 	now    time.Time
 	due    time.Time // zero if it is not set
@@ -23,31 +23,31 @@ type manual struct {
 	closed chan struct{}
 }
 
-func newManual() *manual {
-	return &manual{now: time.Unix(1000, 0), wakes: make(chan struct{}, 1), closed: make(chan struct{})}
+func newFakeClock() *fakeClock {
+	return &fakeClock{now: time.Unix(1000, 0), wakes: make(chan struct{}, 1), closed: make(chan struct{})}
 }
 
-func (m *manual) time() time.Time {
+func (m *fakeClock) time() time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.now
 }
 
-func (m *manual) set(d time.Duration) {
+func (m *fakeClock) set(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.due = m.now.Add(d)
-	m.ring()
+	m.fire()
 }
 
-func (m *manual) advance(d time.Duration) {
+func (m *fakeClock) advance(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.now = m.now.Add(d)
-	m.ring()
+	m.fire()
 }
 
-func (m *manual) ring() {
+func (m *fakeClock) fire() {
 	if !m.due.IsZero() && !m.due.After(m.now) {
 		m.due = time.Time{}
 		select {
@@ -57,7 +57,7 @@ func (m *manual) ring() {
 	}
 }
 
-func (m *manual) wait() bool {
+func (m *fakeClock) wait() bool {
 	select {
 	case <-m.wakes:
 		return true
@@ -66,25 +66,25 @@ func (m *manual) wait() bool {
 	}
 }
 
-func (m *manual) close() error {
+func (m *fakeClock) close() error {
 	close(m.closed)
 	return nil
 }
 
-// open is like Listen, with a manual clock.
-func open(t *testing.T, em *Emulator, site int) (*Conn, *manual) {
+// listenWithFakeClock is like Listen, with a manual clock.
+func listenWithFakeClock(t *testing.T, em *Emulator, site int) (*Conn, *fakeClock) {
 	t.Helper()
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	clock := newManual()
+	clock := newFakeClock()
 	c := newConn(em, site, socket, clock)
 	c.now = clock.time
 	if err := em.Register(c.local, site); err != nil {
 		t.Fatal(err)
 	}
-	go c.deliver()
+	go c.deliverLoop()
 	t.Cleanup(func() { c.Close() })
 	return c, clock
 }
@@ -130,9 +130,9 @@ func (c *Conn) inFlight() int {
 
 func TestDatagramsArriveAfterHalfOfTheRoundTrip(t *testing.T) {
 	em := newEmulator(t)
-	va, clock := open(t, em, 0)
-	ca, _ := open(t, em, 1)
-	jp, _ := open(t, em, 3)
+	va, clock := listenWithFakeClock(t, em, 0)
+	ca, _ := listenWithFakeClock(t, em, 1)
+	jp, _ := listenWithFakeClock(t, em, 3)
 	write(t, va, jp, "to JP") // 76.2 ms
 	write(t, va, ca, "to CA") // 29.95 ms, so it overtakes
 	clock.advance(29_949 * time.Microsecond)
@@ -154,8 +154,8 @@ func TestDatagramsArriveAfterHalfOfTheRoundTrip(t *testing.T) {
 
 func TestALinkKeepsOrderWithoutJitter(t *testing.T) {
 	em := newEmulator(t)
-	va, clock := open(t, em, 0)
-	eu, _ := open(t, em, 4)
+	va, clock := listenWithFakeClock(t, em, 0)
+	eu, _ := listenWithFakeClock(t, em, 4)
 	for i := range 50 {
 		write(t, va, eu, fmt.Sprint(i))
 	}
@@ -169,8 +169,8 @@ func TestALinkKeepsOrderWithoutJitter(t *testing.T) {
 
 func TestUnknownAddressesAndSameSiteAreNotDelayed(t *testing.T) {
 	em := newEmulator(t)
-	va, _ := open(t, em, 0)
-	neighbour, _ := open(t, em, 0)
+	va, _ := listenWithFakeClock(t, em, 0)
+	neighbour, _ := listenWithFakeClock(t, em, 0)
 	stranger, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -185,8 +185,8 @@ func TestUnknownAddressesAndSameSiteAreNotDelayed(t *testing.T) {
 
 func TestCutDropsWhatIsInFlight(t *testing.T) {
 	em := newEmulator(t)
-	va, clock := open(t, em, 0)
-	ca, _ := open(t, em, 1)
+	va, clock := listenWithFakeClock(t, em, 0)
+	ca, _ := listenWithFakeClock(t, em, 1)
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -216,8 +216,8 @@ func TestCutDropsWhatIsInFlight(t *testing.T) {
 
 func TestACutOneWayLetsTheOtherPass(t *testing.T) {
 	em := newEmulator(t)
-	va, there := open(t, em, 0)
-	ca, back := open(t, em, 1)
+	va, there := listenWithFakeClock(t, em, 0)
+	ca, back := listenWithFakeClock(t, em, 1)
 	if err := em.CutOneWay(0, 1, true); err != nil {
 		t.Fatal(err)
 	}
@@ -242,8 +242,8 @@ func TestACutOneWayLetsTheOtherPass(t *testing.T) {
 
 func TestADuplicateArrivesTwice(t *testing.T) {
 	em := newEmulator(t)
-	va, clock := open(t, em, 0)
-	ca, _ := open(t, em, 1)
+	va, clock := listenWithFakeClock(t, em, 0)
+	ca, _ := listenWithFakeClock(t, em, 1)
 	if err := em.SetLink(0, 1, Link{Duplicate: 1}); err != nil {
 		t.Fatal(err)
 	}
@@ -304,17 +304,17 @@ func TestQueueIsBounded(t *testing.T) {
 	var q queue
 	full := make([]byte, QueueBytesMax/4)
 	for i := range 4 {
-		if _, ok := q.put(packet{payload: full}); !ok {
+		if _, ok := q.push(packet{payload: full}); !ok {
 			t.Fatalf("packet %d does not fit", i)
 		}
 	}
-	if _, ok := q.put(packet{payload: []byte{1}}); ok {
+	if _, ok := q.push(packet{payload: []byte{1}}); ok {
 		t.Fatal("a full queue accepted another packet")
 	}
-	if _, ok := q.take(time.Unix(0, 0)); !ok {
+	if _, ok := q.popDue(time.Unix(0, 0)); !ok {
 		t.Fatal("the queue is empty")
 	}
-	if _, ok := q.put(packet{payload: []byte{1}}); !ok {
+	if _, ok := q.push(packet{payload: []byte{1}}); !ok {
 		t.Fatal("no room after taking a packet")
 	}
 }

@@ -39,10 +39,10 @@ type Emulator struct {
 
 // path is one direction between two sites.
 type path struct {
-	delay time.Duration
-	link  Link
-	cut   bool
-	draw  *rand.Rand
+	delay  time.Duration
+	link   Link
+	cut    bool
+	random *rand.Rand
 }
 
 // delivery contains the delay of each copy of a datagram.
@@ -67,8 +67,8 @@ func New(profile Profile, seed uint64) (*Emulator, error) {
 		em.paths[from] = make([]path, n)
 		for to := range n {
 			em.paths[from][to] = path{
-				delay: profile.OneWay(from, to),
-				draw:  rand.New(rand.NewPCG(seed, uint64(from)<<32|uint64(to))),
+				delay:  profile.OneWay(from, to),
+				random: rand.New(rand.NewPCG(seed, uint64(from)<<32|uint64(to))),
 			}
 		}
 	}
@@ -80,10 +80,10 @@ func (em *Emulator) Profile() Profile { return em.profile }
 
 // SetLink sets loss, duplication and jitter between two sites, in both directions.
 func (em *Emulator) SetLink(a, b int, link Link) error {
-	if err := em.check(a, b); err != nil {
+	if err := em.checkSites(a, b); err != nil {
 		return err
 	}
-	if !probability(link.Loss) || !probability(link.Duplicate) || link.Jitter < 0 {
+	if !isProbability(link.Loss) || !isProbability(link.Duplicate) || link.Jitter < 0 {
 		return fmt.Errorf("wan link: loss %v, duplicate %v, jitter %v: need two probabilities and a jitter of at least 0",
 			link.Loss, link.Duplicate, link.Jitter)
 	}
@@ -93,7 +93,7 @@ func (em *Emulator) SetLink(a, b int, link Link) error {
 	return nil
 }
 
-func probability(p float64) bool { return p >= 0 && p <= 1 } // false for NaN
+func isProbability(p float64) bool { return p >= 0 && p <= 1 } // false for NaN
 
 // SetLinks sets loss, duplication and jitter between all pairs of different sites.
 func (em *Emulator) SetLinks(link Link) error {
@@ -110,7 +110,7 @@ func (em *Emulator) SetLinks(link Link) error {
 // Cut drops all datagrams between two sites, in both directions and including those in flight. To end this, call it
 // with false.
 func (em *Emulator) Cut(a, b int, cut bool) error {
-	if err := em.check(a, b); err != nil {
+	if err := em.checkSites(a, b); err != nil {
 		return err
 	}
 	em.mu.Lock()
@@ -122,7 +122,7 @@ func (em *Emulator) Cut(a, b int, cut bool) error {
 // CutOneWay drops all datagrams from one site to another, but not those in the opposite direction. To end this, call
 // it with false.
 func (em *Emulator) CutOneWay(from, to int, cut bool) error {
-	if err := em.check(from, to); err != nil {
+	if err := em.checkSites(from, to); err != nil {
 		return err
 	}
 	em.mu.Lock()
@@ -133,7 +133,7 @@ func (em *Emulator) CutOneWay(from, to int, cut bool) error {
 
 // SetDown drops all datagrams from, to and within a site. To end this, call it with false.
 func (em *Emulator) SetDown(site int, down bool) error {
-	if err := em.check(site, site); err != nil {
+	if err := em.checkSites(site, site); err != nil {
 		return err
 	}
 	em.mu.Lock()
@@ -144,7 +144,7 @@ func (em *Emulator) SetDown(site int, down bool) error {
 
 // Register registers the site of an address that another process uses.
 func (em *Emulator) Register(addr netip.AddrPort, site int) error {
-	if err := em.check(site, site); err != nil {
+	if err := em.checkSites(site, site); err != nil {
 		return err
 	}
 	em.mu.Lock()
@@ -160,7 +160,7 @@ func (em *Emulator) Stats() Stats {
 	return em.stats
 }
 
-func (em *Emulator) check(a, b int) error {
+func (em *Emulator) checkSites(a, b int) error {
 	for _, site := range []int{a, b} {
 		if site < 0 || site >= len(em.profile.Sites) {
 			return fmt.Errorf("wan site %d is unknown: profile %q has %d sites",
@@ -170,7 +170,7 @@ func (em *Emulator) check(a, b int) error {
 	return nil
 }
 
-func (em *Emulator) forget(addr netip.AddrPort) {
+func (em *Emulator) unregister(addr netip.AddrPort) {
 	em.mu.Lock()
 	defer em.mu.Unlock()
 	delete(em.sites, canonical(addr))
@@ -191,26 +191,26 @@ func (em *Emulator) route(from int, addr netip.AddrPort) (to int, d delivery) {
 		em.stats.Cut++
 		return to, delivery{}
 	}
-	if p.link.Loss > 0 && p.draw.Float64() < p.link.Loss {
+	if p.link.Loss > 0 && p.random.Float64() < p.link.Loss {
 		em.stats.Lost++
 		return to, delivery{}
 	}
 	d.copies = 1
-	if p.link.Duplicate > 0 && p.draw.Float64() < p.link.Duplicate {
+	if p.link.Duplicate > 0 && p.random.Float64() < p.link.Duplicate {
 		em.stats.Duplicated++
 		d.copies = 2
 	}
 	for i := range d.copies {
 		d.delays[i] = p.delay
 		if p.link.Jitter > 0 {
-			d.delays[i] += time.Duration(p.draw.Int64N(int64(p.link.Jitter)))
+			d.delays[i] += time.Duration(p.random.Int64N(int64(p.link.Jitter)))
 		}
 	}
 	return to, d
 }
 
-// arrives is called at the end of the delay to check whether the datagram is lost because of a cut.
-func (em *Emulator) arrives(from, to int) bool {
+// checkArrival is called at the end of the delay to check whether the datagram is lost because of a cut.
+func (em *Emulator) checkArrival(from, to int) bool {
 	em.mu.Lock()
 	defer em.mu.Unlock()
 	if em.paths[from][to].cut || em.down[from] || em.down[to] {
@@ -220,7 +220,7 @@ func (em *Emulator) arrives(from, to int) bool {
 	return true
 }
 
-func (em *Emulator) overflowed() {
+func (em *Emulator) countOverflow() {
 	em.mu.Lock()
 	defer em.mu.Unlock()
 	em.stats.Overflowed++
@@ -235,7 +235,7 @@ func canonical(addr netip.AddrPort) netip.AddrPort {
 // uses it to identify the socket. The connection is a net.PacketConn that can be used for QUIC. If it is closed, its
 // datagrams in flight are dropped, as if the machine had crashed.
 func (em *Emulator) Listen(site int, network, addr string) (*Conn, error) {
-	if err := em.check(site, site); err != nil {
+	if err := em.checkSites(site, site); err != nil {
 		return nil, err
 	}
 	udpAddr, err := net.ResolveUDPAddr(network, addr)
@@ -257,6 +257,6 @@ func (em *Emulator) Listen(site int, network, addr string) (*Conn, error) {
 	if err := em.Register(conn.local, site); err != nil {
 		return nil, errors.Join(err, alarm.close(), socket.Close())
 	}
-	go conn.deliver()
+	go conn.deliverLoop()
 	return conn, nil
 }

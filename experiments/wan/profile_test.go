@@ -52,7 +52,7 @@ func TestNearestQuorumRTT(t *testing.T) {
 	}
 }
 
-func TestTakeSharesNothing(t *testing.T) {
+func TestTakeReturnsCopy(t *testing.T) {
 	p, err := aws.Take(3)
 	if err != nil {
 		t.Fatal(err)
@@ -71,7 +71,7 @@ func TestTakeSharesNothing(t *testing.T) {
 	}
 }
 
-func TestParseRefuses(t *testing.T) {
+func TestParseRejectsInvalidProfiles(t *testing.T) {
 	for name, text := range map[string]string{
 		"not JSON":              `sites`,
 		"no site":               `{"sites":[],"rtt_ms":[]}`,

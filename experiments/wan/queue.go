@@ -8,35 +8,35 @@ import (
 
 // packet is a datagram in flight.
 type packet struct {
-	due     time.Time
-	order   uint64 // order of sending; breaks ties
-	payload []byte
-	addr    netip.AddrPort
-	to      int // site
+	due      time.Time
+	sequence uint64 // order of sending; breaks ties
+	payload  []byte
+	addr     netip.AddrPort
+	to       int // site
 }
 
 // queue contains the datagrams that a socket has in flight, ordered by their arrival time. It has no clock and is not
 // safe for concurrent use.
 type queue struct {
-	packets packetHeap
-	order   uint64
-	bytes   int
+	packets  packetHeap
+	sequence uint64
+	bytes    int
 }
 
-// put adds a packet. first reports whether it is the next to arrive. ok is false if the queue is full.
-func (q *queue) put(p packet) (first, ok bool) {
+// push adds a packet. first reports whether it is the next to arrive. ok is false if the queue is full.
+func (q *queue) push(p packet) (first, ok bool) {
 	if q.bytes+len(p.payload) > QueueBytesMax {
 		return false, false
 	}
-	q.order++
-	p.order = q.order
+	q.sequence++
+	p.sequence = q.sequence
 	q.bytes += len(p.payload)
 	heap.Push(&q.packets, p)
-	return q.packets[0].order == p.order, true
+	return q.packets[0].sequence == p.sequence, true
 }
 
-// take removes and returns the first packet if it is due.
-func (q *queue) take(now time.Time) (packet, bool) {
+// popDue removes and returns the first packet if it is due.
+func (q *queue) popDue(now time.Time) (packet, bool) {
 	if len(q.packets) == 0 || q.packets[0].due.After(now) {
 		return packet{}, false
 	}
@@ -45,8 +45,8 @@ func (q *queue) take(now time.Time) (packet, bool) {
 	return p, true
 }
 
-// due returns when the first packet is due, or false if the queue is empty.
-func (q *queue) due() (time.Time, bool) {
+// nextDue returns when the first packet is due, or false if the queue is empty.
+func (q *queue) nextDue() (time.Time, bool) {
 	if len(q.packets) == 0 {
 		return time.Time{}, false
 	}
@@ -61,7 +61,7 @@ func (h packetHeap) Less(i, j int) bool {
 	if !h[i].due.Equal(h[j].due) {
 		return h[i].due.Before(h[j].due)
 	}
-	return h[i].order < h[j].order
+	return h[i].sequence < h[j].sequence
 }
 func (h packetHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 func (h *packetHeap) Push(x any)   { *h = append(*h, x.(packet)) }

@@ -12,15 +12,15 @@ type Load struct {
 	Clients int     // per region; each sends its next request after the previous response
 }
 
-// amountMax limits both values, to catch typing errors.
-const amountMax = 1e6
+// loadMax limits both values, to catch typing errors.
+const loadMax = 1e6
 
 // ParseLoad parses open:RATE or closed:CLIENTS.
 func ParseLoad(text string) (Load, error) {
 	kind, amount, _ := strings.Cut(text, ":")
 	v, err := strconv.ParseFloat(amount, 64)
 	switch {
-	case err != nil || !(v > 0) || v > amountMax:
+	case err != nil || !(v > 0) || v > loadMax:
 	case kind == "open":
 		return Load{Rate: v}, nil
 	case kind == "closed" && v == float64(int(v)):

@@ -15,9 +15,9 @@ import (
 
 const (
 	hotKey = "hot"
-	// counterMark is appended to keys that are used for adds. They must be separate from other keys, because their
+	// counterSuffix is appended to keys that are used for adds. They must be separate from other keys, because their
 	// values are numbers.
-	counterMark = "+"
+	counterSuffix = "+"
 	// txnKeys is the number of keys that a transaction puts.
 	txnKeys = 2
 )
@@ -31,15 +31,15 @@ type Source struct {
 	spec     *Spec
 	region   int
 	streams  Streams
-	popular  []float64 // cumulative probabilities of the shared keys, by rank; nil if there are none
+	keyCDF   []float64 // cumulative probabilities of the shared keys, by rank; nil if there are none
 	sequence uint64
 }
 
 // NewSource returns the source of a region, counted from 0. The Spec must be valid.
 func NewSource(spec *Spec, region int, streams Streams) *Source {
 	s := &Source{spec: spec, region: region, streams: streams}
-	if spec.sharing() {
-		s.popular = popularity(spec.Zipf, spec.Keys)
+	if spec.sharesKeys() {
+		s.keyCDF = zipfCDF(spec.Zipf, spec.Keys)
 	}
 	return s
 }
@@ -61,29 +61,29 @@ func (s *Source) StartDelay() time.Duration {
 // each other or with its puts and gets.
 func (s *Source) NextOp() wire.Op {
 	s.sequence++
-	key := s.key()
+	key := s.nextKey()
 	kind := s.streams.Keys.Float64() * 100
 	switch w := s.spec; {
 	case kind < w.Writes:
 		return s.put(key)
 	case kind < w.Writes+w.Adds:
-		return wire.Op{Kind: wire.OpAdd, Key: append(key, counterMark...), Delta: 1}
+		return wire.Op{Kind: wire.OpAdd, Key: append(key, counterSuffix...), Delta: 1}
 	case kind < w.Writes+w.Adds+w.Txns:
 		op := wire.Op{Kind: wire.OpTxn, Then: []wire.Op{s.put(key)}}
 		for len(op.Then) < txnKeys {
-			op.Then = append(op.Then, s.put(s.key()))
+			op.Then = append(op.Then, s.put(s.nextKey()))
 		}
 		return op
 	}
 	return wire.Op{Kind: wire.OpGet, Key: key}
 }
 
-func (s *Source) key() []byte {
+func (s *Source) nextKey() []byte {
 	r := s.streams.Keys
 	switch {
-	case s.popular != nil && (s.spec.Conflict == 0 || r.Float64()*100 >= s.spec.Conflict):
-		return fmt.Appendf(nil, "key %d", sort.SearchFloat64s(s.popular, r.Float64()))
-	case s.popular != nil || r.Float64()*100 < s.spec.Conflict:
+	case s.keyCDF != nil && (s.spec.Conflict == 0 || r.Float64()*100 >= s.spec.Conflict):
+		return fmt.Appendf(nil, "key %d", sort.SearchFloat64s(s.keyCDF, r.Float64()))
+	case s.keyCDF != nil || r.Float64()*100 < s.spec.Conflict:
 		return []byte(hotKey)
 	}
 	return fmt.Appendf(nil, "%d-%d", s.region+1, r.IntN(cmp.Or(s.spec.OwnKeys, ownKeysDefault)))
@@ -97,18 +97,18 @@ func (s *Source) put(key []byte) wire.Op {
 	return wire.Op{Kind: wire.OpPut, Key: key, Value: value}
 }
 
-// popularities caches the tables, because they are large and usually needed by many runs.
-var popularities struct {
+// zipfCache caches the tables, because they are large and usually needed by many runs.
+var zipfCache struct {
 	sync.Mutex
 	tables map[string][]float64
 }
 
-// popularity returns the cumulative distribution of ranks with weights rank^-exponent.
-func popularity(exponent float64, keys int) []float64 {
-	popularities.Lock()
-	defer popularities.Unlock()
+// zipfCDF returns the cumulative distribution of ranks with weights rank^-exponent.
+func zipfCDF(exponent float64, keys int) []float64 {
+	zipfCache.Lock()
+	defer zipfCache.Unlock()
 	name := fmt.Sprint(exponent, keys)
-	if table := popularities.tables[name]; table != nil {
+	if table := zipfCache.tables[name]; table != nil {
 		return table
 	}
 	table := make([]float64, keys)
@@ -120,9 +120,9 @@ func popularity(exponent float64, keys int) []float64 {
 	for i := range table {
 		table[i] /= sum
 	}
-	if popularities.tables == nil {
-		popularities.tables = map[string][]float64{}
+	if zipfCache.tables == nil {
+		zipfCache.tables = map[string][]float64{}
 	}
-	popularities.tables[name] = table
+	zipfCache.tables[name] = table
 	return table
 }

@@ -43,7 +43,7 @@ func (s *Spec) Validate() error {
 	switch {
 	case !(s.Zipf >= 0 && s.Zipf <= zipfMax):
 		return fmt.Errorf("zipf %v: need an exponent from 0 to %d", s.Zipf, zipfMax)
-	case s.sharing() && (s.Keys < 1 || s.Keys > keysMax):
+	case s.sharesKeys() && (s.Keys < 1 || s.Keys > keysMax):
 		return fmt.Errorf("%d shared keys: need 1 to %d", s.Keys, keysMax)
 	case s.ValueBytes < 0 || s.ValueBytes > valueMax:
 		return fmt.Errorf("values of %d bytes: need at most %d", s.ValueBytes, valueMax)
@@ -53,4 +53,4 @@ func (s *Spec) Validate() error {
 	return nil
 }
 
-func (s *Spec) sharing() bool { return s.Zipf > 0 || s.Shared }
+func (s *Spec) sharesKeys() bool { return s.Zipf > 0 || s.Shared }

@@ -11,12 +11,12 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-func source(spec *Spec, region int) *Source {
+func newTestSource(spec *Spec, region int) *Source {
 	stream := func(which uint64) *rand.Rand { return rand.New(rand.NewPCG(uint64(region), which)) }
 	return NewSource(spec, region, Streams{Arrivals: stream(1), Keys: stream(2)})
 }
 
-func basic() Spec {
+func defaultSpec() Spec {
 	return Spec{Load: Load{Rate: 50}, Conflict: 20, Keys: 1000, Writes: 100, ValueBytes: 16}
 }
 
@@ -35,20 +35,20 @@ func shares(s *Source) (keys map[string]float64, kinds map[wire.OpKind]float64) 
 	return keys, kinds
 }
 
-func near(t *testing.T, what string, got, want, within float64) {
+func checkNear(t *testing.T, what string, got, want, within float64) {
 	t.Helper()
 	if math.Abs(got-want) > within {
 		t.Errorf("%s: %.2f, want about %.2f", what, got, want)
 	}
 }
 
-// TestHotKey checks that the conflict rate is equal to the share of the hot key, and that the regions share no other
+// TestConflictRateIsShareOfHotKey checks that the conflict rate is equal to the share of the hot key, and that the regions share no other
 // key.
-func TestHotKey(t *testing.T) {
-	spec := basic()
-	first, _ := shares(source(&spec, 0))
-	second, _ := shares(source(&spec, 1))
-	near(t, "hot key", first[hotKey], 20, 1)
+func TestConflictRateIsShareOfHotKey(t *testing.T) {
+	spec := defaultSpec()
+	first, _ := shares(newTestSource(&spec, 0))
+	second, _ := shares(newTestSource(&spec, 1))
+	checkNear(t, "hot key", first[hotKey], 20, 1)
 	for key := range first {
 		if key != hotKey && (second[key] > 0 || !strings.HasPrefix(key, "1-")) {
 			t.Fatalf("key %q belongs to another region", key)
@@ -56,43 +56,43 @@ func TestHotKey(t *testing.T) {
 	}
 }
 
-func TestPopularity(t *testing.T) {
-	spec := basic()
+func TestKeysFollowZipf(t *testing.T) {
+	spec := defaultSpec()
 	spec.Conflict, spec.Zipf = 0, 1
-	keys, _ := shares(source(&spec, 0))
+	keys, _ := shares(newTestSource(&spec, 0))
 	harmonic := 0.0
 	for i := 1; i <= spec.Keys; i++ {
 		harmonic += 1 / float64(i)
 	}
-	near(t, "first key", keys["key 0"], 100/harmonic, 1)
-	near(t, "second key", keys["key 1"], 50/harmonic, 1)
+	checkNear(t, "first key", keys["key 0"], 100/harmonic, 1)
+	checkNear(t, "second key", keys["key 1"], 50/harmonic, 1)
 
 	spec.Zipf, spec.Shared, spec.Keys = 0, true, 10
-	keys, _ = shares(source(&spec, 0))
+	keys, _ = shares(newTestSource(&spec, 0))
 	for i := range spec.Keys {
-		near(t, "a key of ten", keys[fmt.Sprintf("key %d", i)], 10, 1)
+		checkNear(t, "a key of ten", keys[fmt.Sprintf("key %d", i)], 10, 1)
 	}
 	spec.Conflict = 40
-	keys, _ = shares(source(&spec, 0))
-	near(t, "hot key with shared keys", keys[hotKey], 40, 1.5)
-	near(t, "a shared key with a hot key", keys["key 3"], 6, 1)
+	keys, _ = shares(newTestSource(&spec, 0))
+	checkNear(t, "hot key with shared keys", keys[hotKey], 40, 1.5)
+	checkNear(t, "a shared key with a hot key", keys["key 3"], 6, 1)
 }
 
-func TestMix(t *testing.T) {
-	spec := basic()
+func TestOperationMix(t *testing.T) {
+	spec := defaultSpec()
 	spec.Writes, spec.Adds, spec.Txns = 40, 30, 10
-	s := source(&spec, 2)
+	s := newTestSource(&spec, 2)
 	_, kinds := shares(s)
-	near(t, "puts", kinds[wire.OpPut], 40, 1.5)
-	near(t, "adds", kinds[wire.OpAdd], 30, 1.5)
-	near(t, "transactions", kinds[wire.OpTxn], 10, 1)
-	near(t, "gets", kinds[wire.OpGet], 20, 1.5)
+	checkNear(t, "puts", kinds[wire.OpPut], 40, 1.5)
+	checkNear(t, "adds", kinds[wire.OpAdd], 30, 1.5)
+	checkNear(t, "transactions", kinds[wire.OpTxn], 10, 1)
+	checkNear(t, "gets", kinds[wire.OpGet], 20, 1.5)
 	values := map[string]bool{}
 	for range 1000 {
 		op := s.NextOp()
 		switch op.Kind {
 		case wire.OpAdd:
-			if !bytes.HasSuffix(op.Key, []byte(counterMark)) || op.Delta != 1 {
+			if !bytes.HasSuffix(op.Key, []byte(counterSuffix)) || op.Delta != 1 {
 				t.Fatalf("an add of %d to %q", op.Delta, op.Key)
 			}
 		case wire.OpTxn:
@@ -114,8 +114,8 @@ func TestMix(t *testing.T) {
 // TestSameStreamsSameRequests checks that the same random streams lead to the same requests, and that the arrivals
 // don't depend on how keys are drawn.
 func TestSameStreamsSameRequests(t *testing.T) {
-	spec := basic()
-	a, b := source(&spec, 3), source(&spec, 3)
+	spec := defaultSpec()
+	a, b := newTestSource(&spec, 3), newTestSource(&spec, 3)
 	for i := range 1000 {
 		x, y := a.NextOp(), b.NextOp()
 		if !bytes.Equal(wire.AppendOp(nil, &x), wire.AppendOp(nil, &y)) {
@@ -131,7 +131,7 @@ func TestSameStreamsSameRequests(t *testing.T) {
 		}
 		sum += wait.Seconds()
 	}
-	near(t, "requests a second", draws/sum, 50, 1.5)
+	checkNear(t, "requests a second", draws/sum, 50, 1.5)
 	if s := a.StartDelay(); s < 0 || s.Seconds() > 1 {
 		t.Errorf("a client begins after %v", s)
 	}
@@ -151,7 +151,7 @@ func TestParseLoad(t *testing.T) {
 }
 
 func TestValidate(t *testing.T) {
-	spec := basic()
+	spec := defaultSpec()
 	if err := spec.Validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func TestValidate(t *testing.T) {
 		"no load":     func(s *Spec) { s.Load = Load{} },
 		"minus a way": func(s *Spec) { s.Load.Rate = -1 },
 	} {
-		spec := basic()
+		spec := defaultSpec()
 		spoil(&spec)
 		if spec.Validate() == nil {
 			t.Errorf("%s: taken", name)

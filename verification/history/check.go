@@ -43,14 +43,14 @@ type Report struct {
 	// Detail explains the problem with that key and lists some of its operations.
 	Detail string
 
-	failed *piece // the piece that is illegal or undecided, if we had to search
+	failed *segment // the piece that is illegal or undecided, if we had to search
 }
 
 // Check determines whether operations are linearizable. If this takes longer than limit, Undecided is returned. An
 // error is only returned if the history is malformed.
 func Check(operations []Operation, limit time.Duration) (Report, error) {
 	deadline := time.Now().Add(limit)
-	keys, err := byKey(operations)
+	keys, err := partitionByKey(operations)
 	if err != nil {
 		return Report{}, err
 	}
@@ -67,31 +67,31 @@ func Check(operations []Operation, limit time.Duration) (Report, error) {
 	return report, nil
 }
 
-// key is the history of one key, or of a group of keys that transactions connect.
-type key struct {
-	names      group
+// partition is the history of one key, or of a group of keys that transactions connect.
+type partition struct {
+	keys       keyGroup
 	operations []*Operation
 }
 
-func (k *key) name() string { return strings.Join(k.names, "+") }
+func (k *partition) name() string { return strings.Join(k.keys, "+") }
 
-// byKey partitions a history by key. Operations that cannot matter are dropped: those that were not applied, and
+// partitionByKey partitions a history by key. Operations that cannot matter are dropped: those that were not applied, and
 // reads without a result.
-func byKey(operations []Operation) ([]*key, error) {
-	tied, all := ties{map[string]string{}}, universe(operations)
+func partitionByKey(operations []Operation) ([]*partition, error) {
+	connected, all := unionFind{map[string]string{}}, allKeys(operations)
 	for i := range operations {
 		o := &operations[i]
 		if err := o.validate(); err != nil {
 			return nil, fmt.Errorf("operation %d of the history, %s: %w", i, describe(o), err)
 		}
-		tied.tie(keysOf(&o.Op, all))
+		connected.union(keysOf(&o.Op, all))
 	}
-	keys := map[string]*key{}
-	var parts []*key
+	keys := map[string]*partition{}
+	var parts []*partition
 	for i := range operations {
 		o := operations[i]
 		if o.Outcome == wire.OutcomeUnknown {
-			o.Return = never
+			o.Return = neverReturned
 		}
 		if o.Outcome == wire.OutcomeNotApplied || o.Outcome == wire.OutcomeUnknown && o.Op.ReadsOnly() {
 			continue
@@ -100,16 +100,16 @@ func byKey(operations []Operation) ([]*key, error) {
 		if len(names) == 0 {
 			continue // a range without any known key
 		}
-		leader := tied.find(names[0])
-		k := keys[leader]
+		root := connected.find(names[0])
+		k := keys[root]
 		if k == nil {
-			k = &key{}
-			keys[leader] = k
+			k = &partition{}
+			keys[root] = k
 			parts = append(parts, k)
 		}
 		for _, name := range names {
-			if at, found := slices.BinarySearch(k.names, name); !found {
-				k.names = slices.Insert(k.names, at, name)
+			if at, found := slices.BinarySearch(k.keys, name); !found {
+				k.keys = slices.Insert(k.keys, at, name)
 			}
 		}
 		k.operations = append(k.operations, &o)
@@ -135,33 +135,33 @@ func (o *Operation) validate() error {
 	return nil
 }
 
-func (k *key) check(deadline time.Time) (Verdict, string, *piece) {
-	whole := piece{operations: k.operations, keys: k.names}
-	pieces := []piece{whole}
-	if placeable(k.operations) {
-		placed, possible := place(k.operations)
+func (k *partition) check(deadline time.Time) (Verdict, string, *segment) {
+	whole := segment{operations: k.operations, keys: k.keys}
+	segments := []segment{whole}
+	if versionsDetermineOrder(k.operations) {
+		versioned, possible := assignVersions(k.operations)
 		if !possible {
-			return Illegal, "there are more versions than writes\n" + sample(k.operations), &whole
+			return Illegal, "there are more versions than writes\n" + formatOperations(k.operations), &whole
 		}
-		if len(placed) == 0 {
+		if len(versioned) == 0 {
 			return Linearizable, "", nil
 		}
-		pieces = cut(placed)
-		if early, late := outOfTime(pieces); early != nil {
+		segments = splitIntoSegments(versioned)
+		if early, late := findRealTimeViolation(segments); early != nil {
 			return Illegal, "the first returned before the second was called, but has the higher version\n" +
-				sample([]*Operation{early, late}), &whole
+				formatOperations([]*Operation{early, late}), &whole
 		}
 	}
-	for _, p := range pieces {
+	for _, p := range segments {
 		if verdict := p.check(deadline); verdict != Linearizable {
 			return verdict, fmt.Sprintf("no valid order found for %d operations that begin at version %d\n%s",
-				len(p.operations), p.initial.version, sample(p.operations)), &p
+				len(p.operations), p.initial.version, formatOperations(p.operations)), &p
 		}
 	}
 	return Linearizable, "", nil
 }
 
-func (p *piece) check(deadline time.Time) Verdict {
+func (p *segment) check(deadline time.Time) Verdict {
 	left := time.Until(deadline)
 	if left <= 0 { // Porcupine interprets 0 as no limit
 		return Undecided
@@ -176,25 +176,25 @@ func (p *piece) check(deadline time.Time) Verdict {
 	}
 }
 
-func (p *piece) model() porcupine.Model {
-	if len(p.keys) > 1 || slices.ContainsFunc(p.operations, compound) {
+func (p *segment) model() porcupine.Model {
+	if len(p.keys) > 1 || slices.ContainsFunc(p.operations, isMultiKey) {
 		return p.keys.model()
 	}
-	return model(p.initial)
+	return keyModel(p.initial)
 }
 
-// compound reports whether an operation can touch several keys.
-func compound(o *Operation) bool { return o.Op.Kind == wire.OpTxn || o.Op.Kind.Ranged() }
+// isMultiKey reports whether an operation can touch several keys.
+func isMultiKey(o *Operation) bool { return o.Op.Kind == wire.OpTxn || o.Op.Kind.Ranged() }
 
-func (p *piece) history() []porcupine.Operation {
+func (p *segment) history() []porcupine.Operation {
 	history := make([]porcupine.Operation, len(p.operations))
 	for i, o := range p.operations {
-		place := 0
+		position := 0
 		if p.ordered {
-			place = i + 1
+			position = i + 1
 		}
 		history[i] = porcupine.Operation{
-			ClientId: o.Client, Input: step{o, place}, Call: int64(o.Call), Return: int64(o.Return),
+			ClientId: o.Client, Input: step{o, position}, Call: int64(o.Call), Return: int64(o.Return),
 		}
 	}
 	return history
@@ -207,20 +207,20 @@ func (r Report) Visualize(path string, limit time.Duration) error {
 		return nil
 	}
 	m := r.failed.model()
-	_, info := porcupine.CheckOperationsVerbose(m, r.failed.finite(), limit)
+	_, info := porcupine.CheckOperationsVerbose(m, r.failed.finiteHistory(), limit)
 	if err := porcupine.VisualizePath(m, info, path); err != nil {
 		return fmt.Errorf("draw the history of %q: %w", r.Key, err)
 	}
 	return nil
 }
 
-// finite returns the history with finite return times, which are required to draw it.
-func (p *piece) finite() []porcupine.Operation {
+// finiteHistory returns the history with finite return times, which are required to draw it.
+func (p *segment) finiteHistory() []porcupine.Operation {
 	history := p.history()
 	var last int64
 	for _, o := range history {
 		last = max(last, o.Call)
-		if o.Return != int64(never) {
+		if o.Return != int64(neverReturned) {
 			last = max(last, o.Return)
 		}
 	}
@@ -230,16 +230,16 @@ func (p *piece) finite() []porcupine.Operation {
 	return history
 }
 
-// sampleLines is the maximum number of operations in a report.
-const sampleLines = 40
+// reportLinesMax is the maximum number of operations in a report.
+const reportLinesMax = 40
 
-// sample lists operations ordered by call time.
-func sample(operations []*Operation) string {
+// formatOperations lists operations ordered by call time.
+func formatOperations(operations []*Operation) string {
 	ordered := slices.Clone(operations)
 	slices.SortStableFunc(ordered, func(a, b *Operation) int { return cmp.Compare(a.Call, b.Call) })
 	var text strings.Builder
 	for i, o := range ordered {
-		if i == sampleLines {
+		if i == reportLinesMax {
 			fmt.Fprintf(&text, "  and %d more\n", len(ordered)-i)
 			break
 		}

@@ -6,29 +6,29 @@ import (
 	"strings"
 )
 
-// cycle describes a short cycle of the graph. It returns an empty string if there is none.
-func (o *ordering) cycle() string {
-	var worst []int
+// describeCycle describes a short cycle of the graph. It returns an empty string if there is none.
+func (o *precedenceGraph) describeCycle() string {
+	var shortest []int
 	for _, component := range o.components() {
 		if len(component) < 2 {
 			continue
 		}
-		if c := o.shortest(component); worst == nil || len(c) < len(worst) {
-			worst = c
+		if c := o.shortestCycle(component); shortest == nil || len(c) < len(shortest) {
+			shortest = c
 		}
 	}
-	if worst == nil {
+	if shortest == nil {
 		return ""
 	}
-	return o.explain(worst)
+	return o.explain(shortest)
 }
 
 // components returns the strongly connected components, using Tarjan's algorithm. We can't use recursion, because
 // long histories would overflow the stack.
-func (o *ordering) components() [][]int {
+func (o *precedenceGraph) components() [][]int {
 	const unseen = 0
 	index, low := make([]int, o.nodes), make([]int, o.nodes)
-	on := make([]bool, o.nodes)
+	onStack := make([]bool, o.nodes)
 	var stack []int
 	var all [][]int
 	type step struct{ node, edge int }
@@ -42,7 +42,7 @@ func (o *ordering) components() [][]int {
 			at := &path[len(path)-1]
 			if at.edge == 0 && index[at.node] == unseen {
 				count++
-				index[at.node], low[at.node], on[at.node] = count, count, true
+				index[at.node], low[at.node], onStack[at.node] = count, count, true
 				stack = append(stack, at.node)
 			}
 			if at.edge < len(o.edges[at.node]) {
@@ -50,7 +50,7 @@ func (o *ordering) components() [][]int {
 				at.edge++
 				if index[to] == unseen {
 					path = append(path, step{to, 0})
-				} else if on[to] {
+				} else if onStack[to] {
 					low[at.node] = min(low[at.node], index[to])
 				}
 				continue
@@ -62,9 +62,9 @@ func (o *ordering) components() [][]int {
 			}
 			if low[at.node] == index[at.node] {
 				begin := len(stack)
-				for on[at.node] {
+				for onStack[at.node] {
 					begin--
-					on[stack[begin]] = false
+					onStack[stack[begin]] = false
 				}
 				all = append(all, slices.Clone(stack[begin:]))
 				stack = stack[:begin]
@@ -74,53 +74,53 @@ func (o *ordering) components() [][]int {
 	return all
 }
 
-// shortestFrom limits the number of nodes of a component from which we search for a short cycle.
-const shortestFrom = 64
+// cycleStartsMax limits the number of nodes of a component from which we search for a short cycle.
+const cycleStartsMax = 64
 
-// shortest returns a cycle of the component with few operations, starting with an operation.
-func (o *ordering) shortest(component []int) []int {
-	s := search{ordering: o, inside: make([]bool, o.nodes), before: make([]int, o.nodes), seen: make([]int, o.nodes)}
+// shortestCycle returns a cycle of the component with few operations, starting with an operation.
+func (o *precedenceGraph) shortestCycle(component []int) []int {
+	s := cycleSearch{precedenceGraph: o, inComponent: make([]bool, o.nodes), predecessor: make([]int, o.nodes), visitedIn: make([]int, o.nodes)}
 	for _, node := range component {
-		s.inside[node] = true
+		s.inComponent[node] = true
 	}
 	slices.Sort(component) // operations first, in a deterministic order
 	var best []int
-	most := len(component)
-	for _, from := range component[:min(len(component), shortestFrom)] {
+	limit := len(component)
+	for _, from := range component[:min(len(component), cycleStartsMax)] {
 		if from >= len(o.operations) {
 			break
 		}
-		if c := s.around(from, most); c != nil {
-			best, most = c, o.steps(c)-1
+		if c := s.cycleThrough(from, limit); c != nil {
+			best, limit = c, o.countOperations(c)-1
 		}
 	}
 	return best
 }
 
-// search contains the state of several breadth-first searches, so that they can share memory.
-type search struct {
-	*ordering
-	inside []bool
-	before []int
-	seen   []int // number of the last search that visited the node
-	number int
+// cycleSearch contains the state of several breadth-first searches, so that they can share memory.
+type cycleSearch struct {
+	*precedenceGraph
+	inComponent []bool
+	predecessor []int
+	visitedIn   []int // number of the last search that visited the node
+	generation  int
 }
 
-// around returns a shortest path from a node back to itself with at most the given number of operations, or nil. Only
+// cycleThrough returns a shortest path from a node back to itself with at most the given number of operations, or nil. Only
 // operations count as steps, instants do not.
-func (s *search) around(from, most int) []int {
-	s.number++
+func (s *cycleSearch) cycleThrough(from, limit int) []int {
+	s.generation++
 	level, next := []int{from}, []int(nil)
-	for depth := 1; len(level) > 0 && depth <= most; depth++ {
+	for depth := 1; len(level) > 0 && depth <= limit; depth++ {
 		for i := 0; i < len(level); i++ {
 			for _, e := range s.edges[level[i]] {
 				if e.to == from {
 					return s.path(from, level[i])
 				}
-				if s.seen[e.to] == s.number || !s.inside[e.to] {
+				if s.visitedIn[e.to] == s.generation || !s.inComponent[e.to] {
 					continue
 				}
-				s.seen[e.to], s.before[e.to] = s.number, level[i]
+				s.visitedIn[e.to], s.predecessor[e.to] = s.generation, level[i]
 				if e.to < len(s.operations) {
 					next = append(next, e.to)
 				} else {
@@ -133,18 +133,18 @@ func (s *search) around(from, most int) []int {
 	return nil
 }
 
-func (s *search) path(from, end int) []int {
+func (s *cycleSearch) path(from, end int) []int {
 	nodes := []int{end}
 	for end != from {
-		end = s.before[end]
+		end = s.predecessor[end]
 		nodes = append(nodes, end)
 	}
 	slices.Reverse(nodes)
 	return nodes
 }
 
-// steps returns the number of operations in a cycle.
-func (o *ordering) steps(cycle []int) int {
+// countOperations returns the number of operations in a cycle.
+func (o *precedenceGraph) countOperations(cycle []int) int {
 	count := 0
 	for _, node := range cycle {
 		if node < len(o.operations) {
@@ -155,33 +155,33 @@ func (o *ordering) steps(cycle []int) int {
 }
 
 // explain lists the operations of a cycle, one on each line, with the reason for their order.
-func (o *ordering) explain(cycle []int) string {
+func (o *precedenceGraph) explain(cycle []int) string {
 	var text strings.Builder
 	text.WriteString("each of these operations must precede the next, and the last must precede the first\n")
 	for i, node := range cycle {
 		to := cycle[(i+1)%len(cycle)]
-		e := o.between(node, to)
-		if node < len(o.operations) || e.why != ended {
+		e := o.edgeBetween(node, to)
+		if node < len(o.operations) || e.kind != edgeRealTime {
 			fmt.Fprintf(&text, "  %s\n", o.describe(node))
 		}
-		if node >= len(o.operations) && e.why == ended {
+		if node >= len(o.operations) && e.kind == edgeRealTime {
 			continue // one of a chain of instants
 		}
-		switch e.why {
-		case overwritten:
+		switch e.kind {
+		case edgeWriteWrite:
 			fmt.Fprintf(&text, "    wrote version %d of %q, which the next overwrote\n", e.version, e.key)
-		case readBy:
+		case edgeWriteRead:
 			fmt.Fprintf(&text, "    wrote version %d of %q, which the next read\n", e.version, e.key)
-		case readBefore:
+		case edgeReadWrite:
 			fmt.Fprintf(&text, "    read version %d of %q, which the next overwrote\n", e.version, e.key)
-		case ended:
+		case edgeRealTime:
 			text.WriteString("    returned before the next was called\n")
 		}
 	}
 	return text.String()
 }
 
-func (o *ordering) between(from, to int) edge {
+func (o *precedenceGraph) edgeBetween(from, to int) edge {
 	for _, e := range o.edges[from] {
 		if e.to == to {
 			return e

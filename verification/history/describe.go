@@ -38,18 +38,18 @@ func formatOp(op *wire.Op) string {
 	case wire.OpCompareAndSet:
 		text += fmt.Sprintf(" %.24q", op.Value)
 		for i := range op.Compares {
-			text += " if " + condition(&op.Compares[i])
+			text += " if " + formatCompare(&op.Compares[i])
 		}
 	case wire.OpTxn:
 		for i := range op.Compares {
-			text += fmt.Sprintf(" if %s %s;", op.Compares[i].Key, condition(&op.Compares[i]))
+			text += fmt.Sprintf(" if %s %s;", op.Compares[i].Key, formatCompare(&op.Compares[i]))
 		}
-		text += branch("then", op.Then) + branch("else", op.Else)
+		text += formatBranch("then", op.Then) + formatBranch("else", op.Else)
 	}
 	return text
 }
 
-func branch(name string, ops []wire.Op) string {
+func formatBranch(name string, ops []wire.Op) string {
 	text := ""
 	for i := range ops {
 		text += fmt.Sprintf(" %s %s %s;", name, ops[i].Key, formatOp(&ops[i]))
@@ -62,7 +62,7 @@ var relationNames = map[wire.CompareRelation]string{
 	wire.LessOrEqual: "<=", wire.GreaterOrEqual: ">=",
 }
 
-func condition(c *wire.Compare) string {
+func formatCompare(c *wire.Compare) string {
 	relation := relationNames[c.Relation]
 	if c.Target == wire.CompareCount {
 		return fmt.Sprintf("count up to %.24q %s %d", c.End, relation, c.Version)

@@ -7,82 +7,82 @@ import (
 )
 
 // addConditions records what the successful comparisons of a transaction imply.
-func (o *ordering) addConditions(node int, compares []wire.Compare) {
+func (o *precedenceGraph) addConditions(node int, compares []wire.Compare) {
 	for i := range compares {
 		c := &compares[i]
 		switch {
 		case c.Relation != wire.Equal || c.Target == wire.CompareValue || c.Target == wire.CompareNumber:
 		case c.Target == wire.CompareVersion:
-			o.key(c.Key).saw(node, c.Version)
+			o.timeline(c.Key).addVersionRead(node, c.Version)
 		case c.Version == 0: // the range was empty
 			o.spans = append(o.spans, span{node: node, from: c.Key, end: c.End})
 		}
 	}
 }
 
-// saw records that an operation read a version without its value. Version 0 means that the key was absent.
-func (t *timeline) saw(node int, version uint64) {
+// addVersionRead records that an operation read a version without its value. Version 0 means that the key was absent.
+func (t *timeline) addVersionRead(node int, version uint64) {
 	t.reads = append(t.reads, event{node: node, version: version, absent: version == 0})
 }
 
-// found records that an operation read a version with its value.
-func (t *timeline) found(node int, version uint64, value []byte) {
-	t.reads = append(t.reads, event{node: node, version: version, value: string(value), valued: true})
+// addValueRead records that an operation read a version with its value.
+func (t *timeline) addValueRead(node int, version uint64, value []byte) {
+	t.reads = append(t.reads, event{node: node, version: version, value: string(value), hasValue: true})
 }
 
-// put records that an operation wrote a value.
-func (t *timeline) put(node int, version uint64, value []byte) {
-	t.writes = append(t.writes, event{node: node, version: version, value: string(value), valued: true})
+// addWrite records that an operation wrote a value.
+func (t *timeline) addWrite(node int, version uint64, value []byte) {
+	t.writes = append(t.writes, event{node: node, version: version, value: string(value), hasValue: true})
 }
 
-func (o *ordering) addOne(node int, op *wire.Op, r *wire.Result) {
+func (o *precedenceGraph) addResult(node int, op *wire.Op, r *wire.Result) {
 	if op.Kind.Ranged() {
 		o.addRange(node, op, r)
 		return
 	}
-	t := o.key(op.Key)
+	t := o.timeline(op.Key)
 	switch ok := r.Status == wire.OpOK || r.Status == wire.OpResultTooLarge; {
 	case op.Kind == wire.OpPut:
-		t.put(node, r.Version, op.Value)
+		t.addWrite(node, r.Version, op.Value)
 	case op.Kind == wire.OpDelete || op.Kind == wire.OpTake || op.Kind == wire.OpSwap:
-		t.replaced(node, op, r)
+		t.addReplacement(node, op, r)
 	case op.Kind == wire.OpAppend && ok:
 		t.writes = append(t.writes, event{node: node, version: r.Version, suffix: string(op.Value)})
 	case op.Kind == wire.OpCompareAndSet && ok:
-		t.put(node, r.Version, op.Value)
+		t.addWrite(node, r.Version, op.Value)
 		if c := op.Compares[0]; c.Target == wire.CompareVersion && c.Relation == wire.Equal {
-			t.saw(node, c.Version)
+			t.addVersionRead(node, c.Version)
 		}
 	case op.Kind == wire.OpIncrement && ok:
 		t.writes = append(t.writes, event{
-			node: node, version: r.Version, value: string(r.Value), valued: true, delta: op.Delta, added: true,
+			node: node, version: r.Version, value: string(r.Value), hasValue: true, delta: op.Delta, isIncrement: true,
 		})
 	case op.Kind == wire.OpAdd && ok:
-		t.unknown++
+		t.unknownWrites++
 	case op.Kind == wire.OpAdd: // not a number, so the result has no version
 	case op.Kind == wire.OpIncrement || op.Kind == wire.OpAppend || r.Status == wire.OpResultTooLarge || !r.Found:
-		t.saw(node, r.Version)
+		t.addVersionRead(node, r.Version)
 	default:
-		t.found(node, r.Version, r.Value)
+		t.addValueRead(node, r.Version, r.Value)
 	}
 }
 
-// replaced records a delete, swap or take. Their results say whether the key existed before.
-func (t *timeline) replaced(node int, op *wire.Op, r *wire.Result) {
+// addReplacement records a delete, swap or take. Their results say whether the key existed before.
+func (t *timeline) addReplacement(node int, op *wire.Op, r *wire.Result) {
 	switch {
 	case op.Kind == wire.OpSwap:
-		t.put(node, r.Version, op.Value)
+		t.addWrite(node, r.Version, op.Value)
 	case r.Found:
 		t.writes = append(t.writes, event{node: node, version: r.Version, absent: true})
 	}
-	t.deleted = t.deleted || op.Kind != wire.OpSwap
+	t.maybeDeleted = t.maybeDeleted || op.Kind != wire.OpSwap
 	switch {
 	case !r.Found:
-		t.saw(node, 0)
+		t.addVersionRead(node, 0)
 	case op.Kind == wire.OpDelete || r.Status == wire.OpResultTooLarge:
-		t.saw(node, r.Version-1)
+		t.addVersionRead(node, r.Version-1)
 	default:
-		t.found(node, r.Version-1, r.Value)
+		t.addValueRead(node, r.Version-1, r.Value)
 	}
 }
 
@@ -94,7 +94,7 @@ type span struct {
 	deletes   bool        // may have deleted any key of the range
 }
 
-func (o *ordering) addRange(node int, op *wire.Op, r *wire.Result) {
+func (o *precedenceGraph) addRange(node int, op *wire.Op, r *wire.Result) {
 	s := span{node: node, from: op.Key, end: op.End, pairs: r.Pairs}
 	if r.Next != nil {
 		s.end = r.Next
@@ -107,17 +107,17 @@ func (o *ordering) addRange(node int, op *wire.Op, r *wire.Result) {
 	}
 	for i := range r.Pairs {
 		p := &r.Pairs[i]
-		if t := o.key(p.Key); op.Options == wire.RangeKeys {
-			t.saw(node, p.Version)
+		if t := o.timeline(p.Key); op.Options == wire.RangeKeys {
+			t.addVersionRead(node, p.Version)
 		} else {
-			t.found(node, p.Version, p.Value)
+			t.addValueRead(node, p.Version, p.Value)
 		}
 	}
 	o.spans = append(o.spans, s)
 }
 
-// resolve applies spans to the keys in their range. It runs last, when all keys are known.
-func (o *ordering) resolve() {
+// applySpans applies spans to the keys in their range. It runs last, when all keys are known.
+func (o *precedenceGraph) applySpans() {
 	names := make([]string, 0, len(o.keys))
 	for name := range o.keys {
 		names = append(names, name)
@@ -131,22 +131,22 @@ func (o *ordering) resolve() {
 		}
 		at, _ := slices.BinarySearch(names, string(s.from))
 		for _, name := range names[at:] {
-			if !within(name, s.from, s.end) {
+			if !inRange(name, s.from, s.end) {
 				break
 			}
 			switch t := o.keys[name]; {
 			case s.deletes:
-				t.deleted = true
-				t.unknown++
+				t.maybeDeleted = true
+				t.unknownWrites++
 			case !seen[name]:
-				t.saw(s.node, 0)
+				t.addVersionRead(s.node, 0)
 			}
 		}
 	}
 }
 
 // addUnknown records the possible effects of an operation with an unknown outcome.
-func (o *ordering) addUnknown(node int, op *Operation) {
+func (o *precedenceGraph) addUnknown(node int, op *Operation) {
 	ops := []wire.Op{op.Op}
 	if op.Op.Kind == wire.OpTxn {
 		ops = slices.Concat(op.Op.Then, op.Op.Else)
@@ -162,17 +162,17 @@ func (o *ordering) addUnknown(node int, op *Operation) {
 			}
 			continue
 		}
-		t := o.key(ops[i].Key)
+		t := o.timeline(ops[i].Key)
 		switch kind {
 		case wire.OpGet:
 		case wire.OpDelete, wire.OpTake:
-			t.deleted = true
-			t.unknown++
+			t.maybeDeleted = true
+			t.unknownWrites++
 		case wire.OpPut, wire.OpCompareAndSet, wire.OpSwap:
-			t.unknown++
-			t.maybe[string(ops[i].Value)] = append(t.maybe[string(ops[i].Value)], node)
+			t.unknownWrites++
+			t.unknownPuts[string(ops[i].Value)] = append(t.unknownPuts[string(ops[i].Value)], node)
 		default:
-			t.unknown++
+			t.unknownWrites++
 		}
 	}
 }

@@ -26,7 +26,7 @@ func keysOf(op *wire.Op, all []string) []string {
 			return
 		}
 		for _, name := range all {
-			if within(name, key, end) {
+			if inRange(name, key, end) {
 				keys = append(keys, name)
 			}
 		}
@@ -45,13 +45,13 @@ func keysOf(op *wire.Op, all []string) []string {
 	return slices.Compact(keys)
 }
 
-// within reports whether a key is in [from, end). An empty end means no upper bound.
-func within(key string, from, end []byte) bool {
+// inRange reports whether a key is in [from, end). An empty end means no upper bound.
+func inRange(key string, from, end []byte) bool {
 	return key >= string(from) && (len(end) == 0 || key < string(end))
 }
 
-// universe returns all keys that occur in a history, in ascending order.
-func universe(operations []Operation) []string {
+// allKeys returns all keys that occur in a history, in ascending order.
+func allKeys(operations []Operation) []string {
 	var all []string
 	for i := range operations {
 		o := &operations[i]
@@ -66,12 +66,12 @@ func universe(operations []Operation) []string {
 	return slices.Compact(all)
 }
 
-// ties is a union-find structure over keys. leader[k] is another key of the same group, or k itself.
-type ties struct{ leader map[string]string }
+// unionFind is a union-find structure over keys. leader[k] is another key of the same group, or k itself.
+type unionFind struct{ parent map[string]string }
 
-func (t ties) find(key string) string {
+func (t unionFind) find(key string) string {
 	for {
-		next, found := t.leader[key]
+		next, found := t.parent[key]
 		if !found || next == key {
 			return key
 		}
@@ -79,23 +79,23 @@ func (t ties) find(key string) string {
 	}
 }
 
-func (t ties) tie(keys []string) {
+func (t unionFind) union(keys []string) {
 	for i := 1; i < len(keys); i++ {
 		key := keys[i]
 		if a, b := t.find(keys[0]), t.find(key); a != b {
-			t.leader[max(a, b)] = min(a, b)
+			t.parent[max(a, b)] = min(a, b)
 		}
 	}
 }
 
 // groupState contains the state of each key of a group. It is immutable.
-type groupState []state
+type groupState []keyState
 
-// group contains the keys of a group in ascending order.
-type group []string
+// keyGroup contains the keys of a group in ascending order.
+type keyGroup []string
 
 // model specifies the behavior of a group of keys. At the beginning, none of them exists.
-func (g group) model() porcupine.Model {
+func (g keyGroup) model() porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return make(groupState, len(g)) },
 		Step: func(before, input, _ any) (bool, any) {
@@ -104,7 +104,7 @@ func (g group) model() porcupine.Model {
 			if operation.Outcome == wire.OutcomeUnknown {
 				return true, after
 			}
-			return sameAll(&want, &operation.Result), after
+			return equalNestedResults(&want, &operation.Result), after
 		},
 		Equal: func(a, b any) bool { return slices.Equal(a.(groupState), b.(groupState)) },
 		Hash: func(s any) uint64 {
@@ -125,21 +125,21 @@ func (g group) model() porcupine.Model {
 	}
 }
 
-func (g group) place(key []byte) int {
+func (g keyGroup) index(key []byte) int {
 	i, _ := slices.BinarySearch(g, string(key))
 	return i
 }
 
 // apply executes an operation. It returns the result and the new state. Operations of a transaction can see the
 // effects of the previous ones.
-func (g group) apply(before groupState, op *wire.Op) (wire.Result, groupState) {
+func (g keyGroup) apply(before groupState, op *wire.Op) (wire.Result, groupState) {
 	after := slices.Clone(before)
 	if op.Kind != wire.OpTxn {
-		return after.one(g, op), after
+		return after.applyOp(g, op), after
 	}
 	result := wire.Result{Status: wire.OpOK, Succeeded: true}
 	for i := range op.Compares {
-		if !after.holds(g, &op.Compares[i]) {
+		if !after.satisfies(g, &op.Compares[i]) {
 			result.Succeeded = false
 		}
 	}
@@ -148,40 +148,40 @@ func (g group) apply(before groupState, op *wire.Op) (wire.Result, groupState) {
 		branch = op.Else
 	}
 	for i := range branch {
-		result.Results = append(result.Results, after.one(g, &branch[i]))
+		result.Results = append(result.Results, after.applyOp(g, &branch[i]))
 	}
 	return result, after
 }
 
-func (s groupState) holds(g group, c *wire.Compare) bool {
+func (s groupState) satisfies(g keyGroup, c *wire.Compare) bool {
 	if c.Target != wire.CompareCount {
-		return s[g.place(c.Key)].holds(c)
+		return s[g.index(c.Key)].satisfies(c)
 	}
 	count := 0
 	for i := range s {
-		if s[i].exists() && within(g[i], c.Key, c.End) {
+		if s[i].exists() && inRange(g[i], c.Key, c.End) {
 			count++
 		}
 	}
 	return c.Relation.Holds(cmp.Compare(uint64(count), c.Version))
 }
 
-func (s groupState) one(g group, op *wire.Op) wire.Result {
+func (s groupState) applyOp(g keyGroup, op *wire.Op) wire.Result {
 	if op.Kind.Ranged() {
-		return s.ranged(g, op)
+		return s.applyRange(g, op)
 	}
-	i := g.place(op.Key)
+	i := g.index(op.Key)
 	var result wire.Result
 	result, s[i] = s[i].apply(op)
 	return result
 }
 
-// ranged reads or deletes a range. There is no need to limit the size of results in the model, because histories only
+// applyRange reads or deletes a range. There is no need to limit the size of results in the model, because histories only
 // contain small ones.
-func (s groupState) ranged(g group, op *wire.Op) wire.Result {
+func (s groupState) applyRange(g keyGroup, op *wire.Op) wire.Result {
 	result := wire.Result{Status: wire.OpOK}
 	for i := range s {
-		if !s[i].exists() || !within(g[i], op.Key, op.End) {
+		if !s[i].exists() || !inRange(g[i], op.Key, op.End) {
 			continue
 		}
 		if op.Limit > 0 && result.Count == op.Limit {
@@ -191,7 +191,7 @@ func (s groupState) ranged(g group, op *wire.Op) wire.Result {
 		result.Count++
 		switch {
 		case op.Kind == wire.OpDeleteRange:
-			s[i] = state{version: s[i].version + 1, deleted: true}
+			s[i] = keyState{version: s[i].version + 1, deleted: true}
 		case op.Options == wire.RangeKeys:
 			result.Pairs = append(result.Pairs, wire.Pair{Key: []byte(g[i]), Version: s[i].version})
 		case op.Options == 0:
@@ -202,14 +202,14 @@ func (s groupState) ranged(g group, op *wire.Op) wire.Result {
 	return result
 }
 
-// sameAll compares the parts of two results that are visible to clients, including the results of a transaction's
+// equalNestedResults compares the parts of two results that are visible to clients, including the results of a transaction's
 // operations.
-func sameAll(a, b *wire.Result) bool {
-	if !same(a, b) || a.Succeeded != b.Succeeded || len(a.Results) != len(b.Results) {
+func equalNestedResults(a, b *wire.Result) bool {
+	if !equalResults(a, b) || a.Succeeded != b.Succeeded || len(a.Results) != len(b.Results) {
 		return false
 	}
 	for i := range a.Results {
-		if !same(&a.Results[i], &b.Results[i]) {
+		if !equalResults(&a.Results[i], &b.Results[i]) {
 			return false
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// accounts generates transfers between three keys, reads of all of them, and operations on a single key.
-func accounts(random *rand.Rand, i int) wire.Op {
+// randomAccountOp generates transfers between three keys, reads of all of them, and operations on a single key.
+func randomAccountOp(random *rand.Rand, i int) wire.Op {
 	name := func() []byte { return []byte{'a' + byte(random.IntN(3))} }
 	get := func(key []byte) wire.Op { return wire.Op{Kind: wire.OpGet, Key: key} }
 	add := func(key []byte, n int64) wire.Op { return wire.Op{Kind: wire.OpIncrement, Key: key, Delta: n} }
@@ -37,10 +37,10 @@ func accounts(random *rand.Rand, i int) wire.Op {
 	}
 }
 
-func TestTransactions(t *testing.T) {
+func TestCorrectTransactionsAreLinearizable(t *testing.T) {
 	for seed := range uint64(30) {
-		operations := generate(t, seed, 6, 300, func(r *rand.Rand, i int) wire.Op { return accounts(r, i+1) })
-		report := verdict(t, operations)
+		operations := generateHistory(t, seed, 6, 300, func(r *rand.Rand, i int) wire.Op { return randomAccountOp(r, i+1) })
+		report := mustCheck(t, operations)
 		if report.Verdict != Linearizable || report.Keys != 1 {
 			t.Fatalf("seed %d: %+v", seed, report)
 		}
@@ -78,9 +78,9 @@ func TestPlantedViolationsOfTransactions(t *testing.T) {
 		},
 	} {
 		t.Run(strings.ReplaceAll(name, " ", "-"), func(t *testing.T) {
-			history := generate(t, 3, 6, 300, func(r *rand.Rand, i int) wire.Op { return accounts(r, i+1) })
+			history := generateHistory(t, 3, 6, 300, func(r *rand.Rand, i int) wire.Op { return randomAccountOp(r, i+1) })
 			damage(history)
-			report := verdict(t, history)
+			report := mustCheck(t, history)
 			if report.Verdict != Illegal || report.Key != "a+b+c" || !strings.Contains(report.Detail, "transaction") {
 				t.Fatalf("%v of %q: %s", report.Verdict, report.Key, report.Detail)
 			}
@@ -95,8 +95,8 @@ func TestPlantedViolationsOfTransactions(t *testing.T) {
 	}
 }
 
-// TestTies checks that keys connected by a chain of transactions form one group, and that other keys remain separate.
-func TestTies(t *testing.T) {
+// TestTransactionsConnectKeys checks that keys connected by a chain of transactions form one group, and that other keys remain separate.
+func TestTransactionsConnectKeys(t *testing.T) {
 	var h []Operation
 	tie := func(keys ...string) {
 		var ops []wire.Op
@@ -118,7 +118,7 @@ func TestTies(t *testing.T) {
 	tie("f", "g")
 	tie("c", "d")
 	tie("b", "c")
-	keys, err := byKey(h)
+	keys, err := partitionByKey(h)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +129,7 @@ func TestTies(t *testing.T) {
 	if got := strings.Join(names, " "); got != "a+b+c+d+e:4 alone:1 f+g:1" {
 		t.Error(got)
 	}
-	if report := verdict(t, h); report.Verdict != Linearizable || report.Keys != 3 {
+	if report := mustCheck(t, h); report.Verdict != Linearizable || report.Keys != 3 {
 		t.Errorf("%+v", report)
 	}
 }

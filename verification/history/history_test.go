@@ -20,23 +20,26 @@ import (
 // keys.
 type store map[string][]byte
 
-const remains = "\xff"
+const tombstonePrefix = "\xff"
 
 func (s store) Get(key string) ([]byte, bool) {
 	value, found := s[key]
 	if !found {
-		value, found = s[remains+key]
+		value, found = s[tombstonePrefix+key]
 	}
 	return value, found
 }
 
-func (s store) Put(key string, value []byte)                 { s[key] = value }
-func (s store) Delete(key string)                            { delete(s, key) }
-func (s store) DeleteWithTombstone(key string, value []byte) { delete(s, key); s[remains+key] = value }
+func (s store) Put(key string, value []byte) { s[key] = value }
+func (s store) Delete(key string)            { delete(s, key) }
+func (s store) DeleteWithTombstone(key string, value []byte) {
+	delete(s, key)
+	s[tombstonePrefix+key] = value
+}
 
 func (s store) Scan(from, to string, visit func(key string, value []byte) bool) {
 	for _, key := range slices.Sorted(maps.Keys(s)) {
-		if key < remains && within(key, []byte(from), []byte(to)) && !visit(key, s[key]) {
+		if key < tombstonePrefix && inRange(key, []byte(from), []byte(to)) && !visit(key, s[key]) {
 			return
 		}
 	}
@@ -78,9 +81,9 @@ func (s store) apply(t *testing.T, op *wire.Op) wire.Result {
 	return result
 }
 
-// generate creates the history of clients in closed loops on a correct state machine. Each operation takes effect at a
+// generateHistory creates the history of clients in closed loops on a correct state machine. Each operation takes effect at a
 // random time between its call and its return. Some outcomes are unknown.
-func generate(t *testing.T, seed uint64, clients, operations int, draw func(*rand.Rand, int) wire.Op) []Operation {
+func generateHistory(t *testing.T, seed uint64, clients, operations int, draw func(*rand.Rand, int) wire.Op) []Operation {
 	t.Helper()
 	random := rand.New(rand.NewPCG(seed, 1))
 	free := make([]time.Duration, clients)
@@ -97,7 +100,7 @@ func generate(t *testing.T, seed uint64, clients, operations int, draw func(*ran
 			o.Outcome = wire.OutcomeUnknown
 			effects[i] += time.Duration(random.IntN(200))
 			if random.IntN(2) == 0 {
-				effects[i] = never
+				effects[i] = neverReturned
 			}
 		}
 		all[i], order[i] = o, i
@@ -105,7 +108,7 @@ func generate(t *testing.T, seed uint64, clients, operations int, draw func(*ran
 	slices.SortStableFunc(order, func(a, b int) int { return int(effects[a] - effects[b]) })
 	state := store{}
 	for _, i := range order {
-		if effects[i] == never {
+		if effects[i] == neverReturned {
 			break
 		}
 		result := state.apply(t, &all[i].Op)
@@ -116,7 +119,7 @@ func generate(t *testing.T, seed uint64, clients, operations int, draw func(*ran
 	return all
 }
 
-func getsAndPuts(random *rand.Rand, i int) wire.Op {
+func randomGetOrPut(random *rand.Rand, i int) wire.Op {
 	op := wire.Op{Kind: wire.OpGet, Key: []byte("hot")}
 	if random.IntN(2) == 0 {
 		op.Kind, op.Value = wire.OpPut, fmt.Appendf(nil, "value %d", i)
@@ -124,9 +127,9 @@ func getsAndPuts(random *rand.Rand, i int) wire.Op {
 	return op
 }
 
-// everything generates all kinds of operations on two keys. There are only a few values, so that comparisons will
+// randomOp generates all kinds of operations on two keys. There are only a few values, so that comparisons will
 // sometimes succeed.
-func everything(random *rand.Rand, _ int) wire.Op {
+func randomOp(random *rand.Rand, _ int) wire.Op {
 	value := fmt.Appendf(nil, "%d", random.IntN(3))
 	kinds := []wire.OpKind{
 		wire.OpGet, wire.OpPut, wire.OpDelete, wire.OpCompareAndSet, wire.OpIncrement,
@@ -149,8 +152,8 @@ func everything(random *rand.Rand, _ int) wire.Op {
 	return op
 }
 
-// ranges generates operations on ranges of three keys and on single keys.
-func ranges(random *rand.Rand, i int) wire.Op {
+// randomRangeOp generates operations on ranges of three keys and on single keys.
+func randomRangeOp(random *rand.Rand, i int) wire.Op {
 	from := []string{"", "a", "b"}[random.IntN(3)]
 	op := wire.Op{Key: []byte(from), End: []byte([]string{"c", "d", ""}[random.IntN(3)]), Limit: uint64(random.IntN(4))}
 	switch random.IntN(8) {
@@ -165,11 +168,11 @@ func ranges(random *rand.Rand, i int) wire.Op {
 				Key: op.Key, End: op.End, Target: wire.CompareCount, Version: op.Limit,
 				Relation: wire.CompareRelation(1 + random.IntN(4)),
 			}},
-			Then: []wire.Op{{Kind: wire.OpRange, Key: op.Key, End: op.End}, everything(random, i)},
-			Else: []wire.Op{everything(random, i), {Kind: wire.OpDeleteRange, Key: op.Key, End: op.End}},
+			Then: []wire.Op{{Kind: wire.OpRange, Key: op.Key, End: op.End}, randomOp(random, i)},
+			Else: []wire.Op{randomOp(random, i), {Kind: wire.OpDeleteRange, Key: op.Key, End: op.End}},
 		}
 	default:
-		op = everything(random, i)
+		op = randomOp(random, i)
 		op.Key = []byte{'a' + byte(random.IntN(3))}
 		if len(op.Compares) > 0 {
 			op.Compares[0].Key = op.Key
@@ -178,18 +181,18 @@ func ranges(random *rand.Rand, i int) wire.Op {
 	return op
 }
 
-// TestRanges checks that the model agrees with the state machine on ranges, and that CheckOrder accepts the results.
-func TestRanges(t *testing.T) {
+// TestCorrectRangesAreLinearizable checks that the model agrees with the state machine on ranges, and that CheckOrder accepts the results.
+func TestCorrectRangesAreLinearizable(t *testing.T) {
 	for seed := range uint64(50) {
-		history := generate(t, seed, 4, 100, ranges)
-		if report := verdict(t, history); report.Verdict != Linearizable || report.Keys != 1 {
+		history := generateHistory(t, seed, 4, 100, randomRangeOp)
+		if report := mustCheck(t, history); report.Verdict != Linearizable || report.Keys != 1 {
 			t.Fatalf("seed %d: %+v", seed, report)
 		}
 		if report, err := CheckOrder(history); err != nil || report.Verdict != Linearizable {
 			t.Fatalf("seed %d: the order: %+v, %v", seed, report, err)
 		}
 		for _, key := range SplitByKey(history) {
-			if report := verdict(t, key); report.Verdict != Linearizable {
+			if report := mustCheck(t, key); report.Verdict != Linearizable {
 				t.Fatalf("seed %d: by itself: %+v", seed, report)
 			}
 		}
@@ -198,7 +201,7 @@ func TestRanges(t *testing.T) {
 
 // TestPlantedViolationsOfRanges corrupts a correct history of ranges in one place each.
 func TestPlantedViolationsOfRanges(t *testing.T) {
-	good := generate(t, 7, 4, 100, ranges)
+	good := generateHistory(t, 7, 4, 100, randomRangeOp)
 	page := func(from int, pairs int) int {
 		return find(good, from, func(o *Operation) bool { return o.Op.Kind == wire.OpRange && len(o.Result.Pairs) >= pairs })
 	}
@@ -224,7 +227,7 @@ func TestPlantedViolationsOfRanges(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			history := slices.Clone(good)
 			damage(history)
-			if report := verdict(t, history); report.Verdict != Illegal {
+			if report := mustCheck(t, history); report.Verdict != Illegal {
 				t.Errorf("%v: %s", report.Verdict, report.Detail)
 			}
 		})
@@ -234,12 +237,12 @@ func TestPlantedViolationsOfRanges(t *testing.T) {
 // TestEmptyRange reads a range without any known key.
 func TestEmptyRange(t *testing.T) {
 	o := Operation{Op: wire.Op{Kind: wire.OpRange}, Outcome: wire.OutcomeApplied, Result: wire.Result{Status: wire.OpOK}}
-	if report := verdict(t, []Operation{o}); report.Verdict != Linearizable || report.Keys != 0 {
+	if report := mustCheck(t, []Operation{o}); report.Verdict != Linearizable || report.Keys != 0 {
 		t.Errorf("%+v", report)
 	}
 }
 
-func verdict(t *testing.T, operations []Operation) Report {
+func mustCheck(t *testing.T, operations []Operation) Report {
 	t.Helper()
 	report, err := Check(operations, time.Minute)
 	if err != nil {
@@ -249,16 +252,16 @@ func verdict(t *testing.T, operations []Operation) Report {
 }
 
 func TestHotKeyIsCheckable(t *testing.T) {
-	operations := generate(t, 1, 50, 20_000, getsAndPuts)
-	report := verdict(t, operations)
+	operations := generateHistory(t, 1, 50, 20_000, randomGetOrPut)
+	report := mustCheck(t, operations)
 	if report.Verdict != Linearizable || report.Operations != len(operations) || report.Keys != 1 {
 		t.Errorf("%+v", report)
 	}
 }
 
-func TestEveryOperation(t *testing.T) {
+func TestModelAgreesWithStateMachine(t *testing.T) {
 	for seed := range uint64(50) {
-		if report := verdict(t, generate(t, seed, 4, 200, everything)); report.Verdict != Linearizable {
+		if report := mustCheck(t, generateHistory(t, seed, 4, 200, randomOp)); report.Verdict != Linearizable {
 			t.Fatalf("seed %d: %+v", seed, report)
 		}
 	}
@@ -266,7 +269,7 @@ func TestEveryOperation(t *testing.T) {
 
 // TestPlantedViolations corrupts a long correct history in one place each.
 func TestPlantedViolations(t *testing.T) {
-	good := generate(t, 7, 20, 6000, getsAndPuts)
+	good := generateHistory(t, 7, 20, 6000, randomGetOrPut)
 	// The corrupted operations have to be far apart in time, to ensure that they are not concurrent.
 	put := find(good, 2000, func(o *Operation) bool { return o.Op.Kind == wire.OpPut })
 	later := find(good, 4000, func(o *Operation) bool { return o.Op.Kind == wire.OpPut })
@@ -297,7 +300,7 @@ func TestPlantedViolations(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			history := slices.Clone(good)
 			c.damage(history)
-			report := verdict(t, history)
+			report := mustCheck(t, history)
 			if report.Verdict != Illegal || report.Key != "hot" || report.Detail == "" {
 				t.Errorf("%v: %s", report.Verdict, report.Detail)
 			}
@@ -313,10 +316,10 @@ func find(operations []Operation, from int, want func(*Operation) bool) int {
 	}
 }
 
-// script builds short histories of one key.
-type script struct{ operations []Operation }
+// historyBuilder builds short histories of one key.
+type historyBuilder struct{ operations []Operation }
 
-func (s *script) add(kind wire.OpKind, value string, call, end time.Duration) *Operation {
+func (s *historyBuilder) add(kind wire.OpKind, value string, call, end time.Duration) *Operation {
 	s.operations = append(s.operations, Operation{
 		Client: len(s.operations), Op: wire.Op{Kind: kind, Key: []byte("k"), Value: []byte(value)},
 		Outcome: wire.OutcomeApplied, Call: call, Return: end,
@@ -324,17 +327,17 @@ func (s *script) add(kind wire.OpKind, value string, call, end time.Duration) *O
 	return &s.operations[len(s.operations)-1]
 }
 
-func (s *script) put(value string, version uint64, call, end time.Duration) {
+func (s *historyBuilder) put(value string, version uint64, call, end time.Duration) {
 	s.add(wire.OpPut, value, call, end).Result = wire.Result{Status: wire.OpOK, Found: true, Version: version}
 }
 
-func (s *script) get(value string, version uint64, call, end time.Duration) {
+func (s *historyBuilder) get(value string, version uint64, call, end time.Duration) {
 	s.add(wire.OpGet, "", call, end).Result = wire.Result{
 		Status: wire.OpOK, Found: version > 0, Value: []byte(value), Version: version,
 	}
 }
 
-func (s *script) unknown(value string, call time.Duration) {
+func (s *historyBuilder) unknown(value string, call time.Duration) {
 	s.add(wire.OpPut, value, call, call).Outcome = wire.OutcomeUnknown
 }
 
@@ -342,47 +345,47 @@ func TestShortHistories(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		want  Verdict
-		build func(s *script)
+		build func(s *historyBuilder)
 	}{
-		{"nothing", Linearizable, func(*script) {}},
-		{"in turn", Linearizable, func(s *script) {
+		{"nothing", Linearizable, func(*historyBuilder) {}},
+		{"in turn", Linearizable, func(s *historyBuilder) {
 			s.get("", 0, 0, 1)
 			s.put("a", 1, 2, 3)
 			s.get("a", 1, 4, 5)
 		}},
-		{"overlapping read, before or after", Linearizable, func(s *script) {
+		{"overlapping read, before or after", Linearizable, func(s *historyBuilder) {
 			s.put("a", 1, 0, 10)
 			s.get("", 0, 1, 9)
 			s.get("a", 1, 1, 9)
 		}},
-		{"bounds count as overlap", Linearizable, func(s *script) {
+		{"bounds count as overlap", Linearizable, func(s *historyBuilder) {
 			s.put("a", 1, 0, 5)
 			s.get("", 0, 5, 6)
 		}},
-		{"new, then old", Illegal, func(s *script) {
+		{"new, then old", Illegal, func(s *historyBuilder) {
 			s.put("a", 1, 0, 10)
 			s.get("a", 1, 1, 2)
 			s.get("", 0, 3, 4)
 		}},
-		{"unknown write that was read", Linearizable, func(s *script) {
+		{"unknown write that was read", Linearizable, func(s *historyBuilder) {
 			s.unknown("a", 0)
 			s.get("a", 1, 50, 51)
 		}},
-		{"unknown write that was not read", Linearizable, func(s *script) {
+		{"unknown write that was not read", Linearizable, func(s *historyBuilder) {
 			s.unknown("a", 0)
 			s.get("", 0, 50, 51)
 			s.put("b", 1, 52, 53)
 		}},
-		{"unknown write that explains a version", Linearizable, func(s *script) {
+		{"unknown write that explains a version", Linearizable, func(s *historyBuilder) {
 			s.unknown("a", 0)
 			s.put("b", 2, 50, 51)
 		}},
-		{"unknown write that took effect late", Linearizable, func(s *script) {
+		{"unknown write that took effect late", Linearizable, func(s *historyBuilder) {
 			s.unknown("a", 0)
 			s.put("b", 1, 50, 51)
 			s.get("a", 2, 60, 61)
 		}},
-		{"some of several unknown writes", Linearizable, func(s *script) {
+		{"some of several unknown writes", Linearizable, func(s *historyBuilder) {
 			s.unknown("a", 40)
 			s.unknown("b", 30)
 			s.unknown("c", 0)
@@ -390,44 +393,44 @@ func TestShortHistories(t *testing.T) {
 			s.get("a", 3, 50, 51)
 			s.put("e", 5, 60, 61)
 		}},
-		{"unknown write that was read, and later not", Illegal, func(s *script) {
+		{"unknown write that was read, and later not", Illegal, func(s *historyBuilder) {
 			s.unknown("a", 0)
 			s.get("a", 1, 10, 11)
 			s.get("", 0, 20, 21)
 		}},
-		{"unknown write that began too late", Illegal, func(s *script) {
+		{"unknown write that began too late", Illegal, func(s *historyBuilder) {
 			s.put("b", 2, 10, 20)
 			s.unknown("a", 30)
 		}},
-		{"unknown write that took effect twice", Illegal, func(s *script) {
+		{"unknown write that took effect twice", Illegal, func(s *historyBuilder) {
 			s.unknown("a", 0)
 			s.put("b", 2, 10, 11)
 			s.get("a", 3, 20, 21)
 		}},
-		{"not applied, but read", Illegal, func(s *script) {
+		{"not applied, but read", Illegal, func(s *historyBuilder) {
 			s.add(wire.OpPut, "a", 0, 5).Outcome = wire.OutcomeNotApplied
 			s.get("a", 1, 10, 11)
 		}},
-		{"reads without a result", Linearizable, func(s *script) {
+		{"reads without a result", Linearizable, func(s *historyBuilder) {
 			s.add(wire.OpGet, "", 0, 5).Outcome = wire.OutcomeUnknown
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			var s script
+			var s historyBuilder
 			c.build(&s)
-			if report := verdict(t, s.operations); report.Verdict != c.want {
+			if report := mustCheck(t, s.operations); report.Verdict != c.want {
 				t.Errorf("%v, want %v: %s", report.Verdict, c.want, report.Detail)
 			}
 		})
 	}
 }
 
-// TestPlacingAgreesWithSearching compares both methods on short histories, most of which are invalid.
-func TestPlacingAgreesWithSearching(t *testing.T) {
+// TestVersionOrderAgreesWithSearch compares both methods on short histories, most of which are invalid.
+func TestVersionOrderAgreesWithSearch(t *testing.T) {
 	verdicts := map[Verdict]int{}
 	for seed := range uint64(4000) {
 		random := rand.New(rand.NewPCG(seed, 2))
-		history := generate(t, seed, 3, 8, getsAndPuts)
+		history := generateHistory(t, seed, 3, 8, randomGetOrPut)
 		for range random.IntN(3) {
 			o := &history[random.IntN(len(history))]
 			switch random.IntN(4) {
@@ -441,18 +444,18 @@ func TestPlacingAgreesWithSearching(t *testing.T) {
 				o.Call, o.Return = o.Call/2, o.Return/2
 			}
 		}
-		keys, err := byKey(history)
+		keys, err := partitionByKey(history)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, k := range keys {
-			placed, detail, _ := k.check(time.Now().Add(time.Minute))
-			whole := piece{operations: k.operations}
+			versioned, detail, _ := k.check(time.Now().Add(time.Minute))
+			whole := segment{operations: k.operations}
 			searched := whole.check(time.Now().Add(time.Minute))
-			if placed != searched {
-				t.Fatalf("seed %d: placing says %v, searching %v: %s\n%s", seed, placed, searched, detail, sample(k.operations))
+			if versioned != searched {
+				t.Fatalf("seed %d: placing says %v, searching %v: %s\n%s", seed, versioned, searched, detail, formatOperations(k.operations))
 			}
-			verdicts[placed]++
+			verdicts[versioned]++
 		}
 	}
 	if verdicts[Linearizable] < 500 || verdicts[Illegal] < 500 {
@@ -460,14 +463,14 @@ func TestPlacingAgreesWithSearching(t *testing.T) {
 	}
 }
 
-func TestNoTime(t *testing.T) {
-	report, err := Check(generate(t, 1, 3, 10, getsAndPuts), 0)
+func TestTimeoutIsUndecided(t *testing.T) {
+	report, err := Check(generateHistory(t, 1, 3, 10, randomGetOrPut), 0)
 	if err != nil || report.Verdict != Undecided || report.Key != "hot" {
 		t.Errorf("%+v, %v", report, err)
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestMalformedHistoryIsRejected(t *testing.T) {
 	get := wire.Op{Kind: wire.OpGet, Key: []byte("k")}
 	for _, c := range []struct {
 		name string
@@ -513,10 +516,10 @@ func TestRecorder(t *testing.T) {
 }
 
 func TestReportNamesOperations(t *testing.T) {
-	var s script
+	var s historyBuilder
 	s.put("a", 1, 0, 1)
 	s.get("", 0, 2, 3)
-	report := verdict(t, s.operations)
+	report := mustCheck(t, s.operations)
 	for _, text := range []string{`client 0, 0s to 1ns: put "a" -> version 1`, "client 1, 2ns to 3ns: get"} {
 		if !strings.Contains(report.Detail, text) {
 			t.Errorf("no %q in %s", text, report.Detail)

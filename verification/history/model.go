@@ -12,17 +12,17 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// state is the state of one key in the model. Version 0 means that the key has never existed.
-type state struct {
+// keyState is the state of one key in the model. Version 0 means that the key has never existed.
+type keyState struct {
 	version uint64 // of the last change
 	value   string
 	deleted bool // by the last change
 }
 
-func (s state) exists() bool { return s.version > 0 && !s.deleted }
+func (s keyState) exists() bool { return s.version > 0 && !s.deleted }
 
-// shown returns the version that clients see.
-func (s state) shown() uint64 {
+// visibleVersion returns the version that clients see.
+func (s keyState) visibleVersion() uint64 {
 	if !s.exists() {
 		return 0
 	}
@@ -32,44 +32,44 @@ func (s state) shown() uint64 {
 // step is an operation with its position in the order, or 0 if this is unknown.
 type step struct {
 	*Operation
-	place int
+	position int
 }
 
-// progress is the state of a search: the key, and how many operations with a position were executed.
-type progress struct {
-	state
-	placed int
+// searchState is the state of a search: the key, and how many operations with a position were executed.
+type searchState struct {
+	keyState
+	lastPosition int
 }
 
-// model specifies the behavior of one key. It must not use the production code, because we want to find bugs there.
-func model(initial state) porcupine.Model {
+// keyModel specifies the behavior of one key. It must not use the production code, because we want to find bugs there.
+func keyModel(initial keyState) porcupine.Model {
 	return porcupine.Model{
-		Init: func() any { return progress{state: initial} },
+		Init: func() any { return searchState{keyState: initial} },
 		Step: func(before, input, _ any) (bool, any) {
-			now, operation := before.(progress), input.(step)
-			if operation.place > 0 {
-				if operation.place != now.placed+1 {
+			now, operation := before.(searchState), input.(step)
+			if operation.position > 0 {
+				if operation.position != now.lastPosition+1 {
 					return false, nil
 				}
-				now.placed++
+				now.lastPosition++
 			}
 			want, after := now.apply(&operation.Op)
-			now.state = after
+			now.keyState = after
 			if operation.Outcome == wire.OutcomeUnknown {
 				return true, now // it may take effect last, when no operation can observe it
 			}
-			return same(&want, &operation.Result), now
+			return equalResults(&want, &operation.Result), now
 		},
-		Hash:              func(s any) uint64 { return s.(progress).version },
+		Hash:              func(s any) uint64 { return s.(searchState).version },
 		DescribeOperation: describeInput,
-		DescribeState:     func(s any) string { return s.(progress).String() },
+		DescribeState:     func(s any) string { return s.(searchState).String() },
 	}
 }
 
 // describeInput formats an operation for Visualize. The result is part of the input, because the model needs it.
 func describeInput(input, _ any) string { return describe(input.(step).Operation) }
 
-func (s state) String() string {
+func (s keyState) String() string {
 	switch {
 	case s.version == 0:
 		return "nothing"
@@ -80,10 +80,10 @@ func (s state) String() string {
 }
 
 // apply executes an operation. It returns the result and the new state.
-func (s state) apply(op *wire.Op) (wire.Result, state) {
+func (s keyState) apply(op *wire.Op) (wire.Result, keyState) {
 	switch op.Kind {
 	case wire.OpGet:
-		return s.seen(wire.OpOK), s
+		return s.readResult(wire.OpOK), s
 	case wire.OpPut:
 		return s.write(string(op.Value))
 	case wire.OpAppend:
@@ -91,32 +91,32 @@ func (s state) apply(op *wire.Op) (wire.Result, state) {
 	case wire.OpDelete, wire.OpSwap, wire.OpTake:
 		return s.replace(op)
 	case wire.OpCompareAndSet:
-		if !s.holds(&op.Compares[0]) {
-			return s.seen(wire.OpCompareFailed), s
+		if !s.satisfies(&op.Compares[0]) {
+			return s.readResult(wire.OpCompareFailed), s
 		}
 		return s.write(string(op.Value))
 	default: // increment and add; Check rejects transactions here, and groups split them
-		return s.count(op)
+		return s.increment(op)
 	}
 }
 
-func (s state) seen(status wire.OpStatus) wire.Result {
-	return wire.Result{Status: status, Found: s.exists(), Value: []byte(s.value), Version: s.shown()}
+func (s keyState) readResult(status wire.OpStatus) wire.Result {
+	return wire.Result{Status: status, Found: s.exists(), Value: []byte(s.value), Version: s.visibleVersion()}
 }
 
-func (s state) write(value string) (wire.Result, state) {
-	after := state{version: s.version + 1, value: value}
+func (s keyState) write(value string) (wire.Result, keyState) {
+	after := keyState{version: s.version + 1, value: value}
 	return wire.Result{Status: wire.OpOK, Found: true, Version: after.version}, after
 }
 
-func (s state) replace(op *wire.Op) (wire.Result, state) {
+func (s keyState) replace(op *wire.Op) (wire.Result, keyState) {
 	result, after := wire.Result{Status: wire.OpOK, Found: s.exists()}, s
 	switch {
 	case op.Kind == wire.OpSwap:
-		after = state{version: s.version + 1, value: string(op.Value)}
+		after = keyState{version: s.version + 1, value: string(op.Value)}
 		result.Version = after.version
 	case s.exists():
-		after = state{version: s.version + 1, deleted: true}
+		after = keyState{version: s.version + 1, deleted: true}
 		result.Version = after.version
 	}
 	if op.Kind != wire.OpDelete {
@@ -125,14 +125,14 @@ func (s state) replace(op *wire.Op) (wire.Result, state) {
 	return result, after
 }
 
-func (s state) count(op *wire.Op) (wire.Result, state) {
-	silent := op.Kind == wire.OpAdd
+func (s keyState) increment(op *wire.Op) (wire.Result, keyState) {
+	blind := op.Kind == wire.OpAdd
 	var number int64
 	if s.exists() {
 		var err error
 		if number, err = strconv.ParseInt(s.value, 10, 64); err != nil {
 			result := wire.Result{Status: wire.OpWrongType, Found: true}
-			if !silent {
+			if !blind {
 				result.Version = s.version
 			}
 			return result, s
@@ -141,14 +141,14 @@ func (s state) count(op *wire.Op) (wire.Result, state) {
 	sum := strconv.FormatInt(number+op.Delta, 10)
 	result, after := s.write(sum)
 	result.Value = []byte(sum)
-	if silent {
+	if blind {
 		result = wire.Result{Status: wire.OpOK, Found: true}
 	}
 	return result, after
 }
 
-func (s state) holds(c *wire.Compare) bool {
-	order := cmp.Compare(s.shown(), c.Version)
+func (s keyState) satisfies(c *wire.Compare) bool {
+	order := cmp.Compare(s.visibleVersion(), c.Version)
 	switch c.Target {
 	case wire.CompareValue:
 		if !s.exists() {
@@ -168,12 +168,12 @@ func (s state) holds(c *wire.Compare) bool {
 	return c.Relation.Holds(order)
 }
 
-// same compares the parts of two results that are visible to clients.
-func same(a, b *wire.Result) bool {
+// equalResults compares the parts of two results that are visible to clients.
+func equalResults(a, b *wire.Result) bool {
 	return a.Status == b.Status && a.Found == b.Found && a.Version == b.Version && bytes.Equal(a.Value, b.Value) &&
-		a.Count == b.Count && bytes.Equal(a.Next, b.Next) && slices.EqualFunc(a.Pairs, b.Pairs, samePair)
+		a.Count == b.Count && bytes.Equal(a.Next, b.Next) && slices.EqualFunc(a.Pairs, b.Pairs, equalPairs)
 }
 
-func samePair(a, b wire.Pair) bool {
+func equalPairs(a, b wire.Pair) bool {
 	return bytes.Equal(a.Key, b.Key) && a.Version == b.Version && bytes.Equal(a.Value, b.Value)
 }

@@ -19,23 +19,23 @@ import (
 // reads of absent keys if the key might have been deleted, and the position of adds (since there is no version in
 // their results). Values of puts should be unique. Otherwise, writes of unknown outcome are ignored as well.
 func CheckOrder(operations []Operation) (Report, error) {
-	return checkOrder(ordering{keys: map[string]*timeline{}}, operations)
+	return checkOrder(precedenceGraph{keys: map[string]*timeline{}}, operations)
 }
 
 // CheckOrderWithVersionGaps should be used instead of CheckOrder if versions of deleted keys have been collected in the
 // meantime. In this case, a key that did not exist can continue with any higher version.
 func CheckOrderWithVersionGaps(operations []Operation) (Report, error) {
-	return checkOrder(ordering{keys: map[string]*timeline{}, collected: true}, operations)
+	return checkOrder(precedenceGraph{keys: map[string]*timeline{}, allowVersionGaps: true}, operations)
 }
 
-func checkOrder(o ordering, operations []Operation) (Report, error) {
+func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
 	for i := range operations {
 		if err := operations[i].validate(); err != nil {
 			return Report{}, fmt.Errorf("operation %d of the history, %s: %w", i, describe(&operations[i]), err)
 		}
 		o.add(&operations[i])
 	}
-	o.resolve()
+	o.applySpans()
 	names := make([]string, 0, len(o.keys))
 	for name := range o.keys {
 		names = append(names, name)
@@ -43,101 +43,101 @@ func checkOrder(o ordering, operations []Operation) (Report, error) {
 	slices.Sort(names)
 	report := Report{Verdict: Linearizable, Operations: len(operations), Keys: len(names)}
 	for _, name := range names {
-		if detail := o.keys[name].link(&o); detail != "" {
+		if detail := o.keys[name].addEdges(&o); detail != "" {
 			report.Verdict, report.Key, report.Detail = Illegal, name, detail
 			return report, nil
 		}
 	}
-	o.realTime()
-	if cycle := o.cycle(); cycle != "" {
+	o.addRealTimeEdges()
+	if cycle := o.describeCycle(); cycle != "" {
 		report.Verdict, report.Detail = Illegal, cycle
 	}
 	return report, nil
 }
 
-// ordering is a graph. An edge means that one operation has to come before another.
-type ordering struct {
-	operations []*Operation // node i is operation i; higher nodes are unknown writers and instants
-	nodes      int
-	spans      []span // results of operations on ranges
-	edges      [][]edge
-	keys       map[string]*timeline
-	collected  bool // versions are not dense
+// precedenceGraph is a graph. An edge means that one operation has to come before another.
+type precedenceGraph struct {
+	operations       []*Operation // node i is operation i; higher nodes are unknown writers and instants
+	nodes            int
+	spans            []span // results of operations on ranges
+	edges            [][]edge
+	keys             map[string]*timeline
+	allowVersionGaps bool // versions are not dense
 }
 
 // edge leads to a later node. It contains the reason for the order.
 type edge struct {
 	to      int
-	why     reason
+	kind    edgeKind
 	key     string
 	version uint64 // that the first node wrote or read
 }
 
-type reason uint8
+type edgeKind uint8
 
 const (
-	overwritten reason = iota + 1 // the second wrote the next known version
-	readBy                        // the second read the version that the first wrote
-	readBefore                    // the second wrote the version after the one that the first read
-	ended                         // the first returned before the second was called
+	edgeWriteWrite edgeKind = iota + 1 // the second wrote the next known version
+	edgeWriteRead                      // the second read the version that the first wrote
+	edgeReadWrite                      // the second wrote the version after the one that the first read
+	edgeRealTime                       // the first returned before the second was called
 )
 
 // timeline is the history of one key.
 type timeline struct {
-	name    string
-	deleted bool // possibly; a read that finds the key absent then has no known position
-	writes  []event
-	reads   []event
-	maybe   map[string][]int // operations of unknown outcome, by the value that they put
-	unknown int              // number of writes that may not have happened, or whose version is unknown
+	name          string
+	maybeDeleted  bool // possibly; a read that finds the key absent then has no known position
+	writes        []event
+	reads         []event
+	unknownPuts   map[string][]int // operations of unknown outcome, by the value that they put
+	unknownWrites int              // number of writes that may not have happened, or whose version is unknown
 }
 
 // event is a version that was written or read by an operation.
 type event struct {
-	node    int
-	version uint64
-	value   string
-	valued  bool  // value is known
-	delta   int64 // what an increment added
-	added   bool
-	suffix  string // appended by an append
-	absent  bool   // the write deleted the key, or the read did not find it
+	node        int
+	version     uint64
+	value       string
+	hasValue    bool  // value is known
+	delta       int64 // what an increment added
+	isIncrement bool
+	suffix      string // appended by an append
+	absent      bool   // the write deleted the key, or the read did not find it
 }
 
-func (o *ordering) node() int {
+func (o *precedenceGraph) addNode() int {
 	o.edges = append(o.edges, nil)
 	o.nodes++
 	return o.nodes - 1
 }
 
-func (o *ordering) edge(from int, e edge) {
+func (o *precedenceGraph) addEdge(from int, e edge) {
 	if from != e.to { // a transaction that touches a key twice is still one step
 		o.edges[from] = append(o.edges[from], e)
 	}
 }
 
-func (o *ordering) key(name []byte) *timeline {
+func (o *precedenceGraph) timeline(name []byte) *timeline {
 	t := o.keys[string(name)]
 	if t == nil {
-		t = &timeline{name: string(name), maybe: map[string][]int{}}
+		t = &timeline{name: string(name), unknownPuts: map[string][]int{}}
 		o.keys[t.name] = t
 	}
 	return t
 }
 
 // add records the effects of an operation on each of its keys.
-func (o *ordering) add(op *Operation) {
+func (o *precedenceGraph) add(op *Operation) {
 	if op.Outcome == wire.OutcomeNotApplied {
 		return
 	}
-	node := o.node()
+	node := o.addNode()
 	o.operations = append(o.operations, op)
 	if op.Outcome == wire.OutcomeUnknown {
 		o.addUnknown(node, op)
 		return
 	}
 	if op.Op.Kind != wire.OpTxn {
-		o.addOne(node, &op.Op, &op.Result)
+		o.addResult(node, &op.Op, &op.Result)
 		return
 	}
 	taken, other := op.Op.Else, op.Op.Then
@@ -146,28 +146,28 @@ func (o *ordering) add(op *Operation) {
 		o.addConditions(node, op.Op.Compares)
 	}
 	for i := range min(len(taken), len(op.Result.Results)) {
-		o.addOne(node, &taken[i], &op.Result.Results[i])
+		o.addResult(node, &taken[i], &op.Result.Results[i])
 	}
 	for i := range other {
 		if !other[i].Kind.Ranged() {
-			o.key(other[i].Key) // so that ranges include it
+			o.timeline(other[i].Key) // so that ranges include it
 		}
 	}
 }
 
 // version is one version of a key with its writer and readers.
 type version struct {
-	number  uint64
-	writer  int // a node, or -1 if unknown
-	readers []int
-	value   string
-	valued  bool
-	absent  bool // it is a delete
+	number   uint64
+	writer   int // a node, or -1 if unknown
+	readers  []int
+	value    string
+	hasValue bool
+	absent   bool // it is a delete
 }
 
-// link adds the order of a key's versions to the graph. If there is a contradiction between the versions, a
+// addEdges adds the order of a key's versions to the graph. If there is a contradiction between the versions, a
 // description is returned.
-func (t *timeline) link(o *ordering) string {
+func (t *timeline) addEdges(o *precedenceGraph) string {
 	versions, detail := t.versions(o)
 	if detail != "" {
 		return detail
@@ -176,19 +176,19 @@ func (t *timeline) link(o *ordering) string {
 	for i := range versions {
 		v := &versions[i]
 		if v.writer < 0 && v.number > 0 {
-			v.writer = o.node() // an unknown writer
+			v.writer = o.addNode() // an unknown writer
 		}
 		if before != nil {
 			if before.writer >= 0 {
-				o.edge(before.writer, edge{v.writer, overwritten, t.name, before.number})
+				o.addEdge(before.writer, edge{v.writer, edgeWriteWrite, t.name, before.number})
 			}
 			for _, reader := range before.readers {
-				o.edge(reader, edge{v.writer, readBefore, t.name, before.number})
+				o.addEdge(reader, edge{v.writer, edgeReadWrite, t.name, before.number})
 			}
 		}
 		for _, reader := range v.readers {
 			if v.writer >= 0 {
-				o.edge(v.writer, edge{reader, readBy, t.name, v.number})
+				o.addEdge(v.writer, edge{reader, edgeWriteRead, t.name, v.number})
 			}
 		}
 		before = v
@@ -197,7 +197,7 @@ func (t *timeline) link(o *ordering) string {
 }
 
 // versions returns all versions that were written or read, in ascending order.
-func (t *timeline) versions(o *ordering) ([]version, string) {
+func (t *timeline) versions(o *precedenceGraph) ([]version, string) {
 	byNumber := map[uint64]*version{}
 	at := func(number uint64) *version {
 		v := byNumber[number]
@@ -211,12 +211,12 @@ func (t *timeline) versions(o *ordering) ([]version, string) {
 		v := at(e.version)
 		if v.writer >= 0 {
 			return nil, fmt.Sprintf("lost update: both wrote version %d of %q\n%s", e.version, t.name,
-				o.lines(v.writer, e.node))
+				o.formatNodes(v.writer, e.node))
 		}
-		v.writer, v.value, v.valued, v.absent = e.node, e.value, e.valued, e.absent
+		v.writer, v.value, v.hasValue, v.absent = e.node, e.value, e.hasValue, e.absent
 	}
 	for _, e := range t.reads {
-		if e.absent && t.deleted {
+		if e.absent && t.maybeDeleted {
 			continue
 		}
 		v := at(e.version)
@@ -224,40 +224,40 @@ func (t *timeline) versions(o *ordering) ([]version, string) {
 		switch {
 		case v.absent:
 			return nil, fmt.Sprintf("version %d of %q is a delete, and is read\n%s", e.version, t.name,
-				o.lines(v.writer, e.node))
-		case !e.valued:
-		case !v.valued:
-			v.value, v.valued = e.value, true
-			if writers := t.maybe[e.value]; v.writer < 0 && len(writers) == 1 {
+				o.formatNodes(v.writer, e.node))
+		case !e.hasValue:
+		case !v.hasValue:
+			v.value, v.hasValue = e.value, true
+			if writers := t.unknownPuts[e.value]; v.writer < 0 && len(writers) == 1 {
 				v.writer = writers[0]
-				t.unknown--
-				delete(t.maybe, e.value) // there is only one such write, so it has only one version
+				t.unknownWrites--
+				delete(t.unknownPuts, e.value) // there is only one such write, so it has only one version
 			}
 		case v.value != e.value:
 			return nil, fmt.Sprintf("version %d of %q was %.24q and is read as %.24q\n%s", e.version, t.name,
-				v.value, e.value, o.lines(max(v.writer, v.readers[0]), e.node))
+				v.value, e.value, o.formatNodes(max(v.writer, v.readers[0]), e.node))
 		}
 	}
-	if detail := t.sums(byNumber, o); detail != "" {
+	if detail := t.checkUpdates(byNumber, o); detail != "" {
 		return nil, detail
 	}
-	return t.dense(byNumber, o)
+	return t.checkVersionGaps(byNumber, o)
 }
 
-// sums checks the results of increments and appends.
-func (t *timeline) sums(versions map[uint64]*version, o *ordering) string {
+// checkUpdates checks the results of increments and appends.
+func (t *timeline) checkUpdates(versions map[uint64]*version, o *precedenceGraph) string {
 	for _, e := range t.writes {
 		before := &version{absent: true}
 		if e.version > 1 {
 			before = versions[e.version-1]
 		}
-		if e.suffix != "" && before != nil && (before.valued || before.absent) && versions[e.version].valued {
+		if e.suffix != "" && before != nil && (before.hasValue || before.absent) && versions[e.version].hasValue {
 			if got := versions[e.version].value; got != before.value+e.suffix {
 				return fmt.Sprintf("version %d of %q is %.24q, but after appending %.24q it is %.48q\n%s", e.version-1, t.name,
-					before.value, e.suffix, got, o.lines(e.node))
+					before.value, e.suffix, got, o.formatNodes(e.node))
 			}
 		}
-		if !e.added || before == nil || !before.valued && !before.absent {
+		if !e.isIncrement || before == nil || !before.hasValue && !before.absent {
 			continue
 		}
 		var base int64
@@ -265,20 +265,20 @@ func (t *timeline) sums(versions map[uint64]*version, o *ordering) string {
 			number, err := strconv.ParseInt(before.value, 10, 64)
 			if err != nil {
 				return fmt.Sprintf("version %d of %q is %.24q, which is not a number, but an increment succeeded\n%s",
-					e.version-1, t.name, before.value, o.lines(e.node))
+					e.version-1, t.name, before.value, o.formatNodes(e.node))
 			}
 			base = number
 		}
 		if want := strconv.FormatInt(base+e.delta, 10); want != e.value {
 			return fmt.Sprintf("version %d of %q is %d, but after adding %d it is %s\n%s", e.version-1, t.name, base, e.delta,
-				e.value, o.lines(e.node))
+				e.value, o.formatNodes(e.node))
 		}
 	}
 	return ""
 }
 
-// dense checks that there are enough writes with an unknown version to explain the versions of an unknown writer.
-func (t *timeline) dense(versions map[uint64]*version, o *ordering) ([]version, string) {
+// checkVersionGaps checks that there are enough writes with an unknown version to explain the versions of an unknown writer.
+func (t *timeline) checkVersionGaps(versions map[uint64]*version, o *precedenceGraph) ([]version, string) {
 	all := make([]version, 0, len(versions))
 	for _, v := range versions {
 		all = append(all, *v)
@@ -293,20 +293,20 @@ func (t *timeline) dense(versions map[uint64]*version, o *ordering) ([]version, 
 	if len(all) == 0 {
 		return nil, ""
 	}
-	top := all[len(all)-1]
-	if o.collected {
+	highest := all[len(all)-1]
+	if o.allowVersionGaps {
 		return all, ""
 	}
-	if missing := top.number - min(top.number, written); missing > uint64(t.unknown) {
-		return nil, fmt.Sprintf("%q reached version %d, with %d known and at most %d other writes\n%s", t.name, top.number,
-			written, t.unknown, o.lines(append([]int{top.writer}, top.readers...)...))
+	if missing := highest.number - min(highest.number, written); missing > uint64(t.unknownWrites) {
+		return nil, fmt.Sprintf("%q reached version %d, with %d known and at most %d other writes\n%s", t.name, highest.number,
+			written, t.unknownWrites, o.formatNodes(append([]int{highest.writer}, highest.readers...)...))
 	}
 	return all, ""
 }
 
-// realTime adds the order that the clock gives. To keep the number of edges linear, operations are connected by a
+// addRealTimeEdges adds the order that the clock gives. To keep the number of edges linear, operations are connected by a
 // chain of instants, one for each return.
-func (o *ordering) realTime() {
+func (o *precedenceGraph) addRealTimeEdges() {
 	count := len(o.operations)
 	byEnd := make([]int, 0, count)
 	byCall := make([]int, 0, count)
@@ -321,22 +321,22 @@ func (o *ordering) realTime() {
 	instant, next := -1, 0
 	for _, i := range byCall {
 		for next < len(byEnd) && o.operations[byEnd[next]].Return < o.operations[i].Call {
-			now := o.node()
+			now := o.addNode()
 			if instant >= 0 {
-				o.edge(instant, edge{to: now, why: ended})
+				o.addEdge(instant, edge{to: now, kind: edgeRealTime})
 			}
-			o.edge(byEnd[next], edge{to: now, why: ended})
+			o.addEdge(byEnd[next], edge{to: now, kind: edgeRealTime})
 			instant = now
 			next++
 		}
 		if instant >= 0 {
-			o.edge(instant, edge{to: i, why: ended})
+			o.addEdge(instant, edge{to: i, kind: edgeRealTime})
 		}
 	}
 }
 
-// lines formats those nodes that are operations, one on each line.
-func (o *ordering) lines(nodes ...int) string {
+// formatNodes formats those nodes that are operations, one on each line.
+func (o *precedenceGraph) formatNodes(nodes ...int) string {
 	text := ""
 	for _, node := range nodes {
 		if node >= 0 && node < len(o.operations) {
@@ -346,7 +346,7 @@ func (o *ordering) lines(nodes ...int) string {
 	return text
 }
 
-func (o *ordering) describe(node int) string {
+func (o *precedenceGraph) describe(node int) string {
 	if node >= len(o.operations) {
 		return "an operation whose outcome is unknown"
 	}

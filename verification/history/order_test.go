@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// at returns an operation with times in milliseconds.
-func at(client, call, end int, op wire.Op, result wire.Result) Operation {
+// appliedOp returns an operation with times in milliseconds.
+func appliedOp(client, call, end int, op wire.Op, result wire.Result) Operation {
 	return Operation{
 		Client: client, Op: op, Outcome: wire.OutcomeApplied, Result: result,
 		Call: time.Duration(call) * time.Millisecond, Return: time.Duration(end) * time.Millisecond,
@@ -23,10 +23,10 @@ func put(key, value string) wire.Op {
 	return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte(value)}
 }
 func get(key string) wire.Op { return wire.Op{Kind: wire.OpGet, Key: []byte(key)} }
-func add(key string, delta int64) wire.Op {
+func increment(key string, delta int64) wire.Op {
 	return wire.Op{Kind: wire.OpIncrement, Key: []byte(key), Delta: delta}
 }
-func blind(key string, delta int64) wire.Op {
+func blindAdd(key string, delta int64) wire.Op {
 	return wire.Op{Kind: wire.OpAdd, Key: []byte(key), Delta: delta}
 }
 func remove(key string) wire.Op { return wire.Op{Kind: wire.OpDelete, Key: []byte(key)} }
@@ -34,28 +34,28 @@ func appendTo(key, value string) wire.Op {
 	return wire.Op{Kind: wire.OpAppend, Key: []byte(key), Value: []byte(value)}
 }
 
-// reading reads all keys from w on.
-var reading = wire.Op{Kind: wire.OpRange, Key: []byte("w"), Options: wire.RangeKeys}
+// rangeRead reads all keys from w on.
+var rangeRead = wire.Op{Kind: wire.OpRange, Key: []byte("w"), Options: wire.RangeKeys}
 
-func page(key string, version uint64) wire.Result {
+func rangeResult(key string, version uint64) wire.Result {
 	return wire.Result{Status: wire.OpOK, Count: 1, Pairs: []wire.Pair{{Key: []byte(key), Version: version}}}
 }
-func paged(key string, version uint64, next string) wire.Result {
-	r := page(key, version)
+func partialRangeResult(key string, version uint64, next string) wire.Result {
+	r := rangeResult(key, version)
 	r.Next = []byte(next)
 	return r
 }
-func wrote(version uint64) wire.Result {
+func writeResult(version uint64) wire.Result {
 	return wire.Result{Status: wire.OpOK, Found: true, Version: version}
 }
-func saw(version uint64, value string) wire.Result {
+func readResult(version uint64, value string) wire.Result {
 	return wire.Result{Status: wire.OpOK, Found: version > 0, Version: version, Value: []byte(value)}
 }
 func txn(ops ...wire.Op) wire.Op { return wire.Op{Kind: wire.OpTxn, Then: ops} }
-func results(all ...wire.Result) wire.Result {
+func txnResult(all ...wire.Result) wire.Result {
 	return wire.Result{Status: wire.OpOK, Succeeded: true, Results: all}
 }
-func unknown(client, call int, op wire.Op) Operation {
+func unknownOp(client, call int, op wire.Op) Operation {
 	return Operation{Client: client, Op: op, Outcome: wire.OutcomeUnknown, Call: time.Duration(call) * time.Millisecond}
 }
 
@@ -70,96 +70,96 @@ func TestPlantedAnomalies(t *testing.T) {
 		words   []string // that the report must contain
 	}{
 		"write skew": {[]Operation{
-			at(1, 0, 9, txn(get("x"), put("y", "1")), results(saw(0, ""), wrote(1))),
-			at(2, 0, 9, txn(get("y"), put("x", "2")), results(saw(0, ""), wrote(1))),
+			appliedOp(1, 0, 9, txn(get("x"), put("y", "1")), txnResult(readResult(0, ""), writeResult(1))),
+			appliedOp(2, 0, 9, txn(get("y"), put("x", "2")), txnResult(readResult(0, ""), writeResult(1))),
 		}, []string{`read version 0 of "x", which the next overwrote`, `read version 0 of "y", which the next overwrote`}},
 		"write skew by conditions": {[]Operation{
-			at(1, 0, 9, wire.Op{Kind: wire.OpTxn, Then: []wire.Op{put("y", "1")}, Compares: []wire.Compare{
-				{Key: []byte("x"), Target: wire.CompareVersion, Relation: wire.Equal}}}, results(wrote(1))),
-			at(2, 0, 9, wire.Op{Kind: wire.OpTxn, Then: []wire.Op{put("x", "1")}, Compares: []wire.Compare{
-				{Key: []byte("y"), Target: wire.CompareVersion, Relation: wire.Equal}}}, results(wrote(1))),
+			appliedOp(1, 0, 9, wire.Op{Kind: wire.OpTxn, Then: []wire.Op{put("y", "1")}, Compares: []wire.Compare{
+				{Key: []byte("x"), Target: wire.CompareVersion, Relation: wire.Equal}}}, txnResult(writeResult(1))),
+			appliedOp(2, 0, 9, wire.Op{Kind: wire.OpTxn, Then: []wire.Op{put("x", "1")}, Compares: []wire.Compare{
+				{Key: []byte("y"), Target: wire.CompareVersion, Relation: wire.Equal}}}, txnResult(writeResult(1))),
 		}, []string{`read version 0 of "x"`, `read version 0 of "y"`}},
 		"stale read": {[]Operation{
-			at(1, 0, 1, put("x", "1"), wrote(1)), at(1, 2, 3, put("x", "2"), wrote(2)), at(2, 4, 5, get("x"), saw(1, "1")),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, put("x", "2"), writeResult(2)), appliedOp(2, 4, 5, get("x"), readResult(1, "1")),
 		}, []string{`read version 1 of "x", which the next overwrote`, "returned before"}},
 		"read of nothing": {[]Operation{
-			at(1, 0, 1, put("x", "1"), wrote(1)), at(2, 4, 5, get("x"), saw(0, "")),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(2, 4, 5, get("x"), readResult(0, "")),
 		}, []string{`read version 0 of "x", which the next overwrote`, "returned before"}},
 		"lost update": {[]Operation{
-			at(1, 0, 9, put("x", "1"), wrote(1)), at(2, 0, 9, put("x", "2"), wrote(1)),
+			appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(2, 0, 9, put("x", "2"), writeResult(1)),
 		}, []string{"lost update", `version 1 of "x"`}},
 		"real-time inversion": {[]Operation{
-			at(1, 0, 1, put("x", "1"), wrote(2)), at(2, 2, 3, put("x", "2"), wrote(1)),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(2)), appliedOp(2, 2, 3, put("x", "2"), writeResult(1)),
 		}, []string{`wrote version 1 of "x", which the next overwrote`, "returned before"}},
 		"real-time inversion over keys": {[]Operation{
-			at(1, 0, 9, txn(put("x", "1"), get("y")), results(wrote(1), saw(1, "2"))),
-			at(2, 0, 1, txn(get("x")), results(saw(1, "1"))),
-			at(3, 2, 3, put("y", "2"), wrote(1)),
+			appliedOp(1, 0, 9, txn(put("x", "1"), get("y")), txnResult(writeResult(1), readResult(1, "2"))),
+			appliedOp(2, 0, 1, txn(get("x")), txnResult(readResult(1, "1"))),
+			appliedOp(3, 2, 3, put("y", "2"), writeResult(1)),
 		}, []string{`wrote version 1 of "x", which the next read`, `wrote version 1 of "y", which the next read`, "returned before"}},
 		"fractured read": {[]Operation{
-			at(1, 0, 9, txn(put("x", "1"), put("y", "1")), results(wrote(1), wrote(1))),
-			at(2, 0, 9, txn(get("x"), get("y")), results(saw(1, "1"), saw(0, ""))),
+			appliedOp(1, 0, 9, txn(put("x", "1"), put("y", "1")), txnResult(writeResult(1), writeResult(1))),
+			appliedOp(2, 0, 9, txn(get("x"), get("y")), txnResult(readResult(1, "1"), readResult(0, ""))),
 		}, []string{`wrote version 1 of "x", which the next read`, `read version 0 of "y", which the next overwrote`}},
 		"fractured read of an unknown outcome": {[]Operation{
-			unknown(1, 0, txn(put("x", "1"), put("y", "1"))),
-			at(2, 0, 9, txn(get("x"), get("y")), results(saw(1, "1"), saw(0, ""))),
-			at(2, 10, 19, get("y"), saw(1, "1")),
+			unknownOp(1, 0, txn(put("x", "1"), put("y", "1"))),
+			appliedOp(2, 0, 9, txn(get("x"), get("y")), txnResult(readResult(1, "1"), readResult(0, ""))),
+			appliedOp(2, 10, 19, get("y"), readResult(1, "1")),
 		}, []string{`wrote version 1 of "x", which the next read`, `read version 0 of "y"`}},
 		"intermediate read": {[]Operation{
-			at(1, 0, 9, txn(put("x", "1"), put("x", "2")), results(wrote(1), wrote(2))),
-			at(2, 0, 9, get("x"), saw(1, "1")),
+			appliedOp(1, 0, 9, txn(put("x", "1"), put("x", "2")), txnResult(writeResult(1), writeResult(2))),
+			appliedOp(2, 0, 9, get("x"), readResult(1, "1")),
 		}, []string{`wrote version 1 of "x", which the next read`, `read version 1 of "x", which the next overwrote`}},
 		"long fork": {[]Operation{
-			at(1, 0, 9, put("x", "1"), wrote(1)), at(2, 0, 9, put("y", "1"), wrote(1)),
-			at(3, 0, 9, txn(get("x"), get("y")), results(saw(1, "1"), saw(0, ""))),
-			at(4, 0, 9, txn(get("x"), get("y")), results(saw(0, ""), saw(1, "1"))),
+			appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(2, 0, 9, put("y", "1"), writeResult(1)),
+			appliedOp(3, 0, 9, txn(get("x"), get("y")), txnResult(readResult(1, "1"), readResult(0, ""))),
+			appliedOp(4, 0, 9, txn(get("x"), get("y")), txnResult(readResult(0, ""), readResult(1, "1"))),
 		}, []string{`read version 0 of "y"`, `read version 0 of "x"`}},
 		"another value": {[]Operation{
-			at(1, 0, 9, put("x", "1"), wrote(1)), at(2, 0, 9, get("x"), saw(1, "2")),
+			appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(2, 0, 9, get("x"), readResult(1, "2")),
 		}, []string{`version 1 of "x"`, `"1"`, `"2"`}},
-		"a value that was never written": {[]Operation{at(2, 0, 9, get("x"), saw(1, "2"))}, []string{`"x" reached version 1`}},
+		"a value that was never written": {[]Operation{appliedOp(2, 0, 9, get("x"), readResult(1, "2"))}, []string{`"x" reached version 1`}},
 		"a missing update": {[]Operation{
-			at(1, 0, 9, put("x", "1"), wrote(2)), unknown(2, 0, get("x")),
+			appliedOp(1, 0, 9, put("x", "1"), writeResult(2)), unknownOp(2, 0, get("x")),
 		}, []string{`"x" reached version 2`}},
 		"a sum": {[]Operation{
-			at(1, 0, 9, add("n", 2), saw(1, "2")), at(2, 0, 9, add("n", 3), saw(2, "6")),
+			appliedOp(1, 0, 9, increment("n", 2), readResult(1, "2")), appliedOp(2, 0, 9, increment("n", 3), readResult(2, "6")),
 		}, []string{`version 1 of "n" is 2`}},
-		"a wrong first sum": {[]Operation{at(1, 0, 9, add("n", 2), saw(1, "3"))}, []string{`"n"`}},
+		"a wrong first sum": {[]Operation{appliedOp(1, 0, 9, increment("n", 2), readResult(1, "3"))}, []string{`"n"`}},
 		"a condition that did not hold": {[]Operation{
-			at(1, 0, 9, put("x", "1"), wrote(1)), at(1, 0, 9, put("x", "2"), wrote(2)),
-			at(2, 0, 9, setIf("x", 1, "3"), wrote(3)),
+			appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(1, 0, 9, put("x", "2"), writeResult(2)),
+			appliedOp(2, 0, 9, setIf("x", 1, "3"), writeResult(3)),
 		}, []string{`read version 1 of "x", which the next overwrote`, `wrote version 2 of "x", which the next overwrote`}},
 		"a deleted key that is read before it is written": {[]Operation{
-			at(1, 0, 1, get("x"), saw(1, "1")), at(2, 2, 3, put("x", "1"), wrote(1)),
-			at(3, 4, 5, remove("x"), wrote(2)),
+			appliedOp(1, 0, 1, get("x"), readResult(1, "1")), appliedOp(2, 2, 3, put("x", "1"), writeResult(1)),
+			appliedOp(3, 4, 5, remove("x"), writeResult(2)),
 		}, []string{`wrote version 1 of "x", which the next read`, "returned before"}},
 		"a read of a deleted version": {[]Operation{
-			at(1, 0, 9, put("x", "1"), wrote(1)), at(2, 0, 9, remove("x"), wrote(2)), at(3, 0, 9, get("x"), saw(2, "1")),
+			appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(2, 0, 9, remove("x"), writeResult(2)), appliedOp(3, 0, 9, get("x"), readResult(2, "1")),
 		}, []string{`version 2 of "x" is a delete, and is read`}},
 		"a version that is used again after a delete": {[]Operation{
-			at(1, 0, 1, put("x", "1"), wrote(1)), at(1, 2, 3, remove("x"), wrote(2)), at(1, 4, 5, put("x", "2"), wrote(1)),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, remove("x"), writeResult(2)), appliedOp(1, 4, 5, put("x", "2"), writeResult(1)),
 		}, []string{"lost update"}},
 		"a value that was appended elsewhere": {[]Operation{
-			at(1, 0, 9, put("x", "a"), wrote(1)), at(2, 0, 9, appendTo("x", "b"), wrote(2)),
-			at(3, 0, 9, get("x"), saw(2, "b")),
+			appliedOp(1, 0, 9, put("x", "a"), writeResult(1)), appliedOp(2, 0, 9, appendTo("x", "b"), writeResult(2)),
+			appliedOp(3, 0, 9, get("x"), readResult(2, "b")),
 		}, []string{`version 1 of "x" is "a", but after appending "b" it is "b"`}},
 		"more than was added": {[]Operation{
-			at(1, 0, 9, blind("n", 1), wrote(0)), at(2, 0, 9, get("n"), saw(2, "2")),
+			appliedOp(1, 0, 9, blindAdd("n", 1), writeResult(0)), appliedOp(2, 0, 9, get("n"), readResult(2, "2")),
 		}, []string{`"n" reached version 2`}},
 		"a wrong previous value of a swap": {[]Operation{
-			at(1, 0, 9, put("x", "1"), wrote(1)),
-			at(2, 0, 9, wire.Op{Kind: wire.OpSwap, Key: []byte("x"), Value: []byte("2")}, saw(2, "other")),
+			appliedOp(1, 0, 9, put("x", "1"), writeResult(1)),
+			appliedOp(2, 0, 9, wire.Op{Kind: wire.OpSwap, Key: []byte("x"), Value: []byte("2")}, readResult(2, "other")),
 		}, []string{`version 1 of "x" was "1" and is read as "other"`}},
 		"a range of the past": {[]Operation{
-			at(1, 0, 1, put("x", "1"), wrote(1)), at(1, 2, 3, put("x", "2"), wrote(2)), at(2, 4, 5, reading, page("x", 1)),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, put("x", "2"), writeResult(2)), appliedOp(2, 4, 5, rangeRead, rangeResult("x", 1)),
 		}, []string{`read version 1 of "x", which the next overwrote`, "returned before"}},
 		"a range without a key": {[]Operation{
-			at(1, 0, 1, put("x", "1"), wrote(1)), at(2, 4, 5, reading, wire.Result{Status: wire.OpOK}),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(2, 4, 5, rangeRead, wire.Result{Status: wire.OpOK}),
 		}, []string{`read version 0 of "x", which the next overwrote`, "returned before"}},
 		"a range that was not empty": {[]Operation{
-			at(1, 0, 1, put("x", "1"), wrote(1)),
-			at(2, 4, 5, wire.Op{Kind: wire.OpTxn, Then: []wire.Op{put("y", "1")}, Compares: []wire.Compare{
-				{Key: []byte("w"), End: []byte("z"), Target: wire.CompareCount, Relation: wire.Equal}}}, results(wrote(1))),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)),
+			appliedOp(2, 4, 5, wire.Op{Kind: wire.OpTxn, Then: []wire.Op{put("y", "1")}, Compares: []wire.Compare{
+				{Key: []byte("w"), End: []byte("z"), Target: wire.CompareCount, Relation: wire.Equal}}}, txnResult(writeResult(1))),
 		}, []string{`read version 0 of "x", which the next overwrote`, "returned before"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -179,40 +179,40 @@ func TestPlantedAnomalies(t *testing.T) {
 	}
 }
 
-// TestHarmlessHistories checks that CheckOrder accepts valid histories that resemble anomalies.
-func TestHarmlessHistories(t *testing.T) {
+// TestCheckOrderAcceptsNearAnomalies checks that CheckOrder accepts valid histories that resemble anomalies.
+func TestCheckOrderAcceptsNearAnomalies(t *testing.T) {
 	for name, history := range map[string][]Operation{
 		"empty":                  {},
-		"overlapping reads":      {at(1, 0, 9, put("x", "1"), wrote(1)), at(2, 1, 8, get("x"), saw(0, "")), at(3, 1, 8, get("x"), saw(1, "1"))},
-		"ends as another begins": {at(1, 0, 5, put("x", "1"), wrote(1)), at(2, 5, 9, get("x"), saw(0, ""))},
+		"overlapping reads":      {appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(2, 1, 8, get("x"), readResult(0, "")), appliedOp(3, 1, 8, get("x"), readResult(1, "1"))},
+		"ends as another begins": {appliedOp(1, 0, 5, put("x", "1"), writeResult(1)), appliedOp(2, 5, 9, get("x"), readResult(0, ""))},
 		"unknown writes fill versions": {
-			unknown(1, 0, put("x", "1")), unknown(2, 0, put("x", "2")), at(3, 4, 9, put("x", "3"), wrote(3)),
+			unknownOp(1, 0, put("x", "1")), unknownOp(2, 0, put("x", "2")), appliedOp(3, 4, 9, put("x", "3"), writeResult(3)),
 		},
 		"an unknown write much later": {
-			unknown(1, 0, put("x", "1")), at(2, 1, 2, get("x"), saw(0, "")), at(2, 3, 4, get("x"), saw(1, "1")),
+			unknownOp(1, 0, put("x", "1")), appliedOp(2, 1, 2, get("x"), readResult(0, "")), appliedOp(2, 3, 4, get("x"), readResult(1, "1")),
 		},
 		"own writes are read": {
-			at(1, 0, 9, txn(put("x", "1"), get("x"), put("x", "2")), results(wrote(1), saw(1, "1"), wrote(2))),
-			at(2, 0, 9, get("x"), saw(2, "2")),
+			appliedOp(1, 0, 9, txn(put("x", "1"), get("x"), put("x", "2")), txnResult(writeResult(1), readResult(1, "1"), writeResult(2))),
+			appliedOp(2, 0, 9, get("x"), readResult(2, "2")),
 		},
 		"versions continue after a delete": {
-			at(1, 0, 1, put("x", "1"), wrote(1)), at(1, 2, 3, remove("x"), wrote(2)), at(2, 3, 4, get("x"), saw(0, "")),
-			at(1, 4, 5, put("x", "2"), wrote(3)), at(2, 6, 7, get("x"), saw(3, "2")),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, remove("x"), writeResult(2)), appliedOp(2, 3, 4, get("x"), readResult(0, "")),
+			appliedOp(1, 4, 5, put("x", "2"), writeResult(3)), appliedOp(2, 6, 7, get("x"), readResult(3, "2")),
 		},
 		"a range that was deleted": {
-			at(1, 0, 1, put("x", "1"), wrote(1)),
-			at(1, 2, 3, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("w")}, wire.Result{Status: wire.OpOK, Count: 1}),
-			at(1, 4, 5, put("x", "2"), wrote(3)), at(2, 6, 7, reading, page("x", 3)),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)),
+			appliedOp(1, 2, 3, wire.Op{Kind: wire.OpDeleteRange, Key: []byte("w")}, wire.Result{Status: wire.OpOK, Count: 1}),
+			appliedOp(1, 4, 5, put("x", "2"), writeResult(3)), appliedOp(2, 6, 7, rangeRead, rangeResult("x", 3)),
 		},
 		"a page of a range": {
-			at(1, 0, 1, put("x", "1"), wrote(1)), at(1, 0, 1, put("y", "1"), wrote(1)), at(2, 6, 7, reading, paged("x", 1, "y")),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 0, 1, put("y", "1"), writeResult(1)), appliedOp(2, 6, 7, rangeRead, partialRangeResult("x", 1, "y")),
 		},
 		"adds return no version": {
-			at(1, 0, 1, blind("n", 1), wrote(0)), at(1, 2, 3, add("n", 1), saw(2, "2")), unknown(3, 0, blind("n", 1)),
-			at(2, 6, 7, get("n"), saw(3, "3")),
+			appliedOp(1, 0, 1, blindAdd("n", 1), writeResult(0)), appliedOp(1, 2, 3, increment("n", 1), readResult(2, "2")), unknownOp(3, 0, blindAdd("n", 1)),
+			appliedOp(2, 6, 7, get("n"), readResult(3, "3")),
 		},
 		"a write that was not applied": {
-			{Client: 1, Op: put("x", "1"), Outcome: wire.OutcomeNotApplied}, at(2, 0, 9, get("x"), saw(0, "")),
+			{Client: 1, Op: put("x", "1"), Outcome: wire.OutcomeNotApplied}, appliedOp(2, 0, 9, get("x"), readResult(0, "")),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -227,21 +227,21 @@ func TestHarmlessHistories(t *testing.T) {
 	}
 }
 
-func TestCheckOrderRefuses(t *testing.T) {
-	if _, err := CheckOrder([]Operation{at(1, 5, 4, get("x"), saw(0, ""))}); err == nil {
+func TestCheckOrderRejectsMalformedHistory(t *testing.T) {
+	if _, err := CheckOrder([]Operation{appliedOp(1, 5, 4, get("x"), readResult(0, ""))}); err == nil {
 		t.Error("no error for an operation that returned before it was called")
 	}
 }
 
-// manyKeys generates transactions, conditions and increments on a few keys.
-func manyKeys(random *rand.Rand, i int) wire.Op {
+// randomMultiKeyOp generates transactions, conditions and increments on a few keys.
+func randomMultiKeyOp(random *rand.Rand, i int) wire.Op {
 	key := func() string { return fmt.Sprintf("k%d", random.IntN(4)) }
 	value := fmt.Sprintf("value %d", i)
 	switch random.IntN(6) {
 	case 0:
 		return put(key(), value)
 	case 1:
-		return add("sum", int64(i))
+		return increment("sum", int64(i))
 	case 2:
 		op := put(key(), value)
 		op.Kind = wire.OpCompareAndSet
@@ -266,7 +266,7 @@ func seeds(count uint64) uint64 {
 // outcomes are unknown.
 func TestCheckOrderOnCorrectHistories(t *testing.T) {
 	for seed := range seeds(200) {
-		history := generate(t, seed, 8, 300, manyKeys)
+		history := generateHistory(t, seed, 8, 300, randomMultiKeyOp)
 		report, err := CheckOrder(history)
 		if err != nil {
 			t.Fatal(err)
@@ -282,7 +282,7 @@ func TestCheckOrderOnDamagedHistories(t *testing.T) {
 	noticed, all := 0, 0
 	for seed := range seeds(300) {
 		random := rand.New(rand.NewPCG(seed, 2))
-		history := generate(t, seed, 8, 300, manyKeys)
+		history := generateHistory(t, seed, 8, 300, randomMultiKeyOp)
 		txns := make([]int, 0, len(history))
 		for i := range history {
 			if history[i].Op.Kind == wire.OpTxn && history[i].Outcome == wire.OutcomeApplied {
@@ -311,12 +311,12 @@ func TestCheckOrderOnDamagedHistories(t *testing.T) {
 	t.Logf("%d of %d damaged histories were detected", noticed, all)
 }
 
-// TestLongHistory checks that the time does not depend on the number of concurrent operations.
-func TestLongHistory(t *testing.T) {
+// TestCheckOrderHandlesHighConcurrency checks that the time does not depend on the number of concurrent operations.
+func TestCheckOrderHandlesHighConcurrency(t *testing.T) {
 	if testing.Short() {
 		t.Skip("the race detector makes this ten times slower")
 	}
-	history := generate(t, 1, 500, 20_000, manyKeys)
+	history := generateHistory(t, 1, 500, 20_000, randomMultiKeyOp)
 	report, err := CheckOrder(history)
 	if err != nil {
 		t.Fatal(err)

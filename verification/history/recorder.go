@@ -22,8 +22,8 @@ type Operation struct {
 	Call, Return time.Duration
 }
 
-// never is the return time of operations with an unknown outcome.
-const never = time.Duration(math.MaxInt64)
+// neverReturned is the return time of operations with an unknown outcome.
+const neverReturned = time.Duration(math.MaxInt64)
 
 // Recorder collects the operations of many clients. The zero value is ready to use. It is safe for concurrent use.
 type Recorder struct {

@@ -60,7 +60,7 @@ func TestCatchUp(t *testing.T) {
 	} else {
 		longtest.Only(t, "writes 20,000 times")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience+30*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout+30*time.Minute)
 	defer cancel()
 	c := startCluster(t, 3)
 	client, err := c.Dial(ctx, 1)
@@ -102,7 +102,7 @@ func TestCatchUp(t *testing.T) {
 	w.all.Wait()
 	t.Logf("%d commands behind, and %d more in the meantime: caught up in %.1fs; puts per second: %.0f with all, %.0f without "+
 		"it, %.0f while it caught up, %.0f after", behindBy, w.done.Load()-before, took.Seconds(), healthy, absent, during, after)
-	if _, err := c.AwaitEqual(ctx); err != nil {
+	if _, err := c.AwaitConvergence(ctx); err != nil {
 		t.Error(err)
 	}
 }

@@ -13,23 +13,23 @@ import (
 	"testing"
 )
 
-// block is a code block in a document.
-type block struct {
+// codeBlock is a code block in a document.
+type codeBlock struct {
 	page string
 	line int // line of the opening fence
 	kind string
 	text []string
 }
 
-func (b *block) String() string { return fmt.Sprintf("%s:%d", b.page, b.line) }
+func (b *codeBlock) String() string { return fmt.Sprintf("%s:%d", b.page, b.line) }
 
-// console reports whether the block shows commands after $ with their output.
-func (b *block) console() bool { return len(b.text) > 0 && strings.HasPrefix(b.text[0], "$ ") }
+// isConsole reports whether the block shows commands after $ with their output.
+func (b *codeBlock) isConsole() bool { return len(b.text) > 0 && strings.HasPrefix(b.text[0], "$ ") }
 
 const root = "../.."
 
-// pages returns the paths of all documents.
-func pages(t *testing.T) []string {
+// documentPaths returns the paths of all documents.
+func documentPaths(t *testing.T) []string {
 	t.Helper()
 	all, err := filepath.Glob(filepath.Join(root, "*.md"))
 	if err != nil {
@@ -45,7 +45,7 @@ func pages(t *testing.T) []string {
 	return all
 }
 
-func blocksOf(t *testing.T, page string) (blocks []block) {
+func codeBlocks(t *testing.T, page string) (blocks []codeBlock) {
 	t.Helper()
 	content, err := os.ReadFile(page)
 	if err != nil {
@@ -56,7 +56,7 @@ func blocksOf(t *testing.T, page string) (blocks []block) {
 		fence, isFence := strings.CutPrefix(strings.TrimSpace(line), "```")
 		switch {
 		case isFence && !inside:
-			blocks = append(blocks, block{page: filepath.Base(page), line: i + 1, kind: fence})
+			blocks = append(blocks, codeBlock{page: filepath.Base(page), line: i + 1, kind: fence})
 			inside = true
 		case isFence:
 			inside = false
@@ -76,11 +76,11 @@ func TestDocumentedCommands(t *testing.T) {
 	t.Parallel()
 	inline := regexp.MustCompile("`(?:bin/)?epaxos ([^`]+)`")
 	checked := map[string]bool{}
-	for _, page := range pages(t) {
-		for _, b := range blocksOf(t, page) {
+	for _, page := range documentPaths(t) {
+		for _, b := range codeBlocks(t, page) {
 			text := strings.ReplaceAll(strings.Join(b.text, "\n"), "\\\n", " ")
 			for line := range strings.Lines(text) {
-				line = strings.TrimPrefix(comment.ReplaceAllString(strings.TrimRight(line, "\n"), ""), "$ ")
+				line = strings.TrimPrefix(commentPattern.ReplaceAllString(strings.TrimRight(line, "\n"), ""), "$ ")
 				if rest, ours := strings.CutPrefix(strings.TrimSpace(line), "epaxos "); ours {
 					checkCommand(t, b.String(), rest, checked)
 				}
@@ -143,7 +143,7 @@ func TestDocumentedTargets(t *testing.T) {
 	target := regexp.MustCompile("(?m)(?:^|`|\\$ )make ([a-z][a-z -]*[a-z])")
 	test := regexp.MustCompile(`go test (\./\S+) .*-run '?(Test\w+)`)
 	found := 0
-	for _, page := range pages(t) {
+	for _, page := range documentPaths(t) {
 		content, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
@@ -216,11 +216,11 @@ func TestEveryPackageIsExplained(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, pattern := range []string{"*", "internal/*", "experiments/*", "verification/*"} {
-		folders, err := filepath.Glob(filepath.Join(root, pattern, "*.go"))
-		if err != nil || len(folders) == 0 {
-			t.Fatalf("%s: %d files, %v", pattern, len(folders), err)
+		files, err := filepath.Glob(filepath.Join(root, pattern, "*.go"))
+		if err != nil || len(files) == 0 {
+			t.Fatalf("%s: %d files, %v", pattern, len(files), err)
 		}
-		for _, file := range folders {
+		for _, file := range files {
 			name, err := filepath.Rel(root, filepath.Dir(file))
 			if err != nil {
 				t.Fatal(err)
@@ -254,8 +254,8 @@ func TestDocumentedExitCodes(t *testing.T) {
 	}
 }
 
-// packages are those that Go code in documents may use without an import.
-var packages = map[string]string{
+// implicitImports are those that Go code in documents may use without an import.
+var implicitImports = map[string]string{
 	"context": "context", "errors": "errors", "expvar": "expvar", "fmt": "fmt", "log": "log", "slog": "log/slog",
 	"time":    "time",
 	"clients": "clients", "profile": "clients/profile", "recipes": "clients/recipes", "server": "server",
@@ -269,20 +269,20 @@ func TestDocumentedGo(t *testing.T) {
 	dir := t.TempDir()
 	replace := map[string]string{}
 	var places []string
-	for _, page := range pages(t) {
-		for _, b := range blocksOf(t, page) {
+	for _, page := range documentPaths(t) {
+		for _, b := range codeBlocks(t, page) {
 			if b.kind != "go" {
 				continue
 			}
 			file := filepath.Join(dir, fmt.Sprintf("%d.go", len(places)))
-			if err := os.WriteFile(file, []byte(programOf(strings.Join(b.text, "\n"))), 0o600); err != nil {
+			if err := os.WriteFile(file, []byte(wrapInProgram(strings.Join(b.text, "\n"))), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			folder, err := filepath.Abs(filepath.Join("documented", fmt.Sprint(len(places))))
+			packageDir, err := filepath.Abs(filepath.Join("documented", fmt.Sprint(len(places))))
 			if err != nil {
 				t.Fatal(err)
 			}
-			replace[filepath.Join(folder, "block.go")] = file
+			replace[filepath.Join(packageDir, "block.go")] = file
 			places = append(places, fmt.Sprintf("./documented/%d is %v", len(places), &b))
 		}
 	}
@@ -306,13 +306,13 @@ func TestDocumentedGo(t *testing.T) {
 	}
 }
 
-// programOf returns a complete Go file for a block.
-func programOf(text string) string {
+// wrapInProgram returns a complete Go file for a block.
+func wrapInProgram(text string) string {
 	if strings.HasPrefix(text, "package ") {
 		return text
 	}
 	imports := []string{`"context"`}
-	for name, path := range packages {
+	for name, path := range implicitImports {
 		if name == "context" || !regexp.MustCompile(`\b`+name+`\.`).MatchString(text) {
 			continue
 		}

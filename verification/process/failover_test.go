@@ -27,7 +27,7 @@ type homeFault func(ctx context.Context, c *cluster.Cluster, home *cluster.Repli
 // increment must take effect once. With -failover, it also prints response times.
 func TestHomeFails(t *testing.T) {
 	longtest.Only(t, "starts three processes for each fault")
-	profiles := map[string]*wan.Profile{"near": cluster.Sites(3, 10*time.Millisecond)}
+	profiles := map[string]*wan.Profile{"near": cluster.UniformProfile(3, 10*time.Millisecond)}
 	faults := map[string]homeFault{
 		"kill": func(_ context.Context, _ *cluster.Cluster, home *cluster.Replica) error { return home.Kill() },
 		"pause": func(ctx context.Context, _ *cluster.Cluster, home *cluster.Replica) error {
@@ -46,7 +46,7 @@ func TestHomeFails(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		profiles["far"], faults["stutter"] = &far, stutter
+		profiles["far"], faults["stutter"] = &far, pauseRepeatedly
 	}
 	for distance, profile := range profiles {
 		for name, fault := range faults {
@@ -55,8 +55,8 @@ func TestHomeFails(t *testing.T) {
 	}
 }
 
-// stutter pauses a replica every other 100 ms.
-func stutter(ctx context.Context, _ *cluster.Cluster, r *cluster.Replica) (err error) {
+// pauseRepeatedly pauses a replica every other 100 ms.
+func pauseRepeatedly(ctx context.Context, _ *cluster.Cluster, r *cluster.Replica) (err error) {
 	for ticks := time.Tick(100 * time.Millisecond); ctx.Err() == nil && err == nil; <-ticks {
 		err = r.Pause(context.WithoutCancel(ctx))
 		<-ticks
@@ -66,7 +66,7 @@ func stutter(ctx context.Context, _ *cluster.Cluster, r *cluster.Replica) (err e
 }
 
 func failHome(t *testing.T, profile *wan.Profile, fault homeFault) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout)
 	defer cancel()
 	check := func(err error) {
 		t.Helper()
@@ -90,16 +90,16 @@ func failHome(t *testing.T, profile *wan.Profile, fault homeFault) {
 	stop := load.start(ctx)
 	defer stop()
 	for load.home.Load() == 0 {
-		load.phase(ctx, "warm-up")
+		load.runPhase(ctx, "warm-up")
 	}
-	load.phase(ctx, "healthy")
+	load.runPhase(ctx, "healthy")
 	home := c.Replica(clients.ReplicaID(load.home.Load()))
 	failing, repair := context.WithCancel(ctx)
 	defer repair()
 	repaired := make(chan error, 1)
 	go func() { repaired <- fault(failing, c, home) }()
-	load.phase(ctx, fmt.Sprintf("replica %d fails", home.ID))
-	load.phase(ctx, "later")
+	load.runPhase(ctx, fmt.Sprintf("replica %d fails", home.ID))
+	load.runPhase(ctx, "later")
 	repair()
 	check(<-repaired)
 	if !home.Running() {
@@ -125,10 +125,10 @@ type homeLoad struct {
 }
 
 type homeWriter struct {
-	client *clients.Client
-	site   clients.ReplicaID
-	shared bool
-	took   []time.Duration // in the current phase
+	client    *clients.Client
+	site      clients.ReplicaID
+	shared    bool
+	latencies []time.Duration // in the current phase
 }
 
 // start starts the clients. stop waits for their last results.
@@ -153,7 +153,7 @@ func (l *homeLoad) start(ctx context.Context) (stop func()) {
 					l.home.Store(uint32(result.Home))
 				}
 				l.mu.Lock()
-				w.took = append(w.took, time.Since(began))
+				w.latencies = append(w.latencies, time.Since(began))
 				l.mu.Unlock()
 			}
 		})
@@ -164,27 +164,27 @@ func (l *homeLoad) start(ctx context.Context) (stop func()) {
 	}
 }
 
-// phase waits until each client has received ten results, and logs their response times.
-func (l *homeLoad) phase(ctx context.Context, name string) {
-	for began := time.Now(); time.Since(began) < *failoverFlag || !l.finish(name); {
+// runPhase waits until each client has received ten results, and logs their response times.
+func (l *homeLoad) runPhase(ctx context.Context, name string) {
+	for began := time.Now(); time.Since(began) < *failoverFlag || !l.tryFinishPhase(name); {
 		if !cluster.Sleep(ctx) || l.t.Failed() {
 			l.t.Fatalf("violation of progress: %s", name)
 		}
 	}
 }
 
-func (l *homeLoad) finish(name string) bool {
+func (l *homeLoad) tryFinishPhase(name string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if slices.ContainsFunc(l.writers, func(w *homeWriter) bool { return len(w.took) < 10 }) {
+	if slices.ContainsFunc(l.writers, func(w *homeWriter) bool { return len(w.latencies) < 10 }) {
 		return false
 	}
 	cells := map[bool][]string{}
 	for _, w := range l.writers {
-		slices.Sort(w.took)
-		at := func(percent int) int64 { return w.took[(len(w.took)*percent-1)/100].Milliseconds() }
+		slices.Sort(w.latencies)
+		at := func(percent int) int64 { return w.latencies[(len(w.latencies)*percent-1)/100].Milliseconds() }
 		cells[w.shared] = append(cells[w.shared], fmt.Sprintf("%d/%d/%d", at(50), at(99), at(100)))
-		w.took = nil
+		w.latencies = nil
 	}
 	l.t.Logf("%-15s p50/p99/max ms by site: new keys %s; counter %s", name,
 		strings.Join(cells[false], " "), strings.Join(cells[true], " "))

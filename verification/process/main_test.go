@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// patience limits each scenario. It should never be reached, because scenarios take much less.
-const patience = 3 * time.Minute
+// scenarioTimeout limits each scenario. It should never be reached, because scenarios take much less.
+const scenarioTimeout = 3 * time.Minute
 
 // binary is the path of the production binary.
 var binary string

@@ -12,7 +12,7 @@ import (
 // startCluster runs a cluster without network emulation until the end of the test.
 func startCluster(tb testing.TB, replicas int, flags ...string) *cluster.Cluster {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), patience)
+	ctx, cancel := context.WithTimeout(tb.Context(), scenarioTimeout)
 	defer cancel()
 	c, err := cluster.New(ctx, cluster.Options{Binary: binary, Dir: tb.TempDir(), Replicas: replicas, Flags: flags})
 	if err != nil {
@@ -33,11 +33,11 @@ func startCluster(tb testing.TB, replicas int, flags ...string) *cluster.Cluster
 func TestExitCodes(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3)
-	expect := func(code int, says string, args ...string) {
+	expect := func(code int, message string, args ...string) {
 		t.Helper()
 		got, err := c.Command(t.Context(), args...)
-		if err != nil || got.Code != code || !strings.Contains(got.Stdout+got.Stderr, says) {
-			t.Errorf("%v: %+v, %v, want code %d and %q", args, got, err, code, says)
+		if err != nil || got.Code != code || !strings.Contains(got.Stdout+got.Stderr, message) {
+			t.Errorf("%v: %+v, %v, want code %d and %q", args, got, err, code, message)
 		}
 	}
 	kill := func(id epaxos.ReplicaID) {
@@ -56,7 +56,7 @@ func TestExitCodes(t *testing.T) {
 	if err != nil || opened.Err() != nil {
 		t.Fatal(err, opened.Err())
 	}
-	named := strings.TrimSpace(opened.Stdout) + "/1"
+	requestID := strings.TrimSpace(opened.Stdout) + "/1"
 	kill(1)
 	expect(0, "blue", "get", "colour", "--timeout", "20s")
 	kill(2)
@@ -64,7 +64,7 @@ func TestExitCodes(t *testing.T) {
 	last := c.Replica(3).Addr
 	expect(4, "not applied", "put", "colour", "red", "--timeout", "1s", "--endpoint", last)
 	// The last replica has received this write, so it might still take effect when another replica returns.
-	expect(3, "outcome unknown", "put", "colour", "red", "--timeout", "1s", "--endpoint", last, "--request", named)
+	expect(3, "outcome unknown", "put", "colour", "red", "--timeout", "1s", "--endpoint", last, "--request", requestID)
 	expect(4, "not applied", "get", "colour", "--timeout", "1s")
 	for { // until the last replica suspects the others
 		got, err := c.Command(t.Context(), "status", "--timeout", "1s")

@@ -26,10 +26,10 @@ func TestReadme(t *testing.T) {
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("bash is not installed")
 	}
-	d := newDialogue(t)
-	said := 0
-	for _, b := range blocksOf(t, filepath.Join(root, "README.md")) {
-		if !b.console() {
+	d := startBash(t)
+	commands := 0
+	for _, b := range codeBlocks(t, filepath.Join(root, "README.md")) {
+		if !b.isConsole() {
 			continue
 		}
 		for len(b.text) > 0 {
@@ -37,28 +37,28 @@ func TestReadme(t *testing.T) {
 			end := 1 + slices.IndexFunc(append(b.text[1:], "$ "), func(s string) bool { return strings.HasPrefix(s, "$ ") })
 			want := b.text[1:end]
 			b.text = b.text[end:]
-			said++
+			commands++
 			d.expect(&b, command, want)
 		}
 	}
-	if said < 10 {
-		t.Errorf("only %d commands in the README", said)
+	if commands < 10 {
+		t.Errorf("only %d commands in the README", commands)
 	}
 }
 
-// dialogue is a shell in its own directory, in which bin/epaxos is the production binary.
-type dialogue struct {
+// bashShell is a shell in its own directory, in which bin/epaxos is the production binary.
+type bashShell struct {
 	t        *testing.T
 	in       io.Writer
 	out      *bufio.Reader
 	errs     *strings.Builder
-	base     int // corresponds to port 7400 in the README
+	basePort int // corresponds to port 7400 in the README
 	replicas int // number of replicas created so far
 }
 
 const endMark = "=== command ended with code "
 
-func newDialogue(t *testing.T) *dialogue {
+func startBash(t *testing.T) *bashShell {
 	t.Helper()
 	dir := t.TempDir()
 	if err := errors.Join(os.Mkdir(filepath.Join(dir, "bin"), 0o700),
@@ -67,7 +67,7 @@ func newDialogue(t *testing.T) *dialogue {
 	}
 	bash := exec.Command("bash", "--noprofile", "--norc")
 	bash.WaitDelay = time.Second // for remaining processes, if it cannot stop its jobs
-	d := &dialogue{t: t, errs: &strings.Builder{}, base: freePorts(t, 6)}
+	d := &bashShell{t: t, errs: &strings.Builder{}, basePort: freePorts(t, 6)}
 	bash.Dir, bash.Stderr = dir, d.errs
 	bash.Env = append(os.Environ(), "EPAXOS_HISTORY=")
 	in, err := bash.StdinPipe()
@@ -88,12 +88,12 @@ func newDialogue(t *testing.T) *dialogue {
 			t.Errorf("the shell: %v", err)
 		}
 	})
-	d.say("set -m") // so that %3 is the third replica
+	d.run("set -m") // so that %3 is the third replica
 	return d
 }
 
-// say runs one line in the shell. It returns its output and exit code.
-func (d *dialogue) say(command string) ([]string, string) {
+// run runs one line in the shell. It returns its output and exit code.
+func (d *bashShell) run(command string) ([]string, string) {
 	d.t.Helper()
 	if _, err := fmt.Fprintf(d.in, "%s\nprintf '\\n%s%%d\\n' $?\n", command, endMark); err != nil {
 		d.t.Fatal(err)
@@ -112,7 +112,7 @@ func (d *dialogue) say(command string) ([]string, string) {
 	}
 }
 
-func (d *dialogue) expect(b *block, command string, want []string) {
+func (d *bashShell) expect(b *codeBlock, command string, want []string) {
 	d.t.Helper()
 	line := d.adapt(command)
 	// Lines after the prompt of `epaxos shell` are its input. There is no prompt here.
@@ -127,14 +127,14 @@ func (d *dialogue) expect(b *block, command string, want []string) {
 	if len(typed) > 0 {
 		line = fmt.Sprintf("%s <<'END OF LINES'\n%s\nEND OF LINES", line, strings.Join(typed, "\n"))
 	}
-	got, code := d.say(line)
+	got, code := d.run(line)
 	if code != "0" {
 		d.t.Errorf("%v: %s: code %s\n%s\n%s", b, command, code, strings.Join(got, "\n"), d.errs)
 	}
 	if len(strings.Join(want, "")) == 0 {
 		return // the README does not show the output
 	}
-	a, z := masked(d.undo(want)), masked(d.undo(got))
+	a, z := maskVolatile(d.restorePorts(want)), maskVolatile(d.restorePorts(got))
 	if more := slices.Index(a, "..."); more >= 0 {
 		a = a[:more]
 	}
@@ -146,22 +146,22 @@ func (d *dialogue) expect(b *block, command string, want []string) {
 }
 
 var (
-	comment    = regexp.MustCompile(`\s+# .*$`)
-	port       = regexp.MustCompile(`127\.0\.0\.1:74(\d\d)`)
-	background = regexp.MustCompile(`(serve --config \S+) &`)
+	commentPattern    = regexp.MustCompile(`\s+# .*$`)
+	portPattern       = regexp.MustCompile(`127\.0\.0\.1:74(\d\d)`)
+	backgroundPattern = regexp.MustCompile(`(serve --config \S+) &`)
 )
 
 // adapt changes a command to make it fast and to avoid conflicts with other tests.
-func (d *dialogue) adapt(command string) string {
-	command = comment.ReplaceAllString(command, "")
+func (d *bashShell) adapt(command string) string {
+	command = commentPattern.ReplaceAllString(command, "")
 	if command == "go build -o bin/epaxos ./cmd/epaxos" || command == "go test ./..." {
 		return ":" // already done, or running now
 	}
 	command = strings.Replace(command, "go run ./cmd/epaxos", "bin/epaxos", 1)
-	command = port.ReplaceAllStringFunc(command, func(s string) string {
-		return fmt.Sprintf("127.0.0.1:%d", d.base+int(s[len(s)-1]-'0'))
+	command = portPattern.ReplaceAllStringFunc(command, func(s string) string {
+		return fmt.Sprintf("127.0.0.1:%d", d.basePort+int(s[len(s)-1]-'0'))
 	})
-	command = background.ReplaceAllString(command, "$1 >>serve.log 2>&1 &")
+	command = backgroundPattern.ReplaceAllString(command, "$1 >>serve.log 2>&1 &")
 	switch {
 	case strings.Contains(command, "epaxos demo"):
 		command += " --duration 500ms"
@@ -172,7 +172,7 @@ func (d *dialogue) adapt(command string) string {
 		command += " until grep -q current changes; do sleep 0.05; done"
 	case strings.Contains(command, "epaxos init"):
 		d.replicas = 3
-		command += fmt.Sprintf(" --base-port %d", d.base)
+		command += fmt.Sprintf(" --base-port %d", d.basePort)
 	case strings.Contains(command, "member add"), strings.Contains(command, "member replace"):
 		// The command will wait until the new replica has been started.
 		d.replicas++
@@ -183,11 +183,11 @@ func (d *dialogue) adapt(command string) string {
 	return command
 }
 
-// undo replaces the ports with those of the README, and removes empty lines at both ends.
-func (d *dialogue) undo(lines []string) []string {
+// restorePorts replaces the ports with those of the README, and removes empty lines at both ends.
+func (d *bashShell) restorePorts(lines []string) []string {
 	text := strings.Trim(strings.Join(lines, "\n"), "\n")
 	for i := range 10 {
-		text = strings.ReplaceAll(text, fmt.Sprintf("127.0.0.1:%d", d.base+i), fmt.Sprintf("127.0.0.1:74%02d", i))
+		text = strings.ReplaceAll(text, fmt.Sprintf("127.0.0.1:%d", d.basePort+i), fmt.Sprintf("127.0.0.1:74%02d", i))
 	}
 	return strings.Split(text, "\n")
 }
@@ -217,45 +217,45 @@ func freePorts(t *testing.T, n int) int {
 	return 0
 }
 
-// volatile contains the table columns that differ from run to run.
-var volatile = []string{
+// volatileColumns contains the table columns that differ from run to run.
+var volatileColumns = []string{
 	"PATH", "FORWARDED", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST", "WAITING", "DISK", "FREE", "LAG", "SILENT", "AGE", "TTL",
 	"TOKEN", "LEASE", "SNAPSHOT",
 }
 
 var (
-	heading = regexp.MustCompile(`^[A-Z][A-Z ]+$`)
-	gap     = regexp.MustCompile(`\t+|\s{2,}`)
-	differs = regexp.MustCompile(`\b[0-9a-f]{32}\b|\b\d+(\.\d+)?(ms|µs|s|m|[KMGT]?i?B)\b|\d+\.\d+`)
-	who     = regexp.MustCompile(`replica \d+( on the (fast|slow) path)?`)
-	numbers = regexp.MustCompile(`\d+(\.\d+)?`)
+	headingPattern  = regexp.MustCompile(`^[A-Z][A-Z ]+$`)
+	columnSeparator = regexp.MustCompile(`\t+|\s{2,}`)
+	volatilePattern = regexp.MustCompile(`\b[0-9a-f]{32}\b|\b\d+(\.\d+)?(ms|µs|s|m|[KMGT]?i?B)\b|\d+\.\d+`)
+	replicaPattern  = regexp.MustCompile(`replica \d+( on the (fast|slow) path)?`)
+	numberPattern   = regexp.MustCompile(`\d+(\.\d+)?`)
 )
 
-// masked replaces all values that might differ from run to run.
-func masked(lines []string) []string {
+// maskVolatile replaces all values that might differ from run to run.
+func maskVolatile(lines []string) []string {
 	var head []string
 	measures := false // the table contains only measurements
 	all := make([]string, len(lines))
 	for i, line := range lines {
-		cells := gap.Split(strings.TrimSpace(line), -1)
+		cells := columnSeparator.Split(strings.TrimSpace(line), -1)
 		switch {
-		case len(cells) > 1 && heading.MatchString(line):
+		case len(cells) > 1 && headingPattern.MatchString(line):
 			head = cells
 			all[i] = strings.Join(cells, " | ")
 		case len(cells) > 1 && len(cells) == len(head):
 			for j, name := range head {
-				if slices.Contains(volatile, name) || name == "REPLICA" && j > 0 {
+				if slices.Contains(volatileColumns, name) || name == "REPLICA" && j > 0 {
 					cells[j] = "~"
 				}
 			}
 			all[i] = strings.Join(cells, " | ")
 		case cells[0] == "region", len(cells) > 1 && measures:
 			measures = true
-			all[i] = numbers.ReplaceAllString(strings.Join(cells, " | "), "~")
+			all[i] = numberPattern.ReplaceAllString(strings.Join(cells, " | "), "~")
 		default:
 			head, measures = nil, false
-			line = gap.ReplaceAllString(strings.TrimSpace(line), "  ")
-			all[i] = differs.ReplaceAllString(who.ReplaceAllString(line, "replica ~"), "~")
+			line = columnSeparator.ReplaceAllString(strings.TrimSpace(line), "  ")
+			all[i] = volatilePattern.ReplaceAllString(replicaPattern.ReplaceAllString(line, "replica ~"), "~")
 		}
 	}
 	return all

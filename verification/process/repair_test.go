@@ -32,15 +32,15 @@ func awaitGroups(ctx context.Context, c *cluster.Cluster, id epaxos.ReplicaID, a
 	}
 }
 
-// TestRepair starts a replica with an old copy of its disk. Its peers should detect this, and the directory should be
+// TestStaleReplicaIsRetiredAndReplaced starts a replica with an old copy of its disk. Its peers should detect this, and the directory should be
 // rejected from then on. It should then be possible to replace the replica with a single command. All of this is done
 // under load.
-func TestRepair(t *testing.T) {
+func TestStaleReplicaIsRetiredAndReplaced(t *testing.T) {
 	longtest.Only(t, "starts five processes")
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout)
 	defer cancel()
 	c := startCluster(t, 3)
-	load, err := traffic.Start(ctx, c, traffic.Followers, 1)
+	load, err := traffic.Start(ctx, c, traffic.RoamingOnly, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestRepair(t *testing.T) {
 	must(err)
 	_, err = awaitGroups(ctx, c, 3, began+20) // it has voted since the copy was made; otherwise, the copy would be complete
 	must(err, victim.Kill(), victim.CopyData("sound"), victim.Restore("old"))
-	refuses := func(says string) {
+	expectStartFailure := func(message string) {
 		t.Helper()
 		before, err := victim.Log()
 		must(err, victim.Launch())
@@ -75,20 +75,20 @@ func TestRepair(t *testing.T) {
 		must(err)
 		after, err := victim.Log()
 		must(err)
-		if said := after[len(before):]; code != cluster.Retired || !strings.Contains(said, says) ||
-			!strings.Contains(said, "epaxos member replace") {
-			t.Fatalf("exit code %d without the message %q:\n%s", code, says, said)
+		if output := after[len(before):]; code != cluster.ExitRetired || !strings.Contains(output, message) ||
+			!strings.Contains(output, "epaxos member replace") {
+			t.Fatalf("exit code %d without the message %q:\n%s", code, message, output)
 		}
 	}
-	refuses("has lost")
-	refuses("condemned")
+	expectStartFailure("has lost")
+	expectStartFailure("condemned")
 	must(load.Await(ctx, 200))
 	_, err = c.Join(ctx, "member", "replace", "3")
 	must(err, load.Await(ctx, 500), load.Stop())
 
-	c.Keep([]*cluster.Replica{c.Replicas[0], c.Replicas[1], c.Replicas[3]})
-	must(load.ReadSome(ctx), load.Close())
-	_, err = c.AwaitEqual(ctx)
+	c.SetReplicas([]*cluster.Replica{c.Replicas[0], c.Replicas[1], c.Replicas[3]})
+	must(load.ReadFromEachSite(ctx), load.Close())
+	_, err = c.AwaitConvergence(ctx)
 	must(err)
 	_, err = validate.States(ctx, c)
 	must(err)

@@ -49,13 +49,13 @@ type settings struct {
 }
 
 var (
-	// A nervous replica suspects its peers after a short silence. On a busy machine, this happens all the time, so it
+	// A shortTimeouts replica suspects its peers after a short silence. On a busy machine, this happens all the time, so it
 	// will often recover commands that are about to be finished.
-	nervous = settings{"nervous", []string{
+	shortTimeouts = settings{"nervous", []string{
 		"--timing-heartbeat=50ms", "--timing-suspect=150ms", "--timing-resend=100ms", "--timing-recover-stagger=50ms",
 	}}
-	// A narrow replica has small queues, so requests have to wait, are batched, and are rejected.
-	narrow = settings{"narrow", []string{
+	// A smallQueues replica has small queues, so requests have to wait, are batched, and are rejected.
+	smallQueues = settings{"narrow", []string{
 		"--limits-in-flight=3", "--limits-in-flight-per-key=1", "--limits-queue=4", "--limits-peer-queue-bytes=1MiB",
 	}}
 	// With e=0, all replicas are required for the fast path, and the simpler recovery rules are used.
@@ -72,16 +72,16 @@ func (s scenario) name() string {
 	return name
 }
 
-// table returns the short scenarios, then each failure with three and with five replicas, and finally variations with
+// allScenarios returns the short scenarios, then each failure with three and with five replicas, and finally variations with
 // other loads, settings and distances.
-func table() []scenario {
+func allScenarios() []scenario {
 	short := []scenario{
-		{replicas: 3, failure: failure.Named("kill-all"), traffic: traffic.Mixed},
-		{replicas: 3, failure: failure.Named("rolling-restart"), traffic: traffic.Cold},
-		{replicas: 3, failure: failure.Named("isolate-one"), traffic: traffic.Hot},
-		{replicas: 3, failure: failure.Named("old-copy"), traffic: traffic.Mixed},
-		{replicas: 3, failure: failure.Named("disk-full"), traffic: traffic.Mixed},
-		{replicas: 5, failure: failure.Named("kill-minority"), traffic: traffic.Mixed},
+		{replicas: 3, failure: failure.ByName("kill-all"), traffic: traffic.Mixed},
+		{replicas: 3, failure: failure.ByName("rolling-restart"), traffic: traffic.Cold},
+		{replicas: 3, failure: failure.ByName("isolate-one"), traffic: traffic.Hot},
+		{replicas: 3, failure: failure.ByName("old-copy"), traffic: traffic.Mixed},
+		{replicas: 3, failure: failure.ByName("disk-full"), traffic: traffic.Mixed},
+		{replicas: 5, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed},
 	}
 	for i := range short {
 		short[i].short = true
@@ -98,28 +98,28 @@ func table() []scenario {
 	}
 	for _, p := range []traffic.Profile{traffic.Cold, traffic.Large} {
 		for _, name := range []string{"kill-minority", "kill-all", "chaos", "disk-full"} {
-			add(scenario{replicas: 3, failure: failure.Named(name), traffic: p})
+			add(scenario{replicas: 3, failure: failure.ByName(name), traffic: p})
 		}
 	}
 	for _, name := range []string{"kill-while-starting", "stutter", "flapping", "chaos"} {
-		add(scenario{replicas: 3, failure: failure.Named(name), traffic: traffic.Hot, settings: nervous})
-		add(scenario{replicas: 5, failure: failure.Named(name), traffic: traffic.Mixed, settings: nervous})
+		add(scenario{replicas: 3, failure: failure.ByName(name), traffic: traffic.Hot, settings: shortTimeouts})
+		add(scenario{replicas: 5, failure: failure.ByName(name), traffic: traffic.Mixed, settings: shortTimeouts})
 	}
 	for _, name := range []string{"kill-minority", "pause-minority", "chaos"} {
-		add(scenario{replicas: 3, failure: failure.Named(name), traffic: traffic.Mixed, settings: narrow})
-		add(scenario{replicas: 5, failure: failure.Named(name), traffic: traffic.Mixed, settings: unanimous})
+		add(scenario{replicas: 3, failure: failure.ByName(name), traffic: traffic.Mixed, settings: smallQueues})
+		add(scenario{replicas: 5, failure: failure.ByName(name), traffic: traffic.Mixed, settings: unanimous})
 	}
-	add(scenario{replicas: 3, failure: failure.Named("long-absence"), traffic: traffic.Large})
+	add(scenario{replicas: 3, failure: failure.ByName("long-absence"), traffic: traffic.Large})
 	// With long round trips, faults are more likely to happen in the middle of a command.
-	add(scenario{replicas: 3, failure: failure.Named("kill-minority"), traffic: traffic.Mixed, wan: "wan3"})
-	add(scenario{replicas: 5, failure: failure.Named("kill-minority"), traffic: traffic.Mixed, wan: "wan5"})
+	add(scenario{replicas: 3, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed, wan: "wan3"})
+	add(scenario{replicas: 5, failure: failure.ByName("kill-minority"), traffic: traffic.Mixed, wan: "wan5"})
 	add(scenario{replicas: 5, failure: failure.Chaos, traffic: traffic.Mixed, wan: "wan5"})
 	return all
 }
 
 func TestScenarios(t *testing.T) {
 	longtest.Only(t, "each scenario starts three or more processes")
-	chosen := chosen(table())
+	chosen := selectScenarios(allScenarios())
 	if len(chosen) == 0 {
 		t.Fatalf("no scenario name contains %q", *scenarioFlag)
 	}
@@ -128,9 +128,9 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// chosen returns the scenarios that the flags select. An exact name only selects that scenario, even if it is
+// selectScenarios returns the scenarios that the flags select. An exact name only selects that scenario, even if it is
 // contained in other names.
-func chosen(all []scenario) []scenario {
+func selectScenarios(all []scenario) []scenario {
 	keep := func(wanted func(s scenario) bool) []scenario {
 		return slices.DeleteFunc(slices.Clone(all), func(s scenario) bool { return !wanted(s) })
 	}
@@ -155,10 +155,10 @@ func (s scenario) run(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout)
 	defer cancel()
-	r := &running{scenario: s, dir: dir, faults: failure.Faults{}}
-	err = r.all(ctx)
+	r := &scenarioRun{scenario: s, dir: dir, faults: failure.Faults{}}
+	err = r.execute(ctx)
 	t.Log(r.summary())
 	if skipped := errors.Is(err, cluster.ErrCannotMount); skipped || err == nil {
 		if err := os.RemoveAll(dir); err != nil {
@@ -169,11 +169,11 @@ func (s scenario) run(t *testing.T) {
 		}
 		return
 	}
-	again := fmt.Sprintf("go test -count=1 -v -run TestScenarios ./verification/process -args -scenario=%s -seed=%d",
+	command := fmt.Sprintf("go test -count=1 -v -run TestScenarios ./verification/process -args -scenario=%s -seed=%d",
 		s.name(), *seedFlag)
-	t.Errorf("%v\nreport: %s\nagain: %s", err, dir, again)
+	t.Errorf("%v\nreport: %s\nagain: %s", err, dir, command)
 	written := report.Report{
-		Dir: dir, Command: again, Summary: r.summary(), Problem: err, History: r.history, Verdict: r.verdict,
+		Dir: dir, Command: command, Summary: r.summary(), Problem: err, History: r.history, Verdict: r.verdict,
 	}
 	if err := written.Write(); err != nil {
 		t.Error(err)
@@ -192,10 +192,10 @@ func TestChecksDetectViolations(t *testing.T) {
 		t.Run(c.failure.Name, func(t *testing.T) {
 			t.Parallel()
 			s := scenario{replicas: 3, failure: c.failure, traffic: traffic.Mixed}
-			r := &running{scenario: s, dir: t.TempDir(), faults: failure.Faults{}}
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			r := &scenarioRun{scenario: s, dir: t.TempDir(), faults: failure.Faults{}}
+			ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout)
 			defer cancel()
-			err := r.all(ctx)
+			err := r.execute(ctx)
 			if err == nil || !strings.Contains(err.Error(), c.says) {
 				t.Fatalf("%v, want %q", err, c.says)
 			}
@@ -212,8 +212,8 @@ func TestChecksDetectViolations(t *testing.T) {
 	}
 }
 
-// running is a scenario in progress.
-type running struct {
+// scenarioRun is a scenario in progress.
+type scenarioRun struct {
 	scenario
 	dir     string
 	cluster *cluster.Cluster
@@ -227,8 +227,8 @@ type running struct {
 	status  []cluster.ReplicaStatus
 }
 
-// all creates the cluster, injects the failure and checks the results.
-func (r *running) all(ctx context.Context) (err error) {
+// execute creates the cluster, injects the failure and checks the results.
+func (r *scenarioRun) execute(ctx context.Context) (err error) {
 	if r.cluster, err = cluster.New(ctx, r.options()); err != nil {
 		return err
 	}
@@ -253,16 +253,16 @@ func (r *running) all(ctx context.Context) (err error) {
 	if r.load, err = traffic.Start(ctx, r.cluster, r.traffic, r.seed()); err != nil {
 		return err
 	}
-	err = errors.Join(r.hurt(ctx), r.load.Stop())
+	err = errors.Join(r.injectFailure(ctx), r.load.Stop())
 	if err == nil {
-		err = r.judge(ctx)
+		err = r.checkFinalState(ctx)
 	}
 	r.history = r.load.Operations()
 	err = errors.Join(err, r.load.Close(), validate.Logs(r.cluster))
 	// The history should be checked even if there was another error.
-	report, illegal := validate.History(r.history)
+	report, historyErr := validate.History(r.history)
 	r.verdict = report
-	return errors.Join(err, illegal)
+	return errors.Join(err, historyErr)
 }
 
 // This is the minimum number of operations before and after the failure. Even slow machines complete many more in
@@ -272,12 +272,12 @@ const (
 	operationsAfter  = 100
 )
 
-// hurt injects the failure. The cluster must execute operations both before and after it.
-func (r *running) hurt(ctx context.Context) error {
+// injectFailure injects the failure. The cluster must execute operations both before and after it.
+func (r *scenarioRun) injectFailure(ctx context.Context) error {
 	env := &failure.Env{
 		Cluster: r.cluster, Load: r.load, Random: rand.New(rand.NewPCG(r.seed(), 0)), Faults: r.faults,
 	}
-	if err := errors.Join(r.load.Await(ctx, operationsBefore), env.AllServe(ctx)); err != nil {
+	if err := errors.Join(r.load.Await(ctx, operationsBefore), env.AwaitAllServing(ctx)); err != nil {
 		return fmt.Errorf("before the failure: %w", err)
 	}
 	r.before = r.load.Completed()
@@ -288,19 +288,19 @@ func (r *running) hurt(ctx context.Context) error {
 	if err := r.faults.Check(); err != nil {
 		return err
 	}
-	if err := errors.Join(r.load.Await(ctx, operationsAfter), env.AllServe(ctx)); err != nil {
+	if err := errors.Join(r.load.Await(ctx, operationsAfter), env.AwaitAllServing(ctx)); err != nil {
 		return fmt.Errorf("after the failure: %w", err)
 	}
 	return nil
 }
 
-// judge checks the cluster when it is idle.
-func (r *running) judge(ctx context.Context) error {
-	if err := errors.Join(r.load.ReadAll(ctx), r.load.Close()); err != nil {
+// checkFinalState checks the cluster when it is idle.
+func (r *scenarioRun) checkFinalState(ctx context.Context) error {
+	if err := errors.Join(r.load.ReadAtEachReplica(ctx), r.load.Close()); err != nil {
 		return err
 	}
 	var err error
-	if r.status, err = r.cluster.AwaitEqual(ctx); err != nil {
+	if r.status, err = r.cluster.AwaitConvergence(ctx); err != nil {
 		return err
 	}
 	if err := errors.Join(validate.Statuses(r.status), r.load.CheckCoverage()); err != nil {
@@ -310,7 +310,7 @@ func (r *running) judge(ctx context.Context) error {
 	return err
 }
 
-func (r *running) options() cluster.Options {
+func (r *scenarioRun) options() cluster.Options {
 	o := cluster.Options{
 		Binary: binary, Dir: r.dir, Replicas: r.replicas, Flags: r.settings.flags,
 		OwnDisks: r.failure.OwnDisks, Seed: r.seed(),
@@ -322,13 +322,13 @@ func (r *running) options() cluster.Options {
 		}
 		o.Profile = &profile
 	} else if r.failure.Network {
-		o.Profile = cluster.Sites(r.replicas, siteDistance)
+		o.Profile = cluster.UniformProfile(r.replicas, siteRTT)
 	}
 	return o
 }
 
-// siteDistance is long enough to ensure that commands of different replicas are in flight at the same time.
-const siteDistance = 4 * time.Millisecond
+// siteRTT is long enough to ensure that commands of different replicas are in flight at the same time.
+const siteRTT = 4 * time.Millisecond
 
 // seed returns a different seed for each scenario.
 func (s scenario) seed() uint64 {
@@ -338,7 +338,7 @@ func (s scenario) seed() uint64 {
 }
 
 // summary describes a run on a few lines.
-func (r *running) summary() string {
+func (r *scenarioRun) summary() string {
 	var fast, slow, recoveries, noOps uint64
 	for _, one := range r.status {
 		fast, slow = fast+one.Status.Fast, slow+one.Status.Slow

@@ -18,11 +18,11 @@ import (
 // level, and then raises the level. It checks that outdated programs are rejected with a clear message.
 func TestRollingUpgrade(t *testing.T) {
 	longtest.Only(t, "starts nine processes")
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout)
 	defer cancel()
 	next := fmt.Sprintf("--format-max=%d", wire.Format+1)
 	c := startCluster(t, 3)
-	load, err := traffic.Start(ctx, c, traffic.Followers, 1)
+	load, err := traffic.Start(ctx, c, traffic.RoamingOnly, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,11 +31,11 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	expect := func(code int, says string, args ...string) {
+	expect := func(code int, message string, args ...string) {
 		t.Helper()
 		got, err := c.Command(ctx, args...)
-		if err != nil || got.Code != code || !strings.Contains(got.Stdout+got.Stderr, says) {
-			t.Fatalf("%v: %+v, %v, want code %d and %q", args, got, err, code, says)
+		if err != nil || got.Code != code || !strings.Contains(got.Stdout+got.Stderr, message) {
+			t.Fatalf("%v: %+v, %v, want code %d and %q", args, got, err, code, message)
 		}
 	}
 	restart := func(r *cluster.Replica, flags ...string) {
@@ -88,7 +88,7 @@ func TestRollingUpgrade(t *testing.T) {
 	if err := load.Stop(); err != nil {
 		t.Error(err)
 	}
-	if _, err := c.AwaitEqual(ctx); err != nil {
+	if _, err := c.AwaitConvergence(ctx); err != nil {
 		t.Error(err)
 	}
 	if code, err := last.Terminate(ctx); err != nil || code != 0 {
@@ -99,10 +99,10 @@ func TestRollingUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, err := last.Wait(ctx)
-	log, unread := last.Log()
-	if err != nil || unread != nil || code != 1 ||
+	log, readErr := last.Log()
+	if err != nil || readErr != nil || code != 1 ||
 		!strings.Contains(log, fmt.Sprintf("is at format level %d, but this version supports 1 to 1", wire.Format+1)) {
-		t.Errorf("an outdated program exited with code %d, %v:\n%s", code, errors.Join(err, unread), log)
+		t.Errorf("an outdated program exited with code %d, %v:\n%s", code, errors.Join(err, readErr), log)
 	}
 	if _, err := validate.History(load.Operations()); err != nil {
 		t.Error(err)

@@ -41,21 +41,21 @@ type Options struct {
 
 // Cluster contains the replicas. Except for Command and Dial, its methods are not safe for concurrent use.
 type Cluster struct {
-	Replicas []*Replica // ordered by ID, starting with 1
-	Network  *Network   // nil without emulation
-	Access   profile.Profile
+	Replicas      []*Replica // ordered by ID, starting with 1
+	Network       *Network   // nil without emulation
+	ClientProfile profile.Profile
 
-	options Options
-	profile string // path of the clients' profile
-	disks   []*Disk
-	crashes chan error
+	options     Options
+	profilePath string // path of the clients' profile
+	disks       []*Disk
+	crashes     chan error
 }
 
 // New creates the directories and the network of a cluster, but does not start the replicas. Close has to be called
 // at the end, even after errors.
 func New(ctx context.Context, o Options) (*Cluster, error) {
 	c := &Cluster{options: o, crashes: make(chan error, o.Replicas)}
-	c.profile = filepath.Join(o.Dir, "cluster", "client.yaml")
+	c.profilePath = filepath.Join(o.Dir, "cluster", "client.yaml")
 	args := []string{"init", "--dir", filepath.Join(o.Dir, "cluster")}
 	for range o.Replicas {
 		addr, err := freeAddr()
@@ -64,11 +64,11 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 		}
 		args = append(args, "--addr", addr)
 	}
-	if ran, err := c.Command(ctx, args...); err != nil || ran.Code != 0 {
-		return nil, fmt.Errorf("create a cluster: %w", errors.Join(err, ran.Err()))
+	if result, err := c.Command(ctx, args...); err != nil || result.Code != 0 {
+		return nil, fmt.Errorf("create a cluster: %w", errors.Join(err, result.Err()))
 	}
 	var err error
-	if c.Access, err = profile.Load(c.profile); err != nil {
+	if c.ClientProfile, err = profile.Load(c.profilePath); err != nil {
 		return nil, err
 	}
 	for i := range o.Replicas {
@@ -91,11 +91,11 @@ func (c *Cluster) newReplica(id epaxos.ReplicaID) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.settings, r.Addr, r.Data = settings, settings.Listen, settings.Dir
+	r.settings, r.Addr, r.DataDir = settings, settings.Listen, settings.Dir
 	r.flags = slices.Clone(c.options.Flags)
 	r.LogFile = filepath.Join(c.options.Dir, fmt.Sprintf("replica-%d.log", id))
 	if c.options.OwnDisks {
-		disk, err := mountDisk(r.Data)
+		disk, err := mountDisk(r.DataDir)
 		if err != nil {
 			return nil, err
 		}
@@ -115,7 +115,7 @@ func (c *Cluster) connect() error {
 		return err
 	}
 	for i, r := range c.Replicas {
-		r.flags = append(r.flags, "--members", c.Network.members(i, r.settings.Members))
+		r.flags = append(r.flags, "--members", c.Network.memberFlag(i, r.settings.Members))
 	}
 	return nil
 }
@@ -137,10 +137,10 @@ func (c *Cluster) Crashes() <-chan error { return c.crashes }
 func (c *Cluster) KillAll() error {
 	var errs []error
 	for _, r := range c.Replicas {
-		errs = append(errs, r.signalEnd(os.Kill))
+		errs = append(errs, r.signalExit(os.Kill))
 	}
 	for _, r := range c.Replicas {
-		errs = append(errs, r.killed())
+		errs = append(errs, r.awaitKilled())
 	}
 	return errors.Join(errs...)
 }
@@ -175,8 +175,8 @@ func (c *Cluster) SaveDisks() error {
 // Replica returns the replica with the given ID.
 func (c *Cluster) Replica(id epaxos.ReplicaID) *Replica { return c.Replicas[id-1] }
 
-// Keep sets the replicas that are still part of the cluster. The other ones must already have exited.
-func (c *Cluster) Keep(left []*Replica) { c.Replicas = left }
+// SetReplicas sets the replicas that are still part of the cluster. The other ones must already have exited.
+func (c *Cluster) SetReplicas(remaining []*Replica) { c.Replicas = remaining }
 
 // Join adds a replica. It runs a command such as `member add` or `member replace`, adding the address to its
 // arguments, and starts the new replica. It returns when the command has ended and the replica listens.
@@ -188,18 +188,18 @@ func (c *Cluster) Join(ctx context.Context, args ...string) (*Replica, error) {
 	id := epaxos.ReplicaID(len(c.Replicas) + 1)
 	ended := make(chan error, 1)
 	go func() {
-		ran, err := c.Command(ctx, append(args, "--addr", addr)...)
-		ended <- errors.Join(err, ran.Err())
+		result, err := c.Command(ctx, append(args, "--addr", addr)...)
+		ended <- errors.Join(err, result.Err())
 	}()
-	made := filepath.Join(c.options.Dir, "cluster", fmt.Sprintf("n%d", id), "config.yaml")
+	configPath := filepath.Join(c.options.Dir, "cluster", fmt.Sprintf("n%d", id), "config.yaml")
 	for {
-		if _, err := os.Stat(made); err == nil {
+		if _, err := os.Stat(configPath); err == nil {
 			break
 		}
 		select {
 		case err := <-ended:
 			return nil, errors.Join(fmt.Errorf("%v did not create a directory for replica %d", args, id), err)
-		case <-time.After(pollEvery):
+		case <-time.After(pollInterval):
 		}
 	}
 	r, err := c.newReplica(id)
@@ -216,12 +216,12 @@ func (c *Cluster) Join(ctx context.Context, args ...string) (*Replica, error) {
 // Dial connects a client at the site of a replica, which will be used as long as it is available.
 func (c *Cluster) Dial(ctx context.Context, site epaxos.ReplicaID) (*clients.Client, error) {
 	options := []clients.Option{
-		clients.WithTLS(c.Access.TLS), clients.WithCluster(c.Access.Cluster), clients.WithName(fmt.Sprintf("site %d", site)),
+		clients.WithTLS(c.ClientProfile.TLS), clients.WithCluster(c.ClientProfile.Cluster), clients.WithName(fmt.Sprintf("site %d", site)),
 	}
 	endpoints := []string{c.Replica(site).Addr} // the client receives the others from this replica
 	if c.Network != nil {
 		// We have to specify all endpoints, because the addresses that it would receive belong to relays between replicas.
-		endpoints = c.Access.Endpoints
+		endpoints = c.ClientProfile.Endpoints
 		options = append(options, clients.WithPacketConn(c.Network.clientConn(int(site)-1)),
 			clients.WithPolicy(clients.Policy{Margin: siteMargin}))
 	} else {
@@ -246,4 +246,4 @@ func memberFlag(members []config.Member, addr func(i int) string) string {
 }
 
 // Dir returns the directory that `epaxos init` has created.
-func (c *Cluster) Dir() string { return filepath.Dir(c.profile) }
+func (c *Cluster) Dir() string { return filepath.Dir(c.profilePath) }

@@ -16,17 +16,17 @@ import (
 	"github.com/epaxos/epaxos/server"
 )
 
-// Retired is the exit code of a replica if its directory must never be used again.
-const Retired = 6
+// ExitRetired is the exit code of a replica if its directory must never be used again.
+const ExitRetired = 6
 
-// Ran is the result of a command.
-type Ran struct {
+// CommandResult is the result of a command.
+type CommandResult struct {
 	Code           int
 	Stdout, Stderr string
 }
 
 // Err returns an error if the exit code is not 0.
-func (r Ran) Err() error {
+func (r CommandResult) Err() error {
 	if r.Code == 0 {
 		return nil
 	}
@@ -35,16 +35,16 @@ func (r Ran) Err() error {
 
 // Command runs the binary with the profile of the cluster's clients. It only returns an error if the binary cannot be
 // run.
-func (c *Cluster) Command(ctx context.Context, args ...string) (Ran, error) {
+func (c *Cluster) Command(ctx context.Context, args ...string) (CommandResult, error) {
 	cmd := exec.CommandContext(ctx, c.options.Binary, args...)
-	cmd.Env = append(os.Environ(), "EPAXOS_PROFILE="+c.profile)
+	cmd.Env = append(os.Environ(), "EPAXOS_PROFILE="+c.profilePath)
 	var out, errs strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err := cmd.Run()
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
-		return Ran{}, fmt.Errorf("run %v: %w", args, err)
+		return CommandResult{}, fmt.Errorf("run %v: %w", args, err)
 	}
-	return Ran{cmd.ProcessState.ExitCode(), out.String(), errs.String()}, nil
+	return CommandResult{cmd.ProcessState.ExitCode(), out.String(), errs.String()}, nil
 }
 
 // ReplicaStatus is an entry of `epaxos status -o json`.
@@ -57,20 +57,20 @@ type ReplicaStatus struct {
 
 // Status runs `epaxos status`. It does not return an error if no replica responds.
 func (c *Cluster) Status(ctx context.Context) ([]ReplicaStatus, error) {
-	ran, err := c.Command(ctx, "status", "-o", "json")
-	if err != nil || ran.Stdout == "" {
+	result, err := c.Command(ctx, "status", "-o", "json")
+	if err != nil || result.Stdout == "" {
 		return nil, err
 	}
 	var all []ReplicaStatus
-	if err := json.Unmarshal([]byte(ran.Stdout), &all); err != nil {
-		return nil, fmt.Errorf("decode the status: %w\n%s", err, ran.Stdout)
+	if err := json.Unmarshal([]byte(result.Stdout), &all); err != nil {
+		return nil, fmt.Errorf("decode the status: %w\n%s", err, result.Stdout)
 	}
 	return all, nil
 }
 
-// AwaitEqual waits until all replicas have executed the same commands and none is waiting. There must be no load. In
+// AwaitConvergence waits until all replicas have executed the same commands and none is waiting. There must be no load. In
 // this case, one status of each replica is sufficient, even if it is slightly outdated.
-func (c *Cluster) AwaitEqual(ctx context.Context) ([]ReplicaStatus, error) {
+func (c *Cluster) AwaitConvergence(ctx context.Context) ([]ReplicaStatus, error) {
 	var last []ReplicaStatus
 	for {
 		all, err := c.Status(ctx)
@@ -80,7 +80,7 @@ func (c *Cluster) AwaitEqual(ctx context.Context) ([]ReplicaStatus, error) {
 		if len(all) > 0 {
 			last = all
 		}
-		if c.equal(all) {
+		if c.converged(all) {
 			return all, nil
 		}
 		if !Sleep(ctx) {
@@ -91,7 +91,7 @@ func (c *Cluster) AwaitEqual(ctx context.Context) ([]ReplicaStatus, error) {
 	}
 }
 
-func (c *Cluster) equal(all []ReplicaStatus) bool {
+func (c *Cluster) converged(all []ReplicaStatus) bool {
 	if len(all) != len(c.Replicas) {
 		return false
 	}

@@ -12,7 +12,7 @@ import (
 
 // CopyData saves a copy of the data directory, which Restore can use. The replica must not be running.
 func (r *Replica) CopyData(name string) error {
-	if err := os.CopyFS(r.copyOf(name), os.DirFS(r.Data)); err != nil {
+	if err := os.CopyFS(r.copyPath(name), os.DirFS(r.DataDir)); err != nil {
 		return fmt.Errorf("copy the data directory of replica %d: %w", r.ID, err)
 	}
 	return nil
@@ -20,25 +20,25 @@ func (r *Replica) CopyData(name string) error {
 
 // Restore replaces the data directory with a copy.
 func (r *Replica) Restore(name string) error {
-	err := errors.Join(r.Wipe(), os.Remove(r.Data), os.CopyFS(r.Data, os.DirFS(r.copyOf(name))))
+	err := errors.Join(r.Wipe(), os.Remove(r.DataDir), os.CopyFS(r.DataDir, os.DirFS(r.copyPath(name))))
 	if err != nil {
 		return fmt.Errorf("restore %q as the data directory of replica %d: %w", name, r.ID, err)
 	}
 	return nil
 }
 
-func (r *Replica) copyOf(name string) string {
+func (r *Replica) copyPath(name string) string {
 	return filepath.Join(r.cluster.options.Dir, "copies", fmt.Sprintf("n%d", r.ID), name)
 }
 
 // Wipe deletes all files in the data directory.
 func (r *Replica) Wipe() error {
-	entries, err := os.ReadDir(r.Data)
+	entries, err := os.ReadDir(r.DataDir)
 	if err != nil {
 		return fmt.Errorf("wipe the data directory of replica %d: %w", r.ID, err)
 	}
 	for _, e := range entries {
-		if err := os.RemoveAll(filepath.Join(r.Data, e.Name())); err != nil {
+		if err := os.RemoveAll(filepath.Join(r.DataDir, e.Name())); err != nil {
 			return fmt.Errorf("wipe the data directory of replica %d: %w", r.ID, err)
 		}
 	}
@@ -51,7 +51,7 @@ type State map[string][sha256.Size]byte // hashes of the values, by key
 // State reads the data directory. If the replica has not exited normally, some data will be missing.
 func (r *Replica) State() (State, error) {
 	store, err := diskstore.Open(diskstore.Options{
-		Dir: r.Data,
+		Dir: r.DataDir,
 		Identity: diskstore.Identity{
 			Cluster: r.settings.Cluster, Replica: uint32(r.ID), Incarnation: r.settings.Incarnation,
 		},

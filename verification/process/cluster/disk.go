@@ -27,7 +27,7 @@ func mountDisk(dir string) (*Disk, error) {
 	if err := os.CopyFS(before, os.DirFS(dir)); err != nil {
 		return nil, fmt.Errorf("create a disk: %w", err)
 	}
-	if err := mountTemporary(dir); err != nil {
+	if err := mountTmpfs(dir); err != nil {
 		return nil, err
 	}
 	disk := &Disk{dir: dir}
@@ -60,8 +60,8 @@ func (d *Disk) Fill() error {
 	}
 }
 
-// Empty deletes the file that Fill wrote.
-func (d *Disk) Empty() error {
+// RemoveBallast deletes the file that Fill wrote.
+func (d *Disk) RemoveBallast() error {
 	if err := os.Remove(d.ballast()); err != nil {
 		return fmt.Errorf("empty a disk: %w", err)
 	}

@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-func mountTemporary(dir string) error {
+func mountTmpfs(dir string) error {
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%d", diskBytes)); err != nil {
 		return fmt.Errorf("%w: %w", ErrCannotMount, err)
 	}

@@ -2,7 +2,7 @@
 
 package cluster
 
-func mountTemporary(string) error { return ErrCannotMount }
+func mountTmpfs(string) error { return ErrCannotMount }
 
 func (d *Disk) unmount() error { return nil }
 

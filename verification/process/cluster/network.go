@@ -30,18 +30,18 @@ const (
 // As a result, the emulator handles every datagram between two replicas, and the replicas don't notice it.
 type Network struct {
 	*wan.Emulator
-	fronts [][]string // fronts[i][j] is the address at which replica i reaches replica j
-	addrs  []netip.AddrPort
-	conns  []*wan.Conn
-	relays sync.WaitGroup
-	alone  atomic.Pointer[netip.AddrPort] // the replica whose datagrams the relays drop, or nil
+	relayAddrs [][]string // fronts[i][j] is the address at which replica i reaches replica j
+	addrs      []netip.AddrPort
+	conns      []*wan.Conn
+	relays     sync.WaitGroup
+	detached   atomic.Pointer[netip.AddrPort] // the replica whose datagrams the relays drop, or nil
 }
 
 // datagramMax is larger than any datagram that QUIC will send.
 const datagramMax = 2048
 
-// Sites returns a profile of n sites with the same round trip between all of them.
-func Sites(n int, rtt time.Duration) *wan.Profile {
+// UniformProfile returns a profile of n sites with the same round trip between all of them.
+func UniformProfile(n int, rtt time.Duration) *wan.Profile {
 	p := &wan.Profile{Name: "sites"}
 	for i := range n {
 		row := make([]float64, n)
@@ -72,13 +72,13 @@ func newNetwork(o Options, replicas []*Replica) (*Network, error) {
 		n.addrs = append(n.addrs, addr)
 	}
 	for i := range replicas {
-		n.fronts = append(n.fronts, make([]string, len(replicas)))
+		n.relayAddrs = append(n.relayAddrs, make([]string, len(replicas)))
 		for j := range replicas {
-			n.fronts[i][j] = replicas[j].Addr
+			n.relayAddrs[i][j] = replicas[j].Addr
 			if i == j {
 				continue
 			}
-			if n.fronts[i][j], err = n.join(i, j); err != nil {
+			if n.relayAddrs[i][j], err = n.startRelay(i, j); err != nil {
 				return nil, errors.Join(err, n.close())
 			}
 		}
@@ -86,8 +86,8 @@ func newNetwork(o Options, replicas []*Replica) (*Network, error) {
 	return n, nil
 }
 
-// join creates the relay for connections from replica i to replica j.
-func (n *Network) join(i, j int) (addr string, err error) {
+// startRelay creates the relay for connections from replica i to replica j.
+func (n *Network) startRelay(i, j int) (addr string, err error) {
 	ends := make([]*wan.Conn, 2)
 	for k, site := range []int{j, i} {
 		if ends[k], err = n.Listen(site, "udp", "127.0.0.1:0"); err != nil {
@@ -115,15 +115,15 @@ func (n *Network) relay(from, to *wan.Conn, sender, receiver netip.AddrPort) {
 		if err != nil || !ok || udp.AddrPort().Port() != sender.Port() {
 			continue // an ICMP error, or a client that has received this address
 		}
-		if alone := n.alone.Load(); alone != nil && (*alone == sender || *alone == receiver) {
+		if detached := n.detached.Load(); detached != nil && (*detached == sender || *detached == receiver) {
 			continue
 		}
 		to.WriteTo(buffer[:size], destination) //nolint:errcheck // lost datagrams are normal
 	}
 }
 
-func (n *Network) members(i int, members []config.Member) string {
-	return memberFlag(members, func(j int) string { return n.fronts[i][j] })
+func (n *Network) memberFlag(i int, members []config.Member) string {
+	return memberFlag(members, func(j int) string { return n.relayAddrs[i][j] })
 }
 
 // clientConn returns a function that opens a client's socket at a site. We only emulate datagrams to replicas, so
@@ -168,11 +168,11 @@ func (n *Network) Isolate(site int, cut bool) error {
 }
 
 // Detach disconnects the replica of a site from its peers until Heal. Clients can still reach all replicas.
-func (n *Network) Detach(site int) { n.alone.Store(&n.addrs[site]) }
+func (n *Network) Detach(site int) { n.detached.Store(&n.addrs[site]) }
 
 // Heal repairs the network.
 func (n *Network) Heal() error {
-	n.alone.Store(nil)
+	n.detached.Store(nil)
 	errs := []error{n.SetLinks(wan.Link{})}
 	for site := range n.addrs {
 		errs = append(errs, n.Isolate(site, false), n.SetDown(site, false))

@@ -20,7 +20,7 @@ import (
 type Replica struct {
 	ID      epaxos.ReplicaID
 	Addr    string // where it listens
-	Data    string // data directory
+	DataDir string // data directory
 	LogFile string // output of all processes
 	Disk    *Disk  // its own file system, or nil
 
@@ -34,10 +34,10 @@ type Replica struct {
 
 // process is one run of a replica.
 type process struct {
-	cmd   *exec.Cmd
-	meant atomic.Bool   // the process may exit
-	up    chan struct{} // closed when the process reports that it listens
-	ended chan struct{} // closed when the process has exited
+	cmd       *exec.Cmd
+	mayExit   atomic.Bool   // the process may exit
+	listening chan struct{} // closed when the process reports that it listens
+	exited    chan struct{} // closed when the process has exited
 }
 
 // Running reports whether a process of the replica is running.
@@ -46,7 +46,7 @@ func (r *Replica) Running() bool {
 		return false
 	}
 	select {
-	case <-r.process.ended:
+	case <-r.process.exited:
 		return false
 	default:
 		return true
@@ -66,11 +66,11 @@ func (r *Replica) Launch() error {
 		}
 		r.log = file
 	}
-	p := &process{up: make(chan struct{}), ended: make(chan struct{})}
-	p.meant.Store(true)
+	p := &process{listening: make(chan struct{}), exited: make(chan struct{})}
+	p.mayExit.Store(true)
 	p.cmd = exec.Command(r.cluster.options.Binary, append([]string{"serve", "--config", r.config}, r.flags...)...)
 	p.cmd.Stderr = r.log
-	p.cmd.Stdout = &announcement{text: []byte("listens at " + r.Addr), found: p.up, to: r.log}
+	p.cmd.Stdout = &outputMatcher{text: []byte("listens at " + r.Addr), found: p.listening, to: r.log}
 	if err := p.cmd.Start(); err != nil {
 		return fmt.Errorf("start replica %d: %w", r.ID, err)
 	}
@@ -86,9 +86,9 @@ func (r *Replica) Start(ctx context.Context) error {
 	}
 	p := r.process
 	select {
-	case <-p.up:
-		return r.MustLive()
-	case <-p.ended:
+	case <-p.listening:
+		return r.ForbidExit()
+	case <-p.exited:
 		return fmt.Errorf("violation of progress: replica %d exited with %v instead of listening; see %s",
 			r.ID, p.cmd.ProcessState, r.LogFile)
 	case <-ctx.Done():
@@ -96,9 +96,9 @@ func (r *Replica) Start(ctx context.Context) error {
 	}
 }
 
-// MustLive declares that the running process must not exit by itself.
-func (r *Replica) MustLive() error {
-	r.process.meant.Store(false)
+// ForbidExit declares that the running process must not exit by itself.
+func (r *Replica) ForbidExit() error {
+	r.process.mayExit.Store(false)
 	if !r.Running() { // it may already have exited
 		return fmt.Errorf("violation of progress: replica %d exited with %v; see %s",
 			r.ID, r.process.cmd.ProcessState, r.LogFile)
@@ -109,39 +109,39 @@ func (r *Replica) MustLive() error {
 // SetFlags sets additional flags of serve for the next processes.
 func (r *Replica) SetFlags(flags ...string) { r.flags = flags }
 
-// MayEnd reverses MustLive, because another process is about to stop this one.
-func (r *Replica) MayEnd() { r.process.meant.Store(true) }
+// AllowExit reverses ForbidExit, because another process is about to stop this one.
+func (r *Replica) AllowExit() { r.process.mayExit.Store(true) }
 
 func (r *Replica) reap(p *process) {
 	err := p.cmd.Wait()
-	meant := p.meant.Load()
-	close(p.ended)
-	if meant {
+	mayExit := p.mayExit.Load()
+	close(p.exited)
+	if mayExit {
 		return
 	}
 	select {
 	case r.cluster.crashes <- fmt.Errorf("violation of progress: replica %d exited unexpectedly: %w; see %s",
-		r.ID, errors.Join(err, errEnded), r.LogFile):
+		r.ID, errors.Join(err, errExited), r.LogFile):
 	default: // one is enough
 	}
 }
 
-var errEnded = errors.New("the process has exited")
+var errExited = errors.New("the process has exited")
 
-func (r *Replica) signalEnd(signal os.Signal) error {
+func (r *Replica) signalExit(signal os.Signal) error {
 	if r.process == nil {
 		return fmt.Errorf("replica %d was never started", r.ID)
 	}
-	r.process.meant.Store(true)
+	r.process.mayExit.Store(true)
 	if err := r.process.cmd.Process.Signal(signal); err != nil {
 		return fmt.Errorf("send %v to replica %d: %w", signal, r.ID, err)
 	}
 	return nil
 }
 
-// killed waits for a killed process, and checks that SIGKILL was the reason for its exit.
-func (r *Replica) killed() error {
-	<-r.process.ended
+// awaitKilled waits for a killed process, and checks that SIGKILL was the reason for its exit.
+func (r *Replica) awaitKilled() error {
+	<-r.process.exited
 	status, ok := r.process.cmd.ProcessState.Sys().(syscall.WaitStatus)
 	if !ok || !status.Signaled() || status.Signal() != syscall.SIGKILL {
 		return fmt.Errorf("violation of progress: replica %d exited with %v before it was killed",
@@ -153,10 +153,10 @@ func (r *Replica) killed() error {
 // Kill kills the process with SIGKILL. This is like a crash of the machine, except that the file system cache
 // survives.
 func (r *Replica) Kill() error {
-	if err := r.signalEnd(os.Kill); err != nil {
+	if err := r.signalExit(os.Kill); err != nil {
 		return err
 	}
-	return r.killed()
+	return r.awaitKilled()
 }
 
 // KillUnexpectedly kills the process as if it had crashed by itself.
@@ -164,7 +164,7 @@ func (r *Replica) KillUnexpectedly() error { return r.process.cmd.Process.Kill()
 
 // Terminate sends SIGTERM and returns the exit code.
 func (r *Replica) Terminate(ctx context.Context) (int, error) {
-	if err := r.signalEnd(syscall.SIGTERM); err != nil {
+	if err := r.signalExit(syscall.SIGTERM); err != nil {
 		return -1, err
 	}
 	return r.Wait(ctx)
@@ -173,7 +173,7 @@ func (r *Replica) Terminate(ctx context.Context) (int, error) {
 // Wait returns the exit code when the process has exited. It is -1 if a signal ended the process.
 func (r *Replica) Wait(ctx context.Context) (int, error) {
 	select {
-	case <-r.process.ended:
+	case <-r.process.exited:
 		return r.process.cmd.ProcessState.ExitCode(), nil
 	case <-ctx.Done():
 		return -1, fmt.Errorf("violation of progress: replica %d does not exit: %w", r.ID, context.Cause(ctx))
@@ -228,7 +228,7 @@ func (r *Replica) closeLog() {
 
 // Sleep waits between two polls of a condition. It returns false if the context has ended.
 func Sleep(ctx context.Context) bool {
-	timer := time.NewTimer(pollEvery)
+	timer := time.NewTimer(pollInterval)
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
@@ -238,17 +238,17 @@ func Sleep(ctx context.Context) bool {
 	}
 }
 
-const pollEvery = 20 * time.Millisecond
+const pollInterval = 20 * time.Millisecond
 
-// announcement copies the output of a process, and closes found when it contains text.
-type announcement struct {
+// outputMatcher copies the output of a process, and closes found when it contains text.
+type outputMatcher struct {
 	text  []byte
 	found chan struct{}
 	once  sync.Once
 	to    *os.File
 }
 
-func (a *announcement) Write(p []byte) (int, error) {
+func (a *outputMatcher) Write(p []byte) (int, error) {
 	if bytes.Contains(p, a.text) {
 		a.once.Do(func() { close(a.found) })
 	}

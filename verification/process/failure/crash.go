@@ -8,13 +8,13 @@ import (
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
 
-// crashes end processes with SIGKILL, or with SIGTERM like an operator.
-var crashes = []Failure{
+// crashFailures end processes with SIGKILL, or with SIGTERM like an operator.
+var crashFailures = []Failure{
 	{Name: "kill-one", Inject: func(ctx context.Context, e *Env) error {
-		return e.killed(ctx, e.victim())
+		return e.killAndRestart(ctx, e.randomReplica())
 	}},
 	{Name: "kill-minority", Inject: func(ctx context.Context, e *Env) error {
-		return e.killed(ctx, e.minority()...)
+		return e.killAndRestart(ctx, e.randomMinority()...)
 	}},
 	{Name: "kill-all", Inject: killAll},
 	{Name: "kill-while-starting", Inject: killWhileStarting},
@@ -23,15 +23,15 @@ var crashes = []Failure{
 	{Name: "rolling-restart", Inject: rollingRestart},
 }
 
-// killed kills replicas at the same time, waits while the other replicas are working, and starts them again.
-func (e *Env) killed(ctx context.Context, victims ...*cluster.Replica) error {
+// killAndRestart kills replicas at the same time, waits while the other replicas are working, and starts them again.
+func (e *Env) killAndRestart(ctx context.Context, victims ...*cluster.Replica) error {
 	for _, r := range victims {
 		if err := r.Kill(); err != nil {
 			return err
 		}
 		e.Faults["kills"]++
 	}
-	err := errors.Join(e.notices(ctx, e.others(victims...), victims), e.work(ctx), e.failOver(ctx, victims))
+	err := errors.Join(e.awaitSuspicion(ctx, e.others(victims...), victims), e.awaitProgress(ctx), e.awaitFailover(ctx, victims))
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (e *Env) killed(ctx context.Context, victims ...*cluster.Replica) error {
 		}
 	}
 	for _, r := range victims {
-		if err := e.serves(ctx, r); err != nil {
+		if err := e.awaitServing(ctx, r); err != nil {
 			return err
 		}
 	}
@@ -58,7 +58,7 @@ func killAll(ctx context.Context, e *Env) error {
 		if err := e.Cluster.Start(ctx); err != nil {
 			return err
 		}
-		if err := e.work(ctx); err != nil {
+		if err := e.awaitProgress(ctx); err != nil {
 			return err
 		}
 	}
@@ -68,20 +68,20 @@ func killAll(ctx context.Context, e *Env) error {
 // killWhileStarting repeatedly kills a replica as soon as it listens. At this time, it is connecting to its peers and
 // catching up, and has not written back the records from before the restart.
 func killWhileStarting(ctx context.Context, e *Env) error {
-	r := e.victim()
+	r := e.randomReplica()
 	for range 4 {
 		if err := r.Kill(); err != nil {
 			return err
 		}
 		e.Faults["kills"]++
-		if err := e.work(ctx); err != nil {
+		if err := e.awaitProgress(ctx); err != nil {
 			return err
 		}
 		if err := r.Start(ctx); err != nil {
 			return err
 		}
 	}
-	return e.serves(ctx, r)
+	return e.awaitServing(ctx, r)
 }
 
 // killInTurn kills one replica after another, each as soon as the previous one listens again. With three replicas,
@@ -98,7 +98,7 @@ func killInTurn(ctx context.Context, e *Env) error {
 			return err
 		}
 	}
-	return e.work(ctx)
+	return e.awaitProgress(ctx)
 }
 
 // operationsMissed is the number of operations that a replica should miss in a long absence.
@@ -107,7 +107,7 @@ const operationsMissed = 2000
 // longAbsence restarts a replica after it has missed many operations. There are no longer any messages for it in the
 // queues of the other replicas, and the missing commands do not fit into one response.
 func longAbsence(ctx context.Context, e *Env) error {
-	r := e.victim()
+	r := e.randomReplica()
 	if err := r.Kill(); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func longAbsence(ctx context.Context, e *Env) error {
 		return err
 	}
 	e.Faults["operations missed"] += e.Load.Completed() - before
-	return errors.Join(r.Start(ctx), e.serves(ctx, r))
+	return errors.Join(r.Start(ctx), e.awaitServing(ctx, r))
 }
 
 // rollingRestart restarts all replicas one after the other, as in an upgrade.
@@ -127,13 +127,13 @@ func rollingRestart(ctx context.Context, e *Env) error {
 			return fmt.Errorf("replica %d exited with code %d after SIGTERM: %w", r.ID, code, err)
 		}
 		e.Faults["restarts"]++
-		if err := e.work(ctx); err != nil {
+		if err := e.awaitProgress(ctx); err != nil {
 			return err
 		}
 		if err := r.Start(ctx); err != nil {
 			return err
 		}
-		if err := e.serves(ctx, r); err != nil {
+		if err := e.awaitServing(ctx, r); err != nil {
 			return err
 		}
 	}

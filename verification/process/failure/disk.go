@@ -14,17 +14,17 @@ import (
 
 // These failures fill, lose, replace and corrupt the data of a replica. If promises have been lost, the replica
 // should report this and must not take part. Otherwise, it should be able to continue.
-var disks = []Failure{
+var diskFailures = []Failure{
 	{Name: "disk-full", OwnDisks: true, Inject: diskFull},
-	{Name: "old-copy", Inject: oldCopy},
-	{Name: "wiped", Inject: wiped},
-	{Name: "bit-flip", Inject: damaged("bits flipped", flipBit)},
-	{Name: "torn-file", Inject: damaged("files torn", tear)},
+	{Name: "old-copy", Inject: restoreOldCopies},
+	{Name: "wiped", Inject: wipeData},
+	{Name: "bit-flip", Inject: corruptFiles("bits flipped", flipBit)},
+	{Name: "torn-file", Inject: corruptFiles("files torn", truncateFile)},
 }
 
 // diskFull fills the disk of one replica, and then those of all.
 func diskFull(ctx context.Context, e *Env) error {
-	for _, victims := range [][]*cluster.Replica{{e.victim()}, e.Cluster.Replicas} {
+	for _, victims := range [][]*cluster.Replica{{e.randomReplica()}, e.Cluster.Replicas} {
 		for _, r := range victims {
 			if err := r.Disk.Fill(); err != nil {
 				return err
@@ -35,16 +35,16 @@ func diskFull(ctx context.Context, e *Env) error {
 		}
 		e.Faults["disks filled"] += len(victims)
 		if len(victims) == 1 { // the others continue
-			if err := errors.Join(e.work(ctx), e.failOver(ctx, victims)); err != nil {
+			if err := errors.Join(e.awaitProgress(ctx), e.awaitFailover(ctx, victims)); err != nil {
 				return err
 			}
 		}
 		for _, r := range victims {
-			if err := r.Disk.Empty(); err != nil {
+			if err := r.Disk.RemoveBallast(); err != nil {
 				return err
 			}
 		}
-		if err := e.AllServe(ctx); err != nil {
+		if err := e.AwaitAllServing(ctx); err != nil {
 			return err
 		}
 	}
@@ -68,8 +68,8 @@ func (e *Env) awaitFull(ctx context.Context, victims []*cluster.Replica) error {
 	return nil
 }
 
-// refuses starts a replica that should exit by itself with the given message.
-func (e *Env) refuses(ctx context.Context, r *cluster.Replica, says string) error {
+// expectStartFailure starts a replica that should exit by itself with the given message.
+func (e *Env) expectStartFailure(ctx context.Context, r *cluster.Replica, message string) error {
 	before, err := r.Log()
 	if err != nil {
 		return err
@@ -87,24 +87,24 @@ func (e *Env) refuses(ctx context.Context, r *cluster.Replica, says string) erro
 		return err
 	}
 	want := 1
-	if says == retired {
-		want = cluster.Retired
+	if message == retiredMessage {
+		want = cluster.ExitRetired
 	}
-	if said := after[len(before):]; code != want || !strings.Contains(said, says) {
+	if output := after[len(before):]; code != want || !strings.Contains(output, message) {
 		return fmt.Errorf("violation of integrity: replica %d exited with code %d without the message %q:\n%s",
-			r.ID, code, says, said)
+			r.ID, code, message, output)
 	}
 	e.Faults["refusals"]++
 	return nil
 }
 
-// retired is part of the message of a replica whose directory must never be used again.
-const retired = "Never start this replica again"
+// retiredMessage is part of the message of a replica whose directory must never be used again.
+const retiredMessage = "Never start this replica again"
 
-// oldCopy starts a replica with two older copies of its directory: one from the start of the load, and one from
+// restoreOldCopies starts a replica with two older copies of its directory: one from the start of the load, and one from
 // before its last restart. The other replicas remember the promises that have been made since.
-func oldCopy(ctx context.Context, e *Env) error {
-	r := e.victim()
+func restoreOldCopies(ctx context.Context, e *Env) error {
+	r := e.randomReplica()
 	names := []string{"first", "second"}
 	for _, name := range names {
 		if code, err := r.Terminate(ctx); err != nil || code != 0 {
@@ -116,17 +116,17 @@ func oldCopy(ctx context.Context, e *Env) error {
 		if err := r.Start(ctx); err != nil {
 			return err
 		}
-		if err := e.serves(ctx, r); err != nil {
+		if err := e.awaitServing(ctx, r); err != nil {
 			return err
 		}
 	}
-	return e.replaced(ctx, r, func() error {
+	return e.withReplacedData(ctx, r, func() error {
 		for _, name := range names {
 			if err := r.Restore(name); err != nil {
 				return err
 			}
 			e.Faults["old copies"]++
-			if err := e.refuses(ctx, r, retired); err != nil {
+			if err := e.expectStartFailure(ctx, r, retiredMessage); err != nil {
 				return err
 			}
 		}
@@ -134,21 +134,21 @@ func oldCopy(ctx context.Context, e *Env) error {
 	})
 }
 
-// wiped starts a replica with an empty directory.
-func wiped(ctx context.Context, e *Env) error {
-	r := e.victim()
-	return e.replaced(ctx, r, func() error {
+// wipeData starts a replica with an empty directory.
+func wipeData(ctx context.Context, e *Env) error {
+	r := e.randomReplica()
+	return e.withReplacedData(ctx, r, func() error {
 		if err := r.Wipe(); err != nil {
 			return err
 		}
 		e.Faults["directories wiped"]++
-		return e.refuses(ctx, r, "data directory is empty")
+		return e.expectStartFailure(ctx, r, "data directory is empty")
 	})
 }
 
-// replaced kills a replica, calls do with its directory while the other replicas are working, and restores the
+// withReplacedData kills a replica, calls do with its directory while the other replicas are working, and restores the
 // directory.
-func (e *Env) replaced(ctx context.Context, r *cluster.Replica, do func() error) error {
+func (e *Env) withReplacedData(ctx context.Context, r *cluster.Replica, do func() error) error {
 	if err := r.Kill(); err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (e *Env) replaced(ctx context.Context, r *cluster.Replica, do func() error)
 	if err := r.CopyData("present"); err != nil {
 		return err
 	}
-	if err := errors.Join(do(), e.work(ctx)); err != nil {
+	if err := errors.Join(do(), e.awaitProgress(ctx)); err != nil {
 		return err
 	}
 	if r.Running() {
@@ -170,25 +170,25 @@ func (e *Env) replaced(ctx context.Context, r *cluster.Replica, do func() error)
 	if err := r.Start(ctx); err != nil {
 		return err
 	}
-	return e.serves(ctx, r)
+	return e.awaitServing(ctx, r)
 }
 
-// damaged repeatedly restarts a replica with a corruption of its directory. If the directory is rejected with an
+// corruptFiles repeatedly restarts a replica with a corruption of its directory. If the directory is rejected with an
 // explanation, we restore the original. If the corruption doesn't matter, the replica continues with it. The final
 // checks cover both cases.
-func damaged(name string, damage func(e *Env, path string) error) func(context.Context, *Env) error {
+func corruptFiles(name string, damage func(e *Env, path string) error) func(context.Context, *Env) error {
 	return func(ctx context.Context, e *Env) error {
-		r := e.victim()
+		r := e.randomReplica()
 		for i := range 4 {
 			if err := r.Kill(); err != nil {
 				return err
 			}
 			e.Faults["kills"]++
-			sound := fmt.Sprint("sound ", i)
-			if err := r.CopyData(sound); err != nil {
+			intact := fmt.Sprint("sound ", i)
+			if err := r.CopyData(intact); err != nil {
 				return err
 			}
-			path, err := e.drawFile(r.Data)
+			path, err := e.randomFile(r.DataDir)
 			if err != nil {
 				return err
 			}
@@ -196,17 +196,17 @@ func damaged(name string, damage func(e *Env, path string) error) func(context.C
 				return err
 			}
 			e.Faults[name]++
-			refused, err := e.refusesOrServes(ctx, r, path)
+			refused, err := e.startCorrupted(ctx, r, path)
 			if err != nil {
 				return err
 			}
 			if !refused {
 				continue
 			}
-			if err := errors.Join(e.work(ctx), r.Restore(sound), r.Start(ctx)); err != nil {
+			if err := errors.Join(e.awaitProgress(ctx), r.Restore(intact), r.Start(ctx)); err != nil {
 				return err
 			}
-			if err := e.serves(ctx, r); err != nil {
+			if err := e.awaitServing(ctx, r); err != nil {
 				return err
 			}
 		}
@@ -214,8 +214,8 @@ func damaged(name string, damage func(e *Env, path string) error) func(context.C
 	}
 }
 
-// drawFile returns a random file that is not empty. In half of the cases, we use the largest one, which is the log.
-func (e *Env) drawFile(dir string) (string, error) {
+// randomFile returns a random file that is not empty. In half of the cases, we use the largest one, which is the log.
+func (e *Env) randomFile(dir string) (string, error) {
 	var files []string
 	most, largest := 0, ""
 	err := filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
@@ -223,7 +223,7 @@ func (e *Env) drawFile(dir string) (string, error) {
 			return err
 		}
 		content, err := os.ReadFile(path)
-		if n := used(content); n > 0 {
+		if n := usedBytes(content); n > 0 {
 			files = append(files, path)
 			if n > most {
 				most, largest = n, path
@@ -242,8 +242,8 @@ func (e *Env) drawFile(dir string) (string, error) {
 	return files[e.Random.IntN(len(files))], nil
 }
 
-// used returns the size without trailing zeros, because log files are preallocated.
-func used(content []byte) int { return len(bytes.TrimRight(content, "\x00")) }
+// usedBytes returns the size without trailing zeros, because log files are preallocated.
+func usedBytes(content []byte) int { return len(bytes.TrimRight(content, "\x00")) }
 
 // flipBit changes a random bit of a file.
 func flipBit(e *Env, path string) error {
@@ -251,26 +251,26 @@ func flipBit(e *Env, path string) error {
 	if err != nil {
 		return err
 	}
-	at := e.Random.IntN(max(used(content), 1))
+	at := e.Random.IntN(max(usedBytes(content), 1))
 	content[at] ^= 1 << e.Random.IntN(8)
 	return os.WriteFile(path, content, 0o600)
 }
 
-// tear truncates a file at a random position in its used part.
-func tear(e *Env, path string) error {
+// truncateFile truncates a file at a random position in its used part.
+func truncateFile(e *Env, path string) error {
 	content, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	return os.Truncate(path, int64(e.Random.IntN(max(used(content), 1))))
+	return os.Truncate(path, int64(e.Random.IntN(max(usedBytes(content), 1))))
 }
 
-// operationsSound is the number of operations that have to be executed before we conclude that a corrupt directory
+// operationsUntilAccepted is the number of operations that have to be executed before we conclude that a corrupt directory
 // has been accepted. By then, all peers have sent what they remember of the replica.
-const operationsSound = 25
+const operationsUntilAccepted = 25
 
-// refusesOrServes starts a replica with a corrupt directory.
-func (e *Env) refusesOrServes(ctx context.Context, r *cluster.Replica, path string) (refused bool, err error) {
+// startCorrupted starts a replica with a corrupt directory.
+func (e *Env) startCorrupted(ctx context.Context, r *cluster.Replica, path string) (refused bool, err error) {
 	before, err := r.Log()
 	if err != nil {
 		return false, err
@@ -279,9 +279,9 @@ func (e *Env) refusesOrServes(ctx context.Context, r *cluster.Replica, path stri
 		return false, err
 	}
 	for served := e.Load.Served(r.ID); r.Running(); {
-		if e.Load.Served(r.ID) >= served+operationsSound {
+		if e.Load.Served(r.ID) >= served+operationsUntilAccepted {
 			e.Faults["damages that did not matter"]++
-			return false, r.MustLive()
+			return false, r.ForbidExit()
 		}
 		if !cluster.Sleep(ctx) {
 			return false, fmt.Errorf("violation of progress: replica %d neither rejects nor uses a corrupt %s: %w",
@@ -296,9 +296,9 @@ func (e *Env) refusesOrServes(ctx context.Context, r *cluster.Replica, path stri
 	if err != nil {
 		return false, err
 	}
-	if said := after[len(before):]; code != 1 && code != cluster.Retired || !strings.Contains(said, "What to do:") {
+	if output := after[len(before):]; code != 1 && code != cluster.ExitRetired || !strings.Contains(output, "What to do:") {
 		return false, fmt.Errorf("violation of integrity: replica %d exited with code %d because of a corrupt %s, "+
-			"but does not say what to do:\n%s", r.ID, code, filepath.Base(path), said)
+			"but does not say what to do:\n%s", r.ID, code, filepath.Base(path), output)
 	}
 	e.Faults["refusals"]++
 	return true, nil

@@ -1,7 +1,7 @@
 // Package failure causes failures in a cluster of real processes under load, and repairs them.
 //
 // A failure should always wait for events, and never for a fixed time. Before, during and after it, clients must
-// complete a number of operations whenever the protocol guarantees progress (operationsBetween). Faults are counted
+// complete a number of operations whenever the protocol guarantees progress (operationsBetweenSteps). Faults are counted
 // as well, to ensure that a run can't pass without any fault.
 package failure
 
@@ -58,48 +58,50 @@ func (f Faults) Check() error {
 	return nil
 }
 
-// operationsBetween is the number of operations that have to succeed between two steps of a failure if there is a
+// operationsBetweenSteps is the number of operations that have to succeed between two steps of a failure if there is a
 // quorum, at any replicas. This will never happen if the cluster is idle.
-const operationsBetween = 40
+const operationsBetweenSteps = 40
 
-// operationsEach is the number of operations that each replica has to execute after it has recovered.
-const operationsEach = 5
+// operationsPerReplica is the number of operations that each replica has to execute after it has recovered.
+const operationsPerReplica = 5
 
-// work waits for operations at any replica. It requires a quorum.
-func (e *Env) work(ctx context.Context) error { return e.Load.Await(ctx, operationsBetween) }
-
-// serves waits until a replica executes operations.
-func (e *Env) serves(ctx context.Context, r *cluster.Replica) error {
-	return e.Load.AwaitAt(ctx, r.ID, operationsEach)
+// awaitProgress waits for operations at any replica. It requires a quorum.
+func (e *Env) awaitProgress(ctx context.Context) error {
+	return e.Load.Await(ctx, operationsBetweenSteps)
 }
 
-// failOver waits until clients at the sites of failed replicas have received responses from other replicas.
-func (e *Env) failOver(ctx context.Context, gone []*cluster.Replica) error {
-	for _, r := range gone {
-		if err := e.Load.AwaitRoaming(ctx, r.ID, operationsEach); err != nil {
+// awaitServing waits until a replica executes operations.
+func (e *Env) awaitServing(ctx context.Context, r *cluster.Replica) error {
+	return e.Load.AwaitAt(ctx, r.ID, operationsPerReplica)
+}
+
+// awaitFailover waits until clients at the sites of failed replicas have received responses from other replicas.
+func (e *Env) awaitFailover(ctx context.Context, failed []*cluster.Replica) error {
+	for _, r := range failed {
+		if err := e.Load.AwaitRoaming(ctx, r.ID, operationsPerReplica); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// AllServe waits until all replicas execute operations.
-func (e *Env) AllServe(ctx context.Context) error {
+// AwaitAllServing waits until all replicas execute operations.
+func (e *Env) AwaitAllServing(ctx context.Context) error {
 	for _, r := range e.Cluster.Replicas {
-		if err := e.serves(ctx, r); err != nil {
+		if err := e.awaitServing(ctx, r); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// notices waits until all running replicas in by suspect all replicas in whom, or have no connection to them. They
+// awaitSuspicion waits until all running replicas in by suspect all replicas in whom, or have no connection to them. They
 // will then have to finish the commands of those replicas.
-func (e *Env) notices(ctx context.Context, by, whom []*cluster.Replica) error {
-	for _, r := range by {
+func (e *Env) awaitSuspicion(ctx context.Context, observers, failed []*cluster.Replica) error {
+	for _, r := range observers {
 		for {
 			status, err := e.Load.Status(ctx, r.ID)
-			if err == nil && suspects(&status, whom) {
+			if err == nil && suspects(&status, failed) {
 				break
 			}
 			if !cluster.Sleep(ctx) {
@@ -111,8 +113,8 @@ func (e *Env) notices(ctx context.Context, by, whom []*cluster.Replica) error {
 	return nil
 }
 
-func suspects(status *server.Status, whom []*cluster.Replica) bool {
-	for _, r := range whom {
+func suspects(status *server.Status, failed []*cluster.Replica) bool {
+	for _, r := range failed {
 		if !slices.ContainsFunc(status.Peers, func(p clients.PeerStatus) bool {
 			return p.Replica == r.ID && (p.Suspected || !p.Up)
 		}) {
@@ -123,19 +125,19 @@ func suspects(status *server.Status, whom []*cluster.Replica) bool {
 }
 
 // others returns all other replicas.
-func (e *Env) others(than ...*cluster.Replica) []*cluster.Replica {
+func (e *Env) others(excluded ...*cluster.Replica) []*cluster.Replica {
 	return slices.DeleteFunc(slices.Clone(e.Cluster.Replicas), func(r *cluster.Replica) bool {
-		return slices.Contains(than, r)
+		return slices.Contains(excluded, r)
 	})
 }
 
-// victim returns a random replica.
-func (e *Env) victim() *cluster.Replica {
+// randomReplica returns a random replica.
+func (e *Env) randomReplica() *cluster.Replica {
 	return e.Cluster.Replicas[e.Random.IntN(len(e.Cluster.Replicas))]
 }
 
-// minority returns a random set of replicas that are allowed to fail at the same time. It is as large as possible.
-func (e *Env) minority() []*cluster.Replica {
+// randomMinority returns a random set of replicas that are allowed to fail at the same time. It is as large as possible.
+func (e *Env) randomMinority() []*cluster.Replica {
 	n := len(e.Cluster.Replicas)
 	var drawn []*cluster.Replica
 	for _, i := range e.Random.Perm(n)[:(n-1)/2] {
@@ -149,11 +151,11 @@ func site(r *cluster.Replica) int { return int(r.ID) - 1 }
 
 // All returns all failures that a cluster should survive.
 func All() []Failure {
-	return slices.Concat(crashes, pauses, networks, disks, []Failure{Chaos})
+	return slices.Concat(crashFailures, pauseFailures, networkFailures, diskFailures, []Failure{Chaos})
 }
 
-// Named returns the failure with the given name.
-func Named(name string) Failure {
+// ByName returns the failure with the given name.
+func ByName(name string) Failure {
 	for _, f := range All() {
 		if f.Name == name {
 			return f
@@ -164,14 +166,14 @@ func Named(name string) Failure {
 
 // Chaos causes several random failures, one after the other.
 var Chaos = Failure{Name: "chaos", Network: true, Inject: func(ctx context.Context, e *Env) error {
-	candidates := slices.Concat(crashes, pauses, networks)
+	candidates := slices.Concat(crashFailures, pauseFailures, networkFailures)
 	for range 5 {
 		drawn := candidates[e.Random.IntN(len(candidates))]
 		e.Faults["drawn failures"]++
 		if err := drawn.Inject(ctx, e); err != nil {
 			return fmt.Errorf("in %s: %w", drawn.Name, err)
 		}
-		if err := e.work(ctx); err != nil {
+		if err := e.awaitProgress(ctx); err != nil {
 			return fmt.Errorf("after %s: %w", drawn.Name, err)
 		}
 	}
@@ -189,7 +191,7 @@ var Rollback = Failure{Name: "rollback", Inject: func(ctx context.Context, e *En
 			return err
 		}
 	}
-	if err := errors.Join(e.Cluster.Start(ctx), e.work(ctx)); err != nil {
+	if err := errors.Join(e.Cluster.Start(ctx), e.awaitProgress(ctx)); err != nil {
 		return err
 	}
 	if err := e.Cluster.KillAll(); err != nil {
@@ -201,15 +203,15 @@ var Rollback = Failure{Name: "rollback", Inject: func(ctx context.Context, e *En
 		}
 		e.Faults["old copies"]++
 	}
-	return errors.Join(e.Cluster.Start(ctx), e.work(ctx))
+	return errors.Join(e.Cluster.Start(ctx), e.awaitProgress(ctx))
 }}
 
 // KillUnexpectedly kills a replica without telling the test, as if it had crashed because of a bug. The test should
 // detect this.
 var KillUnexpectedly = Failure{Name: "unexpected-kill", Inject: func(ctx context.Context, e *Env) error {
 	e.Faults["unexpected kills"]++
-	return errors.Join(e.victim().KillUnexpectedly(), e.work(ctx), e.AllServe(ctx))
+	return errors.Join(e.randomReplica().KillUnexpectedly(), e.awaitProgress(ctx), e.AwaitAllServing(ctx))
 }}
 
 // healed repairs a failure. It returns the errors of both steps.
-func healed(hurt error, heal func() error) error { return errors.Join(hurt, heal()) }
+func healed(injectErr error, heal func() error) error { return errors.Join(injectErr, heal()) }

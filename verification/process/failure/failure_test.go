@@ -18,15 +18,15 @@ func TestFaultsCheck(t *testing.T) {
 	}
 }
 
-// TestNames checks that the names of failures are unique, because they identify the scenarios.
-func TestNames(t *testing.T) {
+// TestNamesAreUnique checks that the names of failures are unique, because they identify the scenarios.
+func TestNamesAreUnique(t *testing.T) {
 	seen := map[string]bool{}
 	for _, f := range All() {
 		if f.Name == "" || f.Inject == nil || seen[f.Name] {
 			t.Errorf("%q has no unique name, or does nothing", f.Name)
 		}
 		seen[f.Name] = true
-		if Named(f.Name).Name != f.Name {
+		if ByName(f.Name).Name != f.Name {
 			t.Errorf("%q is not found", f.Name)
 		}
 	}

@@ -10,29 +10,29 @@ import (
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
 
-// networks affect the paths between replicas, below QUIC.
-var networks = []Failure{
-	{Name: "loss", Network: true, Inject: lossy(wan.Link{Loss: 0.05}, lost)},
-	{Name: "duplicates", Network: true, Inject: lossy(wan.Link{Duplicate: 0.3}, duplicated)},
-	{Name: "bad-links", Network: true, Inject: lossy(
+// networkFailures affect the paths between replicas, below QUIC.
+var networkFailures = []Failure{
+	{Name: "loss", Network: true, Inject: degradeLinks(wan.Link{Loss: 0.05}, lost)},
+	{Name: "duplicates", Network: true, Inject: degradeLinks(wan.Link{Duplicate: 0.3}, duplicated)},
+	{Name: "bad-links", Network: true, Inject: degradeLinks(
 		wan.Link{Loss: 0.02, Duplicate: 0.1, Jitter: 20 * time.Millisecond}, lost, duplicated)},
 	{Name: "isolate-one", Network: true, Inject: func(ctx context.Context, e *Env) error {
-		return e.isolated(ctx, e.victim())
+		return e.isolateAndHeal(ctx, e.randomReplica())
 	}},
 	{Name: "isolate-minority", Network: true, Inject: func(ctx context.Context, e *Env) error {
-		return e.isolated(ctx, e.minority()...)
+		return e.isolateAndHeal(ctx, e.randomMinority()...)
 	}},
 	{Name: "split-all", Network: true, Inject: splitAll},
 	{Name: "cut-pair", Network: true, Inject: cutPair},
-	{Name: "deaf", Network: true, Inject: deaf},
-	{Name: "mute", Network: true, Inject: mute},
-	{Name: "flapping", Network: true, Inject: flapping},
+	{Name: "deaf", Network: true, Inject: dropIncoming},
+	{Name: "mute", Network: true, Inject: dropOutgoing},
+	{Name: "flapping", Network: true, Inject: flapLinks},
 }
 
 // counter is one of the emulator's counters.
 type counter struct {
 	name string
-	of   func(s wan.Stats) uint64
+	read func(s wan.Stats) uint64
 }
 
 var (
@@ -41,49 +41,49 @@ var (
 	dropped    = counter{"datagrams cut", func(s wan.Stats) uint64 { return s.Cut }}
 )
 
-// datagramsHurt is the number of datagrams that a failure should affect.
-const datagramsHurt = 50
+// affectedDatagramsMin is the number of datagrams that a failure should affect.
+const affectedDatagramsMin = 50
 
-// hurt waits until each counter has increased by datagramsHurt, and records the number of affected datagrams.
-func (e *Env) hurt(ctx context.Context, before wan.Stats, counters ...counter) error {
+// awaitAffectedDatagrams waits until each counter has increased by affectedDatagramsMin, and records the number of affected datagrams.
+func (e *Env) awaitAffectedDatagrams(ctx context.Context, before wan.Stats, counters ...counter) error {
 	for _, c := range counters {
-		began := c.of(before)
-		for c.of(e.Cluster.Network.Stats()) < began+datagramsHurt {
+		began := c.read(before)
+		for c.read(e.Cluster.Network.Stats()) < began+affectedDatagramsMin {
 			if !cluster.Sleep(ctx) {
 				return fmt.Errorf("too few %s: %w", c.name, context.Cause(ctx))
 			}
 		}
-		e.Faults[c.name] += int(c.of(e.Cluster.Network.Stats()) - began)
+		e.Faults[c.name] += int(c.read(e.Cluster.Network.Stats()) - began)
 	}
 	return nil
 }
 
-// whole repairs the network and waits until all replicas execute operations.
-func (e *Env) whole(ctx context.Context, hurt error) error {
-	if err := healed(hurt, e.Cluster.Network.Heal); err != nil {
+// healNetwork repairs the network and waits until all replicas execute operations.
+func (e *Env) healNetwork(ctx context.Context, injectErr error) error {
+	if err := healed(injectErr, e.Cluster.Network.Heal); err != nil {
 		return err
 	}
-	return e.AllServe(ctx)
+	return e.AwaitAllServing(ctx)
 }
 
-// lossy changes the quality of all links for a while.
-func lossy(link wan.Link, counters ...counter) func(context.Context, *Env) error {
+// degradeLinks changes the quality of all links for a while.
+func degradeLinks(link wan.Link, counters ...counter) func(context.Context, *Env) error {
 	return func(ctx context.Context, e *Env) error {
 		before := e.Cluster.Network.Stats()
 		if err := e.Cluster.Network.SetLinks(link); err != nil {
 			return err
 		}
 		for range 8 {
-			if err := e.work(ctx); err != nil {
-				return e.whole(ctx, err)
+			if err := e.awaitProgress(ctx); err != nil {
+				return e.healNetwork(ctx, err)
 			}
 		}
-		return e.whole(ctx, e.hurt(ctx, before, counters...))
+		return e.healNetwork(ctx, e.awaitAffectedDatagrams(ctx, before, counters...))
 	}
 }
 
-// isolated disconnects each of the replicas from all other replicas. The remaining ones should be able to continue.
-func (e *Env) isolated(ctx context.Context, victims ...*cluster.Replica) error {
+// isolateAndHeal disconnects each of the replicas from all other replicas. The remaining ones should be able to continue.
+func (e *Env) isolateAndHeal(ctx context.Context, victims ...*cluster.Replica) error {
 	before := e.Cluster.Network.Stats()
 	for _, r := range victims {
 		if err := e.Cluster.Network.Isolate(site(r), true); err != nil {
@@ -91,8 +91,8 @@ func (e *Env) isolated(ctx context.Context, victims ...*cluster.Replica) error {
 		}
 		e.Faults["replicas isolated"]++
 	}
-	return e.whole(ctx, errors.Join(
-		e.notices(ctx, e.others(victims...), victims), e.work(ctx), e.hurt(ctx, before, dropped)))
+	return e.healNetwork(ctx, errors.Join(
+		e.awaitSuspicion(ctx, e.others(victims...), victims), e.awaitProgress(ctx), e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
 // splitAll cuts all replicas off from each other, so that there is no quorum.
@@ -104,15 +104,15 @@ func splitAll(ctx context.Context, e *Env) error {
 		}
 		e.Faults["replicas isolated"]++
 	}
-	var unnoticed error
+	var suspicionErr error
 	for _, r := range e.Cluster.Replicas {
-		unnoticed = errors.Join(unnoticed, e.notices(ctx, []*cluster.Replica{r}, e.others(r)))
+		suspicionErr = errors.Join(suspicionErr, e.awaitSuspicion(ctx, []*cluster.Replica{r}, e.others(r)))
 	}
-	return e.whole(ctx, errors.Join(unnoticed, e.hurt(ctx, before, dropped)))
+	return e.healNetwork(ctx, errors.Join(suspicionErr, e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
-// pair returns two random replicas.
-func (e *Env) pair() (a, b int) {
+// randomPair returns two random replicas.
+func (e *Env) randomPair() (a, b int) {
 	drawn := e.Random.Perm(len(e.Cluster.Replicas))
 	return drawn[0], drawn[1]
 }
@@ -121,20 +121,20 @@ func (e *Env) pair() (a, b int) {
 // can still be reached.
 func cutPair(ctx context.Context, e *Env) error {
 	before := e.Cluster.Network.Stats()
-	a, b := e.pair()
+	a, b := e.randomPair()
 	if err := e.Cluster.Network.Cut(a, b, true); err != nil {
 		return err
 	}
 	e.Faults["pairs cut"]++
 	one, other := e.Cluster.Replicas[a:a+1], e.Cluster.Replicas[b:b+1]
-	return e.whole(ctx, errors.Join(e.notices(ctx, one, other), e.notices(ctx, other, one), e.work(ctx),
-		e.serves(ctx, one[0]), e.serves(ctx, other[0]), e.hurt(ctx, before, dropped)))
+	return e.healNetwork(ctx, errors.Join(e.awaitSuspicion(ctx, one, other), e.awaitSuspicion(ctx, other, one), e.awaitProgress(ctx),
+		e.awaitServing(ctx, one[0]), e.awaitServing(ctx, other[0]), e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
-// mute drops all messages that a replica sends. The replica still receives messages. The other replicas should be
+// dropOutgoing drops all messages that a replica sends. The replica still receives messages. The other replicas should be
 // able to continue.
-func mute(ctx context.Context, e *Env) error {
-	before, r := e.Cluster.Network.Stats(), e.victim()
+func dropOutgoing(ctx context.Context, e *Env) error {
+	before, r := e.Cluster.Network.Stats(), e.randomReplica()
 	others := e.others(r)
 	for _, other := range others {
 		if err := e.Cluster.Network.CutOneWay(site(r), site(other), true); err != nil {
@@ -142,13 +142,13 @@ func mute(ctx context.Context, e *Env) error {
 		}
 		e.Faults["paths cut one way"]++
 	}
-	return e.whole(ctx, errors.Join(
-		e.notices(ctx, others, []*cluster.Replica{r}), e.work(ctx), e.hurt(ctx, before, dropped)))
+	return e.healNetwork(ctx, errors.Join(
+		e.awaitSuspicion(ctx, others, []*cluster.Replica{r}), e.awaitProgress(ctx), e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
-// deaf drops all messages to a replica, which can still send. The other replicas should be able to continue.
-func deaf(ctx context.Context, e *Env) error {
-	before, r := e.Cluster.Network.Stats(), e.victim()
+// dropIncoming drops all messages to a replica, which can still send. The other replicas should be able to continue.
+func dropIncoming(ctx context.Context, e *Env) error {
+	before, r := e.Cluster.Network.Stats(), e.randomReplica()
 	others := e.others(r)
 	for _, other := range others {
 		if err := e.Cluster.Network.CutOneWay(site(other), site(r), true); err != nil {
@@ -156,15 +156,15 @@ func deaf(ctx context.Context, e *Env) error {
 		}
 		e.Faults["paths cut one way"]++
 	}
-	return e.whole(ctx, errors.Join(
-		e.notices(ctx, []*cluster.Replica{r}, others), e.work(ctx), e.hurt(ctx, before, dropped)))
+	return e.healNetwork(ctx, errors.Join(
+		e.awaitSuspicion(ctx, []*cluster.Replica{r}, others), e.awaitProgress(ctx), e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
-// flapping repeatedly cuts random pairs, some of them in one direction only.
-func flapping(ctx context.Context, e *Env) error {
+// flapLinks repeatedly cuts random pairs, some of them in one direction only.
+func flapLinks(ctx context.Context, e *Env) error {
 	before := e.Cluster.Network.Stats()
 	for range 8 {
-		a, b := e.pair()
+		a, b := e.randomPair()
 		cut := e.Cluster.Network.Cut
 		if e.Random.IntN(3) == 0 {
 			cut = e.Cluster.Network.CutOneWay
@@ -180,5 +180,5 @@ func flapping(ctx context.Context, e *Env) error {
 			return err
 		}
 	}
-	return e.whole(ctx, errors.Join(e.work(ctx), e.hurt(ctx, before, dropped)))
+	return e.healNetwork(ctx, errors.Join(e.awaitProgress(ctx), e.awaitAffectedDatagrams(ctx, before, dropped)))
 }

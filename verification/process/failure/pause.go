@@ -9,29 +9,29 @@ import (
 
 // These failures stop processes with SIGSTOP. It looks as if they had crashed, but then they continue with outdated
 // information.
-var pauses = []Failure{
+var pauseFailures = []Failure{
 	{Name: "pause-one", Inject: func(ctx context.Context, e *Env) error {
-		return e.paused(ctx, e.victim())
+		return e.pauseAndResume(ctx, e.randomReplica())
 	}},
 	{Name: "pause-minority", Inject: func(ctx context.Context, e *Env) error {
-		return e.paused(ctx, e.minority()...)
+		return e.pauseAndResume(ctx, e.randomMinority()...)
 	}},
 	{Name: "pause-all", Inject: func(ctx context.Context, e *Env) error {
-		return e.paused(ctx, e.Cluster.Replicas...)
+		return e.pauseAndResume(ctx, e.Cluster.Replicas...)
 	}},
 	{Name: "pause-then-kill", Inject: pauseThenKill},
-	{Name: "stutter", Inject: stutter},
+	{Name: "stutter", Inject: pauseRepeatedly},
 }
 
-// paused stops replicas, waits until the other replicas have noticed this and are working again, and resumes them.
-func (e *Env) paused(ctx context.Context, victims ...*cluster.Replica) error {
+// pauseAndResume stops replicas, waits until the other replicas have noticed this and are working again, and resumes them.
+func (e *Env) pauseAndResume(ctx context.Context, victims ...*cluster.Replica) error {
 	var errs []error
 	for _, r := range victims {
 		errs = append(errs, r.Pause(ctx))
 		e.Faults["pauses"]++
 	}
 	if others := e.others(victims...); len(others) > 0 && errors.Join(errs...) == nil {
-		errs = append(errs, e.notices(ctx, others, victims), e.work(ctx), e.failOver(ctx, victims))
+		errs = append(errs, e.awaitSuspicion(ctx, others, victims), e.awaitProgress(ctx), e.awaitFailover(ctx, victims))
 	}
 	for _, r := range victims {
 		errs = append(errs, r.Resume())
@@ -40,7 +40,7 @@ func (e *Env) paused(ctx context.Context, victims ...*cluster.Replica) error {
 		return err
 	}
 	for _, r := range victims {
-		if err := e.serves(ctx, r); err != nil {
+		if err := e.awaitServing(ctx, r); err != nil {
 			return err
 		}
 	}
@@ -49,21 +49,21 @@ func (e *Env) paused(ctx context.Context, victims ...*cluster.Replica) error {
 
 // pauseThenKill kills a paused replica, to ensure that the messages that it has received are never processed.
 func pauseThenKill(ctx context.Context, e *Env) error {
-	r := e.victim()
+	r := e.randomReplica()
 	if err := r.Pause(ctx); err != nil {
 		return err
 	}
 	e.Faults["pauses"]++
-	if err := e.work(ctx); err != nil {
+	if err := e.awaitProgress(ctx); err != nil {
 		return errors.Join(err, r.Resume())
 	}
-	return e.killed(ctx, r)
+	return e.killAndRestart(ctx, r)
 }
 
-// stutter makes a replica slow by pausing it most of the time, but never long enough to be suspected. The other
+// pauseRepeatedly makes a replica slow by pausing it most of the time, but never long enough to be suspected. The other
 // replicas must not have to wait for it forever.
-func stutter(ctx context.Context, e *Env) error {
-	r := e.victim()
+func pauseRepeatedly(ctx context.Context, e *Env) error {
+	r := e.randomReplica()
 	for range 30 {
 		if err := r.Pause(ctx); err != nil {
 			return err
@@ -77,5 +77,5 @@ func stutter(ctx context.Context, e *Env) error {
 		}
 		cluster.Sleep(ctx)
 	}
-	return errors.Join(e.work(ctx), e.serves(ctx, r))
+	return errors.Join(e.awaitProgress(ctx), e.awaitServing(ctx, r))
 }

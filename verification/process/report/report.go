@@ -33,8 +33,8 @@ const (
 	pageFile    = "history.html"
 )
 
-// drawTime limits the search for the orders in the HTML page.
-const drawTime = 20 * time.Second
+// visualizeTimeout limits the search for the orders in the HTML page.
+const visualizeTimeout = 20 * time.Second
 
 // Write writes the report to its directory.
 func (r Report) Write() error {
@@ -46,12 +46,12 @@ func (r Report) Write() error {
 	return errors.Join(
 		os.WriteFile(filepath.Join(r.Dir, readmeFile), []byte(text), 0o600),
 		r.writeHistory(),
-		r.Verdict.Visualize(filepath.Join(r.Dir, pageFile), drawTime),
+		r.Verdict.Visualize(filepath.Join(r.Dir, pageFile), visualizeTimeout),
 	)
 }
 
-// line is an operation in the history file, as text and in the encodings of internal/wire.
-type line struct {
+// operationJSON is an operation in the history file, as text and in the encodings of internal/wire.
+type operationJSON struct {
 	Client  int           `json:"client"`
 	Call    time.Duration `json:"call"`
 	Return  time.Duration `json:"return"`
@@ -72,7 +72,7 @@ func (r Report) writeHistory() error {
 	slices.SortStableFunc(ordered, func(a, b history.Operation) int { return cmp.Compare(a.Call, b.Call) })
 	for i := range ordered {
 		o := &ordered[i]
-		l := line{
+		l := operationJSON{
 			Client: o.Client, Call: o.Call, Return: o.Return, Text: o.String(), Op: wire.AppendOp(nil, &o.Op),
 			Unknown: o.Outcome == wire.OutcomeUnknown,
 		}

@@ -24,26 +24,26 @@ import (
 // replica is available again. Operations usually take much less.
 const operationTimeout = 5 * time.Second
 
-// Load is a running load. Except for Stop and ReadAll, its methods are safe for concurrent use.
+// Load is a running load. Except for Stop and ReadAtEachReplica, its methods are safe for concurrent use.
 type Load struct {
-	profile  Profile
-	began    time.Time
-	recorder history.Recorder
-	clients  []*clients.Client // one for each site
-	served   []atomic.Int64    // successful operations, by the replica that led them
-	roamed   []atomic.Int64    // successful operations of the roaming workers, by site
-	unknown  atomic.Int64
-	refused  atomic.Int64 // number of operations that were not applied
-	fault    atomic.Pointer[error]
-	stop     context.CancelFunc
-	workers  sync.WaitGroup
+	profile       Profile
+	began         time.Time
+	recorder      history.Recorder
+	clients       []*clients.Client // one for each site
+	served        []atomic.Int64    // successful operations, by the replica that led them
+	roamingServed []atomic.Int64    // successful operations of the roaming workers, by site
+	unknown       atomic.Int64
+	refused       atomic.Int64 // number of operations that were not applied
+	violation     atomic.Pointer[error]
+	stop          context.CancelFunc
+	workers       sync.WaitGroup
 }
 
 // Start connects the clients of all sites and starts the workers.
 func Start(ctx context.Context, c *cluster.Cluster, p Profile, seed uint64) (*Load, error) {
 	n := len(c.Replicas)
 	l := &Load{
-		profile: p, began: time.Now(), served: make([]atomic.Int64, epaxos.VotersMax), roamed: make([]atomic.Int64, n),
+		profile: p, began: time.Now(), served: make([]atomic.Int64, epaxos.VotersMax), roamingServed: make([]atomic.Int64, n),
 	}
 	ctx, l.stop = context.WithCancel(ctx)
 	for _, r := range c.Replicas {
@@ -64,7 +64,7 @@ func Start(ctx context.Context, c *cluster.Cluster, p Profile, seed uint64) (*Lo
 				w.replica = epaxos.ReplicaID(i + 1)
 			}
 			number++
-			l.workers.Go(func() { w.work(ctx) })
+			l.workers.Go(func() { w.run(ctx) })
 		}
 	}
 	return l, nil
@@ -101,19 +101,19 @@ func (l *Load) AwaitAt(ctx context.Context, id epaxos.ReplicaID, n int) error {
 // AwaitRoaming waits until n more operations of the roaming workers at a replica's site have succeeded, at any
 // replica. If that replica has failed, this shows that the workers have switched to other ones.
 func (l *Load) AwaitRoaming(ctx context.Context, id epaxos.ReplicaID, n int) error {
-	who := fmt.Sprintf("for clients at the site of replica %d all replicas", id)
-	return l.await(ctx, n, who, func() int { return int(l.roamed[id-1].Load()) })
+	subject := fmt.Sprintf("for clients at the site of replica %d all replicas", id)
+	return l.await(ctx, n, subject, func() int { return int(l.roamingServed[id-1].Load()) })
 }
 
-func (l *Load) await(ctx context.Context, n int, who string, count func() int) error {
+func (l *Load) await(ctx context.Context, n int, subject string, count func() int) error {
 	began := count()
 	for count() < began+n {
-		if fault := l.fault.Load(); fault != nil {
+		if fault := l.violation.Load(); fault != nil {
 			return *fault
 		}
 		if !cluster.Sleep(ctx) {
 			return fmt.Errorf("violation of progress: %s executed only %d of %d operations in time: %w",
-				who, count()-began, n, context.Cause(ctx))
+				subject, count()-began, n, context.Cause(ctx))
 		}
 	}
 	return nil
@@ -123,7 +123,7 @@ func (l *Load) await(ctx context.Context, n int, who string, count func() int) e
 func (l *Load) Stop() error {
 	l.stop()
 	l.workers.Wait()
-	if fault := l.fault.Load(); fault != nil {
+	if fault := l.violation.Load(); fault != nil {
 		return *fault
 	}
 	return nil
@@ -157,13 +157,13 @@ func (l *Load) Elapsed() time.Duration { return time.Since(l.began) }
 // Operations returns the history so far.
 func (l *Load) Operations() []history.Operation { return l.recorder.Operations() }
 
-// ReadAll reads all keys at each replica. The reads are added to the history.
-func (l *Load) ReadAll(ctx context.Context) error {
+// ReadAtEachReplica reads all keys at each replica. The reads are added to the history.
+func (l *Load) ReadAtEachReplica(ctx context.Context) error {
 	return l.readKeys(ctx, l.keys(), func(site int) epaxos.ReplicaID { return epaxos.ReplicaID(site + 1) })
 }
 
-// ReadSome reads all keys from each site, at any replica. The reads are added to the history.
-func (l *Load) ReadSome(ctx context.Context) error {
+// ReadFromEachSite reads all keys from each site, at any replica. The reads are added to the history.
+func (l *Load) ReadFromEachSite(ctx context.Context) error {
 	return l.readKeys(ctx, l.keys(), func(int) epaxos.ReplicaID { return 0 })
 }
 
@@ -177,12 +177,12 @@ func (l *Load) keys() (keys []string) {
 
 func (l *Load) readKeys(ctx context.Context, keys []string, at func(site int) epaxos.ReplicaID) error {
 	var reading sync.WaitGroup
-	errs := make([]error, readers*len(l.clients))
+	errs := make([]error, readersPerSite*len(l.clients))
 	for i := range errs {
-		site := i / readers
+		site := i / readersPerSite
 		w := &worker{load: l, client: l.clients[site], number: -1 - i, replica: at(site)}
 		reading.Go(func() {
-			for j := i % readers; j < len(keys) && errs[i] == nil; j += readers {
+			for j := i % readersPerSite; j < len(keys) && errs[i] == nil; j += readersPerSite {
 				errs[i] = w.read(ctx, keys[j])
 			}
 		})
@@ -191,14 +191,14 @@ func (l *Load) readKeys(ctx context.Context, keys []string, at func(site int) ep
 	return errors.Join(errs...)
 }
 
-// readers is the number of concurrent readers at each replica.
-const readers = 16
+// readersPerSite is the number of concurrent readers at each replica.
+const readersPerSite = 16
 
 // read reads a key. It is repeated until it succeeds, because an attempt might time out on a busy machine.
 func (w *worker) read(ctx context.Context, key string) error {
 	for {
 		op := get(key)
-		err := w.do(ctx, &op)
+		err := w.execute(ctx, &op)
 		if err == nil {
 			return nil
 		}
@@ -223,19 +223,19 @@ func (l *Load) Status(ctx context.Context, id epaxos.ReplicaID) (server.Status, 
 // CheckCoverage returns an error if the load did not include all kinds of operations.
 func (l *Load) CheckCoverage() error {
 	families := map[string]int{}
-	var won, lost int // conditions that held or did not
+	var held, failed int // conditions that held or did not
 	for _, o := range l.Operations() {
 		if o.Outcome != wire.OutcomeApplied {
 			continue
 		}
-		family, _, _ := strings.Cut(nameOf(&o.Op), "/")
+		family, _, _ := strings.Cut(firstKey(&o.Op), "/")
 		families[family]++
 		switch {
 		case o.Op.Kind == wire.OpCompareAndSet && o.Result.Status == wire.OpOK,
 			o.Op.Kind == wire.OpTxn && len(o.Op.Compares) > 0 && o.Result.Succeeded:
-			won++
+			held++
 		case o.Op.Kind == wire.OpCompareAndSet || o.Op.Kind == wire.OpTxn && len(o.Op.Compares) > 0:
-			lost++
+			failed++
 		}
 	}
 	conditional := false
@@ -243,16 +243,16 @@ func (l *Load) CheckCoverage() error {
 		if families[share.Family.Name] == 0 {
 			return fmt.Errorf("the load did not use the keys of %s", share.Family.Name)
 		}
-		conditional = conditional || share.Family.Name == guarded.Name
+		conditional = conditional || share.Family.Name == compareAndSet.Name
 	}
-	if conditional && (won == 0 || lost == 0) {
-		return fmt.Errorf("%d conditions held and %d did not: there must be some of each", won, lost)
+	if conditional && (held == 0 || failed == 0) {
+		return fmt.Errorf("%d conditions held and %d did not: there must be some of each", held, failed)
 	}
 	return nil
 }
 
-// nameOf returns the key of an operation. For a transaction, it returns the first one.
-func nameOf(op *wire.Op) string {
+// firstKey returns the key of an operation. For a transaction, it returns the first one.
+func firstKey(op *wire.Op) string {
 	if op.Kind == wire.OpTxn {
 		return string(op.Then[0].Key)
 	}
@@ -261,27 +261,27 @@ func nameOf(op *wire.Op) string {
 
 // worker is a client in a closed loop. Only its own goroutine should use it.
 type worker struct {
-	load     *Load
-	client   *clients.Client
-	number   int
-	site     int
-	replica  epaxos.ReplicaID // the only replica it uses; 0 selects the nearest available one
-	random   *rand.Rand
-	values   int
-	versions map[string]uint64 // last version of each key that it has seen
+	load       *Load
+	client     *clients.Client
+	number     int
+	site       int
+	replica    epaxos.ReplicaID // the only replica it uses; 0 selects the nearest available one
+	random     *rand.Rand
+	valueCount int
+	versions   map[string]uint64 // last version of each key that it has seen
 }
 
-func (w *worker) work(ctx context.Context) {
+func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		op := w.draw()
+		op := w.nextOp()
 		// Wait for the last operation, because a result is more useful for the checker than an unknown outcome.
-		if err := w.do(context.WithoutCancel(ctx), &op); err != nil {
+		if err := w.execute(context.WithoutCancel(ctx), &op); err != nil {
 			cluster.Sleep(ctx) // operations can fail immediately
 		}
 	}
 }
 
-func (w *worker) draw() wire.Op {
+func (w *worker) nextOp() wire.Op {
 	sum := 0
 	for _, share := range w.load.profile.Mix {
 		sum += share.Weight
@@ -289,55 +289,55 @@ func (w *worker) draw() wire.Op {
 	n := w.random.IntN(sum)
 	for _, share := range w.load.profile.Mix {
 		if n -= share.Weight; n < 0 {
-			return share.Family.draw(w)
+			return share.Family.nextOp(w)
 		}
 	}
 	panic("the profile has no weights")
 }
 
-// value returns a unique value.
-func (w *worker) value() []byte {
-	w.values++
-	value := fmt.Appendf(nil, "%d.%d.", w.number, w.values)
+// uniqueValue returns a unique value.
+func (w *worker) uniqueValue() []byte {
+	w.valueCount++
+	value := fmt.Appendf(nil, "%d.%d.", w.number, w.valueCount)
 	longest := max(w.load.profile.ValueBytes-len(value), 0)
 	return append(value, strings.Repeat("v", w.random.IntN(longest+1))...)
 }
 
-// do executes an operation. Unless it was not applied, it is added to the history.
-func (w *worker) do(ctx context.Context, op *wire.Op) error {
+// execute executes an operation. Unless it was not applied, it is added to the history.
+func (w *worker) execute(ctx context.Context, op *wire.Op) error {
 	l := w.load
 	o := history.Operation{Client: w.number, Op: *op, Call: time.Since(l.began)}
-	result, by, err := w.ask(ctx, op)
+	result, leader, err := w.send(ctx, op)
 	o.Return, o.Outcome, o.Result = time.Since(l.began), wire.OutcomeUnknown, result
 	switch {
 	case err == nil:
 		o.Outcome = wire.OutcomeApplied
-		l.served[by-1].Add(1)
+		l.served[leader-1].Add(1)
 		if w.replica == 0 {
-			l.roamed[w.site].Add(1)
+			l.roamingServed[w.site].Add(1)
 		}
-		w.see(op, &result)
+		w.recordVersions(op, &result)
 	case clients.OutcomeOf(err) == clients.NotApplied:
 		l.refused.Add(1)
-		return l.inspect(err)
+		return l.recordUnexpected(err)
 	default: // also if it was applied, because we do not know the result
 		l.unknown.Add(1)
 	}
 	l.recorder.Add(o)
-	return l.inspect(err)
+	return l.recordUnexpected(err)
 }
 
-// inspect records an error that a fault cannot explain. It returns err.
-func (l *Load) inspect(err error) error {
+// recordUnexpected records an error that a fault cannot explain. It returns err.
+func (l *Load) recordUnexpected(err error) error {
 	failed, ok := errors.AsType[*clients.Error](err)
 	if err != nil && (!ok || failed.Code == clients.CodeInvalid || failed.Code == clients.CodeProtocol) {
-		broken := fmt.Errorf("violation of integrity: a valid request failed: %w", err)
-		l.fault.CompareAndSwap(nil, &broken)
+		violation := fmt.Errorf("violation of integrity: a valid request failed: %w", err)
+		l.violation.CompareAndSwap(nil, &violation)
 	}
 	return err
 }
 
-func (w *worker) ask(ctx context.Context, op *wire.Op) (wire.Result, epaxos.ReplicaID, error) {
+func (w *worker) send(ctx context.Context, op *wire.Op) (wire.Result, epaxos.ReplicaID, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(w.load.profile.Timeout, operationTimeout))
 	defer cancel()
 	reply, err := w.client.Raw().Start(ctx, clients.Request{
@@ -353,8 +353,8 @@ func (w *worker) ask(ctx context.Context, op *wire.Op) (wire.Result, epaxos.Repl
 	return result, reply.Replica, nil
 }
 
-// see stores the versions in a result.
-func (w *worker) see(op *wire.Op, result *wire.Result) {
+// recordVersions stores the versions in a result.
+func (w *worker) recordVersions(op *wire.Op, result *wire.Result) {
 	if w.versions == nil {
 		return
 	}
@@ -375,7 +375,7 @@ func (w *worker) see(op *wire.Op, result *wire.Result) {
 func (l *Load) Describe() string {
 	var served []string
 	for i := range l.served {
-		if n := l.served[i].Load(); n > 0 || i < len(l.roamed) {
+		if n := l.served[i].Load(); n > 0 || i < len(l.roamingServed) {
 			served = append(served, fmt.Sprint(n))
 		}
 	}

@@ -34,8 +34,8 @@ type Share struct {
 type Family struct {
 	Name string
 	// Keys that each replica reads at the end.
-	Keys []string
-	draw func(w *worker) wire.Op
+	Keys   []string
+	nextOp func(w *worker) wire.Op
 }
 
 var (
@@ -44,7 +44,7 @@ var (
 	// These registers are rarely shared, so commands can use the fast path.
 	coldRegister = registers("cold", 200)
 	// These are counters. If an increment is lost or duplicated, the next result is wrong.
-	counter = Family{Name: "counter", Keys: names("counter", 3), draw: func(w *worker) wire.Op {
+	counter = Family{Name: "counter", Keys: numberedKeys("counter", 3), nextOp: func(w *worker) wire.Op {
 		key := pick(w.random, counterKeys)
 		if w.random.IntN(4) == 0 {
 			return get(key)
@@ -52,19 +52,19 @@ var (
 		return wire.Op{Kind: wire.OpIncrement, Key: []byte(key), Delta: 1 - int64(w.random.IntN(3))*2}
 	}}
 	// These values are only set if they have not changed since they were read.
-	guarded = Family{Name: "guarded", Keys: guardedKeys, draw: func(w *worker) wire.Op {
-		key := pick(w.random, guardedKeys)
+	compareAndSet = Family{Name: "guarded", Keys: compareAndSetKeys, nextOp: func(w *worker) wire.Op {
+		key := pick(w.random, compareAndSetKeys)
 		if w.random.IntN(5) == 0 {
 			return get(key)
 		}
 		return wire.Op{
-			Kind: wire.OpCompareAndSet, Key: []byte(key), Value: w.value(), Compares: []wire.Compare{{
+			Kind: wire.OpCompareAndSet, Key: []byte(key), Value: w.uniqueValue(), Compares: []wire.Compare{{
 				Target: wire.CompareVersion, Relation: wire.Equal, Version: w.versions[key],
 			}},
 		}
 	}}
 	// These keys are created and deleted.
-	scratch = Family{Name: "scratch", Keys: scratchKeys, draw: func(w *worker) wire.Op {
+	scratch = Family{Name: "scratch", Keys: scratchKeys, nextOp: func(w *worker) wire.Op {
 		key := pick(w.random, scratchKeys)
 		switch w.random.IntN(4) {
 		case 0:
@@ -72,38 +72,38 @@ var (
 		case 1:
 			return get(key)
 		default:
-			return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: w.value()}
+			return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: w.uniqueValue()}
 		}
 	}}
 	// These are transfers between accounts, on condition that the accounts have not changed, and reads of all accounts.
-	account = Family{Name: "account", Keys: accountKeys, draw: drawAccount}
+	account = Family{Name: "account", Keys: accountKeys, nextOp: nextAccountOp}
 )
 
 var (
-	counterKeys = names("counter", 3)
-	guardedKeys = names("guarded", 2)
-	scratchKeys = names("scratch", 30)
-	accountKeys = names("account", 4)
+	counterKeys       = numberedKeys("counter", 3)
+	compareAndSetKeys = numberedKeys("guarded", 2)
+	scratchKeys       = numberedKeys("scratch", 30)
+	accountKeys       = numberedKeys("account", 4)
 )
 
 var (
 	Mixed = Profile{Name: "mixed", Pinned: 2, Roaming: 3, ValueBytes: 64, Mix: []Share{
-		{coldRegister, 35}, {hotRegister, 20}, {counter, 15}, {guarded, 10}, {scratch, 8}, {account, 12},
+		{coldRegister, 35}, {hotRegister, 20}, {counter, 15}, {compareAndSet, 10}, {scratch, 8}, {account, 12},
 	}}
 	Hot = Profile{Name: "hot", Pinned: 2, Roaming: 4, ValueBytes: 16, Mix: []Share{
-		{hotRegister, 55}, {counter, 25}, {guarded, 10}, {account, 10},
+		{hotRegister, 55}, {counter, 25}, {compareAndSet, 10}, {account, 10},
 	}}
 	Cold = Profile{Name: "cold", Pinned: 4, Roaming: 4, ValueBytes: 256, Mix: []Share{
 		{coldRegister, 90}, {scratch, 10},
 	}}
-	// Followers only has roaming workers, so it can be used if replicas are removed.
-	Followers = Profile{Name: "followers", Roaming: 5, ValueBytes: 64, Mix: Mixed.Mix, Timeout: time.Minute}
-	Large     = Profile{Name: "large", Pinned: 1, Roaming: 2, ValueBytes: 64 << 10, Mix: []Share{
+	// RoamingOnly only has roaming workers, so it can be used if replicas are removed.
+	RoamingOnly = Profile{Name: "followers", Roaming: 5, ValueBytes: 64, Mix: Mixed.Mix, Timeout: time.Minute}
+	Large       = Profile{Name: "large", Pinned: 1, Roaming: 2, ValueBytes: 64 << 10, Mix: []Share{
 		{coldRegister, 60}, {hotRegister, 20}, {scratch, 20},
 	}}
 )
 
-func names(family string, n int) []string {
+func numberedKeys(family string, n int) []string {
 	keys := make([]string, n)
 	for i := range keys {
 		keys[i] = fmt.Sprintf("%s/%d", family, i)
@@ -116,17 +116,17 @@ func pick(random *rand.Rand, keys []string) string { return keys[random.IntN(len
 func get(key string) wire.Op { return wire.Op{Kind: wire.OpGet, Key: []byte(key)} }
 
 func registers(name string, n int) Family {
-	keys := names(name, n)
-	return Family{Name: name, Keys: keys, draw: func(w *worker) wire.Op {
+	keys := numberedKeys(name, n)
+	return Family{Name: name, Keys: keys, nextOp: func(w *worker) wire.Op {
 		key := pick(w.random, keys)
 		if w.random.IntN(2) == 0 {
 			return get(key)
 		}
-		return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: w.value()}
+		return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: w.uniqueValue()}
 	}}
 }
 
-func drawAccount(w *worker) wire.Op {
+func nextAccountOp(w *worker) wire.Op {
 	i := w.random.IntN(len(accountKeys))
 	from, to := accountKeys[i], accountKeys[(i+1+w.random.IntN(len(accountKeys)-1))%len(accountKeys)]
 	switch w.random.IntN(6) {

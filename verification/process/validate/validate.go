@@ -13,11 +13,11 @@ import (
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
 
-// searchTime limits each search for a valid order.
-const searchTime = 40 * time.Second
+// searchTimeout limits each search for a valid order.
+const searchTimeout = 40 * time.Second
 
-// pictureTime limits the additional search after a violation has been found.
-const pictureTime = 5 * time.Second
+// visualizeTimeout limits the additional search after a violation has been found.
+const visualizeTimeout = 5 * time.Second
 
 // History checks that a history is linearizable. If there is an error, a report is returned as well.
 //
@@ -26,32 +26,32 @@ const pictureTime = 5 * time.Second
 // the check fails.
 func History(operations []history.Operation) (history.Report, error) {
 	report, err := history.CheckOrder(operations)
-	if err := judged(report, err); err != nil {
+	if err := verdictError(report, err); err != nil {
 		// If the search finds the same violation in time, its report contains a picture.
-		if searched, err := history.Check(operations, pictureTime); err == nil && searched.Verdict == history.Illegal {
+		if searched, err := history.Check(operations, visualizeTimeout); err == nil && searched.Verdict == history.Illegal {
 			report = searched
 		}
 		return report, err
 	}
-	report, err = history.Check(operations, searchTime)
+	report, err = history.Check(operations, searchTimeout)
 	if err != nil || report.Verdict != history.Undecided {
-		return report, judged(report, err)
+		return report, verdictError(report, err)
 	}
 	for _, part := range history.SplitByKey(operations) {
-		one, err := history.Check(part, searchTime)
-		if err := judged(one, err); err != nil {
+		one, err := history.Check(part, searchTimeout)
+		if err := verdictError(one, err); err != nil {
 			return one, err
 		}
 	}
 	return report, nil
 }
 
-func judged(report history.Report, err error) error {
+func verdictError(report history.Report, err error) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("the history cannot be checked: %w", err)
 	case report.Verdict == history.Undecided:
-		return fmt.Errorf("the history of %q could not be decided in %v: %s", report.Key, searchTime, report.Detail)
+		return fmt.Errorf("the history of %q could not be decided in %v: %s", report.Key, searchTimeout, report.Detail)
 	case report.Verdict == history.Illegal:
 		return fmt.Errorf("violation of linearizability: %q: %s", report.Key, report.Detail)
 	}

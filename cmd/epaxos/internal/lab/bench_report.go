@@ -65,7 +65,7 @@ func (b *benchmark) printProgress(s bench.SecondStats) {
 		note = "  (warm-up)"
 	}
 	fmt.Fprintf(b.Env.Stderr, "%7.1fs %8d/s  p50 %s  p99 %s  max %s  open %d  errors %d%s\n", s.At.Seconds(), s.Answers,
-		cli.FormatMillis(s.P50), cli.FormatMillis(s.P99), cli.FormatMillis(s.Max), s.Open, s.Errors, note)
+		cli.FormatMillis(s.P50), cli.FormatMillis(s.P99), cli.FormatMillis(s.Max), s.InFlight, s.Errors, note)
 }
 
 // report prints the results and writes the files.
@@ -271,7 +271,7 @@ func (b *benchmark) jsonReport(o *bench.Outcome, result *measure.Result, resolve
 	ms := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 	for _, s := range o.Seconds {
 		d.Seconds = append(d.Seconds, benchSecondJSON{
-			At: ms(s.At) / 1000, Answers: s.Answers, Errors: s.Errors, Open: s.Open,
+			At: ms(s.At) / 1000, Answers: s.Answers, Errors: s.Errors, Open: s.InFlight,
 			P50: ms(s.P50), P99: ms(s.P99), Max: ms(s.Max),
 		})
 	}
@@ -307,7 +307,7 @@ func (b *benchmark) htmlReport(o *bench.Outcome, r *measure.Result) report.Repor
 	for _, s := range o.Seconds {
 		at := fmt.Sprintf("%.1f", s.At.Seconds())
 		timeline.Table.Rows = append(timeline.Table.Rows, []string{at, strconv.Itoa(s.Answers), strconv.Itoa(s.Errors),
-			strconv.Itoa(s.Open), cli.FormatMillis(s.P50), cli.FormatMillis(s.P99), cli.FormatMillis(s.Max)})
+			strconv.Itoa(s.InFlight), cli.FormatMillis(s.P50), cli.FormatMillis(s.P99), cli.FormatMillis(s.Max)})
 		answers.X, answers.Y = append(answers.X, s.At.Seconds()), append(answers.Y, float64(s.Answers))
 	}
 	rate.Series = []report.Series{answers}

@@ -16,32 +16,32 @@ import (
 	"github.com/epaxos/epaxos/verification/process/validate"
 )
 
-var lifeFlag = flag.Int("life", 0, "operations between two membership changes in TestLife; 0 runs a shorter test")
+var lifeFlag = flag.Int("life", 0, "operations between two membership changes; 0 runs a shorter test")
 
-// life is a cluster with membership changes under load.
-type life struct {
-	t       *testing.T
-	cluster *cluster.Cluster
-	load    *traffic.Load
-	between int
-	began   time.Duration // start of the current step, on the clock of the load
+// resizeRun is a cluster with membership changes under load.
+type resizeRun struct {
+	t                 *testing.T
+	cluster           *cluster.Cluster
+	load              *traffic.Load
+	operationsPerStep int
+	began             time.Duration // start of the current step, on the clock of the load
 }
 
-// TestLife grows a cluster of real processes from 3 to 5 and 7 replicas and shrinks it to 3 replicas, none of which
+// TestResizeUnderLoad grows a cluster of real processes from 3 to 5 and 7 replicas and shrinks it to 3 replicas, none of which
 // is an original one. It also replaces a replica that was killed. All of this is done under load. No operation should
 // fail, no acknowledged data should be lost, and clients should follow the changes.
-func TestLife(t *testing.T) {
+func TestResizeUnderLoad(t *testing.T) {
 	voters, between := 5, 200
 	if *lifeFlag > 0 {
 		voters, between = 7, *lifeFlag
 	} else {
 		longtest.Only(t, "starts seven processes under load")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience+10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout+10*time.Minute)
 	defer cancel()
-	l := &life{t: t, cluster: startCluster(t, 3), between: between}
+	l := &resizeRun{t: t, cluster: startCluster(t, 3), operationsPerStep: between}
 	var err error
-	if l.load, err = traffic.Start(ctx, l.cluster, traffic.Followers, 1); err != nil {
+	if l.load, err = traffic.Start(ctx, l.cluster, traffic.RoamingOnly, 1); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -68,18 +68,18 @@ func TestLife(t *testing.T) {
 	if unknown, refused := l.load.Unknown(), l.load.Refused(); unknown+refused > 0 {
 		t.Errorf("violation of progress: %d requests failed, and the outcome of %d is unknown", refused, unknown)
 	}
-	l.judge(ctx, voters)
+	l.checkFinalState(ctx, voters)
 }
 
 // step changes the cluster while the load continues, and logs the longest operation.
-func (l *life) step(ctx context.Context, what string, do func() error) {
+func (l *resizeRun) step(ctx context.Context, what string, do func() error) {
 	l.t.Helper()
 	began, completed := l.load.Elapsed(), l.load.Completed()
 	if err := do(); err != nil {
 		l.t.Fatalf("%s: %v", what, err)
 	}
 	took := l.load.Elapsed() - began
-	if err := l.load.Await(ctx, l.between); err != nil {
+	if err := l.load.Await(ctx, l.operationsPerStep); err != nil {
 		l.t.Fatalf("%s: %v", what, err)
 	}
 	pause, at := l.load.LongestPause(began)
@@ -89,38 +89,38 @@ func (l *life) step(ctx context.Context, what string, do func() error) {
 }
 
 // remove removes a replica. Its process should exit by itself and log the reason.
-func (l *life) remove(ctx context.Context, id int) error {
+func (l *resizeRun) remove(ctx context.Context, id int) error {
 	r := l.cluster.Replicas[id-1]
-	r.MayEnd()
-	if ran, err := l.cluster.Command(ctx, "member", "remove", fmt.Sprint(id)); err != nil || ran.Code != 0 {
-		return errors.Join(err, ran.Err())
+	r.AllowExit()
+	if result, err := l.cluster.Command(ctx, "member", "remove", fmt.Sprint(id)); err != nil || result.Code != 0 {
+		return errors.Join(err, result.Err())
 	}
 	code, err := r.Wait(ctx)
 	if err != nil {
 		return err
 	}
 	log, err := os.ReadFile(r.LogFile)
-	if err == nil && (code != cluster.Retired || !strings.Contains(string(log), "the replica was removed from its cluster")) {
+	if err == nil && (code != cluster.ExitRetired || !strings.Contains(string(log), "the replica was removed from its cluster")) {
 		err = fmt.Errorf("replica %d was removed and exited with code %d:\n%s", id, code, log)
 	}
 	return err
 }
 
-// judge checks the cluster when it is idle. There should be three replicas left, with the same state.
-func (l *life) judge(ctx context.Context, voters int) {
+// checkFinalState checks the cluster when it is idle. There should be three replicas left, with the same state.
+func (l *resizeRun) checkFinalState(ctx context.Context, voters int) {
 	l.t.Helper()
 	if err := l.load.Stop(); err != nil {
 		l.t.Error(err)
 	}
 	left := append(append([]*cluster.Replica(nil), l.cluster.Replicas[voters-3:voters-1]...), l.cluster.Replicas[voters])
-	l.cluster.Keep(left)
-	if err := l.load.ReadSome(ctx); err != nil {
+	l.cluster.SetReplicas(left)
+	if err := l.load.ReadFromEachSite(ctx); err != nil {
 		l.t.Error(err)
 	}
 	if err := l.load.Close(); err != nil { // otherwise clients extend their sessions while the replicas stop
 		l.t.Error(err)
 	}
-	if _, err := l.cluster.AwaitEqual(ctx); err != nil {
+	if _, err := l.cluster.AwaitConvergence(ctx); err != nil {
 		l.t.Error(err)
 	}
 	state, err := validate.States(ctx, l.cluster)

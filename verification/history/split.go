@@ -11,10 +11,10 @@ import (
 // true, because the parts contain neither the conditions of transactions nor their atomicity. However, it is possible
 // to search each part separately.
 func SplitByKey(operations []Operation) [][]Operation {
-	keys, all := map[string][]Operation{}, universe(operations)
+	keys, all := map[string][]Operation{}, allKeys(operations)
 	for i := range operations {
-		for _, o := range operations[i].single() {
-			for _, o := range o.spread(all) {
+		for _, o := range operations[i].splitTxn() {
+			for _, o := range o.splitRange(all) {
 				keys[string(o.Op.Key)] = append(keys[string(o.Op.Key)], o)
 			}
 		}
@@ -31,8 +31,8 @@ func SplitByKey(operations []Operation) [][]Operation {
 	return parts
 }
 
-// single splits a transaction into its operations. Other operations are returned unchanged.
-func (o *Operation) single() []Operation {
+// splitTxn splits a transaction into its operations. Other operations are returned unchanged.
+func (o *Operation) splitTxn() []Operation {
 	if o.Op.Kind != wire.OpTxn {
 		return []Operation{*o}
 	}
@@ -58,10 +58,10 @@ func (o *Operation) single() []Operation {
 	return all
 }
 
-// spread splits an operation on a range into operations on single keys. It is equivalent to read a range or to read
+// splitRange splits an operation on a range into operations on single keys. It is equivalent to read a range or to read
 // each key in it, including those that were absent. If a range was deleted, any of its keys might have been deleted,
 // since the result only contains their number.
-func (o Operation) spread(all []string) []Operation {
+func (o Operation) splitRange(all []string) []Operation {
 	if !o.Op.Kind.Ranged() {
 		return []Operation{o}
 	}
@@ -76,7 +76,7 @@ func (o Operation) spread(all []string) []Operation {
 	complete := o.Outcome == wire.OutcomeApplied && uint64(len(pairs)) == o.Result.Count
 	var each []Operation
 	for _, name := range all {
-		if !within(name, o.Op.Key, end) {
+		if !inRange(name, o.Op.Key, end) {
 			continue
 		}
 		one := o

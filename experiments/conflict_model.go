@@ -1,0 +1,117 @@
+package experiments
+
+import (
+	"cmp"
+	"math"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/epaxos/epaxos/experiments/measure"
+)
+
+// conflictModel predicts the latency of EPaxos* commands in milliseconds if some of them use a shared key. It only uses
+// round trips and request rates. It does not simulate messages, turns or windows.
+//
+// A command takes the round trip to the nearest fast quorum, and the syncs of the voters and of the
+// leader's commit. It conflicts with a command of another region if that one reaches a member of the quorum first but
+// reaches the command's leader too late. The command then also needs the round trip to the nearest slow quorum. In both
+// cases, it waits for the commits of its direct dependencies. We ignore indirect dependencies.
+type conflictModel struct {
+	share                    float64 // of requests that use the shared key
+	rate                     float64 // of these requests, in each region, per millisecond
+	fastLatency, slowLatency []float64
+	oneWay                   [][]float64 // one-way delays
+	conflictWindow           [][]float64 // [i][j]: how long after i sends, a command of j can still reach i's quorum first
+	slowPathChance           []float64   // probability that a command on the shared key takes the slow path
+	rand                     *rand.Rand
+}
+
+func newConflictModel(p *measure.Point) *conflictModel {
+	n := p.Replicas
+	m := &conflictModel{
+		share: p.Workload.Conflict / 100, rate: p.Workload.Conflict / 100 * p.Workload.Load.Rate / 1000,
+		rand: measure.NewStream(p.StreamSeed(), measure.StreamPlan, 0), conflictWindow: make([][]float64, n),
+	}
+	q, sync := p.Protocol.Quorums(n), measure.Millis(p.Emulation.Sync)
+	jitterFactor := 1 + p.Emulation.Jitter/200
+	for i := range n {
+		fast := jitterFactor*p.Profile.NearestQuorumRTT(i, q.Fast) + 2*sync
+		m.fastLatency = append(m.fastLatency, fast)
+		m.slowLatency = append(m.slowLatency, fast+jitterFactor*p.Profile.NearestQuorumRTT(i, q.Accept)+sync)
+		delays := make([]float64, n)
+		for j := range n {
+			delays[j] = jitterFactor * p.Profile.RTT[i][j] / 2
+		}
+		m.oneWay = append(m.oneWay, delays)
+	}
+	for i := range n {
+		m.conflictWindow[i] = make([]float64, n)
+		expected := 0.0
+		for j := range n {
+			if j == i {
+				continue
+			}
+			m.conflictWindow[i][j] = math.Inf(-1)
+			for _, voter := range nearestQuorum(m.oneWay[i], q.Fast)[1:] {
+				m.conflictWindow[i][j] = max(m.conflictWindow[i][j], m.oneWay[i][voter]-m.oneWay[j][voter])
+			}
+			expected += m.rate * max(0, m.conflictWindow[i][j]+m.oneWay[j][i])
+		}
+		m.slowPathChance = append(m.slowPathChance, 1-math.Exp(-expected))
+	}
+	return m
+}
+
+// nearestQuorum returns the columns of the nearest quorum, ordered by distance. The first is the replica itself.
+func nearestQuorum(delays []float64, size int) []int {
+	order := make([]int, len(delays))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(delays[a], delays[b]) })
+	return order[:size]
+}
+
+// planSamples is the number of simulated commands on the shared key.
+const planSamples = 4000
+
+// quantiles returns the median and the 99th percentile over all commands of a region.
+func (m *conflictModel) quantiles(region int) (p50, p99 float64) {
+	shared := make([]float64, planSamples)
+	for i := range shared {
+		shared[i] = m.sampleLatency(region)
+	}
+	slices.Sort(shared)
+	at := func(quantile float64) float64 {
+		// Commands on other keys take the fast path, which is always the fastest.
+		if rank := (quantile - (1 - m.share)) / m.share; m.share > 0 && rank > 0 {
+			return shared[min(int(rank*planSamples), planSamples-1)]
+		}
+		return m.fastLatency[region]
+	}
+	return at(0.5), at(0.99)
+}
+
+// sampleLatency simulates one command on the shared key, with random concurrent commands of other regions.
+func (m *conflictModel) sampleLatency(region int) float64 {
+	took, waits := m.fastLatency[region], 0.0
+	for other := range m.fastLatency {
+		// Commands sent before this time have been committed everywhere.
+		sent := -m.slowLatency[other] - m.oneWay[other][region]
+		for {
+			sent += m.rand.ExpFloat64() / m.rate
+			if sent > m.conflictWindow[region][other] {
+				break
+			}
+			if other != region && sent > -m.oneWay[other][region] {
+				took = m.slowLatency[region]
+			}
+			decided := m.fastLatency[other]
+			if m.rand.Float64() < m.slowPathChance[other] {
+				decided = m.slowLatency[other]
+			}
+			waits = max(waits, sent+decided+m.oneWay[other][region])
+		}
+	}
+	return max(took, waits)
+}

@@ -1,0 +1,352 @@
+package virtual
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/internal/events"
+)
+
+// These are the intervals of the emulated server. They should be equal to the defaults of the real one.
+const (
+	tickInterval = 20 * time.Millisecond
+	pingInterval = 250 * time.Millisecond
+	SuspectAfter = time.Second
+)
+
+// simulation is the state of one run.
+type simulation struct {
+	point  measure.Point
+	now    time.Duration
+	events events.Queue
+	hosts  []*host
+	links  [][]link
+	load   *load
+	meter  *measure.Meter
+	err    error
+}
+
+// host is a replica with its emulated machine.
+type host struct {
+	column        int
+	replica       protocol // nil after a crash
+	turnScheduled bool     // a turn is scheduled
+	inbox         []func(protocol)
+	lastHeard     []time.Duration
+	suspected     []bool
+}
+
+// link is one direction between two sites.
+type link struct {
+	rand        *rand.Rand
+	delay       time.Duration
+	lastArrival time.Duration // when the last frame arrives
+}
+
+func newSimulation(p measure.Point) (*simulation, error) {
+	if err := p.Validate(); err != nil {
+		return nil, err
+	}
+	sim := &simulation{point: p}
+	sim.meter = measure.NewMeter(&sim.point)
+	for i := range p.Replicas {
+		row := make([]link, p.Replicas)
+		for j := range row {
+			row[j] = link{rand: measure.NewStream(p.StreamSeed(), measure.StreamLink, i<<8|j), delay: p.Profile.OneWay(i, j)}
+		}
+		sim.links = append(sim.links, row)
+		sim.hosts = append(sim.hosts, &host{
+			column: i, lastHeard: make([]time.Duration, p.Replicas), suspected: make([]bool, p.Replicas),
+		})
+	}
+	var err error
+	sim.load, err = newLoad(sim)
+	return sim, err
+}
+
+// RunPoint is the Runner for virtual time.
+func RunPoint(ctx context.Context, p measure.Point) (measure.Result, error) {
+	m, err := simulate(ctx, p)
+	if err != nil {
+		return measure.Result{}, err
+	}
+	return m.Result(), nil
+}
+
+// simulate executes a point.
+func simulate(ctx context.Context, p measure.Point) (*measure.Meter, error) {
+	sim, err := newSimulation(p)
+	if err != nil {
+		return nil, err
+	}
+	for i := range sim.hosts {
+		sim.startReplica(i)
+	}
+	sim.load.start()
+	if p.Fault.Crash != 0 {
+		sim.events.Add(sim.meter.CrashAt(), sim.crashSite)
+	}
+	err = sim.processEvents(ctx, p.Warmup+p.Duration+measure.DrainTimeout, func() bool {
+		return sim.now >= p.Warmup+p.Duration && sim.load.inFlight == 0
+	})
+	sim.meter.Finish()
+	return sim.meter, err
+}
+
+// processEvents processes events until the given time, or until done returns true.
+func (sim *simulation) processEvents(ctx context.Context, until time.Duration, done func() bool) error {
+	for steps := 0; sim.err == nil && !done(); steps++ {
+		if steps%4096 == 0 && ctx.Err() != nil {
+			return ctx.Err()
+		}
+		at, run := sim.events.Next(until)
+		if run == nil {
+			break
+		}
+		sim.now = at
+		run()
+	}
+	return sim.err
+}
+
+// startReplica starts a replica.
+func (sim *simulation) startReplica(i int) {
+	h := sim.hosts[i]
+	var err error
+	if h.replica, err = sim.newReplica(h); err != nil {
+		sim.err = fmt.Errorf("start replica %d: %w", i+1, err)
+		return
+	}
+	sim.events.Add(sim.now+time.Duration(i)*tickInterval/time.Duration(sim.point.Replicas), func() { sim.tick(h) })
+	sim.sendHeartbeats(h)
+}
+
+func (sim *simulation) newReplica(h *host) (protocol, error) {
+	p := &sim.point
+	members := measure.NewMembership(p.Replicas)
+	id := members.Voters[h.column]
+	r := measure.NewStream(p.StreamSeed(), measure.StreamCore, 1<<8|h.column)
+	if p.Protocol.Family == "epaxos" {
+		members.F, members.E = p.Protocol.F, p.Protocol.E
+		e, err := newEgalitarian(id, members, p.Tuning, r)
+		if err != nil {
+			return nil, err
+		}
+		e.sizes = func(component int) { sim.meter.CountComponent(h.column, component) }
+		return e, nil
+	}
+	config := p.PaxosConfig()
+	config.ID, config.Membership, config.StartNumber, config.Rand = id, members, 1, r
+	l, err := newPaxosReplica(config)
+	if err != nil {
+		return nil, err
+	}
+	l.core.Restored(sim.now)
+	return l, nil
+}
+
+// tick updates suspicions and the core's clock.
+func (sim *simulation) tick(h *host) {
+	if h.replica == nil {
+		return
+	}
+	sim.enqueue(h, func(r protocol) {
+		for j := range h.lastHeard {
+			suspected := sim.now-h.lastHeard[j] >= SuspectAfter
+			if j != h.column && suspected != h.suspected[j] {
+				h.suspected[j] = suspected
+				r.suspect(sim.now, j, suspected)
+			}
+		}
+		r.tick(sim.now)
+	})
+	sim.events.Add(sim.now+tickInterval, func() { sim.tick(h) })
+}
+
+// sendHeartbeats emulates the transport's heartbeats. They are not counted, because they are the same for all protocols.
+func (sim *simulation) sendHeartbeats(h *host) {
+	if h.replica == nil {
+		return
+	}
+	for _, other := range sim.hosts {
+		if other != h {
+			sim.events.Add(sim.now+sim.links[h.column][other.column].delay, func() { other.lastHeard[h.column] = sim.now })
+		}
+	}
+	sim.events.Add(sim.now+pingInterval, func() { sim.sendHeartbeats(h) })
+}
+
+// enqueue adds an input to the next turn of the replica.
+func (sim *simulation) enqueue(h *host, do func(protocol)) {
+	h.inbox = append(h.inbox, do)
+	if !h.turnScheduled {
+		// All inputs that arrive at the same instant should be included in the turn.
+		h.turnScheduled = true
+		sim.events.Add(sim.now, func() { sim.turn(h) })
+	}
+}
+
+// turn processes all waiting inputs.
+func (sim *simulation) turn(h *host) {
+	if h.replica == nil {
+		return
+	}
+	inputs := h.inbox
+	h.inbox = nil
+	for _, do := range inputs {
+		do(h.replica)
+	}
+	sim.save(h, len(inputs))
+}
+
+// save saves the output of a turn. After the emulated delay, the messages are sent and the decisions executed.
+func (sim *simulation) save(h *host, inputs int) {
+	out := h.replica.ready()
+	e := &sim.point.Emulation
+	cost := time.Duration(inputs+len(out.messages)) * e.CPU
+	if out.sync {
+		cost += e.Sync
+		sim.meter.CountSync(sim.now, h.column, out.bytes)
+	}
+	if sim.point.Fault.Slow == h.column+1 && inputs+len(out.messages) > 0 {
+		cost += sim.point.Fault.SlowBy
+	}
+	if out.sync && e.Sync > 0 {
+		out.messages = sim.sendEarly(h, out.messages, cost-e.Sync)
+	}
+	if e, measures := h.replica.(*egalitarian); measures && out.sync {
+		e.core.ReportStall(sim.now, cost)
+	}
+	if cost == 0 {
+		sim.sendAndExecute(h, out)
+		return
+	}
+	sim.events.Add(sim.now+cost, func() {
+		if h.replica != nil {
+			sim.sendAndExecute(h, out)
+		}
+	})
+}
+
+// sendEarly sends the messages that do not have to wait for the sync after a delay, and returns the others.
+func (sim *simulation) sendEarly(h *host, messages []envelope, delay time.Duration) (rest []envelope) {
+	var early []envelope
+	rest = messages[:0]
+	for _, m := range messages {
+		if m.early {
+			early = append(early, m)
+		} else {
+			rest = append(rest, m)
+		}
+	}
+	if len(early) > 0 {
+		sim.events.Add(sim.now+delay, func() {
+			if h.replica != nil {
+				sim.send(h.column, early)
+			}
+		})
+	}
+	return rest
+}
+
+// sendAndExecute sends and executes after the delay.
+func (sim *simulation) sendAndExecute(h *host, out turnOutput) {
+	sim.send(h.column, out.messages)
+	answers, err := h.replica.execute(sim.now)
+	if err != nil {
+		sim.err = fmt.Errorf("replica %d: %w", h.column+1, err)
+		return
+	}
+	for i := range answers {
+		sim.load.handleAnswer(h.column, &answers[i])
+	}
+	switch {
+	case h.replica.busy():
+		sim.save(h, 0)
+	case len(h.inbox) > 0:
+		sim.events.Add(sim.now, func() { sim.turn(h) })
+	default:
+		h.turnScheduled = false
+	}
+}
+
+// frameOverhead is the size of a frame header in bytes.
+const frameOverhead = 6
+
+// send combines the messages of a turn for one replica into one frame.
+func (sim *simulation) send(from int, messages []envelope) {
+	for to := range sim.hosts {
+		var frame []any
+		bytes, background := 0, true
+		for i := range messages {
+			if messages[i].to != to {
+				continue
+			}
+			frame = append(frame, messages[i].message)
+			bytes += messages[i].bytes
+			background = background && messages[i].background
+			if !messages[i].background {
+				sim.meter.CountMessage(sim.now, from, to)
+			}
+		}
+		if len(frame) == 0 {
+			continue
+		}
+		if !background {
+			sim.meter.CountFrame(sim.now, bytes+frameOverhead)
+		}
+		sim.transmit(from, to, frame)
+	}
+}
+
+// transmit delivers a frame. Frames on a link arrive in order.
+func (sim *simulation) transmit(from, to int, frame []any) {
+	l := &sim.links[from][to]
+	e := &sim.point.Emulation
+	extraDelay := time.Duration(l.rand.Float64() * e.Jitter / 100 * float64(l.delay))
+	for l.rand.Float64()*100 < e.Loss {
+		extraDelay += 2*l.delay + 2*l.delay/8 // the sender detects the loss after 9/8 of a round trip
+	}
+	l.lastArrival = max(sim.now+l.delay+extraDelay, l.lastArrival)
+	sim.events.Add(l.lastArrival, func() { sim.deliver(from, to, frame) })
+}
+
+func (sim *simulation) deliver(from, to int, frame []any) {
+	h := sim.hosts[to]
+	h.lastHeard[from] = sim.now
+	if h.replica == nil {
+		return
+	}
+	for _, message := range frame {
+		sim.enqueue(h, func(r protocol) { r.step(sim.now, from, message) })
+	}
+}
+
+// crashSite stops the site that the point's Fault specifies.
+func (sim *simulation) crashSite() {
+	target := sim.point.Fault.Crash - 1
+	if sim.point.Fault.Crash < 0 {
+		target = sim.point.Succession()[0]
+		for i, h := range sim.hosts {
+			if h.replica != nil && h.replica.isLeader() {
+				target = i
+			}
+		}
+	}
+	sim.meter.RecordCrash(target)
+	sim.hosts[target].replica = nil
+	sim.load.stopRegion(target)
+}
+
+// propose sends a request to the replica of its region.
+func (sim *simulation) propose(h *host, id epaxos.ProposalID, request epaxos.Request, f epaxos.Footprint) {
+	sim.enqueue(h, func(r protocol) {
+		if err := r.propose(sim.now, id, request, f); err != nil {
+			sim.load.handleRefusal(id)
+		}
+	})
+}
