@@ -22,18 +22,18 @@ const (
 
 	// The following codes are used for requests that belong to a session:
 
-	CodeSessionGone     = Code(wire.CodeSessionExpired)  // the session expired or was closed
-	CodeSessionCovered  = Code(wire.CodeBelowCheckpoint) // the session no longer has a record of the request
-	CodeSessionWindow   = Code(wire.CodeBeyondWindow)    // the request number is too far ahead of the last checkpoint
+	CodeSessionGone     = Code(wire.CodeSessionGone)     // the session expired or was closed
+	CodeSessionCovered  = Code(wire.CodeSessionCovered)  // the session no longer has a record of the request
+	CodeSessionWindow   = Code(wire.CodeSessionWindow)   // the request number is too far ahead of the last checkpoint
 	CodeSettled         = Code(wire.CodeSettled)         // Client.Outcome has ruled out that the request takes effect
 	CodeRequestIDReused = Code(wire.CodeRequestIDReused) // the request ID already belongs to another request
 
-	CodeHistory = Code(wire.CodeWrongHistory) // a token or snapshot belongs to another history of the cluster
+	CodeHistory = Code(wire.CodeHistory) // a token or snapshot belongs to another history of the cluster
 
 	CodeSnapshotGone = Code(wire.CodeSnapshotGone) // no replica has the snapshot any more
 
 	CodeForbidden = Code(wire.CodeForbidden) // the user may not do this
-	CodeQuota     = Code(wire.CodeOverQuota) // the user has reached the storage quota
+	CodeQuota     = Code(wire.CodeQuota)     // the user has reached the storage quota
 
 	CodeOverBudget     = Code(wire.CodeOverBudget)     // the request would read, write and return more than 8 MiB
 	CodeTooManyRecords = Code(wire.CodeTooManyRecords) // the user has too many recorded results; matches ErrOverloaded

@@ -69,11 +69,11 @@ func (m *machine) do(request *gateway.Request) gateway.Answer {
 	switch results[0].Status {
 	case state.Executed:
 	case state.SessionGone:
-		answer.Code, answer.Outcome = wire.CodeSessionExpired, wire.OutcomeUnknown
+		answer.Code, answer.Outcome = wire.CodeSessionGone, wire.OutcomeUnknown
 	case state.BelowFloor:
-		answer.Code, answer.Outcome = wire.CodeBelowCheckpoint, wire.OutcomeUnknown
+		answer.Code, answer.Outcome = wire.CodeSessionCovered, wire.OutcomeUnknown
 	case state.BeyondWindow:
-		answer.Code, answer.Outcome = wire.CodeBeyondWindow, wire.OutcomeUnknown
+		answer.Code, answer.Outcome = wire.CodeSessionWindow, wire.OutcomeUnknown
 	case state.NeverApplied:
 		answer.Code, answer.Outcome = wire.CodeSettled, wire.OutcomeNotApplied
 	case state.RequestIDReused:

@@ -7,10 +7,10 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-func keysOf(n int) []epaxos.Footprint {
+func writeFootprints(n int) []epaxos.Footprint {
 	footprints := make([]epaxos.Footprint, n)
 	for i := range footprints {
-		footprints[i] = point(epaxos.Write, fmt.Sprintf("user/%08d", i*7919%n))
+		footprints[i] = keyFootprint(epaxos.Write, fmt.Sprintf("user/%08d", i*7919%n))
 	}
 	return footprints
 }
@@ -35,24 +35,24 @@ func benchmarkCommands(b *testing.B, index *Index, footprints []epaxos.Footprint
 	}
 }
 
-func BenchmarkHotKey(b *testing.B)       { benchmarkCommands(b, New(5), keysOf(1)) }
-func BenchmarkThousandKeys(b *testing.B) { benchmarkCommands(b, New(5), keysOf(1000)) }
-func BenchmarkMillionKeys(b *testing.B)  { benchmarkCommands(b, New(5), keysOf(1_000_000)) }
+func BenchmarkHotKey(b *testing.B)       { benchmarkCommands(b, New(5), writeFootprints(1)) }
+func BenchmarkThousandKeys(b *testing.B) { benchmarkCommands(b, New(5), writeFootprints(1000)) }
+func BenchmarkMillionKeys(b *testing.B)  { benchmarkCommands(b, New(5), writeFootprints(1_000_000)) }
 
 // BenchmarkThousandKeysWithRanges measures single keys in an index that is sorted because of an earlier range.
 func BenchmarkThousandKeysWithRanges(b *testing.B) {
 	index := New(5)
-	index.Above(span2(epaxos.Read, "a", "b"), nil)
-	benchmarkCommands(b, index, keysOf(1000))
+	index.Above(rangeFootprint(epaxos.Read, "a", "b"), nil)
+	benchmarkCommands(b, index, writeFootprints(1000))
 }
 
 // BenchmarkRangeOverMillionKeys measures Raise for a range of 1,000 neighbouring keys.
 func BenchmarkRangeOverMillionKeys(b *testing.B) {
 	index := New(5)
-	for i, footprint := range keysOf(1_000_000) {
+	for i, footprint := range writeFootprints(1_000_000) {
 		index.Insert(i%5, epaxos.Slot(1+i/5), footprint)
 	}
-	asked := span2(epaxos.Read, "user/00500000", "user/00501000")
+	asked := rangeFootprint(epaxos.Read, "user/00500000", "user/00501000")
 	into := make(epaxos.Dependencies, 5)
 	index.Raise(asked, into)
 	b.ReportAllocs()
@@ -65,7 +65,7 @@ func BenchmarkRangeOverMillionKeys(b *testing.B) {
 // BenchmarkAbove finds ten instances above a floor of 100,000 on one key.
 func BenchmarkAbove(b *testing.B) {
 	index := New(5)
-	footprint := point(epaxos.Write, "hot")
+	footprint := keyFootprint(epaxos.Write, "hot")
 	for i := range 100_000 {
 		index.Insert(0, epaxos.Slot(1+i), footprint)
 	}

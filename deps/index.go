@@ -9,21 +9,21 @@ import (
 
 // Index is the conflict index of one replica in one epoch. It is not safe for concurrent use.
 type Index struct {
-	all        []runs  // all instances, by column
-	everything history // instances that interfere with everything
-	spaces     []space // by epaxos.Space
+	all        []slotRuns   // all instances, by column
+	everything keyInstances // instances that interfere with everything
+	spaces     []spaceIndex // by epaxos.Space
 	floor      epaxos.Dependencies
-	sweep      cursor
+	sweep      sweepCursor
 }
 
 var _ epaxos.ConflictIndex = (*Index)(nil)
 
-// cursor is the position where the next call to Forget will continue.
-type cursor struct{ space, entry int }
+// sweepCursor is the position where the next call to Forget will continue.
+type sweepCursor struct{ space, entry int }
 
 // New returns an empty index for vectors with this number of columns, at most epaxos.VotersMax.
 func New(columns int) *Index {
-	return &Index{all: make([]runs, columns), floor: make(epaxos.Dependencies, columns)}
+	return &Index{all: make([]slotRuns, columns), floor: make(epaxos.Dependencies, columns)}
 }
 
 // Insert adds an instance with its initial footprint. It is a no-op if the instance already exists. The index will
@@ -36,7 +36,7 @@ func (x *Index) Insert(column int, slot epaxos.Slot, footprint epaxos.Footprint)
 	for i := range footprint {
 		access := &footprint[i]
 		if access.Mode == epaxos.Everything {
-			x.everything.record(column, slot, epaxos.Everything)
+			x.everything.insert(column, slot, epaxos.Everything)
 			continue
 		}
 		x.space(access.Space).insert(column, slot, access)
@@ -55,7 +55,7 @@ func (x *Index) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
 		access := &footprint[i]
 		if access.Mode == epaxos.Everything {
 			for column := range x.all {
-				into[column] = max(into[column], x.all[column].top())
+				into[column] = max(into[column], x.all[column].highest())
 			}
 			return
 		}
@@ -90,7 +90,7 @@ func (x *Index) Above(footprint epaxos.Footprint, floor epaxos.Dependencies) []e
 func (x *Index) allAbove(floor epaxos.Dependencies) []epaxos.Position {
 	var found []epaxos.Position
 	for column := range x.all {
-		found = x.all[column].above(column, at(floor, column), found)
+		found = x.all[column].above(column, slotAt(floor, column), found)
 	}
 	return found
 }
@@ -98,22 +98,22 @@ func (x *Index) allAbove(floor epaxos.Dependencies) []epaxos.Position {
 // Truncate removes instances up to floor, which must be the truncation vector G of the replica and must never decrease.
 // To spread the cost over several turns, one call will only look at the given number of keys and ranges. The next
 // call continues there. It returns true when it has reached the end and is going to start again.
-func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (round bool) {
+func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (done bool) {
 	x.floor.Raise(floor)
 	for column := range x.all {
-		x.all[column].forget(x.floor[column])
+		x.all[column].truncate(x.floor[column])
 	}
-	x.everything.forget(x.floor)
+	x.everything.truncate(x.floor)
 	const freeEntries = 64 // checking this many unused entries costs as much as one that is in use
 	for budget := entries * freeEntries; budget > 0; {
 		if x.sweep.space >= len(x.spaces) {
-			x.sweep = cursor{}
+			x.sweep = sweepCursor{}
 			return true
 		}
 		s := &x.spaces[x.sweep.space]
 		if x.sweep.entry >= s.used {
 			s.shrink()
-			x.sweep = cursor{space: x.sweep.space + 1}
+			x.sweep = sweepCursor{space: x.sweep.space + 1}
 			budget--
 			continue
 		}
@@ -121,7 +121,7 @@ func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (round bool) {
 		budget--
 		if e.inUse() {
 			budget -= freeEntries - 1
-			s.forget(e, x.floor)
+			s.truncate(e, x.floor)
 		}
 		x.sweep.entry++
 	}
@@ -132,14 +132,14 @@ func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (round bool) {
 func (x *Index) Len() int {
 	n := 0
 	for i := range x.spaces {
-		n += len(x.spaces[i].keys) + len(x.spaces[i].spans)
+		n += len(x.spaces[i].keys) + len(x.spaces[i].ranges)
 	}
 	return n
 }
 
-func (x *Index) space(id epaxos.Space) *space {
+func (x *Index) space(id epaxos.Space) *spaceIndex {
 	for len(x.spaces) <= int(id) {
-		x.spaces = append(x.spaces, newSpace(len(x.all)))
+		x.spaces = append(x.spaces, newSpaceIndex(len(x.all)))
 	}
 	return &x.spaces[id]
 }

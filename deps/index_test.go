@@ -8,11 +8,11 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-func point(mode epaxos.Mode, key string) epaxos.Footprint {
+func keyFootprint(mode epaxos.Mode, key string) epaxos.Footprint {
 	return epaxos.Footprint{{Mode: mode, Key: key}}
 }
 
-func span2(mode epaxos.Mode, from, to string) epaxos.Footprint {
+func rangeFootprint(mode epaxos.Mode, from, to string) epaxos.Footprint {
 	return epaxos.Footprint{{Mode: mode, Range: true, Key: from, End: to}}
 }
 
@@ -26,25 +26,25 @@ func TestRaise(t *testing.T) {
 		asked    epaxos.Footprint
 		meets    bool
 	}{
-		{"write write", point(epaxos.Write, "k"), point(epaxos.Write, "k"), true},
-		{"write read", point(epaxos.Write, "k"), point(epaxos.Read, "k"), true},
-		{"read read", point(epaxos.Read, "k"), point(epaxos.Read, "k"), false},
-		{"add add", point(epaxos.Add, "k"), point(epaxos.Add, "k"), false},
-		{"add read", point(epaxos.Add, "k"), point(epaxos.Read, "k"), true},
-		{"another key", point(epaxos.Write, "k"), point(epaxos.Write, "l"), false},
-		{"another space", point(epaxos.Write, "k"),
+		{"write write", keyFootprint(epaxos.Write, "k"), keyFootprint(epaxos.Write, "k"), true},
+		{"write read", keyFootprint(epaxos.Write, "k"), keyFootprint(epaxos.Read, "k"), true},
+		{"read read", keyFootprint(epaxos.Read, "k"), keyFootprint(epaxos.Read, "k"), false},
+		{"add add", keyFootprint(epaxos.Add, "k"), keyFootprint(epaxos.Add, "k"), false},
+		{"add read", keyFootprint(epaxos.Add, "k"), keyFootprint(epaxos.Read, "k"), true},
+		{"another key", keyFootprint(epaxos.Write, "k"), keyFootprint(epaxos.Write, "l"), false},
+		{"another space", keyFootprint(epaxos.Write, "k"),
 			epaxos.Footprint{{Mode: epaxos.Write, Space: epaxos.SpaceSession, Key: "k"}}, false},
-		{"range over point", point(epaxos.Write, "k"), span2(epaxos.Read, "a", "l"), true},
-		{"range ends before point", point(epaxos.Write, "k"), span2(epaxos.Read, "a", "k"), false},
-		{"range begins at point", point(epaxos.Write, "k"), span2(epaxos.Read, "k", "l"), true},
-		{"range without bound", point(epaxos.Write, "k"), span2(epaxos.Read, "a", ""), true},
-		{"point in range", span2(epaxos.Read, "a", "l"), point(epaxos.Write, "k"), true},
-		{"ranges that touch", span2(epaxos.Write, "a", "b"), span2(epaxos.Write, "b", "c"), false},
-		{"ranges that overlap", span2(epaxos.Write, "a", "c"), span2(epaxos.Write, "b", "d"), true},
-		{"ranges that read", span2(epaxos.Read, "a", "c"), span2(epaxos.Read, "b", "d"), false},
-		{"empty range", span2(epaxos.Write, "c", "a"), span2(epaxos.Write, "", ""), false},
-		{"everything over read", point(epaxos.Read, "k"), everything, true},
-		{"read under everything", everything, point(epaxos.Read, "k"), true},
+		{"range over point", keyFootprint(epaxos.Write, "k"), rangeFootprint(epaxos.Read, "a", "l"), true},
+		{"range ends before point", keyFootprint(epaxos.Write, "k"), rangeFootprint(epaxos.Read, "a", "k"), false},
+		{"range begins at point", keyFootprint(epaxos.Write, "k"), rangeFootprint(epaxos.Read, "k", "l"), true},
+		{"range without bound", keyFootprint(epaxos.Write, "k"), rangeFootprint(epaxos.Read, "a", ""), true},
+		{"point in range", rangeFootprint(epaxos.Read, "a", "l"), keyFootprint(epaxos.Write, "k"), true},
+		{"ranges that touch", rangeFootprint(epaxos.Write, "a", "b"), rangeFootprint(epaxos.Write, "b", "c"), false},
+		{"ranges that overlap", rangeFootprint(epaxos.Write, "a", "c"), rangeFootprint(epaxos.Write, "b", "d"), true},
+		{"ranges that read", rangeFootprint(epaxos.Read, "a", "c"), rangeFootprint(epaxos.Read, "b", "d"), false},
+		{"empty range", rangeFootprint(epaxos.Write, "c", "a"), rangeFootprint(epaxos.Write, "", ""), false},
+		{"everything over read", keyFootprint(epaxos.Read, "k"), everything, true},
+		{"read under everything", everything, keyFootprint(epaxos.Read, "k"), true},
 		{"everything twice", everything, everything, true},
 		{"no footprint", epaxos.Footprint{}, everything, false},
 	}
@@ -63,27 +63,27 @@ func TestRaise(t *testing.T) {
 	}
 }
 
-// TestEveryKeyCounts checks that Raise does not stop at the first key that interferes, since the second one has the
+// TestRaiseChecksEveryKey checks that Raise does not stop at the first key that interferes, since the second one has the
 // higher slot.
-func TestEveryKeyCounts(t *testing.T) {
+func TestRaiseChecksEveryKey(t *testing.T) {
 	index := New(1)
-	index.Insert(0, 5, point(epaxos.Write, "x"))
-	index.Insert(0, 9, point(epaxos.Write, "y"))
+	index.Insert(0, 5, keyFootprint(epaxos.Write, "x"))
+	index.Insert(0, 9, keyFootprint(epaxos.Write, "y"))
 	got := epaxos.Dependencies{0}
-	index.Raise(append(point(epaxos.Write, "x"), point(epaxos.Write, "y")...), got)
+	index.Raise(append(keyFootprint(epaxos.Write, "x"), keyFootprint(epaxos.Write, "y")...), got)
 	if got[0] != 9 {
 		t.Errorf("got %v, want 9", got)
 	}
 }
 
-// TestAboveNamesEachOnce checks that an instance that interferes on two keys is returned only once.
-func TestAboveNamesEachOnce(t *testing.T) {
+// TestAboveReturnsNoDuplicates checks that an instance that interferes on two keys is returned only once.
+func TestAboveReturnsNoDuplicates(t *testing.T) {
 	index := New(2)
-	both := append(point(epaxos.Write, "x"), point(epaxos.Write, "y")...)
+	both := append(keyFootprint(epaxos.Write, "x"), keyFootprint(epaxos.Write, "y")...)
 	for _, slot := range []epaxos.Slot{3, 1, 2, 3} {
 		index.Insert(1, slot, both)
 	}
-	index.Insert(0, 4, point(epaxos.Read, "x"))
+	index.Insert(0, 4, keyFootprint(epaxos.Read, "x"))
 	got := index.Above(both, epaxos.Dependencies{3, 1})
 	want := []epaxos.Position{{Column: 0, Slot: 4}, {Column: 1, Slot: 2}, {Column: 1, Slot: 3}}
 	if !slices.Equal(got, want) {
@@ -91,43 +91,43 @@ func TestAboveNamesEachOnce(t *testing.T) {
 	}
 }
 
-// TestForgetGoesRound checks that Forget continues where it stopped, does not exceed its limit, and reuses memory.
-func TestForgetGoesRound(t *testing.T) {
+// TestTruncateIsIncremental checks that Forget continues where it stopped, does not exceed its limit, and reuses memory.
+func TestTruncateIsIncremental(t *testing.T) {
 	index := New(1)
 	for i := range 1000 {
-		index.Insert(0, epaxos.Slot(1+i), point(epaxos.Write, string(rune('a'+i))))
+		index.Insert(0, epaxos.Slot(1+i), keyFootprint(epaxos.Write, string(rune('a'+i))))
 	}
 	index.Truncate(epaxos.Dependencies{900}, 500)
 	if n := index.Len(); n != 500 {
 		t.Errorf("after one step of 500: %d keys, want 500", n)
 	}
-	forgetAll(index, epaxos.Dependencies{900})
+	truncateFully(index, epaxos.Dependencies{900})
 	if n := index.Len(); n != 100 {
 		t.Errorf("after a round: %d keys, want 100", n)
 	}
-	blocks := len(index.spaces[0].entries)
+	blocks := len(index.spaces[0].blocks)
 	for i := range 900 {
-		index.Insert(0, epaxos.Slot(1001+i), point(epaxos.Write, string(rune('a'+i))))
+		index.Insert(0, epaxos.Slot(1001+i), keyFootprint(epaxos.Write, string(rune('a'+i))))
 	}
-	if n := len(index.spaces[0].entries); n != blocks {
+	if n := len(index.spaces[0].blocks); n != blocks {
 		t.Errorf("%d blocks after reuse, want %d", n, blocks)
 	}
-	index.Insert(0, 800, point(epaxos.Write, "late"))
+	index.Insert(0, 800, keyFootprint(epaxos.Write, "late"))
 	got := epaxos.Dependencies{900}
-	if index.Raise(point(epaxos.Write, "late"), got); got[0] != 900 {
+	if index.Raise(keyFootprint(epaxos.Write, "late"), got); got[0] != 900 {
 		t.Errorf("an instance below the floor came back: %v", got)
 	}
 }
 
-func TestRuns(t *testing.T) {
-	var r runs
+func TestSlotRunsMerge(t *testing.T) {
+	var r slotRuns
 	for _, slot := range []epaxos.Slot{5, 1, 3, 9, 2, 4, 3, 8, 5} {
 		r.add(slot)
 	}
-	if want := (runs{{1, 5}, {8, 9}}); !slices.Equal(r, want) {
+	if want := (slotRuns{{1, 5}, {8, 9}}); !slices.Equal(r, want) {
 		t.Errorf("got %v, want %v", r, want)
 	}
-	if r.forget(8); !slices.Equal(r, runs{{9, 9}}) {
+	if r.truncate(8); !slices.Equal(r, slotRuns{{9, 9}}) {
 		t.Errorf("after forgetting up to 8: %v", r)
 	}
 }
@@ -136,7 +136,7 @@ func TestRuns(t *testing.T) {
 func TestHotPathAllocatesNothing(t *testing.T) {
 	index := New(5)
 	into := make(epaxos.Dependencies, 5)
-	footprint := point(epaxos.Write, "hot")
+	footprint := keyFootprint(epaxos.Write, "hot")
 	slot := epaxos.Slot(0)
 	step := func() {
 		slot++
@@ -151,38 +151,38 @@ func TestHotPathAllocatesNothing(t *testing.T) {
 	}
 }
 
-// TestForgetGivesMemoryBack checks that memory is released after a million keys were removed, and that the remaining
+// TestTruncateReleasesMemory checks that memory is released after a million keys were removed, and that the remaining
 // keys still return the same results.
-func TestForgetGivesMemoryBack(t *testing.T) {
+func TestTruncateReleasesMemory(t *testing.T) {
 	const many = 100_000
 	index := New(1)
 	for slot := epaxos.Slot(1); slot <= many; slot++ {
-		index.Insert(0, slot, point(epaxos.Write, fmt.Sprint(slot)))
+		index.Insert(0, slot, keyFootprint(epaxos.Write, fmt.Sprint(slot)))
 	}
-	index.Insert(0, many+1, span2(epaxos.Write, "a", "c"))
-	index.Insert(0, many+2, point(epaxos.Write, "b"))
-	forgetAll(index, epaxos.Dependencies{many})
-	if s := &index.spaces[0]; len(s.entries) > 1 || index.Len() != 2 {
-		t.Errorf("violation of boundedness: %d blocks for %d keys", len(s.entries), index.Len())
+	index.Insert(0, many+1, rangeFootprint(epaxos.Write, "a", "c"))
+	index.Insert(0, many+2, keyFootprint(epaxos.Write, "b"))
+	truncateFully(index, epaxos.Dependencies{many})
+	if s := &index.spaces[0]; len(s.blocks) > 1 || index.Len() != 2 {
+		t.Errorf("violation of boundedness: %d blocks for %d keys", len(s.blocks), index.Len())
 	}
 	for key, want := range map[string]epaxos.Slot{"b": many + 2, "bb": many + 1, "x": 0} {
 		got := epaxos.Dependencies{0}
-		if index.Raise(point(epaxos.Read, key), got); got[0] != want {
+		if index.Raise(keyFootprint(epaxos.Read, key), got); got[0] != want {
 			t.Errorf("violation of visibility: %q meets %v, want %d", key, got, want)
 		}
 	}
 	got := epaxos.Dependencies{0}
-	if index.Raise(span2(epaxos.Read, "b", "z"), got); got[0] != many+2 {
+	if index.Raise(rangeFootprint(epaxos.Read, "b", "z"), got); got[0] != many+2 {
 		t.Errorf("violation of visibility: a range meets %v", got)
 	}
 }
 
-// TestForgetPassesOverFreeEntries checks that Forget is not slowed down permanently by unused entries.
-func TestForgetPassesOverFreeEntries(t *testing.T) {
+// TestTruncateSkipsFreeEntries checks that Forget is not slowed down permanently by unused entries.
+func TestTruncateSkipsFreeEntries(t *testing.T) {
 	const many = 100_000
 	index := New(1)
 	for slot := epaxos.Slot(1); slot <= many; slot++ {
-		index.Insert(0, slot, point(epaxos.Write, fmt.Sprint(slot)))
+		index.Insert(0, slot, keyFootprint(epaxos.Write, fmt.Sprint(slot)))
 	}
 	for floor := (epaxos.Dependencies{many}); index.Len() > 0; {
 		index.Truncate(floor, many)

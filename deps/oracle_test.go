@@ -13,16 +13,16 @@ import (
 
 // oracle is a simple and obviously correct index: a list of everything that has been inserted.
 type oracle struct {
-	inserted []inserted
+	inserted []oracleEntry
 }
 
-type inserted struct {
+type oracleEntry struct {
 	epaxos.Position
 	footprint epaxos.Footprint
 }
 
 func (o *oracle) Insert(column int, slot epaxos.Slot, footprint epaxos.Footprint) {
-	o.inserted = append(o.inserted, inserted{epaxos.Position{Column: column, Slot: slot}, footprint})
+	o.inserted = append(o.inserted, oracleEntry{epaxos.Position{Column: column, Slot: slot}, footprint})
 }
 
 func (o *oracle) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
@@ -83,7 +83,7 @@ func (g generator) footprint(t *rapid.T) epaxos.Footprint {
 	return rapid.SliceOfN(rapid.Custom(g.access), 0, 4).Draw(t, "footprint")
 }
 
-func slotsUpTo(t *rapid.T, highest int) epaxos.Dependencies {
+func drawVector(t *rapid.T, highest int) epaxos.Dependencies {
 	vector := make(epaxos.Dependencies, testColumns)
 	for i := range vector {
 		vector[i] = epaxos.Slot(rapid.IntRange(0, highest).Draw(t, "slot"))
@@ -102,7 +102,7 @@ func TestIndexAgreesWithTheOracle(t *testing.T) {
 }
 
 func checkAgainstOracle(t *rapid.T, g generator) {
-	index, slow := New(testColumns), &oracle{}
+	index, reference := New(testColumns), &oracle{}
 	footprints := make(map[epaxos.Position]epaxos.Footprint)
 	for range rapid.IntRange(1, 60).Draw(t, "steps") {
 		if rapid.IntRange(0, 2).Draw(t, "act") > 0 {
@@ -116,37 +116,37 @@ func checkAgainstOracle(t *rapid.T, g generator) {
 				footprints[p] = footprint
 			}
 			index.Insert(p.Column, p.Slot, footprint)
-			slow.Insert(p.Column, p.Slot, footprint)
+			reference.Insert(p.Column, p.Slot, footprint)
 			continue
 		}
-		compareAnswers(t, index, slow, g.footprint(t), slotsUpTo(t, 30))
-		compareAbove(t, index, slow, g.footprint(t), nil)
+		compareWithOracle(t, index, reference, g.footprint(t), drawVector(t, 30))
+		compareAbove(t, index, reference, g.footprint(t), nil)
 	}
 }
 
-func compareAnswers(t *rapid.T, index *Index, slow *oracle, footprint epaxos.Footprint, floor epaxos.Dependencies) {
+func compareWithOracle(t *rapid.T, index *Index, reference *oracle, footprint epaxos.Footprint, floor epaxos.Dependencies) {
 	got, want := floor.Clone(), floor.Clone()
 	index.Raise(footprint, got)
-	slow.Raise(footprint, want)
+	reference.Raise(footprint, want)
 	if !got.Equal(want) {
 		t.Fatalf("violation of visibility: raise %v by %v: got %v, want %v", floor, footprint, got, want)
 	}
-	compareAbove(t, index, slow, footprint, floor)
+	compareAbove(t, index, reference, footprint, floor)
 }
 
-func compareAbove(t *rapid.T, index *Index, slow *oracle, footprint epaxos.Footprint, floor epaxos.Dependencies) {
-	above, wanted := index.Above(footprint, floor), slow.Above(footprint, floor)
+func compareAbove(t *rapid.T, index *Index, reference *oracle, footprint epaxos.Footprint, floor epaxos.Dependencies) {
+	above, wanted := index.Above(footprint, floor), reference.Above(footprint, floor)
 	if !slices.Equal(above, wanted) {
 		t.Fatalf("violation of visibility: above %v of %v: got %.999v, want %.999v", floor, footprint, above, wanted)
 	}
 }
 
-// TestForgetChangesNothingAboveTheFloor checks that the results above the floor are the same as in an index from
+// TestTruncateChangesNothingAboveTheFloor checks that the results above the floor are the same as in an index from
 // which nothing has been removed.
-func TestForgetChangesNothingAboveTheFloor(t *testing.T) {
+func TestTruncateChangesNothingAboveTheFloor(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := generator{keys: 12, ranges: true}
-		index, slow := New(testColumns), &oracle{}
+		index, reference := New(testColumns), &oracle{}
 		floor := make(epaxos.Dependencies, testColumns)
 		next := make([]epaxos.Slot, testColumns)
 		for range rapid.IntRange(1, 80).Draw(t, "steps") {
@@ -157,24 +157,24 @@ func TestForgetChangesNothingAboveTheFloor(t *testing.T) {
 				}
 				index.Truncate(floor, rapid.IntRange(0, 600).Draw(t, "entries"))
 			case 1:
-				compareAnswers(t, index, slow, g.footprint(t), raised(floor, slotsUpTo(t, 30)))
+				compareWithOracle(t, index, reference, g.footprint(t), union(floor, drawVector(t, 30)))
 			default:
 				column := rapid.IntRange(0, testColumns-1).Draw(t, "column")
 				next[column]++
 				footprint := g.footprint(t)
 				index.Insert(column, next[column], footprint)
-				slow.Insert(column, next[column], footprint)
+				reference.Insert(column, next[column], footprint)
 			}
 		}
-		forgetAll(index, next)
+		truncateFully(index, next)
 		if n := index.Len(); n != 0 {
 			t.Fatalf("%d keys remembered after everything was forgotten", n)
 		}
 	})
 }
 
-// forgetAll finishes the current pass through the index and does another one.
-func forgetAll(index *Index, floor epaxos.Dependencies) {
+// truncateFully finishes the current pass through the index and does another one.
+func truncateFully(index *Index, floor epaxos.Dependencies) {
 	for range 2 {
 		for !index.Truncate(floor, 100) {
 			continue
@@ -182,7 +182,7 @@ func forgetAll(index *Index, floor epaxos.Dependencies) {
 	}
 }
 
-func raised(a, b epaxos.Dependencies) epaxos.Dependencies {
+func union(a, b epaxos.Dependencies) epaxos.Dependencies {
 	a = a.Clone()
 	a.Raise(b)
 	return a
@@ -193,7 +193,7 @@ func TestManyKeysUnderRanges(t *testing.T) {
 	const keys = 3 * chunkEntries
 	for _, early := range []bool{true, false} {
 		t.Run(fmt.Sprintf("ordered from the start=%t", early), func(t *testing.T) {
-			index, slow := New(testColumns), &oracle{}
+			index, reference := New(testColumns), &oracle{}
 			if early {
 				index.Above(epaxos.Footprint{{Mode: epaxos.Read, Range: true}}, nil)
 			}
@@ -204,13 +204,13 @@ func TestManyKeysUnderRanges(t *testing.T) {
 					footprint[0].Range, footprint[0].End = true, fmt.Sprintf("%04d", number+i/2%9)
 				}
 				index.Insert(i%testColumns, epaxos.Slot(1+i/testColumns), footprint)
-				slow.Insert(i%testColumns, epaxos.Slot(1+i/testColumns), footprint)
+				reference.Insert(i%testColumns, epaxos.Slot(1+i/testColumns), footprint)
 			}
 			floor := epaxos.Dependencies{keys / 5, keys / 6, 0}
 			index.Truncate(floor, 10*keys)
 			rapid.Check(t, func(t *rapid.T) {
 				g := generator{keys: keys, ranges: true}
-				compareAnswers(t, index, slow, g.footprint(t), raised(floor, slotsUpTo(t, keys/testColumns)))
+				compareWithOracle(t, index, reference, g.footprint(t), union(floor, drawVector(t, keys/testColumns)))
 			})
 		})
 	}

@@ -9,11 +9,11 @@ import (
 // chunkEntries is the size at which a chunk will be split.
 const chunkEntries = 512
 
-// ordered contains sorted entries in sorted chunks.
-type ordered struct {
-	chunks  []*chunk
-	columns int
-	points  bool // there are no ranges, so each key belongs to exactly one chunk
+// sortedEntries contains sorted entries in sorted chunks.
+type sortedEntries struct {
+	chunks     []*chunk
+	columns    int
+	pointsOnly bool // there are no ranges, so each key belongs to exactly one chunk
 }
 
 // chunk contains neighbouring entries.
@@ -22,17 +22,17 @@ type ordered struct {
 // higher, since they are not updated when an entry is removed. We would then check more entries than required, but
 // the results above the floor are the same.
 type chunk struct {
-	entries   []*entry
-	tops      []epaxos.Slot // highest slot by mode and column
-	reach     string        // the highest end of an entry
-	unbounded bool          // an entry has no upper bound
+	entries      []*entry
+	highestSlots []epaxos.Slot // highest slot by mode and column
+	maxEnd       string        // the highest end of an entry
+	unbounded    bool          // an entry has no upper bound
 }
 
 // modesMax is the number of modes that keys can have, including the invalid mode 0.
 const modesMax = int(epaxos.Add) + 1
 
 // build replaces all entries, which don't need to be sorted.
-func (o *ordered) build(entries []*entry) {
+func (o *sortedEntries) build(entries []*entry) {
 	slices.SortFunc(entries, (*entry).compare)
 	o.chunks = nil
 	for part := range slices.Chunk(entries, chunkEntries/2) {
@@ -41,15 +41,15 @@ func (o *ordered) build(entries []*entry) {
 	}
 }
 
-func (o *ordered) add(e *entry) {
+func (o *sortedEntries) add(e *entry) {
 	if len(o.chunks) == 0 {
 		o.chunks = []*chunk{o.newChunk([]*entry{e})}
 		return
 	}
 	at := o.chunkOf(e)
 	c := o.chunks[at]
-	place, _ := slices.BinarySearchFunc(c.entries, e, (*entry).compare)
-	c.entries = slices.Insert(c.entries, place, e)
+	position, _ := slices.BinarySearchFunc(c.entries, e, (*entry).compare)
+	c.entries = slices.Insert(c.entries, position, e)
 	c.extend(e)
 	if len(c.entries) < chunkEntries {
 		return
@@ -60,32 +60,32 @@ func (o *ordered) add(e *entry) {
 	o.chunks = slices.Insert(o.chunks, at+1, right)
 }
 
-func (o *ordered) remove(e *entry) {
+func (o *sortedEntries) remove(e *entry) {
 	at := o.chunkOf(e)
 	c := o.chunks[at]
-	place, found := slices.BinarySearchFunc(c.entries, e, (*entry).compare)
+	position, found := slices.BinarySearchFunc(c.entries, e, (*entry).compare)
 	if !found {
 		panic("deps: an indexed entry is missing from its chunk")
 	}
-	c.entries = slices.Delete(c.entries, place, place+1)
+	c.entries = slices.Delete(c.entries, position, position+1)
 	if len(c.entries) == 0 {
 		o.chunks = slices.Delete(o.chunks, at, at+1)
 	}
 }
 
-// record updates the maximums of the chunk that contains e.
-func (o *ordered) record(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
-	top := &o.chunks[o.chunkOf(e)].tops[modeOf(mode)*o.columns+column]
-	*top = max(*top, slot)
+// insert updates the maximums of the chunk that contains e.
+func (o *sortedEntries) insert(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
+	highest := &o.chunks[o.chunkOf(e)].highestSlots[modeIndex(mode)*o.columns+column]
+	*highest = max(*highest, slot)
 }
 
 // raise raises into to the highest instances of all entries that overlap the access.
-func (o *ordered) raise(access *epaxos.Access, into epaxos.Dependencies) {
-	for _, c := range o.chunks[o.start(access):] {
-		if past(access, c.entries[0].key) {
+func (o *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
+	for _, c := range o.chunks[o.firstChunk(access):] {
+		if endsBefore(access, c.entries[0].key) {
 			return
 		}
-		if !c.reaches(access.Key) || !c.above(access.Mode, into) {
+		if !c.reaches(access.Key) || !c.mayHaveAbove(access.Mode, into) {
 			continue
 		}
 		if c.within(access) {
@@ -101,29 +101,29 @@ func (o *ordered) raise(access *epaxos.Access, into epaxos.Dependencies) {
 }
 
 // above appends the instances above floor of all entries that overlap the access.
-func (o *ordered) above(
+func (o *sortedEntries) above(
 	access *epaxos.Access, floor epaxos.Dependencies, found []epaxos.Position,
 ) []epaxos.Position {
-	for _, c := range o.chunks[o.start(access):] {
-		if past(access, c.entries[0].key) {
+	for _, c := range o.chunks[o.firstChunk(access):] {
+		if endsBefore(access, c.entries[0].key) {
 			break
 		}
-		if !c.reaches(access.Key) || !c.above(access.Mode, floor) {
+		if !c.reaches(access.Key) || !c.mayHaveAbove(access.Mode, floor) {
 			continue
 		}
 		for _, e := range c.entries {
 			if e.overlaps(access) {
-				found = e.history.above(access.Mode, floor, found)
+				found = e.keyInstances.above(access.Mode, floor, found)
 			}
 		}
 	}
 	return found
 }
 
-// start returns the index of the first chunk that might overlap the access. If there are ranges, this is always 0,
+// firstChunk returns the index of the first chunk that might overlap the access. If there are ranges, this is always 0,
 // because a range can begin in any earlier chunk.
-func (o *ordered) start(access *epaxos.Access) int {
-	if !o.points {
+func (o *sortedEntries) firstChunk(access *epaxos.Access) int {
+	if !o.pointsOnly {
 		return 0
 	}
 	at, _ := slices.BinarySearchFunc(o.chunks, access.Key, func(c *chunk, key string) int {
@@ -136,7 +136,7 @@ func (o *ordered) start(access *epaxos.Access) int {
 }
 
 // chunkOf returns the index of the chunk that contains e, or that e should be added to.
-func (o *ordered) chunkOf(e *entry) int {
+func (o *sortedEntries) chunkOf(e *entry) int {
 	after, _ := slices.BinarySearchFunc(o.chunks, e, func(c *chunk, e *entry) int {
 		if c.entries[0].compare(e) <= 0 {
 			return -1
@@ -146,8 +146,8 @@ func (o *ordered) chunkOf(e *entry) int {
 	return max(after-1, 0)
 }
 
-func (o *ordered) newChunk(entries []*entry) *chunk {
-	c := &chunk{entries: entries, tops: make([]epaxos.Slot, modesMax*o.columns)}
+func (o *sortedEntries) newChunk(entries []*entry) *chunk {
+	c := &chunk{entries: entries, highestSlots: make([]epaxos.Slot, modesMax*o.columns)}
 	for _, e := range entries {
 		c.extend(e)
 	}
@@ -158,28 +158,28 @@ func (o *ordered) newChunk(entries []*entry) *chunk {
 func (c *chunk) extend(e *entry) {
 	switch {
 	case e.end == nil:
-		c.reach = max(c.reach, e.key)
+		c.maxEnd = max(c.maxEnd, e.key)
 	case *e.end == "":
 		c.unbounded = true
 	default:
-		c.reach = max(c.reach, *e.end)
+		c.maxEnd = max(c.maxEnd, *e.end)
 	}
-	c.extendTops(&e.first)
+	c.raiseHighestSlots(&e.first)
 	for i := range e.more {
-		c.extendTops(&e.more[i])
+		c.raiseHighestSlots(&e.more[i])
 	}
 }
 
-func (c *chunk) extendTops(t *track) {
+func (c *chunk) raiseHighestSlots(t *slotList) {
 	if t.last > 0 {
-		top := &c.tops[modeOf(t.mode)*(len(c.tops)/modesMax)+int(t.column)]
-		*top = max(*top, t.last)
+		highest := &c.highestSlots[modeIndex(t.mode)*(len(c.highestSlots)/modesMax)+int(t.column)]
+		*highest = max(*highest, t.last)
 	}
 }
 
-// modeOf returns the mode to be used as an index. Unknown modes are treated as Write, which does not commute with any
+// modeIndex returns the mode to be used as an index. Unknown modes are treated as Write, which does not commute with any
 // mode.
-func modeOf(mode epaxos.Mode) int {
+func modeIndex(mode epaxos.Mode) int {
 	if int(mode) >= modesMax {
 		return int(epaxos.Write)
 	}
@@ -187,18 +187,18 @@ func modeOf(mode epaxos.Mode) int {
 }
 
 // reaches reports whether there might be an entry that contains key or ends after it.
-func (c *chunk) reaches(key string) bool { return c.unbounded || c.reach >= key }
+func (c *chunk) reaches(key string) bool { return c.unbounded || c.maxEnd >= key }
 
 // within reports whether all entries begin within the access, and thus overlap it.
 func (c *chunk) within(access *epaxos.Access) bool {
-	return access.Range && c.entries[0].key >= access.Key && !past(access, c.entries[len(c.entries)-1].key)
+	return access.Range && c.entries[0].key >= access.Key && !endsBefore(access, c.entries[len(c.entries)-1].key)
 }
 
-// above reports whether there might be an instance above floor that does not commute with mode.
-func (c *chunk) above(mode epaxos.Mode, floor epaxos.Dependencies) bool {
-	columns := len(c.tops) / modesMax
-	for i, top := range c.tops {
-		if top > at(floor, i%columns) && !epaxos.Mode(i/columns).CommutesWith(mode) {
+// mayHaveAbove reports whether there might be an instance above floor that does not commute with mode.
+func (c *chunk) mayHaveAbove(mode epaxos.Mode, floor epaxos.Dependencies) bool {
+	columns := len(c.highestSlots) / modesMax
+	for i, highest := range c.highestSlots {
+		if highest > slotAt(floor, i%columns) && !epaxos.Mode(i/columns).CommutesWith(mode) {
 			return true
 		}
 	}
@@ -206,10 +206,10 @@ func (c *chunk) above(mode epaxos.Mode, floor epaxos.Dependencies) bool {
 }
 
 func (c *chunk) raise(mode epaxos.Mode, into epaxos.Dependencies) {
-	columns := len(c.tops) / modesMax
-	for i, top := range c.tops {
-		if top > into[i%columns] && !epaxos.Mode(i/columns).CommutesWith(mode) {
-			into[i%columns] = top
+	columns := len(c.highestSlots) / modesMax
+	for i, highest := range c.highestSlots {
+		if highest > into[i%columns] && !epaxos.Mode(i/columns).CommutesWith(mode) {
+			into[i%columns] = highest
 		}
 	}
 }

@@ -10,90 +10,90 @@ import (
 type entry struct {
 	key string
 	end *string // nil for a single key; otherwise the range is [key, *end), and "" is no upper bound
-	history
+	keyInstances
 }
 
 // blockEntries is the number of entries to be allocated at a time. Blocks are never moved, because having to copy a
 // table with a million keys would stop the replica for tens of milliseconds.
 const blockEntries = 256
 
-type span struct{ from, to string }
+type keyRange struct{ from, to string }
 
-// space is the index for one epaxos.Space.
-type space struct {
+// spaceIndex is the index for one epaxos.Space.
+type spaceIndex struct {
 	columns int
 	keys    map[string]*entry
-	spans   map[span]*entry
+	ranges  map[keyRange]*entry
 	recent  *entry // the last key used, because Raise and Insert of one command follow each other
 
-	entries []*[blockEntries]entry
-	used    int // number of entries used so far, including free ones
-	free    []*entry
+	blocks []*[blockEntries]entry
+	used   int // number of entries used so far, including free ones
+	free   []*entry
 
-	points  ordered // all keys, if indexed is true
-	ranges  ordered // all ranges
-	indexed bool
+	sortedKeys   sortedEntries // all keys, if indexed is true
+	sortedRanges sortedEntries // all ranges
+	sorted       bool
 }
 
-func newSpace(columns int) space {
-	return space{columns: columns, keys: make(map[string]*entry), spans: make(map[span]*entry)}
+func newSpaceIndex(columns int) spaceIndex {
+	return spaceIndex{columns: columns, keys: make(map[string]*entry), ranges: make(map[keyRange]*entry)}
 }
 
-func (s *space) insert(column int, slot epaxos.Slot, access *epaxos.Access) {
+func (s *spaceIndex) insert(column int, slot epaxos.Slot, access *epaxos.Access) {
 	switch {
 	case !access.Range:
-		e := s.point(access.Key)
+		e := s.lookupKey(access.Key)
 		if e == nil {
-			e = s.addPoint(access.Key)
+			e = s.addKey(access.Key)
 		}
-		e.record(column, slot, access.Mode)
-		if s.indexed {
-			s.points.record(e, column, slot, access.Mode)
+		e.insert(column, slot, access.Mode)
+		if s.sorted {
+			s.sortedKeys.insert(e, column, slot, access.Mode)
 		}
-	case !emptyRange(access):
-		s.index()
-		e := s.spans[span{access.Key, access.End}]
+	case !isEmptyRange(access):
+		s.sortEntries()
+		e := s.ranges[keyRange{access.Key, access.End}]
 		if e == nil {
-			e = s.addSpan(access.Key, access.End)
+			e = s.addRange(access.Key, access.End)
 		}
-		e.record(column, slot, access.Mode)
-		s.ranges.record(e, column, slot, access.Mode)
+		e.insert(column, slot, access.Mode)
+		s.sortedRanges.insert(e, column, slot, access.Mode)
 	}
 }
 
-func (s *space) raise(access *epaxos.Access, into epaxos.Dependencies) {
+func (s *spaceIndex) raise(access *epaxos.Access, into epaxos.Dependencies) {
 	if !access.Range {
-		if e := s.point(access.Key); e != nil {
+		if e := s.lookupKey(access.Key); e != nil {
 			e.raise(access.Mode, into)
 		}
-		s.ranges.raise(access, into)
+		s.sortedRanges.raise(access, into)
 		return
 	}
-	if !emptyRange(access) {
-		s.index()
-		s.points.raise(access, into)
-		s.ranges.raise(access, into)
+	if !isEmptyRange(access) {
+		s.sortEntries()
+		s.sortedKeys.raise(access, into)
+		s.sortedRanges.raise(access, into)
 	}
 }
 
-func (s *space) above(
+func (s *spaceIndex) above(
 	access *epaxos.Access, floor epaxos.Dependencies, found []epaxos.Position,
 ) []epaxos.Position {
 	if !access.Range {
-		if e := s.point(access.Key); e != nil {
+		if e := s.lookupKey(access.Key); e != nil {
 			found = e.above(access.Mode, floor, found)
 		}
-		return s.ranges.above(access, floor, found)
+		return s.sortedRanges.above(access, floor, found)
 	}
-	if emptyRange(access) {
+	if isEmptyRange(access) {
 		return found
 	}
-	s.index()
-	return s.ranges.above(access, floor, s.points.above(access, floor, found))
+	s.sortEntries()
+	return s.sortedRanges.above(access, floor, s.sortedKeys.above(access, floor, found))
 }
 
-// point returns the entry of a key, or nil.
-func (s *space) point(key string) *entry {
+// lookupKey returns the entry of a key, or nil.
+func (s *spaceIndex) lookupKey(key string) *entry {
 	if s.recent != nil && s.recent.key == key {
 		return s.recent
 	}
@@ -104,34 +104,34 @@ func (s *space) point(key string) *entry {
 	return e
 }
 
-func (s *space) addPoint(key string) *entry {
+func (s *spaceIndex) addKey(key string) *entry {
 	e := s.allocate()
 	e.key = key
 	s.keys[key] = e
 	s.recent = e
-	if s.indexed {
-		s.points.add(e)
+	if s.sorted {
+		s.sortedKeys.add(e)
 	}
 	return e
 }
 
-func (s *space) addSpan(from, to string) *entry {
+func (s *spaceIndex) addRange(from, to string) *entry {
 	e := s.allocate()
 	e.key, e.end = from, &to
-	s.spans[span{from, to}] = e
-	s.ranges.add(e)
+	s.ranges[keyRange{from, to}] = e
+	s.sortedRanges.add(e)
 	return e
 }
 
-// index sorts the keys. It is called when the first range is used.
-func (s *space) index() {
-	if s.indexed {
+// sortEntries sorts the keys. It is called when the first range is used.
+func (s *spaceIndex) sortEntries() {
+	if s.sorted {
 		return
 	}
-	s.indexed = true
-	s.points = ordered{columns: s.columns, points: true}
-	s.ranges = ordered{columns: s.columns}
-	points, ranges := make([]*entry, 0, len(s.keys)), make([]*entry, 0, len(s.spans))
+	s.sorted = true
+	s.sortedKeys = sortedEntries{columns: s.columns, pointsOnly: true}
+	s.sortedRanges = sortedEntries{columns: s.columns}
+	points, ranges := make([]*entry, 0, len(s.keys)), make([]*entry, 0, len(s.ranges))
 	for i := range s.used {
 		switch e := s.entry(i); {
 		case !e.inUse():
@@ -141,21 +141,21 @@ func (s *space) index() {
 			points = append(points, e)
 		}
 	}
-	s.points.build(points)
-	s.ranges.build(ranges)
+	s.sortedKeys.build(points)
+	s.sortedRanges.build(ranges)
 }
 
-// forget removes the instances up to floor. The entry is removed as well if it is no longer in use.
-func (s *space) forget(e *entry, floor epaxos.Dependencies) {
-	if !e.inUse() || !e.history.forget(floor) {
+// truncate removes the instances up to floor. The entry is removed as well if it is no longer in use.
+func (s *spaceIndex) truncate(e *entry, floor epaxos.Dependencies) {
+	if !e.inUse() || !e.keyInstances.truncate(floor) {
 		return
 	}
 	if e.end != nil {
-		s.ranges.remove(e)
-		delete(s.spans, span{e.key, *e.end})
+		s.sortedRanges.remove(e)
+		delete(s.ranges, keyRange{e.key, *e.end})
 	} else {
-		if s.indexed {
-			s.points.remove(e)
+		if s.sorted {
+			s.sortedKeys.remove(e)
 		}
 		delete(s.keys, e.key)
 	}
@@ -167,12 +167,12 @@ func (s *space) forget(e *entry, floor epaxos.Dependencies) {
 }
 
 // shrink releases memory if only a few keys are left, since maps and blocks don't shrink on their own.
-func (s *space) shrink() {
-	live := len(s.keys) + len(s.spans)
+func (s *spaceIndex) shrink() {
+	live := len(s.keys) + len(s.ranges)
 	if s.used < shrinkEntries || live > s.used/shrinkFactor {
 		return
 	}
-	smaller := newSpace(s.columns)
+	smaller := newSpaceIndex(s.columns)
 	for i := range s.used {
 		e := s.entry(i)
 		if !e.inUse() {
@@ -181,13 +181,13 @@ func (s *space) shrink() {
 		moved := smaller.allocate()
 		*moved = *e
 		if e.end != nil {
-			smaller.spans[span{e.key, *e.end}] = moved
+			smaller.ranges[keyRange{e.key, *e.end}] = moved
 		} else {
 			smaller.keys[e.key] = moved
 		}
 	}
-	if s.indexed {
-		smaller.index()
+	if s.sorted {
+		smaller.sortEntries()
 	}
 	*s = smaller
 }
@@ -197,20 +197,20 @@ const (
 	shrinkFactor  = 64      // few entries are left, so moving them is fast
 )
 
-func (s *space) allocate() *entry {
+func (s *spaceIndex) allocate() *entry {
 	if n := len(s.free); n > 0 {
 		e := s.free[n-1]
 		s.free = s.free[:n-1]
 		return e
 	}
-	if s.used == len(s.entries)*blockEntries {
-		s.entries = append(s.entries, new([blockEntries]entry))
+	if s.used == len(s.blocks)*blockEntries {
+		s.blocks = append(s.blocks, new([blockEntries]entry))
 	}
 	s.used++
 	return s.entry(s.used - 1)
 }
 
-func (s *space) entry(i int) *entry { return &s.entries[i/blockEntries][i%blockEntries] }
+func (s *spaceIndex) entry(i int) *entry { return &s.blocks[i/blockEntries][i%blockEntries] }
 
 // inUse reports whether the entry has instances.
 func (e *entry) inUse() bool { return e.first.last > 0 }
@@ -229,22 +229,22 @@ func (e *entry) overlaps(access *epaxos.Access) bool {
 	case e.end == nil && !access.Range:
 		return e.key == access.Key
 	case e.end == nil:
-		return access.Key <= e.key && !past(access, e.key)
+		return access.Key <= e.key && !endsBefore(access, e.key)
 	case !access.Range:
 		return e.key <= access.Key && (*e.end == "" || access.Key < *e.end)
 	default:
-		return !past(access, e.key) && (*e.end == "" || access.Key < *e.end)
+		return !endsBefore(access, e.key) && (*e.end == "" || access.Key < *e.end)
 	}
 }
 
-// past reports whether key is after the end of the access.
-func past(access *epaxos.Access, key string) bool {
+// endsBefore reports whether key is after the end of the access.
+func endsBefore(access *epaxos.Access, key string) bool {
 	if access.Range {
 		return access.End != "" && key >= access.End
 	}
 	return key > access.Key
 }
 
-func emptyRange(access *epaxos.Access) bool {
+func isEmptyRange(access *epaxos.Access) bool {
 	return access.Range && access.End != "" && access.End <= access.Key
 }

@@ -2,12 +2,12 @@ package epaxos
 
 // The slow path: Figure 1, lines 20-34 (docs/protocol.md, A). Recoveries also use it.
 
-// propose sends Accept for a value at a ballot that this replica owns. It must not be called more than once per
+// startAccept sends Accept for a value at a ballot that this replica owns. It must not be called more than once per
 // round, because at most one value can be proposed at a ballot (rule A3).
-func (r *Replica) propose(in *instance, ballot Ballot, value Value, deps Dependencies) {
+func (r *Replica) startAccept(in *instance, ballot Ballot, value Value, deps Dependencies) {
 	in.round = &round{
-		stage: accepting, ballot: ballot, sent: r.now, began: r.now,
-		votes: columns(0).with(r.column), last: r.id, value: value, deps: deps,
+		stage: accepting, ballot: ballot, sentAt: r.now, startedAt: r.now,
+		votes: columnSet(0).with(r.column), lastVoter: r.id, value: value, deps: deps,
 	}
 	r.accept(in, ballot, value, deps)
 	r.broadcast(0, Accept{ID: in.id, Ballot: ballot, Value: value, Deps: deps})
@@ -17,7 +17,7 @@ func (r *Replica) propose(in *instance, ballot Ballot, value Value, deps Depende
 // accept records the vote of this replica.
 func (r *Replica) accept(in *instance, ballot Ballot, value Value, deps Dependencies) {
 	if value.Command != nil {
-		r.learn(in, value.Command)
+		r.learnCommand(in, value.Command)
 	}
 	in.promised, in.accepted = ballot, ballot
 	in.noOp, in.deps, in.phase = value.Kind == NoOp, deps, Accepted
@@ -25,11 +25,11 @@ func (r *Replica) accept(in *instance, ballot Ballot, value Value, deps Dependen
 }
 
 func (r *Replica) onAccept(from int, m Accept) bool {
-	column, possible := r.place(m.ID)
-	if !possible || !r.validVector(m.Deps) || !m.Value.complete() || !r.owns(from, m.Ballot, column) {
+	column, possible := r.columnOf(m.ID)
+	if !possible || !r.validVector(m.Deps) || !m.Value.isComplete() || !r.ownsBallot(from, m.Ballot, column) {
 		return false
 	}
-	in := r.instance(m.ID, column)
+	in := r.getOrCreate(m.ID, column)
 	switch {
 	case in.phase == Committed:
 		r.sendDecision(from, in)
@@ -38,17 +38,17 @@ func (r *Replica) onAccept(from int, m Accept) bool {
 	case in.phase == Accepted && in.accepted == m.Ballot:
 		r.send(from, AcceptReply{ID: m.ID, Ballot: m.Ballot})
 	default:
-		r.abandonBelow(in, m.Ballot)
+		r.abandonRoundBelow(in, m.Ballot)
 		r.accept(in, m.Ballot, m.Value, m.Deps)
-		in.since = r.now
+		in.progressAt = r.now
 		r.send(from, AcceptReply{ID: m.ID, Ballot: m.Ballot})
-		r.watchOver(in)
+		r.scheduleTimeout(in)
 	}
 	return true
 }
 
 func (r *Replica) onAcceptReply(from int, m AcceptReply) bool {
-	in := r.known(m.ID)
+	in := r.lookup(m.ID)
 	if in == nil {
 		return false
 	}
@@ -57,7 +57,7 @@ func (r *Replica) onAcceptReply(from int, m AcceptReply) bool {
 		return true
 	}
 	round.votes = round.votes.with(from)
-	round.last = r.members.Voters[from]
+	round.lastVoter = r.members.Voters[from]
 	r.concludeAccept(in)
 	return true
 }
@@ -69,23 +69,23 @@ func (r *Replica) concludeAccept(in *instance) {
 	}
 }
 
-// complete reports whether the value can be accepted without having to fetch the command.
-func (v Value) complete() bool {
+// isComplete reports whether the value can be accepted without having to fetch the command.
+func (v Value) isComplete() bool {
 	return v.Kind == NoOp && v.Command == nil || v.Kind == Full && v.Command != nil
 }
 
-// owns reports whether a voter is allowed to lead an instance of the column at this ballot.
-func (r *Replica) owns(from int, ballot Ballot, column int) bool {
+// ownsBallot reports whether a voter is allowed to lead an instance of the column at this ballot.
+func (r *Replica) ownsBallot(from int, ballot Ballot, column int) bool {
 	if ballot.IsZero() {
 		return from == column
 	}
 	return ballot.Replica == r.members.Voters[from] && ballot.Number <= numberMax
 }
 
-// abandonBelow ends the round of this replica if another replica is using a higher ballot.
-func (r *Replica) abandonBelow(in *instance, ballot Ballot) {
+// abandonRoundBelow ends the round of this replica if another replica is using a higher ballot.
+func (r *Replica) abandonRoundBelow(in *instance, ballot Ballot) {
 	if in.round != nil && in.round.ballot.Less(ballot) {
 		in.round = nil
-		in.notBefore = r.now + r.backOff()
+		in.backOffUntil = r.now + r.backOff()
 	}
 }

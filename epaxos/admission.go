@@ -17,13 +17,13 @@ type pointKey struct {
 // wideKey is a pseudo-key that all wide commands share.
 var wideKey = pointKey{space: math.MaxUint8}
 
-// wideKeys is the number of accesses from which a command is considered wide.
-const wideKeys = 256
+// wideAccessesMin is the number of accesses from which a command is considered wide.
+const wideAccessesMin = 256
 
-// wide reports whether a command might take long to execute and thus delay other commands on every replica. This is
+// isWide reports whether a command might take long to execute and thus delay other commands on every replica. This is
 // the case if it writes and accesses a range, everything, or a large number of keys (rule L10).
-func (f Footprint) wide() bool {
-	if len(f) >= wideKeys {
+func (f Footprint) isWide() bool {
+	if len(f) >= wideAccessesMin {
 		return true
 	}
 	for i := range f {
@@ -34,14 +34,14 @@ func (f Footprint) wide() bool {
 	return false
 }
 
-// contended is a key that instances in flight are using.
-type contended struct {
+// keyAdmission is a key that instances in flight are using.
+type keyAdmission struct {
 	inFlight [Everything]int // by mode
-	queue    sharedLine
+	queue    fairQueue
 }
 
-// against returns the number of instances in flight that do not commute with the mode.
-func (c *contended) against(mode Mode) int {
+// conflicting returns the number of instances in flight that do not commute with the mode.
+func (c *keyAdmission) conflicting(mode Mode) int {
 	busy := 0
 	for other := Read; other < Everything; other++ {
 		if !mode.CommutesWith(other) {
@@ -51,25 +51,25 @@ func (c *contended) against(mode Mode) int {
 	return busy
 }
 
-// waitingLine is a queue that supports cancellation. Cancelled entries are removed as soon as they are the majority.
+// userQueue is a queue that supports cancellation. Cancelled entries are removed as soon as they are the majority.
 // Otherwise, the queue would grow without limit if the replica is unable to commit commands while clients time out
 // and retry.
-type waitingLine struct {
+type userQueue struct {
 	limit     Limit // what its entries wait for
 	user      string
-	entries   []*pending
+	entries   []*pendingCommand
 	cancelled int
 }
 
-func (l *waitingLine) push(p *pending) {
-	p.line = l
+func (l *userQueue) push(p *pendingCommand) {
+	p.queue = l
 	l.entries = append(l.entries, p)
 }
 
 // head returns the first entry that has not been cancelled, or nil.
-func (l *waitingLine) head() *pending {
+func (l *userQueue) head() *pendingCommand {
 	for len(l.entries) > 0 && l.entries[0].cancelled {
-		l.drop()
+		l.pop()
 		l.cancelled--
 	}
 	if len(l.entries) == 0 {
@@ -78,38 +78,38 @@ func (l *waitingLine) head() *pending {
 	return l.entries[0]
 }
 
-func (l *waitingLine) drop() {
+func (l *userQueue) pop() {
 	l.entries[0] = nil
 	if l.entries = l.entries[1:]; len(l.entries) == 0 {
 		l.entries = nil
 	}
 }
 
-func (l *waitingLine) cancel(p *pending) {
+func (l *userQueue) cancel(p *pendingCommand) {
 	p.cancelled = true
 	if l.cancelled++; 2*l.cancelled > len(l.entries) {
-		l.entries = slices.DeleteFunc(l.entries, func(p *pending) bool { return p.cancelled })
+		l.entries = slices.DeleteFunc(l.entries, func(p *pendingCommand) bool { return p.cancelled })
 		l.cancelled = 0
 	}
 }
 
-// sharedLine is a queue in which users take turns, so that a flood of requests mainly delays its own user.
-type sharedLine struct {
-	users []*waitingLine // in the order of their turns
+// fairQueue is a queue in which users take turns, so that a flood of requests mainly delays its own user.
+type fairQueue struct {
+	users []*userQueue // in the order of their turns
 }
 
-func (s *sharedLine) push(p *pending, limit Limit) {
+func (s *fairQueue) push(p *pendingCommand, limit Limit) {
 	user := p.command.Requests[0].User
-	at := slices.IndexFunc(s.users, func(l *waitingLine) bool { return l.user == user })
+	at := slices.IndexFunc(s.users, func(l *userQueue) bool { return l.user == user })
 	if at < 0 {
 		at = len(s.users)
-		s.users = append(s.users, &waitingLine{limit: limit, user: user})
+		s.users = append(s.users, &userQueue{limit: limit, user: user})
 	}
 	s.users[at].push(p)
 }
 
 // head returns the next entry, or nil. It is the same until drop is called, unless it is cancelled.
-func (s *sharedLine) head() *pending {
+func (s *fairQueue) head() *pendingCommand {
 	for len(s.users) > 0 {
 		if next := s.users[0].head(); next != nil {
 			return next
@@ -119,24 +119,24 @@ func (s *sharedLine) head() *pending {
 	return nil
 }
 
-// drop removes the head and ends the turn of its user.
-func (s *sharedLine) drop() {
+// pop removes the head and ends the turn of its user.
+func (s *fairQueue) pop() {
 	user := s.users[0]
-	user.drop()
+	user.pop()
 	copy(s.users, s.users[1:])
 	s.users[len(s.users)-1] = user
 }
 
 type admission struct {
 	limits        Limits
-	held          bool // there is a Reconfigure whose outcome is not known yet
+	paused        bool // there is a Reconfigure whose outcome is not known yet
 	queued        int
 	inFlight      int
 	inFlightBytes int
-	keys          map[pointKey]*contended
-	queue         sharedLine              // commands that wait for any of the limits
-	batch         []*pending              // admitted in this turn; Ready proposes them
-	byProposal    map[ProposalID]*pending // proposals that can still be cancelled
+	keys          map[pointKey]*keyAdmission
+	queue         fairQueue                      // commands that wait for any of the limits
+	batch         []*pendingCommand              // admitted in this turn; Ready proposes them
+	cancellable   map[ProposalID]*pendingCommand // proposals that can still be cancelled
 }
 
 // Limit is what a request had to wait for before it was proposed.
@@ -149,28 +149,28 @@ const (
 	LimitInFlight
 )
 
-// limitOf returns the last limit that has delayed a command, or 0.
-func limitOf(p *pending) Limit {
-	if p.line == nil {
+// delayingLimit returns the last limit that has delayed a command, or 0.
+func delayingLimit(p *pendingCommand) Limit {
+	if p.queue == nil {
 		return 0
 	}
-	return p.line.limit
+	return p.queue.limit
 }
 
 func newAdmission(limits Limits) admission {
-	return admission{limits: limits, keys: map[pointKey]*contended{}, byProposal: map[ProposalID]*pending{}}
+	return admission{limits: limits, keys: map[pointKey]*keyAdmission{}, cancellable: map[ProposalID]*pendingCommand{}}
 }
 
-func (a *admission) enqueue(p *pending) {
+func (a *admission) markCancellable(p *pendingCommand) {
 	if len(p.proposals) == 1 {
-		a.byProposal[p.proposals[0]] = p
+		a.cancellable[p.proposals[0]] = p
 	}
 }
 
-// room reports whether another instance can be in flight. To make progress, a single command is always admitted, even
+// hasRoom reports whether another instance can be in flight. To make progress, a single command is always admitted, even
 // if it is too large.
-func (a *admission) room() bool {
-	if a.held {
+func (a *admission) hasRoom() bool {
+	if a.paused {
 		return false
 	}
 	instances := a.inFlight + len(a.batch)
@@ -188,11 +188,11 @@ type window struct {
 func (f Footprint) windows() []window {
 	var all []window
 	for i := range f {
-		if a := &f[i]; a.contends() {
+		if a := &f[i]; a.needsWindow() {
 			all = append(all, window{pointKey{a.Space, a.Key}, a.Mode})
 		}
 	}
-	if f.wide() {
+	if f.isWide() {
 		all = append(all, window{wideKey, Write})
 	}
 	if len(all) < 2 {
@@ -215,31 +215,33 @@ func (f Footprint) windows() []window {
 
 // acquire takes the windows that a command still needs. If a window is full or other commands are already waiting for
 // it, acquire returns its key. The windows that have already been taken are kept.
-func (a *admission) acquire(p *pending) *contended {
-	for ; p.held < len(p.windows); p.held++ {
-		w := p.windows[p.held]
+func (a *admission) acquire(p *pendingCommand) *keyAdmission {
+	for ; p.acquired < len(p.windows); p.acquired++ {
+		w := p.windows[p.acquired]
 		if key := a.keys[w.key]; key != nil {
 			first := key.queue.head()
-			if first != nil && first != p || key.against(w.mode) >= a.limits.InFlightPerKey {
+			if first != nil && first != p || key.conflicting(w.mode) >= a.limits.InFlightPerKey {
 				return key
 			}
 		}
-		a.enter(w)
+		a.enterWindow(w)
 	}
 	return nil
 }
 
-// contends reports whether the number of commands in flight should be limited for this key. There is no limit for the
+// needsWindow reports whether the number of commands in flight should be limited for this key. There is no limit for the
 // keys of a session. Its requests don't conflict with each other, and a command that changes the session would have
 // to wait until the client is idle.
-func (a *Access) contends() bool { return !a.Range && a.Mode != Everything && a.Space != SpaceSession }
+func (a *Access) needsWindow() bool {
+	return !a.Range && a.Mode != Everything && a.Space != SpaceSession
+}
 
-// take updates the limits when a command leaves the queue and is about to be proposed.
-func (a *admission) take(p *pending) {
+// markAdmitted updates the limits when a command leaves the queue and is about to be proposed.
+func (a *admission) markAdmitted(p *pendingCommand) {
 	a.inFlightBytes += p.command.Size()
 	a.queued -= len(p.proposals)
 	if len(p.proposals) == 1 {
-		delete(a.byProposal, p.proposals[0])
+		delete(a.cancellable, p.proposals[0])
 	}
 }
 
@@ -247,14 +249,14 @@ func (a *admission) take(p *pending) {
 func (a *admission) reserve(command *Command) {
 	a.inFlightBytes += command.Size()
 	for _, w := range command.Footprint.windows() {
-		a.enter(w)
+		a.enterWindow(w)
 	}
 }
 
-func (a *admission) enter(w window) {
+func (a *admission) enterWindow(w window) {
 	key := a.keys[w.key]
 	if key == nil {
-		key = &contended{}
+		key = &keyAdmission{}
 		a.keys[w.key] = key
 	}
 	key.inFlight[w.mode]++
@@ -265,19 +267,19 @@ func (a *admission) release(command *Command) []window {
 	a.inFlightBytes -= command.Size()
 	windows := command.Footprint.windows()
 	for _, w := range windows {
-		a.exit(w)
+		a.leaveWindow(w)
 	}
 	return windows
 }
 
-func (a *admission) exit(w window) {
+func (a *admission) leaveWindow(w window) {
 	key := a.keys[w.key]
 	key.inFlight[w.mode]--
-	a.forget(w.key, key)
+	a.deleteIfIdle(w.key, key)
 }
 
-func (a *admission) forget(name pointKey, key *contended) {
-	if key.against(Write) == 0 && key.queue.head() == nil {
+func (a *admission) deleteIfIdle(name pointKey, key *keyAdmission) {
+	if key.conflicting(Write) == 0 && key.queue.head() == nil {
 		delete(a.keys, name)
 	}
 }

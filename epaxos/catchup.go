@@ -17,11 +17,11 @@ func (r *Replica) onFetch(from int, m Fetch) bool {
 	}
 	bytes := 0
 	for _, id := range m.IDs {
-		if r.isForgotten(id) {
+		if r.isTruncated(id) {
 			r.send(from, Truncated{ID: id})
 			break
 		}
-		in := r.known(id)
+		in := r.lookup(id)
 		if in == nil || in.phase != Committed {
 			continue
 		}
@@ -40,15 +40,15 @@ func (r *Replica) onFetch(from int, m Fetch) bool {
 // in line. The request is ignored if this replica would not start a recovery on its own, so that a confused peer
 // cannot trigger recoveries.
 func (r *Replica) onTryRecover(from int, m TryRecover) bool {
-	if len(m.IDs) > nominateMax {
+	if len(m.IDs) > tryRecoverMax {
 		return false
 	}
 	for _, id := range m.IDs {
-		if r.isForgotten(id) {
+		if r.isTruncated(id) {
 			r.send(from, Truncated{ID: id})
 			continue
 		}
-		in := r.locate(id)
+		in := r.getOrCreateIfValid(id)
 		if in == nil {
 			return false
 		}
@@ -56,33 +56,33 @@ func (r *Replica) onTryRecover(from int, m TryRecover) bool {
 			r.sendDecision(from, in)
 			continue
 		}
-		r.watchOver(in)
+		r.scheduleTimeout(in)
 		r.considerRecovery(in)
 	}
 	return true
 }
 
-// restingGossip is how much less often gossip should be sent if there is nothing new. It still has to be repeated,
+// idleGossipFactor is how much less often gossip should be sent if there is nothing new. It still has to be repeated,
 // since the last one might have been lost.
-const restingGossip = 8
+const idleGossipFactor = 8
 
 // gossip regularly informs all voters how far each column has been executed.
 func (r *Replica) gossip() {
-	last := &r.gossiped
-	news := !last.Executed.Equal(r.executed) || !last.HighestSlots.Equal(r.tops) || !last.Stable.Equal(r.stable)
+	last := &r.lastGossip
+	changed := !last.Executed.Equal(r.executedDurably) || !last.HighestSlots.Equal(r.highestSlots) || !last.Stable.Equal(r.stable)
 	due := r.gossipedAt + r.timing.Gossip
-	if !news {
-		due = r.gossipedAt + restingGossip*r.timing.Gossip
+	if !changed {
+		due = r.gossipedAt + idleGossipFactor*r.timing.Gossip
 	}
 	if r.now < due {
 		return
 	}
 	r.gossipedAt = r.now
-	r.gossiped = Gossip{
-		Epoch: r.members.Epoch, Executed: r.executed.Clone(), HighestSlots: r.tops.Clone(), Stable: r.stable.Clone(),
-		RoundTrips: slices.Clone(r.homes.trips[r.column]), Stall: r.peers[r.column].stall,
+	r.lastGossip = Gossip{
+		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(), Stable: r.stable.Clone(),
+		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), Stall: r.peers[r.column].stall,
 	}
-	r.broadcast(0, r.gossiped)
+	r.broadcast(0, r.lastGossip)
 }
 
 func (r *Replica) onGossip(from int, m Gossip) bool {
@@ -95,36 +95,36 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	if !m.Stable.CoversAll(p.stable) {
 		// The peer has been restarted. Send gossip now, because its proposals will have to take the slow path until it has
 		// received our vectors.
-		r.gossiped = Gossip{}
+		r.lastGossip = Gossip{}
 	}
 	// It is safe to use the vector of any peer: if every replica has executed an instance, this will always be true. If
 	// we only used our own knowledge, a restarted replica would not be able to use the fast path while another replica
 	// is down, since it would have to wait for the E of that replica (rule K5).
 	for column, slot := range m.Stable {
-		r.stable[column] = max(r.stable[column], min(slot, r.executed[column]))
+		r.stable[column] = max(r.stable[column], min(slot, r.executedDurably[column]))
 	}
 	p.behind = p.behind && p.executed.CoversAll(m.Executed) // otherwise it makes progress
 	p.executed.Raise(m.Executed)
 	p.stable.Raise(m.Stable)
-	copy(r.homes.trips[from], m.RoundTrips)
+	copy(r.homes.roundTrips[from], m.RoundTrips)
 	p.stall = m.Stall
-	copy(p.tops, m.HighestSlots)
+	copy(p.highestSlots, m.HighestSlots)
 	r.learnSlots(m.HighestSlots)
 	r.raiseWatermarks()
 	return true
 }
 
-// learnReach limits the slots that a peer can create just by mentioning a number. They must not be further than this
+// slotLookaheadMax limits the slots that a peer can create just by mentioning a number. They must not be further than this
 // above the committed prefix of the column. No leader will ever have that many instances in flight.
-const learnReach = 1 << 16
+const slotLookaheadMax = 1 << 16
 
 // learnSlots records that slots exist, to ensure that they will be recovered if nobody else commits them. A number
 // that is too high will only be used to decide what to fetch. Otherwise, a single wrong number would start recoveries
 // of all the slots below it, and would stop the replica that owns the column (rule G5).
 func (r *Replica) learnSlots(slots Dependencies) {
 	for column, slot := range slots {
-		if slot <= r.decided[column]+learnReach {
-			r.tops[column] = max(r.tops[column], slot)
+		if slot <= r.decided[column]+slotLookaheadMax {
+			r.highestSlots[column] = max(r.highestSlots[column], slot)
 		}
 	}
 }
@@ -135,17 +135,17 @@ func (r *Replica) learnSlots(slots Dependencies) {
 //
 // An error is returned if the records are inconsistent.
 func (r *Replica) Restored(now time.Duration) error {
-	r.advance(now)
+	r.advanceClock(now)
 	for _, in := range r.restored {
 		if in.phase == Committed && !in.noOp && in.command == nil {
 			return fmt.Errorf("saved record of %v is committed but its command is missing", in.id)
 		}
-		in.since = now
-		r.watchOver(in)
+		in.progressAt = now
+		r.scheduleTimeout(in)
 	}
 	r.restored = nil
 	if r.nextSlot > 1 && r.members.N() > 1 {
-		r.skipLost()
+		r.skipLostSlot()
 	}
 	return nil
 }
@@ -153,8 +153,8 @@ func (r *Replica) Restored(now time.Duration) error {
 // LostInstance returns an instance that should exist on this replica, because a peer has seen it, but does not. This
 // means that promises or votes were lost by the disk, so this replica must stop voting.
 func (r *Replica) LostInstance() (InstanceID, bool) {
-	if top := r.tops[r.column]; top >= r.nextSlot {
-		return r.members.ID(r.column, top), true
+	if highest := r.highestSlots[r.column]; highest >= r.nextSlot {
+		return r.members.ID(r.column, highest), true
 	}
-	return r.forgotten, !r.forgotten.IsZero()
+	return r.lostInstance, !r.lostInstance.IsZero()
 }

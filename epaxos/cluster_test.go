@@ -18,70 +18,70 @@ import (
 // to run thousands of random schedules within seconds. Agreement is checked at each commit. Visibility, the execution
 // order and liveness are checked at the end.
 type cluster struct {
-	t         testing.TB
-	members   epaxos.Membership
-	seed      uint64
-	rand      *rand.Rand
-	now       time.Duration
-	flights   flights
-	seq       int
-	sites     []*site
-	decisions map[epaxos.InstanceID]epaxos.Decision
-	orders    [][]epaxos.InstanceID // execution orders of all replicas, including those before a restart
-	commands  map[epaxos.InstanceID]*epaxos.Command
-	healed    bool
-	settled   time.Duration // time from the end of all faults until everything was executed
-	chaos     chaos
-	tracing   bool // formatting takes most of the time, so we only trace a run that has failed
-	trace     []string
-	ledger    *ledger
-	progress  progress
-	total     epaxos.Stats
-	reader    *reader // nil in runs without reads
-	stage     *stage  // if set, it decides which messages arrive
+	t          testing.TB
+	members    epaxos.Membership
+	seed       uint64
+	rand       *rand.Rand
+	now        time.Duration
+	events     eventHeap
+	seq        int
+	hosts      []*host
+	decisions  map[epaxos.InstanceID]epaxos.Decision
+	orders     [][]epaxos.InstanceID // execution orders of all replicas, including those before a restart
+	commands   map[epaxos.InstanceID]*epaxos.Command
+	healed     bool
+	settleTime time.Duration // time from the end of all faults until everything was executed
+	faults     faultConfig
+	tracing    bool // formatting takes most of the time, so we only trace a run that has failed
+	trace      []string
+	votes      *voteChecker
+	progress   executionHistory
+	total      epaxos.Stats
+	reader     *readChecker // nil in runs without reads
+	adversary  *adversary   // if set, it decides which messages arrive
 }
 
-// chaos contains the faults of one run.
-type chaos struct {
+// faultConfig contains the faults of one run.
+type faultConfig struct {
 	loss, duplicate, crash, suspect float64
-	slow                            map[string]time.Duration // additional delay by message type
-	dieAfterFast                    bool
-	dieEarly                        float64                               // share of crashes between an early PreAccept and the save
-	split                           [10]float64                           // by message type: share of (instance, sender, receiver) with a delay
+	typeDelays                      map[string]time.Duration // additional delay by message type
+	crashAfterFast                  bool
+	crashBeforeSave                 float64                               // share of crashes between an early PreAccept and the save
+	delayedShare                    [10]float64                           // by message type: share of (instance, sender, receiver) with a delay
 	salt                            uint64                                // selects them
-	late                            func(e epaxos.Envelope) time.Duration // an additional delay chosen by the run
-	hasty                           bool                                  // recoveries start early
-	away                            []time.Duration                       // distance of each replica; if set, delays do not vary
-	collect                         bool                                  // watermarks advance fast, and disks delete records
+	extraDelay                      func(e epaxos.Envelope) time.Duration // an additional delay chosen by the run
+	shortTimeouts                   bool                                  // recoveries start early
+	distances                       []time.Duration                       // distance of each replica; if set, delays do not vary
+	truncateOften                   bool                                  // watermarks advance fast, and disks delete records
 }
 
-type site struct {
+type host struct {
 	replica *epaxos.Replica
 	graph   *graph.Graph
 	disk    *disk
-	waits   *patience
+	waits   *waitChecker
 	order   []epaxos.InstanceID
 	applied map[uint64]bool // executed requests: since the last restart, and in the saved state
 	dead    bool            // permanently
 	started bool            // at least once
-	durable durable
+	durable savedState
 }
 
-type flight struct {
+type event struct {
 	at  time.Duration
 	seq int
 	run func()
 }
 
-type flights []flight
+type eventHeap []event
 
-func (f flights) Len() int { return len(f) }
-func (f flights) Less(i, j int) bool {
+func (f eventHeap) Len() int { return len(f) }
+func (f eventHeap) Less(i, j int) bool {
 	return f[i].at < f[j].at || f[i].at == f[j].at && f[i].seq < f[j].seq
 }
-func (f flights) Swap(i, j int) { f[i], f[j] = f[j], f[i] }
-func (f *flights) Push(x any)   { *f = append(*f, x.(flight)) }
-func (f *flights) Pop() any {
+func (f eventHeap) Swap(i, j int) { f[i], f[j] = f[j], f[i] }
+func (f *eventHeap) Push(x any)   { *f = append(*f, x.(event)) }
+func (f *eventHeap) Pop() any {
 	old := *f
 	x := old[len(old)-1]
 	*f = old[:len(old)-1]
@@ -92,29 +92,29 @@ func newCluster(t testing.TB, seed uint64, m epaxos.Membership) *cluster {
 	c := &cluster{
 		t: t, members: m, seed: seed, rand: rand.New(rand.NewPCG(seed, 7)),
 		decisions: map[epaxos.InstanceID]epaxos.Decision{}, commands: map[epaxos.InstanceID]*epaxos.Command{},
-		ledger: newLedger(m), progress: newProgress(),
+		votes: newVoteChecker(m), progress: newExecutionHistory(),
 	}
 	for range m.Voters {
-		c.sites = append(c.sites, &site{disk: newDisk()})
+		c.hosts = append(c.hosts, &host{disk: newDisk()})
 	}
 	return c
 }
 
 func (c *cluster) boot() {
-	for i := range c.sites {
+	for i := range c.hosts {
 		c.start(i)
 	}
 }
 
 // start starts a replica with the data on its disk.
 func (c *cluster) start(i int) {
-	s := c.sites[i]
+	s := c.hosts[i]
 	timing := epaxos.DefaultTiming()
-	if c.chaos.hasty {
+	if c.faults.shortTimeouts {
 		timing.Resend, timing.Fetch, timing.Recover = 200*time.Millisecond, 300*time.Millisecond, 900*time.Millisecond
 		timing.Stagger = 300 * time.Millisecond
 	}
-	if c.chaos.collect {
+	if c.faults.truncateOften {
 		timing.Gossip = 30 * time.Millisecond
 	}
 	limits := epaxos.DefaultLimits()
@@ -127,9 +127,9 @@ func (c *cluster) start(i int) {
 		c.t.Fatal(err)
 	}
 	s.replica, s.graph, s.applied = r, graph.New(c.members), map[uint64]bool{}
-	s.waits = newPatience(c.members, timing.Resend)
+	s.waits = newWaitChecker(c.members, timing.Resend)
 	c.restore(s)
-	r.Season(s.started)
+	r.AssumeEarlierProposals(s.started)
 	s.started = true
 	c.turn(i)
 	c.tick(i, r)
@@ -137,11 +137,11 @@ func (c *cluster) start(i int) {
 
 func (c *cluster) tick(i int, r *epaxos.Replica) {
 	period := time.Duration(40+c.rand.IntN(20)) * time.Millisecond
-	if c.chaos.away != nil {
+	if c.faults.distances != nil {
 		period = 50 * time.Millisecond
 	}
 	c.after(period, func() {
-		s := c.sites[i]
+		s := c.hosts[i]
 		if s.replica != r {
 			return
 		}
@@ -154,15 +154,15 @@ func (c *cluster) tick(i int, r *epaxos.Replica) {
 
 func (c *cluster) after(d time.Duration, run func()) {
 	if c.seq++; c.seq > 400_000 {
-		c.violated("progress", "storm: %d events by %v", c.seq, c.now)
+		c.failf("progress", "storm: %d events by %v", c.seq, c.now)
 	}
-	heap.Push(&c.flights, flight{at: c.now + d, seq: c.seq, run: run})
+	heap.Push(&c.events, event{at: c.now + d, seq: c.seq, run: run})
 }
 
 // run advances the time.
 func (c *cluster) run(until time.Duration) {
-	for len(c.flights) > 0 && c.flights[0].at <= until {
-		f := heap.Pop(&c.flights).(flight)
+	for len(c.events) > 0 && c.events[0].at <= until {
+		f := heap.Pop(&c.events).(event)
 		c.now = max(c.now, f.at)
 		f.run()
 	}
@@ -172,37 +172,37 @@ func (c *cluster) run(until time.Duration) {
 // turn processes the output of a replica: its records are saved, its messages are sent, and its commands are
 // executed. The replica might crash at any point.
 func (c *cluster) turn(i int) {
-	s := c.sites[i]
+	s := c.hosts[i]
 	for rounds := 0; s.replica != nil && s.replica.HasReady(); rounds++ {
 		if rounds > 100 {
-			c.violated("progress", "a turn of r%d does not end", c.members.Voters[i])
+			c.failf("progress", "a turn of r%d does not end", c.members.Voters[i])
 		}
 		ready := s.replica.Ready()
-		c.note(i, ready)
+		c.traceReady(i, ready)
 		early := c.sendEarly(i, &ready)
-		if c.dies(0.2) || early && !c.healed && c.rand.Float64() < c.chaos.dieEarly {
+		if c.crashesNow(0.2) || early && !c.healed && c.rand.Float64() < c.faults.crashBeforeSave {
 			c.crash(i) // before the save
 			return
 		}
-		c.must(s.disk.save(ready.Records, ready.MustSync))
-		c.ledger.saved(c.members.Voters[i], ready.Records)
+		c.failOn(s.disk.save(ready.Records, ready.MustSync))
+		c.votes.recordVotes(c.members.Voters[i], ready.Records)
 		for _, r := range ready.Records {
-			if _, known := c.ledger.chosen[r.ID]; r.Phase == epaxos.Committed && !known {
-				c.must(c.ledger.decided(r))
+			if _, known := c.votes.chosen[r.ID]; r.Phase == epaxos.Committed && !known {
+				c.failOn(c.votes.checkDecision(r))
 			}
 		}
 		for _, l := range ready.Led {
-			c.must(s.disk.forbidsAnswer(c.members, l))
+			c.failOn(s.disk.checkResponse(c.members, l))
 		}
-		if c.diesAnswered(ready) {
+		if c.crashesAfterFastCommit(ready) {
 			// The client has received the result now, but the commit isn't known to any other replica.
 			c.execute(i, ready)
 			c.crash(i)
 			return
 		}
-		c.must(s.waits.takesTurn(c.now, s, ready.Messages))
+		c.failOn(s.waits.checkTurn(c.now, s, ready.Messages))
 		for _, e := range ready.Messages {
-			if c.dies(0.1) {
+			if c.crashesNow(0.1) {
 				c.crash(i) // between two messages
 				return
 			}
@@ -210,7 +210,7 @@ func (c *cluster) turn(i int) {
 		}
 		c.execute(i, ready)
 		if c.reader != nil {
-			c.reader.take(i, ready.Reads)
+			c.reader.checkReadPoints(i, ready.Reads)
 		}
 	}
 }
@@ -222,34 +222,34 @@ func (c *cluster) sendEarly(i int, ready *epaxos.Ready) bool {
 	}
 	var rest []epaxos.Envelope
 	for _, e := range ready.Messages {
-		if m, asks := e.Message.(epaxos.PreAccept); !asks || m.ID.Slot != ready.EarlySlot {
+		if m, isPreAccept := e.Message.(epaxos.PreAccept); !isPreAccept || m.ID.Slot != ready.EarlySlot {
 			rest = append(rest, e)
 			continue
 		}
-		c.must(c.sites[i].disk.forbidsEarly(e.Message))
-		c.must(c.ledger.sent(e))
-		c.pass(e)
+		c.failOn(c.hosts[i].disk.checkEarlySend(e.Message))
+		c.failOn(c.votes.checkMessage(e))
+		c.route(e)
 	}
 	ready.Messages = rest
 	return true
 }
 
-func (c *cluster) dies(share float64) bool {
-	return !c.healed && c.rand.Float64() < c.chaos.crash*share
+func (c *cluster) crashesNow(share float64) bool {
+	return !c.healed && c.rand.Float64() < c.faults.crash*share
 }
 
-// diesAnswered selects the worst moment for a command leader to crash: a commit on the fast path has been saved and
+// crashesAfterFastCommit selects the worst moment for a command leader to crash: a commit on the fast path has been saved and
 // returned to the client, but Commit has not been sent yet.
-func (c *cluster) diesAnswered(ready epaxos.Ready) bool {
+func (c *cluster) crashesAfterFastCommit(ready epaxos.Ready) bool {
 	for _, l := range ready.Led {
-		if l.Fast && c.chaos.dieAfterFast && !c.healed && c.rand.Float64() < 0.4 {
+		if l.Fast && c.faults.crashAfterFast && !c.healed && c.rand.Float64() < 0.4 {
 			return true
 		}
 	}
 	return false
 }
 
-func (c *cluster) note(i int, ready epaxos.Ready) {
+func (c *cluster) traceReady(i int, ready epaxos.Ready) {
 	if !c.tracing {
 		return
 	}
@@ -271,34 +271,34 @@ func (c *cluster) tracef(format string, args ...any) {
 	c.trace = append(c.trace, fmt.Sprintf("%8.1f ", float64(c.now.Microseconds())/1000)+fmt.Sprintf(format, args...))
 }
 
-type failed struct{}
+type runFailure struct{}
 
 func (c *cluster) fail(format string, args ...any) {
 	c.t.Helper()
 	if !c.tracing {
-		panic(failed{})
+		panic(runFailure{})
 	}
 	from := max(0, len(c.trace)-400)
 	c.t.Fatalf("seed %d: %s\nreplay: go test ./epaxos -run '%s' -runs 1 -seed %d\n%s", c.seed,
 		fmt.Sprintf(format, args...), c.t.Name(), c.seed, strings.Join(c.trace[from:], "\n"))
 }
 
-// violated ends the run because of a violated invariant.
-func (c *cluster) violated(invariant, format string, args ...any) {
+// failf ends the run because of a violated invariant.
+func (c *cluster) failf(invariant, format string, args ...any) {
 	c.t.Helper()
 	c.fail("%s", violation(invariant, format, args...))
 }
 
-// must ends the run if broken is not empty.
-func (c *cluster) must(broken string) {
-	if broken != "" {
+// failOn ends the run if broken is not empty.
+func (c *cluster) failOn(failure string) {
+	if failure != "" {
 		c.t.Helper()
-		c.fail("%s", broken)
+		c.fail("%s", failure)
 	}
 }
 
 func (c *cluster) execute(i int, ready epaxos.Ready) {
-	s := c.sites[i]
+	s := c.hosts[i]
 	for _, l := range ready.Learned {
 		c.commands[l.ID] = l.Command
 		s.graph.Learn(l.ID, l.Command)
@@ -313,7 +313,7 @@ func (c *cluster) execute(i int, ready epaxos.Ready) {
 			s.order = append(s.order, v.ID)
 			for _, request := range v.Command.Requests {
 				if s.applied[request.Number] {
-					c.violated("once", "r%d executes request %d again, in %v", c.members.Voters[i], request.Number, v.ID)
+					c.failf("once", "r%d executes request %d again, in %v", c.members.Voters[i], request.Number, v.ID)
 				}
 				s.applied[request.Number] = true
 			}
@@ -330,80 +330,80 @@ func (c *cluster) checkAgreement(i int, d epaxos.Decision) {
 	known, seen := c.decisions[d.ID]
 	if !seen {
 		c.decisions[d.ID] = d
-		c.progress.decided(d.ID)
+		c.progress.recordDecided(d.ID)
 		return
 	}
 	if (known.Command == nil) != (d.Command == nil) || !known.Deps.Equal(d.Deps) {
-		c.violated("agreement", "r%d commits %v deps=%s no-op=%v, before it was deps=%s no-op=%v", c.members.Voters[i], d.ID,
+		c.failf("agreement", "r%d commits %v deps=%s no-op=%v, before it was deps=%s no-op=%v", c.members.Voters[i], d.ID,
 			c.members.FormatDeps(d.Deps), d.Command == nil, c.members.FormatDeps(known.Deps), known.Command == nil)
 	}
 }
 
 func (c *cluster) send(e epaxos.Envelope) {
 	from, _ := c.members.Column(e.From)
-	c.must(c.sites[from].disk.forbids(e.Message))
-	c.must(c.ledger.sent(e))
-	c.pass(e)
+	c.failOn(c.hosts[from].disk.checkSend(e.Message))
+	c.failOn(c.votes.checkMessage(e))
+	c.route(e)
 }
 
-// pass delivers a message, unless the stage decides about it.
-func (c *cluster) pass(e epaxos.Envelope) {
-	if c.stage != nil {
-		c.stage.hold(e)
+// route delivers a message, unless the adversary decides about it.
+func (c *cluster) route(e epaxos.Envelope) {
+	if c.adversary != nil {
+		c.adversary.hold(e)
 		return
 	}
-	c.carry(e)
+	c.scheduleDelivery(e)
 }
 
-// carry delivers a message after a delay. It might also be duplicated or lost.
-func (c *cluster) carry(e epaxos.Envelope) {
+// scheduleDelivery delivers a message after a delay. It might also be duplicated or lost.
+func (c *cluster) scheduleDelivery(e epaxos.Envelope) {
 	copies := 1
-	if !c.healed && c.rand.Float64() < c.chaos.loss {
+	if !c.healed && c.rand.Float64() < c.faults.loss {
 		copies = 0
 	}
-	if !c.healed && c.rand.Float64() < c.chaos.duplicate {
+	if !c.healed && c.rand.Float64() < c.faults.duplicate {
 		copies++
 	}
 	from, _ := c.members.Column(e.From)
 	to, _ := c.members.Column(e.To)
 	for range copies {
 		delay := time.Duration(c.rand.IntN(60)+1) * time.Millisecond
-		if c.chaos.away != nil {
-			delay = c.chaos.away[from] + c.chaos.away[to]
+		if c.faults.distances != nil {
+			delay = c.faults.distances[from] + c.faults.distances[to]
 		}
 		if !c.healed {
-			delay += c.lateness(e)
+			delay += c.extraDelay(e)
 		}
 		c.after(delay, func() { c.deliver(to, e) })
 	}
 }
 
 func (c *cluster) deliver(to int, e epaxos.Envelope) {
-	if s := c.sites[to]; s.replica != nil {
-		s.waits.hears(e)
+	if s := c.hosts[to]; s.replica != nil {
+		s.waits.recordMessage(e)
 		s.replica.Step(c.now, e)
 		c.turn(to)
 	}
 }
 
-// lateness returns the additional delay of a message. It depends on the type, the instance and the link. This ensures
+// extraDelay returns the additional delay of a message. It depends on the type, the instance and the link. This ensures
 // that the replicas have seen different instances, even if messages are sent again.
-func (c *cluster) lateness(e epaxos.Envelope) time.Duration {
+func (c *cluster) extraDelay(e epaxos.Envelope) time.Duration {
 	var late time.Duration
-	if len(c.chaos.slow) > 0 {
-		late = c.chaos.slow[fmt.Sprintf("%T%d", e.Message, e.To)] + c.chaos.slow[fmt.Sprintf("%T", e.Message)]
+	if len(c.faults.typeDelays) > 0 {
+		late = c.faults.typeDelays[fmt.Sprintf("%T%d", e.Message, e.To)] + c.faults.typeDelays[fmt.Sprintf("%T", e.Message)]
 	}
-	if c.chaos.late != nil {
-		late += c.chaos.late(e)
+	if c.faults.extraDelay != nil {
+		late += c.faults.extraDelay(e)
 	}
 	kind := kindOf(e.Message)
-	if c.chaos.split[kind] == 0 {
+	if c.faults.delayedShare[kind] == 0 {
 		return late
 	}
 	id := epaxos.InstanceOf(e.Message)
 	link := uint64(kind)<<48 | uint64(id.Replica)<<40 | uint64(id.Slot)<<16 | uint64(e.From)<<8 | uint64(e.To)
-	draw := rand.New(rand.NewPCG(link, c.chaos.salt))
-	if draw.Float64() < c.chaos.split[kind] {
+	draw := rand.New(rand.NewPCG(link, c.faults.salt))
+	if draw.Float64() < c.faults.delayedShare[kind] {
 		late += time.Duration(200+draw.IntN(5000)) * time.Millisecond
 	}
 	return late
@@ -437,16 +437,16 @@ func kindOf(m epaxos.Message) int {
 // crash discards the records that were not synced, except for some of the latest ones, which might still have reached
 // the disk.
 func (c *cluster) crash(i int) {
-	s := c.sites[i]
+	s := c.hosts[i]
 	if s.replica == nil {
 		return
 	}
 	c.tracef("r%d crashes", c.members.Voters[i])
-	c.must(s.disk.crash(c.rand.IntN(len(s.disk.lazy) + 1)))
+	c.failOn(s.disk.crash(c.rand.IntN(len(s.disk.unsynced) + 1)))
 	c.orders = append(c.orders, s.order)
-	c.count(s.replica.Stats())
+	c.addStats(s.replica.Stats())
 	s.replica, s.graph, s.order = nil, nil, nil
-	if c.down() > c.members.F || c.rand.Float64() < 0.7 {
+	if c.downCount() > c.members.F || c.rand.Float64() < 0.7 {
 		c.after(time.Duration(c.rand.IntN(3000))*time.Millisecond, func() { c.restart(i) })
 	} else {
 		s.dead = true
@@ -454,16 +454,16 @@ func (c *cluster) crash(i int) {
 }
 
 func (c *cluster) restart(i int) {
-	if c.sites[i].replica == nil {
+	if c.hosts[i].replica == nil {
 		c.tracef("r%d restarts", c.members.Voters[i])
-		c.sites[i].dead = false
+		c.hosts[i].dead = false
 		c.start(i)
 	}
 }
 
-func (c *cluster) down() int {
+func (c *cluster) downCount() int {
 	n := 0
-	for _, s := range c.sites {
+	for _, s := range c.hosts {
 		if s.dead || s.replica == nil {
 			n++
 		}
@@ -471,7 +471,7 @@ func (c *cluster) down() int {
 	return n
 }
 
-func (c *cluster) count(s epaxos.Stats) {
+func (c *cluster) addStats(s epaxos.Stats) {
 	c.total.Fast += s.Fast
 	c.total.Slow += s.Slow
 	c.total.Recoveries += s.Recoveries
@@ -487,13 +487,13 @@ func (c *cluster) count(s epaxos.Stats) {
 func (c *cluster) heal() {
 	c.healed = true
 	c.tracef("healed")
-	for i, s := range c.sites {
+	for i, s := range c.hosts {
 		if s.replica == nil && !s.dead {
 			c.restart(i)
 		}
 	}
-	for i, s := range c.sites {
-		for j, other := range c.sites {
+	for i, s := range c.hosts {
+		for j, other := range c.hosts {
 			if s.replica != nil && i != j {
 				s.replica.Suspect(c.now, c.members.Voters[j], other.replica == nil)
 				c.turn(i)
@@ -502,9 +502,9 @@ func (c *cluster) heal() {
 	}
 }
 
-// unsettled returns what is still in progress, or an empty string if the cluster is idle.
-func (c *cluster) unsettled() string {
-	for i, s := range c.sites {
+// pendingWork returns what is still in progress, or an empty string if the cluster is idle.
+func (c *cluster) pendingWork() string {
+	for i, s := range c.hosts {
 		if s.replica == nil {
 			continue
 		}
@@ -517,10 +517,10 @@ func (c *cluster) unsettled() string {
 }
 
 func (c *cluster) checkEnd() {
-	for _, s := range c.sites {
+	for _, s := range c.hosts {
 		if s.replica != nil {
 			c.orders = append(c.orders, s.order)
-			c.count(s.replica.Stats())
+			c.addStats(s.replica.Stats())
 		}
 	}
 	c.checkVisibility()
@@ -543,8 +543,8 @@ func (c *cluster) checkVisibility() {
 			}
 			ca, _ := c.members.Column(a.Replica)
 			cb, _ := c.members.Column(b.Replica)
-			if !da.Deps.Covers(cb, b.Slot) && !db.Deps.Covers(ca, a.Slot) && !c.excused(a, b) {
-				c.violated("visibility", "%v and %v interfere and neither depends on the other", a, b)
+			if !da.Deps.Covers(cb, b.Slot) && !db.Deps.Covers(ca, a.Slot) && !c.exemptByK4(a, b) {
+				c.failf("visibility", "%v and %v interfere and neither depends on the other", a, b)
 			}
 		}
 	}
@@ -562,7 +562,7 @@ func (c *cluster) checkOrder() {
 					continue
 				}
 				if a == b || seen[pair{b, a}] {
-					c.violated("order", "%v before %v here, after it elsewhere", a, b)
+					c.failf("order", "%v before %v here, after it elsewhere", a, b)
 				}
 				seen[pair{a, b}] = true
 			}

@@ -130,10 +130,10 @@ func (a *Access) overlaps(b *Access) bool {
 	case !b.Range:
 		return a.contains(b.Key)
 	default:
-		return (a.End == "" || b.Key < a.End) && (b.End == "" || a.Key < b.End) && !a.empty() && !b.empty()
+		return (a.End == "" || b.Key < a.End) && (b.End == "" || a.Key < b.End) && !a.isEmpty() && !b.isEmpty()
 	}
 }
 
 func (a *Access) contains(key string) bool { return a.Key <= key && (a.End == "" || key < a.End) }
 
-func (a *Access) empty() bool { return a.End != "" && a.End <= a.Key }
+func (a *Access) isEmpty() bool { return a.End != "" && a.End <= a.Key }

@@ -35,31 +35,31 @@ import (
 //	show gossip                             prints Gossip from now on, which most scripts leave out
 //	heal [without R,R]                      ends all faults, except that these replicas stay down; waits until
 //	                                        everything is committed, and prints it
-var commands = map[string]func(*script, []string) error{
+var scriptCommands = map[string]func(*script, []string) error{
 	"cluster": (*script).cluster, "propose": (*script).proposeAt, "cancel": (*script).cancel,
-	"deliver": (*script).deliver, "ask": (*script).ask, "drop": (*script).drop, "dup": (*script).dup,
-	"sees": (*script).seesAmong, "silence": (*script).silence, "wire": (*script).showWire,
+	"deliver": (*script).deliver, "ask": (*script).roundTrip, "drop": (*script).drop, "dup": (*script).dup,
+	"sees": (*script).exchange, "silence": (*script).dropAll, "wire": (*script).showWire,
 	"kill": (*script).killAll, "start": (*script).startAll,
 	"suspect": (*script).suspectAll, "trust": (*script).trustAll, "wait": (*script).waitFor,
 	"recover": (*script).recoverAt, "state": (*script).state, "status": (*script).statusOf,
 	"show": (*script).show, "heal": (*script).healWithout,
 }
 
-// carryOut runs one command. It returns an error if the command is impossible.
-func (s *script) carryOut(line string) error {
+// runCommand runs one command. It returns an error if the command is impossible.
+func (s *script) runCommand(line string) error {
 	words := strings.Fields(line)
 	if words[0] == "try" && len(words) > 1 {
-		if err := s.carryOut(strings.Join(words[1:], " ")); err != nil {
-			s.note("impossible: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
+		if err := s.runCommand(strings.Join(words[1:], " ")); err != nil {
+			s.printf("impossible: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
 		return nil
 	}
-	command := commands[words[0]]
+	command := scriptCommands[words[0]]
 	if command == nil {
 		return unknownCommand(words[0])
 	}
 	if words[0] != "cluster" {
-		if s.player == nil {
+		if s.scriptedCluster == nil {
 			return errors.New("a script begins with cluster")
 		}
 		s.healed = false
@@ -68,7 +68,7 @@ func (s *script) carryOut(line string) error {
 }
 
 func (s *script) cluster(args []string) error {
-	if s.player != nil && !s.healed {
+	if s.scriptedCluster != nil && !s.healed {
 		return errors.New("heal the cluster before there is another")
 	}
 	limits := epaxos.DefaultLimits()
@@ -86,16 +86,16 @@ func (s *script) cluster(args []string) error {
 		}
 		*settings[name] = value
 	}
-	m := shape{n, f, e}.membership()
+	m := quorumConfig{n, f, e}.membership()
 	if err := m.Validate(); err != nil {
 		return err
 	}
-	s.player = newPlayer(m, limits)
+	s.scriptedCluster = newScriptedCluster(m, limits)
 	rules := "optimised"
 	if m.Baseline() {
 		rules = "baseline"
 	}
-	s.note("slow quorum %d, fast quorum %d, %s rules", m.SlowQuorum(), m.FastQuorum(), rules)
+	s.printf("slow quorum %d, fast quorum %d, %s rules", m.SlowQuorum(), m.FastQuorum(), rules)
 	return nil
 }
 
@@ -103,13 +103,13 @@ func (s *script) proposeAt(args []string) error {
 	if len(args) < 2 {
 		return errors.New("want a replica and footprints")
 	}
-	at, err := s.replica(args[0])
+	at, err := s.parseReplica(args[0])
 	if err != nil {
 		return err
 	}
 	var footprints []epaxos.Footprint
 	for _, text := range args[1:] {
-		f, err := footprintOf(text)
+		f, err := parseFootprint(text)
 		if err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (s *script) proposeAt(args []string) error {
 }
 
 func (s *script) cancel(args []string) error {
-	at, err := s.replica(args[0])
+	at, err := s.parseReplica(args[0])
 	if err != nil {
 		return err
 	}
@@ -129,29 +129,29 @@ func (s *script) cancel(args []string) error {
 		return err
 	}
 	if s.at(at).Cancel(epaxos.ProposalID(number)) {
-		s.note("r%d takes request %d back", at, number)
+		s.printf("r%d takes request %d back", at, number)
 	} else {
-		s.note("r%d cannot take request %d back", at, number)
+		s.printf("r%d cannot take request %d back", at, number)
 	}
 	return nil
 }
 
 func (s *script) deliver(args []string) error {
-	return s.each(args, func(e epaxos.Envelope) error { s.step(e); return nil })
+	return s.takeEach(args, func(e epaxos.Envelope) error { s.step(e); return nil })
 }
 
 func (s *script) drop(args []string) error {
-	return s.each(args, func(epaxos.Envelope) error { return nil })
+	return s.takeEach(args, func(epaxos.Envelope) error { return nil })
 }
 
 func (s *script) dup(args []string) error {
-	return s.each(args, func(e epaxos.Envelope) error { s.wire = append(s.wire, e, e); return nil })
+	return s.takeEach(args, func(e epaxos.Envelope) error { s.inFlight = append(s.inFlight, e, e); return nil })
 }
 
-func (s *script) ask(args []string) error {
-	return s.each(args, func(e epaxos.Envelope) error {
+func (s *script) roundTrip(args []string) error {
+	return s.takeEach(args, func(e epaxos.Envelope) error {
 		s.step(e)
-		f := filter{kind: kindName(e.Message) + "Reply", from: e.To, to: e.From, id: epaxos.InstanceOf(e.Message)}
+		f := messageFilter{kind: kindName(e.Message) + "Reply", from: e.To, to: e.From, id: epaxos.InstanceOf(e.Message)}
 		replies := s.take(f)
 		if len(replies) == 0 {
 			return fmt.Errorf("r%d does not answer with %s", e.To, f.kind)
@@ -163,9 +163,9 @@ func (s *script) ask(args []string) error {
 	})
 }
 
-// each removes the selected messages from the network and calls do with each of them.
-func (s *script) each(args []string, do func(epaxos.Envelope) error) error {
-	f, receivers, err := s.choice(args)
+// takeEach removes the selected messages from the network and calls do with each of them.
+func (s *script) takeEach(args []string, do func(epaxos.Envelope) error) error {
+	f, receivers, err := s.parseFilter(args)
 	if err != nil {
 		return err
 	}
@@ -182,30 +182,30 @@ func (s *script) each(args []string, do func(epaxos.Envelope) error) error {
 	return failed
 }
 
-func (s *script) seesAmong(args []string) error {
-	among, err := s.replicas(args)
+func (s *script) exchange(args []string) error {
+	among, err := s.parseReplicas(args)
 	if err == nil {
-		s.sees(among...)
+		s.deliverAmong(among...)
 	}
 	return err
 }
 
-func (s *script) silence([]string) error {
-	s.wire = nil
+func (s *script) dropAll([]string) error {
+	s.inFlight = nil
 	return nil
 }
 
 func (s *script) showWire([]string) error {
-	for _, e := range s.wire {
+	for _, e := range s.inFlight {
 		if _, gossip := e.Message.(epaxos.Gossip); !gossip || s.gossip {
-			s.note("%s", s.members.FormatEnvelope(e))
+			s.printf("%s", s.members.FormatEnvelope(e))
 		}
 	}
 	return nil
 }
 
 func (s *script) killAll(args []string) error {
-	return s.forEach(args, func(id epaxos.ReplicaID) error {
+	return s.forEachReplica(args, func(id epaxos.ReplicaID) error {
 		if !s.alive(id) {
 			return fmt.Errorf("r%d is down already", id)
 		}
@@ -215,7 +215,7 @@ func (s *script) killAll(args []string) error {
 }
 
 func (s *script) startAll(args []string) error {
-	return s.forEach(args, func(id epaxos.ReplicaID) error {
+	return s.forEachReplica(args, func(id epaxos.ReplicaID) error {
 		if s.alive(id) {
 			return fmt.Errorf("r%d is up already", id)
 		}
@@ -224,23 +224,23 @@ func (s *script) startAll(args []string) error {
 	})
 }
 
-func (s *script) forEach(args []string, do func(epaxos.ReplicaID) error) error {
-	ids, err := s.replicas(args)
+func (s *script) forEachReplica(args []string, do func(epaxos.ReplicaID) error) error {
+	ids, err := s.parseReplicas(args)
 	for _, id := range ids {
 		err = errors.Join(err, do(id))
 	}
 	return err
 }
 
-func (s *script) suspectAll(args []string) error { return s.believe(args, true) }
-func (s *script) trustAll(args []string) error   { return s.believe(args, false) }
+func (s *script) suspectAll(args []string) error { return s.setSuspected(args, true) }
+func (s *script) trustAll(args []string) error   { return s.setSuspected(args, false) }
 
-func (s *script) believe(args []string, dead bool) error {
+func (s *script) setSuspected(args []string, dead bool) error {
 	if len(args) != 1 {
 		return errors.New("want R->R,R")
 	}
-	at, whom, err := s.arrow(args[0])
-	for _, id := range whom {
+	at, suspect, err := s.parseLinks(args[0])
+	for _, id := range suspect {
 		s.suspect(at, id, dead)
 	}
 	return err
@@ -256,7 +256,7 @@ func (s *script) waitFor(args []string) error {
 	}
 	at := s.members.Voters
 	if len(args) > 1 {
-		if at, err = s.replicas(args[1:]); err != nil {
+		if at, err = s.parseReplicas(args[1:]); err != nil {
 			return err
 		}
 	}
@@ -265,7 +265,7 @@ func (s *script) waitFor(args []string) error {
 }
 
 func (s *script) recoverAt(args []string) error {
-	at, id, err := s.replicaAndInstance(args)
+	at, id, err := s.parseReplicaAndInstance(args)
 	if err != nil {
 		return err
 	}
@@ -276,16 +276,16 @@ func (s *script) recoverAt(args []string) error {
 }
 
 func (s *script) state(args []string) error {
-	at, id, err := s.replicaAndInstance(args)
+	at, id, err := s.parseReplicaAndInstance(args)
 	if err != nil {
 		return err
 	}
 	record, known := s.at(at).disk.state[id]
 	if !known {
-		s.note("r%d holds nothing of %v", at, id)
+		s.printf("r%d holds nothing of %v", at, id)
 		return nil
 	}
-	s.note("%s", strings.Replace(s.members.FormatRecord(at, record), " save ", " holds ", 1))
+	s.printf("%s", strings.Replace(s.members.FormatRecord(at, record), " save ", " holds ", 1))
 	return nil
 }
 
@@ -293,8 +293,8 @@ func (s *script) statusOf(args []string) error {
 	if len(args) == 0 {
 		args = []string{"all"}
 	}
-	return s.forEach(args, func(id epaxos.ReplicaID) error {
-		s.note("%s", s.status(id))
+	return s.forEachReplica(args, func(id epaxos.ReplicaID) error {
+		s.printf("%s", s.status(id))
 		return nil
 	})
 }
@@ -311,7 +311,7 @@ func (s *script) healWithout(args []string) error {
 	var dead []epaxos.ReplicaID
 	if len(args) > 0 {
 		var err error
-		if dead, err = s.replicas(args[1:]); err != nil || args[0] != "without" {
+		if dead, err = s.parseReplicas(args[1:]); err != nil || args[0] != "without" {
 			return errors.New("want heal, or heal without R,R")
 		}
 	}
@@ -322,30 +322,30 @@ func (s *script) healWithout(args []string) error {
 	return nil
 }
 
-// filter is used to select messages in flight.
-type filter struct {
-	kind     string
-	from, to epaxos.ReplicaID
-	id       epaxos.InstanceID // any if zero
-	ballot   string            // any if empty
-	one      bool              // only the oldest one
+// messageFilter is used to select messages in flight.
+type messageFilter struct {
+	kind       string
+	from, to   epaxos.ReplicaID
+	id         epaxos.InstanceID // any if zero
+	ballot     string            // any if empty
+	oldestOnly bool              // only the oldest one
 }
 
-func (p *player) choice(args []string) (f filter, receivers []epaxos.ReplicaID, err error) {
+func (p *scriptedCluster) parseFilter(args []string) (f messageFilter, receivers []epaxos.ReplicaID, err error) {
 	if len(args) > 0 && args[0] == "one" {
-		f.one, args = true, args[1:]
+		f.oldestOnly, args = true, args[1:]
 	}
 	if len(args) < 2 {
 		return f, nil, errors.New("want a type and R->R,R")
 	}
 	f.kind = args[0]
-	if f.from, receivers, err = p.arrow(args[1]); err != nil {
+	if f.from, receivers, err = p.parseLinks(args[1]); err != nil {
 		return f, nil, err
 	}
 	for _, arg := range args[2:] {
 		if text, ballot := strings.CutPrefix(arg, "@"); ballot {
 			f.ballot = text
-		} else if f.id, err = instanceOf(arg); err != nil {
+		} else if f.id, err = parseInstance(arg); err != nil {
 			return f, nil, err
 		}
 	}
@@ -354,7 +354,7 @@ func (p *player) choice(args []string) (f filter, receivers []epaxos.ReplicaID, 
 
 func kindName(m epaxos.Message) string { return strings.TrimPrefix(fmt.Sprintf("%T", m), "epaxos.") }
 
-func (f filter) matches(e epaxos.Envelope) bool {
+func (f messageFilter) matches(e epaxos.Envelope) bool {
 	return kindName(e.Message) == f.kind && e.From == f.from && (f.to == 0 || e.To == f.to) &&
 		(f.id.IsZero() || epaxos.InstanceOf(e.Message) == f.id) &&
 		(f.ballot == "" || ballotOf(e.Message) == f.ballot)
@@ -382,10 +382,10 @@ func ballotOf(m epaxos.Message) string {
 }
 
 // take removes the selected messages from the network.
-func (p *player) take(f filter) []epaxos.Envelope {
+func (p *scriptedCluster) take(f messageFilter) []epaxos.Envelope {
 	var taken []epaxos.Envelope
-	p.wire = slices.DeleteFunc(p.wire, func(e epaxos.Envelope) bool {
-		match := f.matches(e) && !(f.one && len(taken) > 0)
+	p.inFlight = slices.DeleteFunc(p.inFlight, func(e epaxos.Envelope) bool {
+		match := f.matches(e) && !(f.oldestOnly && len(taken) > 0)
 		if match {
 			taken = append(taken, e)
 		}
@@ -394,8 +394,8 @@ func (p *player) take(f filter) []epaxos.Envelope {
 	return taken
 }
 
-// replica parses "r1".
-func (p *player) replica(text string) (epaxos.ReplicaID, error) {
+// parseReplica parses "r1".
+func (p *scriptedCluster) parseReplica(text string) (epaxos.ReplicaID, error) {
 	number, err := strconv.Atoi(strings.TrimPrefix(text, "r"))
 	if err != nil || text[0] != 'r' || number < 1 || number > p.members.N() {
 		return 0, fmt.Errorf("no replica %q", text)
@@ -403,8 +403,8 @@ func (p *player) replica(text string) (epaxos.ReplicaID, error) {
 	return epaxos.ReplicaID(number), nil
 }
 
-// replicas parses "r1,r2" or "all".
-func (p *player) replicas(args []string) ([]epaxos.ReplicaID, error) {
+// parseReplicas parses "r1,r2" or "all".
+func (p *scriptedCluster) parseReplicas(args []string) ([]epaxos.ReplicaID, error) {
 	if len(args) != 1 {
 		return nil, errors.New("want replicas")
 	}
@@ -413,7 +413,7 @@ func (p *player) replicas(args []string) ([]epaxos.ReplicaID, error) {
 	}
 	var ids []epaxos.ReplicaID
 	for _, text := range strings.Split(args[0], ",") {
-		id, err := p.replica(text)
+		id, err := p.parseReplica(text)
 		if err != nil {
 			return nil, err
 		}
@@ -422,32 +422,32 @@ func (p *player) replicas(args []string) ([]epaxos.ReplicaID, error) {
 	return ids, nil
 }
 
-// arrow parses "r1->r2,r3". "r1->all" means all other replicas.
-func (p *player) arrow(text string) (from epaxos.ReplicaID, to []epaxos.ReplicaID, err error) {
+// parseLinks parses "r1->r2,r3". "r1->all" means all other replicas.
+func (p *scriptedCluster) parseLinks(text string) (from epaxos.ReplicaID, to []epaxos.ReplicaID, err error) {
 	left, right, _ := strings.Cut(text, "->")
-	if from, err = p.replica(left); err != nil {
+	if from, err = p.parseReplica(left); err != nil {
 		return 0, nil, err
 	}
-	to, err = p.replicas([]string{right})
+	to, err = p.parseReplicas([]string{right})
 	if right == "all" {
 		to = slices.DeleteFunc(slices.Clone(to), func(id epaxos.ReplicaID) bool { return id == from })
 	}
 	return from, to, err
 }
 
-func (p *player) replicaAndInstance(args []string) (at epaxos.ReplicaID, id epaxos.InstanceID, err error) {
+func (p *scriptedCluster) parseReplicaAndInstance(args []string) (at epaxos.ReplicaID, id epaxos.InstanceID, err error) {
 	if len(args) != 2 {
 		return 0, id, errors.New("want a replica and an instance")
 	}
-	if at, err = p.replica(args[0]); err != nil {
+	if at, err = p.parseReplica(args[0]); err != nil {
 		return 0, id, err
 	}
-	id, err = instanceOf(args[1])
+	id, err = parseInstance(args[1])
 	return at, id, err
 }
 
-// instanceOf parses "1.2".
-func instanceOf(text string) (epaxos.InstanceID, error) {
+// parseInstance parses "1.2".
+func parseInstance(text string) (epaxos.InstanceID, error) {
 	id := epaxos.InstanceID{Epoch: 1}
 	if n, err := fmt.Sscanf(text, "%d.%d", &id.Replica, &id.Slot); n != 2 || err != nil {
 		return id, fmt.Errorf("no instance %q", text)
@@ -455,8 +455,8 @@ func instanceOf(text string) (epaxos.InstanceID, error) {
 	return id, nil
 }
 
-// footprintOf parses the result of Command.String.
-func footprintOf(text string) (epaxos.Footprint, error) {
+// parseFootprint parses the result of Command.String.
+func parseFootprint(text string) (epaxos.Footprint, error) {
 	var f epaxos.Footprint
 	for text != "" {
 		var entry string
@@ -469,7 +469,7 @@ func footprintOf(text string) (epaxos.Footprint, error) {
 		} else {
 			entry, text = text[:end], text[end+1:]
 		}
-		access, err := accessOf(entry)
+		access, err := parseAccess(entry)
 		if err != nil {
 			return nil, err
 		}
@@ -478,7 +478,7 @@ func footprintOf(text string) (epaxos.Footprint, error) {
 	return f, nil
 }
 
-func accessOf(text string) (epaxos.Access, error) {
+func parseAccess(text string) (epaxos.Access, error) {
 	if text == "everything" {
 		return epaxos.Access{Mode: epaxos.Everything}, nil
 	}

@@ -4,14 +4,14 @@ package epaxos
 
 // decide commits an instance that was led or recovered by this replica, and sends Commit to all voters.
 func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependencies) {
-	fast, last := in.round.stage == preAccepting, in.round.last
+	fast, last := in.round.stage == preAccepting, in.round.lastVoter
 	in.round = nil
 	// Under the optimised rules, other replicas cannot distinguish a commit on the fast path from an instance that was
 	// only pre-accepted. If this replica forgot the commit and joined a recovery quorum, a no-op would be chosen. To
 	// avoid this, the commit has to be saved before it is announced to clients or replicas (rule S2).
 	r.commit(in, ballot, value, deps, fast && !r.members.Baseline())
 	if in.led && value.Kind == Full {
-		r.homes.saw(r.now, in.command.Footprint, r.column, r.members.columnsOf(r.senders(in.proposals)), in.disputed)
+		r.homes.observe(r.now, in.command.Footprint, r.column, r.members.columnsOf(r.senders(in.proposals)), in.disputed)
 	}
 	sent := value
 	if ballot.IsZero() && in.column == r.column && value.Kind == Full {
@@ -31,7 +31,7 @@ func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependen
 // commit records a decision, which might come from this replica or from another one.
 func (r *Replica) commit(in *instance, ballot Ballot, value Value, deps Dependencies, sync bool) {
 	if value.Command != nil {
-		r.learn(in, value.Command)
+		r.learnCommand(in, value.Command)
 	}
 	if in.accepted.Less(ballot) {
 		in.accepted = ballot
@@ -39,12 +39,12 @@ func (r *Replica) commit(in *instance, ballot Ballot, value Value, deps Dependen
 	if in.promised.Less(ballot) {
 		in.promised = ballot
 	}
-	in.noOp, in.deps, in.phase, in.round, in.since = value.Kind == NoOp, deps, Committed, nil, r.now
+	in.noOp, in.deps, in.phase, in.round, in.progressAt = value.Kind == NoOp, deps, Committed, nil, r.now
 	r.save(in, sync)
 	r.publish(in)
-	r.wake(in)
+	r.wakeWaiters(in)
 	if in.noOp {
-		r.hold()
+		r.updatePause()
 		r.proposeAgain(in)
 	}
 }
@@ -67,11 +67,11 @@ func (r *Replica) publish(in *instance) {
 
 // onCommit accepts a decision even if this replica has promised a higher ballot, because decisions are final.
 func (r *Replica) onCommit(from int, m Commit) bool {
-	column, possible := r.place(m.ID)
+	column, possible := r.columnOf(m.ID)
 	if !possible || !r.validVector(m.Deps) || m.Ballot.Number > numberMax {
 		return false
 	}
-	in := r.instance(m.ID, column)
+	in := r.getOrCreate(m.ID, column)
 	if in.phase == Committed {
 		return true
 	}
@@ -79,12 +79,12 @@ func (r *Replica) onCommit(from int, m Commit) bool {
 	switch {
 	case value.Kind == Known && in.command == nil:
 		// The PreAccept with the command was lost, so we need to fetch the command from the sender.
-		r.ask(from, m.ID)
-		r.watchOver(in)
+		r.queueFetch(from, m.ID)
+		r.scheduleTimeout(in)
 		return true
 	case value.Kind == Known:
 		value = Value{Kind: Full, Command: in.command}
-	case !value.complete():
+	case !value.isComplete():
 		return false
 	}
 	if in.contradicts(m.Ballot, value, m.Deps) {

@@ -17,41 +17,41 @@ func violation(of, format string, args ...any) string {
 // the other records. It is also used to check that a message isn't sent before the records that it relies on are
 // durable (rules S1 to S3).
 type disk struct {
-	synced, lazy []epaxos.Record
-	state        map[epaxos.InstanceID]epaxos.Record // synced records, merged for each instance
-	tops         map[epaxos.ReplicaID]epaxos.Slot    // the highest slots in them
+	synced, unsynced []epaxos.Record
+	state            map[epaxos.InstanceID]epaxos.Record // synced records, merged for each instance
+	highestSlots     map[epaxos.ReplicaID]epaxos.Slot    // the highest slots in them
 }
 
 func newDisk() *disk {
-	return &disk{state: map[epaxos.InstanceID]epaxos.Record{}, tops: map[epaxos.ReplicaID]epaxos.Slot{}}
+	return &disk{state: map[epaxos.InstanceID]epaxos.Record{}, highestSlots: map[epaxos.ReplicaID]epaxos.Slot{}}
 }
 
 // save saves the records of a turn. If an invariant is violated, a description is returned.
 func (d *disk) save(records []epaxos.Record, sync bool) string {
-	d.lazy = append(d.lazy, records...)
+	d.unsynced = append(d.unsynced, records...)
 	if !sync {
 		return ""
 	}
-	return d.sync(len(d.lazy))
+	return d.sync(len(d.unsynced))
 }
 
 // crash discards the records that were not synced, except for the first ones.
 func (d *disk) crash(kept int) string {
-	broken := d.sync(kept)
-	d.lazy = nil
-	return broken
+	failure := d.sync(kept)
+	d.unsynced = nil
+	return failure
 }
 
 func (d *disk) sync(count int) string {
-	broken := ""
-	for _, r := range d.lazy[:count] {
-		if why := d.merge(r); why != "" && broken == "" {
-			broken = why
+	failure := ""
+	for _, r := range d.unsynced[:count] {
+		if reason := d.merge(r); reason != "" && failure == "" {
+			failure = reason
 		}
 	}
-	d.synced = append(d.synced, d.lazy[:count]...)
-	d.lazy = d.lazy[count:]
-	return broken
+	d.synced = append(d.synced, d.unsynced[:count]...)
+	d.unsynced = d.unsynced[count:]
+	return failure
 }
 
 func (d *disk) merge(r epaxos.Record) string {
@@ -63,7 +63,7 @@ func (d *disk) merge(r epaxos.Record) string {
 		r.Initial = old.Initial
 	}
 	d.state[r.ID] = r
-	d.tops[r.ID.Replica] = max(d.tops[r.ID.Replica], r.ID.Slot)
+	d.highestSlots[r.ID.Replica] = max(d.highestSlots[r.ID.Replica], r.ID.Slot)
 	switch {
 	case r.Promised.Less(r.Accepted):
 		return violation("promise", "%v accepted at %v above its promise %v", r.ID, r.Accepted, r.Promised)
@@ -82,8 +82,8 @@ func (d *disk) merge(r epaxos.Record) string {
 	return ""
 }
 
-// forbids returns the reason if a message must not be sent yet, or an empty string.
-func (d *disk) forbids(m epaxos.Message) string {
+// checkSend returns the reason if a message must not be sent yet, or an empty string.
+func (d *disk) checkSend(m epaxos.Message) string {
 	r := d.state[epaxos.InstanceOf(m)]
 	durable := true
 	switch m := m.(type) {
@@ -110,35 +110,35 @@ func (d *disk) forbids(m epaxos.Message) string {
 		r.ID, r.Phase, r.Promised, r.Accepted)
 }
 
-// forbidsEarly checks rule S9: a message leaves before the records of its turn are synced.
-func (d *disk) forbidsEarly(m epaxos.Message) string {
-	p, asks := m.(epaxos.PreAccept)
-	if top := d.tops[p.ID.Replica]; !asks || p.ID.Slot != top+1 {
+// checkEarlySend checks rule S9: a message leaves before the records of its turn are synced.
+func (d *disk) checkEarlySend(m epaxos.Message) string {
+	p, isPreAccept := m.(epaxos.PreAccept)
+	if highest := d.highestSlots[p.ID.Replica]; !isPreAccept || p.ID.Slot != highest+1 {
 		return violation("durability", "%T of %v was sent early, and the disk contains slots up to %d", m,
-			epaxos.InstanceOf(m), top)
+			epaxos.InstanceOf(m), highest)
 	}
 	return ""
 }
 
-// forbidsAnswer checks rule S2. Under the optimised rules, a commit on the fast path must be durable before it is
+// checkResponse checks rule S2. Under the optimised rules, a commit on the fast path must be durable before it is
 // announced.
-func (d *disk) forbidsAnswer(m epaxos.Membership, l epaxos.Led) string {
+func (d *disk) checkResponse(m epaxos.Membership, l epaxos.Led) string {
 	if l.Fast && m.N() < 2*m.E+m.F+1 && d.state[l.ID].Phase != epaxos.Committed {
 		return violation("durability", "the commit of %v on the fast path was sent before it was synced", l.ID)
 	}
 	return ""
 }
 
-// ledger records what all replicas have done, including before restarts. It is used to check whether there is a
+// voteChecker records what all replicas have done, including before restarts. It is used to check whether there is a
 // quorum of votes for a proposal or decision.
-type ledger struct {
-	members  epaxos.Membership
-	proposed map[attempt]string
-	votes    map[attempt]voters
-	lowest   map[epaxos.InstanceID]epaxos.Ballot // the lowest ballot with an accepted value
-	accepts  map[epaxos.InstanceID][]proposal
-	first    map[epaxos.InstanceID]epaxos.Dependencies // the initial dependencies
-	chosen   map[epaxos.InstanceID]proposal
+type voteChecker struct {
+	members        epaxos.Membership
+	proposed       map[attempt]string
+	votes          map[attempt]voterSet
+	lowestAccepted map[epaxos.InstanceID]epaxos.Ballot // the lowest ballot with an accepted value
+	accepts        map[epaxos.InstanceID][]proposal
+	initialDeps    map[epaxos.InstanceID]epaxos.Dependencies // the initial dependencies
+	chosen         map[epaxos.InstanceID]proposal
 }
 
 // proposal is the value in an Accept or a decision. Each instance has only one command.
@@ -154,82 +154,82 @@ func valueOf(noOp bool, d epaxos.Dependencies) string {
 type attempt struct {
 	id     epaxos.InstanceID
 	ballot epaxos.Ballot
-	act    act
+	kind   actionKind
 }
 
-type act uint8
+type actionKind uint8
 
 const (
-	initial  act = iota + 1 // the initial proposal in PreAccept and Validate; a vote is a pre-accept with equal dependencies
-	accepted                // the value of a ballot; a vote is an accept
-	promised
-	validated
+	actionInitial actionKind = iota + 1 // the initial proposal in PreAccept and Validate; a vote is a pre-accept with equal dependencies
+	actionAccept                        // the value of a ballot; a vote is an accept
+	actionPromise
+	actionValidate
 )
 
-type voters uint64
+type voterSet uint64
 
-func (v voters) count() int { return bits.OnesCount64(uint64(v)) }
+func (v voterSet) count() int { return bits.OnesCount64(uint64(v)) }
 
-func newLedger(m epaxos.Membership) *ledger {
-	return &ledger{
-		members: m, proposed: map[attempt]string{}, votes: map[attempt]voters{},
-		lowest: map[epaxos.InstanceID]epaxos.Ballot{}, accepts: map[epaxos.InstanceID][]proposal{},
-		chosen: map[epaxos.InstanceID]proposal{}, first: map[epaxos.InstanceID]epaxos.Dependencies{},
+func newVoteChecker(m epaxos.Membership) *voteChecker {
+	return &voteChecker{
+		members: m, proposed: map[attempt]string{}, votes: map[attempt]voterSet{},
+		lowestAccepted: map[epaxos.InstanceID]epaxos.Ballot{}, accepts: map[epaxos.InstanceID][]proposal{},
+		chosen: map[epaxos.InstanceID]proposal{}, initialDeps: map[epaxos.InstanceID]epaxos.Dependencies{},
 	}
 }
 
 // The quorums have to be computed here. If we used the functions of the product, a bug in them would affect the check
 // as well.
-func (l *ledger) slow() int { return l.members.N() - l.members.F }
-func (l *ledger) fast() int { return l.members.N() - l.members.E }
+func (l *voteChecker) slowQuorum() int { return l.members.N() - l.members.F }
+func (l *voteChecker) fastQuorum() int { return l.members.N() - l.members.E }
 
-func (l *ledger) vote(by epaxos.ReplicaID, a attempt) { l.votes[a] |= 1 << by }
+func (l *voteChecker) vote(by epaxos.ReplicaID, a attempt) { l.votes[a] |= 1 << by }
 
-// saved records the votes in these records.
-func (l *ledger) saved(by epaxos.ReplicaID, records []epaxos.Record) {
+// recordVotes records the votes in these records.
+func (l *voteChecker) recordVotes(by epaxos.ReplicaID, records []epaxos.Record) {
 	for _, r := range records {
-		l.vote(by, attempt{r.ID, r.Promised, promised})
+		l.vote(by, attempt{r.ID, r.Promised, actionPromise})
 		switch {
 		case r.Phase == epaxos.PreAccepted && r.Deps.Equal(r.Initial):
-			l.vote(by, attempt{id: r.ID, act: initial})
+			l.vote(by, attempt{id: r.ID, kind: actionInitial})
 		case r.Phase == epaxos.Accepted:
-			l.vote(by, attempt{r.ID, r.Accepted, accepted})
-			if low, known := l.lowest[r.ID]; !known || r.Accepted.Less(low) {
-				l.lowest[r.ID] = r.Accepted
+			l.vote(by, attempt{r.ID, r.Accepted, actionAccept})
+			if low, known := l.lowestAccepted[r.ID]; !known || r.Accepted.Less(low) {
+				l.lowestAccepted[r.ID] = r.Accepted
 			}
 		}
 	}
 }
 
-// sent returns the rule that a message violates, or an empty string.
-func (l *ledger) sent(e epaxos.Envelope) string {
+// checkMessage returns the rule that a message violates, or an empty string.
+func (l *voteChecker) checkMessage(e epaxos.Envelope) string {
 	switch m := e.Message.(type) {
 	case epaxos.PreAccept:
-		l.first[m.ID] = m.Initial
-		return l.once(attempt{id: m.ID, act: initial}, fmt.Sprint(m.Command, m.Initial))
+		l.initialDeps[m.ID] = m.Initial
+		return l.checkSingleValue(attempt{id: m.ID, kind: actionInitial}, fmt.Sprint(m.Command, m.Initial))
 	case epaxos.Validate:
-		return l.once(attempt{id: m.ID, act: initial}, fmt.Sprint(m.Command, m.Initial))
+		return l.checkSingleValue(attempt{id: m.ID, kind: actionInitial}, fmt.Sprint(m.Command, m.Initial))
 	case epaxos.ValidateReply:
-		l.vote(e.From, attempt{m.ID, m.Ballot, validated})
-		l.vote(e.To, attempt{m.ID, m.Ballot, validated})
+		l.vote(e.From, attempt{m.ID, m.Ballot, actionValidate})
+		l.vote(e.To, attempt{m.ID, m.Ballot, actionValidate})
 	case epaxos.Waiting:
-		if n := l.votes[attempt{id: m.ID, act: initial}].count(); m.Count > n {
+		if n := l.votes[attempt{id: m.ID, kind: actionInitial}].count(); m.Count > n {
 			return violation("commit-votes", "the recovery of %v waits with %d equal votes, there are %d", m.ID, m.Count, n)
 		}
 	case epaxos.Accept:
-		return l.accept(m)
+		return l.checkAccept(m)
 	}
 	return ""
 }
 
-// accept checks the induction step in the proof of Agreement: above the ballot of a decision, only its value can be
+// checkAccept checks the induction step in the proof of Agreement: above the ballot of a decision, only its value can be
 // proposed.
-func (l *ledger) accept(m epaxos.Accept) string {
+func (l *voteChecker) checkAccept(m epaxos.Accept) string {
 	p := proposal{m.Ballot, valueOf(m.Value.Kind == epaxos.NoOp, m.Deps)}
-	if why := l.once(attempt{m.ID, m.Ballot, accepted}, p.value); why != "" {
-		return why
+	if reason := l.checkSingleValue(attempt{m.ID, m.Ballot, actionAccept}, p.value); reason != "" {
+		return reason
 	}
-	if first, known := l.first[m.ID]; known && m.Value.Kind == epaxos.Full {
+	if first, known := l.initialDeps[m.ID]; known && m.Value.Kind == epaxos.Full {
 		// Rule D2, and P3 and P5: a vector always contains the initial dependencies.
 		own, _ := l.members.Column(m.ID.Replica)
 		if !m.Deps.CoversAll(first) || m.Deps[own] != first[own] {
@@ -244,11 +244,11 @@ func (l *ledger) accept(m epaxos.Accept) string {
 	if m.Ballot.IsZero() {
 		return ""
 	}
-	return l.backed(m)
+	return l.checkRecoveryQuorum(m)
 }
 
-// once checks rules P1 and A3: a ballot has only one value.
-func (l *ledger) once(a attempt, value string) string {
+// checkSingleValue checks rules P1 and A3: a ballot has only one value.
+func (l *voteChecker) checkSingleValue(a attempt, value string) string {
 	if before, seen := l.proposed[a]; seen && before != value {
 		return violation("commit-votes", "%v proposes %s at %v after %s", a.id, value, a.ballot, before)
 	}
@@ -256,29 +256,29 @@ func (l *ledger) once(a attempt, value string) string {
 	return ""
 }
 
-// backed checks rules R3 and V1. A recovery requires n-f promises. To propose a command that has not been accepted
+// checkRecoveryQuorum checks rules R3 and V1. A recovery requires n-f promises. To propose a command that has not been accepted
 // yet, n-f validations are required as well.
-func (l *ledger) backed(m epaxos.Accept) string {
-	if n := l.votes[attempt{m.ID, m.Ballot, promised}].count(); n < l.slow() {
+func (l *voteChecker) checkRecoveryQuorum(m epaxos.Accept) string {
+	if n := l.votes[attempt{m.ID, m.Ballot, actionPromise}].count(); n < l.slowQuorum() {
 		return violation("commit-votes", "%v is proposed at %v on %d promises", m.ID, m.Ballot, n)
 	}
-	n := l.votes[attempt{m.ID, m.Ballot, validated}].count()
-	low, known := l.lowest[m.ID]
+	n := l.votes[attempt{m.ID, m.Ballot, actionValidate}].count()
+	low, known := l.lowestAccepted[m.ID]
 	inherited := known && low.Less(m.Ballot)
-	if m.Value.Kind == epaxos.Full && !inherited && n < l.slow() && l.slow() > 1 {
+	if m.Value.Kind == epaxos.Full && !inherited && n < l.slowQuorum() && l.slowQuorum() > 1 {
 		return violation("commit-votes", "%v is proposed at %v on %d validations", m.ID, m.Ballot, n)
 	}
 	return ""
 }
 
-// decided checks rules P4 and A2 when an instance is committed for the first time. There must be a quorum of votes.
-func (l *ledger) decided(r epaxos.Record) string {
-	accepts := l.votes[attempt{r.ID, r.Accepted, accepted}].count()
+// checkDecision checks rules P4 and A2 when an instance is committed for the first time. There must be a quorum of votes.
+func (l *voteChecker) checkDecision(r epaxos.Record) string {
+	accepts := l.votes[attempt{r.ID, r.Accepted, actionAccept}].count()
 	equal := 0
 	if r.Accepted.IsZero() {
-		equal = l.votes[attempt{id: r.ID, act: initial}].count()
+		equal = l.votes[attempt{id: r.ID, kind: actionInitial}].count()
 	}
-	if accepts < l.slow() && equal < l.fast() && l.slow() > 1 {
+	if accepts < l.slowQuorum() && equal < l.fastQuorum() && l.slowQuorum() > 1 {
 		return violation("commit-votes", "%v is decided at %v on %d accepts, %d equal pre-accepts", r.ID, r.Accepted, accepts, equal)
 	}
 	c := proposal{r.Accepted, valueOf(r.NoOp, r.Deps)}

@@ -5,44 +5,44 @@ package epaxos
 // whether it has used this slot. So it never uses it again, and behaves as if it contained a command that interferes
 // with everything.
 
-// skipLost never uses the first slot after the log again.
-func (r *Replica) skipLost() {
-	r.lost = r.nextSlot
+// skipLostSlot never uses the first slot after the log again.
+func (r *Replica) skipLostSlot() {
+	r.lostSlot = r.nextSlot
 	r.nextSlot++
 }
 
-// lostOwn reports whether a reply can belong to a PreAccept that this replica has sent and forgotten.
-func (r *Replica) lostOwn(id InstanceID) bool {
-	column, possible := r.place(id)
-	return possible && column == r.column && id.Slot <= r.lost && r.known(id) == nil
+// mayBeLost reports whether a reply can belong to a PreAccept that this replica has sent and forgotten.
+func (r *Replica) mayBeLost(id InstanceID) bool {
+	column, possible := r.columnOf(id)
+	return possible && column == r.column && id.Slot <= r.lostSlot && r.lookup(id) == nil
 }
 
-// raise adds the interfering instances that this replica knows, and the one that it may have forgotten.
-func (r *Replica) raise(deps Dependencies, footprint Footprint) {
+// addDependencies adds the interfering instances that this replica knows, and the one that it may have forgotten.
+func (r *Replica) addDependencies(deps Dependencies, footprint Footprint) {
 	r.index.Raise(footprint, deps)
-	deps[r.column] = max(deps[r.column], r.lost)
+	deps[r.column] = max(deps[r.column], r.lostSlot)
 }
 
-// recoverLost recovers the slot that this replica may have forgotten. Commands that depend on it wait for this.
-func (r *Replica) recoverLost() {
-	if r.lost > r.decided[r.column] && r.instances.at(r.column, r.lost) == nil {
-		in := r.instance(r.members.ID(r.column, r.lost), r.column)
-		r.watchOver(in)
+// recoverLostSlot recovers the slot that this replica may have forgotten. Commands that depend on it wait for this.
+func (r *Replica) recoverLostSlot() {
+	if r.lostSlot > r.decided[r.column] && r.instances.at(r.column, r.lostSlot) == nil {
+		in := r.getOrCreate(r.members.ID(r.column, r.lostSlot), r.column)
+		r.scheduleTimeout(in)
 		r.considerRecovery(in)
 	}
 }
 
-// noteLost remembers which own slots a voter may have forgotten: it reports them, although this replica has executed
+// recordPeerLostSlot remembers which own slots a voter may have forgotten: it reports them, although this replica has executed
 // them and did not know that they interfere. If the initial dependencies did not contain them from now on, no command
 // could take the fast path with this voter.
-func (r *Replica) noteLost(in *instance, from int, deps Dependencies) {
-	if slot := deps[from]; in.column == r.column && !in.initial.Covers(from, slot) && r.passed.Covers(from, slot) {
-		r.peers[from].lost = max(r.peers[from].lost, slot)
+func (r *Replica) recordPeerLostSlot(in *instance, from int, deps Dependencies) {
+	if slot := deps[from]; in.column == r.column && !in.initial.Covers(from, slot) && r.applied.Covers(from, slot) {
+		r.peers[from].lostSlot = max(r.peers[from].lostSlot, slot)
 	}
 }
 
-func (r *Replica) raiseToLost(initial Dependencies) {
+func (r *Replica) addPeerLostSlots(initial Dependencies) {
 	for column := range r.peers {
-		initial[column] = max(initial[column], r.peers[column].lost)
+		initial[column] = max(initial[column], r.peers[column].lostSlot)
 	}
 }

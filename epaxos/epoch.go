@@ -17,22 +17,22 @@ type Unfinished struct {
 	Proposals []ProposalID
 }
 
-// holdsBack reports whether new commands have to wait for the outcome of a Reconfigure (rule M5).
-func (r *Replica) holdsBack() bool {
-	r.endings = slices.DeleteFunc(r.endings, func(in *instance) bool {
-		return in.executed || in.phase == Committed && in.noOp || r.executed.Covers(in.column, in.id.Slot)
+// awaitsReconfigure reports whether new commands have to wait for the outcome of a Reconfigure (rule M5).
+func (r *Replica) awaitsReconfigure() bool {
+	r.reconfigures = slices.DeleteFunc(r.reconfigures, func(in *instance) bool {
+		return in.executed || in.phase == Committed && in.noOp || r.executedDurably.Covers(in.column, in.id.Slot)
 	})
-	return len(r.endings) > 0
+	return len(r.reconfigures) > 0
 }
 
-// hold updates whether proposals have to wait.
-func (r *Replica) hold() {
-	if !r.admission.held && len(r.endings) == 0 {
+// updatePause updates whether proposals have to wait.
+func (r *Replica) updatePause() {
+	if !r.admission.paused && len(r.reconfigures) == 0 {
 		return
 	}
-	held := r.holdsBack()
-	released := r.admission.held && !held
-	r.admission.held = held
+	held := r.awaitsReconfigure()
+	released := r.admission.paused && !held
+	r.admission.paused = held
 	if released {
 		r.serveQueue()
 	}
@@ -43,9 +43,9 @@ func (r *Replica) hold() {
 // ordered by slot, and those without an instance by proposal. After End, only Step with a Fetch may be called.
 func (r *Replica) EndEpoch(now time.Duration, executed []InstanceID) []Unfinished {
 	r.ended = true
-	r.advance(now)
+	r.advanceClock(now)
 	for _, id := range executed {
-		if in := r.known(id); in != nil {
+		if in := r.lookup(id); in != nil {
 			in.executed = true
 		}
 	}
@@ -56,12 +56,12 @@ func (r *Replica) EndEpoch(now time.Duration, executed []InstanceID) []Unfinishe
 			in.proposals = nil
 		}
 	}
-	return r.forwards.reclaim(append(left, r.admission.drain()...))
+	return r.forwards.takeUnfinished(append(left, r.admission.drain()...))
 }
 
 // drain empties the queues and returns the commands that don't have an instance.
 func (a *admission) drain() []Unfinished {
-	var waiting []*pending
+	var waiting []*pendingCommand
 	waiting = append(waiting, a.batch...)
 	for _, user := range a.queue.users {
 		waiting = append(waiting, user.entries...)
@@ -73,7 +73,7 @@ func (a *admission) drain() []Unfinished {
 		}
 	}
 	*a = newAdmission(a.limits)
-	a.held = true
+	a.paused = true
 	var left []Unfinished
 	for _, p := range waiting {
 		if !p.cancelled {
@@ -87,7 +87,7 @@ func (a *admission) drain() []Unfinished {
 // ProposeUnfinished proposes a command that the previous epoch left unfinished. The limit of the queue does not apply, because
 // the command has already been admitted.
 func (r *Replica) ProposeUnfinished(now time.Duration, u Unfinished) {
-	r.advance(now)
+	r.advanceClock(now)
 	r.admission.queued += len(u.Proposals)
-	r.admit(newPending(u.Command, u.Proposals))
+	r.admit(newPendingCommand(u.Command, u.Proposals))
 }

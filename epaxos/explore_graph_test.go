@@ -7,33 +7,33 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// catalogue contains all local states, inputs and steps that have been found.
-type catalogue struct {
-	x        *exploration
-	members  epaxos.Membership
-	inputs   []input
-	own      ownInputs
-	inputIDs map[string]inputID
-	locals   []local
-	localIDs map[[16]byte]localID
-	steps    []step
-	narrowed map[narrowing]localID
-	known    map[uint64]int32 // local state and input -> index of steps; -1 if the input is impossible
-	broken   string           // the first violation
-	culprit  []inputID        // the input that caused it, if it happened in a local step
+// localGraph contains all local states, inputs and steps that have been found.
+type localGraph struct {
+	config         *exploration
+	members        epaxos.Membership
+	inputs         []input
+	own            localInputs
+	inputIDs       map[string]inputID
+	locals         []localState
+	localIDs       map[[16]byte]localID
+	steps          []step
+	narrowed       map[narrowKey]localID
+	stepIndex      map[uint64]int32 // local state and input -> index of steps; -1 if the input is impossible
+	violation      string           // the first violation
+	violatingInput []inputID        // the input that caused it, if it happened in a local step
 }
 
-func newCatalogue(x *exploration) *catalogue {
-	c := &catalogue{
-		x: x, members: x.shape.membership(), inputIDs: map[string]inputID{},
-		locals: make([]local, 1), localIDs: map[[16]byte]localID{}, known: map[uint64]int32{},
-		narrowed: map[narrowing]localID{},
+func newLocalGraph(x *exploration) *localGraph {
+	c := &localGraph{
+		config: x, members: x.quorums.membership(), inputIDs: map[string]inputID{},
+		locals: make([]localState, 1), localIDs: map[[16]byte]localID{}, stepIndex: map[uint64]int32{},
+		narrowed: map[narrowKey]localID{},
 	}
 	c.numberInputs()
 	return c
 }
 
-func (c *catalogue) intern(name string, in input) inputID {
+func (c *localGraph) intern(name string, in input) inputID {
 	id, known := c.inputIDs[name]
 	if !known {
 		if len(c.inputs) == 1<<16-1 {
@@ -46,42 +46,42 @@ func (c *catalogue) intern(name string, in input) inputID {
 	return id
 }
 
-// ownInputs contains the numbers of all inputs except messages.
-type ownInputs struct {
-	propose, hurry []inputID   // by command
-	forget         []inputID   // by command
-	recover        [][]inputID // by column and command
-	crash          [][]inputID // by column and number of records kept
+// localInputs contains the numbers of all inputs except messages.
+type localInputs struct {
+	propose, fastTimeout []inputID   // by command
+	crashBeforeSave      []inputID   // by command
+	recover              [][]inputID // by column and command
+	crash                [][]inputID // by column and number of records kept
 }
 
-// keptMax limits the number of records that can be waiting for a sync when all commands are committed.
-const keptMax = 8
+// unsyncedMax limits the number of records that can be waiting for a sync when all commands are committed.
+const unsyncedMax = 8
 
-func (c *catalogue) numberInputs() {
-	for command, leader := range c.x.leaders {
-		id := c.x.instance(command)
+func (c *localGraph) numberInputs() {
+	for command, leader := range c.config.leaders {
+		id := c.config.instance(command)
 		at, _ := c.members.Column(leader)
 		name := fmt.Sprint(command)
-		c.own.propose = append(c.own.propose, c.intern("propose "+name, input{kind: inPropose, at: at, id: id, command: command}))
-		c.own.forget = append(c.own.forget, c.intern("forget "+name, input{kind: inForget, at: at, id: id, command: command}))
-		c.own.hurry = append(c.own.hurry, c.intern("hurry "+name, input{kind: inHurry, at: at, id: id}))
+		c.own.propose = append(c.own.propose, c.intern("propose "+name, input{kind: inputPropose, at: at, id: id, command: command}))
+		c.own.crashBeforeSave = append(c.own.crashBeforeSave, c.intern("forget "+name, input{kind: inputCrashBeforeSave, at: at, id: id, command: command}))
+		c.own.fastTimeout = append(c.own.fastTimeout, c.intern("hurry "+name, input{kind: inputFastTimeout, at: at, id: id}))
 	}
 	for at := range c.members.Voters {
 		var begin, crash []inputID
-		for command := range c.x.leaders {
+		for command := range c.config.leaders {
 			name := fmt.Sprint("recover ", at, " ", command)
-			begin = append(begin, c.intern(name, input{kind: inRecover, at: at, id: c.x.instance(command), command: command}))
+			begin = append(begin, c.intern(name, input{kind: inputRecover, at: at, id: c.config.instance(command), command: command}))
 		}
-		for kept := range keptMax + 1 {
-			crash = append(crash, c.intern(fmt.Sprint("crash ", at, " ", kept), input{kind: inCrash, at: at, kept: kept}))
+		for kept := range unsyncedMax + 1 {
+			crash = append(crash, c.intern(fmt.Sprint("crash ", at, " ", kept), input{kind: inputCrash, at: at, kept: kept}))
 		}
 		c.own.recover, c.own.crash = append(c.own.recover, begin), append(c.own.crash, crash)
 	}
 }
 
-func (c *catalogue) message(e epaxos.Envelope) inputID {
+func (c *localGraph) internMessage(e epaxos.Envelope) inputID {
 	at, _ := c.members.Column(e.To)
-	in := input{kind: inMessage, at: at, envelope: e, subject: len(c.x.leaders)}
+	in := input{kind: inputMessage, at: at, envelope: e, subject: len(c.config.leaders)}
 	in.from, _ = c.members.Column(e.From)
 	id := epaxos.InstanceOf(e.Message)
 	name := e
@@ -96,12 +96,12 @@ func (c *catalogue) message(e epaxos.Envelope) inputID {
 		in.refusal = true
 	case epaxos.Commit:
 		in.commit = true
-		if !c.x.plain {
+		if !c.config.unreduced {
 			name.From = 0
 		}
 	}
-	for command := range c.x.leaders {
-		if c.x.instance(command) == id {
+	for command := range c.config.leaders {
+		if c.config.instance(command) == id {
 			in.subject = command
 		}
 	}
@@ -109,46 +109,46 @@ func (c *catalogue) message(e epaxos.Envelope) inputID {
 	return c.intern(c.members.FormatEnvelope(name), in)
 }
 
-func (c *catalogue) start(column int) localID {
-	p := newReplayer(c.x, column)
-	return c.keep(p, local{column: column, future: c.x.future(c.x.budget(), uint8(c.x.crashes))})
+func (c *localGraph) initialState(column int) localID {
+	p := newReplayer(c.config, column)
+	return c.internState(p, localState{column: column, possibleEvents: c.config.possibleEvents(c.config.recoveryBudget(), uint8(c.config.crashes))})
 }
 
-// keep returns the number of the replayer's local state.
-func (c *catalogue) keep(p *replayer, l local) localID {
-	firm := uint32(0)
-	for command := range c.x.leaders {
-		id := c.x.instance(command)
-		if p.replica.CommittedHere(id) && (!l.mortal || p.disk.state[id].Phase == epaxos.Committed) {
-			firm |= 1 << command
+// internState returns the number of the replayer's local state.
+func (c *localGraph) internState(p *replayer, l localState) localID {
+	durable := uint32(0)
+	for command := range c.config.leaders {
+		id := c.config.instance(command)
+		if p.replica.IsCommitted(id) && (!l.mayCrash || p.disk.state[id].Phase == epaxos.Committed) {
+			durable |= 1 << command
 		}
 	}
-	l.deeds = nil
-	for _, d := range p.deeds {
-		if c.x.plain || firm>>d.command&1 == 0 {
-			l.deeds = append(l.deeds, d)
+	l.actions = nil
+	for _, d := range p.actions {
+		if c.config.unreduced || durable>>d.command&1 == 0 {
+			l.actions = append(l.actions, d)
 		}
 	}
-	digest := p.digest(l.future, l.deeds)
+	digest := p.digest(l.possibleEvents, l.actions)
 	if id, known := c.localIDs[digest]; known {
 		return id
 	}
-	l.firm = firm
-	for command := range c.x.leaders {
-		id := c.x.instance(command)
-		if p.replica.CommittedHere(id) {
+	l.durable = durable
+	for command := range c.config.leaders {
+		id := c.config.instance(command)
+		if p.replica.IsCommitted(id) {
 			l.committed |= 1 << command
 		}
 		if at, _ := c.members.Column(id.Replica); at == l.column {
 			if p.replica.NextSlot() > id.Slot {
 				l.led |= 1 << command
 			}
-			if p.replica.Impatient(id) {
-				l.hasty |= 1 << command
+			if p.replica.AwaitsFastQuorum(id) {
+				l.awaitingFast |= 1 << command
 			}
 		}
 	}
-	l.lazy = len(p.disk.lazy)
+	l.unsynced = len(p.disk.unsynced)
 	id := localID(len(c.locals))
 	c.locals = append(c.locals, l)
 	c.localIDs[digest] = id
@@ -156,30 +156,30 @@ func (c *catalogue) keep(p *replayer, l local) localID {
 }
 
 // history returns the inputs that lead to a local state.
-func (c *catalogue) history(l localID) []inputID {
+func (c *localGraph) history(l localID) []inputID {
 	var all []inputID
 	for ; c.locals[l].parent != 0; l = c.locals[l].parent {
-		all = append(all, c.locals[l].by)
+		all = append(all, c.locals[l].lastInput)
 	}
 	slices.Reverse(all)
 	return all
 }
 
-func (c *catalogue) replay(l localID) *replayer {
-	p := newReplayer(c.x, c.locals[l].column)
+func (c *localGraph) replay(l localID) *replayer {
+	p := newReplayer(c.config, c.locals[l].column)
 	for _, in := range c.history(l) {
-		p.take(&c.inputs[in])
+		p.apply(&c.inputs[in])
 	}
 	return p
 }
 
 // step returns the effect of an input on a local state, or nil if it is impossible.
-func (c *catalogue) step(l localID, in inputID) *step {
+func (c *localGraph) step(l localID, in inputID) *step {
 	key := uint64(l)<<16 | uint64(in)
-	at, known := c.known[key]
+	at, known := c.stepIndex[key]
 	if !known {
-		at = c.compute(l, in)
-		c.known[key] = at
+		at = c.computeStep(l, in)
+		c.stepIndex[key] = at
 	}
 	if at < 0 {
 		return nil
@@ -187,49 +187,49 @@ func (c *catalogue) step(l localID, in inputID) *step {
 	return &c.steps[at]
 }
 
-func (c *catalogue) compute(l localID, in inputID) int32 {
+func (c *localGraph) computeStep(l localID, in inputID) int32 {
 	p := c.replay(l)
-	if !p.take(&c.inputs[in]) {
+	if !p.apply(&c.inputs[in]) {
 		return -1
 	}
-	if p.broken != "" && c.broken == "" {
-		c.broken, c.culprit = p.broken, []inputID{in}
+	if p.violation != "" && c.violation == "" {
+		c.violation, c.violatingInput = p.violation, []inputID{in}
 	}
 	from := c.locals[l]
 	s := step{claims: p.claims}
-	s.to = c.keep(p, local{parent: l, by: in, column: from.column, future: from.future})
+	s.to = c.internState(p, localState{parent: l, lastInput: in, column: from.column, possibleEvents: from.possibleEvents})
 	for _, e := range p.sent {
-		s.sent = append(s.sent, c.message(e))
+		s.sent = append(s.sent, c.internMessage(e))
 	}
 	slices.Sort(s.sent)
 	s.sent = slices.Compact(s.sent)
-	s.inert = s.to == l && len(s.sent) == 0
+	s.noEffect = s.to == l && len(s.sent) == 0
 	c.steps = append(c.steps, s)
 	return int32(len(c.steps) - 1)
 }
 
-// future returns what might still happen to each replica.
-func (x *exploration) future(recoveries, crashes uint8) future {
-	return future{mortal: crashes > 0, restless: recoveries > 0}
+// possibleEvents returns what might still happen to each replica.
+func (x *exploration) possibleEvents(recoveries, crashes uint8) possibleEvents {
+	return possibleEvents{mayCrash: crashes > 0, mayRecover: recoveries > 0}
 }
 
 // narrow returns the same local state, but with fewer events that are still possible.
-func (c *catalogue) narrow(l localID, f future) localID {
+func (c *localGraph) narrow(l localID, f possibleEvents) localID {
 	from := c.locals[l]
-	if from.future == f {
+	if from.possibleEvents == f {
 		return l
 	}
-	key := narrowing{l, f}
+	key := narrowKey{l, f}
 	if id, known := c.narrowed[key]; known {
 		return id
 	}
-	from.future, from.committed, from.led, from.hasty = f, 0, 0, 0
-	id := c.keep(c.replay(l), from)
+	from.possibleEvents, from.committed, from.led, from.awaitingFast = f, 0, 0, 0
+	id := c.internState(c.replay(l), from)
 	c.narrowed[key] = id
 	return id
 }
 
-type narrowing struct {
+type narrowKey struct {
 	l localID
-	f future
+	f possibleEvents
 }

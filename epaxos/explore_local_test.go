@@ -18,39 +18,39 @@ import (
 
 // exploration is the configuration of one exploration.
 type exploration struct {
-	name       string
-	shape      shape
-	leaders    []epaxos.ReplicaID // of the commands, which all interfere; a replica proposes its commands in this order
-	recoveries int                // the number of recoveries that may start
-	apart      bool               // instead, one recovery for each command
-	crashes    int                // the number of crashes with a restart
-	once       bool               // without duplicate messages; otherwise messages can arrive any number of times
-	plain      bool               // without reductions
-	prefix     []string           // the initial steps; see recite
-	mute       []epaxos.ReplicaID // these replicas crash after the initial steps
-	states     int                // stop after this number of states
-	live       bool               // check that everything is committed at the end
-	forgets    bool               // instead, a leader can crash after an early PreAccept and before the save (rule S9)
-	amnesia    bool               // planted bug: a crash loses the whole disk
+	name            string
+	quorums         quorumConfig
+	leaders         []epaxos.ReplicaID // of the commands, which all interfere; a replica proposes its commands in this order
+	recoveries      int                // the number of recoveries that may start
+	recoverEachOnce bool               // instead, one recovery for each command
+	crashes         int                // the number of crashes with a restart
+	noDuplicates    bool               // without duplicate messages; otherwise messages can arrive any number of times
+	unreduced       bool               // without reductions
+	prefix          []string           // the initial steps; see recite
+	crashed         []epaxos.ReplicaID // these replicas crash after the initial steps
+	statesMax       int                // stop after this number of states
+	checkLiveness   bool               // check that everything is committed at the end
+	crashBeforeSave bool               // instead, a leader can crash after an early PreAccept and before the save (rule S9)
+	loseDisk        bool               // planted bug: a crash loses the whole disk
 }
 
-// budget returns the number of recoveries. If each command can be recovered only once, it returns a set of commands.
-func (x *exploration) budget() uint8 {
-	if x.apart {
+// recoveryBudget returns the number of recoveries. If each command can be recovered only once, it returns a set of commands.
+func (x *exploration) recoveryBudget() uint8 {
+	if x.recoverEachOnce {
 		return 1<<len(x.leaders) - 1
 	}
 	return uint8(x.recoveries)
 }
 
 func (x *exploration) recoverable(budget uint8, command int) bool {
-	if x.apart {
+	if x.recoverEachOnce {
 		return budget>>command&1 != 0
 	}
 	return budget > 0
 }
 
-func (x *exploration) spend(budget uint8, command int) uint8 {
-	if x.apart {
+func (x *exploration) spendRecovery(budget uint8, command int) uint8 {
+	if x.recoverEachOnce {
 		return budget &^ (1 << command)
 	}
 	return budget - 1
@@ -83,12 +83,12 @@ func (x *exploration) window(leader epaxos.ReplicaID) int {
 type inputKind uint8
 
 const (
-	inMessage inputKind = iota
-	inPropose           // command
-	inRecover           // start a recovery
-	inHurry             // stop waiting for a fast quorum
-	inCrash             // crash and restart, with this number of unsynced records
-	inForget            // propose a command, send the PreAccept, crash before the save, and restart
+	inputMessage         inputKind = iota
+	inputPropose                   // command
+	inputRecover                   // start a recovery
+	inputFastTimeout               // stop waiting for a fast quorum
+	inputCrash                     // crash and restart, with this number of unsynced records
+	inputCrashBeforeSave           // propose a command, send the PreAccept, crash before the save, and restart
 )
 
 // input is an event on one replica.
@@ -112,49 +112,49 @@ type (
 	localID uint32
 )
 
-// local is a state of one replica, including the actions that are required for the checks.
-type local struct {
-	parent localID
-	by     inputID
-	column int
-	future
-	committed uint32
-	firm      uint32 // committed commands that the replica will never forget
-	led       uint32 // proposed commands
-	hasty     uint32 // own instances that wait for a fast quorum
-	lazy      int    // number of records that a crash would lose
-	deeds     []deed
+// localState is a state of one replica, including the actions that are required for the checks.
+type localState struct {
+	parent    localID
+	lastInput inputID
+	column    int
+	possibleEvents
+	committed    uint32
+	durable      uint32 // committed commands that the replica will never forget
+	led          uint32 // proposed commands
+	awaitingFast uint32 // own instances that wait for a fast quorum
+	unsynced     int    // number of records that a crash would lose
+	actions      []action
 }
 
-// future specifies which events besides messages are still possible. If there are fewer events, fewer parts of the
+// possibleEvents specifies which events besides messages are still possible. If there are fewer events, fewer parts of the
 // state matter.
-type future struct {
-	mortal   bool // it may crash, so its disk is part of the state
-	restless bool // it may start a recovery
+type possibleEvents struct {
+	mayCrash   bool // it may crash, so its disk is part of the state
+	mayRecover bool // it may start a recovery
 }
 
-// deed is an action that proposals and decisions rely on. It has to be part of the state, because the replica itself
+// action is an action that proposals and decisions rely on. It has to be part of the state, because the replica itself
 // might have forgotten it. If a replica will never forget a decision, it counts as having performed all actions for
 // it, so its deeds can be dropped. Plain explorations keep them. To check Agreement, the decision itself is
 // sufficient.
-type deed struct {
-	act     act
+type action struct {
+	kind    actionKind
 	command int
 	ballot  epaxos.Ballot
-	who     voters
+	voters  voterSet
 	value   string // the value of a proposal
 }
 
-func (d deed) compare(other deed) int {
-	return cmp.Or(cmp.Compare(d.act, other.act), cmp.Compare(d.command, other.command),
-		d.ballot.Compare(other.ballot), cmp.Compare(d.who, other.who), cmp.Compare(d.value, other.value))
+func (d action) compare(other action) int {
+	return cmp.Or(cmp.Compare(d.kind, other.kind), cmp.Compare(d.command, other.command),
+		d.ballot.Compare(other.ballot), cmp.Compare(d.voters, other.voters), cmp.Compare(d.value, other.value))
 }
 
-// proposedValue is used if the replica has sent an Accept. The other actions are those of the ledger.
-const proposedValue act = 100
+// actionPropose is used if the replica has sent an Accept. The other actions are those of the ledger.
+const actionPropose actionKind = 100
 
-// claim is a message or decision that relies on the actions of several replicas.
-type claim struct {
+// quorumClaim is a message or decision that relies on the actions of several replicas.
+type quorumClaim struct {
 	decision bool
 	waiting  int // the count of a Waiting, or 0
 	command  int
@@ -166,98 +166,98 @@ type claim struct {
 
 // step is the effect of an input on a local state.
 type step struct {
-	to     localID
-	inert  bool // changes nothing and sends nothing
-	sent   []inputID
-	claims []claim
+	to       localID
+	noEffect bool // changes nothing and sends nothing
+	sent     []inputID
+	claims   []quorumClaim
 }
 
 // replayer is a replica that is used to repeat a history.
 type replayer struct {
-	x       *exploration
-	column  int
-	replica *epaxos.Replica
-	disk    *disk
-	deeds   []deed
-	sent    []epaxos.Envelope // caused by the last input
-	claims  []claim
-	records []epaxos.Record
-	broken  string
+	config    *exploration
+	column    int
+	replica   *epaxos.Replica
+	disk      *disk
+	actions   []action
+	sent      []epaxos.Envelope // caused by the last input
+	claims    []quorumClaim
+	records   []epaxos.Record
+	violation string
 }
 
-// standstill is used as the time of all inputs.
-const standstill = time.Second
+// frozenTime is used as the time of all inputs.
+const frozenTime = time.Second
 
 func newReplayer(x *exploration, column int) *replayer {
-	p := &replayer{x: x, column: column, disk: newDisk()}
+	p := &replayer{config: x, column: column, disk: newDisk()}
 	p.boot()
 	return p
 }
 
 func (p *replayer) boot() {
-	members := p.x.shape.membership()
+	members := p.config.quorums.membership()
 	limits := epaxos.DefaultLimits()
-	limits.InFlight = p.x.window(members.Voters[p.column])
+	limits.InFlight = p.config.window(members.Voters[p.column])
 	r, err := epaxos.New(epaxos.Config{
 		ID: members.Voters[p.column], Membership: members, Index: deps.New(members.N()), Limits: limits,
-		Rand: seeded(1), Timing: epaxos.DefaultTiming(),
+		Rand: newRand(1), Timing: epaxos.DefaultTiming(),
 	})
 	if err != nil {
 		panic(err)
 	}
 	for _, record := range p.disk.synced {
 		if err := r.Restore(record); err != nil {
-			p.breaks(violation("integrity", "a restart is refused: %v", err))
+			p.reportViolation(violation("integrity", "a restart is refused: %v", err))
 		}
 	}
-	r.Restored(standstill)
-	if p.x.forgets {
-		r.Season(p.replica != nil)
+	r.Restored(frozenTime)
+	if p.config.crashBeforeSave {
+		r.AssumeEarlierProposals(p.replica != nil)
 	}
 	p.replica = r
 }
 
-func (p *replayer) breaks(why string) {
-	if p.broken == "" {
-		p.broken = why
+func (p *replayer) reportViolation(reason string) {
+	if p.violation == "" {
+		p.violation = reason
 	}
 }
 
-// take applies an input and processes the output. It returns false if the input is impossible.
-func (p *replayer) take(in *input) (possible bool) {
+// apply applies an input and processes the output. It returns false if the input is impossible.
+func (p *replayer) apply(in *input) (possible bool) {
 	defer func() {
-		if why := recover(); why != nil {
-			p.breaks(violation("integrity", "panic: %v", why))
+		if reason := recover(); reason != nil {
+			p.reportViolation(violation("integrity", "panic: %v", reason))
 			possible = true
 		}
 	}()
 	p.sent, p.claims, p.records = nil, nil, nil
 	malformed := p.replica.Stats().Malformed
 	switch in.kind {
-	case inMessage:
-		p.replica.Step(standstill, in.envelope)
-	case inPropose:
-		return p.propose(in.command) && p.ended(malformed)
-	case inForget:
-		return p.propose(in.command) && p.forget()
-	case inRecover:
+	case inputMessage:
+		p.replica.Step(frozenTime, in.envelope)
+	case inputPropose:
+		return p.propose(in.command) && p.finishTurn(malformed)
+	case inputCrashBeforeSave:
+		return p.propose(in.command) && p.crashBeforeSave()
+	case inputRecover:
 		if !p.replica.RecoverNow(in.id) {
 			return false
 		}
-	case inHurry:
-		if !p.replica.EndPatience(in.id) {
+	case inputFastTimeout:
+		if !p.replica.ExpireFastQuorumWait(in.id) {
 			return false
 		}
-	case inCrash:
+	case inputCrash:
 		return p.crash(in.kept)
 	}
-	return p.ended(malformed)
+	return p.finishTurn(malformed)
 }
 
-// ended ends a turn in which no message may be called malformed.
-func (p *replayer) ended(malformed uint64) bool {
+// finishTurn ends a turn in which no message may be called malformed.
+func (p *replayer) finishTurn(malformed uint64) bool {
 	if p.replica.Stats().Malformed != malformed {
-		p.breaks(violation("integrity", "r%d calls a message of a correct replica malformed", p.column+1))
+		p.reportViolation(violation("integrity", "r%d calls a message of a correct replica malformed", p.column+1))
 	}
 	p.turn()
 	return true
@@ -265,15 +265,15 @@ func (p *replayer) ended(malformed uint64) bool {
 
 func (p *replayer) propose(command int) bool {
 	id := epaxos.ProposalID(command + 1)
-	return p.replica.Propose(standstill, id, epaxos.Request{Number: uint64(id)}, write("x")) == nil
+	return p.replica.Propose(frozenTime, id, epaxos.Request{Number: uint64(id)}, write("x")) == nil
 }
 
-// forget sends what can be sent before the save, and crashes. It returns false if nothing was sent.
-func (p *replayer) forget() bool {
+// crashBeforeSave sends what can be sent before the save, and crashes. It returns false if nothing was sent.
+func (p *replayer) crashBeforeSave() bool {
 	ready := p.replica.Ready()
 	for _, e := range ready.Messages {
-		if m, asks := e.Message.(epaxos.PreAccept); asks && m.ID.Slot == ready.EarlySlot {
-			p.must(p.disk.forbidsEarly(e.Message))
+		if m, isPreAccept := e.Message.(epaxos.PreAccept); isPreAccept && m.ID.Slot == ready.EarlySlot {
+			p.failOn(p.disk.checkEarlySend(e.Message))
 			p.sent = append(p.sent, e)
 		}
 	}
@@ -281,11 +281,11 @@ func (p *replayer) forget() bool {
 }
 
 func (p *replayer) crash(kept int) bool {
-	if kept > len(p.disk.lazy) {
+	if kept > len(p.disk.unsynced) {
 		return false
 	}
-	p.must(p.disk.crash(kept))
-	if p.x.amnesia {
+	p.failOn(p.disk.crash(kept))
+	if p.config.loseDisk {
 		p.disk = newDisk()
 	}
 	p.boot()
@@ -293,44 +293,44 @@ func (p *replayer) crash(kept int) bool {
 	return true
 }
 
-func (p *replayer) must(why string) {
-	if why != "" {
-		p.breaks(why)
+func (p *replayer) failOn(reason string) {
+	if reason != "" {
+		p.reportViolation(reason)
 	}
 }
 
 func (p *replayer) turn() {
 	ready := p.replica.Ready()
 	p.records = slices.Clone(ready.Records)
-	p.must(p.disk.save(ready.Records, ready.MustSync))
+	p.failOn(p.disk.save(ready.Records, ready.MustSync))
 	for _, r := range ready.Records {
-		p.note(r)
+		p.recordVotes(r)
 	}
 	for _, l := range ready.Led {
-		p.must(p.disk.forbidsAnswer(p.x.shape.membership(), l))
+		p.failOn(p.disk.checkResponse(p.config.quorums.membership(), l))
 	}
 	for _, e := range ready.Messages {
 		if _, nominates := e.Message.(epaxos.TryRecover); nominates {
 			continue
 		}
-		p.must(p.disk.forbids(e.Message))
-		p.tell(e)
-		if p.x.plain {
+		p.failOn(p.disk.checkSend(e.Message))
+		p.recordMessage(e)
+		if p.config.unreduced {
 			p.sent = append(p.sent, e)
-		} else if e, kept := p.distil(e); kept {
+		} else if e, kept := p.simplify(e); kept {
 			p.sent = append(p.sent, e)
 		}
 	}
-	slices.SortFunc(p.deeds, deed.compare)
-	p.deeds = slices.Compact(p.deeds)
+	slices.SortFunc(p.actions, action.compare)
+	p.actions = slices.Compact(p.actions)
 }
 
-// distil simplifies a message for the explorer.
+// simplify simplifies a message for the explorer.
 //
 // If a Commit only refers to the command, the command is added. Otherwise, a receiver without the command would have
 // to fetch it, just to receive the same Commit in the end. This also means that Fetch isn't needed. The ballot and
 // the sender are removed, because they don't matter for a decision.
-func (p *replayer) distil(e epaxos.Envelope) (epaxos.Envelope, bool) {
+func (p *replayer) simplify(e epaxos.Envelope) (epaxos.Envelope, bool) {
 	switch m := e.Message.(type) {
 	case epaxos.Fetch:
 		return e, false
@@ -343,79 +343,79 @@ func (p *replayer) distil(e epaxos.Envelope) (epaxos.Envelope, bool) {
 	return e, true
 }
 
-func (p *replayer) did(d deed) { p.deeds = append(p.deeds, d) }
+func (p *replayer) recordAction(d action) { p.actions = append(p.actions, d) }
 
-func (p *replayer) command(id epaxos.InstanceID) int {
-	for c := range p.x.leaders {
-		if p.x.instance(c) == id {
+func (p *replayer) commandIndex(id epaxos.InstanceID) int {
+	for c := range p.config.leaders {
+		if p.config.instance(c) == id {
 			return c
 		}
 	}
-	return len(p.x.leaders) // a command that was proposed again
+	return len(p.config.leaders) // a command that was proposed again
 }
 
-// note stores the votes in a record, like ledger.saved.
-func (p *replayer) note(r epaxos.Record) {
-	c, self := p.command(r.ID), voters(1)<<p.column
-	if c == len(p.x.leaders) {
+// recordVotes stores the votes in a record, like ledger.saved.
+func (p *replayer) recordVotes(r epaxos.Record) {
+	c, self := p.commandIndex(r.ID), voterSet(1)<<p.column
+	if c == len(p.config.leaders) {
 		return
 	}
-	p.did(deed{act: promised, command: c, ballot: r.Promised, who: self})
+	p.recordAction(action{kind: actionPromise, command: c, ballot: r.Promised, voters: self})
 	switch {
 	case r.Phase == epaxos.PreAccepted && r.Deps.Equal(r.Initial):
-		p.did(deed{act: initial, command: c, who: self})
+		p.recordAction(action{kind: actionInitial, command: c, voters: self})
 	case r.Phase == epaxos.Accepted:
-		p.did(deed{act: accepted, command: c, ballot: r.Accepted, who: self})
+		p.recordAction(action{kind: actionAccept, command: c, ballot: r.Accepted, voters: self})
 	case r.Phase == epaxos.Committed:
-		p.claims = append(p.claims, claim{
+		p.claims = append(p.claims, quorumClaim{
 			decision: true, command: c, ballot: r.Accepted, noOp: r.NoOp, deps: r.Deps, value: valueOf(r.NoOp, r.Deps),
 		})
 	}
 }
 
-// tell stores what a message relies on, like ledger.sent.
-func (p *replayer) tell(e epaxos.Envelope) {
-	if p.command(epaxos.InstanceOf(e.Message)) == len(p.x.leaders) {
+// recordMessage stores what a message relies on, like ledger.sent.
+func (p *replayer) recordMessage(e epaxos.Envelope) {
+	if p.commandIndex(epaxos.InstanceOf(e.Message)) == len(p.config.leaders) {
 		return
 	}
 	switch m := e.Message.(type) {
 	case epaxos.ValidateReply:
-		to, _ := p.x.shape.membership().Column(e.To)
-		both := voters(1)<<p.column | voters(1)<<to
-		p.did(deed{act: validated, command: p.command(m.ID), ballot: m.Ballot, who: both})
+		to, _ := p.config.quorums.membership().Column(e.To)
+		both := voterSet(1)<<p.column | voterSet(1)<<to
+		p.recordAction(action{kind: actionValidate, command: p.commandIndex(m.ID), ballot: m.Ballot, voters: both})
 	case epaxos.Waiting:
-		p.claims = append(p.claims, claim{waiting: m.Count, command: p.command(m.ID)})
+		p.claims = append(p.claims, quorumClaim{waiting: m.Count, command: p.commandIndex(m.ID)})
 	case epaxos.Accept:
 		noOp := m.Value.Kind == epaxos.NoOp
-		c := claim{
-			command: p.command(m.ID), ballot: m.Ballot, noOp: noOp, deps: m.Deps, value: valueOf(noOp, m.Deps),
+		c := quorumClaim{
+			command: p.commandIndex(m.ID), ballot: m.Ballot, noOp: noOp, deps: m.Deps, value: valueOf(noOp, m.Deps),
 		}
-		p.once(c)
+		p.checkSingleValue(c)
 		p.claims = append(p.claims, c)
 	}
 }
 
-// once checks rule A3. Since only the owner of a ballot can propose at it, we just need to look at the actions of one
+// checkSingleValue checks rule A3. Since only the owner of a ballot can propose at it, we just need to look at the actions of one
 // replica.
-func (p *replayer) once(c claim) {
-	for _, d := range p.deeds {
-		if d.act == proposedValue && d.command == c.command && d.ballot == c.ballot && d.value != c.value {
-			p.breaks(violation("agreement", "%v proposes %s at %v after %s",
-				p.x.instance(c.command), c.value, c.ballot, d.value))
+func (p *replayer) checkSingleValue(c quorumClaim) {
+	for _, d := range p.actions {
+		if d.kind == actionPropose && d.command == c.command && d.ballot == c.ballot && d.value != c.value {
+			p.reportViolation(violation("agreement", "%v proposes %s at %v after %s",
+				p.config.instance(c.command), c.value, c.ballot, d.value))
 		}
 	}
-	p.did(deed{act: proposedValue, command: c.command, ballot: c.ballot, value: c.value})
+	p.recordAction(action{kind: actionPropose, command: c.command, ballot: c.ballot, value: c.value})
 }
 
 // digest is equal for two replayers that will respond to all further inputs in the same way.
-func (p *replayer) digest(f future, deeds []deed) [16]byte {
+func (p *replayer) digest(f possibleEvents, actions []action) [16]byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%d %v ", p.column, f)
-	for _, d := range deeds {
-		fmt.Fprintf(&b, "%d.%d.%v.%d.%s,", d.act, d.command, d.ballot, d.who, d.value)
+	for _, d := range actions {
+		fmt.Fprintf(&b, "%d.%d.%v.%d.%s,", d.kind, d.command, d.ballot, d.voters, d.value)
 	}
-	b.Write(p.replica.AppendDigest(nil, epaxos.Digesting{Plain: p.x.plain, Settled: !f.restless}))
-	if f.mortal {
+	b.Write(p.replica.AppendDigest(nil, epaxos.DigestOptions{Unreduced: p.config.unreduced, NoMoreRecoveries: !f.mayRecover}))
+	if f.mayCrash {
 		p.digestDisk(&b)
 	}
 	sum := sha256.Sum256(b.Bytes())
@@ -424,7 +424,7 @@ func (p *replayer) digest(f future, deeds []deed) [16]byte {
 
 // digestDisk appends what would be found after a restart, including the unsynced records one by one.
 func (p *replayer) digestDisk(b *bytes.Buffer) {
-	members := p.x.shape.membership()
+	members := p.config.quorums.membership()
 	ids := make([]epaxos.InstanceID, 0, len(p.disk.state))
 	for id := range p.disk.state { //nolint:maprange // sorted below
 		ids = append(ids, id)
@@ -434,7 +434,7 @@ func (p *replayer) digestDisk(b *bytes.Buffer) {
 		b.WriteString(members.FormatRecord(1, p.disk.state[id]))
 		fmt.Fprintf(b, " %v;", p.disk.state[id].Command != nil)
 	}
-	for _, r := range p.disk.lazy {
+	for _, r := range p.disk.unsynced {
 		b.WriteString(members.FormatRecord(1, r))
 		fmt.Fprintf(b, " %v+", r.Command != nil)
 	}

@@ -28,102 +28,102 @@ var (
 type replicas = []epaxos.ReplicaID
 
 var (
-	three    = shape{3, 1, 1}
-	baseline = shape{3, 1, 0}
-	four     = shape{4, 1, 1}
-	five     = shape{5, 2, 2}
+	threeVoters         = quorumConfig{3, 1, 1}
+	threeVotersBaseline = quorumConfig{3, 1, 0}
+	fourVoters          = quorumConfig{4, 1, 1}
+	fiveVoters          = quorumConfig{5, 2, 2}
 )
 
 // explorations contains the configurations for each value of -explore. "" is used for normal test runs.
 var explorations = map[string][]exploration{
 	"": {
-		{name: "n=3,f=1,e=1", shape: three, leaders: replicas{1, 2}, live: true},
-		{name: "n=3,f=1,e=1,crash", shape: three, leaders: replicas{1, 2}, crashes: 1},
-		{name: "n=3,f=1,e=0", shape: baseline, leaders: replicas{1, 2}, live: true},
-		{name: "n=3,f=1,e=1,same-leader", shape: three, leaders: replicas{1, 1}, live: true},
+		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, checkLiveness: true},
+		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1},
+		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, checkLiveness: true},
+		{name: "n=3,f=1,e=1,same-leader", quorums: threeVoters, leaders: replicas{1, 1}, checkLiveness: true},
 	},
 	"quick": {
-		{name: "n=3,f=1,e=1,calm", shape: three, leaders: replicas{1, 2}, crashes: 1},
-		{name: "n=3,f=1,e=1", shape: three, leaders: replicas{1, 2}, recoveries: 1, live: true},
-		{name: "n=3,f=1,e=1,crash", shape: three, leaders: replicas{1, 2}, recoveries: 1, crashes: 1, states: 120_000},
-		{name: "n=3,f=1,e=1,twice", shape: three, leaders: replicas{1, 2}, recoveries: 2, live: true, states: 150_000},
-		{name: "n=3,f=1,e=0", shape: baseline, leaders: replicas{1, 2}, recoveries: 2, live: true, states: 60_000},
-		fives[8].to(30_000), fives[7].to(30_000), fives[6].to(30_000), fives[5].to(30_000), fives[4].to(40_000),
-		fives[3].to(30_000), fives[2].to(30_000), fives[0].to(40_000),
+		{name: "n=3,f=1,e=1,calm", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1},
+		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
+		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, crashes: 1, statesMax: 120_000},
+		{name: "n=3,f=1,e=1,twice", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true, statesMax: 150_000},
+		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true, statesMax: 60_000},
+		fiveVoterExplorations[8].withStatesMax(30_000), fiveVoterExplorations[7].withStatesMax(30_000), fiveVoterExplorations[6].withStatesMax(30_000), fiveVoterExplorations[5].withStatesMax(30_000), fiveVoterExplorations[4].withStatesMax(40_000),
+		fiveVoterExplorations[3].withStatesMax(30_000), fiveVoterExplorations[2].withStatesMax(30_000), fiveVoterExplorations[0].withStatesMax(40_000),
 	},
 	"r1": {
-		{name: "n=3,f=1,e=1", shape: three, leaders: replicas{1, 2}, recoveries: 1, live: true},
-		{name: "n=3,f=1,e=1,once", shape: three, leaders: replicas{1, 2}, recoveries: 1, live: true, once: true},
-		{name: "n=3,f=1,e=0", shape: baseline, leaders: replicas{1, 2}, recoveries: 1, live: true},
-		{name: "n=3,f=1,e=1,crash", shape: three, leaders: replicas{1, 2}, recoveries: 1, crashes: 1},
-		{name: "n=3,f=1,e=0,crash", shape: baseline, leaders: replicas{1, 2}, recoveries: 1, crashes: 1},
-		{name: "n=4,f=1,e=1", shape: four, leaders: replicas{1, 2}, recoveries: 1, live: true},
+		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
+		{name: "n=3,f=1,e=1,once", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true, noDuplicates: true},
+		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
+		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, crashes: 1},
+		{name: "n=3,f=1,e=0,crash", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 1, crashes: 1},
+		{name: "n=4,f=1,e=1", quorums: fourVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
 	},
 	"r2": {
-		{name: "n=3,f=1,e=1", shape: three, leaders: replicas{1, 2}, recoveries: 2, live: true},
-		{name: "n=3,f=1,e=0", shape: baseline, leaders: replicas{1, 2}, recoveries: 2, live: true},
-		{name: "n=3,f=1,e=1,crash", shape: three, leaders: replicas{1, 2}, recoveries: 2, crashes: 1},
+		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true},
+		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true},
+		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 2, crashes: 1},
 	},
 	"early": {
-		{name: "n=3,f=1,e=1,forgets", shape: three, leaders: replicas{2, 2}, recoveries: 1, crashes: 1, forgets: true},
-		{name: "n=3,f=1,e=1,forgets,voter", shape: three, leaders: replicas{2, 1}, recoveries: 1, crashes: 1, forgets: true},
-		{name: "n=3,f=1,e=0,forgets", shape: baseline, leaders: replicas{2, 2}, recoveries: 1, crashes: 1, forgets: true},
-		{name: "n=3,f=1,e=0,forgets,voter", shape: baseline, leaders: replicas{2, 1}, recoveries: 1, crashes: 1, forgets: true},
+		{name: "n=3,f=1,e=1,forgets", quorums: threeVoters, leaders: replicas{2, 2}, recoveries: 1, crashes: 1, crashBeforeSave: true},
+		{name: "n=3,f=1,e=1,forgets,voter", quorums: threeVoters, leaders: replicas{2, 1}, recoveries: 1, crashes: 1, crashBeforeSave: true},
+		{name: "n=3,f=1,e=0,forgets", quorums: threeVotersBaseline, leaders: replicas{2, 2}, recoveries: 1, crashes: 1, crashBeforeSave: true},
+		{name: "n=3,f=1,e=0,forgets,voter", quorums: threeVotersBaseline, leaders: replicas{2, 1}, recoveries: 1, crashes: 1, crashBeforeSave: true},
 	},
 	"three": {
-		{name: "n=3,f=1,e=1,same-leader", shape: three, leaders: replicas{1, 1}, recoveries: 2, live: true},
-		{name: "n=3,f=1,e=1,calm", shape: three, leaders: replicas{1, 2, 3}, live: true},
-		{name: "n=3,f=1,e=1,two-of-one,calm", shape: three, leaders: replicas{1, 1, 2}, live: true},
-		{name: "n=3,f=1,e=1,two-of-one", shape: three, leaders: replicas{1, 1, 2}, recoveries: 1, live: true},
-		{name: "n=3,f=1,e=1", shape: three, leaders: replicas{1, 2, 3}, recoveries: 1, live: true},
+		{name: "n=3,f=1,e=1,same-leader", quorums: threeVoters, leaders: replicas{1, 1}, recoveries: 2, checkLiveness: true},
+		{name: "n=3,f=1,e=1,calm", quorums: threeVoters, leaders: replicas{1, 2, 3}, checkLiveness: true},
+		{name: "n=3,f=1,e=1,two-of-one,calm", quorums: threeVoters, leaders: replicas{1, 1, 2}, checkLiveness: true},
+		{name: "n=3,f=1,e=1,two-of-one", quorums: threeVoters, leaders: replicas{1, 1, 2}, recoveries: 1, checkLiveness: true},
+		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2, 3}, recoveries: 1, checkLiveness: true},
 	},
-	"five": fives,
+	"five": fiveVoterExplorations,
 }
 
-// to limits the exploration to this number of states.
-func (x exploration) to(states int) exploration {
-	x.states = states
+// withStatesMax limits the exploration to this number of states.
+func (x exploration) withStatesMax(states int) exploration {
+	x.statesMax = states
 	return x
 }
 
-// fives contains explorations with five replicas that have seen different instances. A is command 0 and B is command
+// fiveVoterExplorations contains explorations with five replicas that have seen different instances. A is command 0 and B is command
 // 1.
-var fives = []exploration{
+var fiveVoterExplorations = []exploration{
 	{ // both leaders have crashed, and one replica knows each command
-		name: "n=5,f=2,e=2,both-dead", shape: five, leaders: replicas{1, 5}, recoveries: 2, mute: replicas{1, 5},
+		name: "n=5,f=2,e=2,both-dead", quorums: fiveVoters, leaders: replicas{1, 5}, recoveries: 2, crashed: replicas{1, 5},
 		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2 0", "PreAccept r5->r4 1"},
 	},
 	{ // the same, but each command is recovered only once
-		name: "n=5,f=2,e=2,both-dead,apart", shape: five, leaders: replicas{1, 5}, mute: replicas{1, 5},
-		apart: true, live: true,
+		name: "n=5,f=2,e=2,both-dead,apart", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1, 5},
+		recoverEachOnce: true, checkLiveness: true,
 		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2 0", "PreAccept r5->r4 1"},
 	},
 	{ // one more vote for A, so that line 66 does not end its recovery
-		name: "n=5,f=2,e=2,one-more-vote", shape: five, leaders: replicas{1, 5}, recoveries: 2, mute: replicas{1, 5},
+		name: "n=5,f=2,e=2,one-more-vote", quorums: fiveVoters, leaders: replicas{1, 5}, recoveries: 2, crashed: replicas{1, 5},
 		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1"},
 	},
 	{
-		name: "n=5,f=2,e=2,one-more-vote,apart", shape: five, leaders: replicas{1, 5}, mute: replicas{1, 5},
-		apart: true, live: true,
+		name: "n=5,f=2,e=2,one-more-vote,apart", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1, 5},
+		recoverEachOnce: true, checkLiveness: true,
 		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1"},
 	},
 	{ // A is committed on the fast path and its leader has crashed without telling the others; one replica knows B
-		name: "n=5,f=2,e=2,fast-and-dead", shape: five, leaders: replicas{1, 5}, recoveries: 2, mute: replicas{1},
+		name: "n=5,f=2,e=2,fast-and-dead", quorums: fiveVoters, leaders: replicas{1, 5}, recoveries: 2, crashed: replicas{1},
 		prefix: []string{
 			"propose 0", "propose 1", "PreAccept r5->r4 1", "PreAccept r1->r2,r3 0", "PreAcceptReply r2->r1 0",
 			"PreAcceptReply r3->r1 0", "lose",
 		},
 	},
 	{ // the same, but each command is recovered only once; without its leader, the recovery of B would wait forever
-		name: "n=5,f=2,e=2,fast-and-dead,apart", shape: five, leaders: replicas{1, 5}, mute: replicas{1},
-		apart: true, live: true,
+		name: "n=5,f=2,e=2,fast-and-dead,apart", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1},
+		recoverEachOnce: true, checkLiveness: true,
 		prefix: []string{
 			"propose 0", "propose 1", "PreAccept r5->r4 1", "PreAccept r1->r2,r3 0", "PreAcceptReply r2->r1 0",
 			"PreAcceptReply r3->r1 0", "lose",
 		},
 	},
 	{ // the recovery of B already waits when A is committed on the fast path; the leader of B is available again
-		name: "n=5,f=2,e=2,waits", shape: five, leaders: replicas{1, 5}, mute: replicas{1}, apart: true, live: true,
+		name: "n=5,f=2,e=2,waits", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1}, recoverEachOnce: true, checkLiveness: true,
 		prefix: []string{
 			"propose 0", "propose 1", "PreAccept r5->r4 1", "PreAccept r1->r2 0", "recover r4 1", "Recover r4->r1,r2 1",
 			"RecoverReply r1->r4 1", "RecoverReply r2->r4 1", "Validate r4->r1,r2 1", "ValidateReply r1->r4 1",
@@ -132,12 +132,12 @@ var fives = []exploration{
 		},
 	},
 	{ // A has one more vote, and its leader has only lost all replies: one of two waiting recoveries ends by line 74
-		name: "n=5,f=2,e=2,outnumbered", shape: five, leaders: replicas{1, 5}, mute: replicas{5}, apart: true, live: true,
+		name: "n=5,f=2,e=2,outnumbered", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{5}, recoverEachOnce: true, checkLiveness: true,
 		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1", "lose"},
 	},
 	{ // the leader of B is in its recovery quorum; then A is committed on the fast path and its leader crashes
-		name: "n=5,f=2,e=2,leader-in-quorum", shape: five, leaders: replicas{1, 4}, mute: replicas{1}, apart: true,
-		live: true, prefix: []string{
+		name: "n=5,f=2,e=2,leader-in-quorum", quorums: fiveVoters, leaders: replicas{1, 4}, crashed: replicas{1}, recoverEachOnce: true,
+		checkLiveness: true, prefix: []string{
 			"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r4->r5 1", "recover r5 1",
 			"Recover r5->r4,r3 1", "RecoverReply r4->r5 1", "RecoverReply r3->r5 1", "PreAcceptReply r2->r1 0",
 			"PreAcceptReply r3->r1 0", "lose Commit", "lose PreAccept",
@@ -171,8 +171,8 @@ func exploreOne(t *testing.T, x *exploration) {
 	r := s.run()
 	t.Log(r)
 	t.Logf("outcomes: %s", strings.Join(s.outcomes(false), "; "))
-	if r.broken != "" {
-		t.Errorf("%s\nfound after %d states, %s", r.broken, r.states, tell(x, r.schedule))
+	if r.violation != "" {
+		t.Errorf("%s\nfound after %d states, %s", r.violation, r.states, formatSchedule(x, r.schedule))
 	}
 	if *explore == "" && !r.complete {
 		t.Error("this exploration is small and must be complete")
@@ -186,7 +186,7 @@ func (r *searchResult) String() string {
 	}
 	return fmt.Sprintf("%s: %s: %d states, %d transitions, depth %d, %d terminal, %d of them all decided; "+
 		"%d local states, %d local steps, %d messages; %.0f s, %.0f s of processor, %d MiB", r.name, extent, r.states,
-		r.transitions, r.depth, r.terminal, r.settled, r.locals, r.localSteps, r.messages, r.seconds, r.processor,
+		r.transitions, r.depth, r.terminal, r.allDecided, r.locals, r.localSteps, r.messages, r.seconds, r.cpuSeconds,
 		r.bytes>>20)
 }
 
@@ -194,21 +194,21 @@ func (r *searchResult) String() string {
 // them.
 func TestExploreReductions(t *testing.T) {
 	compared := []exploration{
-		{name: "n=3,f=1,e=1", shape: three, leaders: replicas{1, 2}},
+		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}},
 	}
 	if strings.Contains(*explore, "r1") {
 		compared = append(compared,
-			exploration{name: "n=3,f=1,e=0", shape: baseline, leaders: replicas{1, 2}},
-			exploration{name: "n=3,f=1,e=1,once", shape: three, leaders: replicas{1, 2}, once: true},
-			exploration{name: "n=3,f=1,e=1,crash", shape: three, leaders: replicas{1, 2}, crashes: 1},
-			exploration{name: "n=3,f=1,e=1,recovery", shape: three, leaders: replicas{1, 2}, recoveries: 1, once: true})
+			exploration{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}},
+			exploration{name: "n=3,f=1,e=1,once", quorums: threeVoters, leaders: replicas{1, 2}, noDuplicates: true},
+			exploration{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1},
+			exploration{name: "n=3,f=1,e=1,recovery", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, noDuplicates: true})
 	}
 	for _, x := range compared {
 		t.Run(x.name, func(t *testing.T) {
 			limits := searchLimits{memory: int(*exploreMemory * (1 << 30)), wall: *exploreTime}
 			reduced := newSearch(&x, limits)
 			plainX := x
-			plainX.plain = true
+			plainX.unreduced = true
 			plain := newSearch(&plainX, limits)
 			a, b := reduced.run(), plain.run()
 			t.Log(a)
@@ -223,19 +223,19 @@ func TestExploreReductions(t *testing.T) {
 	}
 }
 
-// TestExploreFindsAmnesia checks that the explorer finds a planted bug: a crash that loses the disk.
-func TestExploreFindsAmnesia(t *testing.T) {
-	x := exploration{name: "amnesia", shape: three, leaders: replicas{1, 2}, crashes: 1, recoveries: 1, amnesia: true}
+// TestExploreFindsLostDisk checks that the explorer finds a planted bug: a crash that loses the disk.
+func TestExploreFindsLostDisk(t *testing.T) {
+	x := exploration{name: "amnesia", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1, recoveries: 1, loseDisk: true}
 	r := newSearch(&x, searchLimits{memory: 1 << 30, wall: time.Minute}).run()
-	if r.broken == "" {
+	if r.violation == "" {
 		t.Fatalf("nothing found in %v", r)
 	}
-	t.Logf("%s\n%s", r.broken, tell(&x, r.schedule))
+	t.Logf("%s\n%s", r.violation, formatSchedule(&x, r.schedule))
 }
 
-// TestDigestKnowsEveryField fails if a new field has not been added to the digest. The explorer might then mistake
+// TestDigestCoversEveryField fails if a new field has not been added to the digest. The explorer might then mistake
 // two different states for the same one.
-func TestDigestKnowsEveryField(t *testing.T) {
+func TestDigestCoversEveryField(t *testing.T) {
 	for _, typ := range epaxos.DigestedTypes {
 		for i := range typ.NumField() {
 			name := typ.Name() + "." + typ.Field(i).Name

@@ -2,9 +2,9 @@ package epaxos_test
 
 import "hash/maphash"
 
-// visited is a set of 128-bit hashes. It requires less memory than a Go map, because it consists of 256 tables with
+// stateSet is a set of 128-bit hashes. It requires less memory than a Go map, because it consists of 256 tables with
 // open addressing that grow one by one. Thus, it never needs twice its size.
-type visited struct {
+type stateSet struct {
 	seeds  [2]maphash.Seed
 	tables [256]hashTable
 	count  int
@@ -15,16 +15,16 @@ type hashTable struct {
 	used  int
 }
 
-func newVisited() *visited {
-	return &visited{seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}
+func newStateSet() *stateSet {
+	return &stateSet{seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}
 }
 
-func (v *visited) hash(state []byte) [2]uint64 {
+func (v *stateSet) hash(state []byte) [2]uint64 {
 	return [2]uint64{maphash.Bytes(v.seeds[0], state) | 1, maphash.Bytes(v.seeds[1], state)}
 }
 
 // add returns true if the state is new.
-func (v *visited) add(state []byte) bool {
+func (v *stateSet) add(state []byte) bool {
 	h := v.hash(state)
 	t := &v.tables[h[1]&255]
 	if 4*t.used >= 3*len(t.slots) {
@@ -60,7 +60,7 @@ func (t *hashTable) grow() {
 }
 
 // bytes returns the memory in use.
-func (v *visited) bytes() int {
+func (v *stateSet) bytes() int {
 	n := 0
 	for i := range v.tables {
 		n += 16 * len(v.tables[i].slots)
@@ -68,8 +68,8 @@ func (v *visited) bytes() int {
 	return n
 }
 
-// queue contains the states of one depth, in order. Chunks are released after they have been read.
-type queue struct {
+// stateQueue contains the states of one depth, in order. Chunks are released after they have been read.
+type stateQueue struct {
 	chunks [][]byte
 	count  int
 }
@@ -77,7 +77,7 @@ type queue struct {
 const chunkBytes = 1 << 20
 
 // push appends the length of a state and the state.
-func (q *queue) push(state []byte) {
+func (q *stateQueue) push(state []byte) {
 	last := len(q.chunks) - 1
 	if last < 0 || len(q.chunks[last])+len(state)+2 > chunkBytes {
 		q.chunks = append(q.chunks, make([]byte, 0, chunkBytes))
@@ -89,7 +89,7 @@ func (q *queue) push(state []byte) {
 }
 
 // drain calls take for all states in order, until it returns false.
-func (q *queue) drain(take func(state []byte) bool) bool {
+func (q *stateQueue) drain(take func(state []byte) bool) bool {
 	for i, chunk := range q.chunks {
 		for len(chunk) > 0 {
 			n := int(chunk[0]) | int(chunk[1])<<8
@@ -103,29 +103,29 @@ func (q *queue) drain(take func(state []byte) bool) bool {
 	return true
 }
 
-func (q *queue) bytes() int { return len(q.chunks) * chunkBytes }
+func (q *stateQueue) bytes() int { return len(q.chunks) * chunkBytes }
 
-// lineage stores how each state was first reached: the previous state and the input.
-type lineage struct {
+// parentTable stores how each state was first reached: the previous state and the input.
+type parentTable struct {
 	parents [][]uint32
 	inputs  [][]inputID
 	count   int
 }
 
-const lineageChunk = 1 << 18
+const parentTableChunk = 1 << 18
 
-func (l *lineage) add(parent int, by inputID) {
-	if l.count%lineageChunk == 0 {
-		l.parents = append(l.parents, make([]uint32, lineageChunk))
-		l.inputs = append(l.inputs, make([]inputID, lineageChunk))
+func (l *parentTable) add(parent int, by inputID) {
+	if l.count%parentTableChunk == 0 {
+		l.parents = append(l.parents, make([]uint32, parentTableChunk))
+		l.inputs = append(l.inputs, make([]inputID, parentTableChunk))
 	}
-	l.parents[l.count/lineageChunk][l.count%lineageChunk] = uint32(parent)
-	l.inputs[l.count/lineageChunk][l.count%lineageChunk] = by
+	l.parents[l.count/parentTableChunk][l.count%parentTableChunk] = uint32(parent)
+	l.inputs[l.count/parentTableChunk][l.count%parentTableChunk] = by
 	l.count++
 }
 
-func (l *lineage) of(state int) (int, inputID) {
-	return int(l.parents[state/lineageChunk][state%lineageChunk]), l.inputs[state/lineageChunk][state%lineageChunk]
+func (l *parentTable) lookup(state int) (int, inputID) {
+	return int(l.parents[state/parentTableChunk][state%parentTableChunk]), l.inputs[state/parentTableChunk][state%parentTableChunk]
 }
 
-func (l *lineage) bytes() int { return 6 * lineageChunk * len(l.parents) }
+func (l *parentTable) bytes() int { return 6 * parentTableChunk * len(l.parents) }

@@ -14,87 +14,87 @@ import (
 // instance is committed, or this replica leads a round that is not in a long validation. The instance might not exist
 // here, because slots that are only known from gossip have to be recovered as well (rule L3).
 func (r *Replica) RecoverNow(id InstanceID) bool {
-	in := r.locate(id)
+	in := r.getOrCreateIfValid(id)
 	if in == nil || in.phase == Committed || in.round != nil && in.round.stage != validating {
 		return false
 	}
-	r.watchOver(in)
+	r.scheduleTimeout(in)
 	r.recover(in)
 	return true
 }
 
-// EndPatience ends the wait for a fast quorum. It returns false if the instance isn't waiting for one.
-func (r *Replica) EndPatience(id InstanceID) bool {
-	if !r.Impatient(id) {
+// ExpireFastQuorumWait ends the wait for a fast quorum. It returns false if the instance isn't waiting for one.
+func (r *Replica) ExpireFastQuorumWait(id InstanceID) bool {
+	if !r.AwaitsFastQuorum(id) {
 		return false
 	}
-	in := r.known(id)
-	others := slices.DeleteFunc(slices.Clone(r.impatient), func(other *instance) bool { return other == in })
-	r.impatient = []*instance{in}
-	r.settleImpatient()
-	r.impatient = append(r.impatient, others...)
+	in := r.lookup(id)
+	others := slices.DeleteFunc(slices.Clone(r.awaitingFastQuorum), func(other *instance) bool { return other == in })
+	r.awaitingFastQuorum = []*instance{in}
+	r.expireFastQuorumWaits()
+	r.awaitingFastQuorum = append(r.awaitingFastQuorum, others...)
 	return true
 }
 
-// Season makes a replica without a log behave as if it had led instances before, so that short runs test rule S9.
-func (r *Replica) Season(restarted bool) {
+// AssumeEarlierProposals makes a replica without a log behave as if it had led instances before, so that short runs test rule S9.
+func (r *Replica) AssumeEarlierProposals(restarted bool) {
 	switch {
-	case r.lost > 0 || r.members.N() == 1:
+	case r.lostSlot > 0 || r.members.N() == 1:
 	case restarted:
-		r.skipLost()
+		r.skipLostSlot()
 	default:
-		r.early = r.nextSlot
+		r.earlySlot = r.nextSlot
 	}
 }
 
 // NextSlot returns the slot of the next instance that this replica leads.
 func (r *Replica) NextSlot() Slot { return r.nextSlot }
 
-// CommittedHere reports whether an instance is committed on this replica.
-func (r *Replica) CommittedHere(id InstanceID) bool {
-	in := r.known(id)
+// IsCommitted reports whether an instance is committed on this replica.
+func (r *Replica) IsCommitted(id InstanceID) bool {
+	in := r.lookup(id)
 	return in != nil && in.phase == Committed
 }
 
-// Digesting specifies what can be left out of a digest.
-type Digesting struct {
-	// Plain includes everything except IgnoredFields.
-	Plain bool
-	// Settled means that no more recoveries will be started.
-	Settled bool
+// DigestOptions specifies what can be left out of a digest.
+type DigestOptions struct {
+	// Unreduced includes everything except IgnoredFields.
+	Unreduced bool
+	// NoMoreRecoveries means that no more recoveries will be started.
+	NoMoreRecoveries bool
 }
 
 // AppendDigest appends an encoding of the fields that might affect how the replica handles later inputs of the
 // explorer. If two replicas have the same digest, they will respond in the same way to every sequence of inputs.
-// DigestedFields and IgnoredFields list all fields, the latter with reasons. TestDigestKnowsEveryField fails if a
+// DigestedFields and IgnoredFields list all fields, the latter with reasons. TestDigestCoversEveryField fails if a
 // field is missing in both.
 //
 // Unless Plain is set, fields that will not be read in the current state are omitted as well. For a committed
 // instance, only the decision is included, and fields of earlier stages of a round are left out.
-func (r *Replica) AppendDigest(b []byte, how Digesting) []byte {
-	e := digest{bytes: b, Digesting: how}
+func (r *Replica) AppendDigest(b []byte, options DigestOptions) []byte {
+	e := digest{bytes: b, DigestOptions: options}
 	e.number(uint64(r.nextSlot))
-	e.number(uint64(r.early))
-	e.number(uint64(r.lost))
+	e.number(uint64(r.earlySlot))
+	e.number(uint64(r.lostSlot))
 	e.number(uint64(r.admission.queued))
 	e.number(uint64(r.admission.inFlight))
-	hears := e.Plain || !e.Settled || r.leadsRecovery()
+	waitingMatters := e.Unreduced || !e.NoMoreRecoveries || r.leadsRecovery()
 	for column := range r.members.Voters {
-		for slot := Slot(1); slot <= r.tops[column]; slot++ {
+		for slot := Slot(1); slot <= r.highestSlots[column]; slot++ {
 			in := r.instances.at(column, slot)
 			if in == nil {
 				continue
 			}
 			e.id(in.id)
-			if in.phase == Committed && !e.Plain {
+			if in.phase == Committed && !e.Unreduced {
 				e.decision(in)
 				continue
 			}
 			e.instance(in)
-			if hears {
-				e.number(uint64(in.waiting))
+			if waitingMatters {
+				e.number(uint64(in.waitingCount))
 			}
-			if e.Plain {
+			if e.Unreduced {
 				e.waiters(r.waiters[in.id])
 			}
 		}
@@ -106,7 +106,7 @@ func (r *Replica) AppendDigest(b []byte, how Digesting) []byte {
 // recoveries.
 func (r *Replica) leadsRecovery() bool {
 	for column := range r.members.Voters {
-		for slot := Slot(1); slot <= r.tops[column]; slot++ {
+		for slot := Slot(1); slot <= r.highestSlots[column]; slot++ {
 			if in := r.instances.at(column, slot); in != nil && in.round != nil && in.round.stage >= recovering {
 				return true
 			}
@@ -117,7 +117,7 @@ func (r *Replica) leadsRecovery() bool {
 
 type digest struct {
 	bytes []byte
-	Digesting
+	DigestOptions
 }
 
 func (e *digest) number(n uint64) { e.bytes = binary.AppendUvarint(e.bytes, n) }
@@ -176,11 +176,11 @@ func (e *digest) instance(in *instance) {
 	if in.round != nil {
 		e.round(in.round)
 	}
-	if e.Plain || !e.Settled {
-		e.ballot(in.refused)
+	if e.Unreduced || !e.NoMoreRecoveries {
+		e.ballot(in.highestRefusal)
 	}
-	if e.Plain {
-		e.flag(in.saved)
+	if e.Unreduced {
+		e.flag(in.commandSaved)
 		e.flag(in.led)
 	}
 }
@@ -191,14 +191,14 @@ func (e *digest) round(o *round) {
 	e.number(uint64(o.refusals))
 	e.deps(o.union)
 	e.number(uint64(o.matching))
-	e.flag(o.patience != 0)
+	e.flag(o.fastDeadline != 0)
 	e.value(o.value)
 	e.deps(o.deps)
-	if e.Plain || o.stage != awaiting {
+	if e.Unreduced || o.stage != awaiting {
 		e.number(uint64(o.votes))
 	}
 	for column, reply := range o.replies {
-		if !e.Plain && o.quorum.has(column) {
+		if !e.Unreduced && o.quorum.has(column) {
 			continue // the choice was made, and only replies from outside the quorum still matter
 		}
 		e.flag(reply != nil)
@@ -211,9 +211,9 @@ func (e *digest) round(o *round) {
 		}
 	}
 	e.number(uint64(o.quorum))
-	e.number(uint64(o.equal))
-	e.number(uint64(len(o.against)))
-	for _, c := range o.against {
+	e.number(uint64(o.initialVotes))
+	e.number(uint64(len(o.conflicts)))
+	for _, c := range o.conflicts {
 		e.id(c.ID)
 		e.flag(c.Committed)
 	}
@@ -227,10 +227,10 @@ func (e *digest) waiters(waiting []*instance) {
 	}
 }
 
-// Impatient reports whether the instance is waiting for a fast quorum.
-func (r *Replica) Impatient(id InstanceID) bool {
-	in := r.known(id)
-	return in != nil && in.round != nil && in.round.stage == preAccepting && slices.Contains(r.impatient, in)
+// AwaitsFastQuorum reports whether the instance is waiting for a fast quorum.
+func (r *Replica) AwaitsFastQuorum(id InstanceID) bool {
+	in := r.lookup(id)
+	return in != nil && in.round != nil && in.round.stage == preAccepting && slices.Contains(r.awaitingFastQuorum, in)
 }
 
 // DigestedTypes lists the types that contain the state of a replica.
@@ -241,61 +241,94 @@ var DigestedTypes = []reflect.Type{
 
 // DigestedFields lists the fields that AppendDigest encodes.
 var DigestedFields = []string{
-	"Replica.instances", "Replica.nextSlot", "Replica.early", "Replica.lost", "Replica.waiters",
+	"Replica.instances", "Replica.nextSlot", "Replica.earlySlot", "Replica.lostSlot", "Replica.waiters",
 	"admission.queued", "admission.inFlight",
 	"instance.id", "instance.phase", "instance.noOp", "instance.promised", "instance.accepted", "instance.command",
-	"instance.initial", "instance.deps", "instance.saved", "instance.led", "instance.refused", "instance.waiting",
+	"instance.initial", "instance.deps", "instance.commandSaved", "instance.led", "instance.highestRefusal", "instance.waitingCount",
 	"instance.round", "instance.proposals",
-	"round.stage", "round.ballot", "round.votes", "round.refusals", "round.union", "round.matching", "round.patience",
-	"round.value", "round.deps", "round.replies", "round.quorum", "round.equal", "round.against",
+	"round.stage", "round.ballot", "round.votes", "round.refusals", "round.union", "round.matching", "round.fastDeadline",
+	"round.value", "round.deps", "round.replies", "round.quorum", "round.initialVotes", "round.conflicts",
 	"RecoverReply.Phase", "RecoverReply.Accepted", "RecoverReply.Value", "RecoverReply.Deps", "RecoverReply.Initial",
 	"Conflict.ID", "Conflict.Committed",
 }
 
 const (
-	asConfigured = "never changes"
-	asTime       = "only the passing of time reads it, and here time stands still: what it would bring is an input"
-	asHomes      = "the requests of the explorer have no session, so they are not forwarded"
-	asEndings    = "no command that is explored ends an epoch"
-	asTurn       = "means something within a turn, and every input is a turn"
-	asGossip     = "only gossip, fetching and catching up read it, which tell decisions and decide nothing"
-	asAdmission  = "bounds what is led at a time; here a replica proposes what the exploration says"
-	asExecution  = "nothing executes here"
-	asReported   = "only operators read it"
-	asDerived    = "follows from the instances"
+	reasonConstant    = "never changes"
+	reasonTime        = "only the passing of time reads it, and here time stands still: what it would bring is an input"
+	reasonHomes       = "the requests of the explorer have no session, so they are not forwarded"
+	reasonReconfigure = "no command that is explored ends an epoch"
+	reasonTurn        = "means something within a turn, and every input is a turn"
+	reasonGossip      = "only gossip, fetching and catching up read it, which tell decisions and decide nothing"
+	reasonAdmission   = "bounds what is led at a time; here a replica proposes what the exploration says"
+	reasonExecution   = "nothing executes here"
+	reasonDiagnostic  = "only operators read it"
+	reasonDerived     = "follows from the instances"
 )
 
 // IgnoredFields lists the other fields, with the reasons.
 var IgnoredFields = map[string]string{
-	"Replica.id": asConfigured, "Replica.column": asConfigured, "Replica.members": asConfigured,
-	"Replica.timing": asConfigured,
-	"Replica.index":  asDerived, "Replica.decided": asDerived, "Replica.impatient": asDerived, "instance.column": asDerived,
-	"Replica.rand": "only jitter of delays reads it", "Replica.stats": asReported,
-	"Replica.tickedAt": asTime, "Replica.probedTops": asTime, "Replica.stalls": asTime,
-	"Replica.now": asTime, "Replica.watch": asTime, "Replica.gossipedAt": asTime, "Replica.ended": asTime,
-	"Replica.turn": asTurn, "Replica.ready": asTurn, "Replica.spare": asTurn, "Replica.scratch": asTurn,
-	"Replica.asks": asTurn, "Replica.nominate": asTurn, "Replica.restored": asTurn,
-	"Replica.tops": asGossip, "Replica.peers": asGossip, "Replica.gossiped": asGossip, "Replica.forgotten": asGossip,
-	"Replica.accusers": asGossip,
-	"Replica.executed": asExecution, "Replica.passed": asExecution, "Replica.watermarks": asExecution, "instance.executed": asExecution,
-	"Replica.admission": "has digested fields of its own",
-
-	"instance.record": asTurn, "instance.turn": asTurn,
-	"instance.watched": asTime, "instance.known": asTime, "instance.since": asTime, "instance.asked": asTime, "instance.nominated": asTime,
-	"instance.notBefore": asTime,
-
-	"round.last": asReported, "instance.disputed": asReported, "round.sent": asTime, "round.began": asTime,
-
-	"RecoverReply.ID": "the instance of the round", "RecoverReply.Ballot": "the ballot of the round",
-
-	"Replica.homes": asHomes, "Replica.forwards": asHomes,
-	"Replica.reads":   "the explorer reads nothing",
-	"Replica.endings": asEndings, "admission.held": asEndings,
-	"admission.limits": asConfigured, "admission.inFlightBytes": asAdmission, "admission.keys": asAdmission,
-	"admission.queue": asAdmission, "admission.batch": asTurn, "admission.byProposal": asAdmission,
+	"RecoverReply.ID":            "the instance of the round",
+	"RecoverReply.Ballot":        "the ballot of the round",
+	"Replica.id":                 reasonConstant,
+	"Replica.column":             reasonConstant,
+	"Replica.members":            reasonConstant,
+	"Replica.timing":             reasonConstant,
+	"Replica.index":              reasonDerived,
+	"Replica.decided":            reasonDerived,
+	"Replica.awaitingFastQuorum": reasonDerived,
+	"Replica.rand":               "only jitter of delays reads it",
+	"Replica.stats":              reasonDiagnostic,
+	"Replica.tickedAt":           reasonTime,
+	"Replica.slotsAtLastTick":    reasonTime,
+	"Replica.stalls":             reasonTime,
+	"Replica.now":                reasonTime,
+	"Replica.timeouts":           reasonTime,
+	"Replica.gossipedAt":         reasonTime,
+	"Replica.ended":              reasonTime,
+	"Replica.turn":               reasonTurn,
+	"Replica.ready":              reasonTurn,
+	"Replica.spare":              reasonTurn,
+	"Replica.scratch":            reasonTurn,
+	"Replica.toFetch":            reasonTurn,
+	"Replica.toTryRecover":       reasonTurn,
+	"Replica.restored":           reasonTurn,
+	"Replica.highestSlots":       reasonGossip,
+	"Replica.peers":              reasonGossip,
+	"Replica.lastGossip":         reasonGossip,
+	"Replica.lostInstance":       reasonGossip,
+	"Replica.truncatedBy":        reasonGossip,
+	"Replica.executedDurably":    reasonExecution,
+	"Replica.applied":            reasonExecution,
+	"Replica.watermarks":         reasonExecution,
+	"Replica.admission":          "has digested fields of its own",
+	"Replica.homes":              reasonHomes,
+	"Replica.forwards":           reasonHomes,
+	"Replica.reads":              "the explorer reads nothing",
+	"Replica.reconfigures":       reasonReconfigure,
+	"admission.paused":           reasonReconfigure,
+	"admission.limits":           reasonConstant,
+	"admission.inFlightBytes":    reasonAdmission,
+	"admission.keys":             reasonAdmission,
+	"admission.queue":            reasonAdmission,
+	"admission.batch":            reasonTurn,
+	"admission.cancellable":      reasonAdmission,
+	"instance.column":            reasonDerived,
+	"instance.executed":          reasonExecution,
+	"instance.recordIndex":       reasonTurn,
+	"instance.recordTurn":        reasonTurn,
+	"instance.hasTimeout":        reasonTime,
+	"instance.knownAt":           reasonTime,
+	"instance.progressAt":        reasonTime,
+	"instance.fetchedAt":         reasonTime,
+	"instance.tryRecoverAt":      reasonTime,
+	"instance.backOffUntil":      reasonTime,
+	"instance.disputed":          reasonDiagnostic,
+	"round.lastVoter":            reasonDiagnostic,
+	"round.sentAt":               reasonTime,
+	"round.startedAt":            reasonTime,
 }
 
 // Isolated reports whether this replica suspects so many voters that the rest are not a quorum.
-func (r *Replica) Isolated() bool { return r.outstanding(0) < r.members.SlowQuorum() }
+func (r *Replica) Isolated() bool { return r.outstandingVoters(0) < r.members.SlowQuorum() }
 
-var ParcelOf = parcelOf
+var LargeMessageOf = largeMessageOf

@@ -9,8 +9,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// busy is a single replica. The test executes its commands. Only one command can be in flight per key.
-type busy struct {
+// admissionFixture is a single replica. The test executes its commands. Only one command can be in flight per key.
+type admissionFixture struct {
 	t        *testing.T
 	replica  *epaxos.Replica
 	last     epaxos.ProposalID
@@ -18,13 +18,13 @@ type busy struct {
 	led      map[epaxos.ProposalID]bool
 }
 
-func newBusy(t *testing.T) *busy {
+func newAdmissionFixture(t *testing.T) *admissionFixture {
 	limits := epaxos.DefaultLimits()
 	limits.InFlightPerKey, limits.Gather, limits.Pack = 1, 1, 1
-	return newBusyWith(t, limits)
+	return newAdmissionFixtureWith(t, limits)
 }
 
-func newBusyWith(t *testing.T, limits epaxos.Limits) *busy {
+func newAdmissionFixtureWith(t *testing.T, limits epaxos.Limits) *admissionFixture {
 	r, err := epaxos.New(epaxos.Config{
 		ID: 1, Membership: epaxos.NewMembership(1, 1), Index: deps.New(1), Limits: limits, Timing: epaxos.DefaultTiming(),
 		Rand: rand.New(rand.NewPCG(1, 1)),
@@ -32,23 +32,23 @@ func newBusyWith(t *testing.T, limits epaxos.Limits) *busy {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &busy{t: t, replica: r, led: map[epaxos.ProposalID]bool{}}
+	return &admissionFixture{t: t, replica: r, led: map[epaxos.ProposalID]bool{}}
 }
 
-func (b *busy) propose(footprint ...epaxos.Access) epaxos.ProposalID {
+func (b *admissionFixture) propose(footprint ...epaxos.Access) epaxos.ProposalID {
 	return b.proposeAs("", footprint...)
 }
 
-func (b *busy) proposeAs(user string, footprint ...epaxos.Access) epaxos.ProposalID {
+func (b *admissionFixture) proposeAs(user string, footprint ...epaxos.Access) epaxos.ProposalID {
 	b.last++
 	if err := b.replica.Propose(0, b.last, epaxos.Request{Payload: []byte("x"), User: user}, footprint); err != nil {
 		b.t.Fatal(err)
 	}
-	b.take()
+	b.processReady()
 	return b.last
 }
 
-func (b *busy) take() {
+func (b *admissionFixture) processReady() {
 	for b.replica.HasReady() {
 		for _, l := range b.replica.Ready().Led {
 			b.inFlight = append(b.inFlight, l.ID)
@@ -59,15 +59,15 @@ func (b *busy) take() {
 	}
 }
 
-func (b *busy) execute() {
+func (b *admissionFixture) execute() {
 	id := b.inFlight[0]
 	b.inFlight = b.inFlight[1:]
 	b.replica.Executed(0, []epaxos.InstanceID{id})
-	b.take()
+	b.processReady()
 }
 
 // Rule L5: waiting commands should get their keys in the order of arrival, even if new commands keep arriving.
-func TestL5CommandsGetTheirTurn(t *testing.T) {
+func TestL5NoCommandStarves(t *testing.T) {
 	access := func(mode epaxos.Mode, key string) epaxos.Access { return epaxos.Access{Mode: mode, Key: key} }
 	span := epaxos.Access{Mode: epaxos.Write, Key: "m", End: "p", Range: true}
 	for _, test := range []struct {
@@ -85,17 +85,17 @@ func TestL5CommandsGetTheirTurn(t *testing.T) {
 			epaxos.Footprint{access(epaxos.Read, "a")}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			b := newBusy(t)
-			come := func() {
+			b := newAdmissionFixture(t)
+			proposeOthers := func() {
 				for _, f := range test.others {
 					b.propose(f...)
 				}
 			}
-			come()
-			come()
+			proposeOthers()
+			proposeOthers()
 			one := b.propose(test.one...)
 			for range 20 {
-				come()
+				proposeOthers()
 				b.execute()
 				b.execute()
 			}
@@ -108,8 +108,8 @@ func TestL5CommandsGetTheirTurn(t *testing.T) {
 
 // Rule L5: two commands with the same keys in a different order must not wait for each other, and a cancelled command
 // has to release its keys.
-func TestL5NobodyWaitsInACircle(t *testing.T) {
-	b := newBusy(t)
+func TestL5WindowsDoNotDeadlock(t *testing.T) {
+	b := newAdmissionFixture(t)
 	a, c := epaxos.Access{Mode: epaxos.Write, Key: "a"}, epaxos.Access{Mode: epaxos.Write, Key: "c"}
 	b.propose(a)
 	b.propose(c)
@@ -131,7 +131,7 @@ func TestL5NobodyWaitsInACircle(t *testing.T) {
 func TestL5UsersTakeTurns(t *testing.T) {
 	limits := epaxos.DefaultLimits()
 	limits.InFlight, limits.Pack = 1, 1
-	b := newBusyWith(t, limits)
+	b := newAdmissionFixtureWith(t, limits)
 	b.propose(epaxos.Access{Mode: epaxos.Write, Key: "first"})
 	flood := func(n int) {
 		for range n {
@@ -162,7 +162,7 @@ func TestL5UsersTakeTurns(t *testing.T) {
 // Rules L5 and L10: users also take turns at a key, and at the window that all wide commands share.
 func TestL5UsersTakeTurnsAtAWindow(t *testing.T) {
 	for _, access := range []epaxos.Access{{Mode: epaxos.Write, Key: "k"}, {Mode: epaxos.Write, Range: true}} {
-		b := newBusy(t)
+		b := newAdmissionFixture(t)
 		for range 100 {
 			b.proposeAs("greedy", access)
 		}

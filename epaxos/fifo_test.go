@@ -3,7 +3,7 @@ package epaxos
 import "testing"
 
 func TestEmptyQueueKeepsNoInstance(t *testing.T) {
-	var f fifo
+	var f timeoutQueue
 	for i := range 2100 {
 		if f.push(0, &instance{}); i >= 1000 {
 			f.pop(0)

@@ -15,56 +15,56 @@ const InternalProposal ProposalID = 1 << 63
 // A command that was forwarded has a proposal of its own at the home, which contains the ID of the sender. A copy that
 // the sender leads later has one, too.
 const (
-	forwardedMark        = InternalProposal | 1<<62
+	forwardedFlag        = InternalProposal | 1<<62
 	senderShift          = 30
 	sequenceMax   uint64 = 1<<senderShift - 1
 )
 
-func isForwarded(p ProposalID) bool { return p&forwardedMark == forwardedMark }
+func isForwarded(p ProposalID) bool { return p&forwardedFlag == forwardedFlag }
 
-func senderOf(p ProposalID) ReplicaID { return ReplicaID(p &^ forwardedMark >> senderShift) }
+func senderOf(p ProposalID) ReplicaID { return ReplicaID(p &^ forwardedFlag >> senderShift) }
 
-// requestName identifies a request of a session. Copies of it take effect only once.
-type requestName struct {
+// requestID identifies a request of a session. Copies of it take effect only once.
+type requestID struct {
 	session SessionID
 	number  uint64
 }
 
-// named reports whether copies of a request take effect only once.
-func (r *Request) named() bool { return !r.Session.IsZero() && r.Number != 0 }
+// hasID reports whether copies of a request take effect only once.
+func (r *Request) hasID() bool { return !r.Session.IsZero() && r.Number != 0 }
 
-func nameOf(r *Request) requestName { return requestName{r.Session, r.Number} }
+func requestIDOf(r *Request) requestID { return requestID{r.Session, r.Number} }
 
-// forwards contains the requests that this replica has forwarded, until it has executed one of their copies.
-type forwards struct {
-	open  map[requestName]*forwarded
-	sent  []*forwarded    // those that this replica does not lead itself, in the order of their time
-	heard []time.Duration // by column: when we last executed a request that we had forwarded there
-	count uint64
+// forwardTracker contains the requests that this replica has forwarded, until it has executed one of their copies.
+type forwardTracker struct {
+	open         map[requestID]*openForward
+	awaitingHome []*openForward  // those that this replica does not lead itself, in the order of their time
+	progressAt   []time.Duration // by column: when we last executed a request that we had forwarded there
+	sequence     uint64
 }
 
-type forwarded struct {
+type openForward struct {
 	command  *Command
 	proposal ProposalID
 	home     int
-	at       time.Duration
+	sentAt   time.Duration
 }
 
-// sameAs reports whether another request is a copy of this one. A client might use the name of a request again, but
+// matches reports whether another request is a copy of this one. A client might use the name of a request again, but
 // only the first of the two takes effect (rule O2).
-func (f *forwarded) sameAs(other *Request) bool {
+func (f *openForward) matches(other *Request) bool {
 	own := &f.command.Requests[0]
 	return own.User == other.User && own.Issued == other.Issued && bytes.Equal(own.Payload, other.Payload)
 }
 
-func newForwards(n int) forwards {
-	return forwards{open: map[requestName]*forwarded{}, heard: make([]time.Duration, n)}
+func newForwardTracker(n int) forwardTracker {
+	return forwardTracker{open: map[requestID]*openForward{}, progressAt: make([]time.Duration, n)}
 }
 
 // homeOf returns the column that should lead a command with this request. It is another replica only if the request has
 // a name, and if all contended keys that it writes have the same home (rule N2).
 func (r *Replica) homeOf(request *Request, f Footprint) int {
-	if len(r.homes.keys) == 0 || !request.named() || request.Budget > 0 {
+	if len(r.homes.keys) == 0 || !request.hasID() || request.Budget > 0 {
 		return r.column
 	}
 	home := -1
@@ -73,10 +73,10 @@ func (r *Replica) homeOf(request *Request, f Footprint) int {
 		if a.Range || a.Mode == Everything {
 			return r.column
 		}
-		if !a.leads() {
+		if !a.affectsHome() {
 			continue
 		}
-		switch of := r.homes.of(r.now, a.Key, r.fit); {
+		switch of := r.homes.lookup(r.now, a.Key, r.isHealthy); {
 		case of < 0:
 		case home >= 0 && home != of:
 			return r.column
@@ -90,25 +90,25 @@ func (r *Replica) homeOf(request *Request, f Footprint) int {
 	return home
 }
 
-func (r *Replica) alive(column int) bool { return column == r.column || !r.peers[column].suspected }
+func (r *Replica) isAlive(column int) bool { return column == r.column || !r.peers[column].suspected }
 
-// fit reports whether a column can be a home, or a member of its quorum.
-func (r *Replica) fit(column int) bool {
-	return r.alive(column) && r.Slowness(r.members.Voters[column]) == 0
+// isHealthy reports whether a column can be a home, or a member of its quorum.
+func (r *Replica) isHealthy(column int) bool {
+	return r.isAlive(column) && r.Slowness(r.members.Voters[column]) == 0
 }
 
 // forward sends a request to its home. It returns false if the request is large, or if a copy was already forwarded.
 func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
-	if transit(command) > 0 { // it would always seem to be late
+	if transferTime(command) > 0 { // it would always seem to be late
 		return false
 	}
-	name := nameOf(&command.Requests[0])
+	name := requestIDOf(&command.Requests[0])
 	if r.forwards.open[name] != nil {
 		return false
 	}
-	f := &forwarded{command: command, proposal: id, home: home, at: r.now}
+	f := &openForward{command: command, proposal: id, home: home, sentAt: r.now}
 	r.forwards.open[name] = f
-	r.forwards.sent = append(r.forwards.sent, f)
+	r.forwards.awaitingHome = append(r.forwards.awaitingHome, f)
 	r.stats.Forwarded++
 	r.send(home, Forward{Epoch: r.members.Epoch, Command: command})
 	return true
@@ -118,34 +118,34 @@ func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 // The other half is for the clients of this replica.
 func (r *Replica) onForward(from int, m Forward) bool {
 	if m.Epoch != r.members.Epoch || m.Command == nil || len(m.Command.Requests) != 1 ||
-		!m.Command.Requests[0].named() || m.Command.Footprint.IsControl() {
+		!m.Command.Requests[0].hasID() || m.Command.Footprint.IsControl() {
 		return false
 	}
 	if 2*r.admission.queued < r.admission.limits.Queue {
-		r.leadFor(from, m.Command)
+		r.leadForwarded(from, m.Command)
 	}
 	return true
 }
 
-// leadFor proposes a command that another replica has forwarded, or a copy of one that this replica has forwarded.
-func (r *Replica) leadFor(column int, command *Command) {
-	r.forwards.count++
-	id := forwardedMark | ProposalID(r.members.Voters[column])<<senderShift | ProposalID(r.forwards.count&sequenceMax)
+// leadForwarded proposes a command that another replica has forwarded, or a copy of one that this replica has forwarded.
+func (r *Replica) leadForwarded(column int, command *Command) {
+	r.forwards.sequence++
+	id := forwardedFlag | ProposalID(r.members.Voters[column])<<senderShift | ProposalID(r.forwards.sequence&sequenceMax)
 	r.admission.queued++
-	r.admit(newPending(command, []ProposalID{id}))
+	r.admit(newPendingCommand(command, []ProposalID{id}))
 }
 
-// checkForwards leads the requests whose home is late (rule N4). While the home still executes other requests of this
+// leadOverdueForwards leads the requests whose home is late (rule N4). While the home still executes other requests of this
 // replica, it gets more time. Otherwise, a busy home would become slower because of the copies.
-func (r *Replica) checkForwards() {
+func (r *Replica) leadOverdueForwards() {
 	w := &r.forwards
-	var late []*forwarded
-	w.sent = slices.DeleteFunc(w.sent, func(f *forwarded) bool {
-		if w.open[nameOf(&f.command.Requests[0])] != f {
+	var late []*openForward
+	w.awaitingHome = slices.DeleteFunc(w.awaitingHome, func(f *openForward) bool {
+		if w.open[requestIDOf(&f.command.Requests[0])] != f {
 			return true
 		}
-		waits := r.now-max(f.at, w.heard[f.home]) < r.timing.Resend && r.now-f.at < homePatience*r.timing.Resend
-		if waits && r.alive(f.home) {
+		waits := r.now-max(f.sentAt, w.progressAt[f.home]) < r.timing.Resend && r.now-f.sentAt < forwardTimeoutFactor*r.timing.Resend
+		if waits && r.isAlive(f.home) {
 			return false
 		}
 		late = append(late, f)
@@ -153,7 +153,7 @@ func (r *Replica) checkForwards() {
 	})
 	for _, f := range late {
 		r.stats.ForwardTimeouts++
-		r.leadFor(r.column, f.command)
+		r.leadForwarded(r.column, f.command)
 	}
 }
 
@@ -172,30 +172,30 @@ func (r *Replica) TakeForwarded(id InstanceID, command *Command, deferred func(i
 	if len(w.open) == 0 {
 		return nil
 	}
-	var attended []ForwardedRequest
+	var taken []ForwardedRequest
 	for i := range command.Requests {
-		name := nameOf(&command.Requests[i])
+		name := requestIDOf(&command.Requests[i])
 		f := w.open[name]
-		if f == nil || !f.sameAs(&command.Requests[i]) || deferred(i) {
+		if f == nil || !f.matches(&command.Requests[i]) || deferred(i) {
 			continue
 		}
 		delete(w.open, name)
-		w.heard[f.home] = r.now
-		in := r.known(id)
+		w.progressAt[f.home] = r.now
+		in := r.lookup(id)
 		fast := in != nil && in.accepted.IsZero() && in.deps.Equal(in.initial)
-		attended = append(attended, ForwardedRequest{Index: i, Proposal: f.proposal, Fast: fast})
+		taken = append(taken, ForwardedRequest{Index: i, Proposal: f.proposal, Fast: fast})
 	}
-	return attended
+	return taken
 }
 
 // AbandonForwarded stops waiting for a request that this replica has forwarded, and returns its proposal. Its outcome is
 // unknown, because the home may still lead it. ok is false if this replica does not wait for the request.
 func (r *Replica) AbandonForwarded(request *Request) (id ProposalID, ok bool) {
-	f := r.forwards.open[nameOf(request)]
-	if f == nil || !f.sameAs(request) {
+	f := r.forwards.open[requestIDOf(request)]
+	if f == nil || !f.matches(request) {
 		return 0, false
 	}
-	delete(r.forwards.open, nameOf(request))
+	delete(r.forwards.open, requestIDOf(request))
 	return f.proposal, true
 }
 
@@ -215,9 +215,9 @@ func (r *Replica) senders(proposals []ProposalID) []ReplicaID {
 	return senders
 }
 
-// reclaim returns what this replica has to propose in the next epoch: the requests that it has forwarded, but not those
+// takeUnfinished returns what this replica has to propose in the next epoch: the requests that it has forwarded, but not those
 // that it has led for others (rule N5).
-func (w *forwards) reclaim(left []Unfinished) []Unfinished {
+func (w *forwardTracker) takeUnfinished(left []Unfinished) []Unfinished {
 	kept := left[:0]
 	for _, u := range left {
 		if !slices.ContainsFunc(u.Proposals, isForwarded) {
@@ -241,6 +241,6 @@ func (w *forwards) reclaim(left []Unfinished) []Unfinished {
 		sent = append(sent, Unfinished{Command: f.command, Proposals: []ProposalID{f.proposal}})
 	}
 	slices.SortFunc(sent, func(a, b Unfinished) int { return cmp.Compare(a.Proposals[0], b.Proposals[0]) })
-	w.open, w.sent = map[requestName]*forwarded{}, nil
+	w.open, w.awaitingHome = map[requestID]*openForward{}, nil
 	return append(kept, sent...)
 }

@@ -14,36 +14,36 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// target is a replica that receives arbitrary inputs. After each input, it checks that peers are unable to cause a
+// fuzzedReplica is a replica that receives arbitrary inputs. After each input, it checks that peers are unable to cause a
 // panic, to decrease promises or phases, to change decisions or initial dependencies, or to have a message sent
 // before its records are durable.
-type target struct {
-	t       *testing.T
-	members epaxos.Membership
-	replica *epaxos.Replica
-	disk    *disk
-	now     time.Duration
-	next    epaxos.ProposalID
-	decided map[epaxos.InstanceID]epaxos.Decision
-	sent    []epaxos.Envelope // the last messages, for replies
-	wild    bool              // the disk contains records that no replica writes, so we only check for panics
+type fuzzedReplica struct {
+	t          *testing.T
+	members    epaxos.Membership
+	replica    *epaxos.Replica
+	disk       *disk
+	now        time.Duration
+	next       epaxos.ProposalID
+	decided    map[epaxos.InstanceID]epaxos.Decision
+	sent       []epaxos.Envelope // the last messages, for replies
+	invalidLog bool              // the disk contains records that no replica writes, so we only check for panics
 }
 
-func newTarget(t *testing.T, m epaxos.Membership) *target {
-	g := blankTarget(t, m)
+func newFuzzedReplica(t *testing.T, m epaxos.Membership) *fuzzedReplica {
+	g := newUnstartedReplica(t, m)
 	if err := g.boot(); err != nil {
 		t.Fatal(err)
 	}
 	return g
 }
 
-// blankTarget returns a target that has not been started yet.
-func blankTarget(t *testing.T, m epaxos.Membership) *target {
-	return &target{t: t, members: m, disk: newDisk(), decided: map[epaxos.InstanceID]epaxos.Decision{}}
+// newUnstartedReplica returns a target that has not been started yet.
+func newUnstartedReplica(t *testing.T, m epaxos.Membership) *fuzzedReplica {
+	return &fuzzedReplica{t: t, members: m, disk: newDisk(), decided: map[epaxos.InstanceID]epaxos.Decision{}}
 }
 
 // boot starts the replica with the data on its disk. If the replica rejects a record, an error is returned.
-func (g *target) boot() error {
+func (g *fuzzedReplica) boot() error {
 	limits := epaxos.DefaultLimits()
 	limits.InFlightPerKey, limits.InFlight = 2, 8
 	r, err := epaxos.New(epaxos.Config{
@@ -60,28 +60,28 @@ func (g *target) boot() error {
 	}
 	r.Restored(g.now)
 	g.replica = r
-	g.settle()
+	g.processReady()
 	return nil
 }
 
 // sentMax is the number of recent messages that a script can respond to.
 const sentMax = 16
 
-func (g *target) settle() {
+func (g *fuzzedReplica) processReady() {
 	g.t.Helper()
-	if _, forgot := g.replica.LostInstance(); forgot {
+	if _, lost := g.replica.LostInstance(); lost {
 		return
 	}
 	ready := g.replica.Ready()
-	if g.wild {
+	if g.invalidLog {
 		return
 	}
-	g.must(g.disk.save(ready.Records, ready.MustSync))
+	g.failOn(g.disk.save(ready.Records, ready.MustSync))
 	for _, e := range ready.Messages {
 		if e.From != 1 || e.To == 1 {
 			g.t.Fatalf("violation of integrity: sends %+v", e)
 		}
-		g.must(g.disk.forbids(e.Message))
+		g.failOn(g.disk.checkSend(e.Message))
 		g.sent = append(g.sent, e)
 	}
 	g.sent = g.sent[max(0, len(g.sent)-sentMax):]
@@ -99,17 +99,17 @@ func (g *target) settle() {
 	g.replica.Executed(g.now, executed)
 }
 
-func (g *target) must(broken string) {
+func (g *fuzzedReplica) failOn(failure string) {
 	g.t.Helper()
-	if broken != "" {
-		g.t.Fatal(broken)
+	if failure != "" {
+		g.t.Fatal(failure)
 	}
 }
 
 // crash discards what was not synced. Decisions that were not durable have to be removed from the checks as well,
 // because they can now only be learned from malicious peers.
-func (g *target) crash() {
-	g.must(g.disk.crash(0))
+func (g *fuzzedReplica) crash() {
+	g.failOn(g.disk.crash(0))
 	for id := range g.decided {
 		if g.disk.state[id].Phase != epaxos.Committed {
 			delete(g.decided, id)
@@ -121,19 +121,19 @@ func (g *target) crash() {
 }
 
 // deliver decodes messages in the same way as the transport. It ignores those that the decoder rejects.
-func (g *target) deliver(from epaxos.ReplicaID, body []byte) {
+func (g *fuzzedReplica) deliver(from epaxos.ReplicaID, body []byte) {
 	_, messages, err := wire.DecodeFrame(body)
 	if err != nil {
 		return
 	}
 	for _, m := range messages {
 		g.replica.Step(g.now, epaxos.Envelope{From: from, To: 1, Message: m})
-		g.settle()
+		g.processReady()
 	}
 }
 
-// input performs one random action.
-func (g *target) input(h *hostile.FuzzInput) {
+// applyInput performs one random action.
+func (g *fuzzedReplica) applyInput(h *hostile.FuzzInput) {
 	switch h.IntN(14) {
 	case 0:
 		g.next++
@@ -162,20 +162,20 @@ func (g *target) input(h *hostile.FuzzInput) {
 		m := h.Message()
 		g.replica.Step(g.now, epaxos.Envelope{From: epaxos.ReplicaID(1 + h.IntN(g.members.N()+1)), To: 1, Message: m})
 	}
-	g.settle()
+	g.processReady()
 }
 
-// exhaust performs all actions of a script, unless the replica finds out that data has been lost by its disk (rule
+// applyAllInputs performs all actions of a script, unless the replica finds out that data has been lost by its disk (rule
 // S8). It should start with proposals, so that peers can be right about the first slots of the replica.
-func (g *target) exhaust(h *hostile.FuzzInput) {
+func (g *fuzzedReplica) applyAllInputs(h *hostile.FuzzInput) {
 	for i := range 6 - h.IntN(3)*h.IntN(3) {
 		g.next++
 		_ = g.replica.Propose(g.now, g.next, epaxos.Request{Number: uint64(g.next)}, write(string(rune('a'+i))))
-		g.settle()
+		g.processReady()
 	}
 	for !h.Empty() {
-		g.input(h)
-		if _, forgot := g.replica.LostInstance(); forgot {
+		g.applyInput(h)
+		if _, lost := g.replica.LostInstance(); lost {
 			return
 		}
 	}
@@ -187,9 +187,9 @@ func FuzzStep(f *testing.F) {
 		f.Add(script)
 	}
 	f.Fuzz(func(t *testing.T, script []byte) {
-		for _, s := range []shape{{3, 1, 1}, {4, 1, 1}} {
-			g := newTarget(t, s.membership())
-			g.exhaust(&hostile.FuzzInput{Bytes: script, Members: g.members})
+		for _, s := range []quorumConfig{{3, 1, 1}, {4, 1, 1}} {
+			g := newFuzzedReplica(t, s.membership())
+			g.applyAllInputs(&hostile.FuzzInput{Bytes: script, Members: g.members})
 		}
 	})
 }
@@ -201,31 +201,31 @@ func FuzzRestore(f *testing.F) {
 		f.Add(script)
 	}
 	f.Fuzz(func(t *testing.T, script []byte) {
-		g := blankTarget(t, shape{3, 1, 1}.membership())
+		g := newUnstartedReplica(t, quorumConfig{3, 1, 1}.membership())
 		h := &hostile.FuzzInput{Bytes: script, Members: g.members}
-		g.wild = h.IntN(4) == 0
+		g.invalidLog = h.IntN(4) == 0
 		for range h.IntN(12) {
 			record := h.Record()
 			if old := g.disk.state[record.ID]; old.Command != nil {
 				record.Command = old.Command
 			}
-			if g.wild || writable(record, g.members) && newDiskOf(g.disk).merge(record) == "" {
+			if g.invalidLog || isValidRecord(record, g.members) && cloneDisk(g.disk).merge(record) == "" {
 				g.disk.save([]epaxos.Record{record}, true)
 			}
 		}
-		if err := g.boot(); err != nil && !g.wild {
+		if err := g.boot(); err != nil && !g.invalidLog {
 			t.Fatal(err)
 		} else if err != nil {
 			return // the replica has rejected the log
 		}
-		if _, forgot := g.replica.LostInstance(); !forgot {
-			g.exhaust(h)
+		if _, lost := g.replica.LostInstance(); !lost {
+			g.applyAllInputs(h)
 		}
 	})
 }
 
-// writable reports whether a replica could have saved this record, ignoring earlier ones.
-func writable(r epaxos.Record, m epaxos.Membership) bool {
+// isValidRecord reports whether a replica could have saved this record, ignoring earlier ones.
+func isValidRecord(r epaxos.Record, m epaxos.Membership) bool {
 	const numberMax = 1 << 62
 	_, votes := m.Column(r.ID.Replica)
 	fits := func(d epaxos.Dependencies) bool { return d == nil || len(d) == m.N() }
@@ -243,11 +243,13 @@ func writable(r epaxos.Record, m epaxos.Membership) bool {
 	}
 }
 
-// newDiskOf returns a copy of a disk that can be used to test a record.
-func newDiskOf(d *disk) *disk { return &disk{state: maps.Clone(d.state), tops: maps.Clone(d.tops)} }
+// cloneDisk returns a copy of a disk that can be used to test a record.
+func cloneDisk(d *disk) *disk {
+	return &disk{state: maps.Clone(d.state), highestSlots: maps.Clone(d.highestSlots)}
+}
 
-// hostileKinds returns a function for each message type. It creates a message about the i-th unknown instance.
-func hostileKinds() map[string]func(i int) epaxos.Message {
+// unknownInstanceMessages returns a function for each message type. It creates a message about the i-th unknown instance.
+func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 	vector := make(epaxos.Dependencies, 3)
 	id := func(i int) epaxos.InstanceID {
 		return epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: epaxos.Slot(1 + i*7)}
@@ -295,17 +297,17 @@ func hostileKinds() map[string]func(i int) epaxos.Message {
 	}
 }
 
-// TestHostileMemory checks that a peer cannot use up memory. What is kept for its messages, and the size of the
+// TestPeerCannotExhaustMemory checks that a peer cannot use up memory. What is kept for its messages, and the size of the
 // replies, must be proportional to what was sent.
-func TestHostileMemory(t *testing.T) {
-	kinds := hostileKinds()
+func TestPeerCannotExhaustMemory(t *testing.T) {
+	kinds := unknownInstanceMessages()
 	if all := int(wire.TypeTruncated - wire.TypePreAccept); len(kinds) != all { // the core does not handle Hello
 		t.Errorf("%d types are tried, the protocol has %d", len(kinds), all)
 	}
 	for name, message := range kinds {
 		t.Run(name, func(t *testing.T) {
 			const count = 2000
-			g := newTarget(t, shape{3, 1, 1}.membership())
+			g := newFuzzedReplica(t, quorumConfig{3, 1, 1}.membership())
 			before, sent, answered := hostile.LiveHeapBytes(), 0, 0
 			for i := range count {
 				body := wire.AppendMessage(wire.AppendFrameHeader(nil, wire.FrameHeader{}), message(i))
@@ -319,11 +321,11 @@ func TestHostileMemory(t *testing.T) {
 					answered += len(wire.AppendMessage(nil, e.Message))
 				}
 			}
-			stays := hostile.LiveHeapBytes() - before
+			retained := hostile.LiveHeapBytes() - before
 			runtime.KeepAlive(g)
-			t.Logf("for each byte %.1f stay and %.1f are answered", float64(stays)/float64(sent), float64(answered)/float64(sent))
-			if limit := hostile.AllocFactor*sent + hostile.AllocSlack; stays > limit {
-				t.Errorf("violation of boundedness: %d bytes stay of %d sent, at most %d may", stays, sent, limit)
+			t.Logf("for each byte %.1f stay and %.1f are answered", float64(retained)/float64(sent), float64(answered)/float64(sent))
+			if limit := hostile.AllocFactor*sent + hostile.AllocSlack; retained > limit {
+				t.Errorf("violation of boundedness: %d bytes stay of %d sent, at most %d may", retained, sent, limit)
 			}
 			if limit := 4 * sent; answered > limit {
 				t.Errorf("violation of boundedness: %d bytes sent are answered by %d", sent, answered)

@@ -13,7 +13,7 @@ import (
 // heal ends all faults except for the crashes of some replicas. The other replicas are running, have been told which
 // ones crashed, and do not lose messages any more. Every known instance must then be committed and executed within 20
 // seconds, and all replicas must agree. (None of the scripts needs two seconds.)
-func (p *player) heal(dead ...epaxos.ReplicaID) {
+func (p *scriptedCluster) heal(dead ...epaxos.ReplicaID) {
 	p.quietly(func() {
 		for _, id := range p.members.Voters {
 			switch gone := slices.Contains(dead, id); {
@@ -24,11 +24,11 @@ func (p *player) heal(dead ...epaxos.ReplicaID) {
 			}
 		}
 		for _, at := range p.live() {
-			for _, whom := range p.members.Voters {
-				p.suspect(at, whom, slices.Contains(dead, whom))
+			for _, suspect := range p.members.Voters {
+				p.suspect(at, suspect, slices.Contains(dead, suspect))
 			}
 		}
-		p.settleAll()
+		p.runUntilIdle()
 	})
 	p.checkVisibility()
 	p.checkOrder()
@@ -36,31 +36,31 @@ func (p *player) heal(dead ...epaxos.ReplicaID) {
 		p.checkMalformed(id)
 	}
 	p.healed = true
-	p.outcome()
+	p.printOutcome()
 }
 
-func (p *player) live() []epaxos.ReplicaID {
+func (p *scriptedCluster) live() []epaxos.ReplicaID {
 	return slices.DeleteFunc(slices.Clone(p.members.Voters), func(id epaxos.ReplicaID) bool { return !p.alive(id) })
 }
 
-// settleAll advances the time until the cluster is idle.
-func (p *player) settleAll() {
-	const patience = 20 * time.Second
+// runUntilIdle advances the time until the cluster is idle.
+func (p *scriptedCluster) runUntilIdle() {
+	const timeout = 20 * time.Second
 	for began := p.now; ; p.now += tickInterval {
 		for range 100_000 {
-			if len(p.wire) == 0 {
+			if len(p.inFlight) == 0 {
 				break
 			}
-			e := p.wire[0]
-			p.wire = p.wire[1:]
+			e := p.inFlight[0]
+			p.inFlight = p.inFlight[1:]
 			p.step(e)
 		}
-		why := p.unsettled()
-		if why == "" {
+		reason := p.pendingWork()
+		if reason == "" {
 			return
 		}
-		if len(p.wire) > 0 || p.now > began+patience {
-			p.violated("progress", "%v after all faults: %s", p.now-began, why)
+		if len(p.inFlight) > 0 || p.now > began+timeout {
+			p.failf("progress", "%v after all faults: %s", p.now-began, reason)
 		}
 		for _, id := range p.live() {
 			p.tick(id)
@@ -68,8 +68,8 @@ func (p *player) settleAll() {
 	}
 }
 
-// unsettled returns what is still in progress, or an empty string if the cluster is idle.
-func (p *player) unsettled() string {
+// pendingWork returns what is still in progress, or an empty string if the cluster is idle.
+func (p *scriptedCluster) pendingWork() string {
 	live := p.live()
 	for _, id := range live {
 		a := p.at(id)
@@ -81,7 +81,7 @@ func (p *player) unsettled() string {
 }
 
 // status returns the progress of a replica.
-func (p *player) status(id epaxos.ReplicaID) string {
+func (p *scriptedCluster) status(id epaxos.ReplicaID) string {
 	a := p.at(id)
 	if a.Replica == nil {
 		return fmt.Sprintf("r%d is down", id)
@@ -98,10 +98,10 @@ func (p *player) status(id epaxos.ReplicaID) string {
 	return line
 }
 
-// outcome prints all decisions and the execution order.
-func (p *player) outcome() {
-	for _, id := range p.ids() {
-		p.note("%v is decided: %s", id, p.format(p.decided[id]))
+// printOutcome prints all decisions and the execution order.
+func (p *scriptedCluster) printOutcome() {
+	for _, id := range p.decidedIDs() {
+		p.printf("%v is decided: %s", id, p.formatDecision(p.decided[id]))
 	}
 	live := p.live()
 	for len(live) > 0 {
@@ -121,13 +121,13 @@ func (p *player) outcome() {
 		if order = strings.Trim(order, "[]"); order == "" {
 			order = "nothing"
 		}
-		p.note("%s executed %s", strings.Join(same, ","), order)
+		p.printf("%s executed %s", strings.Join(same, ","), order)
 		live = rest
 	}
 }
 
-// ids returns all committed instances in order.
-func (p *player) ids() []epaxos.InstanceID {
+// decidedIDs returns all committed instances in order.
+func (p *scriptedCluster) decidedIDs() []epaxos.InstanceID {
 	var ids []epaxos.InstanceID
 	for id := range p.decided {
 		ids = append(ids, id)
@@ -137,14 +137,14 @@ func (p *player) ids() []epaxos.InstanceID {
 }
 
 // checkVisibility checks that of any two committed instances that interfere, one depends on the other.
-func (p *player) checkVisibility() {
-	ids := p.ids()
+func (p *scriptedCluster) checkVisibility() {
+	ids := p.decidedIDs()
 	for i, a := range ids {
 		for _, b := range ids[i+1:] {
 			ca, _ := p.members.Column(a.Replica)
 			cb, _ := p.members.Column(b.Replica)
 			if p.interfere(a, b) && !p.decided[a].Deps.Covers(cb, b.Slot) && !p.decided[b].Deps.Covers(ca, a.Slot) {
-				p.violated("visibility", "%v and %v interfere and neither depends on the other", a, b)
+				p.failf("visibility", "%v and %v interfere and neither depends on the other", a, b)
 			}
 		}
 	}
@@ -152,9 +152,9 @@ func (p *player) checkVisibility() {
 
 // checkOrder checks that all replicas have executed any two interfering instances in the same order, including before
 // restarts.
-func (p *player) checkOrder() {
+func (p *scriptedCluster) checkOrder() {
 	orders := slices.Clone(p.orders)
-	for _, a := range p.actors {
+	for _, a := range p.hosts {
 		orders = append(orders, a.order)
 	}
 	before := map[[2]epaxos.InstanceID]bool{}
@@ -165,7 +165,7 @@ func (p *player) checkOrder() {
 					continue
 				}
 				if a == b || before[[2]epaxos.InstanceID{b, a}] {
-					p.violated("order", "%v is executed before %v at one replica and after it at another", a, b)
+					p.failf("order", "%v is executed before %v at one replica and after it at another", a, b)
 				}
 				before[[2]epaxos.InstanceID{a, b}] = true
 			}
@@ -174,26 +174,26 @@ func (p *player) checkOrder() {
 }
 
 // checkMalformed checks that correct replicas never reject each other's messages.
-func (p *player) checkMalformed(id epaxos.ReplicaID) {
+func (p *scriptedCluster) checkMalformed(id epaxos.ReplicaID) {
 	if n := p.at(id).Stats().Malformed; n > 0 {
-		p.violated("integrity", "r%d called %d messages of correct replicas malformed", id, n)
+		p.failf("integrity", "r%d called %d messages of correct replicas malformed", id, n)
 	}
 }
 
-// checkSize checks that admission limits the size of components. The maximum is the number of replicas times the
+// checkComponentSize checks that admission limits the size of components. The maximum is the number of replicas times the
 // limit, or times the limit per key if all commands use only that key. If a replica was restarted, the check has to
 // be skipped, because the replica no longer knows what was in flight.
-func (p *player) checkSize(component []graph.Vertex) {
-	most := p.limits.InFlight
+func (p *scriptedCluster) checkComponentSize(component []graph.Vertex) {
+	limit := p.limits.InFlight
 	first := component[0].Command.Footprint[0]
 	onePoint := func(v graph.Vertex) bool {
 		f := v.Command.Footprint
 		return len(f) == 1 && f[0].Key == first.Key && !f[0].Range && f[0].Mode != epaxos.Everything
 	}
 	if !slices.ContainsFunc(component, func(v graph.Vertex) bool { return !onePoint(v) }) {
-		most = min(most, p.limits.InFlightPerKey)
+		limit = min(limit, p.limits.InFlightPerKey)
 	}
-	if !p.restarted && len(component) > p.members.N()*most {
-		p.violated("boundedness", "a component of %d instances, although windows are %d", len(component), most)
+	if !p.restarted && len(component) > p.members.N()*limit {
+		p.failf("boundedness", "a component of %d instances, although windows are %d", len(component), limit)
 	}
 }

@@ -11,112 +11,112 @@ import (
 // any replica may lead any command at any time, and replicas may disagree about the home.
 
 const (
-	// homeMemory determines how fast earlier commands lose their influence: after this time, one counts only 1/e.
-	homeMemory = 3 * time.Second
-	// homeConflicts and homeRivals are the limits for the recent conflicts and for the recent requests from replicas
+	// homeDecayTime determines how fast earlier commands lose their influence: after this time, one counts only 1/e.
+	homeDecayTime = 3 * time.Second
+	// contentionConflictsMin and contentionRequestsMin are the limits for the recent conflicts and for the recent requests from replicas
 	// other than the busiest one. A key becomes contended above both limits. It remains so until these requests fall
-	// below homeLeave.
-	homeConflicts = 0.5
-	homeRivals    = 1.5
-	homeLeave     = 0.1
-	// homePrior is the number of typical requests that we add to those of a key. Most contended keys have only a few
+	// below contentionEndThreshold.
+	contentionConflictsMin = 0.5
+	contentionRequestsMin  = 1.5
+	contentionEndThreshold = 0.1
+	// priorRequests is the number of typical requests that we add to those of a key. Most contended keys have only a few
 	// recent requests, which say little about the region of the next one. We add none if one replica has received
-	// homeLocal times as many as all others.
-	homePrior = 20
-	homeLocal = 4
-	// homeStart is the number of requests of each replica that we assume when contention begins.
-	homeStart = 100
-	// homeMargin and commonMargin ensure that the home only moves if another replica is clearly better. They favor the
+	// localityFactor times as many as all others.
+	priorRequests  = 20
+	localityFactor = 4
+	// initialRequests is the number of requests of each replica that we assume when contention begins.
+	initialRequests = 100
+	// leaderMargin and commonMargin ensure that the home only moves if another replica is clearly better. They favor the
 	// replica that leads most commands on the key, and the one that is best for all contended keys together.
-	homeMargin   = 0.96
+	leaderMargin = 0.96
 	commonMargin = 0.93
-	// homeNoise is added to all response times, so that the margins exceed the noise of round trips within a site.
-	homeNoise = 20 * time.Millisecond
-	// homeInterval is how long a choice is valid.
-	homeInterval = 100 * time.Millisecond
-	// homePatience limits the time that we wait for a home that still works, as a multiple of Timing.Resend.
-	homePatience = 4
+	// roundTripNoise is added to all response times, so that the margins exceed the noise of round trips within a site.
+	roundTripNoise = 20 * time.Millisecond
+	// homeChoiceTTL is how long a choice is valid.
+	homeChoiceTTL = 100 * time.Millisecond
+	// forwardTimeoutFactor limits the time that we wait for a home that still works, as a multiple of Timing.Resend.
+	forwardTimeoutFactor = 4
 )
 
-// homes chooses the homes of contended keys. All replicas come to nearly the same result, because they see the same
+// homeSelector chooses the homes of contended keys. All replicas come to nearly the same result, because they see the same
 // commands and share their round-trip times.
-type homes struct {
-	keys   map[string]*busyKey
-	all    *busyKey          // the sum of these keys
-	most   int               // limit for the number of keys
-	trips  [][]time.Duration // round-trip times, by column; 0 if unknown
-	quorum int               // size of a fast quorum
-	swept  time.Duration
+type homeSelector struct {
+	keys       map[string]*keyUsage
+	total      *keyUsage         // the sum of these keys
+	keysMax    int               // limit for the number of keys
+	roundTrips [][]time.Duration // round-trip times, by column; 0 if unknown
+	fastQuorum int               // size of a fast quorum
+	sweptAt    time.Duration
 }
 
-// busyKey describes how a key was used recently.
-type busyKey struct {
-	at        time.Duration // of the last update
+// keyUsage describes how a key was used recently.
+type keyUsage struct {
+	updatedAt time.Duration // of the last update
 	requests  []float64     // by column: received from clients
 	led       []float64     // by column: commands
 	conflicts float64       // commands whose leader did not know a concurrent one
 	contended bool
 	home      int // column, or -1
-	chosen    time.Duration
+	chosenAt  time.Duration
 }
 
-func newBusyKey(n int) *busyKey {
-	return &busyKey{requests: make([]float64, n), led: make([]float64, n), home: -1}
+func newKeyUsage(n int) *keyUsage {
+	return &keyUsage{requests: make([]float64, n), led: make([]float64, n), home: -1}
 }
 
-func newHomes(m Membership, most int) homes {
-	h := homes{most: most, keys: map[string]*busyKey{}, trips: make([][]time.Duration, m.N()), quorum: m.FastQuorum()}
-	for i := range h.trips {
-		h.trips[i] = make([]time.Duration, m.N())
+func newHomeSelector(m Membership, limit int) homeSelector {
+	h := homeSelector{keysMax: limit, keys: map[string]*keyUsage{}, roundTrips: make([][]time.Duration, m.N()), fastQuorum: m.FastQuorum()}
+	for i := range h.roundTrips {
+		h.roundTrips[i] = make([]time.Duration, m.N())
 	}
 	return h
 }
 
-// leads reports whether an access matters for the choice of a home. Adds don't, because they commute.
-func (a *Access) leads() bool { return !a.Range && a.Mode == Write && a.Space == SpaceState }
+// affectsHome reports whether an access matters for the choice of a home. Adds don't, because they commute.
+func (a *Access) affectsHome() bool { return !a.Range && a.Mode == Write && a.Space == SpaceState }
 
-// saw counts a command. If some of its requests were forwarded, senders contains the columns that received them.
+// observe counts a command. If some of its requests were forwarded, senders contains the columns that received them.
 // conflict is set if a voter knew a concurrent command that the leader did not know.
-func (h *homes) saw(now time.Duration, f Footprint, leader int, senders []int, conflict bool) {
+func (h *homeSelector) observe(now time.Duration, f Footprint, leader int, senders []int, conflict bool) {
 	if len(h.keys) == 0 && !conflict {
 		return
 	}
 	for i := range f {
 		a := &f[i]
-		if !a.leads() {
+		if !a.affectsHome() {
 			continue
 		}
 		k := h.keys[a.Key]
 		if k == nil {
-			if !conflict || len(h.keys) >= h.most {
+			if !conflict || len(h.keys) >= h.keysMax {
 				continue
 			}
 			if len(h.keys) == 0 {
 				h.assumeEqualDemand(now)
 			}
-			k = newBusyKey(len(h.trips))
+			k = newKeyUsage(len(h.roundTrips))
 			h.keys[a.Key] = k
 		}
 		k.count(now, leader, senders)
-		h.all.count(now, leader, senders)
+		h.total.count(now, leader, senders)
 		if conflict {
 			k.conflicts++
 		}
-		k.contended = k.contended || k.rivals() >= homeRivals && k.conflicts >= homeConflicts
+		k.contended = k.contended || k.competingRequests() >= contentionRequestsMin && k.conflicts >= contentionConflictsMin
 	}
 }
 
 // assumeEqualDemand should be called when contention begins. If the first few requests determined the home, it would
 // soon have to move, and each move causes conflicts. The assumption fades like real requests.
-func (h *homes) assumeEqualDemand(now time.Duration) {
-	h.all = newBusyKey(len(h.trips))
-	h.all.at = now
-	for column := range h.all.requests {
-		h.all.requests[column] = homeStart
+func (h *homeSelector) assumeEqualDemand(now time.Duration) {
+	h.total = newKeyUsage(len(h.roundTrips))
+	h.total.updatedAt = now
+	for column := range h.total.requests {
+		h.total.requests[column] = initialRequests
 	}
 }
 
-func (k *busyKey) count(now time.Duration, leader int, senders []int) {
+func (k *keyUsage) count(now time.Duration, leader int, senders []int) {
 	k.decay(now)
 	k.led[leader]++
 	if senders == nil {
@@ -127,9 +127,9 @@ func (k *busyKey) count(now time.Duration, leader int, senders []int) {
 	}
 }
 
-func (k *busyKey) decay(now time.Duration) {
-	factor := math.Exp(-float64(max(now-k.at, 0)) / float64(homeMemory))
-	k.at = max(k.at, now)
+func (k *keyUsage) decay(now time.Duration) {
+	factor := math.Exp(-float64(max(now-k.updatedAt, 0)) / float64(homeDecayTime))
+	k.updatedAt = max(k.updatedAt, now)
 	k.conflicts *= factor
 	for i := range k.requests {
 		k.requests[i] *= factor
@@ -137,8 +137,8 @@ func (k *busyKey) decay(now time.Duration) {
 	}
 }
 
-// rivals returns the number of requests, except for those of the busiest replica.
-func (k *busyKey) rivals() float64 { return sum(k.requests) - slices.Max(k.requests) }
+// competingRequests returns the number of requests, except for those of the busiest replica.
+func (k *keyUsage) competingRequests() float64 { return sum(k.requests) - slices.Max(k.requests) }
 
 func sum(values []float64) float64 {
 	total := 0.0
@@ -148,38 +148,38 @@ func sum(values []float64) float64 {
 	return total
 }
 
-// of returns the column of the home of a key, or -1 if it doesn't have one.
-func (h *homes) of(now time.Duration, key string, fit func(column int) bool) int {
+// lookup returns the column of the home of a key, or -1 if it doesn't have one.
+func (h *homeSelector) lookup(now time.Duration, key string, healthy func(column int) bool) int {
 	k := h.keys[key]
 	if k == nil {
 		return -1
 	}
-	if k.chosen > 0 && now-k.chosen < homeInterval && (k.home < 0 || fit(k.home)) {
+	if k.chosenAt > 0 && now-k.chosenAt < homeChoiceTTL && (k.home < 0 || healthy(k.home)) {
 		return k.home
 	}
 	k.decay(now)
-	k.chosen, k.home = now, -1
-	k.contended = k.contended && k.rivals() >= homeLeave
+	k.chosenAt, k.home = now, -1
+	k.contended = k.contended && k.competingRequests() >= contentionEndThreshold
 	if k.contended {
-		k.home = h.choose(k, h.choose(h.all, -1, fit), fit)
+		k.home = h.choose(k, h.choose(h.total, -1, healthy), healthy)
 	}
 	return k.home
 }
 
 // choose returns the column with the lowest mean response time for the recent requests. To ensure that all replicas
 // agree, it prefers the common home, and a replica that already leads most commands.
-func (h *homes) choose(k *busyKey, common int, fit func(column int) bool) int {
+func (h *homeSelector) choose(k *keyUsage, common int, healthy func(column int) bool) int {
 	total := sum(k.led)
 	best, least := -1, math.Inf(1)
-	for column := range h.trips {
-		time := h.responseTime(k, column, fit) + float64(homeNoise)
+	for column := range h.roundTrips {
+		time := h.responseTime(k, column, healthy) + float64(roundTripNoise)
 		if 2*k.led[column] > total {
-			time *= homeMargin
+			time *= leaderMargin
 		}
 		if column == common {
 			time *= commonMargin
 		}
-		if fit(column) && time < least {
+		if healthy(column) && time < least {
 			best, least = column, time
 		}
 	}
@@ -188,49 +188,49 @@ func (h *homes) choose(k *busyKey, common int, fit func(column int) bool) int {
 
 // responseTime returns the mean response time of the recent requests if this column led all of them: the round trip to
 // the home, and one from there to its nearest fast quorum. It is infinite if they are not known.
-func (h *homes) responseTime(k *busyKey, home int, fit func(column int) bool) float64 {
+func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column int) bool) float64 {
 	mean, total, prior := 0.0, sum(k.requests), 0.0
-	if slices.Max(k.requests) < homeLocal*(k.rivals()+1) {
-		total, prior = total+homePrior, homePrior/sum(h.all.requests)
+	if slices.Max(k.requests) < localityFactor*(k.competingRequests()+1) {
+		total, prior = total+priorRequests, priorRequests/sum(h.total.requests)
 	}
-	trips := make([]time.Duration, 0, len(h.trips))
+	trips := make([]time.Duration, 0, len(h.roundTrips))
 	for column, requests := range k.requests {
-		if column == home || !fit(column) {
+		if column == home || !healthy(column) {
 			continue
 		}
-		trip := h.trip(column, home)
+		trip := h.roundTrip(column, home)
 		if trip > 0 {
 			trips = append(trips, trip)
 		} else if requests > 0 {
 			return math.Inf(1)
 		}
-		mean += (requests + prior*h.all.requests[column]) / total * float64(trip)
+		mean += (requests + prior*h.total.requests[column]) / total * float64(trip)
 	}
 	if len(trips) == 0 {
 		return math.Inf(1)
 	}
 	// Without a fast quorum, commands take the slow path. A home still prevents that they wait for each other.
 	slices.Sort(trips)
-	return mean + float64(trips[max(min(h.quorum-1, len(trips))-1, 0)])
+	return mean + float64(trips[max(min(h.fastQuorum-1, len(trips))-1, 0)])
 }
 
-// trip returns the round-trip time between two columns, or 0 if neither of them has measured it.
-func (h *homes) trip(a, b int) time.Duration {
-	if t := h.trips[a][b]; t > 0 {
+// roundTrip returns the round-trip time between two columns, or 0 if neither of them has measured it.
+func (h *homeSelector) roundTrip(a, b int) time.Duration {
+	if t := h.roundTrips[a][b]; t > 0 {
 		return t
 	}
-	return h.trips[b][a]
+	return h.roundTrips[b][a]
 }
 
 // sweep deletes the keys that are no longer contended.
-func (h *homes) sweep(now time.Duration) {
-	if now-h.swept < homeMemory {
+func (h *homeSelector) sweep(now time.Duration) {
+	if now-h.sweptAt < homeDecayTime {
 		return
 	}
-	h.swept = now
+	h.sweptAt = now
 	//lint:ordered each for itself
 	for name, k := range h.keys {
-		if k.decay(now); k.rivals() < homeLeave && k.conflicts < homeLeave {
+		if k.decay(now); k.competingRequests() < contentionEndThreshold && k.conflicts < contentionEndThreshold {
 			delete(h.keys, name)
 		}
 	}

@@ -12,23 +12,23 @@ import (
 
 // wan is a cluster with a delay between its replicas. It executes commands as soon as they are committed.
 type wan struct {
-	t        *testing.T
-	now      time.Duration
-	events   events.Queue
-	replicas []*epaxos.Replica
-	trip     [][]int // milliseconds
-	drops    func(epaxos.Envelope) bool
-	queued   func(epaxos.Envelope) time.Duration // an additional delay
-	next     uint64
-	answers  map[epaxos.ProposalID]int
-	led      []int // commands since the last reset, by column
+	t          *testing.T
+	now        time.Duration
+	events     events.Queue
+	replicas   []*epaxos.Replica
+	roundTrips [][]int // milliseconds
+	drops      func(epaxos.Envelope) bool
+	queueDelay func(epaxos.Envelope) time.Duration // an additional delay
+	next       uint64
+	answers    map[epaxos.ProposalID]int
+	led        []int // commands since the last reset, by column
 }
 
 func newWAN(t *testing.T, trip [][]int) *wan {
 	w := &wan{
-		t: t, trip: trip, drops: func(epaxos.Envelope) bool { return false },
-		queued:  func(epaxos.Envelope) time.Duration { return 0 },
-		answers: map[epaxos.ProposalID]int{}, led: make([]int, len(trip)),
+		t: t, roundTrips: trip, drops: func(epaxos.Envelope) bool { return false },
+		queueDelay: func(epaxos.Envelope) time.Duration { return 0 },
+		answers:    map[epaxos.ProposalID]int{}, led: make([]int, len(trip)),
 	}
 	var ids []epaxos.ReplicaID
 	for i := range trip {
@@ -63,7 +63,7 @@ func (w *wan) turn(i int) {
 				continue
 			}
 			to := int(e.To) - 1
-			w.events.Add(w.now+w.queued(e)+time.Duration(w.trip[i][to])*time.Millisecond/2, func() {
+			w.events.Add(w.now+w.queueDelay(e)+time.Duration(w.roundTrips[i][to])*time.Millisecond/2, func() {
 				w.replicas[to].Step(w.now, e)
 				w.turn(to)
 			})
@@ -120,12 +120,12 @@ func (w *wan) load(d time.Duration, from ...int) {
 	}
 }
 
-// chain is a cluster with its replicas on a line, so that the one in the middle is the best home.
-var chain = [][]int{{0, 60, 120, 180, 240}, {60, 0, 60, 120, 180}, {120, 60, 0, 60, 120}, {180, 120, 60, 0, 60}, {240, 180, 120, 60, 0}}
+// lineTopology is a cluster with its replicas on a line, so that the one in the middle is the best home.
+var lineTopology = [][]int{{0, 60, 120, 180, 240}, {60, 0, 60, 120, 180}, {120, 60, 0, 60, 120}, {180, 120, 60, 0, 60}, {240, 180, 120, 60, 0}}
 
-// contended returns a cluster in which replica 3 is the home of x.
-func contended(t *testing.T) *wan {
-	w := newWAN(t, chain)
+// newContendedWAN returns a cluster in which replica 3 is the home of x.
+func newContendedWAN(t *testing.T) *wan {
+	w := newWAN(t, lineTopology)
 	w.load(2*time.Second, 0, 1, 2, 3, 4)
 	clear(w.led)
 	w.load(time.Second, 0, 1, 2, 3, 4)
@@ -137,7 +137,7 @@ func contended(t *testing.T) *wan {
 }
 
 func TestHomeFollowsTheRequests(t *testing.T) {
-	w := contended(t)
+	w := newContendedWAN(t)
 	w.load(3*time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
 	clear(w.led)
 	w.load(time.Second, 4, 4, 4, 4, 4, 4, 4, 4, 4, 0)
@@ -158,7 +158,7 @@ func (w *wan) checkAnswers() {
 
 // A forwarded request might take effect at any time, so it must not be possible to cancel it.
 func TestForwardedRequestsCannotBeCancelled(t *testing.T) {
-	w := contended(t)
+	w := newContendedWAN(t)
 	w.drops = func(e epaxos.Envelope) bool { _, forward := e.Message.(epaxos.Forward); return forward }
 	id := w.write(0)
 	for range 10 {
@@ -169,9 +169,9 @@ func TestForwardedRequestsCannotBeCancelled(t *testing.T) {
 	}
 }
 
-func TestLateHome(t *testing.T) {
+func TestSenderLeadsIfHomeIsLate(t *testing.T) {
 	for _, silent := range []string{"suspected", "lost"} {
-		w := contended(t)
+		w := newContendedWAN(t)
 		w.drops = func(e epaxos.Envelope) bool { _, forward := e.Message.(epaxos.Forward); return forward }
 		id := w.write(0)
 		if silent == "suspected" {
@@ -189,7 +189,7 @@ func TestLateHome(t *testing.T) {
 // Nothing that was forwarded takes effect after the end of the epoch, because only the sender proposes it again. So the
 // sender may report that it was aborted.
 func TestForwardedRequestsAtTheEndOfAnEpoch(t *testing.T) {
-	w := contended(t)
+	w := newContendedWAN(t)
 	id := w.write(0)
 	w.run(61 * time.Millisecond)
 	left := w.replicas[0].EndEpoch(w.now, nil)
@@ -202,8 +202,8 @@ func TestForwardedRequestsAtTheEndOfAnEpoch(t *testing.T) {
 }
 
 // If a client uses the name of a forwarded request for another one, this must not count as its result.
-func TestForwardedRequestWithTheNameOfAnother(t *testing.T) {
-	w := contended(t)
+func TestReusedRequestIDDoesNotCompleteForward(t *testing.T) {
+	w := newContendedWAN(t)
 	id := w.write(0)
 	name := epaxos.Request{Session: epaxos.SessionID{1}, Number: w.next}
 	for _, other := range []epaxos.Request{
@@ -221,7 +221,7 @@ func TestForwardedRequestWithTheNameOfAnother(t *testing.T) {
 }
 
 func TestHomesAreOnlyForRequestsOfSessions(t *testing.T) {
-	w := contended(t)
+	w := newContendedWAN(t)
 	clear(w.led)
 	if err := w.replicas[0].Propose(w.now, 1<<40, epaxos.Request{}, write("x")); err != nil {
 		t.Fatal(err)
@@ -239,7 +239,7 @@ func TestHomesAreOnlyForRequestsOfSessions(t *testing.T) {
 }
 
 func TestRequestsAreForwardedOnce(t *testing.T) {
-	w := contended(t)
+	w := newContendedWAN(t)
 	command := &epaxos.Command{Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: 1}}, Footprint: write("x")}
 	w.replicas[1].Step(w.now, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})
 	if len(w.replicas[1].Ready().Proposed) != 1 {
@@ -248,7 +248,7 @@ func TestRequestsAreForwardedOnce(t *testing.T) {
 }
 
 func TestForwardedRequestsLeaveHalfOfTheQueue(t *testing.T) {
-	r, limit := contended(t).replicas[1], epaxos.DefaultLimits().Queue
+	r, limit := newContendedWAN(t).replicas[1], epaxos.DefaultLimits().Queue
 	for n := range uint64(limit) {
 		command := &epaxos.Command{Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: n + 1}}, Footprint: write("x")}
 		r.Step(0, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})

@@ -9,22 +9,22 @@ import (
 
 // These tests send values that a correct replica would never send. The scripts in testdata cover all other cases.
 
-// playing runs a test on a cluster. The test fails if an invariant is violated.
-func playing(t *testing.T, s shape, play func(*player)) {
+// withCluster runs a test on a cluster. The test fails if an invariant is violated.
+func withCluster(t *testing.T, s quorumConfig, run func(*scriptedCluster)) {
 	t.Helper()
 	defer func() {
-		if why := recover(); why != nil {
-			text, expected := why.(broken)
+		if reason := recover(); reason != nil {
+			text, expected := reason.(violationPanic)
 			if !expected {
-				panic(why)
+				panic(reason)
 			}
 			t.Fatal(string(text))
 		}
 	}()
-	play(newPlayer(s.membership(), epaxos.DefaultLimits()))
+	run(newScriptedCluster(s.membership(), epaxos.DefaultLimits()))
 }
 
-func (p *player) wantMalformed(t *testing.T, at epaxos.ReplicaID, count uint64) {
+func (p *scriptedCluster) wantMalformed(t *testing.T, at epaxos.ReplicaID, count uint64) {
 	t.Helper()
 	if got := p.at(at).Stats().Malformed; got != count {
 		t.Fatalf("r%d called %d messages malformed, not %d", at, got, count)
@@ -32,7 +32,7 @@ func (p *player) wantMalformed(t *testing.T, at epaxos.ReplicaID, count uint64) 
 }
 
 // Rules G2 and G3: a message should be dropped and counted if its sender is not allowed to send it.
-func TestG2EntitlementG3Malformed(t *testing.T) {
+func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 	command := &epaxos.Command{Footprint: write("x")}
 	ballot := epaxos.Ballot{Number: 5, Replica: 3}
 	a := epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}
@@ -46,19 +46,19 @@ func TestG2EntitlementG3Malformed(t *testing.T) {
 		"PreAccept by another":          epaxos.PreAccept{ID: a, Command: command, Initial: zero},
 		"Accept at ballot 0 by another": epaxos.Accept{ID: a, Value: full, Deps: zero},
 		"Accept at a foreign ballot":    epaxos.Accept{ID: a, Ballot: ballot, Value: full, Deps: zero},
-		"Accept without bytes":          epaxos.Accept{ID: a, Ballot: own(5), Value: epaxos.Value{Kind: epaxos.Full}, Deps: zero},
-		"Accept of what is known":       epaxos.Accept{ID: a, Ballot: own(5), Value: known, Deps: zero},
+		"Accept without bytes":          epaxos.Accept{ID: a, Ballot: ballotOfReplica2(5), Value: epaxos.Value{Kind: epaxos.Full}, Deps: zero},
+		"Accept of what is known":       epaxos.Accept{ID: a, Ballot: ballotOfReplica2(5), Value: known, Deps: zero},
 		"Recover at a foreign ballot":   epaxos.Recover{ID: a, Ballot: ballot},
 		"Recover at ballot 0":           epaxos.Recover{ID: a},
-		"Recover at the last ballot":    epaxos.Recover{ID: a, Ballot: own(1<<64 - 1)},
+		"Recover at the last ballot":    epaxos.Recover{ID: a, Ballot: ballotOfReplica2(1<<64 - 1)},
 		"Validate at a foreign ballot":  epaxos.Validate{ID: a, Ballot: ballot, Command: command, Initial: zero},
-		"Validate without bytes":        epaxos.Validate{ID: a, Ballot: own(5), Initial: zero},
+		"Validate without bytes":        epaxos.Validate{ID: a, Ballot: ballotOfReplica2(5), Initial: zero},
 		"vector of the wrong length":    epaxos.Commit{ID: a, Value: full, Deps: make(epaxos.Dependencies, 4)},
 		"no vector":                     epaxos.Commit{ID: a, Value: full},
-		"another epoch":                 epaxos.Recover{ID: at(2, 1, 1), Ballot: own(5)},
-		"slot 0":                        epaxos.Recover{ID: at(1, 1, 0), Ballot: own(5)},
+		"another epoch":                 epaxos.Recover{ID: at(2, 1, 1), Ballot: ballotOfReplica2(5)},
+		"slot 0":                        epaxos.Recover{ID: at(1, 1, 0), Ballot: ballotOfReplica2(5)},
 		"the last slot":                 epaxos.Waiting{ID: at(1, 1, 1<<64-1), Count: 1},
-		"a leader that does not vote":   epaxos.Recover{ID: at(1, 9, 1), Ballot: own(5)},
+		"a leader that does not vote":   epaxos.Recover{ID: at(1, 9, 1), Ballot: ballotOfReplica2(5)},
 		"more votes than replicas":      epaxos.Waiting{ID: a, Count: 4},
 		"gossip of the wrong length": epaxos.Gossip{
 			Epoch: 1, Executed: zero, HighestSlots: make(epaxos.Dependencies, 2), Stable: zero,
@@ -73,25 +73,25 @@ func TestG2EntitlementG3Malformed(t *testing.T) {
 		"nothing":             nil,
 	} {
 		t.Run(name, func(t *testing.T) {
-			playing(t, shape{3, 1, 1}, func(p *player) {
+			withCluster(t, quorumConfig{3, 1, 1}, func(p *scriptedCluster) {
 				p.step(epaxos.Envelope{From: 2, To: 3, Message: m})
 				p.wantMalformed(t, 3, 1)
-				if len(p.at(3).disk.state) > 0 || len(p.wire) > 0 {
+				if len(p.at(3).disk.state) > 0 || len(p.inFlight) > 0 {
 					t.Fatal("something came of it")
 				}
-				if tops := p.at(3).HighestSlots(); !tops.Equal(zero) {
-					t.Fatalf("it made %v known", tops)
+				if highest := p.at(3).HighestSlots(); !highest.Equal(zero) {
+					t.Fatalf("it made %v known", highest)
 				}
 			})
 		})
 	}
 }
 
-func own(number uint64) epaxos.Ballot { return epaxos.Ballot{Number: number, Replica: 2} }
+func ballotOfReplica2(number uint64) epaxos.Ballot { return epaxos.Ballot{Number: number, Replica: 2} }
 
 // Rule G3: a reply without the initial dependencies does not count as a vote.
 func TestG3VoteWithoutInitialDependencies(t *testing.T) {
-	playing(t, shape{3, 1, 1}, func(p *player) {
+	withCluster(t, quorumConfig{3, 1, 1}, func(p *scriptedCluster) {
 		p.propose(1, write("x"))
 		p.propose(1, write("x"))
 		second := epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 2}
@@ -105,15 +105,15 @@ func TestG3VoteWithoutInitialDependencies(t *testing.T) {
 
 // Rule G4: messages can arrive twice and in any order. Here they arrive twice, the newest one first.
 func TestG4AnyOrder(t *testing.T) {
-	playing(t, shape{5, 2, 2}, func(p *player) {
+	withCluster(t, quorumConfig{5, 2, 2}, func(p *scriptedCluster) {
 		p.propose(1, write("x"))
 		p.propose(5, write("x"))
 		for range 400 {
-			if len(p.wire) == 0 {
+			if len(p.inFlight) == 0 {
 				break
 			}
-			newest := p.wire[len(p.wire)-1]
-			p.wire = p.wire[:len(p.wire)-1]
+			newest := p.inFlight[len(p.inFlight)-1]
+			p.inFlight = p.inFlight[:len(p.inFlight)-1]
 			p.step(newest)
 			p.step(newest)
 		}
@@ -129,14 +129,14 @@ func TestG4AnyOrder(t *testing.T) {
 // Rule W5, line 76: a wait should end if a commit is reported late. In this case, our replicas respond to Recover
 // with a Commit, whereas those in the paper report it.
 func TestW5LateReportOfACommit(t *testing.T) {
-	playing(t, shape{5, 2, 2}, func(p *player) {
-		s := &script{player: p}
+	withCluster(t, quorumConfig{5, 2, 2}, func(p *scriptedCluster) {
+		s := &script{scriptedCluster: p}
 		for _, line := range []string{
 			"propose r5 w:x", "deliver PreAccept r5->r3", "propose r1 w:x", "deliver PreAccept r1->r2",
 			"ask PreAccept r1->r4", "recover r2 1.1", "ask Recover r2->r3,r5", "ask Validate r2->r3,r5",
 			"deliver PreAcceptReply r2->r1", "deliver Commit r1->r4",
 		} {
-			if err := s.carryOut(line); err != nil {
+			if err := s.runCommand(line); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -155,10 +155,10 @@ func TestW5LateReportOfACommit(t *testing.T) {
 // Rule S8: if a replica learns of a slot in its own column that doesn't exist on its disk, the slot must have been
 // lost. This has to be noticed even if a command is proposed in the same turn, possibly using the same slot. The
 // messages of that turn must not be sent.
-func TestS8ForgottenSlot(t *testing.T) {
-	p := newPlayer(shape{3, 1, 1}.membership(), epaxos.DefaultLimits())
+func TestS8LostInstanceIsDetected(t *testing.T) {
+	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits())
 	r := p.at(1)
-	if id, forgot := r.LostInstance(); forgot {
+	if id, lost := r.LostInstance(); lost {
 		t.Fatalf("a fresh replica has forgotten %v", id)
 	}
 	r.Step(p.now, epaxos.Envelope{From: 2, To: 1, Message: epaxos.Gossip{
@@ -168,14 +168,14 @@ func TestS8ForgottenSlot(t *testing.T) {
 	if err := r.Propose(p.now, 1, epaxos.Request{}, write("x")); err != nil {
 		t.Fatal(err)
 	}
-	if id, forgot := r.LostInstance(); !forgot || id.Slot != 1 {
+	if id, lost := r.LostInstance(); !lost || id.Slot != 1 {
 		t.Fatalf("slot %d is used twice", id.Slot)
 	}
 }
 
 // Rule G5: a slot number far above all committed ones should neither stop a replica nor start recoveries.
-func TestG5AFarNumberIsAHint(t *testing.T) {
-	p := newPlayer(shape{3, 1, 1}.membership(), epaxos.DefaultLimits())
+func TestG5DistantSlotStartsNoRecovery(t *testing.T) {
+	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits())
 	r, none := p.at(1), make(epaxos.Dependencies, 3)
 	r.Suspect(p.now, 3, true)
 	for range 20 {
@@ -192,10 +192,10 @@ func TestG5AFarNumberIsAHint(t *testing.T) {
 			}
 		}
 	}
-	if id, forgot := r.LostInstance(); forgot {
+	if id, lost := r.LostInstance(); lost {
 		t.Errorf("it believes that it has forgotten %v", id)
 	}
-	if tops := r.HighestSlots(); !tops.Equal(none) {
-		t.Errorf("it sends %v to other replicas", tops)
+	if highest := r.HighestSlots(); !highest.Equal(none) {
+		t.Errorf("it sends %v to other replicas", highest)
 	}
 }

@@ -24,22 +24,22 @@ type instance struct {
 	initial  Dependencies
 	deps     Dependencies
 
-	saved     bool          // a record already contains the command
-	record    int           // index in Ready.Records, valid if turn is the current turn
-	turn      uint64        // the turn that record refers to
-	watched   bool          // is in Replica.watch
-	executed  bool          // on this replica
-	led       bool          // proposed by this replica since it started: in flight until executed
-	disputed  bool          // took the slow path because a voter knew other dependencies
-	known     time.Duration // when it became known
-	since     time.Duration // when it became known or last made progress
-	asked     time.Duration // when this replica last requested its decision
-	nominated time.Duration // when this replica last sent TryRecover for it
-	notBefore time.Duration // no recovery before this time (back-off)
-	refused   Ballot        // the highest ballot in a Refusal
-	waiting   int           // the largest count in a Waiting
-	round     *round        // the current attempt of this replica, or nil
-	proposals []ProposalID  // one for each request, if proposed by this replica since it started
+	commandSaved   bool          // a record already contains the command
+	recordIndex    int           // index in Ready.Records, valid if turn is the current turn
+	recordTurn     uint64        // the turn that record refers to
+	hasTimeout     bool          // is in Replica.watch
+	executed       bool          // on this replica
+	led            bool          // proposed by this replica since it started: in flight until executed
+	disputed       bool          // took the slow path because a voter knew other dependencies
+	knownAt        time.Duration // when it became known
+	progressAt     time.Duration // when it became known or last made progress
+	fetchedAt      time.Duration // when this replica last requested its decision
+	tryRecoverAt   time.Duration // when this replica last sent TryRecover for it
+	backOffUntil   time.Duration // no recovery before this time (back-off)
+	highestRefusal Ballot        // the highest ballot in a Refusal
+	waitingCount   int           // the largest count in a Waiting
+	round          *round        // the current attempt of this replica, or nil
+	proposals      []ProposalID  // one for each request, if proposed by this replica since it started
 }
 
 // value returns the current value, including the command.
@@ -75,31 +75,31 @@ const (
 // round is an attempt of this replica to commit an instance, using a single ballot. In each stage, a reply must be
 // checked to belong to it, to ensure that late replies will not be counted.
 type round struct {
-	stage    stage
-	ballot   Ballot
-	sent     time.Duration // when we last sent the requests
-	began    time.Duration
-	votes    columns   // that have responded in this stage
-	last     ReplicaID // preAccepting, accepting: the last of them
-	refusals columns   // that have refused ballot 0
+	stage     stage
+	ballot    Ballot
+	sentAt    time.Duration // when we last sent the requests
+	startedAt time.Duration
+	votes     columnSet // that have responded in this stage
+	lastVoter ReplicaID // preAccepting, accepting: the last of them
+	refusals  columnSet // that have refused ballot 0
 
-	union    Dependencies  // preAccepting: of all replies
-	matching int           // preAccepting: replies with exactly the initial dependencies
-	patience time.Duration // preAccepting: when to stop waiting for a fast quorum; 0 before there is a slow quorum
+	union        Dependencies  // preAccepting: of all replies
+	matching     int           // preAccepting: replies with exactly the initial dependencies
+	fastDeadline time.Duration // preAccepting: when to stop waiting for a fast quorum; 0 before there is a slow quorum
 
 	value Value        // accepting, validating, awaiting: the proposal
 	deps  Dependencies // the same
 
-	replies []*RecoverReply // recovering and later: by column
-	quorum  columns         // validating, awaiting: the replicas that must respond (Q in Figure 3)
-	equal   int             // validating, awaiting: |R|
-	against []Conflict      // validating, awaiting: I, sorted and without duplicates
+	replies      []*RecoverReply // recovering and later: by column
+	quorum       columnSet       // validating, awaiting: the replicas that must respond (Q in Figure 3)
+	initialVotes int             // validating, awaiting: |R|
+	conflicts    []Conflict      // validating, awaiting: I, sorted and without duplicates
 }
 
-// columns is a set of voters.
-type columns uint64
+// columnSet is a set of voters.
+type columnSet uint64
 
-func (s columns) has(column int) bool         { return s&(1<<column) != 0 }
-func (s columns) with(column int) columns     { return s | 1<<column }
-func (s columns) count() int                  { return bits.OnesCount64(uint64(s)) }
-func (s columns) contains(other columns) bool { return s&other == other }
+func (s columnSet) has(column int) bool           { return s&(1<<column) != 0 }
+func (s columnSet) with(column int) columnSet     { return s | 1<<column }
+func (s columnSet) count() int                    { return bits.OnesCount64(uint64(s)) }
+func (s columnSet) contains(other columnSet) bool { return s&other == other }

@@ -11,77 +11,77 @@ import (
 const (
 	// largeBytes is the size above which the time to send a command mainly depends on the bandwidth.
 	largeBytes = 64 << 10
-	// slowLink is the lowest bandwidth that we expect, in bytes per second.
-	slowLink = 64 << 10
+	// bandwidthMin is the lowest bandwidth that we expect, in bytes per second.
+	bandwidthMin = 64 << 10
 )
 
-// transit returns how much longer than a round trip it may take to send a command.
-func transit(c *Command) time.Duration {
+// transferTime returns how much longer than a round trip it may take to send a command.
+func transferTime(c *Command) time.Duration {
 	if c == nil || c.Size() <= largeBytes {
 		return 0
 	}
-	return time.Duration(c.Size()) * time.Second / slowLink
+	return time.Duration(c.Size()) * time.Second / bandwidthMin
 }
 
-// parcel identifies a message that contains a command.
-type parcel struct {
+// largeMessage identifies a message that contains a command.
+type largeMessage struct {
 	id     InstanceID
 	ballot Ballot
 	kind   string
 }
 
-// sentParcel is a large message that may not have arrived yet.
-type sentParcel struct {
-	parcel
-	sent, overdue time.Duration
+// sentLargeMessage is a large message that may not have arrived yet.
+type sentLargeMessage struct {
+	largeMessage
+	sentAt, deadline time.Duration
 }
 
-func parcelOf(m Message) (parcel, *Command) {
+func largeMessageOf(m Message) (largeMessage, *Command) {
 	switch m := m.(type) {
 	case PreAccept:
-		return parcel{m.ID, Ballot{}, "PreAccept"}, m.Command
+		return largeMessage{m.ID, Ballot{}, "PreAccept"}, m.Command
 	case Accept:
-		return parcel{m.ID, m.Ballot, "Accept"}, m.Value.Command
+		return largeMessage{m.ID, m.Ballot, "Accept"}, m.Value.Command
 	case Commit:
-		return parcel{m.ID, Ballot{}, "Commit"}, m.Value.Command
+		return largeMessage{m.ID, Ballot{}, "Commit"}, m.Value.Command
 	case RecoverReply:
-		return parcel{m.ID, m.Ballot, "RecoverReply"}, m.Value.Command
+		return largeMessage{m.ID, m.Ballot, "RecoverReply"}, m.Value.Command
 	case Validate:
-		return parcel{m.ID, m.Ballot, "Validate"}, m.Command
+		return largeMessage{m.ID, m.Ballot, "Validate"}, m.Command
 	default:
-		return parcel{}, nil
+		return largeMessage{}, nil
 	}
 }
 
-// parcelsMax limits the large messages that we remember for each peer.
-const parcelsMax = 256
+// largeMessagesMax limits the large messages that we remember for each peer.
+const largeMessagesMax = 256
 
-// underWay reports whether a large message to a peer would only repeat one that may still arrive. Otherwise, it
+// suppressLargeResend reports whether a large message to a peer would only repeat one that may still arrive. Otherwise, it
 // remembers the message.
-func (r *Replica) underWay(to int, m Message) bool {
-	this, command := parcelOf(m)
-	takes := transit(command)
-	if takes == 0 || r.ended { // after the end, we would get no reply to a Probe
+func (r *Replica) suppressLargeResend(to int, m Message) bool {
+	message, command := largeMessageOf(m)
+	duration := transferTime(command)
+	if duration == 0 || r.ended { // after the end, we would get no reply to a Probe
 		return false
 	}
 	p := &r.peers[to]
-	if slices.ContainsFunc(p.parcels, func(s sentParcel) bool {
+	if slices.ContainsFunc(p.largeInFlight, func(s sentLargeMessage) bool {
 		// A peer that fetches a decision may only be waiting for the PreAccept.
-		return r.now < s.overdue && (s.parcel == this || s.id == this.id && this.kind == "Commit")
+		return r.now < s.deadline && (s.largeMessage == message || s.id == message.id && message.kind == "Commit")
 	}) {
 		return true
 	}
-	begins := r.now
-	if n := len(p.parcels); n > 0 { // it has to wait for the previous ones
-		begins = min(max(begins, p.parcels[n-1].overdue), r.now+time.Minute)
-		p.parcels = p.parcels[n/parcelsMax:]
+	start := r.now
+	if n := len(p.largeInFlight); n > 0 { // it has to wait for the previous ones
+		start = min(max(start, p.largeInFlight[n-1].deadline), r.now+time.Minute)
+		p.largeInFlight = p.largeInFlight[n/largeMessagesMax:]
 	}
-	p.parcels = append(p.parcels, sentParcel{this, r.now, begins + takes})
+	p.largeInFlight = append(p.largeInFlight, sentLargeMessage{message, r.now, start + duration})
 	return false
 }
 
-// arrived is called with the time of a Probe that a peer has returned. Messages usually arrive in order, so all earlier
+// dropLargeSentBefore is called with the time of a Probe that a peer has returned. Messages usually arrive in order, so all earlier
 // ones have arrived or are lost.
-func (p *peer) arrived(probed time.Duration) {
-	p.parcels = slices.DeleteFunc(p.parcels, func(s sentParcel) bool { return s.sent < probed })
+func (p *peer) dropLargeSentBefore(probed time.Duration) {
+	p.largeInFlight = slices.DeleteFunc(p.largeInFlight, func(s sentLargeMessage) bool { return s.sentAt < probed })
 }

@@ -17,16 +17,16 @@ func (w *wan) writeLarge(i int) epaxos.ProposalID {
 	return id
 }
 
-var triangle = [][]int{{0, 100, 100}, {100, 0, 100}, {100, 100, 0}}
+var triangleTopology = [][]int{{0, 100, 100}, {100, 0, 100}, {100, 100, 0}}
 
-// slowLinks returns a cluster in which a large command needs 3, 6 or 9 s to a replica. Later messages wait for it.
-func slowLinks(t *testing.T) (w *wan, copies *int) {
-	w, copies = newWAN(t, triangle), new(0)
+// newSlowWAN returns a cluster in which a large command needs 3, 6 or 9 s to a replica. Later messages wait for it.
+func newSlowWAN(t *testing.T) (w *wan, copies *int) {
+	w, copies = newWAN(t, triangleTopology), new(0)
 	var free [4][4]time.Duration
-	w.queued = func(e epaxos.Envelope) time.Duration {
+	w.queueDelay = func(e epaxos.Envelope) time.Duration {
 		link := &free[e.From][e.To]
 		*link = max(*link, w.now)
-		if _, c := epaxos.ParcelOf(e.Message); c != nil && c.Size() > 1<<20 {
+		if _, c := epaxos.LargeMessageOf(e.Message); c != nil && c.Size() > 1<<20 {
 			*copies++
 			*link += time.Duration(e.To) * 3 * time.Second
 		}
@@ -38,7 +38,7 @@ func slowLinks(t *testing.T) (w *wan, copies *int) {
 
 // Rule L13.
 func TestLargeCommandOnSlowLinks(t *testing.T) {
-	w, copies := slowLinks(t)
+	w, copies := newSlowWAN(t)
 	large := w.writeLarge(0)
 	w.run(10 * time.Second)
 	small := w.write(0)
@@ -49,7 +49,7 @@ func TestLargeCommandOnSlowLinks(t *testing.T) {
 }
 
 func TestLostLargeCommandIsRepeatedSoon(t *testing.T) {
-	w := newWAN(t, triangle)
+	w := newWAN(t, triangleTopology)
 	w.drops = func(epaxos.Envelope) bool { return w.now == 0 }
 	id := w.writeLarge(0)
 	if w.run(2 * time.Second); w.answers[id] != 1 {
@@ -59,7 +59,7 @@ func TestLostLargeCommandIsRepeatedSoon(t *testing.T) {
 
 // All replicas write the same key, so some commands take the slow path.
 func TestLargeCommandsConflict(t *testing.T) {
-	w, _ := slowLinks(t)
+	w, _ := newSlowWAN(t)
 	for i := range w.replicas {
 		w.writeLarge(i)
 	}
@@ -70,7 +70,7 @@ func TestLargeCommandsConflict(t *testing.T) {
 }
 
 func TestFetchReturnsTheLargestCommands(t *testing.T) {
-	w := newWAN(t, triangle)
+	w := newWAN(t, triangleTopology)
 	w.drops = func(e epaxos.Envelope) bool { return e.To == 3 && w.now == 0 }
 	if err := w.replicas[0].Propose(0, 1, epaxos.Request{Payload: make([]byte, 4<<20)}, write("large")); err != nil {
 		t.Fatal(err)
@@ -82,7 +82,7 @@ func TestFetchReturnsTheLargestCommands(t *testing.T) {
 }
 
 func TestLargeCommandsAreNotForwarded(t *testing.T) {
-	w := contended(t)
+	w := newContendedWAN(t)
 	request := epaxos.Request{Session: epaxos.SessionID{2}, Number: 1, Payload: make([]byte, 1<<20)}
 	if err := w.replicas[0].Propose(w.now, 1<<20, request, write("x")); err != nil {
 		t.Fatal(err)

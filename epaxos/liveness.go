@@ -12,78 +12,78 @@ import (
 // fetchMax is the number of instances to be fetched from a column at a time.
 const fetchMax = 512
 
-// nominateMax is the number of instances in one TryRecover. It limits the memory that a message can use up, since the
+// tryRecoverMax is the number of instances in one TryRecover. It limits the memory that a message can use up, since the
 // receiver has to remember all of the instances.
-const nominateMax = 64
+const tryRecoverMax = 64
 
-// fifo is a queue of instances, ordered by the time of their next check.
-type fifo struct {
-	entries []watchEntry
+// timeoutQueue is a queue of instances, ordered by the time of their next check.
+type timeoutQueue struct {
+	entries []timeoutEntry
 	head    int
 }
 
-type watchEntry struct {
-	at time.Duration
-	in *instance
+type timeoutEntry struct {
+	deadline time.Duration
+	in       *instance
 }
 
-func (f *fifo) push(at time.Duration, in *instance) {
+func (f *timeoutQueue) push(at time.Duration, in *instance) {
 	if f.head > len(f.entries)/2 && f.head > 1024 {
 		f.entries = slices.Delete(f.entries, 0, f.head) // clears the end, which would keep commands in memory
 		f.head = 0
 	}
-	f.entries = append(f.entries, watchEntry{at, in})
+	f.entries = append(f.entries, timeoutEntry{at, in})
 }
 
-func (f *fifo) pop(now time.Duration) *instance {
-	if f.head == len(f.entries) || f.entries[f.head].at > now {
+func (f *timeoutQueue) pop(now time.Duration) *instance {
+	if f.head == len(f.entries) || f.entries[f.head].deadline > now {
 		return nil
 	}
 	in := f.entries[f.head].in
-	f.entries[f.head] = watchEntry{}
+	f.entries[f.head] = timeoutEntry{}
 	f.head++
 	return in
 }
 
-// watchOver ensures that an instance will be checked regularly until it is committed.
-func (r *Replica) watchOver(in *instance) {
-	if !in.watched && in.phase != Committed {
-		in.watched = true
-		r.watch.push(r.now+r.timing.Resend, in)
+// scheduleTimeout ensures that an instance will be checked regularly until it is committed.
+func (r *Replica) scheduleTimeout(in *instance) {
+	if !in.hasTimeout && in.phase != Committed {
+		in.hasTimeout = true
+		r.timeouts.push(r.now+r.timing.Resend, in)
 	}
 }
 
-// want creates an instance that is known to other replicas, so that it will be fetched or recovered.
-func (r *Replica) want(id InstanceID) {
-	if in := r.locate(id); in != nil {
-		r.watchOver(in)
+// trackInstance creates an instance that is known to other replicas, so that it will be fetched or recovered.
+func (r *Replica) trackInstance(id InstanceID) {
+	if in := r.getOrCreateIfValid(id); in != nil {
+		r.scheduleTimeout(in)
 	}
 }
 
-func (r *Replica) lookAtWatched() {
-	for in := r.watch.pop(r.now); in != nil; in = r.watch.pop(r.now) {
+func (r *Replica) handleTimeouts() {
+	for in := r.timeouts.pop(r.now); in != nil; in = r.timeouts.pop(r.now) {
 		if in.phase == Committed {
-			in.watched = false
+			in.hasTimeout = false
 			continue
 		}
-		r.look(in)
-		r.watch.push(r.now+r.timing.Resend, in)
+		r.handleTimeout(in)
+		r.timeouts.push(r.now+r.timing.Resend, in)
 	}
 	r.fillGaps()
 }
 
-// look is called regularly for an instance that is not committed. It might send requests again, fetch the decision or
+// handleTimeout is called regularly for an instance that is not committed. It might send requests again, fetch the decision or
 // start a recovery.
-func (r *Replica) look(in *instance) {
+func (r *Replica) handleTimeout(in *instance) {
 	if in.round != nil {
-		if r.now-in.round.sent >= r.timing.Resend {
+		if r.now-in.round.sentAt >= r.timing.Resend {
 			r.resend(in)
 		}
 		return
 	}
-	if r.now-in.since >= r.timing.Fetch && r.now-in.asked >= r.timing.Fetch {
-		in.asked = r.now
-		r.askSomeone(in.id, in.column)
+	if r.now-in.progressAt >= r.timing.Fetch && r.now-in.fetchedAt >= r.timing.Fetch {
+		in.fetchedAt = r.now
+		r.fetchFromAny(in.id, in.column)
 	}
 	r.considerRecovery(in)
 }
@@ -91,7 +91,7 @@ func (r *Replica) look(in *instance) {
 // resend repeats the requests of a round to the voters that have not responded.
 func (r *Replica) resend(in *instance) {
 	round := in.round
-	round.sent = r.now
+	round.sentAt = r.now
 	switch round.stage {
 	case preAccepting:
 		r.broadcast(round.votes, PreAccept{
@@ -104,23 +104,23 @@ func (r *Replica) resend(in *instance) {
 	case validating:
 		// All members of the quorum must respond. If one of them has crashed, we need to start again with a different
 		// quorum.
-		if r.now-round.began >= 4*r.timing.Resend+transit(round.value.Command) {
+		if r.now-round.startedAt >= 4*r.timing.Resend+transferTime(round.value.Command) {
 			r.recover(in)
 			return
 		}
 		r.sendTo(round.quorum&^round.votes, Validate{
 			ID: in.id, Ballot: round.ballot, Command: round.value.Command, Initial: round.deps,
 		})
-		r.broadcast(round.reported(), Recover{ID: in.id, Ballot: round.ballot})
+		r.broadcast(round.recoverResponders(), Recover{ID: in.id, Ballot: round.ballot})
 	case awaiting:
-		r.broadcast(0, Waiting{ID: in.id, Count: round.equal})
-		r.broadcast(round.reported(), Recover{ID: in.id, Ballot: round.ballot})
+		r.broadcast(0, Waiting{ID: in.id, Count: round.initialVotes})
+		r.broadcast(round.recoverResponders(), Recover{ID: in.id, Ballot: round.ballot})
 	}
 }
 
-// reported returns the voters that have responded to Recover, including those outside the quorum.
-func (o *round) reported() columns {
-	var set columns
+// recoverResponders returns the voters that have responded to Recover, including those outside the quorum.
+func (o *round) recoverResponders() columnSet {
+	var set columnSet
 	for column, reply := range o.replies {
 		if reply != nil {
 			set = set.with(column)
@@ -132,18 +132,18 @@ func (o *round) reported() columns {
 // considerRecovery starts a recovery if it is this replica's turn. To avoid competing recoveries, the other replicas
 // wait longer and send TryRecover to the first in line.
 func (r *Replica) considerRecovery(in *instance) {
-	if in.round != nil || in.phase == Committed || r.now < in.notBefore {
+	if in.round != nil || in.phase == Committed || r.now < in.backOffUntil {
 		return
 	}
 	leader := &r.peers[in.column]
-	rank, first := r.rank(in.column)
-	since, delay := in.since, time.Duration(rank)*r.timing.Stagger
+	rank, first := r.recoveryRank(in.column)
+	since, delay := in.progressAt, time.Duration(rank)*r.timing.Stagger
 	switch {
 	case !in.promised.IsZero() && in.promised.Replica != r.id:
-		delay += 2*r.timing.Stagger + transit(in.command) // another replica already recovers it
+		delay += 2*r.timing.Stagger + transferTime(in.command) // another replica already recovers it
 	case in.column == r.column: // no delay: this replica must not continue at ballot 0 (rule S4)
-	case !leader.down && transit(in.command) > 0: // it may still be sending the command to others
-		delay += r.timing.Recover + transit(in.command)
+	case !leader.down && transferTime(in.command) > 0: // it may still be sending the command to others
+		delay += r.timing.Recover + transferTime(in.command)
 	case leader.suspected && rank == 0:
 		since = 0
 	case leader.suspected:
@@ -155,16 +155,16 @@ func (r *Replica) considerRecovery(in *instance) {
 		r.recover(in)
 		return
 	}
-	if leader.suspected && rank > 0 && r.now-in.nominated >= r.timing.Stagger {
-		in.nominated = r.now
-		r.nominate[first] = append(r.nominate[first], in.id)
+	if leader.suspected && rank > 0 && r.now-in.tryRecoverAt >= r.timing.Stagger {
+		in.tryRecoverAt = r.now
+		r.toTryRecover[first] = append(r.toTryRecover[first], in.id)
 	}
 }
 
-// rank returns the position of this replica among those that are allowed to recover the instances of a leader, and
+// recoveryRank returns the position of this replica among those that are allowed to recover the instances of a leader, and
 // the column of the first one. They are ordered by column, starting with the one after the leader and skipping
 // suspected replicas.
-func (r *Replica) rank(leader int) (rank, first int) {
+func (r *Replica) recoveryRank(leader int) (rank, first int) {
 	first = -1
 	for i := range r.peers {
 		column := (leader + i) % len(r.peers)
@@ -191,7 +191,7 @@ func (r *Replica) backOff() time.Duration {
 // Suspect should be called if a voter seems to have crashed, or if it responds again. A wrong suspicion leads to
 // additional work, but will never violate safety.
 func (r *Replica) Suspect(now time.Duration, id ReplicaID, suspected bool) {
-	r.advance(now)
+	r.advanceClock(now)
 	column, votes := r.members.Column(id)
 	if !votes || column == r.column {
 		return
@@ -203,7 +203,7 @@ func (r *Replica) Suspect(now time.Duration, id ReplicaID, suspected bool) {
 // updateSuspicion suspects a peer while it is down or silent, and recovers its instances.
 func (r *Replica) updateSuspicion(column int) {
 	p := &r.peers[column]
-	suspected := p.down || p.probing.silent
+	suspected := p.down || p.probes.silent
 	if p.suspected == suspected {
 		return
 	}
@@ -211,7 +211,7 @@ func (r *Replica) updateSuspicion(column int) {
 	if !suspected {
 		return
 	}
-	for slot := r.decided[column] + 1; slot <= r.tops[column]; slot++ {
+	for slot := r.decided[column] + 1; slot <= r.highestSlots[column]; slot++ {
 		if in := r.instances.at(column, slot); in != nil {
 			r.considerRecovery(in)
 		}
@@ -225,15 +225,15 @@ func (r *Replica) updateSuspicion(column int) {
 // ReportBlockers reports the unknown or undecided instances that committed commands are waiting for. They will be fetched or
 // recovered first.
 func (r *Replica) ReportBlockers(now time.Duration, ids []InstanceID) {
-	r.advance(now)
+	r.advanceClock(now)
 	for _, id := range ids {
-		in := r.locate(id)
+		in := r.getOrCreateIfValid(id)
 		if in == nil || in.phase == Committed {
 			continue
 		}
-		r.watchOver(in)
+		r.scheduleTimeout(in)
 		if in.round == nil {
-			r.look(in)
+			r.handleTimeout(in)
 		}
 	}
 	r.flushRequests()
@@ -242,49 +242,49 @@ func (r *Replica) ReportBlockers(now time.Duration, ids []InstanceID) {
 // ExecutedDurably reports up to which slot each column has been executed and saved, including the time before a
 // restart.
 func (r *Replica) ExecutedDurably(prefix Dependencies) {
-	r.executed.Raise(prefix)
-	r.passed.Raise(prefix)
+	r.executedDurably.Raise(prefix)
+	r.applied.Raise(prefix)
 	r.raiseWatermarks()
 }
 
-// highestSlot returns the highest slot of a column that this replica or an unsuspected peer has seen.
-func (r *Replica) highestSlot(column int) Slot {
-	top := r.tops[column]
+// highestReportedSlot returns the highest slot of a column that this replica or an unsuspected peer has seen.
+func (r *Replica) highestReportedSlot(column int) Slot {
+	highest := r.highestSlots[column]
 	for i := range r.peers {
 		if !r.peers[i].suspected {
-			top = max(top, r.peers[i].tops[column])
+			highest = max(highest, r.peers[i].highestSlots[column])
 		}
 	}
-	return top
+	return highest
 }
 
 // fillGaps fetches the instances that are missing between the committed prefix of a column and its highest slot.
 func (r *Replica) fillGaps() {
 	for column := range r.peers {
 		p := &r.peers[column]
-		first, top := r.decided[column]+1, r.highestSlot(column)
-		if first > top {
+		first, highest := r.decided[column]+1, r.highestReportedSlot(column)
+		if first > highest {
 			continue
 		}
-		if p.stuck != first {
-			p.stuck, p.stuckSince = first, r.now
+		if p.stuckSlot != first {
+			p.stuckSlot, p.stuckSince = first, r.now
 		}
-		behind := top - r.decided[column]
-		answering := p.fetched >= first && r.now-p.fetchedAt < r.timing.Resend
+		behind := highest - r.decided[column]
+		fetching := p.fetchedUpTo >= first && r.now-p.fetchedAt < r.timing.Resend
 		stuck := r.now-p.stuckSince >= r.timing.Fetch
-		catchingUp := p.fetched != 0 && first > p.fetched && behind > fetchMax
-		if answering || !stuck && !catchingUp {
+		catchingUp := p.fetchedUpTo != 0 && first > p.fetchedUpTo && behind > fetchMax
+		if fetching || !stuck && !catchingUp {
 			continue
 		}
-		r.fetchColumn(column, first, min(top, first+fetchMax-1))
+		r.fetchColumn(column, first, min(highest, first+fetchMax-1))
 	}
 }
 
 func (r *Replica) fetchColumn(column int, first, last Slot) {
 	p := &r.peers[column]
-	p.fetched, p.fetchedAt = last, r.now
+	p.fetchedUpTo, p.fetchedAt = last, r.now
 	orphaned := r.now-p.stuckSince >= r.timing.Recover || p.suspected || column == r.column
-	from := r.source(column, last)
+	from := r.fetchSource(column, last)
 	for slot := first; slot <= last; slot++ {
 		id := r.members.ID(column, slot)
 		in := r.instances.at(column, slot)
@@ -292,18 +292,18 @@ func (r *Replica) fetchColumn(column int, first, last Slot) {
 			continue
 		}
 		if from >= 0 {
-			r.ask(from, id)
+			r.queueFetch(from, id)
 		}
-		if in == nil && orphaned && slot <= r.tops[column] {
-			r.want(id)
-			r.instances.at(column, slot).since = p.stuckSince
+		if in == nil && orphaned && slot <= r.highestSlots[column] {
+			r.trackInstance(id)
+			r.instances.at(column, slot).progressAt = p.stuckSince
 		}
 	}
 }
 
-// source returns a voter that should be able to provide the decisions of a column. This is the leader, a voter that
+// fetchSource returns a voter that should be able to provide the decisions of a column. This is the leader, a voter that
 // has already executed them, or any voter that is not suspected. It returns -1 if there is none.
-func (r *Replica) source(column int, slot Slot) int {
+func (r *Replica) fetchSource(column int, slot Slot) int {
 	if column != r.column && !r.peers[column].suspected {
 		return column
 	}
@@ -322,26 +322,26 @@ func (r *Replica) source(column int, slot Slot) int {
 	return alive
 }
 
-func (r *Replica) askSomeone(id InstanceID, column int) {
-	if from := r.source(column, id.Slot); from >= 0 {
-		r.ask(from, id)
+func (r *Replica) fetchFromAny(id InstanceID, column int) {
+	if from := r.fetchSource(column, id.Slot); from >= 0 {
+		r.queueFetch(from, id)
 	}
 }
 
-// ask adds an instance to the Fetch that will be sent at the end of this input.
-func (r *Replica) ask(from int, id InstanceID) {
+// queueFetch adds an instance to the Fetch that will be sent at the end of this input.
+func (r *Replica) queueFetch(from int, id InstanceID) {
 	r.stats.Fetched++
-	r.asks[from] = append(r.asks[from], id)
+	r.toFetch[from] = append(r.toFetch[from], id)
 }
 
 func (r *Replica) flushRequests() {
 	for column := range r.peers {
-		for ids := r.asks[column]; len(ids) > 0; ids = ids[min(fetchMax, len(ids)):] {
+		for ids := r.toFetch[column]; len(ids) > 0; ids = ids[min(fetchMax, len(ids)):] {
 			r.send(column, Fetch{IDs: ids[:min(fetchMax, len(ids))]})
 		}
-		for ids := r.nominate[column]; len(ids) > 0; ids = ids[min(nominateMax, len(ids)):] {
-			r.send(column, TryRecover{IDs: ids[:min(nominateMax, len(ids))]})
+		for ids := r.toTryRecover[column]; len(ids) > 0; ids = ids[min(tryRecoverMax, len(ids)):] {
+			r.send(column, TryRecover{IDs: ids[:min(tryRecoverMax, len(ids))]})
 		}
-		r.asks[column], r.nominate[column] = nil, nil
+		r.toFetch[column], r.toTryRecover[column] = nil, nil
 	}
 }

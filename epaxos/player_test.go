@@ -12,22 +12,22 @@ import (
 	"github.com/epaxos/epaxos/execution/graph"
 )
 
-// player is a cluster of replicas. A script controls their messages and ticks. Replicas are identified by their IDs.
+// scriptedCluster is a cluster of replicas. A script controls their messages and ticks. Replicas are identified by their IDs.
 // The following is checked after each step: Agreement, that promises never decrease, that messages are not sent
 // before their records are durable, and that there is a quorum of votes for each proposal and decision. In addition,
 // no command can be executed twice, or before a command whose result was known when it was proposed. heal checks
 // Visibility, the execution order and progress.
-type player struct {
+type scriptedCluster struct {
 	members   epaxos.Membership
 	limits    epaxos.Limits
-	actors    []*actor // by column
-	wire      []epaxos.Envelope
+	hosts     []*scriptedHost // by column
+	inFlight  []epaxos.Envelope
 	now       time.Duration
 	proposed  epaxos.ProposalID
-	requests  map[uint64]*asked
+	requests  map[uint64]*clientRequest
 	decided   map[epaxos.InstanceID]epaxos.Decision
 	orders    [][]epaxos.InstanceID // before restarts
-	ledger    *ledger
+	votes     *voteChecker
 	gossip    bool // print Gossip, too
 	restarted bool
 	healed    bool
@@ -36,8 +36,8 @@ type player struct {
 	trace     []string // all output
 }
 
-// actor is a replica, including its state before restarts.
-type actor struct {
+// scriptedHost is a replica, including its state before restarts.
+type scriptedHost struct {
 	*epaxos.Replica // nil if it has crashed
 	disk            *disk
 	graph           *graph.Graph
@@ -45,33 +45,33 @@ type actor struct {
 	led             map[epaxos.InstanceID]epaxos.Led // committed but not executed
 }
 
-// asked is a request that a client sent.
-type asked struct {
-	answered []*asked // requests whose result was known when this one was proposed
-	executed epaxos.InstanceID
-	done     bool // the client has received the result
+// clientRequest is a request that a client sent.
+type clientRequest struct {
+	predecessors []*clientRequest // requests whose result was known when this one was proposed
+	executed     epaxos.InstanceID
+	done         bool // the client has received the result
 }
 
-// broken is the panic value that ends a script. It describes the violated invariant.
-type broken string
+// violationPanic is the panic value that ends a script. It describes the violated invariant.
+type violationPanic string
 
-func newPlayer(m epaxos.Membership, limits epaxos.Limits) *player {
-	p := &player{
-		members: m, limits: limits, now: time.Second, ledger: newLedger(m),
-		requests: map[uint64]*asked{}, decided: map[epaxos.InstanceID]epaxos.Decision{},
+func newScriptedCluster(m epaxos.Membership, limits epaxos.Limits) *scriptedCluster {
+	p := &scriptedCluster{
+		members: m, limits: limits, now: time.Second, votes: newVoteChecker(m),
+		requests: map[uint64]*clientRequest{}, decided: map[epaxos.InstanceID]epaxos.Decision{},
 	}
 	for i := range m.Voters {
-		p.actors = append(p.actors, &actor{disk: newDisk()})
+		p.hosts = append(p.hosts, &scriptedHost{disk: newDisk()})
 		p.boot(epaxos.ReplicaID(i + 1))
 	}
 	return p
 }
 
-func (p *player) at(id epaxos.ReplicaID) *actor { return p.actors[id-1] }
+func (p *scriptedCluster) at(id epaxos.ReplicaID) *scriptedHost { return p.hosts[id-1] }
 
-func (p *player) alive(id epaxos.ReplicaID) bool { return p.at(id).Replica != nil }
+func (p *scriptedCluster) alive(id epaxos.ReplicaID) bool { return p.at(id).Replica != nil }
 
-func (p *player) note(format string, args ...any) {
+func (p *scriptedCluster) printf(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	p.trace = append(p.trace, line)
 	if !p.quiet {
@@ -80,59 +80,59 @@ func (p *player) note(format string, args ...any) {
 }
 
 // quietly runs a function without printing its output. If the test fails, the output will still be part of the trace.
-func (p *player) quietly(do func()) {
+func (p *scriptedCluster) quietly(do func()) {
 	before := p.quiet
 	p.quiet = true
 	do()
 	p.quiet = before
 }
 
-func (p *player) violated(invariant, format string, args ...any) {
-	panic(broken(violation(invariant, format, args...)))
+func (p *scriptedCluster) failf(invariant, format string, args ...any) {
+	panic(violationPanic(violation(invariant, format, args...)))
 }
 
-func (p *player) must(why string) {
-	if why != "" {
-		panic(broken(why))
+func (p *scriptedCluster) failOn(reason string) {
+	if reason != "" {
+		panic(violationPanic(reason))
 	}
 }
 
 // boot starts a replica with the data on its disk. All commands have to be executed again.
-func (p *player) boot(id epaxos.ReplicaID) {
+func (p *scriptedCluster) boot(id epaxos.ReplicaID) {
 	a := p.at(id)
 	r, err := epaxos.New(epaxos.Config{
 		ID: id, Membership: p.members, Index: deps.New(p.members.N()), Limits: p.limits,
-		Rand: seeded(uint64(id)), Timing: epaxos.DefaultTiming(),
+		Rand: newRand(uint64(id)), Timing: epaxos.DefaultTiming(),
 	})
 	if err != nil {
 		panic(err)
 	}
 	for _, record := range a.disk.synced {
 		if err := r.Restore(record); err != nil {
-			p.violated("integrity", "restore r%d: %v", id, err)
+			p.failf("integrity", "restore r%d: %v", id, err)
 		}
 	}
 	r.Restored(p.now)
 	a.Replica, a.graph, a.order = r, graph.New(p.members), nil
 	a.led = map[epaxos.InstanceID]epaxos.Led{}
-	p.quietly(func() { p.settle(id) })
+	p.quietly(func() { p.processReady(id) })
 }
 
-func seeded(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 1)) }
+func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 1)) }
 
 func write(key string) epaxos.Footprint { return epaxos.Footprint{{Mode: epaxos.Write, Key: key}} }
 
-// settle processes the output of a replica: its records are saved, its messages are sent, and its commands are
+// processReady processes the output of a replica: its records are saved, its messages are sent, and its commands are
 // executed.
-func (p *player) settle(id epaxos.ReplicaID) {
+func (p *scriptedCluster) processReady(id epaxos.ReplicaID) {
 	a := p.at(id)
 	for turns := 0; a.Replica != nil && a.HasReady(); turns++ {
 		if turns > 100 {
-			p.violated("progress", "a turn of r%d does not end", id)
+			p.failf("progress", "a turn of r%d does not end", id)
 		}
 		ready := a.Ready()
-		if slot, forgot := a.LostInstance(); forgot {
-			p.violated("durability", "r%d has forgotten %v", id, slot)
+		if slot, lost := a.LostInstance(); lost {
+			p.failf("durability", "r%d has forgotten %v", id, slot)
 		}
 		p.save(id, ready)
 		p.send(ready.Messages)
@@ -140,32 +140,32 @@ func (p *player) settle(id epaxos.ReplicaID) {
 	}
 }
 
-func (p *player) save(id epaxos.ReplicaID, ready epaxos.Ready) {
+func (p *scriptedCluster) save(id epaxos.ReplicaID, ready epaxos.Ready) {
 	a := p.at(id)
 	for _, r := range ready.Records {
 		line := p.members.FormatRecord(id, r)
 		if r.Command != nil && len(r.Command.Requests) > 1 {
-			line += " requests=" + numbers(r.Command)
+			line += " requests=" + formatRequestNumbers(r.Command)
 		}
 		if !ready.MustSync {
 			line += " (not synced)"
 		}
-		p.note("%s", line)
+		p.printf("%s", line)
 	}
-	p.must(a.disk.save(ready.Records, ready.MustSync))
-	p.ledger.saved(id, ready.Records)
+	p.failOn(a.disk.save(ready.Records, ready.MustSync))
+	p.votes.recordVotes(id, ready.Records)
 	for _, r := range ready.Records {
-		if _, known := p.ledger.chosen[r.ID]; r.Phase == epaxos.Committed && !known {
-			p.must(p.ledger.decided(r))
+		if _, known := p.votes.chosen[r.ID]; r.Phase == epaxos.Committed && !known {
+			p.failOn(p.votes.checkDecision(r))
 		}
 	}
 	for _, l := range ready.Led {
-		p.must(a.disk.forbidsAnswer(p.members, l))
+		p.failOn(a.disk.checkResponse(p.members, l))
 		a.led[l.ID] = l
 	}
 }
 
-func numbers(c *epaxos.Command) string {
+func formatRequestNumbers(c *epaxos.Command) string {
 	var all []string
 	for _, r := range c.Requests {
 		all = append(all, fmt.Sprint(r.Number))
@@ -174,7 +174,7 @@ func numbers(c *epaxos.Command) string {
 }
 
 // send puts messages on the network. If a message is sent to several replicas, it is printed on a single line.
-func (p *player) send(messages []epaxos.Envelope) {
+func (p *scriptedCluster) send(messages []epaxos.Envelope) {
 	for i := 0; i < len(messages); {
 		e := messages[i]
 		if _, probe := e.Message.(epaxos.Probe); probe {
@@ -183,41 +183,41 @@ func (p *player) send(messages []epaxos.Envelope) {
 		}
 		text, to := p.members.FormatMessage(e.Message), ""
 		for ; i < len(messages) && p.members.FormatMessage(messages[i].Message) == text; i++ {
-			p.must(p.at(e.From).disk.forbids(messages[i].Message))
-			p.must(p.ledger.sent(messages[i]))
-			p.wire = append(p.wire, messages[i])
+			p.failOn(p.at(e.From).disk.checkSend(messages[i].Message))
+			p.failOn(p.votes.checkMessage(messages[i]))
+			p.inFlight = append(p.inFlight, messages[i])
 			to += fmt.Sprintf(",r%d", messages[i].To)
 		}
 		if _, gossip := e.Message.(epaxos.Gossip); !gossip || p.gossip {
-			p.note("r%d -> %s %s", e.From, to[1:], text)
+			p.printf("r%d -> %s %s", e.From, to[1:], text)
 		}
 	}
 }
 
-func (p *player) execute(id epaxos.ReplicaID, ready epaxos.Ready) {
+func (p *scriptedCluster) execute(id epaxos.ReplicaID, ready epaxos.Ready) {
 	a := p.at(id)
 	for _, l := range ready.Learned {
 		a.graph.Learn(l.ID, l.Command)
 	}
 	for _, d := range ready.Committed {
-		if before, seen := p.decided[d.ID]; seen && p.format(before) != p.format(d) {
-			p.violated("agreement", "r%d commits %v as %s, before it was %s", id, d.ID, p.format(d), p.format(before))
+		if before, seen := p.decided[d.ID]; seen && p.formatDecision(before) != p.formatDecision(d) {
+			p.failf("agreement", "r%d commits %v as %s, before it was %s", id, d.ID, p.formatDecision(d), p.formatDecision(before))
 		}
 		p.decided[d.ID] = d
 		a.graph.Commit(d.ID, d.Command, d.Deps)
 	}
 	for component := a.graph.PopComponent(); component != nil; component = a.graph.PopComponent() {
-		p.note("r%d executes %s", id, list(component))
-		p.checkSize(component)
+		p.printf("r%d executes %s", id, formatComponent(component))
+		p.checkComponentSize(component)
 		for _, v := range component {
-			p.run(a, v)
+			p.executeCommand(a, v)
 		}
 	}
 	a.Executed(p.now, a.graph.TakeExecuted())
 }
 
-// list returns "1.1", or "[1.1 2.1]" for a component of several instances.
-func list(component []graph.Vertex) string {
+// formatComponent returns "1.1", or "[1.1 2.1]" for a component of several instances.
+func formatComponent(component []graph.Vertex) string {
 	var ids []string
 	for _, v := range component {
 		ids = append(ids, v.ID.String())
@@ -228,18 +228,18 @@ func list(component []graph.Vertex) string {
 	return "[" + strings.Join(ids, " ") + "]"
 }
 
-// run executes a command. It checks that a request is not executed in two instances, and that requests with an
+// executeCommand executes a command. It checks that a request is not executed in two instances, and that requests with an
 // earlier result have been executed before.
-func (p *player) run(a *actor, v graph.Vertex) {
+func (p *scriptedCluster) executeCommand(a *scriptedHost, v graph.Vertex) {
 	for _, request := range v.Command.Requests {
 		q := p.requests[request.Number]
 		if !q.executed.IsZero() && q.executed != v.ID {
-			p.violated("once", "request %d executes in %v and in %v", request.Number, q.executed, v.ID)
+			p.failf("once", "request %d executes in %v and in %v", request.Number, q.executed, v.ID)
 		}
 		q.executed = v.ID
-		for _, before := range q.answered {
+		for _, before := range q.predecessors {
 			if !slices.Contains(a.order, before.executed) && before.executed != v.ID && p.interfere(before.executed, v.ID) {
-				p.violated("linearizability", "%v executes before %v, which was answered before %v was proposed",
+				p.failf("linearizability", "%v executes before %v, which was answered before %v was proposed",
 					v.ID, before.executed, v.ID)
 			}
 		}
@@ -257,22 +257,22 @@ func (p *player) run(a *actor, v graph.Vertex) {
 	if led.Fast {
 		path = " (fast path)"
 	}
-	p.note("r%d answers %v%s", v.ID.Replica, v.ID, path)
+	p.printf("r%d answers %v%s", v.ID.Replica, v.ID, path)
 }
 
-func (p *player) interfere(a, b epaxos.InstanceID) bool {
+func (p *scriptedCluster) interfere(a, b epaxos.InstanceID) bool {
 	one, other := p.decided[a].Command, p.decided[b].Command
 	return one != nil && other != nil && one.Footprint.Interferes(other.Footprint)
 }
 
 // propose proposes requests in one turn, one for each footprint.
-func (p *player) propose(at epaxos.ReplicaID, footprints ...epaxos.Footprint) {
+func (p *scriptedCluster) propose(at epaxos.ReplicaID, footprints ...epaxos.Footprint) {
 	for _, f := range footprints {
 		p.proposed++
-		q := &asked{}
+		q := &clientRequest{}
 		for number := uint64(1); number < uint64(p.proposed); number++ {
 			if before := p.requests[number]; before.done {
-				q.answered = append(q.answered, before)
+				q.predecessors = append(q.predecessors, before)
 			}
 		}
 		p.requests[uint64(p.proposed)] = q
@@ -280,34 +280,34 @@ func (p *player) propose(at epaxos.ReplicaID, footprints ...epaxos.Footprint) {
 		err := p.at(at).Propose(p.now, p.proposed, epaxos.Request{Number: uint64(p.proposed)}, f)
 		switch {
 		case err != nil:
-			p.note("r%d refuses request %d: %v", at, p.proposed, err)
+			p.printf("r%d refuses request %d: %v", at, p.proposed, err)
 		case p.at(at).Stats().Queued > queued:
-			p.note("r%d queues request %d", at, p.proposed)
+			p.printf("r%d queues request %d", at, p.proposed)
 		}
 	}
-	p.settle(at)
+	p.processReady(at)
 }
 
 // step delivers a message.
-func (p *player) step(e epaxos.Envelope) {
+func (p *scriptedCluster) step(e epaxos.Envelope) {
 	if p.alive(e.To) {
 		p.at(e.To).Step(p.now, e)
-		p.settle(e.To)
+		p.processReady(e.To)
 	}
 }
 
-func (p *player) tick(id epaxos.ReplicaID) {
+func (p *scriptedCluster) tick(id epaxos.ReplicaID) {
 	if a := p.at(id); a.Replica != nil {
 		a.ReportBlockers(p.now, a.graph.Blockers())
 		a.Tick(p.now)
-		p.settle(id)
+		p.processReady(id)
 	}
 }
 
 const tickInterval = 50 * time.Millisecond
 
 // wait advances the time on some replicas.
-func (p *player) wait(d time.Duration, at ...epaxos.ReplicaID) {
+func (p *scriptedCluster) wait(d time.Duration, at ...epaxos.ReplicaID) {
 	for ; d > 0; d -= tickInterval {
 		p.now += tickInterval
 		for _, id := range at {
@@ -317,51 +317,51 @@ func (p *player) wait(d time.Duration, at ...epaxos.ReplicaID) {
 }
 
 // kill crashes a replica. Records that were not synced are lost. Use start to restart it.
-func (p *player) kill(id epaxos.ReplicaID) {
+func (p *scriptedCluster) kill(id epaxos.ReplicaID) {
 	a := p.at(id)
-	p.note("r%d crashes", id)
-	p.must(a.disk.crash(0))
+	p.printf("r%d crashes", id)
+	p.failOn(a.disk.crash(0))
 	p.checkMalformed(id)
 	p.orders = append(p.orders, a.order)
 	a.Replica, a.order = nil, nil
 }
 
-func (p *player) start(id epaxos.ReplicaID) {
-	p.note("r%d restarts", id)
+func (p *scriptedCluster) start(id epaxos.ReplicaID) {
+	p.printf("r%d restarts", id)
 	p.restarted = true
 	p.boot(id)
 }
 
-func (p *player) suspect(at, whom epaxos.ReplicaID, suspected bool) {
-	p.at(at).Suspect(p.now, whom, suspected)
-	p.settle(at)
+func (p *scriptedCluster) suspect(at, suspect epaxos.ReplicaID, suspected bool) {
+	p.at(at).Suspect(p.now, suspect, suspected)
+	p.processReady(at)
 }
 
-// sees delivers all messages between these replicas, including the replies, until there are none left.
-func (p *player) sees(among ...epaxos.ReplicaID) {
+// deliverAmong delivers all messages between these replicas, including the replies, until there are none left.
+func (p *scriptedCluster) deliverAmong(among ...epaxos.ReplicaID) {
 	for range 10_000 {
-		i := slices.IndexFunc(p.wire, func(e epaxos.Envelope) bool {
+		i := slices.IndexFunc(p.inFlight, func(e epaxos.Envelope) bool {
 			return slices.Contains(among, e.To) && slices.Contains(among, e.From)
 		})
 		if i < 0 {
 			return
 		}
-		e := p.wire[i]
-		p.wire = slices.Delete(p.wire, i, i+1)
+		e := p.inFlight[i]
+		p.inFlight = slices.Delete(p.inFlight, i, i+1)
 		p.step(e)
 	}
-	p.violated("progress", "the replicas %v send messages forever", among)
+	p.failf("progress", "the replicas %v send messages forever", among)
 }
 
 // recover starts a recovery, as the replica would do after some time. It returns false if this is impossible.
-func (p *player) recover(at epaxos.ReplicaID, id epaxos.InstanceID) bool {
+func (p *scriptedCluster) recover(at epaxos.ReplicaID, id epaxos.InstanceID) bool {
 	began := p.at(at).RecoverNow(id)
-	p.settle(at)
+	p.processReady(at)
 	return began
 }
 
-// format returns "no-op", or the command with its dependencies like "w:x deps=[2.1]".
-func (p *player) format(d epaxos.Decision) string {
+// formatDecision returns "no-op", or the command with its dependencies like "w:x deps=[2.1]".
+func (p *scriptedCluster) formatDecision(d epaxos.Decision) string {
 	if d.Command == nil {
 		return "no-op"
 	}

@@ -6,46 +6,46 @@ package epaxos
 // step in which the command is inserted into the index. Otherwise, two commands of this replica might both be
 // committed without depending on each other.
 func (r *Replica) lead(command *Command, proposals []ProposalID, limit Limit) {
-	if top := r.tops[r.column]; top >= r.nextSlot {
-		r.forgotten = r.members.ID(r.column, top) // keep this fact, which the new instance would hide
+	if highest := r.highestSlots[r.column]; highest >= r.nextSlot {
+		r.lostInstance = r.members.ID(r.column, highest) // keep this fact, which the new instance would hide
 	}
 	id := InstanceID{Epoch: r.members.Epoch, Replica: r.id, Slot: r.nextSlot}
 	r.nextSlot++
-	in := r.instance(id, r.column)
+	in := r.getOrCreate(id, r.column)
 	in.initial = make(Dependencies, r.members.N())
-	r.raise(in.initial, command.Footprint)
+	r.addDependencies(in.initial, command.Footprint)
 	// Voters that have deleted instances will report all of them up to S (rule K2). If they were not included in the
 	// initial dependencies, the replies would differ and the instance could not be committed on the fast path.
 	in.initial.Raise(r.stable)
-	r.raiseToLost(in.initial)
+	r.addPeerLostSlots(in.initial)
 	in.deps = in.initial
 	in.phase = PreAccepted
 	in.proposals, in.led = proposals, true
 	r.admission.inFlight++
-	r.learn(in, command)
+	r.learnCommand(in, command)
 	r.save(in, true)
 	r.stats.Led++
 	r.ready.Proposed = append(r.ready.Proposed, Proposed{ID: id, Proposals: proposals, Limit: limit})
 
 	in.round = &round{
-		stage: preAccepting, sent: r.now, began: r.now,
-		votes: columns(0).with(r.column), last: r.id, union: in.initial.Clone(), matching: 1,
+		stage: preAccepting, sentAt: r.now, startedAt: r.now,
+		votes: columnSet(0).with(r.column), lastVoter: r.id, union: in.initial.Clone(), matching: 1,
 	}
 	r.broadcast(0, PreAccept{ID: id, Command: command, Initial: in.initial, Senders: r.senders(proposals)})
-	if id.Slot == r.early {
+	if id.Slot == r.earlySlot {
 		r.ready.EarlySlot = id.Slot
 	}
-	r.watchOver(in)
+	r.scheduleTimeout(in)
 	r.concludePreAccept(in)
 }
 
 func (r *Replica) onPreAccept(from int, m PreAccept) bool {
-	column, possible := r.place(m.ID)
+	column, possible := r.columnOf(m.ID)
 	if !possible || from != column || m.Command == nil || !r.validVector(m.Initial) ||
 		m.Initial[column] >= m.ID.Slot {
 		return false
 	}
-	in := r.instance(m.ID, column)
+	in := r.getOrCreate(m.ID, column)
 	switch {
 	case in.phase == Committed:
 		r.sendDecision(from, in)
@@ -56,7 +56,7 @@ func (r *Replica) onPreAccept(from int, m PreAccept) bool {
 	case in.phase == Initial:
 		in.initial = m.Initial
 		in.deps = m.Initial.Clone()
-		r.raise(in.deps, m.Command.Footprint)
+		r.addDependencies(in.deps, m.Command.Footprint)
 		in.deps.Raise(r.truncated) // the index may no longer contain these instances (rule K2)
 		// Use the slot of the leader for its own column. It includes all earlier instances of the column, and later ones
 		// must never be dependencies. Without this line, an instance might depend on later ones of its column or on itself
@@ -64,21 +64,21 @@ func (r *Replica) onPreAccept(from int, m PreAccept) bool {
 		in.deps[in.column] = m.Initial[in.column]
 		in.phase = PreAccepted
 		conflict := !in.deps.Equal(m.Initial)
-		r.homes.saw(r.now, m.Command.Footprint, column, r.members.columnsOf(m.Senders), conflict)
-		r.learn(in, m.Command)
+		r.homes.observe(r.now, m.Command.Footprint, column, r.members.columnsOf(m.Senders), conflict)
+		r.learnCommand(in, m.Command)
 		r.save(in, true)
 		r.send(from, PreAcceptReply{ID: m.ID, Deps: in.deps})
-		r.watchOver(in)
+		r.scheduleTimeout(in)
 	}
 	return true
 }
 
 func (r *Replica) onPreAcceptReply(from int, m PreAcceptReply) bool {
-	in := r.known(m.ID)
+	in := r.lookup(m.ID)
 	if in == nil || !r.validVector(m.Deps) {
-		return r.validVector(m.Deps) && r.lostOwn(m.ID)
+		return r.validVector(m.Deps) && r.mayBeLost(m.ID)
 	}
-	r.noteLost(in, from, m.Deps)
+	r.recordPeerLostSlot(in, from, m.Deps)
 	round := in.round
 	if round == nil || round.stage != preAccepting || round.votes.has(from) {
 		return true
@@ -87,7 +87,7 @@ func (r *Replica) onPreAcceptReply(from int, m PreAcceptReply) bool {
 		return false
 	}
 	round.votes = round.votes.with(from)
-	round.last = r.members.Voters[from]
+	round.lastVoter = r.members.Voters[from]
 	round.union.Raise(m.Deps)
 	if m.Deps.Equal(in.initial) {
 		round.matching++
@@ -105,7 +105,7 @@ func (r *Replica) concludePreAccept(in *instance) {
 		r.stats.Fast++
 		r.decide(in, Ballot{}, in.value(), in.initial)
 	case round.votes.count() < r.members.SlowQuorum():
-	case round.matching+r.outstanding(round.votes|round.refusals) < r.members.FastQuorum():
+	case round.matching+r.outstandingVoters(round.votes|round.refusals) < r.members.FastQuorum():
 		r.takeSlowPath(in)
 	default:
 		r.awaitFastQuorum(in)
@@ -123,14 +123,14 @@ func (r *Replica) awaitFastQuorum(in *instance) {
 		r.takeSlowPath(in)
 		return
 	}
-	if round.patience == 0 {
-		round.patience = r.now + min(r.timing.FastPathWait, r.now-round.began)
-		r.impatient = append(r.impatient, in)
+	if round.fastDeadline == 0 {
+		round.fastDeadline = r.now + min(r.timing.FastPathWait, r.now-round.startedAt)
+		r.awaitingFastQuorum = append(r.awaitingFastQuorum, in)
 	}
 }
 
-// outstanding returns the number of voters outside the set that might still respond.
-func (r *Replica) outstanding(votes columns) int {
+// outstandingVoters returns the number of voters outside the set that might still respond.
+func (r *Replica) outstandingVoters(votes columnSet) int {
 	count := 0
 	for column := range r.peers {
 		if !votes.has(column) && !r.peers[column].suspected {
@@ -143,23 +143,23 @@ func (r *Replica) outstanding(votes columns) int {
 func (r *Replica) takeSlowPath(in *instance) {
 	r.stats.Slow++
 	in.disputed = in.round.matching < in.round.votes.count()
-	r.propose(in, Ballot{}, in.value(), in.round.union)
+	r.startAccept(in, Ballot{}, in.value(), in.round.union)
 }
 
-// settleImpatient takes the slow path for instances that have been waiting for a fast quorum for too long.
-func (r *Replica) settleImpatient() {
-	kept := r.impatient[:0]
-	for _, in := range r.impatient {
+// expireFastQuorumWaits takes the slow path for instances that have been waiting for a fast quorum for too long.
+func (r *Replica) expireFastQuorumWaits() {
+	kept := r.awaitingFastQuorum[:0]
+	for _, in := range r.awaitingFastQuorum {
 		round := in.round
 		if round == nil || round.stage != preAccepting {
 			continue
 		}
-		if r.outstanding(round.votes|round.refusals)+round.matching < r.members.FastQuorum() || r.now >= round.patience {
+		if r.outstandingVoters(round.votes|round.refusals)+round.matching < r.members.FastQuorum() || r.now >= round.fastDeadline {
 			r.takeSlowPath(in)
 			continue
 		}
 		kept = append(kept, in)
 	}
-	clear(r.impatient[len(kept):])
-	r.impatient = kept
+	clear(r.awaitingFastQuorum[len(kept):])
+	r.awaitingFastQuorum = kept
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // Rule L11: nobody calls Suspect here, as if the process of the home still sent heartbeats.
-func TestSilentHome(t *testing.T) {
-	w := contended(t)
+func TestSilentHomeIsSuspected(t *testing.T) {
+	w := newContendedWAN(t)
 	w.load(time.Second, 0, 1, 2, 3, 4)
 	w.drops = func(e epaxos.Envelope) bool { return e.From == 3 || e.To == 3 }
 	id := w.write(1)
@@ -47,7 +47,7 @@ func TestDistantPeersAreNotSilent(t *testing.T) {
 }
 
 func TestPausedReplicaSuspectsNobody(t *testing.T) {
-	w := contended(t)
+	w := newContendedWAN(t)
 	w.write(2)
 	w.replicas[2].Tick(w.now + time.Minute)
 	if w.replicas[2].Isolated() {
@@ -56,7 +56,7 @@ func TestPausedReplicaSuspectsNobody(t *testing.T) {
 }
 
 func TestIdleReplicasSendNoProbes(t *testing.T) {
-	w := contended(t)
+	w := newContendedWAN(t)
 	w.drops = func(e epaxos.Envelope) bool {
 		if _, probe := e.Message.(epaxos.Probe); probe {
 			t.Fatalf("replica %d sends a probe", e.From)
@@ -67,8 +67,8 @@ func TestIdleReplicasSendNoProbes(t *testing.T) {
 }
 
 // Rule L12.
-func TestSlowReplica(t *testing.T) {
-	w := contended(t)
+func TestSlowReplicaIsNotAHome(t *testing.T) {
+	w := newContendedWAN(t)
 	for _, step := range []struct {
 		name   string
 		lasts  time.Duration

@@ -15,15 +15,15 @@ type Progress struct {
 
 // Progress returns what this replica knows about an instance. It returns false if it knows nothing, or has deleted it.
 func (r *Replica) Progress(id InstanceID) (Progress, bool) {
-	in := r.known(id)
+	in := r.lookup(id)
 	if in == nil {
 		return Progress{}, false
 	}
 	p := Progress{
-		ID: id, Command: in.command, KnownAt: in.known, RecoveredBy: in.promised.Replica,
+		ID: id, Command: in.command, KnownAt: in.knownAt, RecoveredBy: in.promised.Replica,
 	}
 	if in.phase == Committed {
-		p.CommittedAt, p.RecoveredBy = max(in.since, 1), in.accepted.Replica
+		p.CommittedAt, p.RecoveredBy = max(in.progressAt, 1), in.accepted.Replica
 	}
 	if in.round != nil {
 		p.Leads = true
@@ -39,7 +39,7 @@ func (r *Replica) Progress(id InstanceID) (Progress, bool) {
 // Unexecuted returns the known instances that interfere with a footprint and that this replica has not executed.
 func (r *Replica) Unexecuted(f Footprint) []InstanceID {
 	var all []InstanceID
-	for _, p := range r.index.Above(f, r.passed) {
+	for _, p := range r.index.Above(f, r.applied) {
 		if in := r.instances.at(p.Column, p.Slot); in != nil && !in.executed {
 			all = append(all, in.id)
 		}
@@ -49,8 +49,8 @@ func (r *Replica) Unexecuted(f Footprint) []InstanceID {
 
 // DelayedBy returns the limit that delays a request which was not proposed yet, or 0.
 func (r *Replica) DelayedBy(id ProposalID) Limit {
-	if p := r.admission.byProposal[id]; p != nil {
-		return limitOf(p)
+	if p := r.admission.cancellable[id]; p != nil {
+		return delayingLimit(p)
 	}
 	return 0
 }

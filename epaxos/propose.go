@@ -14,31 +14,31 @@ import (
 // ErrOverloaded is returned if the queue is full. The request was not proposed.
 var ErrOverloaded = errors.New("the queue of this replica is full; try again later")
 
-// gatherMax is the largest value of Limits.Gather and Limits.Pack. Decoders have to accept twice as many requests in
+// combinedRequestsMax is the largest value of Limits.Gather and Limits.Pack. Decoders have to accept twice as many requests in
 // a command.
-const gatherMax = 512
+const combinedRequestsMax = 512
 
-// gatherBytesMax limits the size of requests that can be combined in an instance.
-const gatherBytesMax = 64 << 10
+// combinedBytesMax limits the size of requests that can be combined in an instance.
+const combinedBytesMax = 64 << 10
 
-// pending is a command that has not been proposed yet.
-type pending struct {
+// pendingCommand is a command that has not been proposed yet.
+type pendingCommand struct {
 	command   *Command
 	proposals []ProposalID
 	cancelled bool
-	line      *waitingLine // the queue that contains it
+	queue     *userQueue // the queue that contains it
 	windows   []window
-	held      int // it has taken the first of its windows, up to here
+	acquired  int // it has taken the first of its windows, up to here
 }
 
-func newPending(command *Command, proposals []ProposalID) *pending {
-	return &pending{command: command, proposals: proposals, windows: command.Footprint.windows()}
+func newPendingCommand(command *Command, proposals []ProposalID) *pendingCommand {
+	return &pendingCommand{command: command, proposals: proposals, windows: command.Footprint.windows()}
 }
 
 // Propose proposes a request, or adds it to a queue if a limit has been reached. It returns ErrOverloaded if the
 // queue is full, unless the request was deferred: it has been admitted before, and rule X12 limits such requests.
 func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, footprint Footprint) error {
-	r.advance(now)
+	r.advanceClock(now)
 	if r.admission.queued+len(r.forwards.open) >= r.admission.limits.Queue && request.Budget == 0 {
 		return ErrOverloaded
 	}
@@ -47,7 +47,7 @@ func (r *Replica) Propose(now time.Duration, id ProposalID, request Request, foo
 		return nil
 	}
 	r.admission.queued++
-	r.admit(newPending(command, []ProposalID{id}))
+	r.admit(newPendingCommand(command, []ProposalID{id}))
 	return nil
 }
 
@@ -57,7 +57,7 @@ func (r *Replica) Contended(request *Request, footprint Footprint) bool {
 	if r.homeOf(request, footprint) != r.column {
 		return true
 	}
-	return len(r.admission.byProposal) > 0 && slices.ContainsFunc(footprint.windows(), func(w window) bool {
+	return len(r.admission.cancellable) > 0 && slices.ContainsFunc(footprint.windows(), func(w window) bool {
 		key := r.admission.keys[w.key]
 		return key != nil && key.queue.head() != nil
 	})
@@ -66,62 +66,62 @@ func (r *Replica) Contended(request *Request, footprint Footprint) bool {
 // Cancel removes a request that has never been part of an instance, or only of instances that became no-ops. If it
 // returns true, the request has not taken effect and never will.
 func (r *Replica) Cancel(id ProposalID) bool {
-	p := r.admission.byProposal[id]
+	p := r.admission.cancellable[id]
 	if p == nil {
 		return false
 	}
-	delete(r.admission.byProposal, id)
+	delete(r.admission.cancellable, id)
 	p.command = nil
-	p.line.cancel(p)
+	p.queue.cancel(p)
 	r.admission.queued--
-	for _, w := range p.windows[:p.held] {
-		r.admission.exit(w)
+	for _, w := range p.windows[:p.acquired] {
+		r.admission.leaveWindow(w)
 	}
 	for _, w := range p.windows {
-		r.serveName(w.key)
+		r.serveKey(w.key)
 	}
 	return true
 }
 
 // admit adds a command to the current batch. If a limit has been reached, the command is added to the queue of this
 // limit.
-func (r *Replica) admit(p *pending) {
+func (r *Replica) admit(p *pendingCommand) {
 	a := &r.admission
-	if !a.room() {
-		a.enqueue(p)
+	if !a.hasRoom() {
+		a.markCancellable(p)
 		a.queue.push(p, LimitInFlight)
 		return
 	}
 	if key := a.acquire(p); key != nil {
-		a.enqueue(p)
+		a.markCancellable(p)
 		key.queue.push(p, LimitPerKey)
 		return
 	}
-	a.take(p)
+	a.markAdmitted(p)
 	a.batch = append(a.batch, p)
 }
 
 // leadWaiting proposes the first command in the queue of a key. It is combined with the following ones that only use
 // the same key (rule L6).
-func (r *Replica) leadWaiting(first *pending, key *contended) {
-	r.admission.take(first)
-	g := newGroup(first)
-	for next := key.queue.head(); next != nil && first.command.onePoint(); next = key.queue.head() {
-		if !next.command.onePoint() || next.command.key() != first.command.key() {
+func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
+	r.admission.markAdmitted(first)
+	g := newCommandGroup(first)
+	for next := key.queue.head(); next != nil && first.command.isCombinable(); next = key.queue.head() {
+		if !next.command.isCombinable() || next.command.key() != first.command.key() {
 			break
 		}
 		// Commands with different modes will be combined into a write, which commutes with fewer modes. So we need to check
 		// the limit again.
-		others := key.against(Write) - len(g.members)
+		others := key.conflicting(Write) - len(g.members)
 		if mixed := next.command.Footprint[0].Mode != first.command.Footprint[0].Mode; mixed &&
 			others >= r.admission.limits.InFlightPerKey || !g.add(next, r.admission.limits.Gather) {
 			break
 		}
-		key.queue.drop()
+		key.queue.pop()
 		for _, w := range next.windows {
-			r.admission.enter(w) // it shares an instance with the first command, which counts only once
+			r.admission.enterWindow(w) // it shares an instance with the first command, which counts only once
 		}
-		r.admission.take(next)
+		r.admission.markAdmitted(next)
 	}
 	r.leadGroup(g)
 }
@@ -136,25 +136,25 @@ func (r *Replica) leadBatch() {
 		return
 	}
 	r.admission.batch = nil
-	var groups []*group
-	var packed *group
-	hot := map[pointKey]*group{}
+	var groups []*commandGroup
+	var packed *commandGroup
+	hot := map[pointKey]*commandGroup{}
 	for _, p := range batch {
 		switch {
-		case len(batch) == 1 || !p.command.onePoint():
-			groups = append(groups, newGroup(p))
-		case r.cold(p.command):
+		case len(batch) == 1 || !p.command.isCombinable():
+			groups = append(groups, newCommandGroup(p))
+		case r.isCold(p.command):
 			if packed.add(p, r.admission.limits.Pack) {
 				continue
 			}
-			packed = newGroup(p)
+			packed = newCommandGroup(p)
 			groups = append(groups, packed)
 		default:
 			key := p.command.key()
 			if hot[key].add(p, r.admission.limits.Gather) {
 				continue
 			}
-			hot[key] = newGroup(p)
+			hot[key] = newCommandGroup(p)
 			groups = append(groups, hot[key])
 		}
 	}
@@ -163,7 +163,7 @@ func (r *Replica) leadBatch() {
 	}
 }
 
-func (r *Replica) leadGroup(g *group) {
+func (r *Replica) leadGroup(g *commandGroup) {
 	command, proposals := g.members[0].command, g.members[0].proposals
 	if len(g.members) > 1 {
 		command, proposals = g.union()
@@ -172,25 +172,25 @@ func (r *Replica) leadGroup(g *group) {
 			r.admission.release(p.command)
 		}
 	}
-	r.lead(command, proposals, limitOf(g.members[0]))
+	r.lead(command, proposals, delayingLimit(g.members[0]))
 }
 
-// group contains commands to be combined into one.
-type group struct {
-	members  []*pending
+// commandGroup contains commands to be combined into one.
+type commandGroup struct {
+	members  []*pendingCommand
 	requests int
 	bytes    int
 }
 
-func newGroup(first *pending) *group {
-	return &group{
-		members: []*pending{first}, requests: len(first.command.Requests), bytes: first.command.Size(),
+func newCommandGroup(first *pendingCommand) *commandGroup {
+	return &commandGroup{
+		members: []*pendingCommand{first}, requests: len(first.command.Requests), bytes: first.command.Size(),
 	}
 }
 
 // add adds a command and returns true. It returns false if g is nil or a limit would be exceeded.
-func (g *group) add(p *pending, most int) bool {
-	if g == nil || g.requests+len(p.command.Requests) > most || g.bytes+p.command.Size() > gatherBytesMax {
+func (g *commandGroup) add(p *pendingCommand, limit int) bool {
+	if g == nil || g.requests+len(p.command.Requests) > limit || g.bytes+p.command.Size() > combinedBytesMax {
 		return false
 	}
 	g.members = append(g.members, p)
@@ -200,19 +200,19 @@ func (g *group) add(p *pending, most int) bool {
 }
 
 // union returns a command with all requests in order, and with each key only once.
-func (g *group) union() (*Command, []ProposalID) {
+func (g *commandGroup) union() (*Command, []ProposalID) {
 	command := &Command{Requests: make([]Request, 0, g.requests)}
 	proposals := make([]ProposalID, 0, g.requests)
-	places := make(map[pointKey]int, len(g.members))
+	indexOf := make(map[pointKey]int, len(g.members))
 	for _, p := range g.members {
 		command.Requests = append(command.Requests, p.command.Requests...)
 		proposals = append(proposals, p.proposals...)
 		for _, access := range p.command.Footprint {
 			key := pointKey{access.Space, access.Key}
-			at, known := places[key]
+			at, known := indexOf[key]
 			switch {
 			case !known:
-				places[key] = len(command.Footprint)
+				indexOf[key] = len(command.Footprint)
 				command.Footprint = append(command.Footprint, access)
 			case !access.Mode.CommutesWith(command.Footprint[at].Mode):
 				command.Footprint[at].Mode = Write
@@ -222,9 +222,9 @@ func (g *group) union() (*Command, []ProposalID) {
 	return command, proposals
 }
 
-// onePoint reports whether a command accesses only one key besides its session, and can thus share an instance with
+// isCombinable reports whether a command accesses only one key besides its session, and can thus share an instance with
 // other commands. A deferred request never does, because a command is executed and saved at once.
-func (c *Command) onePoint() bool {
+func (c *Command) isCombinable() bool {
 	for i := range c.Footprint {
 		a := &c.Footprint[i]
 		if a.Range || a.Mode == Everything || i > 0 && a.Space != SpaceSession {
@@ -238,69 +238,69 @@ func (c *Command) onePoint() bool {
 // first, followed by the keys of the session.
 func (c *Command) key() pointKey { return pointKey{c.Footprint[0].Space, c.Footprint[0].Key} }
 
-// cold reports whether this replica has executed all known commands that interfere on the key of the command.
-func (r *Replica) cold(command *Command) bool {
+// isCold reports whether this replica has executed all known commands that interfere on the key of the command.
+func (r *Replica) isCold(command *Command) bool {
 	clear(r.scratch)
 	// Ignore the key of the session, since it doesn't delay other commands.
 	r.index.Raise(command.Footprint[:1], r.scratch)
-	return r.passed.CoversAll(r.scratch)
+	return r.applied.CoversAll(r.scratch)
 }
 
 // Executed should be called when instances were executed or turned out to be no-ops. They are no longer in flight.
 func (r *Replica) Executed(now time.Duration, ids []InstanceID) {
-	r.advance(now)
+	r.advanceClock(now)
 	for _, id := range ids {
-		in := r.known(id)
+		in := r.lookup(id)
 		if in == nil || in.executed {
 			continue
 		}
 		in.executed = true
-		r.pass(in.column)
+		r.advanceApplied(in.column)
 		if in.column == r.column && in.led {
-			r.leave(in.command)
+			r.releaseCommand(in.command)
 		}
 	}
-	r.hold()
+	r.updatePause()
 	r.serveQueue()
 }
 
-// pass advances the executed prefix of a column.
-func (r *Replica) pass(column int) {
+// advanceApplied advances the executed prefix of a column.
+func (r *Replica) advanceApplied(column int) {
 	for {
-		next := r.instances.at(column, r.passed[column]+1)
+		next := r.instances.at(column, r.applied[column]+1)
 		if next == nil || !next.executed {
 			return
 		}
-		r.passed[column]++
+		r.applied[column]++
 	}
 }
 
-// leave updates the limits after a command was executed, and proposes commands that have been waiting for its keys.
-func (r *Replica) leave(command *Command) {
+// releaseCommand updates the limits after a command was executed, and proposes commands that have been waiting for its keys.
+func (r *Replica) releaseCommand(command *Command) {
 	a := &r.admission
 	a.inFlight--
 	for _, w := range a.release(command) {
-		r.serveName(w.key)
+		r.serveKey(w.key)
 	}
 }
 
-func (r *Replica) serveName(name pointKey) {
+func (r *Replica) serveKey(name pointKey) {
 	if key := r.admission.keys[name]; key != nil {
-		r.serveKey(key)
-		r.admission.forget(name, key)
+		r.serveKeyQueue(key)
+		r.admission.deleteIfIdle(name, key)
 	}
 }
 
-// serveKey proposes the commands that are waiting for a key until its limit is reached.
-func (r *Replica) serveKey(key *contended) {
+// serveKeyQueue proposes the commands that are waiting for a key until its limit is reached.
+func (r *Replica) serveKeyQueue(key *keyAdmission) {
 	a := &r.admission
 	for next := key.queue.head(); next != nil; next = key.queue.head() {
 		blocking := a.acquire(next)
 		if blocking == key {
 			return
 		}
-		key.queue.drop()
-		if blocking != nil || !a.room() {
+		key.queue.pop()
+		if blocking != nil || !a.hasRoom() {
 			r.admit(next)
 		} else {
 			r.leadWaiting(next, key)
@@ -311,12 +311,12 @@ func (r *Replica) serveKey(key *contended) {
 // serveQueue proposes waiting commands until a limit is reached.
 func (r *Replica) serveQueue() {
 	a := &r.admission
-	for a.room() {
+	for a.hasRoom() {
 		next := a.queue.head()
 		if next == nil {
 			return
 		}
-		a.queue.drop()
+		a.queue.pop()
 		r.admit(next)
 	}
 }
@@ -331,7 +331,7 @@ func (r *Replica) proposeAgain(in *instance) {
 	if in.proposals == nil {
 		return
 	}
-	p := newPending(in.command, in.proposals)
+	p := newPendingCommand(in.command, in.proposals)
 	in.proposals = nil
 	r.stats.Reproposed += uint64(len(p.proposals))
 	r.admission.queued += len(p.proposals)

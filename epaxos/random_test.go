@@ -16,9 +16,9 @@ var (
 	seed = flag.Uint64("seed", 1, "first seed of the random schedules")
 )
 
-type shape struct{ n, f, e int }
+type quorumConfig struct{ n, f, e int }
 
-func (s shape) membership() epaxos.Membership {
+func (s quorumConfig) membership() epaxos.Membership {
 	m := epaxos.Membership{Epoch: 1, F: s.f, E: s.e}
 	for i := range s.n {
 		m.Voters = append(m.Voters, epaxos.ReplicaID(i+1))
@@ -34,7 +34,7 @@ var messageTypes = []string{
 // TestRandomSchedules runs random schedules with clusters of all sizes. It checks Agreement, Visibility, the
 // execution order, and that the cluster makes progress after the faults have ended.
 func TestRandomSchedules(t *testing.T) {
-	shapes := []shape{{1, 0, 0}, {2, 0, 0}, {3, 1, 1}, {3, 1, 0}, {4, 1, 1}, {5, 2, 2}, {5, 2, 1}, {7, 3, 2}, {9, 4, 3}}
+	shapes := []quorumConfig{{1, 0, 0}, {2, 0, 0}, {3, 1, 1}, {3, 1, 0}, {4, 1, 1}, {5, 2, 2}, {5, 2, 1}, {7, 3, 2}, {9, 4, 3}}
 	for _, s := range shapes {
 		t.Run(fmt.Sprintf("n=%d,f=%d,e=%d", s.n, s.f, s.e), func(t *testing.T) {
 			t.Parallel()
@@ -53,9 +53,9 @@ func TestRandomSchedules(t *testing.T) {
 					randomRun(t, *seed+uint64(i), s.membership(), true)
 					t.Fatalf("seed %d failed once and not again: the core is not deterministic", *seed+uint64(i))
 				}
-				c.count(total)
+				c.addStats(total)
 				total = c.total
-				slowest = max(slowest, c.settled)
+				slowest = max(slowest, c.settleTime)
 			}
 			t.Logf("fast %d slow %d recoveries %d validations %d waits %d no-ops %d again %d forgotten %d, slowest end %v",
 				total.Fast, total.Slow, total.Recoveries, total.Validations, total.Waits, total.NoOps, total.Reproposed,
@@ -70,37 +70,37 @@ func TestRandomSchedules(t *testing.T) {
 // randomRun performs one run. If the run fails without tracing, it returns nil, so that it can be repeated with
 // tracing by the caller. With tracing, a failure ends the test.
 func randomRun(t *testing.T, seed uint64, m epaxos.Membership, tracing bool) (c *cluster) {
-	return runOf((*cluster).anything, t, seed, m, tracing)
+	return runSchedule((*cluster).runRandomSchedule, t, seed, m, tracing)
 }
 
-// anything runs a random kind of schedule.
-func (c *cluster) anything() {
+// runRandomSchedule runs a random kind of schedule.
+func (c *cluster) runRandomSchedule() {
 	switch c.rand.IntN(6) {
 	case 0:
-		c.calm()
+		c.scheduleCommonFaults()
 		c.run(c.now + time.Duration(2+c.rand.IntN(8))*time.Second)
 	case 1:
-		c.forgetful()
+		c.runTruncation()
 	case 2:
-		c.hostile()
+		c.scheduleCompetingRecoveries()
 		c.run(c.now + time.Duration(2+c.rand.IntN(8))*time.Second)
 	default:
-		c.acts()
+		c.runAdversary()
 		c.run(c.now + time.Duration(c.rand.IntN(2000))*time.Millisecond)
 	}
 }
 
-// runOf performs a run of a certain kind.
-func runOf(kind func(*cluster), t *testing.T, seed uint64, m epaxos.Membership, tracing bool) (c *cluster) {
+// runSchedule performs a run of a certain kind.
+func runSchedule(kind func(*cluster), t *testing.T, seed uint64, m epaxos.Membership, tracing bool) (c *cluster) {
 	defer func() {
-		switch why := recover(); {
-		case why == nil:
+		switch reason := recover(); {
+		case reason == nil:
 		case tracing:
 			_, stack, _ := strings.Cut(string(debug.Stack()), "panic(")
 			if at := strings.Index(stack, "epaxos"); at < 0 || strings.HasPrefix(stack[at:], "epaxos/epaxos_test.") {
-				panic(why) // a bug in the test itself
+				panic(reason) // a bug in the test itself
 			}
-			c.violated("integrity", "panic: %v\n%s", why, stack)
+			c.failf("integrity", "panic: %v\n%s", reason, stack)
 		default:
 			c = nil
 		}
@@ -110,56 +110,56 @@ func runOf(kind func(*cluster), t *testing.T, seed uint64, m epaxos.Membership, 
 	kind(c)
 	c.heal()
 	healed := c.now
-	for deadline := c.now + 120*time.Second; c.unsettled() != ""; {
+	for deadline := c.now + 120*time.Second; c.pendingWork() != ""; {
 		if c.now > deadline {
-			c.violated("progress", "%s", c.unsettled())
+			c.failf("progress", "%s", c.pendingWork())
 		}
 		c.run(c.now + time.Second)
 	}
-	c.settled = c.now - healed
+	c.settleTime = c.now - healed
 	c.checkEnd()
 	return c
 }
 
-// calm is a run with common faults: several commands and keys, lost and slow messages, and crashes.
-func (c *cluster) calm() {
-	c.chaos = chaos{slow: map[string]time.Duration{}, collect: c.rand.IntN(2) == 0}
+// scheduleCommonFaults is a run with common faults: several commands and keys, lost and slow messages, and crashes.
+func (c *cluster) scheduleCommonFaults() {
+	c.faults = faultConfig{typeDelays: map[string]time.Duration{}, truncateOften: c.rand.IntN(2) == 0}
 	if c.rand.IntN(2) == 0 {
-		c.chaos.loss = c.rand.Float64() * 0.3
+		c.faults.loss = c.rand.Float64() * 0.3
 	}
-	c.chaos.duplicate = float64(c.rand.IntN(2)) * 0.1
-	c.chaos.crash = []float64{0, 0, 0.05, 0.3}[c.rand.IntN(4)]
-	c.chaos.dieAfterFast = c.rand.IntN(3) == 0
-	c.chaos.dieEarly = []float64{0, 0, 0.3}[c.rand.IntN(3)]
+	c.faults.duplicate = float64(c.rand.IntN(2)) * 0.1
+	c.faults.crash = []float64{0, 0, 0.05, 0.3}[c.rand.IntN(4)]
+	c.faults.crashAfterFast = c.rand.IntN(3) == 0
+	c.faults.crashBeforeSave = []float64{0, 0, 0.3}[c.rand.IntN(3)]
 	for range c.rand.IntN(6) {
 		kind := messageTypes[c.rand.IntN(len(messageTypes))]
 		if c.rand.IntN(2) == 0 {
 			kind += fmt.Sprint(1 + c.rand.IntN(c.members.N()))
 		}
-		c.chaos.slow[kind] = time.Duration(c.rand.IntN(4000)) * time.Millisecond
+		c.faults.typeDelays[kind] = time.Duration(c.rand.IntN(4000)) * time.Millisecond
 	}
 	c.boot()
-	c.workload(2 + c.rand.IntN(10))
+	c.scheduleWorkload(2 + c.rand.IntN(10))
 }
 
-// hostile is a run that makes recovery difficult. Up to four leaders propose interfering commands at almost the same
+// scheduleCompetingRecoveries is a run that makes recovery difficult. Up to four leaders propose interfering commands at almost the same
 // time, and only some of the replicas receive each command. Leaders will crash during the protocol or right after a
 // commit on the fast path, so that several recoveries happen at the same time.
-func (c *cluster) hostile() {
+func (c *cluster) scheduleCompetingRecoveries() {
 	n := c.members.N()
-	c.chaos = chaos{
-		hasty: true, salt: c.rand.Uint64(), duplicate: float64(c.rand.IntN(3)) * 0.15,
+	c.faults = faultConfig{
+		shortTimeouts: true, salt: c.rand.Uint64(), duplicate: float64(c.rand.IntN(3)) * 0.15,
 		loss: []float64{0, 0, 0.1}[c.rand.IntN(3)], crash: []float64{0, 0, 0, 0.1}[c.rand.IntN(4)],
-		dieAfterFast: c.rand.IntN(2) == 0, dieEarly: []float64{0, 0, 0.3}[c.rand.IntN(3)],
+		crashAfterFast: c.rand.IntN(2) == 0, crashBeforeSave: []float64{0, 0, 0.3}[c.rand.IntN(3)],
 	}
-	for kind := range c.chaos.split {
-		c.chaos.split[kind] = []float64{0, 0, 0.1, 0.3}[c.rand.IntN(4)]
+	for kind := range c.faults.delayedShare {
+		c.faults.delayedShare[kind] = []float64{0, 0, 0.1, 0.3}[c.rand.IntN(4)]
 	}
-	c.chaos.split[kindOf(epaxos.PreAccept{})] = []float64{0.2, 0.4, 0.6}[c.rand.IntN(3)]
-	c.chaos.split[kindOf(epaxos.Commit{})] = []float64{0, 0.5, 1}[c.rand.IntN(3)]
+	c.faults.delayedShare[kindOf(epaxos.PreAccept{})] = []float64{0.2, 0.4, 0.6}[c.rand.IntN(3)]
+	c.faults.delayedShare[kindOf(epaxos.Commit{})] = []float64{0, 0.5, 1}[c.rand.IntN(3)]
 	c.boot()
 	leaders := c.rand.Perm(n)
-	mortal := c.rand.Float64()
+	crashRate := c.rand.Float64()
 	for p := range 2 + c.rand.IntN(3) {
 		at := leaders[p%n]
 		start := time.Duration(c.rand.IntN(120)) * time.Millisecond
@@ -167,58 +167,58 @@ func (c *cluster) hostile() {
 			start += time.Duration(c.rand.IntN(2000)) * time.Millisecond
 		}
 		c.proposeAt(start, at, p, 1)
-		if c.rand.Float64() < mortal {
+		if c.rand.Float64() < crashRate {
 			c.after(start+time.Duration(c.rand.IntN(400))*time.Millisecond, func() { c.crash(at) })
 		}
 	}
 	for range c.rand.IntN(3 * n) {
-		at, whom := c.rand.IntN(n), leaders[c.rand.IntN(min(n, 3))]
-		c.suspectAt(time.Duration(c.rand.IntN(2000))*time.Millisecond, at, whom, c.rand.IntN(8) > 0)
+		at, suspect := c.rand.IntN(n), leaders[c.rand.IntN(min(n, 3))]
+		c.suspectAt(time.Duration(c.rand.IntN(2000))*time.Millisecond, at, suspect, c.rand.IntN(8) > 0)
 	}
 }
 
 func (c *cluster) proposeAt(delay time.Duration, at, p, keys int) {
 	c.after(delay, func() {
-		s := c.sites[at]
+		s := c.hosts[at]
 		if s.replica == nil {
 			return
 		}
 		request := epaxos.Request{Number: uint64(p + 1)}
-		_ = s.replica.Propose(c.now, epaxos.ProposalID(p+1), request, c.footprint(keys))
+		_ = s.replica.Propose(c.now, epaxos.ProposalID(p+1), request, c.randomFootprint(keys))
 		c.turn(at)
 	})
 }
 
-func (c *cluster) suspectAt(delay time.Duration, at, whom int, suspected bool) {
+func (c *cluster) suspectAt(delay time.Duration, at, suspect int, suspected bool) {
 	c.after(delay, func() {
-		if s := c.sites[at]; s.replica != nil {
-			s.replica.Suspect(c.now, c.members.Voters[whom], suspected)
+		if s := c.hosts[at]; s.replica != nil {
+			s.replica.Suspect(c.now, c.members.Voters[suspect], suspected)
 			c.turn(at)
 		}
 	})
 }
 
-// workload schedules proposals, correct and wrong suspicions, and crashes.
-func (c *cluster) workload(commands int) {
+// scheduleWorkload schedules proposals, correct and wrong suspicions, and crashes.
+func (c *cluster) scheduleWorkload(commands int) {
 	keys := 1 + c.rand.IntN(3)
 	for p := range commands {
-		c.proposeAt(time.Duration(c.rand.IntN(1500))*time.Millisecond, c.rand.IntN(len(c.sites)), p, keys)
+		c.proposeAt(time.Duration(c.rand.IntN(1500))*time.Millisecond, c.rand.IntN(len(c.hosts)), p, keys)
 	}
-	for range c.rand.IntN(3 * len(c.sites)) {
-		at, whom := c.rand.IntN(len(c.sites)), c.rand.IntN(len(c.sites))
-		c.suspectAt(time.Duration(c.rand.IntN(4000))*time.Millisecond, at, whom, c.rand.IntN(3) > 0)
+	for range c.rand.IntN(3 * len(c.hosts)) {
+		at, suspect := c.rand.IntN(len(c.hosts)), c.rand.IntN(len(c.hosts))
+		c.suspectAt(time.Duration(c.rand.IntN(4000))*time.Millisecond, at, suspect, c.rand.IntN(3) > 0)
 	}
 	for range c.rand.IntN(3) {
-		at := c.rand.IntN(len(c.sites))
+		at := c.rand.IntN(len(c.hosts))
 		c.after(time.Duration(c.rand.IntN(3000))*time.Millisecond, func() {
-			if c.chaos.crash > 0 {
+			if c.faults.crash > 0 {
 				c.crash(at)
 			}
 		})
 	}
 }
 
-func (c *cluster) footprint(keys int) epaxos.Footprint {
+func (c *cluster) randomFootprint(keys int) epaxos.Footprint {
 	key := func() string { return string(rune('a' + c.rand.IntN(keys))) }
 	mode := epaxos.Write
 	if c.rand.IntN(4) == 0 {

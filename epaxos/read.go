@@ -9,8 +9,8 @@ import (
 // wait until these have been executed, and then read the local state. This doesn't require a disk write or a ballot,
 // and does not conflict with other commands.
 
-// readsMax limits the number of accesses in one query.
-const readsMax = 512
+// readAccessesMax limits the number of accesses in one query.
+const readAccessesMax = 512
 
 // ReadPoint specifies when a read can be served. This is the case as soon as all instances in Deps that interfere
 // with Footprint have been executed (rule Q2).
@@ -20,71 +20,71 @@ type ReadPoint struct {
 	Deps      Dependencies
 }
 
-// query contains the reads of one turn.
-type query struct {
-	number uint64
-	reads  []ReadPoint // Deps are still unset
-	asked  Footprint   // the union of their footprints
-	votes  columns
-	union  Dependencies
-	sent   time.Duration
+// readBatch contains the reads of one turn.
+type readBatch struct {
+	number    uint64
+	reads     []ReadPoint // Deps are still unset
+	footprint Footprint   // the union of their footprints
+	votes     columnSet
+	union     Dependencies
+	sentAt    time.Duration
 }
 
-// reads contains the open queries, the oldest one first.
-type reads struct {
-	number uint64 // of the last query; starts at random, so that it differs after a restart (rule Q1)
-	batch  query  // the reads of this turn
-	open   []*query
+// readTracker contains the open queries, the oldest one first.
+type readTracker struct {
+	number uint64    // of the last query; starts at random, so that it differs after a restart (rule Q1)
+	batch  readBatch // the reads of this turn
+	open   []*readBatch
 }
 
 // Read determines when this replica can serve a linearizable read with this footprint. The result will be returned in
 // Ready.Reads. It includes every command that was acknowledged to a client before this call.
 func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
-	r.advance(now)
+	r.advanceClock(now)
 	q := &r.reads.batch
-	if len(q.asked) > 0 && len(q.asked)+len(footprint) > readsMax {
-		r.askReads()
+	if len(q.footprint) > 0 && len(q.footprint)+len(footprint) > readAccessesMax {
+		r.sendReadQuery()
 	}
 	q.reads = append(q.reads, ReadPoint{Proposal: id, Footprint: footprint})
-	q.asked = append(q.asked, footprint...)
+	q.footprint = append(q.footprint, footprint...)
 }
 
 // CancelReads forgets reads that still wait for replies. Without a quorum, they would accumulate and be sent again and
 // again. Ready.Reads may still contain those of the current turn.
 func (r *Replica) CancelReads(ids map[ProposalID]struct{}) {
-	r.reads.open = slices.DeleteFunc(r.reads.open, func(q *query) bool {
+	r.reads.open = slices.DeleteFunc(r.reads.open, func(q *readBatch) bool {
 		q.reads = slices.DeleteFunc(q.reads, func(p ReadPoint) bool {
 			_, cancelled := ids[p.Proposal]
 			return cancelled
 		})
-		q.asked = nil // messages share the old one
+		q.footprint = nil // messages share the old one
 		for i := range q.reads {
-			q.asked = append(q.asked, q.reads[i].Footprint...)
+			q.footprint = append(q.footprint, q.reads[i].Footprint...)
 		}
 		return len(q.reads) == 0
 	})
 }
 
-// askReads sends a query for the reads of this turn.
-func (r *Replica) askReads() {
+// sendReadQuery sends a query for the reads of this turn.
+func (r *Replica) sendReadQuery() {
 	if len(r.reads.batch.reads) == 0 {
 		return
 	}
 	q := r.reads.batch
-	r.reads.batch = query{}
+	r.reads.batch = readBatch{}
 	if r.reads.number == 0 {
 		r.reads.number = r.rand.Uint64() >> 1
 	}
 	r.reads.number++
-	q.number, q.sent, q.votes = r.reads.number, r.now, columns(0).with(r.column)
-	q.union = r.interfering(q.asked)
+	q.number, q.sentAt, q.votes = r.reads.number, r.now, columnSet(0).with(r.column)
+	q.union = r.readDependencies(q.footprint)
 	r.reads.open = append(r.reads.open, &q)
-	r.broadcast(0, ReadQuery{Epoch: r.members.Epoch, Number: q.number, Footprint: q.asked})
+	r.broadcast(0, ReadQuery{Epoch: r.members.Epoch, Number: q.number, Footprint: q.footprint})
 	r.concludeReads()
 }
 
-// interfering returns the interfering instances that this replica has seen, and all that have been deleted (rule Q1).
-func (r *Replica) interfering(footprint Footprint) Dependencies {
+// readDependencies returns the interfering instances that this replica has seen, and all that have been deleted (rule Q1).
+func (r *Replica) readDependencies(footprint Footprint) Dependencies {
 	deps := r.truncated.Clone()
 	r.index.Raise(footprint, deps)
 	return deps
@@ -94,7 +94,7 @@ func (r *Replica) onReadQuery(from int, m ReadQuery) bool {
 	if m.Epoch != r.members.Epoch || len(m.Footprint) == 0 {
 		return false
 	}
-	r.send(from, ReadReply{Epoch: m.Epoch, Number: m.Number, Deps: r.interfering(m.Footprint)})
+	r.send(from, ReadReply{Epoch: m.Epoch, Number: m.Number, Deps: r.readDependencies(m.Footprint)})
 	return true
 }
 
@@ -131,12 +131,12 @@ func (r *Replica) concludeReads() {
 	r.reads.open = open
 }
 
-// repeatReads sends queries again to the voters that have not responded.
-func (r *Replica) repeatReads() {
+// resendReadQueries sends queries again to the voters that have not responded.
+func (r *Replica) resendReadQueries() {
 	for _, q := range r.reads.open {
-		if r.now-q.sent >= r.timing.Resend {
-			q.sent = r.now
-			r.broadcast(q.votes, ReadQuery{Epoch: r.members.Epoch, Number: q.number, Footprint: q.asked})
+		if r.now-q.sentAt >= r.timing.Resend {
+			q.sentAt = r.now
+			r.broadcast(q.votes, ReadQuery{Epoch: r.members.Epoch, Number: q.number, Footprint: q.footprint})
 		}
 	}
 }

@@ -6,28 +6,28 @@ package epaxos
 // replica, which has to be saved before Recover is sent.
 func (r *Replica) recover(in *instance) {
 	highest := in.promised
-	if highest.Less(in.refused) {
-		highest = in.refused
+	if highest.Less(in.highestRefusal) {
+		highest = in.highestRefusal
 	}
 	ballot := highest.next(r.id)
 	in.promised = ballot
 	r.save(in, true)
 	r.stats.Recoveries++
 	in.round = &round{
-		stage: recovering, ballot: ballot, sent: r.now, began: r.now,
+		stage: recovering, ballot: ballot, sentAt: r.now, startedAt: r.now,
 		replies: make([]*RecoverReply, r.members.N()),
 	}
 	r.broadcast(0, Recover{ID: in.id, Ballot: ballot})
-	own := r.report(in)
+	own := r.recoverReply(in)
 	r.countRecoverReply(in, r.column, &own)
 }
 
 func (r *Replica) onRecover(from int, m Recover) bool {
-	column, possible := r.place(m.ID)
-	if !possible || m.Ballot.IsZero() || !r.owns(from, m.Ballot, column) {
+	column, possible := r.columnOf(m.ID)
+	if !possible || m.Ballot.IsZero() || !r.ownsBallot(from, m.Ballot, column) {
 		return false
 	}
-	in := r.instance(m.ID, column)
+	in := r.getOrCreate(m.ID, column)
 	switch {
 	case in.phase == Committed:
 		r.sendDecision(from, in)
@@ -35,21 +35,21 @@ func (r *Replica) onRecover(from int, m Recover) bool {
 		r.send(from, Refusal{ID: m.ID, Promised: in.promised})
 	default:
 		if in.promised != m.Ballot {
-			r.abandonBelow(in, m.Ballot)
+			r.abandonRoundBelow(in, m.Ballot)
 			in.promised = m.Ballot
-			in.since = r.now
+			in.progressAt = r.now
 			r.save(in, true)
-			r.watchOver(in)
+			r.scheduleTimeout(in)
 		}
-		r.send(from, r.report(in))
+		r.send(from, r.recoverReply(in))
 	}
 	return true
 }
 
-// report returns the state of an instance on this replica. Accepted must be the ballot of the last accept and not the
+// recoverReply returns the state of an instance on this replica. Accepted must be the ballot of the last accept and not the
 // promise. If a single variable were used for both, two values could be chosen (Sutra, "On the correctness of
 // Egalitarian Paxos").
-func (r *Replica) report(in *instance) RecoverReply {
+func (r *Replica) recoverReply(in *instance) RecoverReply {
 	reply := RecoverReply{
 		ID: in.id, Ballot: in.promised, Phase: in.phase, Accepted: in.accepted,
 		Deps: in.deps, Initial: in.initial,
@@ -61,8 +61,8 @@ func (r *Replica) report(in *instance) RecoverReply {
 }
 
 func (r *Replica) onRecoverReply(from int, m RecoverReply) bool {
-	in := r.known(m.ID)
-	if in == nil || !r.validReport(&m) || m.Phase == Committed && in.contradicts(m.Accepted, m.Value, m.Deps) {
+	in := r.lookup(m.ID)
+	if in == nil || !r.validRecoverReply(&m) || m.Phase == Committed && in.contradicts(m.Accepted, m.Value, m.Deps) {
 		return false
 	}
 	round := in.round
@@ -73,14 +73,14 @@ func (r *Replica) onRecoverReply(from int, m RecoverReply) bool {
 	return true
 }
 
-func (r *Replica) validReport(m *RecoverReply) bool {
+func (r *Replica) validRecoverReply(m *RecoverReply) bool {
 	if m.Initial != nil && !r.validVector(m.Initial) {
 		return false
 	}
 	if m.Phase == Initial {
 		return true
 	}
-	if !r.validVector(m.Deps) || !m.Value.complete() || m.Ballot.Less(m.Accepted) {
+	if !r.validVector(m.Deps) || !m.Value.isComplete() || m.Ballot.Less(m.Accepted) {
 		return false
 	}
 	return m.Phase != PreAccepted || m.Value.Kind == Full && m.Initial != nil && m.Accepted.IsZero()
@@ -107,7 +107,7 @@ func (r *Replica) selectValue(in *instance) {
 	case commitReported:
 		r.decide(in, choice.reply.Accepted, choice.reply.Value, choice.reply.Deps)
 	case acceptReported:
-		r.propose(in, round.ballot, choice.reply.Value, choice.reply.Deps)
+		r.startAccept(in, round.ballot, choice.reply.Value, choice.reply.Deps)
 	case validateInitial:
 		r.validate(in, choice)
 	case acceptNoOp:
@@ -116,7 +116,7 @@ func (r *Replica) selectValue(in *instance) {
 }
 
 func (r *Replica) proposeNoOp(in *instance) {
-	r.propose(in, in.round.ballot, Value{Kind: NoOp}, make(Dependencies, r.members.N()))
+	r.startAccept(in, in.round.ballot, Value{Kind: NoOp}, make(Dependencies, r.members.N()))
 }
 
 type choiceKind uint8
@@ -128,18 +128,18 @@ const (
 	validateInitial
 )
 
-// choice is the result of chooseValue.
-type choice struct {
-	kind   choiceKind
-	reply  *RecoverReply // the reply that contains the value
-	quorum columns       // Q
-	equal  int           // |R|
+// recoveryChoice is the result of chooseValue.
+type recoveryChoice struct {
+	kind         choiceKind
+	reply        *RecoverReply // the reply that contains the value
+	quorum       columnSet     // Q
+	initialVotes int           // |R|
 }
 
 // chooseValue decides what a recovery should propose, given the replies of a quorum (Figure 3, lines 51-57 and 80).
 // leader is the column of the command leader.
-func chooseValue(members Membership, leader int, replies []*RecoverReply) choice {
-	c := choice{kind: acceptNoOp} // line 80
+func chooseValue(members Membership, leader int, replies []*RecoverReply) recoveryChoice {
+	c := recoveryChoice{kind: acceptNoOp} // line 80
 	var accepted, initial *RecoverReply
 	for column, reply := range replies {
 		if reply == nil {
@@ -148,11 +148,11 @@ func chooseValue(members Membership, leader int, replies []*RecoverReply) choice
 		c.quorum = c.quorum.with(column)
 		switch {
 		case reply.Phase == Committed: // line 54
-			return choice{kind: commitReported, reply: reply}
+			return recoveryChoice{kind: commitReported, reply: reply}
 		case reply.Phase == Accepted && (accepted == nil || accepted.Accepted.Less(reply.Accepted)):
 			accepted = reply
 		case reply.Phase == PreAccepted && reply.Deps.Equal(reply.Initial):
-			c.equal++
+			c.initialVotes++
 			initial = reply
 		}
 	}
@@ -162,7 +162,7 @@ func chooseValue(members Membership, leader int, replies []*RecoverReply) choice
 	case !members.Baseline() && c.quorum.has(leader):
 		// Line 56: no-op. The leader would have reported a commit on the fast path. Since it has promised a higher ballot
 		// now, it will not be able to commit any more.
-	case initial != nil && c.equal >= c.quorum.count()-members.E: // line 57
+	case initial != nil && c.initialVotes >= c.quorum.count()-members.E: // line 57
 		c.kind, c.reply = validateInitial, initial
 	}
 	return c
@@ -170,12 +170,12 @@ func chooseValue(members Membership, leader int, replies []*RecoverReply) choice
 
 // onRefusal ends an attempt because of a higher ballot. The next attempt will use a ballot above it.
 func (r *Replica) onRefusal(from int, m Refusal) bool {
-	in := r.known(m.ID)
+	in := r.lookup(m.ID)
 	if in == nil || m.Promised.Number > numberMax {
-		return m.Promised.Number <= numberMax && r.lostOwn(m.ID)
+		return m.Promised.Number <= numberMax && r.mayBeLost(m.ID)
 	}
-	if in.refused.Less(m.Promised) {
-		in.refused = m.Promised
+	if in.highestRefusal.Less(m.Promised) {
+		in.highestRefusal = m.Promised
 	}
 	round := in.round
 	if round == nil || !round.ballot.Less(m.Promised) {
@@ -186,7 +186,7 @@ func (r *Replica) onRefusal(from int, m Refusal) bool {
 		// If a single replica wrongly suspects this one, it should not be able to stop an instance that the other replicas
 		// can still commit.
 		round.refusals = round.refusals.with(from)
-		if round.votes.count()+r.outstanding(round.votes|round.refusals) >= r.members.SlowQuorum() {
+		if round.votes.count()+r.outstandingVoters(round.votes|round.refusals) >= r.members.SlowQuorum() {
 			if round.stage == preAccepting {
 				r.concludePreAccept(in)
 			}
@@ -194,6 +194,6 @@ func (r *Replica) onRefusal(from int, m Refusal) bool {
 		}
 	}
 	in.round = nil
-	in.notBefore = r.now + r.backOff()
+	in.backOffUntil = r.now + r.backOff()
 	return true
 }

@@ -75,57 +75,57 @@ type Replica struct {
 	ready   Ready
 	spare   Ready // buffers of the previous turn
 
-	instances table
-	nextSlot  Slot
-	early     Slot         // the PreAccept of this slot need not wait for its record; 0 if there is none (rule S9)
-	lost      Slot         // own slot that was perhaps used before the restart and forgotten; 0 if there is none
-	tops      Dependencies // highest known slot of each column
-	decided   Dependencies // prefix of committed instances of each column
-	executed  Dependencies // prefix that this replica has executed and saved
-	passed    Dependencies // prefix that this replica has executed, at least in memory
-	scratch   Dependencies
+	instances       instanceTable
+	nextSlot        Slot
+	earlySlot       Slot         // the PreAccept of this slot need not wait for its record; 0 if there is none (rule S9)
+	lostSlot        Slot         // own slot that was perhaps used before the restart and forgotten; 0 if there is none
+	highestSlots    Dependencies // highest known slot of each column
+	decided         Dependencies // prefix of committed instances of each column
+	executedDurably Dependencies // prefix that this replica has executed and saved
+	applied         Dependencies // prefix that this replica has executed, at least in memory
+	scratch         Dependencies
 	watermarks
 
 	admission admission
-	homes     homes
-	forwards  forwards
-	stalls    stalls
+	homes     homeSelector
+	forwards  forwardTracker
+	stalls    stallTracker
 
-	forgotten  InstanceID // an instance that a peer knows and this replica should know; see Forgotten
-	accusers   columns    // peers that have deleted an instance which this replica has not executed
-	reads      reads
-	endings    []*instance                // Reconfigures whose outcome may be unknown
-	restored   []*instance                // instances found by Restore, in the order of their records
-	watch      fifo                       // undecided instances, by the time of the next check
-	impatient  []*instance                // have a slow quorum and wait for a fast one
-	waiters    map[InstanceID][]*instance // recoveries that wait for the decision of another instance
-	peers      []peer                     // by column
-	asks       [][]InstanceID             // IDs for the next Fetch, by column
-	nominate   [][]InstanceID             // IDs for the next TryRecover, by column
-	gossiped   Gossip                     // the last one sent
-	gossipedAt time.Duration
-	probedTops Dependencies // tops at the last tick
-	tickedAt   time.Duration
-	stats      Stats
+	lostInstance       InstanceID // an instance that a peer knows and this replica should know; see Forgotten
+	truncatedBy        columnSet  // peers that have deleted an instance which this replica has not executed
+	reads              readTracker
+	reconfigures       []*instance                // Reconfigures whose outcome may be unknown
+	restored           []*instance                // instances found by Restore, in the order of their records
+	timeouts           timeoutQueue               // undecided instances, by the time of the next check
+	awaitingFastQuorum []*instance                // have a slow quorum and wait for a fast one
+	waiters            map[InstanceID][]*instance // recoveries that wait for the decision of another instance
+	peers              []peer                     // by column
+	toFetch            [][]InstanceID             // IDs for the next Fetch, by column
+	toTryRecover       [][]InstanceID             // IDs for the next TryRecover, by column
+	lastGossip         Gossip                     // the last one sent
+	gossipedAt         time.Duration
+	slotsAtLastTick    Dependencies // tops at the last tick
+	tickedAt           time.Duration
+	stats              Stats
 }
 
 // peer contains the state of another voter, as far as it has been reported to this replica.
 type peer struct {
-	probing        probing
-	parcels        []sentParcel
+	probes         probeState
+	largeInFlight  []sentLargeMessage
 	stall          time.Duration // how long it usually stalls; 0 if unknown
 	down           bool          // according to Suspect
 	suspected      bool          // it is down or silent
 	suspectedSince time.Duration
 	executed       Dependencies // its highest reported E
 	stable         Dependencies // its highest reported S
-	tops           Dependencies // from its last Gossip
-	lost           Slot         // it reports its own slots up to here in every vote (rule S9)
+	highestSlots   Dependencies // from its last Gossip
+	lostSlot       Slot         // it reports its own slots up to here in every vote (rule S9)
 	behind         bool         // it has not executed everything that this replica has executed
 	behindSince    time.Duration
-	stuck          Slot // first undecided slot of its column, and since when
+	stuckSlot      Slot // first undecided slot of its column, and since when
 	stuckSince     time.Duration
-	fetched        Slot // slots up to here were requested at fetchedAt
+	fetchedUpTo    Slot // slots up to here were requested at fetchedAt
 	fetchedAt      time.Duration
 }
 
@@ -156,8 +156,8 @@ func New(config Config) (*Replica, error) {
 	if min(l.InFlight, l.InFlightBytes, l.InFlightPerKey, l.Queue, l.Gather, l.Pack) < 1 {
 		return nil, fmt.Errorf("limits %+v: all must be at least 1", l)
 	}
-	if max(l.Gather, l.Pack) > gatherMax {
-		return nil, fmt.Errorf("limits %+v: an instance holds at most %d requests", l, gatherMax)
+	if max(l.Gather, l.Pack) > combinedRequestsMax {
+		return nil, fmt.Errorf("limits %+v: an instance holds at most %d requests", l, combinedRequestsMax)
 	}
 	t := config.Timing
 	if min(t.Resend, t.Fetch, t.Recover, t.Stagger, t.Gossip, t.Silence, t.FastPathWait) <= 0 {
@@ -167,16 +167,16 @@ func New(config Config) (*Replica, error) {
 	r := &Replica{
 		id: config.ID, column: column, members: config.Membership, index: config.Index, rand: config.Rand,
 		timing: config.Timing, turn: 1, nextSlot: 1,
-		instances: newTable(n), waiters: map[InstanceID][]*instance{},
-		tops: make(Dependencies, n), decided: make(Dependencies, n), executed: make(Dependencies, n),
-		passed: make(Dependencies, n), scratch: make(Dependencies, n), probedTops: make(Dependencies, n),
-		peers: make([]peer, n), asks: make([][]InstanceID, n), nominate: make([][]InstanceID, n),
+		instances: newInstanceTable(n), waiters: map[InstanceID][]*instance{},
+		highestSlots: make(Dependencies, n), decided: make(Dependencies, n), executedDurably: make(Dependencies, n),
+		applied: make(Dependencies, n), scratch: make(Dependencies, n), slotsAtLastTick: make(Dependencies, n),
+		peers: make([]peer, n), toFetch: make([][]InstanceID, n), toTryRecover: make([][]InstanceID, n),
 		admission: newAdmission(config.Limits), watermarks: newWatermarks(n),
-		homes: newHomes(config.Membership, config.Limits.Homes), forwards: newForwards(n),
+		homes: newHomeSelector(config.Membership, config.Limits.Homes), forwards: newForwardTracker(n),
 	}
 	for i := range r.peers {
 		p := &r.peers[i]
-		p.executed, p.stable, p.tops = make(Dependencies, n), make(Dependencies, n), make(Dependencies, n)
+		p.executed, p.stable, p.highestSlots = make(Dependencies, n), make(Dependencies, n), make(Dependencies, n)
 	}
 	return r, nil
 }
@@ -192,11 +192,11 @@ func (r *Replica) Restore(record Record) error {
 		return fmt.Errorf("saved record of %v does not belong to a voter of epoch %d, %v: %w",
 			record.ID, r.members.Epoch, r.members.Voters, ErrOtherMembers)
 	}
-	if r.isForgotten(record.ID) {
+	if r.isTruncated(record.ID) {
 		return nil // the same log group also contains a later record
 	}
-	known := r.known(record.ID) != nil
-	in := r.instance(record.ID, column)
+	known := r.lookup(record.ID) != nil
+	in := r.getOrCreate(record.ID, column)
 	if !known {
 		r.restored = append(r.restored, in)
 	}
@@ -206,8 +206,8 @@ func (r *Replica) Restore(record Record) error {
 		in.initial = record.Initial
 	}
 	if record.Command != nil {
-		in.saved = true
-		r.learn(in, record.Command)
+		in.commandSaved = true
+		r.learnCommand(in, record.Command)
 	}
 	if column == r.column {
 		r.nextSlot = max(r.nextSlot, record.ID.Slot+1)
@@ -217,10 +217,10 @@ func (r *Replica) Restore(record Record) error {
 	if in.phase == Committed && (in.noOp || in.command != nil) {
 		r.publish(in)
 	}
-	return r.wellFormed(in)
+	return r.validateRestored(in)
 }
 
-func (r *Replica) wellFormed(in *instance) error {
+func (r *Replica) validateRestored(in *instance) error {
 	n := r.members.N()
 	otherLength := func(d Dependencies) bool { return d != nil && len(d) != n }
 	switch {
@@ -236,15 +236,15 @@ func (r *Replica) wellFormed(in *instance) error {
 // Step handles a message. Invalid messages are counted and ignored, to ensure that a faulty peer cannot break an
 // invariant.
 func (r *Replica) Step(now time.Duration, e Envelope) {
-	r.advance(now)
+	r.advanceClock(now)
 	from, votes := r.members.Column(e.From)
 	if !votes || from == r.column {
 		r.stats.Malformed++
 		return
 	}
-	r.heardFrom(from)
-	if r.isForgotten(InstanceOf(e.Message)) {
-		r.refuseForgotten(from, e.Message)
+	r.resetSilence(from)
+	if r.isTruncated(InstanceOf(e.Message)) {
+		r.replyTruncated(from, e.Message)
 		return
 	}
 	if r.dispatch(from, e.Message) {
@@ -302,16 +302,16 @@ func (r *Replica) dispatch(from int, message Message) bool {
 
 // Tick should be called regularly, so that the replica can send requests again, and fetch or recover instances.
 func (r *Replica) Tick(now time.Duration) {
-	r.advance(now)
+	r.advanceClock(now)
 	r.probePeers()
-	r.settleImpatient()
-	r.recoverLost()
-	r.lookAtWatched()
-	r.forget()
+	r.expireFastQuorumWaits()
+	r.recoverLostSlot()
+	r.handleTimeouts()
+	r.truncate()
 	r.gossip()
-	r.checkForwards()
+	r.leadOverdueForwards()
 	r.homes.sweep(r.now)
-	r.repeatReads()
+	r.resendReadQueries()
 	r.flushRequests()
 }
 
@@ -319,9 +319,9 @@ func (r *Replica) Tick(now time.Duration) {
 // next call. There are two sets of buffers, so that one can be filled while the other one is being used.
 func (r *Replica) Ready() Ready {
 	r.leadBatch()
-	r.askReads()
+	r.sendReadQuery()
 	if r.stats.Led > 0 {
-		r.early = r.nextSlot
+		r.earlySlot = r.nextSlot
 	}
 	ready, spare := r.ready, r.spare
 	r.ready = Ready{
@@ -344,14 +344,14 @@ func (r *Replica) HasReady() bool {
 // Quiet reports whether every known instance is committed and nothing is in progress.
 func (r *Replica) Quiet() bool {
 	for column, slot := range r.decided {
-		if r.highestSlot(column) > slot {
+		if r.highestReportedSlot(column) > slot {
 			return false
 		}
 	}
 	a := &r.admission
 	return a.inFlight == 0 && len(a.batch) == 0 && a.queued == 0 && len(r.reads.open) == 0 &&
 		len(r.forwards.open) == 0 &&
-		r.rested()
+		r.truncationDone()
 }
 
 // Stats returns the counters.
@@ -365,18 +365,18 @@ func (r *Replica) Stats() Stats {
 func (r *Replica) Membership() Membership { return r.members }
 
 // HighestSlots returns the highest known slot of each column. Decided returns the prefix of committed instances.
-func (r *Replica) HighestSlots() Dependencies { return r.tops.Clone() }
+func (r *Replica) HighestSlots() Dependencies { return r.highestSlots.Clone() }
 func (r *Replica) Decided() Dependencies      { return r.decided.Clone() }
 
-func (r *Replica) advance(now time.Duration) { r.now = max(r.now, now) }
+func (r *Replica) advanceClock(now time.Duration) { r.now = max(r.now, now) }
 
-// instance returns an instance, which is created if it doesn't exist yet.
-func (r *Replica) instance(id InstanceID, column int) *instance {
+// getOrCreate returns an instance, which is created if it doesn't exist yet.
+func (r *Replica) getOrCreate(id InstanceID, column int) *instance {
 	in := r.instances.at(column, id.Slot)
 	if in == nil {
-		in = &instance{id: id, column: column, known: r.now, since: r.now}
+		in = &instance{id: id, column: column, knownAt: r.now, progressAt: r.now}
 		r.instances.set(in)
-		r.tops[column] = max(r.tops[column], id.Slot)
+		r.highestSlots[column] = max(r.highestSlots[column], id.Slot)
 	}
 	return in
 }
@@ -388,26 +388,26 @@ const numberMax = 1 << 62
 // ownNumberMax limits the ballots in our own log, since they might be above those of a peer.
 const ownNumberMax = 2 * numberMax
 
-// locate returns the instance with this ID, which is created if it doesn't exist yet. It returns nil if the ID is
+// getOrCreateIfValid returns the instance with this ID, which is created if it doesn't exist yet. It returns nil if the ID is
 // invalid in this epoch or the instance has been deleted.
-func (r *Replica) locate(id InstanceID) *instance {
-	column, possible := r.place(id)
-	if !possible || r.isForgotten(id) {
+func (r *Replica) getOrCreateIfValid(id InstanceID) *instance {
+	column, possible := r.columnOf(id)
+	if !possible || r.isTruncated(id) {
 		return nil
 	}
-	return r.instance(id, column)
+	return r.getOrCreate(id, column)
 }
 
-// place returns the column of an instance, and whether the ID is valid in this epoch. A message should be checked
+// columnOf returns the column of an instance, and whether the ID is valid in this epoch. A message should be checked
 // completely before its instance is created, because an invalid message must not change the state. In particular, it
 // must not create a slot in our own column.
-func (r *Replica) place(id InstanceID) (column int, possible bool) {
+func (r *Replica) columnOf(id InstanceID) (column int, possible bool) {
 	column, votes := r.members.Column(id.Replica)
 	return column, votes && id.Epoch == r.members.Epoch && id.Slot > 0 && id.Slot <= numberMax
 }
 
-// known returns an instance, or nil if it doesn't exist.
-func (r *Replica) known(id InstanceID) *instance {
+// lookup returns an instance, or nil if it doesn't exist.
+func (r *Replica) lookup(id InstanceID) *instance {
 	column, votes := r.members.Column(id.Replica)
 	if !votes || id.Epoch != r.members.Epoch {
 		return nil
@@ -415,15 +415,15 @@ func (r *Replica) known(id InstanceID) *instance {
 	return r.instances.at(column, id.Slot)
 }
 
-// learn stores the initial command. From now on, the instance will be reported to all interfering commands (rule D3).
-func (r *Replica) learn(in *instance, command *Command) {
+// learnCommand stores the initial command. From now on, the instance will be reported to all interfering commands (rule D3).
+func (r *Replica) learnCommand(in *instance, command *Command) {
 	if in.command != nil {
 		return
 	}
 	in.command = command
 	if command.Footprint.EndsEpoch() {
-		r.endings = append(r.endings, in)
-		r.hold()
+		r.reconfigures = append(r.reconfigures, in)
+		r.updatePause()
 	}
 	r.index.Insert(in.column, in.id.Slot, command.Footprint)
 	r.ready.Learned = append(r.ready.Learned, Learned{ID: in.id, Command: command})
@@ -432,27 +432,27 @@ func (r *Replica) learn(in *instance, command *Command) {
 // save adds the state of an instance to the records of this turn. sync should be set if messages or decisions of this
 // turn rely on the record (rule S1).
 func (r *Replica) save(in *instance, sync bool) {
-	in.check()
+	in.assertInvariants()
 	r.ready.MustSync = r.ready.MustSync || sync
 	record := Record{
 		ID: in.id, Phase: in.phase, Promised: in.promised, Accepted: in.accepted,
 		NoOp: in.noOp, Initial: in.initial, Deps: in.deps,
 	}
-	if in.turn == r.turn {
-		record.Command = r.ready.Records[in.record].Command
+	if in.recordTurn == r.turn {
+		record.Command = r.ready.Records[in.recordIndex].Command
 	}
-	if !in.saved {
-		record.Command, in.saved = in.command, in.command != nil
+	if !in.commandSaved {
+		record.Command, in.commandSaved = in.command, in.command != nil
 	}
-	if in.turn == r.turn {
-		r.ready.Records[in.record] = record
+	if in.recordTurn == r.turn {
+		r.ready.Records[in.recordIndex] = record
 		return
 	}
-	in.turn, in.record = r.turn, len(r.ready.Records)
+	in.recordTurn, in.recordIndex = r.turn, len(r.ready.Records)
 	r.ready.Records = append(r.ready.Records, record)
 }
 
-func (in *instance) check() {
+func (in *instance) assertInvariants() {
 	if in.promised.Less(in.accepted) {
 		panic(fmt.Sprintf("invariant: %v accepted ballot %v above its promise %v", in.id, in.accepted, in.promised))
 	}
@@ -462,14 +462,14 @@ func (in *instance) check() {
 }
 
 func (r *Replica) send(to int, m Message) {
-	if r.underWay(to, m) {
+	if r.suppressLargeResend(to, m) {
 		m = Probe{Epoch: r.members.Epoch, Sent: r.now} // the reply will allow another copy
 	}
 	r.ready.Messages = append(r.ready.Messages, Envelope{From: r.id, To: r.members.Voters[to], Message: m})
 }
 
 // broadcast sends a message to all other voters, except those in the set.
-func (r *Replica) broadcast(except columns, m Message) {
+func (r *Replica) broadcast(except columnSet, m Message) {
 	for to := range r.members.Voters {
 		if to != r.column && !except.has(to) {
 			r.send(to, m)

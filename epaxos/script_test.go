@@ -30,7 +30,7 @@ func TestScripts(t *testing.T) {
 	}
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".txt")
-		t.Run(name, func(t *testing.T) { playScript(t, file) })
+		t.Run(name, func(t *testing.T) { runScript(t, file) })
 	}
 }
 
@@ -47,12 +47,12 @@ func rewriteGoldens(t *testing.T) {
 	}
 }
 
-func playScript(t *testing.T, file string) {
+func runScript(t *testing.T, file string) {
 	s := &script{}
 	datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
 		for _, line := range linesOf(d) {
-			if err := s.guarded(t, line); err != nil && !invariantsOnly() {
-				t.Fatalf("%s: %s: %v\n%s", d.Pos, line, err, s.story())
+			if err := s.runChecked(t, line); err != nil && !invariantsOnly() {
+				t.Fatalf("%s: %s: %v\n%s", d.Pos, line, err, s.fullTrace())
 			}
 		}
 		if invariantsOnly() {
@@ -61,34 +61,34 @@ func playScript(t *testing.T, file string) {
 		}
 		return s.takeOutput()
 	})
-	if s.player == nil || s.healed {
+	if s.scriptedCluster == nil || s.healed {
 		return
 	}
 	if !invariantsOnly() {
 		t.Fatal("a script ends with heal")
 	}
-	if err := s.guarded(t, "heal"); err != nil {
+	if err := s.runChecked(t, "heal"); err != nil {
 		t.Fatal(err)
 	}
 }
 
 type script struct {
-	*player
+	*scriptedCluster
 }
 
-// guarded runs one command. The test fails if an invariant is violated.
-func (s *script) guarded(t *testing.T, line string) error {
+// runChecked runs one command. The test fails if an invariant is violated.
+func (s *script) runChecked(t *testing.T, line string) error {
 	t.Helper()
 	defer func() {
-		switch why := recover().(type) {
+		switch reason := recover().(type) {
 		case nil:
-		case broken:
-			t.Fatalf("%s: %s\n%s", line, string(why), s.story())
+		case violationPanic:
+			t.Fatalf("%s: %s\n%s", line, string(reason), s.fullTrace())
 		default:
-			t.Fatalf("%s: %s\n%s\n%s", line, violation("integrity", "panic: %v", why), s.story(), debug.Stack())
+			t.Fatalf("%s: %s\n%s\n%s", line, violation("integrity", "panic: %v", reason), s.fullTrace(), debug.Stack())
 		}
 	}()
-	return s.carryOut(line)
+	return s.runCommand(line)
 }
 
 // linesOf returns the commands of a block without comments. The library has already parsed the first one.
@@ -110,16 +110,16 @@ func linesOf(d *datadriven.TestData) []string {
 	return lines
 }
 
-// story returns the complete trace.
-func (s *script) story() string {
-	if s.player == nil {
+// fullTrace returns the complete trace.
+func (s *script) fullTrace() string {
+	if s.scriptedCluster == nil {
 		return ""
 	}
 	return strings.Join(s.trace, "\n")
 }
 
 func (s *script) takeOutput() string {
-	if s.player == nil {
+	if s.scriptedCluster == nil {
 		return ""
 	}
 	out := strings.Join(s.out, "\n")
@@ -133,9 +133,9 @@ var (
 	ruleID      = regexp.MustCompile(`[A-Z][0-9]+`)
 )
 
-// TestEveryRuleHasAStory checks that a script or test cites each rule of these sections, and that all cited rules
+// TestEveryRuleIsCited checks that a script or test cites each rule of these sections, and that all cited rules
 // exist.
-func TestEveryRuleHasAStory(t *testing.T) {
+func TestEveryRuleIsCited(t *testing.T) {
 	const sections = "PACRVWDLG"
 	document, err := os.ReadFile("../docs/protocol.md")
 	if err != nil {
@@ -181,7 +181,7 @@ func TestEveryRuleHasAStory(t *testing.T) {
 // unknownCommand returns an error that lists all commands.
 func unknownCommand(name string) error {
 	var names []string
-	for known := range commands {
+	for known := range scriptCommands {
 		names = append(names, known)
 	}
 	slices.Sort(names)

@@ -15,24 +15,24 @@ const (
 	stallsPerWrite = 3
 )
 
-// stalls contains the recent stalls of this replica.
-type stalls struct {
-	periods samples
-	began   time.Duration // of the current period
-	longest time.Duration // in the current period
+// stallTracker contains the recent stalls of this replica.
+type stallTracker struct {
+	periods     durationSamples
+	periodStart time.Duration // of the current period
+	longest     time.Duration // in the current period
 }
 
 // ReportStall should be called after each sync. d is the longest time since the previous call in which the replica could
 // not process inputs, because it was waiting for the disk or the processor.
 func (r *Replica) ReportStall(now, d time.Duration) {
-	r.advance(now)
+	r.advanceClock(now)
 	s := &r.stalls
 	s.longest = max(s.longest, min(d, time.Minute), time.Microsecond)
-	if r.now-s.began < stallPeriod {
+	if r.now-s.periodStart < stallPeriod {
 		return
 	}
 	s.periods.add(s.longest)
-	s.began, s.longest = r.now, 0
+	s.periodStart, s.longest = r.now, 0
 	if s.periods.count >= len(s.periods.last) {
 		// The result only changes if all samples agree, so a single long or short stall has no effect.
 		usual := &r.peers[r.column].stall

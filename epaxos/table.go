@@ -1,8 +1,8 @@
 package epaxos
 
-// table is used to find instances by column and slot. Since slots are used in order and without gaps, they can be
+// instanceTable is used to find instances by column and slot. Since slots are used in order and without gaps, they can be
 // stored in pages. The pages are small, to ensure that a message with a wrong slot does not use up much memory.
-type table struct {
+type instanceTable struct {
 	columns []tableColumn
 }
 
@@ -22,8 +22,8 @@ type tableColumn struct {
 	}
 }
 
-func newTable(columns int) table {
-	t := table{columns: make([]tableColumn, columns)}
+func newInstanceTable(columns int) instanceTable {
+	t := instanceTable{columns: make([]tableColumn, columns)}
 	for i := range t.columns {
 		t.columns[i].pages = map[Slot]*page{}
 	}
@@ -31,20 +31,20 @@ func newTable(columns int) table {
 }
 
 // at returns an instance, or nil if it doesn't exist.
-func (t *table) at(column int, slot Slot) *instance {
+func (t *instanceTable) at(column int, slot Slot) *instance {
 	if p := t.columns[column].page(slot>>pageBits, false); p != nil {
 		return p[slot&(pageSize-1)]
 	}
 	return nil
 }
 
-func (t *table) set(in *instance) {
+func (t *instanceTable) set(in *instance) {
 	t.columns[in.column].page(in.id.Slot>>pageBits, true)[in.id.Slot&(pageSize-1)] = in
 }
 
 // drop removes an instance. The instances of a column must be removed in order, so that a page can be released with
 // its last instance.
-func (t *table) drop(column int, slot Slot) {
+func (t *instanceTable) drop(column int, slot Slot) {
 	c := &t.columns[column]
 	number := slot >> pageBits
 	p := c.page(number, false)
@@ -58,14 +58,14 @@ func (t *table) drop(column int, slot Slot) {
 	}
 }
 
-func (c *tableColumn) page(number Slot, make bool) *page {
+func (c *tableColumn) page(number Slot, create bool) *page {
 	recent := &c.recent[number%Slot(len(c.recent))]
 	if recent.page != nil && recent.number == number {
 		return recent.page
 	}
 	p := c.pages[number]
 	if p == nil {
-		if !make {
+		if !create {
 			return nil
 		}
 		p = new(page)

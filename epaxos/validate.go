@@ -6,13 +6,13 @@ import "slices"
 // (docs/protocol.md, V and W).
 
 // validate requests from the recovery quorum the instances that conflict with the initial proposal.
-func (r *Replica) validate(in *instance, c choice) {
+func (r *Replica) validate(in *instance, c recoveryChoice) {
 	r.stats.Validations++
 	round := in.round
-	round.stage, round.sent, round.votes = validating, r.now, columns(0).with(r.column)
-	round.quorum, round.equal = c.quorum, c.equal
+	round.stage, round.sentAt, round.votes = validating, r.now, columnSet(0).with(r.column)
+	round.quorum, round.initialVotes = c.quorum, c.initialVotes
 	round.value, round.deps = Value{Kind: Full, Command: c.reply.Value.Command}, c.reply.Initial
-	round.against = r.installInitial(in, round.value.Command, round.deps)
+	round.conflicts = r.installInitial(in, round.value.Command, round.deps)
 	r.sendTo(round.quorum, Validate{
 		ID: in.id, Ballot: round.ballot, Command: round.value.Command, Initial: round.deps,
 	})
@@ -20,15 +20,15 @@ func (r *Replica) validate(in *instance, c choice) {
 }
 
 // sendTo sends a message to all other voters in the set.
-func (r *Replica) sendTo(set columns, m Message) { r.broadcast(^set, m) }
+func (r *Replica) sendTo(set columnSet, m Message) { r.broadcast(^set, m) }
 
 func (r *Replica) onValidate(from int, m Validate) bool {
-	column, possible := r.place(m.ID)
+	column, possible := r.columnOf(m.ID)
 	if !possible || m.Command == nil || !r.validVector(m.Initial) || m.Initial[column] >= m.ID.Slot ||
-		m.Ballot.IsZero() || !r.owns(from, m.Ballot, column) {
+		m.Ballot.IsZero() || !r.ownsBallot(from, m.Ballot, column) {
 		return false
 	}
-	in := r.instance(m.ID, column)
+	in := r.getOrCreate(m.ID, column)
 	switch {
 	case in.phase == Committed:
 		r.sendDecision(from, in)
@@ -38,8 +38,8 @@ func (r *Replica) onValidate(from int, m Validate) bool {
 		// Ignore a duplicate that arrives after the Accept of its ballot. If the accepted value is a no-op, the command
 		// would replace it (rule V4).
 	default:
-		against := r.installInitial(in, m.Command, m.Initial)
-		r.send(from, ValidateReply{ID: m.ID, Ballot: m.Ballot, Conflicts: against})
+		conflicts := r.installInitial(in, m.Command, m.Initial)
+		r.send(from, ValidateReply{ID: m.ID, Ballot: m.Ballot, Conflicts: conflicts})
 	}
 	return true
 }
@@ -48,22 +48,22 @@ func (r *Replica) onValidate(from int, m Validate) bool {
 // returns the conflicts that have been found. The phase, the dependencies and the ballots must not be changed,
 // because a validated instance should never count as pre-accepted (rule V2).
 func (r *Replica) installInitial(in *instance, command *Command, initial Dependencies) []Conflict {
-	r.learn(in, command)
+	r.learnCommand(in, command)
 	if in.initial == nil {
 		in.initial = initial
 	}
 	r.save(in, true)
 
-	var against []Conflict
+	var conflicts []Conflict
 	floor := initial.Clone()
 	floor.Raise(r.stable) // rule K4
 	for _, position := range r.index.Above(command.Footprint, floor) {
 		other := r.instances.at(position.Column, position.Slot)
 		if other != nil && other != in && rulesOut(other, in) {
-			against = append(against, Conflict{ID: other.id, Committed: other.phase == Committed})
+			conflicts = append(conflicts, Conflict{ID: other.id, Committed: other.phase == Committed})
 		}
 	}
-	return against
+	return conflicts
 }
 
 // rulesOut reports whether other shows that in was not committed with its initial dependencies. It should only be
@@ -77,7 +77,7 @@ func rulesOut(other, in *instance) bool {
 }
 
 func (r *Replica) onValidateReply(from int, m ValidateReply) bool {
-	in := r.known(m.ID)
+	in := r.lookup(m.ID)
 	if in == nil {
 		return false
 	}
@@ -93,7 +93,7 @@ func (r *Replica) onValidateReply(from int, m ValidateReply) bool {
 		return true
 	}
 	round.votes = round.votes.with(from)
-	round.against = append(round.against, m.Conflicts...)
+	round.conflicts = append(round.conflicts, m.Conflicts...)
 	r.concludeValidation(in)
 	return true
 }
@@ -104,11 +104,11 @@ func (r *Replica) concludeValidation(in *instance) {
 	if !round.votes.contains(round.quorum) {
 		return
 	}
-	round.against = slices.DeleteFunc(distinct(round.against), func(c Conflict) bool {
+	round.conflicts = slices.DeleteFunc(mergeConflicts(round.conflicts), func(c Conflict) bool {
 		return r.isStable(c.ID) // rule K4
 	})
-	if len(round.against) == 0 { // line 63
-		r.propose(in, round.ballot, round.value, round.deps)
+	if len(round.conflicts) == 0 { // line 63
+		r.startAccept(in, round.ballot, round.value, round.deps)
 		return
 	}
 	if r.ruledOut(round) {
@@ -116,28 +116,28 @@ func (r *Replica) concludeValidation(in *instance) {
 		return
 	}
 	r.stats.Waits++ // line 68
-	round.stage, round.sent = awaiting, r.now
-	for _, c := range round.against {
-		r.want(c.ID)
-		if waiting := r.waiters[c.ID]; r.known(c.ID).phase != Committed && !slices.Contains(waiting, in) {
+	round.stage, round.sentAt = awaiting, r.now
+	for _, c := range round.conflicts {
+		r.trackInstance(c.ID)
+		if waiting := r.waiters[c.ID]; r.lookup(c.ID).phase != Committed && !slices.Contains(waiting, in) {
 			r.waiters[c.ID] = append(waiting, in)
 		}
 	}
-	r.broadcast(0, Waiting{ID: in.id, Count: round.equal})
+	r.broadcast(0, Waiting{ID: in.id, Count: round.initialVotes})
 	// Our own Waiting should be counted as well. If this replica is recovering both instances, neither recovery would be
 	// aware of the other one.
-	in.waiting = max(in.waiting, round.equal)
+	in.waitingCount = max(in.waitingCount, round.initialVotes)
 	r.concludeAwaiting(in)
-	r.wake(in)
+	r.wakeWaiters(in)
 }
 
 // ruledOut implements lines 65-66. The proposal cannot have been committed if a conflicting instance is committed.
 // The second case applies if as few replicas as possible reported equal dependencies. A fast quorum would then have
 // to include the leader of the conflicting instance, which would therefore depend on this one.
 func (r *Replica) ruledOut(round *round) bool {
-	fewest := round.equal == round.quorum.count()-r.members.E
+	fewest := round.initialVotes == round.quorum.count()-r.members.E
 	outside := false
-	for _, c := range round.against {
+	for _, c := range round.conflicts {
 		leader, _ := r.members.Column(c.ID.Replica)
 		if c.Committed { // line 65
 			return true
@@ -147,8 +147,8 @@ func (r *Replica) ruledOut(round *round) bool {
 	return outside && fewest && !r.members.Baseline() // line 66
 }
 
-// distinct sorts the conflicts and merges the ones that several replicas reported.
-func distinct(all []Conflict) []Conflict {
+// mergeConflicts sorts the conflicts and merges the ones that several replicas reported.
+func mergeConflicts(all []Conflict) []Conflict {
 	slices.SortFunc(all, func(a, b Conflict) int { return a.ID.Compare(b.ID) })
 	out := all[:0]
 	for _, c := range all {
@@ -162,21 +162,21 @@ func distinct(all []Conflict) []Conflict {
 }
 
 func (r *Replica) onWaiting(m Waiting) bool {
-	column, possible := r.place(m.ID)
+	column, possible := r.columnOf(m.ID)
 	if !possible || m.Count < 0 || m.Count > r.members.N() {
 		return false
 	}
-	in := r.instance(m.ID, column)
+	in := r.getOrCreate(m.ID, column)
 	// Keep the largest count. It will still be valid at later ballots, and even if the instance becomes a no-op (rule
 	// W6).
-	in.waiting = max(in.waiting, m.Count)
-	r.watchOver(in)
-	r.wake(in)
+	in.waitingCount = max(in.waitingCount, m.Count)
+	r.scheduleTimeout(in)
+	r.wakeWaiters(in)
 	return true
 }
 
-// wake continues the recoveries that are waiting for this instance.
-func (r *Replica) wake(in *instance) {
+// wakeWaiters continues the recoveries that are waiting for this instance.
+func (r *Replica) wakeWaiters(in *instance) {
 	waiting := r.waiters[in.id]
 	if waiting == nil {
 		return
@@ -194,12 +194,12 @@ func (r *Replica) wake(in *instance) {
 // concludeAwaiting implements lines 69-79. It ends the wait if one of the conditions is true.
 func (r *Replica) concludeAwaiting(in *instance) {
 	round := in.round
-	if round.stage != awaiting || r.concludeLate(in) {
+	if round.stage != awaiting || r.concludeFromLateReply(in) {
 		return
 	}
 	harmless := 0
-	for _, c := range round.against {
-		other := r.known(c.ID)
+	for _, c := range round.conflicts {
+		other := r.lookup(c.ID)
 		switch {
 		case r.isStable(c.ID): // rule K4; the instance may already be deleted
 			harmless++
@@ -209,25 +209,25 @@ func (r *Replica) concludeAwaiting(in *instance) {
 		case other.phase == Committed: // line 70
 			r.proposeNoOp(in)
 			return
-		case r.outnumbered(other):
+		case r.excludesFastQuorum(other):
 			r.proposeNoOp(in)
 			return
 		}
 	}
-	if harmless == len(round.against) { // line 72
-		r.propose(in, round.ballot, round.value, round.deps)
+	if harmless == len(round.conflicts) { // line 72
+		r.startAccept(in, round.ballot, round.value, round.deps)
 	}
 }
 
-// outnumbered implements line 74. It reports whether the other instance is being recovered, too, and has been
+// excludesFastQuorum implements line 74. It reports whether the other instance is being recovered, too, and has been
 // pre-accepted without this one by so many replicas that this one cannot have had a fast quorum.
-func (r *Replica) outnumbered(other *instance) bool {
-	return other.waiting > 0 && (r.members.Baseline() || other.waiting > r.members.SlowQuorum()-r.members.E)
+func (r *Replica) excludesFastQuorum(other *instance) bool {
+	return other.waitingCount > 0 && (r.members.Baseline() || other.waitingCount > r.members.SlowQuorum()-r.members.E)
 }
 
-// concludeLate implements lines 76-79, which allow a reply from outside the quorum to end the wait. Otherwise, two
+// concludeFromLateReply implements lines 76-79, which allow a reply from outside the quorum to end the wait. Otherwise, two
 // recoveries might wait for each other forever. It returns true if the wait is over.
-func (r *Replica) concludeLate(in *instance) bool {
+func (r *Replica) concludeFromLateReply(in *instance) bool {
 	round := in.round
 	for column, reply := range round.replies {
 		if reply == nil || round.quorum.has(column) {
@@ -237,7 +237,7 @@ func (r *Replica) concludeLate(in *instance) bool {
 		case reply.Phase == Committed: // line 76
 			r.decide(in, reply.Accepted, reply.Value, reply.Deps)
 		case reply.Phase == Accepted: // line 77
-			r.propose(in, round.ballot, reply.Value, reply.Deps)
+			r.startAccept(in, round.ballot, reply.Value, reply.Deps)
 		case column == in.column && !r.members.Baseline(): // line 78
 			r.proposeNoOp(in)
 		default:

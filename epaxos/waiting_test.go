@@ -6,63 +6,63 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// patience watches the recoveries of a replica until it is restarted. A recovery must not continue to wait if it
+// waitChecker watches the recoveries of a replica until it is restarted. A recovery must not continue to wait if it
 // should have been ended by one of the lines 70 to 79, and must not send requests to a silent quorum forever. Without
 // this check, we would not notice if such a line were missing, because another replica would take over in the end.
 //
 // patience is aware of all messages and decisions of the replica. A replica always announces a wait in the turn in
 // which it begins. Thus, only a Waiting in a later turn shows that the recovery is really waiting.
-type patience struct {
+type waitChecker struct {
 	members epaxos.Membership
 	resend  time.Duration
 	turn    int
 	waits   uint64 // number of attempts that have begun to wait, according to Stats
 
-	asked   map[attempt]time.Duration // when the replica first sent Validate
-	told    map[attempt]int           // turn of the first Waiting
-	ends    map[attempt]string        // the reply that ends the wait
-	against map[attempt][]epaxos.InstanceID
-	assents map[attempt]voters
-	heard   map[epaxos.InstanceID]int // the largest count in a Waiting, including its own
-	decided map[epaxos.InstanceID]epaxos.Decision
+	firstValidate    map[attempt]time.Duration // when the replica first sent Validate
+	firstWaitingTurn map[attempt]int           // turn of the first Waiting
+	endingReply      map[attempt]string        // the reply that ends the wait
+	conflicts        map[attempt][]epaxos.InstanceID
+	validatedBy      map[attempt]voterSet
+	waitingCounts    map[epaxos.InstanceID]int // the largest count in a Waiting, including its own
+	decided          map[epaxos.InstanceID]epaxos.Decision
 }
 
-func newPatience(m epaxos.Membership, resend time.Duration) *patience {
-	return &patience{
-		members: m, resend: resend, asked: map[attempt]time.Duration{}, told: map[attempt]int{},
-		ends: map[attempt]string{}, against: map[attempt][]epaxos.InstanceID{}, assents: map[attempt]voters{},
-		heard: map[epaxos.InstanceID]int{}, decided: map[epaxos.InstanceID]epaxos.Decision{},
+func newWaitChecker(m epaxos.Membership, resend time.Duration) *waitChecker {
+	return &waitChecker{
+		members: m, resend: resend, firstValidate: map[attempt]time.Duration{}, firstWaitingTurn: map[attempt]int{},
+		endingReply: map[attempt]string{}, conflicts: map[attempt][]epaxos.InstanceID{}, validatedBy: map[attempt]voterSet{},
+		waitingCounts: map[epaxos.InstanceID]int{}, decided: map[epaxos.InstanceID]epaxos.Decision{},
 	}
 }
 
-func (p *patience) baseline() bool { return p.members.N() >= 2*p.members.E+p.members.F+1 }
+func (p *waitChecker) baseline() bool { return p.members.N() >= 2*p.members.E+p.members.F+1 }
 
-// hears records a message before the replica receives it.
-func (p *patience) hears(e epaxos.Envelope) {
+// recordMessage records a message before the replica receives it.
+func (p *waitChecker) recordMessage(e epaxos.Envelope) {
 	switch m := e.Message.(type) {
 	case epaxos.RecoverReply:
 		switch a := (attempt{id: m.ID, ballot: m.Ballot}); {
 		case m.Phase >= epaxos.Accepted:
-			p.ends[a] = "a report of an accepted value"
+			p.endingReply[a] = "a report of an accepted value"
 		case e.From == m.ID.Replica && !p.baseline():
-			p.ends[a] = "the report of the leader"
+			p.endingReply[a] = "the report of the leader"
 		}
 	case epaxos.ValidateReply:
 		a := attempt{id: m.ID, ballot: m.Ballot}
-		if p.assents[a]&(1<<e.From) != 0 {
+		if p.validatedBy[a]&(1<<e.From) != 0 {
 			return // only the first reply counts
 		}
-		p.assents[a] |= 1 << e.From
+		p.validatedBy[a] |= 1 << e.From
 		for _, c := range m.Conflicts {
-			p.against[a] = append(p.against[a], c.ID)
+			p.conflicts[a] = append(p.conflicts[a], c.ID)
 		}
 	case epaxos.Waiting:
-		p.heard[m.ID] = max(p.heard[m.ID], m.Count)
+		p.waitingCounts[m.ID] = max(p.waitingCounts[m.ID], m.Count)
 	}
 }
 
-// takesTurn checks the messages of a turn. If an invariant is violated, a description is returned.
-func (p *patience) takesTurn(now time.Duration, s *site, messages []epaxos.Envelope) string {
+// checkTurn checks the messages of a turn. If an invariant is violated, a description is returned.
+func (p *waitChecker) checkTurn(now time.Duration, s *host, messages []epaxos.Envelope) string {
 	p.turn++
 	begun := uint64(0)
 	for _, e := range messages {
@@ -70,22 +70,22 @@ func (p *patience) takesTurn(now time.Duration, s *site, messages []epaxos.Envel
 		a := attempt{id: id, ballot: s.disk.state[id].Promised}
 		switch m := e.Message.(type) {
 		case epaxos.Validate:
-			first, before := p.asked[a]
+			first, before := p.firstValidate[a]
 			if !before {
-				p.asked[a] = now
+				p.firstValidate[a] = now
 			} else if now-first > 8*p.resend {
 				return violation("progress", "r%d has waited for a crashed replica in the recovery of %v for %v", e.From, id, now-first)
 			}
 		case epaxos.Waiting:
-			first, before := p.told[a]
+			first, before := p.firstWaitingTurn[a]
 			switch {
 			case !before:
-				p.told[a] = p.turn
-				p.heard[id] = max(p.heard[id], m.Count)
+				p.firstWaitingTurn[a] = p.turn
+				p.waitingCounts[id] = max(p.waitingCounts[id], m.Count)
 				begun++
 			case first < p.turn:
-				if why := p.ended(a, s.replica.HighestSlots(), s.replica.Watermarks().Stable); why != "" {
-					return violation("progress", "r%d waits on with %v at %v: %s", e.From, id, a.ballot, why)
+				if reason := p.reasonToEnd(a, s.replica.HighestSlots(), s.replica.Watermarks().Stable); reason != "" {
+					return violation("progress", "r%d waits on with %v at %v: %s", e.From, id, a.ballot, reason)
 				}
 			}
 		}
@@ -98,18 +98,18 @@ func (p *patience) takesTurn(now time.Duration, s *site, messages []epaxos.Envel
 	return ""
 }
 
-// ended returns the reason if the wait should have ended, or an empty string.
-func (p *patience) ended(a attempt, tops, stable epaxos.Dependencies) string {
-	if why := p.ends[a]; why != "" {
-		return why + " has come" // lines 76 to 79
+// reasonToEnd returns the reason if the wait should have ended, or an empty string.
+func (p *waitChecker) reasonToEnd(a attempt, highest, stable epaxos.Dependencies) string {
+	if reason := p.endingReply[a]; reason != "" {
+		return reason + " has come" // lines 76 to 79
 	}
 	column, _ := p.members.Column(a.id.Replica)
-	for _, x := range p.against[a] {
+	for _, x := range p.conflicts[a] {
 		d, decided := p.decided[x]
 		if other, _ := p.members.Column(x.Replica); stable.Covers(other, x.Slot) {
 			continue // it does not conflict (rule K4)
 		}
-		enough := p.heard[x] > p.members.N()-p.members.F-p.members.E || p.baseline() && p.heard[x] > 0
+		enough := p.waitingCounts[x] > p.members.N()-p.members.F-p.members.E || p.baseline() && p.waitingCounts[x] > 0
 		switch {
 		case decided && d.Command != nil && !d.Deps.Covers(column, a.id.Slot):
 			return x.String() + " is decided without it" // line 70
@@ -117,8 +117,8 @@ func (p *patience) ended(a attempt, tops, stable epaxos.Dependencies) string {
 			return x.String() + " waits too, with enough votes" // line 74
 		}
 	}
-	for column, top := range tops {
-		for slot := epaxos.Slot(1); slot <= top; slot++ {
+	for column, highest := range highest {
+		for slot := epaxos.Slot(1); slot <= highest; slot++ {
 			x := p.members.ID(column, slot)
 			if _, decided := p.decided[x]; !decided && x != a.id {
 				return ""

@@ -8,34 +8,34 @@ import (
 // Watermarks (docs/protocol.md, K) are used to delete instances that every replica has executed. This ensures that
 // the required memory and disk space depend on what is in flight, and not on the whole history.
 
-// forgetMax limits the instances to be deleted per tick. forgetKeys is the minimum number of index entries to be
+// truncateInstancesMax limits the instances to be deleted per tick. sweepEntriesMin is the minimum number of index entries to be
 // checked. Both are small to keep the turns short.
 const (
-	forgetMax  = 4096
-	forgetKeys = 512
-	// forgetRound is the number of ticks in which the whole index should be checked, as long as there is something to
+	truncateInstancesMax = 4096
+	sweepEntriesMin      = 512
+	// sweepTicks is the number of ticks in which the whole index should be checked, as long as there is something to
 	// delete.
-	forgetRound = 64
-	// forgetPerNew is the number of entries to be checked for each new one. Under load, ticks are too rare to keep up.
-	forgetPerNew = 4
+	sweepTicks = 64
+	// sweepEntriesPerInsert is the number of entries to be checked for each new one. Under load, ticks are too rare to keep up.
+	sweepEntriesPerInsert = 4
 )
 
 // watermarks contains the progress of all replicas in each column.
 //
 // Invariants: dropped <= truncated <= stable <= E of every replica. None of them decreases.
 type watermarks struct {
-	stable    Dependencies // S: the lowest E of all voters, as far as we know
-	truncated Dependencies // G: the lowest S of all voters, as far as we know
-	dropped   Dependencies // deleted from the table; reaches truncated after some ticks
-	swept     Dependencies // the floor when the current or last pass through the index began
-	sweeping  bool
-	indexed   int // entries of the index after the last tick
+	stable       Dependencies // S: the lowest E of all voters, as far as we know
+	truncated    Dependencies // G: the lowest S of all voters, as far as we know
+	dropped      Dependencies // deleted from the table; reaches truncated after some ticks
+	sweepFloor   Dependencies // the floor when the current or last pass through the index began
+	sweeping     bool
+	lastIndexLen int // entries of the index after the last tick
 }
 
 func newWatermarks(n int) watermarks {
 	return watermarks{
 		stable: make(Dependencies, n), truncated: make(Dependencies, n),
-		dropped: make(Dependencies, n), swept: make(Dependencies, n),
+		dropped: make(Dependencies, n), sweepFloor: make(Dependencies, n),
 	}
 }
 
@@ -47,7 +47,7 @@ func (r *Replica) RestoreTruncated(floor Dependencies) error {
 	}
 	w := &r.watermarks
 	for _, vector := range []Dependencies{
-		w.stable, w.truncated, w.dropped, w.swept, r.tops, r.decided, r.executed, r.passed,
+		w.stable, w.truncated, w.dropped, w.sweepFloor, r.highestSlots, r.decided, r.executedDurably, r.applied,
 	} {
 		vector.Raise(floor)
 	}
@@ -64,14 +64,14 @@ func (r *Replica) RestoreTruncated(floor Dependencies) error {
 func (r *Replica) raiseWatermarks() {
 	w := &r.watermarks
 	for i := range r.peers {
-		if p := &r.peers[i]; p.executed.CoversAll(r.executed) {
+		if p := &r.peers[i]; p.executed.CoversAll(r.executedDurably) {
 			p.behind = false
 		} else if !p.behind {
 			p.behind, p.behindSince = true, r.now
 		}
 	}
 	for column := range w.stable {
-		executed := r.executed[column]
+		executed := r.executedDurably[column]
 		for i := range r.peers {
 			if i != r.column {
 				executed = min(executed, r.peers[i].executed[column])
@@ -88,10 +88,10 @@ func (r *Replica) raiseWatermarks() {
 	}
 }
 
-// forget deletes instances up to G in small steps (rule K3).
-func (r *Replica) forget() {
+// truncate deletes instances up to G in small steps (rule K3).
+func (r *Replica) truncate() {
 	w := &r.watermarks
-	left := forgetMax
+	left := truncateInstancesMax
 	for column := range w.dropped {
 		for ; w.dropped[column] < w.truncated[column] && left > 0; left-- {
 			slot := w.dropped[column] + 1
@@ -103,23 +103,23 @@ func (r *Replica) forget() {
 			r.stats.Truncated++
 		}
 	}
-	if !w.sweeping && !w.swept.Equal(w.truncated) {
+	if !w.sweeping && !w.sweepFloor.Equal(w.truncated) {
 		w.sweeping = true
-		copy(w.swept, w.truncated)
+		copy(w.sweepFloor, w.truncated)
 	}
 	if size := r.index.Len(); w.sweeping {
-		w.sweeping = !r.index.Truncate(w.truncated, forgetKeys+max(size/forgetRound, forgetPerNew*(size-w.indexed)))
+		w.sweeping = !r.index.Truncate(w.truncated, sweepEntriesMin+max(size/sweepTicks, sweepEntriesPerInsert*(size-w.lastIndexLen)))
 	}
-	w.indexed = r.index.Len()
+	w.lastIndexLen = r.index.Len()
 }
 
-// rested reports whether there is nothing left to delete.
-func (w *watermarks) rested() bool {
-	return !w.sweeping && w.swept.Equal(w.truncated) && w.dropped.Equal(w.truncated)
+// truncationDone reports whether there is nothing left to delete.
+func (w *watermarks) truncationDone() bool {
+	return !w.sweeping && w.sweepFloor.Equal(w.truncated) && w.dropped.Equal(w.truncated)
 }
 
-// isForgotten reports whether this replica has deleted the instance. This implies that every voter has executed it.
-func (r *Replica) isForgotten(id InstanceID) bool {
+// isTruncated reports whether this replica has deleted the instance. This implies that every voter has executed it.
+func (r *Replica) isTruncated(id InstanceID) bool {
 	column, votes := r.members.Column(id.Replica)
 	return votes && id.Epoch == r.members.Epoch && id.Slot != 0 && r.dropped.Covers(column, id.Slot)
 }
@@ -130,9 +130,9 @@ func (r *Replica) isStable(id InstanceID) bool {
 	return votes && r.stable.Covers(column, id.Slot)
 }
 
-// refuseForgotten handles messages about a deleted instance. They must not create it again, because a recovery could
+// replyTruncated handles messages about a deleted instance. They must not create it again, because a recovery could
 // no longer find its decision (rule K6).
-func (r *Replica) refuseForgotten(from int, message Message) {
+func (r *Replica) replyTruncated(from int, message Message) {
 	switch message.(type) {
 	case PreAccept, Accept, Recover, Validate:
 		r.send(from, Truncated{ID: InstanceOf(message)})
@@ -147,21 +147,21 @@ func (r *Replica) onTruncated(from int, m Truncated) bool {
 	if !votes || m.ID.Epoch != r.members.Epoch || m.ID.Slot == 0 || m.ID.Slot > numberMax {
 		return false
 	}
-	if !r.tops.Covers(column, m.ID.Slot) {
+	if !r.highestSlots.Covers(column, m.ID.Slot) {
 		return false // this replica cannot have sent a request for an unknown instance
 	}
-	if r.executed.Covers(column, m.ID.Slot) {
+	if r.executedDurably.Covers(column, m.ID.Slot) {
 		return true
 	}
-	known := r.accusers.has(from)
-	r.accusers = r.accusers.with(from)
-	if r.outstanding(r.accusers.with(r.column)) > 0 {
+	known := r.truncatedBy.has(from)
+	r.truncatedBy = r.truncatedBy.with(from)
+	if r.outstandingVoters(r.truncatedBy.with(r.column)) > 0 {
 		if !known {
-			r.broadcast(r.accusers, Fetch{IDs: []InstanceID{m.ID}})
+			r.broadcast(r.truncatedBy, Fetch{IDs: []InstanceID{m.ID}})
 		}
 		return true
 	}
-	r.forgotten = m.ID
+	r.lostInstance = m.ID
 	return true
 }
 
@@ -184,14 +184,14 @@ type Lag struct {
 // Watermarks returns a copy of the watermarks.
 func (r *Replica) Watermarks() Watermarks {
 	w := Watermarks{
-		Executed: r.executed.Clone(), Stable: r.stable.Clone(), Truncated: r.truncated.Clone(),
+		Executed: r.executedDurably.Clone(), Stable: r.stable.Clone(), Truncated: r.truncated.Clone(),
 	}
 	for i, id := range r.members.Voters {
 		if i == r.column {
 			continue
 		}
 		lag := Lag{Replica: id}
-		for column, slot := range r.executed {
+		for column, slot := range r.executedDurably {
 			lag.Instances += uint64(slot - min(slot, r.peers[i].executed[column]))
 		}
 		if lag.Instances > 0 {
@@ -208,11 +208,11 @@ func (r *Replica) Truncated() Dependencies { return r.truncated }
 // RewriteRecord saves the complete state of an instance again, so that its older records can be deleted. It returns false
 // if the instance has been deleted and doesn't need a record.
 func (r *Replica) RewriteRecord(id InstanceID) bool {
-	in := r.known(id)
+	in := r.lookup(id)
 	if in == nil {
 		return false
 	}
-	in.saved = false
+	in.commandSaved = false
 	r.save(in, true)
 	return true
 }

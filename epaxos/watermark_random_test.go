@@ -13,8 +13,8 @@ import (
 // This file adds watermarks to random runs: replicas report what has been executed, delete it from memory and disk,
 // and restart from the state that was saved.
 
-// durable is the saved state of a replica: the commands that it has executed, in order.
-type durable struct {
+// savedState is the saved state of a replica: the commands that it has executed, in order.
+type savedState struct {
 	order     []epaxos.InstanceID
 	marks     []epaxos.InstanceID // including no-ops
 	floor     epaxos.Dependencies // records up to here are deleted; nil if none are
@@ -23,7 +23,7 @@ type durable struct {
 
 // restore starts a replica with the data on its disk. The state and the marks have to be loaded first, to ensure that
 // nothing is executed twice (rule K8).
-func (c *cluster) restore(s *site) {
+func (c *cluster) restore(s *host) {
 	for _, id := range s.durable.marks {
 		s.graph.Restore(id)
 	}
@@ -35,16 +35,16 @@ func (c *cluster) restore(s *site) {
 	}
 	if s.durable.floor != nil {
 		if err := s.replica.RestoreTruncated(s.durable.floor); err != nil {
-			c.violated("integrity", "restore: %v", err)
+			c.failf("integrity", "restore: %v", err)
 		}
 	}
 	for _, record := range s.disk.synced {
 		if err := s.replica.Restore(record); err != nil {
-			c.violated("integrity", "restore: %v", err)
+			c.failf("integrity", "restore: %v", err)
 		}
 	}
 	if err := s.replica.Restored(c.now); err != nil {
-		c.violated("integrity", "restore: %v", err)
+		c.failf("integrity", "restore: %v", err)
 	}
 	s.replica.ExecutedDurably(s.graph.Executed())
 }
@@ -52,15 +52,15 @@ func (c *cluster) restore(s *site) {
 // writeBack sometimes saves the applied state together with all records that it relies on, and deletes records that
 // are no longer needed.
 func (c *cluster) writeBack(i int) {
-	s := c.sites[i]
-	if !c.chaos.collect && c.rand.IntN(8) > 0 || c.rand.IntN(2) > 0 {
+	s := c.hosts[i]
+	if !c.faults.truncateOften && c.rand.IntN(8) > 0 || c.rand.IntN(2) > 0 {
 		return
 	}
-	c.must(s.disk.sync(len(s.disk.lazy)))
+	c.failOn(s.disk.sync(len(s.disk.unsynced)))
 	s.durable.marks = append(s.durable.marks, s.durable.unwritten...)
 	s.durable.order, s.durable.unwritten = slices.Clone(s.order), nil
 	s.replica.ExecutedDurably(s.graph.Executed())
-	c.progress.executed(s.graph.Executed(), i, c.members)
+	c.progress.recordExecuted(s.graph.Executed(), i, c.members)
 	if c.rand.IntN(3) == 0 {
 		s.durable.floor = s.replica.Watermarks().Truncated
 		s.disk.synced = slices.DeleteFunc(s.disk.synced, func(r epaxos.Record) bool {
@@ -70,9 +70,9 @@ func (c *cluster) writeBack(i int) {
 	}
 }
 
-// progress contains two points in the sequence of events: when an instance was committed, and when it had been
+// executionHistory contains two points in the sequence of events: when an instance was committed, and when it had been
 // executed and saved by all replicas.
-type progress struct {
+type executionHistory struct {
 	clock     int
 	decidedAt map[epaxos.InstanceID]int
 	doneAt    map[epaxos.InstanceID]int
@@ -80,16 +80,16 @@ type progress struct {
 	stable    epaxos.Dependencies
 }
 
-func newProgress() progress {
-	return progress{decidedAt: map[epaxos.InstanceID]int{}, doneAt: map[epaxos.InstanceID]int{}}
+func newExecutionHistory() executionHistory {
+	return executionHistory{decidedAt: map[epaxos.InstanceID]int{}, doneAt: map[epaxos.InstanceID]int{}}
 }
 
-func (p *progress) decided(id epaxos.InstanceID) {
+func (p *executionHistory) recordDecided(id epaxos.InstanceID) {
 	p.clock++
 	p.decidedAt[id] = p.clock
 }
 
-func (p *progress) executed(prefix epaxos.Dependencies, by int, m epaxos.Membership) {
+func (p *executionHistory) recordExecuted(prefix epaxos.Dependencies, by int, m epaxos.Membership) {
 	if p.stable == nil {
 		p.stable = make(epaxos.Dependencies, m.N())
 		for range m.N() {
@@ -109,9 +109,9 @@ func (p *progress) executed(prefix epaxos.Dependencies, by int, m epaxos.Members
 	}
 }
 
-// excused reports whether two interfering commands are allowed to have no dependency because of rule K4: all replicas
+// exemptByK4 reports whether two interfering commands are allowed to have no dependency because of rule K4: all replicas
 // had executed one of them before the other was committed anywhere. We still check their order.
-func (c *cluster) excused(a, b epaxos.InstanceID) bool {
+func (c *cluster) exemptByK4(a, b epaxos.InstanceID) bool {
 	before := func(first, second epaxos.InstanceID) bool {
 		done, all := c.progress.doneAt[first]
 		return all && done < c.progress.decidedAt[second]
@@ -121,39 +121,39 @@ func (c *cluster) excused(a, b epaxos.InstanceID) bool {
 
 // checkTruncated compares the watermarks of each replica with what has been executed and saved by all replicas.
 func (c *cluster) checkTruncated() {
-	for i, s := range c.sites {
+	for i, s := range c.hosts {
 		if s.replica == nil || c.progress.stable == nil {
 			continue
 		}
 		w := s.replica.Watermarks()
 		if !w.Stable.CoversAll(w.Truncated) || !c.progress.stable.CoversAll(w.Stable) {
-			c.violated("agreement", "r%d forgets up to %v, has stable %v, executed by all is %v",
+			c.failf("agreement", "r%d forgets up to %v, has stable %v, executed by all is %v",
 				c.members.Voters[i], w.Truncated, w.Stable, c.progress.stable)
 		}
 	}
 }
 
-// forgetful is a run for watermarks: there are many commands on few keys, some PreAccepts and Commits will not arrive
+// runTruncation is a run for watermarks: there are many commands on few keys, some PreAccepts and Commits will not arrive
 // until the watermarks have passed them, gossip is lost, replicas crash, and the late commands have to be recovered.
-func (c *cluster) forgetful() {
+func (c *cluster) runTruncation() {
 	n := c.members.N()
 	if n > 1 && c.rand.IntN(3) == 0 {
-		c.stale()
+		c.runLatePreAccept()
 		return
 	}
-	c.chaos = chaos{
-		hasty: true, collect: true, salt: c.rand.Uint64(), duplicate: float64(c.rand.IntN(3)) * 0.1,
+	c.faults = faultConfig{
+		shortTimeouts: true, truncateOften: true, salt: c.rand.Uint64(), duplicate: float64(c.rand.IntN(3)) * 0.1,
 		loss: []float64{0, 0, 0.05}[c.rand.IntN(3)], crash: []float64{0, 0, 0, 0.05}[c.rand.IntN(4)],
-		dieAfterFast: c.rand.IntN(4) == 0, slow: map[string]time.Duration{},
+		crashAfterFast: c.rand.IntN(4) == 0, typeDelays: map[string]time.Duration{},
 	}
-	c.chaos.split[kindOf(epaxos.PreAccept{})] = []float64{0.1, 0.3, 0.5}[c.rand.IntN(3)]
-	c.chaos.split[kindOf(epaxos.Commit{})] = []float64{0, 0, 0.3}[c.rand.IntN(3)]
+	c.faults.delayedShare[kindOf(epaxos.PreAccept{})] = []float64{0.1, 0.3, 0.5}[c.rand.IntN(3)]
+	c.faults.delayedShare[kindOf(epaxos.Commit{})] = []float64{0, 0, 0.3}[c.rand.IntN(3)]
 	for _, kind := range []epaxos.Message{epaxos.PreAcceptReply{}, epaxos.Recover{}, epaxos.ValidateReply{}} {
-		c.chaos.split[kindOf(kind)] = []float64{0, 0, 0.1}[c.rand.IntN(3)]
+		c.faults.delayedShare[kindOf(kind)] = []float64{0, 0, 0.1}[c.rand.IntN(3)]
 	}
 	for i := range n { // some learn of the progress late
 		if c.rand.IntN(3) == 0 {
-			c.chaos.slow["epaxos.Gossip"+string(rune('1'+i))] = time.Duration(c.rand.IntN(3000)) * time.Millisecond
+			c.faults.typeDelays["epaxos.Gossip"+string(rune('1'+i))] = time.Duration(c.rand.IntN(3000)) * time.Millisecond
 		}
 	}
 	c.boot()
@@ -162,8 +162,8 @@ func (c *cluster) forgetful() {
 		c.proposeAt(time.Duration(c.rand.IntN(4000))*time.Millisecond, c.rand.IntN(n), p, keys)
 	}
 	for range c.rand.IntN(2 * n) {
-		at, whom := c.rand.IntN(n), c.rand.IntN(n)
-		c.suspectAt(time.Duration(c.rand.IntN(5000))*time.Millisecond, at, whom, c.rand.IntN(5) > 0)
+		at, suspect := c.rand.IntN(n), c.rand.IntN(n)
+		c.suspectAt(time.Duration(c.rand.IntN(5000))*time.Millisecond, at, suspect, c.rand.IntN(5) > 0)
 	}
 	for range c.rand.IntN(3) {
 		at := c.rand.IntN(n)
@@ -172,24 +172,24 @@ func (c *cluster) forgetful() {
 	c.run(c.now + time.Duration(2+c.rand.IntN(8))*time.Second)
 }
 
-// stale is a run with one late command. Its PreAccepts arrive after the watermarks have passed an interfering command
+// runLatePreAccept is a run with one late command. Its PreAccepts arrive after the watermarks have passed an interfering command
 // that its leader did not vote for. A replica that was aware of this has been restarted and will not learn it again.
 // The late command is committed at once, its leader crashes, and the restarted replica has to recover it.
-func (c *cluster) stale() {
+func (c *cluster) runLatePreAccept() {
 	order := c.rand.Perm(c.members.N())
 	first, second := order[0], order[1]
 	leader, restarted := c.members.Voters[first], c.members.Voters[second]
 	salt := c.rand.Uint64()
-	passing := time.Duration(500+c.rand.IntN(1000)) * time.Millisecond
-	c.chaos = chaos{collect: true, dieAfterFast: c.rand.IntN(4) > 0}
-	c.chaos.late = func(e epaxos.Envelope) time.Duration {
+	restartAt := time.Duration(500+c.rand.IntN(1000)) * time.Millisecond
+	c.faults = faultConfig{truncateOften: true, crashAfterFast: c.rand.IntN(4) > 0}
+	c.faults.extraDelay = func(e epaxos.Envelope) time.Duration {
 		m, isPreAccept := e.Message.(epaxos.PreAccept)
 		_, isGossip := e.Message.(epaxos.Gossip)
 		link := rand.New(rand.NewPCG(salt, uint64(e.To)))
 		switch {
-		case isPreAccept && m.ID.Replica == leader && m.ID.Slot == 1 && c.now < passing:
-			return passing - c.now + time.Duration(200+link.IntN(800))*time.Millisecond
-		case isPreAccept && e.To == leader, isGossip && e.To == restarted && c.now > passing:
+		case isPreAccept && m.ID.Replica == leader && m.ID.Slot == 1 && c.now < restartAt:
+			return restartAt - c.now + time.Duration(200+link.IntN(800))*time.Millisecond
+		case isPreAccept && e.To == leader, isGossip && e.To == restarted && c.now > restartAt:
 			return 4 * time.Second
 		}
 		return 0
@@ -199,17 +199,17 @@ func (c *cluster) stale() {
 	for p := range 1 + c.rand.IntN(2) {
 		c.proposeAt(time.Duration(10+c.rand.IntN(100))*time.Millisecond, second, 1+p, 1)
 	}
-	c.after(passing, func() { c.crash(second) })
-	c.after(passing+10*time.Millisecond, func() { c.restart(second) })
+	c.after(restartAt, func() { c.crash(second) })
+	c.after(restartAt+10*time.Millisecond, func() { c.restart(second) })
 	for range 3 {
-		c.suspectAt(passing+time.Duration(300+c.rand.IntN(1500))*time.Millisecond, second, first, true)
+		c.suspectAt(restartAt+time.Duration(300+c.rand.IntN(1500))*time.Millisecond, second, first, true)
 	}
 	c.run(c.now + time.Duration(4+c.rand.IntN(4))*time.Second)
 }
 
-// TestRandomForgetting runs only schedules for watermarks.
-func TestRandomForgetting(t *testing.T) {
-	for _, s := range []shape{{2, 0, 0}, {3, 1, 1}, {3, 1, 0}, {5, 2, 2}, {5, 2, 1}} {
+// TestRandomTruncation runs only schedules for watermarks.
+func TestRandomTruncation(t *testing.T) {
+	for _, s := range []quorumConfig{{2, 0, 0}, {3, 1, 1}, {3, 1, 0}, {5, 2, 2}, {5, 2, 1}} {
 		t.Run(fmt.Sprintf("n=%d,f=%d,e=%d", s.n, s.f, s.e), func(t *testing.T) {
 			t.Parallel()
 			count := *runs
@@ -218,9 +218,9 @@ func TestRandomForgetting(t *testing.T) {
 			}
 			var total epaxos.Stats
 			for i := range count {
-				c := runOf((*cluster).forgetful, t, *seed+uint64(i), s.membership(), false)
+				c := runSchedule((*cluster).runTruncation, t, *seed+uint64(i), s.membership(), false)
 				if c == nil {
-					runOf((*cluster).forgetful, t, *seed+uint64(i), s.membership(), true)
+					runSchedule((*cluster).runTruncation, t, *seed+uint64(i), s.membership(), true)
 					t.Fatalf("seed %d failed once and not again: the core is not deterministic", *seed+uint64(i))
 				}
 				total.Truncated += c.total.Truncated

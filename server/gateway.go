@@ -101,14 +101,14 @@ var errorCodes = []struct {
 	code  wire.Code
 	retry bool
 }{
-	{state.SessionGone, wire.CodeSessionExpired, false},
-	{state.BelowFloor, wire.CodeBelowCheckpoint, false},
-	{state.BeyondWindow, wire.CodeBeyondWindow, false},
+	{state.SessionGone, wire.CodeSessionGone, false},
+	{state.BelowFloor, wire.CodeSessionCovered, false},
+	{state.BeyondWindow, wire.CodeSessionWindow, false},
 	{state.NeverApplied, wire.CodeSettled, false},
 	{state.RequestIDReused, wire.CodeRequestIDReused, false},
 	{state.Forbidden, wire.CodeForbidden, false},
-	{replica.ErrQuotaExceeded, wire.CodeOverQuota, false},
-	{replica.ErrOtherHistory, wire.CodeWrongHistory, false},
+	{replica.ErrQuotaExceeded, wire.CodeQuota, false},
+	{replica.ErrOtherHistory, wire.CodeHistory, false},
 	{ErrInvalid, wire.CodeInvalid, false},
 	{replica.ErrInvalidWatch, wire.CodeInvalid, false},
 	{snapshots.ErrGone, wire.CodeSnapshotGone, false},

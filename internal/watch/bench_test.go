@@ -9,16 +9,16 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// benchSite is a replica without a state.
-type benchSite struct{}
+// emptyState is a replica without a state.
+type emptyState struct{}
 
-func (benchSite) Event(c *execution.Change) (execution.Event, bool, error) {
+func (emptyState) Event(c *execution.Change) (execution.Event, bool, error) {
 	return execution.Event{Kind: execution.EventPut, Value: c.Value}, true, nil
 }
 
-func (benchSite) Work() uint64 { return 0 }
+func (emptyState) Work() uint64 { return 0 }
 
-func (benchSite) Scan(_, _ string, _ func(string, []byte) bool) error { return nil }
+func (emptyState) Scan(_, _ string, _ func(string, []byte) bool) error { return nil }
 
 // BenchmarkExecuted measures the cost of a put, both without polls and with polls for other keys.
 func BenchmarkExecuted(b *testing.B) {
@@ -41,7 +41,7 @@ func BenchmarkExecuted(b *testing.B) {
 						b.Fatal(err)
 					}
 				}
-				if _, err := w.Serve(benchSite{}); err != nil {
+				if _, err := w.Serve(emptyState{}); err != nil {
 					b.Fatal(err)
 				}
 				slot := epaxos.Slot(0)
@@ -49,7 +49,7 @@ func BenchmarkExecuted(b *testing.B) {
 					slot++
 					changes := []execution.Change{{Key: "key", Kind: execution.ChangePut, Value: value}}
 					w.Executed(epaxos.ReplicaID(1+slot%3), slot/3+1, changes)
-					if answers, err := w.Serve(benchSite{}); err != nil || len(answers) > 0 {
+					if responses, err := w.Serve(emptyState{}); err != nil || len(responses) > 0 {
 						b.Fatal(err)
 					}
 				}
@@ -70,29 +70,29 @@ func BenchmarkPoll(b *testing.B) {
 	for range 200_000 {
 		executes("other")
 	}
-	told := wire.WatchToken{RangeHash: wire.RangeHash([]byte("k"), []byte("k\x00")), Delivered: w.journal.executed.Clone()}
+	delivered := wire.WatchToken{RangeHash: wire.RangeHash([]byte("k"), []byte("k\x00")), Delivered: w.journal.executed.Clone()}
 	id := epaxos.ProposalID(0)
 	for b.Loop() {
 		id++
-		token := told
-		token.Delivered = told.Delivered.Clone()
+		token := delivered
+		token.Delivered = delivered.Delivered.Clone()
 		if err := w.Open(Poll{ID: id, From: "k", End: "k\x00", Token: &token}); err != nil {
 			b.Fatal(err)
 		}
-		if answers, err := w.Serve(benchSite{}); err != nil || len(answers) > 0 {
+		if responses, err := w.Serve(emptyState{}); err != nil || len(responses) > 0 {
 			b.Fatal(err)
 		}
 		executes("other")
 		executes("k")
-		answers, err := w.Serve(benchSite{})
-		if err != nil || len(answers) != 1 {
-			b.Fatal(err, len(answers))
+		responses, err := w.Serve(emptyState{})
+		if err != nil || len(responses) != 1 {
+			b.Fatal(err, len(responses))
 		}
-		result, err := wire.DecodeWatchResult(answers[0].Result)
+		result, err := wire.DecodeWatchResult(responses[0].Result)
 		if err != nil || len(result.Events) != 1 {
 			b.Fatal(err)
 		}
-		if told, err = wire.DecodeWatchToken(result.Token); err != nil {
+		if delivered, err = wire.DecodeWatchToken(result.Token); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -38,10 +38,10 @@ func FuzzToken(f *testing.F) {
 		if err := w.Open(Poll{ID: 1, From: "a", End: "z", Token: &token, BytesMax: 100}); err != nil {
 			return // it refers to other keys
 		}
-		answers := serve(t, w)
+		responses := serve(t, w)
 		result := w.Expire(1)
-		if len(answers) == 1 {
-			result = answers[0].Result
+		if len(responses) == 1 {
+			result = responses[0].Result
 		}
 		if result == nil {
 			return // it waits for other commands

@@ -10,7 +10,7 @@ import (
 func TestIndexFindsAllPolls(t *testing.T) {
 	keys := rapid.Map(rapid.SliceOfN(rapid.SampledFrom([]byte{0, 1, 2, 0xff}), 0, 3), func(b []byte) string { return string(b) })
 	rapid.Check(t, func(t *rapid.T) {
-		x, waiting := newIndex(), []*poll(nil)
+		x, waiting := newPollIndex(), []*poll(nil)
 		for range 30 {
 			p := &poll{Poll: Poll{From: keys.Draw(t, "from"), End: keys.Draw(t, "end")}}
 			x.add(p)
@@ -18,13 +18,13 @@ func TestIndexFindsAllPolls(t *testing.T) {
 		}
 		for _, key := range rapid.SliceOf(keys).Draw(t, "keys") {
 			for p := range x.candidates(key) {
-				if within(key, p.From, p.End) {
+				if inRange(key, p.From, p.End) {
 					x.remove(p)
 					waiting = slices.DeleteFunc(waiting, func(other *poll) bool { return other == p })
 				}
 			}
 			for _, p := range waiting {
-				if within(key, p.From, p.End) {
+				if inRange(key, p.From, p.End) {
 					t.Fatalf("a change of %q misses [%q, %q)", key, p.From, p.End)
 				}
 			}
@@ -33,7 +33,7 @@ func TestIndexFindsAllPolls(t *testing.T) {
 }
 
 func TestIndexSkipsUnrelatedPolls(t *testing.T) {
-	x := newIndex()
+	x := newPollIndex()
 	for _, p := range []Poll{{From: "a/1", End: "a/2"}, {From: "a/3", End: "a/3\x01"}, {From: "b/1", End: "b/7"}} {
 		x.add(&poll{Poll: p})
 	}

@@ -25,15 +25,15 @@ type Journal struct {
 // segment contains consecutive steps of one epoch. Segments are always dropped as a whole, and a search starts at the
 // beginning of a segment.
 type segment struct {
-	before  wire.InstanceSet // executed before the first step
-	first   uint64           // number of the first step
-	steps   []step
-	changes []execution.Change // of all steps
-	bytes   int
+	executedBefore wire.InstanceSet // executed before the first step
+	first          uint64           // number of the first step
+	entries        []entry
+	changes        []execution.Change // of all steps
+	bytes          int
 }
 
-// step is an executed instance. It has to be small, because there is one for each command.
-type step struct {
+// entry is an executed instance. It has to be small, because there is one for each command.
+type entry struct {
 	slot    epaxos.Slot
 	replica epaxos.ReplicaID
 	end     uint32 // end of its changes in segment.changes; they start at the end of the previous step
@@ -43,48 +43,48 @@ type step struct {
 func (s *segment) changesOf(i int) []execution.Change {
 	begin := uint32(0)
 	if i > 0 {
-		begin = s.steps[i-1].end
+		begin = s.entries[i-1].end
 	}
-	return s.changes[begin:s.steps[i].end]
+	return s.changes[begin:s.entries[i].end]
 }
 
 const (
-	segmentSteps = 256
-	segmentShare = 16 // maximum share of a segment in the size limit, unless it has a single step
-	stepBytes    = 24
-	changeBytes  = 96 // overhead of a change
-	runBytes     = 16
+	segmentEntries = 256
+	segmentShare   = 16 // maximum share of a segment in the size limit, unless it has a single step
+	entryBytes     = 24
+	changeBytes    = 96 // overhead of a change
+	runBytes       = 16
 )
 
 func newJournal(bytesMax int) Journal {
 	j := Journal{bytesMax: bytesMax, tokenMax: tokenMax, next: 1}
-	j.open()
+	j.startSegment()
 	return j
 }
 
 // restart clears the journal, and sets the instances that have already been executed.
 func (j *Journal) restart(executed wire.InstanceSet) {
 	j.segments, j.bytes, j.executed = nil, 0, executed
-	j.open()
+	j.startSegment()
 }
 
-// begin starts the next epoch, in which nothing has been executed yet.
-func (j *Journal) begin(epoch epaxos.Epoch) {
+// beginEpoch starts the next epoch, in which nothing has been executed yet.
+func (j *Journal) beginEpoch(epoch epaxos.Epoch) {
 	j.executed = wire.InstanceSet{Epoch: epoch}
-	j.open()
-	j.forget()
+	j.startSegment()
+	j.truncate()
 }
 
-// open starts a segment. It has to be kept even if it stays empty, because it is the start position for clients that
+// startSegment starts a segment. It has to be kept even if it stays empty, because it is the start position for clients that
 // have received all changes up to an epoch.
-func (j *Journal) open() {
-	s := segment{before: j.executed.Clone(), first: j.next}
+func (j *Journal) startSegment() {
+	s := segment{executedBefore: j.executed.Clone(), first: j.next}
 	if last := len(j.segments) - 1; last >= 0 { // it will probably be as large as the last one
-		s.steps = make([]step, 0, len(j.segments[last].steps))
+		s.entries = make([]entry, 0, len(j.segments[last].entries))
 		s.changes = make([]execution.Change, 0, len(j.segments[last].changes))
 	}
-	for i := range s.before.Columns {
-		s.bytes += runBytes * (2 + len(s.before.Columns[i].Above))
+	for i := range s.executedBefore.Columns {
+		s.bytes += runBytes * (2 + len(s.executedBefore.Columns[i].Above))
 	}
 	j.bytes += s.bytes
 	j.segments = append(j.segments, s)
@@ -93,35 +93,35 @@ func (j *Journal) open() {
 // add appends an executed instance. It returns false if the instance is already in the journal.
 func (j *Journal) add(replica epaxos.ReplicaID, slot epaxos.Slot, changes []execution.Change) bool {
 	s := &j.segments[len(j.segments)-1]
-	if len(s.steps) >= segmentSteps || s.bytes >= j.bytesMax/segmentShare && len(s.steps) > 0 {
-		j.open()
+	if len(s.entries) >= segmentEntries || s.bytes >= j.bytesMax/segmentShare && len(s.entries) > 0 {
+		j.startSegment()
 		s = &j.segments[len(j.segments)-1]
 	}
 	if !j.executed.Add(replica, slot) {
 		return false
 	}
-	bytes := stepBytes
+	bytes := entryBytes
 	for i := range changes {
 		bytes += changeBytes + changes[i].Size()
 	}
 	s.changes = append(s.changes, changes...)
 
-	s.steps = append(s.steps, step{slot: slot, replica: replica, end: uint32(len(s.changes))})
+	s.entries = append(s.entries, entry{slot: slot, replica: replica, end: uint32(len(s.changes))})
 	s.bytes += bytes
 	j.bytes += bytes
 	j.next++
-	j.forget()
+	j.truncate()
 	return true
 }
 
-// forget drops the oldest segments until the limit is no longer exceeded.
-func (j *Journal) forget() {
+// truncate drops the oldest segments until the limit is no longer exceeded.
+func (j *Journal) truncate() {
 	for j.bytes > j.bytesMax {
 		if len(j.segments) == 1 {
-			if len(j.segments[0].steps) == 0 {
+			if len(j.segments[0].entries) == 0 {
 				return
 			}
-			j.open()
+			j.startSegment()
 		}
 		j.bytes -= j.segments[0].bytes
 		j.segments[0] = segment{}
@@ -132,16 +132,16 @@ func (j *Journal) forget() {
 // locate returns the position at which to start a search for instances that are not in a set. It returns false if
 // some of them might have been dropped. We can use a binary search, because the instances that were executed before a
 // segment are a subset of those before the next one.
-func (j *Journal) locate(told *wire.InstanceSet) (position uint64, ok bool) {
-	beyond := sort.Search(len(j.segments), func(i int) bool { return !told.Covers(&j.segments[i].before) })
+func (j *Journal) locate(delivered *wire.InstanceSet) (position uint64, ok bool) {
+	beyond := sort.Search(len(j.segments), func(i int) bool { return !delivered.Covers(&j.segments[i].executedBefore) })
 	if beyond == 0 {
 		return 0, false
 	}
 	return j.segments[beyond-1].first, true
 }
 
-// holds reports whether a position is still in the journal, or at its end.
-func (j *Journal) holds(position uint64) bool { return position >= j.segments[0].first }
+// contains reports whether a position is still in the journal, or at its end.
+func (j *Journal) contains(position uint64) bool { return position >= j.segments[0].first }
 
 // segmentOf returns the index of the segment that contains a position. For the end of the journal it is the last
 // segment.
@@ -155,9 +155,9 @@ func (j *Journal) executedBefore(position uint64) wire.InstanceSet {
 		return j.executed.Clone()
 	}
 	s := &j.segments[j.segmentOf(position)]
-	set := s.before.Clone()
+	set := s.executedBefore.Clone()
 	for i := range position - s.first {
-		set.Add(s.steps[i].replica, s.steps[i].slot)
+		set.Add(s.entries[i].replica, s.entries[i].slot)
 	}
 	return set
 }
@@ -169,12 +169,12 @@ type visitor func(position uint64, id epaxos.InstanceID, changes []execution.Cha
 func (j *Journal) visit(from, to uint64, f visitor) {
 	for i := j.segmentOf(from); i < len(j.segments); i++ {
 		s := &j.segments[i]
-		for k := max(from, s.first) - s.first; k < uint64(len(s.steps)); k++ {
+		for k := max(from, s.first) - s.first; k < uint64(len(s.entries)); k++ {
 			if s.first+k >= to {
 				return
 			}
-			one := &s.steps[k]
-			id := epaxos.InstanceID{Epoch: s.before.Epoch, Replica: one.replica, Slot: one.slot}
+			e := &s.entries[k]
+			id := epaxos.InstanceID{Epoch: s.executedBefore.Epoch, Replica: e.replica, Slot: e.slot}
 			if !f(s.first+k, id, s.changesOf(int(k))) {
 				return
 			}

@@ -23,21 +23,21 @@ import (
 
 // instance is a committed instance.
 type instance struct {
-	id      epaxos.InstanceID
-	command *epaxos.Command // nil for a no-op
-	ends    bool            // ends its epoch
-	void    bool            // ordered after the end of its epoch, so it is never executed
+	id        epaxos.InstanceID
+	command   *epaxos.Command // nil for a no-op
+	endsEpoch bool            // ends its epoch
+	aborted   bool            // ordered after the end of its epoch, so it is never executed
 }
 
-// truth is a change of a key, in execution order.
-type truth struct {
+// expectedChange is a change of a key, in execution order.
+type expectedChange struct {
 	id    epaxos.InstanceID
 	index uint32
 	event execution.Event
 }
 
-// world is the state of a test run.
-type world struct {
+// model is the state of a test run.
+type model struct {
 	*rand.Rand
 	t         *testing.T
 	seed      uint64
@@ -45,7 +45,7 @@ type world struct {
 	instances []instance // in a valid execution order
 	slots     [modelReplicas]epaxos.Slot
 	epoch     epaxos.Epoch
-	truths    map[string][]truth
+	expected  map[string][]expectedChange
 	reference *state.State
 	replicas  []*modelReplica
 	watchers  []*watcher
@@ -54,18 +54,18 @@ type world struct {
 	stats     modelStats
 }
 
-type modelStats struct{ events, resyncs, parts, states, stalls, hops, idles int }
+type modelStats struct{ events, resyncs, parts, states, stalls, polls, timeouts int }
 
 const modelReplicas = 3
 
-type nothingSaved struct{}
+type emptyStore struct{}
 
-func (nothingSaved) Get([]byte) ([]byte, bool, error)                        { return nil, false, nil }
-func (nothingSaved) Scan(_, _ []byte, _ func(key, value []byte) error) error { return nil }
+func (emptyStore) Get([]byte) ([]byte, bool, error)                        { return nil, false, nil }
+func (emptyStore) Scan(_, _ []byte, _ func(key, value []byte) error) error { return nil }
 
 // modelReplica executes the instances in its own order.
 type modelReplica struct {
-	w        *world
+	model    *model
 	index    int
 	state    *state.State
 	watches  *Watches
@@ -86,9 +86,9 @@ func (r *modelReplica) Scan(from, to string, visit func(key string, value []byte
 	return r.state.Scan(epaxos.SpaceState, from, to, visit)
 }
 
-func newWorld(t *testing.T, seed uint64) *world {
-	w := &world{
-		Rand: rand.New(rand.NewPCG(seed, 1)), t: t, seed: seed, epoch: 1, truths: map[string][]truth{},
+func newModel(t *testing.T, seed uint64) *model {
+	w := &model{
+		Rand: rand.New(rand.NewPCG(seed, 1)), t: t, seed: seed, epoch: 1, expected: map[string][]expectedChange{},
 		reference: newState(),
 	}
 	for i := range 2 + w.IntN(5) {
@@ -97,7 +97,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 	bytesMax := []int{1, 600, 3000, 1 << 20}[w.IntN(4)]
 	tokens := []int{20, 40, tokenMax}[w.IntN(3)]
 	for i := range modelReplicas {
-		r := &modelReplica{w: w, index: i, epoch: 1, done: map[int]bool{}, state: newState(), polls: map[epaxos.ProposalID]*watcher{}}
+		r := &modelReplica{model: w, index: i, epoch: 1, done: map[int]bool{}, state: newState(), polls: map[epaxos.ProposalID]*watcher{}}
 		r.watches = New(bytesMax, 1000)
 		r.watches.journal.tokenMax = tokens
 		r.watches.Restart(wire.InstanceSet{Epoch: 1})
@@ -110,23 +110,23 @@ func newWorld(t *testing.T, seed uint64) *world {
 }
 
 func newState() *state.State {
-	s := state.New(nothingSaved{})
+	s := state.New(emptyStore{})
 	s.RecordChanges()
 	return s
 }
 
-func (w *world) note(format string, args ...any) {
+func (w *model) tracef(format string, args ...any) {
 	w.trace = append(w.trace, fmt.Sprintf(format, args...))
 }
 
-func (w *world) fail(format string, args ...any) {
+func (w *model) fail(format string, args ...any) {
 	w.t.Helper()
 	tail := w.trace[max(0, len(w.trace)-60):]
 	w.t.Fatalf("seed %d: violation of watch: %s\n%s", w.seed, fmt.Sprintf(format, args...), strings.Join(tail, "\n"))
 }
 
-// op draws a change.
-func (w *world) op() wire.Op {
+// randomOp draws a change.
+func (w *model) randomOp() wire.Op {
 	key := []byte(w.keys[w.IntN(len(w.keys))])
 	switch w.IntN(8) {
 	case 0, 1:
@@ -140,114 +140,114 @@ func (w *world) op() wire.Op {
 	}
 }
 
-// decide adds an instance.
-func (w *world) decide() {
+// commitRandom adds an instance.
+func (w *model) commitRandom() {
 	column := w.IntN(modelReplicas)
 	w.slots[column]++
-	one := instance{id: epaxos.InstanceID{Epoch: w.epoch, Replica: epaxos.ReplicaID(column + 1), Slot: w.slots[column]}}
+	item := instance{id: epaxos.InstanceID{Epoch: w.epoch, Replica: epaxos.ReplicaID(column + 1), Slot: w.slots[column]}}
 	switch kind := w.IntN(40); {
 	case kind == 0:
-		one.ends = true
-		one.command = &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Everything, Space: epaxos.SpaceEpoch}}}
+		item.endsEpoch = true
+		item.command = &epaxos.Command{Footprint: epaxos.Footprint{{Mode: epaxos.Everything, Space: epaxos.SpaceEpoch}}}
 	case kind < 4:
 	default:
-		op := w.op()
+		op := w.randomOp()
 		if w.IntN(3) == 0 {
 			op = wire.Op{Kind: wire.OpTxn, Then: []wire.Op{op}}
 			for range 1 + w.IntN(4) {
-				op.Then = append(op.Then, w.op())
+				op.Then = append(op.Then, w.randomOp())
 			}
 		}
 		payload, err := wire.AppendOp(nil, &op), error(nil)
-		one.command = &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}}
-		if one.command.Footprint, err = (kv.Machine{}).Footprint(payload); err != nil {
+		item.command = &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}}
+		if item.command.Footprint, err = (kv.Machine{}).Footprint(payload); err != nil {
 			w.t.Fatal(err)
 		}
 	}
-	w.instances = append(w.instances, one)
-	if one.ends {
+	w.instances = append(w.instances, item)
+	if item.endsEpoch {
 		for range w.IntN(4) { // instances after the end are void
 			column := w.IntN(modelReplicas)
 			w.slots[column]++
 			id := epaxos.InstanceID{Epoch: w.epoch, Replica: epaxos.ReplicaID(column + 1), Slot: w.slots[column]}
-			w.instances = append(w.instances, instance{id: id, void: true})
+			w.instances = append(w.instances, instance{id: id, aborted: true})
 		}
 		w.epoch, w.slots = w.epoch+1, [modelReplicas]epaxos.Slot{}
 		return
 	}
-	for i, c := range w.perform(w.reference, &one) {
+	for i, c := range w.execute(w.reference, &item) {
 		e, ok, err := (kv.Machine{}).Event(&c)
 		if err != nil || !ok {
 			w.t.Fatal(err, ok)
 		}
-		w.truths[c.Key] = append(w.truths[c.Key], truth{one.id, uint32(i), e})
+		w.expected[c.Key] = append(w.expected[c.Key], expectedChange{item.id, uint32(i), e})
 	}
 }
 
-func (w *world) perform(s *state.State, one *instance) []execution.Change {
-	if one.command == nil || one.ends {
+func (w *model) execute(s *state.State, item *instance) []execution.Change {
+	if item.command == nil || item.endsEpoch {
 		return nil
 	}
-	if _, err := s.Execute(kv.Machine{}, &graph.Vertex{ID: one.id, Command: one.command}); err != nil {
+	if _, err := s.Execute(kv.Machine{}, &graph.Vertex{ID: item.id, Command: item.command}); err != nil {
 		w.t.Fatal(err)
 	}
 	return s.TakeChanges()
 }
 
-// ready reports whether everything that must come before an instance has been executed by a replica.
-func (r *modelReplica) ready(at int) bool {
-	one := &r.w.instances[at]
-	if r.done[at] || one.void || one.id.Epoch != r.epoch {
+// canExecute reports whether everything that must come before an instance has been executed by a replica.
+func (r *modelReplica) canExecute(at int) bool {
+	item := &r.model.instances[at]
+	if r.done[at] || item.aborted || item.id.Epoch != r.epoch {
 		return false
 	}
-	if one.command == nil {
+	if item.command == nil {
 		return true
 	}
 	for i := range at {
-		other := &r.w.instances[i]
-		if other.id.Epoch != r.epoch || r.done[i] || other.void {
+		other := &r.model.instances[i]
+		if other.id.Epoch != r.epoch || r.done[i] || other.aborted {
 			continue
 		}
-		if one.ends || other.command != nil && other.command.Footprint.Interferes(one.command.Footprint) {
+		if item.endsEpoch || other.command != nil && other.command.Footprint.Interferes(item.command.Footprint) {
 			return false
 		}
 	}
 	return true
 }
 
-// step executes an instance. It returns false if there is none.
-func (r *modelReplica) step() bool {
+// executeRandom executes an instance. It returns false if there is none.
+func (r *modelReplica) executeRandom() bool {
 	var ready []int
-	for at := range r.w.instances {
-		if r.ready(at) {
+	for at := range r.model.instances {
+		if r.canExecute(at) {
 			ready = append(ready, at)
 		}
 	}
 	if len(ready) == 0 {
 		return false
 	}
-	r.execute(ready[r.w.IntN(len(ready))])
+	r.execute(ready[r.model.IntN(len(ready))])
 	return true
 }
 
 func (r *modelReplica) execute(at int) {
-	one := &r.w.instances[at]
-	r.watches.Executed(one.id.Replica, one.id.Slot, r.w.perform(r.state, one))
+	item := &r.model.instances[at]
+	r.watches.Executed(item.id.Replica, item.id.Slot, r.model.execute(r.state, item))
 	r.done[at] = true
 	r.executed = append(r.executed, at)
-	r.w.note("replica %d executes %v", r.index, one.id)
-	if one.ends {
+	r.model.tracef("replica %d executes %v", r.index, item.id)
+	if item.endsEpoch {
 		r.epoch++
 		r.watches.BeginEpoch(r.epoch)
 		r.saved = len(r.executed) // the end of an epoch is always saved
 	}
 }
 
-// set returns the executed instances of the current epoch.
-func (r *modelReplica) set() wire.InstanceSet {
+// executedSet returns the executed instances of the current epoch.
+func (r *modelReplica) executedSet() wire.InstanceSet {
 	s := wire.InstanceSet{Epoch: r.epoch}
 	for at := range r.done {
-		if id := r.w.instances[at].id; id.Epoch == r.epoch {
+		if id := r.model.instances[at].id; id.Epoch == r.epoch {
 			s.Add(id.Replica, id.Slot)
 		}
 	}
@@ -259,21 +259,21 @@ func (r *modelReplica) restart() {
 	kept := r.executed[:r.saved:r.saved]
 	r.state, r.executed, r.done = newState(), nil, map[int]bool{}
 	for _, at := range kept {
-		r.w.perform(r.state, &r.w.instances[at])
+		r.model.execute(r.state, &r.model.instances[at])
 		r.executed, r.done[at] = append(r.executed, at), true
 	}
-	r.w.note("replica %d restarts with %d", r.index, len(kept))
-	r.begin()
+	r.model.tracef("replica %d restarts with %d", r.index, len(kept))
+	r.restartJournal()
 }
 
-// begin starts a new journal. The open polls are void.
-func (r *modelReplica) begin() {
-	for _, id := range r.watches.Restart(r.set()) {
-		r.polls[id].answered(nil)
+// restartJournal starts a new journal. The open polls are void.
+func (r *modelReplica) restartJournal() {
+	for _, id := range r.watches.Restart(r.executedSet()) {
+		r.polls[id].handleResponse(nil)
 		delete(r.polls, id)
 	}
 	if len(r.polls) > 0 {
-		r.w.fail("%d polls are forgotten", len(r.polls))
+		r.model.fail("%d polls are forgotten", len(r.polls))
 	}
 }
 
@@ -284,177 +284,177 @@ func (r *modelReplica) install(from *modelReplica) {
 	}
 	r.epoch = from.epoch
 	r.state, r.executed, r.done = newState(), nil, map[int]bool{}
-	for at := range r.w.instances {
-		if one := &r.w.instances[at]; one.id.Epoch < r.epoch && !one.void {
-			r.w.perform(r.state, one)
+	for at := range r.model.instances {
+		if item := &r.model.instances[at]; item.id.Epoch < r.epoch && !item.aborted {
+			r.model.execute(r.state, item)
 			r.executed, r.done[at] = append(r.executed, at), true
 		}
 	}
 	r.saved = len(r.executed)
-	r.w.note("replica %d takes over the state of epoch %d", r.index, r.epoch)
-	r.begin()
+	r.model.tracef("replica %d takes over the state of epoch %d", r.index, r.epoch)
+	r.restartJournal()
 }
 
 func (r *modelReplica) serve() {
-	answers, err := r.watches.Serve(r)
+	responses, err := r.watches.Serve(r)
 	if err != nil {
-		r.w.t.Fatal(err)
+		r.model.t.Fatal(err)
 	}
-	for _, a := range answers {
+	for _, a := range responses {
 		result, err := wire.DecodeWatchResult(a.Result)
 		if err != nil {
-			r.w.t.Fatal(err)
+			r.model.t.Fatal(err)
 		}
-		who := r.polls[a.ID]
+		client := r.polls[a.ID]
 		delete(r.polls, a.ID)
-		who.answered(&result)
+		client.handleResponse(&result)
 	}
 }
 
 // watcher is a client that watches a range. It keeps track of the changes that it should receive.
 type watcher struct {
-	w         *world
-	index     int
-	from, end string
-	withState bool
-	begun     bool
-	token     wire.WatchToken
-	waiting   *modelReplica
-	poll      epaxos.ProposalID
-	told      map[string]map[truth0]bool
-	view      map[string]shownKey
-	sure      bool // the client knows the values of the whole range
+	model         *model
+	index         int
+	from, end     string
+	withState     bool
+	begun         bool
+	token         wire.WatchToken
+	polledReplica *modelReplica
+	poll          epaxos.ProposalID
+	delivered     map[string]map[changeID]bool
+	view          map[string]versionedValue
+	synced        bool // the client knows the values of the whole range
 }
 
-// truth0 identifies a change.
-type truth0 struct {
+// changeID identifies a change.
+type changeID struct {
 	id    epaxos.InstanceID
 	index uint32
 }
 
-type shownKey struct {
+type versionedValue struct {
 	value   string
 	version uint64
 }
 
-func newWatcher(w *world, index int) *watcher {
-	who := &watcher{w: w, index: index, withState: w.IntN(2) == 0}
+func newWatcher(w *model, index int) *watcher {
+	client := &watcher{model: w, index: index, withState: w.IntN(2) == 0}
 	switch w.IntN(3) {
 	case 0:
-		who.from = w.keys[w.IntN(len(w.keys))]
-		who.end = who.from + "\x00"
+		client.from = w.keys[w.IntN(len(w.keys))]
+		client.end = client.from + "\x00"
 	case 1:
-		who.from, who.end = w.keys[0], w.keys[len(w.keys)/2]+"\x00"
+		client.from, client.end = w.keys[0], w.keys[len(w.keys)/2]+"\x00"
 	default:
 	}
-	return who
+	return client
 }
 
-func (c *watcher) watches(key string) bool { return within(key, c.from, c.end) }
+func (c *watcher) watches(key string) bool { return inRange(key, c.from, c.end) }
 
-// ask opens a poll at a replica.
-func (c *watcher) ask(r *modelReplica) {
-	c.w.proposals++
-	p := Poll{ID: c.w.proposals, From: c.from, End: c.end, WithState: c.withState, BytesMax: []int{1, 60, 0}[c.w.IntN(3)]}
+// openPoll opens a poll at a replica.
+func (c *watcher) openPoll(r *modelReplica) {
+	c.model.proposals++
+	p := Poll{ID: c.model.proposals, From: c.from, End: c.end, WithState: c.withState, BytesMax: []int{1, 60, 0}[c.model.IntN(3)]}
 	if c.begun {
 		token, err := wire.DecodeWatchToken(wire.AppendWatchToken(nil, &c.token))
 		if err != nil {
-			c.w.t.Fatal(err)
+			c.model.t.Fatal(err)
 		}
 		p.Token = &token
 	}
 	if err := r.watches.Open(p); err != nil {
-		c.w.t.Fatal(err)
+		c.model.t.Fatal(err)
 	}
-	c.waiting, c.poll = r, p.ID
+	c.polledReplica, c.poll = r, p.ID
 	r.polls[p.ID] = c
-	c.w.stats.hops++
-	c.w.note("watcher %d asks replica %d with %+v", c.index, r.index, p.Token)
+	c.model.stats.polls++
+	c.model.tracef("watcher %d asks replica %d with %+v", c.index, r.index, p.Token)
 }
 
-// giveUp ends the poll, and processes the result.
-func (c *watcher) giveUp() {
-	r := c.waiting
+// expirePoll ends the poll, and processes the result.
+func (c *watcher) expirePoll() {
+	r := c.polledReplica
 	delete(r.polls, c.poll)
 	result := r.watches.Expire(c.poll)
 	if result == nil {
-		c.w.stats.stalls++
-		c.answered(nil)
+		c.model.stats.stalls++
+		c.handleResponse(nil)
 		return
 	}
-	c.w.stats.idles++
+	c.model.stats.timeouts++
 	decoded, err := wire.DecodeWatchResult(result)
 	if err != nil || len(decoded.Events) > 0 {
-		c.w.fail("an idle answer %+v, %v", decoded, err)
+		c.model.fail("an idle answer %+v, %v", decoded, err)
 	}
-	c.answered(&decoded)
+	c.handleResponse(&decoded)
 }
 
-// answered processes a response. The last part of it might be lost.
-func (c *watcher) answered(result *wire.WatchResult) {
-	c.waiting = nil
-	c.w.note("watcher %d is told %+v", c.index, result)
-	if result == nil || c.w.IntN(5) == 0 {
+// handleResponse processes a response. The last part of it might be lost.
+func (c *watcher) handleResponse(result *wire.WatchResult) {
+	c.polledReplica = nil
+	c.model.tracef("watcher %d is told %+v", c.index, result)
+	if result == nil || c.model.IntN(5) == 0 {
 		return // the response is lost
 	}
 	after, err := wire.DecodeWatchToken(result.Token)
 	if err != nil {
-		c.w.t.Fatal(err)
+		c.model.t.Fatal(err)
 	}
 	if !c.begun {
 		c.begin(&after, len(result.Events) == 0 && !result.Current)
 	}
 	take, cursor := len(result.Events), c.token.Cursor
-	if take > 0 && c.w.IntN(3) == 0 {
-		take = c.w.IntN(take)
+	if take > 0 && c.model.IntN(3) == 0 {
+		take = c.model.IntN(take)
 	}
 	for i := range take {
 		e := &result.Events[i]
-		c.w.stats.events++
+		c.model.stats.events++
 		if e.Kind == wire.WatchState {
 			next := append(bytes.Clone(e.Key), 0)
-			c.states(cursor, next, &after, e)
+			c.handleCurrentValues(cursor, next, &after, e)
 			cursor = next
 		} else {
-			c.change(e)
+			c.handleChange(e)
 		}
 		c.token.Advance(e, result.Events[i+1:], &after)
 	}
 	if take < len(result.Events) {
-		c.exact()
+		c.checkToken()
 		return
 	}
 	c.token = after
 	switch {
 	case result.Resync:
-		c.w.stats.resyncs++
-		c.sure = false
+		c.model.stats.resyncs++
+		c.synced = false
 	case result.Current:
-		c.states(cursor, nil, &after, nil)
-		c.sure = true
-		c.compare()
+		c.handleCurrentValues(cursor, nil, &after, nil)
+		c.synced = true
+		c.checkView()
 	case cursor != nil && after.Cursor != nil && !bytes.Equal(cursor, after.Cursor):
-		c.states(cursor, after.Cursor, &after, nil)
+		c.handleCurrentValues(cursor, after.Cursor, &after, nil)
 	}
 	if after.Partial != nil {
-		c.w.stats.parts++
+		c.model.stats.parts++
 	}
-	c.exact()
+	c.checkToken()
 }
 
-// exact checks that the token covers exactly the changes that have been received.
-func (c *watcher) exact() {
-	for _, key := range c.w.keys {
+// checkToken checks that the token covers exactly the changes that have been received.
+func (c *watcher) checkToken() {
+	for _, key := range c.model.keys {
 		if !c.watches(key) || c.token.Cursor != nil && key >= string(c.token.Cursor) {
 			continue
 		}
-		for _, one := range c.w.truths[key] {
-			named := c.token.Delivered.Has(one.id)
-			if p := c.token.Partial; p != nil && (epaxos.InstanceID{Epoch: c.token.Delivered.Epoch, Replica: p.Replica, Slot: p.Slot}) == one.id {
-				named = named || one.index < p.Index
+		for _, item := range c.model.expected[key] {
+			covered := c.token.Delivered.Has(item.id)
+			if p := c.token.Partial; p != nil && (epaxos.InstanceID{Epoch: c.token.Delivered.Epoch, Replica: p.Replica, Slot: p.Slot}) == item.id {
+				covered = covered || item.index < p.Index
 			}
-			if told := c.told[key][truth0{one.id, one.index}]; told != named {
-				c.w.fail("watcher %d: %v/%d of %s told %v, named %v by %+v", c.index, one.id, one.index, key, told, named, c.token)
+			if delivered := c.delivered[key][changeID{item.id, item.index}]; delivered != covered {
+				c.model.fail("watcher %d: %v/%d of %s told %v, named %v by %+v", c.index, item.id, item.index, key, delivered, covered, c.token)
 			}
 		}
 	}
@@ -463,12 +463,12 @@ func (c *watcher) exact() {
 // begin sets the start of the watch.
 func (c *watcher) begin(after *wire.WatchToken, now bool) {
 	c.begun = true
-	c.told, c.view = map[string]map[truth0]bool{}, map[string]shownKey{}
+	c.delivered, c.view = map[string]map[changeID]bool{}, map[string]versionedValue{}
 	if now {
-		c.token, c.sure = *after, true
-		for _, key := range c.w.keys {
+		c.token, c.synced = *after, true
+		for _, key := range c.model.keys {
 			if c.watches(key) {
-				c.adopt(key, after)
+				c.markDelivered(key, after)
 			}
 		}
 		return
@@ -476,134 +476,134 @@ func (c *watcher) begin(after *wire.WatchToken, now bool) {
 	c.token = wire.WatchToken{RangeHash: after.RangeHash, Cursor: []byte(c.from)}
 }
 
-// adopt marks all changes of a key that a token covers as received.
-func (c *watcher) adopt(key string, token *wire.WatchToken) {
-	before := c.told[key]
-	c.told[key] = map[truth0]bool{}
-	for _, one := range c.w.truths[key] {
-		if token.Delivered.Has(one.id) {
-			c.told[key][truth0{one.id, one.index}] = true
+// markDelivered marks all changes of a key that a token covers as received.
+func (c *watcher) markDelivered(key string, token *wire.WatchToken) {
+	before := c.delivered[key]
+	c.delivered[key] = map[changeID]bool{}
+	for _, item := range c.model.expected[key] {
+		if token.Delivered.Has(item.id) {
+			c.delivered[key][changeID{item.id, item.index}] = true
 		}
 	}
-	for one := range before {
-		if !c.told[key][one] {
-			c.w.fail("watcher %d: the state of %s goes back behind %v", c.index, key, one)
+	for item := range before {
+		if !c.delivered[key][item] {
+			c.model.fail("watcher %d: the state of %s goes back behind %v", c.index, key, item)
 		}
 	}
-	if state, found := c.fold(key); found {
+	if state, found := c.expectedValue(key); found {
 		c.view[key] = state
 	} else {
 		delete(c.view, key)
 	}
 }
 
-// fold returns the value of a key after all received changes.
-func (c *watcher) fold(key string) (state shownKey, found bool) {
+// expectedValue returns the value of a key after all received changes.
+func (c *watcher) expectedValue(key string) (state versionedValue, found bool) {
 	version := uint64(0)
-	for _, one := range c.w.truths[key] {
-		if !c.told[key][truth0{one.id, one.index}] {
+	for _, item := range c.model.expected[key] {
+		if !c.delivered[key][changeID{item.id, item.index}] {
 			continue
 		}
 		version++
-		state, found = apply(state, found, &one.event, version)
+		state, found = apply(state, found, &item.event, version)
 	}
 	return state, found
 }
 
-func apply(state shownKey, found bool, e *execution.Event, version uint64) (shownKey, bool) {
+func apply(state versionedValue, found bool, e *execution.Event, version uint64) (versionedValue, bool) {
 	switch e.Kind {
 	case execution.EventPut:
-		return shownKey{string(e.Value), e.Version}, true
+		return versionedValue{string(e.Value), e.Version}, true
 	case execution.EventDelete:
-		return shownKey{"", e.Version}, false
+		return versionedValue{"", e.Version}, false
 	default:
 		sum := int64(0)
 		if found {
 			sum, _ = strconv.ParseInt(state.value, 10, 64)
 		}
-		return shownKey{strconv.FormatInt(sum+e.Delta, 10), version}, true
+		return versionedValue{strconv.FormatInt(sum+e.Delta, 10), version}, true
 	}
 }
 
-// states processes the current values of [from, to), which contain at most one key.
-func (c *watcher) states(from, to []byte, after *wire.WatchToken, e *wire.WatchEvent) {
-	c.w.stats.states++
-	for _, key := range c.w.keys {
+// handleCurrentValues processes the current values of [from, to), which contain at most one key.
+func (c *watcher) handleCurrentValues(from, to []byte, after *wire.WatchToken, e *wire.WatchEvent) {
+	c.model.stats.states++
+	for _, key := range c.model.keys {
 		if !c.watches(key) || key < string(from) || to != nil && key >= string(to) {
 			continue
 		}
-		c.adopt(key, after)
+		c.markDelivered(key, after)
 		state, found := c.view[key]
 		switch {
 		case e != nil && key == string(e.Key):
-			if got := (shownKey{string(e.Value), e.Version}); !found || got != state {
-				c.w.fail("watcher %d: %s holds %+v, the token names %+v, %v", c.index, key, got, state, found)
+			if got := (versionedValue{string(e.Value), e.Version}); !found || got != state {
+				c.model.fail("watcher %d: %s holds %+v, the token names %+v, %v", c.index, key, got, state, found)
 			}
 		case found:
-			c.w.fail("watcher %d: %s is not told, the token names %+v", c.index, key, state)
+			c.model.fail("watcher %d: %s is not told, the token names %+v", c.index, key, state)
 		}
 	}
 }
 
-// change processes a change.
-func (c *watcher) change(e *wire.WatchEvent) {
-	key, name := string(e.Key), truth0{e.Instance, e.Index}
+// handleChange processes a change.
+func (c *watcher) handleChange(e *wire.WatchEvent) {
+	key, name := string(e.Key), changeID{e.Instance, e.Index}
 	if !c.watches(key) {
-		c.w.fail("watcher %d does not watch %s", c.index, key)
+		c.model.fail("watcher %d does not watch %s", c.index, key)
 	}
-	if c.told[key] == nil {
-		c.told[key] = map[truth0]bool{}
+	if c.delivered[key] == nil {
+		c.delivered[key] = map[changeID]bool{}
 	}
-	if c.told[key][name] {
-		c.w.fail("watcher %d: %v of %s comes again", c.index, name, key)
+	if c.delivered[key][name] {
+		c.model.fail("watcher %d: %v of %s comes again", c.index, name, key)
 	}
-	for _, one := range c.w.truths[key] {
-		if (truth0{one.id, one.index}) == name {
-			c.matches(e, &one.event)
-			c.told[key][name] = true
-			if state, found := c.fold(key); found {
+	for _, item := range c.model.expected[key] {
+		if (changeID{item.id, item.index}) == name {
+			c.checkEvent(e, &item.event)
+			c.delivered[key][name] = true
+			if state, found := c.expectedValue(key); found {
 				c.view[key] = state
 			} else {
 				delete(c.view, key)
 			}
 			return
 		}
-		commutes := one.event.Kind == execution.EventAdd && e.Kind == wire.WatchAdd
-		if !commutes && !c.told[key][truth0{one.id, one.index}] {
-			c.w.fail("watcher %d: %v of %s comes before %v, or that is lost", c.index, name, key, one.id)
+		commutes := item.event.Kind == execution.EventAdd && e.Kind == wire.WatchAdd
+		if !commutes && !c.delivered[key][changeID{item.id, item.index}] {
+			c.model.fail("watcher %d: %v of %s comes before %v, or that is lost", c.index, name, key, item.id)
 		}
 	}
-	c.w.fail("watcher %d: %s has no change %v", c.index, key, name)
+	c.model.fail("watcher %d: %s has no change %v", c.index, key, name)
 }
 
-func (c *watcher) matches(e *wire.WatchEvent, want *execution.Event) {
-	if kinds[want.Kind] != e.Kind || want.Version != e.Version || want.Delta != e.Delta || !bytes.Equal(want.Value, e.Value) {
-		c.w.fail("watcher %d: got %+v, want %+v", c.index, e, want)
+func (c *watcher) checkEvent(e *wire.WatchEvent, want *execution.Event) {
+	if eventKinds[want.Kind] != e.Kind || want.Version != e.Version || want.Delta != e.Delta || !bytes.Equal(want.Value, e.Value) {
+		c.model.fail("watcher %d: got %+v, want %+v", c.index, e, want)
 	}
 }
 
-// compare checks that the client's values match the received changes.
-func (c *watcher) compare() {
-	for _, key := range c.w.keys {
-		if !c.watches(key) || !c.sure {
+// checkView checks that the client's values match the received changes.
+func (c *watcher) checkView() {
+	for _, key := range c.model.keys {
+		if !c.watches(key) || !c.synced {
 			continue
 		}
-		want, found := c.fold(key)
+		want, found := c.expectedValue(key)
 		got, shown := c.view[key]
 		if found != shown || found && want != got {
-			c.w.fail("watcher %d: %s is %+v, %v, the changes make %+v, %v", c.index, key, got, shown, want, found)
+			c.model.fail("watcher %d: %s is %+v, %v, the changes make %+v, %v", c.index, key, got, shown, want, found)
 		}
 	}
 }
 
-// turn executes a random step.
-func (w *world) turn() {
+// randomStep executes a random step.
+func (w *model) randomStep() {
 	r := w.replicas[w.IntN(len(w.replicas))]
 	switch k := w.IntN(200); {
 	case k < 40:
-		w.decide()
+		w.commitRandom()
 	case k < 110:
-		r.step()
+		r.executeRandom()
 	case k < 112:
 		r.restart()
 	case k < 114:
@@ -613,65 +613,65 @@ func (w *world) turn() {
 	case k < 160:
 		r.serve()
 	case k < 190:
-		if c := w.watchers[w.IntN(len(w.watchers))]; c.waiting == nil {
-			c.ask(r)
+		if c := w.watchers[w.IntN(len(w.watchers))]; c.polledReplica == nil {
+			c.openPoll(r)
 		}
 	default:
-		if c := w.watchers[w.IntN(len(w.watchers))]; c.waiting != nil {
-			c.giveUp()
+		if c := w.watchers[w.IntN(len(w.watchers))]; c.polledReplica != nil {
+			c.expirePoll()
 		}
 	}
 }
 
 // finish executes the remaining instances on all replicas, and checks that each client receives all changes.
-func (w *world) finish() {
+func (w *model) finish() {
 	for _, r := range w.replicas {
-		for r.step() {
+		for r.executeRandom() {
 		}
 	}
 	for _, c := range w.watchers {
-		if c.waiting != nil {
-			c.giveUp()
+		if c.polledReplica != nil {
+			c.expirePoll()
 		}
 		for range 10 * (len(w.instances) + 10) {
-			c.ask(w.replicas[w.IntN(len(w.replicas))])
-			c.waiting.serve()
-			if c.waiting == nil {
+			c.openPoll(w.replicas[w.IntN(len(w.replicas))])
+			c.polledReplica.serve()
+			if c.polledReplica == nil {
 				continue
 			}
-			if c.giveUp(); c.done() {
+			if c.expirePoll(); c.done() {
 				break
 			}
 		}
-		c.check()
+		c.checkNothingLost()
 	}
 }
 
 // done reports whether the client has received all changes.
 func (c *watcher) done() bool {
-	if !c.begun || !c.sure {
+	if !c.begun || !c.synced {
 		return false
 	}
-	for _, key := range c.w.keys {
-		if c.watches(key) && len(c.told[key]) < len(c.w.truths[key]) {
+	for _, key := range c.model.keys {
+		if c.watches(key) && len(c.delivered[key]) < len(c.model.expected[key]) {
 			return false
 		}
 	}
 	return true
 }
 
-func (c *watcher) check() {
-	for _, key := range c.w.keys {
-		for _, one := range c.w.truths[key] {
-			if c.watches(key) && !c.told[key][truth0{one.id, one.index}] {
-				c.w.fail("watcher %d: %v of %s is lost", c.index, one.id, key)
+func (c *watcher) checkNothingLost() {
+	for _, key := range c.model.keys {
+		for _, item := range c.model.expected[key] {
+			if c.watches(key) && !c.delivered[key][changeID{item.id, item.index}] {
+				c.model.fail("watcher %d: %v of %s is lost", c.index, item.id, key)
 			}
 		}
 	}
-	if !c.sure {
-		c.w.fail("watcher %d never came to the end of the state", c.index)
+	if !c.synced {
+		c.model.fail("watcher %d never came to the end of the state", c.index)
 	}
-	c.compare()
+	c.checkView()
 }
 
 var (
@@ -681,15 +681,15 @@ var (
 
 // runModel runs the test with a seed.
 func runModel(t *testing.T, seed uint64) modelStats {
-	w := newWorld(t, seed)
+	w := newModel(t, seed)
 	for range 600 {
-		w.turn()
+		w.randomStep()
 	}
 	w.finish()
 	return w.stats
 }
 
-func TestEveryChangeIsToldOnce(t *testing.T) {
+func TestEveryChangeIsDeliveredOnce(t *testing.T) {
 	runs := uint64(300)
 	switch {
 	case *runsFlag > 0:
@@ -705,11 +705,11 @@ func TestEveryChangeIsToldOnce(t *testing.T) {
 		all.parts += s.parts
 		all.states += s.states
 		all.stalls += s.stalls
-		all.hops += s.hops
-		all.idles += s.idles
+		all.polls += s.polls
+		all.timeouts += s.timeouts
 	}
 	t.Logf("%d runs: %+v", runs, all)
-	for _, n := range []int{all.events, all.resyncs, all.parts, all.states, all.stalls, all.hops, all.idles} {
+	for _, n := range []int{all.events, all.resyncs, all.parts, all.states, all.stalls, all.polls, all.timeouts} {
 		if n == 0 {
 			t.Errorf("something never happened: %+v", all)
 		}

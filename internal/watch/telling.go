@@ -15,318 +15,318 @@ const (
 	scanMax = 4 << 10
 )
 
-// fits reports whether a set is small enough for a token.
-func (j *Journal) fits(told *wire.InstanceSet) bool {
-	return len(wire.AppendWatchToken(nil, &wire.WatchToken{Delivered: *told})) <= j.tokenMax
+// fitsInToken reports whether a set is small enough for a token.
+func (j *Journal) fitsInToken(delivered *wire.InstanceSet) bool {
+	return len(wire.AppendWatchToken(nil, &wire.WatchToken{Delivered: *delivered})) <= j.tokenMax
 }
 
-// verdict is the next state of a poll.
-type verdict uint8
+// pollOutcome is the next state of a poll.
+type pollOutcome uint8
 
 const (
-	answers verdict = iota // the result is complete
-	waits                  // wait for a change of its keys
-	stalls                 // wait until other commands are executed
+	outcomeRespond pollOutcome = iota // the result is complete
+	outcomeWait                       // wait for a change of its keys
+	outcomeStall                      // wait until other commands are executed
 )
 
-// telling computes the response to one poll.
-type telling struct {
+// responseBuilder computes the response to one poll.
+type responseBuilder struct {
 	journal *Journal
-	site    StateReader
+	state   StateReader
 	poll    *poll
 	result  wire.WatchResult
 	err     error
 
-	end     string // end of the range whose changes we return
-	bytes   int
-	scanned int                 // number of keys read
-	steps   int                 // number of steps and changes of the journal that were visited
-	whole   []epaxos.InstanceID // instances of which the response contains all changes
+	end       string // end of the range whose changes we return
+	bytes     int
+	scanned   int                 // number of keys read
+	visited   int                 // number of steps and changes of the journal that were visited
+	completed []epaxos.InstanceID // instances of which the response contains all changes
 }
 
-// run computes the result. The token in the result must cover exactly the changes that the client has received.
-func (t *telling) run() verdict {
-	p, j := t.poll, t.journal
+// build computes the result. The token in the result must cover exactly the changes that the client has received.
+func (b *responseBuilder) build() pollOutcome {
+	p, j := b.poll, b.journal
 	if p.Ready != nil && !p.Ready() {
-		return stalls
+		return outcomeStall
 	}
 	p.Ready = nil
 	if p.Token == nil {
 		p.Token = &wire.WatchToken{History: p.History, RangeHash: wire.RangeHash([]byte(p.From), []byte(p.End))}
 		p.Token.Cursor = []byte(p.From)
 		if !p.WithState {
-			return t.now()
+			return b.startFromNow()
 		}
 	}
-	if p.lost { // the token refers to other instances (rule H7)
-		return t.resync()
+	if p.wrongHistory { // the token refers to other instances (rule H7)
+		return b.resync()
 	}
 	token := p.Token
-	t.end = p.End
+	b.end = p.End
 	if token.Cursor != nil {
 		// The current values have to include all changes that the token covers. Otherwise, the client would never receive
 		// them.
 		if !j.executed.Covers(&token.Delivered) {
-			return stalls
+			return outcomeStall
 		}
-		if t.end = string(token.Cursor); t.end == p.From {
-			return t.state(&token.Delivered)
+		if b.end = string(token.Cursor); b.end == p.From {
+			return b.addCurrentValues(&token.Delivered)
 		}
 	}
-	if p.seen == 0 {
+	if p.position == 0 {
 		position, ok := j.locate(&token.Delivered)
 		if !ok {
-			return t.resync()
+			return b.resync()
 		}
-		p.seen = position
+		p.position = position
 	}
-	if !j.holds(p.seen) {
-		return t.resync()
+	if !j.contains(p.position) {
+		return b.resync()
 	}
-	return t.changes(j.next)
+	return b.addChanges(j.next)
 }
 
-// now begins a watch with the next executed command.
-func (t *telling) now() verdict {
-	executed := &t.journal.executed
-	if !t.journal.fits(executed) {
-		t.poll.Token = nil
-		return stalls
+// startFromNow begins a watch with the next executed command.
+func (b *responseBuilder) startFromNow() pollOutcome {
+	executed := &b.journal.executed
+	if !b.journal.fitsInToken(executed) {
+		b.poll.Token = nil
+		return outcomeStall
 	}
-	return t.answer(wire.WatchToken{Delivered: *executed})
+	return b.finish(wire.WatchToken{Delivered: *executed})
 }
 
 // resync makes the client read the current values, as soon as this replica has executed all commands that the client
 // has seen.
-func (t *telling) resync() verdict {
-	token := *t.poll.Token
+func (b *responseBuilder) resync() pollOutcome {
+	token := *b.poll.Token
 	token.Delivered = token.Delivered.Clone()
-	if t.poll.lean { // the token covers exactly this set, and the client must not see older values
-		if !t.journal.fits(&t.journal.executed) {
-			return stalls
+	if b.poll.deliveredOmitted { // the token covers exactly this set, and the client must not see older values
+		if !b.journal.fitsInToken(&b.journal.executed) {
+			return outcomeStall
 		}
-		token.Delivered = t.journal.executed
+		token.Delivered = b.journal.executed
 	}
 	if token.Partial != nil {
 		token.Delivered.Add(token.Partial.Replica, token.Partial.Slot)
 	}
-	token.Partial, token.Cursor = nil, []byte(t.poll.From)
-	t.result = wire.WatchResult{Resync: true, More: true}
-	return t.answer(token)
+	token.Partial, token.Cursor = nil, []byte(b.poll.From)
+	b.result = wire.WatchResult{Resync: true, More: true}
+	return b.finish(token)
 }
 
-// changes adds the changes of the steps before a position.
-func (t *telling) changes(to uint64) verdict {
-	p, j := t.poll, t.journal
-	told := p.Token.Delivered.Clone()
+// addChanges adds the changes of the steps before a position.
+func (b *responseBuilder) addChanges(to uint64) pollOutcome {
+	p, j := b.poll, b.journal
+	delivered := p.Token.Delivered.Clone()
 	if part := p.Token.Partial; part != nil {
 		// If the client has received only a part of an instance, we have to return the rest of it first. If a command was
 		// executed before it here and is missing in the token, it does not interfere with this instance.
-		switch next, found := t.part(&told, part); {
+		switch next, found := b.resumePartial(&delivered, part); {
 		case !found:
 			return next
-		case next == answers:
-			return answers
+		case next == outcomeRespond:
+			return outcomeRespond
 		}
-		told.Add(part.Replica, part.Slot)
+		delivered.Add(part.Replica, part.Slot)
 	}
 	stopped, index := to, 0
-	j.visit(p.seen, to, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
-		t.steps += 1 + len(changes)
-		if told.Has(id) {
+	j.visit(p.position, to, func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool {
+		b.visited += 1 + len(changes)
+		if delivered.Has(id) {
 			return true
 		}
-		next, full := t.tell(id, changes, 0)
+		next, full := b.addInstance(id, changes, 0)
 		if full {
 			stopped, index = position, next
 			return false
 		}
-		return t.err == nil
+		return b.err == nil
 	})
 	switch {
-	case t.err != nil:
-		return stalls
+	case b.err != nil:
+		return outcomeStall
 	case stopped == j.next && p.Token.Cursor != nil:
-		return t.state(&told)
-	case len(t.result.Events) == 0 && stopped == j.next:
+		return b.addCurrentValues(&delivered)
+	case len(b.result.Events) == 0 && stopped == j.next:
 		if p.Token.Partial != nil { // another replica has returned all of it
-			p.Token.Delivered, p.Token.Partial = told, nil
+			p.Token.Delivered, p.Token.Partial = delivered, nil
 		}
-		return waits
+		return outcomeWait
 	}
-	return t.stop(&told, stopped, index)
+	return b.endBefore(&delivered, stopped, index)
 }
 
-// part returns the rest of an instance. If the instance isn't in the journal, found is false and v is the result.
-func (t *telling) part(told *wire.InstanceSet, part *wire.PartialInstance) (v verdict, found bool) {
-	id := epaxos.InstanceID{Epoch: told.Epoch, Replica: part.Replica, Slot: part.Slot}
-	if !t.journal.executed.Has(id) {
-		return stalls, false
+// resumePartial returns the rest of an instance. If the instance isn't in the journal, found is false and v is the result.
+func (b *responseBuilder) resumePartial(delivered *wire.InstanceSet, part *wire.PartialInstance) (v pollOutcome, found bool) {
+	id := epaxos.InstanceID{Epoch: delivered.Epoch, Replica: part.Replica, Slot: part.Slot}
+	if !b.journal.executed.Has(id) {
+		return outcomeStall, false
 	}
 	next, full := 0, false
-	t.journal.visit(t.poll.seen, t.journal.next,
+	b.journal.visit(b.poll.position, b.journal.next,
 		func(_ uint64, at epaxos.InstanceID, changes []execution.Change) bool {
-			t.steps++
+			b.visited++
 			if found = at == id; found {
-				next, full = t.tell(id, changes, int(part.Index))
+				next, full = b.addInstance(id, changes, int(part.Index))
 			}
 			return !found
 		})
 	switch {
-	case t.err != nil:
-		return stalls, false
+	case b.err != nil:
+		return outcomeStall, false
 	case !found:
-		return t.resync(), false
+		return b.resync(), false
 	case full:
 		rest := *part
 		rest.Index = uint32(next)
-		t.result.More = true
-		return t.answer(wire.WatchToken{Delivered: *told, Partial: &rest, Cursor: t.poll.Token.Cursor}), true
+		b.result.More = true
+		return b.finish(wire.WatchToken{Delivered: *delivered, Partial: &rest, Cursor: b.poll.Token.Cursor}), true
 	}
-	return waits, true
+	return outcomeWait, true
 }
 
-// stop ends the response before a change. Its index and the position of its step identify the change.
-func (t *telling) stop(told *wire.InstanceSet, position uint64, index int) verdict {
-	t.result.More = position < t.journal.next
-	token := wire.WatchToken{Delivered: told.Clone(), Cursor: t.poll.Token.Cursor}
-	executed := t.journal.executedBefore(position)
+// endBefore ends the response before a change. Its index and the position of its step identify the change.
+func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64, index int) pollOutcome {
+	b.result.More = position < b.journal.next
+	token := wire.WatchToken{Delivered: delivered.Clone(), Cursor: b.poll.Token.Cursor}
+	executed := b.journal.executedBefore(position)
 	token.Delivered.Merge(&executed)
 	if index > 0 {
-		t.journal.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []execution.Change) bool {
+		b.journal.visit(position, position+1, func(_ uint64, id epaxos.InstanceID, _ []execution.Change) bool {
 
 			token.Partial = &wire.PartialInstance{Replica: id.Replica, Slot: id.Slot, Index: uint32(index)}
 			return false
 		})
 	}
-	if t.journal.fits(&token.Delivered) {
-		return t.answer(token)
+	if b.journal.fitsInToken(&token.Delivered) {
+		return b.finish(token)
 	}
-	return t.shorten(told, token, position)
+	return b.shrinkToken(delivered, token, position)
 }
 
-// shorten creates a smaller token, by leaving out instances after a gap that the client does not need, or by
+// shrinkToken creates a smaller token, by leaving out instances after a gap that the client does not need, or by
 // returning fewer changes. If this is impossible, the client has to wait until the gaps have been filled.
-func (t *telling) shorten(told *wire.InstanceSet, token wire.WatchToken, position uint64) verdict {
-	executed := t.journal.executedBefore(position)
+func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.WatchToken, position uint64) pollOutcome {
+	executed := b.journal.executedBefore(position)
 	prefixes := executed.Prefixes()
-	if told.Epoch == executed.Epoch { // otherwise nothing above the prefixes matters
-		token.Delivered = told.Clone()
+	if delivered.Epoch == executed.Epoch { // otherwise nothing above the prefixes matters
+		token.Delivered = delivered.Clone()
 		token.Delivered.Merge(&prefixes)
-		for _, id := range t.whole {
+		for _, id := range b.completed {
 			token.Delivered.Add(id.Replica, id.Slot)
 		}
-		if t.journal.fits(&token.Delivered) {
-			return t.answer(token)
+		if b.journal.fitsInToken(&token.Delivered) {
+			return b.finish(token)
 		}
 	}
-	for i := len(t.journal.segments) - 1; i > 0 && t.journal.segments[i].first > t.poll.seen; i-- {
-		s := &t.journal.segments[i]
+	for i := len(b.journal.segments) - 1; i > 0 && b.journal.segments[i].first > b.poll.position; i-- {
+		s := &b.journal.segments[i]
 		if s.first >= position {
 			continue
 		}
-		shorter := told.Clone()
-		shorter.Merge(&s.before)
-		if !t.journal.fits(&shorter) {
+		shorter := delivered.Clone()
+		shorter.Merge(&s.executedBefore)
+		if !b.journal.fitsInToken(&shorter) {
 			continue
 		}
-		again := telling{journal: t.journal, site: t.site, poll: t.poll, end: t.end}
-		v := again.changes(s.first)
-		if t.result, t.err = again.result, again.err; len(t.result.Events) == 0 {
-			return stalls // the changes are after the gap
+		retry := responseBuilder{journal: b.journal, state: b.state, poll: b.poll, end: b.end}
+		v := retry.addChanges(s.first)
+		if b.result, b.err = retry.result, retry.err; len(b.result.Events) == 0 {
+			return outcomeStall // the changes are after the gap
 		}
 		return v
 	}
-	return stalls
+	return outcomeStall
 }
 
-// tell adds the changes of an instance, starting at an index. If the response is full, the index of the next change
+// addInstance adds the changes of an instance, starting at an index. If the response is full, the index of the next change
 // is returned.
-func (t *telling) tell(id epaxos.InstanceID, changes []execution.Change, from int) (next int, full bool) {
-	some := false
+func (b *responseBuilder) addInstance(id epaxos.InstanceID, changes []execution.Change, from int) (next int, full bool) {
+	added := false
 	for i := from; i < len(changes); i++ {
 		c := &changes[i]
-		if !within(c.Key, t.poll.From, t.end) {
+		if !inRange(c.Key, b.poll.From, b.end) {
 			continue
 		}
-		e, ok, err := t.site.Event(c)
+		e, ok, err := b.state.Event(c)
 		if err != nil {
-			t.err = err
+			b.err = err
 			return i, true
 		}
 		if !ok {
 			continue
 		}
 		event := wire.WatchEvent{
-			Kind: kinds[e.Kind], Instance: id, Index: uint32(i),
+			Kind: eventKinds[e.Kind], Instance: id, Index: uint32(i),
 			Key: []byte(c.Key), Value: e.Value, Version: e.Version, Delta: e.Delta,
 		}
-		if !t.add(event) {
+		if !b.addEvent(event) {
 			return i, true
 		}
-		some = true
+		added = true
 	}
-	if some {
-		t.whole = append(t.whole, id)
+	if added {
+		b.completed = append(b.completed, id)
 	}
 	return len(changes), false
 }
 
-var kinds = [...]wire.WatchKind{
+var eventKinds = [...]wire.WatchKind{
 	execution.EventPut: wire.WatchPut, execution.EventDelete: wire.WatchDelete, execution.EventAdd: wire.WatchAdd,
 }
 
-// add appends an event. It returns false if the response is full.
-func (t *telling) add(e wire.WatchEvent) bool {
+// addEvent appends an event. It returns false if the response is full.
+func (b *responseBuilder) addEvent(e wire.WatchEvent) bool {
 	size := len(e.Key) + len(e.Value) + wire.PairOverhead
-	if n := len(t.result.Events); n > 0 && (t.bytes+size > t.poll.BytesMax || n >= wire.WatchEventsMax) {
+	if n := len(b.result.Events); n > 0 && (b.bytes+size > b.poll.BytesMax || n >= wire.WatchEventsMax) {
 		return false
 	}
-	t.bytes += size
-	t.result.Events = append(t.result.Events, e)
+	b.bytes += size
+	b.result.Events = append(b.result.Events, e)
 	return true
 }
 
-// state adds the current values of the next keys. The client has already received all changes of the keys before
+// addCurrentValues adds the current values of the next keys. The client has already received all changes of the keys before
 // them.
-func (t *telling) state(told *wire.InstanceSet) verdict {
-	p, executed := t.poll, &t.journal.executed
-	if !t.journal.fits(executed) {
-		if len(t.result.Events) == 0 {
-			return stalls
+func (b *responseBuilder) addCurrentValues(delivered *wire.InstanceSet) pollOutcome {
+	p, executed := b.poll, &b.journal.executed
+	if !b.journal.fitsInToken(executed) {
+		if len(b.result.Events) == 0 {
+			return outcomeStall
 		}
-		return t.stop(told, t.journal.next, 0)
+		return b.endBefore(delivered, b.journal.next, 0)
 	}
 	var cursor []byte
-	err := t.site.Scan(string(p.Token.Cursor), p.End, func(key string, saved []byte) bool {
-		if t.scanned++; t.scanned > scanMax || !t.hold(key, saved) {
+	err := b.state.Scan(string(p.Token.Cursor), p.End, func(key string, saved []byte) bool {
+		if b.scanned++; b.scanned > scanMax || !b.addCurrentValue(key, saved) {
 			cursor = []byte(key)
 			return false
 		}
 		return true
 	})
-	if t.err == nil {
-		t.err = err
+	if b.err == nil {
+		b.err = err
 	}
-	t.result.Current, t.result.More = cursor == nil, cursor != nil
-	return t.answer(wire.WatchToken{Delivered: *executed, Cursor: cursor})
+	b.result.Current, b.result.More = cursor == nil, cursor != nil
+	return b.finish(wire.WatchToken{Delivered: *executed, Cursor: cursor})
 }
 
-// hold adds the current value of a key. It returns false if the response is full.
-func (t *telling) hold(key string, saved []byte) bool {
-	e, ok, err := t.site.Event(&execution.Change{Key: key, Kind: execution.ChangePut, Value: saved})
+// addCurrentValue adds the current value of a key. It returns false if the response is full.
+func (b *responseBuilder) addCurrentValue(key string, saved []byte) bool {
+	e, ok, err := b.state.Event(&execution.Change{Key: key, Kind: execution.ChangePut, Value: saved})
 	if err != nil {
-		t.err = err
+		b.err = err
 		return false
 	}
-	return !ok || e.Kind != execution.EventPut || t.add(wire.WatchEvent{
+	return !ok || e.Kind != execution.EventPut || b.addEvent(wire.WatchEvent{
 		Kind: wire.WatchState, Key: []byte(key), Value: append([]byte{}, e.Value...), Version: e.Version,
 	})
 }
 
-// answer completes the response with a token.
-func (t *telling) answer(token wire.WatchToken) verdict {
-	token.History, token.RangeHash = t.poll.Token.History, t.poll.Token.RangeHash
-	t.result.Token = wire.AppendWatchToken(nil, &token)
-	return answers
+// finish completes the response with a token.
+func (b *responseBuilder) finish(token wire.WatchToken) pollOutcome {
+	token.History, token.RangeHash = b.poll.Token.History, b.poll.Token.RangeHash
+	b.result.Token = wire.AppendWatchToken(nil, &token)
+	return outcomeRespond
 }

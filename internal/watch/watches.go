@@ -51,10 +51,10 @@ type Watches struct {
 	journal Journal
 	openMax int
 
-	open    map[epaxos.ProposalID]*poll
-	waiting index   // wait for a change
-	ripe    []*poll // should be checked again, because there may be changes
-	stalled []*poll // wait until other commands are executed
+	open     map[epaxos.ProposalID]*poll
+	waiting  pollIndex // wait for a change
+	runnable []*poll   // should be checked again, because there may be changes
+	stalled  []*poll   // wait until other commands are executed
 }
 
 // poll is an open poll.
@@ -62,39 +62,39 @@ type Watches struct {
 // Invariant: if seen is not 0, the client does not need any changes from the steps before it.
 type poll struct {
 	Poll
-	seen   uint64
-	lost   bool // the token belongs to another history
-	lean   bool // Token.Told is omitted, because it is everything that was executed before seen
-	place  place
-	missed int // changes that it was a candidate for since it began to wait
-	at     int // index in its list, unless it is in ripe or stalled
+	position         uint64
+	wrongHistory     bool // the token belongs to another history
+	deliveredOmitted bool // Token.Told is omitted, because it is everything that was executed before seen
+	state            pollState
+	falseMatches     int // changes that it was a candidate for since it began to wait
+	listIndex        int // index in its list, unless it is in ripe or stalled
 }
 
-type place uint8
+type pollState uint8
 
 const (
-	placeStalled place = iota
-	placeWaiting
-	placeRipe
+	pollStalled pollState = iota
+	pollWaiting
+	pollRunnable
 )
 
 // New returns an empty journal with a maximum size of bytesMax. Up to openMax polls can be waiting at the same time.
 func New(bytesMax, openMax int) *Watches {
 	return &Watches{
 		journal: newJournal(bytesMax), openMax: openMax,
-		open: map[epaxos.ProposalID]*poll{}, waiting: newIndex(),
+		open: map[epaxos.ProposalID]*poll{}, waiting: newPollIndex(),
 	}
 }
 
 // Restart clears the journal and returns all open polls, which are void. The journal will still contain which
 // instances were executed. If a client might have missed changes, it will receive the current values.
-func (w *Watches) Restart(executed wire.InstanceSet) (void []epaxos.ProposalID) {
+func (w *Watches) Restart(executed wire.InstanceSet) (aborted []epaxos.ProposalID) {
 	w.journal.restart(executed)
 	return w.AbortAll()
 }
 
 // BeginEpoch starts the next epoch.
-func (w *Watches) BeginEpoch(epoch epaxos.Epoch) { w.journal.begin(epoch) }
+func (w *Watches) BeginEpoch(epoch epaxos.Epoch) { w.journal.beginEpoch(epoch) }
 
 // Executed adds an executed instance of the current epoch. The changes must not be modified afterwards. Repeated
 // calls for the same instance have no effect.
@@ -104,52 +104,52 @@ func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes [
 	}
 	id := epaxos.InstanceID{Epoch: w.journal.executed.Epoch, Replica: replica, Slot: slot}
 	for i := range changes {
-		w.ripen(changes[i].Key, id)
+		w.wakePolls(changes[i].Key, id)
 	}
 }
 
-// missedMax limits how often we compare a waiting poll with changes that it does not need. After that, it has to search
+// falseMatchesMax limits how often we compare a waiting poll with changes that it does not need. After that, it has to search
 // the journal itself, which counts as work of its user. Otherwise, thousands of polls could slow down every write.
-const missedMax = 256
+const falseMatchesMax = 256
 
-// ripen finds the polls that are waiting for a change of a key. The change is in the last step.
-func (w *Watches) ripen(key string, id epaxos.InstanceID) {
+// wakePolls finds the polls that are waiting for a change of a key. The change is in the last step.
+func (w *Watches) wakePolls(key string, id epaxos.InstanceID) {
 	for p := range w.waiting.candidates(key) {
-		if p.missed++; p.missed < missedMax && (!within(key, p.From, p.End) || p.Token.Delivered.Has(id)) {
+		if p.falseMatches++; p.falseMatches < falseMatchesMax && (!inRange(key, p.From, p.End) || p.Token.Delivered.Has(id)) {
 			continue
 		}
 		w.waiting.remove(p)
-		p.seen, p.place = w.journal.next-1, placeRipe
-		w.ripe = append(w.ripe, p)
+		p.position, p.state = w.journal.next-1, pollRunnable
+		w.runnable = append(w.runnable, p)
 	}
 }
 
-func within(key, from, end string) bool { return from <= key && (end == "" || key < end) }
+func inRange(key, from, end string) bool { return from <= key && (end == "" || key < end) }
 
 // Open adds a poll. Serve will return the response.
 func (w *Watches) Open(p Poll) error {
 	switch {
 	case len(w.open) >= w.openMax:
 		return ErrTooManyPolls
-	case p.Token != nil && (p.Token.RangeHash != wire.RangeHash([]byte(p.From), []byte(p.End)) || !p.cursorWithin()):
+	case p.Token != nil && (p.Token.RangeHash != wire.RangeHash([]byte(p.From), []byte(p.End)) || !p.cursorInRange()):
 		return ErrRangeMismatch
 	}
 	if p.BytesMax <= 0 || p.BytesMax > wire.WatchBytesMax {
 		p.BytesMax = wire.WatchBytesMax
 	}
-	one := &poll{Poll: p}
+	opened := &poll{Poll: p}
 	if p.Token != nil && p.Token.History != p.History {
-		one.lost, one.Token = true, &wire.WatchToken{History: p.History, RangeHash: p.Token.RangeHash}
+		opened.wrongHistory, opened.Token = true, &wire.WatchToken{History: p.History, RangeHash: p.Token.RangeHash}
 	}
-	w.open[p.ID] = one
-	w.stalled = append(w.stalled, one)
+	w.open[p.ID] = opened
+	w.stalled = append(w.stalled, opened)
 	return nil
 }
 
-// cursorWithin reports whether the current values that the client still needs are in [From, End). Otherwise, it would
+// cursorInRange reports whether the current values that the client still needs are in [From, End). Otherwise, it would
 // be possible to read other keys with a forged token. The cursor is End if the client has received the value of the
 // last key.
-func (p *Poll) cursorWithin() bool {
+func (p *Poll) cursorInRange() bool {
 	cursor := string(p.Token.Cursor)
 	return p.Token.Cursor == nil || p.From <= cursor && (p.End == "" || cursor <= p.End)
 }
@@ -157,64 +157,64 @@ func (p *Poll) cursorWithin() bool {
 // These limit the work of a single call to Serve. Otherwise, the replica would be blocked if there is a change of a
 // key with thousands of watches, or if there are thousands of new watches.
 const (
-	serveMax      = 1024
-	serveBytesMax = 2 << 20
-	serveScanMax  = scanMax // in units of Site.Work, because a scan takes time even if it finds no key
-	serveStepsMax = 1 << 18 // steps and changes of the journal
+	serveMax       = 1024
+	serveBytesMax  = 2 << 20
+	serveScanMax   = scanMax // in units of Site.Work, because a scan takes time even if it finds no key
+	serveVisitsMax = 1 << 18 // steps and changes of the journal
 )
 
 // Serve returns the responses to the polls for which there are changes. If Due returns true after that, it should be
 // called again.
-func (w *Watches) Serve(site StateReader) ([]Response, error) {
-	if len(w.ripe)+len(w.stalled) == 0 {
+func (w *Watches) Serve(state StateReader) ([]Response, error) {
+	if len(w.runnable)+len(w.stalled) == 0 {
 		return nil, nil
 	}
-	var answers []Response
+	var responses []Response
 	var events []wire.WatchEvent // of the previous answer, to be used again
 	var budget share.Budget
-	var t telling // one for all, because it escapes, and stalled polls come back in every turn
-	due := slices.Concat(w.ripe, w.stalled)
-	w.ripe, w.stalled = w.ripe[:0], w.stalled[:0]
+	var b responseBuilder // one for all, because it escapes, and stalled polls come back in every turn
+	due := slices.Concat(w.runnable, w.stalled)
+	w.runnable, w.stalled = w.runnable[:0], w.stalled[:0]
 	for _, p := range due {
 		if w.open[p.ID] != p {
 			continue
 		}
 		if !budget.Allows(p.User) {
-			w.ripe = append(w.ripe, p)
+			w.runnable = append(w.runnable, p)
 			continue
 		}
-		t = telling{journal: &w.journal, site: site, poll: p, result: wire.WatchResult{Events: events[:0]}}
-		before := site.Work()
-		verdict := t.run()
-		work := float64(site.Work()-before)/serveScanMax + float64(t.steps)/serveStepsMax
+		b = responseBuilder{journal: &w.journal, state: state, poll: p, result: wire.WatchResult{Events: events[:0]}}
+		before := state.Work()
+		outcome := b.build()
+		work := float64(state.Work()-before)/serveScanMax + float64(b.visited)/serveVisitsMax
 		switch {
-		case t.err != nil:
-			return answers, t.err
-		case verdict == waits:
+		case b.err != nil:
+			return responses, b.err
+		case outcome == outcomeWait:
 			w.wait(p)
-		case verdict == stalls:
-			p.place = placeStalled
+		case outcome == outcomeStall:
+			p.state = pollStalled
 			w.stalled = append(w.stalled, p)
 		default:
 			delete(w.open, p.ID)
-			result := make([]byte, 0, t.bytes+len(t.result.Token)+8*(1+len(t.result.Events)))
-			answers = append(answers, Response{ID: p.ID, Result: wire.AppendWatchResult(result, &t.result)})
-			events = t.result.Events
-			work = max(work, 1./serveMax, float64(len(answers[len(answers)-1].Result))/serveBytesMax)
+			result := make([]byte, 0, b.bytes+len(b.result.Token)+8*(1+len(b.result.Events)))
+			responses = append(responses, Response{ID: p.ID, Result: wire.AppendWatchResult(result, &b.result)})
+			events = b.result.Events
+			work = max(work, 1./serveMax, float64(len(responses[len(responses)-1].Result))/serveBytesMax)
 		}
 		budget.Spend(p.User, work)
 	}
-	return answers, nil
+	return responses, nil
 }
 
 // wait adds a poll to the index.
 func (w *Watches) wait(p *poll) {
 	j := &w.journal
-	p.seen, p.missed = j.next, 0
-	if j.executed.Covers(&p.Token.Delivered) && j.fits(&j.executed) {
-		p.Token.Delivered, p.lean = wire.InstanceSet{}, true // saves memory while many polls wait
+	p.position, p.falseMatches = j.next, 0
+	if j.executed.Covers(&p.Token.Delivered) && j.fitsInToken(&j.executed) {
+		p.Token.Delivered, p.deliveredOmitted = wire.InstanceSet{}, true // saves memory while many polls wait
 	}
-	p.place = placeWaiting
+	p.state = pollWaiting
 	w.waiting.add(p)
 }
 
@@ -226,14 +226,14 @@ func (w *Watches) Expire(id epaxos.ProposalID) (result []byte) {
 		return nil
 	}
 	delete(w.open, id)
-	if p.place != placeWaiting {
+	if p.state != pollWaiting {
 		return nil // Serve ignores it
 	}
 	w.waiting.remove(p)
 	token := *p.Token
 	token.Delivered = token.Delivered.Clone()
 	token.Delivered.Merge(&w.journal.executed)
-	if !w.journal.fits(&token.Delivered) {
+	if !w.journal.fitsInToken(&token.Delivered) {
 		return nil
 	}
 	return wire.AppendWatchResult(nil, &wire.WatchResult{Token: wire.AppendWatchToken(nil, &token)})
@@ -248,12 +248,12 @@ func (w *Watches) AbortAll() []epaxos.ProposalID {
 	}
 	slices.Sort(ids)
 	clear(w.open)
-	w.waiting, w.ripe, w.stalled = newIndex(), nil, nil
+	w.waiting, w.runnable, w.stalled = newPollIndex(), nil, nil
 	return ids
 }
 
 // HasWork reports whether Serve should be called again.
-func (w *Watches) HasWork() bool { return len(w.ripe) > 0 }
+func (w *Watches) HasWork() bool { return len(w.runnable) > 0 }
 
 // OpenPolls returns the number of open polls.
 func (w *Watches) OpenPolls() int { return len(w.open) }

@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-func fresh(openMax int) *Watches {
+func newTestWatches(openMax int) *Watches {
 	w := New(1<<20, openMax)
 	w.Restart(wire.InstanceSet{Epoch: 1})
 	return w
@@ -27,28 +27,28 @@ func putOf(key string, bytes int) []execution.Change {
 
 func serve(t *testing.T, w *Watches) []Response {
 	t.Helper()
-	answers, err := w.Serve(benchSite{})
+	responses, err := w.Serve(emptyState{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answers
+	return responses
 }
 
 // A change should only wake the polls that watch its key. There should be no cost for the other watches.
-func TestOnlyWhoWatchesIsWoken(t *testing.T) {
-	w := fresh(1000)
+func TestChangeWakesOnlyMatchingPolls(t *testing.T) {
+	w := newTestWatches(1000)
 	spans := [][2]string{{"b", "b\x00"}, {"a", "c"}, {"", ""}, {"b", ""}, {"c", "c\x00"}, {"a", "b"}, {"b\x00", ""}}
 	for i, span := range spans {
 		if err := w.Open(pollOf(epaxos.ProposalID(i+1), span[0], span[1])); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if answers := serve(t, w); len(answers) > 0 || w.HasWork() {
-		t.Fatalf("%d answers before anything has changed", len(answers))
+	if responses := serve(t, w); len(responses) > 0 || w.HasWork() {
+		t.Fatalf("%d answers before anything has changed", len(responses))
 	}
 	w.Executed(1, 1, putOf("b", 1))
-	if len(w.ripe) != 4 {
-		t.Errorf("%d polls are woken, want 4", len(w.ripe))
+	if len(w.runnable) != 4 {
+		t.Errorf("%d polls are woken, want 4", len(w.runnable))
 	}
 	woken := map[epaxos.ProposalID]bool{}
 	for _, a := range serve(t, w) {
@@ -66,9 +66,9 @@ func TestOnlyWhoWatchesIsWoken(t *testing.T) {
 
 // If many clients watch the same key, only some of them should be served by each call to Serve. Each client should
 // receive the change once.
-func TestManyAreToldInParts(t *testing.T) {
+func TestServeLimitsResponsesPerCall(t *testing.T) {
 	for _, c := range []struct{ polls, bytes, first int }{{3000, 1, serveMax}, {100, 200 << 10, 11}} {
-		w := fresh(1 << 20)
+		w := newTestWatches(1 << 20)
 		for i := range c.polls {
 			if err := w.Open(pollOf(epaxos.ProposalID(i+1), "k", "k\x00")); err != nil {
 				t.Fatal(err)
@@ -76,27 +76,27 @@ func TestManyAreToldInParts(t *testing.T) {
 		}
 		serve(t, w)
 		w.Executed(1, 1, putOf("k", c.bytes))
-		told := map[epaxos.ProposalID]bool{}
+		delivered := map[epaxos.ProposalID]bool{}
 		for calls := 0; w.HasWork(); calls++ {
-			answers := serve(t, w)
-			if calls == 0 && len(answers) != c.first {
-				t.Errorf("%d answers at first, want %d", len(answers), c.first)
+			responses := serve(t, w)
+			if calls == 0 && len(responses) != c.first {
+				t.Errorf("%d answers at first, want %d", len(responses), c.first)
 			}
-			for _, a := range answers {
-				if told[a.ID] {
+			for _, a := range responses {
+				if delivered[a.ID] {
 					t.Fatalf("%d is answered twice", a.ID)
 				}
-				told[a.ID] = true
+				delivered[a.ID] = true
 			}
 		}
-		if len(told) != c.polls || w.OpenPolls() != 0 {
-			t.Errorf("%d of %d polls are answered, %d wait", len(told), c.polls, w.OpenPolls())
+		if len(delivered) != c.polls || w.OpenPolls() != 0 {
+			t.Errorf("%d of %d polls are answered, %d wait", len(delivered), c.polls, w.OpenPolls())
 		}
 	}
 }
 
 func TestPollsAreBounded(t *testing.T) {
-	w := fresh(2)
+	w := newTestWatches(2)
 	for i := range 3 {
 		err := w.Open(pollOf(epaxos.ProposalID(i+1), fmt.Sprint(i), ""))
 		if want := i == 2; errors.Is(err, ErrTooManyPolls) != want {
@@ -117,7 +117,7 @@ func TestPollsAreBounded(t *testing.T) {
 // It must not be possible to use a token to read keys outside of the range, because the user might not be allowed to
 // do that.
 func TestCursorOutsideOfTheRange(t *testing.T) {
-	w := fresh(10)
+	w := newTestWatches(10)
 	for i, c := range []struct {
 		end, cursor string
 		ok          bool
@@ -149,7 +149,7 @@ func TestTheJournalIsBounded(t *testing.T) {
 
 func TestPollsOfOneUserDoNotDelayOthers(t *testing.T) {
 	const last = 3 * serveMax
-	w := fresh(last + 1)
+	w := newTestWatches(last + 1)
 	w.Executed(1, 1, putOf("k", 1))
 	for id := range epaxos.ProposalID(last + 1) {
 		p := pollOf(id, "k", "")
@@ -160,57 +160,57 @@ func TestPollsOfOneUserDoNotDelayOthers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if answers := serve(t, w); len(answers) != serveMax+1 || answers[serveMax].ID != last {
-		t.Errorf("violation of progress: %d answers, want %d for one user and one for the other", len(answers), serveMax)
+	if responses := serve(t, w); len(responses) != serveMax+1 || responses[serveMax].ID != last {
+		t.Errorf("violation of progress: %d answers, want %d for one user and one for the other", len(responses), serveMax)
 	}
 }
 
 // A poll that shares its stem with a busy key must not add to the cost of every write, and must not lose its place.
 func TestPollsDoNotSlowDownWrites(t *testing.T) {
-	w := fresh(1)
+	w := newTestWatches(1)
 	if err := w.Open(pollOf(1, "ka", "kc")); err != nil {
 		t.Fatal(err)
 	}
 	serve(t, w)
-	for slot := range epaxos.Slot(missedMax) {
+	for slot := range epaxos.Slot(falseMatchesMax) {
 		w.Executed(1, slot+1, putOf("kz", 1))
 	}
-	if len(w.waiting.byStem) > 0 || len(serve(t, w)) > 0 {
+	if len(w.waiting.byPrefix) > 0 || len(serve(t, w)) > 0 {
 		t.Fatal("the poll must leave the index without an answer")
 	}
-	if w.Executed(1, missedMax+1, putOf("kb", 1)); len(serve(t, w)) != 1 {
+	if w.Executed(1, falseMatchesMax+1, putOf("kb", 1)); len(serve(t, w)) != 1 {
 		t.Error("the poll misses its change")
 	}
 }
 
-// deletedSite has only deleted keys. Skipping them takes a whole turn.
-type deletedSite struct {
-	benchSite
+// tombstoneState has only deleted keys. Skipping them takes a whole turn.
+type tombstoneState struct {
+	emptyState
 	work uint64
 }
 
-func (s *deletedSite) Work() uint64 { return s.work }
+func (s *tombstoneState) Work() uint64 { return s.work }
 
-func (s *deletedSite) Scan(_, _ string, _ func(string, []byte) bool) error {
+func (s *tombstoneState) Scan(_, _ string, _ func(string, []byte) bool) error {
 	s.work += serveScanMax
 	return nil
 }
 
 func TestScansWithoutResultsCount(t *testing.T) {
-	w := fresh(10)
+	w := newTestWatches(10)
 	for id := range epaxos.ProposalID(10) {
 		if err := w.Open(Poll{ID: id, From: "k", WithState: true}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if answers, err := w.Serve(&deletedSite{}); err != nil || len(answers) != 1 || !w.HasWork() {
-		t.Errorf("%d scans in one turn, want 1: %v", len(answers), err)
+	if responses, err := w.Serve(&tombstoneState{}); err != nil || len(responses) != 1 || !w.HasWork() {
+		t.Errorf("%d scans in one turn, want 1: %v", len(responses), err)
 	}
 }
 
-func TestStalledPollsMakeLittleGarbage(t *testing.T) {
+func TestStalledPollsRarelyAllocate(t *testing.T) {
 	const polls = 1000
-	w := fresh(polls)
+	w := newTestWatches(polls)
 	for id := range epaxos.ProposalID(polls) {
 		if err := w.Open(Poll{ID: id, Ready: func() bool { return false }}); err != nil {
 			t.Fatal(err)

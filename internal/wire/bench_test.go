@@ -6,8 +6,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// usual is the most frequent message in a busy cluster with five voters: a request of 64 bytes on a key of 16 bytes.
-func usual() epaxos.PreAccept {
+// typicalPreAccept is the most frequent message in a busy cluster with five voters: a request of 64 bytes on a key of 16 bytes.
+func typicalPreAccept() epaxos.PreAccept {
 	return epaxos.PreAccept{
 		ID: id(3, 1_000_000),
 		Command: &epaxos.Command{
@@ -36,17 +36,17 @@ func benchmarkAppend(b *testing.B, encode func([]byte) []byte) {
 }
 
 func BenchmarkAppendPreAccept(b *testing.B) {
-	var m epaxos.Message = usual()
+	var m epaxos.Message = typicalPreAccept()
 	benchmarkAppend(b, func(buf []byte) []byte { return AppendMessage(buf, m) })
 }
 
 func BenchmarkAppendPreAcceptReply(b *testing.B) {
-	var m epaxos.Message = epaxos.PreAcceptReply{ID: id(3, 1_000_000), Deps: usual().Initial}
+	var m epaxos.Message = epaxos.PreAcceptReply{ID: id(3, 1_000_000), Deps: typicalPreAccept().Initial}
 	benchmarkAppend(b, func(buf []byte) []byte { return AppendMessage(buf, m) })
 }
 
 func BenchmarkAppendRecord(b *testing.B) {
-	m := usual()
+	m := typicalPreAccept()
 	r := epaxos.Record{ID: m.ID, Phase: epaxos.PreAccepted, Command: m.Command, Initial: m.Initial, Deps: m.Initial}
 	benchmarkAppend(b, func(buf []byte) []byte { return AppendRecord(buf, &r) })
 }
@@ -68,15 +68,15 @@ func benchmarkFrame(b *testing.B, m epaxos.Message) {
 	}
 }
 
-func BenchmarkDecodeFrame64PreAccepts(b *testing.B) { benchmarkFrame(b, usual()) }
+func BenchmarkDecodeFrame64PreAccepts(b *testing.B) { benchmarkFrame(b, typicalPreAccept()) }
 
 func BenchmarkDecodeFrame64PreAcceptReplies(b *testing.B) {
-	benchmarkFrame(b, epaxos.PreAcceptReply{ID: id(3, 1_000_000), Deps: usual().Initial})
+	benchmarkFrame(b, epaxos.PreAcceptReply{ID: id(3, 1_000_000), Deps: typicalPreAccept().Initial})
 }
 
 func BenchmarkDecodeFrame64Commits(b *testing.B) {
 	benchmarkFrame(b, epaxos.Commit{
-		ID: id(3, 1_000_000), Value: epaxos.Value{Kind: epaxos.Known}, Deps: usual().Initial,
+		ID: id(3, 1_000_000), Value: epaxos.Value{Kind: epaxos.Known}, Deps: typicalPreAccept().Initial,
 	})
 }
 
@@ -103,7 +103,7 @@ func BenchmarkDecodeOp(b *testing.B) {
 // There should be no allocations for encoding. For each message, decoding should only allocate the command, its
 // payload, its key, the vector and the message itself.
 func TestAllocations(t *testing.T) {
-	var m epaxos.Message = usual()
+	var m epaxos.Message = typicalPreAccept()
 	buf := make([]byte, 0, 1024)
 	if got := testing.AllocsPerRun(100, func() { buf = AppendMessage(buf[:0], m) }); got != 0 {
 		t.Errorf("encoding a PreAccept takes %v allocations", got)

@@ -17,8 +17,8 @@ func (e *encoder) gossip(m *epaxos.Gossip) {
 	e.dependencies(m.Executed)
 	e.dependencies(m.HighestSlots)
 	e.dependencies(m.Stable)
-	e.trips(m.RoundTrips)
-	e.delay(m.Stall)
+	e.roundTrips(m.RoundTrips)
+	e.duration(m.Stall)
 }
 
 func (d *decoder) gossip() epaxos.Message {
@@ -27,8 +27,8 @@ func (d *decoder) gossip() epaxos.Message {
 		Executed:     d.dependencies("executed"),
 		HighestSlots: d.dependencies("tops"),
 		Stable:       d.dependencies("stable"),
-		RoundTrips:   d.trips("trips"),
-		Stall:        d.delay("stall"),
+		RoundTrips:   d.roundTrips("trips"),
+		Stall:        d.duration("stall"),
 	}
 }
 

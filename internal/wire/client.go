@@ -105,20 +105,20 @@ const (
 
 	// The following codes are only used for requests of sessions.
 
-	CodeSessionExpired  // the session has expired or was closed
-	CodeBelowCheckpoint // the number is below the last checkpoint
-	CodeBeyondWindow    // the number is too high
+	CodeSessionGone     // the session has expired or was closed
+	CodeSessionCovered  // the number is below the last checkpoint
+	CodeSessionWindow   // the number is too high
 	CodeSettled         // the request was settled before it was executed, so it never will be
 	CodeRequestIDReused // a different request with the same number was executed
 
-	CodeWrongHistory // a token or snapshot belongs to another history of the cluster
+	CodeHistory // a token or snapshot belongs to another history of the cluster
 
 	CodeSnapshotGone // with SnapshotConsistency: this replica does not have the state at the snapshot
 
 	CodeForbidden // the user may not do this
 
 	CodeOverBudget     // the request exceeds BudgetMax; no copy of it takes effect
-	CodeOverQuota      // the user has reached the storage quota
+	CodeQuota          // the user has reached the storage quota
 	CodeTooManyRecords // the sessions of the user hold too many results; the client must make a checkpoint
 )
 

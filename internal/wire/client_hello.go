@@ -1,18 +1,16 @@
 package wire
 
-import (
-	"math"
-)
+import "math"
 
 // AppendClientHello appends the hello of a client. Its name has at most NameMax bytes.
 func AppendClientHello(dst []byte, h *ClientHello) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.message(TypeClientHello, 4)
 	e.bytes(h.Cluster[:])
 	e.uint(uint64(h.FormatMin))
 	e.uint(uint64(h.FormatMax))
 	e.text(h.Name)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeClientHello decodes the output of AppendClientHello.
@@ -28,14 +26,14 @@ func (d *decoder) clientHello() ClientHello {
 		FormatMax: uint32(d.uint("format max", 1, math.MaxUint32)),
 		Name:      d.text("name", NameMax),
 	}
-	d.formats(h.FormatMin, h.FormatMax)
+	d.checkFormatRange(h.FormatMin, h.FormatMax)
 	d.skip(extra)
 	return h
 }
 
 // AppendServerHello appends a replica's response to the hello of a client.
 func AppendServerHello(dst []byte, h *ServerHello) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.message(TypeServerHello, 9)
 	e.bytes(h.Cluster[:])
 	e.uint(uint64(h.Format))
@@ -45,8 +43,8 @@ func AppendServerHello(dst []byte, h *ServerHello) []byte {
 	e.uint(uint64(h.Epoch))
 	e.history(h.History)
 	e.bool(h.Isolated)
-	e.delay(h.Slowness)
-	return e.done()
+	e.duration(h.Slowness)
+	return e.finish()
 }
 
 // DecodeServerHello decodes the output of AppendServerHello.
@@ -65,7 +63,7 @@ func (d *decoder) serverHello() ServerHello {
 	h.Members = d.memberInfos()
 	h.Epoch, h.History = d.epochOrNone("epoch"), d.history()
 	h.Isolated = d.bool("isolated")
-	h.Slowness = d.delay("slowness")
+	h.Slowness = d.duration("slowness")
 	d.skip(extra)
 	return h
 }

@@ -19,10 +19,10 @@ var clientHelloCodec = codec[ClientHello]{
 		{"named", ClientHello{Cluster: clusterID, FormatMin: 1, FormatMax: 3, Name: strings.Repeat("n", NameMax)}},
 	},
 	generate: func(t *rapid.T) ClientHello {
-		least := uint32(drawNumber(t, 1, math.MaxUint32))
+		minimum := uint32(drawNumber(t, 1, math.MaxUint32))
 		return ClientHello{
-			Cluster: drawCluster(t), FormatMin: least,
-			FormatMax: uint32(drawNumber(t, uint64(least), math.MaxUint32)), Name: drawString(t),
+			Cluster: drawCluster(t), FormatMin: minimum,
+			FormatMax: uint32(drawNumber(t, uint64(minimum), math.MaxUint32)), Name: drawString(t),
 		}
 	},
 	encode: func(dst []byte, h ClientHello) []byte { return AppendClientHello(dst, &h) },

@@ -39,7 +39,7 @@ func (m *Member) info(role MemberRole) MemberInfo {
 	return MemberInfo{Replica: m.Replica, Endpoint: m.Addr, Name: m.Name, Role: role}
 }
 
-const memberInfoMin = 4 // the array, a number and two empty strings; early versions of format 1 have no roles
+const memberInfoMinBytes = 4 // the array, a number and two empty strings; early versions of format 1 have no roles
 
 func (e *encoder) memberInfos(members []MemberInfo) {
 	e.array(len(members))
@@ -54,7 +54,7 @@ func (e *encoder) memberInfos(members []MemberInfo) {
 }
 
 func (d *decoder) memberInfos() []MemberInfo {
-	n := d.array("members", memberInfoMin, MembersMax)
+	n := d.array("members", memberInfoMinBytes, MembersMax)
 	if n == 0 {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (d *decoder) memberInfos() []MemberInfo {
 }
 
 func (d *decoder) memberInfo() MemberInfo {
-	extra := d.fields("member", 3)
+	extra := d.minFields("member", 3)
 	m := MemberInfo{
 		Replica:  d.replica("member replica"),
 		Endpoint: d.text("member endpoint", EndpointMax),

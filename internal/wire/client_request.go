@@ -5,9 +5,9 @@ import "math"
 // ClientMessageType returns the type of a message on a client's connection.
 func ClientMessageType(body []byte) (MessageType, error) {
 	return decode("client message", body, func(d *decoder) MessageType {
-		d.fields("array", 1)
+		d.minFields("array", 1)
 		t := d.uint("type", uint64(TypeClientHello), uint64(TypeClientResponse))
-		d.in.at = len(d.in.body) // the decoder of that type reads the rest
+		d.in.offset = len(d.in.body) // the decoder of that type reads the rest
 		return MessageType(t)
 	})
 }
@@ -17,14 +17,14 @@ func ClientRequestID(start []byte) (uint64, error) {
 	return decode("ClientRequest", start, func(d *decoder) uint64 {
 		d.message(TypeClientRequest, 1)
 		id := d.uint64("id")
-		d.in.at = len(d.in.body)
+		d.in.offset = len(d.in.body)
 		return id
 	})
 }
 
 // AppendClientRequest appends one request of a client.
 func AppendClientRequest(dst []byte, r *ClientRequest) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.message(TypeClientRequest, 8)
 	e.uint(r.ID)
 	e.uint(uint64(r.Kind))
@@ -34,7 +34,7 @@ func AppendClientRequest(dst []byte, r *ClientRequest) []byte {
 	e.bytes(r.Payload)
 	e.uint(uint64(r.Consistency))
 	e.bytes(r.Token)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeClientRequest decodes the output of AppendClientRequest. This version might not support the kind. In this

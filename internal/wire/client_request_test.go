@@ -38,16 +38,16 @@ var clientRequestCodec = codec[ClientRequest]{
 func TestClientRequest(t *testing.T) { clientRequestCodec.test(t) }
 
 func FuzzDecodeClientRequest(f *testing.F) {
-	f.Add([]byte(firstClientRequest))
+	f.Add([]byte(oldestClientRequest))
 	clientRequestCodec.fuzz(f)
 }
 
-// firstClientRequest is a request in the format of the first versions.
-const firstClientRequest = "\x97\x42\x07\x01\x05\xc0\x00\xc4\x01x"
+// oldestClientRequest is a request in the format of the first versions.
+const oldestClientRequest = "\x97\x42\x07\x01\x05\xc0\x00\xc4\x01x"
 
-func TestTheFirstClientRequestIsRead(t *testing.T) {
+func TestOldestClientRequestDecodes(t *testing.T) {
 	want := ClientRequest{ID: 7, Kind: RequestCommand, Timeout: 5, Payload: []byte("x")}
-	got, err := DecodeClientRequest([]byte(firstClientRequest))
+	got, err := DecodeClientRequest([]byte(oldestClientRequest))
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}

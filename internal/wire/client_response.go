@@ -8,7 +8,7 @@ import (
 
 // AppendClientResponse appends a response. Its detail must not exceed DetailMax bytes.
 func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.message(TypeClientResponse, 11)
 	e.uint(r.ID)
 	e.uint(uint64(r.Code))
@@ -21,7 +21,7 @@ func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 	e.bytes(r.Token)
 	e.uint(r.Age)
 	e.uint(uint64(r.Home))
-	return e.done()
+	return e.finish()
 }
 
 // DecodeClientResponse decodes the output of AppendClientResponse. This version might not support the code, but the

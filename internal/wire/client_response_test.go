@@ -23,7 +23,7 @@ var clientResponseCodec = codec[ClientResponse]{
 			Token: AppendReadToken(nil, &tokenCodec.samples[1].value),
 		}},
 		{"of an expired session", ClientResponse{
-			ID: 4, Code: CodeSessionExpired, Outcome: OutcomeUnknown, Replica: 2, Detail: "the session is gone",
+			ID: 4, Code: CodeSessionGone, Outcome: OutcomeUnknown, Replica: 2, Detail: "the session is gone",
 		}},
 	},
 	generate: func(t *rapid.T) ClientResponse {
@@ -42,16 +42,16 @@ var clientResponseCodec = codec[ClientResponse]{
 func TestClientResponse(t *testing.T) { clientResponseCodec.test(t) }
 
 func FuzzDecodeClientResponse(f *testing.F) {
-	f.Add([]byte(firstClientResponse))
+	f.Add([]byte(oldestClientResponse))
 	clientResponseCodec.fuzz(f)
 }
 
-// firstClientResponse is a response in the format of the first versions.
-const firstClientResponse = "\x99\x43\x07\x01\x01\xc2\x02\xc3\xc4\x01x\xa0"
+// oldestClientResponse is a response in the format of the first versions.
+const oldestClientResponse = "\x99\x43\x07\x01\x01\xc2\x02\xc3\xc4\x01x\xa0"
 
-func TestTheFirstClientResponseIsRead(t *testing.T) {
+func TestOldestClientResponseDecodes(t *testing.T) {
 	want := ClientResponse{ID: 7, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Fast: true, Result: []byte("x")}
-	got, err := DecodeClientResponse([]byte(firstClientResponse))
+	got, err := DecodeClientResponse([]byte(oldestClientResponse))
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}

@@ -43,35 +43,35 @@ func (id SnapshotID) String() string { return fmt.Sprintf("%v/%v", id.History, i
 
 // AppendSnapshotID appends [history, instance].
 func AppendSnapshotID(dst []byte, id SnapshotID) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(2)
 	e.history(id.History)
 	e.instance(id.Instance)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeSnapshotID decodes the output of AppendSnapshotID.
 func DecodeSnapshotID(body []byte) (SnapshotID, error) {
 	return decode("SnapshotID", body, func(d *decoder) SnapshotID {
-		d.exactly("snapshot", 2)
+		d.exactFields("snapshot", 2)
 		return SnapshotID{History: d.history(), Instance: d.instance("instance")}
 	})
 }
 
 // AppendReadToken appends [history, epoch, [slots...]].
 func AppendReadToken(dst []byte, t *ReadToken) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(3)
 	e.history(t.History)
 	e.uint(uint64(t.Epoch))
 	e.dependencies(t.Deps)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeReadToken decodes the output of AppendReadToken.
 func DecodeReadToken(body []byte) (ReadToken, error) {
 	return decode("Token", body, func(d *decoder) ReadToken {
-		d.exactly("token", 3)
+		d.exactFields("token", 3)
 		return ReadToken{
 			History: d.history(), Epoch: epaxos.Epoch(d.uint("epoch", 0, math.MaxUint32)), Deps: d.dependencies("slots"),
 		}

@@ -49,7 +49,7 @@ func TestTheLargestTokenFits(t *testing.T) {
 	}
 }
 
-func TestRaiseToken(t *testing.T) {
+func TestMergeReadTokens(t *testing.T) {
 	token := func(epoch epaxos.Epoch, slots ...epaxos.Slot) ReadToken { return ReadToken{Epoch: epoch, Deps: slots} }
 	for _, c := range []struct{ a, b, want ReadToken }{
 		{ReadToken{}, token(1, 2, 3), token(1, 2, 3)},

@@ -96,12 +96,12 @@ func (t *WatchToken) Advance(e *WatchEvent, following []WatchEvent, after *Watch
 
 // RangeHash returns a checksum of a range, to ensure that a token isn't used for a different range by mistake.
 func RangeHash(from, end []byte) uint64 {
-	e := appendTo(nil)
+	e := newEncoder(nil)
 	e.array(2)
 	e.blob(string(from))
 	e.blob(string(end))
 	hash := fnv.New64a()
-	_, _ = hash.Write(e.done()) // it returns no errors
+	_, _ = hash.Write(e.finish()) // it returns no errors
 	return hash.Sum64()
 }
 
@@ -109,12 +109,12 @@ const (
 	watchRequestFields = 6
 	watchResultFields  = 5
 	watchEventFields   = 7
-	watchEventMin      = 1 + watchEventFields
+	watchEventMinBytes = 1 + watchEventFields
 )
 
 // AppendWatchRequest appends [from, end, token, state, bytes, wait].
 func AppendWatchRequest(dst []byte, r *WatchRequest) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(watchRequestFields)
 	e.bytes(r.From)
 	e.bytes(r.End)
@@ -122,13 +122,13 @@ func AppendWatchRequest(dst []byte, r *WatchRequest) []byte {
 	e.bool(r.WithState)
 	e.uint(r.BytesMax)
 	e.uint(r.Wait)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeWatchRequest decodes the output of AppendWatchRequest, except for the token.
 func DecodeWatchRequest(body []byte) (WatchRequest, error) {
 	return decode("WatchRequest", body, func(d *decoder) WatchRequest {
-		extra := d.fields("array", watchRequestFields)
+		extra := d.minFields("array", watchRequestFields)
 		r := WatchRequest{
 			From: d.bytes("from", KeyMax), End: d.bytes("end", KeyMax), Token: d.bytes("token", WatchTokenMax),
 			WithState: d.bool("state"), BytesMax: d.uint64("bytes"), Wait: d.uint64("wait"),
@@ -140,7 +140,7 @@ func DecodeWatchRequest(body []byte) (WatchRequest, error) {
 
 // AppendWatchResult appends [[events...], token, resync, current, more].
 func AppendWatchResult(dst []byte, r *WatchResult) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(watchResultFields)
 	e.array(len(r.Events))
 	for i := range r.Events {
@@ -150,7 +150,7 @@ func AppendWatchResult(dst []byte, r *WatchResult) []byte {
 	e.bool(r.Resync)
 	e.bool(r.Current)
 	e.bool(r.More)
-	return e.done()
+	return e.finish()
 }
 
 func (e *encoder) watchEvent(event *WatchEvent) {
@@ -167,9 +167,9 @@ func (e *encoder) watchEvent(event *WatchEvent) {
 // DecodeWatchResult decodes the output of AppendWatchResult.
 func DecodeWatchResult(body []byte) (WatchResult, error) {
 	return decode("WatchResult", body, func(d *decoder) WatchResult {
-		extra := d.fields("array", watchResultFields)
+		extra := d.minFields("array", watchResultFields)
 		var r WatchResult
-		if n := d.array("events", watchEventMin, WatchEventsMax); n > 0 {
+		if n := d.array("events", watchEventMinBytes, WatchEventsMax); n > 0 {
 			r.Events = make([]WatchEvent, 0, n)
 			for i := 0; i < n && d.ok(); i++ {
 				r.Events = append(r.Events, d.watchEvent())
@@ -183,7 +183,7 @@ func DecodeWatchResult(body []byte) (WatchResult, error) {
 }
 
 func (d *decoder) watchEvent() WatchEvent {
-	extra := d.fields("event", watchEventFields)
+	extra := d.minFields("event", watchEventFields)
 	event := WatchEvent{
 		Kind:     WatchKind(d.uint("kind", uint64(WatchPut), uint64(watchLast))),
 		Instance: d.instanceOrNone("instance"),
@@ -200,7 +200,7 @@ func (d *decoder) watchEvent() WatchEvent {
 // AppendWatchToken appends [history, span, epoch, columns, part or nil, cursor or nil]; see InstanceSet for the
 // columns.
 func AppendWatchToken(dst []byte, t *WatchToken) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(6)
 	e.history(t.History)
 	e.uint(t.RangeHash)
@@ -215,21 +215,21 @@ func AppendWatchToken(dst []byte, t *WatchToken) []byte {
 		e.uint(uint64(t.Partial.Index))
 	}
 	e.bytes(t.Cursor)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeWatchToken decodes the output of AppendWatchToken. Tokens might be kept for a long time by clients. Unknown
 // fields have to be rejected, because they might change the meaning of a token.
 func DecodeWatchToken(body []byte) (WatchToken, error) {
 	return decode("WatchToken", body, func(d *decoder) WatchToken {
-		d.exactly("array", 6)
+		d.exactFields("array", 6)
 		t := WatchToken{History: d.history(), RangeHash: d.uint64("span")}
 		t.Delivered.Epoch = d.epochOrNone("epoch")
 		t.Delivered.Columns = d.instanceColumns()
 		if !d.nil("part") {
-			d.exactly("part", 3)
+			d.exactFields("part", 3)
 			t.Partial = &PartialInstance{
-				Replica: d.replica("part replica"), Slot: d.setSlot("part slot", 1),
+				Replica: d.replica("part replica"), Slot: d.boundedSlot("part slot", 1),
 				Index: uint32(d.uint("part index", 0, math.MaxUint32)),
 			}
 		}

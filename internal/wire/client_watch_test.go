@@ -109,7 +109,7 @@ func FuzzDecodeWatchResult(f *testing.F)  { watchResultCodec.fuzz(f) }
 func TestWatchToken(t *testing.T)         { watchTokenCodec.test(t) }
 func FuzzDecodeWatchToken(f *testing.F)   { watchTokenCodec.fuzz(f) }
 
-func TestSpanSum(t *testing.T) {
+func TestRangeHash(t *testing.T) {
 	seen := map[uint64]string{}
 	for _, span := range [][2]string{{"", ""}, {"a", ""}, {"", "a"}, {"a", "b"}, {"ab", ""}, {"a", "\x00b"}, {"a\x00", "b"}} {
 		sum := RangeHash([]byte(span[0]), []byte(span[1]))

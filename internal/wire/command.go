@@ -5,8 +5,8 @@ import "github.com/epaxos/epaxos/epaxos"
 // Commands and everything in them have a fixed number of fields: see Compatibility in the package comment.
 
 const (
-	requestMin = 5 // the array, no session, a number, no payload, no user
-	accessMin  = 6 // the array, mode, space, an empty key in two bytes, no end
+	requestMinBytes = 5 // the array, no session, a number, no payload, no user
+	accessMinBytes  = 6 // the array, mode, space, an empty key in two bytes, no end
 )
 
 // command encodes [[request...], [access...]], or nil if the command is unknown.
@@ -26,18 +26,18 @@ func (e *encoder) command(c *epaxos.Command) {
 	}
 }
 
-// single contains a command with one request and one key in a single allocation, since this is the usual case.
-type single struct {
+// singleKeyCommand contains a command with one request and one key in a single allocation, since this is the usual case.
+type singleKeyCommand struct {
 	command   epaxos.Command
 	requests  [1]epaxos.Request
 	footprint [1]epaxos.Access
 }
 
 func (d *decoder) command(field string) *epaxos.Command {
-	s := &single{}
+	s := &singleKeyCommand{}
 	c := &s.command
-	d.exactly(field, 2)
-	switch n := d.array(field, requestMin, RequestsMax); n {
+	d.exactFields(field, 2)
+	switch n := d.array(field, requestMinBytes, RequestsMax); n {
 	case 0:
 	case 1:
 		c.Requests = s.requests[:]
@@ -45,7 +45,7 @@ func (d *decoder) command(field string) *epaxos.Command {
 		c.Requests = make([]epaxos.Request, n)
 	}
 	d.requests(field, c.Requests)
-	switch n := d.array(field, accessMin, FootprintMax); n {
+	switch n := d.array(field, accessMinBytes, FootprintMax); n {
 	case 0:
 	case 1:
 		c.Footprint = s.footprint[:]
@@ -67,7 +67,7 @@ func (d *decoder) commandOrNone(field string) *epaxos.Command {
 
 // request encodes [session, number, payload, user]. Issued and Budget follow unless they are 0.
 func (e *encoder) request(r *epaxos.Request) {
-	e.array(4 + present(r.Issued, r.Budget))
+	e.array(4 + trailingCount(r.Issued, r.Budget))
 	e.sessionID(&r.Session)
 	e.uint(r.Number)
 	e.bytes(r.Payload)
@@ -80,11 +80,11 @@ func (e *encoder) request(r *epaxos.Request) {
 func (d *decoder) requests(field string, requests []epaxos.Request) {
 	size := 0
 	for i := 0; i < len(requests) && d.ok(); i++ {
-		extra := d.fields(field, 4)
+		extra := d.minFields(field, 4)
 		requests[i] = epaxos.Request{
 			Session: d.sessionIDOrNone(field),
 			Number:  d.uint64(field),
-			Payload: d.view(field, PeerFrameMax),
+			Payload: d.bytesNoCopy(field, PeerFrameMax),
 			User:    d.userName(field),
 		}
 		d.trailing(field, extra, &requests[i].Issued, &requests[i].Budget)
@@ -118,7 +118,7 @@ func (e *encoder) access(a *epaxos.Access) {
 }
 
 func (d *decoder) access(field string) epaxos.Access {
-	d.exactly(field, 4)
+	d.exactFields(field, 4)
 	a := epaxos.Access{
 		Mode:  epaxos.Mode(d.uint(field, uint64(epaxos.Read), uint64(epaxos.Everything))),
 		Space: epaxos.Space(d.uint(field, uint64(epaxos.SpaceState), uint64(epaxos.SpaceTimers))),
@@ -146,9 +146,9 @@ func (e *encoder) value(v epaxos.Value) {
 }
 
 // value decodes a value. Kinds above most are rejected, because only NoOp and Full are allowed in some messages.
-func (d *decoder) value(field string, most epaxos.ValueKind) epaxos.Value {
+func (d *decoder) value(field string, limit epaxos.ValueKind) epaxos.Value {
 	fields := d.array(field, 1, 2)
-	v := epaxos.Value{Kind: epaxos.ValueKind(d.uint(field, uint64(epaxos.NoOp), uint64(most)))}
+	v := epaxos.Value{Kind: epaxos.ValueKind(d.uint(field, uint64(epaxos.NoOp), uint64(limit)))}
 	switch {
 	case !d.ok():
 	case v.Kind == epaxos.Full && fields == 2:
@@ -159,9 +159,9 @@ func (d *decoder) value(field string, most epaxos.ValueKind) epaxos.Value {
 	return v
 }
 
-func (d *decoder) valueOrNone(field string, most epaxos.ValueKind) epaxos.Value {
+func (d *decoder) valueOrNone(field string, limit epaxos.ValueKind) epaxos.Value {
 	if d.nil(field) {
 		return epaxos.Value{}
 	}
-	return d.value(field, most)
+	return d.value(field, limit)
 }

@@ -67,7 +67,7 @@ func (c *Control) Footprint() epaxos.Footprint {
 // AppendControl appends [kind, members or nil], or for a snapshot [kind, ttl], for a raise [kind, floor], for a
 // collection [kind, [floor, from, end]], for a user [kind, user or nil], and for an expiry [kind, [timer...]].
 func AppendControl(dst []byte, c *Control) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(2)
 	e.uint(uint64(c.Kind))
 	switch {
@@ -92,14 +92,14 @@ func AppendControl(dst []byte, c *Control) []byte {
 	default:
 		e.members(c.Members)
 	}
-	return e.done()
+	return e.finish()
 }
 
 // DecodeControl decodes the output of AppendControl. The members are not validated.
 func DecodeControl(body []byte) (Control, error) { return decode("Control", body, (*decoder).control) }
 
 func (d *decoder) control() Control {
-	d.exactly("array", 2)
+	d.exactFields("array", 2)
 	c := Control{Kind: ControlKind(d.uint("kind", uint64(ControlReconfigure), uint64(ControlExpire)))}
 	switch c.Kind {
 	case ControlSnapshot:
@@ -109,7 +109,7 @@ func (d *decoder) control() Control {
 		c.Floor = d.bytes("floor", FloorMax)
 		return c
 	case ControlCollectTombstones:
-		d.exactly("collection", 3)
+		d.exactFields("collection", 3)
 		c.Floor, c.From, c.End = d.bytes("floor", FloorMax), d.bytes("from", KeyMax+1), d.bytes("end", KeyMax+1)
 		return c
 	case ControlExpire:
@@ -146,17 +146,17 @@ type ControlResult struct {
 
 // AppendControlResult appends [refused, members].
 func AppendControlResult(dst []byte, r *ControlResult) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(2)
 	e.text(r.Refused)
 	e.members(&r.Members)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeControlResult decodes the output of AppendControlResult.
 func DecodeControlResult(body []byte) (ControlResult, error) {
 	return decode("ControlResult", body, func(d *decoder) ControlResult {
-		d.exactly("array", 2)
+		d.exactFields("array", 2)
 		return ControlResult{Refused: d.text("refused", DetailMax), Members: d.members()}
 	})
 }

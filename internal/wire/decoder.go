@@ -23,57 +23,57 @@ const skipDepthMax = 16
 // read all fields of a message and then check for an error once. Loops over an array will also end, because its
 // length is zero.
 type decoder struct {
-	pack *msgpack.Decoder
-	in   input
-	what string // name of the message, for errors
-	err  error
+	msgpack     *msgpack.Decoder
+	in          sliceReader
+	messageName string // name of the message, for errors
+	err         error
 
 	chunk epaxos.Dependencies // shared memory for vectors; we never reuse a part that we have returned
 }
 
-// input implements io.Reader and io.ByteScanner, to avoid that the msgpack library adds another buffer.
-type input struct {
-	body []byte
-	at   int
+// sliceReader implements io.Reader and io.ByteScanner, to avoid that the msgpack library adds another buffer.
+type sliceReader struct {
+	body   []byte
+	offset int
 }
 
-func (in *input) Read(p []byte) (int, error) {
-	if in.at >= len(in.body) {
+func (in *sliceReader) Read(p []byte) (int, error) {
+	if in.offset >= len(in.body) {
 		return 0, io.EOF
 	}
-	n := copy(p, in.body[in.at:])
-	in.at += n
+	n := copy(p, in.body[in.offset:])
+	in.offset += n
 	return n, nil
 }
 
-func (in *input) ReadByte() (byte, error) {
-	if in.at >= len(in.body) {
+func (in *sliceReader) ReadByte() (byte, error) {
+	if in.offset >= len(in.body) {
 		return 0, io.EOF
 	}
-	in.at++
-	return in.body[in.at-1], nil
+	in.offset++
+	return in.body[in.offset-1], nil
 }
 
 // UnreadByte is required for io.ByteScanner.
-func (in *input) UnreadByte() error {
-	in.at--
+func (in *sliceReader) UnreadByte() error {
+	in.offset--
 	return nil
 }
 
 var decoders = sync.Pool{New: func() any {
 	d := &decoder{}
-	d.pack = msgpack.NewDecoder(&d.in)
+	d.msgpack = msgpack.NewDecoder(&d.in)
 	return d
 }}
 
 // decode decodes a single value. It returns an error if more bytes follow.
-func decode[T any](what string, body []byte, read func(*decoder) T) (T, error) {
+func decode[T any](messageName string, body []byte, read func(*decoder) T) (T, error) {
 	d := decoders.Get().(*decoder)
-	d.what, d.in = what, input{body: body}
+	d.messageName, d.in = messageName, sliceReader{body: body}
 	value := read(d)
-	d.end()
+	d.expectEnd()
 	err := d.err
-	d.in, d.err = input{}, nil
+	d.in, d.err = sliceReader{}, nil
 	decoders.Put(d)
 	if err != nil {
 		var zero T
@@ -82,27 +82,27 @@ func decode[T any](what string, body []byte, read func(*decoder) T) (T, error) {
 	return value, nil
 }
 
-func (d *decoder) ok() bool  { return d.err == nil }
-func (d *decoder) left() int { return len(d.in.body) - d.in.at }
+func (d *decoder) ok() bool       { return d.err == nil }
+func (d *decoder) remaining() int { return len(d.in.body) - d.in.offset }
 
 // fail sets the error, unless there is one already.
-func (d *decoder) fail(field, why string, args ...any) {
+func (d *decoder) fail(field, format string, args ...any) {
 	if d.err == nil {
 		d.err = fmt.Errorf("%w %s: %s, before byte %d of %d: %s",
-			ErrMalformed, d.what, field, d.in.at, len(d.in.body), fmt.Sprintf(why, args...))
+			ErrMalformed, d.messageName, field, d.in.offset, len(d.in.body), fmt.Sprintf(format, args...))
 	}
 }
 
-func (d *decoder) end() {
-	if d.left() > 0 {
-		d.fail("end", "%d unexpected bytes at the end", d.left())
+func (d *decoder) expectEnd() {
+	if d.remaining() > 0 {
+		d.fail("end", "%d unexpected bytes at the end", d.remaining())
 	}
 }
 
 // peek returns the next code. It returns false at the end of the input and after an error.
 func (d *decoder) peek(field string) (byte, bool) {
-	if d.err == nil && d.in.at < len(d.in.body) {
-		return d.in.body[d.in.at], true
+	if d.err == nil && d.in.offset < len(d.in.body) {
+		return d.in.body[d.in.offset], true
 	}
 	d.fail(field, "the input ends")
 	return 0, false
@@ -114,13 +114,13 @@ func (d *decoder) nil(field string) bool {
 	if !ok || code != msgpcode.Nil {
 		return false
 	}
-	d.in.at++
+	d.in.offset++
 	return true
 }
 
 // array reads the header of an array. It checks that the rest of the input is long enough for all elements, which
 // need at least elementMin bytes each. After that, it is safe to allocate memory for them.
-func (d *decoder) array(field string, elementMin, most int) int {
+func (d *decoder) array(field string, elementMin, limit int) int {
 	code, ok := d.peek(field)
 	if !ok {
 		return 0
@@ -129,25 +129,25 @@ func (d *decoder) array(field string, elementMin, most int) int {
 	var err error
 	if msgpcode.IsFixedArray(code) { // fast path, see uint
 		n = int(code & msgpcode.FixedArrayMask)
-		d.in.at++
+		d.in.offset++
 	} else {
-		n, err = d.pack.DecodeArrayLen()
+		n, err = d.msgpack.DecodeArrayLen()
 	}
 	switch {
 	case err != nil || n < 0:
 		d.fail(field, "code 0x%02x is not a complete array", code)
-	case n > d.left()/elementMin:
-		d.fail(field, "%d elements cannot fit into the remaining %d bytes", n, d.left())
-	case n > most:
-		d.fail(field, "%d elements, at most %d", n, most)
+	case n > d.remaining()/elementMin:
+		d.fail(field, "%d elements cannot fit into the remaining %d bytes", n, d.remaining())
+	case n > limit:
+		d.fail(field, "%d elements, at most %d", n, limit)
 	default:
 		return n
 	}
 	return 0
 }
 
-// fields reads the header of an array with at least n fields, and returns the number of additional ones.
-func (d *decoder) fields(field string, n int) (extra int) {
+// minFields reads the header of an array with at least n fields, and returns the number of additional ones.
+func (d *decoder) minFields(field string, n int) (extra int) {
 	got := d.array(field, 1, math.MaxInt)
 	if got < n {
 		d.fail(field, "%d fields, at least %d", got, n)
@@ -167,15 +167,15 @@ func (d *decoder) trailing(field string, n int, values ...*uint64) {
 	}
 }
 
-// exactly reads the header of an array with exactly n fields.
-func (d *decoder) exactly(field string, n int) {
+// exactFields reads the header of an array with exactly n fields.
+func (d *decoder) exactFields(field string, n int) {
 	if got := d.array(field, 1, math.MaxInt); got != n {
 		d.fail(field, "%d fields instead of %d", got, n)
 	}
 }
 
 // uint reads a number between least and most.
-func (d *decoder) uint(field string, least, most uint64) uint64 {
+func (d *decoder) uint(field string, minimum, limit uint64) uint64 {
 	code, ok := d.peek(field)
 	if !ok {
 		return 0
@@ -184,9 +184,9 @@ func (d *decoder) uint(field string, least, most uint64) uint64 {
 	var err error
 	if code <= msgpcode.PosFixedNumHigh { // fast path: small numbers are part of the code
 		n = uint64(code)
-		d.in.at++
+		d.in.offset++
 	} else {
-		n, err = d.pack.DecodeUint64()
+		n, err = d.msgpack.DecodeUint64()
 	}
 	switch {
 	case err != nil || code == msgpcode.Nil:
@@ -194,8 +194,8 @@ func (d *decoder) uint(field string, least, most uint64) uint64 {
 	// -1 would be converted to 2^64-1 by the library, without an error.
 	case n > math.MaxInt64 && code != msgpcode.Uint64:
 		d.fail(field, "%d is negative", int64(n))
-	case n < least || n > most:
-		d.fail(field, "%d is not between %d and %d", n, least, most)
+	case n < minimum || n > limit:
+		d.fail(field, "%d is not between %d and %d", n, minimum, limit)
 	default:
 		return n
 	}
@@ -209,7 +209,7 @@ func (d *decoder) int64(field string) int64 {
 	if !ok {
 		return 0
 	}
-	n, err := d.pack.DecodeInt64()
+	n, err := d.msgpack.DecodeInt64()
 	switch {
 	case err != nil || code == msgpcode.Nil:
 		d.fail(field, "code 0x%02x is not an integer", code)
@@ -231,36 +231,36 @@ func (d *decoder) bool(field string) bool {
 		d.fail(field, "code 0x%02x is neither true nor false", code)
 		return false
 	}
-	b, _ := d.pack.DecodeBool()
+	b, _ := d.msgpack.DecodeBool()
 	return b
 }
 
-// view reads a byte string or text with a length of up to most bytes. The result is nil or a part of the input, which
+// bytesNoCopy reads a byte string or text with a length of up to most bytes. The result is nil or a part of the input, which
 // the caller has to copy.
-func (d *decoder) view(field string, most int) []byte {
+func (d *decoder) bytesNoCopy(field string, limit int) []byte {
 	code, ok := d.peek(field)
 	if !ok || d.nil(field) {
 		return nil
 	}
-	n, err := d.pack.DecodeBytesLen()
+	n, err := d.msgpack.DecodeBytesLen()
 	switch {
 	case err != nil || n < 0:
 		d.fail(field, "code 0x%02x is not a complete byte string", code)
-	case n > d.left():
-		d.fail(field, "%d bytes cannot fit into the remaining %d", n, d.left())
-	case n > most:
-		d.fail(field, "%d bytes, at most %d", n, most)
+	case n > d.remaining():
+		d.fail(field, "%d bytes cannot fit into the remaining %d", n, d.remaining())
+	case n > limit:
+		d.fail(field, "%d bytes, at most %d", n, limit)
 	default:
-		from := d.in.at
-		d.in.at += n
-		return d.in.body[from:d.in.at:d.in.at]
+		from := d.in.offset
+		d.in.offset += n
+		return d.in.body[from:d.in.offset:d.in.offset]
 	}
 	return nil
 }
 
 // bytes reads a byte string into new memory. It preserves the difference between nil and empty.
-func (d *decoder) bytes(field string, most int) []byte {
-	b := d.view(field, most)
+func (d *decoder) bytes(field string, limit int) []byte {
+	b := d.bytesNoCopy(field, limit)
 	if b == nil {
 		return nil
 	}
@@ -268,12 +268,12 @@ func (d *decoder) bytes(field string, most int) []byte {
 }
 
 // text reads a string.
-func (d *decoder) text(field string, most int) string {
+func (d *decoder) text(field string, limit int) string {
 	code, ok := d.peek(field)
 	if ok && code == msgpcode.Nil {
 		d.fail(field, "nil instead of a string")
 	}
-	return string(d.view(field, most))
+	return string(d.bytesNoCopy(field, limit))
 }
 
 // skip skips n values. For nested values, we can't use Skip of the library, because it is recursive.
@@ -290,32 +290,32 @@ func (d *decoder) skipOne(depth int) {
 		return
 	}
 	var err error
-	inside, bytes := 0, 0 // the number of nested values, or the size of the data
+	nested, bytes := 0, 0 // the number of nested values, or the size of the data
 	switch {
 	case msgpcode.IsFixedArray(code), code == msgpcode.Array16, code == msgpcode.Array32:
-		inside, err = d.pack.DecodeArrayLen()
+		nested, err = d.msgpack.DecodeArrayLen()
 	case msgpcode.IsFixedMap(code), code == msgpcode.Map16, code == msgpcode.Map32:
-		inside, err = d.pack.DecodeMapLen()
-		inside *= 2
+		nested, err = d.msgpack.DecodeMapLen()
+		nested *= 2
 	case msgpcode.IsString(code), msgpcode.IsBin(code):
-		bytes, err = d.pack.DecodeBytesLen()
+		bytes, err = d.msgpack.DecodeBytesLen()
 	case msgpcode.IsExt(code):
-		_, bytes, err = d.pack.DecodeExtHeader()
+		_, bytes, err = d.msgpack.DecodeExtHeader()
 	default:
-		err = d.pack.Skip() // a number, a boolean or nil
+		err = d.msgpack.Skip() // a number, a boolean or nil
 	}
 	switch {
 	case err != nil:
 		d.fail(field, "code 0x%02x is not a complete value", code)
-	case max(inside, bytes) > d.left():
-		d.fail(field, "%d values and %d bytes cannot fit into the remaining %d bytes", inside, bytes, d.left())
-	case inside > 0 && depth == 0:
+	case max(nested, bytes) > d.remaining():
+		d.fail(field, "%d values and %d bytes cannot fit into the remaining %d bytes", nested, bytes, d.remaining())
+	case nested > 0 && depth == 0:
 		d.fail(field, "nested deeper than %d levels", skipDepthMax)
 	}
-	for i := 0; i < inside && d.ok(); i++ {
+	for i := 0; i < nested && d.ok(); i++ {
 		d.skipOne(depth - 1)
 	}
 	if d.ok() {
-		d.in.at += bytes
+		d.in.offset += bytes
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // Decoders should reject valid msgpack if it isn't a valid message. The error should contain the field.
-func TestRefused(t *testing.T) {
+func TestInvalidMessagesAreRejected(t *testing.T) {
 	accept := func(ballot, value string) string {
 		return "\x95\x03\x93\x01\x03\x2a" + ballot + value + "\x93\x00\x00\x00"
 	}
@@ -74,7 +74,7 @@ func TestRefused(t *testing.T) {
 }
 
 // Decoders should reject invalid hellos of clients and replicas.
-func TestRefusedHello(t *testing.T) {
+func TestInvalidHellosAreRejected(t *testing.T) {
 	hello := helloCodec.samples[0].value
 	noReplica, noFormat, noRange := hello, hello, hello
 	noReplica.Replica, noFormat.FormatMin, noRange.FormatMin = 0, 0, 2
@@ -99,7 +99,7 @@ func TestRefusedHello(t *testing.T) {
 
 // Decoders should accept other encodings of the same values: numbers that are longer than necessary or signed, and
 // text instead of bytes.
-func TestForeign(t *testing.T) {
+func TestNonCanonicalEncodingsAreAccepted(t *testing.T) {
 	got, err := DecodeClientRequest([]byte("\x97\x42\xcf\x00\x00\x00\x00\x00\x00\x00\x07\xd0\x01\xd1\x00\x05\xc0\xd3" +
 		"\x00\x00\x00\x00\x00\x00\x00\x09\xa2hi"))
 	if err != nil || got.ID != 7 || got.Kind != RequestCommand || got.Timeout != 5 || got.Number != 9 ||
@@ -116,7 +116,7 @@ func TestForeign(t *testing.T) {
 }
 
 // If a small input contains many elements, at most 64 times its size should be required in memory.
-func TestDense(t *testing.T) {
+func TestDenseInputNeedsBoundedMemory(t *testing.T) {
 	const bytesMax = 128 << 10
 	dense := func(before, element string, size int) []byte {
 		n := (size - len(before) - 5) / len(element)
@@ -128,19 +128,19 @@ func TestDense(t *testing.T) {
 		"\x92\x0d\x90", "\x97\x0e\x01\xc0\xc0\xc0\xc0\x00", "\x93\x04\x93\x01\x01\x01\xc0",
 		"\x95\x01\x93\x01\x01\x01\x92\x90\x90\xc0\xc0",
 	} {
-		frameCodec.acceptsCheaply(t, append([]byte{0x92, 0x09, 0x00}, strings.Repeat(element, bytesMax/len(element))...))
+		frameCodec.checkAccepted(t, append([]byte{0x92, 0x09, 0x00}, strings.Repeat(element, bytesMax/len(element))...))
 	}
-	frameCodec.acceptsCheaply(t, dense("\x92\x09\x00\x92\x0d", "\x93\x01\x01\x01", bytesMax))
+	frameCodec.checkAccepted(t, dense("\x92\x09\x00\x92\x0d", "\x93\x01\x01\x01", bytesMax))
 	record := "\x98\x93\x01\x01\x01\x00\xc0\xc0\xc2\xc0\xc0\xc0"
-	groupCodec.acceptsCheaply(t, append(dense("\x95", record, bytesMax), 0x90, 0x90, 0xc0, 0xc0))
-	groupCodec.acceptsCheaply(t, append(dense("\x95\x90", "\x93\x01\x01\x01", bytesMax), 0x90, 0xc0, 0xc0))
-	groupCodec.acceptsCheaply(t, append(dense("\x95\x90\x90", "\x94\x01\x00\x00\x00", bytesMax), 0xc0, 0xc0))
-	opCodec.acceptsCheaply(t, append(dense("\x94\x06\x90", "\x92\x01\xc0", 390), 0x90))
-	resultCodec.acceptsCheaply(t, dense("\x96\x01\xc2\xc0\x00\xc2", "\x96\x01\xc2\xc0\x00\xc2\x90", 900))
+	groupCodec.checkAccepted(t, append(dense("\x95", record, bytesMax), 0x90, 0x90, 0xc0, 0xc0))
+	groupCodec.checkAccepted(t, append(dense("\x95\x90", "\x93\x01\x01\x01", bytesMax), 0x90, 0xc0, 0xc0))
+	groupCodec.checkAccepted(t, append(dense("\x95\x90\x90", "\x94\x01\x00\x00\x00", bytesMax), 0xc0, 0xc0))
+	opCodec.checkAccepted(t, append(dense("\x94\x06\x90", "\x92\x01\xc0", 390), 0x90))
+	resultCodec.checkAccepted(t, dense("\x96\x01\xc2\xc0\x00\xc2", "\x96\x01\xc2\xc0\x00\xc2\x90", 900))
 }
 
 // It should be possible to use encoders and decoders in many goroutines at the same time, even if some of them fail.
-func TestPooled(t *testing.T) {
+func TestCodecsAreSafeForConcurrentUse(t *testing.T) {
 	body := frameCodec.encode(nil, frameCodec.samples[1].value)
 	var all sync.WaitGroup
 	for range 8 {

@@ -8,7 +8,7 @@ const (
 	// TimersMax is the number of timers in one ControlExpire.
 	TimersMax = 256
 
-	timerMin = 5 // the array, a key and three numbers
+	timerMinBytes = 5 // the array, a key and three numbers
 )
 
 // Expiry specifies when a key should be deleted. The zero value means never.
@@ -32,9 +32,9 @@ func (t *Timer) SameExpiry(other *Timer) bool { return t.Stamp == other.Stamp &&
 
 // AppendTimer appends [key, stamp, ttl, left].
 func AppendTimer(dst []byte, t *Timer) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.timer(t)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeTimer decodes the output of AppendTimer.
@@ -49,15 +49,15 @@ func (e *encoder) timer(t *Timer) {
 }
 
 func (d *decoder) timer() Timer {
-	d.exactly("timer", 4)
+	d.exactFields("timer", 4)
 	return Timer{
-		Key: string(d.view("key", CommandMax)), Stamp: d.uint64("stamp"),
+		Key: string(d.bytesNoCopy("key", CommandMax)), Stamp: d.uint64("stamp"),
 		TTL: d.uint("ttl", 1, TTLMax), Remaining: d.uint("left", 0, TTLMax),
 	}
 }
 
 func (d *decoder) timers() (timers []Timer) {
-	for n := d.array("timers", timerMin, TimersMax); n > 0 && d.ok(); n-- {
+	for n := d.array("timers", timerMinBytes, TimersMax); n > 0 && d.ok(); n-- {
 		timers = append(timers, d.timer())
 	}
 	return timers
@@ -72,6 +72,6 @@ func (e *encoder) expiry(x *Expiry) {
 }
 
 func (d *decoder) expiry() Expiry {
-	d.exactly("expiry", 3)
+	d.exactFields("expiry", 3)
 	return Expiry{TTL: d.uint("ttl", 0, TTLMax), At: d.uint("expires at", 0, math.MaxInt64), Keep: d.bool("keep ttl")}
 }

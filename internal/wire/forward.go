@@ -39,25 +39,25 @@ func (d *decoder) senders(field string) []epaxos.ReplicaID {
 	return ids
 }
 
-// trips encodes round-trip times in microseconds, or nil if they are unknown.
-func (e *encoder) trips(trips []time.Duration) {
+// roundTrips encodes round-trip times in microseconds, or nil if they are unknown.
+func (e *encoder) roundTrips(trips []time.Duration) {
 	if len(trips) == 0 {
 		e.nil()
 		return
 	}
 	e.array(len(trips))
 	for _, t := range trips {
-		e.delay(t)
+		e.duration(t)
 	}
 }
 
-func (d *decoder) trips(field string) []time.Duration {
+func (d *decoder) roundTrips(field string) []time.Duration {
 	if d.nil(field) {
 		return nil
 	}
 	var trips []time.Duration
 	for range d.array(field, 1, epaxos.VotersMax) {
-		trips = append(trips, d.delay(field))
+		trips = append(trips, d.duration(field))
 	}
 	return trips
 }

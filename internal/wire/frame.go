@@ -5,10 +5,10 @@ import "github.com/epaxos/epaxos/epaxos"
 // AppendFrameHeader appends the header of a frame between replicas. Messages should follow it, see AppendMessage. The
 // frame must not exceed PeerFrameMax bytes.
 func AppendFrameHeader(dst []byte, h FrameHeader) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(positionFields)
 	e.position(Position(h))
-	return e.done()
+	return e.finish()
 }
 
 // DecodeFrame decodes the body of a frame between replicas. If one message is malformed, the whole frame is rejected,
@@ -23,19 +23,19 @@ type frame struct {
 	messages []epaxos.Message
 }
 
-// messageUsual is the estimated size of a message, to avoid reallocations.
-const messageUsual = 48
+// typicalMessageBytes is the estimated size of a message, to avoid reallocations.
+const typicalMessageBytes = 48
 
 func (d *decoder) frame() frame {
-	extra := d.fields("header", positionFields)
+	extra := d.minFields("header", positionFields)
 	f := frame{header: FrameHeader(d.position())}
 	d.skip(extra)
-	if !d.ok() || d.left() == 0 {
+	if !d.ok() || d.remaining() == 0 {
 		return f
 	}
-	f.messages = make([]epaxos.Message, 0, 1+d.left()/messageUsual)
-	for d.ok() && d.left() > 0 {
-		f.messages = append(f.messages, d.protocol())
+	f.messages = make([]epaxos.Message, 0, 1+d.remaining()/typicalMessageBytes)
+	for d.ok() && d.remaining() > 0 {
+		f.messages = append(f.messages, d.peerMessage())
 	}
 	return f
 }

@@ -43,13 +43,13 @@ var frameCodec = codec[frame]{
 // TestFrame can't use the codec tests, because they require a single array. A frame consists of several values, and
 // is still valid without its last messages.
 func TestFrame(t *testing.T) {
-	t.Run("golden", frameCodec.golden)
-	t.Run("round trip", frameCodec.roundTrip)
-	t.Run("changed bytes", frameCodec.changedBytes)
-	t.Run("no shared memory", frameCodec.noSharedMemory)
+	t.Run("golden", frameCodec.testGolden)
+	t.Run("round trip", frameCodec.testRoundTrip)
+	t.Run("changed bytes", frameCodec.testCorruptedBytes)
+	t.Run("no shared memory", frameCodec.testNoSharedMemory)
 	t.Run("claims", func(t *testing.T) {
-		frameCodec.refusesCheaply(t, []byte{0x92, 0x09, 0x00, 0xdd, 0x01, 0x31, 0x2d, 0x00})
-		frameCodec.refusesCheaply(t, []byte{0xdd, 0x01, 0x31, 0x2d, 0x00})
+		frameCodec.checkRejected(t, []byte{0x92, 0x09, 0x00, 0xdd, 0x01, 0x31, 0x2d, 0x00})
+		frameCodec.checkRejected(t, []byte{0xdd, 0x01, 0x31, 0x2d, 0x00})
 	})
 	t.Run("nothing after an error", func(t *testing.T) {
 		body := frameCodec.encode(nil, frameCodec.samples[1].value)

@@ -12,14 +12,14 @@ import (
 // FuzzEncode generates values instead of bytes, and checks that they can be decoded.
 func FuzzEncode(f *testing.F) {
 	properties := []func(*rapid.T){
-		frameCodec.survives, groupCodec.survives, helloCodec.survives, clientHelloCodec.survives,
-		serverHelloCodec.survives, clientRequestCodec.survives, clientResponseCodec.survives,
-		opCodec.survives, resultCodec.survives,
-		tokenCodec.survives, watchRequestCodec.survives, watchResultCodec.survives, watchTokenCodec.survives,
-		noteCodec.survives,
+		frameCodec.checkRoundTrip, groupCodec.checkRoundTrip, helloCodec.checkRoundTrip, clientHelloCodec.checkRoundTrip,
+		serverHelloCodec.checkRoundTrip, clientRequestCodec.checkRoundTrip, clientResponseCodec.checkRoundTrip,
+		opCodec.checkRoundTrip, resultCodec.checkRoundTrip,
+		tokenCodec.checkRoundTrip, watchRequestCodec.checkRoundTrip, watchResultCodec.checkRoundTrip, watchTokenCodec.checkRoundTrip,
+		stagingProgressCodec.checkRoundTrip,
 	}
 	for _, c := range messageCodecs {
-		properties = append(properties, c.survives)
+		properties = append(properties, c.checkRoundTrip)
 	}
 	var zeros [64]byte // the generators need more input than a short script contains
 	for i := range properties {

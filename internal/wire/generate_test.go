@@ -11,16 +11,16 @@ import (
 // These generators only create values that decoders can return. Empty lists are nil. For byte strings and dependency
 // vectors, there is a difference between nil and empty.
 
-func genNumber(least, most uint64) *rapid.Generator[uint64] {
+func genNumber(minimum, limit uint64) *rapid.Generator[uint64] {
 	return rapid.OneOf(
-		rapid.Uint64Range(least, min(least+200, most)),
-		rapid.Uint64Range(least, most),
-		rapid.Just(most),
+		rapid.Uint64Range(minimum, min(minimum+200, limit)),
+		rapid.Uint64Range(minimum, limit),
+		rapid.Just(limit),
 	)
 }
 
-func drawNumber(t *rapid.T, least, most uint64) uint64 {
-	return genNumber(least, most).Draw(t, "number")
+func drawNumber(t *rapid.T, minimum, limit uint64) uint64 {
+	return genNumber(minimum, limit).Draw(t, "number")
 }
 
 func drawReplica(t *rapid.T) epaxos.ReplicaID {
@@ -79,9 +79,9 @@ func drawString(t *rapid.T) string {
 }
 
 // drawList draws a list with up to most elements. An empty list is nil.
-func drawList[T any](t *rapid.T, most int, element func(*rapid.T) T) []T {
+func drawList[T any](t *rapid.T, limit int, element func(*rapid.T) T) []T {
 	var list []T
-	for range rapid.IntRange(0, most).Draw(t, "elements") {
+	for range rapid.IntRange(0, limit).Draw(t, "elements") {
 		list = append(list, element(t))
 	}
 	return list
@@ -112,8 +112,8 @@ func drawCommand(t *rapid.T) *epaxos.Command {
 }
 
 // drawValue draws a value with a kind of up to most.
-func drawValue(t *rapid.T, most epaxos.ValueKind) epaxos.Value {
-	v := epaxos.Value{Kind: epaxos.ValueKind(rapid.IntRange(1, int(most)).Draw(t, "kind"))}
+func drawValue(t *rapid.T, limit epaxos.ValueKind) epaxos.Value {
+	v := epaxos.Value{Kind: epaxos.ValueKind(rapid.IntRange(1, int(limit)).Draw(t, "kind"))}
 	if v.Kind == epaxos.Full {
 		v.Command = drawCommand(t)
 	}

@@ -9,7 +9,7 @@ const (
 
 // AppendHello appends the hello of a replica.
 func AppendHello(dst []byte, h Hello) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.message(TypeHello, helloFields)
 	e.bytes(h.Cluster[:])
 	e.history(h.History)
@@ -25,7 +25,7 @@ func AppendHello(dst []byte, h Hello) []byte {
 	} else {
 		e.members(h.Members)
 	}
-	return e.done()
+	return e.finish()
 }
 
 // DecodeHello decodes the output of AppendHello. It checks that the minimum format is not above the maximum.
@@ -48,7 +48,7 @@ func (d *decoder) hello() Hello {
 		m := d.members()
 		h.Members = &m
 	}
-	d.formats(h.FormatMin, h.FormatMax)
+	d.checkFormatRange(h.FormatMin, h.FormatMax)
 	d.skip(extra)
 	return h
 }
@@ -56,13 +56,13 @@ func (d *decoder) hello() Hello {
 // message reads the header of an array with a message type and at least n fields. It returns the number of additional
 // fields.
 func (d *decoder) message(t MessageType, n int) (extra int) {
-	extra = d.fields("array", 1+n)
+	extra = d.minFields("array", 1+n)
 	d.uint("type", uint64(t), uint64(t))
 	return extra
 }
 
 func (d *decoder) cluster() (id [16]byte) {
-	if b := d.view("cluster", len(id)); copy(id[:], b) < len(id) {
+	if b := d.bytesNoCopy("cluster", len(id)); copy(id[:], b) < len(id) {
 		d.fail("cluster", "%d bytes instead of %d", len(b), len(id))
 	}
 	return id
@@ -78,8 +78,8 @@ func (d *decoder) position() Position {
 	return Position{Group: d.uint64("group"), Seal: d.uint64("seal")}
 }
 
-func (d *decoder) formats(least, most uint32) {
-	if least > most {
-		d.fail("formats", "%d to %d is not a valid range", least, most)
+func (d *decoder) checkFormatRange(minimum, limit uint32) {
+	if minimum > limit {
+		d.fail("formats", "%d to %d is not a valid range", minimum, limit)
 	}
 }

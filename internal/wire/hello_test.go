@@ -24,7 +24,7 @@ var helloCodec = codec[Hello]{
 		}},
 	},
 	generate: func(t *rapid.T) Hello {
-		least := uint32(drawNumber(t, 1, math.MaxUint32))
+		minimum := uint32(drawNumber(t, 1, math.MaxUint32))
 		var members *Members
 		if rapid.Bool().Draw(t, "has a state") {
 			m := drawMembers(t)
@@ -33,7 +33,7 @@ var helloCodec = codec[Hello]{
 		return Hello{
 			Cluster: drawCluster(t), History: drawHistory(t), Replica: epaxos.ReplicaID(drawNumber(t, 1, math.MaxUint32)),
 			Incarnation: drawNumber(t, 0, math.MaxUint64),
-			FormatMin:   least, FormatMax: uint32(drawNumber(t, uint64(least), math.MaxUint32)),
+			FormatMin:   minimum, FormatMax: uint32(drawNumber(t, uint64(minimum), math.MaxUint32)),
 			Position: drawPosition(t), PeerIncarnation: drawNumber(t, 0, math.MaxUint64), PeerPosition: drawPosition(t),
 			Members: members,
 		}

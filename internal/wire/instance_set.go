@@ -116,7 +116,7 @@ func (s *InstanceSet) Merge(other *InstanceSet) {
 	for i := range other.Columns {
 		theirs := &other.Columns[i]
 		if ours := s.column(theirs.Replica); ours != nil {
-			ours.unite(theirs)
+			ours.merge(theirs)
 			continue
 		}
 		if theirs.Prefix > 0 {
@@ -141,12 +141,12 @@ func (c *InstanceColumn) has(slot epaxos.Slot) bool {
 	if slot <= c.Prefix {
 		return true
 	}
-	at := c.reach(slot)
+	at := c.searchRun(slot)
 	return at < len(c.Above) && c.Above[at].First <= slot
 }
 
-// reach returns the index of the first run that ends at or above a slot.
-func (c *InstanceColumn) reach(slot epaxos.Slot) int {
+// searchRun returns the index of the first run that ends at or above a slot.
+func (c *InstanceColumn) searchRun(slot epaxos.Slot) int {
 	if last := len(c.Above) - 1; last < 0 || c.Above[last].Last < slot { // usually slots are added in order
 		return last + 1
 	}
@@ -162,10 +162,10 @@ func (c *InstanceColumn) add(run InstanceRun) {
 	}
 	if run.First <= c.Prefix+1 {
 		c.Prefix = run.Last
-		c.settle()
+		c.extendPrefix()
 		return
 	}
-	from := c.reach(run.First - 1)
+	from := c.searchRun(run.First - 1)
 	to := from
 	for to < len(c.Above) && c.Above[to].First <= run.Last+1 {
 		run.First, run.Last = min(run.First, c.Above[to].First), max(run.Last, c.Above[to].Last)
@@ -178,8 +178,8 @@ func (c *InstanceColumn) add(run InstanceRun) {
 	c.Above = slices.Replace(c.Above, from, to, run)
 }
 
-// settle merges the prefix with the runs that are now adjacent.
-func (c *InstanceColumn) settle() {
+// extendPrefix merges the prefix with the runs that are now adjacent.
+func (c *InstanceColumn) extendPrefix() {
 	reached := 0
 	for reached < len(c.Above) && c.Above[reached].First <= c.Prefix+1 {
 		c.Prefix = max(c.Prefix, c.Above[reached].Last)
@@ -209,8 +209,8 @@ func (c *InstanceColumn) covers(other *InstanceColumn) bool {
 	return true
 }
 
-// unite merges the runs of two columns.
-func (c *InstanceColumn) unite(other *InstanceColumn) {
+// merge merges the runs of two columns.
+func (c *InstanceColumn) merge(other *InstanceColumn) {
 	c.Prefix = max(c.Prefix, other.Prefix)
 	ours, theirs := c.Above, other.Above
 	c.Above = make([]InstanceRun, 0, len(ours)+len(theirs))
@@ -233,7 +233,7 @@ func (c *InstanceColumn) unite(other *InstanceColumn) {
 	}
 }
 
-const instanceColumnMin = 4 // the array, a number, a prefix, no runs
+const instanceColumnMinBytes = 4 // the array, a number, a prefix, no runs
 
 // instanceColumns encodes [replica, prefix, [gap, length...]] for each column. For each run, gap is the distance from
 // the end of the previous one, and length is the number of slots after the first.
@@ -255,14 +255,14 @@ func (e *encoder) instanceColumns(columns []InstanceColumn) {
 }
 
 func (d *decoder) instanceColumns() []InstanceColumn {
-	n := d.array("columns", instanceColumnMin, epaxos.VotersMax)
+	n := d.array("columns", instanceColumnMinBytes, epaxos.VotersMax)
 	if n == 0 {
 		return nil
 	}
 	columns := make([]InstanceColumn, 0, n)
 	for i := 0; i < n && d.ok(); i++ {
-		d.exactly("column", 3)
-		c := InstanceColumn{Replica: d.replica("column replica"), Prefix: d.setSlot("prefix", 0)}
+		d.exactFields("column", 3)
+		c := InstanceColumn{Replica: d.replica("column replica"), Prefix: d.boundedSlot("prefix", 0)}
 		if i > 0 && c.Replica <= columns[i-1].Replica {
 			d.fail("column replica", "%d after %d", c.Replica, columns[i-1].Replica)
 		}
@@ -282,8 +282,8 @@ func (d *decoder) runs(end epaxos.Slot) []InstanceRun {
 	}
 	runs := make([]InstanceRun, 0, n/2)
 	for i := 0; i < n/2 && d.ok(); i++ {
-		first := end + d.setSlot("gap", 2)
-		last := first + d.setSlot("length", 0)
+		first := end + d.boundedSlot("gap", 2)
+		last := first + d.boundedSlot("length", 0)
 		if first > slotMax || last > slotMax {
 			d.fail("runs", "beyond the last slot")
 		}
@@ -293,6 +293,6 @@ func (d *decoder) runs(end epaxos.Slot) []InstanceRun {
 	return runs
 }
 
-func (d *decoder) setSlot(field string, least uint64) epaxos.Slot {
-	return epaxos.Slot(d.uint(field, least, slotMax))
+func (d *decoder) boundedSlot(field string, minimum uint64) epaxos.Slot {
+	return epaxos.Slot(d.uint(field, minimum, slotMax))
 }

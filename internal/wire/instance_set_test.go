@@ -10,18 +10,18 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// plainSet is a simple model of InstanceSet.
-type plainSet struct {
+// referenceSet is a simple model of InstanceSet.
+type referenceSet struct {
 	epoch epaxos.Epoch
 	has   map[epaxos.InstanceID]bool
 }
 
-const plainSlots = 24
+const referenceSlots = 24
 
-func plainOf(s *InstanceSet) plainSet {
-	p := plainSet{epoch: s.Epoch, has: map[epaxos.InstanceID]bool{}}
+func referenceSetOf(s *InstanceSet) referenceSet {
+	p := referenceSet{epoch: s.Epoch, has: map[epaxos.InstanceID]bool{}}
 	for replica := epaxos.ReplicaID(1); replica <= 3; replica++ {
-		for slot := epaxos.Slot(1); slot <= plainSlots; slot++ {
+		for slot := epaxos.Slot(1); slot <= referenceSlots; slot++ {
 			if id := (epaxos.InstanceID{Epoch: s.Epoch, Replica: replica, Slot: slot}); s.Has(id) {
 				p.has[id] = true
 			}
@@ -30,7 +30,7 @@ func plainOf(s *InstanceSet) plainSet {
 	return p
 }
 
-func (p plainSet) covers(other plainSet) bool {
+func (p referenceSet) covers(other referenceSet) bool {
 	if other.epoch != p.epoch {
 		return other.epoch < p.epoch
 	}
@@ -42,24 +42,24 @@ func (p plainSet) covers(other plainSet) bool {
 	return true
 }
 
-func (p plainSet) unite(other plainSet) plainSet {
+func (p referenceSet) merge(other referenceSet) referenceSet {
 	switch {
 	case other.epoch > p.epoch:
 		return other
 	case other.epoch < p.epoch:
 		return p
 	}
-	both := plainSet{epoch: p.epoch, has: map[epaxos.InstanceID]bool{}}
-	for _, one := range []plainSet{p, other} {
-		for id := range one.has {
+	both := referenceSet{epoch: p.epoch, has: map[epaxos.InstanceID]bool{}}
+	for _, member := range []referenceSet{p, other} {
+		for id := range member.has {
 			both.has[id] = true
 		}
 	}
 	return both
 }
 
-// checkShape checks the invariants of columns and runs.
-func checkShape(t *rapid.T, s *InstanceSet) {
+// checkSetInvariants checks the invariants of columns and runs.
+func checkSetInvariants(t *rapid.T, s *InstanceSet) {
 	last := epaxos.ReplicaID(0)
 	for _, c := range s.Columns {
 		if c.Replica <= last {
@@ -79,41 +79,41 @@ func checkShape(t *rapid.T, s *InstanceSet) {
 func drawSmallSet(t *rapid.T) InstanceSet {
 	s := InstanceSet{Epoch: epaxos.Epoch(rapid.IntRange(1, 2).Draw(t, "epoch"))}
 	for range rapid.IntRange(0, 12).Draw(t, "runs") {
-		first := epaxos.Slot(rapid.IntRange(1, plainSlots).Draw(t, "first"))
-		last := min(plainSlots, first+epaxos.Slot(rapid.IntRange(0, 5).Draw(t, "more")))
+		first := epaxos.Slot(rapid.IntRange(1, referenceSlots).Draw(t, "first"))
+		last := min(referenceSlots, first+epaxos.Slot(rapid.IntRange(0, 5).Draw(t, "more")))
 		s.AddRange(epaxos.ReplicaID(rapid.IntRange(1, 3).Draw(t, "replica")), first, last)
-		checkShape(t, &s)
+		checkSetInvariants(t, &s)
 	}
 	return s
 }
 
-func TestInstanceSetIsASet(t *testing.T) {
+func TestInstanceSetMatchesReference(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := drawSmallSet(t), drawSmallSet(t)
-		pa, pb := plainOf(&a), plainOf(&b)
+		pa, pb := referenceSetOf(&a), referenceSetOf(&b)
 		if got, want := a.Covers(&b), pa.covers(pb); got != want {
 			t.Fatalf("%+v covers %+v: %v", a, b, got)
 		}
 		if !a.Covers(&a) {
 			t.Fatalf("%+v does not cover itself", a)
 		}
-		id := epaxos.InstanceID{Epoch: a.Epoch, Replica: 2, Slot: epaxos.Slot(rapid.IntRange(1, plainSlots).Draw(t, "slot"))}
-		one := a.Clone()
-		if isNew := one.Add(id.Replica, id.Slot); isNew == a.Has(id) {
+		id := epaxos.InstanceID{Epoch: a.Epoch, Replica: 2, Slot: epaxos.Slot(rapid.IntRange(1, referenceSlots).Draw(t, "slot"))}
+		member := a.Clone()
+		if isNew := member.Add(id.Replica, id.Slot); isNew == a.Has(id) {
 			t.Fatalf("%v is new to %+v: %v", id, a, isNew)
 		}
 		pa.has[id] = true
-		checkShape(t, &one)
-		if got := plainOf(&one); !reflect.DeepEqual(got, pa) {
-			t.Fatalf("%+v with %v is %+v", a, id, one)
+		checkSetInvariants(t, &member)
+		if got := referenceSetOf(&member); !reflect.DeepEqual(got, pa) {
+			t.Fatalf("%+v with %v is %+v", a, id, member)
 		}
-		both := one.Clone()
+		both := member.Clone()
 		both.Merge(&b)
-		checkShape(t, &both)
-		if got := plainOf(&both); !reflect.DeepEqual(got, pa.unite(pb)) {
-			t.Fatalf("%+v united with %+v is %+v", one, b, both)
+		checkSetInvariants(t, &both)
+		if got := referenceSetOf(&both); !reflect.DeepEqual(got, pa.merge(pb)) {
+			t.Fatalf("%+v united with %+v is %+v", member, b, both)
 		}
-		if got := plainOf(&one); !reflect.DeepEqual(got, pa) {
+		if got := referenceSetOf(&member); !reflect.DeepEqual(got, pa) {
 			t.Fatal("a clone shares memory")
 		}
 		prefixes := both.Prefixes()

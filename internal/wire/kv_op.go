@@ -5,8 +5,8 @@ import "math"
 // Since an operation is part of a replicated command, there must be a fixed number of fields for each kind.
 
 const (
-	opMin      = 3 // the array, the kind and one field
-	compareMin = 5 // the array, a key, target, relation and operand
+	opMinBytes      = 3 // the array, the kind and one field
+	compareMinBytes = 5 // the array, a key, target, relation and operand
 
 	compareFields = 4 // in a transaction; a range has one more
 )
@@ -17,9 +17,9 @@ const (
 // The operation is not validated here. Invalid ones, such as nested transactions, will be rejected on all replicas by
 // DecodeOp.
 func AppendOp(dst []byte, op *Op) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.op(op)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeOp decodes the output of AppendOp. Keys and values are parts of the payload.
@@ -30,7 +30,7 @@ func DecodeOp(payload []byte) (Op, error) {
 func (e *encoder) op(op *Op) {
 	switch op.Kind {
 	case OpPut, OpAppend, OpSwap:
-		e.array(3 + op.optional())
+		e.array(3 + op.optionalFields())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
 		e.bytes(op.Value)
@@ -38,7 +38,7 @@ func (e *encoder) op(op *Op) {
 	case OpRange, OpDeleteRange:
 		e.rangeOp(op)
 	case OpCompareAndSet:
-		e.array(3 + 3*len(op.Compares) + op.optional())
+		e.array(3 + 3*len(op.Compares) + op.optionalFields())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
 		e.bytes(op.Value)
@@ -47,7 +47,7 @@ func (e *encoder) op(op *Op) {
 		}
 		e.optional(op)
 	case OpIncrement, OpAdd:
-		e.array(3 + op.optional())
+		e.array(3 + op.optionalFields())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
 		e.int(op.Delta)
@@ -62,15 +62,15 @@ func (e *encoder) op(op *Op) {
 		e.ops(op.Then)
 		e.ops(op.Else)
 	default:
-		e.array(2 + op.optional())
+		e.array(2 + op.optionalFields())
 		e.uint(uint64(op.Kind))
 		e.bytes(op.Key)
 		e.optional(op)
 	}
 }
 
-// optional returns the number of optional fields: the lease, the expiry and NoValue, up to the last one that is set.
-func (op *Op) optional() int {
+// optionalFields returns the number of optional fields: the lease, the expiry and NoValue, up to the last one that is set.
+func (op *Op) optionalFields() int {
 	switch {
 	case op.NoValue:
 		return 3
@@ -84,7 +84,7 @@ func (op *Op) optional() int {
 }
 
 func (e *encoder) optional(op *Op) {
-	fields := op.optional()
+	fields := op.optionalFields()
 	if fields > 0 {
 		e.sessionID(&op.Lease)
 	}
@@ -128,15 +128,15 @@ func (e *encoder) compare(c *Compare) {
 	}
 }
 
-// counts reports whether the operand is Version.
-func (t CompareTarget) counts() bool { return t == CompareVersion || t == CompareCount }
+// usesVersion reports whether the operand is Version.
+func (t CompareTarget) usesVersion() bool { return t == CompareVersion || t == CompareCount }
 
 // condition encodes the fields of a comparison after its key.
 func (e *encoder) condition(c *Compare) {
 	e.uint(uint64(c.Target))
 	e.uint(uint64(c.Relation))
 	switch {
-	case c.Target.counts():
+	case c.Target.usesVersion():
 		e.uint(c.Version)
 	case c.Target == CompareNumber:
 		e.int(c.Number)
@@ -167,17 +167,17 @@ func (d *decoder) op(txn bool) Op {
 		op.Compares, op.Then, op.Else = d.compares(), d.ops("then"), d.ops("else")
 		return op
 	}
-	op.Key = d.view("key", KeyMax)
+	op.Key = d.bytesNoCopy("key", KeyMax)
 	switch op.Kind {
 	case OpPut, OpAppend, OpSwap:
-		op.Value = d.view("value", ValueMax)
+		op.Value = d.bytesNoCopy("value", ValueMax)
 	case OpCompareAndSet:
-		op.Value = d.view("value", ValueMax)
+		op.Value = d.bytesNoCopy("value", ValueMax)
 		op.Compares = []Compare{d.condition(op.Key, CompareVersion)}
 	case OpIncrement, OpAdd:
 		op.Delta = d.int64("delta")
 	case OpRange, OpDeleteRange:
-		op.End, op.Limit = d.view("end", KeyMax), d.uint64("limit")
+		op.End, op.Limit = d.bytesNoCopy("end", KeyMax), d.uint64("limit")
 		if op.Kind == OpRange {
 			op.Options = RangeOptions(d.uint("options", 0, uint64(RangeCount)))
 		}
@@ -202,7 +202,7 @@ var opFields = [OpLast + 1]int{
 }
 
 func (d *decoder) ops(field string) []Op {
-	n := d.array(field, opMin, OpsMax)
+	n := d.array(field, opMinBytes, OpsMax)
 	if n == 0 {
 		return nil
 	}
@@ -214,7 +214,7 @@ func (d *decoder) ops(field string) []Op {
 }
 
 func (d *decoder) compares() []Compare {
-	n := d.array("compares", compareMin, OpsMax)
+	n := d.array("compares", compareMinBytes, OpsMax)
 	if n == 0 {
 		return nil
 	}
@@ -227,11 +227,11 @@ func (d *decoder) compares() []Compare {
 
 func (d *decoder) compare() Compare {
 	fields := d.array("compare", 1, math.MaxInt)
-	c := d.condition(d.view("compare key", KeyMax), CompareNumber)
+	c := d.condition(d.bytesNoCopy("compare key", KeyMax), CompareNumber)
 	known := compareFields
 	if c.Target == CompareCount {
 		known++
-		c.End = d.view("compare end", KeyMax)
+		c.End = d.bytesNoCopy("compare end", KeyMax)
 	}
 	if d.ok() && fields != known {
 		d.fail("compare", "%d fields instead of %d", fields, known)
@@ -247,12 +247,12 @@ func (d *decoder) condition(key []byte, last CompareTarget) Compare {
 		Relation: CompareRelation(d.uint("compare relation", uint64(Equal), uint64(GreaterOrEqual))),
 	}
 	switch {
-	case c.Target.counts():
+	case c.Target.usesVersion():
 		c.Version = d.uint64("compare version")
 	case c.Target == CompareNumber:
 		c.Number = d.int64("compare number")
 	default:
-		c.Value = d.view("compare value", ValueMax)
+		c.Value = d.bytesNoCopy("compare value", ValueMax)
 	}
 	return c
 }

@@ -88,8 +88,8 @@ func drawOp(t *rapid.T, txn bool) Op {
 	}
 	if op.Kind == OpTxn {
 		op.Compares = drawList(t, 4, drawTxnCompare)
-		inside := func(t *rapid.T) Op { return drawOp(t, false) }
-		op.Then, op.Else = drawList(t, 4, inside), drawList(t, 4, inside)
+		nested := func(t *rapid.T) Op { return drawOp(t, false) }
+		op.Then, op.Else = drawList(t, 4, nested), drawList(t, 4, nested)
 		return op
 	}
 	op.Key = drawBytes(t)
@@ -198,10 +198,10 @@ func TestOpLimits(t *testing.T) {
 	}
 }
 
-func repeat[T any](one T, n int) []T {
+func repeat[T any](member T, n int) []T {
 	all := make([]T, n)
 	for i := range all {
-		all[i] = one
+		all[i] = member
 	}
 	return all
 }

@@ -6,19 +6,19 @@ import (
 )
 
 const (
-	resultFields = 6
-	resultMin    = 1 + resultFields
-	rangedFields = resultFields + 3 // with pairs, count and next
-	leasedFields = rangedFields + 2 // with a lease and an expiry
-	pairFields   = 3
-	pairMin      = 1 + pairFields
+	resultFields   = 6
+	resultMinBytes = 1 + resultFields
+	rangedFields   = resultFields + 3 // with pairs, count and next
+	leasedFields   = rangedFields + 2 // with a lease and an expiry
+	pairFields     = 3
+	pairMinBytes   = 1 + pairFields
 )
 
 // AppendResult appends the result of an operation. The last fields are omitted if they are not needed.
 func AppendResult(dst []byte, r *Result) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.result(r)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeResult decodes the output of AppendResult. Values share one copy of b.
@@ -66,19 +66,19 @@ func (e *encoder) result(r *Result) {
 
 // result decodes a result. Only a transaction contains other results.
 func (d *decoder) result(txn bool) Result {
-	extra := d.fields("result", resultFields)
+	extra := d.minFields("result", resultFields)
 	r := Result{
 		Status:    OpStatus(d.uint("status", uint64(OpOK), uint64(statusLast))),
 		Found:     d.bool("found"),
-		Value:     d.view("value", ValueMax),
+		Value:     d.bytesNoCopy("value", ValueMax),
 		Version:   d.uint64("version"),
 		Succeeded: d.bool("succeeded"),
 	}
-	inside := OpsMax
+	nested := OpsMax
 	if !txn {
-		inside = 0
+		nested = 0
 	}
-	if n := d.array("results", resultMin, inside); n > 0 {
+	if n := d.array("results", resultMinBytes, nested); n > 0 {
 		r.Results = make([]Result, 0, n)
 		for i := 0; i < n && d.ok(); i++ {
 			r.Results = append(r.Results, d.result(false))
@@ -86,7 +86,7 @@ func (d *decoder) result(txn bool) Result {
 	}
 	if extra >= rangedFields-resultFields {
 		extra -= rangedFields - resultFields
-		r.Pairs, r.Count, r.Next = d.pairs(), d.uint64("count"), d.view("next", KeyMax)
+		r.Pairs, r.Count, r.Next = d.pairs(), d.uint64("count"), d.bytesNoCopy("next", KeyMax)
 		if extra > 0 {
 			extra--
 			r.Lease = d.sessionIDOrNone("lease")
@@ -101,15 +101,15 @@ func (d *decoder) result(txn bool) Result {
 }
 
 func (d *decoder) pairs() []Pair {
-	n := d.array("pairs", pairMin, ScanMax)
+	n := d.array("pairs", pairMinBytes, ScanMax)
 	if n == 0 {
 		return nil
 	}
 	pairs := make([]Pair, 0, n)
 	for i := 0; i < n && d.ok(); i++ {
-		extra := d.fields("pair", pairFields)
+		extra := d.minFields("pair", pairFields)
 		pairs = append(pairs, Pair{
-			Key: d.view("pair key", KeyMax), Value: d.view("pair value", ValueMax), Version: d.uint64("pair version"),
+			Key: d.bytesNoCopy("pair key", KeyMax), Value: d.bytesNoCopy("pair value", ValueMax), Version: d.uint64("pair version"),
 		})
 		d.skip(extra)
 	}

@@ -44,16 +44,16 @@ func (m *Members) Membership() epaxos.Membership {
 
 // Find returns the member with this ID.
 func (m *Members) Find(id epaxos.ReplicaID) (member Member, votes, found bool) {
-	if i := find(m.Voters, id); i >= 0 {
+	if i := memberIndex(m.Voters, id); i >= 0 {
 		return m.Voters[i], true, true
 	}
-	if i := find(m.Learners, id); i >= 0 {
+	if i := memberIndex(m.Learners, id); i >= 0 {
 		return m.Learners[i], false, true
 	}
 	return Member{}, false, false
 }
 
-func find(members []Member, id epaxos.ReplicaID) int {
+func memberIndex(members []Member, id epaxos.ReplicaID) int {
 	return slices.IndexFunc(members, func(m Member) bool { return m.Replica == id })
 }
 
@@ -79,17 +79,17 @@ func (m *Members) Validate() error {
 		return errors.New("membership: format level 0 is invalid: levels start at 1")
 	}
 	for i, l := range m.Learners {
-		if l.Replica == 0 || i > 0 && m.Learners[i-1].Replica >= l.Replica || find(m.Voters, l.Replica) >= 0 {
+		if l.Replica == 0 || i > 0 && m.Learners[i-1].Replica >= l.Replica || memberIndex(m.Voters, l.Replica) >= 0 {
 			return fmt.Errorf("membership: learner %d: IDs must be positive, ascending and distinct", l.Replica)
 		}
 	}
-	for _, one := range m.All() {
-		if one.Replica >= m.NextReplica {
-			return fmt.Errorf("membership: replica %d is invalid: the next new ID is %d", one.Replica, m.NextReplica)
+	for _, member := range m.All() {
+		if member.Replica >= m.NextReplica {
+			return fmt.Errorf("membership: replica %d is invalid: the next new ID is %d", member.Replica, m.NextReplica)
 		}
-		if len(one.Addr) > EndpointMax || len(one.Name) > NameMax {
+		if len(member.Addr) > EndpointMax || len(member.Name) > NameMax {
 			return fmt.Errorf("membership: address or name of replica %d is longer than %d or %d bytes",
-				one.Replica, EndpointMax, NameMax)
+				member.Replica, EndpointMax, NameMax)
 		}
 	}
 	return nil
@@ -111,31 +111,31 @@ func (m *Members) ValidateNext(next *Members) error {
 		return fmt.Errorf("membership: the next ID %d and the format level %d must not decrease",
 			m.NextReplica, m.Format)
 	}
-	for _, one := range next.All() {
-		switch old, _, known := m.Find(one.Replica); {
-		case known && old.Incarnation != one.Incarnation:
+	for _, member := range next.All() {
+		switch old, _, known := m.Find(member.Replica); {
+		case known && old.Incarnation != member.Incarnation:
 			return fmt.Errorf("membership: replica %d has incarnation %x, not %x: a new replica needs a new ID",
-				one.Replica, old.Incarnation, one.Incarnation)
-		case !known && one.Replica < m.NextReplica:
-			return fmt.Errorf("membership: the ID %d has been used before: the next one is %d", one.Replica, m.NextReplica)
+				member.Replica, old.Incarnation, member.Incarnation)
+		case !known && member.Replica < m.NextReplica:
+			return fmt.Errorf("membership: the ID %d has been used before: the next one is %d", member.Replica, m.NextReplica)
 		}
 	}
 	return nil
 }
 
 const (
-	membersFields    = 8
-	fullMemberFields = 5
-	fullMemberMin    = 1 + fullMemberFields
-	fingerprintBytes = 32
+	membersFields      = 8
+	fullMemberFields   = 5
+	fullMemberMinBytes = 1 + fullMemberFields
+	fingerprintBytes   = 32
 )
 
 // AppendMembers appends [epoch, f, e, format, [voter...], [learner...], next replica, history]. A member is [replica,
 // incarnation, fingerprint, address, name].
 func AppendMembers(dst []byte, m *Members) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.members(m)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeMembers decodes the output of AppendMembers, without validating it.
@@ -167,7 +167,7 @@ func (e *encoder) fullMembers(members []Member) {
 }
 
 func (d *decoder) members() Members {
-	d.exactly("members", membersFields)
+	d.exactFields("members", membersFields)
 	return Members{
 		Epoch: d.epoch("epoch"), F: int(d.uint("f", 0, epaxos.VotersMax)), E: int(d.uint("e", 0, epaxos.VotersMax)),
 		Format:   uint32(d.uint("format", 0, math.MaxUint32)),
@@ -177,16 +177,16 @@ func (d *decoder) members() Members {
 	}
 }
 
-func (d *decoder) fullMembers(field string, most int) []Member {
-	n := d.array(field, fullMemberMin, most)
+func (d *decoder) fullMembers(field string, limit int) []Member {
+	n := d.array(field, fullMemberMinBytes, limit)
 	if n == 0 {
 		return nil
 	}
 	members := make([]Member, 0, n)
 	for i := 0; i < n && d.ok(); i++ {
-		d.exactly(field, fullMemberFields)
+		d.exactFields(field, fullMemberFields)
 		m := Member{Replica: d.replica(field), Incarnation: d.uint64(field)}
-		if b := d.view(field, fingerprintBytes); copy(m.Fingerprint[:], b) < fingerprintBytes {
+		if b := d.bytesNoCopy(field, fingerprintBytes); copy(m.Fingerprint[:], b) < fingerprintBytes {
 			d.fail(field, "a fingerprint of %d bytes", len(b))
 		}
 		m.Addr, m.Name = d.text(field, EndpointMax), d.text(field, NameMax)

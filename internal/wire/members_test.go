@@ -10,7 +10,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-var someMembers = Members{
+var sampleMembers = Members{
 	Epoch: 4, F: 1, E: 1, Format: 1, NextReplica: 7, History: 0x694427c1a1b2c3d4,
 	Voters: []Member{
 		{Replica: 1, Incarnation: 1 << 40, Fingerprint: [32]byte{1, 2}, Addr: "10.0.0.1:7000", Name: "fra"},
@@ -36,14 +36,14 @@ func drawMembers(t *rapid.T) Members {
 }
 
 var membersCodec = codec[Members]{
-	name: "members", samples: []sample[Members]{{"some", someMembers}}, generate: drawMembers, fixed: true,
+	name: "members", samples: []sample[Members]{{"some", sampleMembers}}, generate: drawMembers, fixed: true,
 	encode: func(dst []byte, m Members) []byte { return AppendMembers(dst, &m) }, decode: DecodeMembers,
 }
 
 var controlCodec = codec[Control]{
 	name: "control", fixed: true,
 	samples: []sample[Control]{
-		{"reconfigure", Control{Kind: ControlReconfigure, Members: &someMembers}},
+		{"reconfigure", Control{Kind: ControlReconfigure, Members: &sampleMembers}},
 		{"snapshot", Control{Kind: ControlSnapshot, TTL: SnapshotTTLMax}},
 		{"raise", Control{Kind: ControlRaiseFloor, Floor: []byte{1, 2, 3}}},
 		{"user", Control{Kind: ControlUser, User: &User{Name: "shop", Write: []string{"shop/"}}}},
@@ -74,7 +74,7 @@ var controlCodec = codec[Control]{
 
 var controlResultCodec = codec[ControlResult]{
 	name: "control_result", fixed: true,
-	samples: []sample[ControlResult]{{"refused", ControlResult{Refused: "superseded", Members: someMembers}}},
+	samples: []sample[ControlResult]{{"refused", ControlResult{Refused: "superseded", Members: sampleMembers}}},
 	generate: func(t *rapid.T) ControlResult {
 		return ControlResult{Refused: drawString(t), Members: drawMembers(t)}
 	},
@@ -90,7 +90,7 @@ func FuzzDecodeControlResult(f *testing.F) { controlResultCodec.fuzz(f) }
 
 // There should be a test case for each reason, because all replicas use this function to decide whether a membership
 // change is valid.
-func TestSucceed(t *testing.T) {
+func TestValidateNext(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		change func(*Members)
@@ -115,10 +115,10 @@ func TestSucceed(t *testing.T) {
 		{"an id never given away", func(m *Members) { m.Learners[0].Replica = 7 }, "the next new ID"},
 		{"a long name", func(m *Members) { m.Voters[0].Name = strings.Repeat("x", NameMax+1) }, "longer than"},
 	} {
-		next := someMembers.Clone()
+		next := sampleMembers.Clone()
 		next.Epoch++
 		test.change(&next)
-		err := someMembers.ValidateNext(&next)
+		err := sampleMembers.ValidateNext(&next)
 		if test.says == "" && err != nil || test.says != "" && (err == nil || !strings.Contains(err.Error(), test.says)) {
 			t.Errorf("%s: %v, want an error that says %q", test.name, err, test.says)
 		}

@@ -49,12 +49,12 @@ const (
 
 // AppendMessage appends a protocol message: an array with its type and its fields.
 func AppendMessage(dst []byte, m epaxos.Message) []byte {
-	e := appendTo(dst)
-	e.protocol(m)
-	return e.done()
+	e := newEncoder(dst)
+	e.peerMessage(m)
+	return e.finish()
 }
 
-func (e *encoder) protocol(m epaxos.Message) {
+func (e *encoder) peerMessage(m epaxos.Message) {
 	switch m := m.(type) {
 	case epaxos.PreAccept:
 		e.preAccept(&m)
@@ -107,20 +107,20 @@ func (e *encoder) protocol(m epaxos.Message) {
 	}
 }
 
-// protocol decodes a protocol message.
-func (d *decoder) protocol() epaxos.Message {
-	d.what = "message"
-	fields := d.fields("array", 1)
+// peerMessage decodes a protocol message.
+func (d *decoder) peerMessage() epaxos.Message {
+	d.messageName = "message"
+	fields := d.minFields("array", 1)
 	kind := MessageType(d.uint("type", 1, math.MaxUint16))
 	if !d.ok() {
 		return nil
 	}
-	if int(kind) >= len(protocol) || protocol[kind].read == nil {
+	if int(kind) >= len(messageDecoders) || messageDecoders[kind].read == nil {
 		d.fail("type", "%d is not a message type between replicas in formats %d to %d", kind, FormatMin, Format)
 		return nil
 	}
-	known := &protocol[kind]
-	d.what = known.name
+	known := &messageDecoders[kind]
+	d.messageName = known.name
 	if fields < known.fields {
 		d.fail("array", "%d fields, at least %d", fields, known.fields)
 		return nil
@@ -130,8 +130,8 @@ func (d *decoder) protocol() epaxos.Message {
 	return m
 }
 
-// protocol contains the decoders of the messages between replicas, with the number of their fields.
-var protocol = [...]struct {
+// messageDecoders contains the decoders of the messages between replicas, with the number of their fields.
+var messageDecoders = [...]struct {
 	name   string
 	fields int
 	read   func(*decoder) epaxos.Message

@@ -37,8 +37,8 @@ func put(key, value string) *epaxos.Command {
 	}
 }
 
-// manifold returns a command in which all fields are set.
-func manifold() *epaxos.Command {
+// fullCommand returns a command in which all fields are set.
+func fullCommand() *epaxos.Command {
 	return &epaxos.Command{
 		Requests: []epaxos.Request{
 			{Session: session(1), Number: 5, Payload: []byte("first")},
@@ -79,8 +79,8 @@ func TestMessageTypes(t *testing.T) {
 			t.Errorf("type %d has no test", kind)
 		}
 	}
-	if len(protocol) != int(TypeChecksum)+1 || protocol[TypeHello].read != nil {
-		t.Errorf("%d types can be decoded, %d exist", len(protocol)-1, TypeChecksum)
+	if len(messageDecoders) != int(TypeChecksum)+1 || messageDecoders[TypeHello].read != nil {
+		t.Errorf("%d types can be decoded, %d exist", len(messageDecoders)-1, TypeChecksum)
 	}
 }
 

@@ -12,25 +12,25 @@ type StagingProgress struct {
 	Complete   bool         // the state is complete
 }
 
-const noteFields = 6
+const stagingProgressFields = 6
 
 // AppendStagingProgress appends [origin, epoch, boundary, after, sum, whole].
 func AppendStagingProgress(dst []byte, n *StagingProgress) []byte {
-	e := appendTo(dst)
-	e.array(noteFields)
+	e := newEncoder(dst)
+	e.array(stagingProgressFields)
 	e.origin(&n.Origin)
 	e.uint(uint64(n.Epoch))
 	e.bool(n.EpochStart)
 	e.bytes(n.After)
 	e.uint(n.Checksum)
 	e.bool(n.Complete)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeStagingProgress decodes the output of AppendStagingProgress.
 func DecodeStagingProgress(body []byte) (StagingProgress, error) {
 	return decode("Note", body, func(d *decoder) StagingProgress {
-		extra := d.fields("array", noteFields)
+		extra := d.minFields("array", stagingProgressFields)
 		n := StagingProgress{
 			Origin: d.origin(), Epoch: d.epoch("epoch"), EpochStart: d.bool("boundary"),
 			After: d.bytes("after", PeerFrameMax), Checksum: d.uint64("sum"), Complete: d.bool("whole"),

@@ -16,7 +16,7 @@ func drawOrigin(t *rapid.T) Origin {
 	}
 }
 
-var noteCodec = codec[StagingProgress]{
+var stagingProgressCodec = codec[StagingProgress]{
 	name: "note",
 	samples: []sample[StagingProgress]{
 		{"of a beginning", StagingProgress{
@@ -36,5 +36,5 @@ var noteCodec = codec[StagingProgress]{
 	decode: DecodeStagingProgress,
 }
 
-func TestNote(t *testing.T)       { noteCodec.test(t) }
-func FuzzDecodeNote(f *testing.F) { noteCodec.fuzz(f) }
+func TestStagingProgress(t *testing.T)       { stagingProgressCodec.test(t) }
+func FuzzDecodeStagingProgress(f *testing.F) { stagingProgressCodec.fuzz(f) }

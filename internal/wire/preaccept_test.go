@@ -17,7 +17,7 @@ var preAcceptCodec = messageCodec("pre_accept",
 	}},
 	messageSample{"manifold", epaxos.PreAccept{
 		ID:      epaxos.InstanceID{Epoch: 2, Replica: 300, Slot: 1 << 33},
-		Command: manifold(), Initial: epaxos.Dependencies{1, 200, 70000, 1 << 33, 0},
+		Command: fullCommand(), Initial: epaxos.Dependencies{1, 200, 70000, 1 << 33, 0},
 	}},
 	messageSample{"forwarded", epaxos.PreAccept{
 		ID: id(3, 42), Command: put("x", "payload"), Initial: epaxos.Dependencies{41, 0, 7}, Senders: []epaxos.ReplicaID{300},

@@ -20,9 +20,9 @@ func (d *decoder) probe() epaxos.Message {
 	}
 }
 
-// delay encodes a duration of up to an hour in microseconds.
-func (e *encoder) delay(d time.Duration) { e.uint(uint64(d.Microseconds())) }
+// duration encodes a duration of up to an hour in microseconds.
+func (e *encoder) duration(d time.Duration) { e.uint(uint64(d.Microseconds())) }
 
-func (d *decoder) delay(field string) time.Duration {
+func (d *decoder) duration(field string) time.Duration {
 	return time.Duration(d.uint(field, 0, uint64(time.Hour/time.Microsecond))) * time.Microsecond
 }

@@ -18,7 +18,7 @@ func (e *encoder) readQuery(m *epaxos.ReadQuery) {
 
 func (d *decoder) readQuery() epaxos.Message {
 	m := epaxos.ReadQuery{Epoch: d.epoch("epoch"), Number: d.uint("number", 1, math.MaxUint64)}
-	if n := d.array("footprint", accessMin, FootprintMax); n > 0 {
+	if n := d.array("footprint", accessMinBytes, FootprintMax); n > 0 {
 		m.Footprint = make(epaxos.Footprint, 0, n)
 		for i := 0; i < n && d.ok(); i++ {
 			m.Footprint = append(m.Footprint, d.access("footprint"))

@@ -3,15 +3,15 @@ package wire
 import "github.com/epaxos/epaxos/epaxos"
 
 const (
-	recordFields = 8
-	recordMin    = 1 + instanceIDMin + recordFields - 1
+	recordFields   = 8
+	recordMinBytes = 1 + instanceIDMinBytes + recordFields - 1
 )
 
 // AppendRecord appends the durable state of one instance. It is an element of a Group.
 func AppendRecord(dst []byte, r *epaxos.Record) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.record(r)
-	return e.done()
+	return e.finish()
 }
 
 func (e *encoder) record(r *epaxos.Record) {
@@ -27,7 +27,7 @@ func (e *encoder) record(r *epaxos.Record) {
 }
 
 func (d *decoder) record() epaxos.Record {
-	extra := d.fields("record", recordFields)
+	extra := d.minFields("record", recordFields)
 	r := epaxos.Record{
 		ID:       d.instance("record id"),
 		Phase:    d.phase("phase"),

@@ -74,20 +74,20 @@ type SessionResult struct {
 
 // AppendSessionOp appends [kind, number, ttl, version, holder].
 func AppendSessionOp(dst []byte, op *SessionOp) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(5)
 	e.uint(uint64(op.Kind))
 	e.uint(op.Number)
 	e.uint(op.TTL)
 	e.uint(op.Version)
 	e.text(op.Holder)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeSessionOp decodes the output of AppendSessionOp.
 func DecodeSessionOp(body []byte) (SessionOp, error) {
 	return decode("SessionOp", body, func(d *decoder) SessionOp {
-		d.exactly("array", 5)
+		d.exactFields("array", 5)
 		return SessionOp{
 			Kind:   SessionKind(d.uint("kind", uint64(SessionOpen), uint64(sessionLast))),
 			Number: d.uint64("number"), TTL: d.uint64("ttl"), Version: d.uint64("version"),
@@ -99,8 +99,8 @@ func DecodeSessionOp(body []byte) (SessionOp, error) {
 // AppendSession appends [floor, version, ttl, holder, lease, keys, key bytes, user]. The generation follows unless it
 // is 0.
 func AppendSession(dst []byte, s *Session) []byte {
-	e := appendTo(dst)
-	e.array(8 + present(s.Generation))
+	e := newEncoder(dst)
+	e.array(8 + trailingCount(s.Generation))
 	e.uint(s.Floor)
 	e.uint(s.Version)
 	e.uint(s.TTL)
@@ -110,7 +110,7 @@ func AppendSession(dst []byte, s *Session) []byte {
 	e.uint(s.KeyBytes)
 	e.text(s.User)
 	e.trailing(s.Generation)
-	return e.done()
+	return e.finish()
 }
 
 const (
@@ -121,7 +121,7 @@ const (
 // DecodeSession decodes the output of AppendSession.
 func DecodeSession(body []byte) (Session, error) {
 	return decode("Session", body, func(d *decoder) Session {
-		extra := d.fields("session", 8)
+		extra := d.minFields("session", 8)
 		s := Session{
 			Floor: d.uint64("floor"), Version: d.uint64("version"), TTL: d.uint64("ttl"),
 			Holder: d.text("holder", HolderMax), Lease: d.bool("lease"),
@@ -142,14 +142,14 @@ func (e *encoder) session(s *Session) {
 }
 
 func (d *decoder) session() Session {
-	d.exactly("session", sessionFields)
+	d.exactFields("session", sessionFields)
 	return Session{Floor: d.uint64("floor"), Version: d.uint64("version"), TTL: d.uint64("ttl")}
 }
 
 // AppendSessionResult appends [gone, id or nil, session, outcome, result, [missing...]]. If there are keys, [key...]
 // follows. The number of attached keys is not included.
 func AppendSessionResult(dst []byte, r *SessionResult) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(sessionResultFields + min(1, len(r.Keys)))
 	e.bool(r.NotFound)
 	e.sessionID(&r.ID)
@@ -166,7 +166,7 @@ func AppendSessionResult(dst []byte, r *SessionResult) []byte {
 			e.blob(key)
 		}
 	}
-	return e.done()
+	return e.finish()
 }
 
 // DecodeSessionResult decodes the output of AppendSessionResult.
@@ -220,12 +220,12 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // AppendSessionRecord appends [executed, sum, result].
 func AppendSessionRecord(dst []byte, r *SessionRecord) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(3)
 	e.bool(r.Executed)
 	e.uint(uint64(r.Checksum))
 	e.bytes(r.Result)
-	return e.done()
+	return e.finish()
 }
 
 // SessionRecordExecuted only decodes whether the request was executed. The beginning of a record is enough.
@@ -239,7 +239,7 @@ func SessionRecordExecuted(head []byte) (bool, error) {
 // DecodeSessionRecord decodes the output of AppendSessionRecord.
 func DecodeSessionRecord(body []byte) (SessionRecord, error) {
 	return decode("SessionRecord", body, func(d *decoder) SessionRecord {
-		d.exactly("array", 3)
+		d.exactFields("array", 3)
 		return SessionRecord{
 			Executed: d.bool("executed"), Checksum: uint32(d.uint("sum", 0, math.MaxUint32)),
 			Result: d.bytes("result", ClientFrameMax),

@@ -27,30 +27,30 @@ type SessionInfo struct {
 const SessionsPageMax = 2048
 
 const (
-	sessionInfoFields = 5
-	sessionInfoMin    = 1 + sessionInfoFields + len(epaxos.SessionID{})
+	sessionInfoFields   = 5
+	sessionInfoMinBytes = 1 + sessionInfoFields + len(epaxos.SessionID{})
 )
 
 // AppendSessionsRequest appends [leases, after or nil].
 func AppendSessionsRequest(dst []byte, r *SessionsRequest) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(2)
 	e.bool(r.Leases)
 	e.sessionID(&r.After)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeSessionsRequest decodes the output of AppendSessionsRequest.
 func DecodeSessionsRequest(body []byte) (SessionsRequest, error) {
 	return decode("SessionsRequest", body, func(d *decoder) SessionsRequest {
-		d.exactly("array", 2)
+		d.exactFields("array", 2)
 		return SessionsRequest{Leases: d.bool("leases"), After: d.sessionIDOrNone("after")}
 	})
 }
 
 // AppendSessionsPage appends [[[id, holder, ttl, silent, keys]...], more].
 func AppendSessionsPage(dst []byte, p *SessionsPage) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(2)
 	e.array(len(p.Sessions))
 	for i := range p.Sessions {
@@ -63,18 +63,18 @@ func AppendSessionsPage(dst []byte, p *SessionsPage) []byte {
 		e.uint(s.Keys)
 	}
 	e.bool(p.More)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeSessionsPage decodes the output of AppendSessionsPage.
 func DecodeSessionsPage(body []byte) (SessionsPage, error) {
 	return decode("SessionsPage", body, func(d *decoder) SessionsPage {
-		d.exactly("array", 2)
+		d.exactFields("array", 2)
 		var p SessionsPage
-		if n := d.array("sessions", sessionInfoMin, SessionsPageMax); n > 0 {
+		if n := d.array("sessions", sessionInfoMinBytes, SessionsPageMax); n > 0 {
 			p.Sessions = make([]SessionInfo, 0, n)
 			for i := 0; i < n && d.ok(); i++ {
-				d.exactly("session", sessionInfoFields)
+				d.exactFields("session", sessionInfoFields)
 				p.Sessions = append(p.Sessions, SessionInfo{
 					ID: d.sessionID("id"), Holder: d.text("holder", HolderMax),
 					TTL: d.uint64("ttl"), Idle: d.uint64("silent"), Keys: d.uint64("keys"),

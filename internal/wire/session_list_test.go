@@ -29,8 +29,8 @@ var sessionsPageCodec = codec[SessionsPage]{
 	generate: func(t *rapid.T) SessionsPage {
 		return SessionsPage{More: rapid.Bool().Draw(t, "more"), Sessions: drawList(t, 9, func(t *rapid.T) SessionInfo {
 			return SessionInfo{
-				ID: session(rapid.Byte().Draw(t, "id")), Holder: drawString(t), TTL: drawAny(t), Idle: drawAny(t),
-				Keys: drawAny(t),
+				ID: session(rapid.Byte().Draw(t, "id")), Holder: drawString(t), TTL: drawUint64(t), Idle: drawUint64(t),
+				Keys: drawUint64(t),
 			}
 		})}
 	},

@@ -7,15 +7,15 @@ import (
 	"pgregory.net/rapid"
 )
 
-func drawAny(t *rapid.T) uint64 { return drawNumber(t, 0, math.MaxUint64) }
+func drawUint64(t *rapid.T) uint64 { return drawNumber(t, 0, math.MaxUint64) }
 
-func drawKept(t *rapid.T) Session {
-	return Session{Floor: drawAny(t), Version: drawAny(t), TTL: drawAny(t)}
+func drawClientSession(t *rapid.T) Session {
+	return Session{Floor: drawUint64(t), Version: drawUint64(t), TTL: drawUint64(t)}
 }
 
-// drawSaved draws a session or lease as it is saved.
-func drawSaved(t *rapid.T) Session {
-	s := drawKept(t)
+// drawSavedSession draws a session or lease as it is saved.
+func drawSavedSession(t *rapid.T) Session {
+	s := drawClientSession(t)
 	s.Holder, s.User, s.Lease = drawString(t), drawString(t), rapid.Bool().Draw(t, "lease")
 	if rapid.Bool().Draw(t, "leased") {
 		s.Keys, s.KeyBytes = drawNumber(t, 1, LeaseKeysMax), drawNumber(t, 1, LeaseBytesMax)
@@ -35,14 +35,14 @@ var sessionOpCodec = codec[SessionOp]{
 	generate: func(t *rapid.T) SessionOp {
 		return SessionOp{
 			Kind:   SessionKind(rapid.IntRange(int(SessionOpen), int(sessionLast)).Draw(t, "kind")),
-			Number: drawAny(t), TTL: drawAny(t), Version: drawAny(t), Holder: drawString(t),
+			Number: drawUint64(t), TTL: drawUint64(t), Version: drawUint64(t), Holder: drawString(t),
 		}
 	},
 	encode: func(dst []byte, op SessionOp) []byte { return AppendSessionOp(dst, &op) }, decode: DecodeSessionOp,
 }
 
 var sessionCodec = codec[Session]{
-	name: "session", fixed: true, generate: drawSaved,
+	name: "session", fixed: true, generate: drawSavedSession,
 	samples: []sample[Session]{
 		{"some", Session{Floor: 70, Version: 3, TTL: 30000}},
 		{"lease", Session{Floor: 1, Version: 3, TTL: 30000, Holder: "workers 10.0.0.7", User: "shop", Lease: true, Keys: 2, KeyBytes: 300}},
@@ -63,9 +63,9 @@ var sessionResultCodec = codec[SessionResult]{
 	},
 	generate: func(t *rapid.T) SessionResult {
 		return SessionResult{
-			NotFound: rapid.Bool().Draw(t, "gone"), ID: drawSession(t), Session: drawKept(t),
+			NotFound: rapid.Bool().Draw(t, "gone"), ID: drawSession(t), Session: drawClientSession(t),
 			Outcome: Outcome(rapid.IntRange(0, int(OutcomeUnknown)).Draw(t, "outcome")), Result: drawBytes(t),
-			Missing: drawList(t, 9, drawAny),
+			Missing: drawList(t, 9, drawUint64),
 			Keys:    drawList(t, 9, func(t *rapid.T) string { return string(drawBytes(t)) }),
 		}
 	},

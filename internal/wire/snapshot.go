@@ -26,24 +26,24 @@ type SnapshotEntry struct {
 }
 
 const (
-	snapshotEntryFields = 2
-	snapshotEntryMin    = 1 + snapshotEntryFields
+	snapshotEntryFields   = 2
+	snapshotEntryMinBytes = 1 + snapshotEntryFields
 )
 
 // AppendSnapshotExtension appends [history, instance, ttl].
 func AppendSnapshotExtension(dst []byte, x SnapshotExtension) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(3)
 	e.history(x.Snapshot.History)
 	e.instance(x.Snapshot.Instance)
 	e.uint(x.TTL)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeSnapshotExtension decodes the output of AppendSnapshotExtension.
 func DecodeSnapshotExtension(body []byte) (SnapshotExtension, error) {
 	return decode("Extension", body, func(d *decoder) SnapshotExtension {
-		d.exactly("extension", 3)
+		d.exactFields("extension", 3)
 		return SnapshotExtension{
 			Snapshot: SnapshotID{History: d.history(), Instance: d.instance("instance")},
 			TTL:      d.uint("ttl", 0, SnapshotTTLMax),
@@ -53,7 +53,7 @@ func DecodeSnapshotExtension(body []byte) (SnapshotExtension, error) {
 
 // AppendSnapshotPart appends [head or nil, [[key, value]...], last], the head being [cluster, members].
 func AppendSnapshotPart(dst []byte, p *SnapshotPart) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(3)
 	if p.Header == nil {
 		e.nil()
@@ -69,7 +69,7 @@ func AppendSnapshotPart(dst []byte, p *SnapshotPart) []byte {
 		e.bytes(p.Entries[i].Value)
 	}
 	e.bool(p.Last)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeSnapshotPart decodes the output of AppendSnapshotPart. The members are not validated.
@@ -78,16 +78,16 @@ func DecodeSnapshotPart(body []byte) (SnapshotPart, error) {
 }
 
 func (d *decoder) snapshotPart() SnapshotPart {
-	d.exactly("array", 3)
+	d.exactFields("array", 3)
 	var p SnapshotPart
 	if !d.nil("head") {
-		d.exactly("head", 2)
+		d.exactFields("head", 2)
 		p.Header = &SnapshotHeader{Cluster: d.cluster(), Members: d.members()}
 	}
-	if n := d.array("entries", snapshotEntryMin, ClientFrameMax); n > 0 {
+	if n := d.array("entries", snapshotEntryMinBytes, ClientFrameMax); n > 0 {
 		p.Entries = make([]SnapshotEntry, 0, n)
 		for i := 0; i < n && d.ok(); i++ {
-			d.exactly("entry", snapshotEntryFields)
+			d.exactFields("entry", snapshotEntryFields)
 			p.Entries = append(p.Entries, SnapshotEntry{
 				Key: d.bytes("key", ClientFrameMax), Value: d.bytes("value", ClientFrameMax),
 			})

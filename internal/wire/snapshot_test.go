@@ -24,7 +24,7 @@ var snapshotPartCodec = codec[SnapshotPart]{
 	name: "snapshot_part", fixed: true,
 	samples: []sample[SnapshotPart]{
 		{"first", SnapshotPart{
-			Header:  &SnapshotHeader{Cluster: [16]byte{1, 2}, Members: someMembers},
+			Header:  &SnapshotHeader{Cluster: [16]byte{1, 2}, Members: sampleMembers},
 			Entries: []SnapshotEntry{{Key: []byte("\x00a"), Value: []byte("b")}, {Key: []byte("\x00c")}},
 		}},
 		{"last", SnapshotPart{Last: true}},

@@ -18,11 +18,11 @@ func AppendFrameLength(dst []byte, length int) []byte {
 	return binary.BigEndian.AppendUint32(dst, uint32(length))
 }
 
-// frameStep is how much the buffer can grow at once, before the data has arrived.
-const frameStep = 16 << 10
+// frameBufferGrowth is how much the buffer can grow at once, before the data has arrived.
+const frameBufferGrowth = 16 << 10
 
-// frameKept is the largest buffer that a connection keeps while it waits for the next frame.
-const frameKept = ReadMax + 64<<10
+// idleBufferMax is the largest buffer that a connection keeps while it waits for the next frame.
+const idleBufferMax = ReadMax + 64<<10
 
 // FrameReader reads frames from a stream. It is not safe for concurrent use.
 type FrameReader struct {
@@ -43,7 +43,7 @@ func NewFrameReader(r io.Reader, max int) *FrameReader {
 // io.EOF is returned if the stream ends between two frames. The error wraps io.ErrUnexpectedEOF if the stream ends
 // within a frame, and ErrFrameTooLarge if a frame is too long. All errors are final.
 func (f *FrameReader) Next() ([]byte, error) {
-	if cap(f.buf) > frameKept {
+	if cap(f.buf) > idleBufferMax {
 		f.buf = nil
 	}
 	if _, err := io.ReadFull(f.r, f.length[:]); err != nil {
@@ -68,7 +68,7 @@ func (f *FrameReader) fill(length int) error {
 	f.buf = f.buf[:0]
 	for len(f.buf) < length {
 		have := len(f.buf)
-		next := min(length, max(cap(f.buf), have+max(have, frameStep)))
+		next := min(length, max(cap(f.buf), have+max(have, frameBufferGrowth)))
 		if next > cap(f.buf) {
 			grown := make([]byte, have, next)
 			copy(grown, f.buf)

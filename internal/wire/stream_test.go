@@ -88,7 +88,7 @@ func TestFrameReaderErrors(t *testing.T) {
 }
 
 // If a frame claims to have the maximum length but contains little data, it should not require much memory.
-func TestFrameReaderClaim(t *testing.T) {
+func TestFrameReaderDoesNotTrustLength(t *testing.T) {
 	for _, sent := range []int{0, 1, 100_000} {
 		stream := append(AppendFrameLength(nil, 1<<30), make([]byte, sent)...)
 		var before, after runtime.MemStats
@@ -98,8 +98,8 @@ func TestFrameReaderClaim(t *testing.T) {
 		if !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("%d bytes sent: error %v", sent, err)
 		}
-		if spent, most := after.TotalAlloc-before.TotalAlloc, uint64(4*sent+64<<10); spent > most {
-			t.Errorf("%d bytes sent: %d were allocated, at most %d are fair", sent, spent, most)
+		if spent, limit := after.TotalAlloc-before.TotalAlloc, uint64(4*sent+64<<10); spent > limit {
+			t.Errorf("%d bytes sent: %d were allocated, at most %d are fair", sent, spent, limit)
 		}
 	}
 }

@@ -29,8 +29,8 @@ func (d *decoder) stateRequest() epaxos.Message {
 }
 
 const (
-	stateWriteFields = 3
-	stateWriteMin    = 1 + stateWriteFields
+	stateWriteFields   = 3
+	stateWriteMinBytes = 1 + stateWriteFields
 )
 
 func (e *encoder) stateChunk(m *epaxos.StateChunk) {
@@ -59,10 +59,10 @@ func (d *decoder) stateChunk() epaxos.Message {
 		Since: d.uint64("since"), At: d.uint64("at"), Epoch: d.epochOrNone("epoch"), EpochStart: d.bool("boundary"),
 		After: d.bytes("after", PeerFrameMax),
 	}
-	if n := d.array("writes", stateWriteMin, PeerFrameMax); n > 0 {
+	if n := d.array("writes", stateWriteMinBytes, PeerFrameMax); n > 0 {
 		m.Writes = make([]epaxos.StateWrite, 0, n)
 		for i := 0; i < n && d.ok(); i++ {
-			d.exactly("write", stateWriteFields)
+			d.exactFields("write", stateWriteFields)
 			m.Writes = append(m.Writes, epaxos.StateWrite{
 				Key: d.bytes("key", PeerFrameMax), Value: d.bytes("value", PeerFrameMax), Delete: d.bool("delete"),
 			})

@@ -13,7 +13,7 @@ const (
 	// PrefixesMax is the maximum number of prefixes for which a user has the same right.
 	PrefixesMax = 64
 
-	userMin = 5 // the array, an empty name, a boolean and two empty arrays
+	userMinBytes = 5 // the array, an empty name, a boolean and two empty arrays
 )
 
 // User contains the rights of a user. A user without any rights does not exist.
@@ -38,7 +38,7 @@ func (u *User) Revoked(issued uint64) bool { return issued != 0 && issued < u.No
 // user encodes [name, admin, [prefix...], [prefix...], not before, generation, quota], without trailing zeros.
 func (e *encoder) user(u *User) {
 	numbers := []uint64{u.NotBefore, u.Generation, u.Quota}
-	e.array(4 + present(numbers...))
+	e.array(4 + trailingCount(numbers...))
 	e.text(u.Name)
 	e.bool(u.Admin)
 	e.prefixes(u.Read)
@@ -54,7 +54,7 @@ func (e *encoder) prefixes(all []string) {
 }
 
 func (d *decoder) user() User {
-	extra := d.fields("user", 4)
+	extra := d.minFields("user", 4)
 	u := User{
 		Name: d.text("name", NameMax), Admin: d.bool("admin"), Read: d.prefixes("read"), Write: d.prefixes("write"),
 	}
@@ -71,7 +71,7 @@ func (d *decoder) prefixes(field string) (all []string) {
 
 // userName reads the user of a request. In most cases, this is FirstUser, which doesn't require any memory.
 func (d *decoder) userName(field string) string {
-	name := d.view(field, NameMax)
+	name := d.bytesNoCopy(field, NameMax)
 	if string(name) == FirstUser {
 		return FirstUser
 	}
@@ -80,9 +80,9 @@ func (d *decoder) userName(field string) string {
 
 // AppendUser appends the saved form of a user.
 func AppendUser(dst []byte, u *User) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.user(u)
-	return e.done()
+	return e.finish()
 }
 
 // DecodeUser decodes the output of AppendUser.
@@ -96,22 +96,22 @@ type UsersResult struct {
 
 // AppendUsersResult appends [refused, [user...]].
 func AppendUsersResult(dst []byte, r *UsersResult) []byte {
-	e := appendTo(dst)
+	e := newEncoder(dst)
 	e.array(2)
 	e.text(r.Refused)
 	e.array(len(r.Users))
 	for i := range r.Users {
 		e.user(&r.Users[i])
 	}
-	return e.done()
+	return e.finish()
 }
 
 // DecodeUsersResult decodes the output of AppendUsersResult.
 func DecodeUsersResult(body []byte) (UsersResult, error) {
 	return decode("UsersResult", body, func(d *decoder) UsersResult {
-		d.exactly("array", 2)
+		d.exactFields("array", 2)
 		r := UsersResult{Refused: d.text("refused", DetailMax)}
-		for range d.array("users", userMin, UsersMax) {
+		for range d.array("users", userMinBytes, UsersMax) {
 			r.Users = append(r.Users, d.user())
 		}
 		return r

@@ -6,7 +6,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-const conflictMin = 2 + instanceIDMin
+const conflictMinBytes = 2 + instanceIDMinBytes
 
 func (e *encoder) validate(m *epaxos.Validate) {
 	e.message(TypeValidate, 4)
@@ -39,13 +39,13 @@ func (e *encoder) validateReply(m *epaxos.ValidateReply) {
 
 func (d *decoder) validateReply() epaxos.Message {
 	m := epaxos.ValidateReply{ID: d.instance("id"), Ballot: d.ballot("ballot")}
-	n := d.array("conflicts", conflictMin, math.MaxInt)
+	n := d.array("conflicts", conflictMinBytes, math.MaxInt)
 	if n == 0 {
 		return m
 	}
 	m.Conflicts = make([]epaxos.Conflict, 0, n)
 	for i := 0; i < n && d.ok(); i++ {
-		d.exactly("conflict", 2)
+		d.exactFields("conflict", 2)
 		m.Conflicts = append(m.Conflicts, epaxos.Conflict{
 			ID: d.instance("conflict"), Committed: d.bool("committed"),
 		})

@@ -11,8 +11,8 @@ import (
 
 // These are the minimum encoded sizes. They are used to check the length of an array before it is allocated.
 const (
-	instanceIDMin = 4 // the array and three numbers
-	slotMin       = 1
+	instanceIDMinBytes = 4 // the array and three numbers
+	slotMinBytes       = 1
 )
 
 // instance appends [epoch, replica, slot], or nil for the zero ID.
@@ -28,7 +28,7 @@ func (e *encoder) instance(id epaxos.InstanceID) {
 }
 
 func (d *decoder) instance(field string) epaxos.InstanceID {
-	d.exactly(field, 3)
+	d.exactFields(field, 3)
 	return epaxos.InstanceID{
 		Epoch:   d.epoch(field),
 		Replica: d.replica(field),
@@ -59,7 +59,7 @@ func (d *decoder) sessionIDOrNone(field string) epaxos.SessionID {
 }
 
 func (d *decoder) sessionID(field string) (id epaxos.SessionID) {
-	if b := d.view(field, len(id)); copy(id[:], b) < len(id) || id.IsZero() {
+	if b := d.bytesNoCopy(field, len(id)); copy(id[:], b) < len(id) || id.IsZero() {
 		d.fail(field, "%x is not a session ID", b)
 	}
 	return id
@@ -89,7 +89,7 @@ func (e *encoder) instances(ids []epaxos.InstanceID) {
 }
 
 func (d *decoder) instances(field string) []epaxos.InstanceID {
-	n := d.array(field, instanceIDMin, math.MaxInt)
+	n := d.array(field, instanceIDMinBytes, math.MaxInt)
 	if n == 0 {
 		return nil
 	}
@@ -116,7 +116,7 @@ func (d *decoder) ballot(field string) epaxos.Ballot {
 	if d.nil(field) {
 		return epaxos.Ballot{}
 	}
-	d.exactly(field, 2)
+	d.exactFields(field, 2)
 	return epaxos.Ballot{Number: d.uint(field, 1, math.MaxUint64), Replica: d.replica(field)}
 }
 
@@ -135,8 +135,8 @@ func (e *encoder) dependencies(deps epaxos.Dependencies) {
 // similar lifetimes.
 const vectorChunk = 128
 
-// vector allocates a vector from the current chunk. The rest will be used for the next message.
-func (d *decoder) vector(n int) epaxos.Dependencies {
+// allocVector allocates a vector from the current chunk. The rest will be used for the next message.
+func (d *decoder) allocVector(n int) epaxos.Dependencies {
 	if n == 0 {
 		return epaxos.Dependencies{} // nil would mean unknown
 	}
@@ -152,11 +152,11 @@ func (d *decoder) dependencies(field string) epaxos.Dependencies {
 	if d.nil(field) {
 		return nil
 	}
-	n := d.array(field, slotMin, epaxos.VotersMax)
+	n := d.array(field, slotMinBytes, epaxos.VotersMax)
 	if !d.ok() {
 		return nil
 	}
-	deps := d.vector(n)
+	deps := d.allocVector(n)
 	for i := range deps {
 		deps[i] = epaxos.Slot(d.uint64(field))
 	}

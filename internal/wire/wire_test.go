@@ -35,23 +35,23 @@ type sample[T any] struct {
 }
 
 func (c *codec[T]) test(t *testing.T) {
-	t.Run("golden", c.golden)
-	t.Run("round trip", c.roundTrip)
-	t.Run("cut", c.cut)
-	t.Run("unknown fields", c.unknownFields)
-	t.Run("changed bytes", c.changedBytes)
-	t.Run("no shared memory", c.noSharedMemory)
-	t.Run("claims", c.claims)
-	t.Run("nesting", c.nesting)
+	t.Run("golden", c.testGolden)
+	t.Run("round trip", c.testRoundTrip)
+	t.Run("cut", c.testTruncatedInput)
+	t.Run("unknown fields", c.testUnknownFields)
+	t.Run("changed bytes", c.testCorruptedBytes)
+	t.Run("no shared memory", c.testNoSharedMemory)
+	t.Run("claims", c.testOversizedLengths)
+	t.Run("nesting", c.testDeepNesting)
 }
 
-// golden compares the encoded samples with testdata, because other versions and existing disks use the same bytes. To
+// testGolden compares the encoded samples with testdata, because other versions and existing disks use the same bytes. To
 // rewrite the file, set UPDATE_GOLDEN=1. If a line changes, the format has changed.
-func (c *codec[T]) golden(t *testing.T) {
+func (c *codec[T]) testGolden(t *testing.T) {
 	var text strings.Builder
 	for _, s := range c.samples {
 		body := c.encode(nil, s.value)
-		fmt.Fprintf(&text, "%s\n  %s\n", s.name, diagnostic(t, body))
+		fmt.Fprintf(&text, "%s\n  %s\n", s.name, formatMsgpack(t, body))
 		for line := range slices.Chunk(body, 32) {
 			fmt.Fprintf(&text, "  % x\n", line)
 		}
@@ -75,24 +75,24 @@ func (c *codec[T]) golden(t *testing.T) {
 	}
 }
 
-// diagnostic shows the content of a msgpack message, regardless of its type.
-func diagnostic(t *testing.T, body []byte) string {
+// formatMsgpack shows the content of a msgpack message, regardless of its type.
+func formatMsgpack(t *testing.T, body []byte) string {
 	t.Helper()
 	value, err := msgpack.NewDecoder(bytes.NewReader(body)).DecodeInterfaceLoose()
 	if err != nil {
 		t.Fatalf("%x is no msgpack: %v", body, err)
 	}
-	return show(value)
+	return formatValue(value)
 }
 
-func show(value any) string {
+func formatValue(value any) string {
 	switch v := value.(type) {
 	case []any:
-		inside := make([]string, len(v))
+		nested := make([]string, len(v))
 		for i := range v {
-			inside[i] = show(v[i])
+			nested[i] = formatValue(v[i])
 		}
-		return "[" + strings.Join(inside, " ") + "]"
+		return "[" + strings.Join(nested, " ") + "]"
 	case []byte:
 		return fmt.Sprintf("%q", v)
 	case string:
@@ -104,10 +104,10 @@ func show(value any) string {
 	}
 }
 
-func (c *codec[T]) roundTrip(t *testing.T) { rapid.Check(t, c.survives) }
+func (c *codec[T]) testRoundTrip(t *testing.T) { rapid.Check(t, c.checkRoundTrip) }
 
-// survives checks that a value doesn't change when it is encoded and decoded.
-func (c *codec[T]) survives(t *rapid.T) {
+// checkRoundTrip checks that a value doesn't change when it is encoded and decoded.
+func (c *codec[T]) checkRoundTrip(t *rapid.T) {
 	want := c.generate(t)
 	prefix := []byte("what was there before")
 	body := c.encode(slices.Clone(prefix), want)
@@ -120,8 +120,8 @@ func (c *codec[T]) survives(t *rapid.T) {
 	}
 }
 
-// cut checks that incomplete messages are rejected, as well as messages with additional data.
-func (c *codec[T]) cut(t *testing.T) {
+// testTruncatedInput checks that incomplete messages are rejected, as well as messages with additional data.
+func (c *codec[T]) testTruncatedInput(t *testing.T) {
 	for _, s := range c.samples {
 		body := c.encode(nil, s.value)
 		for n := range body {
@@ -135,8 +135,8 @@ func (c *codec[T]) cut(t *testing.T) {
 	}
 }
 
-// unknown contains fields of different types that a later version might append.
-var unknown = [][]byte{
+// unknownFieldSamples contains fields of different types that a later version might append.
+var unknownFieldSamples = [][]byte{
 	{0xc0}, {0xc2}, {0x07}, {0xff},
 	{0xcc, 1}, {0xcd, 1, 2}, {0xce, 1, 2, 3, 4}, {0xcf, 1, 2, 3, 4, 5, 6, 7, 8},
 	{0xd0, 1}, {0xd1, 1, 2}, {0xd2, 1, 2, 3, 4}, {0xd3, 1, 2, 3, 4, 5, 6, 7, 8},
@@ -149,21 +149,21 @@ var unknown = [][]byte{
 	{0xc7, 3, 5, 1, 2, 3}, {0xc8, 0, 1, 5, 1}, {0xc9, 0, 0, 0, 1, 5, 1},
 }
 
-// extended appends a field to an encoded message. The message must be a short array.
-func extended(body, field []byte) []byte {
+// withExtraField appends a field to an encoded message. The message must be a short array.
+func withExtraField(body, field []byte) []byte {
 	body = slices.Clone(body)
 	body[0]++
 	return append(body, field...)
 }
 
-func (c *codec[T]) unknownFields(t *testing.T) {
+func (c *codec[T]) testUnknownFields(t *testing.T) {
 	for _, s := range c.samples {
 		body := c.encode(nil, s.value)
-		for _, field := range unknown {
+		for _, field := range unknownFieldSamples {
 			if c.optional != nil && c.optional(s.value) {
 				continue
 			}
-			got, err := c.decode(extended(body, field))
+			got, err := c.decode(withExtraField(body, field))
 			switch {
 			case c.fixed && !errors.Is(err, ErrMalformed):
 				t.Errorf("%s with the unknown field %x: %+v, %v, want a refusal", s.name, field, got, err)
@@ -174,9 +174,9 @@ func (c *codec[T]) unknownFields(t *testing.T) {
 	}
 }
 
-// changedBytes replaces each byte of each sample: with all msgpack codes that are followed by a length or number,
+// testCorruptedBytes replaces each byte of each sample: with all msgpack codes that are followed by a length or number,
 // with short arrays, maps and texts, and with small and negative numbers.
-func (c *codec[T]) changedBytes(t *testing.T) {
+func (c *codec[T]) testCorruptedBytes(t *testing.T) {
 	replacements := []byte{
 		0x00, 0x01, 0x02, 0x03, 0x04, 0x05, 0x06, 0x40, 0x41, 0x7f, 0x80, 0x81, 0x82, 0x8f,
 		0x90, 0x91, 0x92, 0x93, 0x94, 0x95, 0x96, 0x98, 0x9f, 0xa0, 0xa1, 0xa5, 0xbf, 0xe0, 0xff,
@@ -188,16 +188,16 @@ func (c *codec[T]) changedBytes(t *testing.T) {
 		body := c.encode(nil, s.value)
 		for i, was := range body {
 			for _, body[i] = range replacements {
-				c.stable(t, body)
+				c.checkReencoding(t, body)
 			}
 			body[i] = was
 		}
 	}
 }
 
-// stable checks that the decoder returns an ErrMalformed, or a value that doesn't change when it is encoded and
+// checkReencoding checks that the decoder returns an ErrMalformed, or a value that doesn't change when it is encoded and
 // decoded.
-func (c *codec[T]) stable(t *testing.T, body []byte) {
+func (c *codec[T]) checkReencoding(t *testing.T, body []byte) {
 	t.Helper()
 	got, err := c.decode(body)
 	if err != nil {
@@ -216,8 +216,8 @@ func (c *codec[T]) stable(t *testing.T, body []byte) {
 	}
 }
 
-// noSharedMemory overwrites the input after decoding, as if the reader reused the buffer.
-func (c *codec[T]) noSharedMemory(t *testing.T) {
+// testNoSharedMemory overwrites the input after decoding, as if the reader reused the buffer.
+func (c *codec[T]) testNoSharedMemory(t *testing.T) {
 	for _, s := range c.samples {
 		body := c.encode(nil, s.value)
 		got, err := c.decode(body)
@@ -230,9 +230,9 @@ func (c *codec[T]) noSharedMemory(t *testing.T) {
 	}
 }
 
-// claims inserts headers with a length that is much too large at each position of each sample. Within a byte string
+// testOversizedLengths inserts headers with a length that is much too large at each position of each sample. Within a byte string
 // they are valid data, so we can only check the memory there.
-func (c *codec[T]) claims(t *testing.T) {
+func (c *codec[T]) testOversizedLengths(t *testing.T) {
 	hostile := [][]byte{
 		{0xdd, 0x01, 0x31, 0x2d, 0x00}, // array of 20 million
 		{0xdd, 0xff, 0xff, 0xff, 0xff}, // array of 4 billion
@@ -249,41 +249,41 @@ func (c *codec[T]) claims(t *testing.T) {
 			for _, header := range hostile {
 				inputs = append(inputs, append(slices.Clone(body[:i]), header...))
 			}
-			c.cheap(t, inputs...)
+			c.checkAllocation(t, inputs...)
 		}
 		for _, header := range hostile {
-			c.refusesCheaply(t, extended(body, header))
+			c.checkRejected(t, withExtraField(body, header))
 		}
 	}
 }
 
-// nesting tests two million nested arrays, as a value and as an unknown field.
-func (c *codec[T]) nesting(t *testing.T) {
+// testDeepNesting tests two million nested arrays, as a value and as an unknown field.
+func (c *codec[T]) testDeepNesting(t *testing.T) {
 	deep := bytes.Repeat([]byte{0x91}, 2_000_000)
-	c.refusesCheaply(t, deep)
-	c.refusesCheaply(t, bytes.Repeat([]byte{0x81}, 2_000_000))
-	c.refusesCheaply(t, extended(c.encode(nil, c.samples[0].value), append(deep, 0xc0)))
+	c.checkRejected(t, deep)
+	c.checkRejected(t, bytes.Repeat([]byte{0x81}, 2_000_000))
+	c.checkRejected(t, withExtraField(c.encode(nil, c.samples[0].value), append(deep, 0xc0)))
 }
 
-func (c *codec[T]) refusesCheaply(t *testing.T, body []byte) {
+func (c *codec[T]) checkRejected(t *testing.T, body []byte) {
 	t.Helper()
-	c.cheap(t, body)
+	c.checkAllocation(t, body)
 	if _, err := c.decode(body); !errors.Is(err, ErrMalformed) {
-		t.Errorf("%s: error %v does not wrap ErrMalformed", start(body), err)
+		t.Errorf("%s: error %v does not wrap ErrMalformed", hexPrefix(body), err)
 	}
 }
 
-func (c *codec[T]) acceptsCheaply(t *testing.T, body []byte) {
+func (c *codec[T]) checkAccepted(t *testing.T, body []byte) {
 	t.Helper()
-	c.cheap(t, body)
+	c.checkAllocation(t, body)
 	if _, err := c.decode(body); err != nil {
-		t.Errorf("%s: %v", start(body), err)
+		t.Errorf("%s: %v", hexPrefix(body), err)
 	}
 }
 
-// cheap checks that inputs don't require too much memory, even if they are invalid. Several inputs are measured
+// checkAllocation checks that inputs don't require too much memory, even if they are invalid. Several inputs are measured
 // together, because all goroutines have to be stopped for each measurement.
-func (c *codec[T]) cheap(t *testing.T, inputs ...[]byte) {
+func (c *codec[T]) checkAllocation(t *testing.T, inputs ...[]byte) {
 	t.Helper()
 	size := 0
 	for _, body := range inputs {
@@ -296,7 +296,7 @@ func (c *codec[T]) cheap(t *testing.T, inputs ...[]byte) {
 	})
 }
 
-func start(body []byte) string { return hex.EncodeToString(body[:min(len(body), 64)]) }
+func hexPrefix(body []byte) string { return hex.EncodeToString(body[:min(len(body), 64)]) }
 
 // fuzz checks that there is no panic, that not too much memory is required, and that accepted values are stable.
 func (c *codec[T]) fuzz(f *testing.F) {
@@ -304,12 +304,12 @@ func (c *codec[T]) fuzz(f *testing.F) {
 		body := c.encode(nil, s.value)
 		f.Add(body)
 		f.Add(body[:len(body)/2])
-		f.Add(extended(body, []byte{0x92, 0xc0, 0x81, 0x01, 0x02}))
+		f.Add(withExtraField(body, []byte{0x92, 0xc0, 0x81, 0x01, 0x02}))
 	}
 	f.Add([]byte{0xdd, 0x01, 0x31, 0x2d, 0x00})
 	f.Add(bytes.Repeat([]byte{0x91}, 1000))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		c.stable(t, body)
-		c.cheap(t, body)
+		c.checkReencoding(t, body)
+		c.checkAllocation(t, body)
 	})
 }

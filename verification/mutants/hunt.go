@@ -42,7 +42,7 @@ var hunters = map[string]*hunter{
 		return []string{"-test.run=^Test" + cmp.Or(h.where, "ReplicaWithLostDataIsSilent") + "$"}
 	}},
 	"watch": {folder: "internal/watch", arguments: func(h hunt) []string {
-		return []string{"-test.run=^TestEveryChangeIsToldOnce$", "-runs=" + strconv.Itoa(h.runs), "-seed=1"}
+		return []string{"-test.run=^TestEveryChangeIsDeliveredOnce$", "-runs=" + strconv.Itoa(h.runs), "-seed=1"}
 	}},
 	"locks": {folder: "clients/recipes", arguments: func(h hunt) []string {
 		return []string{"-test.run=^Test" + cmp.Or(h.where, "RecipesUnderFaults") + "$", "-runs=" + strconv.Itoa(h.runs)}
