@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"fmt"
 	"math"
 	"time"
 
@@ -131,3 +132,323 @@ const (
 	OutcomeNotApplied
 	OutcomeUnknown
 )
+
+// AppendClientHello appends the hello of a client. Its name has at most NameMax bytes.
+func AppendClientHello(dst []byte, h *ClientHello) []byte {
+	e := newEncoder(dst)
+	e.message(TypeClientHello, 4)
+	e.bytes(h.Cluster[:])
+	e.uint(uint64(h.FormatMin))
+	e.uint(uint64(h.FormatMax))
+	e.text(h.Name)
+	return e.finish()
+}
+
+// DecodeClientHello decodes the output of AppendClientHello.
+func DecodeClientHello(body []byte) (ClientHello, error) {
+	return decode("ClientHello", body, (*decoder).clientHello)
+}
+
+func (d *decoder) clientHello() ClientHello {
+	extra := d.message(TypeClientHello, 4)
+	h := ClientHello{
+		Cluster:   d.cluster(),
+		FormatMin: uint32(d.uint("format min", 1, math.MaxUint32)),
+		FormatMax: uint32(d.uint("format max", 1, math.MaxUint32)),
+		Name:      d.text("name", NameMax),
+	}
+	d.checkFormatRange(h.FormatMin, h.FormatMax)
+	d.skip(extra)
+	return h
+}
+
+// AppendServerHello appends a replica's response to the hello of a client.
+func AppendServerHello(dst []byte, h *ServerHello) []byte {
+	e := newEncoder(dst)
+	e.message(TypeServerHello, 9)
+	e.bytes(h.Cluster[:])
+	e.uint(uint64(h.Format))
+	e.uint(uint64(h.Replica))
+	e.bool(h.Draining)
+	e.memberInfos(h.Members)
+	e.uint(uint64(h.Epoch))
+	e.history(h.History)
+	e.bool(h.Isolated)
+	e.duration(h.Slowness)
+	return e.finish()
+}
+
+// DecodeServerHello decodes the output of AppendServerHello.
+func DecodeServerHello(body []byte) (ServerHello, error) {
+	return decode("ServerHello", body, (*decoder).serverHello)
+}
+
+func (d *decoder) serverHello() ServerHello {
+	extra := d.message(TypeServerHello, 9)
+	h := ServerHello{
+		Cluster:  d.cluster(),
+		Format:   uint32(d.uint("format", 1, math.MaxUint32)),
+		Replica:  d.replica("replica"),
+		Draining: d.bool("draining"),
+	}
+	h.Members = d.memberInfos()
+	h.Epoch, h.History = d.epochOrNone("epoch"), d.history()
+	h.Isolated = d.bool("isolated")
+	h.Slowness = d.duration("slowness")
+	d.skip(extra)
+	return h
+}
+
+// MemberInfo describes a replica to clients.
+type MemberInfo struct {
+	Replica  epaxos.ReplicaID
+	Endpoint string // host:port
+	Name     string // region or site; may be empty
+	Role     MemberRole
+}
+
+// MemberRole determines which requests can be sent to a replica by a client. If the role is unknown to a client, it
+// must not send any requests.
+type MemberRole uint8
+
+const (
+	RoleVoter   MemberRole = iota
+	RoleLearner            // copies the state, and only serves stale reads
+)
+
+// Infos returns the members in the form that is sent to clients, voters first.
+func (m *Members) Infos() []MemberInfo {
+	infos := make([]MemberInfo, 0, len(m.Voters)+len(m.Learners))
+	for i := range m.Voters {
+		infos = append(infos, m.Voters[i].info(RoleVoter))
+	}
+	for i := range m.Learners {
+		infos = append(infos, m.Learners[i].info(RoleLearner))
+	}
+	return infos
+}
+
+func (m *Member) info(role MemberRole) MemberInfo {
+	return MemberInfo{Replica: m.Replica, Endpoint: m.Addr, Name: m.Name, Role: role}
+}
+
+const memberInfoMinBytes = 4 // the array, a number and two empty strings; early versions of format 1 have no roles
+
+func (e *encoder) memberInfos(members []MemberInfo) {
+	e.array(len(members))
+	for i := range members {
+		m := &members[i]
+		e.array(4)
+		e.uint(uint64(m.Replica))
+		e.text(m.Endpoint)
+		e.text(m.Name)
+		e.uint(uint64(m.Role))
+	}
+}
+
+func (d *decoder) memberInfos() []MemberInfo {
+	n := d.array("members", memberInfoMinBytes, MembersMax)
+	if n == 0 {
+		return nil
+	}
+	members := make([]MemberInfo, 0, n)
+	for i := 0; i < n && d.ok(); i++ {
+		members = append(members, d.memberInfo())
+	}
+	return members
+}
+
+func (d *decoder) memberInfo() MemberInfo {
+	extra := d.minFields("member", 3)
+	m := MemberInfo{
+		Replica:  d.replica("member replica"),
+		Endpoint: d.text("member endpoint", EndpointMax),
+		Name:     d.text("member name", NameMax),
+	}
+	if extra > 0 {
+		m.Role = MemberRole(d.uint("member role", 0, math.MaxUint8))
+		extra--
+	}
+	d.skip(extra)
+	return m
+}
+
+// ClientMessageType returns the type of a message on a client's connection.
+func ClientMessageType(body []byte) (MessageType, error) {
+	return decode("client message", body, func(d *decoder) MessageType {
+		d.minFields("array", 1)
+		t := d.uint("type", uint64(TypeClientHello), uint64(TypeClientResponse))
+		d.in.offset = len(d.in.body) // the decoder of that type reads the rest
+		return MessageType(t)
+	})
+}
+
+// ClientRequestID returns the ID of a request from the beginning of its encoding.
+func ClientRequestID(start []byte) (uint64, error) {
+	return decode("ClientRequest", start, func(d *decoder) uint64 {
+		d.message(TypeClientRequest, 1)
+		id := d.uint64("id")
+		d.in.offset = len(d.in.body)
+		return id
+	})
+}
+
+// AppendClientRequest appends one request of a client.
+func AppendClientRequest(dst []byte, r *ClientRequest) []byte {
+	e := newEncoder(dst)
+	e.message(TypeClientRequest, 8)
+	e.uint(r.ID)
+	e.uint(uint64(r.Kind))
+	e.uint(r.Timeout)
+	e.sessionID(&r.Session)
+	e.uint(r.Number)
+	e.bytes(r.Payload)
+	e.uint(uint64(r.Consistency))
+	e.bytes(r.Token)
+	return e.finish()
+}
+
+// DecodeClientRequest decodes the output of AppendClientRequest. This version might not support the kind. In this
+// case, the server should respond with CodeInvalid, and the connection stays open.
+func DecodeClientRequest(body []byte) (ClientRequest, error) {
+	return decode("ClientRequest", body, (*decoder).clientRequest)
+}
+
+func (d *decoder) clientRequest() ClientRequest {
+	extra := d.message(TypeClientRequest, 6)
+	r := ClientRequest{
+		ID:      d.uint64("id"),
+		Kind:    RequestKind(d.uint("kind", 1, math.MaxUint8)),
+		Timeout: d.uint64("timeout"),
+		Session: d.sessionIDOrNone("session"),
+		Number:  d.uint64("number"),
+		Payload: d.bytes("payload", ClientFrameMax),
+	}
+	if extra >= 2 { // early versions of format 1 have no reads
+		r.Consistency = Consistency(d.uint("consistency", 0, math.MaxUint8))
+		r.Token = d.bytes("token", ReadTokenMax)
+		extra -= 2
+	}
+	d.skip(extra)
+	return r
+}
+
+// AppendClientResponse appends a response. Its detail must not exceed DetailMax bytes.
+func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
+	e := newEncoder(dst)
+	e.message(TypeClientResponse, 11)
+	e.uint(r.ID)
+	e.uint(uint64(r.Code))
+	e.uint(uint64(r.Outcome))
+	e.bool(r.Retry)
+	e.uint(uint64(r.Replica))
+	e.bool(r.Fast)
+	e.bytes(r.Result)
+	e.text(r.Detail)
+	e.bytes(r.Token)
+	e.uint(r.Age)
+	e.uint(uint64(r.Home))
+	return e.finish()
+}
+
+// DecodeClientResponse decodes the output of AppendClientResponse. This version might not support the code, but the
+// outcome is valid anyway.
+func DecodeClientResponse(body []byte) (ClientResponse, error) {
+	return decode("ClientResponse", body, (*decoder).clientResponse)
+}
+
+func (d *decoder) clientResponse() ClientResponse {
+	extra := d.message(TypeClientResponse, 8)
+	r := ClientResponse{
+		ID:      d.uint64("id"),
+		Code:    Code(d.uint("code", uint64(CodeOK), math.MaxUint8)),
+		Outcome: Outcome(d.uint("outcome", uint64(OutcomeApplied), uint64(OutcomeUnknown))),
+		Retry:   d.bool("retry"),
+		Replica: d.replica("replica"),
+		Fast:    d.bool("fast"),
+		Result:  d.bytes("result", ClientFrameMax),
+		Detail:  d.text("detail", DetailMax),
+	}
+	if extra >= 2 { // early versions of format 1 have no tokens
+		r.Token = d.bytes("token", ReadTokenMax)
+		r.Age = d.uint64("age")
+		extra -= 2
+		if extra > 0 {
+			r.Home = epaxos.ReplicaID(d.uint("home", 0, math.MaxUint32))
+			extra--
+		}
+	}
+	d.skip(extra)
+	return r
+}
+
+// ReadToken contains what a client has seen: all instances up to Deps in Epoch, and all earlier epochs, in one history of
+// the cluster (rule Q4 in docs/protocol.md). The zero token is empty.
+type ReadToken struct {
+	History epaxos.History
+	Epoch   epaxos.Epoch
+	Deps    epaxos.Dependencies
+}
+
+// Merge extends the token, so that other is covered as well. The memory of other might be reused. If the histories
+// differ, the later one is used.
+func (t *ReadToken) Merge(other ReadToken) {
+	switch {
+	case other.History != t.History:
+		if other.History > t.History {
+			*t = other
+		}
+	case other.Epoch > t.Epoch:
+		*t = other
+	case other.Epoch == t.Epoch && len(other.Deps) == len(t.Deps):
+		t.Deps.Raise(other.Deps)
+	}
+}
+
+// SnapshotID identifies a snapshot by its instance and the history of the cluster.
+type SnapshotID struct {
+	History  epaxos.History
+	Instance epaxos.InstanceID
+}
+
+func (id SnapshotID) IsZero() bool { return id == SnapshotID{} }
+
+// String returns the history and the instance, separated by a slash.
+func (id SnapshotID) String() string { return fmt.Sprintf("%v/%v", id.History, id.Instance) }
+
+// AppendSnapshotID appends [history, instance].
+func AppendSnapshotID(dst []byte, id SnapshotID) []byte {
+	e := newEncoder(dst)
+	e.array(2)
+	e.history(id.History)
+	e.instance(id.Instance)
+	return e.finish()
+}
+
+// DecodeSnapshotID decodes the output of AppendSnapshotID.
+func DecodeSnapshotID(body []byte) (SnapshotID, error) {
+	return decode("SnapshotID", body, func(d *decoder) SnapshotID {
+		d.exactFields("snapshot", 2)
+		return SnapshotID{History: d.history(), Instance: d.instance("instance")}
+	})
+}
+
+// AppendReadToken appends [history, epoch, [slots...]].
+func AppendReadToken(dst []byte, t *ReadToken) []byte {
+	e := newEncoder(dst)
+	e.array(3)
+	e.history(t.History)
+	e.uint(uint64(t.Epoch))
+	e.dependencies(t.Deps)
+	return e.finish()
+}
+
+// DecodeReadToken decodes the output of AppendReadToken.
+func DecodeReadToken(body []byte) (ReadToken, error) {
+	return decode("Token", body, func(d *decoder) ReadToken {
+		d.exactFields("token", 3)
+		return ReadToken{
+			History: d.history(), Epoch: epaxos.Epoch(d.uint("epoch", 0, math.MaxUint32)), Deps: d.dependencies("slots"),
+		}
+	})
+}

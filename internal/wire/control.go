@@ -1,6 +1,13 @@
 package wire
 
-import "github.com/epaxos/epaxos/epaxos"
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
 
 // ControlKind is the kind of a Control request.
 type ControlKind uint8
@@ -158,5 +165,309 @@ func DecodeControlResult(body []byte) (ControlResult, error) {
 	return decode("ControlResult", body, func(d *decoder) ControlResult {
 		d.exactFields("array", 2)
 		return ControlResult{Refused: d.text("refused", DetailMax), Members: d.members()}
+	})
+}
+
+// Member describes a member of the cluster.
+type Member struct {
+	Replica     epaxos.ReplicaID
+	Incarnation uint64   // the incarnation that may connect
+	Fingerprint [32]byte // of the public key in its certificate
+	Addr        string   // host:port at which other members can reach it
+	Name        string   // region or site; may be empty
+}
+
+// Members is the membership of one epoch. It is part of the applied state, so the transaction that saves the
+// execution of a Reconfigure also changes it.
+type Members struct {
+	Epoch       epaxos.Epoch
+	F, E        int              // see epaxos.Membership
+	Format      uint32           // the format level of the cluster
+	Voters      []Member         // sorted by replica ID
+	Learners    []Member         // sorted by replica ID
+	NextReplica epaxos.ReplicaID // all lower IDs have been used
+	History     epaxos.History   // the history of the cluster
+}
+
+// LearnersMax is the maximum number of learners.
+const LearnersMax = 64
+
+// Membership returns the part of the membership that is required for the protocol.
+func (m *Members) Membership() epaxos.Membership {
+	voters := make([]epaxos.ReplicaID, len(m.Voters))
+	for i := range m.Voters {
+		voters[i] = m.Voters[i].Replica
+	}
+	return epaxos.Membership{Epoch: m.Epoch, Voters: voters, F: m.F, E: m.E}
+}
+
+// Find returns the member with this ID.
+func (m *Members) Find(id epaxos.ReplicaID) (member Member, votes, found bool) {
+	if i := memberIndex(m.Voters, id); i >= 0 {
+		return m.Voters[i], true, true
+	}
+	if i := memberIndex(m.Learners, id); i >= 0 {
+		return m.Learners[i], false, true
+	}
+	return Member{}, false, false
+}
+
+func memberIndex(members []Member, id epaxos.ReplicaID) int {
+	return slices.IndexFunc(members, func(m Member) bool { return m.Replica == id })
+}
+
+// All returns all voters and learners.
+func (m *Members) All() []Member { return append(slices.Clone(m.Voters), m.Learners...) }
+
+// Clone returns a copy.
+func (m *Members) Clone() Members {
+	c := *m
+	c.Voters, c.Learners = slices.Clone(m.Voters), slices.Clone(m.Learners)
+	return c
+}
+
+// Validate returns an error if the membership is invalid.
+func (m *Members) Validate() error {
+	if err := m.Membership().Validate(); err != nil {
+		return err
+	}
+	if len(m.Learners) > LearnersMax {
+		return fmt.Errorf("membership: %d learners: the limit is %d", len(m.Learners), LearnersMax)
+	}
+	if m.Format < 1 {
+		return errors.New("membership: format level 0 is invalid: levels start at 1")
+	}
+	for i, l := range m.Learners {
+		if l.Replica == 0 || i > 0 && m.Learners[i-1].Replica >= l.Replica || memberIndex(m.Voters, l.Replica) >= 0 {
+			return fmt.Errorf("membership: learner %d: IDs must be positive, ascending and distinct", l.Replica)
+		}
+	}
+	for _, member := range m.All() {
+		if member.Replica >= m.NextReplica {
+			return fmt.Errorf("membership: replica %d is invalid: the next new ID is %d", member.Replica, m.NextReplica)
+		}
+		if len(member.Addr) > EndpointMax || len(member.Name) > NameMax {
+			return fmt.Errorf("membership: address or name of replica %d is longer than %d or %d bytes",
+				member.Replica, EndpointMax, NameMax)
+		}
+	}
+	return nil
+}
+
+// ValidateNext returns an error if next is not allowed to follow m (rule M1 in docs/protocol.md).
+func (m *Members) ValidateNext(next *Members) error {
+	if next.Epoch != m.Epoch+1 {
+		return fmt.Errorf("superseded: the change was made for epoch %d, but the current epoch is %d",
+			int64(next.Epoch)-1, m.Epoch)
+	}
+	if err := next.Validate(); err != nil {
+		return err
+	}
+	if next.History != m.History {
+		return fmt.Errorf("membership: it belongs to history %v, but the current one is %v", next.History, m.History)
+	}
+	if next.NextReplica < m.NextReplica || next.Format < m.Format {
+		return fmt.Errorf("membership: the next ID %d and the format level %d must not decrease",
+			m.NextReplica, m.Format)
+	}
+	for _, member := range next.All() {
+		switch old, _, known := m.Find(member.Replica); {
+		case known && old.Incarnation != member.Incarnation:
+			return fmt.Errorf("membership: replica %d has incarnation %x, not %x: a new replica needs a new ID",
+				member.Replica, old.Incarnation, member.Incarnation)
+		case !known && member.Replica < m.NextReplica:
+			return fmt.Errorf("membership: the ID %d has been used before: the next one is %d", member.Replica, m.NextReplica)
+		}
+	}
+	return nil
+}
+
+const (
+	membersFields      = 8
+	fullMemberFields   = 5
+	fullMemberMinBytes = 1 + fullMemberFields
+	fingerprintBytes   = 32
+)
+
+// AppendMembers appends [epoch, f, e, format, [voter...], [learner...], next replica, history]. A member is [replica,
+// incarnation, fingerprint, address, name].
+func AppendMembers(dst []byte, m *Members) []byte {
+	e := newEncoder(dst)
+	e.members(m)
+	return e.finish()
+}
+
+// DecodeMembers decodes the output of AppendMembers, without validating it.
+func DecodeMembers(body []byte) (Members, error) { return decode("Members", body, (*decoder).members) }
+
+func (e *encoder) members(m *Members) {
+	e.array(membersFields)
+	e.uint(uint64(m.Epoch))
+	e.uint(uint64(m.F))
+	e.uint(uint64(m.E))
+	e.uint(uint64(m.Format))
+	e.fullMembers(m.Voters)
+	e.fullMembers(m.Learners)
+	e.uint(uint64(m.NextReplica))
+	e.history(m.History)
+}
+
+func (e *encoder) fullMembers(members []Member) {
+	e.array(len(members))
+	for i := range members {
+		m := &members[i]
+		e.array(fullMemberFields)
+		e.uint(uint64(m.Replica))
+		e.uint(m.Incarnation)
+		e.bytes(m.Fingerprint[:])
+		e.text(m.Addr)
+		e.text(m.Name)
+	}
+}
+
+func (d *decoder) members() Members {
+	d.exactFields("members", membersFields)
+	return Members{
+		Epoch: d.epoch("epoch"), F: int(d.uint("f", 0, epaxos.VotersMax)), E: int(d.uint("e", 0, epaxos.VotersMax)),
+		Format:   uint32(d.uint("format", 0, math.MaxUint32)),
+		Voters:   d.fullMembers("voters", epaxos.VotersMax),
+		Learners: d.fullMembers("learners", LearnersMax), NextReplica: d.replica("next replica"),
+		History: d.history(),
+	}
+}
+
+func (d *decoder) fullMembers(field string, limit int) []Member {
+	n := d.array(field, fullMemberMinBytes, limit)
+	if n == 0 {
+		return nil
+	}
+	members := make([]Member, 0, n)
+	for i := 0; i < n && d.ok(); i++ {
+		d.exactFields(field, fullMemberFields)
+		m := Member{Replica: d.replica(field), Incarnation: d.uint64(field)}
+		if b := d.bytesNoCopy(field, fingerprintBytes); copy(m.Fingerprint[:], b) < fingerprintBytes {
+			d.fail(field, "a fingerprint of %d bytes", len(b))
+		}
+		m.Addr, m.Name = d.text(field, EndpointMax), d.text(field, NameMax)
+		members = append(members, m)
+	}
+	return members
+}
+
+// FirstUser is the name in the certificate that `epaxos init` creates. This user is an administrator until this is
+// changed.
+const FirstUser = "client"
+
+// UserPrefix is before the name of a user in the keys of epaxos.SpaceControl.
+const UserPrefix = "user/"
+
+const (
+	// UsersMax is the maximum number of users.
+	UsersMax = 1024
+	// PrefixesMax is the maximum number of prefixes for which a user has the same right.
+	PrefixesMax = 64
+
+	userMinBytes = 5 // the array, an empty name, a boolean and two empty arrays
+)
+
+// User contains the rights of a user. A user without any rights does not exist.
+type User struct {
+	Name  string   // in the certificate
+	Admin bool     // may do everything, also change members and users
+	Read  []string // prefixes of the keys that the user may read
+	Write []string // prefixes of the keys that the user may read and write
+	Quota uint64   // bytes under the prefixes of Write from which the user cannot add data (rule U9); 0 is no limit
+
+	// The cluster maintains these fields. They never decrease, and outlive the removal of the user.
+	NotBefore  uint64 // certificates that became valid earlier are revoked, in seconds since 1970 (rule U11)
+	Generation uint64 // how often the user has lost a right (rule U13)
+}
+
+// HasNoRights reports whether the user has no right.
+func (u *User) HasNoRights() bool { return !u.Admin && len(u.Read) == 0 && len(u.Write) == 0 }
+
+// Revoked reports whether a certificate of the user is revoked. See epaxos.Request for issued.
+func (u *User) Revoked(issued uint64) bool { return issued != 0 && issued < u.NotBefore }
+
+// user encodes [name, admin, [prefix...], [prefix...], not before, generation, quota], without trailing zeros.
+func (e *encoder) user(u *User) {
+	numbers := []uint64{u.NotBefore, u.Generation, u.Quota}
+	e.array(4 + trailingCount(numbers...))
+	e.text(u.Name)
+	e.bool(u.Admin)
+	e.prefixes(u.Read)
+	e.prefixes(u.Write)
+	e.trailing(numbers...)
+}
+
+func (e *encoder) prefixes(all []string) {
+	e.array(len(all))
+	for _, prefix := range all {
+		e.blob(prefix)
+	}
+}
+
+func (d *decoder) user() User {
+	extra := d.minFields("user", 4)
+	u := User{
+		Name: d.text("name", NameMax), Admin: d.bool("admin"), Read: d.prefixes("read"), Write: d.prefixes("write"),
+	}
+	d.trailing("user", extra, &u.NotBefore, &u.Generation, &u.Quota)
+	return u
+}
+
+func (d *decoder) prefixes(field string) (all []string) {
+	for range d.array(field, 1, PrefixesMax) {
+		all = append(all, d.text(field, KeyMax))
+	}
+	return all
+}
+
+// userName reads the user of a request. In most cases, this is FirstUser, which doesn't require any memory.
+func (d *decoder) userName(field string) string {
+	name := d.bytesNoCopy(field, NameMax)
+	if string(name) == FirstUser {
+		return FirstUser
+	}
+	return string(name)
+}
+
+// AppendUser appends the saved form of a user.
+func AppendUser(dst []byte, u *User) []byte {
+	e := newEncoder(dst)
+	e.user(u)
+	return e.finish()
+}
+
+// DecodeUser decodes the output of AppendUser.
+func DecodeUser(body []byte) (User, error) { return decode("User", body, (*decoder).user) }
+
+// UsersResult is the result of ControlUser.
+type UsersResult struct {
+	Refused string // why the change had no effect; empty if it succeeded
+	Users   []User // after the request, sorted by name
+}
+
+// AppendUsersResult appends [refused, [user...]].
+func AppendUsersResult(dst []byte, r *UsersResult) []byte {
+	e := newEncoder(dst)
+	e.array(2)
+	e.text(r.Refused)
+	e.array(len(r.Users))
+	for i := range r.Users {
+		e.user(&r.Users[i])
+	}
+	return e.finish()
+}
+
+// DecodeUsersResult decodes the output of AppendUsersResult.
+func DecodeUsersResult(body []byte) (UsersResult, error) {
+	return decode("UsersResult", body, func(d *decoder) UsersResult {
+		d.exactFields("array", 2)
+		r := UsersResult{Refused: d.text("refused", DetailMax)}
+		for range d.array("users", userMinBytes, UsersMax) {
+			r.Users = append(r.Users, d.user())
+		}
+		return r
 	})
 }

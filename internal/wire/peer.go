@@ -1,6 +1,14 @@
 package wire
 
-import "github.com/epaxos/epaxos/epaxos"
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
 
 // Format is the highest format level that this version supports, and FormatMin is the lowest. Members.Format is the
 // current level of the cluster, which limits what can be sent and proposed by replicas. If a feature cannot be read
@@ -42,33 +50,355 @@ type Position struct {
 // FrameHeader is the first part of each frame between replicas. It contains the position of the sender's log.
 type FrameHeader Position
 
-// Group is the log group that a replica saves in one turn.
-type Group struct {
-	Records       []epaxos.Record
-	Executed      []epaxos.InstanceID // executed since the last group; their writes are in the same transaction
-	ComponentRest []epaxos.InstanceID // not executed yet, but in one component with an instance that is (rule X10)
-	PeerPositions []PeerPosition      // the newest log positions of peers, if they have changed
+const (
+	helloFields    = 12
+	positionFields = 2
+)
 
-	// These are set if older groups were deleted with this one. In this case, the group has to contain all executed
-	// marks above Prefix and the positions of all peers. Records up to Truncated are no longer needed, and all instances
-	// up to Prefix have been executed.
-	Truncated, Prefix epaxos.Dependencies
-	Epoch             epaxos.Epoch // of Truncated and Prefix
-
-	Origin *Origin // where the state was copied from; nil if it is the previous state
+// AppendHello appends the hello of a replica.
+func AppendHello(dst []byte, h Hello) []byte {
+	e := newEncoder(dst)
+	e.message(TypeHello, helloFields)
+	e.bytes(h.Cluster[:])
+	e.history(h.History)
+	e.uint(uint64(h.Replica))
+	e.uint(h.Incarnation)
+	e.uint(uint64(h.FormatMin))
+	e.uint(uint64(h.FormatMax))
+	e.position(h.Position)
+	e.uint(h.PeerIncarnation)
+	e.position(h.PeerPosition)
+	if h.Members == nil {
+		e.nil()
+	} else {
+		e.members(h.Members)
+	}
+	return e.finish()
 }
 
-// Origin identifies a state that was copied from another replica.
-type Origin struct {
-	Replica     epaxos.ReplicaID
-	Incarnation uint64
-	Group       uint64 // of that replica's log
-	Probation   bool   // the receiver was on probation
+// DecodeHello decodes the output of AppendHello. It checks that the minimum format is not above the maximum.
+func DecodeHello(body []byte) (Hello, error) { return decode("Hello", body, (*decoder).hello) }
+
+func (d *decoder) hello() Hello {
+	extra := d.message(TypeHello, helloFields)
+	h := Hello{
+		Cluster:         d.cluster(),
+		History:         d.history(),
+		Replica:         d.replica("replica"),
+		Incarnation:     d.uint64("incarnation"),
+		FormatMin:       uint32(d.uint("format min", 1, math.MaxUint32)),
+		FormatMax:       uint32(d.uint("format max", 1, math.MaxUint32)),
+		Position:        d.position(),
+		PeerIncarnation: d.uint64("peer incarnation"),
+		PeerPosition:    d.position(),
+	}
+	if !d.nil("members") {
+		m := d.members()
+		h.Members = &m
+	}
+	d.checkFormatRange(h.FormatMin, h.FormatMax)
+	d.skip(extra)
+	return h
 }
 
-// PeerPosition is the newest known log position of a peer.
-type PeerPosition struct {
-	Replica     epaxos.ReplicaID
-	Incarnation uint64
-	Position
+// message reads the header of an array with a message type and at least n fields. It returns the number of additional
+// fields.
+func (d *decoder) message(t MessageType, n int) (extra int) {
+	extra = d.minFields("array", 1+n)
+	d.uint("type", uint64(t), uint64(t))
+	return extra
+}
+
+func (d *decoder) cluster() (id [16]byte) {
+	if b := d.bytesNoCopy("cluster", len(id)); copy(id[:], b) < len(id) {
+		d.fail("cluster", "%d bytes instead of %d", len(b), len(id))
+	}
+	return id
+}
+
+// position encodes the two fields of a position, without an array.
+func (e *encoder) position(p Position) {
+	e.uint(p.Group)
+	e.uint(p.Seal)
+}
+
+func (d *decoder) position() Position {
+	return Position{Group: d.uint64("group"), Seal: d.uint64("seal")}
+}
+
+func (d *decoder) checkFormatRange(minimum, limit uint32) {
+	if minimum > limit {
+		d.fail("formats", "%d to %d is not a valid range", minimum, limit)
+	}
+}
+
+// AppendFrameHeader appends the header of a frame between replicas. Messages should follow it, see AppendMessage. The
+// frame must not exceed PeerFrameMax bytes.
+func AppendFrameHeader(dst []byte, h FrameHeader) []byte {
+	e := newEncoder(dst)
+	e.array(positionFields)
+	e.position(Position(h))
+	return e.finish()
+}
+
+// DecodeFrame decodes the body of a frame between replicas. If one message is malformed, the whole frame is rejected,
+// because we don't know where the next message begins.
+func DecodeFrame(body []byte) (FrameHeader, []epaxos.Message, error) {
+	f, err := decode("frame", body, (*decoder).frame)
+	return f.header, f.messages, err
+}
+
+type frame struct {
+	header   FrameHeader
+	messages []epaxos.Message
+}
+
+// typicalMessageBytes is the estimated size of a message, to avoid reallocations.
+const typicalMessageBytes = 48
+
+func (d *decoder) frame() frame {
+	extra := d.minFields("header", positionFields)
+	f := frame{header: FrameHeader(d.position())}
+	d.skip(extra)
+	if !d.ok() || d.remaining() == 0 {
+		return f
+	}
+	f.messages = make([]epaxos.Message, 0, 1+d.remaining()/typicalMessageBytes)
+	for d.ok() && d.remaining() > 0 {
+		f.messages = append(f.messages, d.peerMessage())
+	}
+	return f
+}
+
+// ErrFrameTooLarge means that a frame exceeds the size limit. It wraps ErrMalformed.
+var ErrFrameTooLarge = fmt.Errorf("%w frame", ErrMalformed)
+
+// FrameLengthBytes is the size of the length before each frame.
+const FrameLengthBytes = 4
+
+// AppendFrameLength appends the length of a frame's body, which precedes the body on a stream.
+func AppendFrameLength(dst []byte, length int) []byte {
+	return binary.BigEndian.AppendUint32(dst, uint32(length))
+}
+
+// frameBufferGrowth is how much the buffer can grow at once, before the data has arrived.
+const frameBufferGrowth = 16 << 10
+
+// idleBufferMax is the largest buffer that a connection keeps while it waits for the next frame.
+const idleBufferMax = ReadMax + 64<<10
+
+// FrameReader reads frames from a stream. It is not safe for concurrent use.
+type FrameReader struct {
+	r      io.Reader
+	max    int
+	length [FrameLengthBytes]byte
+	buf    []byte
+}
+
+// NewFrameReader returns a reader for frames with up to max bytes. Since there are two small reads for each frame, r
+// should be buffered.
+func NewFrameReader(r io.Reader, max int) *FrameReader {
+	return &FrameReader{r: r, max: max}
+}
+
+// Next returns the body of the next frame, which is valid until the next call.
+//
+// io.EOF is returned if the stream ends between two frames. The error wraps io.ErrUnexpectedEOF if the stream ends
+// within a frame, and ErrFrameTooLarge if a frame is too long. All errors are final.
+func (f *FrameReader) Next() ([]byte, error) {
+	if cap(f.buf) > idleBufferMax {
+		f.buf = nil
+	}
+	if _, err := io.ReadFull(f.r, f.length[:]); err != nil {
+		if errors.Is(err, io.EOF) {
+			return nil, io.EOF
+		}
+		return nil, fmt.Errorf("read the length of a frame: %w", err)
+	}
+	length := uint64(binary.BigEndian.Uint32(f.length[:]))
+	if length > uint64(f.max) {
+		return nil, fmt.Errorf("%w: its header announces %d bytes, but the limit is %d", ErrFrameTooLarge, length, f.max)
+	}
+	if err := f.fill(int(length)); err != nil {
+		return nil, fmt.Errorf("read a frame of %d bytes: %w", length, err)
+	}
+	return f.buf, nil
+}
+
+// fill reads length bytes. The buffer only grows while data arrives, to ensure that a sender cannot make us allocate
+// a lot of memory just by sending a length.
+func (f *FrameReader) fill(length int) error {
+	f.buf = f.buf[:0]
+	for len(f.buf) < length {
+		have := len(f.buf)
+		next := min(length, max(cap(f.buf), have+max(have, frameBufferGrowth)))
+		if next > cap(f.buf) {
+			grown := make([]byte, have, next)
+			copy(grown, f.buf)
+			f.buf = grown
+		}
+		n, err := io.ReadFull(f.r, f.buf[have:next])
+		f.buf = f.buf[:have+n]
+		if errors.Is(err, io.EOF) {
+			err = io.ErrUnexpectedEOF
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// MessageType is the first field of each message. A number must never be reused. If a message is changed in a way
+// that older versions must not ignore, it needs a new type.
+type MessageType uint16
+
+// Messages between replicas.
+const (
+	TypePreAccept MessageType = iota + 1
+	TypePreAcceptReply
+	TypeAccept
+	TypeAcceptReply
+	TypeCommit
+	TypeRecover
+	TypeRecoverReply
+	TypeValidate
+	TypeValidateReply
+	TypeWaiting
+	TypeRefusal
+	TypeTryRecover
+	TypeFetch
+	TypeGossip
+	TypeHello
+	TypeTruncated
+	TypeEnded
+	TypeStateRequest
+	TypeStateChunk
+	TypeReadQuery
+	TypeReadReply
+	TypeForward
+	TypeProbe
+	TypeChecksum
+)
+
+// Messages between a client and a replica.
+const (
+	TypeClientHello MessageType = iota + 64
+	TypeServerHello
+	TypeClientRequest
+	TypeClientResponse
+)
+
+// AppendMessage appends a protocol message: an array with its type and its fields.
+func AppendMessage(dst []byte, m epaxos.Message) []byte {
+	e := newEncoder(dst)
+	e.peerMessage(m)
+	return e.finish()
+}
+
+func (e *encoder) peerMessage(m epaxos.Message) {
+	switch m := m.(type) {
+	case epaxos.PreAccept:
+		e.preAccept(&m)
+	case epaxos.PreAcceptReply:
+		e.preAcceptReply(&m)
+	case epaxos.Accept:
+		e.accept(&m)
+	case epaxos.AcceptReply:
+		e.acceptReply(&m)
+	case epaxos.Commit:
+		e.commit(&m)
+	case epaxos.Recover:
+		e.recover(&m)
+	case epaxos.RecoverReply:
+		e.recoverReply(&m)
+	case epaxos.Validate:
+		e.validate(&m)
+	case epaxos.ValidateReply:
+		e.validateReply(&m)
+	case epaxos.Waiting:
+		e.waiting(&m)
+	case epaxos.Refusal:
+		e.refusal(&m)
+	case epaxos.TryRecover:
+		e.tryRecover(&m)
+	case epaxos.Fetch:
+		e.fetch(&m)
+	case epaxos.Gossip:
+		e.gossip(&m)
+	case epaxos.Truncated:
+		e.truncated(&m)
+	case epaxos.Ended:
+		e.ended(&m)
+	case epaxos.StateRequest:
+		e.stateRequest(&m)
+	case epaxos.StateChunk:
+		e.stateChunk(&m)
+	case epaxos.ReadQuery:
+		e.readQuery(&m)
+	case epaxos.ReadReply:
+		e.readReply(&m)
+	case epaxos.Probe:
+		e.probe(&m)
+	case epaxos.Checksum:
+		e.checksum(&m)
+	case epaxos.Forward:
+		e.forward(&m)
+	default:
+		panic(fmt.Sprintf("wire: message type %T of the core has no encoding", m))
+	}
+}
+
+// peerMessage decodes a protocol message.
+func (d *decoder) peerMessage() epaxos.Message {
+	d.messageName = "message"
+	fields := d.minFields("array", 1)
+	kind := MessageType(d.uint("type", 1, math.MaxUint16))
+	if !d.ok() {
+		return nil
+	}
+	if int(kind) >= len(messageDecoders) || messageDecoders[kind].read == nil {
+		d.fail("type", "%d is not a message type between replicas in formats %d to %d", kind, FormatMin, Format)
+		return nil
+	}
+	known := &messageDecoders[kind]
+	d.messageName = known.name
+	if fields < known.fields {
+		d.fail("array", "%d fields, at least %d", fields, known.fields)
+		return nil
+	}
+	m := known.read(d)
+	d.skip(fields - known.fields)
+	return m
+}
+
+// messageDecoders contains the decoders of the messages between replicas, with the number of their fields.
+var messageDecoders = [...]struct {
+	name   string
+	fields int
+	read   func(*decoder) epaxos.Message
+}{
+	TypePreAccept:      {"PreAccept", 4, (*decoder).preAccept},
+	TypePreAcceptReply: {"PreAcceptReply", 2, (*decoder).preAcceptReply},
+	TypeAccept:         {"Accept", 4, (*decoder).accept},
+	TypeAcceptReply:    {"AcceptReply", 2, (*decoder).acceptReply},
+	TypeCommit:         {"Commit", 4, (*decoder).commit},
+	TypeRecover:        {"Recover", 2, (*decoder).recover},
+	TypeRecoverReply:   {"RecoverReply", 7, (*decoder).recoverReply},
+	TypeValidate:       {"Validate", 4, (*decoder).validate},
+	TypeValidateReply:  {"ValidateReply", 3, (*decoder).validateReply},
+	TypeWaiting:        {"Waiting", 2, (*decoder).waiting},
+	TypeRefusal:        {"Refusal", 2, (*decoder).refusal},
+	TypeTryRecover:     {"TryRecover", 1, (*decoder).tryRecover},
+	TypeFetch:          {"Fetch", 1, (*decoder).fetch},
+	TypeGossip:         {"Gossip", 6, (*decoder).gossip},
+	TypeTruncated:      {"Truncated", 1, (*decoder).truncated},
+	TypeEnded:          {"Ended", 2, (*decoder).ended},
+	TypeStateRequest:   {"StateRequest", 5, (*decoder).stateRequest},
+	TypeStateChunk:     {"StateChunk", 10, (*decoder).stateChunk},
+	TypeReadQuery:      {"ReadQuery", 3, (*decoder).readQuery},
+	TypeReadReply:      {"ReadReply", 3, (*decoder).readReply},
+	TypeForward:        {"Forward", 2, (*decoder).forward},
+	TypeProbe:          {"Probe", 3, (*decoder).probe},
+	TypeChecksum:       {"Checksum", 2, (*decoder).checksum},
 }

@@ -1,6 +1,10 @@
 package wire
 
-import "github.com/epaxos/epaxos/epaxos"
+import (
+	"math"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
 
 func (e *encoder) ended(m *epaxos.Ended) {
 	e.message(TypeEnded, 2)
@@ -71,4 +75,149 @@ func (d *decoder) stateChunk() epaxos.Message {
 	m.Checksum, m.Last, m.Unavailable = d.uint64("sum"), d.bool("last"), d.bool("gone")
 	m.Executed = d.dependencies("executed")
 	return m
+}
+
+func (e *encoder) checksum(m *epaxos.Checksum) {
+	e.message(TypeChecksum, 2)
+	e.instance(m.Snapshot)
+	e.uint(m.Sum)
+}
+
+func (d *decoder) checksum() epaxos.Message {
+	return epaxos.Checksum{Snapshot: d.instance("snapshot"), Sum: d.uint("sum", 0, math.MaxUint64)}
+}
+
+// StagingProgress describes a state that is being staged. It contains the origin of the state, and how much of it is complete.
+type StagingProgress struct {
+	Origin     Origin
+	Epoch      epaxos.Epoch // of the state
+	EpochStart bool         // the state at the beginning of the epoch
+	After      []byte       // the last staged key
+	Checksum   uint64       // checksum of the staged keys
+	Complete   bool         // the state is complete
+}
+
+const stagingProgressFields = 6
+
+// AppendStagingProgress appends [origin, epoch, boundary, after, sum, whole].
+func AppendStagingProgress(dst []byte, n *StagingProgress) []byte {
+	e := newEncoder(dst)
+	e.array(stagingProgressFields)
+	e.origin(&n.Origin)
+	e.uint(uint64(n.Epoch))
+	e.bool(n.EpochStart)
+	e.bytes(n.After)
+	e.uint(n.Checksum)
+	e.bool(n.Complete)
+	return e.finish()
+}
+
+// DecodeStagingProgress decodes the output of AppendStagingProgress.
+func DecodeStagingProgress(body []byte) (StagingProgress, error) {
+	return decode("Note", body, func(d *decoder) StagingProgress {
+		extra := d.minFields("array", stagingProgressFields)
+		n := StagingProgress{
+			Origin: d.origin(), Epoch: d.epoch("epoch"), EpochStart: d.bool("boundary"),
+			After: d.bytes("after", PeerFrameMax), Checksum: d.uint64("sum"), Complete: d.bool("whole"),
+		}
+		d.skip(extra)
+		return n
+	})
+}
+
+// SnapshotExtension determines how long a replica should keep a snapshot.
+type SnapshotExtension struct {
+	Snapshot SnapshotID
+	TTL      uint64 // keep it for at least this many milliseconds from now; 0 drops it at once
+}
+
+// SnapshotPart is a part of a snapshot. A snapshot file consists of these parts.
+type SnapshotPart struct {
+	Header  *SnapshotHeader // only in the first part
+	Entries []SnapshotEntry
+	Last    bool // this is the last part
+}
+
+// SnapshotHeader describes the origin of a snapshot.
+type SnapshotHeader struct {
+	Cluster [16]byte
+	Members Members // at the time of the snapshot
+}
+
+// SnapshotEntry is a key and its value. The first byte of the key is its space.
+type SnapshotEntry struct {
+	Key   []byte
+	Value []byte
+}
+
+const (
+	snapshotEntryFields   = 2
+	snapshotEntryMinBytes = 1 + snapshotEntryFields
+)
+
+// AppendSnapshotExtension appends [history, instance, ttl].
+func AppendSnapshotExtension(dst []byte, x SnapshotExtension) []byte {
+	e := newEncoder(dst)
+	e.array(3)
+	e.history(x.Snapshot.History)
+	e.instance(x.Snapshot.Instance)
+	e.uint(x.TTL)
+	return e.finish()
+}
+
+// DecodeSnapshotExtension decodes the output of AppendSnapshotExtension.
+func DecodeSnapshotExtension(body []byte) (SnapshotExtension, error) {
+	return decode("Extension", body, func(d *decoder) SnapshotExtension {
+		d.exactFields("extension", 3)
+		return SnapshotExtension{
+			Snapshot: SnapshotID{History: d.history(), Instance: d.instance("instance")},
+			TTL:      d.uint("ttl", 0, SnapshotTTLMax),
+		}
+	})
+}
+
+// AppendSnapshotPart appends [head or nil, [[key, value]...], last], the head being [cluster, members].
+func AppendSnapshotPart(dst []byte, p *SnapshotPart) []byte {
+	e := newEncoder(dst)
+	e.array(3)
+	if p.Header == nil {
+		e.nil()
+	} else {
+		e.array(2)
+		e.bytes(p.Header.Cluster[:])
+		e.members(&p.Header.Members)
+	}
+	e.array(len(p.Entries))
+	for i := range p.Entries {
+		e.array(snapshotEntryFields)
+		e.bytes(p.Entries[i].Key)
+		e.bytes(p.Entries[i].Value)
+	}
+	e.bool(p.Last)
+	return e.finish()
+}
+
+// DecodeSnapshotPart decodes the output of AppendSnapshotPart. The members are not validated.
+func DecodeSnapshotPart(body []byte) (SnapshotPart, error) {
+	return decode("SnapshotPart", body, (*decoder).snapshotPart)
+}
+
+func (d *decoder) snapshotPart() SnapshotPart {
+	d.exactFields("array", 3)
+	var p SnapshotPart
+	if !d.nil("head") {
+		d.exactFields("head", 2)
+		p.Header = &SnapshotHeader{Cluster: d.cluster(), Members: d.members()}
+	}
+	if n := d.array("entries", snapshotEntryMinBytes, ClientFrameMax); n > 0 {
+		p.Entries = make([]SnapshotEntry, 0, n)
+		for i := 0; i < n && d.ok(); i++ {
+			d.exactFields("entry", snapshotEntryFields)
+			p.Entries = append(p.Entries, SnapshotEntry{
+				Key: d.bytes("key", ClientFrameMax), Value: d.bytes("value", ClientFrameMax),
+			})
+		}
+	}
+	p.Last = d.bool("last")
+	return p
 }

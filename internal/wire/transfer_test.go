@@ -57,3 +57,88 @@ func TestStateChunk(t *testing.T)         { stateChunkCodec.test(t) }
 func FuzzDecodeEnded(f *testing.F)        { endedCodec.fuzz(f) }
 func FuzzDecodeStateRequest(f *testing.F) { stateRequestCodec.fuzz(f) }
 func FuzzDecodeStateChunk(f *testing.F)   { stateChunkCodec.fuzz(f) }
+
+var checksumCodec = messageCodec("checksum",
+	func(t *rapid.T) epaxos.Message {
+		return epaxos.Checksum{Snapshot: drawInstance(t), Sum: drawNumber(t, 0, math.MaxUint64)}
+	},
+	messageSample{"usual", epaxos.Checksum{Snapshot: epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: 3}, Sum: 1 << 63}},
+)
+
+func TestChecksum(t *testing.T)       { checksumCodec.test(t) }
+func FuzzDecodeChecksum(f *testing.F) { checksumCodec.fuzz(f) }
+
+func drawOrigin(t *rapid.T) Origin {
+	return Origin{
+		Replica: drawReplica(t), Incarnation: drawNumber(t, 0, math.MaxUint64), Group: drawNumber(t, 0, math.MaxUint64),
+		Probation: rapid.Bool().Draw(t, "probation"),
+	}
+}
+
+var stagingProgressCodec = codec[StagingProgress]{
+	name: "note",
+	samples: []sample[StagingProgress]{
+		{"of a beginning", StagingProgress{
+			Origin: Origin{Replica: 3, Incarnation: 1 << 40, Group: 300}, Epoch: 2, EpochStart: true,
+			After: []byte("key"), Checksum: 1 << 60,
+		}},
+		{"whole", StagingProgress{Origin: Origin{Replica: 1, Probation: true}, Epoch: 7, Complete: true}},
+	},
+	generate: func(t *rapid.T) StagingProgress {
+		return StagingProgress{
+			Origin: drawOrigin(t), Epoch: epaxos.Epoch(drawNumber(t, 1, math.MaxUint32)),
+			EpochStart: rapid.Bool().Draw(t, "boundary"), After: drawBytes(t), Checksum: drawNumber(t, 0, math.MaxUint64),
+			Complete: rapid.Bool().Draw(t, "whole"),
+		}
+	},
+	encode: func(dst []byte, n StagingProgress) []byte { return AppendStagingProgress(dst, &n) },
+	decode: DecodeStagingProgress,
+}
+
+func TestStagingProgress(t *testing.T)       { stagingProgressCodec.test(t) }
+func FuzzDecodeStagingProgress(f *testing.F) { stagingProgressCodec.fuzz(f) }
+
+var extensionCodec = codec[SnapshotExtension]{
+	name: "extension", fixed: true,
+	samples: []sample[SnapshotExtension]{
+		{"keep", SnapshotExtension{Snapshot: SnapshotID{History: 7, Instance: id(2, 300)}, TTL: SnapshotTTLMax}},
+		{"drop", SnapshotExtension{Snapshot: SnapshotID{History: 7, Instance: id(2, 300)}}},
+	},
+	generate: func(t *rapid.T) SnapshotExtension {
+		return SnapshotExtension{
+			Snapshot: SnapshotID{History: drawHistory(t), Instance: drawInstance(t)}, TTL: drawNumber(t, 0, SnapshotTTLMax),
+		}
+	},
+	encode: AppendSnapshotExtension, decode: DecodeSnapshotExtension,
+}
+
+var snapshotPartCodec = codec[SnapshotPart]{
+	name: "snapshot_part", fixed: true,
+	samples: []sample[SnapshotPart]{
+		{"first", SnapshotPart{
+			Header:  &SnapshotHeader{Cluster: [16]byte{1, 2}, Members: sampleMembers},
+			Entries: []SnapshotEntry{{Key: []byte("\x00a"), Value: []byte("b")}, {Key: []byte("\x00c")}},
+		}},
+		{"last", SnapshotPart{Last: true}},
+	},
+	generate: func(t *rapid.T) SnapshotPart {
+		p := SnapshotPart{Last: rapid.Bool().Draw(t, "last")}
+		if rapid.Bool().Draw(t, "head") {
+			p.Header = &SnapshotHeader{
+				Cluster: [16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "cluster")),
+				Members: drawMembers(t),
+			}
+		}
+		p.Entries = drawList(t, 4, func(t *rapid.T) SnapshotEntry {
+			return SnapshotEntry{Key: drawBytes(t), Value: drawBytes(t)}
+		})
+		return p
+	},
+	encode: func(dst []byte, p SnapshotPart) []byte { return AppendSnapshotPart(dst, &p) },
+	decode: DecodeSnapshotPart,
+}
+
+func TestExtension(t *testing.T)          { extensionCodec.test(t) }
+func FuzzDecodeExtension(f *testing.F)    { extensionCodec.fuzz(f) }
+func TestSnapshotPart(t *testing.T)       { snapshotPartCodec.test(t) }
+func FuzzDecodeSnapshotPart(f *testing.F) { snapshotPartCodec.fuzz(f) }

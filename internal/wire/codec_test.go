@@ -3,6 +3,7 @@ package wire
 import (
 	"bytes"
 	"errors"
+	"math"
 	"strings"
 	"sync"
 	"testing"
@@ -201,3 +202,10 @@ func TestCheckCommand(t *testing.T) {
 		}
 	}
 }
+
+// id returns an instance ID of the first epoch.
+func id(replica epaxos.ReplicaID, slot epaxos.Slot) epaxos.InstanceID {
+	return epaxos.InstanceID{Epoch: 1, Replica: replica, Slot: slot}
+}
+
+var largestID = epaxos.InstanceID{Epoch: math.MaxUint32, Replica: math.MaxUint32, Slot: math.MaxUint64}

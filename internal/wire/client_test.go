@@ -1,0 +1,256 @@
+package wire
+
+import (
+	"errors"
+	"math"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+var clientHelloCodec = codec[ClientHello]{
+	name: "client_hello",
+	samples: []sample[ClientHello]{
+		{"any cluster", ClientHello{FormatMin: 1, FormatMax: 1}},
+		{"named", ClientHello{Cluster: clusterID, FormatMin: 1, FormatMax: 3, Name: strings.Repeat("n", NameMax)}},
+	},
+	generate: func(t *rapid.T) ClientHello {
+		minimum := uint32(drawNumber(t, 1, math.MaxUint32))
+		return ClientHello{
+			Cluster: drawCluster(t), FormatMin: minimum,
+			FormatMax: uint32(drawNumber(t, uint64(minimum), math.MaxUint32)), Name: drawString(t),
+		}
+	},
+	encode: func(dst []byte, h ClientHello) []byte { return AppendClientHello(dst, &h) },
+	decode: DecodeClientHello,
+}
+
+var serverHelloCodec = codec[ServerHello]{
+	name: "server_hello",
+	samples: []sample[ServerHello]{
+		{"alone", ServerHello{Cluster: clusterID, Format: 1, Replica: 1, Draining: true}},
+		{"three members", ServerHello{Cluster: clusterID, Format: 1, Replica: 2, Members: []MemberInfo{
+			{Replica: 1, Endpoint: "10.0.0.1:7100", Name: "oregon"},
+			{Replica: 2, Endpoint: "10.0.0.2:7100", Name: "virginia"},
+			{Replica: 300, Endpoint: "[::1]:7100"},
+		}}},
+		{"a learner in a later epoch", ServerHello{
+			Cluster: clusterID, Format: 1, Replica: 1, Epoch: 300, History: 0x694427c1a1b2c3d4, Members: []MemberInfo{
+				{Replica: 1, Endpoint: "10.0.0.1:7100"},
+				{Replica: 4, Endpoint: "10.0.0.4:7100", Name: "virginia", Role: RoleLearner},
+			},
+		}},
+	},
+	generate: func(t *rapid.T) ServerHello {
+		return ServerHello{
+			Cluster: drawCluster(t), Format: uint32(drawNumber(t, 1, math.MaxUint32)), Replica: drawReplica(t),
+			Draining: rapid.Bool().Draw(t, "draining"),
+			Slowness: time.Duration(drawNumber(t, 0, 1e9)) * time.Microsecond,
+			Members: drawList(t, 8, func(t *rapid.T) MemberInfo {
+				return MemberInfo{
+					Replica: drawReplica(t), Endpoint: drawString(t), Name: drawString(t),
+					Role: MemberRole(drawNumber(t, 0, math.MaxUint8)),
+				}
+			}),
+			Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), History: drawHistory(t),
+		}
+	},
+	encode: func(dst []byte, h ServerHello) []byte { return AppendServerHello(dst, &h) },
+	decode: DecodeServerHello,
+}
+
+func TestClientHello(t *testing.T)       { clientHelloCodec.test(t) }
+func TestServerHello(t *testing.T)       { serverHelloCodec.test(t) }
+func FuzzDecodeClientHello(f *testing.F) { clientHelloCodec.fuzz(f) }
+
+func FuzzDecodeServerHello(f *testing.F) { serverHelloCodec.fuzz(f) }
+
+func TestInfos(t *testing.T) {
+	members := Members{
+		Voters:   []Member{{Replica: 1, Addr: "a:1", Name: "oregon"}, {Replica: 5, Addr: "b:1"}},
+		Learners: []Member{{Replica: 3, Addr: "c:1"}},
+	}
+	want := []MemberInfo{
+		{Replica: 1, Endpoint: "a:1", Name: "oregon"}, {Replica: 5, Endpoint: "b:1"},
+		{Replica: 3, Endpoint: "c:1", Role: RoleLearner},
+	}
+	if got := members.Infos(); !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+var clientRequestCodec = codec[ClientRequest]{
+	name: "client_request",
+	samples: []sample[ClientRequest]{
+		{"ping", ClientRequest{ID: 1, Kind: RequestPing}},
+		{"command", ClientRequest{
+			ID: math.MaxUint64, Kind: RequestCommand, Timeout: 5_000_000, Session: session(3), Number: 300,
+			Payload: []byte("payload"),
+		}},
+		{"read", ClientRequest{
+			ID: 2, Kind: RequestRead, Timeout: 1, Payload: []byte("payload"), Consistency: SessionConsistency,
+			Token: AppendReadToken(nil, &tokenCodec.samples[1].value),
+		}},
+		{"of a later version", ClientRequest{ID: 1, Kind: 200, Payload: []byte{}}},
+	},
+	generate: func(t *rapid.T) ClientRequest {
+		return ClientRequest{
+			ID: drawNumber(t, 0, math.MaxUint64), Kind: RequestKind(drawNumber(t, 1, math.MaxUint8)),
+			Timeout: drawNumber(t, 0, math.MaxUint64), Session: drawSession(t),
+			Number: drawNumber(t, 0, math.MaxUint64), Payload: drawBytes(t),
+			Consistency: Consistency(drawNumber(t, 0, math.MaxUint8)), Token: drawBytes(t),
+		}
+	},
+	encode: func(dst []byte, r ClientRequest) []byte { return AppendClientRequest(dst, &r) },
+	decode: DecodeClientRequest,
+}
+
+func TestClientRequest(t *testing.T) { clientRequestCodec.test(t) }
+
+func FuzzDecodeClientRequest(f *testing.F) {
+	f.Add([]byte(oldestClientRequest))
+	clientRequestCodec.fuzz(f)
+}
+
+// oldestClientRequest is a request in the format of the first versions.
+const oldestClientRequest = "\x97\x42\x07\x01\x05\xc0\x00\xc4\x01x"
+
+func TestOldestClientRequestDecodes(t *testing.T) {
+	want := ClientRequest{ID: 7, Kind: RequestCommand, Timeout: 5, Payload: []byte("x")}
+	got, err := DecodeClientRequest([]byte(oldestClientRequest))
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
+	}
+}
+
+func TestClientMessageType(t *testing.T) {
+	for _, c := range []struct {
+		body []byte
+		want MessageType
+	}{
+		{AppendClientHello(nil, &clientHelloCodec.samples[1].value), TypeClientHello},
+		{AppendServerHello(nil, &serverHelloCodec.samples[1].value), TypeServerHello},
+		{AppendClientRequest(nil, &clientRequestCodec.samples[1].value), TypeClientRequest},
+		{AppendClientResponse(nil, &clientResponseCodec.samples[1].value), TypeClientResponse},
+	} {
+		if got, err := ClientMessageType(c.body); err != nil || got != c.want {
+			t.Errorf("got type %d, %v, want %d", got, err, c.want)
+		}
+	}
+	for _, body := range [][]byte{nil, {0x90}, {0xc0}, {0x91, 0xc0}, {0x91, 0x01}, {0x91, 0x7f}, {0x01}} {
+		if got, err := ClientMessageType(body); !errors.Is(err, ErrMalformed) {
+			t.Errorf("%x: got type %d, %v", body, got, err)
+		}
+	}
+}
+
+var clientResponseCodec = codec[ClientResponse]{
+	name: "client_response",
+	samples: []sample[ClientResponse]{
+		{"applied", ClientResponse{
+			ID: 1, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Fast: true, Result: []byte("result"),
+		}},
+		{"refused", ClientResponse{
+			ID: math.MaxUint64, Code: CodeOverloaded, Outcome: OutcomeNotApplied, Retry: true, Replica: 300,
+			Detail: "the queue is full",
+		}},
+		{"read", ClientResponse{
+			ID: 3, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Age: 70_000,
+			Token: AppendReadToken(nil, &tokenCodec.samples[1].value),
+		}},
+		{"of an expired session", ClientResponse{
+			ID: 4, Code: CodeSessionGone, Outcome: OutcomeUnknown, Replica: 2, Detail: "the session is gone",
+		}},
+	},
+	generate: func(t *rapid.T) ClientResponse {
+		return ClientResponse{
+			ID: drawNumber(t, 0, math.MaxUint64), Code: Code(drawNumber(t, 1, math.MaxUint8)),
+			Outcome: Outcome(drawNumber(t, uint64(OutcomeApplied), uint64(OutcomeUnknown))),
+			Retry:   rapid.Bool().Draw(t, "retry"), Replica: drawReplica(t), Fast: rapid.Bool().Draw(t, "fast"),
+			Home:   drawReplica(t),
+			Result: drawBytes(t), Detail: drawString(t), Token: drawBytes(t), Age: drawNumber(t, 0, math.MaxUint64),
+		}
+	},
+	encode: func(dst []byte, r ClientResponse) []byte { return AppendClientResponse(dst, &r) },
+	decode: DecodeClientResponse,
+}
+
+func TestClientResponse(t *testing.T) { clientResponseCodec.test(t) }
+
+func FuzzDecodeClientResponse(f *testing.F) {
+	f.Add([]byte(oldestClientResponse))
+	clientResponseCodec.fuzz(f)
+}
+
+// oldestClientResponse is a response in the format of the first versions.
+const oldestClientResponse = "\x99\x43\x07\x01\x01\xc2\x02\xc3\xc4\x01x\xa0"
+
+func TestOldestClientResponseDecodes(t *testing.T) {
+	want := ClientResponse{ID: 7, Code: CodeOK, Outcome: OutcomeApplied, Replica: 2, Fast: true, Result: []byte("x")}
+	got, err := DecodeClientResponse([]byte(oldestClientResponse))
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
+	}
+}
+
+var tokenCodec = codec[ReadToken]{
+	name: "token", fixed: true,
+	samples: []sample[ReadToken]{
+		{"nothing", ReadToken{}},
+		{"some", ReadToken{History: 0x694427c1a1b2c3d4, Epoch: 3, Deps: epaxos.Dependencies{0, 300, 70000}}},
+	},
+	generate: func(t *rapid.T) ReadToken {
+		return ReadToken{
+			History: drawHistory(t), Epoch: epaxos.Epoch(drawNumber(t, 0, math.MaxUint32)), Deps: drawDependencies(t),
+		}
+	},
+	encode: func(dst []byte, token ReadToken) []byte { return AppendReadToken(dst, &token) }, decode: DecodeReadToken,
+}
+
+func TestToken(t *testing.T)       { tokenCodec.test(t) }
+func FuzzDecodeToken(f *testing.F) { tokenCodec.fuzz(f) }
+
+var snapshotIDCodec = codec[SnapshotID]{
+	name: "snapshot_id", fixed: true,
+	samples: []sample[SnapshotID]{{"some", SnapshotID{History: 0x694427c1a1b2c3d4, Instance: id(2, 300)}}},
+	generate: func(t *rapid.T) SnapshotID {
+		return SnapshotID{History: drawHistory(t), Instance: drawInstance(t)}
+	},
+	encode: AppendSnapshotID, decode: DecodeSnapshotID,
+}
+
+func TestSnapshotID(t *testing.T)       { snapshotIDCodec.test(t) }
+func FuzzDecodeSnapshotID(f *testing.F) { snapshotIDCodec.fuzz(f) }
+
+func TestTheLargestTokenFits(t *testing.T) {
+	token := ReadToken{History: math.MaxUint64, Epoch: math.MaxUint32, Deps: make(epaxos.Dependencies, epaxos.VotersMax)}
+	for i := range token.Deps {
+		token.Deps[i] = math.MaxUint64
+	}
+	if size := len(AppendReadToken(nil, &token)); size > ReadTokenMax {
+		t.Errorf("%d bytes, but at most %d are read", size, ReadTokenMax)
+	}
+}
+
+func TestMergeReadTokens(t *testing.T) {
+	token := func(epoch epaxos.Epoch, slots ...epaxos.Slot) ReadToken { return ReadToken{Epoch: epoch, Deps: slots} }
+	for _, c := range []struct{ a, b, want ReadToken }{
+		{ReadToken{}, token(1, 2, 3), token(1, 2, 3)},
+		{token(1, 2, 3), ReadToken{}, token(1, 2, 3)},
+		{token(1, 5, 3), token(1, 2, 7), token(1, 5, 7)},
+		{token(1, 5, 3), token(2, 1, 1, 1), token(2, 1, 1, 1)},
+		{token(2, 1, 1, 1), token(1, 5, 3), token(2, 1, 1, 1)},
+		{token(9, 5, 3), ReadToken{History: 1, Epoch: 1}, ReadToken{History: 1, Epoch: 1}},
+		{ReadToken{History: 1, Epoch: 1}, token(9, 5, 3), ReadToken{History: 1, Epoch: 1}},
+		{token(1, 5, 3), token(1, 9), token(1, 5, 3)}, // an invalid token from a replica is ignored
+	} {
+		if c.a.Merge(c.b); !reflect.DeepEqual(c.a, c.want) {
+			t.Errorf("got %v, want %v", c.a, c.want)
+		}
+	}
+}

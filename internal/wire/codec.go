@@ -1,0 +1,621 @@
+package wire
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"sync"
+
+	"github.com/vmihailenco/msgpack/v5"
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// These are the limits of the encodings. Decoders reject larger values.
+const (
+	PeerFrameMax   = 5 << 20 // body of a frame between replicas, in bytes
+	ClientFrameMax = 5 << 20 // body of a frame between a client and a replica, in bytes
+
+	// InitialPacketBytes is the size of the first packets of a connection. All networks have to support it (RFC 9000).
+	// After that, QUIC will try a larger size.
+	InitialPacketBytes = 1200
+
+	// FrameFlushBytes is the size from which a replica must not add another message to a frame.
+	FrameFlushBytes = 256 << 10
+	// CommandMax is the maximum Command.Size. The rest of a frame is required for earlier messages, for the lengths of
+	// RequestsMax requests and FootprintMax accesses, and for two dependency vectors.
+	CommandMax   = PeerFrameMax - FrameFlushBytes - 128<<10
+	RequestsMax  = 1024 // requests in one command
+	FootprintMax = 4096 // accesses of one command
+
+	KeyMax    = 4096       // bytes of a key
+	ValueMax  = 1 << 20    // bytes of a value
+	ResultMax = 1088 << 10 // bytes of all values in the result of a transaction
+	ReadMax   = 1280 << 10 // the same for requests that only read, whose results are not saved
+	BudgetMax = 8 << 20    // bytes that one request reads, writes and returns
+	OpsMax    = 128        // comparisons, and operations in each branch, of a transaction
+
+	NameMax      = 64   // bytes of the name of a client or a member
+	HolderMax    = 128  // bytes of the description of a session's owner
+	EndpointMax  = 256  // bytes of host:port
+	DetailMax    = 1024 // bytes of the error text in a response
+	MembersMax   = 256  // members in a message to a client
+	ReadTokenMax = 1024 // bytes of a token
+
+	WatchTokenMax  = 12 << 10  // bytes of a watch token
+	WatchEventsMax = 512       // events in a response to a watch
+	WatchBytesMax  = 384 << 10 // bytes of keys and values in a response to a watch; a single event may be larger
+
+	SessionWindow = 1024 // request numbers that a session accepts, starting with its floor
+
+	LeaseKeysMax  = 512       // keys attached to one lease
+	LeaseBytesMax = 64 << 10  // bytes of their names
+	LeaseTTLMax   = 86400_000 // maximum effective TTL of a session in milliseconds: one day
+)
+
+// ErrTooLarge is wrapped by errors about commands that do not fit into a frame.
+var ErrTooLarge = errors.New("too large")
+
+// CheckCommand returns an error if a command is too large to be proposed. Otherwise, all decoders will accept the
+// command, and it fits into a frame together with the rest of its message. If it were larger, it could never be
+// committed, because all peers would reject it.
+func CheckCommand(c *epaxos.Command) error {
+	switch {
+	case len(c.Requests) > RequestsMax:
+		return fmt.Errorf("command with %d requests is %w: the limit is %d, use several commands",
+			len(c.Requests), ErrTooLarge, RequestsMax)
+	case len(c.Footprint) > FootprintMax:
+		return fmt.Errorf("command with %d keys is %w: the limit is %d, split it or use ranges",
+			len(c.Footprint), ErrTooLarge, FootprintMax)
+	case c.Size() > CommandMax:
+		return fmt.Errorf("command of %d bytes, including its keys, is %w: the limit is %d, split it",
+			c.Size(), ErrTooLarge, CommandMax)
+	}
+	return nil
+}
+
+// encoder appends msgpack values to a slice. The library writes to an io.Writer. Since writing to a slice cannot
+// fail, we can ignore the errors.
+type encoder struct {
+	msgpack *msgpack.Encoder
+	out     sliceWriter
+}
+
+type sliceWriter struct{ buf []byte }
+
+func (o *sliceWriter) Write(p []byte) (int, error) {
+	o.buf = append(o.buf, p...)
+	return len(p), nil
+}
+
+func (o *sliceWriter) WriteByte(c byte) error {
+	o.buf = append(o.buf, c)
+	return nil
+}
+
+var encoders = sync.Pool{New: func() any {
+	e := &encoder{}
+	e.msgpack = msgpack.NewEncoder(&e.out)
+	return e
+}}
+
+// newEncoder returns an encoder that appends to dst. done has to be called at the end.
+func newEncoder(dst []byte) *encoder {
+	e := encoders.Get().(*encoder)
+	e.out.buf = dst
+	return e
+}
+
+// finish returns the extended slice and releases the encoder.
+func (e *encoder) finish() []byte {
+	buf := e.out.buf
+	e.out.buf = nil
+	encoders.Put(e)
+	return buf
+}
+
+func (e *encoder) array(n int)   { _ = e.msgpack.EncodeArrayLen(n) }
+func (e *encoder) uint(n uint64) { _ = e.msgpack.EncodeUint(n) }
+func (e *encoder) int(n int64)   { _ = e.msgpack.EncodeInt(n) }
+func (e *encoder) bool(b bool)   { _ = e.msgpack.EncodeBool(b) }
+func (e *encoder) nil()          { _ = e.msgpack.EncodeNil() }
+
+// bytes preserves the difference between nil and empty.
+func (e *encoder) bytes(b []byte) { _ = e.msgpack.EncodeBytes(b) }
+
+// text encodes a UTF-8 string. Use blob for keys.
+func (e *encoder) text(s string) { _ = e.msgpack.EncodeString(s) }
+
+// blob encodes a string as binary data, because msgpack strings must be UTF-8.
+func (e *encoder) blob(s string) {
+	_ = e.msgpack.EncodeBytesLen(len(s))
+	e.out.buf = append(e.out.buf, s...)
+}
+
+// message begins a message with n fields after its type.
+func (e *encoder) message(t MessageType, n int) {
+	e.array(1 + n)
+	e.uint(uint64(t))
+}
+
+// trailing encodes the numbers at the end of an array, without trailing zeros.
+func (e *encoder) trailing(values ...uint64) {
+	for _, v := range values[:trailingCount(values...)] {
+		e.uint(v)
+	}
+}
+
+// trailingCount returns how many of the numbers trailing encodes.
+func trailingCount(values ...uint64) int {
+	n := len(values)
+	for n > 0 && values[n-1] == 0 {
+		n--
+	}
+	return n
+}
+
+// ErrMalformed is wrapped by all errors of decoders.
+var ErrMalformed = errors.New("malformed")
+
+// skipDepthMax limits the nesting of a field that is skipped, and thus the size of the stack.
+const skipDepthMax = 16
+
+// decoder reads msgpack values from a slice. After the first error, all methods return zero values. This allows us to
+// read all fields of a message and then check for an error once. Loops over an array will also end, because its
+// length is zero.
+type decoder struct {
+	msgpack     *msgpack.Decoder
+	in          sliceReader
+	messageName string // name of the message, for errors
+	err         error
+
+	chunk epaxos.Dependencies // shared memory for vectors; we never reuse a part that we have returned
+}
+
+// sliceReader implements io.Reader and io.ByteScanner, to avoid that the msgpack library adds another buffer.
+type sliceReader struct {
+	body   []byte
+	offset int
+}
+
+func (in *sliceReader) Read(p []byte) (int, error) {
+	if in.offset >= len(in.body) {
+		return 0, io.EOF
+	}
+	n := copy(p, in.body[in.offset:])
+	in.offset += n
+	return n, nil
+}
+
+func (in *sliceReader) ReadByte() (byte, error) {
+	if in.offset >= len(in.body) {
+		return 0, io.EOF
+	}
+	in.offset++
+	return in.body[in.offset-1], nil
+}
+
+// UnreadByte is required for io.ByteScanner.
+func (in *sliceReader) UnreadByte() error {
+	in.offset--
+	return nil
+}
+
+var decoders = sync.Pool{New: func() any {
+	d := &decoder{}
+	d.msgpack = msgpack.NewDecoder(&d.in)
+	return d
+}}
+
+// decode decodes a single value. It returns an error if more bytes follow.
+func decode[T any](messageName string, body []byte, read func(*decoder) T) (T, error) {
+	d := decoders.Get().(*decoder)
+	d.messageName, d.in = messageName, sliceReader{body: body}
+	value := read(d)
+	d.expectEnd()
+	err := d.err
+	d.in, d.err = sliceReader{}, nil
+	decoders.Put(d)
+	if err != nil {
+		var zero T
+		return zero, err
+	}
+	return value, nil
+}
+
+func (d *decoder) ok() bool       { return d.err == nil }
+func (d *decoder) remaining() int { return len(d.in.body) - d.in.offset }
+
+// fail sets the error, unless there is one already.
+func (d *decoder) fail(field, format string, args ...any) {
+	if d.err == nil {
+		d.err = fmt.Errorf("%w %s: %s, before byte %d of %d: %s",
+			ErrMalformed, d.messageName, field, d.in.offset, len(d.in.body), fmt.Sprintf(format, args...))
+	}
+}
+
+func (d *decoder) expectEnd() {
+	if d.remaining() > 0 {
+		d.fail("end", "%d unexpected bytes at the end", d.remaining())
+	}
+}
+
+// peek returns the next code. It returns false at the end of the input and after an error.
+func (d *decoder) peek(field string) (byte, bool) {
+	if d.err == nil && d.in.offset < len(d.in.body) {
+		return d.in.body[d.in.offset], true
+	}
+	d.fail(field, "the input ends")
+	return 0, false
+}
+
+// nil skips the next value if it is nil, and reports whether it was.
+func (d *decoder) nil(field string) bool {
+	code, ok := d.peek(field)
+	if !ok || code != msgpcode.Nil {
+		return false
+	}
+	d.in.offset++
+	return true
+}
+
+// array reads the header of an array. It checks that the rest of the input is long enough for all elements, which
+// need at least elementMin bytes each. After that, it is safe to allocate memory for them.
+func (d *decoder) array(field string, elementMin, limit int) int {
+	code, ok := d.peek(field)
+	if !ok {
+		return 0
+	}
+	var n int
+	var err error
+	if msgpcode.IsFixedArray(code) { // fast path, see uint
+		n = int(code & msgpcode.FixedArrayMask)
+		d.in.offset++
+	} else {
+		n, err = d.msgpack.DecodeArrayLen()
+	}
+	switch {
+	case err != nil || n < 0:
+		d.fail(field, "code 0x%02x is not a complete array", code)
+	case n > d.remaining()/elementMin:
+		d.fail(field, "%d elements cannot fit into the remaining %d bytes", n, d.remaining())
+	case n > limit:
+		d.fail(field, "%d elements, at most %d", n, limit)
+	default:
+		return n
+	}
+	return 0
+}
+
+// minFields reads the header of an array with at least n fields, and returns the number of additional ones.
+func (d *decoder) minFields(field string, n int) (extra int) {
+	got := d.array(field, 1, math.MaxInt)
+	if got < n {
+		d.fail(field, "%d fields, at least %d", got, n)
+		return 0
+	}
+	return got - n
+}
+
+// trailing reads the last n fields of an array, which encoder.trailing has written.
+func (d *decoder) trailing(field string, n int, values ...*uint64) {
+	if n > len(values) {
+		d.fail(field, "%d unknown fields", n-len(values))
+		return
+	}
+	for _, v := range values[:n] {
+		*v = d.uint64(field)
+	}
+}
+
+// exactFields reads the header of an array with exactly n fields.
+func (d *decoder) exactFields(field string, n int) {
+	if got := d.array(field, 1, math.MaxInt); got != n {
+		d.fail(field, "%d fields instead of %d", got, n)
+	}
+}
+
+// uint reads a number between least and most.
+func (d *decoder) uint(field string, minimum, limit uint64) uint64 {
+	code, ok := d.peek(field)
+	if !ok {
+		return 0
+	}
+	var n uint64
+	var err error
+	if code <= msgpcode.PosFixedNumHigh { // fast path: small numbers are part of the code
+		n = uint64(code)
+		d.in.offset++
+	} else {
+		n, err = d.msgpack.DecodeUint64()
+	}
+	switch {
+	case err != nil || code == msgpcode.Nil:
+		d.fail(field, "code 0x%02x is not an integer", code)
+	// -1 would be converted to 2^64-1 by the library, without an error.
+	case n > math.MaxInt64 && code != msgpcode.Uint64:
+		d.fail(field, "%d is negative", int64(n))
+	case n < minimum || n > limit:
+		d.fail(field, "%d is not between %d and %d", n, minimum, limit)
+	default:
+		return n
+	}
+	return 0
+}
+
+func (d *decoder) uint64(field string) uint64 { return d.uint(field, 0, math.MaxUint64) }
+
+func (d *decoder) int64(field string) int64 {
+	code, ok := d.peek(field)
+	if !ok {
+		return 0
+	}
+	n, err := d.msgpack.DecodeInt64()
+	switch {
+	case err != nil || code == msgpcode.Nil:
+		d.fail(field, "code 0x%02x is not an integer", code)
+	case n < 0 && code == msgpcode.Uint64:
+		d.fail(field, "%d is above %d", uint64(n), int64(math.MaxInt64))
+	default:
+		return n
+	}
+	return 0
+}
+
+func (d *decoder) bool(field string) bool {
+	code, ok := d.peek(field)
+	if !ok {
+		return false
+	}
+	// nil would be converted to false by the library, which would hide a missing field.
+	if code != msgpcode.True && code != msgpcode.False {
+		d.fail(field, "code 0x%02x is neither true nor false", code)
+		return false
+	}
+	b, _ := d.msgpack.DecodeBool()
+	return b
+}
+
+// bytesNoCopy reads a byte string or text with a length of up to most bytes. The result is nil or a part of the input, which
+// the caller has to copy.
+func (d *decoder) bytesNoCopy(field string, limit int) []byte {
+	code, ok := d.peek(field)
+	if !ok || d.nil(field) {
+		return nil
+	}
+	n, err := d.msgpack.DecodeBytesLen()
+	switch {
+	case err != nil || n < 0:
+		d.fail(field, "code 0x%02x is not a complete byte string", code)
+	case n > d.remaining():
+		d.fail(field, "%d bytes cannot fit into the remaining %d", n, d.remaining())
+	case n > limit:
+		d.fail(field, "%d bytes, at most %d", n, limit)
+	default:
+		from := d.in.offset
+		d.in.offset += n
+		return d.in.body[from:d.in.offset:d.in.offset]
+	}
+	return nil
+}
+
+// bytes reads a byte string into new memory. It preserves the difference between nil and empty.
+func (d *decoder) bytes(field string, limit int) []byte {
+	b := d.bytesNoCopy(field, limit)
+	if b == nil {
+		return nil
+	}
+	return append(make([]byte, 0, len(b)), b...)
+}
+
+// text reads a string.
+func (d *decoder) text(field string, limit int) string {
+	code, ok := d.peek(field)
+	if ok && code == msgpcode.Nil {
+		d.fail(field, "nil instead of a string")
+	}
+	return string(d.bytesNoCopy(field, limit))
+}
+
+// skip skips n values. For nested values, we can't use Skip of the library, because it is recursive.
+func (d *decoder) skip(n int) {
+	for range n {
+		d.skipOne(skipDepthMax)
+	}
+}
+
+func (d *decoder) skipOne(depth int) {
+	const field = "unknown field"
+	code, ok := d.peek(field)
+	if !ok {
+		return
+	}
+	var err error
+	nested, bytes := 0, 0 // the number of nested values, or the size of the data
+	switch {
+	case msgpcode.IsFixedArray(code), code == msgpcode.Array16, code == msgpcode.Array32:
+		nested, err = d.msgpack.DecodeArrayLen()
+	case msgpcode.IsFixedMap(code), code == msgpcode.Map16, code == msgpcode.Map32:
+		nested, err = d.msgpack.DecodeMapLen()
+		nested *= 2
+	case msgpcode.IsString(code), msgpcode.IsBin(code):
+		bytes, err = d.msgpack.DecodeBytesLen()
+	case msgpcode.IsExt(code):
+		_, bytes, err = d.msgpack.DecodeExtHeader()
+	default:
+		err = d.msgpack.Skip() // a number, a boolean or nil
+	}
+	switch {
+	case err != nil:
+		d.fail(field, "code 0x%02x is not a complete value", code)
+	case max(nested, bytes) > d.remaining():
+		d.fail(field, "%d values and %d bytes cannot fit into the remaining %d bytes", nested, bytes, d.remaining())
+	case nested > 0 && depth == 0:
+		d.fail(field, "nested deeper than %d levels", skipDepthMax)
+	}
+	for i := 0; i < nested && d.ok(); i++ {
+		d.skipOne(depth - 1)
+	}
+	if d.ok() {
+		d.in.offset += bytes
+	}
+}
+
+// These values are used in many messages: IDs, ballots and dependency vectors. IDs and ballots must have a fixed
+// number of fields, because a decoder would get the wrong ID if it ignored one of them.
+
+// These are the minimum encoded sizes. They are used to check the length of an array before it is allocated.
+const (
+	instanceIDMinBytes = 4 // the array and three numbers
+	slotMinBytes       = 1
+)
+
+// instance appends [epoch, replica, slot], or nil for the zero ID.
+func (e *encoder) instance(id epaxos.InstanceID) {
+	if id.IsZero() {
+		e.nil()
+		return
+	}
+	e.array(3)
+	e.uint(uint64(id.Epoch))
+	e.uint(uint64(id.Replica))
+	e.uint(uint64(id.Slot))
+}
+
+func (d *decoder) instance(field string) epaxos.InstanceID {
+	d.exactFields(field, 3)
+	return epaxos.InstanceID{
+		Epoch:   d.epoch(field),
+		Replica: d.replica(field),
+		Slot:    epaxos.Slot(d.uint(field, 1, math.MaxUint64)),
+	}
+}
+
+func (d *decoder) instanceOrNone(field string) epaxos.InstanceID {
+	if d.nil(field) {
+		return epaxos.InstanceID{}
+	}
+	return d.instance(field)
+}
+
+func (e *encoder) sessionID(id *epaxos.SessionID) {
+	if id.IsZero() {
+		e.nil()
+		return
+	}
+	e.bytes(id[:])
+}
+
+func (d *decoder) sessionIDOrNone(field string) epaxos.SessionID {
+	if d.nil(field) {
+		return epaxos.SessionID{}
+	}
+	return d.sessionID(field)
+}
+
+func (d *decoder) sessionID(field string) (id epaxos.SessionID) {
+	if b := d.bytesNoCopy(field, len(id)); copy(id[:], b) < len(id) || id.IsZero() {
+		d.fail(field, "%x is not a session ID", b)
+	}
+	return id
+}
+
+func (e *encoder) history(h epaxos.History) { e.uint(uint64(h)) }
+
+func (d *decoder) history() epaxos.History { return epaxos.History(d.uint64("history")) }
+
+func (d *decoder) replica(field string) epaxos.ReplicaID {
+	return epaxos.ReplicaID(d.uint(field, 1, math.MaxUint32))
+}
+
+func (d *decoder) epoch(field string) epaxos.Epoch {
+	return epaxos.Epoch(d.uint(field, 1, math.MaxUint32))
+}
+
+func (d *decoder) epochOrNone(field string) epaxos.Epoch {
+	return epaxos.Epoch(d.uint(field, 0, math.MaxUint32))
+}
+
+func (e *encoder) instances(ids []epaxos.InstanceID) {
+	e.array(len(ids))
+	for _, id := range ids {
+		e.instance(id)
+	}
+}
+
+func (d *decoder) instances(field string) []epaxos.InstanceID {
+	n := d.array(field, instanceIDMinBytes, math.MaxInt)
+	if n == 0 {
+		return nil
+	}
+	ids := make([]epaxos.InstanceID, 0, n)
+	for i := 0; i < n && d.ok(); i++ {
+		ids = append(ids, d.instance(field))
+	}
+	return ids
+}
+
+// ballot encodes [number, replica]. The initial ballot of a command leader is encoded as nil, because it is the most
+// frequent one.
+func (e *encoder) ballot(b epaxos.Ballot) {
+	if b.IsZero() {
+		e.nil()
+		return
+	}
+	e.array(2)
+	e.uint(b.Number)
+	e.uint(uint64(b.Replica))
+}
+
+func (d *decoder) ballot(field string) epaxos.Ballot {
+	if d.nil(field) {
+		return epaxos.Ballot{}
+	}
+	d.exactFields(field, 2)
+	return epaxos.Ballot{Number: d.uint(field, 1, math.MaxUint64), Replica: d.replica(field)}
+}
+
+func (e *encoder) dependencies(deps epaxos.Dependencies) {
+	if deps == nil {
+		e.nil()
+		return
+	}
+	e.array(len(deps))
+	for _, s := range deps {
+		e.uint(uint64(s))
+	}
+}
+
+// vectorChunk is the number of slots to be allocated at once, because a frame contains many small vectors with
+// similar lifetimes.
+const vectorChunk = 128
+
+// allocVector allocates a vector from the current chunk. The rest will be used for the next message.
+func (d *decoder) allocVector(n int) epaxos.Dependencies {
+	if n == 0 {
+		return epaxos.Dependencies{} // nil would mean unknown
+	}
+	if cap(d.chunk)-len(d.chunk) < n {
+		d.chunk = make(epaxos.Dependencies, 0, max(n, vectorChunk))
+	}
+	from := len(d.chunk)
+	d.chunk = d.chunk[:from+n]
+	return d.chunk[from : from+n : from+n]
+}
+
+func (d *decoder) dependencies(field string) epaxos.Dependencies {
+	if d.nil(field) {
+		return nil
+	}
+	n := d.array(field, slotMinBytes, epaxos.VotersMax)
+	if !d.ok() {
+		return nil
+	}
+	deps := d.allocVector(n)
+	for i := range deps {
+		deps[i] = epaxos.Slot(d.uint64(field))
+	}
+	return deps
+}

@@ -1,0 +1,360 @@
+package wire
+
+import (
+	"math"
+
+	"github.com/epaxos/epaxos/epaxos"
+)
+
+// Group is the log group that a replica saves in one turn.
+type Group struct {
+	Records       []epaxos.Record
+	Executed      []epaxos.InstanceID // executed since the last group; their writes are in the same transaction
+	ComponentRest []epaxos.InstanceID // not executed yet, but in one component with an instance that is (rule X10)
+	PeerPositions []PeerPosition      // the newest log positions of peers, if they have changed
+
+	// These are set if older groups were deleted with this one. In this case, the group has to contain all executed
+	// marks above Prefix and the positions of all peers. Records up to Truncated are no longer needed, and all instances
+	// up to Prefix have been executed.
+	Truncated, Prefix epaxos.Dependencies
+	Epoch             epaxos.Epoch // of Truncated and Prefix
+
+	Origin *Origin // where the state was copied from; nil if it is the previous state
+}
+
+// Origin identifies a state that was copied from another replica.
+type Origin struct {
+	Replica     epaxos.ReplicaID
+	Incarnation uint64
+	Group       uint64 // of that replica's log
+	Probation   bool   // the receiver was on probation
+}
+
+// PeerPosition is the newest known log position of a peer.
+type PeerPosition struct {
+	Replica     epaxos.ReplicaID
+	Incarnation uint64
+	Position
+}
+
+const (
+	groupFields          = 8
+	groupFieldsMin       = 5 // early versions have a single epoch and no state transfer
+	originFields         = 4
+	peerPositionFields   = 2 + positionFields
+	peerPositionMinBytes = 1 + peerPositionFields
+)
+
+// AppendGroup appends the log group of a turn: [[record...], [instance...], [heard...], truncated or nil, prefix or
+// nil, epoch, origin or nil, [instance of the rest...]]. An origin is [replica, incarnation, group, on probation].
+func AppendGroup(dst []byte, g *Group) []byte {
+	e := newEncoder(dst)
+	e.array(groupFields)
+	e.array(len(g.Records))
+	for i := range g.Records {
+		e.record(&g.Records[i])
+	}
+	e.groupMetadata(g)
+	return e.finish()
+}
+
+// AppendGroupRecords is like AppendGroup, but takes records that have already been encoded. The other fields are in
+// rest.
+func AppendGroupRecords(dst, records []byte, count int, rest *Group) []byte {
+	e := newEncoder(dst)
+	e.array(groupFields)
+	e.array(count)
+	e.out.buf = append(e.out.buf, records...)
+	e.groupMetadata(rest)
+	return e.finish()
+}
+
+// groupMetadata encodes all fields of a group except the records.
+func (e *encoder) groupMetadata(g *Group) {
+	e.instances(g.Executed)
+	e.array(len(g.PeerPositions))
+	for _, h := range g.PeerPositions {
+		e.array(peerPositionFields)
+		e.uint(uint64(h.Replica))
+		e.uint(h.Incarnation)
+		e.position(h.Position)
+	}
+	e.dependencies(g.Truncated)
+	e.dependencies(g.Prefix)
+	e.uint(uint64(g.Epoch))
+	if g.Origin == nil {
+		e.nil()
+	} else {
+		e.origin(g.Origin)
+	}
+	e.instances(g.ComponentRest)
+}
+
+func (e *encoder) origin(o *Origin) {
+	e.array(originFields)
+	e.uint(uint64(o.Replica))
+	e.uint(o.Incarnation)
+	e.uint(o.Group)
+	e.bool(o.Probation)
+}
+
+// DecodeGroup decodes the output of AppendGroup.
+func DecodeGroup(body []byte) (Group, error) { return decode("Group", body, (*decoder).group) }
+
+func (d *decoder) group() Group {
+	extra := d.minFields("array", groupFieldsMin)
+	var g Group
+	if n := d.array("records", recordMinBytes, math.MaxInt); n > 0 {
+		g.Records = make([]epaxos.Record, 0, n)
+		for i := 0; i < n && d.ok(); i++ {
+			g.Records = append(g.Records, d.record())
+		}
+	}
+	g.Executed = d.instances("executed")
+	if n := d.array("heard", peerPositionMinBytes, math.MaxInt); n > 0 {
+		g.PeerPositions = make([]PeerPosition, 0, n)
+		for i := 0; i < n && d.ok(); i++ {
+			g.PeerPositions = append(g.PeerPositions, d.peerPosition())
+		}
+	}
+	g.Truncated, g.Prefix, g.Epoch = d.dependencies("truncated"), d.dependencies("prefix"), 1
+	if extra > 0 {
+		g.Epoch = d.epochOrNone("epoch")
+		extra--
+	}
+	if extra > 0 {
+		if !d.nil("origin") {
+			o := d.origin()
+			g.Origin = &o
+		}
+		extra--
+	}
+	if extra > 0 {
+		g.ComponentRest = d.instances("rest")
+		extra--
+	}
+	d.skip(extra)
+	return g
+}
+
+func (d *decoder) origin() Origin {
+	d.exactFields("origin", originFields)
+	return Origin{
+		Replica: d.replica("origin replica"), Incarnation: d.uint64("origin incarnation"), Group: d.uint64("origin group"),
+		Probation: d.bool("on probation"),
+	}
+}
+
+func (d *decoder) peerPosition() PeerPosition {
+	extra := d.minFields("heard", peerPositionFields)
+	h := PeerPosition{
+		Replica: d.replica("heard replica"), Incarnation: d.uint64("heard incarnation"),
+		Position: d.position(),
+	}
+	d.skip(extra)
+	return h
+}
+
+const (
+	recordFields   = 8
+	recordMinBytes = 1 + instanceIDMinBytes + recordFields - 1
+)
+
+// AppendRecord appends the durable state of one instance. It is an element of a Group.
+func AppendRecord(dst []byte, r *epaxos.Record) []byte {
+	e := newEncoder(dst)
+	e.record(r)
+	return e.finish()
+}
+
+func (e *encoder) record(r *epaxos.Record) {
+	e.array(recordFields)
+	e.instance(r.ID)
+	e.uint(uint64(r.Phase))
+	e.ballot(r.Promised)
+	e.ballot(r.Accepted)
+	e.bool(r.NoOp)
+	e.command(r.Command)
+	e.dependencies(r.Initial)
+	e.dependencies(r.Deps)
+}
+
+func (d *decoder) record() epaxos.Record {
+	extra := d.minFields("record", recordFields)
+	r := epaxos.Record{
+		ID:       d.instance("record id"),
+		Phase:    d.phase("phase"),
+		Promised: d.ballot("promised"),
+		Accepted: d.ballot("accepted"),
+		NoOp:     d.bool("no-op"),
+		Command:  d.commandOrNone("command"),
+		Initial:  d.dependencies("initial"),
+		Deps:     d.dependencies("deps"),
+	}
+	d.skip(extra)
+	return r
+}
+
+// Commands and everything in them have a fixed number of fields: see Compatibility in the package comment.
+
+const (
+	requestMinBytes = 5 // the array, no session, a number, no payload, no user
+	accessMinBytes  = 6 // the array, mode, space, an empty key in two bytes, no end
+)
+
+// command encodes [[request...], [access...]], or nil if the command is unknown.
+func (e *encoder) command(c *epaxos.Command) {
+	if c == nil {
+		e.nil()
+		return
+	}
+	e.array(2)
+	e.array(len(c.Requests))
+	for i := range c.Requests {
+		e.request(&c.Requests[i])
+	}
+	e.array(len(c.Footprint))
+	for i := range c.Footprint {
+		e.access(&c.Footprint[i])
+	}
+}
+
+// singleKeyCommand contains a command with one request and one key in a single allocation, since this is the usual case.
+type singleKeyCommand struct {
+	command   epaxos.Command
+	requests  [1]epaxos.Request
+	footprint [1]epaxos.Access
+}
+
+func (d *decoder) command(field string) *epaxos.Command {
+	s := &singleKeyCommand{}
+	c := &s.command
+	d.exactFields(field, 2)
+	switch n := d.array(field, requestMinBytes, RequestsMax); n {
+	case 0:
+	case 1:
+		c.Requests = s.requests[:]
+	default:
+		c.Requests = make([]epaxos.Request, n)
+	}
+	d.requests(field, c.Requests)
+	switch n := d.array(field, accessMinBytes, FootprintMax); n {
+	case 0:
+	case 1:
+		c.Footprint = s.footprint[:]
+	default:
+		c.Footprint = make(epaxos.Footprint, n)
+	}
+	for i := 0; i < len(c.Footprint) && d.ok(); i++ {
+		c.Footprint[i] = d.access(field)
+	}
+	return c
+}
+
+func (d *decoder) commandOrNone(field string) *epaxos.Command {
+	if d.nil(field) {
+		return nil
+	}
+	return d.command(field)
+}
+
+// request encodes [session, number, payload, user]. Issued and Budget follow unless they are 0.
+func (e *encoder) request(r *epaxos.Request) {
+	e.array(4 + trailingCount(r.Issued, r.Budget))
+	e.sessionID(&r.Session)
+	e.uint(r.Number)
+	e.bytes(r.Payload)
+	e.text(r.User)
+	e.trailing(r.Issued, r.Budget)
+}
+
+// requests decodes the requests of a command. Their payloads can share one allocation, because they have the same
+// lifetime. This isn't true for keys, because the conflict index keeps some of them for a long time.
+func (d *decoder) requests(field string, requests []epaxos.Request) {
+	size := 0
+	for i := 0; i < len(requests) && d.ok(); i++ {
+		extra := d.minFields(field, 4)
+		requests[i] = epaxos.Request{
+			Session: d.sessionIDOrNone(field),
+			Number:  d.uint64(field),
+			Payload: d.bytesNoCopy(field, PeerFrameMax),
+			User:    d.userName(field),
+		}
+		d.trailing(field, extra, &requests[i].Issued, &requests[i].Budget)
+		size += len(requests[i].Payload)
+	}
+	if !d.ok() {
+		clear(requests)
+		return
+	}
+	memory := make([]byte, 0, size)
+	for i := range requests {
+		if payload := requests[i].Payload; payload != nil {
+			from := len(memory)
+			memory = append(memory, payload...)
+			requests[i].Payload = memory[from:len(memory):len(memory)]
+		}
+	}
+}
+
+// access encodes [mode, space, key, end]. For a single key, end is nil.
+func (e *encoder) access(a *epaxos.Access) {
+	e.array(4)
+	e.uint(uint64(a.Mode))
+	e.uint(uint64(a.Space))
+	e.blob(a.Key)
+	if a.Range {
+		e.blob(a.End)
+	} else {
+		e.nil()
+	}
+}
+
+func (d *decoder) access(field string) epaxos.Access {
+	d.exactFields(field, 4)
+	a := epaxos.Access{
+		Mode:  epaxos.Mode(d.uint(field, uint64(epaxos.Read), uint64(epaxos.Everything))),
+		Space: epaxos.Space(d.uint(field, uint64(epaxos.SpaceState), uint64(epaxos.SpaceTimers))),
+		Key:   d.text(field, PeerFrameMax),
+	}
+	if !d.nil(field) {
+		a.Range, a.End = true, d.text(field, PeerFrameMax)
+	}
+	return a
+}
+
+// value encodes [kind, command] for Full, [kind] for the other kinds, or nil if there is no value.
+func (e *encoder) value(v epaxos.Value) {
+	switch v.Kind {
+	case 0:
+		e.nil()
+	case epaxos.Full:
+		e.array(2)
+		e.uint(uint64(v.Kind))
+		e.command(v.Command)
+	default:
+		e.array(1)
+		e.uint(uint64(v.Kind))
+	}
+}
+
+// value decodes a value. Kinds above most are rejected, because only NoOp and Full are allowed in some messages.
+func (d *decoder) value(field string, limit epaxos.ValueKind) epaxos.Value {
+	fields := d.array(field, 1, 2)
+	v := epaxos.Value{Kind: epaxos.ValueKind(d.uint(field, uint64(epaxos.NoOp), uint64(limit)))}
+	switch {
+	case !d.ok():
+	case v.Kind == epaxos.Full && fields == 2:
+		v.Command = d.command(field)
+	case v.Kind == epaxos.Full || fields != 1:
+		d.fail(field, "a value of kind %d has %d fields", v.Kind, fields)
+	}
+	return v
+}
+
+func (d *decoder) valueOrNone(field string, limit epaxos.ValueKind) epaxos.Value {
+	if d.nil(field) {
+		return epaxos.Value{}
+	}
+	return d.value(field, limit)
+}
