@@ -294,30 +294,6 @@ func (g *Gateway) longestRoundTrip() time.Duration {
 	return min(longest, roundTripMax)
 }
 
-// Depart is like Drain, but should be used if the replica is no longer a member. It also waits until all clients have
-// disconnected. They will do that after SetMembers has announced that the replica was removed and they have received
-// their last response. This ensures that no request is lost.
-func (g *Gateway) Depart(ctx context.Context) error {
-	if err := g.Drain(ctx); err != nil {
-		return err
-	}
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
-	for {
-		g.mu.Lock()
-		left := len(g.conns)
-		g.mu.Unlock()
-		if left == 0 {
-			return nil
-		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return fmt.Errorf("wait for clients to disconnect: %d are still connected: %w", left, ctx.Err())
-		}
-	}
-}
-
 // Close sends the remaining responses, ends all connections and waits for the gateway's goroutines. Later responses
 // of the proposer are ignored.
 func (g *Gateway) Close() {

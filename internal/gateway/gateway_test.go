@@ -617,33 +617,3 @@ func TestMembersAreAnnounced(t *testing.T) {
 		p.wantResponse(1, wire.CodeOK, wire.OutcomeApplied, false) // and not another hello
 	})
 }
-
-func TestDepartWaitsForTheLastClient(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newFixture(t, gateway.Config{Proposer: &manualProposer{}})
-		p, q := r.handshake(), r.handshake()
-		departed := make(chan error, 1)
-		go func() { departed <- r.gateway.Depart(t.Context()) }()
-		p.readHello()
-		p.sendRequest(command(1)) // was in flight
-		p.wantResponse(1, wire.CodeUnavailable, wire.OutcomeNotApplied, true)
-		p.conn.CloseWithError(0, "")
-		time.Sleep(time.Second)
-		select {
-		case err := <-departed:
-			t.Fatalf("departed with a client connected: %v", err)
-		default:
-		}
-		q.conn.CloseWithError(0, "")
-		if err := <-departed; err != nil {
-			t.Error(err)
-		}
-		r.connect()
-		synctest.Wait()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if err := r.gateway.Depart(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("depart with a client that stays: %v", err)
-		}
-	})
-}
