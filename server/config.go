@@ -111,8 +111,7 @@ func fromSettings(s config.Config) Config {
 			WriteBack: writeBackDelay, Core: core,
 		},
 		Eviction: Eviction{
-			After: s.Eviction.EvictAfter, Instances: uint64(s.Eviction.EvictLag),
-			LogBytes: int(s.Eviction.EvictBytes),
+			After: s.Eviction.EvictAfter, LogBytes: int(s.Eviction.EvictBytes),
 		},
 		ComparePeriod: s.Storage.ComparePeriod,
 		ScrubPeriod:   s.Storage.ScrubPeriod, FreeReserveBytes: uint64(s.Storage.ReserveBytes),

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
 	"testing"
 	"time"
 
@@ -19,8 +18,7 @@ import (
 func TestStoppedVoterIsEvicted(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 4)
-	// Use the limit for instances, because three of four replicas might all be required to commit a command.
-	c.tune = func(config *server.Config) { config.Eviction.Instances = 400 }
+	c.tune = func(config *server.Config) { config.Eviction.After = 5 * time.Second }
 	c.startAll()
 	client := c.dial(ctx)
 	put := func() {
@@ -31,19 +29,9 @@ func TestStoppedVoterIsEvicted(t *testing.T) {
 	put()
 	c.awaitConvergence(ctx)
 	c.servers[3].Abort()
-	c.servers[3] = nil
+	put()
 	for c.servers[0].StatusNow().Members.Epoch == 1 {
-		var writers sync.WaitGroup
-		for i := range 32 {
-			writers.Go(func() {
-				for range 10 {
-					if _, err := client.Put(ctx, fmt.Sprint(i), []byte("b")); err != nil {
-						t.Error(err)
-					}
-				}
-			})
-		}
-		writers.Wait()
+		time.Sleep(10 * time.Millisecond)
 	}
 	m := c.servers[0].StatusNow().Members
 	if len(m.Voters) != 3 || m.Voters[2].Replica != 3 || m.F != 1 {

@@ -237,9 +237,8 @@ func transferStatus(t *replica.TransferStatus) clients.TransferStatus {
 
 // Eviction determines when a voter that is behind is removed. Zero values mean never.
 type Eviction struct {
-	After     time.Duration // time without progress although there are commands to execute
-	Instances uint64        // number of instances that it has not executed
-	LogBytes  int           // size of the log, for the voter that is farthest behind
+	After    time.Duration // time without progress although there are commands to execute
+	LogBytes int           // size of the log, for the voter that is farthest behind
 }
 
 const (
@@ -279,7 +278,6 @@ func (s *Server) checkLags(now time.Duration, n *replica.Status) {
 func (s *Server) considerEviction(now time.Duration, l *laggingVoter, lag epaxos.Lag, n *replica.Status) {
 	limits := &s.config.Eviction
 	over := limits.After > 0 && lag.Duration >= limits.After ||
-		limits.Instances > 0 && lag.Instances >= limits.Instances ||
 		limits.LogBytes > 0 && n.LogBytes >= limits.LogBytes && lag.Replica == n.LargestLag.Replica
 	if !over || n.Role != replica.Voter || !n.Admitted {
 		l.evictionDueAt = 0

@@ -61,7 +61,6 @@ type TLS struct {
 // Eviction configures when a voter that is far behind is removed. Zero disables a condition.
 type Eviction struct {
 	EvictAfter time.Duration `mapstructure:"evict_after"` // without progress
-	EvictLag   int           `mapstructure:"evict_lag"`   // commands
 	EvictBytes Bytes         `mapstructure:"evict_bytes"` // log that others keep for it
 }
 

@@ -86,8 +86,6 @@ var keys = []Key{
 		Help: "private key of this replica (PEM)"},
 	{Name: "membership.evict_after", kind: kindDuration, Default: "0s",
 		Help: "remove a voter that makes no progress for this time while others do; needs four voters; 0s disables it"},
-	{Name: "membership.evict_lag", kind: kindCount, Default: "0",
-		Help: "remove a voter that is this many commands behind; needs four voters; 0 disables it"},
 	{Name: "membership.evict_bytes", kind: kindBytes, Default: "0",
 		Help: "remove a voter for which the others keep this much log; needs four voters; 0 disables it"},
 	{Name: "limits.in_flight", kind: kindCount, Default: "1024",

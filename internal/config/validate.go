@@ -195,7 +195,6 @@ const (
 	maintenancePeriodMin = time.Second
 	maintenancePeriodMax = 365 * 24 * time.Hour
 	evictAfterMin        = 10 * time.Second
-	evictLagMin          = 1000
 	evictBytesMin        = 64 * MiB // a few seconds of log must not remove a replica
 	formatMax            = 1 << 16  // above all known levels
 )
@@ -216,9 +215,6 @@ func (c Config) checkMaintenance(ch *checker) {
 		max(evictAfterMin, 3*c.Timing.Suspect))
 	ch.require(c.Eviction.EvictBytes == 0 || c.Eviction.EvictBytes >= evictBytesMin, "membership.evict_bytes",
 		"%v is too small: must be 0 or at least %v", c.Eviction.EvictBytes, evictBytesMin)
-	ch.require(c.Eviction.EvictLag == 0 || c.Eviction.EvictLag >= evictLagMin, "membership.evict_lag",
-		"%d is too small: must be 0 or at least %d, because load bursts can cause smaller lags",
-		c.Eviction.EvictLag, evictLagMin)
 }
 
 func (c Config) checkNetworkAndLog(ch *checker) {
