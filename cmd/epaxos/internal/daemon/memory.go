@@ -1,11 +1,9 @@
 package daemon
 
 import (
-	"bytes"
-	"math"
-	"os"
 	"runtime/debug"
-	"strconv"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 
 	"github.com/epaxos/epaxos/internal/config"
 )
@@ -18,7 +16,7 @@ const mappedBytes = 64 << 20
 // quarters of the available memory. For the collector, GOMEMLIMIT takes precedence. It returns the limit.
 func LimitMemory(limit config.Bytes, lookupEnv func(string) (string, bool)) config.Bytes {
 	if limit == 0 {
-		limit = config.Bytes(machineMemory(os.ReadFile) / 4 * 3)
+		limit = config.Bytes(smallestLimit(memlimit.FromSystem, memlimit.FromCgroup) / 4 * 3)
 	}
 	if value, _ := lookupEnv("GOMEMLIMIT"); value == "" && limit > 0 {
 		debug.SetMemoryLimit(int64(limit - min(limit/4, mappedBytes)))
@@ -26,45 +24,13 @@ func LimitMemory(limit config.Bytes, lookupEnv func(string) (string, bool)) conf
 	return limit
 }
 
-// machineMemory returns the memory in bytes that this process can use on Linux. This is the memory of the machine or
-// of its control group, whichever is less. If it is unknown, 0 is returned.
-func machineMemory(read func(name string) ([]byte, error)) int64 {
-	least := int64(math.MaxInt64)
-	if content, err := read("/proc/meminfo"); err == nil {
-		if total := memTotal(content); total > 0 {
-			least = min(least, total)
+// smallestLimit returns the smallest limit in bytes that a provider knows, or 0 if none does. A control group may
+// allow more memory than the machine has.
+func smallestLimit(providers ...memlimit.Provider) (smallest uint64) {
+	for _, provider := range providers {
+		if limit, err := provider(); err == nil && (smallest == 0 || limit < smallest) {
+			smallest = limit
 		}
 	}
-	for _, name := range []string{
-		"/sys/fs/cgroup/memory.max",                   // version 2
-		"/sys/fs/cgroup/memory/memory.limit_in_bytes", // version 1
-	} {
-		content, err := read(name)
-		if err != nil {
-			continue
-		}
-		// Without a limit, the file contains "max" or a huge number.
-		if limit, err := strconv.ParseInt(string(bytes.TrimSpace(content)), 10, 64); err == nil && limit > 0 {
-			least = min(least, limit)
-		}
-	}
-	if least == math.MaxInt64 {
-		return 0
-	}
-	return least
-}
-
-// memTotal parses the line "MemTotal:  16384 kB" and returns bytes, or 0.
-func memTotal(meminfo []byte) int64 {
-	for line := range bytes.Lines(meminfo) {
-		fields := bytes.Fields(line)
-		if len(fields) == 3 && string(fields[0]) == "MemTotal:" && string(fields[2]) == "kB" {
-			kib, err := strconv.ParseInt(string(fields[1]), 10, 64)
-			if err != nil || kib > math.MaxInt64>>10 {
-				return 0
-			}
-			return kib << 10
-		}
-	}
-	return 0
+	return smallest
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/KimMachineGun/automemlimit/memlimit"
+
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/config"
 )
@@ -22,34 +24,25 @@ func TestLogger(t *testing.T) {
 	}
 }
 
-func TestMachineMemory(t *testing.T) {
-	const meminfo = "MemTotal:       16384 kB\nMemFree:  1 kB\n"
-	const v2, v1 = "/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"
+func TestSmallestLimit(t *testing.T) {
+	unknown := func() (uint64, error) { return 0, memlimit.ErrNoLimit }
 	for _, c := range []struct {
-		name  string
-		files map[string]string
-		want  int64
+		name            string
+		machine, cgroup memlimit.Provider
+		want            uint64
 	}{
-		{"no file", nil, 0},
-		{"machine", map[string]string{"/proc/meminfo": meminfo}, 16 << 20},
-		{"no limit", map[string]string{"/proc/meminfo": meminfo, v2: "max\n"}, 16 << 20},
-		{"limit", map[string]string{"/proc/meminfo": meminfo, v2: "1048576\n"}, 1 << 20},
-		{"limit above", map[string]string{"/proc/meminfo": meminfo, v2: "104857600\n"}, 16 << 20},
-		{"version 1", map[string]string{v1: "2097152\n"}, 2 << 20},
-		{"malformed", map[string]string{"/proc/meminfo": "MemTotal: lots kB", v2: "-1"}, 0},
-		{"overflow", map[string]string{"/proc/meminfo": "MemTotal: 9223372036854775807 kB"}, 0},
+		{"nothing is known", unknown, unknown, 0},
+		{"no control group", memlimit.Limit(16), unknown, 16},
+		{"smaller control group", memlimit.Limit(16), memlimit.Limit(1), 1},
+		{"larger control group", memlimit.Limit(16), memlimit.Limit(100), 16},
 	} {
-		got := machineMemory(func(name string) ([]byte, error) {
-			content, found := c.files[name]
-			if !found {
-				return nil, fs.ErrNotExist
-			}
-			return []byte(content), nil
-		})
-		if got != c.want {
+		if got := smallestLimit(c.machine, c.cgroup); got != c.want {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
 	}
+}
+
+func TestUnknownErrorsGetNoAdvice(t *testing.T) {
 	if WithAdvice(fs.ErrExist) != fs.ErrExist {
 		t.Error("an error without advice stays itself")
 	}
