@@ -270,13 +270,13 @@ func parseCandidates(offered, last string) []prompt.Candidate {
 	}
 	var all []prompt.Candidate
 	for _, line := range lines[:len(lines)-1] {
-		text, about, _ := strings.Cut(line, "\t")
+		text, _, _ := strings.Cut(line, "\t")
 		if isFlag && !strings.HasPrefix(text, flag+"=") {
 			text = flag + "=" + text
 		}
-		more := directive&cobra.ShellCompDirectiveNoSpace != 0 &&
+		partial := directive&cobra.ShellCompDirectiveNoSpace != 0 &&
 			(strings.HasSuffix(text, "/") || strings.HasSuffix(text, "="))
-		all = append(all, prompt.Candidate{Text: text, About: about, Partial: more})
+		all = append(all, prompt.Candidate{Text: text, Partial: partial})
 	}
 	return all
 }

@@ -28,7 +28,6 @@ func TestComplete(t *testing.T) {
 	if got := invoke(t.Context(), in, vars, "shell"); got.code != cli.ExitOK {
 		t.Fatalf("%+v", got)
 	}
-	const nospace = "2"
 	for _, c := range []struct {
 		words []string
 		want  []string // without descriptions
@@ -167,7 +166,7 @@ func TestShellCompletes(t *testing.T) {
 	for _, c := range []struct {
 		words []string
 		last  string
-		want  []prompt.Candidate // only Text and More
+		want  []prompt.Candidate
 	}{
 		{nil, "ge", []prompt.Candidate{{Text: "get"}}},
 		{[]string{"epaxos"}, "ge", []prompt.Candidate{{Text: "get"}}},
@@ -184,9 +183,6 @@ func TestShellCompletes(t *testing.T) {
 		{[]string{"txn"}, dir + "/none/", nil},
 	} {
 		got := r.complete(c.words, c.last)
-		for i := range got {
-			got[i].About = ""
-		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%q %q: %+v, want %+v", c.words, c.last, got, c.want)
 		}

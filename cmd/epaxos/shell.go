@@ -35,10 +35,11 @@ Use 'single quotes' for literal text, "double quotes" for text with Go escapes (
 "\xff"), and a backslash before a single special character. # begins a comment.
 
 At a terminal, Tab completes commands, flags and keys. The arrow keys recall earlier
-lines. Ctrl-C stops the current command, and Ctrl-D leaves the shell. The prompt shows the
-last exit code unless it was 0. The history file is ~/.local/state/epaxos/history
-(or in $XDG_STATE_HOME), and only you can read it. Lines that begin with a space are not
-saved, and --history "" disables it.
+lines, and Ctrl-R searches them. Ctrl-C stops the current command, and Ctrl-D leaves the
+shell. The prompt shows the last exit code unless it was 0.
+
+The history file is ~/.local/state/epaxos/history (or in $XDG_STATE_HOME), and only you
+can read it. Lines that begin with a space are not saved, and --history "" disables it.
 
 With FILE or a pipe, it stops at the first command that fails, and exits with its code.
 With --keep-going, it continues, and exits with the code of the first failure.`
@@ -76,11 +77,11 @@ func shellCommand(env *cli.Env) *cobra.Command {
 		if !cmd.Flags().Changed("history") {
 			history = historyFile(env.LookupEnv)
 		}
-		closing, err := r.openInput(args, history)
+		closeInput, err := r.openInput(args, history)
 		if err != nil {
 			return err
 		}
-		defer closing() //nolint:errcheck // we only read it
+		defer closeInput() //nolint:errcheck // we only read it
 		if r.interactive {
 			r.connectAndGreet(ctx, c, access)
 		}
@@ -104,8 +105,8 @@ func historyFile(lookupEnv func(string) (string, bool)) string {
 }
 
 // openInput opens the source of the commands: a file, the terminal or a pipe.
-func (r *repl) openInput(args []string, history string) (closing func() error, err error) {
-	closing = func() error { return nil }
+func (r *repl) openInput(args []string, history string) (closeInput func() error, err error) {
+	closeInput = func() error { return nil }
 	if len(args) == 1 {
 		file, err := os.Open(args[0])
 		if err != nil {
@@ -114,11 +115,9 @@ func (r *repl) openInput(args []string, history string) (closing func() error, e
 		r.lines = prompt.NewPlainReader(file)
 		return file.Close, nil
 	}
-	in, isFile := r.env.Stdin.(*os.File)
-	out, toFile := r.env.ChildStdout().(*os.File)
-	if !isFile || !toFile || !prompt.IsTerminal(in) || !prompt.IsTerminal(out) {
+	if r.env.Stdin != os.Stdin || !prompt.IsTerminal(os.Stdin) || !prompt.IsTerminal(os.Stdout) {
 		r.lines = prompt.NewPlainReader(r.env.Stdin)
-		return closing, nil
+		return closeInput, nil
 	}
 	r.interactive, r.history = true, &prompt.History{}
 	if history != "" {
@@ -126,11 +125,15 @@ func (r *repl) openInput(args []string, history string) (closing func() error, e
 			fmt.Fprintf(r.env.Stderr, "epaxos: %v; the history ends with this shell\n", err)
 		}
 	}
-	r.lines = prompt.NewTerminal(in, out, r.history, r.complete)
-	r.screen.out, r.env.Stdout = out, &r.screen
+	terminal, err := prompt.OpenTerminal(r.history, r.complete)
+	if err != nil {
+		return nil, err
+	}
+	r.lines = terminal
+	r.screen.out, r.env.Stdout = os.Stdout, &r.screen
 	r.interrupts = make(chan os.Signal, 1)
 	signal.Notify(r.interrupts, os.Interrupt)
-	return func() error { signal.Stop(r.interrupts); return nil }, nil
+	return func() error { signal.Stop(r.interrupts); return terminal.Close() }, nil
 }
 
 // connectAndGreet connects before the first prompt is shown, to make the first command and the first completion fast.

@@ -1,9 +1,5 @@
-// Package prompt reads lines for an interactive program. In a terminal, it supports editing, history and completion.
-// It can also be used to split lines into words like a shell.
+// Package prompt reads lines for an interactive program, and splits them into words like a shell.
 //
-// The editor is golang.org/x/term (decision record 0023). This package adds what the editor does not support: Ctrl-C
-// discards the current line instead of ending the program, the history is saved in a file, and words can be completed
-// with Tab.
-//
-// There is no multi-line editing, no history search and no color.
+// In a terminal, github.com/peterh/liner edits the line and searches the history (decision record 0023). This package
+// adds a private history file that several shells can share, and the quoting of completions.
 package prompt

@@ -95,7 +95,7 @@ func belongsInHistory(line string) bool {
 		!strings.ContainsFunc(line, func(r rune) bool { return !unicode.IsPrint(r) && r != '\t' })
 }
 
-// Add adds a line. The editor ignores errors, so they are returned by Err.
+// Add adds a line. Err reports whether it could be saved.
 func (h *History) Add(line string) {
 	line = strings.TrimRightFunc(line, unicode.IsSpace)
 	if !belongsInHistory(line) || len(h.lines) > 0 && h.lines[len(h.lines)-1] == line {

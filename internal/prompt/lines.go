@@ -11,17 +11,18 @@ import (
 // ErrInterrupted is returned if Ctrl-C was pressed while reading a line.
 var ErrInterrupted = errors.New("interrupted")
 
+// LineReader is a source of lines: a terminal, a file or a pipe.
 type LineReader interface {
 	// ReadLine shows a prompt and returns the next line without its line ending. The prompt is only visible in a terminal.
 	// io.EOF is returned at the end of the input or if Ctrl-D is pressed on an empty line, and ErrInterrupted after
 	// Ctrl-C.
 	ReadLine(prompt string) (string, error)
-	// ReadContinuation is like Line, but reads the continuation of the previous line. There is no completion, and the line is not
+	// ReadContinuation is like ReadLine, but reads the continuation of the previous line. There is no completion, and the line is not
 	// added to the history.
 	ReadContinuation(prompt string) (string, error)
 }
 
-// LineBytesMax is the maximum length of a line for Plain, in bytes.
+// LineBytesMax is the maximum length of a line for NewPlainReader, in bytes.
 const LineBytesMax = 1 << 20
 
 // NewPlainReader reads lines from a file or pipe, without showing prompts.

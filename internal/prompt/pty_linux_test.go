@@ -1,17 +1,21 @@
 package prompt
 
 import (
+	"bufio"
 	"errors"
+	"flag"
 	"fmt"
-	"io"
 	"os"
+	"os/exec"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
-// openTerminal opens a pseudoterminal. Use keyboard to type in terminal.
-func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
+// openPTY opens a pseudoterminal. Use keyboard to type in terminal.
+func openPTY(t *testing.T) (keyboard, terminal *os.File) {
 	t.Helper()
 	keyboard, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
@@ -37,52 +41,77 @@ func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 	return keyboard, terminal
 }
 
-// TestRealTerminal uses a terminal of the kernel. While a line is being read, it should be in raw mode, so that
-// Ctrl-C is a key. At all other times, it should be in its original mode, so that Ctrl-C is a signal.
-func TestRealTerminal(t *testing.T) {
-	keyboard, file := openTerminal(t)
-	if !IsTerminal(file) {
-		t.Fatal("IsTerminal returns false for a terminal")
-	}
-	before, err := unix.IoctlGetTermios(int(file.Fd()), unix.TCGETS)
+var childFlag = flag.Bool("child", false, "run as the child process of TestRealTerminal")
+
+// terminalMode returns the mode of a terminal, and whether it passes Ctrl-C on as a key.
+func terminalMode(t *testing.T, terminal *os.File) (mode unix.Termios, raw bool) {
+	t.Helper()
+	current, err := unix.IoctlGetTermios(int(terminal.Fd()), unix.TCGETS)
 	if err != nil {
 		t.Fatal(err)
 	}
-	terminal := NewTerminal(file, file, &History{}, func([]string, string) []Candidate {
-		during, err := unix.IoctlGetTermios(int(file.Fd()), unix.TCGETS)
-		if err != nil || during.Lflag&(unix.ICANON|unix.ISIG|unix.ECHO) != 0 {
-			t.Errorf("%v: the terminal is not raw while a line is read", err)
-		}
-		return []Candidate{{Text: "colour"}}
-	})
-	if width := terminal.width(); width != 40 {
-		t.Errorf("the terminal is %d wide, want 40", width)
+	return *current, current.Lflag&(unix.ICANON|unix.ISIG|unix.ECHO) == 0
+}
+
+// reportLines reads lines from the terminal, and prints each result to standard error. "txn" has a continuation.
+func reportLines(t *testing.T) {
+	before, _ := terminalMode(t, os.Stdin)
+	terminal, err := OpenTerminal(&History{}, testCompleter)
+	if err != nil {
+		t.Fatal(err)
 	}
-	// Ctrl-C would become a signal if we typed it before the terminal is in raw mode.
-	var typed string
-	raw := terminal.raw
-	terminal.raw = func() (func() error, error) {
-		restore, err := raw()
-		if err == nil {
-			_, err = keyboard.WriteString(typed)
+	defer terminal.Close()
+	for line := ""; err == nil || errors.Is(err, ErrInterrupted); {
+		if line == "txn" {
+			line, err = terminal.ReadContinuation("... ")
+		} else {
+			line, err = terminal.ReadLine("> ")
 		}
-		return restore, err
+		if after, _ := terminalMode(t, os.Stdin); after != before {
+			err = errors.New("the terminal is not restored")
+		}
+		if err != nil {
+			line = err.Error()
+		}
+		fmt.Fprintln(os.Stderr, line)
 	}
-	for _, c := range []struct {
-		typed, line string
-		err         error
-	}{
-		{"get c\t\r", "get colour ", nil}, {"get\x03", "", ErrInterrupted}, {"\x1b[A\r", "get colour", nil},
-		{"\x04", "", io.EOF},
+}
+
+// TestRealTerminal types into a terminal of the kernel, which must be in raw mode only while a line is being read.
+// The editor only supports standard input, so it runs in a child process.
+func TestRealTerminal(t *testing.T) {
+	if *childFlag {
+		reportLines(t)
+		return
+	}
+	keyboard, terminal := openPTY(t)
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=TestRealTerminal", "-test.timeout=2m", "-child")
+	child.Stdin, child.Stdout, child.Env = terminal, terminal, append(os.Environ(), "TERM=xterm")
+	stderr, err := child.StderrPipe()
+	if err = errors.Join(err, child.Start()); err != nil {
+		t.Fatal(err)
+	}
+	results := bufio.NewScanner(stderr)
+	const ctrlC, ctrlD, previous, search = "\x03", "\x04", "\x10", "\x12"
+	for _, c := range []struct{ name, typed, want string }{
+		{"completion", "ra\ta\r", "range a"},
+		{"interrupt", "get" + ctrlC, "interrupted"},
+		{"leading space", " secret\r", " secret"},
+		{"neither is in the history", previous + "\r", "range a"},
+		{"first line", "txn\r", "txn"},
+		{"a continuation is not completed", "ra\tx\r", "rax"},
+		{"the search does not find it", search + "ra\r", "range a"},
+		{"end", ctrlD, "EOF"},
 	} {
-		typed = c.typed
-		line, err := terminal.ReadLine("> ")
-		if line != c.line || !errors.Is(err, c.err) {
-			t.Errorf("%q: %q, %v, want %q, %v", c.typed, line, err, c.line, c.err)
+		poll.Until(t, "raw mode", func() (unix.Termios, bool) { return terminalMode(t, terminal) })
+		if _, err := keyboard.WriteString(c.typed); err != nil {
+			t.Fatal(err)
 		}
-		after, err := unix.IoctlGetTermios(int(file.Fd()), unix.TCGETS)
-		if err != nil || *after != *before {
-			t.Errorf("%v: the terminal is not restored", err)
+		if !results.Scan() || results.Text() != c.want {
+			t.Fatalf("%s: %q, want %q", c.name, results.Text(), c.want)
 		}
+	}
+	if err := child.Wait(); err != nil {
+		t.Error(err)
 	}
 }

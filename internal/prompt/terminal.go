@@ -1,263 +1,121 @@
 package prompt
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
+	"github.com/peterh/liner"
 	"golang.org/x/term"
 )
 
 // Candidate is a possible completion.
 type Candidate struct {
 	Text    string
-	About   string // short description; may be empty
-	Partial bool   // the word is not complete, so no space follows
+	Partial bool // the word is not complete, so no space follows
 }
 
 // Completer returns the candidates for the last word. words contains the previous ones.
 type Completer func(words []string, last string) []Candidate
 
-// Terminal reads lines from a terminal, which is only in raw mode while a line is being read. This ensures that
-// Ctrl-C sends a signal at all other times. A Terminal is not safe for concurrent use.
+// Terminal reads lines from the terminal of this process. The terminal is only in raw mode while a line is being read,
+// so at all other times Ctrl-C sends a signal and child processes can use it. A Terminal is not safe for concurrent
+// use.
 type Terminal struct {
-	keys     *keys
-	editor   *term.Terminal
-	history  *History
-	complete Completer
-	raw      func() (restore func() error, err error)
-	width    func() int
-	quiet    bool // the line continues the previous one
+	editor              *liner.State
+	history             *History
+	complete            Completer
+	normalMode, rawMode liner.ModeApplier
 }
 
+// IsTerminal reports whether a file is a terminal.
 func IsTerminal(file *os.File) bool { return term.IsTerminal(int(file.Fd())) }
 
-// NewTerminal returns a Terminal that reads from in and writes to out. The history must not be nil.
-func NewTerminal(in, out *os.File, history *History, complete Completer) *Terminal {
-	fd := int(in.Fd())
-	t := newTerminal(in, out, history, complete)
-	t.raw = func() (func() error, error) {
-		state, err := term.MakeRaw(fd)
-		if err != nil {
-			return nil, fmt.Errorf("switch the terminal to raw mode: %w", err)
-		}
-		return func() error { return term.Restore(fd, state) }, nil
-	}
-	t.width = func() int {
-		width, height, err := term.GetSize(int(out.Fd()))
-		if err != nil || width <= 0 {
-			return widthDefault
-		}
-		_ = t.editor.SetSize(width, height) // the error is about redrawing
-		return width
-	}
-	return t
-}
-
-const widthDefault = 80
-
-func newTerminal(in io.Reader, out io.Writer, history *History, complete Completer) *Terminal {
-	t := &Terminal{keys: &keys{in: in}, history: history, complete: complete}
-	t.editor = term.NewTerminal(struct {
-		io.Reader
-		io.Writer
-	}{t.keys, out}, "")
-	t.editor.History = (*recent)(t)
-	t.editor.AutoCompleteCallback = t.key
-	t.raw = func() (func() error, error) { return func() error { return nil }, nil }
-	t.width = func() int { return widthDefault }
-	return t
-}
-
-// ReadLine implements Lines.
-func (t *Terminal) ReadLine(prompt string) (string, error) { return t.read(prompt, false) }
-
-// ReadContinuation implements Lines.
-func (t *Terminal) ReadContinuation(prompt string) (string, error) { return t.read(prompt, true) }
-
-func (t *Terminal) read(prompt string, quiet bool) (string, error) {
-	restore, err := t.raw()
+// OpenTerminal returns a Terminal on standard input and output, which must be a terminal. The caller must close it.
+func OpenTerminal(history *History, complete Completer) (*Terminal, error) {
+	normalMode, err := liner.TerminalMode()
 	if err != nil {
-		return "", err
+		return nil, fmt.Errorf("open the terminal: %w", err)
 	}
-	t.quiet = quiet
-	t.keys.interrupted = false
-	t.width()
-	t.editor.SetPrompt(prompt)
-	line, err := t.editor.ReadLine()
-	if failed := restore(); failed != nil {
-		return "", fmt.Errorf("restore the terminal: %w", failed)
+	editor := liner.NewLiner() // switches to raw mode
+	editor.SetCtrlCAborts(true)
+	editor.SetTabCompletionStyle(liner.TabPrints)
+	rawMode, err := liner.TerminalMode()
+	if err = errors.Join(err, normalMode.ApplyMode()); err != nil {
+		return nil, errors.Join(fmt.Errorf("open the terminal: %w", err), editor.Close())
 	}
-	switch {
-	case err != nil && !errors.Is(err, term.ErrPasteIndicator): // pasted lines are valid
-		return "", err
-	case t.keys.interrupted:
+	return &Terminal{editor: editor, history: history, complete: complete, normalMode: normalMode, rawMode: rawMode}, nil
+}
+
+// Close releases the terminal.
+func (t *Terminal) Close() error { return t.editor.Close() }
+
+// ReadLine implements LineReader.
+func (t *Terminal) ReadLine(prompt string) (string, error) {
+	t.editor.ClearHistory()
+	for _, line := range t.history.lines {
+		t.editor.AppendHistory(line)
+	}
+	line, err := t.read(prompt, t.complete.completeWord)
+	if err == nil {
+		t.history.Add(line)
+	}
+	return line, err
+}
+
+// ReadContinuation implements LineReader.
+func (t *Terminal) ReadContinuation(prompt string) (string, error) { return t.read(prompt, nil) }
+
+func (t *Terminal) read(prompt string, complete liner.WordCompleter) (string, error) {
+	t.editor.SetWordCompleter(complete)
+	if err := t.rawMode.ApplyMode(); err != nil {
+		return "", fmt.Errorf("switch the terminal to raw mode: %w", err)
+	}
+	line, err := t.editor.Prompt(prompt)
+	if err := t.normalMode.ApplyMode(); err != nil {
+		return "", fmt.Errorf("restore the terminal: %w", err)
+	}
+	if errors.Is(err, liner.ErrPromptAborted) {
 		return "", ErrInterrupted
 	}
-	return line, nil
+	return line, err
 }
 
-// recent provides the history to the editor.
-type recent Terminal
-
-func (r *recent) Add(line string) {
-	if !r.quiet && !r.keys.interrupted {
-		r.history.Add(line)
-	}
-}
-
-func (r *recent) Len() int { return r.history.Len() }
-
-func (r *recent) At(i int) string { return r.history.At(i) }
-
-// keys passes the input to the editor. For the editor, Ctrl-C would be the end of all input. To avoid this, we
-// replace it with a visible mark and the end of the line, and set interrupted. Input after the end of the line has to
-// wait here until the next line is read. Otherwise, we would not know which line Ctrl-C belongs to.
-type keys struct {
-	in          io.Reader
-	ahead       []byte
-	interrupted bool
-}
-
-const (
-	ctrlC = 3
-	ctrlE = 5 // moves to the end of the line
-	enter = '\r'
-
-	roomMin = 4 // length of the replacement for Ctrl-C
-)
-
-func (k *keys) Read(p []byte) (int, error) {
-	// The editor's buffer is full if it is waiting for the end of a control sequence that never ends, so we have to end
-	// it here.
-	if len(p) < 2*roomMin {
-		return copy(p, "~"), nil
-	}
-	p = p[:len(p)-roomMin]
-	if len(k.ahead) == 0 {
-		buffer := make([]byte, 256)
-		n, err := k.in.Read(buffer)
-		if n == 0 {
-			return 0, err
-		}
-		k.ahead = buffer[:n]
-	}
-	end := bytes.IndexFunc(k.ahead, func(r rune) bool { return r == ctrlC || r == enter || r == '\n' })
-	switch {
-	case end == 0 && k.ahead[0] == ctrlC:
-		k.ahead = k.ahead[1:]
-		k.interrupted = true
-		return copy(p, []byte{ctrlE, '^', 'C', enter}), nil
-	case end == 0:
-		end = 1
-	case end < 0:
-		end = len(k.ahead)
-	}
-	n := copy(p, k.ahead[:end])
-	k.ahead = k.ahead[n:]
-	return n, nil
-}
-
-// key handles keys that the editor does not support.
-func (t *Terminal) key(line string, pos int, key rune) (string, int, bool) {
-	if key != '\t' || t.quiet || t.complete == nil {
-		return "", 0, false
-	}
-	words, last, ok := SplitAtCursor(line[:pos])
+// completeWord is a liner.WordCompleter: it returns the replacements for the word before the cursor, and the text
+// around that word. The cursor counts runes.
+func (complete Completer) completeWord(line string, cursor int) (head string, replacements []string, tail string) {
+	runes := []rune(line)
+	head, tail = string(runes[:cursor]), string(runes[cursor:])
+	words, last, ok := SplitAtCursor(head)
 	if !ok {
-		return "", 0, false
+		return head, nil, tail
 	}
-	candidates := t.complete(words, last.Text)
+	candidates := complete(words, last.Text)
 	candidates = slices.DeleteFunc(candidates, func(c Candidate) bool { return !strings.HasPrefix(c.Text, last.Text) })
 	slices.SortFunc(candidates, func(a, b Candidate) int { return cmp.Compare(a.Text, b.Text) })
-	candidates = slices.CompactFunc(candidates, func(a, b Candidate) bool { return a.Text == b.Text })
-	if len(candidates) == 0 {
-		return "", 0, false
-	}
-	text := commonPrefix(candidates)
-	if len(candidates) > 1 && text == last.Text {
-		t.list(candidates)
-		return line, pos, true
-	}
-	text = requote(text, last.Quote, len(candidates) == 1 && !candidates[0].Partial)
-	return line[:last.Start] + text + line[pos:], last.Start + len(text), true
+	return head[:last.Start], quoteCandidates(slices.Compact(candidates), last.Quote), tail
 }
 
-// requote quotes a word, or the beginning of a word if whole is false.
-func requote(text string, quote byte, whole bool) string {
-	text = Quote(text)
-	if text[0] != '"' && quote != 0 {
-		text = string(quote) + text + string(quote)
-	}
-	if whole {
-		return text + " "
-	}
-	if text[0] == '"' || quote != 0 {
-		return text[:len(text)-1]
-	}
-	return text
-}
-
-// commonPrefix returns the longest common prefix of sorted candidates.
-func commonPrefix(candidates []Candidate) string {
-	first, last := candidates[0].Text, candidates[len(candidates)-1].Text // these differ the most
-	n := 0
-	for n < min(len(first), len(last)) && first[n] == last[n] {
-		n++
-	}
-	for n > 0 && n < len(first) && !utf8.RuneStart(first[n]) {
-		n--
-	}
-	return first[:n]
-}
-
-// list shows the candidates above the line.
-func (t *Terminal) list(candidates []Candidate) {
-	var text strings.Builder
-	widest, about := 0, false
+// quoteCandidates escapes candidates, so that text from a cluster can neither add words nor control the terminal. All
+// get the same quotes, because the editor inserts their common prefix. The quote of a partial word stays open.
+func quoteCandidates(candidates []Candidate, openQuote byte) (quoted []string) {
+	escape := slices.ContainsFunc(candidates, func(c Candidate) bool { return Quote(c.Text) != c.Text })
 	for _, c := range candidates {
-		widest = max(widest, utf8.RuneCountInString(visible(c.Text)))
-		about = about || c.About != ""
-	}
-	columns, width := 1, t.width()
-	if !about {
-		columns = max(1, width/(widest+2))
-	}
-	for i, c := range candidates {
-		shown := visible(c.Text)
-		padding := strings.Repeat(" ", widest+2-utf8.RuneCountInString(shown))
+		text, closingQuote := c.Text, ""
 		switch {
-		case about && c.About != "":
-			text.WriteString(cut(shown+padding+visible(c.About), width-1) + "\n")
-		case (i+1)%columns == 0 || i+1 == len(candidates):
-			text.WriteString(cut(shown, width-1) + "\n")
-		default:
-			text.WriteString(shown + padding)
+		case escape:
+			text, closingQuote = strings.TrimSuffix(strconv.Quote(text), `"`), `"`
+		case openQuote != 0:
+			text, closingQuote = string(openQuote)+text, string(openQuote)
 		}
-	}
-	_, _ = t.editor.Write([]byte(text.String())) // the next read reports errors
-}
-
-// visible replaces control characters, because text from a cluster must not be able to control the terminal.
-func visible(text string) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return '?'
+		if !c.Partial {
+			text += closingQuote + " "
 		}
-		return r
-	}, text)
-}
-
-func cut(text string, width int) string {
-	if runes := []rune(text); len(runes) > max(width, 1) {
-		return string(runes[:max(width, 1)-1]) + "…"
+		quoted = append(quoted, text)
 	}
-	return text
+	return quoted
 }
