@@ -1,5 +1,5 @@
-// Package deps finds the known instances that interfere with a command. It implements epaxos.ConflictIndex and should
-// not be considered a stable API.
+// Package deps finds the known instances that interfere with a command. It implements epaxos.ConflictIndex and is not a
+// stable API.
 //
 // # How the protocol uses it
 //
@@ -18,11 +18,11 @@
 // last slots, and Above also returns the earlier ones. For a single key, this only needs one map lookup, regardless
 // of the size of the index. The last entry is cached, because an Insert of the same command usually follows a Raise.
 //
-// Ranges use the same kind of entry. Keys and ranges are also stored in sorted chunks that contain the maximum slots
-// of their entries. A query for a range can thus use the maximums of the chunks within the range, and only needs to
-// check single entries at both ends. The keys will not be sorted until the first range is inserted or queried, so
-// that programs without ranges do not have to pay for it. There is a single entry for commands that interfere with
-// all others, and runs of consecutive slots are used to find all instances.
+// Ranges use the same kind of entry. Keys and ranges are also stored in sorted chunks that contain the maximum slots of
+// their entries. A query for a range can thus use the maximums of the chunks within the range, and only needs to check
+// single entries at both ends. The keys are not sorted until the first range is inserted or queried, so that programs
+// without ranges do not pay for it. There is a single entry for commands that interfere with all others, and runs of
+// consecutive slots list all instances.
 //
 // With k keys, r distinct ranges and c columns, Insert and Raise take O(c) for a key, and O(c + log k + r/256 +
 // matches) if there are ranges. Raise takes at most O(c * k/256) for a range. Above takes the same time plus the size
@@ -33,11 +33,11 @@
 //	I1  Raise and Above agree with epaxos.Footprint.Interferes for all inserted instances that were
 //	    not removed: they return exactly the interfering instances.
 //	I2  The results do not depend on the order of Insert or on how often an instance is inserted.
-//	I3  Only Forget removes instances.
+//	I3  Only Truncate removes instances.
 //
 // # What the index does not know
 //
 // The index does not contain phases, ballots or outcomes. An instance must be kept even if it became a no-op, because
-// removing it would break Agreement (docs/protocol.md, rule D4). The index has no lock, so only the goroutine that
-// runs the protocol should use it.
+// removing it would break Agreement (docs/protocol.md, rule D4). The index has no lock, so only the goroutine that runs
+// the protocol may use it.
 package deps

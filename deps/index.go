@@ -18,7 +18,7 @@ type Index struct {
 
 var _ epaxos.ConflictIndex = (*Index)(nil)
 
-// sweepCursor is the position where the next call to Forget will continue.
+// sweepCursor is the position where the next call to Truncate continues.
 type sweepCursor struct{ space, entry int }
 
 // New returns an empty index for vectors with this number of columns, at most epaxos.VotersMax.
@@ -26,8 +26,8 @@ func New(columns int) *Index {
 	return &Index{all: make([]slotRuns, columns), floor: make(epaxos.Dependencies, columns)}
 }
 
-// Insert adds an instance with its initial footprint. It is a no-op if the instance already exists. The index will
-// hold on to the keys of the footprint.
+// Insert adds an instance with its initial footprint. It is a no-op if the instance already exists. The index retains
+// the keys of the footprint.
 func (x *Index) Insert(column int, slot epaxos.Slot, footprint epaxos.Footprint) {
 	if len(footprint) == 0 || x.floor.Covers(column, slot) {
 		return
@@ -44,8 +44,8 @@ func (x *Index) Insert(column int, slot epaxos.Slot, footprint epaxos.Footprint)
 }
 
 // Raise raises each column of into to the highest instance that interferes with the footprint. After a call to
-// Forget, the result is exact above the floor, but might be any value up to the floor. The rules for watermarks in
-// docs/protocol.md ensure that this does not lead to different results on different replicas.
+// Truncate, the result is exact above the floor, but may be any value up to the floor. The rules for watermarks in
+// docs/protocol.md keep this from causing different results on different replicas.
 func (x *Index) Raise(footprint epaxos.Footprint, into epaxos.Dependencies) {
 	if len(footprint) == 0 {
 		return
@@ -96,8 +96,8 @@ func (x *Index) allAbove(floor epaxos.Dependencies) []epaxos.Position {
 }
 
 // Truncate removes instances up to floor, which must be the truncation vector G of the replica and must never decrease.
-// To spread the cost over several turns, one call will only look at the given number of keys and ranges. The next
-// call continues there. It returns true when it has reached the end and is going to start again.
+// To spread the cost over several turns, one call only looks at the given number of keys and ranges. The next call
+// continues there. It returns true when it has reached the end of a pass through the index.
 func (x *Index) Truncate(floor epaxos.Dependencies, entries int) (done bool) {
 	x.floor.Raise(floor)
 	for column := range x.all {

@@ -63,8 +63,8 @@ func TestRaise(t *testing.T) {
 	}
 }
 
-// TestRaiseChecksEveryKey checks that Raise does not stop at the first key that interferes, since the second one has the
-// higher slot.
+// TestRaiseChecksEveryKey checks that Raise does not stop at the first key that interferes, since the second one has
+// the higher slot.
 func TestRaiseChecksEveryKey(t *testing.T) {
 	index := New(1)
 	index.Insert(0, 5, keyFootprint(epaxos.Write, "x"))
@@ -91,7 +91,8 @@ func TestAboveReturnsNoDuplicates(t *testing.T) {
 	}
 }
 
-// TestTruncateIsIncremental checks that Forget continues where it stopped, does not exceed its limit, and reuses memory.
+// TestTruncateIsIncremental checks that Truncate continues where it stopped, does not exceed its limit, and reuses
+// memory.
 func TestTruncateIsIncremental(t *testing.T) {
 	index := New(1)
 	for i := range 1000 {
@@ -128,7 +129,7 @@ func TestSlotRunsMerge(t *testing.T) {
 		t.Errorf("got %v, want %v", r, want)
 	}
 	if r.truncate(8); !slices.Equal(r, slotRuns{{9, 9}}) {
-		t.Errorf("after forgetting up to 8: %v", r)
+		t.Errorf("after truncating up to 8: %v", r)
 	}
 }
 
@@ -177,7 +178,7 @@ func TestTruncateReleasesMemory(t *testing.T) {
 	}
 }
 
-// TestTruncateSkipsFreeEntries checks that Forget is not slowed down permanently by unused entries.
+// TestTruncateSkipsFreeEntries checks that Truncate is not slowed down permanently by unused entries.
 func TestTruncateSkipsFreeEntries(t *testing.T) {
 	const many = 100_000
 	index := New(1)

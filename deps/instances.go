@@ -7,8 +7,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// keyInstances contains the instances that use a key, a range or everything. One replica usually uses it in one mode, so
-// the first track can be stored without an allocation.
+// keyInstances contains the instances that use a key, a range or everything. One replica usually uses it in one mode,
+// so the first track can be stored without an allocation.
 type keyInstances struct {
 	first slotList
 	more  []slotList
@@ -61,7 +61,7 @@ func (h *keyInstances) above(mode epaxos.Mode, floor epaxos.Dependencies, found 
 	return found
 }
 
-// truncate removes the instances up to floor and reports whether the history is empty.
+// truncate removes the instances up to floor and reports whether none are left.
 func (h *keyInstances) truncate(floor epaxos.Dependencies) (empty bool) {
 	kept := h.more[:0]
 	for i := range h.more {
@@ -141,7 +141,7 @@ func slotAt(vector epaxos.Dependencies, column int) epaxos.Slot {
 	return 0
 }
 
-// slotRuns is a set of slots of one column. Since slots are used without gaps, there will only be a few runs, even for a
+// slotRuns is a set of slots of one column. Since slots are used without gaps, there are only a few runs, even for a
 // large number of instances.
 //
 // Invariant: the runs are sorted, and there is a gap between any two of them.

@@ -69,8 +69,7 @@ func (g generator) access(t *rapid.T) epaxos.Access {
 	return a
 }
 
-// key might be empty. This is the first key, or means that there is no upper bound if it is used as the end of a
-// range.
+// key draws a key. The empty string is the first key, or no upper bound as the end of a range.
 func (g generator) key(t *rapid.T) string {
 	n := rapid.IntRange(0, g.keys).Draw(t, "key")
 	if n == 0 {
@@ -124,7 +123,9 @@ func checkAgainstOracle(t *rapid.T, g generator) {
 	}
 }
 
-func compareWithOracle(t *rapid.T, index *Index, reference *oracle, footprint epaxos.Footprint, floor epaxos.Dependencies) {
+func compareWithOracle(
+	t *rapid.T, index *Index, reference *oracle, footprint epaxos.Footprint, floor epaxos.Dependencies,
+) {
 	got, want := floor.Clone(), floor.Clone()
 	index.Raise(footprint, got)
 	reference.Raise(footprint, want)
@@ -168,7 +169,7 @@ func TestTruncateChangesNothingAboveTheFloor(t *testing.T) {
 		}
 		truncateFully(index, next)
 		if n := index.Len(); n != 0 {
-			t.Fatalf("%d keys remembered after everything was forgotten", n)
+			t.Fatalf("%d keys remain after everything was truncated", n)
 		}
 	})
 }

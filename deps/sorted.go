@@ -6,7 +6,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// chunkEntries is the size at which a chunk will be split.
+// chunkEntries is the size at which a chunk is split.
 const chunkEntries = 512
 
 // sortedEntries contains sorted entries in sorted chunks.
@@ -18,8 +18,8 @@ type sortedEntries struct {
 
 // chunk contains neighbouring entries.
 //
-// Invariants: entries is sorted and not empty. tops and reach are at least as high as in all entries. They might be
-// higher, since they are not updated when an entry is removed. We would then check more entries than required, but
+// Invariants: entries is sorted and not empty. highestSlots and maxEnd are at least as high as in all entries. They may
+// be higher, since they are not updated when an entry is removed. A query then checks more entries than required, but
 // the results above the floor are the same.
 type chunk struct {
 	entries      []*entry
@@ -31,12 +31,12 @@ type chunk struct {
 // modesMax is the number of modes that keys can have, including the invalid mode 0.
 const modesMax = int(epaxos.Add) + 1
 
-// build replaces all entries, which don't need to be sorted.
+// build replaces all entries, which need not be sorted.
 func (o *sortedEntries) build(entries []*entry) {
 	slices.SortFunc(entries, (*entry).compare)
 	o.chunks = nil
 	for part := range slices.Chunk(entries, chunkEntries/2) {
-		// Clone the entries, since the chunks will be appended to and must not share memory.
+		// Clone the entries, since the chunks grow and must not share memory.
 		o.chunks = append(o.chunks, o.newChunk(slices.Clone(part)))
 	}
 }
@@ -120,7 +120,7 @@ func (o *sortedEntries) above(
 	return found
 }
 
-// firstChunk returns the index of the first chunk that might overlap the access. If there are ranges, this is always 0,
+// firstChunk returns the index of the first chunk that may overlap the access. If there are ranges, this is always 0,
 // because a range can begin in any earlier chunk.
 func (o *sortedEntries) firstChunk(access *epaxos.Access) int {
 	if !o.pointsOnly {
@@ -135,7 +135,7 @@ func (o *sortedEntries) firstChunk(access *epaxos.Access) int {
 	return at
 }
 
-// chunkOf returns the index of the chunk that contains e, or that e should be added to.
+// chunkOf returns the index of the chunk that contains e, or that e belongs in.
 func (o *sortedEntries) chunkOf(e *entry) int {
 	after, _ := slices.BinarySearchFunc(o.chunks, e, func(c *chunk, e *entry) int {
 		if c.entries[0].compare(e) <= 0 {
@@ -154,7 +154,7 @@ func (o *sortedEntries) newChunk(entries []*entry) *chunk {
 	return c
 }
 
-// extend updates reach and tops for a new entry.
+// extend updates maxEnd and highestSlots for a new entry.
 func (c *chunk) extend(e *entry) {
 	switch {
 	case e.end == nil:
@@ -177,8 +177,8 @@ func (c *chunk) raiseHighestSlots(t *slotList) {
 	}
 }
 
-// modeIndex returns the mode to be used as an index. Unknown modes are treated as Write, which does not commute with any
-// mode.
+// modeIndex returns the row of a mode in chunk.highestSlots. Unknown modes are treated as Write, which does not commute
+// with any mode.
 func modeIndex(mode epaxos.Mode) int {
 	if int(mode) >= modesMax {
 		return int(epaxos.Write)
@@ -186,7 +186,7 @@ func modeIndex(mode epaxos.Mode) int {
 	return int(mode)
 }
 
-// reaches reports whether there might be an entry that contains key or ends after it.
+// reaches reports whether there may be an entry that contains key or ends after it.
 func (c *chunk) reaches(key string) bool { return c.unbounded || c.maxEnd >= key }
 
 // within reports whether all entries begin within the access, and thus overlap it.
@@ -194,7 +194,7 @@ func (c *chunk) within(access *epaxos.Access) bool {
 	return access.Range && c.entries[0].key >= access.Key && !endsBefore(access, c.entries[len(c.entries)-1].key)
 }
 
-// mayHaveAbove reports whether there might be an instance above floor that does not commute with mode.
+// mayHaveAbove reports whether there may be an instance above floor that does not commute with mode.
 func (c *chunk) mayHaveAbove(mode epaxos.Mode, floor epaxos.Dependencies) bool {
 	columns := len(c.highestSlots) / modesMax
 	for i, highest := range c.highestSlots {

@@ -13,7 +13,7 @@ type entry struct {
 	keyInstances
 }
 
-// blockEntries is the number of entries to be allocated at a time. Blocks are never moved, because having to copy a
+// blockEntries is the number of entries that are allocated at a time. Blocks are never moved, because having to copy a
 // table with a million keys would stop the replica for tens of milliseconds.
 const blockEntries = 256
 
@@ -30,7 +30,7 @@ type spaceIndex struct {
 	used   int // number of entries used so far, including free ones
 	free   []*entry
 
-	sortedKeys   sortedEntries // all keys, if indexed is true
+	sortedKeys   sortedEntries // all keys, if sorted is true
 	sortedRanges sortedEntries // all ranges
 	sorted       bool
 }

@@ -20,8 +20,8 @@ var wideKey = pointKey{space: math.MaxUint8}
 // wideAccessesMin is the number of accesses from which a command is considered wide.
 const wideAccessesMin = 256
 
-// isWide reports whether a command might take long to execute and thus delay other commands on every replica. This is
-// the case if it writes and accesses a range, everything, or a large number of keys (rule L10).
+// isWide reports whether a command may take long to execute and thus delay other commands on every replica. This is the
+// case if it writes and accesses a range, everything, or a large number of keys (rule L10).
 func (f Footprint) isWide() bool {
 	if len(f) >= wideAccessesMin {
 		return true
@@ -34,7 +34,7 @@ func (f Footprint) isWide() bool {
 	return false
 }
 
-// keyAdmission is a key that instances in flight are using.
+// keyAdmission contains the instances in flight on a key, and the commands that wait for it.
 type keyAdmission struct {
 	inFlight [Everything]int // by mode
 	queue    fairQueue
@@ -108,7 +108,7 @@ func (s *fairQueue) push(p *pendingCommand, limit Limit) {
 	s.users[at].push(p)
 }
 
-// head returns the next entry, or nil. It is the same until drop is called, unless it is cancelled.
+// head returns the next entry, or nil. It is the same until pop is called, unless it is cancelled.
 func (s *fairQueue) head() *pendingCommand {
 	for len(s.users) > 0 {
 		if next := s.users[0].head(); next != nil {
@@ -127,6 +127,7 @@ func (s *fairQueue) pop() {
 	s.users[len(s.users)-1] = user
 }
 
+// admission counts the commands in flight, and queues those that would exceed a limit (rule L5).
 type admission struct {
 	limits        Limits
 	paused        bool // there is a Reconfigure whose outcome is not known yet
@@ -167,8 +168,8 @@ func (a *admission) markCancellable(p *pendingCommand) {
 	}
 }
 
-// hasRoom reports whether another instance can be in flight. To make progress, a single command is always admitted, even
-// if it is too large.
+// hasRoom reports whether another instance can be in flight. To make progress, a single command is always admitted,
+// even if it is too large.
 func (a *admission) hasRoom() bool {
 	if a.paused {
 		return false
@@ -183,8 +184,8 @@ type window struct {
 	mode Mode
 }
 
-// windows returns the windows that are required for a command, one per key. They are always taken in the same order,
-// to ensure that no two commands will wait for each other (rule L5).
+// windows returns the windows that are required for a command, one per key. They are always taken in the same order, so
+// that no two commands wait for each other (rule L5).
 func (f Footprint) windows() []window {
 	var all []window
 	for i := range f {
@@ -229,9 +230,9 @@ func (a *admission) acquire(p *pendingCommand) *keyAdmission {
 	return nil
 }
 
-// needsWindow reports whether the number of commands in flight should be limited for this key. There is no limit for the
-// keys of a session. Its requests don't conflict with each other, and a command that changes the session would have
-// to wait until the client is idle.
+// needsWindow reports whether the number of commands in flight is limited for this key. There is no limit for the keys
+// of a session. Its requests don't conflict with each other, and a command that changes the session would have to wait
+// until the client is idle.
 func (a *Access) needsWindow() bool {
 	return !a.Range && a.Mode != Everything && a.Space != SpaceSession
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// adversary controls the messages of a run. They will not arrive until a step delivers them. In a step, a leader proposes
+// adversary controls the messages of a run. They do not arrive until a step delivers them. In a step, a leader proposes
 // a command to some replicas, receives some replies, or crashes, or another replica recovers the instance up to a
-// certain stage, using a chosen quorum. Almost every run will thus contain two recoveries of interfering commands
-// with different knowledge. If we just used random delays, this would happen only once in many thousand runs.
+// certain stage, using a chosen quorum. Almost every run thus contains two recoveries of interfering commands with
+// different knowledge. If we just used random delays, this would happen only once in many thousand runs.
 type adversary struct {
 	c    *cluster
 	held []epaxos.Envelope
@@ -19,7 +19,7 @@ type adversary struct {
 	proposed uint64
 }
 
-// heldMax limits the messages in flight. If there are more, the oldest ones will be lost.
+// heldMax limits the messages in flight. If there are more, the oldest ones are lost.
 const heldMax = 400
 
 func (a *adversary) hold(e epaxos.Envelope) {
@@ -60,8 +60,8 @@ func (c *cluster) runAdversary() {
 	}
 }
 
-// randomDistances returns the delays of replicas in one place, or of some that are far away and whose replies always arrive
-// last.
+// randomDistances returns the delays of replicas in one place, or of some that are far away and whose replies always
+// arrive last.
 func (c *cluster) randomDistances() []time.Duration {
 	distances := make([]time.Duration, c.members.N())
 	far := time.Duration(c.rand.IntN(3)) * 25 * time.Millisecond
@@ -168,8 +168,8 @@ func (a *adversary) deliverProposal(id epaxos.InstanceID) {
 	}
 }
 
-// deliverReplies delivers the replies in flight to the leader, which might then be able to commit. The leader sometimes
-// crashes afterwards.
+// deliverReplies delivers the replies in flight to the leader, which may then commit. The leader sometimes crashes
+// afterwards.
 func (a *adversary) deliverReplies(id epaxos.InstanceID) {
 	leader := a.leader(id)
 	for _, from := range a.randomReplicas(0.9) {

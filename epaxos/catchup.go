@@ -8,7 +8,7 @@ import (
 
 // This file contains what is needed to catch up with decisions that a replica has missed (docs/protocol.md, L).
 
-// fetchBytesMax limits the response to a Fetch. The other replica will have to request the rest again.
+// fetchBytesMax limits the response to a Fetch. The other replica requests the rest again.
 const fetchBytesMax = 4 << 20
 
 func (r *Replica) onFetch(from int, m Fetch) bool {
@@ -62,14 +62,15 @@ func (r *Replica) onTryRecover(from int, m TryRecover) bool {
 	return true
 }
 
-// idleGossipFactor is how much less often gossip should be sent if there is nothing new. It still has to be repeated,
-// since the last one might have been lost.
+// idleGossipFactor is how much less often gossip is sent if there is nothing new. It is still repeated, since the last
+// one may have been lost.
 const idleGossipFactor = 8
 
 // gossip regularly informs all voters how far each column has been executed.
 func (r *Replica) gossip() {
 	last := &r.lastGossip
-	changed := !last.Executed.Equal(r.executedDurably) || !last.HighestSlots.Equal(r.highestSlots) || !last.Stable.Equal(r.stable)
+	changed := !last.Executed.Equal(r.executedDurably) || !last.HighestSlots.Equal(r.highestSlots) ||
+		!last.Stable.Equal(r.stable)
 	due := r.gossipedAt + r.timing.Gossip
 	if !changed {
 		due = r.gossipedAt + idleGossipFactor*r.timing.Gossip
@@ -79,7 +80,8 @@ func (r *Replica) gossip() {
 	}
 	r.gossipedAt = r.now
 	r.lastGossip = Gossip{
-		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(), Stable: r.stable.Clone(),
+		Epoch: r.members.Epoch, Executed: r.executedDurably.Clone(), HighestSlots: r.highestSlots.Clone(),
+		Stable:     r.stable.Clone(),
 		RoundTrips: slices.Clone(r.homes.roundTrips[r.column]), Stall: r.peers[r.column].stall,
 	}
 	r.broadcast(0, r.lastGossip)
@@ -93,13 +95,13 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	}
 	p := &r.peers[from]
 	if !m.Stable.CoversAll(p.stable) {
-		// The peer has been restarted. Send gossip now, because its proposals will have to take the slow path until it has
-		// received our vectors.
+		// The peer has been restarted. Send gossip now, because its proposals take the slow path until it has received our
+		// vectors.
 		r.lastGossip = Gossip{}
 	}
-	// It is safe to use the vector of any peer: if every replica has executed an instance, this will always be true. If
-	// we only used our own knowledge, a restarted replica would not be able to use the fast path while another replica
-	// is down, since it would have to wait for the E of that replica (rule K5).
+	// It is safe to use the vector of any peer: if every replica has executed an instance, this stays true. If we only
+	// used our own knowledge, a restarted replica would not be able to use the fast path while another replica is down,
+	// since it would have to wait for the E of that replica (rule K5).
 	for column, slot := range m.Stable {
 		r.stable[column] = max(r.stable[column], min(slot, r.executedDurably[column]))
 	}
@@ -114,13 +116,13 @@ func (r *Replica) onGossip(from int, m Gossip) bool {
 	return true
 }
 
-// slotLookaheadMax limits the slots that a peer can create just by mentioning a number. They must not be further than this
-// above the committed prefix of the column. No leader will ever have that many instances in flight.
+// slotLookaheadMax limits the slots that a peer can create just by mentioning a number. They must not be further than
+// this above the committed prefix of the column. No leader ever has that many instances in flight.
 const slotLookaheadMax = 1 << 16
 
-// learnSlots records that slots exist, to ensure that they will be recovered if nobody else commits them. A number
-// that is too high will only be used to decide what to fetch. Otherwise, a single wrong number would start recoveries
-// of all the slots below it, and would stop the replica that owns the column (rule G5).
+// learnSlots records that slots exist, so that they are recovered if nobody else commits them. A number that is too
+// high only determines what to fetch. Otherwise, a single wrong number would start recoveries of all the slots below
+// it, and would stop the replica that owns the column (rule G5).
 func (r *Replica) learnSlots(slots Dependencies) {
 	for column, slot := range slots {
 		if slot <= r.decided[column]+slotLookaheadMax {
@@ -129,9 +131,9 @@ func (r *Replica) learnSlots(slots Dependencies) {
 	}
 }
 
-// Restored ends the replay of saved records. Instances that have not been committed yet will be recovered, but this
-// replica must not continue any of them at ballot 0. It might have sent a PreAccept or Accept with a value that has
-// been lost, and a second value at the same ballot would break Agreement (rule S4).
+// Restored ends the replay of saved records. Instances that have not been committed yet are recovered later, but this
+// replica must not continue any of them at ballot 0. It may have sent a PreAccept or Accept with a value that has been
+// lost, and a second value at the same ballot would break Agreement (rule S4).
 //
 // An error is returned if the records are inconsistent.
 func (r *Replica) Restored(now time.Duration) error {
@@ -150,8 +152,8 @@ func (r *Replica) Restored(now time.Duration) error {
 	return nil
 }
 
-// LostInstance returns an instance that should exist on this replica, because a peer has seen it, but does not. This
-// means that promises or votes were lost by the disk, so this replica must stop voting.
+// LostInstance returns an instance that this replica has proposed or executed according to its peers, but has no record
+// of. The disk has then lost promises or votes, so this replica must stop voting.
 func (r *Replica) LostInstance() (InstanceID, bool) {
 	if highest := r.highestSlots[r.column]; highest >= r.nextSlot {
 		return r.members.ID(r.column, highest), true

@@ -169,8 +169,8 @@ func (c *cluster) run(until time.Duration) {
 	c.now = max(c.now, until)
 }
 
-// turn processes the output of a replica: its records are saved, its messages are sent, and its commands are
-// executed. The replica might crash at any point.
+// turn processes the output of a replica: its records are saved, its messages are sent, and its commands are executed.
+// The replica may crash at any point.
 func (c *cluster) turn(i int) {
 	s := c.hosts[i]
 	for rounds := 0; s.replica != nil && s.replica.HasReady(); rounds++ {
@@ -238,8 +238,8 @@ func (c *cluster) crashesNow(share float64) bool {
 	return !c.healed && c.rand.Float64() < c.faults.crash*share
 }
 
-// crashesAfterFastCommit selects the worst moment for a command leader to crash: a commit on the fast path has been saved and
-// returned to the client, but Commit has not been sent yet.
+// crashesAfterFastCommit selects the worst moment for a command leader to crash: a commit on the fast path has been
+// saved and returned to the client, but Commit has not been sent yet.
 func (c *cluster) crashesAfterFastCommit(ready epaxos.Ready) bool {
 	for _, l := range ready.Led {
 		if l.Fast && c.faults.crashAfterFast && !c.healed && c.rand.Float64() < 0.4 {
@@ -355,7 +355,7 @@ func (c *cluster) route(e epaxos.Envelope) {
 	c.scheduleDelivery(e)
 }
 
-// scheduleDelivery delivers a message after a delay. It might also be duplicated or lost.
+// scheduleDelivery delivers a message after a delay. It may also be duplicated or lost.
 func (c *cluster) scheduleDelivery(e epaxos.Envelope) {
 	copies := 1
 	if !c.healed && c.rand.Float64() < c.faults.loss {
@@ -386,8 +386,8 @@ func (c *cluster) deliver(to int, e epaxos.Envelope) {
 	}
 }
 
-// extraDelay returns the additional delay of a message. It depends on the type, the instance and the link. This ensures
-// that the replicas have seen different instances, even if messages are sent again.
+// extraDelay returns the additional delay of a message. It depends on the type, the instance and the link. So the
+// replicas see different instances, even if messages are sent again.
 func (c *cluster) extraDelay(e epaxos.Envelope) time.Duration {
 	var late time.Duration
 	if len(c.faults.typeDelays) > 0 {
@@ -434,8 +434,8 @@ func kindOf(m epaxos.Message) int {
 	}
 }
 
-// crash discards the records that were not synced, except for some of the latest ones, which might still have reached
-// the disk.
+// crash discards the records that were not synced, except for some of the latest ones, which may still have reached the
+// disk.
 func (c *cluster) crash(i int) {
 	s := c.hosts[i]
 	if s.replica == nil {

@@ -14,7 +14,7 @@ const (
 	Everything
 )
 
-// Space is used to separate the keys of the state machine from those of the service.
+// Space separates the keys of the state machine from those of the service.
 type Space uint8
 
 const (
@@ -26,7 +26,7 @@ const (
 	SpaceControl
 	// SpaceEpoch is used by commands that end an epoch. It doesn't contain any data.
 	SpaceEpoch
-	// SpaceTombstones holds the versions of deleted keys. It should only be used in footprints by the service itself.
+	// SpaceTombstones holds the versions of deleted keys. Only the service itself may use it in footprints.
 	SpaceTombstones
 	// SpaceTimers holds the remaining time of keys that expire. In a footprint, it marks the commands that delete them.
 	SpaceTimers
@@ -42,19 +42,19 @@ type Access struct {
 	End   string
 }
 
-// Footprint lists the keys and ranges that a command might use. It is computed from the payload by the command leader
-// and must never change. This ensures that all replicas agree on which commands interfere.
+// Footprint lists the keys and ranges that a command may use. It is computed from the payload by the command leader and
+// must never change, so that all replicas agree on which commands interfere.
 type Footprint []Access
 
-// EndsEpoch reports whether the command is a Reconfigure. If it is valid when it is executed, it will be the last
-// command of its epoch (docs/protocol.md, M).
+// EndsEpoch reports whether the command is a Reconfigure. If it is valid when it is executed, it is the last command of
+// its epoch (docs/protocol.md, M).
 func (f Footprint) EndsEpoch() bool { return len(f) == 1 && f[0].Space == SpaceEpoch }
 
-// IsControl reports whether the service should execute the command, and not the state machine.
+// IsControl reports whether the service executes the command, and not the state machine.
 func (f Footprint) IsControl() bool { return len(f) > 0 && f[0].Space >= SpaceControl }
 
-// ReadsOnly reports whether the command only reads keys of the state machine. Only the command leader needs to
-// execute such a command.
+// ReadsOnly reports whether the command only reads keys of the state machine. Only the command leader executes such a
+// command.
 func (f Footprint) ReadsOnly() bool {
 	for i := range f {
 		if f[i].Mode != Read || f[i].Space != SpaceState {
@@ -67,8 +67,8 @@ func (f Footprint) ReadsOnly() bool {
 // IsSingleKey reports whether the footprint is a single key.
 func (f Footprint) IsSingleKey() bool { return len(f) == 1 && !f[0].Range && f[0].Mode != Everything }
 
-// Request is a request of a client. Session and Number identify it, to ensure that it will take effect only once.
-// Both are zero if the client does not use a session.
+// Request is a request of a client. Session and Number identify it, so that it takes effect only once. Both are zero if
+// the client does not use a session.
 type Request struct {
 	Session SessionID
 	Number  uint64
@@ -78,8 +78,8 @@ type Request struct {
 	Budget  uint64 // bytes that its execution may use, if it was deferred before (rule X12); otherwise 0
 }
 
-// Command is the value of an instance. It contains requests to be executed one after the other, and the union of
-// their footprints. Commands are immutable, so they can be shared.
+// Command is the value of an instance. It contains requests that execute one after the other, and the union of their
+// footprints. Commands are immutable, so they can be shared.
 type Command struct {
 	Requests  []Request
 	Footprint Footprint

@@ -7,8 +7,8 @@ func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependen
 	fast, last := in.round.stage == preAccepting, in.round.lastVoter
 	in.round = nil
 	// Under the optimised rules, other replicas cannot distinguish a commit on the fast path from an instance that was
-	// only pre-accepted. If this replica forgot the commit and joined a recovery quorum, a no-op would be chosen. To
-	// avoid this, the commit has to be saved before it is announced to clients or replicas (rule S2).
+	// only pre-accepted. If this replica forgot the commit and joined a recovery quorum, a no-op would be chosen. To avoid
+	// this, the commit must be saved before it is announced to clients or replicas (rule S2).
 	r.commit(in, ballot, value, deps, fast && !r.members.Baseline())
 	if in.led && value.Kind == Full {
 		r.homes.observe(r.now, in.command.Footprint, r.column, r.members.columnsOf(r.senders(in.proposals)), in.disputed)
@@ -28,7 +28,7 @@ func (r *Replica) decide(in *instance, ballot Ballot, value Value, deps Dependen
 	}
 }
 
-// commit records a decision, which might come from this replica or from another one.
+// commit records a decision, made by this replica or by another one.
 func (r *Replica) commit(in *instance, ballot Ballot, value Value, deps Dependencies, sync bool) {
 	if value.Command != nil {
 		r.learnCommand(in, value.Command)
@@ -78,7 +78,7 @@ func (r *Replica) onCommit(from int, m Commit) bool {
 	value := m.Value
 	switch {
 	case value.Kind == Known && in.command == nil:
-		// The PreAccept with the command was lost, so we need to fetch the command from the sender.
+		// The PreAccept with the command was lost, so we fetch the command from the sender.
 		r.queueFetch(from, m.ID)
 		r.scheduleTimeout(in)
 		return true
@@ -98,7 +98,7 @@ func (r *Replica) onCommit(from int, m Commit) bool {
 	return true
 }
 
-// sendDecision is used to respond to any message about a committed instance.
+// sendDecision responds to any message about a committed instance.
 func (r *Replica) sendDecision(to int, in *instance) {
 	r.send(to, Commit{ID: in.id, Ballot: in.accepted, Value: in.value(), Deps: in.deps})
 }

@@ -13,9 +13,8 @@ func violation(of, format string, args ...any) string {
 	return fmt.Sprintf("violation of %s: %s", of, fmt.Sprintf(format, args...))
 }
 
-// disk contains the data that will be found after a crash: all records that were synced, and possibly the first of
-// the other records. It is also used to check that a message isn't sent before the records that it relies on are
-// durable (rules S1 to S3).
+// disk contains the data that is found after a crash: all records that were synced, and possibly the first of the other
+// records. It also checks that a message isn't sent before the records that it relies on are durable (rules S1 to S3).
 type disk struct {
 	synced, unsynced []epaxos.Record
 	state            map[epaxos.InstanceID]epaxos.Record // synced records, merged for each instance
@@ -129,8 +128,8 @@ func (d *disk) checkResponse(m epaxos.Membership, l epaxos.Led) string {
 	return ""
 }
 
-// voteChecker records what all replicas have done, including before restarts. It is used to check whether there is a
-// quorum of votes for a proposal or decision.
+// voteChecker records what all replicas have done, including before restarts. It checks whether there is a quorum of
+// votes for a proposal or decision.
 type voteChecker struct {
 	members        epaxos.Membership
 	proposed       map[attempt]string
@@ -178,8 +177,8 @@ func newVoteChecker(m epaxos.Membership) *voteChecker {
 	}
 }
 
-// The quorums have to be computed here. If we used the functions of the product, a bug in them would affect the check
-// as well.
+// The quorums must be computed here. If we used the functions of the product, a bug in them would affect the check as
+// well.
 func (l *voteChecker) slowQuorum() int { return l.members.N() - l.members.F }
 func (l *voteChecker) fastQuorum() int { return l.members.N() - l.members.E }
 
@@ -222,8 +221,8 @@ func (l *voteChecker) checkMessage(e epaxos.Envelope) string {
 	return ""
 }
 
-// checkAccept checks the induction step in the proof of Agreement: above the ballot of a decision, only its value can be
-// proposed.
+// checkAccept checks the induction step in the proof of Agreement: above the ballot of a decision, only its value can
+// be proposed.
 func (l *voteChecker) checkAccept(m epaxos.Accept) string {
 	p := proposal{m.Ballot, valueOf(m.Value.Kind == epaxos.NoOp, m.Deps)}
 	if reason := l.checkSingleValue(attempt{m.ID, m.Ballot, actionAccept}, p.value); reason != "" {
@@ -256,8 +255,8 @@ func (l *voteChecker) checkSingleValue(a attempt, value string) string {
 	return ""
 }
 
-// checkRecoveryQuorum checks rules R3 and V1. A recovery requires n-f promises. To propose a command that has not been accepted
-// yet, n-f validations are required as well.
+// checkRecoveryQuorum checks rules R3 and V1. A recovery requires n-f promises. To propose a command that has not been
+// accepted yet, n-f validations are required as well.
 func (l *voteChecker) checkRecoveryQuorum(m epaxos.Accept) string {
 	if n := l.votes[attempt{m.ID, m.Ballot, actionPromise}].count(); n < l.slowQuorum() {
 		return violation("commit-votes", "%v is proposed at %v on %d promises", m.ID, m.Ballot, n)
@@ -271,7 +270,8 @@ func (l *voteChecker) checkRecoveryQuorum(m epaxos.Accept) string {
 	return ""
 }
 
-// checkDecision checks rules P4 and A2 when an instance is committed for the first time. There must be a quorum of votes.
+// checkDecision checks rules P4 and A2 when an instance is committed for the first time. There must be a quorum of
+// votes.
 func (l *voteChecker) checkDecision(r epaxos.Record) string {
 	accepts := l.votes[attempt{r.ID, r.Accepted, actionAccept}].count()
 	equal := 0
@@ -279,7 +279,8 @@ func (l *voteChecker) checkDecision(r epaxos.Record) string {
 		equal = l.votes[attempt{id: r.ID, kind: actionInitial}].count()
 	}
 	if accepts < l.slowQuorum() && equal < l.fastQuorum() && l.slowQuorum() > 1 {
-		return violation("commit-votes", "%v is decided at %v on %d accepts, %d equal pre-accepts", r.ID, r.Accepted, accepts, equal)
+		return violation("commit-votes", "%v is decided at %v on %d accepts, %d equal pre-accepts", r.ID, r.Accepted,
+			accepts, equal)
 	}
 	c := proposal{r.Accepted, valueOf(r.NoOp, r.Deps)}
 	l.chosen[r.ID] = c

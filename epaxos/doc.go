@@ -1,13 +1,12 @@
 // Package epaxos implements EPaxos*, the corrected version of Egalitarian Paxos (Ryabinin, Gotsman, Sutra, "Making
 // Democracy Work", OPODIS 2025), as a deterministic state machine.
 //
-// Only the types that the packages clients, server and execution use should be considered a stable API, such as
-// ReplicaID and Footprint.
+// Only the types that the packages clients, server and execution use are a stable API, such as ReplicaID and Footprint.
 //
 // # The loop
 //
-// A Replica receives inputs and returns what the caller should do. It doesn't perform I/O, read a clock, start
-// goroutines or iterate over maps. Thus, the same inputs always lead to the same outputs, byte for byte.
+// A Replica receives inputs and returns what the caller must do. It doesn't perform I/O, read a clock, start goroutines
+// or iterate over maps. Thus, the same inputs always lead to the same outputs, byte for byte.
 //
 //	replica.Propose(now, proposal, request, footprint) // a client's request
 //	replica.Step(now, envelope)                        // a message from another replica
@@ -25,14 +24,14 @@
 //
 // Each replica is the command leader of the instances in its own column. To propose a command, the leader sends a
 // PreAccept with the interfering instances that it has seen, the initial dependencies. The voters add the ones that
-// they have seen and return the result (PreAcceptReply). If a fast quorum returns exactly the initial dependencies,
-// the instance will be committed after one round trip. This is the fast path. Otherwise, a slow quorum needs to
-// accept the union of all reported dependencies. This is the slow path.
+// they have seen and return the result (PreAcceptReply). If a fast quorum returns exactly the initial dependencies, the
+// instance is committed after one round trip. This is the fast path. Otherwise, a slow quorum must accept the union of
+// all reported dependencies. This is the slow path.
 //
-// If the leader crashes, any voter can recover the instance, using a higher ballot. The voter first collects the
-// state of the instance from a quorum (Recover), and then checks whether the initial proposal might have been
-// committed (Validate). It might have to wait until other instances are decided (Waiting). Finally, it proposes
-// either the command or a no-op.
+// If the leader crashes, any voter can recover the instance, using a higher ballot. The voter first collects the state
+// of the instance from a quorum (Recover), and then checks whether the initial proposal may have been committed
+// (Validate). It may have to wait until other instances are decided (Waiting). Finally, it proposes either the command
+// or a no-op.
 //
 // There is a file for each phase, which contains both the sender and the receiver: preaccept.go, accept.go,
 // commit.go, recovery.go and validate.go. The remaining files are propose.go (admission), liveness.go (retries and

@@ -5,7 +5,7 @@ package epaxos
 // whether it has used this slot. So it never uses it again, and behaves as if it contained a command that interferes
 // with everything.
 
-// skipLostSlot never uses the first slot after the log again.
+// skipLostSlot marks the first slot after the log as lost, so that it is never used again.
 func (r *Replica) skipLostSlot() {
 	r.lostSlot = r.nextSlot
 	r.nextSlot++
@@ -32,9 +32,9 @@ func (r *Replica) recoverLostSlot() {
 	}
 }
 
-// recordPeerLostSlot remembers which own slots a voter may have forgotten: it reports them, although this replica has executed
-// them and did not know that they interfere. If the initial dependencies did not contain them from now on, no command
-// could take the fast path with this voter.
+// recordPeerLostSlot remembers which own slots a voter may have forgotten: it reports them, although this replica has
+// executed them and did not know that they interfere. If the initial dependencies did not contain them from now on, no
+// command could take the fast path with this voter.
 func (r *Replica) recordPeerLostSlot(in *instance, from int, deps Dependencies) {
 	if slot := deps[from]; in.column == r.column && !in.initial.Covers(from, slot) && r.applied.Covers(from, slot) {
 		r.peers[from].lostSlot = max(r.peers[from].lostSlot, slot)

@@ -30,8 +30,8 @@ func TestS9FastPathAfterRestart(t *testing.T) {
 	}
 }
 
-// Rule S9: nothing in a lost slot can have a known result unless a quorum has accepted it since. So reads do not have to
-// wait for its recovery.
+// Rule S9: nothing in a lost slot can have a known result unless a quorum has accepted it since. So reads do not have
+// to wait for its recovery.
 func TestS9ReadsDoNotWaitForTheLostSlot(t *testing.T) {
 	c := newInstantCluster(t)
 	c.put(1, "x")
@@ -64,8 +64,9 @@ func (p *scriptedCluster) proposeAndCrashBeforeSave(at epaxos.ReplicaID, f epaxo
 	p.kill(at)
 }
 
-// Rule S9: r1 forgets 1.2, which only r4 knows, and recovers it as a no-op. If its votes did not include 1.2 from then on,
-// 2.1 would be committed on the fast path. r4 still reports 1.2 as a conflict, so r5 would make 2.1 a no-op (line 66).
+// Rule S9: r1 forgets 1.2, which only r4 knows, and recovers it as a no-op. If its votes did not include 1.2 from then
+// on, 2.1 would be committed on the fast path. r4 still reports 1.2 as a conflict, so r5 would make 2.1 a no-op (line
+// 66).
 func TestS9LostSlotIsReportedAfterItsRecovery(t *testing.T) {
 	withCluster(t, quorumConfig{5, 2, 2}, func(p *scriptedCluster) {
 		s := &script{scriptedCluster: p}

@@ -7,8 +7,8 @@ import (
 )
 
 // The end of an epoch (docs/protocol.md, M). A Reconfigure is a command that interferes with all others. Until it is
-// executed, we don't know which commands belong to its epoch. As soon as a replica has seen a Reconfigure, it should
-// not propose new commands, since the Reconfigure might have to wait for them. After it was executed, End returns the
+// executed, we don't know which commands belong to its epoch. As soon as a replica has seen a Reconfigure, it does not
+// propose new commands, since the Reconfigure may have to wait for them. After it was executed, EndEpoch returns the
 // commands that are left.
 
 // Unfinished is a command that was received from clients but not executed in its epoch.
@@ -17,7 +17,7 @@ type Unfinished struct {
 	Proposals []ProposalID
 }
 
-// awaitsReconfigure reports whether new commands have to wait for the outcome of a Reconfigure (rule M5).
+// awaitsReconfigure reports whether new commands must wait for the outcome of a Reconfigure (rule M5).
 func (r *Replica) awaitsReconfigure() bool {
 	r.reconfigures = slices.DeleteFunc(r.reconfigures, func(in *instance) bool {
 		return in.executed || in.phase == Committed && in.noOp || r.executedDurably.Covers(in.column, in.id.Slot)
@@ -25,7 +25,7 @@ func (r *Replica) awaitsReconfigure() bool {
 	return len(r.reconfigures) > 0
 }
 
-// updatePause updates whether proposals have to wait.
+// updatePause pauses admission while the outcome of a Reconfigure is unknown, and resumes it afterwards.
 func (r *Replica) updatePause() {
 	if !r.admission.paused && len(r.reconfigures) == 0 {
 		return
@@ -38,9 +38,10 @@ func (r *Replica) updatePause() {
 	}
 }
 
-// EndEpoch should be called when a Reconfigure was executed as the last of these instances. It returns the commands of
-// this replica that have not been executed, because they can no longer be executed in this epoch (rule M3). They are
-// ordered by slot, and those without an instance by proposal. After End, only Step with a Fetch may be called.
+// EndEpoch ends the epoch. The caller must call it when it has executed a Reconfigure as the last of these instances.
+// It returns the commands of this replica that have not been executed, because they can no longer be executed in this
+// epoch (rule M3). They are ordered by slot, and those without an instance by proposal. After EndEpoch, only Step with
+// a Fetch may be called.
 func (r *Replica) EndEpoch(now time.Duration, executed []InstanceID) []Unfinished {
 	r.ended = true
 	r.advanceClock(now)
@@ -84,8 +85,8 @@ func (a *admission) drain() []Unfinished {
 	return left
 }
 
-// ProposeUnfinished proposes a command that the previous epoch left unfinished. The limit of the queue does not apply, because
-// the command has already been admitted.
+// ProposeUnfinished proposes a command that the previous epoch left unfinished. The limit of the queue does not apply,
+// because the command has already been admitted.
 func (r *Replica) ProposeUnfinished(now time.Duration, u Unfinished) {
 	r.advanceClock(now)
 	r.admission.queued += len(u.Proposals)

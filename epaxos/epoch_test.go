@@ -89,7 +89,8 @@ func ownInstance(s epaxos.Slot) epaxos.InstanceID {
 	return epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: s}
 }
 
-// newWithPendingReconfigure returns a replica that has proposed a command and then voted for a Reconfigure of replica 2.
+// newWithPendingReconfigure returns a replica that has proposed a command and then voted for a Reconfigure of replica
+// 2.
 func newWithPendingReconfigure(t *testing.T) *singleReplica {
 	t.Helper()
 	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
@@ -106,7 +107,9 @@ func TestM5ReconfigurePausesProposals(t *testing.T) {
 		ID: reconfigureID, Ballot: epaxos.Ballot{Number: 1, Replica: 3}, Value: epaxos.Value{Kind: epaxos.NoOp},
 		Deps: make(epaxos.Dependencies, 3),
 	}
-	decided := epaxos.Commit{ID: reconfigureID, Value: epaxos.Value{Kind: epaxos.Known}, Deps: epaxos.Dependencies{1, 0, 0}}
+	decided := epaxos.Commit{
+		ID: reconfigureID, Value: epaxos.Value{Kind: epaxos.Known}, Deps: epaxos.Dependencies{1, 0, 0},
+	}
 	for name, test := range map[string]struct {
 		outcome func(l *singleReplica)
 		want    []epaxos.Slot // slots for which it has sent PreAccept
@@ -157,8 +160,8 @@ func proposals(left []epaxos.Unfinished) (all []epaxos.ProposalID) {
 	return all
 }
 
-// Rule M6: at the end of the epoch, End returns all commands that were not executed, in order and without duplicates.
-// Executed and cancelled commands are not returned.
+// Rule M6: at the end of the epoch, EndEpoch returns all commands that were not executed, in order and without
+// duplicates. Executed and cancelled commands are not returned.
 func TestM6EndEpochReturnsUnfinished(t *testing.T) {
 	l := newSingleReplica(t, 1, epaxos.DefaultLimits())
 	for id := range epaxos.ProposalID(4) {
@@ -220,8 +223,8 @@ func TestM6UnfinishedAreProposedOnce(t *testing.T) {
 	}
 }
 
-// Rule M7: after the end of an epoch, a replica should still report what was committed in it. It should not respond
-// for other instances.
+// Rule M7: after the end of an epoch, a replica must still report what was committed in it. It must not respond for
+// other instances.
 func TestM7EndedEpochReportsDecisions(t *testing.T) {
 	l := newWithPendingReconfigure(t)
 	l.commit(ownInstance(1))
@@ -250,7 +253,8 @@ func TestStepRejectsTransferMessages(t *testing.T) {
 	l := newWithPendingReconfigure(t)
 	l.sent = nil
 	for _, m := range []epaxos.Message{
-		epaxos.Ended{Epoch: 2, ServesFetch: true}, epaxos.StateRequest{Epoch: 1, Since: 3}, epaxos.StateChunk{At: 3, Epoch: 2},
+		epaxos.Ended{Epoch: 2, ServesFetch: true}, epaxos.StateRequest{Epoch: 1, Since: 3},
+		epaxos.StateChunk{At: 3, Epoch: 2},
 	} {
 		l.deliver(2, m)
 		if epaxos.EpochOf(m) != 0 || len(l.sent) > 0 {

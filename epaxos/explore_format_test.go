@@ -8,8 +8,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// scheduleFormatter is used to write down a schedule that the explorer found. It repeats the schedule with new replicas, and
-// creates a script for testdata (see commands_test.go) and a trace.
+// scheduleFormatter formats a schedule that the explorer found. It repeats the schedule with new replicas, and creates
+// a script for testdata (see script_commands_test.go) and a trace.
 type scheduleFormatter struct {
 	config    exploration
 	members   epaxos.Membership
@@ -88,9 +88,9 @@ func (t *scheduleFormatter) apply(in *input) {
 	t.inFlight = append(t.inFlight, p.sent...)
 }
 
-// addDelivery delivers a message. The explorer simplifies decisions: each Commit includes the command, regardless of the
-// sender, and requests are answered at once. In these cases, we first need to perform the steps that would really
-// lead to the message.
+// addDelivery delivers a message. The explorer simplifies decisions: each Commit includes the command, regardless of
+// the sender, and requests are answered at once. In these cases, we first perform the steps that would really lead to
+// the message.
 func (t *scheduleFormatter) addDelivery(in *input) {
 	for range 3 {
 		if e, found := t.find(in); found {
@@ -146,7 +146,7 @@ func (t *scheduleFormatter) leadsTo(e epaxos.Envelope, in *input) bool {
 	return false
 }
 
-// deliver delivers a message. The message is kept, since it might have to arrive again.
+// deliver delivers a message. The message is kept, since it may have to arrive again.
 func (t *scheduleFormatter) deliver(e epaxos.Envelope) {
 	about := fmt.Sprintf("%s r%d->r%d", kindName(e.Message), e.From, e.To)
 	if id := epaxos.InstanceOf(e.Message); !id.IsZero() {

@@ -62,15 +62,23 @@ func (c *localGraph) numberInputs() {
 		id := c.config.instance(command)
 		at, _ := c.members.Column(leader)
 		name := fmt.Sprint(command)
-		c.own.propose = append(c.own.propose, c.intern("propose "+name, input{kind: inputPropose, at: at, id: id, command: command}))
-		c.own.crashBeforeSave = append(c.own.crashBeforeSave, c.intern("forget "+name, input{kind: inputCrashBeforeSave, at: at, id: id, command: command}))
-		c.own.fastTimeout = append(c.own.fastTimeout, c.intern("hurry "+name, input{kind: inputFastTimeout, at: at, id: id}))
+		c.own.propose = append(c.own.propose, c.intern("propose "+name, input{
+			kind: inputPropose, at: at, id: id, command: command,
+		}))
+		c.own.crashBeforeSave = append(c.own.crashBeforeSave, c.intern("crash before save "+name, input{
+			kind: inputCrashBeforeSave, at: at, id: id, command: command,
+		}))
+		c.own.fastTimeout = append(c.own.fastTimeout, c.intern("fast timeout "+name, input{
+			kind: inputFastTimeout, at: at, id: id,
+		}))
 	}
 	for at := range c.members.Voters {
 		var begin, crash []inputID
 		for command := range c.config.leaders {
 			name := fmt.Sprint("recover ", at, " ", command)
-			begin = append(begin, c.intern(name, input{kind: inputRecover, at: at, id: c.config.instance(command), command: command}))
+			begin = append(begin, c.intern(name, input{
+				kind: inputRecover, at: at, id: c.config.instance(command), command: command,
+			}))
 		}
 		for kept := range unsyncedMax + 1 {
 			crash = append(crash, c.intern(fmt.Sprint("crash ", at, " ", kept), input{kind: inputCrash, at: at, kept: kept}))
@@ -111,7 +119,9 @@ func (c *localGraph) internMessage(e epaxos.Envelope) inputID {
 
 func (c *localGraph) initialState(column int) localID {
 	p := newReplayer(c.config, column)
-	return c.internState(p, localState{column: column, possibleEvents: c.config.possibleEvents(c.config.recoveryBudget(), uint8(c.config.crashes))})
+	return c.internState(p, localState{
+		column: column, possibleEvents: c.config.possibleEvents(c.config.recoveryBudget(), uint8(c.config.crashes)),
+	})
 }
 
 // internState returns the number of the replayer's local state.
@@ -208,7 +218,7 @@ func (c *localGraph) computeStep(l localID, in inputID) int32 {
 	return int32(len(c.steps) - 1)
 }
 
-// possibleEvents returns what might still happen to each replica.
+// possibleEvents returns what may still happen to each replica.
 func (x *exploration) possibleEvents(recoveries, crashes uint8) possibleEvents {
 	return possibleEvents{mayCrash: crashes > 0, mayRecover: recoveries > 0}
 }

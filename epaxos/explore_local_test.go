@@ -26,7 +26,7 @@ type exploration struct {
 	crashes         int                // the number of crashes with a restart
 	noDuplicates    bool               // without duplicate messages; otherwise messages can arrive any number of times
 	unreduced       bool               // without reductions
-	prefix          []string           // the initial steps; see recite
+	prefix          []string           // the initial steps; see runPrefixStep
 	crashed         []epaxos.ReplicaID // these replicas crash after the initial steps
 	statesMax       int                // stop after this number of states
 	checkLiveness   bool               // check that everything is committed at the end
@@ -34,7 +34,8 @@ type exploration struct {
 	loseDisk        bool               // planted bug: a crash loses the whole disk
 }
 
-// recoveryBudget returns the number of recoveries. If each command can be recovered only once, it returns a set of commands.
+// recoveryBudget returns the number of recoveries. If each command can be recovered only once, it returns a set of
+// commands.
 func (x *exploration) recoveryBudget() uint8 {
 	if x.recoverEachOnce {
 		return 1<<len(x.leaders) - 1
@@ -68,8 +69,8 @@ func (x *exploration) instance(command int) epaxos.InstanceID {
 }
 
 // window returns the number of instances that a replica can have in flight, which is its number of commands. Since
-// nothing is executed here, a command that became a no-op will stay in the queue. It must not be proposed again,
-// because this would add another command.
+// nothing is executed here, a command that became a no-op stays in the queue. It must not be proposed again, because
+// this would add another command.
 func (x *exploration) window(leader epaxos.ReplicaID) int {
 	count := 0
 	for _, l := range x.leaders {
@@ -126,17 +127,17 @@ type localState struct {
 	actions      []action
 }
 
-// possibleEvents specifies which events besides messages are still possible. If there are fewer events, fewer parts of the
-// state matter.
+// possibleEvents specifies which events besides messages are still possible. If there are fewer events, fewer parts of
+// the state matter.
 type possibleEvents struct {
 	mayCrash   bool // it may crash, so its disk is part of the state
 	mayRecover bool // it may start a recovery
 }
 
-// action is an action that proposals and decisions rely on. It has to be part of the state, because the replica itself
-// might have forgotten it. If a replica will never forget a decision, it counts as having performed all actions for
-// it, so its deeds can be dropped. Plain explorations keep them. To check Agreement, the decision itself is
-// sufficient.
+// action is a vote or proposal of one replica that proposals and decisions rely on. It must be part of the state,
+// because the replica itself may have forgotten it. If a replica will never forget a decision, it counts as having
+// performed all actions for it, so its actions can be dropped. Unreduced explorations keep them. To check Agreement,
+// the decision itself is sufficient.
 type action struct {
 	kind    actionKind
 	command int
@@ -150,7 +151,7 @@ func (d action) compare(other action) int {
 		d.ballot.Compare(other.ballot), cmp.Compare(d.voters, other.voters), cmp.Compare(d.value, other.value))
 }
 
-// actionPropose is used if the replica has sent an Accept. The other actions are those of the ledger.
+// actionPropose is used if the replica has sent an Accept. The other actions are those of voteChecker.
 const actionPropose actionKind = 100
 
 // quorumClaim is a message or decision that relies on the actions of several replicas.
@@ -172,7 +173,7 @@ type step struct {
 	claims   []quorumClaim
 }
 
-// replayer is a replica that is used to repeat a history.
+// replayer is a replica that repeats a sequence of inputs.
 type replayer struct {
 	config    *exploration
 	column    int
@@ -354,7 +355,7 @@ func (p *replayer) commandIndex(id epaxos.InstanceID) int {
 	return len(p.config.leaders) // a command that was proposed again
 }
 
-// recordVotes stores the votes in a record, like ledger.saved.
+// recordVotes stores the votes in a record, like voteChecker.recordVotes.
 func (p *replayer) recordVotes(r epaxos.Record) {
 	c, self := p.commandIndex(r.ID), voterSet(1)<<p.column
 	if c == len(p.config.leaders) {
@@ -373,7 +374,7 @@ func (p *replayer) recordVotes(r epaxos.Record) {
 	}
 }
 
-// recordMessage stores what a message relies on, like ledger.sent.
+// recordMessage stores what a message relies on, like voteChecker.checkMessage.
 func (p *replayer) recordMessage(e epaxos.Envelope) {
 	if p.commandIndex(epaxos.InstanceOf(e.Message)) == len(p.config.leaders) {
 		return
@@ -395,8 +396,8 @@ func (p *replayer) recordMessage(e epaxos.Envelope) {
 	}
 }
 
-// checkSingleValue checks rule A3. Since only the owner of a ballot can propose at it, we just need to look at the actions of one
-// replica.
+// checkSingleValue checks rule A3. Since only the owner of a ballot can propose at it, it is enough to look at the
+// actions of one replica.
 func (p *replayer) checkSingleValue(c quorumClaim) {
 	for _, d := range p.actions {
 		if d.kind == actionPropose && d.command == c.command && d.ballot == c.ballot && d.value != c.value {
@@ -407,14 +408,16 @@ func (p *replayer) checkSingleValue(c quorumClaim) {
 	p.recordAction(action{kind: actionPropose, command: c.command, ballot: c.ballot, value: c.value})
 }
 
-// digest is equal for two replayers that will respond to all further inputs in the same way.
+// digest is equal for two replayers that respond to all further inputs in the same way.
 func (p *replayer) digest(f possibleEvents, actions []action) [16]byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%d %v ", p.column, f)
 	for _, d := range actions {
 		fmt.Fprintf(&b, "%d.%d.%v.%d.%s,", d.kind, d.command, d.ballot, d.voters, d.value)
 	}
-	b.Write(p.replica.AppendDigest(nil, epaxos.DigestOptions{Unreduced: p.config.unreduced, NoMoreRecoveries: !f.mayRecover}))
+	b.Write(p.replica.AppendDigest(nil, epaxos.DigestOptions{
+		Unreduced: p.config.unreduced, NoMoreRecoveries: !f.mayRecover,
+	}))
 	if f.mayCrash {
 		p.digestDisk(&b)
 	}

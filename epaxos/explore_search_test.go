@@ -17,8 +17,8 @@ import (
 // each command, and how many recoveries and crashes are left.
 type globalState struct {
 	locals     []localID
-	decided    []uint8 // by command: index of the verdict, or 0
-	recoveries uint8   // still possible; see budget
+	decided    []uint8 // by command: index in search.decisions, or 0
+	recoveries uint8   // still possible; see recoveryBudget
 	crashes    uint8   // still possible
 	inFlight   []inputID
 }
@@ -77,11 +77,11 @@ type search struct {
 	result       searchResult
 	state        globalState // the current state
 	successor    globalState // the next state
-	index        int         // index of now in lineage
+	index        int         // index of state in parents
 	prefixDone   bool
 	prefixInputs []inputID // the inputs that lead to the first state
-	current      []byte    // encoding of now
-	buffer       []byte    // encoding of then
+	current      []byte    // encoding of state
+	buffer       []byte    // encoding of successor
 	key          []byte
 	replacements []inputID // messages that replace others
 	began        time.Time
@@ -119,7 +119,8 @@ type searchResult struct {
 func newSearch(x *exploration, limits searchLimits) *search {
 	s := &search{
 		localGraph: newLocalGraph(x), limits: limits, decisions: make([]decision, 1), visited: newStateSet(),
-		level: &stateQueue{}, next: &stateQueue{}, began: time.Now(), beganCPU: processorSeconds(), logf: func(string, ...any) {},
+		level: &stateQueue{}, next: &stateQueue{}, began: time.Now(), beganCPU: processorSeconds(),
+		logf: func(string, ...any) {},
 	}
 	s.result.name, s.result.outcomes = x.name, map[string]int{}
 	return s
@@ -216,7 +217,7 @@ func (s *search) applyPrefixInput(line string, in inputID) {
 	s.prefixInputs = append(s.prefixInputs, in)
 }
 
-// push stores the state s.then, which is encoded in s.buffer, if it is new.
+// push stores the state s.successor, which is encoded in s.buffer, if it is new.
 func (s *search) push(parent int, by inputID) {
 	if !s.visited.add(s.buffer) {
 		return
@@ -243,7 +244,7 @@ func (s *search) countOutcome() {
 	s.result.outcomes[string(s.key)]++
 }
 
-// expand tries every possible input in a state. It returns false if the search should be stopped.
+// expand tries every possible input in a state. It returns false if the search must stop.
 func (s *search) expand(state []byte) bool {
 	s.state.decode(state, len(s.config.leaders))
 	s.current = state
@@ -330,8 +331,7 @@ func (s *search) proposed() uint32 {
 	return mask
 }
 
-// mayPropose reports whether a command can be proposed now. The second command of a leader has to wait for the first
-// one.
+// mayPropose reports whether a command can be proposed now. The second command of a leader must wait for the first one.
 func (s *search) mayPropose(command int, proposed uint32) bool {
 	for earlier := range command {
 		if s.config.leaders[earlier] == s.config.leaders[command] && proposed>>earlier&1 == 0 {
@@ -353,7 +353,7 @@ func (s *search) follow(in inputID) {
 	}
 }
 
-// apply computes s.then from s.now. It returns false if the input has no effect.
+// apply computes s.successor from s.state. It returns false if the input has no effect.
 func (s *search) apply(in inputID) bool {
 	column, kind := s.inputs[in].at, s.inputs[in].kind
 	if s.prefixDone && slices.Contains(s.config.crashed, s.members.Voters[column]) {
@@ -478,8 +478,8 @@ func (s *search) touches(m inputID, column int) bool {
 	return in.at == column || in.from == column
 }
 
-// isObsolete reports whether a message can no longer have an effect. If it has to be replaced, the replacement is added to
-// s.fresh.
+// isObsolete reports whether a message can no longer have an effect. If it must be replaced, the replacement is added
+// to s.replacements.
 func (s *search) isObsolete(m inputID) bool {
 	g, in := &s.successor, &s.inputs[m]
 	at, reply, request, refusal, commit := in.at, in.reply, in.request, in.refusal, in.commit
@@ -526,7 +526,7 @@ func (s *search) reportViolation(invariant, format string, args ...any) {
 	}
 }
 
-// check checks that there are enough votes for a claim; see ledger.
+// check checks that there are enough votes for a claim; see voteChecker.
 func (s *search) check(c *quorumClaim) {
 	switch {
 	case c.decision:

@@ -45,15 +45,30 @@ var explorations = map[string][]exploration{
 	"quick": {
 		{name: "n=3,f=1,e=1,calm", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1},
 		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
-		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, crashes: 1, statesMax: 120_000},
-		{name: "n=3,f=1,e=1,twice", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true, statesMax: 150_000},
-		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true, statesMax: 60_000},
-		fiveVoterExplorations[8].withStatesMax(30_000), fiveVoterExplorations[7].withStatesMax(30_000), fiveVoterExplorations[6].withStatesMax(30_000), fiveVoterExplorations[5].withStatesMax(30_000), fiveVoterExplorations[4].withStatesMax(40_000),
-		fiveVoterExplorations[3].withStatesMax(30_000), fiveVoterExplorations[2].withStatesMax(30_000), fiveVoterExplorations[0].withStatesMax(40_000),
+		{
+			name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, crashes: 1,
+			statesMax: 120_000,
+		},
+		{
+			name: "n=3,f=1,e=1,twice", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true,
+			statesMax: 150_000,
+		},
+		{
+			name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 2, checkLiveness: true,
+			statesMax: 60_000,
+		},
+		fiveVoterExplorations[8].withStatesMax(30_000), fiveVoterExplorations[7].withStatesMax(30_000),
+		fiveVoterExplorations[6].withStatesMax(30_000), fiveVoterExplorations[5].withStatesMax(30_000),
+		fiveVoterExplorations[4].withStatesMax(40_000),
+		fiveVoterExplorations[3].withStatesMax(30_000), fiveVoterExplorations[2].withStatesMax(30_000),
+		fiveVoterExplorations[0].withStatesMax(40_000),
 	},
 	"r1": {
 		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
-		{name: "n=3,f=1,e=1,once", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true, noDuplicates: true},
+		{
+			name: "n=3,f=1,e=1,once", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true,
+			noDuplicates: true,
+		},
 		{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 1, checkLiveness: true},
 		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, crashes: 1},
 		{name: "n=3,f=1,e=0,crash", quorums: threeVotersBaseline, leaders: replicas{1, 2}, recoveries: 1, crashes: 1},
@@ -65,16 +80,30 @@ var explorations = map[string][]exploration{
 		{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 2, crashes: 1},
 	},
 	"early": {
-		{name: "n=3,f=1,e=1,forgets", quorums: threeVoters, leaders: replicas{2, 2}, recoveries: 1, crashes: 1, crashBeforeSave: true},
-		{name: "n=3,f=1,e=1,forgets,voter", quorums: threeVoters, leaders: replicas{2, 1}, recoveries: 1, crashes: 1, crashBeforeSave: true},
-		{name: "n=3,f=1,e=0,forgets", quorums: threeVotersBaseline, leaders: replicas{2, 2}, recoveries: 1, crashes: 1, crashBeforeSave: true},
-		{name: "n=3,f=1,e=0,forgets,voter", quorums: threeVotersBaseline, leaders: replicas{2, 1}, recoveries: 1, crashes: 1, crashBeforeSave: true},
+		{
+			name: "n=3,f=1,e=1,forgets", quorums: threeVoters, leaders: replicas{2, 2}, recoveries: 1, crashes: 1,
+			crashBeforeSave: true,
+		},
+		{
+			name: "n=3,f=1,e=1,forgets,voter", quorums: threeVoters, leaders: replicas{2, 1}, recoveries: 1, crashes: 1,
+			crashBeforeSave: true,
+		},
+		{
+			name: "n=3,f=1,e=0,forgets", quorums: threeVotersBaseline, leaders: replicas{2, 2}, recoveries: 1, crashes: 1,
+			crashBeforeSave: true,
+		},
+		{
+			name: "n=3,f=1,e=0,forgets,voter", quorums: threeVotersBaseline, leaders: replicas{2, 1}, recoveries: 1, crashes: 1,
+			crashBeforeSave: true,
+		},
 	},
 	"three": {
 		{name: "n=3,f=1,e=1,same-leader", quorums: threeVoters, leaders: replicas{1, 1}, recoveries: 2, checkLiveness: true},
 		{name: "n=3,f=1,e=1,calm", quorums: threeVoters, leaders: replicas{1, 2, 3}, checkLiveness: true},
 		{name: "n=3,f=1,e=1,two-of-one,calm", quorums: threeVoters, leaders: replicas{1, 1, 2}, checkLiveness: true},
-		{name: "n=3,f=1,e=1,two-of-one", quorums: threeVoters, leaders: replicas{1, 1, 2}, recoveries: 1, checkLiveness: true},
+		{
+			name: "n=3,f=1,e=1,two-of-one", quorums: threeVoters, leaders: replicas{1, 1, 2}, recoveries: 1, checkLiveness: true,
+		},
 		{name: "n=3,f=1,e=1", quorums: threeVoters, leaders: replicas{1, 2, 3}, recoveries: 1, checkLiveness: true},
 	},
 	"five": fiveVoterExplorations,
@@ -86,8 +115,8 @@ func (x exploration) withStatesMax(states int) exploration {
 	return x
 }
 
-// fiveVoterExplorations contains explorations with five replicas that have seen different instances. A is command 0 and B is command
-// 1.
+// fiveVoterExplorations contains explorations with five replicas that have seen different instances. A is command 0
+// and B is command 1.
 var fiveVoterExplorations = []exploration{
 	{ // both leaders have crashed, and one replica knows each command
 		name: "n=5,f=2,e=2,both-dead", quorums: fiveVoters, leaders: replicas{1, 5}, recoveries: 2, crashed: replicas{1, 5},
@@ -99,15 +128,16 @@ var fiveVoterExplorations = []exploration{
 		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2 0", "PreAccept r5->r4 1"},
 	},
 	{ // one more vote for A, so that line 66 does not end its recovery
-		name: "n=5,f=2,e=2,one-more-vote", quorums: fiveVoters, leaders: replicas{1, 5}, recoveries: 2, crashed: replicas{1, 5},
-		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1"},
+		name: "n=5,f=2,e=2,one-more-vote", quorums: fiveVoters, leaders: replicas{1, 5}, recoveries: 2,
+		crashed: replicas{1, 5},
+		prefix:  []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1"},
 	},
 	{
 		name: "n=5,f=2,e=2,one-more-vote,apart", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1, 5},
 		recoverEachOnce: true, checkLiveness: true,
 		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1"},
 	},
-	{ // A is committed on the fast path and its leader has crashed without telling the others; one replica knows B
+	{ // A is committed on the fast path and its leader has crashed without sending Commit; one replica knows B
 		name: "n=5,f=2,e=2,fast-and-dead", quorums: fiveVoters, leaders: replicas{1, 5}, recoveries: 2, crashed: replicas{1},
 		prefix: []string{
 			"propose 0", "propose 1", "PreAccept r5->r4 1", "PreAccept r1->r2,r3 0", "PreAcceptReply r2->r1 0",
@@ -123,7 +153,8 @@ var fiveVoterExplorations = []exploration{
 		},
 	},
 	{ // the recovery of B already waits when A is committed on the fast path; the leader of B is available again
-		name: "n=5,f=2,e=2,waits", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1}, recoverEachOnce: true, checkLiveness: true,
+		name: "n=5,f=2,e=2,waits", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{1}, recoverEachOnce: true,
+		checkLiveness: true,
 		prefix: []string{
 			"propose 0", "propose 1", "PreAccept r5->r4 1", "PreAccept r1->r2 0", "recover r4 1", "Recover r4->r1,r2 1",
 			"RecoverReply r1->r4 1", "RecoverReply r2->r4 1", "Validate r4->r1,r2 1", "ValidateReply r1->r4 1",
@@ -132,12 +163,14 @@ var fiveVoterExplorations = []exploration{
 		},
 	},
 	{ // A has one more vote, and its leader has only lost all replies: one of two waiting recoveries ends by line 74
-		name: "n=5,f=2,e=2,outnumbered", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{5}, recoverEachOnce: true, checkLiveness: true,
+		name: "n=5,f=2,e=2,outnumbered", quorums: fiveVoters, leaders: replicas{1, 5}, crashed: replicas{5},
+		recoverEachOnce: true, checkLiveness: true,
 		prefix: []string{"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r5->r4 1", "lose"},
 	},
 	{ // the leader of B is in its recovery quorum; then A is committed on the fast path and its leader crashes
-		name: "n=5,f=2,e=2,leader-in-quorum", quorums: fiveVoters, leaders: replicas{1, 4}, crashed: replicas{1}, recoverEachOnce: true,
-		checkLiveness: true, prefix: []string{
+		name: "n=5,f=2,e=2,leader-in-quorum", quorums: fiveVoters, leaders: replicas{1, 4}, crashed: replicas{1},
+		recoverEachOnce: true,
+		checkLiveness:   true, prefix: []string{
 			"propose 0", "propose 1", "PreAccept r1->r2,r3 0", "PreAccept r4->r5 1", "recover r5 1",
 			"Recover r5->r4,r3 1", "RecoverReply r4->r5 1", "RecoverReply r3->r5 1", "PreAcceptReply r2->r1 0",
 			"PreAcceptReply r3->r1 0", "lose Commit", "lose PreAccept",
@@ -201,7 +234,9 @@ func TestExploreReductions(t *testing.T) {
 			exploration{name: "n=3,f=1,e=0", quorums: threeVotersBaseline, leaders: replicas{1, 2}},
 			exploration{name: "n=3,f=1,e=1,once", quorums: threeVoters, leaders: replicas{1, 2}, noDuplicates: true},
 			exploration{name: "n=3,f=1,e=1,crash", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1},
-			exploration{name: "n=3,f=1,e=1,recovery", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, noDuplicates: true})
+			exploration{
+				name: "n=3,f=1,e=1,recovery", quorums: threeVoters, leaders: replicas{1, 2}, recoveries: 1, noDuplicates: true,
+			})
 	}
 	for _, x := range compared {
 		t.Run(x.name, func(t *testing.T) {
@@ -225,7 +260,9 @@ func TestExploreReductions(t *testing.T) {
 
 // TestExploreFindsLostDisk checks that the explorer finds a planted bug: a crash that loses the disk.
 func TestExploreFindsLostDisk(t *testing.T) {
-	x := exploration{name: "amnesia", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1, recoveries: 1, loseDisk: true}
+	x := exploration{
+		name: "lost-disk", quorums: threeVoters, leaders: replicas{1, 2}, crashes: 1, recoveries: 1, loseDisk: true,
+	}
 	r := newSearch(&x, searchLimits{memory: 1 << 30, wall: time.Minute}).run()
 	if r.violation == "" {
 		t.Fatalf("nothing found in %v", r)
@@ -233,8 +270,8 @@ func TestExploreFindsLostDisk(t *testing.T) {
 	t.Logf("%s\n%s", r.violation, formatSchedule(&x, r.schedule))
 }
 
-// TestDigestCoversEveryField fails if a new field has not been added to the digest. The explorer might then mistake
-// two different states for the same one.
+// TestDigestCoversEveryField fails if a new field has not been added to the digest. The explorer may then mistake two
+// different states for the same one.
 func TestDigestCoversEveryField(t *testing.T) {
 	for _, typ := range epaxos.DigestedTypes {
 		for i := range typ.NumField() {

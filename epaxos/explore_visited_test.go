@@ -125,7 +125,8 @@ func (l *parentTable) add(parent int, by inputID) {
 }
 
 func (l *parentTable) lookup(state int) (int, inputID) {
-	return int(l.parents[state/parentTableChunk][state%parentTableChunk]), l.inputs[state/parentTableChunk][state%parentTableChunk]
+	return int(l.parents[state/parentTableChunk][state%parentTableChunk]),
+		l.inputs[state/parentTableChunk][state%parentTableChunk]
 }
 
 func (l *parentTable) bytes() int { return 6 * parentTableChunk * len(l.parents) }

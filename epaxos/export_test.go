@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// The explorer (explore_test.go) uses these functions. It cannot be part of this package because it imports deps.
-// Since its time does not advance, it has to call these functions for events that would happen after some time. They
-// use the production code.
+// The explorer (explore_test.go) uses these functions. It cannot be part of this package because it imports deps. Since
+// its time does not advance, it must call these functions for events that would happen after some time. They use the
+// production code.
 
-// RecoverNow starts the recovery of an instance. It returns false if this could not happen in production: the
-// instance is committed, or this replica leads a round that is not in a long validation. The instance might not exist
-// here, because slots that are only known from gossip have to be recovered as well (rule L3).
+// RecoverNow starts the recovery of an instance. It returns false if this could not happen in production: the instance
+// is committed, or this replica leads a round that is not in a long validation. The instance may be unknown here,
+// because slots that are only known from gossip must be recovered as well (rule L3).
 func (r *Replica) RecoverNow(id InstanceID) bool {
 	in := r.getOrCreateIfValid(id)
 	if in == nil || in.phase == Committed || in.round != nil && in.round.stage != validating {
@@ -36,7 +36,8 @@ func (r *Replica) ExpireFastQuorumWait(id InstanceID) bool {
 	return true
 }
 
-// AssumeEarlierProposals makes a replica without a log behave as if it had led instances before, so that short runs test rule S9.
+// AssumeEarlierProposals makes a replica without a log behave as if it had led instances before, so that short runs
+// test rule S9.
 func (r *Replica) AssumeEarlierProposals(restarted bool) {
 	switch {
 	case r.lostSlot > 0 || r.members.N() == 1:
@@ -60,17 +61,17 @@ func (r *Replica) IsCommitted(id InstanceID) bool {
 type DigestOptions struct {
 	// Unreduced includes everything except IgnoredFields.
 	Unreduced bool
-	// NoMoreRecoveries means that no more recoveries will be started.
+	// NoMoreRecoveries means that no more recoveries start.
 	NoMoreRecoveries bool
 }
 
-// AppendDigest appends an encoding of the fields that might affect how the replica handles later inputs of the
-// explorer. If two replicas have the same digest, they will respond in the same way to every sequence of inputs.
-// DigestedFields and IgnoredFields list all fields, the latter with reasons. TestDigestCoversEveryField fails if a
-// field is missing in both.
+// AppendDigest appends an encoding of the fields that may affect how the replica handles later inputs of the explorer.
+// If two replicas have the same digest, they respond in the same way to every sequence of inputs. DigestedFields and
+// IgnoredFields list all fields, the latter with reasons. TestDigestCoversEveryField fails if a field is missing in
+// both.
 //
-// Unless Plain is set, fields that will not be read in the current state are omitted as well. For a committed
-// instance, only the decision is included, and fields of earlier stages of a round are left out.
+// Unless Unreduced is set, fields that are not read in the current state are omitted as well. For a committed instance,
+// only the decision is included, and fields of earlier stages of a round are left out.
 func (r *Replica) AppendDigest(b []byte, options DigestOptions) []byte {
 	e := digest{bytes: b, DigestOptions: options}
 	e.number(uint64(r.nextSlot))
@@ -102,8 +103,7 @@ func (r *Replica) AppendDigest(b []byte, options DigestOptions) []byte {
 	return e.bytes
 }
 
-// leadsRecovery reports whether a Waiting might still affect this replica, even if it doesn't start any more
-// recoveries.
+// leadsRecovery reports whether a Waiting may still affect this replica, even if it doesn't start any more recoveries.
 func (r *Replica) leadsRecovery() bool {
 	for column := range r.members.Voters {
 		for slot := Slot(1); slot <= r.highestSlots[column]; slot++ {
@@ -153,8 +153,8 @@ func (e *digest) value(v Value) {
 	e.flag(v.Command != nil)
 }
 
-// decision encodes a committed instance. It still matters, since the replica will respond to all requests with a
-// Commit, the command is in the index, and its dependencies can rule out other proposals.
+// decision encodes a committed instance. It still matters, since the replica responds to all requests with a Commit,
+// the command is in the index, and its dependencies can rule out other proposals.
 func (e *digest) decision(in *instance) {
 	e.number(uint64(in.phase))
 	e.ballot(in.accepted)
@@ -219,7 +219,7 @@ func (e *digest) round(o *round) {
 	}
 }
 
-// waiters can be derived from the rounds that are waiting, so they are only included in a plain digest.
+// waiters can be derived from the rounds that are waiting, so they are only included in an unreduced digest.
 func (e *digest) waiters(waiting []*instance) {
 	e.number(uint64(len(waiting)))
 	for _, in := range waiting {
@@ -244,7 +244,8 @@ var DigestedFields = []string{
 	"Replica.instances", "Replica.nextSlot", "Replica.earlySlot", "Replica.lostSlot", "Replica.waiters",
 	"admission.queued", "admission.inFlight",
 	"instance.id", "instance.phase", "instance.noOp", "instance.promised", "instance.accepted", "instance.command",
-	"instance.initial", "instance.deps", "instance.commandSaved", "instance.led", "instance.highestRefusal", "instance.waitingCount",
+	"instance.initial", "instance.deps", "instance.commandSaved", "instance.led", "instance.highestRefusal",
+	"instance.waitingCount",
 	"instance.round", "instance.proposals",
 	"round.stage", "round.ballot", "round.votes", "round.refusals", "round.union", "round.matching", "round.fastDeadline",
 	"round.value", "round.deps", "round.replies", "round.quorum", "round.initialVotes", "round.conflicts",
@@ -258,7 +259,7 @@ const (
 	reasonHomes       = "the requests of the explorer have no session, so they are not forwarded"
 	reasonReconfigure = "no command that is explored ends an epoch"
 	reasonTurn        = "means something within a turn, and every input is a turn"
-	reasonGossip      = "only gossip, fetching and catching up read it, which tell decisions and decide nothing"
+	reasonGossip      = "only gossip, fetching and catching up read it, which report decisions and decide nothing"
 	reasonAdmission   = "bounds what is led at a time; here a replica proposes what the exploration says"
 	reasonExecution   = "nothing executes here"
 	reasonDiagnostic  = "only operators read it"

@@ -66,7 +66,7 @@ func (b *admissionFixture) execute() {
 	b.processReady()
 }
 
-// Rule L5: waiting commands should get their keys in the order of arrival, even if new commands keep arriving.
+// Rule L5: waiting commands must get their keys in the order of arrival, even if new commands keep arriving.
 func TestL5NoCommandStarves(t *testing.T) {
 	access := func(mode epaxos.Mode, key string) epaxos.Access { return epaxos.Access{Mode: mode, Key: key} }
 	span := epaxos.Access{Mode: epaxos.Write, Key: "m", End: "p", Range: true}
@@ -107,7 +107,7 @@ func TestL5NoCommandStarves(t *testing.T) {
 }
 
 // Rule L5: two commands with the same keys in a different order must not wait for each other, and a cancelled command
-// has to release its keys.
+// must release its keys.
 func TestL5WindowsDoNotDeadlock(t *testing.T) {
 	b := newAdmissionFixture(t)
 	a, c := epaxos.Access{Mode: epaxos.Write, Key: "a"}, epaxos.Access{Mode: epaxos.Write, Key: "c"}
@@ -127,7 +127,7 @@ func TestL5WindowsDoNotDeadlock(t *testing.T) {
 	}
 }
 
-// Rule L5: if the replica is at its limit, users should take turns.
+// Rule L5: if the replica is at its limit, users must take turns.
 func TestL5UsersTakeTurns(t *testing.T) {
 	limits := epaxos.DefaultLimits()
 	limits.InFlight, limits.Pack = 1, 1

@@ -30,7 +30,7 @@ type requestID struct {
 	number  uint64
 }
 
-// hasID reports whether copies of a request take effect only once.
+// hasID reports whether a request has a session and a number, so that its copies take effect only once.
 func (r *Request) hasID() bool { return !r.Session.IsZero() && r.Number != 0 }
 
 func requestIDOf(r *Request) requestID { return requestID{r.Session, r.Number} }
@@ -43,6 +43,7 @@ type forwardTracker struct {
 	sequence     uint64
 }
 
+// openForward is a forwarded request of which this replica has not executed a copy yet.
 type openForward struct {
 	command  *Command
 	proposal ProposalID
@@ -50,8 +51,8 @@ type openForward struct {
 	sentAt   time.Duration
 }
 
-// matches reports whether another request is a copy of this one. A client might use the name of a request again, but
-// only the first of the two takes effect (rule O2).
+// matches reports whether another request is a copy of this one. A client may reuse a request ID, but only the first of
+// the two takes effect (rule O2).
 func (f *openForward) matches(other *Request) bool {
 	own := &f.command.Requests[0]
 	return own.User == other.User && own.Issued == other.Issued && bytes.Equal(own.Payload, other.Payload)
@@ -61,8 +62,8 @@ func newForwardTracker(n int) forwardTracker {
 	return forwardTracker{open: map[requestID]*openForward{}, progressAt: make([]time.Duration, n)}
 }
 
-// homeOf returns the column that should lead a command with this request. It is another replica only if the request has
-// a name, and if all contended keys that it writes have the same home (rule N2).
+// homeOf returns the column that is to lead a command with this request. It is another replica only if the request has
+// an ID, and if all contended keys that it writes have the same home (rule N2).
 func (r *Replica) homeOf(request *Request, f Footprint) int {
 	if len(r.homes.keys) == 0 || !request.hasID() || request.Budget > 0 {
 		return r.column
@@ -114,8 +115,8 @@ func (r *Replica) forward(home int, id ProposalID, command *Command) bool {
 	return true
 }
 
-// onForward leads a command for another replica. If the queue is half full, it is dropped, and the sender will lead it.
-// The other half is for the clients of this replica.
+// onForward leads a command for another replica. If the queue is half full, it is dropped, and the sender leads it. The
+// other half is for the clients of this replica.
 func (r *Replica) onForward(from int, m Forward) bool {
 	if m.Epoch != r.members.Epoch || m.Command == nil || len(m.Command.Requests) != 1 ||
 		!m.Command.Requests[0].hasID() || m.Command.Footprint.IsControl() {
@@ -127,7 +128,8 @@ func (r *Replica) onForward(from int, m Forward) bool {
 	return true
 }
 
-// leadForwarded proposes a command that another replica has forwarded, or a copy of one that this replica has forwarded.
+// leadForwarded proposes a command that another replica has forwarded, or a copy of one that this replica has
+// forwarded.
 func (r *Replica) leadForwarded(column int, command *Command) {
 	r.forwards.sequence++
 	id := forwardedFlag | ProposalID(r.members.Voters[column])<<senderShift | ProposalID(r.forwards.sequence&sequenceMax)
@@ -135,8 +137,8 @@ func (r *Replica) leadForwarded(column int, command *Command) {
 	r.admit(newPendingCommand(command, []ProposalID{id}))
 }
 
-// leadOverdueForwards leads the requests whose home is late (rule N4). While the home still executes other requests of this
-// replica, it gets more time. Otherwise, a busy home would become slower because of the copies.
+// leadOverdueForwards leads the requests whose home is late (rule N4). While the home still executes other requests of
+// this replica, it gets more time. Otherwise, a busy home would become slower because of the copies.
 func (r *Replica) leadOverdueForwards() {
 	w := &r.forwards
 	var late []*openForward
@@ -144,7 +146,8 @@ func (r *Replica) leadOverdueForwards() {
 		if w.open[requestIDOf(&f.command.Requests[0])] != f {
 			return true
 		}
-		waits := r.now-max(f.sentAt, w.progressAt[f.home]) < r.timing.Resend && r.now-f.sentAt < forwardTimeoutFactor*r.timing.Resend
+		waits := r.now-max(f.sentAt, w.progressAt[f.home]) < r.timing.Resend &&
+			r.now-f.sentAt < forwardTimeoutFactor*r.timing.Resend
 		if waits && r.isAlive(f.home) {
 			return false
 		}
@@ -164,8 +167,8 @@ type ForwardedRequest struct {
 	Fast     bool // the command was probably committed on the fast path
 }
 
-// TakeForwarded should be called for each command when it was executed. It returns the requests in it that this replica has
-// forwarded. Each of them is returned only once, even if several copies are executed (rule N3). deferred reports
+// TakeForwarded returns the requests of a command that this replica has forwarded. The caller must call it for each
+// executed command. Each request is returned only once, even if several copies are executed (rule N3). deferred reports
 // whether the i-th request was deferred, in which case we keep waiting for it.
 func (r *Replica) TakeForwarded(id InstanceID, command *Command, deferred func(i int) bool) []ForwardedRequest {
 	w := &r.forwards
@@ -188,8 +191,8 @@ func (r *Replica) TakeForwarded(id InstanceID, command *Command, deferred func(i
 	return taken
 }
 
-// AbandonForwarded stops waiting for a request that this replica has forwarded, and returns its proposal. Its outcome is
-// unknown, because the home may still lead it. ok is false if this replica does not wait for the request.
+// AbandonForwarded stops waiting for a request that this replica has forwarded, and returns its proposal. Its outcome
+// is unknown, because the home may still lead it. ok is false if this replica does not wait for the request.
 func (r *Replica) AbandonForwarded(request *Request) (id ProposalID, ok bool) {
 	f := r.forwards.open[requestIDOf(request)]
 	if f == nil || !f.matches(request) {
@@ -215,8 +218,8 @@ func (r *Replica) senders(proposals []ProposalID) []ReplicaID {
 	return senders
 }
 
-// takeUnfinished returns what this replica has to propose in the next epoch: the requests that it has forwarded, but not those
-// that it has led for others (rule N5).
+// takeUnfinished returns what this replica must propose in the next epoch: the requests that it has forwarded, but not
+// those that it has led for others (rule N5).
 func (w *forwardTracker) takeUnfinished(left []Unfinished) []Unfinished {
 	kept := left[:0]
 	for _, u := range left {

@@ -14,9 +14,9 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// fuzzedReplica is a replica that receives arbitrary inputs. After each input, it checks that peers are unable to cause a
-// panic, to decrease promises or phases, to change decisions or initial dependencies, or to have a message sent
-// before its records are durable.
+// fuzzedReplica is a replica that receives arbitrary inputs. After each input, it checks that peers are unable to
+// cause a panic, to decrease promises or phases, to change decisions or initial dependencies, or to have a message
+// sent before its records are durable.
 type fuzzedReplica struct {
 	t          *testing.T
 	members    epaxos.Membership
@@ -106,8 +106,8 @@ func (g *fuzzedReplica) failOn(failure string) {
 	}
 }
 
-// crash discards what was not synced. Decisions that were not durable have to be removed from the checks as well,
-// because they can now only be learned from malicious peers.
+// crash discards what was not synced. Decisions that were not durable must be removed from the checks as well, because
+// they can now only be learned from malicious peers.
 func (g *fuzzedReplica) crash() {
 	g.failOn(g.disk.crash(0))
 	for id := range g.decided {
@@ -165,8 +165,8 @@ func (g *fuzzedReplica) applyInput(h *hostile.FuzzInput) {
 	g.processReady()
 }
 
-// applyAllInputs performs all actions of a script, unless the replica finds out that data has been lost by its disk (rule
-// S8). It should start with proposals, so that peers can be right about the first slots of the replica.
+// applyAllInputs performs all actions of a script, unless the replica finds out that data has been lost by its disk
+// (rule S8). It starts with proposals, so that peers can be right about the first slots of the replica.
 func (g *fuzzedReplica) applyAllInputs(h *hostile.FuzzInput) {
 	for i := range 6 - h.IntN(3)*h.IntN(3) {
 		g.next++
@@ -243,12 +243,13 @@ func isValidRecord(r epaxos.Record, m epaxos.Membership) bool {
 	}
 }
 
-// cloneDisk returns a copy of a disk that can be used to test a record.
+// cloneDisk returns a copy of a disk on which to try a record.
 func cloneDisk(d *disk) *disk {
 	return &disk{state: maps.Clone(d.state), highestSlots: maps.Clone(d.highestSlots)}
 }
 
-// unknownInstanceMessages returns a function for each message type. It creates a message about the i-th unknown instance.
+// unknownInstanceMessages returns a function for each message type. It creates a message about the i-th unknown
+// instance.
 func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 	vector := make(epaxos.Dependencies, 3)
 	id := func(i int) epaxos.InstanceID {
@@ -269,10 +270,16 @@ func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 			return epaxos.PreAccept{ID: id(i), Command: command(i), Initial: vector}
 		},
 		"PreAcceptReply": func(i int) epaxos.Message { return epaxos.PreAcceptReply{ID: id(i), Deps: vector} },
-		"Accept":         func(i int) epaxos.Message { return epaxos.Accept{ID: id(i), Ballot: ballot, Value: noOp, Deps: vector} },
-		"AcceptReply":    func(i int) epaxos.Message { return epaxos.AcceptReply{ID: id(i), Ballot: ballot} },
-		"Commit":         func(i int) epaxos.Message { return epaxos.Commit{ID: id(i), Ballot: ballot, Value: noOp, Deps: vector} },
-		"Recover":        func(i int) epaxos.Message { return epaxos.Recover{ID: id(i), Ballot: ballot} },
+		"Accept": func(i int) epaxos.Message {
+			return epaxos.Accept{ID: id(i), Ballot: ballot, Value: noOp,
+				Deps: vector}
+		},
+		"AcceptReply": func(i int) epaxos.Message { return epaxos.AcceptReply{ID: id(i), Ballot: ballot} },
+		"Commit": func(i int) epaxos.Message {
+			return epaxos.Commit{ID: id(i), Ballot: ballot, Value: noOp,
+				Deps: vector}
+		},
+		"Recover": func(i int) epaxos.Message { return epaxos.Recover{ID: id(i), Ballot: ballot} },
 		"RecoverReply": func(i int) epaxos.Message {
 			return epaxos.RecoverReply{ID: id(i), Ballot: ballot, Phase: epaxos.PreAccepted, Deps: vector, Initial: vector}
 		},
@@ -291,14 +298,16 @@ func unknownInstanceMessages() map[string]func(i int) epaxos.Message {
 		"TryRecover": func(i int) epaxos.Message { return epaxos.TryRecover{IDs: ids(i)} },
 		"Fetch":      func(i int) epaxos.Message { return epaxos.Fetch{IDs: ids(i)} },
 		"Gossip": func(i int) epaxos.Message {
-			return epaxos.Gossip{Epoch: 1, Executed: vector, Stable: vector, HighestSlots: epaxos.Dependencies{0, 0, epaxos.Slot(i * 1000)}}
+			return epaxos.Gossip{
+				Epoch: 1, Executed: vector, Stable: vector, HighestSlots: epaxos.Dependencies{0, 0, epaxos.Slot(i * 1000)},
+			}
 		},
 		"Truncated": func(i int) epaxos.Message { return epaxos.Truncated{ID: id(i)} },
 	}
 }
 
-// TestPeerCannotExhaustMemory checks that a peer cannot use up memory. What is kept for its messages, and the size of the
-// replies, must be proportional to what was sent.
+// TestPeerCannotExhaustMemory checks that a peer cannot use up memory. What is kept for its messages, and the size of
+// the replies, must be proportional to what was sent.
 func TestPeerCannotExhaustMemory(t *testing.T) {
 	kinds := unknownInstanceMessages()
 	if all := int(wire.TypeTruncated - wire.TypePreAccept); len(kinds) != all { // the core does not handle Hello
@@ -323,7 +332,8 @@ func TestPeerCannotExhaustMemory(t *testing.T) {
 			}
 			retained := hostile.LiveHeapBytes() - before
 			runtime.KeepAlive(g)
-			t.Logf("for each byte %.1f stay and %.1f are answered", float64(retained)/float64(sent), float64(answered)/float64(sent))
+			t.Logf("for each byte %.1f stay and %.1f are answered",
+				float64(retained)/float64(sent), float64(answered)/float64(sent))
 			if limit := hostile.AllocFactor*sent + hostile.AllocSlack; retained > limit {
 				t.Errorf("violation of boundedness: %d bytes stay of %d sent, at most %d may", retained, sent, limit)
 			}

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// The home of a contended key is the replica that should lead the commands on it (docs/protocol.md, N). The commands of
-// one leader depend on each other in order, so they take the fast path and never form a cycle. This only affects speed:
-// any replica may lead any command at any time, and replicas may disagree about the home.
+// The home of a contended key is the preferred leader of the commands on it (docs/protocol.md, N). The commands of one
+// leader depend on each other in order, so they take the fast path and never form a cycle. This only affects speed: any
+// replica may lead any command at any time, and replicas may disagree about the home.
 
 const (
 	// homeDecayTime determines how fast earlier commands lose their influence: after this time, one counts only 1/e.
 	homeDecayTime = 3 * time.Second
-	// contentionConflictsMin and contentionRequestsMin are the limits for the recent conflicts and for the recent requests from replicas
-	// other than the busiest one. A key becomes contended above both limits. It remains so until these requests fall
-	// below contentionEndThreshold.
+	// contentionConflictsMin and contentionRequestsMin are the limits for the recent conflicts and for the recent
+	// requests from replicas other than the busiest one. A key becomes contended above both limits. It remains so until
+	// these requests fall below contentionEndThreshold.
 	contentionConflictsMin = 0.5
 	contentionRequestsMin  = 1.5
 	contentionEndThreshold = 0.1
@@ -26,7 +26,7 @@ const (
 	localityFactor = 4
 	// initialRequests is the number of requests of each replica that we assume when contention begins.
 	initialRequests = 100
-	// leaderMargin and commonMargin ensure that the home only moves if another replica is clearly better. They favor the
+	// leaderMargin and commonMargin keep the home in place unless another replica is clearly better. They favor the
 	// replica that leads most commands on the key, and the one that is best for all contended keys together.
 	leaderMargin = 0.96
 	commonMargin = 0.93
@@ -38,8 +38,8 @@ const (
 	forwardTimeoutFactor = 4
 )
 
-// homeSelector chooses the homes of contended keys. All replicas come to nearly the same result, because they see the same
-// commands and share their round-trip times.
+// homeSelector chooses the homes of contended keys. All replicas come to nearly the same result, because they see the
+// same commands and share their round-trip times.
 type homeSelector struct {
 	keys       map[string]*keyUsage
 	total      *keyUsage         // the sum of these keys
@@ -65,7 +65,9 @@ func newKeyUsage(n int) *keyUsage {
 }
 
 func newHomeSelector(m Membership, limit int) homeSelector {
-	h := homeSelector{keysMax: limit, keys: map[string]*keyUsage{}, roundTrips: make([][]time.Duration, m.N()), fastQuorum: m.FastQuorum()}
+	h := homeSelector{
+		keysMax: limit, keys: map[string]*keyUsage{}, roundTrips: make([][]time.Duration, m.N()), fastQuorum: m.FastQuorum(),
+	}
 	for i := range h.roundTrips {
 		h.roundTrips[i] = make([]time.Duration, m.N())
 	}
@@ -106,8 +108,9 @@ func (h *homeSelector) observe(now time.Duration, f Footprint, leader int, sende
 	}
 }
 
-// assumeEqualDemand should be called when contention begins. If the first few requests determined the home, it would
-// soon have to move, and each move causes conflicts. The assumption fades like real requests.
+// assumeEqualDemand gives all replicas the same number of requests when contention begins. If the first few requests
+// determined the home, it would soon have to move, and each move causes conflicts. The assumption fades like real
+// requests.
 func (h *homeSelector) assumeEqualDemand(now time.Duration) {
 	h.total = newKeyUsage(len(h.roundTrips))
 	h.total.updatedAt = now
@@ -166,8 +169,8 @@ func (h *homeSelector) lookup(now time.Duration, key string, healthy func(column
 	return k.home
 }
 
-// choose returns the column with the lowest mean response time for the recent requests. To ensure that all replicas
-// agree, it prefers the common home, and a replica that already leads most commands.
+// choose returns the column with the lowest mean response time for the recent requests. So that all replicas agree, it
+// prefers the common home, and a replica that already leads most commands.
 func (h *homeSelector) choose(k *keyUsage, common int, healthy func(column int) bool) int {
 	total := sum(k.led)
 	best, least := -1, math.Inf(1)
@@ -209,7 +212,7 @@ func (h *homeSelector) responseTime(k *keyUsage, home int, healthy func(column i
 	if len(trips) == 0 {
 		return math.Inf(1)
 	}
-	// Without a fast quorum, commands take the slow path. A home still prevents that they wait for each other.
+	// Without a fast quorum, commands take the slow path. A home still keeps them from waiting for each other.
 	slices.Sort(trips)
 	return mean + float64(trips[max(min(h.fastQuorum-1, len(trips))-1, 0)])
 }

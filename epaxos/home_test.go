@@ -121,7 +121,9 @@ func (w *wan) load(d time.Duration, from ...int) {
 }
 
 // lineTopology is a cluster with its replicas on a line, so that the one in the middle is the best home.
-var lineTopology = [][]int{{0, 60, 120, 180, 240}, {60, 0, 60, 120, 180}, {120, 60, 0, 60, 120}, {180, 120, 60, 0, 60}, {240, 180, 120, 60, 0}}
+var lineTopology = [][]int{
+	{0, 60, 120, 180, 240}, {60, 0, 60, 120, 180}, {120, 60, 0, 60, 120}, {180, 120, 60, 0, 60}, {240, 180, 120, 60, 0},
+}
 
 // newContendedWAN returns a cluster in which replica 3 is the home of x.
 func newContendedWAN(t *testing.T) *wan {
@@ -156,7 +158,7 @@ func (w *wan) checkAnswers() {
 	}
 }
 
-// A forwarded request might take effect at any time, so it must not be possible to cancel it.
+// A forwarded request may take effect at any time, so it must not be possible to cancel it.
 func TestForwardedRequestsCannotBeCancelled(t *testing.T) {
 	w := newContendedWAN(t)
 	w.drops = func(e epaxos.Envelope) bool { _, forward := e.Message.(epaxos.Forward); return forward }
@@ -201,7 +203,7 @@ func TestForwardedRequestsAtTheEndOfAnEpoch(t *testing.T) {
 	}
 }
 
-// If a client uses the name of a forwarded request for another one, this must not count as its result.
+// If a client uses the ID of a forwarded request for another one, this must not count as its result.
 func TestReusedRequestIDDoesNotCompleteForward(t *testing.T) {
 	w := newContendedWAN(t)
 	id := w.write(0)
@@ -210,7 +212,8 @@ func TestReusedRequestIDDoesNotCompleteForward(t *testing.T) {
 		{Session: name.Session, Number: name.Number, Payload: []byte("other")},
 		{Session: name.Session, Number: name.Number, User: "other"},
 	} {
-		if a := w.replicas[0].TakeForwarded(epaxos.InstanceID{}, &epaxos.Command{Requests: []epaxos.Request{other}}, func(int) bool { return false }); len(a) > 0 {
+		if a := w.replicas[0].TakeForwarded(epaxos.InstanceID{}, &epaxos.Command{Requests: []epaxos.Request{other}},
+			func(int) bool { return false }); len(a) > 0 {
 			t.Errorf("violation of once: %+v counts as the request of proposal %d", other, a[0].Proposal)
 		}
 	}
@@ -228,7 +231,8 @@ func TestHomesAreOnlyForRequestsOfSessions(t *testing.T) {
 	}
 	w.turn(0)
 	add := epaxos.Footprint{{Mode: epaxos.Add, Key: "x"}}
-	if err := w.replicas[0].Propose(w.now, 1<<41, epaxos.Request{Session: epaxos.SessionID{1}, Number: 1 << 20}, add); err != nil {
+	if err := w.replicas[0].Propose(w.now, 1<<41, epaxos.Request{Session: epaxos.SessionID{1}, Number: 1 << 20},
+		add); err != nil {
 		t.Fatal(err)
 	}
 	w.turn(0)
@@ -240,7 +244,9 @@ func TestHomesAreOnlyForRequestsOfSessions(t *testing.T) {
 
 func TestRequestsAreForwardedOnce(t *testing.T) {
 	w := newContendedWAN(t)
-	command := &epaxos.Command{Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: 1}}, Footprint: write("x")}
+	command := &epaxos.Command{
+		Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: 1}}, Footprint: write("x"),
+	}
 	w.replicas[1].Step(w.now, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})
 	if len(w.replicas[1].Ready().Proposed) != 1 {
 		t.Error("violation of progress: replica 2 does not lead a request that was forwarded to it")
@@ -250,7 +256,9 @@ func TestRequestsAreForwardedOnce(t *testing.T) {
 func TestForwardedRequestsLeaveHalfOfTheQueue(t *testing.T) {
 	r, limit := newContendedWAN(t).replicas[1], epaxos.DefaultLimits().Queue
 	for n := range uint64(limit) {
-		command := &epaxos.Command{Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: n + 1}}, Footprint: write("x")}
+		command := &epaxos.Command{
+			Requests: []epaxos.Request{{Session: epaxos.SessionID{2}, Number: n + 1}}, Footprint: write("x"),
+		}
 		r.Step(0, epaxos.Envelope{From: 1, To: 2, Message: epaxos.Forward{Epoch: 1, Command: command}})
 	}
 	if queued := r.Stats().Queued; queued != limit/2 {

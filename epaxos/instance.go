@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// instance is the state of an instance on this replica. The first group of fields is saved in a Record and will
-// survive a crash. The second group will not.
+// instance is the state of an instance on this replica. The first group of fields is saved in a Record and survives a
+// crash. The second group does not.
 //
-// Invariants, to be asserted by check:
+// Invariants, some of which assertInvariants checks:
 //  1. promised >= accepted, and neither ever decreases.
 //  2. phase never decreases. From Accepted on, accepted is the ballot of the value.
 //  3. From PreAccepted on, deps is known. initial and command never change once they are known.
@@ -25,9 +25,9 @@ type instance struct {
 	deps     Dependencies
 
 	commandSaved   bool          // a record already contains the command
-	recordIndex    int           // index in Ready.Records, valid if turn is the current turn
-	recordTurn     uint64        // the turn that record refers to
-	hasTimeout     bool          // is in Replica.watch
+	recordIndex    int           // index in Ready.Records, valid if recordTurn is the current turn
+	recordTurn     uint64        // the turn that recordIndex refers to
+	hasTimeout     bool          // is in Replica.timeouts
 	executed       bool          // on this replica
 	led            bool          // proposed by this replica since it started: in flight until executed
 	disputed       bool          // took the slow path because a voter knew other dependencies
@@ -55,7 +55,7 @@ func (in *instance) value() Value {
 }
 
 // contradicts reports whether a Commit contradicts a value that this replica has accepted at the same or a higher
-// ballot. Since there is only one command per instance, we just need to compare whether it is a no-op.
+// ballot. Since there is only one command per instance, the commands need not be compared.
 func (in *instance) contradicts(ballot Ballot, value Value, deps Dependencies) bool {
 	return in.phase == Accepted && !in.accepted.Less(ballot) &&
 		(in.noOp != (value.Kind == NoOp) || !in.deps.Equal(deps))
@@ -72,8 +72,8 @@ const (
 	awaiting
 )
 
-// round is an attempt of this replica to commit an instance, using a single ballot. In each stage, a reply must be
-// checked to belong to it, to ensure that late replies will not be counted.
+// round is an attempt of this replica to commit an instance, using a single ballot. A reply only counts if it belongs
+// to the current stage and ballot (rule G1).
 type round struct {
 	stage     stage
 	ballot    Ballot

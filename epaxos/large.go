@@ -56,8 +56,8 @@ func largeMessageOf(m Message) (largeMessage, *Command) {
 // largeMessagesMax limits the large messages that we remember for each peer.
 const largeMessagesMax = 256
 
-// suppressLargeResend reports whether a large message to a peer would only repeat one that may still arrive. Otherwise, it
-// remembers the message.
+// suppressLargeResend reports whether a large message to a peer would only repeat one that may still arrive.
+// Otherwise, it remembers the message.
 func (r *Replica) suppressLargeResend(to int, m Message) bool {
 	message, command := largeMessageOf(m)
 	duration := transferTime(command)
@@ -72,7 +72,7 @@ func (r *Replica) suppressLargeResend(to int, m Message) bool {
 		return true
 	}
 	start := r.now
-	if n := len(p.largeInFlight); n > 0 { // it has to wait for the previous ones
+	if n := len(p.largeInFlight); n > 0 { // it must wait for the previous ones
 		start = min(max(start, p.largeInFlight[n-1].deadline), r.now+time.Minute)
 		p.largeInFlight = p.largeInFlight[n/largeMessagesMax:]
 	}
@@ -80,8 +80,8 @@ func (r *Replica) suppressLargeResend(to int, m Message) bool {
 	return false
 }
 
-// dropLargeSentBefore is called with the time of a Probe that a peer has returned. Messages usually arrive in order, so all earlier
-// ones have arrived or are lost.
+// dropLargeSentBefore is called with the time of a Probe that a peer has returned. Messages usually arrive in order,
+// so all earlier ones have arrived or are lost.
 func (p *peer) dropLargeSentBefore(probed time.Duration) {
 	p.largeInFlight = slices.DeleteFunc(p.largeInFlight, func(s sentLargeMessage) bool { return s.sentAt < probed })
 }

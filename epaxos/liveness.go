@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// This file ensures that replicas make progress (docs/protocol.md, L). Requests are sent again, missed decisions are
-// fetched, and instances are recovered if they stay undecided or unknown. This has to include instances that no
-// command depends on, because they would block the executed prefix of their column forever.
+// Liveness (docs/protocol.md, L). Requests are sent again, missed decisions are fetched, and instances are recovered if
+// they stay undecided or unknown. This must include instances that no command depends on, because they would block the
+// executed prefix of their column forever.
 
-// fetchMax is the number of instances to be fetched from a column at a time.
+// fetchMax is the number of instances that are fetched from a column at a time.
 const fetchMax = 512
 
 // tryRecoverMax is the number of instances in one TryRecover. It limits the memory that a message can use up, since the
-// receiver has to remember all of the instances.
+// receiver remembers all of the instances.
 const tryRecoverMax = 64
 
 // timeoutQueue is a queue of instances, ordered by the time of their next check.
@@ -45,7 +45,7 @@ func (f *timeoutQueue) pop(now time.Duration) *instance {
 	return in
 }
 
-// scheduleTimeout ensures that an instance will be checked regularly until it is committed.
+// scheduleTimeout makes Tick check an instance every Timing.Resend until it is committed.
 func (r *Replica) scheduleTimeout(in *instance) {
 	if !in.hasTimeout && in.phase != Committed {
 		in.hasTimeout = true
@@ -53,7 +53,7 @@ func (r *Replica) scheduleTimeout(in *instance) {
 	}
 }
 
-// trackInstance creates an instance that is known to other replicas, so that it will be fetched or recovered.
+// trackInstance creates an instance that is known to other replicas, so that it is fetched or recovered.
 func (r *Replica) trackInstance(id InstanceID) {
 	if in := r.getOrCreateIfValid(id); in != nil {
 		r.scheduleTimeout(in)
@@ -72,8 +72,8 @@ func (r *Replica) handleTimeouts() {
 	r.fillGaps()
 }
 
-// handleTimeout is called regularly for an instance that is not committed. It might send requests again, fetch the decision or
-// start a recovery.
+// handleTimeout drives an instance that is not committed. Depending on what is due, it sends requests again, fetches
+// the decision or starts a recovery.
 func (r *Replica) handleTimeout(in *instance) {
 	if in.round != nil {
 		if r.now-in.round.sentAt >= r.timing.Resend {
@@ -102,8 +102,7 @@ func (r *Replica) resend(in *instance) {
 	case recovering:
 		r.broadcast(round.votes, Recover{ID: in.id, Ballot: round.ballot})
 	case validating:
-		// All members of the quorum must respond. If one of them has crashed, we need to start again with a different
-		// quorum.
+		// All members of the quorum must respond. If one of them has crashed, we start again with a different quorum.
 		if r.now-round.startedAt >= 4*r.timing.Resend+transferTime(round.value.Command) {
 			r.recover(in)
 			return
@@ -161,8 +160,8 @@ func (r *Replica) considerRecovery(in *instance) {
 	}
 }
 
-// recoveryRank returns the position of this replica among those that are allowed to recover the instances of a leader, and
-// the column of the first one. They are ordered by column, starting with the one after the leader and skipping
+// recoveryRank returns the position of this replica among those that are allowed to recover the instances of a leader,
+// and the column of the first one. They are ordered by column, starting with the one after the leader and skipping
 // suspected replicas.
 func (r *Replica) recoveryRank(leader int) (rank, first int) {
 	first = -1
@@ -182,14 +181,13 @@ func (r *Replica) recoveryRank(leader int) (rank, first int) {
 	return rank, first
 }
 
-// backOff returns how long this replica should wait before it tries to recover an instance again after it was
-// refused.
+// backOff returns how long this replica waits before it tries to recover an instance again after it was refused.
 func (r *Replica) backOff() time.Duration {
 	return r.timing.Stagger + time.Duration(r.rand.Int64N(int64(r.timing.Stagger)+1))
 }
 
-// Suspect should be called if a voter seems to have crashed, or if it responds again. A wrong suspicion leads to
-// additional work, but will never violate safety.
+// Suspect records that a voter seems to have crashed, or that it responds again. A wrong suspicion leads to additional
+// work, but never violates safety.
 func (r *Replica) Suspect(now time.Duration, id ReplicaID, suspected bool) {
 	r.advanceClock(now)
 	column, votes := r.members.Column(id)
@@ -222,8 +220,8 @@ func (r *Replica) updateSuspicion(column int) {
 	r.flushRequests()
 }
 
-// ReportBlockers reports the unknown or undecided instances that committed commands are waiting for. They will be fetched or
-// recovered first.
+// ReportBlockers reports the unknown or undecided instances that committed commands are waiting for. They are fetched
+// or recovered first.
 func (r *Replica) ReportBlockers(now time.Duration, ids []InstanceID) {
 	r.advanceClock(now)
 	for _, id := range ids {
@@ -301,8 +299,8 @@ func (r *Replica) fetchColumn(column int, first, last Slot) {
 	}
 }
 
-// fetchSource returns a voter that should be able to provide the decisions of a column. This is the leader, a voter that
-// has already executed them, or any voter that is not suspected. It returns -1 if there is none.
+// fetchSource returns a voter that probably has the decisions of a column. This is the leader, a voter that has already
+// executed them, or any voter that is not suspected. It returns -1 if there is none.
 func (r *Replica) fetchSource(column int, slot Slot) int {
 	if column != r.column && !r.peers[column].suspected {
 		return column
@@ -328,7 +326,7 @@ func (r *Replica) fetchFromAny(id InstanceID, column int) {
 	}
 }
 
-// queueFetch adds an instance to the Fetch that will be sent at the end of this input.
+// queueFetch adds an instance to the Fetch that is sent at the end of this input.
 func (r *Replica) queueFetch(from int, id InstanceID) {
 	r.stats.Fetched++
 	r.toFetch[from] = append(r.toFetch[from], id)

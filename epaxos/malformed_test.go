@@ -31,7 +31,7 @@ func (p *scriptedCluster) wantMalformed(t *testing.T, at epaxos.ReplicaID, count
 	}
 }
 
-// Rules G2 and G3: a message should be dropped and counted if its sender is not allowed to send it.
+// Rules G2 and G3: a message must be dropped and counted if its sender is not allowed to send it.
 func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 	command := &epaxos.Command{Footprint: write("x")}
 	ballot := epaxos.Ballot{Number: 5, Replica: 3}
@@ -46,20 +46,22 @@ func TestG2G3InvalidMessagesAreDropped(t *testing.T) {
 		"PreAccept by another":          epaxos.PreAccept{ID: a, Command: command, Initial: zero},
 		"Accept at ballot 0 by another": epaxos.Accept{ID: a, Value: full, Deps: zero},
 		"Accept at a foreign ballot":    epaxos.Accept{ID: a, Ballot: ballot, Value: full, Deps: zero},
-		"Accept without bytes":          epaxos.Accept{ID: a, Ballot: ballotOfReplica2(5), Value: epaxos.Value{Kind: epaxos.Full}, Deps: zero},
-		"Accept of what is known":       epaxos.Accept{ID: a, Ballot: ballotOfReplica2(5), Value: known, Deps: zero},
-		"Recover at a foreign ballot":   epaxos.Recover{ID: a, Ballot: ballot},
-		"Recover at ballot 0":           epaxos.Recover{ID: a},
-		"Recover at the last ballot":    epaxos.Recover{ID: a, Ballot: ballotOfReplica2(1<<64 - 1)},
-		"Validate at a foreign ballot":  epaxos.Validate{ID: a, Ballot: ballot, Command: command, Initial: zero},
-		"Validate without bytes":        epaxos.Validate{ID: a, Ballot: ballotOfReplica2(5), Initial: zero},
-		"vector of the wrong length":    epaxos.Commit{ID: a, Value: full, Deps: make(epaxos.Dependencies, 4)},
-		"no vector":                     epaxos.Commit{ID: a, Value: full},
-		"another epoch":                 epaxos.Recover{ID: at(2, 1, 1), Ballot: ballotOfReplica2(5)},
-		"slot 0":                        epaxos.Recover{ID: at(1, 1, 0), Ballot: ballotOfReplica2(5)},
-		"the last slot":                 epaxos.Waiting{ID: at(1, 1, 1<<64-1), Count: 1},
-		"a leader that does not vote":   epaxos.Recover{ID: at(1, 9, 1), Ballot: ballotOfReplica2(5)},
-		"more votes than replicas":      epaxos.Waiting{ID: a, Count: 4},
+		"Accept without bytes": epaxos.Accept{
+			ID: a, Ballot: ballotOfReplica2(5), Value: epaxos.Value{Kind: epaxos.Full}, Deps: zero,
+		},
+		"Accept of what is known":      epaxos.Accept{ID: a, Ballot: ballotOfReplica2(5), Value: known, Deps: zero},
+		"Recover at a foreign ballot":  epaxos.Recover{ID: a, Ballot: ballot},
+		"Recover at ballot 0":          epaxos.Recover{ID: a},
+		"Recover at the last ballot":   epaxos.Recover{ID: a, Ballot: ballotOfReplica2(1<<64 - 1)},
+		"Validate at a foreign ballot": epaxos.Validate{ID: a, Ballot: ballot, Command: command, Initial: zero},
+		"Validate without bytes":       epaxos.Validate{ID: a, Ballot: ballotOfReplica2(5), Initial: zero},
+		"vector of the wrong length":   epaxos.Commit{ID: a, Value: full, Deps: make(epaxos.Dependencies, 4)},
+		"no vector":                    epaxos.Commit{ID: a, Value: full},
+		"another epoch":                epaxos.Recover{ID: at(2, 1, 1), Ballot: ballotOfReplica2(5)},
+		"slot 0":                       epaxos.Recover{ID: at(1, 1, 0), Ballot: ballotOfReplica2(5)},
+		"the last slot":                epaxos.Waiting{ID: at(1, 1, 1<<64-1), Count: 1},
+		"a leader that does not vote":  epaxos.Recover{ID: at(1, 9, 1), Ballot: ballotOfReplica2(5)},
+		"more votes than replicas":     epaxos.Waiting{ID: a, Count: 4},
 		"gossip of the wrong length": epaxos.Gossip{
 			Epoch: 1, Executed: zero, HighestSlots: make(epaxos.Dependencies, 2), Stable: zero,
 		},
@@ -95,7 +97,9 @@ func TestG3VoteWithoutInitialDependencies(t *testing.T) {
 		p.propose(1, write("x"))
 		p.propose(1, write("x"))
 		second := epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 2}
-		p.step(epaxos.Envelope{From: 2, To: 1, Message: epaxos.PreAcceptReply{ID: second, Deps: make(epaxos.Dependencies, 3)}})
+		p.step(epaxos.Envelope{
+			From: 2, To: 1, Message: epaxos.PreAcceptReply{ID: second, Deps: make(epaxos.Dependencies, 3)},
+		})
 		p.wantMalformed(t, 1, 1)
 		if len(p.decided) > 0 {
 			t.Fatalf("decided %v", p.decided)
@@ -126,8 +130,8 @@ func TestG4AnyOrder(t *testing.T) {
 	})
 }
 
-// Rule W5, line 76: a wait should end if a commit is reported late. In this case, our replicas respond to Recover
-// with a Commit, whereas those in the paper report it.
+// Rule W5, line 76: a wait must end if a commit is reported late. In this case, our replicas respond to Recover with a
+// Commit, whereas those in the paper report it.
 func TestW5LateReportOfACommit(t *testing.T) {
 	withCluster(t, quorumConfig{5, 2, 2}, func(p *scriptedCluster) {
 		s := &script{scriptedCluster: p}
@@ -153,8 +157,8 @@ func TestW5LateReportOfACommit(t *testing.T) {
 }
 
 // Rule S8: if a replica learns of a slot in its own column that doesn't exist on its disk, the slot must have been
-// lost. This has to be noticed even if a command is proposed in the same turn, possibly using the same slot. The
-// messages of that turn must not be sent.
+// lost. This must be noticed even if a command is proposed in the same turn, possibly using the same slot. The messages
+// of that turn must not be sent.
 func TestS8LostInstanceIsDetected(t *testing.T) {
 	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits())
 	r := p.at(1)
@@ -173,7 +177,7 @@ func TestS8LostInstanceIsDetected(t *testing.T) {
 	}
 }
 
-// Rule G5: a slot number far above all committed ones should neither stop a replica nor start recoveries.
+// Rule G5: a slot number far above all committed ones must neither stop a replica nor start recoveries.
 func TestG5DistantSlotStartsNoRecovery(t *testing.T) {
 	p := newScriptedCluster(quorumConfig{3, 1, 1}.membership(), epaxos.DefaultLimits())
 	r, none := p.at(1), make(epaxos.Dependencies, 3)

@@ -8,7 +8,7 @@ import (
 // VotersMax is the largest number of voters, and thus the maximum length of a vector.
 const VotersMax = 63
 
-// Membership contains the voters of an epoch and the number of failures to be tolerated.
+// Membership contains the voters of an epoch and the number of failures that they tolerate.
 type Membership struct {
 	Epoch  Epoch
 	Voters []ReplicaID // ascending; the index of a voter is its column in every vector

@@ -15,7 +15,7 @@ type Envelope struct {
 type Phase uint8
 
 const (
-	// Initial: the instance has not been pre-accepted by this replica. The command might be known from a Validate.
+	// Initial: the instance has not been pre-accepted by this replica. The command may be known from a Validate.
 	Initial Phase = iota
 	// PreAccepted: this replica has saved the command and the reported dependencies.
 	PreAccepted
@@ -29,12 +29,12 @@ const (
 type ValueKind uint8
 
 const (
-	// NoOp means that there is nothing to be executed.
+	// NoOp means that there is nothing to execute.
 	NoOp ValueKind = iota + 1
 	// Full contains the command.
 	Full
-	// Known refers to the initial command, which should already have been received. If it hasn't, the receiver fetches
-	// the instance. There is no need to include a hash, since an instance only has one initial command.
+	// Known refers to the initial command, which the receiver usually has from the PreAccept. If not, it fetches the
+	// instance. No hash is needed, since an instance only has one initial command.
 	Known
 )
 
@@ -80,7 +80,7 @@ type Commit struct {
 	Deps   Dependencies
 }
 
-// Recover requests a promise from the receiver that it will ignore all ballots below Ballot (lines 43-50).
+// Recover requests the receiver's promise to ignore all ballots below Ballot (lines 43-50).
 type Recover struct {
 	ID     InstanceID
 	Ballot Ballot
@@ -98,8 +98,8 @@ type RecoverReply struct {
 	Initial  Dependencies // nil if unknown
 }
 
-// Validate is used to check whether the initial proposal of an instance might have been committed, given the other
-// instances that the receiver has seen (lines 58-62).
+// Validate asks whether the initial proposal of an instance may have been committed, given the other instances that the
+// receiver has seen (lines 58-62).
 type Validate struct {
 	ID      InstanceID
 	Ballot  Ballot
@@ -107,7 +107,7 @@ type Validate struct {
 	Initial Dependencies
 }
 
-// Conflict is an instance that might rule out a validated proposal.
+// Conflict is an instance that may rule out a validated proposal.
 type Conflict struct {
 	ID        InstanceID
 	Committed bool // committed without the validated instance in its dependencies
@@ -120,8 +120,8 @@ type ValidateReply struct {
 	Conflicts []Conflict
 }
 
-// Waiting announces that the recovery of ID has to wait for conflicting instances. Count is the number of replicas
-// that have pre-accepted ID with its initial dependencies. It will still be valid at later ballots.
+// Waiting announces that the recovery of ID waits for conflicting instances. Count is the number of replicas that have
+// pre-accepted ID with its initial dependencies. It stays valid at later ballots.
 type Waiting struct {
 	ID    InstanceID
 	Count int
@@ -138,8 +138,7 @@ type TryRecover struct {
 	IDs []InstanceID
 }
 
-// Fetch requests decisions. The receiver should respond with a Commit for each instance that has been committed
-// there.
+// Fetch requests decisions. The receiver responds with a Commit for each instance that has been committed there.
 type Fetch struct {
 	IDs []InstanceID
 }

@@ -2,9 +2,9 @@ package epaxos
 
 // The fast path at ballot 0: Figure 1, lines 8-20 of "Making Democracy Work" (docs/protocol.md, P).
 
-// lead starts a new instance for the command. The initial dependencies have to be computed for all keys in the same
-// step in which the command is inserted into the index. Otherwise, two commands of this replica might both be
-// committed without depending on each other.
+// lead starts a new instance for the command. The initial dependencies must be computed for all keys in the same step
+// in which the command is inserted into the index. Otherwise, two commands of this replica could both be committed
+// without depending on each other.
 func (r *Replica) lead(command *Command, proposals []ProposalID, limit Limit) {
 	if highest := r.highestSlots[r.column]; highest >= r.nextSlot {
 		r.lostInstance = r.members.ID(r.column, highest) // keep this fact, which the new instance would hide
@@ -14,8 +14,8 @@ func (r *Replica) lead(command *Command, proposals []ProposalID, limit Limit) {
 	in := r.getOrCreate(id, r.column)
 	in.initial = make(Dependencies, r.members.N())
 	r.addDependencies(in.initial, command.Footprint)
-	// Voters that have deleted instances will report all of them up to S (rule K2). If they were not included in the
-	// initial dependencies, the replies would differ and the instance could not be committed on the fast path.
+	// Voters that have deleted instances report all of them up to G, which S covers (rule K2). If they were not included
+	// in the initial dependencies, the replies would differ and the instance could not be committed on the fast path.
 	in.initial.Raise(r.stable)
 	r.addPeerLostSlots(in.initial)
 	in.deps = in.initial
@@ -58,9 +58,9 @@ func (r *Replica) onPreAccept(from int, m PreAccept) bool {
 		in.deps = m.Initial.Clone()
 		r.addDependencies(in.deps, m.Command.Footprint)
 		in.deps.Raise(r.truncated) // the index may no longer contain these instances (rule K2)
-		// Use the slot of the leader for its own column. It includes all earlier instances of the column, and later ones
-		// must never be dependencies. Without this line, an instance might depend on later ones of its column or on itself
-		// if PreAccepts arrive in a different order (rule D2).
+		// Use the slot of the leader for its own column. It includes all earlier instances of the column, and later ones must
+		// never be dependencies. Without this line, an instance could depend on later ones of its column or on itself if
+		// PreAccepts arrive in a different order (rule D2).
 		in.deps[in.column] = m.Initial[in.column]
 		in.phase = PreAccepted
 		conflict := !in.deps.Equal(m.Initial)
@@ -129,7 +129,7 @@ func (r *Replica) awaitFastQuorum(in *instance) {
 	}
 }
 
-// outstandingVoters returns the number of voters outside the set that might still respond.
+// outstandingVoters returns the number of voters outside the set that may still respond.
 func (r *Replica) outstandingVoters(votes columnSet) int {
 	count := 0
 	for column := range r.peers {
@@ -154,7 +154,8 @@ func (r *Replica) expireFastQuorumWaits() {
 		if round == nil || round.stage != preAccepting {
 			continue
 		}
-		if r.outstandingVoters(round.votes|round.refusals)+round.matching < r.members.FastQuorum() || r.now >= round.fastDeadline {
+		if r.outstandingVoters(round.votes|round.refusals)+round.matching < r.members.FastQuorum() ||
+			r.now >= round.fastDeadline {
 			r.takeSlowPath(in)
 			continue
 		}

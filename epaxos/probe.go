@@ -28,14 +28,14 @@ func (s *durationSamples) longest() time.Duration { return slices.Max(s.last[:])
 // probeState is the state of the probes to one peer.
 type probeState struct {
 	roundTrips  durationSamples
-	nextProbeAt time.Duration // when we should measure the round trip again
+	nextProbeAt time.Duration // when to measure the round trip again
 	waited      time.Duration // how long we have needed the peer since its last message
 	silent      bool
 }
 
 // probePeers sends the probes that are due, and suspects peers that we have been waiting for in vain.
 func (r *Replica) probePeers() {
-	// If this replica was paused itself, the messages of its peers might still be in the socket.
+	// If this replica was paused itself, the messages of its peers may still be in the socket.
 	elapsed := min(r.now-r.tickedAt, r.timing.Silence/5)
 	r.tickedAt = r.now
 	probeAfter, needed := r.timing.Silence/3, r.neededPeers()

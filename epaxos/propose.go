@@ -7,15 +7,15 @@ import (
 )
 
 // Admission limits the number of commands that can be proposed at a time (docs/protocol.md, L). The limit applies to
-// instances that this replica has proposed but not executed yet. This ensures that a strongly connected component can
-// only contain this number of instances per voter, and does not grow forever ("There Is More Consensus in Egalitarian
-// Parliaments", SOSP 2013, section 4.9).
+// instances that this replica has proposed but not executed yet. Thus, a strongly connected component can only contain
+// this number of instances per voter, and does not grow forever ("There Is More Consensus in Egalitarian Parliaments",
+// SOSP 2013, section 4.9).
 
 // ErrOverloaded is returned if the queue is full. The request was not proposed.
 var ErrOverloaded = errors.New("the queue of this replica is full; try again later")
 
-// combinedRequestsMax is the largest value of Limits.Gather and Limits.Pack. Decoders have to accept twice as many requests in
-// a command.
+// combinedRequestsMax is the largest value of Limits.Gather and Limits.Pack. Decoders must accept twice as many
+// requests in a command.
 const combinedRequestsMax = 512
 
 // combinedBytesMax limits the size of requests that can be combined in an instance.
@@ -110,8 +110,8 @@ func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 		if !next.command.isCombinable() || next.command.key() != first.command.key() {
 			break
 		}
-		// Commands with different modes will be combined into a write, which commutes with fewer modes. So we need to check
-		// the limit again.
+		// Commands with different modes are combined into a write, which commutes with fewer modes. So we check the limit
+		// again.
 		others := key.conflicting(Write) - len(g.members)
 		if mixed := next.command.Footprint[0].Mode != first.command.Footprint[0].Mode; mixed &&
 			others >= r.admission.limits.InFlightPerKey || !g.add(next, r.admission.limits.Gather) {
@@ -128,8 +128,8 @@ func (r *Replica) leadWaiting(first *pendingCommand, key *keyAdmission) {
 
 // leadBatch proposes the commands of this turn. We try to use as few instances as possible, because each of them
 // requires messages, votes and records. Commands with a single key can be combined if their keys are cold, i.e. all
-// known interfering commands have been executed. Commands on the same hot key will share a separate instance. They
-// should not be combined with other commands, which would then have to wait for the same conflicts.
+// known interfering commands have been executed. Commands on the same hot key share a separate instance. They are not
+// combined with other commands, which would then have to wait for the same conflicts.
 func (r *Replica) leadBatch() {
 	batch := r.admission.batch
 	if len(batch) == 0 {
@@ -175,7 +175,7 @@ func (r *Replica) leadGroup(g *commandGroup) {
 	r.lead(command, proposals, delayingLimit(g.members[0]))
 }
 
-// commandGroup contains commands to be combined into one.
+// commandGroup contains commands that are combined into one.
 type commandGroup struct {
 	members  []*pendingCommand
 	requests int
@@ -234,8 +234,8 @@ func (c *Command) isCombinable() bool {
 	return len(c.Footprint) > 0 && c.Requests[0].Budget == 0
 }
 
-// key returns the key of a command. It should only be called if onePoint is true. In the footprint, this key comes
-// first, followed by the keys of the session.
+// key returns the key of a command. The command must be combinable. In the footprint, this key comes first, followed by
+// the keys of the session.
 func (c *Command) key() pointKey { return pointKey{c.Footprint[0].Space, c.Footprint[0].Key} }
 
 // isCold reports whether this replica has executed all known commands that interfere on the key of the command.
@@ -246,7 +246,7 @@ func (r *Replica) isCold(command *Command) bool {
 	return r.applied.CoversAll(r.scratch)
 }
 
-// Executed should be called when instances were executed or turned out to be no-ops. They are no longer in flight.
+// Executed records that instances were executed or turned out to be no-ops. They are no longer in flight.
 func (r *Replica) Executed(now time.Duration, ids []InstanceID) {
 	r.advanceClock(now)
 	for _, id := range ids {
@@ -275,7 +275,8 @@ func (r *Replica) advanceApplied(column int) {
 	}
 }
 
-// releaseCommand updates the limits after a command was executed, and proposes commands that have been waiting for its keys.
+// releaseCommand updates the limits after a command was executed, and proposes commands that have been waiting for its
+// keys.
 func (r *Replica) releaseCommand(command *Command) {
 	a := &r.admission
 	a.inFlight--

@@ -34,7 +34,9 @@ var messageTypes = []string{
 // TestRandomSchedules runs random schedules with clusters of all sizes. It checks Agreement, Visibility, the
 // execution order, and that the cluster makes progress after the faults have ended.
 func TestRandomSchedules(t *testing.T) {
-	shapes := []quorumConfig{{1, 0, 0}, {2, 0, 0}, {3, 1, 1}, {3, 1, 0}, {4, 1, 1}, {5, 2, 2}, {5, 2, 1}, {7, 3, 2}, {9, 4, 3}}
+	shapes := []quorumConfig{
+		{1, 0, 0}, {2, 0, 0}, {3, 1, 1}, {3, 1, 0}, {4, 1, 1}, {5, 2, 2}, {5, 2, 1}, {7, 3, 2}, {9, 4, 3},
+	}
 	for _, s := range shapes {
 		t.Run(fmt.Sprintf("n=%d,f=%d,e=%d", s.n, s.f, s.e), func(t *testing.T) {
 			t.Parallel()
@@ -57,7 +59,7 @@ func TestRandomSchedules(t *testing.T) {
 				total = c.total
 				slowest = max(slowest, c.settleTime)
 			}
-			t.Logf("fast %d slow %d recoveries %d validations %d waits %d no-ops %d again %d forgotten %d, slowest end %v",
+			t.Logf("fast %d slow %d recoveries %d validations %d waits %d no-ops %d again %d truncated %d, slowest end %v",
 				total.Fast, total.Slow, total.Recoveries, total.Validations, total.Waits, total.NoOps, total.Reproposed,
 				total.Truncated, slowest)
 			if total.Malformed > 0 {
@@ -142,9 +144,9 @@ func (c *cluster) scheduleCommonFaults() {
 	c.scheduleWorkload(2 + c.rand.IntN(10))
 }
 
-// scheduleCompetingRecoveries is a run that makes recovery difficult. Up to four leaders propose interfering commands at almost the same
-// time, and only some of the replicas receive each command. Leaders will crash during the protocol or right after a
-// commit on the fast path, so that several recoveries happen at the same time.
+// scheduleCompetingRecoveries is a run that makes recovery difficult. Up to four leaders propose interfering commands
+// at almost the same time, and only some of the replicas receive each command. Leaders crash during the protocol or
+// right after a commit on the fast path, so that several recoveries happen at the same time.
 func (c *cluster) scheduleCompetingRecoveries() {
 	n := c.members.N()
 	c.faults = faultConfig{

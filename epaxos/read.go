@@ -37,7 +37,7 @@ type readTracker struct {
 	open   []*readBatch
 }
 
-// Read determines when this replica can serve a linearizable read with this footprint. The result will be returned in
+// Read determines when this replica can serve a linearizable read with this footprint. The result is returned in
 // Ready.Reads. It includes every command that was acknowledged to a client before this call.
 func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
 	r.advanceClock(now)
@@ -49,7 +49,7 @@ func (r *Replica) Read(now time.Duration, id ProposalID, footprint Footprint) {
 	q.footprint = append(q.footprint, footprint...)
 }
 
-// CancelReads forgets reads that still wait for replies. Without a quorum, they would accumulate and be sent again and
+// CancelReads drops reads that still wait for replies. Without a quorum, they would accumulate and be sent again and
 // again. Ready.Reads may still contain those of the current turn.
 func (r *Replica) CancelReads(ids map[ProposalID]struct{}) {
 	r.reads.open = slices.DeleteFunc(r.reads.open, func(q *readBatch) bool {
@@ -83,7 +83,8 @@ func (r *Replica) sendReadQuery() {
 	r.concludeReads()
 }
 
-// readDependencies returns the interfering instances that this replica has seen, and all that have been deleted (rule Q1).
+// readDependencies returns the interfering instances that this replica has seen, and all that have been deleted (rule
+// Q1).
 func (r *Replica) readDependencies(footprint Footprint) Dependencies {
 	deps := r.truncated.Clone()
 	r.index.Raise(footprint, deps)

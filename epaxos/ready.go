@@ -2,10 +2,9 @@ package epaxos
 
 import "time"
 
-// ConflictIndex is used to find the known instances that interfere with a command. It is based on the initial
-// footprints. An instance must be kept regardless of its outcome, because removing instances that became no-ops would
-// break Agreement (docs/protocol.md, rule D4). Implementations must not perform I/O, and don't need to be safe for
-// concurrent use.
+// ConflictIndex finds the known instances that interfere with a command. It is based on the initial footprints. An
+// instance must be kept regardless of its outcome, because removing instances that became no-ops would break Agreement
+// (docs/protocol.md, rule D4). Implementations must not perform I/O, and need not be safe for concurrent use.
 type ConflictIndex interface {
 	// Insert adds an instance. It is a no-op if the instance already exists.
 	Insert(column int, slot Slot, footprint Footprint)
@@ -13,10 +12,10 @@ type ConflictIndex interface {
 	Raise(footprint Footprint, into Dependencies)
 	// Above returns the instances above floor that interfere with the footprint, ordered by column and slot.
 	Above(footprint Footprint, floor Dependencies) []Position
-	// Truncate removes instances up to floor, which must never decrease. One call will only look at the given number of
-	// keys and ranges, and the next call continues there. It returns true when it has reached the end and is going to
-	// start again. For removed instances, Raise may return any value up to the floor.
-	Truncate(floor Dependencies, entries int) (round bool)
+	// Truncate removes instances up to floor, which must never decrease. One call only looks at the given number of keys
+	// and ranges, and the next call continues there. It returns true when it has reached the end of a pass through the
+	// index. For removed instances, Raise may return any value up to the floor.
+	Truncate(floor Dependencies, entries int) (done bool)
 	// Len returns the number of distinct keys and ranges.
 	Len() int
 }
@@ -30,14 +29,14 @@ type Position struct {
 // ProposalID identifies a proposed request. The caller chooses it. It must be unique while the process runs.
 type ProposalID uint64
 
-// Ready contains what the caller has to do, in this order: save Records in one group, which must be synced if
-// MustSync is set; then send Messages; then pass Learned and Committed to the executor.
+// Ready contains what the caller must do, in this order: save Records in one group, which must be synced if MustSync is
+// set; then send Messages; then pass Learned and Committed to the executor.
 type Ready struct {
 	Records  []Record
 	MustSync bool // messages or decisions rely on a record: sync before you continue
 	Messages []Envelope
-	// EarlySlot is an own slot whose PreAccepts may be sent before Records are saved, provided that all earlier records are
-	// synced (rule S9). It is 0 if there is none.
+	// EarlySlot is an own slot whose PreAccepts may be sent before Records are saved, provided that all earlier records
+	// are synced (rule S9). It is 0 if there is none.
 	EarlySlot Slot
 	Learned   []Learned
 	Committed []Decision
@@ -46,7 +45,7 @@ type Ready struct {
 	Reads     []ReadPoint // results of Read
 }
 
-// Learned is used to report the initial command of an instance to the executor.
+// Learned reports the initial command of an instance to the executor.
 type Learned struct {
 	ID      InstanceID
 	Command *Command
@@ -66,9 +65,9 @@ type Proposed struct {
 	Limit     Limit // that has delayed them
 }
 
-// Led contains the proposals for the requests of a committed instance, in the same order, and whether it was
-// committed on the fast path. It accompanies the Decision. If an instance becomes a no-op, its requests are proposed
-// again and will be returned in a later Led.
+// Led contains the proposals for the requests of a committed instance, in the same order, and whether it was committed
+// on the fast path. It accompanies the Decision. If an instance becomes a no-op, its requests are proposed again and
+// returned in a later Led.
 type Led struct {
 	ID        InstanceID
 	Proposals []ProposalID

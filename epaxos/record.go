@@ -1,7 +1,7 @@
 package epaxos
 
-// Record is the state of an instance that needs to survive a crash. Records have to be replayed in the order in which
-// they were saved. A later record replaces the earlier one, except for fields that are not set.
+// Record is the state of an instance that must survive a crash. Records must be replayed in the order in which they
+// were saved. A later record replaces the earlier one, except for fields that are not set.
 type Record struct {
 	ID       InstanceID
 	Phase    Phase

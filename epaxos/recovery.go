@@ -3,7 +3,7 @@ package epaxos
 // Recovery: Figure 3, lines 43-57 and 80 (docs/protocol.md, R). The steps after line 57 are in validate.go.
 
 // recover starts an attempt to commit an instance of another leader. It uses a new ballot above the promise of this
-// replica, which has to be saved before Recover is sent.
+// replica, which must be saved before Recover is sent.
 func (r *Replica) recover(in *instance) {
 	highest := in.promised
 	if highest.Less(in.highestRefusal) {
@@ -46,8 +46,8 @@ func (r *Replica) onRecover(from int, m Recover) bool {
 	return true
 }
 
-// recoverReply returns the state of an instance on this replica. Accepted must be the ballot of the last accept and not the
-// promise. If a single variable were used for both, two values could be chosen (Sutra, "On the correctness of
+// recoverReply returns the state of an instance on this replica. Accepted must be the ballot of the last accept and
+// not the promise. If a single variable were used for both, two values could be chosen (Sutra, "On the correctness of
 // Egalitarian Paxos").
 func (r *Replica) recoverReply(in *instance) RecoverReply {
 	reply := RecoverReply{
@@ -136,8 +136,8 @@ type recoveryChoice struct {
 	initialVotes int           // |R|
 }
 
-// chooseValue decides what a recovery should propose, given the replies of a quorum (Figure 3, lines 51-57 and 80).
-// leader is the column of the command leader.
+// chooseValue decides what a recovery proposes, given the replies of a quorum (Figure 3, lines 51-57 and 80). leader is
+// the column of the command leader.
 func chooseValue(members Membership, leader int, replies []*RecoverReply) recoveryChoice {
 	c := recoveryChoice{kind: acceptNoOp} // line 80
 	var accepted, initial *RecoverReply
@@ -161,14 +161,14 @@ func chooseValue(members Membership, leader int, replies []*RecoverReply) recove
 		c.kind, c.reply = acceptReported, accepted
 	case !members.Baseline() && c.quorum.has(leader):
 		// Line 56: no-op. The leader would have reported a commit on the fast path. Since it has promised a higher ballot
-		// now, it will not be able to commit any more.
+		// now, it cannot commit any more.
 	case initial != nil && c.initialVotes >= c.quorum.count()-members.E: // line 57
 		c.kind, c.reply = validateInitial, initial
 	}
 	return c
 }
 
-// onRefusal ends an attempt because of a higher ballot. The next attempt will use a ballot above it.
+// onRefusal ends an attempt because of a higher ballot. The next attempt uses a ballot above it.
 func (r *Replica) onRefusal(from int, m Refusal) bool {
 	in := r.lookup(m.ID)
 	if in == nil || m.Promised.Number > numberMax {
@@ -183,8 +183,8 @@ func (r *Replica) onRefusal(from int, m Refusal) bool {
 	}
 	r.stats.Refusals++
 	if round.ballot.IsZero() {
-		// If a single replica wrongly suspects this one, it should not be able to stop an instance that the other replicas
-		// can still commit.
+		// If a single replica wrongly suspects this one, it must not stop an instance that the other replicas can still
+		// commit.
 		round.refusals = round.refusals.with(from)
 		if round.votes.count()+r.outstandingVoters(round.votes|round.refusals) >= r.members.SlowQuorum() {
 			if round.stage == preAccepting {

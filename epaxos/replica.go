@@ -59,9 +59,9 @@ func DefaultTiming() Timing {
 	}
 }
 
-// Replica implements the protocol as a deterministic state machine. Propose, Step, Tick and the other inputs change
-// its state, and Ready returns what the caller should do. It is not safe for concurrent use. Instead of reading a
-// clock, it expects a time with every input: the duration since any fixed point in time, which must not decrease.
+// Replica implements the protocol as a deterministic state machine. Propose, Step, Tick and the other inputs change its
+// state, and Ready returns what the caller must do. It is not safe for concurrent use. Instead of reading a clock, it
+// expects a time with every input: the duration since any fixed point in time, which must not decrease.
 type Replica struct {
 	id      ReplicaID
 	column  int
@@ -70,28 +70,45 @@ type Replica struct {
 	rand    *rand.Rand
 	timing  Timing
 	now     time.Duration
-	ended   bool // End was called
+	ended   bool // EndEpoch was called
 	turn    uint64
 	ready   Ready
 	spare   Ready // buffers of the previous turn
 
-	instances       instanceTable
-	nextSlot        Slot
-	earlySlot       Slot         // the PreAccept of this slot need not wait for its record; 0 if there is none (rule S9)
-	lostSlot        Slot         // own slot that was perhaps used before the restart and forgotten; 0 if there is none
-	highestSlots    Dependencies // highest known slot of each column
-	decided         Dependencies // prefix of committed instances of each column
-	executedDurably Dependencies // prefix that this replica has executed and saved
-	applied         Dependencies // prefix that this replica has executed, at least in memory
-	scratch         Dependencies
+	instances instanceTable
+	nextSlot  Slot // of the next instance that this replica leads
+	earlySlot Slot // the PreAccept of this slot need not wait for its record; 0 if there is none (rule S9)
+	lostSlot  Slot // own slot that may have been proposed and not saved before the restart; 0 if there is none
+
+	// The following vectors track the life of instances: each one becomes known, is committed, executed, saved, and
+	// finally truncated. No vector ever decreases. Once the log is restored, in every column:
+	//
+	//	dropped <= truncated <= stable <= executedDurably <= applied <= decided <= highestSlots
+	//
+	// The first three are in watermarks. All but highestSlots are prefixes: they describe every slot up to theirs,
+	// and single instances above them may be further along.
+
+	// highestSlots is the highest slot that is known to exist, from an instance or from a peer's report (rule G5).
+	// Lower slots may be unknown here. The gaps between decided and this slot are fetched or recovered.
+	highestSlots Dependencies
+	// decided is the prefix of instances that are committed here and were passed to Ready.Committed.
+	decided Dependencies
+	// applied is the prefix that the caller has executed. Its effects may only be in memory, so a crash can undo
+	// them. It is never reported to peers.
+	applied Dependencies
+	// executedDurably is the prefix whose effects the caller has synced: E in rule K5. Gossip reports it, and peers
+	// truncate their logs because of it.
+	executedDurably Dependencies
 	watermarks
+
+	scratch Dependencies // reused by isCold
 
 	admission admission
 	homes     homeSelector
 	forwards  forwardTracker
 	stalls    stallTracker
 
-	lostInstance       InstanceID // an instance that a peer knows and this replica should know; see Forgotten
+	lostInstance       InstanceID // evidence that the disk has lost data; see LostInstance
 	truncatedBy        columnSet  // peers that have deleted an instance which this replica has not executed
 	reads              readTracker
 	reconfigures       []*instance                // Reconfigures whose outcome may be unknown
@@ -104,7 +121,7 @@ type Replica struct {
 	toTryRecover       [][]InstanceID             // IDs for the next TryRecover, by column
 	lastGossip         Gossip                     // the last one sent
 	gossipedAt         time.Duration
-	slotsAtLastTick    Dependencies // tops at the last tick
+	slotsAtLastTick    Dependencies // highestSlots at the last tick
 	tickedAt           time.Duration
 	stats              Stats
 }
@@ -233,8 +250,7 @@ func (r *Replica) validateRestored(in *instance) error {
 	return nil
 }
 
-// Step handles a message. Invalid messages are counted and ignored, to ensure that a faulty peer cannot break an
-// invariant.
+// Step handles a message. Invalid messages are counted and ignored, so that a faulty peer cannot break an invariant.
 func (r *Replica) Step(now time.Duration, e Envelope) {
 	r.advanceClock(now)
 	from, votes := r.members.Column(e.From)
@@ -300,7 +316,8 @@ func (r *Replica) dispatch(from int, message Message) bool {
 	}
 }
 
-// Tick should be called regularly, so that the replica can send requests again, and fetch or recover instances.
+// Tick handles timeouts: it sends requests again, fetches or recovers instances, truncates, and gossips. The caller
+// must call it regularly.
 func (r *Replica) Tick(now time.Duration) {
 	r.advanceClock(now)
 	r.probePeers()
@@ -315,8 +332,8 @@ func (r *Replica) Tick(now time.Duration) {
 	r.flushRequests()
 }
 
-// Ready returns what the caller should do because of the inputs since the last call. The slices are valid until the
-// next call. There are two sets of buffers, so that one can be filled while the other one is being used.
+// Ready returns what the caller must do because of the inputs since the last call. The slices are valid until the next
+// call. There are two sets of buffers, so that one can be filled while the other one is being used.
 func (r *Replica) Ready() Ready {
 	r.leadBatch()
 	r.sendReadQuery()
@@ -364,9 +381,11 @@ func (r *Replica) Stats() Stats {
 // Membership returns the membership of the epoch.
 func (r *Replica) Membership() Membership { return r.members }
 
-// HighestSlots returns the highest known slot of each column. Decided returns the prefix of committed instances.
+// HighestSlots returns the highest known slot of each column.
 func (r *Replica) HighestSlots() Dependencies { return r.highestSlots.Clone() }
-func (r *Replica) Decided() Dependencies      { return r.decided.Clone() }
+
+// Decided returns the prefix of committed instances of each column.
+func (r *Replica) Decided() Dependencies { return r.decided.Clone() }
 
 func (r *Replica) advanceClock(now time.Duration) { r.now = max(r.now, now) }
 
@@ -381,15 +400,15 @@ func (r *Replica) getOrCreate(id InstanceID, column int) *instance {
 	return in
 }
 
-// numberMax limits the slots and ballot numbers that will be accepted from a peer. Real numbers never get that large.
-// Without this limit, a ballot might overflow to 0 when it is incremented, and the promise would decrease.
+// numberMax limits the slots and ballot numbers that are accepted from a peer. Real numbers never get that large.
+// Without this limit, a ballot could overflow to 0 when it is incremented, and the promise would decrease.
 const numberMax = 1 << 62
 
-// ownNumberMax limits the ballots in our own log, since they might be above those of a peer.
+// ownNumberMax limits the ballots in our own log, since they may be above those of a peer.
 const ownNumberMax = 2 * numberMax
 
-// getOrCreateIfValid returns the instance with this ID, which is created if it doesn't exist yet. It returns nil if the ID is
-// invalid in this epoch or the instance has been deleted.
+// getOrCreateIfValid returns the instance with this ID, which is created if it doesn't exist yet. It returns nil if
+// the ID is invalid in this epoch or the instance has been deleted.
 func (r *Replica) getOrCreateIfValid(id InstanceID) *instance {
 	column, possible := r.columnOf(id)
 	if !possible || r.isTruncated(id) {
@@ -398,7 +417,7 @@ func (r *Replica) getOrCreateIfValid(id InstanceID) *instance {
 	return r.getOrCreate(id, column)
 }
 
-// columnOf returns the column of an instance, and whether the ID is valid in this epoch. A message should be checked
+// columnOf returns the column of an instance, and whether the ID is valid in this epoch. A message must be checked
 // completely before its instance is created, because an invalid message must not change the state. In particular, it
 // must not create a slot in our own column.
 func (r *Replica) columnOf(id InstanceID) (column int, possible bool) {
@@ -415,7 +434,7 @@ func (r *Replica) lookup(id InstanceID) *instance {
 	return r.instances.at(column, id.Slot)
 }
 
-// learnCommand stores the initial command. From now on, the instance will be reported to all interfering commands (rule D3).
+// learnCommand stores the initial command. From now on, the instance is reported to all interfering commands (rule D3).
 func (r *Replica) learnCommand(in *instance, command *Command) {
 	if in.command != nil {
 		return
@@ -429,7 +448,7 @@ func (r *Replica) learnCommand(in *instance, command *Command) {
 	r.ready.Learned = append(r.ready.Learned, Learned{ID: in.id, Command: command})
 }
 
-// save adds the state of an instance to the records of this turn. sync should be set if messages or decisions of this
+// save adds the state of an instance to the records of this turn. sync must be set if messages or decisions of this
 // turn rely on the record (rule S1).
 func (r *Replica) save(in *instance, sync bool) {
 	in.assertInvariants()
@@ -463,7 +482,7 @@ func (in *instance) assertInvariants() {
 
 func (r *Replica) send(to int, m Message) {
 	if r.suppressLargeResend(to, m) {
-		m = Probe{Epoch: r.members.Epoch, Sent: r.now} // the reply will allow another copy
+		m = Probe{Epoch: r.members.Epoch, Sent: r.now} // the reply allows another copy
 	}
 	r.ready.Messages = append(r.ready.Messages, Envelope{From: r.id, To: r.members.Voters[to], Message: m})
 }

@@ -8,13 +8,13 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Rule L1: requests should be repeated once per Timing.Resend if a voter doesn't respond, regardless of how often the
+// Rule L1: requests must be repeated once per Timing.Resend if a voter doesn't respond, regardless of how often the
 // replica ticks.
 func TestResendsAreRateLimited(t *testing.T) {
 	l, footprint := newSingleReplica(t, 1, epaxos.DefaultLimits()), epaxos.Footprint{{Mode: epaxos.Write, Key: "k"}}
 	l.propose(1, footprint)
 	l.Read(0, 2, epaxos.Footprint{{Mode: epaxos.Read, Key: "k"}})
-	l.deliver(3, epaxos.PreAccept{ // and nothing else, so that it has to be recovered
+	l.deliver(3, epaxos.PreAccept{ // and nothing else, so that it must be recovered
 		ID:      epaxos.InstanceID{Epoch: 1, Replica: 3, Slot: 1},
 		Command: &epaxos.Command{Requests: []epaxos.Request{{Payload: []byte("3")}}, Footprint: footprint},
 		Initial: make(epaxos.Dependencies, 3),

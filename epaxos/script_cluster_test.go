@@ -12,11 +12,11 @@ import (
 	"github.com/epaxos/epaxos/execution/graph"
 )
 
-// scriptedCluster is a cluster of replicas. A script controls their messages and ticks. Replicas are identified by their IDs.
-// The following is checked after each step: Agreement, that promises never decrease, that messages are not sent
-// before their records are durable, and that there is a quorum of votes for each proposal and decision. In addition,
-// no command can be executed twice, or before a command whose result was known when it was proposed. heal checks
-// Visibility, the execution order and progress.
+// scriptedCluster is a cluster of replicas. A script controls their messages and ticks. Replicas are identified by
+// their IDs. The following is checked after each step: Agreement, that promises never decrease, that messages are not
+// sent before their records are durable, and that there is a quorum of votes for each proposal and decision. In
+// addition, no command can be executed twice, or before a command whose result was known when it was proposed. heal
+// checks Visibility, the execution order and progress.
 type scriptedCluster struct {
 	members   epaxos.Membership
 	limits    epaxos.Limits
@@ -79,7 +79,7 @@ func (p *scriptedCluster) printf(format string, args ...any) {
 	}
 }
 
-// quietly runs a function without printing its output. If the test fails, the output will still be part of the trace.
+// quietly runs a function without printing its output. If the test fails, the output is still part of the trace.
 func (p *scriptedCluster) quietly(do func()) {
 	before := p.quiet
 	p.quiet = true
@@ -97,7 +97,7 @@ func (p *scriptedCluster) failOn(reason string) {
 	}
 }
 
-// boot starts a replica with the data on its disk. All commands have to be executed again.
+// boot starts a replica with the data on its disk. It executes all commands again.
 func (p *scriptedCluster) boot(id epaxos.ReplicaID) {
 	a := p.at(id)
 	r, err := epaxos.New(epaxos.Config{
@@ -201,7 +201,8 @@ func (p *scriptedCluster) execute(id epaxos.ReplicaID, ready epaxos.Ready) {
 	}
 	for _, d := range ready.Committed {
 		if before, seen := p.decided[d.ID]; seen && p.formatDecision(before) != p.formatDecision(d) {
-			p.failf("agreement", "r%d commits %v as %s, before it was %s", id, d.ID, p.formatDecision(d), p.formatDecision(before))
+			p.failf("agreement", "r%d commits %v as %s, before it was %s", id, d.ID, p.formatDecision(d),
+				p.formatDecision(before))
 		}
 		p.decided[d.ID] = d
 		a.graph.Commit(d.ID, d.Command, d.Deps)
@@ -228,8 +229,8 @@ func formatComponent(component []graph.Vertex) string {
 	return "[" + strings.Join(ids, " ") + "]"
 }
 
-// executeCommand executes a command. It checks that a request is not executed in two instances, and that requests with an
-// earlier result have been executed before.
+// executeCommand executes a command. It checks that a request is not executed in two instances, and that requests with
+// an earlier result have been executed before.
 func (p *scriptedCluster) executeCommand(a *scriptedHost, v graph.Vertex) {
 	for _, request := range v.Command.Requests {
 		q := p.requests[request.Number]

@@ -322,7 +322,7 @@ func (s *script) healWithout(args []string) error {
 	return nil
 }
 
-// messageFilter is used to select messages in flight.
+// messageFilter selects messages in flight.
 type messageFilter struct {
 	kind       string
 	from, to   epaxos.ReplicaID
@@ -435,7 +435,9 @@ func (p *scriptedCluster) parseLinks(text string) (from epaxos.ReplicaID, to []e
 	return from, to, err
 }
 
-func (p *scriptedCluster) parseReplicaAndInstance(args []string) (at epaxos.ReplicaID, id epaxos.InstanceID, err error) {
+func (p *scriptedCluster) parseReplicaAndInstance(args []string) (
+	at epaxos.ReplicaID, id epaxos.InstanceID, err error,
+) {
 	if len(args) != 2 {
 		return 0, id, errors.New("want a replica and an instance")
 	}

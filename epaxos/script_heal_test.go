@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/execution/graph"
 )
 
-// heal ends all faults except for the crashes of some replicas. The other replicas are running, have been told which
-// ones crashed, and do not lose messages any more. Every known instance must then be committed and executed within 20
+// heal ends all faults except for the crashes of some replicas. The other replicas are running, know which ones
+// crashed, and do not lose messages any more. Every known instance must then be committed and executed within 20
 // seconds, and all replicas must agree. (None of the scripts needs two seconds.)
 func (p *scriptedCluster) heal(dead ...epaxos.ReplicaID) {
 	p.quietly(func() {
@@ -73,7 +73,8 @@ func (p *scriptedCluster) pendingWork() string {
 	live := p.live()
 	for _, id := range live {
 		a := p.at(id)
-		if !a.Quiet() || a.Stats().InFlightBytes > 0 || a.graph.Pending() > 0 || !a.HighestSlots().Equal(p.at(live[0]).HighestSlots()) {
+		if !a.Quiet() || a.Stats().InFlightBytes > 0 || a.graph.Pending() > 0 ||
+			!a.HighestSlots().Equal(p.at(live[0]).HighestSlots()) {
 			return p.status(id)
 		}
 	}
@@ -180,9 +181,9 @@ func (p *scriptedCluster) checkMalformed(id epaxos.ReplicaID) {
 	}
 }
 
-// checkComponentSize checks that admission limits the size of components. The maximum is the number of replicas times the
-// limit, or times the limit per key if all commands use only that key. If a replica was restarted, the check has to
-// be skipped, because the replica no longer knows what was in flight.
+// checkComponentSize checks that admission limits the size of components. The maximum is the number of replicas times
+// the limit, or times the limit per key if all commands use only that key. If a replica was restarted, the check is
+// skipped, because the replica no longer knows what was in flight.
 func (p *scriptedCluster) checkComponentSize(component []graph.Vertex) {
 	limit := p.limits.InFlight
 	first := component[0].Command.Footprint[0]

@@ -14,14 +14,14 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestScripts runs the scripts in testdata. A script contains a schedule of commands (see commands_test.go) and the
-// expected output: what is saved, sent and executed by the replicas, in the format of trace.go. You don't need this
+// TestScripts runs the scripts in testdata. A script contains a schedule of commands (see script_commands_test.go) and
+// the expected output: what is saved, sent and executed by the replicas, in the format of trace.go. You don't need this
 // code to read them. To update the output, set UPDATE_GOLDEN=1 or use -rewrite, and review the diff.
 //
-// The invariants of player_test.go are checked after every step. A script should end with heal, which checks that all
-// commands are committed. To find out whether the invariants detect a planted bug, set SCRIPT_INVARIANTS_ONLY=1. The
-// output will then be ignored, and commands that are impossible because of the bug will be skipped. Thus, each script
-// runs to its end, and either passes or fails with "violation of NAME: ...".
+// The invariants of script_cluster_test.go are checked after every step. A script must end with heal, which checks that
+// all commands are committed. To find out whether the invariants detect a planted bug, set SCRIPT_INVARIANTS_ONLY=1.
+// The output is then ignored, and commands that are impossible because of the bug are skipped. Thus, each script runs
+// to its end, and either passes or fails with "violation of NAME: ...".
 func TestScripts(t *testing.T) {
 	rewriteGoldens(t)
 	files, err := filepath.Glob("testdata/*.txt")
@@ -36,8 +36,7 @@ func TestScripts(t *testing.T) {
 
 func invariantsOnly() bool { return os.Getenv("SCRIPT_INVARIANTS_ONLY") != "" }
 
-// rewriteGoldens ensures that UPDATE_GOLDEN, which is used to update the golden files of all packages, also works for
-// datadriven.
+// rewriteGoldens makes UPDATE_GOLDEN, which updates the golden files of all packages, also work for datadriven.
 func rewriteGoldens(t *testing.T) {
 	if os.Getenv("UPDATE_GOLDEN") == "" {
 		return
@@ -143,14 +142,14 @@ func TestEveryRuleIsCited(t *testing.T) {
 	}
 	cited := map[string]string{} // by rule: the first file
 	scripts, _ := filepath.Glob("testdata/*.txt")
-	executions, _ := filepath.Glob("../execution/testdata/*.txt")
+	executions, _ := filepath.Glob("../execution/graph/testdata/*.txt")
 	tests, _ := filepath.Glob("*_test.go")
 	for _, name := range slices.Concat(scripts, executions, tests) {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		// Join the lines first, because a list of rules might continue on the next line of a comment.
+		// Join the lines first, because a list of rules may continue on the next line of a comment.
 		joined := regexp.MustCompile(`\n(#|//) ?`).ReplaceAllString(string(text), " ")
 		for _, match := range ruleCited.FindAllStringSubmatch(joined, -1) {
 			for _, rule := range ruleID.FindAllString(match[1], -1) {

@@ -8,9 +8,9 @@ import (
 	"strconv"
 )
 
-// History identifies a history of a cluster. A new one is created when a cluster is restored from a snapshot, or when
-// a single replica continues it. Instance numbers then start again and commands might be missing, so all tokens and
-// IDs that clients store have to include the history. Later histories have higher numbers.
+// History identifies a history of a cluster. A new one is created when a cluster is restored from a snapshot, or when a
+// single replica continues it. Instance numbers then start again and commands may be missing, so all tokens and IDs
+// that clients store must include the history. Later histories have higher numbers.
 type History uint64
 
 // String returns 16 hexadecimal digits.
@@ -27,8 +27,8 @@ func (h *History) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// SessionID identifies a client's session. It consists of the lower half of its history and 96 random bits, which
-// ensures that it cannot be guessed.
+// SessionID identifies a client's session. It consists of the lower half of its history and 96 random bits, so it
+// cannot be guessed.
 type SessionID [16]byte
 
 // NewSessionID returns the ID of a new session.

@@ -22,8 +22,8 @@ type stallTracker struct {
 	longest     time.Duration // in the current period
 }
 
-// ReportStall should be called after each sync. d is the longest time since the previous call in which the replica could
-// not process inputs, because it was waiting for the disk or the processor.
+// ReportStall records a stall. The caller must call it after each sync. d is the longest time since the previous call
+// in which the replica could not process inputs, because it was waiting for the disk or the processor.
 func (r *Replica) ReportStall(now, d time.Duration) {
 	r.advanceClock(now)
 	s := &r.stalls

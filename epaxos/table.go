@@ -1,7 +1,7 @@
 package epaxos
 
-// instanceTable is used to find instances by column and slot. Since slots are used in order and without gaps, they can be
-// stored in pages. The pages are small, to ensure that a message with a wrong slot does not use up much memory.
+// instanceTable finds instances by column and slot. Since slots are used in order and without gaps, they can be stored
+// in pages. The pages are small, so that a message with a wrong slot does not use up much memory.
 type instanceTable struct {
 	columns []tableColumn
 }

@@ -2,7 +2,7 @@ package epaxos
 
 import "slices"
 
-// Validation checks whether an initial proposal might have been committed on the fast path: Figure 3, lines 58-87
+// Validation checks whether an initial proposal may have been committed on the fast path: Figure 3, lines 58-87
 // (docs/protocol.md, V and W).
 
 // validate requests from the recovery quorum the instances that conflict with the initial proposal.
@@ -44,9 +44,9 @@ func (r *Replica) onValidate(from int, m Validate) bool {
 	return true
 }
 
-// installInitial adds the instance to the index, to ensure that later interfering commands will depend on it, and
-// returns the conflicts that have been found. The phase, the dependencies and the ballots must not be changed,
-// because a validated instance should never count as pre-accepted (rule V2).
+// installInitial adds the instance to the index, so that later interfering commands depend on it, and returns the
+// conflicts that have been found. The phase, the dependencies and the ballots must not be changed, because a validated
+// instance must never count as pre-accepted (rule V2).
 func (r *Replica) installInitial(in *instance, command *Command, initial Dependencies) []Conflict {
 	r.learnCommand(in, command)
 	if in.initial == nil {
@@ -66,8 +66,8 @@ func (r *Replica) installInitial(in *instance, command *Command, initial Depende
 	return conflicts
 }
 
-// rulesOut reports whether other shows that in was not committed with its initial dependencies. It should only be
-// called if the two interfere and other is not one of these dependencies (rule V3).
+// rulesOut reports whether other shows that in was not committed with its initial dependencies. The two must interfere,
+// and other must not be one of these dependencies (rule V3).
 func rulesOut(other, in *instance) bool {
 	if other.phase == Committed {
 		return !other.noOp && !other.deps.Covers(in.column, in.id.Slot)
@@ -98,7 +98,7 @@ func (r *Replica) onValidateReply(from int, m ValidateReply) bool {
 	return true
 }
 
-// concludeValidation implements lines 63-68. It has to wait until all members of the quorum have responded.
+// concludeValidation implements lines 63-68. It waits until all members of the quorum have responded.
 func (r *Replica) concludeValidation(in *instance) {
 	round := in.round
 	if !round.votes.contains(round.quorum) {
@@ -124,7 +124,7 @@ func (r *Replica) concludeValidation(in *instance) {
 		}
 	}
 	r.broadcast(0, Waiting{ID: in.id, Count: round.initialVotes})
-	// Our own Waiting should be counted as well. If this replica is recovering both instances, neither recovery would be
+	// Our own Waiting counts as well. Otherwise, if this replica is recovering both instances, neither recovery would be
 	// aware of the other one.
 	in.waitingCount = max(in.waitingCount, round.initialVotes)
 	r.concludeAwaiting(in)
@@ -167,8 +167,7 @@ func (r *Replica) onWaiting(m Waiting) bool {
 		return false
 	}
 	in := r.getOrCreate(m.ID, column)
-	// Keep the largest count. It will still be valid at later ballots, and even if the instance becomes a no-op (rule
-	// W6).
+	// Keep the largest count. It stays valid at later ballots, and even if the instance becomes a no-op (rule W6).
 	in.waitingCount = max(in.waitingCount, m.Count)
 	r.scheduleTimeout(in)
 	r.wakeWaiters(in)
@@ -225,8 +224,8 @@ func (r *Replica) excludesFastQuorum(other *instance) bool {
 	return other.waitingCount > 0 && (r.members.Baseline() || other.waitingCount > r.members.SlowQuorum()-r.members.E)
 }
 
-// concludeFromLateReply implements lines 76-79, which allow a reply from outside the quorum to end the wait. Otherwise, two
-// recoveries might wait for each other forever. It returns true if the wait is over.
+// concludeFromLateReply implements lines 76-79, which allow a reply from outside the quorum to end the wait. Otherwise,
+// two recoveries could wait for each other forever. It returns true if the wait is over.
 func (r *Replica) concludeFromLateReply(in *instance) bool {
 	round := in.round
 	for column, reply := range round.replies {

@@ -6,12 +6,12 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// waitChecker watches the recoveries of a replica until it is restarted. A recovery must not continue to wait if it
-// should have been ended by one of the lines 70 to 79, and must not send requests to a silent quorum forever. Without
-// this check, we would not notice if such a line were missing, because another replica would take over in the end.
+// waitChecker watches the recoveries of a replica until it is restarted. A recovery must not continue to wait if one of
+// the lines 70 to 79 applies, and must not send requests to a silent quorum forever. Without this check, we would not
+// notice if such a line were missing, because another replica would take over in the end.
 //
-// patience is aware of all messages and decisions of the replica. A replica always announces a wait in the turn in
-// which it begins. Thus, only a Waiting in a later turn shows that the recovery is really waiting.
+// waitChecker sees all messages and decisions of the replica. A replica always announces a wait in the turn in which it
+// begins. Thus, only a Waiting in a later turn shows that the recovery is really waiting.
 type waitChecker struct {
 	members epaxos.Membership
 	resend  time.Duration
@@ -74,7 +74,8 @@ func (p *waitChecker) checkTurn(now time.Duration, s *host, messages []epaxos.En
 			if !before {
 				p.firstValidate[a] = now
 			} else if now-first > 8*p.resend {
-				return violation("progress", "r%d has waited for a crashed replica in the recovery of %v for %v", e.From, id, now-first)
+				return violation("progress", "r%d has waited for a crashed replica in the recovery of %v for %v", e.From, id,
+					now-first)
 			}
 		case epaxos.Waiting:
 			first, before := p.firstWaitingTurn[a]
@@ -98,7 +99,7 @@ func (p *waitChecker) checkTurn(now time.Duration, s *host, messages []epaxos.En
 	return ""
 }
 
-// reasonToEnd returns the reason if the wait should have ended, or an empty string.
+// reasonToEnd returns the reason why the wait must end, or an empty string.
 func (p *waitChecker) reasonToEnd(a attempt, highest, stable epaxos.Dependencies) string {
 	if reason := p.endingReply[a]; reason != "" {
 		return reason + " has come" // lines 76 to 79

@@ -5,18 +5,17 @@ import (
 	"time"
 )
 
-// Watermarks (docs/protocol.md, K) are used to delete instances that every replica has executed. This ensures that
-// the required memory and disk space depend on what is in flight, and not on the whole history.
+// Watermarks (docs/protocol.md, K) let a replica delete the instances that every replica has executed. Thus, the
+// required memory and disk space depend on what is in flight, and not on the whole history.
 
-// truncateInstancesMax limits the instances to be deleted per tick. sweepEntriesMin is the minimum number of index entries to be
+// truncateInstancesMax limits the instances deleted per tick. sweepEntriesMin is the minimum number of index entries
 // checked. Both are small to keep the turns short.
 const (
 	truncateInstancesMax = 4096
 	sweepEntriesMin      = 512
-	// sweepTicks is the number of ticks in which the whole index should be checked, as long as there is something to
-	// delete.
+	// sweepTicks is the number of ticks in which the whole index is checked, as long as there is something to delete.
 	sweepTicks = 64
-	// sweepEntriesPerInsert is the number of entries to be checked for each new one. Under load, ticks are too rare to keep up.
+	// sweepEntriesPerInsert is the number of entries checked for each new one. Under load, ticks are too rare to keep up.
 	sweepEntriesPerInsert = 4
 )
 
@@ -108,7 +107,8 @@ func (r *Replica) truncate() {
 		copy(w.sweepFloor, w.truncated)
 	}
 	if size := r.index.Len(); w.sweeping {
-		w.sweeping = !r.index.Truncate(w.truncated, sweepEntriesMin+max(size/sweepTicks, sweepEntriesPerInsert*(size-w.lastIndexLen)))
+		w.sweeping = !r.index.Truncate(w.truncated,
+			sweepEntriesMin+max(size/sweepTicks, sweepEntriesPerInsert*(size-w.lastIndexLen)))
 	}
 	w.lastIndexLen = r.index.Len()
 }
@@ -140,8 +140,8 @@ func (r *Replica) replyTruncated(from int, message Message) {
 }
 
 // onTruncated is called when a peer reports that it has deleted an instance. Usually, the instance has been executed
-// here as well. If it hasn't, our disk must have lost data, and we have to stop voting. Since a single voter might be
-// wrong, this requires the same report from all unsuspected voters.
+// here as well. If it hasn't, our disk must have lost data, and we must stop voting. Since a single voter may be wrong,
+// this requires the same report from all unsuspected voters.
 func (r *Replica) onTruncated(from int, m Truncated) bool {
 	column, votes := r.members.Column(m.ID.Replica)
 	if !votes || m.ID.Epoch != r.members.Epoch || m.ID.Slot == 0 || m.ID.Slot > numberMax {
@@ -205,8 +205,8 @@ func (r *Replica) Watermarks() Watermarks {
 // Truncated returns G without copying it. The result is valid until the next input and must not be changed.
 func (r *Replica) Truncated() Dependencies { return r.truncated }
 
-// RewriteRecord saves the complete state of an instance again, so that its older records can be deleted. It returns false
-// if the instance has been deleted and doesn't need a record.
+// RewriteRecord saves the complete state of an instance again, so that its older records can be deleted. It returns
+// false if the instance has been deleted and doesn't need a record.
 func (r *Replica) RewriteRecord(id InstanceID) bool {
 	in := r.lookup(id)
 	if in == nil {

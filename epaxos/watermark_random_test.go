@@ -21,8 +21,8 @@ type savedState struct {
 	unwritten []epaxos.InstanceID // marks that are only in memory
 }
 
-// restore starts a replica with the data on its disk. The state and the marks have to be loaded first, to ensure that
-// nothing is executed twice (rule K8).
+// restore starts a replica with the data on its disk. The state and the marks must be loaded first, so that nothing is
+// executed twice (rule K8).
 func (c *cluster) restore(s *host) {
 	for _, id := range s.durable.marks {
 		s.graph.Restore(id)
@@ -109,8 +109,8 @@ func (p *executionHistory) recordExecuted(prefix epaxos.Dependencies, by int, m 
 	}
 }
 
-// exemptByK4 reports whether two interfering commands are allowed to have no dependency because of rule K4: all replicas
-// had executed one of them before the other was committed anywhere. We still check their order.
+// exemptByK4 reports whether two interfering commands are allowed to have no dependency because of rule K4: all
+// replicas had executed one of them before the other was committed anywhere. We still check their order.
 func (c *cluster) exemptByK4(a, b epaxos.InstanceID) bool {
 	before := func(first, second epaxos.InstanceID) bool {
 		done, all := c.progress.doneAt[first]
@@ -127,14 +127,14 @@ func (c *cluster) checkTruncated() {
 		}
 		w := s.replica.Watermarks()
 		if !w.Stable.CoversAll(w.Truncated) || !c.progress.stable.CoversAll(w.Stable) {
-			c.failf("agreement", "r%d forgets up to %v, has stable %v, executed by all is %v",
+			c.failf("agreement", "r%d truncates up to %v, has stable %v, executed by all is %v",
 				c.members.Voters[i], w.Truncated, w.Stable, c.progress.stable)
 		}
 	}
 }
 
-// runTruncation is a run for watermarks: there are many commands on few keys, some PreAccepts and Commits will not arrive
-// until the watermarks have passed them, gossip is lost, replicas crash, and the late commands have to be recovered.
+// runTruncation is a run for watermarks: there are many commands on few keys, some PreAccepts and Commits do not arrive
+// until the watermarks have passed them, gossip is lost, replicas crash, and the late commands must be recovered.
 func (c *cluster) runTruncation() {
 	n := c.members.N()
 	if n > 1 && c.rand.IntN(3) == 0 {
@@ -172,9 +172,10 @@ func (c *cluster) runTruncation() {
 	c.run(c.now + time.Duration(2+c.rand.IntN(8))*time.Second)
 }
 
-// runLatePreAccept is a run with one late command. Its PreAccepts arrive after the watermarks have passed an interfering command
-// that its leader did not vote for. A replica that was aware of this has been restarted and will not learn it again.
-// The late command is committed at once, its leader crashes, and the restarted replica has to recover it.
+// runLatePreAccept is a run with one late command. Its PreAccepts arrive after the watermarks have passed an
+// interfering command that its leader did not vote for. A replica that was aware of this has been restarted and does
+// not learn it again. The late command is committed at once, its leader crashes, and the restarted replica must recover
+// it.
 func (c *cluster) runLatePreAccept() {
 	order := c.rand.Perm(c.members.N())
 	first, second := order[0], order[1]
@@ -227,9 +228,9 @@ func TestRandomTruncation(t *testing.T) {
 				total.Validations += c.total.Validations
 				total.Malformed += c.total.Malformed
 			}
-			t.Logf("forgotten %d, validations %d", total.Truncated, total.Validations)
+			t.Logf("truncated %d, validations %d", total.Truncated, total.Validations)
 			if total.Truncated == 0 || total.Malformed > 0 {
-				t.Errorf("%d instances were forgotten, %d messages were malformed", total.Truncated, total.Malformed)
+				t.Errorf("%d instances were truncated, %d messages were malformed", total.Truncated, total.Malformed)
 			}
 		})
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/execution/graph"
 )
 
-// instantCluster consists of three replicas. Messages arrive at once unless they are held back by the test. All committed
-// commands are also executed and saved. It should only be used to test watermarks, since the disks are not checked.
+// instantCluster consists of three replicas. Messages arrive at once unless they are held back by the test. All
+// committed commands are also executed and saved. The disks are not checked.
 type instantCluster struct {
 	t        *testing.T
 	members  epaxos.Membership
@@ -159,8 +159,8 @@ func gossipFrom(from int) func(epaxos.Envelope) bool {
 	}
 }
 
-// Rules K3 and K5: instances should be deleted as soon as all replicas have executed them and are aware of this, but
-// not before.
+// Rules K3 and K5: instances must be deleted as soon as all replicas have executed them and are aware of this, but not
+// before.
 func TestK3TruncatesWhatAllHaveExecuted(t *testing.T) {
 	c := newInstantCluster(t)
 	c.hold = gossipFrom(3)
@@ -211,8 +211,8 @@ func TestK3IndexTruncationKeepsUp(t *testing.T) {
 	}
 }
 
-// Rule K1: commands should be committed on the fast path even if only some of the replicas have deleted the history
-// of the key.
+// Rule K1: commands must be committed on the fast path even if only some of the replicas have deleted the history of
+// the key.
 func TestK1FastPathSurvivesTruncation(t *testing.T) {
 	c := newInstantCluster(t)
 	for i := range 30 {
@@ -238,7 +238,7 @@ func TestK1FastPathSurvivesTruncation(t *testing.T) {
 	}
 }
 
-// Rules K2 and K5: after a restart, a replica needs to learn which instances its peers have deleted. Until then, its
+// Rules K2 and K5: after a restart, a replica must learn which instances its peers have deleted. Until then, its
 // commands take the slow path, but they must have all dependencies.
 func TestK2VotesIncludeTruncatedInstances(t *testing.T) {
 	c := newInstantCluster(t)
@@ -251,7 +251,7 @@ func TestK2VotesIncludeTruncatedInstances(t *testing.T) {
 	c.gossipRounds(2)
 	c.wantFast(c.put(0, "y"), true)
 
-	// If a replica has deleted instances, all of them should be reported in its vote.
+	// If a replica has deleted instances, all of them must be reported in its vote.
 	late := epaxos.PreAccept{
 		ID: c.members.ID(0, 9), Command: &epaxos.Command{Footprint: write("x")}, Initial: epaxos.Dependencies{2, 0, 0},
 	}
@@ -285,7 +285,7 @@ func TestK4ValidateOmitsStableInstances(t *testing.T) {
 	}
 }
 
-// Rule K4: a recovery should ignore stable conflicts, even if the instances have already been deleted.
+// Rule K4: a recovery must ignore stable conflicts, even if the instances have already been deleted.
 func TestK4RecoveryIgnoresStableConflicts(t *testing.T) {
 	c := newInstantCluster(t)
 	x := c.put(1, "x")
@@ -323,7 +323,7 @@ func TestK4RecoveryIgnoresStableConflicts(t *testing.T) {
 	}
 }
 
-// Rule K6: a deleted instance must not be created again by any message, and the sender should be informed.
+// Rule K6: a deleted instance must not be created again by any message, and the sender must be informed.
 func TestK6TruncatedInstanceIsNotRecreated(t *testing.T) {
 	c := newInstantCluster(t)
 	a := c.put(0, "x")
@@ -387,7 +387,7 @@ func TestK6TruncatedRepliesRevealDataLoss(t *testing.T) {
 	}
 }
 
-// Rule K7: after a restart with the records above the truncation vector, a replica should continue with new slots.
+// Rule K7: after a restart with the records above the truncation vector, a replica must continue with new slots.
 func TestK7RestartFromTruncatedLog(t *testing.T) {
 	c := newInstantCluster(t)
 	for i := range 9 {
@@ -435,7 +435,8 @@ func TestK7RewrittenRecordIsComplete(t *testing.T) {
 	old := len(c.records[0])
 	c.processReady(0)
 	rewritten := c.records[0][old:]
-	if len(rewritten) != 1 || rewritten[0].Command == nil || rewritten[0].Phase != epaxos.Committed || rewritten[0].Initial == nil {
+	if len(rewritten) != 1 || rewritten[0].Command == nil || rewritten[0].Phase != epaxos.Committed ||
+		rewritten[0].Initial == nil {
 		t.Fatalf("saved %+v", rewritten)
 	}
 	// The first record, which contains the command, has been deleted. The next one has no command, and the complete one
@@ -458,8 +459,8 @@ func TestK7RewrittenRecordIsComplete(t *testing.T) {
 	}
 }
 
-// Rule K5: if a replica is restarted while another one is down, it should be able to use the fast path again, because
-// it learns from its peers which instances all replicas have executed.
+// Rule K5: if a replica is restarted while another one is down, it must be able to use the fast path again, because it
+// learns from its peers which instances all replicas have executed.
 func TestK5RestartWhileAnotherIsDown(t *testing.T) {
 	c := newInstantCluster(t)
 	for i := range 20 {
@@ -485,8 +486,8 @@ func TestK5RestartWhileAnotherIsDown(t *testing.T) {
 	}
 }
 
-// Rule K6: a single peer should not be able to stop a replica by reporting that it has deleted an instance which no
-// other replica has seen.
+// Rule K6: a single peer must not be able to stop a replica by reporting that it has deleted an instance which no other
+// replica has seen.
 func TestK6TruncatedBeyondWhatIsKnown(t *testing.T) {
 	c := newInstantCluster(t)
 	unknown := epaxos.Truncated{ID: epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: 77}}

@@ -29,7 +29,9 @@ func BenchmarkExecuted(b *testing.B) {
 				w := New(64<<20, 1<<20)
 				w.Restart(wire.InstanceSet{Epoch: 1})
 				token := func(from, end string) *wire.WatchToken {
-					return &wire.WatchToken{RangeHash: wire.RangeHash([]byte(from), []byte(end)), Delivered: wire.InstanceSet{Epoch: 1}}
+					return &wire.WatchToken{
+						RangeHash: wire.RangeHash([]byte(from), []byte(end)), Delivered: wire.InstanceSet{Epoch: 1},
+					}
 				}
 				for i := range points + ranges {
 					p := Poll{ID: epaxos.ProposalID(i + 1), From: fmt.Sprintf("watched%d", i)}
@@ -70,7 +72,9 @@ func BenchmarkPoll(b *testing.B) {
 	for range 200_000 {
 		executes("other")
 	}
-	delivered := wire.WatchToken{RangeHash: wire.RangeHash([]byte("k"), []byte("k\x00")), Delivered: w.journal.executed.Clone()}
+	delivered := wire.WatchToken{
+		RangeHash: wire.RangeHash([]byte("k"), []byte("k\x00")), Delivered: w.journal.executed.Clone(),
+	}
 	id := epaxos.ProposalID(0)
 	for b.Loop() {
 		id++

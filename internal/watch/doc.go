@@ -1,14 +1,14 @@
 // Package watch remembers the changes of the last executed commands, and finds the ones that a client has not
 // received yet (section H of docs/protocol.md).
 //
-// To watch a range of keys, a client polls again and again, using any replica. Its token is the set of instances
-// whose changes it has received. Interfering commands are executed in the same order by all replicas, other commands
-// in any order. Thus, if a replica returns the changes that are missing in the set, in the order of its journal, the
-// client will see the changes of each key in the correct order, even if it switches between replicas.
+// To watch a range of keys, a client polls again and again, using any replica. Its token is the set of instances whose
+// changes it has received. Interfering commands are executed in the same order by all replicas, other commands in any
+// order. Thus, if a replica returns the changes that are missing in the set, in the order of its journal, the client
+// sees the changes of each key in the correct order, even if it switches between replicas.
 //
 //	watches.Executed(replica, slot, changes)    // for each instance, in execution order
 //	watches.Open(watch.Poll{...})               // for each request of a client
-//	answers, err := watches.Serve(site)         // after executing commands
+//	responses, err := watches.Serve(state)      // after executing commands
 //
 // This package does not use clocks, I/O or goroutines. It is not safe for concurrent use.
 package watch

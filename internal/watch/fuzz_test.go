@@ -7,15 +7,19 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// For any token, it should be possible to end a poll, without a panic. If there is a response, it should be possible
-// to decode it, including its token.
+// For any token, it must be possible to end a poll, without a panic. If there is a response, it must be possible to
+// decode it, including its token.
 func FuzzToken(f *testing.F) {
 	set := wire.InstanceSet{Epoch: 2}
 	set.AddRange(1, 1, 3)
 	set.Add(2, 7)
 	for _, token := range []wire.WatchToken{
-		{}, {Delivered: set}, {Delivered: set, Partial: &wire.PartialInstance{Replica: 1, Slot: 4, Index: 1}}, {Delivered: set, Cursor: []byte("k")},
-		{Delivered: wire.InstanceSet{Epoch: 1}, Partial: &wire.PartialInstance{Replica: 9, Slot: 1 << 60, Index: 1<<32 - 1}, Cursor: []byte{}},
+		{}, {Delivered: set}, {Delivered: set, Partial: &wire.PartialInstance{Replica: 1, Slot: 4, Index: 1}},
+		{Delivered: set, Cursor: []byte("k")},
+		{
+			Delivered: wire.InstanceSet{Epoch: 1}, Partial: &wire.PartialInstance{Replica: 9, Slot: 1 << 60, Index: 1<<32 - 1},
+			Cursor: []byte{},
+		},
 		{Delivered: wire.InstanceSet{Epoch: 9}, Cursor: []byte{0xff}},
 	} {
 		f.Add(wire.AppendWatchToken(nil, &token), uint8(0))

@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// pollIndex finds the waiting polls whose spans may contain a key. It groups them by their stem, so a write does not have
-// to look at the watches of unrelated keys and prefixes.
+// pollIndex finds the waiting polls whose ranges may contain a key. It groups them by the common prefix of their range,
+// so a write does not look at the watches of unrelated keys and prefixes.
 type pollIndex struct {
 	byPrefix      map[string][]*poll
-	lengths       []int       // of the stems, ascending
+	lengths       []int       // of the prefixes, ascending
 	countByLength map[int]int // for each of these lengths
 }
 
@@ -53,7 +53,7 @@ func (x *pollIndex) remove(p *poll) {
 	}
 }
 
-// candidates returns the polls whose stem is a prefix of the key. The caller may remove the current one, which is why
+// candidates returns the polls whose common prefix begins the key. The caller may remove the current one, which is why
 // we go backwards.
 func (x *pollIndex) candidates(key string) iter.Seq[*poll] {
 	return func(yield func(*poll) bool) {

@@ -8,7 +8,8 @@ import (
 )
 
 func TestIndexFindsAllPolls(t *testing.T) {
-	keys := rapid.Map(rapid.SliceOfN(rapid.SampledFrom([]byte{0, 1, 2, 0xff}), 0, 3), func(b []byte) string { return string(b) })
+	keys := rapid.Map(rapid.SliceOfN(rapid.SampledFrom([]byte{0, 1, 2, 0xff}), 0, 3),
+		func(b []byte) string { return string(b) })
 	rapid.Check(t, func(t *rapid.T) {
 		x, waiting := newPollIndex(), []*poll(nil)
 		for range 30 {

@@ -19,27 +19,27 @@ type Journal struct {
 	executed wire.InstanceSet
 	segments []segment
 	bytes    int
-	next     uint64 // number of the next step
+	next     uint64 // number of the next entry
 }
 
-// segment contains consecutive steps of one epoch. Segments are always dropped as a whole, and a search starts at the
+// segment contains consecutive entries of one epoch. Segments are always dropped as a whole, and a search starts at the
 // beginning of a segment.
 type segment struct {
-	executedBefore wire.InstanceSet // executed before the first step
-	first          uint64           // number of the first step
+	executedBefore wire.InstanceSet // executed before the first entry
+	first          uint64           // number of the first entry
 	entries        []entry
-	changes        []execution.Change // of all steps
+	changes        []execution.Change // of all entries
 	bytes          int
 }
 
-// entry is an executed instance. It has to be small, because there is one for each command.
+// entry is an executed instance. It must be small, because there is one for each command.
 type entry struct {
 	slot    epaxos.Slot
 	replica epaxos.ReplicaID
-	end     uint32 // end of its changes in segment.changes; they start at the end of the previous step
+	end     uint32 // end of its changes in segment.changes; they start at the end of the previous entry
 }
 
-// changesOf returns the changes of a step.
+// changesOf returns the changes of an entry.
 func (s *segment) changesOf(i int) []execution.Change {
 	begin := uint32(0)
 	if i > 0 {
@@ -50,7 +50,7 @@ func (s *segment) changesOf(i int) []execution.Change {
 
 const (
 	segmentEntries = 256
-	segmentShare   = 16 // maximum share of a segment in the size limit, unless it has a single step
+	segmentShare   = 16 // maximum share of a segment in the size limit, unless it has a single entry
 	entryBytes     = 24
 	changeBytes    = 96 // overhead of a change
 	runBytes       = 16
@@ -75,11 +75,11 @@ func (j *Journal) beginEpoch(epoch epaxos.Epoch) {
 	j.truncate()
 }
 
-// startSegment starts a segment. It has to be kept even if it stays empty, because it is the start position for clients that
-// have received all changes up to an epoch.
+// startSegment starts a segment. It must be kept even if it stays empty, because it is the start position for clients
+// that have received all changes up to an epoch.
 func (j *Journal) startSegment() {
 	s := segment{executedBefore: j.executed.Clone(), first: j.next}
-	if last := len(j.segments) - 1; last >= 0 { // it will probably be as large as the last one
+	if last := len(j.segments) - 1; last >= 0 { // it is probably as large as the last one
 		s.entries = make([]entry, 0, len(j.segments[last].entries))
 		s.changes = make([]execution.Change, 0, len(j.segments[last].changes))
 	}
@@ -129,9 +129,9 @@ func (j *Journal) truncate() {
 	}
 }
 
-// locate returns the position at which to start a search for instances that are not in a set. It returns false if
-// some of them might have been dropped. We can use a binary search, because the instances that were executed before a
-// segment are a subset of those before the next one.
+// locate returns the position at which to start a search for instances that are not in a set. It returns false if some
+// of them may have been dropped. We can use a binary search, because the instances that were executed before a segment
+// are a subset of those before the next one.
 func (j *Journal) locate(delivered *wire.InstanceSet) (position uint64, ok bool) {
 	beyond := sort.Search(len(j.segments), func(i int) bool { return !delivered.Covers(&j.segments[i].executedBefore) })
 	if beyond == 0 {
@@ -162,10 +162,10 @@ func (j *Journal) executedBefore(position uint64) wire.InstanceSet {
 	return set
 }
 
-// visitor is called for each step. It returns false to stop.
+// visitor is called for each entry. It returns false to stop.
 type visitor func(position uint64, id epaxos.InstanceID, changes []execution.Change) bool
 
-// visit calls f for the steps in [from, to).
+// visit calls f for the entries in [from, to).
 func (j *Journal) visit(from, to uint64, f visitor) {
 	for i := j.segmentOf(from); i < len(j.segments); i++ {
 		s := &j.segments[i]

@@ -97,7 +97,9 @@ func newModel(t *testing.T, seed uint64) *model {
 	bytesMax := []int{1, 600, 3000, 1 << 20}[w.IntN(4)]
 	tokens := []int{20, 40, tokenMax}[w.IntN(3)]
 	for i := range modelReplicas {
-		r := &modelReplica{model: w, index: i, epoch: 1, done: map[int]bool{}, state: newState(), polls: map[epaxos.ProposalID]*watcher{}}
+		r := &modelReplica{
+			model: w, index: i, epoch: 1, done: map[int]bool{}, state: newState(), polls: map[epaxos.ProposalID]*watcher{},
+		}
 		r.watches = New(bytesMax, 1000)
 		r.watches.journal.tokenMax = tokens
 		r.watches.Restart(wire.InstanceSet{Epoch: 1})
@@ -166,7 +168,7 @@ func (w *model) commitRandom() {
 	}
 	w.instances = append(w.instances, item)
 	if item.endsEpoch {
-		for range w.IntN(4) { // instances after the end are void
+		for range w.IntN(4) { // instances after the end are aborted
 			column := w.IntN(modelReplicas)
 			w.slots[column]++
 			id := epaxos.InstanceID{Epoch: w.epoch, Replica: epaxos.ReplicaID(column + 1), Slot: w.slots[column]}
@@ -266,7 +268,7 @@ func (r *modelReplica) restart() {
 	r.restartJournal()
 }
 
-// restartJournal starts a new journal. The open polls are void.
+// restartJournal starts a new journal. The open polls are aborted.
 func (r *modelReplica) restartJournal() {
 	for _, id := range r.watches.Restart(r.executedSet()) {
 		r.polls[id].handleResponse(nil)
@@ -311,7 +313,7 @@ func (r *modelReplica) serve() {
 	}
 }
 
-// watcher is a client that watches a range. It keeps track of the changes that it should receive.
+// watcher is a client that watches a range. It keeps track of the changes that it must receive.
 type watcher struct {
 	model         *model
 	index         int
@@ -355,7 +357,9 @@ func (c *watcher) watches(key string) bool { return inRange(key, c.from, c.end) 
 // openPoll opens a poll at a replica.
 func (c *watcher) openPoll(r *modelReplica) {
 	c.model.proposals++
-	p := Poll{ID: c.model.proposals, From: c.from, End: c.end, WithState: c.withState, BytesMax: []int{1, 60, 0}[c.model.IntN(3)]}
+	p := Poll{
+		ID: c.model.proposals, From: c.from, End: c.end, WithState: c.withState, BytesMax: []int{1, 60, 0}[c.model.IntN(3)],
+	}
 	if c.begun {
 		token, err := wire.DecodeWatchToken(wire.AppendWatchToken(nil, &c.token))
 		if err != nil {
@@ -390,10 +394,10 @@ func (c *watcher) expirePoll() {
 	c.handleResponse(&decoded)
 }
 
-// handleResponse processes a response. The last part of it might be lost.
+// handleResponse processes a response. The last part of it may be lost.
 func (c *watcher) handleResponse(result *wire.WatchResult) {
 	c.polledReplica = nil
-	c.model.tracef("watcher %d is told %+v", c.index, result)
+	c.model.tracef("watcher %d receives %+v", c.index, result)
 	if result == nil || c.model.IntN(5) == 0 {
 		return // the response is lost
 	}
@@ -450,11 +454,13 @@ func (c *watcher) checkToken() {
 		}
 		for _, item := range c.model.expected[key] {
 			covered := c.token.Delivered.Has(item.id)
-			if p := c.token.Partial; p != nil && (epaxos.InstanceID{Epoch: c.token.Delivered.Epoch, Replica: p.Replica, Slot: p.Slot}) == item.id {
+			if p := c.token.Partial; p != nil && (epaxos.InstanceID{Epoch: c.token.Delivered.Epoch, Replica: p.Replica,
+				Slot: p.Slot}) == item.id {
 				covered = covered || item.index < p.Index
 			}
 			if delivered := c.delivered[key][changeID{item.id, item.index}]; delivered != covered {
-				c.model.fail("watcher %d: %v/%d of %s told %v, named %v by %+v", c.index, item.id, item.index, key, delivered, covered, c.token)
+				c.model.fail("watcher %d: %v/%d of %s delivered %v, covered %v by %+v",
+					c.index, item.id, item.index, key, delivered, covered, c.token)
 			}
 		}
 	}
@@ -540,7 +546,7 @@ func (c *watcher) handleCurrentValues(from, to []byte, after *wire.WatchToken, e
 				c.model.fail("watcher %d: %s holds %+v, the token names %+v, %v", c.index, key, got, state, found)
 			}
 		case found:
-			c.model.fail("watcher %d: %s is not told, the token names %+v", c.index, key, state)
+			c.model.fail("watcher %d: %s is not delivered, the token names %+v", c.index, key, state)
 		}
 	}
 }
@@ -577,7 +583,8 @@ func (c *watcher) handleChange(e *wire.WatchEvent) {
 }
 
 func (c *watcher) checkEvent(e *wire.WatchEvent, want *execution.Event) {
-	if eventKinds[want.Kind] != e.Kind || want.Version != e.Version || want.Delta != e.Delta || !bytes.Equal(want.Value, e.Value) {
+	if eventKinds[want.Kind] != e.Kind || want.Version != e.Version || want.Delta != e.Delta ||
+		!bytes.Equal(want.Value, e.Value) {
 		c.model.fail("watcher %d: got %+v, want %+v", c.index, e, want)
 	}
 }

@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	// tokenMax limits the size of the tokens that a replica creates. Clients might extend them while a response is being
+	// tokenMax limits the size of the tokens that a replica creates. Clients may extend them while a response is being
 	// processed.
 	tokenMax = 4 << 10
-	// scanMax limits the number of keys to be read for a response with current values, because no commands can be
-	// executed in the meantime.
+	// scanMax limits the number of keys read for a response with current values, because no commands can be executed in
+	// the meantime.
 	scanMax = 4 << 10
 )
 
@@ -40,7 +40,7 @@ type responseBuilder struct {
 	end       string // end of the range whose changes we return
 	bytes     int
 	scanned   int                 // number of keys read
-	visited   int                 // number of steps and changes of the journal that were visited
+	visited   int                 // number of entries and changes of the journal that were visited
 	completed []epaxos.InstanceID // instances of which the response contains all changes
 }
 
@@ -64,8 +64,7 @@ func (b *responseBuilder) build() pollOutcome {
 	token := p.Token
 	b.end = p.End
 	if token.Cursor != nil {
-		// The current values have to include all changes that the token covers. Otherwise, the client would never receive
-		// them.
+		// The current values must include all changes that the token covers. Otherwise, the client would never receive them.
 		if !j.executed.Covers(&token.Delivered) {
 			return outcomeStall
 		}
@@ -115,12 +114,12 @@ func (b *responseBuilder) resync() pollOutcome {
 	return b.finish(token)
 }
 
-// addChanges adds the changes of the steps before a position.
+// addChanges adds the changes of the entries before a position.
 func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 	p, j := b.poll, b.journal
 	delivered := p.Token.Delivered.Clone()
 	if part := p.Token.Partial; part != nil {
-		// If the client has received only a part of an instance, we have to return the rest of it first. If a command was
+		// If the client has received only a part of an instance, we must return the rest of it first. If a command was
 		// executed before it here and is missing in the token, it does not interfere with this instance.
 		switch next, found := b.resumePartial(&delivered, part); {
 		case !found:
@@ -157,8 +156,11 @@ func (b *responseBuilder) addChanges(to uint64) pollOutcome {
 	return b.endBefore(&delivered, stopped, index)
 }
 
-// resumePartial returns the rest of an instance. If the instance isn't in the journal, found is false and v is the result.
-func (b *responseBuilder) resumePartial(delivered *wire.InstanceSet, part *wire.PartialInstance) (v pollOutcome, found bool) {
+// resumePartial returns the rest of an instance. If the instance isn't in the journal, found is false and v is the
+// result.
+func (b *responseBuilder) resumePartial(
+	delivered *wire.InstanceSet, part *wire.PartialInstance,
+) (v pollOutcome, found bool) {
 	id := epaxos.InstanceID{Epoch: delivered.Epoch, Replica: part.Replica, Slot: part.Slot}
 	if !b.journal.executed.Has(id) {
 		return outcomeStall, false
@@ -186,7 +188,7 @@ func (b *responseBuilder) resumePartial(delivered *wire.InstanceSet, part *wire.
 	return outcomeWait, true
 }
 
-// endBefore ends the response before a change. Its index and the position of its step identify the change.
+// endBefore ends the response before a change. Its index and the position of its entry identify the change.
 func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64, index int) pollOutcome {
 	b.result.More = position < b.journal.next
 	token := wire.WatchToken{Delivered: delivered.Clone(), Cursor: b.poll.Token.Cursor}
@@ -206,7 +208,7 @@ func (b *responseBuilder) endBefore(delivered *wire.InstanceSet, position uint64
 }
 
 // shrinkToken creates a smaller token, by leaving out instances after a gap that the client does not need, or by
-// returning fewer changes. If this is impossible, the client has to wait until the gaps have been filled.
+// returning fewer changes. If this is impossible, the client must wait until the gaps have been filled.
 func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.WatchToken, position uint64) pollOutcome {
 	executed := b.journal.executedBefore(position)
 	prefixes := executed.Prefixes()
@@ -240,9 +242,11 @@ func (b *responseBuilder) shrinkToken(delivered *wire.InstanceSet, token wire.Wa
 	return outcomeStall
 }
 
-// addInstance adds the changes of an instance, starting at an index. If the response is full, the index of the next change
-// is returned.
-func (b *responseBuilder) addInstance(id epaxos.InstanceID, changes []execution.Change, from int) (next int, full bool) {
+// addInstance adds the changes of an instance, starting at an index. If the response is full, the index of the next
+// change is returned.
+func (b *responseBuilder) addInstance(
+	id epaxos.InstanceID, changes []execution.Change, from int,
+) (next int, full bool) {
 	added := false
 	for i := from; i < len(changes); i++ {
 		c := &changes[i]
@@ -287,8 +291,8 @@ func (b *responseBuilder) addEvent(e wire.WatchEvent) bool {
 	return true
 }
 
-// addCurrentValues adds the current values of the next keys. The client has already received all changes of the keys before
-// them.
+// addCurrentValues adds the current values of the next keys. The client has already received all changes of the keys
+// before them.
 func (b *responseBuilder) addCurrentValues(delivered *wire.InstanceSet) pollOutcome {
 	p, executed := b.poll, &b.journal.executed
 	if !b.journal.fitsInToken(executed) {

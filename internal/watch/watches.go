@@ -36,7 +36,7 @@ type Response struct {
 	Result []byte // an encoded wire.WatchResult
 }
 
-// StateReader is used to read the state of the replica.
+// StateReader reads the state of the replica.
 type StateReader interface {
 	// Event is implemented by execution.Watchable.
 	Event(c *execution.Change) (e execution.Event, ok bool, err error)
@@ -53,21 +53,21 @@ type Watches struct {
 
 	open     map[epaxos.ProposalID]*poll
 	waiting  pollIndex // wait for a change
-	runnable []*poll   // should be checked again, because there may be changes
+	runnable []*poll   // Serve checks them again, because there may be changes
 	stalled  []*poll   // wait until other commands are executed
 }
 
 // poll is an open poll.
 //
-// Invariant: if seen is not 0, the client does not need any changes from the steps before it.
+// Invariant: if position is not 0, the client does not need any changes from the entries before it.
 type poll struct {
 	Poll
 	position         uint64
 	wrongHistory     bool // the token belongs to another history
-	deliveredOmitted bool // Token.Told is omitted, because it is everything that was executed before seen
+	deliveredOmitted bool // Token.Delivered is omitted, because it is everything that was executed before position
 	state            pollState
 	falseMatches     int // changes that it was a candidate for since it began to wait
-	listIndex        int // index in its list, unless it is in ripe or stalled
+	listIndex        int // index in its list, unless it is runnable or stalled
 }
 
 type pollState uint8
@@ -86,8 +86,8 @@ func New(bytesMax, openMax int) *Watches {
 	}
 }
 
-// Restart clears the journal and returns all open polls, which are void. The journal will still contain which
-// instances were executed. If a client might have missed changes, it will receive the current values.
+// Restart clears the journal and returns all open polls, which are aborted. The journal still records which instances
+// were executed. If a client may have missed changes, it receives the current values.
 func (w *Watches) Restart(executed wire.InstanceSet) (aborted []epaxos.ProposalID) {
 	w.journal.restart(executed)
 	return w.AbortAll()
@@ -108,11 +108,12 @@ func (w *Watches) Executed(replica epaxos.ReplicaID, slot epaxos.Slot, changes [
 	}
 }
 
-// falseMatchesMax limits how often we compare a waiting poll with changes that it does not need. After that, it has to search
-// the journal itself, which counts as work of its user. Otherwise, thousands of polls could slow down every write.
+// falseMatchesMax limits how often we compare a waiting poll with changes that it does not need. After that, it
+// searches the journal itself, which counts as work of its user. Otherwise, thousands of polls could slow down every
+// write.
 const falseMatchesMax = 256
 
-// wakePolls finds the polls that are waiting for a change of a key. The change is in the last step.
+// wakePolls finds the polls that are waiting for a change of a key. The change is in the last entry.
 func (w *Watches) wakePolls(key string, id epaxos.InstanceID) {
 	for p := range w.waiting.candidates(key) {
 		if p.falseMatches++; p.falseMatches < falseMatchesMax && (!inRange(key, p.From, p.End) || p.Token.Delivered.Has(id)) {
@@ -126,7 +127,7 @@ func (w *Watches) wakePolls(key string, id epaxos.InstanceID) {
 
 func inRange(key, from, end string) bool { return from <= key && (end == "" || key < end) }
 
-// Open adds a poll. Serve will return the response.
+// Open adds a poll. Serve returns the response.
 func (w *Watches) Open(p Poll) error {
 	switch {
 	case len(w.open) >= w.openMax:
@@ -159,18 +160,18 @@ func (p *Poll) cursorInRange() bool {
 const (
 	serveMax       = 1024
 	serveBytesMax  = 2 << 20
-	serveScanMax   = scanMax // in units of Site.Work, because a scan takes time even if it finds no key
-	serveVisitsMax = 1 << 18 // steps and changes of the journal
+	serveScanMax   = scanMax // in units of StateReader.Work, because a scan takes time even if it finds no key
+	serveVisitsMax = 1 << 18 // entries and changes of the journal
 )
 
-// Serve returns the responses to the polls for which there are changes. If Due returns true after that, it should be
-// called again.
+// Serve returns the responses to the polls for which there are changes. The caller must call it again while HasWork
+// returns true.
 func (w *Watches) Serve(state StateReader) ([]Response, error) {
 	if len(w.runnable)+len(w.stalled) == 0 {
 		return nil, nil
 	}
 	var responses []Response
-	var events []wire.WatchEvent // of the previous answer, to be used again
+	var events []wire.WatchEvent // of the previous response, for reuse
 	var budget share.Budget
 	var b responseBuilder // one for all, because it escapes, and stalled polls come back in every turn
 	due := slices.Concat(w.runnable, w.stalled)
@@ -218,8 +219,8 @@ func (w *Watches) wait(p *poll) {
 	w.waiting.add(p)
 }
 
-// Expire removes a poll after its timeout. If there were no changes, it returns an empty result with a token that covers
-// all instances that have been executed here. Otherwise, it returns nil, and the client can poll any replica.
+// Expire removes a poll after its timeout. If there were no changes, it returns an empty result with a token that
+// covers all instances that have been executed here. Otherwise, it returns nil, and the client can poll any replica.
 func (w *Watches) Expire(id epaxos.ProposalID) (result []byte) {
 	p := w.open[id]
 	if p == nil {
@@ -252,7 +253,7 @@ func (w *Watches) AbortAll() []epaxos.ProposalID {
 	return ids
 }
 
-// HasWork reports whether Serve should be called again.
+// HasWork reports whether Serve has more polls to check.
 func (w *Watches) HasWork() bool { return len(w.runnable) > 0 }
 
 // OpenPolls returns the number of open polls.

@@ -18,7 +18,9 @@ func newTestWatches(openMax int) *Watches {
 
 func pollOf(id epaxos.ProposalID, from, end string) Poll {
 	span := wire.RangeHash([]byte(from), []byte(end))
-	return Poll{ID: id, From: from, End: end, Token: &wire.WatchToken{RangeHash: span, Delivered: wire.InstanceSet{Epoch: 1}}}
+	return Poll{
+		ID: id, From: from, End: end, Token: &wire.WatchToken{RangeHash: span, Delivered: wire.InstanceSet{Epoch: 1}},
+	}
 }
 
 func putOf(key string, bytes int) []execution.Change {
@@ -34,7 +36,7 @@ func serve(t *testing.T, w *Watches) []Response {
 	return responses
 }
 
-// A change should only wake the polls that watch its key. There should be no cost for the other watches.
+// A change must only wake the polls that watch its key. There must be no cost for the other watches.
 func TestChangeWakesOnlyMatchingPolls(t *testing.T) {
 	w := newTestWatches(1000)
 	spans := [][2]string{{"b", "b\x00"}, {"a", "c"}, {"", ""}, {"b", ""}, {"c", "c\x00"}, {"a", "b"}, {"b\x00", ""}}
@@ -64,8 +66,8 @@ func TestChangeWakesOnlyMatchingPolls(t *testing.T) {
 	}
 }
 
-// If many clients watch the same key, only some of them should be served by each call to Serve. Each client should
-// receive the change once.
+// If many clients watch the same key, only some of them must be served by each call to Serve. Each client must receive
+// the change once.
 func TestServeLimitsResponsesPerCall(t *testing.T) {
 	for _, c := range []struct{ polls, bytes, first int }{{3000, 1, serveMax}, {100, 200 << 10, 11}} {
 		w := newTestWatches(1 << 20)
@@ -114,14 +116,15 @@ func TestPollsAreBounded(t *testing.T) {
 	}
 }
 
-// It must not be possible to use a token to read keys outside of the range, because the user might not be allowed to
-// do that.
+// It must not be possible to use a token to read keys outside of the range, because the user may lack the right to read
+// them.
 func TestCursorOutsideOfTheRange(t *testing.T) {
 	w := newTestWatches(10)
 	for i, c := range []struct {
 		end, cursor string
 		ok          bool
-	}{{"k\x00", "k", true}, {"k\x00", "k\x00", true}, {"", "z", true}, {"", "a", false}, {"m", "", false}, {"m", "n", false}} {
+	}{{"k\x00", "k", true}, {"k\x00", "k\x00", true}, {"", "z", true}, {"", "a", false}, {"m", "", false},
+		{"m", "n", false}} {
 		p := pollOf(epaxos.ProposalID(i+1), "k", c.end)
 		p.Token.Cursor = []byte(c.cursor)
 		if err := w.Open(p); c.ok != (err == nil) || !c.ok && !errors.Is(err, ErrRangeMismatch) {
@@ -130,8 +133,7 @@ func TestCursorOutsideOfTheRange(t *testing.T) {
 	}
 }
 
-// The limit of the journal should never be exceeded by more than the last step, regardless of the size of the
-// changes.
+// The limit of the journal must never be exceeded by more than the last entry, regardless of the size of the changes.
 func TestTheJournalIsBounded(t *testing.T) {
 	const limit = 10_000
 	w := New(limit, 1)
@@ -165,7 +167,8 @@ func TestPollsOfOneUserDoNotDelayOthers(t *testing.T) {
 	}
 }
 
-// A poll that shares its stem with a busy key must not add to the cost of every write, and must not lose its place.
+// A poll that shares its common prefix with a busy key must not add to the cost of every write, and must not lose its
+// place.
 func TestPollsDoNotSlowDownWrites(t *testing.T) {
 	w := newTestWatches(1)
 	if err := w.Open(pollOf(1, "ka", "kc")); err != nil {

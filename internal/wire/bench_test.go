@@ -6,7 +6,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// typicalPreAccept is the most frequent message in a busy cluster with five voters: a request of 64 bytes on a key of 16 bytes.
+// typicalPreAccept is the most frequent message in a busy cluster with five voters: a request of 64 bytes on a key of
+// 16 bytes.
 func typicalPreAccept() epaxos.PreAccept {
 	return epaxos.PreAccept{
 		ID: id(3, 1_000_000),
@@ -100,8 +101,8 @@ func BenchmarkDecodeOp(b *testing.B) {
 	}
 }
 
-// There should be no allocations for encoding. For each message, decoding should only allocate the command, its
-// payload, its key, the vector and the message itself.
+// Encoding must not allocate. For each message, decoding must only allocate the command, its payload, its key, the
+// vector and the message itself.
 func TestAllocations(t *testing.T) {
 	var m epaxos.Message = typicalPreAccept()
 	buf := make([]byte, 0, 1024)

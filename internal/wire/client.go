@@ -34,14 +34,14 @@ type ServerHello struct {
 type ClientRequest struct {
 	ID      uint64
 	Kind    RequestKind
-	Timeout uint64 // microseconds that the client will wait; 0 if unlimited
+	Timeout uint64 // microseconds that the client waits; 0 if unlimited
 	Session epaxos.SessionID
 	Number  uint64
 	Payload []byte
 
 	Consistency Consistency // with RequestRead and RequestSnapshotPart
 	// Token is set for SessionConsistency and for the first RequestWatch of a watch (see AppendReadToken). Everything that
-	// it covers has to be included in the result. For SnapshotConsistency, it is the ID of the snapshot (see
+	// it covers must be included in the result. For SnapshotConsistency, it is the ID of the snapshot (see
 	// AppendSnapshotID).
 	Token []byte
 }
@@ -58,13 +58,13 @@ const (
 	RequestSession                               // execute Payload, a SessionOp; Response.Result is a SessionResult
 	RequestRead                                  // execute Payload, which only reads, with the given Consistency
 	RequestWatch                                 // Payload is a WatchRequest, Response.Result a WatchResult; see Token
-	RequestExtendSnapshot                        // Payload is an Extension of a snapshot at this replica
+	RequestExtendSnapshot                        // Payload is a SnapshotExtension for this replica
 	RequestListSessions                          // Payload is a SessionsRequest, Response.Result a SessionsPage
 	RequestSlowLog                               // the slowest writes of the replica; Response.Result is JSON
 	RequestInFlight                              // the commands on the key in Payload; Response.Result is JSON
 )
 
-// Consistency determines which writes have to be included in a read.
+// Consistency determines which writes must be included in a read.
 type Consistency uint8
 
 const (
@@ -124,7 +124,7 @@ const (
 )
 
 // Outcome specifies whether a request has taken effect. For a request of a session, OutcomeNotApplied only refers to
-// this copy, except with CodeSettled, because the client might have sent other copies.
+// this copy, except with CodeSettled, because the client may have sent other copies.
 type Outcome uint8
 
 const (
@@ -308,8 +308,8 @@ func AppendClientRequest(dst []byte, r *ClientRequest) []byte {
 	return e.finish()
 }
 
-// DecodeClientRequest decodes the output of AppendClientRequest. This version might not support the kind. In this
-// case, the server should respond with CodeInvalid, and the connection stays open.
+// DecodeClientRequest decodes the output of AppendClientRequest. The kind may be unknown to this version. In this case,
+// the server responds with CodeInvalid, and the connection stays open.
 func DecodeClientRequest(body []byte) (ClientRequest, error) {
 	return decode("ClientRequest", body, (*decoder).clientRequest)
 }
@@ -351,7 +351,7 @@ func AppendClientResponse(dst []byte, r *ClientResponse) []byte {
 	return e.finish()
 }
 
-// DecodeClientResponse decodes the output of AppendClientResponse. This version might not support the code, but the
+// DecodeClientResponse decodes the output of AppendClientResponse. The code may be unknown to this version, but the
 // outcome is valid anyway.
 func DecodeClientResponse(body []byte) (ClientResponse, error) {
 	return decode("ClientResponse", body, (*decoder).clientResponse)
@@ -382,15 +382,15 @@ func (d *decoder) clientResponse() ClientResponse {
 	return r
 }
 
-// ReadToken contains what a client has seen: all instances up to Deps in Epoch, and all earlier epochs, in one history of
-// the cluster (rule Q4 in docs/protocol.md). The zero token is empty.
+// ReadToken contains what a client has seen: all instances up to Deps in Epoch, and all earlier epochs, in one history
+// of the cluster (rule Q4 in docs/protocol.md). The zero token is empty.
 type ReadToken struct {
 	History epaxos.History
 	Epoch   epaxos.Epoch
 	Deps    epaxos.Dependencies
 }
 
-// Merge extends the token, so that other is covered as well. The memory of other might be reused. If the histories
+// Merge extends the token, so that other is covered as well. It may retain the memory of other. If the histories
 // differ, the later one is used.
 func (t *ReadToken) Merge(other ReadToken) {
 	switch {

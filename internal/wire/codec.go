@@ -18,8 +18,8 @@ const (
 	PeerFrameMax   = 5 << 20 // body of a frame between replicas, in bytes
 	ClientFrameMax = 5 << 20 // body of a frame between a client and a replica, in bytes
 
-	// InitialPacketBytes is the size of the first packets of a connection. All networks have to support it (RFC 9000).
-	// After that, QUIC will try a larger size.
+	// InitialPacketBytes is the size of the first packets of a connection. All networks must support it (RFC 9000). After
+	// that, QUIC tries a larger size.
 	InitialPacketBytes = 1200
 
 	// FrameFlushBytes is the size from which a replica must not add another message to a frame.
@@ -58,9 +58,9 @@ const (
 // ErrTooLarge is wrapped by errors about commands that do not fit into a frame.
 var ErrTooLarge = errors.New("too large")
 
-// CheckCommand returns an error if a command is too large to be proposed. Otherwise, all decoders will accept the
-// command, and it fits into a frame together with the rest of its message. If it were larger, it could never be
-// committed, because all peers would reject it.
+// CheckCommand returns an error if a command is too large to be proposed. Otherwise, all decoders accept the command,
+// and it fits into a frame together with the rest of its message. If it were larger, it could never be committed,
+// because all peers would reject it.
 func CheckCommand(c *epaxos.Command) error {
 	switch {
 	case len(c.Requests) > RequestsMax:
@@ -101,7 +101,7 @@ var encoders = sync.Pool{New: func() any {
 	return e
 }}
 
-// newEncoder returns an encoder that appends to dst. done has to be called at the end.
+// newEncoder returns an encoder that appends to dst. The caller must call finish.
 func newEncoder(dst []byte) *encoder {
 	e := encoders.Get().(*encoder)
 	e.out.buf = dst
@@ -163,8 +163,8 @@ var ErrMalformed = errors.New("malformed")
 const skipDepthMax = 16
 
 // decoder reads msgpack values from a slice. After the first error, all methods return zero values. This allows us to
-// read all fields of a message and then check for an error once. Loops over an array will also end, because its
-// length is zero.
+// read all fields of a message and then check for an error once. Loops over an array also end, because its length is
+// zero.
 type decoder struct {
 	msgpack     *msgpack.Decoder
 	in          sliceReader
@@ -174,7 +174,7 @@ type decoder struct {
 	chunk epaxos.Dependencies // shared memory for vectors; we never reuse a part that we have returned
 }
 
-// sliceReader implements io.Reader and io.ByteScanner, to avoid that the msgpack library adds another buffer.
+// sliceReader implements io.Reader and io.ByteScanner, so that the msgpack library does not add another buffer.
 type sliceReader struct {
 	body   []byte
 	offset int
@@ -317,7 +317,7 @@ func (d *decoder) exactFields(field string, n int) {
 	}
 }
 
-// uint reads a number between least and most.
+// uint reads a number between minimum and limit.
 func (d *decoder) uint(field string, minimum, limit uint64) uint64 {
 	code, ok := d.peek(field)
 	if !ok {
@@ -378,8 +378,8 @@ func (d *decoder) bool(field string) bool {
 	return b
 }
 
-// bytesNoCopy reads a byte string or text with a length of up to most bytes. The result is nil or a part of the input, which
-// the caller has to copy.
+// bytesNoCopy reads a byte string or text with a length of up to limit bytes. The result is nil or a part of the input,
+// which the caller must copy.
 func (d *decoder) bytesNoCopy(field string, limit int) []byte {
 	code, ok := d.peek(field)
 	if !ok || d.nil(field) {
@@ -466,7 +466,7 @@ func (d *decoder) skipOne(depth int) {
 // These values are used in many messages: IDs, ballots and dependency vectors. IDs and ballots must have a fixed
 // number of fields, because a decoder would get the wrong ID if it ignored one of them.
 
-// These are the minimum encoded sizes. They are used to check the length of an array before it is allocated.
+// These are the minimum encoded sizes. Decoders check the length of an array against them before it is allocated.
 const (
 	instanceIDMinBytes = 4 // the array and three numbers
 	slotMinBytes       = 1
@@ -588,11 +588,11 @@ func (e *encoder) dependencies(deps epaxos.Dependencies) {
 	}
 }
 
-// vectorChunk is the number of slots to be allocated at once, because a frame contains many small vectors with
+// vectorChunk is the number of slots that are allocated at once, because a frame contains many small vectors with
 // similar lifetimes.
 const vectorChunk = 128
 
-// allocVector allocates a vector from the current chunk. The rest will be used for the next message.
+// allocVector allocates a vector from the current chunk. The rest serves the next message.
 func (d *decoder) allocVector(n int) epaxos.Dependencies {
 	if n == 0 {
 		return epaxos.Dependencies{} // nil would mean unknown

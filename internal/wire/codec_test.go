@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// Decoders should reject valid msgpack if it isn't a valid message. The error should contain the field.
+// Decoders must reject valid msgpack if it isn't a valid message. The error must contain the field.
 func TestInvalidMessagesAreRejected(t *testing.T) {
 	accept := func(ballot, value string) string {
 		return "\x95\x03\x93\x01\x03\x2a" + ballot + value + "\x93\x00\x00\x00"
@@ -74,7 +74,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 	}
 }
 
-// Decoders should reject invalid hellos of clients and replicas.
+// Decoders must reject invalid hellos of clients and replicas.
 func TestInvalidHellosAreRejected(t *testing.T) {
 	hello := helloCodec.samples[0].value
 	noReplica, noFormat, noRange := hello, hello, hello
@@ -98,8 +98,8 @@ func TestInvalidHellosAreRejected(t *testing.T) {
 	}
 }
 
-// Decoders should accept other encodings of the same values: numbers that are longer than necessary or signed, and
-// text instead of bytes.
+// Decoders must accept other encodings of the same values: numbers that are longer than necessary or signed, and text
+// instead of bytes.
 func TestNonCanonicalEncodingsAreAccepted(t *testing.T) {
 	got, err := DecodeClientRequest([]byte("\x97\x42\xcf\x00\x00\x00\x00\x00\x00\x00\x07\xd0\x01\xd1\x00\x05\xc0\xd3" +
 		"\x00\x00\x00\x00\x00\x00\x00\x09\xa2hi"))
@@ -116,7 +116,7 @@ func TestNonCanonicalEncodingsAreAccepted(t *testing.T) {
 	}
 }
 
-// If a small input contains many elements, at most 64 times its size should be required in memory.
+// If a small input contains many elements, it must need at most 64 times its size in memory.
 func TestDenseInputNeedsBoundedMemory(t *testing.T) {
 	const bytesMax = 128 << 10
 	dense := func(before, element string, size int) []byte {
@@ -140,7 +140,7 @@ func TestDenseInputNeedsBoundedMemory(t *testing.T) {
 	resultCodec.checkAccepted(t, dense("\x96\x01\xc2\xc0\x00\xc2", "\x96\x01\xc2\xc0\x00\xc2\x90", 900))
 }
 
-// It should be possible to use encoders and decoders in many goroutines at the same time, even if some of them fail.
+// It must be possible to use encoders and decoders in many goroutines at the same time, even if some of them fail.
 func TestCodecsAreSafeForConcurrentUse(t *testing.T) {
 	body := frameCodec.encode(nil, frameCodec.samples[1].value)
 	var all sync.WaitGroup
@@ -160,7 +160,7 @@ func TestCodecsAreSafeForConcurrentUse(t *testing.T) {
 	all.Wait()
 }
 
-// The largest commands that CheckCommand accepts should fit into the largest messages.
+// The largest commands that CheckCommand accepts must fit into the largest messages.
 func TestCheckCommand(t *testing.T) {
 	wide := &epaxos.Command{}
 	for range FootprintMax {

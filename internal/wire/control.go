@@ -18,15 +18,15 @@ const (
 	// ControlSnapshot makes each replica keep the state at this point in the execution order, so that clients can read
 	// it. The instance identifies the snapshot.
 	ControlSnapshot
-	// ControlRaiseFloor raises the floor of the versions of deleted keys. Like ControlCollectTombstones, only replicas should propose
+	// ControlRaiseFloor raises the version floor of tombstones. Like ControlCollectTombstones, only replicas may propose
 	// it.
 	ControlRaiseFloor
-	// ControlCollectTombstones deletes the versions of deleted keys in a range that are not above the floor.
+	// ControlCollectTombstones deletes the tombstones in a range that are not above the floor.
 	ControlCollectTombstones
 	// ControlUser changes the rights of a user, and returns all users.
 	ControlUser
-	// ControlExpire stores the remaining time of keys, and deletes those that have none left. Only replicas should
-	// propose it.
+	// ControlExpire stores the remaining time of keys, and deletes those that have none left. Only replicas may propose
+	// it.
 	ControlExpire
 )
 
@@ -48,8 +48,8 @@ type Control struct {
 // FloorMax is the maximum length of a floor.
 const FloorMax = 1 << 10
 
-// Footprint returns the footprint of the request. It interferes with all commands, to ensure that the request has the
-// same place in the execution order everywhere. There are two exceptions. ControlCollectTombstones just interferes with
+// Footprint returns the footprint of the request. It interferes with all commands, so that the request has the same
+// place in the execution order everywhere. There are two exceptions. ControlCollectTombstones just interferes with
 // other collections, because it has no visible effect. ControlExpire writes its keys.
 func (c *Control) Footprint() epaxos.Footprint {
 	space := epaxos.SpaceControl

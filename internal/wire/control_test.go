@@ -88,7 +88,7 @@ func FuzzDecodeMembers(f *testing.F)       { membersCodec.fuzz(f) }
 func FuzzDecodeControl(f *testing.F)       { controlCodec.fuzz(f) }
 func FuzzDecodeControlResult(f *testing.F) { controlResultCodec.fuzz(f) }
 
-// There should be a test case for each reason, because all replicas use this function to decide whether a membership
+// There must be a test case for each reason, because all replicas use this function to decide whether a membership
 // change is valid.
 func TestValidateNext(t *testing.T) {
 	for _, test := range []struct {

@@ -3,16 +3,16 @@
 //
 // We use msgpack, with hand-written code instead of reflection. A message is an array of fields in a fixed order, and
 // there are no maps. This package does not perform I/O. Since it is not aware of the members of the cluster, the
-// protocol core has to check that a vector has one slot for each voter, and that a ballot belongs to a voter.
+// protocol core must check that a vector has one slot for each voter, and that a ballot belongs to a voter.
 //
 // All functions are safe for concurrent use.
 //
 // # Untrusted input
 //
-// Decoders have to handle any input from peers, clients and disks, and must never panic. A length has to be compared
-// with the rest of the input before memory is allocated, and numbers have to be in range. The nesting of values is
-// limited, and additional data at the end is rejected. Results do not share memory with the input, except for those
-// of DecodeOp. All errors wrap ErrMalformed and contain the message, the field and the offset.
+// Decoders must handle any input from peers, clients and disks, and must never panic. A length must be compared with
+// the rest of the input before memory is allocated, and numbers must be in range. The nesting of values is limited, and
+// additional data at the end is rejected. Results do not share memory with the input, except for those of DecodeOp. All
+// errors wrap ErrMalformed and contain the message, the field and the offset.
 //
 // # Compatibility
 //

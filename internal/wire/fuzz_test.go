@@ -15,7 +15,8 @@ func FuzzEncode(f *testing.F) {
 		frameCodec.checkRoundTrip, groupCodec.checkRoundTrip, helloCodec.checkRoundTrip, clientHelloCodec.checkRoundTrip,
 		serverHelloCodec.checkRoundTrip, clientRequestCodec.checkRoundTrip, clientResponseCodec.checkRoundTrip,
 		opCodec.checkRoundTrip, resultCodec.checkRoundTrip,
-		tokenCodec.checkRoundTrip, watchRequestCodec.checkRoundTrip, watchResultCodec.checkRoundTrip, watchTokenCodec.checkRoundTrip,
+		tokenCodec.checkRoundTrip, watchRequestCodec.checkRoundTrip, watchResultCodec.checkRoundTrip,
+		watchTokenCodec.checkRoundTrip,
 		stagingProgressCodec.checkRoundTrip,
 	}
 	for _, c := range messageCodecs {
@@ -30,7 +31,7 @@ func FuzzEncode(f *testing.F) {
 	})
 }
 
-// ClientMessageType should return the type of the only decoder that might accept a message.
+// ClientMessageType must return the type of the only decoder that may accept a message.
 func FuzzClientMessageType(f *testing.F) {
 	f.Add(AppendClientHello(nil, &clientHelloCodec.samples[1].value))
 	f.Add(AppendServerHello(nil, &serverHelloCodec.samples[1].value))
@@ -50,7 +51,7 @@ func FuzzClientMessageType(f *testing.F) {
 		}
 		for kind, decode := range decoders {
 			if decode(body) == nil && (err != nil || got != kind) {
-				t.Errorf("violation of integrity: %x is of type %d, but its type is told as %d, %v", body, kind, got, err)
+				t.Errorf("violation of integrity: %x is of type %d, but its type is reported as %d, %v", body, kind, got, err)
 			}
 		}
 	})

@@ -78,7 +78,7 @@ func drawString(t *rapid.T) string {
 	return string(rapid.SliceOfN(rapid.Byte(), 0, 40).Draw(t, "key"))
 }
 
-// drawList draws a list with up to most elements. An empty list is nil.
+// drawList draws a list with up to limit elements. An empty list is nil.
 func drawList[T any](t *rapid.T, limit int, element func(*rapid.T) T) []T {
 	var list []T
 	for range rapid.IntRange(0, limit).Draw(t, "elements") {
@@ -111,7 +111,7 @@ func drawCommand(t *rapid.T) *epaxos.Command {
 	}
 }
 
-// drawValue draws a value with a kind of up to most.
+// drawValue draws a value with a kind of up to limit.
 func drawValue(t *rapid.T, limit epaxos.ValueKind) epaxos.Value {
 	v := epaxos.Value{Kind: epaxos.ValueKind(rapid.IntRange(1, int(limit)).Draw(t, "kind"))}
 	if v.Kind == epaxos.Full {

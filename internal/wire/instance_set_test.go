@@ -97,7 +97,9 @@ func TestInstanceSetMatchesReference(t *testing.T) {
 		if !a.Covers(&a) {
 			t.Fatalf("%+v does not cover itself", a)
 		}
-		id := epaxos.InstanceID{Epoch: a.Epoch, Replica: 2, Slot: epaxos.Slot(rapid.IntRange(1, referenceSlots).Draw(t, "slot"))}
+		id := epaxos.InstanceID{
+			Epoch: a.Epoch, Replica: 2, Slot: epaxos.Slot(rapid.IntRange(1, referenceSlots).Draw(t, "slot")),
+		}
 		member := a.Clone()
 		if isNew := member.Add(id.Replica, id.Slot); isNew == a.Has(id) {
 			t.Fatalf("%v is new to %+v: %v", id, a, isNew)

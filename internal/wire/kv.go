@@ -28,7 +28,7 @@ const (
 	OpLast = OpExpire // the newest kind; tests use all kinds up to this one
 )
 
-// RangeOptions determines what OpRange should return. At most one bit can be set.
+// RangeOptions determines what OpRange returns. At most one bit can be set.
 type RangeOptions uint8
 
 const (
@@ -144,7 +144,7 @@ const (
 	statusLast = OpLeaseGone
 )
 
-// These are the limits for the effects of a single request, because the request itself might be very short.
+// These are the limits for the effects of a single request, because the request itself may be very short.
 const (
 	ScanMax      = 16 << 10  // keys in ranges that a request may read
 	ScanWriteMax = 4 << 10   // the same for requests that write, because all replicas execute them
@@ -155,7 +155,7 @@ const (
 // Result is the result of an Op.
 //
 // Each change increments the version of a key, including deletes. If a deleted key is created again, its version is
-// higher than before, which ensures that no version is used twice. The version of a missing key is 0.
+// higher than before, so no version is used twice. The version of a missing key is 0.
 type Result struct {
 	Status OpStatus
 	// Found reports whether the key exists after the operation. For delete, swap and take, it reports whether the key
@@ -196,7 +196,7 @@ const (
 // AppendOp appends an operation: an array with its kind and the fields of that kind. For OpCompareAndSet, the key of
 // the comparison is always Op.Key.
 //
-// The operation is not validated here. Invalid ones, such as nested transactions, will be rejected on all replicas by
+// The operation is not validated here. Invalid ones, such as nested transactions, are rejected on all replicas by
 // DecodeOp.
 func AppendOp(dst []byte, op *Op) []byte {
 	e := newEncoder(dst)
@@ -251,7 +251,8 @@ func (e *encoder) op(op *Op) {
 	}
 }
 
-// optionalFields returns the number of optional fields: the lease, the expiry and NoValue, up to the last one that is set.
+// optionalFields returns the number of optional fields: the lease, the expiry and NoValue, up to the last one that is
+// set.
 func (op *Op) optionalFields() int {
 	switch {
 	case op.NoValue:
@@ -543,7 +544,8 @@ func (d *decoder) pairs() []Pair {
 	for i := 0; i < n && d.ok(); i++ {
 		extra := d.minFields("pair", pairFields)
 		pairs = append(pairs, Pair{
-			Key: d.bytesNoCopy("pair key", KeyMax), Value: d.bytesNoCopy("pair value", ValueMax), Version: d.uint64("pair version"),
+			Key: d.bytesNoCopy("pair key", KeyMax), Value: d.bytesNoCopy("pair value", ValueMax),
+			Version: d.uint64("pair version"),
 		})
 		d.skip(extra)
 	}
@@ -559,7 +561,7 @@ const (
 	timerMinBytes = 5 // the array, a key and three numbers
 )
 
-// Expiry specifies when a key should be deleted. The zero value means never.
+// Expiry specifies when a key is deleted. The zero value means never.
 type Expiry struct {
 	TTL uint64 // in milliseconds
 	// At is the end of the TTL by the clock of the client, in Unix milliseconds. Replicas only return it to readers.

@@ -142,7 +142,7 @@ func drawCompare(t *rapid.T, key []byte) Compare {
 func TestOp(t *testing.T)       { opCodec.test(t) }
 func FuzzDecodeOp(f *testing.F) { opCodec.fuzz(f) }
 
-// DecodeOp should reject operations that are invalid, even though AppendOp can encode them.
+// DecodeOp must reject operations that are invalid, even though AppendOp can encode them.
 func TestOpRefused(t *testing.T) {
 	get := Op{Kind: OpGet, Key: []byte("x")}
 	compare := Compare{Key: []byte("x"), Target: CompareVersion, Relation: Equal}
@@ -185,14 +185,16 @@ func TestOpRefused(t *testing.T) {
 	}
 }
 
-// DecodeOp should accept operations that are exactly at the limits.
+// DecodeOp must accept operations that are exactly at the limits.
 func TestOpLimits(t *testing.T) {
 	key, value := bytes.Repeat([]byte("k"), KeyMax), bytes.Repeat([]byte("v"), ValueMax)
 	put := Op{Kind: OpPut, Key: key, Value: value}
 	if got, err := DecodeOp(AppendOp(nil, &put)); err != nil || len(got.Key) != KeyMax || len(got.Value) != ValueMax {
 		t.Errorf("the largest put: %d bytes of key, %d of value, %v", len(got.Key), len(got.Value), err)
 	}
-	txn := Op{Kind: OpTxn, Then: repeat(Op{Kind: OpGet, Key: key}, OpsMax), Else: repeat(Op{Kind: OpGet, Key: key}, OpsMax)}
+	txn := Op{
+		Kind: OpTxn, Then: repeat(Op{Kind: OpGet, Key: key}, OpsMax), Else: repeat(Op{Kind: OpGet, Key: key}, OpsMax),
+	}
 	if got, err := DecodeOp(AppendOp(nil, &txn)); err != nil || len(got.Then) != OpsMax || len(got.Else) != OpsMax {
 		t.Errorf("the largest transaction: %d and %d operations, %v", len(got.Then), len(got.Else), err)
 	}
@@ -278,7 +280,9 @@ var timerCodec = codec[Timer]{
 }
 
 func drawTimer(t *rapid.T) Timer {
-	return Timer{string(drawBytes(t)), drawNumber(t, 0, math.MaxUint64), drawNumber(t, 1, TTLMax), drawNumber(t, 0, TTLMax)}
+	return Timer{
+		string(drawBytes(t)), drawNumber(t, 0, math.MaxUint64), drawNumber(t, 1, TTLMax), drawNumber(t, 0, TTLMax),
+	}
 }
 
 func TestTimer(t *testing.T)       { timerCodec.test(t) }

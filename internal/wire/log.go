@@ -13,9 +13,9 @@ type Group struct {
 	ComponentRest []epaxos.InstanceID // not executed yet, but in one component with an instance that is (rule X10)
 	PeerPositions []PeerPosition      // the newest log positions of peers, if they have changed
 
-	// These are set if older groups were deleted with this one. In this case, the group has to contain all executed
-	// marks above Prefix and the positions of all peers. Records up to Truncated are no longer needed, and all instances
-	// up to Prefix have been executed.
+	// These are set if older groups were deleted with this one. In this case, the group must contain all executed marks
+	// above Prefix and the positions of all peers. Records up to Truncated are no longer needed, and all instances up to
+	// Prefix have been executed.
 	Truncated, Prefix epaxos.Dependencies
 	Epoch             epaxos.Epoch // of Truncated and Prefix
 
@@ -45,8 +45,9 @@ const (
 	peerPositionMinBytes = 1 + peerPositionFields
 )
 
-// AppendGroup appends the log group of a turn: [[record...], [instance...], [heard...], truncated or nil, prefix or
-// nil, epoch, origin or nil, [instance of the rest...]]. An origin is [replica, incarnation, group, on probation].
+// AppendGroup appends the log group of a turn: [[record...], [instance...], [peer position...], truncated or nil,
+// prefix or nil, epoch, origin or nil, [instance of the rest...]]. An origin is [replica, incarnation, group, on
+// probation].
 func AppendGroup(dst []byte, g *Group) []byte {
 	e := newEncoder(dst)
 	e.array(groupFields)
@@ -219,7 +220,8 @@ func (e *encoder) command(c *epaxos.Command) {
 	}
 }
 
-// singleKeyCommand contains a command with one request and one key in a single allocation, since this is the usual case.
+// singleKeyCommand contains a command with one request and one key in a single allocation, since this is the usual
+// case.
 type singleKeyCommand struct {
 	command   epaxos.Command
 	requests  [1]epaxos.Request
@@ -338,7 +340,7 @@ func (e *encoder) value(v epaxos.Value) {
 	}
 }
 
-// value decodes a value. Kinds above most are rejected, because only NoOp and Full are allowed in some messages.
+// value decodes a value. Kinds above limit are rejected, because only NoOp and Full are allowed in some messages.
 func (d *decoder) value(field string, limit epaxos.ValueKind) epaxos.Value {
 	fields := d.array(field, 1, 2)
 	v := epaxos.Value{Kind: epaxos.ValueKind(d.uint(field, uint64(epaxos.NoOp), uint64(limit)))}

@@ -36,7 +36,9 @@ var groupCodec = codec[Group]{
 			Executed:  []epaxos.InstanceID{id(3, 44)},
 			Truncated: epaxos.Dependencies{290, 0, 40}, Prefix: epaxos.Dependencies{300, 9, 42}, Epoch: 2,
 		}},
-		{"a part of a component", Group{Executed: []epaxos.InstanceID{id(1, 7)}, ComponentRest: []epaxos.InstanceID{id(2, 7)}}},
+		{"a part of a component", Group{
+			Executed: []epaxos.InstanceID{id(1, 7)}, ComponentRest: []epaxos.InstanceID{id(2, 7)},
+		}},
 		{"a state taken over", Group{
 			PeerPositions: []PeerPosition{{Replica: 1, Incarnation: 5, Position: Position{Group: 17}}}, Epoch: 2,
 			Origin: &Origin{Replica: 1, Incarnation: 5, Group: 16, Probation: true},
@@ -78,7 +80,7 @@ func drawRecord(t *rapid.T) epaxos.Record {
 func TestGroup(t *testing.T)       { groupCodec.test(t) }
 func FuzzDecodeGroup(f *testing.F) { groupCodec.fuzz(f) }
 
-// The bytes of a group should be the same, regardless of whether its records have already been encoded.
+// The bytes of a group must be the same, regardless of whether its records have already been encoded.
 func TestGroupRecords(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := groupCodec.generate(t)

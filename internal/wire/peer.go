@@ -132,8 +132,8 @@ func (d *decoder) checkFormatRange(minimum, limit uint32) {
 	}
 }
 
-// AppendFrameHeader appends the header of a frame between replicas. Messages should follow it, see AppendMessage. The
-// frame must not exceed PeerFrameMax bytes.
+// AppendFrameHeader appends the header of a frame between replicas. Messages follow it, see AppendMessage. The frame
+// must not exceed PeerFrameMax bytes.
 func AppendFrameHeader(dst []byte, h FrameHeader) []byte {
 	e := newEncoder(dst)
 	e.array(positionFields)
@@ -225,8 +225,8 @@ func (f *FrameReader) Next() ([]byte, error) {
 	return f.buf, nil
 }
 
-// fill reads length bytes. The buffer only grows while data arrives, to ensure that a sender cannot make us allocate
-// a lot of memory just by sending a length.
+// fill reads length bytes. The buffer only grows while data arrives, so that a sender cannot make us allocate a lot of
+// memory just by sending a length.
 func (f *FrameReader) fill(length int) error {
 	f.buf = f.buf[:0]
 	for len(f.buf) < length {

@@ -127,7 +127,7 @@ func framed(bodies ...[]byte) []byte {
 	return stream
 }
 
-// FrameReader should work if a stream arrives at once or byte by byte, and if the last read also returns io.EOF.
+// FrameReader must work if a stream arrives at once or byte by byte, and if the last read also returns io.EOF.
 func TestFrameReader(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := rapid.SliceOfN(rapid.SliceOfN(rapid.Byte(), 0, 100), 0, 10).Draw(t, "bodies")
@@ -192,7 +192,7 @@ func TestFrameReaderErrors(t *testing.T) {
 	}
 }
 
-// If a frame claims to have the maximum length but contains little data, it should not require much memory.
+// If a frame claims to have the maximum length but contains little data, it must not require much memory.
 func TestFrameReaderDoesNotTrustLength(t *testing.T) {
 	for _, sent := range []int{0, 1, 100_000} {
 		stream := append(AppendFrameLength(nil, 1<<30), make([]byte, sent)...)
@@ -209,8 +209,8 @@ func TestFrameReaderDoesNotTrustLength(t *testing.T) {
 	}
 }
 
-// FrameReader should return the frames that are contained in a stream, and should not need much more memory than the
-// size of the stream.
+// FrameReader must return the frames that are contained in a stream, and must not need much more memory than the size
+// of the stream.
 func FuzzFrameReader(f *testing.F) {
 	f.Add(framed([]byte("one"), nil, []byte("three")))
 	f.Add([]byte("\xff\xff\xff\xff"))
@@ -292,7 +292,7 @@ var messageCodecs = []*codec[epaxos.Message]{
 	&checksumCodec,
 }
 
-// There should be an encoding and a test for each type of a protocol message.
+// There must be an encoding and a test for each type of a protocol message.
 func TestMessageTypes(t *testing.T) {
 	seen := map[MessageType]string{}
 	for _, c := range messageCodecs {

@@ -213,7 +213,7 @@ type SessionRecord struct {
 	Result   []byte
 }
 
-// PayloadChecksum returns a checksum that is used to distinguish requests with the same number.
+// PayloadChecksum returns a checksum that distinguishes requests with the same number.
 func PayloadChecksum(payload []byte) uint32 { return crc32.Checksum(payload, castagnoli) }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

@@ -45,7 +45,9 @@ var sessionCodec = codec[Session]{
 	name: "session", fixed: true, generate: drawSavedSession,
 	samples: []sample[Session]{
 		{"some", Session{Floor: 70, Version: 3, TTL: 30000}},
-		{"lease", Session{Floor: 1, Version: 3, TTL: 30000, Holder: "workers 10.0.0.7", User: "shop", Lease: true, Keys: 2, KeyBytes: 300}},
+		{"lease", Session{
+			Floor: 1, Version: 3, TTL: 30000, Holder: "workers 10.0.0.7", User: "shop", Lease: true, Keys: 2, KeyBytes: 300,
+		}},
 		{"generation", Session{Floor: 1, User: "shop", Generation: 2}},
 	},
 	optional: func(s Session) bool { return s.Generation == 0 },

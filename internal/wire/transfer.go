@@ -87,7 +87,8 @@ func (d *decoder) checksum() epaxos.Message {
 	return epaxos.Checksum{Snapshot: d.instance("snapshot"), Sum: d.uint("sum", 0, math.MaxUint64)}
 }
 
-// StagingProgress describes a state that is being staged. It contains the origin of the state, and how much of it is complete.
+// StagingProgress describes a state that is being staged. It contains the origin of the state, and how much of it is
+// complete.
 type StagingProgress struct {
 	Origin     Origin
 	Epoch      epaxos.Epoch // of the state
@@ -99,7 +100,7 @@ type StagingProgress struct {
 
 const stagingProgressFields = 6
 
-// AppendStagingProgress appends [origin, epoch, boundary, after, sum, whole].
+// AppendStagingProgress appends [origin, epoch, epoch start, after, checksum, complete].
 func AppendStagingProgress(dst []byte, n *StagingProgress) []byte {
 	e := newEncoder(dst)
 	e.array(stagingProgressFields)
@@ -125,7 +126,7 @@ func DecodeStagingProgress(body []byte) (StagingProgress, error) {
 	})
 }
 
-// SnapshotExtension determines how long a replica should keep a snapshot.
+// SnapshotExtension determines how long a replica keeps a snapshot.
 type SnapshotExtension struct {
 	Snapshot SnapshotID
 	TTL      uint64 // keep it for at least this many milliseconds from now; 0 drops it at once

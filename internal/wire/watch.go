@@ -50,8 +50,8 @@ type WatchEvent struct {
 	Delta    int64
 }
 
-// WatchToken contains the changes of a range of keys that a client has received: those of the instances in Told. It
-// can be used with any replica.
+// WatchToken contains the changes of a range of keys that a client has received: those of the instances in Delivered.
+// It can be used with any replica.
 type WatchToken struct {
 	History   epaxos.History // history of the cluster
 	RangeHash uint64         // the range, see RangeHash; the token is only valid for this range
@@ -59,7 +59,7 @@ type WatchToken struct {
 	// Partial is set if the client has received only some of the changes of an instance.
 	Partial *PartialInstance
 	// Cursor is set while the client is still receiving the current values. It is the first key whose value is missing.
-	// Told only applies to the keys before it.
+	// Delivered only applies to the keys before it.
 	Cursor []byte
 }
 
@@ -94,7 +94,7 @@ func (t *WatchToken) Advance(e *WatchEvent, following []WatchEvent, after *Watch
 	t.Partial = nil
 }
 
-// RangeHash returns a checksum of a range, to ensure that a token isn't used for a different range by mistake.
+// RangeHash returns a hash of a range, so that a token isn't used for a different range by mistake.
 func RangeHash(from, end []byte) uint64 {
 	e := newEncoder(nil)
 	e.array(2)
@@ -197,7 +197,7 @@ func (d *decoder) watchEvent() WatchEvent {
 	return event
 }
 
-// AppendWatchToken appends [history, span, epoch, columns, part or nil, cursor or nil]; see InstanceSet for the
+// AppendWatchToken appends [history, range hash, epoch, columns, part or nil, cursor or nil]; see InstanceSet for the
 // columns.
 func AppendWatchToken(dst []byte, t *WatchToken) []byte {
 	e := newEncoder(dst)
@@ -218,8 +218,8 @@ func AppendWatchToken(dst []byte, t *WatchToken) []byte {
 	return e.finish()
 }
 
-// DecodeWatchToken decodes the output of AppendWatchToken. Tokens might be kept for a long time by clients. Unknown
-// fields have to be rejected, because they might change the meaning of a token.
+// DecodeWatchToken decodes the output of AppendWatchToken. Clients may keep tokens for a long time. Unknown fields must
+// be rejected, because they could change the meaning of a token.
 func DecodeWatchToken(body []byte) (WatchToken, error) {
 	return decode("WatchToken", body, func(d *decoder) WatchToken {
 		d.exactFields("array", 6)

@@ -49,8 +49,14 @@ var watchResultCodec = codec[WatchResult]{
 		{"resync", WatchResult{Token: []byte{1}, Resync: true, More: true}},
 		{"each kind", WatchResult{
 			Events: []WatchEvent{
-				{Kind: WatchPut, Instance: epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: 3}, Key: []byte("k"), Value: []byte("v"), Version: 7},
-				{Kind: WatchDelete, Instance: epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: 3}, Index: 1, Key: []byte("k"), Version: 8},
+				{
+					Kind: WatchPut, Instance: epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: 3}, Key: []byte("k"), Value: []byte("v"),
+					Version: 7,
+				},
+				{
+					Kind: WatchDelete, Instance: epaxos.InstanceID{Epoch: 1, Replica: 2, Slot: 3}, Index: 1, Key: []byte("k"),
+					Version: 8,
+				},
 				{Kind: WatchAdd, Instance: epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 300}, Key: []byte("n"), Delta: -5},
 				{Kind: WatchState, Key: []byte("s"), Value: []byte{}, Version: 1},
 			},
@@ -81,16 +87,21 @@ var watchTokenCodec = codec[WatchToken]{
 		{"some", WatchToken{
 			History: 0x694427c1a1b2c3d4, RangeHash: 0xfedcba9876543210,
 			Delivered: InstanceSet{Epoch: 3, Columns: []InstanceColumn{
-				{Replica: 1, Prefix: 300, Above: []InstanceRun{{302, 302}, {400, 70000}}}, {Replica: 5, Above: []InstanceRun{{2, 9}}},
+				{Replica: 1, Prefix: 300, Above: []InstanceRun{{302, 302}, {400, 70000}}},
+				{Replica: 5, Above: []InstanceRun{{2, 9}}},
 				{Replica: 6, Prefix: 12},
 			}},
 			Partial: &PartialInstance{Replica: 5, Slot: 11, Index: 17},
 		}},
-		{"in the state", WatchToken{Delivered: InstanceSet{Epoch: 1, Columns: []InstanceColumn{{Replica: 1, Prefix: 2}}}, Cursor: []byte("k")}},
+		{"in the state", WatchToken{
+			Delivered: InstanceSet{Epoch: 1, Columns: []InstanceColumn{{Replica: 1, Prefix: 2}}}, Cursor: []byte("k"),
+		}},
 		{"before the first key", WatchToken{Cursor: []byte{}}},
 	},
 	generate: func(t *rapid.T) WatchToken {
-		token := WatchToken{History: drawHistory(t), RangeHash: drawNumber(t, 0, math.MaxUint64), Delivered: drawSet(t), Cursor: drawBytes(t)}
+		token := WatchToken{
+			History: drawHistory(t), RangeHash: drawNumber(t, 0, math.MaxUint64), Delivered: drawSet(t), Cursor: drawBytes(t),
+		}
 		if rapid.Bool().Draw(t, "part") {
 			token.Partial = &PartialInstance{
 				Replica: epaxos.ReplicaID(drawNumber(t, 1, math.MaxUint32)), Slot: epaxos.Slot(drawNumber(t, 1, slotMax)),
@@ -111,7 +122,8 @@ func FuzzDecodeWatchToken(f *testing.F)   { watchTokenCodec.fuzz(f) }
 
 func TestRangeHash(t *testing.T) {
 	seen := map[uint64]string{}
-	for _, span := range [][2]string{{"", ""}, {"a", ""}, {"", "a"}, {"a", "b"}, {"ab", ""}, {"a", "\x00b"}, {"a\x00", "b"}} {
+	for _, span := range [][2]string{{"", ""}, {"a", ""}, {"", "a"}, {"a", "b"}, {"ab", ""}, {"a", "\x00b"},
+		{"a\x00", "b"}} {
 		sum := RangeHash([]byte(span[0]), []byte(span[1]))
 		if other, twice := seen[sum]; twice {
 			t.Errorf("%q has the sum of %s", span, other)

@@ -18,7 +18,7 @@ import (
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
-// codec describes an encoding. The same tests should be used for all encodings.
+// codec describes an encoding. All encodings run the same tests.
 type codec[T any] struct {
 	name     string // of the golden file
 	samples  []sample[T]
@@ -45,8 +45,8 @@ func (c *codec[T]) test(t *testing.T) {
 	t.Run("nesting", c.testDeepNesting)
 }
 
-// testGolden compares the encoded samples with testdata, because other versions and existing disks use the same bytes. To
-// rewrite the file, set UPDATE_GOLDEN=1. If a line changes, the format has changed.
+// testGolden compares the encoded samples with testdata, because other versions and existing disks use the same bytes.
+// To rewrite the file, set UPDATE_GOLDEN=1. If a line changes, the format has changed.
 func (c *codec[T]) testGolden(t *testing.T) {
 	var text strings.Builder
 	for _, s := range c.samples {
@@ -135,7 +135,7 @@ func (c *codec[T]) testTruncatedInput(t *testing.T) {
 	}
 }
 
-// unknownFieldSamples contains fields of different types that a later version might append.
+// unknownFieldSamples contains fields of different types that a later version may append.
 var unknownFieldSamples = [][]byte{
 	{0xc0}, {0xc2}, {0x07}, {0xff},
 	{0xcc, 1}, {0xcd, 1, 2}, {0xce, 1, 2, 3, 4}, {0xcf, 1, 2, 3, 4, 5, 6, 7, 8},
@@ -195,8 +195,8 @@ func (c *codec[T]) testCorruptedBytes(t *testing.T) {
 	}
 }
 
-// checkReencoding checks that the decoder returns an ErrMalformed, or a value that doesn't change when it is encoded and
-// decoded.
+// checkReencoding checks that the decoder returns an ErrMalformed, or a value that doesn't change when it is encoded
+// and decoded.
 func (c *codec[T]) checkReencoding(t *testing.T, body []byte) {
 	t.Helper()
 	got, err := c.decode(body)
@@ -230,8 +230,8 @@ func (c *codec[T]) testNoSharedMemory(t *testing.T) {
 	}
 }
 
-// testOversizedLengths inserts headers with a length that is much too large at each position of each sample. Within a byte string
-// they are valid data, so we can only check the memory there.
+// testOversizedLengths inserts headers with a length that is much too large at each position of each sample. Within a
+// byte string they are valid data, so we can only check the memory there.
 func (c *codec[T]) testOversizedLengths(t *testing.T) {
 	hostile := [][]byte{
 		{0xdd, 0x01, 0x31, 0x2d, 0x00}, // array of 20 million
@@ -281,8 +281,8 @@ func (c *codec[T]) checkAccepted(t *testing.T, body []byte) {
 	}
 }
 
-// checkAllocation checks that inputs don't require too much memory, even if they are invalid. Several inputs are measured
-// together, because all goroutines have to be stopped for each measurement.
+// checkAllocation checks that inputs don't require too much memory, even if they are invalid. Several inputs are
+// measured together, because all goroutines must be stopped for each measurement.
 func (c *codec[T]) checkAllocation(t *testing.T, inputs ...[]byte) {
 	t.Helper()
 	size := 0
