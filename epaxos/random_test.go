@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 var (
-	runs = flag.Int("runs", 0, "random schedules of each shape; 0 is 400, and a quarter of that from 7 replicas on")
+	runs = flag.Int("runs", 0, "random schedules for each cluster size; 0 is a default that depends on LONG")
 	seed = flag.Uint64("seed", 1, "first seed of the random schedules")
 )
 
@@ -44,7 +45,7 @@ func TestRandomSchedules(t *testing.T) {
 			var slowest time.Duration
 			count := *runs
 			if count == 0 {
-				count = 400
+				count = longtest.Scale(80, 400)
 				if s.n >= 7 {
 					count /= 4 // they take long and seldom find more
 				}

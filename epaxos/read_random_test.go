@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // readChecker sends reads during a run of any kind and checks the results (rules Q1 and Q2).
@@ -122,7 +123,7 @@ func TestRandomReads(t *testing.T) {
 			t.Parallel()
 			count := *runs
 			if count == 0 {
-				count = 100
+				count = longtest.Scale(25, 100)
 			}
 			served, waiting := 0, 0
 			kind := func(c *cluster) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // This file adds watermarks to random runs: replicas report what has been executed, delete it from memory and disk,
@@ -215,7 +216,7 @@ func TestRandomTruncation(t *testing.T) {
 			t.Parallel()
 			count := *runs
 			if count == 0 {
-				count = 100
+				count = longtest.Scale(25, 100)
 			}
 			var total epaxos.Stats
 			for i := range count {

@@ -2,6 +2,7 @@ package watch
 
 import (
 	"bytes"
+	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -15,6 +16,7 @@ import (
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // In this test, several replicas execute the same instances: interfering ones in the same order, and the rest in any
@@ -697,13 +699,7 @@ func runModel(t *testing.T, seed uint64) modelStats {
 }
 
 func TestEveryChangeIsDeliveredOnce(t *testing.T) {
-	runs := uint64(300)
-	switch {
-	case *runsFlag > 0:
-		runs = *runsFlag
-	case testing.Short():
-		runs = 100
-	}
+	runs := cmp.Or(*runsFlag, longtest.Pick[uint64](60, 300))
 	var all modelStats
 	for seed := *seedFlag; seed < *seedFlag+runs; seed++ {
 		s := runModel(t, seed)

@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/verification/hostile"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // codec describes an encoding. All encodings run the same tests.
@@ -184,10 +185,12 @@ func (c *codec[T]) testCorruptedBytes(t *testing.T) {
 	for code := byte(0xc0); code <= 0xdf; code++ {
 		replacements = append(replacements, code)
 	}
+	stride := longtest.Scale(4, 1) // a short run tries a different quarter of them at each position
 	for _, s := range c.samples {
 		body := c.encode(nil, s.value)
 		for i, was := range body {
-			for _, body[i] = range replacements {
+			for k := i % stride; k < len(replacements); k += stride {
+				body[i] = replacements[k]
 				c.checkReencoding(t, body)
 			}
 			body[i] = was
