@@ -26,109 +26,109 @@ type slotList struct {
 }
 
 // insert adds an instance. Slots can be added in any order and more than once.
-func (h *keyInstances) insert(column int, slot epaxos.Slot, mode epaxos.Mode) {
-	if h.first.last == 0 {
-		h.first = slotList{last: slot, column: uint8(column), mode: mode}
+func (k *keyInstances) insert(column int, slot epaxos.Slot, mode epaxos.Mode) {
+	if k.first.last == 0 {
+		k.first = slotList{last: slot, column: uint8(column), mode: mode}
 		return
 	}
-	if h.first.matches(column, mode) {
-		h.first.insert(slot)
+	if k.first.matches(column, mode) {
+		k.first.insert(slot)
 		return
 	}
-	for i := range h.more {
-		if h.more[i].matches(column, mode) {
-			h.more[i].insert(slot)
+	for i := range k.more {
+		if k.more[i].matches(column, mode) {
+			k.more[i].insert(slot)
 			return
 		}
 	}
-	h.more = append(h.more, slotList{last: slot, column: uint8(column), mode: mode})
+	k.more = append(k.more, slotList{last: slot, column: uint8(column), mode: mode})
 }
 
 // raise raises into to the highest instances that do not commute with mode.
-func (h *keyInstances) raise(mode epaxos.Mode, into epaxos.Dependencies) {
-	h.first.raise(mode, into)
-	for i := range h.more {
-		h.more[i].raise(mode, into)
+func (k *keyInstances) raise(mode epaxos.Mode, into epaxos.Dependencies) {
+	k.first.raise(mode, into)
+	for i := range k.more {
+		k.more[i].raise(mode, into)
 	}
 }
 
 // above appends the instances above floor that do not commute with mode.
-func (h *keyInstances) above(mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.Position) []epaxos.Position {
-	found = h.first.above(mode, floor, found)
-	for i := range h.more {
-		found = h.more[i].above(mode, floor, found)
+func (k *keyInstances) above(mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.Position) []epaxos.Position {
+	found = k.first.above(mode, floor, found)
+	for i := range k.more {
+		found = k.more[i].above(mode, floor, found)
 	}
 	return found
 }
 
 // truncate removes the instances up to floor and reports whether none are left.
-func (h *keyInstances) truncate(floor epaxos.Dependencies) (empty bool) {
-	kept := h.more[:0]
-	for i := range h.more {
-		if h.more[i].truncate(floor) {
-			kept = append(kept, h.more[i])
+func (k *keyInstances) truncate(floor epaxos.Dependencies) (empty bool) {
+	kept := k.more[:0]
+	for i := range k.more {
+		if k.more[i].truncate(floor) {
+			kept = append(kept, k.more[i])
 		}
 	}
-	clear(h.more[len(kept):])
-	h.more = kept
-	if h.first.last == 0 || h.first.truncate(floor) {
-		return h.first.last == 0
+	clear(k.more[len(kept):])
+	k.more = kept
+	if k.first.last == 0 || k.first.truncate(floor) {
+		return k.first.last == 0
 	}
 	if len(kept) == 0 {
-		*h = keyInstances{}
+		*k = keyInstances{}
 		return true
 	}
-	h.first = kept[len(kept)-1]
+	k.first = kept[len(kept)-1]
 	kept[len(kept)-1] = slotList{}
-	h.more = kept[:len(kept)-1]
+	k.more = kept[:len(kept)-1]
 	return false
 }
 
-func (t *slotList) matches(column int, mode epaxos.Mode) bool {
-	return int(t.column) == column && t.mode == mode
+func (l *slotList) matches(column int, mode epaxos.Mode) bool {
+	return int(l.column) == column && l.mode == mode
 }
 
-func (t *slotList) insert(slot epaxos.Slot) {
-	if slot > t.last {
-		t.older = append(t.older, t.last)
-		t.last = slot
+func (l *slotList) insert(slot epaxos.Slot) {
+	if slot > l.last {
+		l.older = append(l.older, l.last)
+		l.last = slot
 		return
 	}
-	if slot == t.last {
+	if slot == l.last {
 		return
 	}
-	if at, known := slices.BinarySearch(t.older, slot); !known {
-		t.older = slices.Insert(t.older, at, slot)
+	if at, known := slices.BinarySearch(l.older, slot); !known {
+		l.older = slices.Insert(l.older, at, slot)
 	}
 }
 
-func (t *slotList) raise(mode epaxos.Mode, into epaxos.Dependencies) {
-	if t.last > 0 && t.last > into[t.column] && !t.mode.CommutesWith(mode) {
-		into[t.column] = t.last
+func (l *slotList) raise(mode epaxos.Mode, into epaxos.Dependencies) {
+	if l.last > 0 && l.last > into[l.column] && !l.mode.CommutesWith(mode) {
+		into[l.column] = l.last
 	}
 }
 
-func (t *slotList) above(mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.Position) []epaxos.Position {
-	column := int(t.column)
-	if t.last <= slotAt(floor, column) || t.mode.CommutesWith(mode) {
+func (l *slotList) above(mode epaxos.Mode, floor epaxos.Dependencies, found []epaxos.Position) []epaxos.Position {
+	column := int(l.column)
+	if l.last <= slotAt(floor, column) || l.mode.CommutesWith(mode) {
 		return found
 	}
-	from, _ := slices.BinarySearch(t.older, slotAt(floor, column)+1)
-	for _, slot := range t.older[from:] {
+	from, _ := slices.BinarySearch(l.older, slotAt(floor, column)+1)
+	for _, slot := range l.older[from:] {
 		found = append(found, epaxos.Position{Column: column, Slot: slot})
 	}
-	return append(found, epaxos.Position{Column: column, Slot: t.last})
+	return append(found, epaxos.Position{Column: column, Slot: l.last})
 }
 
 // truncate removes the slots up to floor and reports whether any slot is left.
-func (t *slotList) truncate(floor epaxos.Dependencies) bool {
-	covered := slotAt(floor, int(t.column))
-	if t.last <= covered {
+func (l *slotList) truncate(floor epaxos.Dependencies) bool {
+	covered := slotAt(floor, int(l.column))
+	if l.last <= covered {
 		return false
 	}
-	if len(t.older) > 0 && t.older[0] <= covered {
-		from, _ := slices.BinarySearch(t.older, covered+1)
-		t.older = t.older[from:] // the next append that grows the list releases the memory before it
+	if len(l.older) > 0 && l.older[0] <= covered {
+		from, _ := slices.BinarySearch(l.older, covered+1)
+		l.older = l.older[from:] // the next append that grows the list releases the memory before it
 	}
 	return true
 }

@@ -32,22 +32,22 @@ type chunk struct {
 const modesMax = int(epaxos.Add) + 1
 
 // build replaces all entries, which need not be sorted.
-func (o *sortedEntries) build(entries []*entry) {
+func (s *sortedEntries) build(entries []*entry) {
 	slices.SortFunc(entries, (*entry).compare)
-	o.chunks = nil
+	s.chunks = nil
 	for part := range slices.Chunk(entries, chunkEntries/2) {
 		// Clone the entries, since the chunks grow and must not share memory.
-		o.chunks = append(o.chunks, o.newChunk(slices.Clone(part)))
+		s.chunks = append(s.chunks, s.newChunk(slices.Clone(part)))
 	}
 }
 
-func (o *sortedEntries) add(e *entry) {
-	if len(o.chunks) == 0 {
-		o.chunks = []*chunk{o.newChunk([]*entry{e})}
+func (s *sortedEntries) add(e *entry) {
+	if len(s.chunks) == 0 {
+		s.chunks = []*chunk{s.newChunk([]*entry{e})}
 		return
 	}
-	at := o.chunkOf(e)
-	c := o.chunks[at]
+	at := s.chunkOf(e)
+	c := s.chunks[at]
 	position, _ := slices.BinarySearchFunc(c.entries, e, (*entry).compare)
 	c.entries = slices.Insert(c.entries, position, e)
 	c.extend(e)
@@ -55,33 +55,33 @@ func (o *sortedEntries) add(e *entry) {
 		return
 	}
 	half := len(c.entries) / 2
-	right := o.newChunk(slices.Clone(c.entries[half:]))
-	o.chunks[at] = o.newChunk(slices.Clone(c.entries[:half]))
-	o.chunks = slices.Insert(o.chunks, at+1, right)
+	right := s.newChunk(slices.Clone(c.entries[half:]))
+	s.chunks[at] = s.newChunk(slices.Clone(c.entries[:half]))
+	s.chunks = slices.Insert(s.chunks, at+1, right)
 }
 
-func (o *sortedEntries) remove(e *entry) {
-	at := o.chunkOf(e)
-	c := o.chunks[at]
+func (s *sortedEntries) remove(e *entry) {
+	at := s.chunkOf(e)
+	c := s.chunks[at]
 	position, found := slices.BinarySearchFunc(c.entries, e, (*entry).compare)
 	if !found {
 		panic("deps: an indexed entry is missing from its chunk")
 	}
 	c.entries = slices.Delete(c.entries, position, position+1)
 	if len(c.entries) == 0 {
-		o.chunks = slices.Delete(o.chunks, at, at+1)
+		s.chunks = slices.Delete(s.chunks, at, at+1)
 	}
 }
 
 // insert updates the maximums of the chunk that contains e.
-func (o *sortedEntries) insert(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
-	highest := &o.chunks[o.chunkOf(e)].highestSlots[modeIndex(mode)*o.columns+column]
+func (s *sortedEntries) insert(e *entry, column int, slot epaxos.Slot, mode epaxos.Mode) {
+	highest := &s.chunks[s.chunkOf(e)].highestSlots[modeIndex(mode)*s.columns+column]
 	*highest = max(*highest, slot)
 }
 
 // raise raises into to the highest instances of all entries that overlap the access.
-func (o *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
-	for _, c := range o.chunks[o.firstChunk(access):] {
+func (s *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
+	for _, c := range s.chunks[s.firstChunk(access):] {
 		if endsBefore(access, c.entries[0].key) {
 			return
 		}
@@ -101,10 +101,10 @@ func (o *sortedEntries) raise(access *epaxos.Access, into epaxos.Dependencies) {
 }
 
 // above appends the instances above floor of all entries that overlap the access.
-func (o *sortedEntries) above(
+func (s *sortedEntries) above(
 	access *epaxos.Access, floor epaxos.Dependencies, found []epaxos.Position,
 ) []epaxos.Position {
-	for _, c := range o.chunks[o.firstChunk(access):] {
+	for _, c := range s.chunks[s.firstChunk(access):] {
 		if endsBefore(access, c.entries[0].key) {
 			break
 		}
@@ -122,11 +122,11 @@ func (o *sortedEntries) above(
 
 // firstChunk returns the index of the first chunk that may overlap the access. If there are ranges, this is always 0,
 // because a range can begin in any earlier chunk.
-func (o *sortedEntries) firstChunk(access *epaxos.Access) int {
-	if !o.pointsOnly {
+func (s *sortedEntries) firstChunk(access *epaxos.Access) int {
+	if !s.pointsOnly {
 		return 0
 	}
-	at, _ := slices.BinarySearchFunc(o.chunks, access.Key, func(c *chunk, key string) int {
+	at, _ := slices.BinarySearchFunc(s.chunks, access.Key, func(c *chunk, key string) int {
 		if c.entries[len(c.entries)-1].key < key {
 			return -1
 		}
@@ -136,8 +136,8 @@ func (o *sortedEntries) firstChunk(access *epaxos.Access) int {
 }
 
 // chunkOf returns the index of the chunk that contains e, or that e belongs in.
-func (o *sortedEntries) chunkOf(e *entry) int {
-	after, _ := slices.BinarySearchFunc(o.chunks, e, func(c *chunk, e *entry) int {
+func (s *sortedEntries) chunkOf(e *entry) int {
+	after, _ := slices.BinarySearchFunc(s.chunks, e, func(c *chunk, e *entry) int {
 		if c.entries[0].compare(e) <= 0 {
 			return -1
 		}
@@ -146,8 +146,8 @@ func (o *sortedEntries) chunkOf(e *entry) int {
 	return max(after-1, 0)
 }
 
-func (o *sortedEntries) newChunk(entries []*entry) *chunk {
-	c := &chunk{entries: entries, highestSlots: make([]epaxos.Slot, modesMax*o.columns)}
+func (s *sortedEntries) newChunk(entries []*entry) *chunk {
+	c := &chunk{entries: entries, highestSlots: make([]epaxos.Slot, modesMax*s.columns)}
 	for _, e := range entries {
 		c.extend(e)
 	}

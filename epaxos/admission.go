@@ -61,35 +61,35 @@ type userQueue struct {
 	cancelled int
 }
 
-func (l *userQueue) push(p *pendingCommand) {
-	p.queue = l
-	l.entries = append(l.entries, p)
+func (q *userQueue) push(p *pendingCommand) {
+	p.queue = q
+	q.entries = append(q.entries, p)
 }
 
 // head returns the first entry that has not been cancelled, or nil.
-func (l *userQueue) head() *pendingCommand {
-	for len(l.entries) > 0 && l.entries[0].cancelled {
-		l.pop()
-		l.cancelled--
+func (q *userQueue) head() *pendingCommand {
+	for len(q.entries) > 0 && q.entries[0].cancelled {
+		q.pop()
+		q.cancelled--
 	}
-	if len(l.entries) == 0 {
+	if len(q.entries) == 0 {
 		return nil
 	}
-	return l.entries[0]
+	return q.entries[0]
 }
 
-func (l *userQueue) pop() {
-	l.entries[0] = nil
-	if l.entries = l.entries[1:]; len(l.entries) == 0 {
-		l.entries = nil
+func (q *userQueue) pop() {
+	q.entries[0] = nil
+	if q.entries = q.entries[1:]; len(q.entries) == 0 {
+		q.entries = nil
 	}
 }
 
-func (l *userQueue) cancel(p *pendingCommand) {
+func (q *userQueue) cancel(p *pendingCommand) {
 	p.cancelled = true
-	if l.cancelled++; 2*l.cancelled > len(l.entries) {
-		l.entries = slices.DeleteFunc(l.entries, func(p *pendingCommand) bool { return p.cancelled })
-		l.cancelled = 0
+	if q.cancelled++; 2*q.cancelled > len(q.entries) {
+		q.entries = slices.DeleteFunc(q.entries, func(p *pendingCommand) bool { return p.cancelled })
+		q.cancelled = 0
 	}
 }
 
@@ -98,33 +98,33 @@ type fairQueue struct {
 	users []*userQueue // in the order of their turns
 }
 
-func (s *fairQueue) push(p *pendingCommand, limit Limit) {
+func (q *fairQueue) push(p *pendingCommand, limit Limit) {
 	user := p.command.Requests[0].User
-	at := slices.IndexFunc(s.users, func(l *userQueue) bool { return l.user == user })
+	at := slices.IndexFunc(q.users, func(u *userQueue) bool { return u.user == user })
 	if at < 0 {
-		at = len(s.users)
-		s.users = append(s.users, &userQueue{limit: limit, user: user})
+		at = len(q.users)
+		q.users = append(q.users, &userQueue{limit: limit, user: user})
 	}
-	s.users[at].push(p)
+	q.users[at].push(p)
 }
 
 // head returns the next entry, or nil. It is the same until pop is called, unless it is cancelled.
-func (s *fairQueue) head() *pendingCommand {
-	for len(s.users) > 0 {
-		if next := s.users[0].head(); next != nil {
+func (q *fairQueue) head() *pendingCommand {
+	for len(q.users) > 0 {
+		if next := q.users[0].head(); next != nil {
 			return next
 		}
-		s.users = slices.Delete(s.users, 0, 1)
+		q.users = slices.Delete(q.users, 0, 1)
 	}
 	return nil
 }
 
 // pop removes the head and ends the turn of its user.
-func (s *fairQueue) pop() {
-	user := s.users[0]
+func (q *fairQueue) pop() {
+	user := q.users[0]
 	user.pop()
-	copy(s.users, s.users[1:])
-	s.users[len(s.users)-1] = user
+	copy(q.users, q.users[1:])
+	q.users[len(q.users)-1] = user
 }
 
 // admission counts the commands in flight, and queues those that would exceed a limit (rule L5).

@@ -43,16 +43,19 @@ type cluster struct {
 
 // faultConfig contains the faults of one run.
 type faultConfig struct {
-	loss, duplicate, crash, suspect float64
-	typeDelays                      map[string]time.Duration // additional delay by message type
-	crashAfterFast                  bool
-	crashBeforeSave                 float64                               // share of crashes between an early PreAccept and the save
-	delayedShare                    [10]float64                           // by message type: share of (instance, sender, receiver) with a delay
-	salt                            uint64                                // selects them
-	extraDelay                      func(e epaxos.Envelope) time.Duration // an additional delay chosen by the run
-	shortTimeouts                   bool                                  // recoveries start early
-	distances                       []time.Duration                       // distance of each replica; if set, delays do not vary
-	truncateOften                   bool                                  // watermarks advance fast, and disks delete records
+	loss, duplicate, crash, suspect float64 // probabilities
+
+	crashAfterFast  bool    // leaders may crash between a commit on the fast path and its broadcast
+	crashBeforeSave float64 // share of crashes between an early PreAccept and the save
+	shortTimeouts   bool    // recoveries start early
+	truncateOften   bool    // watermarks advance fast, and disks delete records
+
+	typeDelays   map[string]time.Duration // additional delay by message type
+	delayedShare [10]float64              // by message type: share of (instance, sender, receiver) with a delay
+	salt         uint64                   // selects the delayed ones
+	distances    []time.Duration          // of each replica; if set, delays do not vary
+
+	extraDelay func(e epaxos.Envelope) time.Duration // chosen by the run
 }
 
 type host struct {

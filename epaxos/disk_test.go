@@ -159,7 +159,7 @@ type attempt struct {
 type actionKind uint8
 
 const (
-	actionInitial actionKind = iota + 1 // the initial proposal in PreAccept and Validate; a vote is a pre-accept with equal dependencies
+	actionInitial actionKind = iota + 1 // the initial proposal; a vote is a pre-accept with equal dependencies
 	actionAccept                        // the value of a ballot; a vote is an accept
 	actionPromise
 	actionValidate

@@ -20,7 +20,7 @@ import (
 type exploration struct {
 	name            string
 	quorums         quorumConfig
-	leaders         []epaxos.ReplicaID // of the commands, which all interfere; a replica proposes its commands in this order
+	leaders         []epaxos.ReplicaID // of the commands, which all interfere; a leader proposes in this order
 	recoveries      int                // the number of recoveries that may start
 	recoverEachOnce bool               // instead, one recovery for each command
 	crashes         int                // the number of crashes with a restart
@@ -30,7 +30,7 @@ type exploration struct {
 	crashed         []epaxos.ReplicaID // these replicas crash after the initial steps
 	statesMax       int                // stop after this number of states
 	checkLiveness   bool               // check that everything is committed at the end
-	crashBeforeSave bool               // instead, a leader can crash after an early PreAccept and before the save (rule S9)
+	crashBeforeSave bool               // instead, a leader can crash between an early PreAccept and the save (rule S9)
 	loseDisk        bool               // planted bug: a crash loses the whole disk
 }
 

@@ -27,21 +27,21 @@ type timeoutEntry struct {
 	in       *instance
 }
 
-func (f *timeoutQueue) push(at time.Duration, in *instance) {
-	if f.head > len(f.entries)/2 && f.head > 1024 {
-		f.entries = slices.Delete(f.entries, 0, f.head) // clears the end, which would keep commands in memory
-		f.head = 0
+func (q *timeoutQueue) push(at time.Duration, in *instance) {
+	if q.head > len(q.entries)/2 && q.head > 1024 {
+		q.entries = slices.Delete(q.entries, 0, q.head) // clears the end, which would keep commands in memory
+		q.head = 0
 	}
-	f.entries = append(f.entries, timeoutEntry{at, in})
+	q.entries = append(q.entries, timeoutEntry{at, in})
 }
 
-func (f *timeoutQueue) pop(now time.Duration) *instance {
-	if f.head == len(f.entries) || f.entries[f.head].deadline > now {
+func (q *timeoutQueue) pop(now time.Duration) *instance {
+	if q.head == len(q.entries) || q.entries[q.head].deadline > now {
 		return nil
 	}
-	in := f.entries[f.head].in
-	f.entries[f.head] = timeoutEntry{}
-	f.head++
+	in := q.entries[q.head].in
+	q.entries[q.head] = timeoutEntry{}
+	q.head++
 	return in
 }
 

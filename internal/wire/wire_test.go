@@ -27,7 +27,7 @@ type codec[T any] struct {
 	encode   func([]byte, T) []byte
 	decode   func([]byte) (T, error)
 	fixed    bool         // unknown fields are rejected, not ignored
-	optional func(T) bool // reports whether the encoding omits a known field at its end, so that one more field is not unknown
+	optional func(T) bool // reports whether the encoding omits a known field at its end
 }
 
 type sample[T any] struct {
@@ -38,11 +38,11 @@ type sample[T any] struct {
 func (c *codec[T]) test(t *testing.T) {
 	t.Run("golden", c.testGolden)
 	t.Run("round trip", c.testRoundTrip)
-	t.Run("cut", c.testTruncatedInput)
+	t.Run("truncated input", c.testTruncatedInput)
 	t.Run("unknown fields", c.testUnknownFields)
-	t.Run("changed bytes", c.testCorruptedBytes)
+	t.Run("corrupted bytes", c.testCorruptedBytes)
 	t.Run("no shared memory", c.testNoSharedMemory)
-	t.Run("claims", c.testOversizedLengths)
+	t.Run("oversized lengths", c.testOversizedLengths)
 	t.Run("nesting", c.testDeepNesting)
 }
 
