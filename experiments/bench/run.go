@@ -6,12 +6,24 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/experiments/workload"
+	"github.com/epaxos/epaxos/internal/wire"
 )
+
+// Source generates the operations of a region. The usual one is a *workload.Source. Run never calls its methods
+// concurrently.
+type Source interface {
+	// NextOp returns the next operation.
+	NextOp() wire.Op
+	// NextInterval returns the time between the previous operation of an open loop and the next one.
+	NextInterval() time.Duration
+	// StartDelay returns when a client of a closed loop sends its first operation.
+	StartDelay() time.Duration
+}
 
 // Region contains clients in one place.
 type Region struct {
 	Name    string
-	Source  *workload.Source
+	Source  Source
 	Targets []Target // at least one; clients use them in turn
 }
 
@@ -19,6 +31,7 @@ type Region struct {
 type Config struct {
 	Load     workload.Load // of each region
 	Regions  []Region
+	Start    time.Time     // when the warm-up begins; zero means now
 	Warmup   time.Duration // operations that are due earlier are not measured
 	Duration time.Duration
 	// Drain is how long delayed requests can still be sent after the end. There is no limit for responses, because
@@ -43,7 +56,6 @@ type SecondStats struct {
 // runner is the state of a run.
 type runner struct {
 	Config
-	began    time.Time
 	regions  []*region
 	clients  sync.WaitGroup
 	inFlight sync.WaitGroup // operations
@@ -62,7 +74,10 @@ const errorPause = 50 * time.Millisecond
 // Run generates load until Duration has passed or ctx ends. It then waits for all responses and returns the
 // measurements. Failed operations are included in the result.
 func Run(ctx context.Context, config Config) *Outcome {
-	r := &runner{Config: config, began: time.Now()}
+	r := &runner{Config: config}
+	if r.Start.IsZero() {
+		r.Start = time.Now()
+	}
 	if r.OperationContext == nil {
 		r.OperationContext = context.Background()
 	}
@@ -79,7 +94,7 @@ func Run(ctx context.Context, config Config) *Outcome {
 	var collecting sync.WaitGroup
 	var seconds []SecondStats
 	collecting.Go(func() { seconds = r.collectSeconds(finished) })
-	interrupted := !sleep(ctx, r.Warmup+r.Duration)
+	interrupted := !sleep(ctx, r.Warmup+r.Duration-r.now())
 	if interrupted {
 		for _, g := range r.regions {
 			g.recorder.stop(r.now())
@@ -92,7 +107,7 @@ func Run(ctx context.Context, config Config) *Outcome {
 	return r.outcome(interrupted, seconds)
 }
 
-func (r *runner) now() time.Duration { return time.Since(r.began) }
+func (r *runner) now() time.Duration { return time.Since(r.Start) }
 
 // sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
@@ -129,10 +144,12 @@ func (r *runner) runOpenLoop(ctx context.Context, g *region) {
 // startClosedLoops starts the clients of a closed loop.
 func (r *runner) startClosedLoops(ctx context.Context, g *region) {
 	for i := range r.Load.Clients {
-		stagger := g.Source.StartDelay()
+		g.sourceMu.Lock()
+		delay := g.Source.StartDelay()
+		g.sourceMu.Unlock()
 		r.clients.Go(func() {
 			answers := make(chan Answer, 1)
-			for running := sleep(ctx, stagger); running && r.now() < r.Warmup+r.Duration; {
+			for running := sleep(ctx, delay); running && r.now() < r.Warmup+r.Duration; {
 				r.startOp(g, i, r.now(), func(a Answer) { answers <- a })
 				if a := <-answers; a.Cause != "" {
 					running = sleep(ctx, errorPause)

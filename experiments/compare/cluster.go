@@ -21,8 +21,8 @@ type cluster struct {
 	index int // in scenario.results
 	dir   string
 	pids  []int
-	// connect returns a new connection to one member. If plain is set, it has no session.
-	connect func(ctx context.Context, member int, plain bool) (store, error)
+	// connect returns a new connection to one member. If noSession is set, it has no session.
+	connect func(ctx context.Context, member int, noSession bool) (store, error)
 }
 
 type store interface {
@@ -33,8 +33,8 @@ type store interface {
 	Close() error
 }
 
-// await returns when each member has executed a write.
-func (c *cluster) await(ctx context.Context) error {
+// awaitReady returns when each member has executed a write.
+func (c *cluster) awaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	for member := range c.pids {
@@ -71,18 +71,18 @@ func startEpaxos(ctx context.Context, servers *processes, o options, name string
 	if err != nil {
 		return nil, err
 	}
-	c.connect = func(ctx context.Context, member int, plain bool) (store, error) {
+	c.connect = func(ctx context.Context, member int, noSession bool) (store, error) {
 		options := []clients.Option{
 			clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster), clients.WithHistory(access.History),
 			clients.WithPolicy(clients.Policy{Margin: time.Hour, HedgeAfter: time.Hour}), // stay at this member
 		}
-		if plain {
+		if noSession {
 			options = append(options, clients.WithoutSession())
 		}
 		client, err := clients.Dial(ctx, access.Endpoints[member:member+1], options...)
 		return epaxosStore{client}, err
 	}
-	return c, c.await(ctx)
+	return c, c.awaitReady(ctx)
 }
 
 type epaxosStore struct{ *clients.Client }
@@ -137,14 +137,14 @@ func startEtcd(ctx context.Context, servers *processes, o options) (*cluster, er
 		client, err := clientv3.New(clientv3.Config{Endpoints: endpoints[member : member+1]})
 		return etcdStore{client}, err
 	}
-	if err := c.await(ctx); err != nil {
+	if err := c.awaitReady(ctx); err != nil {
 		return nil, err
 	}
-	return c, leaderFirst(ctx, endpoints)
+	return c, moveLeaderFirst(ctx, endpoints)
 }
 
-// leaderFirst changes the order of the endpoints, to give a single client the shortest way.
-func leaderFirst(ctx context.Context, endpoints []string) error {
+// moveLeaderFirst changes the order of the endpoints, to give a single client the shortest way.
+func moveLeaderFirst(ctx context.Context, endpoints []string) error {
 	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
 	if err != nil {
 		return err

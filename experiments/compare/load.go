@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -8,8 +9,12 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
+
+	"github.com/epaxos/epaxos/experiments/bench"
+	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/experiments/workload"
+	"github.com/epaxos/epaxos/internal/wire"
 )
 
 type kind int
@@ -22,30 +27,31 @@ const (
 	watch // each client receives all writes; an operation is one event
 )
 
-// A scenario is a closed loop: a client has to wait for the result before it sends the next operation.
+// A scenario is a closed loop: a client waits for the result before it sends the next operation.
 type scenario struct {
-	name        string
-	kind        kind
-	members     int // 0 is three
-	clients     int
-	connections int  // to one member each; 0 is one per client, but at most 100
-	value       int  // bytes
-	beside      int  // size of the values that one more client puts, ten times per second
-	keys        int  // 0 is 100,000
-	plain       bool // without sessions, so that a write may take effect twice, as with etcd
-	once        bool // not in each round
+	name            string
+	kind            kind
+	members         int // 0 is three
+	clients         int
+	connections     int  // to one member each; 0 is one per client, but at most 100
+	value           int  // bytes
+	backgroundBytes int  // size of the values that one more client puts, ten times per second
+	keys            int  // 0 is 100,000
+	noSession       bool // without sessions, so that a write may take effect twice, as with etcd
+	firstRoundOnly  bool // not in each round
 
 	results [2][]measurement // ours, etcd's
 }
 
 // measurement is the result of one scenario on one side. CPU time and bytes are the sum over all members.
 type measurement struct {
-	members   float64
-	seconds   float64
-	latencies []time.Duration // sorted
-	failed    int64
-	failure   string // the first one
-	used      usage
+	members float64
+	seconds float64
+	count   int // successful operations
+	latency measure.Latency
+	failed  int
+	failure string // the first one
+	used    usage
 }
 
 // opTimeout is long enough to be reached only by an operation that hangs.
@@ -60,7 +66,7 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 	stores := make([]store, connections)
 	for i := range stores {
 		var err error
-		if stores[i], err = side.connect(ctx, i%len(side.pids), s.plain); err != nil {
+		if stores[i], err = side.connect(ctx, i%len(side.pids), s.noSession); err != nil {
 			return m, fmt.Errorf("connect: %w", err)
 		}
 		defer stores[i].Close()
@@ -78,7 +84,8 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 		return m, err
 	}
 	start := time.Now()
-	load.failed.Store(0)
+	load.failed = 0
+	var eventDelays []time.Duration
 	switch s.kind {
 	case idle:
 		select {
@@ -86,9 +93,9 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 		case <-time.After(length):
 		}
 	case watch:
-		m.latencies = load.notify(ctx, cancel, length)
+		eventDelays = load.measureWatches(ctx, cancel, length)
 	default:
-		m.latencies = load.run(ctx, length)
+		m.count, m.latency = load.run(ctx, length)
 	}
 	m.seconds = time.Since(start).Seconds()
 	after, err := side.usage()
@@ -96,29 +103,31 @@ func (s *scenario) measure(ctx context.Context, side *cluster, length time.Durat
 		return m, err
 	}
 	m.used = after.since(before)
-	m.failed = load.failed.Load()
-	if m.failed > 0 {
-		m.failure = fmt.Sprint(load.failure.Load())
+	if s.kind == watch {
+		slices.Sort(eventDelays)
+		m.count, m.latency = len(eventDelays), measure.Summarize(eventDelays)
 	}
-	slices.Sort(m.latencies)
+	m.failed, m.failure = load.failed, load.failure
 	return m, ctx.Err()
 }
 
+// load is one run of a scenario on one side.
 type load struct {
 	*scenario
 	stores  []store
 	watches []iter.Seq[[]byte]
 	seed    uint64
-	next    atomic.Int64 // the next key of fill
-	failed  atomic.Int64
-	failure atomic.Value // string
+
+	mu      sync.Mutex // guards the fields below while clients are running
+	failed  int
+	failure string // the first one
 }
 
-// check counts an operation that has failed.
-func (l *load) check(err error) {
-	if err != nil {
-		l.failed.Add(1)
-		l.failure.CompareAndSwap(nil, err.Error())
+func (l *load) recordFailure(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.failed++; l.failed == 1 {
+		l.failure = err.Error()
 	}
 }
 
@@ -141,30 +150,73 @@ func (l *load) prepare(ctx context.Context, warmUp time.Duration) error {
 }
 
 const (
-	pacedPrefix = "w"
-	besideEvery = 100 * time.Millisecond
-	notifyEvery = 5 * time.Millisecond
+	pacedPrefix        = "w"
+	backgroundInterval = 100 * time.Millisecond // between puts beside the measured ones
+	watchedInterval    = 5 * time.Millisecond   // between puts of watched keys
+	fillTimeout        = 24 * time.Hour
 )
 
-// paced starts puts at a fixed rate, and waits until all of them have ended.
-func (l *load) paced(ctx context.Context, count int, every time.Duration, value func() []byte) {
-	var puts sync.WaitGroup
-	start := time.Now()
-	for i := 0; i < count && ctx.Err() == nil; i++ {
-		time.Sleep(time.Until(start.Add(time.Duration(i) * every)))
-		puts.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, opTimeout)
-			defer cancel()
-			l.check(l.stores[i%len(l.stores)].Put(ctx, fmt.Sprint(pacedPrefix, i), value()))
+// run runs the closed loop of the scenario. It returns the number and the latency of the operations that succeeded.
+func (l *load) run(ctx context.Context, length time.Duration) (int, measure.Latency) {
+	if l.backgroundBytes > 0 {
+		value := randomBytes(l.backgroundBytes)
+		var background sync.WaitGroup
+		defer background.Wait()
+		background.Go(func() {
+			l.putAtFixedRate(ctx, int(length/backgroundInterval), backgroundInterval, func() []byte { return value })
 		})
 	}
-	puts.Wait()
+	config := bench.Config{Load: workload.Load{Clients: l.clients}, Duration: length, OperationContext: ctx}
+	if l.kind == fill {
+		config.Duration = fillTimeout // the last key stops the load
+	}
+	loadCtx, stop := context.WithCancel(ctx)
+	defer stop()
+	random := rand.New(rand.NewPCG(l.seed, 0))
+	values := randomBytes(l.clients * l.value)
+	total := l.runBench(loadCtx, config, &source{op: func(n int) wire.Op {
+		var key string
+		switch l.kind {
+		case scan:
+			return wire.Op{Kind: wire.OpRange, Key: []byte(fillKey(0)), End: []byte(fillKey(l.keys))}
+		case fill:
+			if n >= l.keys-1 {
+				stop()
+			}
+			key = fillKey(n % l.keys) // clients that have not noticed the stop yet overwrite a key
+		default:
+			key = fmt.Sprintf("p%07d", random.IntN(cmp.Or(l.keys, 100_000)))
+		}
+		return wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: values[n%l.clients*l.value:][:l.value]}
+	}})
+	return total.Answered, total.Summary()
 }
 
-// notify writes the watched keys. For each event, it returns the time since the start of its put. It calls giveUp if
-// events are missing for too long.
-func (l *load) notify(ctx context.Context, giveUp func(), length time.Duration) []time.Duration {
-	start, count := time.Now(), max(1, int(length/notifyEvery))
+// putAtFixedRate starts count puts, and waits until all of them have ended.
+func (l *load) putAtFixedRate(ctx context.Context, count int, interval time.Duration, value func() []byte) {
+	config := bench.Config{
+		Load:     workload.Load{Rate: 1 / interval.Seconds()},
+		Duration: time.Duration(count) * interval, Drain: opTimeout, OperationContext: ctx,
+	}
+	l.runBench(ctx, config, &source{interval: interval, op: func(n int) wire.Op {
+		return wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, pacedPrefix, n), Value: value()}
+	}})
+}
+
+// runBench sends the operations of a source over all connections.
+func (l *load) runBench(ctx context.Context, config bench.Config, ops *source) *bench.Stats {
+	region := bench.Region{Source: ops}
+	for _, s := range l.stores {
+		region.Targets = append(region.Targets, &target{load: l, store: s, async: config.Load.IsOpen()})
+	}
+	config.Regions = []bench.Region{region}
+	return &bench.Run(ctx, config).Total
+}
+
+// measureWatches writes the watched keys. For each event, it returns the time since the start of its put.
+// It calls cancelWatches if events are missing for too long.
+func (l *load) measureWatches(ctx context.Context, cancelWatches func(), length time.Duration) []time.Duration {
+	start, count := time.Now(), max(1, int(length/watchedInterval))
 	latencies := make([][]time.Duration, len(l.watches))
 	var watchers sync.WaitGroup
 	for i, values := range l.watches {
@@ -175,81 +227,81 @@ func (l *load) notify(ctx context.Context, giveUp func(), length time.Duration) 
 					return
 				}
 			}
-			l.check(fmt.Errorf("a watch ended after %d of %d events", len(latencies[i]), count))
+			l.recordFailure(fmt.Errorf("a watch ended after %d of %d events", len(latencies[i]), count))
 		})
 	}
-	l.paced(ctx, count, notifyEvery, func() []byte {
+	l.putAtFixedRate(ctx, count, watchedInterval, func() []byte {
 		value := make([]byte, l.value)
 		binary.BigEndian.PutUint64(value, uint64(time.Since(start)))
 		return value
 	})
-	defer time.AfterFunc(opTimeout, giveUp).Stop()
+	defer time.AfterFunc(opTimeout, cancelWatches).Stop()
 	watchers.Wait()
 	return slices.Concat(latencies...)
 }
 
-// run returns the latency of each operation that succeeded.
-func (l *load) run(ctx context.Context, length time.Duration) []time.Duration {
-	end := time.Now().Add(length)
-	latencies := make([][]time.Duration, l.clients)
-	var clients sync.WaitGroup
-	for i := range l.clients {
-		clients.Go(func() {
-			random := rand.New(rand.NewPCG(l.seed, uint64(i)))
-			value := make([]byte, l.value)
-			for j := range value {
-				value[j] = byte(random.Uint32()) // must not compress
-			}
-			for ctx.Err() == nil {
-				if l.kind != fill && time.Now().After(end) {
-					return
-				}
-				start := time.Now()
-				more, err := l.operation(ctx, l.stores[i%len(l.stores)], random, value)
-				switch {
-				case !more:
-					return
-				case err != nil:
-					l.check(err)
-				default:
-					latencies[i] = append(latencies[i], time.Since(start))
-				}
-			}
-		})
-	}
-	if l.beside > 0 {
-		value := make([]byte, l.beside)
-		_, _ = rand.NewChaCha8([32]byte{}).Read(value) // never fails
-		l.paced(ctx, int(length/besideEvery), besideEvery, func() []byte { return value })
-	}
-	clients.Wait()
-	return slices.Concat(latencies...)
+// source is a bench.Source that starts at once and has a constant interval.
+type source struct {
+	op       func(n int) wire.Op // returns operation n, counted from 0
+	interval time.Duration
+	count    int
 }
 
-// operation returns false if there is nothing left to do.
-func (l *load) operation(ctx context.Context, to store, random *rand.Rand, value []byte) (bool, error) {
+func (s *source) NextOp() wire.Op {
+	s.count++
+	return s.op(s.count - 1)
+}
+
+func (s *source) NextInterval() time.Duration {
+	if s.count == 0 {
+		return 0
+	}
+	return s.interval
+}
+
+func (s *source) StartDelay() time.Duration { return 0 }
+
+// target is a bench.Target that executes puts and scans on one connection.
+type target struct {
+	load  *load
+	store store
+	async bool // Start returns before the result, as an open loop requires
+}
+
+func (t *target) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)) {
+	run := func() {
+		var answer bench.Answer
+		if err := t.execute(ctx, op); err != nil {
+			t.load.recordFailure(err)
+			answer.Cause = "failed"
+		}
+		done(answer)
+	}
+	if t.async {
+		go run()
+	} else {
+		run()
+	}
+}
+
+func (t *target) execute(ctx context.Context, op *wire.Op) error {
 	ctx, cancel := context.WithTimeout(ctx, opTimeout)
 	defer cancel()
-	switch l.kind {
-	case scan:
-		count, err := to.Scan(ctx, fillKey(0), fillKey(l.keys))
-		if err == nil && count != l.keys {
-			err = fmt.Errorf("scan returned %d keys instead of %d", count, l.keys)
-		}
-		return true, err
-	case fill:
-		n := int(l.next.Add(1)) - 1
-		if n >= l.keys {
-			return false, nil
-		}
-		return true, to.Put(ctx, fillKey(n), value)
-	default:
-		keys := l.keys
-		if keys == 0 {
-			keys = 100_000
-		}
-		return true, to.Put(ctx, fmt.Sprintf("p%07d", random.IntN(keys)), value)
+	if op.Kind == wire.OpPut {
+		return t.store.Put(ctx, string(op.Key), op.Value)
 	}
+	count, err := t.store.Scan(ctx, string(op.Key), string(op.End))
+	if err == nil && count != t.load.keys {
+		return fmt.Errorf("scan returned %d keys instead of %d", count, t.load.keys)
+	}
+	return err
+}
+
+// randomBytes returns data that does not compress.
+func randomBytes(n int) []byte {
+	data := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data) // never fails
+	return data
 }
 
 func fillKey(n int) string { return fmt.Sprintf("f%07d", n) }

@@ -33,7 +33,7 @@ type options struct {
 	rounds       int
 	keys         int
 	together     bool
-	only         string
+	filter       string
 }
 
 func main() {
@@ -46,7 +46,7 @@ func main() {
 	flag.DurationVar(&o.length, "time", 5*time.Second, "time per scenario and side, in all rounds together")
 	flag.IntVar(&o.rounds, "rounds", 2, "alternating rounds; the table shows medians")
 	flag.IntVar(&o.keys, "keys", 200_000, "keys to write before memory is measured; half of them are scanned")
-	flag.StringVar(&o.only, "run", "", "only scenarios that match this regular expression")
+	flag.StringVar(&o.filter, "run", "", "only scenarios that match this regular expression")
 	flag.BoolVar(&o.together, "together", false, "load both sides at once, to compare CPU times on a noisy machine")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -58,20 +58,20 @@ func main() {
 	}
 }
 
-// scenarios returns the scenarios in the order in which they should be run: the first ones need new clusters.
+// scenarios returns the scenarios in the order in which they must run: the first ones need new clusters.
 func scenarios(keys int) []*scenario {
 	return []*scenario{
-		{name: "idle", kind: idle, once: true},
-		{name: fmt.Sprintf("put %d new keys of 64 B", keys), kind: fill, clients: 256, value: 64, keys: keys, once: true},
+		{name: "idle", kind: idle, firstRoundOnly: true},
+		{name: fmt.Sprintf("put %d new keys of 64 B", keys), kind: fill, clients: 256, value: 64, keys: keys, firstRoundOnly: true},
 		{name: fmt.Sprintf("scan %d keys", keys/2), kind: scan, clients: 1, keys: keys / 2},
 		{name: "put 64 B, 1 client", clients: 1, value: 64},
 		{name: "put 64 B, 256 clients", clients: 256, value: 64},
-		{name: "the same without sessions", clients: 256, value: 64, plain: true},
+		{name: "the same without sessions", clients: 256, value: 64, noSession: true},
 		{name: "put 64 B, 1,000 clients, 3 connections", clients: 1000, connections: 3, value: 64},
 		{name: "put 64 B, one key, 64 clients", clients: 64, value: 64, keys: 1},
 		{name: "1,000 watchers, 200 puts per second", kind: watch, clients: 1000, value: 64},
 		{name: "put 64 B, 16 clients", clients: 16, value: 64},
-		{name: "the same beside puts of 1 MiB", clients: 16, value: 64, beside: 1 << 20},
+		{name: "the same beside puts of 1 MiB", clients: 16, value: 64, backgroundBytes: 1 << 20},
 		{name: "put 4 KiB, 16 clients", clients: 16, value: 4 << 10},
 		{name: "put 16 KiB, 16 clients", clients: 16, value: 16 << 10},
 		{name: "put 100 KiB, 16 clients", clients: 16, value: 100 << 10},
@@ -83,7 +83,7 @@ func compare(ctx context.Context, o options) (err error) {
 	if o.dir == "" || o.rounds < 1 || o.keys < 2 {
 		return errors.New("need -dir, and at least one round and two keys")
 	}
-	only, err := regexp.Compile(o.only)
+	filter, err := regexp.Compile(o.filter)
 	if err != nil {
 		return fmt.Errorf("-run: %w", err)
 	}
@@ -96,14 +96,14 @@ func compare(ctx context.Context, o options) (err error) {
 	if err := os.Mkdir(o.dir, 0o700); err != nil { // must be new, because we remove it at the end
 		return err
 	}
-	machine, err := describe(ctx, o)
+	machine, err := describeSetup(ctx, o)
 	if err != nil {
 		return err
 	}
 	all := scenarios(o.keys)
-	scans := slices.ContainsFunc(all, func(s *scenario) bool { return s.kind == scan && only.MatchString(s.name) })
+	scans := slices.ContainsFunc(all, func(s *scenario) bool { return s.kind == scan && filter.MatchString(s.name) })
 	chosen := slices.DeleteFunc(all, func(s *scenario) bool {
-		return !only.MatchString(s.name) && (s.kind != fill || !scans) // a scan needs the keys
+		return !filter.MatchString(s.name) && (s.kind != fill || !scans) // a scan needs the keys
 	})
 	for _, o.members = range []int{3, 5} {
 		some := slices.DeleteFunc(slices.Clone(chosen), func(s *scenario) bool { return cmp.Or(s.members, 3) != o.members })
@@ -113,15 +113,15 @@ func compare(ctx context.Context, o options) (err error) {
 	}
 	fmt.Println(machine)
 	fmt.Println()
-	printTable(os.Stdout, chosen, o.other()) // even if it is not complete
+	printTable(os.Stdout, chosen, o.otherSide()) // even if it is not complete
 	if err != nil {
 		return fmt.Errorf("%w\nthe logs of the members are in %s", err, o.dir)
 	}
 	return os.RemoveAll(o.dir)
 }
 
-// other returns the name of the side that we compare ourselves with.
-func (o options) other() string {
+// otherSide returns the name of the side that we compare ourselves with.
+func (o options) otherSide() string {
 	if o.baseline != "" {
 		return "baseline"
 	}
@@ -145,10 +145,10 @@ func startAndMeasure(ctx context.Context, o options, chosen []*scenario) error {
 		theirs, err = startEtcd(ctx, &servers, o)
 	} else {
 		o.epaxos, o.port = o.baseline, o.port+o.members
-		theirs, err = startEpaxos(ctx, &servers, o, o.other())
+		theirs, err = startEpaxos(ctx, &servers, o, o.otherSide())
 	}
 	if err != nil {
-		return fmt.Errorf("start %s: %w", o.other(), err)
+		return fmt.Errorf("start %s: %w", o.otherSide(), err)
 	}
 	theirs.index = 1
 	return measureAll(ctx, o, chosen, ours, theirs)
@@ -158,7 +158,7 @@ func startAndMeasure(ctx context.Context, o options, chosen []*scenario) error {
 func measureAll(ctx context.Context, o options, chosen []*scenario, ours, theirs *cluster) error {
 	for round := range o.rounds {
 		for i, s := range chosen {
-			if s.once && round > 0 {
+			if s.firstRoundOnly && round > 0 {
 				continue
 			}
 			sides := []*cluster{ours, theirs}
@@ -190,8 +190,8 @@ func measureAll(ctx context.Context, o options, chosen []*scenario, ours, theirs
 	return nil
 }
 
-// describe returns what is required to compare the table with another one.
-func describe(ctx context.Context, o options) (string, error) {
+// describeSetup returns what is required to compare the table with another one.
+func describeSetup(ctx context.Context, o options) (string, error) {
 	other := "The baseline is " + o.baseline
 	if o.baseline == "" {
 		version, err := exec.CommandContext(ctx, o.etcd, "--version").Output()
@@ -207,7 +207,7 @@ func describe(ctx context.Context, o options) (string, error) {
 	}
 	return fmt.Sprintf("%s, %d cores, %s/%s. A sync of 4 KiB takes %.2f ms. Clients and members share the machine.\n"+
 		"All members sync their writes. %s.",
-		cmp.Or(field("/proc/cpuinfo", "model name"), "unknown processor"), runtime.NumCPU(), runtime.GOOS, runtime.GOARCH,
+		cmp.Or(readField("/proc/cpuinfo", "model name"), "unknown processor"), runtime.NumCPU(), runtime.GOOS, runtime.GOARCH,
 		milliseconds(sync), other), nil
 }
 

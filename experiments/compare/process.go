@@ -75,15 +75,15 @@ func (c *cluster) usage() (usage, error) {
 			return sum, fmt.Errorf("/proc/%d/stat has only %d fields", pid, len(fields))
 		}
 		const ticks = 100 // per second, for each architecture
-		sum.cpu += (number(fields[11]) + number(fields[12])) / ticks
-		sum.memory += number(field(fmt.Sprintf("/proc/%d/status", pid), "VmRSS")) * 1024
+		sum.cpu += (parseNumber(fields[11]) + parseNumber(fields[12])) / ticks
+		sum.memory += parseNumber(readField(fmt.Sprintf("/proc/%d/status", pid), "VmRSS")) * 1024
 	}
 	sum.written = diskWrites(c.dir)
 	return sum, nil
 }
 
 // diskWrites returns the number of bytes that the disk of a directory has written since the machine was started. We
-// can't use write_bytes in /proc/PID/io: since Linux 6.16, a small write to ext4 might count there as hundreds of
+// can't use write_bytes in /proc/PID/io: since Linux 6.16, a small write to ext4 may count there as hundreds of
 // KiB.
 func diskWrites(dir string) float64 {
 	var stat unix.Stat_t
@@ -96,11 +96,11 @@ func diskWrites(dir string) float64 {
 	if len(fields) < 7 {
 		return math.NaN() // not a file system on a block device
 	}
-	return number(fields[6]) * 512
+	return parseNumber(fields[6]) * 512
 }
 
-// field returns the value of a line "name: value", or nothing.
-func field(file, name string) string {
+// readField returns the value of a line "name: value", or nothing.
+func readField(file, name string) string {
 	data, _ := os.ReadFile(file)
 	for line := range strings.Lines(string(data)) {
 		if key, value, found := strings.Cut(line, ":"); found && strings.TrimSpace(key) == name {
@@ -110,8 +110,8 @@ func field(file, name string) string {
 	return ""
 }
 
-// number parses a number that may have a unit.
-func number(text string) float64 {
+// parseNumber parses a number that may have a unit.
+func parseNumber(text string) float64 {
 	text, _, _ = strings.Cut(text, " ")
 	value, _ := strconv.ParseFloat(text, 64)
 	return value

@@ -15,26 +15,22 @@ var columns = []struct {
 	of   func(measurement) float64
 }{
 	{"per second", func(m measurement) float64 { return m.operations() / m.seconds }},
-	{"p50 ms", func(m measurement) float64 { return m.quantile(0.50) }},
-	{"p99 ms", func(m measurement) float64 { return m.quantile(0.99) }},
+	{"p50 ms", func(m measurement) float64 { return m.orNaN(m.latency.P50) }},
+	{"p99 ms", func(m measurement) float64 { return m.orNaN(m.latency.P99) }},
 	{"CPU s per 1,000", func(m measurement) float64 { return m.used.cpu / m.operations() * 1000 }},
 	{"% of a core", func(m measurement) float64 { return m.used.cpu / m.seconds / m.members * 100 }},
 	{"memory MiB", func(m measurement) float64 { return m.used.memory / m.members / (1 << 20) }},
 	{"KiB written", func(m measurement) float64 { return m.used.written / m.members / m.operations() / 1024 }},
 }
 
-func (m measurement) operations() float64 {
-	if len(m.latencies) == 0 {
-		return math.NaN()
-	}
-	return float64(len(m.latencies))
-}
+func (m measurement) operations() float64 { return m.orNaN(float64(m.count)) }
 
-func (m measurement) quantile(q float64) float64 {
-	if len(m.latencies) == 0 {
+// orNaN returns value, or NaN if no operation succeeded.
+func (m measurement) orNaN(value float64) float64 {
+	if m.count == 0 {
 		return math.NaN()
 	}
-	return milliseconds(m.latencies[int(q*float64(len(m.latencies)-1))])
+	return value
 }
 
 func milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/experiments/bench"
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/wan"
@@ -35,11 +36,9 @@ type run struct {
 	meter   *measure.Meter
 	origin  time.Time // start of the meter's clock; constant while there is load
 	regions []*region // nil before the load starts, and for sites without clients
-	open    int       // measured requests that wait for their response
-	over    bool
 }
 
-// Run executes a point. In real time, it takes the warm-up, the measured time and at most experiments.DrainTimeout.
+// Run executes a point. In real time, it takes the warm-up, the measured time and at most measure.DrainTimeout.
 // Nothing else should be running on the machine. Run is an experiments.Runner.
 func Run(ctx context.Context, p measure.Point) (measure.Result, error) {
 	began := time.Now()
@@ -60,15 +59,17 @@ func (r *run) execute(ctx context.Context) (measure.Cost, error) {
 	if err := r.start(ctx); err != nil {
 		return measure.Cost{}, err
 	}
-	r.begins()
-	loads, stop := r.load(ctx)
+	// Requests without a response by the end of this context count as unanswered.
+	loadCtx, stop := context.WithTimeout(ctx, r.point.Warmup+r.point.Duration+measure.DrainTimeout)
+	defer stop()
+	config := r.prepareLoad(loadCtx)
+	var load sync.WaitGroup
+	load.Go(func() { bench.Run(loadCtx, config) })
 	cost, err := r.measureCost(ctx)
-	if err == nil {
-		err = r.drain(ctx)
+	if err != nil {
+		stop()
 	}
-	stop()
-	err = errors.Join(err, loopback.CloseAll(r.clients)) // this also fails the remaining requests
-	loads.Wait()
+	load.Wait()
 	return cost, errors.Join(err, r.cluster.Err())
 }
 
@@ -106,16 +107,6 @@ func (r *run) start(ctx context.Context) error {
 	}
 	r.clients, err = r.cluster.DialAll(ctx, p.Regions(), dial...)
 	return err
-}
-
-// begins starts the meter's clock.
-func (r *run) begins() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.origin, r.regions = time.Now(), make([]*region, r.point.Replicas)
-	for _, i := range r.point.Regions() {
-		r.regions[i] = newRegion(r.point, i)
-	}
 }
 
 // configureReplica configures a replica.
@@ -224,7 +215,7 @@ func (r *run) crashSite() error {
 	if column < 0 {
 		column = r.point.Succession()[0]
 		for i, p := range r.probes {
-			if p.leads.Load() {
+			if p.isLeader.Load() {
 				column = i
 			}
 		}
@@ -245,22 +236,6 @@ func (r *run) sleepUntil(ctx context.Context, at time.Duration) error {
 	case <-ctx.Done():
 		return fmt.Errorf("interrupted: %w", ctx.Err())
 	}
-}
-
-// drain waits for the responses to measured requests.
-func (r *run) drain(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, measure.DrainTimeout)
-	defer cancel()
-	//nolint:errcheck // remaining requests count as unanswered
-	loopback.Poll(ctx, "", func() (bool, error) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		return r.open == 0, nil
-	})
-	r.mu.Lock()
-	r.over = true
-	r.mu.Unlock()
-	return nil
 }
 
 func (r *run) close() error {

@@ -3,20 +3,28 @@ package live
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/experiments/bench"
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/workload"
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// region contains the clients of one site. The mutex of run protects it.
+// region contains the clients of one site. It is both their bench.Source and their bench.Target, and reports each
+// request to the meter.
 type region struct {
-	column  int
-	source  *workload.Source
+	*workload.Source
+	run    *run
+	column int
+
+	// The state of an open loop. Only its goroutine uses it.
+	arrivals int
+	due      time.Duration // of the current request
+
+	// Guarded by run.mu.
 	stopped bool
 	waiting map[string][]*call          // sent but not received by the replica, by payload
 	calls   map[epaxos.ProposalID]*call // received by the replica
@@ -25,104 +33,85 @@ type region struct {
 // call is a request in progress.
 type call struct {
 	measure.Call
-	payload  []byte
-	proposal epaxos.ProposalID // 0 until the replica has received the request
-	chosen   bool
-	ended    bool
+	cancel    context.CancelFunc
+	payload   []byte
+	proposal  epaxos.ProposalID // 0 until the replica has received the request
+	committed bool
+	ended     bool
 }
 
-// errorPause avoids that clients retry in a tight loop.
-const errorPause = 50 * time.Millisecond
-
-func newRegion(p *measure.Point, column int) *region {
-	return &region{
-		column: column, source: p.Source(column), waiting: map[string][]*call{}, calls: map[epaxos.ProposalID]*call{},
-	}
-}
-
-// load starts the clients. They stop at the end of the measured time, or when stop is called. Requests in progress
-// continue until the clients are closed.
-func (r *run) load(ctx context.Context) (loads *sync.WaitGroup, stop func()) {
-	ctx, stop = context.WithCancel(ctx)
-	loads = &sync.WaitGroup{}
-	for i, g := range r.regions {
-		if g == nil {
-			continue
-		}
-		if n := r.point.Workload.Load.Clients; n > 0 {
-			for range n {
-				delay := g.source.StartDelay()
-				loads.Go(func() { r.loop(ctx, g, r.clients[i], delay) })
-			}
-			continue
-		}
-		loads.Go(func() { r.arrivals(ctx, g, r.clients[i]) })
-	}
-	return loads, stop
-}
-
-// arrivals is an open loop. Latency is measured from the scheduled time of a request, even if it is sent later.
-func (r *run) arrivals(ctx context.Context, g *region, client *clients.Client) {
-	for at, number := g.source.NextInterval(), 1; ; at, number = at+g.source.NextInterval(), number+1 {
-		if !r.point.SendsArrival(at, g.column, number) {
-			continue
-		}
-		if !r.pause(ctx, at) {
-			return
-		}
-		c := r.begin(g, at)
-		if c == nil {
-			return
-		}
-		client.Raw().Start(context.Background(), clients.Request{
-			Payload: c.payload, Done: func(reply clients.Reply, err error) { r.end(g, c, reply, err) },
-		})
-	}
-}
-
-// loop is one client of a closed loop.
-func (r *run) loop(ctx context.Context, g *region, client *clients.Client, delay time.Duration) {
-	for at := delay; r.pause(ctx, at); at = r.now() {
-		c := r.begin(g, r.now())
-		if c == nil {
-			return
-		}
-		reply, err := client.Raw().Start(context.Background(), clients.Request{Payload: c.payload}).Wait()
-		r.end(g, c, reply, err)
-		if err != nil && !r.pause(ctx, r.now()+errorPause) {
-			return
-		}
-	}
-}
-
-// pause waits until the given time. It returns false if the clients should stop.
-func (r *run) pause(ctx context.Context, until time.Duration) bool {
-	wait := until - r.now()
-	if wait <= 0 {
-		return ctx.Err() == nil
-	}
-	select {
-	case <-time.After(wait):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// begin creates the next request of a region, whose latency is measured from at. It returns nil if the run is over.
-func (r *run) begin(g *region, at time.Duration) *call {
+// prepareLoad creates the regions and starts the meter's clock. Requests end with ctx at the latest.
+func (r *run) prepareLoad(ctx context.Context) bench.Config {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if g.stopped || at >= r.point.Warmup+r.point.Duration {
-		return nil
+	p := r.point
+	config := bench.Config{
+		Load: p.Workload.Load, Warmup: p.Warmup, Duration: p.Duration, Drain: measure.DrainTimeout, OperationContext: ctx,
 	}
-	op := g.source.NextOp()
-	c := &call{Call: r.meter.Begin(at, g.column), payload: wire.AppendOp(nil, &op)}
-	if c.Measured {
-		r.open++
+	r.regions = make([]*region, p.Replicas)
+	for _, column := range p.Regions() {
+		g := &region{
+			Source: p.Source(column), run: r, column: column,
+			waiting: map[string][]*call{}, calls: map[epaxos.ProposalID]*call{},
+		}
+		r.regions[column] = g
+		config.Regions = append(config.Regions, bench.Region{Source: g, Targets: []bench.Target{g}})
 	}
+	r.origin = time.Now()
+	config.Start = r.origin
+	return config
+}
+
+// NextInterval implements bench.Source. It skips the arrivals for which the point sends no request.
+func (g *region) NextInterval() time.Duration {
+	previous := g.due
+	for {
+		g.due += g.Source.NextInterval()
+		g.arrivals++
+		if g.run.point.SendsArrival(g.due, g.column, g.arrivals) {
+			return g.due - previous
+		}
+	}
+}
+
+// Start implements bench.Target. Gets are commands too, as in virtual time.
+func (g *region) Start(ctx context.Context, op *wire.Op, done func(bench.Answer)) {
+	ctx, cancel := context.WithCancel(ctx)
+	c := &call{payload: wire.AppendOp(nil, op), cancel: cancel}
+	if !g.run.begin(g, c) {
+		cancel()
+		done(bench.Answer{Cause: "the site has stopped"})
+		return
+	}
+	g.run.clients[g.column].Raw().Start(ctx, clients.Request{
+		Payload: c.payload,
+		Done: func(reply clients.Reply, err error) {
+			cancel()
+			g.run.end(g, c, reply, err)
+			var answer bench.Answer
+			if err != nil {
+				answer.Cause = "failed"
+			}
+			done(answer)
+		},
+	})
+}
+
+// begin records the start of a request. It returns false if the site has stopped. In an open loop, latency counts from
+// when the request was due, even if it is sent later.
+func (r *run) begin(g *region, c *call) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if g.stopped {
+		return false
+	}
+	at := r.now()
+	if r.point.Workload.Load.IsOpen() {
+		at = g.due
+	}
+	c.Call = r.meter.Begin(at, g.column)
 	g.waiting[string(c.payload)] = append(g.waiting[string(c.payload)], c)
-	return c
+	return true
 }
 
 // end records the result of a request.
@@ -130,21 +119,18 @@ func (r *run) end(g *region, c *call, reply clients.Reply, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	if c.ended || r.over {
+	if c.ended {
 		return
 	}
 	c.ended = true
-	if c.Measured {
-		r.open--
-	}
 	if c.proposal == 0 {
-		g.unlist(c)
+		g.removeWaiting(c)
 	} else {
 		delete(g.calls, c.proposal)
 	}
 	switch {
 	case err == nil:
-		if !c.chosen { // another replica has led it
+		if !c.committed { // another replica has led it
 			r.meter.RecordCommit(now, &c.Call, measure.Commit{Fast: reply.Fast})
 		}
 		r.meter.RecordResponse(now, &c.Call)
@@ -154,8 +140,8 @@ func (r *run) end(g *region, c *call, reply clients.Reply, err error) {
 	}
 }
 
-// unlist removes a request that the replica has not received.
-func (g *region) unlist(c *call) {
+// removeWaiting removes a request that the replica has not received.
+func (g *region) removeWaiting(c *call) {
 	key := string(c.payload)
 	queue := g.waiting[key]
 	for i := range queue {
@@ -170,9 +156,9 @@ func (g *region) unlist(c *call) {
 	}
 }
 
-// proposed finds the request for a proposal. If there are several requests with the same payload, it doesn't matter
+// recordProposal finds the request for a proposal. If there are several requests with the same payload, it doesn't matter
 // which one we choose.
-func (r *run) proposed(column int, id epaxos.ProposalID, payload []byte) {
+func (r *run) recordProposal(column int, id epaxos.ProposalID, payload []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	g := r.region(column)
@@ -184,13 +170,13 @@ func (r *run) proposed(column int, id epaxos.ProposalID, payload []byte) {
 		return
 	}
 	c := queue[0]
-	g.unlist(c)
+	g.removeWaiting(c)
 	c.proposal = id
 	g.calls[id] = c
 }
 
-// chosen records that the outcome of proposals is now known to their replica.
-func (r *run) chosen(column int, ids []epaxos.ProposalID, how measure.Commit) {
+// recordCommit records that the outcome of proposals is now known to their replica.
+func (r *run) recordCommit(column int, ids []epaxos.ProposalID, how measure.Commit) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	g := r.region(column)
@@ -200,7 +186,7 @@ func (r *run) chosen(column int, ids []epaxos.ProposalID, how measure.Commit) {
 	now := r.now()
 	for _, id := range ids {
 		if c := g.calls[id]; c != nil {
-			c.chosen = true
+			c.committed = true
 			r.meter.RecordCommit(now, &c.Call, how)
 		}
 	}
@@ -221,27 +207,25 @@ func (r *run) stopRegion(column int) {
 		return
 	}
 	g.stopped = true
-	forget := func(c *call) {
+	abandon := func(c *call) {
 		c.ended = true
+		c.cancel()
 		r.meter.Abandon(&c.Call)
-		if c.Measured {
-			r.open--
-		}
 	}
 	for _, c := range g.calls {
-		forget(c)
+		abandon(c)
 	}
 	for _, queue := range g.waiting {
 		for _, c := range queue {
-			forget(c)
+			abandon(c)
 		}
 	}
 	clear(g.calls)
 	clear(g.waiting)
 }
 
-// message counts a message between two replicas.
-func (r *run) message(from, to int) {
+// countMessage counts a message between two replicas.
+func (r *run) countMessage(from, to int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.regions != nil {
@@ -249,8 +233,8 @@ func (r *run) message(from, to int) {
 	}
 }
 
-// component records that a replica executed several instances together.
-func (r *run) component(column, size int) {
+// countComponent records that a replica executed several instances together.
+func (r *run) countComponent(column, size int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.meter.CountComponent(column, size)

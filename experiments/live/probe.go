@@ -16,14 +16,14 @@ import (
 
 // probe is used to observe one replica. Except for leads, only the replica's goroutine should use it.
 type probe struct {
-	run     *run
-	column  int
-	members epaxos.Membership
-	index   *deps.Index
-	led     map[epaxos.InstanceID]epaxos.Led // committed, but not passed to the graph yet
-	seat    *paxos.Adapter                   // nil for EPaxos*
-	chosen  []paxos.Chosen                   // decisions of the seat that may still have to be saved
-	leads   atomic.Bool
+	run      *run
+	column   int
+	members  epaxos.Membership
+	index    *deps.Index
+	led      map[epaxos.InstanceID]epaxos.Led // committed, but not passed to the graph yet
+	adapter  *paxos.Adapter                   // nil for EPaxos*
+	chosen   []paxos.Chosen                   // decisions of the seat that may still have to be saved
+	isLeader atomic.Bool
 }
 
 // adapt makes a replica run the protocol of the point, and attaches the probe.
@@ -50,7 +50,7 @@ func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.
 			config := p.run.point.PaxosConfig()
 			config.ID, config.Rand = c.ID, newRand()
 			seat, err := paxos.NewAdapter(config, p.members)
-			p.seat = seat
+			p.adapter = seat
 			return &probedCore{Core: seat, probe: p}, &probedGraph{Graph: graph, probe: p}, err
 		}
 	}
@@ -71,7 +71,7 @@ func (c *probedCore) Propose(
 ) error {
 	err := c.Core.Propose(now, id, request, f)
 	if err == nil {
-		c.probe.run.proposed(c.probe.column, id, request.Payload)
+		c.probe.run.recordProposal(c.probe.column, id, request.Payload)
 	}
 	return err
 }
@@ -84,11 +84,11 @@ func (c *probedCore) Ready() epaxos.Ready {
 	}
 	ready := c.Core.Ready()
 	for i := range ready.Messages {
-		p.sent(&ready.Messages[i])
+		p.countMessage(&ready.Messages[i])
 	}
-	if p.seat != nil {
-		p.chosen = append(p.chosen, p.seat.Chosen()...)
-		p.leads.Store(p.seat.IsLeader())
+	if p.adapter != nil {
+		p.chosen = append(p.chosen, p.adapter.Chosen()...)
+		p.isLeader.Store(p.adapter.IsLeader())
 		return ready
 	}
 	for _, l := range ready.Led {
@@ -97,14 +97,14 @@ func (c *probedCore) Ready() epaxos.Ready {
 	return ready
 }
 
-// sent counts a message, unless it would also be sent if there were no work.
-func (p *probe) sent(e *epaxos.Envelope) {
+// countMessage counts a message, unless it would also be sent if there were no work.
+func (p *probe) countMessage(e *epaxos.Envelope) {
 	_, probe := e.Message.(epaxos.Probe)
 	if _, gossip := e.Message.(epaxos.Gossip); gossip || probe || paxos.IsHeartbeat(e.Message) {
 		return
 	}
 	if to, votes := p.members.Column(e.To); votes {
-		p.run.message(p.column, to)
+		p.run.countMessage(p.column, to)
 	}
 }
 
@@ -119,7 +119,7 @@ func (g *probedGraph) Commit(id epaxos.InstanceID, command *epaxos.Command, deps
 	p := g.probe
 	if led, here := p.led[id]; here {
 		delete(p.led, id)
-		p.run.chosen(p.column, led.Proposals, measure.Commit{Fast: led.Fast, Deps: g.waits(id, command, deps)})
+		p.run.recordCommit(p.column, led.Proposals, measure.Commit{Fast: led.Fast, Deps: g.waits(id, command, deps)})
 	}
 }
 
@@ -140,11 +140,11 @@ func (g *probedGraph) waits(id epaxos.InstanceID, command *epaxos.Command, deps 
 func (g *probedGraph) Pop() *graph.Vertex {
 	begins := len(g.RestOfComponent()) == 0
 	v, p := g.Graph.Pop(), g.probe
-	if p.seat == nil && begins && v != nil {
-		p.run.component(p.column, 1+len(g.RestOfComponent()))
+	if p.adapter == nil && begins && v != nil {
+		p.run.countComponent(p.column, 1+len(g.RestOfComponent()))
 	}
 	for _, c := range p.chosen {
-		p.run.chosen(p.column, c.Proposals, measure.Commit{Fast: c.Fast, Deps: -1})
+		p.run.recordCommit(p.column, c.Proposals, measure.Commit{Fast: c.Fast, Deps: -1})
 	}
 	p.chosen = p.chosen[:0]
 	return v

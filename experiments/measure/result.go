@@ -136,7 +136,8 @@ func quantile(sorted []time.Duration, q float64) float64 {
 	return Millis(sorted[min(max(rank, 0), len(sorted)-1)])
 }
 
-func summarize(sorted []time.Duration) Latency {
+// Summarize returns the distribution of sorted durations.
+func Summarize(sorted []time.Duration) Latency {
 	var sum time.Duration
 	for _, d := range sorted {
 		sum += d

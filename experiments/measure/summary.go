@@ -25,13 +25,13 @@ func (m *Meter) Result() Result {
 		}
 		r.Regions = append(r.Regions, Region{
 			Site: p.Profile.Sites[i], Begun: region.begun, Answered: len(region.execution), Refused: region.refused,
-			Unanswered: region.unanswered, Commit: summarize(region.commit), Execution: summarize(region.execution),
+			Unanswered: region.unanswered, Commit: Summarize(region.commit), Execution: Summarize(region.execution),
 			GapMS: Millis(region.longestGap),
 		})
 	}
 	slices.Sort(commits)
 	slices.Sort(executions)
-	r.Commit, r.Execution = summarize(commits), summarize(executions)
+	r.Commit, r.Execution = Summarize(commits), Summarize(executions)
 	for _, q := range Quantiles {
 		r.CommitCDF = append(r.CommitCDF, quantile(commits, q))
 		r.ExecCDF = append(r.ExecCDF, quantile(executions, q))
