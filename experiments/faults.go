@@ -43,7 +43,7 @@ func failoverReport(o *Options, results []measure.Result) report.Report {
 		Intro: []string{
 			"One replica stops for good, together with its clients. This is the leader or coordinator or, if there " +
 				"is none, the replica that would be the best leader. The others suspect it after " +
-				virtual.SuspectAfter.String() + " without messages. Time lines show what the clients of the other sites " +
+				virtual.SuspectTimeout().String() + " without messages. Time lines show what the clients of the other sites " +
 				"observe.",
 		},
 	}

@@ -111,19 +111,7 @@ func (r *run) start(ctx context.Context) error {
 
 // configureReplica configures a replica.
 func (r *run) configureReplica(c *server.Config) {
-	t := r.point.Tuning
-	if t.Window > 0 {
-		c.Limits.InFlightPerKey = t.Window
-	}
-	if t.FastPathWait > 0 {
-		c.Timing.Core.FastPathWait = t.FastPathWait
-	}
-	if t.Gather > 0 {
-		c.Limits.Gather = t.Gather
-	}
-	if t.NoHomes {
-		c.Limits.Homes = 0
-	}
+	r.point.Tuning.Apply(&c.Limits, &c.Timing.Core)
 	c.ClientRequests = inFlightMax
 	adapt := hooks.AdaptReplica.(func(*server.Config, func(*replica.Config)))
 	adapt(c, r.probes[c.Replica-1].adapt(c.Limits, c.Timing.Core))

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/state"
@@ -14,45 +13,47 @@ import (
 	"github.com/epaxos/epaxos/replica"
 )
 
-// probe is used to observe one replica. Except for leads, only the replica's goroutine should use it.
+// probe observes one replica. Except for isLeader, only the replica's goroutine may use it.
 type probe struct {
 	run      *run
 	column   int
-	members  epaxos.Membership
-	index    *deps.Index
-	led      map[epaxos.InstanceID]epaxos.Led // committed, but not passed to the graph yet
-	adapter  *paxos.Adapter                   // nil for EPaxos*
-	chosen   []paxos.Chosen                   // decisions of the seat that may still have to be saved
+	adapter  *paxos.Adapter // nil for EPaxos*
+	chosen   []paxos.Chosen // decisions of the adapter that may be unsaved
 	isLeader atomic.Bool
 }
 
 // adapt makes a replica run the protocol of the point, and attaches the probe.
 func (p *probe) adapt(limits epaxos.Limits, timing epaxos.Timing) func(*replica.Config) {
 	return func(c *replica.Config) {
-		c.NewCore = func(m epaxos.Membership) (*epaxos.Replica, error) {
-			p.members, p.index, p.led = m, deps.New(m.N()), map[epaxos.InstanceID]epaxos.Led{}
-			return epaxos.New(epaxos.Config{
-				ID: c.ID, Membership: m, Index: p.index, Rand: newRand(), Limits: limits, Timing: timing,
-			})
-		}
-		c.WrapCore = func(core *epaxos.Replica, graph *graph.Graph, _ *state.State) (
-			replica.Core, replica.Order, error,
-		) {
-			return &probedCore{Core: core, probe: p}, &probedGraph{Graph: graph, probe: p}, nil
-		}
 		if p.run.point.Protocol.Family == "epaxos" {
-			return
+			p.attachEPaxos(c, epaxos.Config{Rand: newRand(), Limits: limits, Timing: timing})
+		} else {
+			p.attachPaxos(c)
 		}
-		c.Compaction = replica.NoCompaction
-		c.WrapCore = func(_ *epaxos.Replica, graph *graph.Graph, _ *state.State) (
-			replica.Core, replica.Order, error,
-		) {
-			config := p.run.point.PaxosConfig()
-			config.ID, config.Rand = c.ID, newRand()
-			seat, err := paxos.NewAdapter(config, p.members)
-			p.adapter = seat
-			return &probedCore{Core: seat, probe: p}, &probedGraph{Graph: graph, probe: p}, err
-		}
+	}
+}
+
+func (p *probe) attachEPaxos(c *replica.Config, config epaxos.Config) {
+	commits := &measure.Probe{
+		OnCommit:    func(ids []epaxos.ProposalID, commit measure.Commit) { p.run.recordCommit(p.column, ids, commit) },
+		OnComponent: func(size int) { p.run.countComponent(p.column, size) },
+	}
+	commits.Attach(c, config)
+	wrap := c.WrapCore
+	c.WrapCore = func(r *epaxos.Replica, g *graph.Graph, s *state.State) (replica.Core, replica.Order, error) {
+		core, order, err := wrap(r, g, s)
+		return &probedCore{Core: core, probe: p}, order, err
+	}
+}
+
+func (p *probe) attachPaxos(c *replica.Config) {
+	c.Compaction = replica.NoCompaction
+	c.WrapCore = func(_ *epaxos.Replica, g *graph.Graph, _ *state.State) (replica.Core, replica.Order, error) {
+		config := p.run.point.PaxosConfig()
+		config.ID, config.Rand = c.ID, newRand()
+		var err error
+		p.adapter, err = paxos.NewAdapter(config, c.Members.Membership())
+		return &probedCore{Core: p.adapter, probe: p}, &paxosOrder{Order: g, probe: p}, err
 	}
 }
 
@@ -60,6 +61,7 @@ func newRand() *rand.Rand {
 	return rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
 }
 
+// probedCore reports proposals and messages to the run.
 type probedCore struct {
 	replica.Core
 	probe *probe
@@ -83,69 +85,29 @@ func (c *probedCore) Ready() epaxos.Ready {
 		time.Sleep(fault.SlowBy)
 	}
 	ready := c.Core.Ready()
-	for i := range ready.Messages {
-		p.countMessage(&ready.Messages[i])
+	for _, e := range ready.Messages {
+		if !measure.IsBackground(e.Message) {
+			p.run.countMessage(p.column, int(e.To)-1)
+		}
 	}
 	if p.adapter != nil {
 		p.chosen = append(p.chosen, p.adapter.Chosen()...)
 		p.isLeader.Store(p.adapter.IsLeader())
-		return ready
-	}
-	for _, l := range ready.Led {
-		p.led[l.ID] = l
 	}
 	return ready
 }
 
-// countMessage counts a message, unless it would also be sent if there were no work.
-func (p *probe) countMessage(e *epaxos.Envelope) {
-	_, probe := e.Message.(epaxos.Probe)
-	if _, gossip := e.Message.(epaxos.Gossip); gossip || probe || paxos.IsHeartbeat(e.Message) {
-		return
-	}
-	if to, votes := p.members.Column(e.To); votes {
-		p.run.countMessage(p.column, to)
-	}
-}
-
-type probedGraph struct {
-	*graph.Graph
+// paxosOrder reports the decisions of a paxos.Adapter when the node begins to execute, because they are saved by then.
+type paxosOrder struct {
+	replica.Order
 	probe *probe
 }
 
-// Commit is called when a decision is known and, if necessary, saved.
-func (g *probedGraph) Commit(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies) {
-	g.Graph.Commit(id, command, deps)
-	p := g.probe
-	if led, here := p.led[id]; here {
-		delete(p.led, id)
-		p.run.recordCommit(p.column, led.Proposals, measure.Commit{Fast: led.Fast, Deps: g.waits(id, command, deps)})
-	}
-}
-
-// waits returns the number of dependencies of a decision that have not been executed here.
-func (g *probedGraph) waits(id epaxos.InstanceID, command *epaxos.Command, deps epaxos.Dependencies) int {
-	waits := 0
-	for _, p := range g.probe.index.Above(command.Footprint, g.Executed()) {
-		other := g.probe.members.ID(p.Column, p.Slot)
-		if deps.Covers(p.Column, p.Slot) && other != id && !g.IsExecuted(other) {
-			waits++
-		}
-	}
-	return waits
-}
-
-// Pop records how many instances are executed together. For other protocols, it also records the decisions, which
-// have already been saved if this is required.
-func (g *probedGraph) Pop() *graph.Vertex {
-	begins := len(g.RestOfComponent()) == 0
-	v, p := g.Graph.Pop(), g.probe
-	if p.adapter == nil && begins && v != nil {
-		p.run.countComponent(p.column, 1+len(g.RestOfComponent()))
-	}
+func (o *paxosOrder) Pop() *graph.Vertex {
+	p := o.probe
 	for _, c := range p.chosen {
 		p.run.recordCommit(p.column, c.Proposals, measure.Commit{Fast: c.Fast, Deps: -1})
 	}
 	p.chosen = p.chosen[:0]
-	return v
+	return o.Order.Pop()
 }

@@ -22,10 +22,8 @@ type Meter struct {
 	epaxosCommits     int
 	components        int // of one replica
 	componentSizeSum  int
-	large             int // components with several commands
 	componentMax      int
 	messages          int
-	frames            int
 	bytes             int
 	syncs             int
 	syncBytes         int
@@ -153,9 +151,6 @@ func (m *Meter) CountComponent(column, size int) {
 	m.components++
 	m.componentSizeSum += size
 	m.componentMax = max(m.componentMax, size)
-	if size > 1 {
-		m.large++
-	}
 }
 
 // CountMessage counts a protocol message.
@@ -167,14 +162,15 @@ func (m *Meter) CountMessage(now time.Duration, from, to int) {
 	}
 }
 
+// CountFrame counts the bytes of a frame between replicas.
 func (m *Meter) CountFrame(now time.Duration, bytes int) {
 	if m.inWindow(now) {
-		m.frames++
 		m.bytes += bytes
 	}
 }
 
-func (m *Meter) CountSync(now time.Duration, _ int, bytes int) {
+// CountSync counts a sync and the bytes that it saves.
+func (m *Meter) CountSync(now time.Duration, bytes int) {
 	if m.inWindow(now) {
 		m.syncs++
 		m.syncBytes += bytes

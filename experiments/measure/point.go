@@ -27,6 +27,23 @@ type Tuning struct {
 	NoHomes      bool          // every replica leads its own commands, even on contended keys
 }
 
+// Apply changes the settings for which t has a value.
+func (t Tuning) Apply(limits *epaxos.Limits, timing *epaxos.Timing) {
+	if t.Window > 0 {
+		limits.InFlightPerKey = t.Window
+	}
+	if t.Gather > 0 {
+		limits.Gather = t.Gather
+	}
+	if t.NoHomes {
+		limits.Homes = 0
+	}
+	if t.FastPathWait > 0 {
+		timing.FastPathWait = t.FastPathWait
+	}
+}
+
+// Fault describes the failures of a run. The zero value means none.
 type Fault struct {
 	Crash  int           // replica whose site fails, including its clients, counted from 1; -1 is the leader, 0 is none
 	Slow   int           // replica whose turns take longer, counted from 1

@@ -1,5 +1,7 @@
 // Package virtual runs a point of an experiment in virtual time.
 //
+// EPaxos* runs in replica.Node with the defaults of a server. The other protocols are cores of package paxos.
+//
 // The protocols, the state machine and the encodings are real. The network is emulated with the round trips of a
 // profile, disks with a constant time for each sync, and processors with a constant time for each message. A run uses
 // a single goroutine and depends only on its Point, so it gives the same numbers on every machine.

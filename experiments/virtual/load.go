@@ -1,6 +1,7 @@
 package virtual
 
 import (
+	"encoding/binary"
 	"fmt"
 	"time"
 
@@ -26,14 +27,14 @@ type region struct {
 	source   *workload.Source
 	stopped  bool
 	arrivals int
-	begun    int
+	session  epaxos.SessionID
+	sent     uint64 // number of requests
 }
 
 // call is a request in progress.
 type call struct {
 	measure.Call
 	region    *region
-	client    int
 	host      int // column of the replica that it was sent to
 	committed bool
 }
@@ -55,8 +56,8 @@ func (l *load) start() {
 		switch {
 		case r == nil:
 		case l.sim.point.Workload.Load.Clients > 0:
-			for client := range l.sim.point.Workload.Load.Clients {
-				l.sim.events.Add(r.source.StartDelay(), func() { l.sendRequest(r, client) })
+			for range l.sim.point.Workload.Load.Clients {
+				l.sim.events.Add(r.source.StartDelay(), func() { l.sendRequest(r) })
 			}
 		default:
 			l.scheduleArrival(r)
@@ -68,7 +69,7 @@ func (l *load) start() {
 func (l *load) scheduleArrival(r *region) {
 	l.sim.events.Add(l.sim.now+r.source.NextInterval(), func() {
 		if r.arrivals++; l.sim.point.SendsArrival(l.sim.now, r.column, r.arrivals) {
-			l.sendRequest(r, r.begun)
+			l.sendRequest(r)
 		}
 		if !r.stopped && l.sim.now < l.end() {
 			l.scheduleArrival(r)
@@ -79,14 +80,13 @@ func (l *load) scheduleArrival(r *region) {
 func (l *load) end() time.Duration { return l.sim.point.Warmup + l.sim.point.Duration }
 
 // sendRequest sends a request, unless the run is already over.
-func (l *load) sendRequest(r *region, client int) {
+func (l *load) sendRequest(r *region) {
 	h := l.selectHost(r.column)
 	if r.stopped || l.sim.now >= l.end() || h.replica == nil {
 		return
 	}
 	l.lastID++
-	r.begun++
-	c := &call{Call: l.sim.meter.Begin(l.sim.now, r.column), region: r, client: client, host: h.column}
+	c := &call{Call: l.sim.meter.Begin(l.sim.now, r.column), region: r, host: h.column}
 	l.calls[l.lastID] = c
 	if c.Measured {
 		l.inFlight++
@@ -98,21 +98,34 @@ func (l *load) sendRequest(r *region, client int) {
 		l.sim.err = err
 		return
 	}
-	// Clients use sessions by default. We omit their records, because they have no effect on latency.
-	request := epaxos.Request{Session: epaxos.SessionID{1}, Number: uint64(l.lastID), Payload: payload}
+	request := l.newRequest(r, payload)
 	id := l.lastID
 	l.afterLinkDelay(r.column, h.column, func() { l.sim.propose(h, id, request, footprint) })
+}
+
+// newRequest assigns a request ID, as clients do by default. Instead of making checkpoints, a region gets a new session
+// when it has used up the window of the previous one.
+func (l *load) newRequest(r *region, payload []byte) epaxos.Request {
+	number := r.sent%wire.SessionWindow + 1
+	r.sent++
+	if number == 1 {
+		binary.BigEndian.PutUint64(r.session[8:], uint64(l.lastID))
+		for _, e := range l.sim.nodes {
+			e.installSession(r.session)
+		}
+	}
+	return epaxos.Request{Session: r.session, Number: number, Payload: payload}
 }
 
 // selectHost returns the replica that the clients of a region use. Like real clients, they leave a replica that reports to
 // be slow if another one is clearly nearer.
 func (l *load) selectHost(region int) *host {
 	best := l.sim.hosts[region]
-	e, reports := best.replica.(*egalitarian)
-	if !reports {
+	e, ok := best.replica.(*epaxosReplica)
+	if !ok {
 		return best
 	}
-	least := e.core.Slowness(e.members.Voters[region]) * 7 / 10
+	least := e.node.Slowness(e.id) * 7 / 10
 	for _, h := range l.sim.hosts {
 		if roundTrip := 2 * l.sim.links[region][h.column].delay; h.column != region && roundTrip < least {
 			best, least = h, roundTrip
@@ -153,7 +166,7 @@ func (l *load) finish(c *call) {
 		l.inFlight--
 	}
 	if l.sim.point.Workload.Load.Clients > 0 {
-		l.sendRequest(c.region, c.client)
+		l.sendRequest(c.region)
 	}
 }
 
@@ -169,7 +182,7 @@ func (l *load) handleRefusal(id epaxos.ProposalID) {
 		l.inFlight--
 	}
 	if l.sim.point.Workload.Load.Clients > 0 {
-		l.sim.events.Add(l.sim.now+50*time.Millisecond, func() { l.sendRequest(c.region, c.client) })
+		l.sim.events.Add(l.sim.now+50*time.Millisecond, func() { l.sendRequest(c.region) })
 	}
 }
 

@@ -4,19 +4,24 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/internal/config"
 	"github.com/epaxos/epaxos/internal/events"
+	"github.com/epaxos/epaxos/internal/hooks"
+	"github.com/epaxos/epaxos/server"
 )
 
-// These are the intervals of the emulated server. They should be equal to the defaults of the real one.
-const (
-	tickInterval = 20 * time.Millisecond
-	pingInterval = 250 * time.Millisecond
-	SuspectAfter = time.Second
-)
+// serverDefaults returns the default configuration of a real server. The caller must not modify it.
+var serverDefaults = sync.OnceValue(func() *server.Config {
+	return new(hooks.ServerConfig.(func(config.Config) server.Config)(config.Default()))
+})
+
+// SuspectTimeout returns how long a replica may be silent before its peers suspect it.
+func SuspectTimeout() time.Duration { return serverDefaults().Timing.Suspect }
 
 // simulation is the state of one run.
 type simulation struct {
@@ -24,6 +29,7 @@ type simulation struct {
 	now    time.Duration
 	events events.Queue
 	hosts  []*host
+	nodes  []*epaxosReplica // by column; empty for other protocols
 	links  [][]link
 	load   *load
 	meter  *measure.Meter
@@ -34,7 +40,7 @@ type simulation struct {
 type host struct {
 	column        int
 	replica       protocol // nil after a crash
-	turnScheduled bool     // a turn is scheduled
+	turnScheduled bool
 	inbox         []func(protocol)
 	lastHeard     []time.Duration
 	suspected     []bool
@@ -68,23 +74,14 @@ func newSimulation(p measure.Point) (*simulation, error) {
 	return sim, err
 }
 
-// RunPoint is the Runner for virtual time.
+// RunPoint runs a point in virtual time. It is an experiments.Runner.
 func RunPoint(ctx context.Context, p measure.Point) (measure.Result, error) {
-	m, err := simulate(ctx, p)
+	sim, err := newSimulation(p)
 	if err != nil {
 		return measure.Result{}, err
 	}
-	return m.Result(), nil
-}
-
-// simulate executes a point.
-func simulate(ctx context.Context, p measure.Point) (*measure.Meter, error) {
-	sim, err := newSimulation(p)
-	if err != nil {
-		return nil, err
-	}
-	for i := range sim.hosts {
-		sim.startReplica(i)
+	if err := sim.startReplicas(); err != nil {
+		return measure.Result{}, err
 	}
 	sim.load.start()
 	if p.Fault.Crash != 0 {
@@ -93,8 +90,11 @@ func simulate(ctx context.Context, p measure.Point) (*measure.Meter, error) {
 	err = sim.processEvents(ctx, p.Warmup+p.Duration+measure.DrainTimeout, func() bool {
 		return sim.now >= p.Warmup+p.Duration && sim.load.inFlight == 0
 	})
+	if err != nil {
+		return measure.Result{}, err
+	}
 	sim.meter.Finish()
-	return sim.meter, err
+	return sim.meter.Result(), nil
 }
 
 // processEvents processes events until the given time, or until done returns true.
@@ -113,40 +113,40 @@ func (sim *simulation) processEvents(ctx context.Context, until time.Duration, d
 	return sim.err
 }
 
-// startReplica starts a replica.
-func (sim *simulation) startReplica(i int) {
-	h := sim.hosts[i]
-	var err error
-	if h.replica, err = sim.newReplica(h); err != nil {
-		sim.err = fmt.Errorf("start replica %d: %w", i+1, err)
-		return
+// startReplicas creates the replicas, connects them without delay, and spreads their ticks over one interval.
+func (sim *simulation) startReplicas() (err error) {
+	for i, h := range sim.hosts {
+		if h.replica, err = sim.newReplica(i); err != nil {
+			return fmt.Errorf("start replica %d: %w", i+1, err)
+		}
+		firstTick := time.Duration(i) * serverDefaults().Timing.Tick / time.Duration(len(sim.hosts))
+		sim.events.Add(firstTick, func() { sim.tick(h) })
+		sim.sendHeartbeats(h)
 	}
-	sim.events.Add(sim.now+time.Duration(i)*tickInterval/time.Duration(sim.point.Replicas), func() { sim.tick(h) })
-	sim.sendHeartbeats(h)
+	for _, from := range sim.nodes {
+		for _, to := range sim.nodes {
+			if from == to {
+				continue
+			}
+			if err := to.node.HandleHello(sim.now, from.node.Hello(to.id)); err != nil {
+				return fmt.Errorf("connect replica %d to %d: %w", from.id, to.id, err)
+			}
+		}
+	}
+	return nil
 }
 
-func (sim *simulation) newReplica(h *host) (protocol, error) {
+func (sim *simulation) newReplica(column int) (protocol, error) {
 	p := &sim.point
-	members := measure.NewMembership(p.Replicas)
-	id := members.Voters[h.column]
-	r := measure.NewStream(p.StreamSeed(), measure.StreamCore, 1<<8|h.column)
+	random := measure.NewStream(p.StreamSeed(), measure.StreamCore, 1<<8|column)
 	if p.Protocol.Family == "epaxos" {
-		members.F, members.E = p.Protocol.F, p.Protocol.E
-		e, err := newEgalitarian(id, members, p.Tuning, r)
-		if err != nil {
-			return nil, err
-		}
-		e.sizes = func(component int) { sim.meter.CountComponent(h.column, component) }
-		return e, nil
+		e, err := newEPaxosReplica(p, column, random, sim.meter)
+		sim.nodes = append(sim.nodes, e)
+		return e, err
 	}
-	config := p.PaxosConfig()
-	config.ID, config.Membership, config.StartNumber, config.Rand = id, members, 1, r
-	l, err := newPaxosReplica(config)
-	if err != nil {
-		return nil, err
-	}
-	l.core.Restored(sim.now)
-	return l, nil
+	c := p.PaxosConfig()
+	c.ID, c.Membership, c.StartNumber, c.Rand = replicaID(column), measure.NewMembership(p.Replicas), 1, random
+	return newPaxosReplica(c)
 }
 
 // tick updates suspicions and the core's clock.
@@ -156,7 +156,7 @@ func (sim *simulation) tick(h *host) {
 	}
 	sim.enqueue(h, func(r protocol) {
 		for j := range h.lastHeard {
-			suspected := sim.now-h.lastHeard[j] >= SuspectAfter
+			suspected := sim.now-h.lastHeard[j] >= SuspectTimeout()
 			if j != h.column && suspected != h.suspected[j] {
 				h.suspected[j] = suspected
 				r.suspect(sim.now, j, suspected)
@@ -164,7 +164,7 @@ func (sim *simulation) tick(h *host) {
 		}
 		r.tick(sim.now)
 	})
-	sim.events.Add(sim.now+tickInterval, func() { sim.tick(h) })
+	sim.events.Add(sim.now+serverDefaults().Timing.Tick, func() { sim.tick(h) })
 }
 
 // sendHeartbeats emulates the transport's heartbeats. They are not counted, because they are the same for all protocols.
@@ -177,7 +177,7 @@ func (sim *simulation) sendHeartbeats(h *host) {
 			sim.events.Add(sim.now+sim.links[h.column][other.column].delay, func() { other.lastHeard[h.column] = sim.now })
 		}
 	}
-	sim.events.Add(sim.now+pingInterval, func() { sim.sendHeartbeats(h) })
+	sim.events.Add(sim.now+serverDefaults().Timing.Heartbeat, func() { sim.sendHeartbeats(h) })
 }
 
 // enqueue adds an input to the next turn of the replica.
@@ -205,12 +205,16 @@ func (sim *simulation) turn(h *host) {
 
 // save saves the output of a turn. After the emulated delay, the messages are sent and the decisions executed.
 func (sim *simulation) save(h *host, inputs int) {
-	out := h.replica.ready()
+	out, err := h.replica.save(sim.now)
+	if err != nil {
+		sim.err = fmt.Errorf("replica %d: %w", h.column+1, err)
+		return
+	}
 	e := &sim.point.Emulation
 	cost := time.Duration(inputs+len(out.messages)) * e.CPU
 	if out.sync {
 		cost += e.Sync
-		sim.meter.CountSync(sim.now, h.column, out.bytes)
+		sim.meter.CountSync(sim.now, out.bytes)
 	}
 	if sim.point.Fault.Slow == h.column+1 && inputs+len(out.messages) > 0 {
 		cost += sim.point.Fault.SlowBy
@@ -218,8 +222,8 @@ func (sim *simulation) save(h *host, inputs int) {
 	if out.sync && e.Sync > 0 {
 		out.messages = sim.sendEarly(h, out.messages, cost-e.Sync)
 	}
-	if e, measures := h.replica.(*egalitarian); measures && out.sync {
-		e.core.ReportStall(sim.now, cost)
+	if e, ok := h.replica.(*epaxosReplica); ok && out.sync {
+		e.node.NoteStall(sim.now, cost)
 	}
 	if cost == 0 {
 		sim.sendAndExecute(h, out)
