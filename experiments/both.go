@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/report"
 )
 
-// runBothModes runs the same points in virtual time and then on real replicas, using the same requests, and compares the
-// results. The results of virtual time are returned first.
+// runBothModes runs the same points in virtual time and then on real replicas, using the same requests, and compares
+// the results. The results of virtual time are returned first.
 func (o *Options) runBothModes(ctx context.Context, points []measure.Point) (report.Report, []measure.Result, error) {
 	model, actual := *o, *o
 	model.Real, actual.Emulation = nil, networkOnly(o.Emulation)
@@ -41,8 +41,7 @@ func networkOnly(e measure.Emulation) measure.Emulation {
 	return e
 }
 
-// prefixTitles adds a prefix to the titles. The sections are hidden on the terminal, where only the comparison should be
-// shown.
+// prefixTitles adds a prefix to the titles. The sections are hidden on the terminal, which only shows the comparison.
 func prefixTitles(prefix string, sections []report.Section) []report.Section {
 	for i := range sections {
 		sections[i].Title, sections[i].PageOnly = prefix+sections[i].Title, true

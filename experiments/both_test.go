@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/virtual"
 )
 
-// TestBothModesRunEachPoint checks that each point is run in both modes, that disks and processors are not emulated for real replicas,
-// and that the report contains both.
+// TestBothModesRunEachPoint checks that each point is run in both modes, that disks and processors are not emulated for
+// real replicas, and that the report contains both.
 func TestBothModesRunEachPoint(t *testing.T) {
 	o, err := Defaults("family")
 	if err != nil {

@@ -151,9 +151,9 @@ func checkPage(t *testing.T, page string) {
 	}
 }
 
-// TestLatencyEqualsTheoreticalMinimum checks that latencies are equal to the theoretical minimum if there are no conflicts. For
-// EPaxos, this is the round trip to the nearest fast quorum and two syncs. For Multi-Paxos, it is the round trips
-// to the leader and to its quorum, and two syncs.
+// TestLatencyEqualsTheoreticalMinimum checks that latencies are equal to the theoretical minimum if there are no
+// conflicts. For EPaxos, this is the round trip to the nearest fast quorum and two syncs. For Multi-Paxos, it is the
+// round trips to the leader and to its quorum, and two syncs.
 func TestLatencyEqualsTheoreticalMinimum(t *testing.T) {
 	o, err := Defaults("family")
 	if err != nil {
@@ -191,8 +191,8 @@ func TestLatencyEqualsTheoreticalMinimum(t *testing.T) {
 	}
 }
 
-// TestProcessorTimeRaisesLatency checks that latency increases with the processor time for messages, and that a leader has to
-// handle more messages than any replica of a protocol without one, as long as there are few requests in each turn.
+// TestProcessorTimeRaisesLatency checks that latency increases with the processor time for messages, and that a leader
+// handles more messages than any replica of a protocol without one, as long as there are few requests in each turn.
 func TestProcessorTimeRaisesLatency(t *testing.T) {
 	o, err := Defaults("scale")
 	if err != nil {

@@ -44,7 +44,7 @@ func familyReport(o *Options, results []measure.Result) report.Report {
 				"while a site fails, the leader's if there is one. Latencies are those of clients next to a replica.",
 		},
 	}
-	// The finding is about the largest cluster, so it should be shown first.
+	// The finding is about the largest cluster, so it comes first.
 	for _, n := range slices.Backward(slices.Sorted(slices.Values(o.Replicas))) {
 		page.Sections = append(page.Sections, familySections(o, filter(groups, withReplicas(n)), n)...)
 	}

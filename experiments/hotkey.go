@@ -32,8 +32,8 @@ var hotTunings = []struct {
 	{"no bound", measure.Tuning{Window: unlimitedWindow, NoHomes: true}},
 }
 
-// hotOpenLoopRate is the request rate of each region in the open loop. It is higher than what clients can achieve in a closed
-// loop.
+// hotOpenLoopRate is the request rate of each region in the open loop. It is higher than what clients can achieve in a
+// closed loop.
 const hotOpenLoopRate = 50
 
 func hotKeyPoints(o *Options) ([]measure.Point, error) {

@@ -12,8 +12,7 @@ import (
 	"github.com/epaxos/epaxos/experiments/workload"
 )
 
-// Options configures an experiment. Zero values are replaced with the experiment's defaults. For Emulation,
-// DefaultEmulation should be used instead.
+// Options configures an experiment. Defaults returns the values to start from.
 type Options struct {
 	Name      string // of the experiment
 	Protocols string

@@ -16,8 +16,8 @@ import (
 	"github.com/epaxos/epaxos/experiments/report"
 )
 
-// Write creates results.csv, results.json, report.html and run.json in the directory Out. Name and Version are used
-// to identify the run in run.json.
+// Write creates results.csv, results.json, report.html and run.json in the directory Out. Name and Version identify the
+// run in run.json.
 func (o *Options) Write(page report.Report, results []measure.Result, wall time.Duration) error {
 	if err := os.MkdirAll(o.Out, 0o755); err != nil {
 		return fmt.Errorf("create the results directory: %w", err)

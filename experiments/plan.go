@@ -11,7 +11,7 @@ import (
 	"github.com/epaxos/epaxos/experiments/wan"
 )
 
-// measuredPlacements is the number of the best predictions that a run should verify.
+// measuredPlacements is the number of the best predictions that a run verifies.
 const measuredPlacements = 3
 
 // prediction is the predicted latency of a protocol for one placement.
@@ -21,8 +21,8 @@ type prediction struct {
 	mean     float64   // mean of the medians, which determines the order of placements
 }
 
-// predict computes latencies without a run. If there is a leader, a command takes the round trip to the leader and
-// the leader's round trip to its quorum. For EPaxos*, see interference.
+// predict computes latencies without a run. If there is a leader, a command takes the round trip to the leader and the
+// leader's round trip to its quorum. For EPaxos*, see conflictModel.
 func predict(p measure.Point) prediction {
 	q := p.Protocol.Quorums(p.Replicas)
 	sync := measure.Millis(p.Emulation.Sync)

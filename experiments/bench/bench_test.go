@@ -126,8 +126,8 @@ func (b *blockingTarget) Start(ctx context.Context, op *wire.Op, done func(Answe
 	b.fakeTarget.Start(ctx, op, done)
 }
 
-// TestLatencyIncludesBlockedStart checks that latency is measured from the time when an operation was due, even if the client
-// had to wait before it could be sent.
+// TestLatencyIncludesBlockedStart checks that latency is measured from the time when an operation was due, even if the
+// client had to wait before it could be sent.
 func TestLatencyIncludesBlockedStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &blockingTarget{fakeTarget: fakeTarget{latency: time.Millisecond}, until: time.Now().Add(4 * time.Second)}
@@ -193,8 +193,8 @@ func TestFailuresAreCountedByOutcome(t *testing.T) {
 	})
 }
 
-// TestInterruptShortensMeasuredTime checks that an interrupt stops the load immediately, waits for operations in progress, and corrects
-// the measured time.
+// TestInterruptShortensMeasuredTime checks that an interrupt stops the load immediately, waits for operations in
+// progress, and corrects the measured time.
 func TestInterruptShortensMeasuredTime(t *testing.T) {
 	for _, load := range []workload.Load{{Rate: 100}, {Clients: 5}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -208,7 +208,8 @@ func TestInterruptShortensMeasuredTime(t *testing.T) {
 	}
 }
 
-// TestCancelledOperationsAreUnknown checks that operations end with their context, and that their outcome is then unknown.
+// TestCancelledOperationsAreUnknown checks that operations end with their context, and that their outcome is then
+// unknown.
 func TestCancelledOperationsAreUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfig(workload.Load{Clients: 5}, &fakeTarget{latency: time.Hour})

@@ -5,6 +5,6 @@
 // time are delayed, but none of them is omitted (no coordinated omission). In a closed loop, a client waits for the
 // response before it sends its next request.
 //
-// If there is no response to an operation, we need to distinguish whether it had no effect or whether this is
-// unknown. After the load has ended, unknown outcomes are looked up, provided that the operations have request IDs.
+// If there is no response to an operation, the result says whether it had no effect or an unknown one. After the load
+// has ended, unknown outcomes are looked up, provided that the operations have request IDs.
 package bench

@@ -9,7 +9,7 @@ import (
 	"github.com/epaxos/epaxos/experiments/report"
 )
 
-// FillResult adds the measurements to a result of the experiments. The caller has to set the parameters. Some columns are
+// FillResult adds the measurements to a result of the experiments. The caller must set the parameters. Some columns are
 // left empty, because clients cannot measure them, for example when an operation was chosen.
 func (o *Outcome) FillResult(r *measure.Result) {
 	t := &o.Total
@@ -46,8 +46,8 @@ func round(v float64) float64 { return float64(int64(v*1000+0.5)) / 1000 }
 
 func millis(d time.Duration) float64 { return round(float64(d) / float64(time.Millisecond)) }
 
-// TailSeries returns the distribution as a line of a chart: the percentage of operations that take longer than a given number
-// of milliseconds.
+// TailSeries returns the distribution as a line of a chart: the percentage of operations that take longer than a given
+// number of milliseconds.
 func (p *Stats) TailSeries() report.Series {
 	s := report.Series{Name: p.Name}
 	if p.Latency.TotalCount() == 0 {

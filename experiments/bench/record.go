@@ -75,7 +75,7 @@ type recorder struct {
 	gapAt             time.Duration
 	inFlight          int
 
-	recent       *hdrhistogram.Histogram // since the last call of second
+	recent       *hdrhistogram.Histogram // since the last call of takeRecent
 	recentErrors int
 }
 
@@ -140,7 +140,7 @@ func (r *recorder) end(kind string, due, now time.Duration, a Answer) {
 	}
 }
 
-// updateGap updates the longest time without a response. Responses might be slightly out of order.
+// updateGap updates the longest time without a response. Responses may be slightly out of order.
 func (r *recorder) updateGap(now time.Duration) {
 	if now-r.lastResponse > r.gap {
 		r.gap, r.gapAt = now-r.lastResponse, r.lastResponse-r.from

@@ -68,7 +68,7 @@ type region struct {
 	sourceMu sync.Mutex // guards its Source
 }
 
-// errorPause avoids that a client retries in a tight loop.
+// errorPause keeps a client from retrying in a tight loop.
 const errorPause = 50 * time.Millisecond
 
 // Run generates load until Duration has passed or ctx ends. It then waits for all responses and returns the

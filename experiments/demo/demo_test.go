@@ -261,7 +261,7 @@ func TestRunWithoutEmulator(t *testing.T) {
 	}
 }
 
-// TestRunWithKill kills a replica. Its clients should switch to another one.
+// TestRunWithKill kills a replica. Its clients must switch to another one.
 func TestRunWithKill(t *testing.T) {
 	longtest.Only(t, "waits for a suspicion")
 	o := defaultOptions()

@@ -46,7 +46,7 @@ type Options struct {
 	Out      io.Writer     // progress and tables
 }
 
-// Kill specifies which replica should crash, and when.
+// Kill specifies which replica crashes, and when.
 type Kill struct {
 	Replica epaxos.ReplicaID
 	At      time.Duration // relative to the start of the measured window

@@ -52,6 +52,7 @@ type Region struct {
 	MaxGapAtMS         float64  `json:"max_gap_at_ms"`         // start of that gap, relative to the start of the window
 }
 
+// Settings contains the options of a run.
 type Settings struct {
 	RTT        string  `json:"rtt"`
 	DurationMS float64 `json:"duration_ms"`

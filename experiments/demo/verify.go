@@ -87,8 +87,8 @@ func equalStates(ctx context.Context, replicas []*server.Server) *bool {
 	return equal
 }
 
-// sameProgress compares the published status. This is much cheaper than a digest, for which the whole state of a
-// replica has to be read.
+// sameProgress compares the published status. This is much cheaper than a digest, which reads the whole state of a
+// replica.
 func sameProgress(replicas []*server.Server) bool {
 	first := replicas[0].StatusNow()
 	for _, replica := range replicas {

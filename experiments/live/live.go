@@ -38,8 +38,8 @@ type run struct {
 	regions []*region // nil before the load starts, and for sites without clients
 }
 
-// Run executes a point. In real time, it takes the warm-up, the measured time and at most measure.DrainTimeout.
-// Nothing else should be running on the machine. Run is an experiments.Runner.
+// Run executes a point. In real time, it takes the warm-up, the measured time and at most measure.DrainTimeout. Other
+// work on the machine distorts the result. Run is an experiments.Runner.
 func Run(ctx context.Context, p measure.Point) (measure.Result, error) {
 	began := time.Now()
 	r := &run{point: &p, meter: measure.NewMeter(&p)}
@@ -100,7 +100,7 @@ func (r *run) start(ctx context.Context) error {
 		dial = append(dial, clients.WithoutSession())
 	}
 	if p.Protocol.Family != "epaxos" || p.Fault.Slow == 0 {
-		// Clients should not switch to another replica, because we want to measure replicas, and not failover in clients.
+		// Clients must not switch to another replica, because we want to measure replicas, and not failover in clients.
 		dial = append(dial, clients.WithPolicy(clients.Policy{
 			Margin: time.Hour, SuspectAfter: time.Hour, StallAfter: time.Hour, HedgeAfter: time.Hour,
 		}))

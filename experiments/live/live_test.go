@@ -77,7 +77,8 @@ func TestCancelledRunFails(t *testing.T) {
 	}
 }
 
-// TestOtherSitesSurviveLeaderCrash stops the leader's site with its clients, and checks that all other clients still receive responses.
+// TestOtherSitesSurviveLeaderCrash stops the leader's site with its clients, and checks that all other clients still
+// receive responses.
 func TestOtherSitesSurviveLeaderCrash(t *testing.T) {
 	longtest.Only(t, "waits for an election")
 	t.Parallel()

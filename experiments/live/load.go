@@ -156,8 +156,8 @@ func (g *region) removeWaiting(c *call) {
 	}
 }
 
-// recordProposal finds the request for a proposal. If there are several requests with the same payload, it doesn't matter
-// which one we choose.
+// recordProposal finds the request for a proposal. If there are several requests with the same payload, it doesn't
+// matter which one we choose.
 func (r *run) recordProposal(column int, id epaxos.ProposalID, payload []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -33,7 +33,7 @@ type Options struct {
 // Cluster contains the replicas and the network between them. Its methods are safe for concurrent use.
 type Cluster struct {
 	Profile        *wan.Profile  // nil without emulation
-	Emulator       *wan.Emulator // has two sites for each region, see Doubled; nil without emulation
+	Emulator       *wan.Emulator // has two sites for each region, see WithClientSites; nil without emulation
 	Layout         bootstrap.Layout
 	Replicas       []*server.Server
 	SuspectTimeout time.Duration // how long a replica can be silent before it is suspected
@@ -65,7 +65,7 @@ func New(o Options) (*Cluster, error) {
 	return c, nil
 }
 
-// WithClientSites adds a site for the clients of each region, with no distance to its replica. Site i is used for the
+// WithClientSites adds a site for the clients of each region, with no distance to its replica. Site i is for the
 // replica, and site n+i for its clients.
 func WithClientSites(p *wan.Profile) wan.Profile {
 	n := len(p.Sites)
@@ -153,7 +153,7 @@ func (c *Cluster) dial(ctx context.Context, i int, more ...clients.Option) (*cli
 			return c.Emulator.Listen(len(c.Profile.Sites)+i, "udp", listenAddr)
 		}))
 	} else {
-		// Without emulation, all replicas are equally close. The margin has to be larger than scheduling delays, because
+		// Without emulation, all replicas are equally close. The margin must be larger than scheduling delays, because
 		// clients would otherwise switch replicas on a busy machine.
 		options = append(options, clients.WithPolicy(clients.Policy{Margin: time.Second}))
 	}
@@ -250,7 +250,7 @@ func Poll(ctx context.Context, failure string, check func() (bool, error)) error
 	}
 }
 
-// Kill crashes a replica. The socket is closed first, to ensure that messages in transit are lost.
+// Kill crashes a replica. The socket is closed first, so that messages in transit are lost.
 func (c *Cluster) Kill(id epaxos.ReplicaID) error {
 	i := int(id) - 1
 	c.mu.Lock()

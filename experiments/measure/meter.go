@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Meter is used to measure a run. It only counts requests and messages that were sent in the measured time. All times
-// are relative to the start of the warm-up. A Meter is not safe for concurrent use.
+// Meter measures a run. It only counts requests and messages that were sent in the measured time. All times are
+// relative to the start of the warm-up. A Meter is not safe for concurrent use.
 type Meter struct {
 	point         *Point
 	from, to      time.Duration
@@ -79,7 +79,7 @@ func NewMeter(p *Point) *Meter {
 
 func (m *Meter) inWindow(now time.Duration) bool { return now >= m.from && now < m.to }
 
-// Begin should be called when a request is sent.
+// Begin records that a request is sent.
 func (m *Meter) Begin(now time.Duration, column int) Call {
 	c := Call{Column: column, SentAt: now, Measured: m.inWindow(now)}
 	if c.Measured {
@@ -142,8 +142,8 @@ func (m *Meter) RecordResponse(now time.Duration, c *Call) {
 	}
 }
 
-// CountComponent records how many instances were executed together. We only have to look at one replica, because all of
-// them have the same components.
+// CountComponent records how many instances were executed together. Only the first replica counts, because all of them
+// have the same components.
 func (m *Meter) CountComponent(column, size int) {
 	if column != 0 {
 		return
@@ -177,7 +177,7 @@ func (m *Meter) CountSync(now time.Duration, bytes int) {
 	}
 }
 
-// CrashAt returns the time at which the site in Fault should be stopped.
+// CrashAt returns the time at which the site in Fault stops.
 func (m *Meter) CrashAt() time.Duration { return m.crashAt }
 
 // RecordCrash records that a site has stopped.

@@ -68,7 +68,7 @@ type Point struct {
 	Repeat     int // number of this repetition, from 0; it changes the seed
 }
 
-// DrainTimeout is how long a run should wait for responses after the measured time.
+// DrainTimeout is how long a run waits for responses after the measured time.
 const DrainTimeout = 20 * time.Second
 
 func (p *Point) Validate() error {
@@ -111,9 +111,8 @@ func (p *Point) Regions() []int {
 	return all
 }
 
-// Succession returns the replicas in the order in which they should lead. A requested leader is the first one. The
-// others are ordered by the mean latency that we would expect for clients: the round trip to the leader, and the
-// leader's phase 2.
+// Succession returns the replicas in the order in which they lead. A requested leader is the first one. The others are
+// ordered by the mean latency that we would expect for clients: the round trip to the leader, and the leader's phase 2.
 func (p *Point) Succession() []int {
 	order := make([]int, p.Replicas)
 	cost := make([]float64, p.Replicas)
@@ -143,12 +142,12 @@ const (
 	MoveOffPeakFactor = 40
 )
 
-// SendsArrival reports whether a region should send a request of an open loop. number counts its arrivals.
+// SendsArrival reports whether a region sends a request of an open loop. number counts its arrivals.
 func (p *Point) SendsArrival(at time.Duration, region, number int) bool {
 	return !p.Moving || number%MoveOffPeakFactor == 0 || int(max(at-p.Warmup, 0)/MovePeriod)%p.Replicas == region
 }
 
-// We use a separate random stream for each purpose, to ensure that a change in one of them does not affect the rest.
+// We use a separate random stream for each purpose, so that a change in one of them does not affect the rest.
 const (
 	StreamCore = iota + 1
 	StreamLink

@@ -120,8 +120,8 @@ func (p Protocol) Quorums(n int) paxos.Quorums {
 	}
 }
 
-// PaxosConfig returns the configuration of a core of package paxos, for protocols other than EPaxos*. The caller has to
-// set ID, Life and Rand.
+// PaxosConfig returns the configuration of a core of package paxos, for protocols other than EPaxos*. The caller must
+// set ID, StartNumber and Rand.
 func (p *Point) PaxosConfig() paxos.Config {
 	members := NewMembership(p.Replicas)
 	config := paxos.Config{

@@ -122,7 +122,7 @@ func quantiles() []float64 {
 	return append(all, 0.985, 0.99, 0.9925, 0.995, 0.9975, 0.999, 0.9995, 0.9999, 1)
 }
 
-// Round limits the number of digits, to ensure that results are short and the same on every machine.
+// Round limits the number of digits, so that results are short and the same on every machine.
 func Round(v float64) float64 { return math.Round(v*1000) / 1000 }
 
 func Millis(d time.Duration) float64 { return Round(float64(d) / float64(time.Millisecond)) }
@@ -151,8 +151,6 @@ func Summarize(sorted []time.Duration) Latency {
 	}
 	return l
 }
-
-func pointer[T any](v T) *T { return &v }
 
 func Ratio(a, b float64) float64 {
 	if b == 0 {

@@ -51,17 +51,17 @@ func (m *Meter) fillCosts(r *Result) {
 	done := float64(m.responses)
 	r.Throughput = Ratio(done, p.Duration.Seconds())
 	r.Messages, r.Bytes = Ratio(float64(m.messages), done), Ratio(float64(m.bytes), done)
-	r.Syncs, r.SyncBytes = Ratio(float64(m.syncs), done), pointer(Ratio(float64(m.syncBytes), done))
+	r.Syncs, r.SyncBytes = Ratio(float64(m.syncs), done), new(Ratio(float64(m.syncBytes), done))
 	r.BusiestMessages = Ratio(float64(slices.Max(m.messagesByReplica)), done)
 	if p.Protocol.Family == "epaxos" || p.Protocol.Family == "fastpaxos" {
-		r.FastShare = pointer(Ratio(float64(m.fastCommits), float64(m.commits)))
+		r.FastShare = new(Ratio(float64(m.fastCommits), float64(m.commits)))
 	}
 	if p.Protocol.Family == "epaxos" {
-		r.Deps = pointer(Ratio(float64(m.depsSum), float64(m.epaxosCommits)))
-		r.DepsMax = pointer(m.depsMax)
-		r.WaitingShare = pointer(Ratio(float64(m.waitingCommits), float64(m.epaxosCommits)))
-		r.ComponentMean = pointer(Ratio(float64(m.componentSizeSum), float64(m.components)))
-		r.ComponentMax = pointer(m.componentMax)
+		r.Deps = new(Ratio(float64(m.depsSum), float64(m.epaxosCommits)))
+		r.DepsMax = new(m.depsMax)
+		r.WaitingShare = new(Ratio(float64(m.waitingCommits), float64(m.epaxosCommits)))
+		r.ComponentMean = new(Ratio(float64(m.componentSizeSum), float64(m.components)))
+		r.ComponentMax = new(m.componentMax)
 	}
 }
 
@@ -81,7 +81,7 @@ func newResult(p *Point) Result {
 		Load: w.Load.String(), Conflict: w.Conflict, Zipf: w.Zipf, Writes: w.Writes, Adds: w.Adds, Txns: w.Txns,
 		ValueBytes: w.ValueBytes,
 		WarmupS:    p.Warmup.Seconds(), DurationS: p.Duration.Seconds(), Seed: p.Seed, Repeat: p.Repeat,
-		SyncMS: pointer(Millis(e.Sync)), CPUMicros: pointer(float64(e.CPU) / float64(time.Microsecond)),
+		SyncMS: new(Millis(e.Sync)), CPUMicros: new(float64(e.CPU) / float64(time.Microsecond)),
 		Jitter: e.Jitter, Loss: e.Loss,
 		point: *p,
 	}
@@ -116,8 +116,8 @@ func (m *Meter) RealResult(c Cost) Result {
 	done := float64(m.responses)
 	r.Mode, r.SyncMS, r.CPUMicros, r.SyncBytes = "real", nil, nil, nil
 	r.Bytes, r.Syncs = Ratio(float64(c.Bytes), done), Ratio(float64(c.Syncs), done)
-	r.CPU = pointer(Ratio(float64(c.CPU)/float64(time.Microsecond), done))
-	r.Wall = pointer(Round(c.Wall.Seconds()))
+	r.CPU = new(Ratio(float64(c.CPU)/float64(time.Microsecond), done))
+	r.Wall = new(Round(c.Wall.Seconds()))
 	return r
 }
 

@@ -16,14 +16,14 @@ import (
 // PreAccept. Executed commands are converted to instances of a single column, numbered from 1 without gaps, that
 // depend on all previous ones. A read is a command in the log that has no effect.
 //
-// A Seat supports only one epoch. It is not safe for concurrent use.
+// An Adapter supports only one epoch. It is not safe for concurrent use.
 type Adapter struct {
 	config           Config
 	core             Core
 	saved            []Record // from before the restart, until Restored
 	startNumber      uint32   // number of this start, after Restored
-	startNumberSaved bool     // the life is saved
-	hasProposed      bool     // this life may have created command IDs, so it must be saved
+	startNumberSaved bool     // it has been returned by Ready
+	hasProposed      bool     // this start may have created command IDs, so its number must be saved
 
 	executedCount epaxos.Slot                // number of commands that the log has executed
 	fast          map[epaxos.ProposalID]bool // decided by a fast quorum, not executed; by first proposal
@@ -33,8 +33,8 @@ type Adapter struct {
 	postponedReads []epaxos.ProposalID // reads that wait to be proposed
 }
 
-// NewAdapter creates a core for an epoch. Membership and Life of the config are set here. Restore and Restored have to
-// be called before any other input.
+// NewAdapter creates a core for an epoch. Membership and StartNumber of the config are set here. Restore and Restored
+// must be called before any other input.
 func NewAdapter(config Config, m epaxos.Membership) (*Adapter, error) {
 	if m.Epoch != 1 {
 		return nil, fmt.Errorf("paxos: epoch %d: these protocols are for experiments and have only one epoch",
@@ -68,8 +68,8 @@ func (a *Adapter) Restore(r epaxos.Record) error {
 	return nil
 }
 
-// Restored ends the replay. All decided commands are returned for execution again. The graph will skip the ones that
-// are already included in the state.
+// Restored ends the replay. All decided commands are returned for execution again. The graph skips the ones that are
+// already included in the state.
 func (a *Adapter) Restored(now time.Duration) error {
 	a.startNumber++
 	a.config.StartNumber = a.startNumber
@@ -94,8 +94,8 @@ func (a *Adapter) Propose(now time.Duration, id epaxos.ProposalID, r epaxos.Requ
 	return nil
 }
 
-// Read determines the point up to which we have to execute before a read can be served, using a command without
-// effect. Since Read is not allowed to fail, the command has to wait if the queue is full.
+// Read determines the point up to which we must execute before a read can be served, using a command without effect.
+// Since Read is not allowed to fail, the command waits if the queue is full.
 func (a *Adapter) Read(now time.Duration, id epaxos.ProposalID, _ epaxos.Footprint) {
 	if a.Propose(now, id, epaxos.Request{}, nil) != nil {
 		a.postponedReads = append(a.postponedReads, id)
@@ -148,7 +148,7 @@ func (a *Adapter) Ready() epaxos.Ready {
 	r := a.core.Ready()
 	out := epaxos.Ready{MustSync: r.MustSync}
 	if a.hasProposed && !a.startNumberSaved {
-		// The life has to be saved before other replicas see it. Otherwise, command IDs might be used again after a
+		// The start number must be saved before other replicas see it. Otherwise, command IDs could be used again after a
 		// restart.
 		a.startNumberSaved, out.MustSync = true, true
 		out.Records = append(out.Records, a.startRecord())
@@ -271,7 +271,7 @@ func unwrapBytes(c *epaxos.Command) ([]byte, error) {
 	return c.Requests[0].Payload, nil
 }
 
-// IsHeartbeat reports whether a message of a Seat would also be sent if there were no work.
+// IsHeartbeat reports whether a message of an Adapter would also be sent if there were no work.
 func IsHeartbeat(m epaxos.Message) bool {
 	wrapper, isPreAccept := m.(epaxos.PreAccept)
 	if !isPreAccept {
@@ -281,8 +281,8 @@ func IsHeartbeat(m epaxos.Message) bool {
 	return err == nil && len(body) > 0 && encodedTypes[body[0]] == reflect.TypeFor[Heartbeat]()
 }
 
-// Chosen returns the proposals of this replica that were reported as decided by the last Ready. They will be executed
-// after all earlier slots.
+// Chosen returns the proposals of this replica that were reported as decided by the last Ready. They are executed after
+// all earlier slots.
 func (a *Adapter) Chosen() []Chosen { return a.chosen }
 
 func (a *Adapter) IsLeader() bool { return a.core.IsLeader() }

@@ -28,7 +28,7 @@ type attempt struct {
 // backoffDoublings limits the exponential backoff after rejected attempts.
 const backoffDoublings = 5
 
-// attemptCommandsMax is the maximum number of commands in one attempt. It has to be high because there is only one attempt at
+// attemptCommandsMax is the maximum number of commands in one attempt. It is high because there is only one attempt at
 // a time.
 const attemptCommandsMax = 1024
 
@@ -231,7 +231,7 @@ func (p *basicPaxos) onRefusal(m Refusal) {
 		return
 	}
 	if a.slot.promised.Less(m.Promised) {
-		// Promise the same ballot, to ensure that our next ballot will be higher.
+		// Promise the same ballot, so that our next ballot is higher.
 		p.promise(a.slot, m.Promised)
 	}
 	p.backOff()
@@ -253,8 +253,8 @@ func (p *basicPaxos) backOff() {
 	p.backoffUntil = p.now + time.Duration(p.config.Rand.Int64N(int64(limit)))
 }
 
-// restartIfDecided ends an attempt for a slot that has already been decided, and begins the next one. The backoff is reset
-// as well, because the competing proposer has finished.
+// restartIfDecided ends an attempt for a slot that has already been decided, and begins the next one. The backoff is
+// reset as well, because the competing proposer has finished.
 func (p *basicPaxos) restartIfDecided() {
 	if a := &p.attempt; a.phase > 0 && a.slot.decided {
 		p.attempt = attempt{}

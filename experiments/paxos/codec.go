@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// To run a core in a real node (see Seat), we have to encode messages and records, using msgpack. There is no need
-// for versions, because all replicas of an experiment run the same program.
+// To run a core in a real node (see Adapter), messages and records are encoded with msgpack. There are no versions,
+// because all replicas of an experiment run the same program.
 
 // startNumber counts the starts of a replica. It is saved like a record.
 type startNumber uint32

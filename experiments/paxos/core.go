@@ -62,6 +62,7 @@ func FastQuorums(n int) Quorums {
 	return Quorums{Prepare: n/2 + 1, Accept: n/2 + 1, Fast: (3*n + 3) / 4}
 }
 
+// Config configures a core.
 type Config struct {
 	Kind               Kind
 	ID                 epaxos.ReplicaID
@@ -122,8 +123,8 @@ type Execution struct {
 	Proposals []epaxos.ProposalID
 }
 
-// Chosen reports that proposals of this replica were decided. They might have to wait for earlier slots before they
-// can be executed.
+// Chosen reports that proposals of this replica were decided. They may wait for earlier slots before they can be
+// executed.
 type Chosen struct {
 	Proposals []epaxos.ProposalID
 	Fast      bool // by a fast quorum
@@ -150,7 +151,7 @@ type Stats struct {
 // ErrOverloaded means that too many requests are already waiting. The request was not proposed.
 var ErrOverloaded = errors.New("too many requests are waiting; try again later")
 
-// New creates a core. Restore has to be called for all saved records, and then Restored, before any other input.
+// New creates a core. Restore must be called for all saved records, and then Restored, before any other input.
 func New(config Config) (Core, error) {
 	if err := config.validate(); err != nil {
 		return nil, err

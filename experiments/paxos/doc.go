@@ -25,9 +25,9 @@
 //
 // # Running in a node
 //
-// A Core has its own types, and is used in virtual time by the experiments. Seat adapts it to package replica, where
-// it is used instead of epaxos.Replica. The store, transport, executor and clients are the same, and it is possible
-// to crash and restart replicas (docs/decisions/0022).
+// A Core has its own types, and is used in virtual time by the experiments. Adapter adapts it to package replica, where
+// it is used instead of epaxos.Replica. The store, transport, executor and clients are the same, and it is possible to
+// crash and restart replicas (docs/decisions/0022).
 //
 // # Not implemented
 //

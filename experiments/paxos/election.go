@@ -147,7 +147,7 @@ func (m *multiPaxos) countPromise(column int, reports []Report) {
 	}
 }
 
-// becomeLeader begins the term. All values that might have been decided have to be proposed again, and gaps are filled with
+// becomeLeader begins the term. All values that may have been decided must be proposed again, and gaps are filled with
 // no-ops.
 func (m *multiPaxos) becomeLeader() {
 	m.candidate, m.leading = false, true
@@ -189,9 +189,9 @@ func (m *multiPaxos) becomeLeader() {
 	}
 }
 
-// chooseValue returns the value that might have been decided with a lower ballot. This is the value of the highest round.
-// If that was a fast round, it is the value that a fast quorum might have voted for. If there is no such value, we
-// are free to choose any.
+// chooseValue returns the value that may have been decided with a lower ballot. This is the value of the highest round.
+// If that was a fast round, it is the value that a fast quorum may have voted for. If there is no such value, we are
+// free to choose any.
 func (m *multiPaxos) chooseValue(reports []report) Entry {
 	var highest Round
 	for _, r := range reports {

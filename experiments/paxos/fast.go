@@ -25,7 +25,7 @@ type voteTally struct {
 	waitingSince time.Duration // time of the first vote or of the last retry
 }
 
-// waitingMax limits the number of commands that can wait for a fast round. The proposers will send the other ones again.
+// waitingMax limits the number of commands that can wait for a fast round. The proposers send the other ones again.
 const waitingMax = 4096
 
 func newFastState() *fastState {
@@ -117,8 +117,8 @@ func (m *multiPaxos) freeSlot() *slot {
 	}
 }
 
-// mayVoteFast reports whether this replica is allowed to vote for a slot in the fast round. The slot must be undecided, and
-// we must not have voted in this round or a later one.
+// mayVoteFast reports whether this replica is allowed to vote for a slot in the fast round. The slot must be undecided,
+// and we must not have voted in this round or a later one.
 func (m *multiPaxos) mayVoteFast(s *slot) bool {
 	return !s.decided && (!s.voted || s.round.Compare(m.fastRound()) < 0)
 }
@@ -135,7 +135,7 @@ func (m *multiPaxos) voteFast(s *slot, entry Entry) {
 func (m *multiPaxos) onVote(from int, msg Vote) {
 	s := m.slot(msg.Slot)
 	if s == nil || msg.Ballot != m.promised {
-		return // the ballot is outdated, or we missed the promise of a newer one and will receive it later
+		return // the ballot is outdated, or we missed the promise of a newer one and receive it later
 	}
 	if s.decided {
 		return // replicas without the decision request it
@@ -160,8 +160,8 @@ func (m *multiPaxos) countFastVote(s *slot, column int, id CommandID) {
 	m.checkFastQuorum(s)
 }
 
-// checkFastQuorum decides a slot if there is a fast quorum. If a fast quorum is no longer possible, the coordinator has to
-// resolve the slot.
+// checkFastQuorum decides a slot if there is a fast quorum. If a fast quorum is no longer possible, the coordinator
+// resolves the slot.
 func (m *multiPaxos) checkFastQuorum(s *slot) {
 	tally := s.fastVotes
 	if s.decided || tally == nil || tally.ballot != m.promised {
@@ -204,7 +204,8 @@ func (t *voteTally) mostVoted() (id CommandID, maxVotes int) {
 	return id, maxVotes
 }
 
-// entryOrFetch returns the content of a command. If we don't have it, it is requested from the replicas that voted for it.
+// entryOrFetch returns the content of a command. If we don't have it, it is requested from the replicas that voted for
+// it.
 func (m *multiPaxos) entryOrFetch(id CommandID, s *slot) (Entry, bool) {
 	if id == (CommandID{}) {
 		return nil, true
@@ -235,8 +236,8 @@ func (m *multiPaxos) resumeSlotsWaitingFor(v Value) {
 	}
 }
 
-// recoverCollision implements coordinated recovery. The votes of the fast round can also be used as promises for the classic
-// round of the same ballot, because their senders no longer vote in the fast round, and there is no other round
+// recoverCollision implements coordinated recovery. The votes of the fast round can also be used as promises for the
+// classic round of the same ballot, because their senders no longer vote in the fast round, and there is no other round
 // between the two.
 func (m *multiPaxos) recoverCollision(s *slot) {
 	tally := s.fastVotes
@@ -251,8 +252,8 @@ func (m *multiPaxos) recoverCollision(s *slot) {
 	m.sendAccept(s, entry)
 }
 
-// recoveryValue returns the value that a fast quorum might have voted for. If there is none, all commands with votes
-// that have not been executed yet are returned, to ensure that a collision doesn't delay any of them.
+// recoveryValue returns the value that a fast quorum may have voted for. If there is none, all commands with votes that
+// have not been executed yet are returned, so that a collision doesn't delay any of them.
 func (m *multiPaxos) recoveryValue(s *slot) (merged Entry, known bool) {
 	tally := s.fastVotes
 	id, maxVotes := tally.mostVoted()
@@ -291,8 +292,8 @@ func chooseFastValue(candidates []Entry, quorum, fast, n int) Entry {
 	return best
 }
 
-// releaseFastVote is called when our vote of the fast round is replaced with a different value. We then have to vote for
-// the lost command in a later slot.
+// releaseFastVote is called when our vote of the fast round is replaced with a different value. We then vote for the
+// lost command in a later slot.
 func (m *multiPaxos) releaseFastVote(s *slot, entry Entry) {
 	if m.fast == nil || !s.voted || s.round.Classic || len(s.entry) == 0 || entry.contains(s.entry.id()) {
 		return

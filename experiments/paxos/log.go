@@ -8,7 +8,7 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// All cores use base. It contains the acceptor's and learner's view of the log, and our own requests.
+// replicatedLog is the part that all cores share: the acceptor's and learner's view of the log, and our own requests.
 type replicatedLog struct {
 	config Config
 	column int
@@ -23,7 +23,7 @@ type replicatedLog struct {
 	progress    []Slot  // by column: the last decided slot that each replica reported
 	fetchedAt   time.Duration
 	gossipedAt  time.Duration
-	executed    map[CommandID]struct{} // executed
+	executed    map[CommandID]struct{}
 	suspected   []bool
 
 	batch             []request
@@ -141,7 +141,7 @@ func (l *replicatedLog) pack() []*command {
 	return commands
 }
 
-// nextCommandSize returns the number of requests that should be combined in the next command.
+// nextCommandSize returns the number of requests in the next command.
 func (l *replicatedLog) nextCommandSize() int {
 	count := 0
 	for count < min(len(l.batch), l.config.Limits.Pack) && !l.batch[count].needsOwnCommand() {
@@ -150,8 +150,8 @@ func (l *replicatedLog) nextCommandSize() int {
 	return max(count, 1)
 }
 
-// needsOwnCommand reports whether a request needs its own command. This is required for requests that control the service
-// itself.
+// needsOwnCommand reports whether a request needs its own command. This is required for requests that control the
+// service itself.
 func (r *request) needsOwnCommand() bool { return r.footprint.IsControl() }
 
 // unfinished removes finished commands from the front of the list and returns the rest.
@@ -171,8 +171,8 @@ func (l *replicatedLog) findSlot(number Slot) *slot {
 	return l.slots[number-1]
 }
 
-// slotsAheadMax limits how far a message can exceed the end of our log, to ensure that an invalid message does not use
-// up much memory.
+// slotsAheadMax limits how far a message can exceed the end of our log, so that an invalid message does not use up much
+// memory.
 const slotsAheadMax = 1 << 16
 
 // slot returns a slot, which is created if it doesn't exist. It returns nil if the number is invalid.
@@ -211,7 +211,7 @@ func (l *replicatedLog) decide(s *slot, entry Entry, fast bool) {
 	}
 	known := s.voted && s.entry.equal(entry)
 	s.decided, s.entry = true, entry
-	// There is no need to sync this, because a quorum has saved the value.
+	// This needs no sync, because a quorum has saved the value.
 	l.save(Record{
 		Slot: s.number, Promised: s.promised, Voted: s.voted, Round: s.round, Entry: entry, EntryUnchanged: known, Decided: true,
 	}, false)
@@ -294,7 +294,7 @@ func (l *replicatedLog) onFetch(from int, m Fetch) {
 	}
 }
 
-// onDecide records a decision. If we don't have the vote that it refers to, we have to request the value.
+// onDecide records a decision. If we don't have the vote that it refers to, we request the value.
 func (l *replicatedLog) onDecide(from int, m Decide) {
 	s := l.slot(m.Slot)
 	switch {
@@ -314,8 +314,8 @@ func (l *replicatedLog) recordProgress(column int, decided Slot) {
 	l.peerDecided = max(l.peerDecided, decided)
 }
 
-// catchUp requests missing decisions from a replica that has them. A crashed leader might have sent its last
-// decisions to a single replica, so it would take several times longer to find them if we just chose a random one.
+// catchUp requests missing decisions from a replica that has them. A crashed leader may have sent its last decisions to
+// a single replica, so it would take several times longer to find them if we just chose a random one.
 func (l *replicatedLog) catchUp() {
 	if l.decided >= l.peerDecided || l.now-l.fetchedAt < l.config.Timing.Fetch {
 		return
@@ -327,7 +327,7 @@ func (l *replicatedLog) catchUp() {
 		}
 	}
 	if len(sources) == 0 {
-		return // the replicas that have it are unreachable, or will send it to others
+		return // the replicas that have it are unreachable, or send it to others
 	}
 	l.fetchedAt = l.now
 	to := min(l.peerDecided, l.decided+fetchMax)

@@ -12,12 +12,12 @@ type Envelope struct {
 	SameAsPrevious bool // the message equals that of the previous envelope in this Ready
 }
 
-// Forward sends commands to the leader, which should propose them.
+// Forward sends commands to the leader, which proposes them.
 type Forward struct {
 	Values []Value
 }
 
-// Prepare is phase 1a. It applies to slot From if One is set, and to From and all later slots otherwise.
+// Prepare is phase 1a. It applies to slot From if SingleSlot is set, and to From and all later slots otherwise.
 type Prepare struct {
 	Ballot     Ballot
 	From       Slot
@@ -39,6 +39,7 @@ type Promise struct {
 	Reports []Report // ascending by slot
 }
 
+// Accept is phase 2a, the proposal of a classic round.
 type Accept struct {
 	Round Round
 	Slot  Slot
@@ -51,8 +52,8 @@ type Accepted struct {
 	Slot  Slot
 }
 
-// Decide reports that a slot is decided. The value is Entry if Full is set, and otherwise the one that was proposed in
-// Round.
+// Decide reports that a slot is decided. The value is Entry if HasEntry is set, and otherwise the one that was proposed
+// in Round.
 type Decide struct {
 	Slot     Slot
 	Round    Round
@@ -84,6 +85,7 @@ type Propose struct {
 	Value Value
 }
 
+// Vote is a vote of the fast round. All replicas receive it.
 type Vote struct {
 	Ballot Ballot
 	Slot   Slot

@@ -6,15 +6,15 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// multiPaxos implements Multi-Paxos. It is also used for Flexible Paxos, with other quorums, and for Fast Paxos, with fast
-// rounds.
+// multiPaxos implements Multi-Paxos. It is also used for Flexible Paxos, with other quorums, and for Fast Paxos, with
+// fast rounds.
 type multiPaxos struct {
 	replicatedLog
 	promised        Ballot        // for the whole log
 	leader          int           // column of the owner of promised, initially of the first replica in the succession
 	leaderChangedAt time.Duration // when the leader last changed or was last suspected
 
-	candidate bool // for leader
+	candidate bool // this replica is running phase 1
 	leading   bool
 	ballot    Ballot // of our candidacy or term
 	firstSlot Slot   // first slot of our term
@@ -89,8 +89,8 @@ func (m *multiPaxos) Suspect(now time.Duration, id epaxos.ReplicaID, suspected b
 
 func (m *multiPaxos) IsLeader() bool { return m.leading }
 
-// HasReady also returns true if Ready has commands to propose. Otherwise, a forwarded command would have to wait for
-// the next event.
+// HasReady also returns true if Ready has commands to propose. Otherwise, a forwarded command would wait for the next
+// event.
 func (m *multiPaxos) HasReady() bool {
 	return m.replicatedLog.HasReady() || m.leading && len(m.queue) > 0 && m.inFlight < m.config.Limits.InFlight ||
 		m.fast != nil && len(m.fast.lost) > 0
@@ -170,7 +170,7 @@ func (m *multiPaxos) Step(now time.Duration, e Envelope) {
 	}
 }
 
-// submit sends one of our own commands to the replicas that should propose it.
+// submit sends one of our own commands to the replicas that propose it.
 func (m *multiPaxos) submit(c *command) {
 	c.sentAt = m.now
 	switch {

@@ -165,8 +165,8 @@ func TestMessageDelaysUntilCommit(t *testing.T) {
 	}
 }
 
-// TestCoordinatorResolvesCollision checks that the coordinator resolves a collision of two commands, and that both are executed without
-// having to be sent again.
+// TestCoordinatorResolvesCollision checks that the coordinator resolves a collision of two commands, and that both are
+// executed without having to be sent again.
 func TestCoordinatorResolvesCollision(t *testing.T) {
 	c := newCluster(t, KindFast, FastQuorums(3), 3)
 	c.propose(1, 1, "a")
@@ -186,7 +186,7 @@ func TestCoordinatorResolvesCollision(t *testing.T) {
 	c.checkEqualLogs(2)
 }
 
-// TestCompetingProposersBothSucceed checks that two competing proposers of Basic Paxos will both succeed in the end.
+// TestCompetingProposersBothSucceed checks that two competing proposers of Basic Paxos both succeed in the end.
 func TestCompetingProposersBothSucceed(t *testing.T) {
 	c := newCluster(t, KindBasic, Majority(3), 3)
 	c.propose(0, 1, "a")
@@ -215,7 +215,8 @@ func TestCompetingProposersBothSucceed(t *testing.T) {
 	c.checkEqualLogs(2)
 }
 
-// TestNextReplicaReplacesSuspectedLeader checks that the next replica in the succession takes over when the leader is suspected.
+// TestNextReplicaReplacesSuspectedLeader checks that the next replica in the succession takes over when the leader is
+// suspected.
 func TestNextReplicaReplacesSuspectedLeader(t *testing.T) {
 	for _, kind := range []Kind{KindMulti, KindFast} {
 		q := Majority(5)

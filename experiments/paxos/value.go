@@ -31,7 +31,7 @@ func (r Round) Compare(other Round) int {
 	return cmp.Or(r.Ballot.Compare(other.Ballot), cmp.Compare(half(r), half(other)))
 }
 
-// CommandID identifies a command. It must never be used again. The zero ID is used for a no-op.
+// CommandID identifies a command. It must never be used again. The zero ID stands for a no-op.
 type CommandID struct {
 	Replica     epaxos.ReplicaID // the proposer
 	StartNumber uint32           // the proposer's start number

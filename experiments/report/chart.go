@@ -107,7 +107,7 @@ func logScale(low, high, from, to float64) scale {
 	return s
 }
 
-// outlierFactor is the factor by which a series has to exceed all others to be cut off.
+// outlierFactor is the factor by which a series must exceed all others to be cut off.
 const outlierFactor = 5
 
 // ClipOutliers limits the axes to the range of most series. If one of them is much larger, all others would look flat.

@@ -68,7 +68,7 @@ func (s *Section) writeHTML(b *strings.Builder, index int) {
 	b.WriteString("</section>\n")
 }
 
-// wrapLength is the length from which the text of a cell should be wrapped.
+// wrapLength is the length from which the text of a cell is wrapped.
 const wrapLength = 26
 
 // writeHTML writes the table. The first cell of a row is its header. Wide tables can be scrolled with the keyboard.

@@ -117,8 +117,8 @@ func (l *load) newRequest(r *region, payload []byte) epaxos.Request {
 	return epaxos.Request{Session: r.session, Number: number, Payload: payload}
 }
 
-// selectHost returns the replica that the clients of a region use. Like real clients, they leave a replica that reports to
-// be slow if another one is clearly nearer.
+// selectHost returns the replica that the clients of a region use. Like real clients, they leave a replica that reports
+// to be slow if another one is clearly nearer.
 func (l *load) selectHost(region int) *host {
 	best := l.sim.hosts[region]
 	e, ok := best.replica.(*epaxosReplica)
@@ -170,7 +170,7 @@ func (l *load) finish(c *call) {
 	}
 }
 
-// handleRefusal handles a rejected request. In a closed loop, the client will try again after a delay.
+// handleRefusal handles a rejected request. In a closed loop, the client tries again after a delay.
 func (l *load) handleRefusal(id epaxos.ProposalID) {
 	c := l.calls[id]
 	if c == nil {

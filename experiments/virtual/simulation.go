@@ -167,7 +167,8 @@ func (sim *simulation) tick(h *host) {
 	sim.events.Add(sim.now+serverDefaults().Timing.Tick, func() { sim.tick(h) })
 }
 
-// sendHeartbeats emulates the transport's heartbeats. They are not counted, because they are the same for all protocols.
+// sendHeartbeats emulates the transport's heartbeats. They are not counted, because they are the same for all
+// protocols.
 func (sim *simulation) sendHeartbeats(h *host) {
 	if h.replica == nil {
 		return
@@ -184,7 +185,7 @@ func (sim *simulation) sendHeartbeats(h *host) {
 func (sim *simulation) enqueue(h *host, do func(protocol)) {
 	h.inbox = append(h.inbox, do)
 	if !h.turnScheduled {
-		// All inputs that arrive at the same instant should be included in the turn.
+		// All inputs that arrive at the same instant belong to the turn.
 		h.turnScheduled = true
 		sim.events.Add(sim.now, func() { sim.turn(h) })
 	}
@@ -236,7 +237,7 @@ func (sim *simulation) save(h *host, inputs int) {
 	})
 }
 
-// sendEarly sends the messages that do not have to wait for the sync after a delay, and returns the others.
+// sendEarly sends the messages that need not wait for the sync after a delay, and returns the others.
 func (sim *simulation) sendEarly(h *host, messages []envelope, delay time.Duration) (rest []envelope) {
 	var early []envelope
 	rest = messages[:0]

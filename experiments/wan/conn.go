@@ -13,14 +13,14 @@ import (
 // datagramMax is the maximum UDP payload.
 const datagramMax = 65_507
 
-// payloadBytes is the size of pooled buffers. It is larger than any datagram that QUIC will send.
+// payloadBytes is the size of pooled buffers. It is larger than any datagram that QUIC sends.
 const payloadBytes = 1500
 
 var bufferPool = sync.Pool{New: func() any { return new([payloadBytes]byte) }}
 
-// Conn is a UDP socket at a site. It implements net.PacketConn. Of the other methods of *net.UDPConn, it should only
-// have those for buffer sizes and the raw descriptor. If there were more, QUIC would use kernel offload and bypass
-// the emulator.
+// Conn is a UDP socket at a site. It implements net.PacketConn. Of the other methods of *net.UDPConn, it must only have
+// those for buffer sizes and the raw descriptor. If there were more, QUIC would use kernel offload and bypass the
+// emulator.
 type Conn struct {
 	em     *Emulator
 	site   int
@@ -49,8 +49,7 @@ func newConn(em *Emulator, site int, socket *net.UDPConn, alarm alarm) *Conn {
 	}
 }
 
-// WriteTo schedules the delivery of p and returns immediately. It doesn't return an error if the datagram will be
-// lost.
+// WriteTo schedules the delivery of p and returns immediately. It doesn't return an error if the datagram is lost.
 func (c *Conn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	udp, ok := addr.(*net.UDPAddr)
 	if !ok {

@@ -1,16 +1,16 @@
-// Package wan is used to emulate a wide-area network on a single machine. It provides packet connections that delay,
-// lose and duplicate datagrams.
+// Package wan emulates a wide-area network on a single machine. It provides packet connections that delay, lose and
+// duplicate datagrams.
 //
-// An Emulator has a Profile, which is a table of sites and round trips, and a site for each address. Use Listen to
-// open a UDP socket at a site, and Place to register the address of a socket in another process. Each datagram is
-// delayed by half of the round trip between the two sites. We do this in user space and below QUIC, so the delays
-// also affect handshakes, acknowledgements and congestion control. Datagrams to unknown addresses are not delayed.
+// An Emulator has a Profile, which is a table of sites and round trips, and a site for each address. Use Listen to open
+// a UDP socket at a site, and Register for the address of a socket in another process. Each datagram is delayed by half
+// of the round trip between the two sites. We do this in user space and below QUIC, so the delays also affect
+// handshakes, acknowledgements and congestion control. Datagrams to unknown addresses are not delayed.
 //
 // Without jitter, datagrams between two sites arrive in order. Loss, duplication and jitter use random generators
 // that depend on the seed, one for each direction between two sites. To get a reproducible result, there must be only
 // one sender per direction.
 //
-// With the emulator, QUIC is unable to use segmentation offload and batched reads, which doubles the CPU time per
-// byte. Thus, it should only be used to measure latency. To measure throughput, don't use it at all, not even with a
-// delay of zero. The emulator does not limit bandwidth.
+// With the emulator, QUIC is unable to use segmentation offload and batched reads, which doubles the CPU time per byte.
+// It is suitable for measuring latency, but not throughput, not even with a delay of zero. The emulator does not limit
+// bandwidth.
 package wan

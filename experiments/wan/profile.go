@@ -165,9 +165,9 @@ func (p Profile) OneWay(a, b int) time.Duration {
 	return time.Duration(p.RTT[a][b] / 2 * float64(time.Millisecond))
 }
 
-// NearestQuorumRTT returns how long a replica at a site has to wait for responses from a quorum, in milliseconds. The
-// quorum includes the replica itself, and there is one replica at each site. This is the minimum latency of a commit.
-// If there are too few sites in the profile, the result is NaN.
+// NearestQuorumRTT returns how long a replica at a site waits for responses from a quorum, in milliseconds. The quorum
+// includes the replica itself, and there is one replica at each site. This is the minimum latency of a commit. If there
+// are too few sites in the profile, the result is NaN.
 func (p Profile) NearestQuorumRTT(site, quorum int) float64 {
 	if site < 0 || site >= len(p.Sites) || quorum < 1 || quorum > len(p.Sites) {
 		return math.NaN()

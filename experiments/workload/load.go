@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Load determines how many requests clients should send. Exactly one field must be set.
+// Load determines how many requests clients send. Exactly one field must be set.
 type Load struct {
 	Rate    float64 // requests per second in each region, as a Poisson process
 	Clients int     // per region; each sends its next request after the previous response

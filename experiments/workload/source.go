@@ -15,15 +15,15 @@ import (
 
 const (
 	hotKey = "hot"
-	// counterSuffix is appended to keys that are used for adds. They must be separate from other keys, because their
-	// values are numbers.
+	// counterSuffix is appended to the keys of adds. They must be separate from other keys, because their values are
+	// numbers.
 	counterSuffix = "+"
 	// txnKeys is the number of keys that a transaction puts.
 	txnKeys = 2
 )
 
-// Streams contains the random streams of a Source. They are separate, to ensure that additional draws from one of
-// them do not affect the other.
+// Streams contains the random streams of a Source. They are separate, so that additional draws from one of them do not
+// affect the other.
 type Streams struct{ Arrivals, Keys *rand.Rand }
 
 // Source generates the requests of one region's clients. It is not safe for concurrent use.
@@ -49,8 +49,8 @@ func (s *Source) NextInterval() time.Duration {
 	return time.Duration(s.streams.Arrivals.ExpFloat64() / s.spec.Load.Rate * float64(time.Second))
 }
 
-// StartDelay returns when a client of a closed loop should send its first request. This is a random time within one
-// second. Otherwise, all clients would always send at the same time.
+// StartDelay returns when a client of a closed loop sends its first request. This is a random time within one second.
+// Otherwise, all clients would always send at the same time.
 func (s *Source) StartDelay() time.Duration {
 	return time.Duration(s.streams.Arrivals.Float64() * float64(time.Second))
 }

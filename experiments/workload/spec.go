@@ -19,7 +19,7 @@ type Spec struct {
 	Keys       int     // number of shared keys
 	OwnKeys    int     // number of keys of each region; 0 means a million
 	Writes     float64 // percentage of puts
-	Adds       float64 // percentage of adds of one to a counter, see Source.Draw
+	Adds       float64 // percentage of adds of one to a counter, see Source.NextOp
 	Txns       float64 // percentage of transactions that put two keys
 	ValueBytes int     // size of values in bytes, at least 16
 }

@@ -42,8 +42,8 @@ func checkNear(t *testing.T, what string, got, want, within float64) {
 	}
 }
 
-// TestConflictRateIsShareOfHotKey checks that the conflict rate is equal to the share of the hot key, and that the regions share no other
-// key.
+// TestConflictRateIsShareOfHotKey checks that the conflict rate is equal to the share of the hot key, and that the
+// regions share no other key.
 func TestConflictRateIsShareOfHotKey(t *testing.T) {
 	spec := defaultSpec()
 	first, _ := shares(newTestSource(&spec, 0))

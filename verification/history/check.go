@@ -43,7 +43,7 @@ type Report struct {
 	// Detail explains the problem with that key and lists some of its operations.
 	Detail string
 
-	failed *segment // the piece that is illegal or undecided, if we had to search
+	failed *segment // the segment that is illegal or undecided, if we had to search
 }
 
 // Check determines whether operations are linearizable. If this takes longer than limit, Undecided is returned. An
@@ -75,8 +75,8 @@ type partition struct {
 
 func (k *partition) name() string { return strings.Join(k.keys, "+") }
 
-// partitionByKey partitions a history by key. Operations that cannot matter are dropped: those that were not applied, and
-// reads without a result.
+// partitionByKey partitions a history by key. Operations that cannot matter are dropped: those that were not applied,
+// and reads without a result.
 func partitionByKey(operations []Operation) ([]*partition, error) {
 	connected, all := unionFind{map[string]string{}}, allKeys(operations)
 	for i := range operations {

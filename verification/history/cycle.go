@@ -106,8 +106,8 @@ type cycleSearch struct {
 	generation  int
 }
 
-// cycleThrough returns a shortest path from a node back to itself with at most the given number of operations, or nil. Only
-// operations count as steps, instants do not.
+// cycleThrough returns a shortest path from a node back to itself with at most the given number of operations, or nil.
+// Only operations count as steps, instants do not.
 func (s *cycleSearch) cycleThrough(from, limit int) []int {
 	s.generation++
 	level, next := []int{from}, []int(nil)

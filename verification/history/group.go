@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// Since a transaction is atomic, we have to search all of its keys together. If a chain of transactions connects
-// keys, they form a group.
+// Since a transaction is atomic, we must search all of its keys together. If a chain of transactions connects keys,
+// they form a group.
 
 // keysOf returns the distinct keys of an operation in ascending order. For ranges, it returns those of all that are in
 // the range.
@@ -66,7 +66,7 @@ func allKeys(operations []Operation) []string {
 	return slices.Compact(all)
 }
 
-// unionFind is a union-find structure over keys. leader[k] is another key of the same group, or k itself.
+// unionFind is a union-find structure over keys. parent[k] is another key of the same group, or k itself.
 type unionFind struct{ parent map[string]string }
 
 func (t unionFind) find(key string) string {
@@ -176,8 +176,8 @@ func (s groupState) applyOp(g keyGroup, op *wire.Op) wire.Result {
 	return result
 }
 
-// applyRange reads or deletes a range. There is no need to limit the size of results in the model, because histories only
-// contain small ones.
+// applyRange reads or deletes a range. The model does not limit the size of results, because histories only contain
+// small ones.
 func (s groupState) applyRange(g keyGroup, op *wire.Op) wire.Result {
 	result := wire.Result{Status: wire.OpOK}
 	for i := range s {
@@ -202,8 +202,8 @@ func (s groupState) applyRange(g keyGroup, op *wire.Op) wire.Result {
 	return result
 }
 
-// equalNestedResults compares the parts of two results that are visible to clients, including the results of a transaction's
-// operations.
+// equalNestedResults compares the parts of two results that are visible to clients, including the results of a
+// transaction's operations.
 func equalNestedResults(a, b *wire.Result) bool {
 	if !equalResults(a, b) || a.Succeeded != b.Succeeded || len(a.Results) != len(b.Results) {
 		return false

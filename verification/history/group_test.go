@@ -95,7 +95,8 @@ func TestPlantedViolationsOfTransactions(t *testing.T) {
 	}
 }
 
-// TestTransactionsConnectKeys checks that keys connected by a chain of transactions form one group, and that other keys remain separate.
+// TestTransactionsConnectKeys checks that keys connected by a chain of transactions form one group, and that other keys
+// remain separate.
 func TestTransactionsConnectKeys(t *testing.T) {
 	var h []Operation
 	tie := func(keys ...string) {

@@ -16,8 +16,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// store is a state for the production state machine. If a key is deleted, what is left of it is stored after all
-// keys.
+// store is a state for the production state machine. If a key is deleted, its tombstone is stored after all keys.
 type store map[string][]byte
 
 const tombstonePrefix = "\xff"
@@ -67,7 +66,7 @@ func (s store) Merge(key string, operand []byte) bool {
 
 func (s store) Attach(epaxos.SessionID, string) execution.Attachment { return execution.LeaseGone }
 
-// apply executes an operation on the production state machine, which should agree with the model.
+// apply executes an operation on the production state machine, which must agree with the model.
 func (s store) apply(t *testing.T, op *wire.Op) wire.Result {
 	t.Helper()
 	body, err := kv.Machine{}.Apply(s, wire.AppendOp(nil, op))
@@ -81,8 +80,8 @@ func (s store) apply(t *testing.T, op *wire.Op) wire.Result {
 	return result
 }
 
-// generateHistory creates the history of clients in closed loops on a correct state machine. Each operation takes effect at a
-// random time between its call and its return. Some outcomes are unknown.
+// generateHistory creates the history of clients in closed loops on a correct state machine. Each operation takes
+// effect at a random time between its call and its return. Some outcomes are unknown.
 func generateHistory(t *testing.T, seed uint64, clients, operations int, draw func(*rand.Rand, int) wire.Op) []Operation {
 	t.Helper()
 	random := rand.New(rand.NewPCG(seed, 1))
@@ -127,8 +126,8 @@ func randomGetOrPut(random *rand.Rand, i int) wire.Op {
 	return op
 }
 
-// randomOp generates all kinds of operations on two keys. There are only a few values, so that comparisons will
-// sometimes succeed.
+// randomOp generates all kinds of operations on two keys. There are only a few values, so that comparisons sometimes
+// succeed.
 func randomOp(random *rand.Rand, _ int) wire.Op {
 	value := fmt.Appendf(nil, "%d", random.IntN(3))
 	kinds := []wire.OpKind{
@@ -181,7 +180,8 @@ func randomRangeOp(random *rand.Rand, i int) wire.Op {
 	return op
 }
 
-// TestCorrectRangesAreLinearizable checks that the model agrees with the state machine on ranges, and that CheckOrder accepts the results.
+// TestCorrectRangesAreLinearizable checks that the model agrees with the state machine on ranges, and that CheckOrder
+// accepts the results.
 func TestCorrectRangesAreLinearizable(t *testing.T) {
 	for seed := range uint64(50) {
 		history := generateHistory(t, seed, 4, 100, randomRangeOp)
@@ -270,7 +270,7 @@ func TestModelAgreesWithStateMachine(t *testing.T) {
 // TestPlantedViolations corrupts a long correct history in one place each.
 func TestPlantedViolations(t *testing.T) {
 	good := generateHistory(t, 7, 20, 6000, randomGetOrPut)
-	// The corrupted operations have to be far apart in time, to ensure that they are not concurrent.
+	// The corrupted operations must be far apart in time, so that they are not concurrent.
 	put := find(good, 2000, func(o *Operation) bool { return o.Op.Kind == wire.OpPut })
 	later := find(good, 4000, func(o *Operation) bool { return o.Op.Kind == wire.OpPut })
 	get := find(good, 4000, func(o *Operation) bool { return o.Op.Kind == wire.OpGet })

@@ -15,15 +15,15 @@ import (
 // transaction as one step, there is no sequential order that would explain the history, so it is not strictly
 // serializable. The time is linear in the length of the history, regardless of how many operations are concurrent.
 //
-// If there is no cycle, this proves less than Check would. CheckOrder ignores failed conditions of transactions,
-// reads of absent keys if the key might have been deleted, and the position of adds (since there is no version in
-// their results). Values of puts should be unique. Otherwise, writes of unknown outcome are ignored as well.
+// If there is no cycle, this proves less than Check would. CheckOrder ignores failed conditions of transactions, reads
+// of absent keys if the key may have been deleted, and the position of adds (since there is no version in their
+// results). Unless the values of puts are unique, writes of unknown outcome are ignored as well.
 func CheckOrder(operations []Operation) (Report, error) {
 	return checkOrder(precedenceGraph{keys: map[string]*timeline{}}, operations)
 }
 
-// CheckOrderWithVersionGaps should be used instead of CheckOrder if versions of deleted keys have been collected in the
-// meantime. In this case, a key that did not exist can continue with any higher version.
+// CheckOrderWithVersionGaps is CheckOrder for a history during which tombstones were collected. In this case, a key
+// that did not exist can continue with any higher version.
 func CheckOrderWithVersionGaps(operations []Operation) (Report, error) {
 	return checkOrder(precedenceGraph{keys: map[string]*timeline{}, allowVersionGaps: true}, operations)
 }
@@ -55,7 +55,7 @@ func checkOrder(o precedenceGraph, operations []Operation) (Report, error) {
 	return report, nil
 }
 
-// precedenceGraph is a graph. An edge means that one operation has to come before another.
+// precedenceGraph orders operations. An edge means that one operation must come before another.
 type precedenceGraph struct {
 	operations       []*Operation // node i is operation i; higher nodes are unknown writers and instants
 	nodes            int
@@ -277,7 +277,8 @@ func (t *timeline) checkUpdates(versions map[uint64]*version, o *precedenceGraph
 	return ""
 }
 
-// checkVersionGaps checks that there are enough writes with an unknown version to explain the versions of an unknown writer.
+// checkVersionGaps checks that there are enough writes with an unknown version to explain the versions of an unknown
+// writer.
 func (t *timeline) checkVersionGaps(versions map[uint64]*version, o *precedenceGraph) ([]version, string) {
 	all := make([]version, 0, len(versions))
 	for _, v := range versions {
@@ -304,8 +305,8 @@ func (t *timeline) checkVersionGaps(versions map[uint64]*version, o *precedenceG
 	return all, ""
 }
 
-// addRealTimeEdges adds the order that the clock gives. To keep the number of edges linear, operations are connected by a
-// chain of instants, one for each return.
+// addRealTimeEdges adds the order that the clock gives. To keep the number of edges linear, operations are connected by
+// a chain of instants, one for each return.
 func (o *precedenceGraph) addRealTimeEdges() {
 	count := len(o.operations)
 	byEnd := make([]int, 0, count)

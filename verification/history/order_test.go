@@ -277,7 +277,7 @@ func TestCheckOrderOnCorrectHistories(t *testing.T) {
 	}
 }
 
-// TestCheckOrderOnDamagedHistories swaps two results of the same kind. CheckOrder should nearly always detect this.
+// TestCheckOrderOnDamagedHistories swaps two results of the same kind. CheckOrder must nearly always detect this.
 func TestCheckOrderOnDamagedHistories(t *testing.T) {
 	noticed, all := 0, 0
 	for seed := range seeds(300) {

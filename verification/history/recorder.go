@@ -13,12 +13,12 @@ import (
 type Operation struct {
 	Client int
 	Op     wire.Op
-	// Outcome is Applied if there is a result, and Unknown if the operation might have taken effect or might still do
-	// so. There is no need to record operations that were not applied, because they are ignored.
+	// Outcome is Applied if there is a result, and Unknown if the operation may have taken effect or may still do so.
+	// Operations that were not applied are ignored.
 	Outcome wire.Outcome
 	Result  wire.Result // if applied
-	// Call and Return have to be measured using the same clock for all clients. An applied operation takes effect
-	// between them, inclusive. If the outcome is unknown, Return is ignored.
+	// Call and Return must be measured using the same clock for all clients. An applied operation takes effect between
+	// them, inclusive. If the outcome is unknown, Return is ignored.
 	Call, Return time.Duration
 }
 

@@ -15,12 +15,12 @@ type segment struct {
 	keys       keyGroup // if there are several, initial is ignored: no key exists at the beginning
 }
 
-// segmentOperationsMin is the minimum length of a piece. Pieces should be short, because Porcupine needs a bit set over
+// segmentOperationsMin is the minimum length of a segment. Segments are short, because Porcupine needs a bit set over
 // all operations for each operation. However, there is a cost for each cut.
 const segmentOperationsMin = 512
 
-// versionsDetermineOrder reports whether we can determine the order of a key's operations from the versions alone. This requires
-// that there are only gets and puts, and that all puts have different values.
+// versionsDetermineOrder reports whether we can determine the order of a key's operations from the versions alone. This
+// requires that there are only gets and puts, and that all puts have different values.
 func versionsDetermineOrder(operations []*Operation) bool {
 	values := make(map[string]bool, len(operations))
 	for _, o := range operations {
@@ -35,10 +35,10 @@ func versionsDetermineOrder(operations []*Operation) bool {
 	return true
 }
 
-// assignVersions assigns versions to the puts of unknown outcome that must have taken effect, and drops the remaining ones. If
-// there are more versions than puts, it returns false.
+// assignVersions assigns versions to the puts of unknown outcome that must have taken effect, and drops the remaining
+// ones. If there are more versions than puts, it returns false.
 //
-// If a version was read, it belongs to the put of that value. If not, it might belong to any remaining put of unknown
+// If a version was read, it belongs to the put of that value. If not, it may belong to any remaining put of unknown
 // outcome. We assign these versions to the remaining puts in the order of their calls. There is no better assignment,
 // because these puts never returned, so the order is only restricted by their calls.
 func assignVersions(operations []*Operation) ([]*Operation, bool) {
@@ -70,7 +70,7 @@ func assignVersions(operations []*Operation) ([]*Operation, bool) {
 		written[version] = true
 		versioned = append(versioned, o.appliedAs(version))
 	}
-	// This has to be checked first, because a corrupt version might be too large to count up to.
+	// This must be checked first, because a corrupt version may be too large to count up to.
 	if missing := highest - min(highest, uint64(len(written))); missing > uint64(len(unseen)) {
 		return nil, false
 	}
@@ -95,8 +95,8 @@ func (o *Operation) appliedAs(version uint64) *Operation {
 	return &known
 }
 
-// splitIntoSegments sorts operations with known versions. There is only one order that can explain their results. It is then split
-// where the version changes. Since gets of the same version commute, we can sort them by their call.
+// splitIntoSegments sorts operations with known versions. There is only one order that can explain their results. It is
+// then split where the version changes. Since gets of the same version commute, we can sort them by their call.
 func splitIntoSegments(operations []*Operation) []segment {
 	slices.SortStableFunc(operations, func(a, b *Operation) int {
 		return cmp.Or(cmp.Compare(a.Result.Version, b.Result.Version),
@@ -118,8 +118,9 @@ func splitIntoSegments(operations []*Operation) []segment {
 	return segments
 }
 
-// findRealTimeViolation returns an operation that returned before an operation of an earlier piece was called, and the latter. It
-// returns nil if there is none. Adjacent pieces are sufficient, because early is the minimum over all later pieces.
+// findRealTimeViolation returns an operation that returned before an operation of an earlier segment was called, and
+// the latter. It returns nil if there is none. Adjacent segments are sufficient, because early is the minimum over all
+// later segments.
 func findRealTimeViolation(segments []segment) (early, late *Operation) {
 	for i := len(segments) - 1; i > 0; i-- {
 		for _, o := range segments[i].operations {

@@ -6,10 +6,10 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
-// SplitByKey splits a history into one history for each key, ordered by key. A transaction is replaced with the operations
-// that were executed. If the whole history is linearizable, each part is linearizable as well. The reverse is not
-// true, because the parts contain neither the conditions of transactions nor their atomicity. However, it is possible
-// to search each part separately.
+// SplitByKey splits a history into one history for each key, ordered by key. A transaction is replaced with the
+// operations that were executed. If the whole history is linearizable, each part is linearizable as well. The reverse
+// is not true, because the parts contain neither the conditions of transactions nor their atomicity. However, it is
+// possible to search each part separately.
 func SplitByKey(operations []Operation) [][]Operation {
 	keys, all := map[string][]Operation{}, allKeys(operations)
 	for i := range operations {
@@ -59,7 +59,7 @@ func (o *Operation) splitTxn() []Operation {
 }
 
 // splitRange splits an operation on a range into operations on single keys. It is equivalent to read a range or to read
-// each key in it, including those that were absent. If a range was deleted, any of its keys might have been deleted,
+// each key in it, including those that were absent. If a range was deleted, any of its keys may have been deleted,
 // since the result only contains their number.
 func (o Operation) splitRange(all []string) []Operation {
 	if !o.Op.Kind.Ranged() {

@@ -1,7 +1,7 @@
 // Package process tests real processes: the production binary with sockets, disks and signals.
 //
 // TestScenarios runs a table of scenarios. A scenario consists of a cluster, a load and a failure. The packages below
-// are used for the parts of such a test:
+// provide the parts of such a test:
 //
 //	cluster   runs the replicas and the network between them
 //	traffic   clients that read and write, and record the results
@@ -9,6 +9,5 @@
 //	validate  checks the results and the final state
 //	report    saves everything if a check fails
 //
-// To ensure that a scenario has tested something, it fails if the clients did nothing, or if the failure did not
-// happen.
+// A scenario also fails if the clients did nothing, or if the failure did not happen.
 package process

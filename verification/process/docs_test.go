@@ -208,7 +208,7 @@ printf '%s\n' "${COMPREPLY[@]}"`
 	}
 }
 
-// TestEveryPackageIsExplained: docs/architecture.md says what each folder is for.
+// TestEveryPackageIsExplained checks that docs/architecture.md says what each package is for.
 func TestEveryPackageIsExplained(t *testing.T) {
 	t.Parallel()
 	content, err := os.ReadFile(filepath.Join(root, "docs", "architecture.md"))

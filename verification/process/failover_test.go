@@ -121,7 +121,7 @@ type homeLoad struct {
 	writers    []*homeWriter
 	increments atomic.Int64
 	home       atomic.Uint32 // in the last result that had one
-	mu         sync.Mutex    // guards took
+	mu         sync.Mutex    // guards the latencies of the writers
 }
 
 type homeWriter struct {

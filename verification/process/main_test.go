@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// scenarioTimeout limits each scenario. It should never be reached, because scenarios take much less.
+// scenarioTimeout limits each scenario. Only a scenario that hangs reaches it.
 const scenarioTimeout = 3 * time.Minute
 
 // binary is the path of the production binary.

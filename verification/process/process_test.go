@@ -60,10 +60,10 @@ func TestExitCodes(t *testing.T) {
 	kill(1)
 	expect(0, "blue", "get", "colour", "--timeout", "20s")
 	kill(2)
-	// Without --request, the command has to open a session first. If this fails, nothing has been changed.
+	// Without --request, the command must open a session first. If this fails, nothing has been changed.
 	last := c.Replica(3).Addr
 	expect(4, "not applied", "put", "colour", "red", "--timeout", "1s", "--endpoint", last)
-	// The last replica has received this write, so it might still take effect when another replica returns.
+	// The last replica has received this write, so it may still take effect when another replica returns.
 	expect(3, "outcome unknown", "put", "colour", "red", "--timeout", "1s", "--endpoint", last, "--request", requestID)
 	expect(4, "not applied", "get", "colour", "--timeout", "1s")
 	for { // until the last replica suspects the others

@@ -174,7 +174,7 @@ func (d *bashShell) adapt(command string) string {
 		d.replicas = 3
 		command += fmt.Sprintf(" --base-port %d", d.basePort)
 	case strings.Contains(command, "member add"), strings.Contains(command, "member replace"):
-		// The command will wait until the new replica has been started.
+		// The command waits until the new replica has been started.
 		d.replicas++
 		config := fmt.Sprintf("cluster/n%d/config.yaml", d.replicas)
 		serve := fmt.Sprintf("until test -e %s; do sleep 0.05; done; bin/epaxos serve --config %s", config, config)
@@ -231,7 +231,7 @@ var (
 	numberPattern   = regexp.MustCompile(`\d+(\.\d+)?`)
 )
 
-// maskVolatile replaces all values that might differ from run to run.
+// maskVolatile replaces all values that may differ from run to run.
 func maskVolatile(lines []string) []string {
 	var head []string
 	measures := false // the table contains only measurements

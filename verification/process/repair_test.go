@@ -32,9 +32,9 @@ func awaitGroups(ctx context.Context, c *cluster.Cluster, id epaxos.ReplicaID, a
 	}
 }
 
-// TestStaleReplicaIsRetiredAndReplaced starts a replica with an old copy of its disk. Its peers should detect this, and the directory should be
-// rejected from then on. It should then be possible to replace the replica with a single command. All of this is done
-// under load.
+// TestStaleReplicaIsRetiredAndReplaced starts a replica with an old copy of its disk. Its peers must detect this, and
+// the directory must be rejected from then on. It must then be possible to replace the replica with a single command.
+// All of this is done under load.
 func TestStaleReplicaIsRetiredAndReplaced(t *testing.T) {
 	longtest.Only(t, "starts five processes")
 	ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout)

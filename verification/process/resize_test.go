@@ -27,9 +27,9 @@ type resizeRun struct {
 	began             time.Duration // start of the current step, on the clock of the load
 }
 
-// TestResizeUnderLoad grows a cluster of real processes from 3 to 5 and 7 replicas and shrinks it to 3 replicas, none of which
-// is an original one. It also replaces a replica that was killed. All of this is done under load. No operation should
-// fail, no acknowledged data should be lost, and clients should follow the changes.
+// TestResizeUnderLoad grows a cluster of real processes from 3 to 5 and 7 replicas and shrinks it to 3 replicas, none
+// of which is an original one. It also replaces a replica that was killed. All of this is done under load. No operation
+// may fail, no acknowledged data may be lost, and clients must follow the changes.
 func TestResizeUnderLoad(t *testing.T) {
 	voters, between := 5, 200
 	if *lifeFlag > 0 {
@@ -88,7 +88,7 @@ func (l *resizeRun) step(ctx context.Context, what string, do func() error) {
 		l.load.Unknown(), l.load.Refused())
 }
 
-// remove removes a replica. Its process should exit by itself and log the reason.
+// remove removes a replica. Its process must exit by itself and log the reason.
 func (l *resizeRun) remove(ctx context.Context, id int) error {
 	r := l.cluster.Replicas[id-1]
 	r.AllowExit()
@@ -106,7 +106,7 @@ func (l *resizeRun) remove(ctx context.Context, id int) error {
 	return err
 }
 
-// checkFinalState checks the cluster when it is idle. There should be three replicas left, with the same state.
+// checkFinalState checks the cluster when it is idle. There must be three replicas left, with the same state.
 func (l *resizeRun) checkFinalState(ctx context.Context, voters int) {
 	l.t.Helper()
 	if err := l.load.Stop(); err != nil {

@@ -24,7 +24,7 @@ import (
 	"github.com/epaxos/epaxos/verification/process/validate"
 )
 
-// These flags have to be used after -args.
+// These flags must follow -args.
 var (
 	scenarioFlag   = flag.String("scenario", "", "run the scenario with this name, or all whose name contains it")
 	robustnessFlag = flag.Bool("robustness", false, "run all scenarios")
@@ -49,12 +49,12 @@ type settings struct {
 }
 
 var (
-	// A shortTimeouts replica suspects its peers after a short silence. On a busy machine, this happens all the time, so it
-	// will often recover commands that are about to be finished.
+	// With shortTimeouts, a replica suspects its peers after a short silence. On a busy machine, this happens all the
+	// time, so it often recovers commands that are about to be finished.
 	shortTimeouts = settings{"nervous", []string{
 		"--timing-heartbeat=50ms", "--timing-suspect=150ms", "--timing-resend=100ms", "--timing-recover-stagger=50ms",
 	}}
-	// A smallQueues replica has small queues, so requests have to wait, are batched, and are rejected.
+	// With smallQueues, requests wait, are batched, and are rejected.
 	smallQueues = settings{"narrow", []string{
 		"--limits-in-flight=3", "--limits-in-flight-per-key=1", "--limits-queue=4", "--limits-peer-queue-bytes=1MiB",
 	}}
@@ -72,8 +72,8 @@ func (s scenario) name() string {
 	return name
 }
 
-// allScenarios returns the short scenarios, then each failure with three and with five replicas, and finally variations with
-// other loads, settings and distances.
+// allScenarios returns the short scenarios, then each failure with three and with five replicas, and finally variations
+// with other loads, settings and distances.
 func allScenarios() []scenario {
 	short := []scenario{
 		{replicas: 3, failure: failure.ByName("kill-all"), traffic: traffic.Mixed},
@@ -180,7 +180,7 @@ func (s scenario) run(t *testing.T) {
 	}
 }
 
-// TestChecksDetectViolations runs scenarios that should fail for a specific reason.
+// TestChecksDetectViolations runs scenarios that must fail for a specific reason.
 func TestChecksDetectViolations(t *testing.T) {
 	for _, c := range []struct {
 		failure failure.Failure
@@ -259,7 +259,7 @@ func (r *scenarioRun) execute(ctx context.Context) (err error) {
 	}
 	r.history = r.load.Operations()
 	err = errors.Join(err, r.load.Close(), validate.Logs(r.cluster))
-	// The history should be checked even if there was another error.
+	// The history is checked even if there was another error.
 	report, historyErr := validate.History(r.history)
 	r.verdict = report
 	return errors.Join(err, historyErr)
@@ -327,7 +327,7 @@ func (r *scenarioRun) options() cluster.Options {
 	return o
 }
 
-// siteRTT is long enough to ensure that commands of different replicas are in flight at the same time.
+// siteRTT is so long that commands of different replicas are in flight at the same time.
 const siteRTT = 4 * time.Millisecond
 
 // seed returns a different seed for each scenario.

@@ -84,7 +84,7 @@ func TestRollingUpgrade(t *testing.T) {
 		t.Errorf("violation of progress: %d requests failed, and the outcome of %d is unknown", refused, unknown)
 	}
 
-	// A program should not start if the level of its own state is not supported.
+	// A program must not start if the level of its own state is not supported.
 	if err := load.Stop(); err != nil {
 		t.Error(err)
 	}

@@ -29,8 +29,8 @@ type Options struct {
 	Binary   string // path of the production binary
 	Dir      string // for all files of the cluster; must exist
 	Replicas int
-	// Profile is the network between replicas and to their clients, with one site for each replica. If it is nil,
-	// nothing is emulated. Seed is used for its random generators.
+	// Profile is the network between replicas and to their clients, with one site for each replica. If it is nil, nothing
+	// is emulated. Seed seeds its random generators.
 	Profile *wan.Profile
 	Seed    uint64
 	Flags   []string // of serve, for all replicas
@@ -51,8 +51,8 @@ type Cluster struct {
 	crashes     chan error
 }
 
-// New creates the directories and the network of a cluster, but does not start the replicas. Close has to be called
-// at the end, even after errors.
+// New creates the directories and the network of a cluster, but does not start the replicas. Close must be called at
+// the end, even after errors.
 func New(ctx context.Context, o Options) (*Cluster, error) {
 	c := &Cluster{options: o, crashes: make(chan error, o.Replicas)}
 	c.profilePath = filepath.Join(o.Dir, "cluster", "client.yaml")
@@ -163,7 +163,7 @@ func (c *Cluster) Close() error {
 	return errors.Join(errs...)
 }
 
-// SaveDisks copies the replicas' own disks to the directory of the cluster, because Close will unmount them.
+// SaveDisks copies the replicas' own disks to the directory of the cluster, because Close unmounts them.
 func (c *Cluster) SaveDisks() error {
 	var errs []error
 	for i, disk := range c.disks {
@@ -213,20 +213,20 @@ func (c *Cluster) Join(ctx context.Context, args ...string) (*Replica, error) {
 	return r, <-ended
 }
 
-// Dial connects a client at the site of a replica, which will be used as long as it is available.
+// Dial connects a client at the site of a replica, which it uses as long as it is available.
 func (c *Cluster) Dial(ctx context.Context, site epaxos.ReplicaID) (*clients.Client, error) {
 	options := []clients.Option{
 		clients.WithTLS(c.ClientProfile.TLS), clients.WithCluster(c.ClientProfile.Cluster), clients.WithName(fmt.Sprintf("site %d", site)),
 	}
 	endpoints := []string{c.Replica(site).Addr} // the client receives the others from this replica
 	if c.Network != nil {
-		// We have to specify all endpoints, because the addresses that it would receive belong to relays between replicas.
+		// We must specify all endpoints, because the addresses that it would receive belong to relays between replicas.
 		endpoints = c.ClientProfile.Endpoints
 		options = append(options, clients.WithPacketConn(c.Network.clientConn(int(site)-1)),
 			clients.WithPolicy(clients.Policy{Margin: siteMargin}))
 	} else {
-		// All replicas are equally close. The margin has to exceed scheduling delays, because all clients might otherwise
-		// switch to the same replica.
+		// All replicas are equally close. The margin must exceed scheduling delays, because all clients may otherwise switch
+		// to the same replica.
 		options = append(options, clients.WithPolicy(clients.Policy{Margin: loopbackMargin}))
 	}
 	client, err := clients.Dial(ctx, endpoints, options...)

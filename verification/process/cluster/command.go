@@ -68,8 +68,8 @@ func (c *Cluster) Status(ctx context.Context) ([]ReplicaStatus, error) {
 	return all, nil
 }
 
-// AwaitConvergence waits until all replicas have executed the same commands and none is waiting. There must be no load. In
-// this case, one status of each replica is sufficient, even if it is slightly outdated.
+// AwaitConvergence waits until all replicas have executed the same commands and none is waiting. There must be no load.
+// In this case, one status of each replica is sufficient, even if it is slightly outdated.
 func (c *Cluster) AwaitConvergence(ctx context.Context) ([]ReplicaStatus, error) {
 	var last []ReplicaStatus
 	for {
@@ -106,8 +106,8 @@ func (c *Cluster) converged(all []ReplicaStatus) bool {
 	return true
 }
 
-// freeAddr returns an unused UDP port. It is below the range of ephemeral ports, to ensure that it is still free when
-// a replica is restarted.
+// freeAddr returns an unused UDP port. It is below the range of ephemeral ports, so that it is still free when a
+// replica is restarted.
 func freeAddr() (string, error) {
 	for range 1000 {
 		addr := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(20_000))

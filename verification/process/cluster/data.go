@@ -48,7 +48,7 @@ func (r *Replica) Wipe() error {
 // State is the data that a replica has applied.
 type State map[string][sha256.Size]byte // hashes of the values, by key
 
-// State reads the data directory. If the replica has not exited normally, some data will be missing.
+// State reads the data directory. If the replica has not exited normally, some data is missing.
 func (r *Replica) State() (State, error) {
 	store, err := diskstore.Open(diskstore.Options{
 		Dir: r.DataDir,

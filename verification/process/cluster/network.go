@@ -37,7 +37,7 @@ type Network struct {
 	detached   atomic.Pointer[netip.AddrPort] // the replica whose datagrams the relays drop, or nil
 }
 
-// datagramMax is larger than any datagram that QUIC will send.
+// datagramMax is larger than any datagram that QUIC sends.
 const datagramMax = 2048
 
 // UniformProfile returns a profile of n sites with the same round trip between all of them.
@@ -93,7 +93,7 @@ func (n *Network) startRelay(i, j int) (addr string, err error) {
 		if ends[k], err = n.Listen(site, "udp", "127.0.0.1:0"); err != nil {
 			return "", fmt.Errorf("open a relay: %w", err)
 		}
-		// Use large buffers, to avoid that datagrams are lost while the relay is waiting for a processor.
+		// Use large buffers, so that no datagrams are lost while the relay is waiting for a processor.
 		ends[k].SetReadBuffer(4 << 20) //nolint:errcheck // the system may limit the size
 		n.conns = append(n.conns, ends[k])
 	}

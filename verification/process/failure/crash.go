@@ -101,7 +101,7 @@ func killInTurn(ctx context.Context, e *Env) error {
 	return e.awaitProgress(ctx)
 }
 
-// operationsMissed is the number of operations that a replica should miss in a long absence.
+// operationsMissed is the number of operations that a replica misses in a long absence.
 const operationsMissed = 2000
 
 // longAbsence restarts a replica after it has missed many operations. There are no longer any messages for it in the

@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
 
-// These failures fill, lose, replace and corrupt the data of a replica. If promises have been lost, the replica
-// should report this and must not take part. Otherwise, it should be able to continue.
+// These failures fill, lose, replace and corrupt the data of a replica. If promises have been lost, the replica must
+// report this and must not take part. Otherwise, it must continue.
 var diskFailures = []Failure{
 	{Name: "disk-full", OwnDisks: true, Inject: diskFull},
 	{Name: "old-copy", Inject: restoreOldCopies},
@@ -68,7 +68,7 @@ func (e *Env) awaitFull(ctx context.Context, victims []*cluster.Replica) error {
 	return nil
 }
 
-// expectStartFailure starts a replica that should exit by itself with the given message.
+// expectStartFailure starts a replica that must exit by itself with the given message.
 func (e *Env) expectStartFailure(ctx context.Context, r *cluster.Replica, message string) error {
 	before, err := r.Log()
 	if err != nil {
@@ -101,8 +101,8 @@ func (e *Env) expectStartFailure(ctx context.Context, r *cluster.Replica, messag
 // retiredMessage is part of the message of a replica whose directory must never be used again.
 const retiredMessage = "Never start this replica again"
 
-// restoreOldCopies starts a replica with two older copies of its directory: one from the start of the load, and one from
-// before its last restart. The other replicas remember the promises that have been made since.
+// restoreOldCopies starts a replica with two older copies of its directory: one from the start of the load, and one
+// from before its last restart. The other replicas remember the promises that have been made since.
 func restoreOldCopies(ctx context.Context, e *Env) error {
 	r := e.randomReplica()
 	names := []string{"first", "second"}
@@ -265,7 +265,7 @@ func truncateFile(e *Env, path string) error {
 	return os.Truncate(path, int64(e.Random.IntN(max(usedBytes(content), 1))))
 }
 
-// operationsUntilAccepted is the number of operations that have to be executed before we conclude that a corrupt directory
+// operationsUntilAccepted is the number of operations that must be executed before we conclude that a corrupt directory
 // has been accepted. By then, all peers have sent what they remember of the replica.
 const operationsUntilAccepted = 25
 

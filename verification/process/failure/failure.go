@@ -1,8 +1,8 @@
 // Package failure causes failures in a cluster of real processes under load, and repairs them.
 //
-// A failure should always wait for events, and never for a fixed time. Before, during and after it, clients must
-// complete a number of operations whenever the protocol guarantees progress (operationsBetweenSteps). Faults are counted
-// as well, to ensure that a run can't pass without any fault.
+// A failure waits for events, and never for a fixed time. Before, during and after it, clients must complete a number
+// of operations whenever the protocol guarantees progress (operationsBetweenSteps). Faults are counted as well, so that
+// a run can't pass without any fault.
 package failure
 
 import (
@@ -58,11 +58,11 @@ func (f Faults) Check() error {
 	return nil
 }
 
-// operationsBetweenSteps is the number of operations that have to succeed between two steps of a failure if there is a
-// quorum, at any replicas. This will never happen if the cluster is idle.
+// operationsBetweenSteps is the number of operations that must succeed between two steps of a failure if there is a
+// quorum, at any replicas. This never happens if the cluster is idle.
 const operationsBetweenSteps = 40
 
-// operationsPerReplica is the number of operations that each replica has to execute after it has recovered.
+// operationsPerReplica is the number of operations that each replica must execute after it has recovered.
 const operationsPerReplica = 5
 
 // awaitProgress waits for operations at any replica. It requires a quorum.
@@ -95,8 +95,8 @@ func (e *Env) AwaitAllServing(ctx context.Context) error {
 	return nil
 }
 
-// awaitSuspicion waits until all running replicas in by suspect all replicas in whom, or have no connection to them. They
-// will then have to finish the commands of those replicas.
+// awaitSuspicion waits until all observers suspect all failed replicas, or have no connection to them. They then finish
+// the commands of those replicas.
 func (e *Env) awaitSuspicion(ctx context.Context, observers, failed []*cluster.Replica) error {
 	for _, r := range observers {
 		for {
@@ -136,7 +136,8 @@ func (e *Env) randomReplica() *cluster.Replica {
 	return e.Cluster.Replicas[e.Random.IntN(len(e.Cluster.Replicas))]
 }
 
-// randomMinority returns a random set of replicas that are allowed to fail at the same time. It is as large as possible.
+// randomMinority returns a random set of replicas that are allowed to fail at the same time. It is as large as
+// possible.
 func (e *Env) randomMinority() []*cluster.Replica {
 	n := len(e.Cluster.Replicas)
 	var drawn []*cluster.Replica
@@ -149,7 +150,7 @@ func (e *Env) randomMinority() []*cluster.Replica {
 // site returns the site of a replica in the emulated network.
 func site(r *cluster.Replica) int { return int(r.ID) - 1 }
 
-// All returns all failures that a cluster should survive.
+// All returns all failures that a cluster must survive.
 func All() []Failure {
 	return slices.Concat(crashFailures, pauseFailures, networkFailures, diskFailures, []Failure{Chaos})
 }
@@ -180,8 +181,8 @@ var Chaos = Failure{Name: "chaos", Network: true, Inject: func(ctx context.Conte
 	return nil
 }}
 
-// Rollback restores old copies of all directories at once. The protocol cannot detect this, so acknowledged
-// operations will be lost. It should be detected when we check the history.
+// Rollback restores old copies of all directories at once. The protocol cannot detect this, so acknowledged operations
+// are lost. The check of the history must detect it.
 var Rollback = Failure{Name: "rollback", Inject: func(ctx context.Context, e *Env) error {
 	if err := e.Cluster.KillAll(); err != nil {
 		return err
@@ -206,12 +207,9 @@ var Rollback = Failure{Name: "rollback", Inject: func(ctx context.Context, e *En
 	return errors.Join(e.Cluster.Start(ctx), e.awaitProgress(ctx))
 }}
 
-// KillUnexpectedly kills a replica without telling the test, as if it had crashed because of a bug. The test should
+// KillUnexpectedly kills a replica without notifying the test, as if it had crashed because of a bug. The test must
 // detect this.
 var KillUnexpectedly = Failure{Name: "unexpected-kill", Inject: func(ctx context.Context, e *Env) error {
 	e.Faults["unexpected kills"]++
 	return errors.Join(e.randomReplica().KillUnexpectedly(), e.awaitProgress(ctx), e.AwaitAllServing(ctx))
 }}
-
-// healed repairs a failure. It returns the errors of both steps.
-func healed(injectErr error, heal func() error) error { return errors.Join(injectErr, heal()) }

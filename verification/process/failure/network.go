@@ -41,10 +41,11 @@ var (
 	dropped    = counter{"datagrams cut", func(s wan.Stats) uint64 { return s.Cut }}
 )
 
-// affectedDatagramsMin is the number of datagrams that a failure should affect.
+// affectedDatagramsMin is the number of datagrams that a failure must affect.
 const affectedDatagramsMin = 50
 
-// awaitAffectedDatagrams waits until each counter has increased by affectedDatagramsMin, and records the number of affected datagrams.
+// awaitAffectedDatagrams waits until each counter has increased by affectedDatagramsMin, and records the number of
+// affected datagrams.
 func (e *Env) awaitAffectedDatagrams(ctx context.Context, before wan.Stats, counters ...counter) error {
 	for _, c := range counters {
 		began := c.read(before)
@@ -60,7 +61,7 @@ func (e *Env) awaitAffectedDatagrams(ctx context.Context, before wan.Stats, coun
 
 // healNetwork repairs the network and waits until all replicas execute operations.
 func (e *Env) healNetwork(ctx context.Context, injectErr error) error {
-	if err := healed(injectErr, e.Cluster.Network.Heal); err != nil {
+	if err := errors.Join(injectErr, e.Cluster.Network.Heal()); err != nil {
 		return err
 	}
 	return e.AwaitAllServing(ctx)
@@ -82,7 +83,7 @@ func degradeLinks(link wan.Link, counters ...counter) func(context.Context, *Env
 	}
 }
 
-// isolateAndHeal disconnects each of the replicas from all other replicas. The remaining ones should be able to continue.
+// isolateAndHeal disconnects each of the replicas from all other replicas. The remaining ones must continue.
 func (e *Env) isolateAndHeal(ctx context.Context, victims ...*cluster.Replica) error {
 	before := e.Cluster.Network.Stats()
 	for _, r := range victims {
@@ -117,8 +118,8 @@ func (e *Env) randomPair() (a, b int) {
 	return drawn[0], drawn[1]
 }
 
-// cutPair cuts the connection between two replicas. They should both be able to continue, because the other replicas
-// can still be reached.
+// cutPair cuts the connection between two replicas. They must both be able to continue, because the other replicas can
+// still be reached.
 func cutPair(ctx context.Context, e *Env) error {
 	before := e.Cluster.Network.Stats()
 	a, b := e.randomPair()
@@ -131,8 +132,8 @@ func cutPair(ctx context.Context, e *Env) error {
 		e.awaitServing(ctx, one[0]), e.awaitServing(ctx, other[0]), e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
-// dropOutgoing drops all messages that a replica sends. The replica still receives messages. The other replicas should be
-// able to continue.
+// dropOutgoing drops all messages that a replica sends. The replica still receives messages. The other replicas must
+// continue.
 func dropOutgoing(ctx context.Context, e *Env) error {
 	before, r := e.Cluster.Network.Stats(), e.randomReplica()
 	others := e.others(r)
@@ -146,7 +147,7 @@ func dropOutgoing(ctx context.Context, e *Env) error {
 		e.awaitSuspicion(ctx, others, []*cluster.Replica{r}), e.awaitProgress(ctx), e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
-// dropIncoming drops all messages to a replica, which can still send. The other replicas should be able to continue.
+// dropIncoming drops all messages to a replica, which can still send. The other replicas must continue.
 func dropIncoming(ctx context.Context, e *Env) error {
 	before, r := e.Cluster.Network.Stats(), e.randomReplica()
 	others := e.others(r)

@@ -23,7 +23,8 @@ var pauseFailures = []Failure{
 	{Name: "stutter", Inject: pauseRepeatedly},
 }
 
-// pauseAndResume stops replicas, waits until the other replicas have noticed this and are working again, and resumes them.
+// pauseAndResume stops replicas, waits until the other replicas have noticed this and are working again, and resumes
+// them.
 func (e *Env) pauseAndResume(ctx context.Context, victims ...*cluster.Replica) error {
 	var errs []error
 	for _, r := range victims {
@@ -47,7 +48,7 @@ func (e *Env) pauseAndResume(ctx context.Context, victims ...*cluster.Replica) e
 	return nil
 }
 
-// pauseThenKill kills a paused replica, to ensure that the messages that it has received are never processed.
+// pauseThenKill kills a paused replica, so that the messages that it has received are never processed.
 func pauseThenKill(ctx context.Context, e *Env) error {
 	r := e.randomReplica()
 	if err := r.Pause(ctx); err != nil {
@@ -61,7 +62,7 @@ func pauseThenKill(ctx context.Context, e *Env) error {
 }
 
 // pauseRepeatedly makes a replica slow by pausing it most of the time, but never long enough to be suspected. The other
-// replicas must not have to wait for it forever.
+// replicas must not wait for it forever.
 func pauseRepeatedly(ctx context.Context, e *Env) error {
 	r := e.randomReplica()
 	for range 30 {

@@ -194,7 +194,7 @@ func (l *Load) readKeys(ctx context.Context, keys []string, at func(site int) ep
 // readersPerSite is the number of concurrent readers at each replica.
 const readersPerSite = 16
 
-// read reads a key. It is repeated until it succeeds, because an attempt might time out on a busy machine.
+// read reads a key. It is repeated until it succeeds, because an attempt may time out on a busy machine.
 func (w *worker) read(ctx context.Context, key string) error {
 	for {
 		op := get(key)
@@ -259,7 +259,7 @@ func firstKey(op *wire.Op) string {
 	return string(op.Key)
 }
 
-// worker is a client in a closed loop. Only its own goroutine should use it.
+// worker is a client in a closed loop. Only its own goroutine may use it.
 type worker struct {
 	load       *Load
 	client     *clients.Client

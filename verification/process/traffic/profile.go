@@ -18,8 +18,8 @@ type Profile struct {
 	Pinned, Roaming int
 	Mix             []Share
 	ValueBytes      int // maximum size of values
-	// Timeout limits an operation; 0 means operationTimeout. If no operation is allowed to fail, the timeout should be
-	// long, because a busy machine can be slow.
+	// Timeout limits an operation; 0 means operationTimeout. If no operation is allowed to fail, the timeout must be long,
+	// because a busy machine can be slow.
 	Timeout time.Duration
 }
 
@@ -29,8 +29,8 @@ type Share struct {
 	Weight int
 }
 
-// Family generates the operations on its own keys. Keys are not shared between families, because histories of hot
-// keys have to be fast to check.
+// Family generates the operations on its own keys. Keys are not shared between families, because histories of hot keys
+// must be fast to check.
 type Family struct {
 	Name string
 	// Keys that each replica reads at the end.

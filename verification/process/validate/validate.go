@@ -21,7 +21,7 @@ const visualizeTimeout = 5 * time.Second
 
 // History checks that a history is linearizable. If there is an error, a report is returned as well.
 //
-// We start with CheckOrder, because it is fast. The search that follows might take too long if there are hundreds of
+// We start with CheckOrder, because it is fast. The search that follows may take too long if there are hundreds of
 // transactions with an unknown outcome. In that case, we search each key separately. If this is still not sufficient,
 // the check fails.
 func History(operations []history.Operation) (history.Report, error) {
