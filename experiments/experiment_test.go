@@ -9,12 +9,14 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/virtual"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // shortOptions returns options for a very short experiment.
@@ -24,7 +26,7 @@ func shortOptions(t *testing.T, name string) Options {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Warmup, o.Duration, o.Load = 500*time.Millisecond, time.Second, "open:10"
+	o.Warmup, o.Duration, o.Load = 500*time.Millisecond, time.Second, longtest.Pick("open:5", "open:10")
 	o.Protocols = "epaxos,multipaxos,fastpaxos"
 	switch name {
 	case "family":
@@ -63,12 +65,19 @@ func TestSameSeedSameBytes(t *testing.T) {
 	if raceDetector {
 		names = []string{"failover", "plan"}
 	}
+	repeated := longtest.Pick([]string{"failover"}, names) // the others only run once, to check their files
 	for _, name := range names {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			o := shortOptions(t, name)
 			o.Workers = 1
 			first := runToFiles(t, o)
+			checkCSV(t, first["results.csv"])
+			checkJSON(t, first["results.json"])
+			checkPage(t, first["report.html"])
+			if !slices.Contains(repeated, name) {
+				return
+			}
 			o.Workers = 4
 			second := runToFiles(t, o)
 			for file, content := range first {
@@ -80,9 +89,6 @@ func TestSameSeedSameBytes(t *testing.T) {
 			if runToFiles(t, o)["results.json"] == first["results.json"] {
 				t.Error("another seed gives the same results")
 			}
-			checkCSV(t, first["results.csv"])
-			checkJSON(t, first["results.json"])
-			checkPage(t, first["report.html"])
 		})
 	}
 }
@@ -159,7 +165,7 @@ func TestLatencyEqualsTheoreticalMinimum(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Duration, o.Load, o.Emulation.Jitter = 40*time.Second, "open:0.5", 0
+	o.Duration, o.Load, o.Emulation.Jitter = longtest.Pick(10*time.Second, 40*time.Second), "open:0.5", 0
 	for _, name := range []string{"epaxos", "multipaxos@VA", "basicpaxos", "fastpaxos"} {
 		base, err := o.basePoint(5)
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // runWithFiveReplicas runs an experiment with five replicas in virtual time.
@@ -31,6 +32,7 @@ func runWithFiveReplicas(t *testing.T, name string, change func(*Options)) []mea
 }
 
 func TestSkewedKeysAreNotSlowerThanALeader(t *testing.T) {
+	longtest.Only(t, "needs thousands of requests for a stable 99th percentile")
 	results := runWithFiveReplicas(t, "conflict-rate", func(o *Options) {
 		o.Protocols, o.Conflicts, o.Zipf, o.Warmup = "epaxos,multipaxos", nil, []float64{0.99}, 2*time.Second
 	})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/virtual"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // TestHotKeyKeepsFastPath checks that adds to a shared key are as fast as adds to separate keys. Puts to a shared key
@@ -24,9 +25,10 @@ func TestHotKeyKeepsFastPath(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	allTunings := longtest.Pick(false, true)
 	results := map[string]measure.Result{}
 	for _, p := range points {
-		if p.Experiment == hotPutsOpenLoop {
+		if p.Experiment == hotPutsOpenLoop || !allTunings && (p.Experiment == hotPutsOwnKeys || p.Tuning.Window > 1) {
 			continue
 		}
 		r, err := virtual.RunPoint(t.Context(), p)

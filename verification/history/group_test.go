@@ -38,7 +38,7 @@ func randomAccountOp(random *rand.Rand, i int) wire.Op {
 }
 
 func TestCorrectTransactionsAreLinearizable(t *testing.T) {
-	for seed := range uint64(30) {
+	for _, seed := range seeds(6, 30) {
 		operations := generateHistory(t, seed, 6, 300, func(r *rand.Rand, i int) wire.Op { return randomAccountOp(r, i+1) })
 		report := mustCheck(t, operations)
 		if report.Verdict != Linearizable || report.Keys != 1 {

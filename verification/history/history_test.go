@@ -183,7 +183,7 @@ func randomRangeOp(random *rand.Rand, i int) wire.Op {
 // TestCorrectRangesAreLinearizable checks that the model agrees with the state machine on ranges, and that CheckOrder
 // accepts the results.
 func TestCorrectRangesAreLinearizable(t *testing.T) {
-	for seed := range uint64(50) {
+	for _, seed := range seeds(10, 50) {
 		history := generateHistory(t, seed, 4, 100, randomRangeOp)
 		if report := mustCheck(t, history); report.Verdict != Linearizable || report.Keys != 1 {
 			t.Fatalf("seed %d: %+v", seed, report)
@@ -260,7 +260,7 @@ func TestHotKeyIsCheckable(t *testing.T) {
 }
 
 func TestModelAgreesWithStateMachine(t *testing.T) {
-	for seed := range uint64(50) {
+	for _, seed := range seeds(10, 50) {
 		if report := mustCheck(t, generateHistory(t, seed, 4, 200, randomOp)); report.Verdict != Linearizable {
 			t.Fatalf("seed %d: %+v", seed, report)
 		}
@@ -428,7 +428,7 @@ func TestShortHistories(t *testing.T) {
 // TestVersionOrderAgreesWithSearch compares both methods on short histories, most of which are invalid.
 func TestVersionOrderAgreesWithSearch(t *testing.T) {
 	verdicts := map[Verdict]int{}
-	for seed := range uint64(4000) {
+	for _, seed := range seeds(800, 4000) {
 		random := rand.New(rand.NewPCG(seed, 2))
 		history := generateHistory(t, seed, 3, 8, randomGetOrPut)
 		for range random.IntN(3) {
@@ -453,12 +453,13 @@ func TestVersionOrderAgreesWithSearch(t *testing.T) {
 			whole := segment{operations: k.operations}
 			searched := whole.check(time.Now().Add(time.Minute))
 			if versioned != searched {
-				t.Fatalf("seed %d: placing says %v, searching %v: %s\n%s", seed, versioned, searched, detail, formatOperations(k.operations))
+				t.Fatalf("seed %d: versions say %v, the search %v: %s\n%s",
+					seed, versioned, searched, detail, formatOperations(k.operations))
 			}
 			verdicts[versioned]++
 		}
 	}
-	if verdicts[Linearizable] < 500 || verdicts[Illegal] < 500 {
+	if least := len(seeds(800, 4000)) / 8; verdicts[Linearizable] < least || verdicts[Illegal] < least {
 		t.Errorf("verdicts %v: the histories are too similar", verdicts)
 	}
 }

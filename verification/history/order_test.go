@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // appliedOp returns an operation with times in milliseconds.
@@ -254,18 +255,12 @@ func randomMultiKeyOp(random *rand.Rand, i int) wire.Op {
 	}
 }
 
-// seeds returns how many histories a test generates.
-func seeds(count uint64) uint64 {
-	if testing.Short() {
-		return count / 10 // the race detector makes each of them ten times slower
-	}
-	return count
-}
+var seeds = longtest.SeedFlags()
 
 // TestCheckOrderOnCorrectHistories checks that CheckOrder reports no violation for a correct state machine, even if
 // outcomes are unknown.
 func TestCheckOrderOnCorrectHistories(t *testing.T) {
-	for seed := range seeds(200) {
+	for _, seed := range seeds(40, 200) {
 		history := generateHistory(t, seed, 8, 300, randomMultiKeyOp)
 		report, err := CheckOrder(history)
 		if err != nil {
@@ -280,7 +275,7 @@ func TestCheckOrderOnCorrectHistories(t *testing.T) {
 // TestCheckOrderOnDamagedHistories swaps two results of the same kind. CheckOrder must nearly always detect this.
 func TestCheckOrderOnDamagedHistories(t *testing.T) {
 	noticed, all := 0, 0
-	for seed := range seeds(300) {
+	for _, seed := range seeds(60, 300) {
 		random := rand.New(rand.NewPCG(seed, 2))
 		history := generateHistory(t, seed, 8, 300, randomMultiKeyOp)
 		txns := make([]int, 0, len(history))
