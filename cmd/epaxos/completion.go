@@ -91,9 +91,6 @@ func registerCompletions(env *cli.Env, cmd *cobra.Command) {
 	}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		completer := flagCompleters[f.Name]
-		if _, exists := cmd.GetFlagCompletionFunc(f.Name); exists {
-			return
-		}
 		_ = cmd.RegisterFlagCompletionFunc(f.Name, // it exists, and has no other
 			func(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 				return completer.complete(&completionRequest{env, cmd}, prefix)

@@ -39,7 +39,13 @@ to the same key is in progress.
 		root.AddCommand(commands(env)...)
 	}
 	root.AddCommand(shellCommand(env), completionCommand(env), versionCommand(env))
-	registerCompletions(env, root)
+	// Cobra never frees the completers of flags, and the shell builds a root for each line. So they are only
+	// registered for a completion request.
+	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
+		if cmd.Name() == cobra.ShellCompRequestCmd {
+			registerCompletions(env, root)
+		}
+	}
 	cli.InstallHelp(root)
 	return root
 }

@@ -184,7 +184,6 @@ func (r *repl) rootCommand() *cobra.Command {
 	root.Short, root.Long, root.Example = "Commands of the shell", shellHelp+cli.ExitHelpSuffix, ""
 	root.AddGroup(&cobra.Group{ID: groupShell, Title: "Control this shell:"})
 	root.AddCommand(r.exitCommand(), r.setCommand(), r.unsetCommand(), r.historyCommand())
-	registerCompletions(&inner, root)
 	cli.InstallHelp(root)
 	for name, value := range r.settings {
 		setFlagDefault(root, name, value)
