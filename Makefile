@@ -133,7 +133,7 @@ expiring: ## write KEYS= keys with a TTL, and print their memory and how long it
 	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestKeysExpire ./server -args -expiring=$(or $(KEYS),1000000)
 
 once: ## check that increments take effect once while replicas are killed: LENGTH= of the run
-	ONCE=$(or $(LENGTH),30s) .ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestIncrementsTakeEffectOnce ./server
+	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestIncrementsTakeEffectOnce ./server -args -duration=$(or $(LENGTH),30s)
 
 counting: ## check the same on simulated clusters, with many faults: INCREMENTS=
 	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestCounting ./verification/sim -args \

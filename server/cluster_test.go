@@ -4,125 +4,58 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
-	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution/kv"
-	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
-// cluster is a cluster of real replicas on loopback, running in this process.
+// cluster adds the checks of this package to a servertest.Cluster.
 type cluster struct {
-	tb      testing.TB
-	layout  bootstrap.Layout
-	conns   []net.PacketConn // for the first start of each replica
-	servers []*server.Server
-	tune    func(*server.Config) // changes the configuration of each replica; may be nil
+	*servertest.Cluster
+	tb testing.TB
+}
+
+func newCluster(tb testing.TB, replicas int) *cluster {
+	tb.Helper()
+	return &cluster{servertest.NewCluster(tb, replicas), tb}
 }
 
 func startCluster(tb testing.TB, replicas int) *cluster {
 	tb.Helper()
-	conns, addrs := make([]net.PacketConn, replicas), make([]string, replicas)
-	for i := range addrs {
-		conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-		if err != nil {
-			tb.Fatal(err)
-		}
-		tb.Cleanup(func() { conn.Close() }) //nolint:errcheck // usually its replica has closed it
-		conns[i], addrs[i] = conn, conn.LocalAddr().String()
-	}
-	layout, err := bootstrap.Init(bootstrap.Options{Dir: filepath.Join(tb.TempDir(), "cluster"), Addrs: addrs})
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return &cluster{tb: tb, layout: layout, conns: conns, servers: make([]*server.Server, replicas)}
-}
-
-func (c *cluster) startAll() {
-	for i := range c.servers {
-		c.start(i)
-	}
-	c.tb.Cleanup(func() {
-		for _, s := range c.servers {
-			if s != nil {
-				s.Close() //nolint:errcheck // the test has already checked it
-			}
-		}
-	})
-}
-
-func (c *cluster) start(i int) {
-	c.tb.Helper()
-	config, err := server.Load(c.layout.Configs[i])
-	if err != nil {
-		c.tb.Fatal(err)
-	}
-	config.Conn, c.conns[i] = c.conns[i], nil
-	if c.tune != nil {
-		c.tune(&config)
-	}
-	if c.servers[i], err = server.Open(config, kv.Machine{}); err != nil {
-		c.tb.Fatal(err)
-	}
-}
-
-func (c *cluster) dial(ctx context.Context, options ...clients.Option) *clients.Client {
-	c.tb.Helper()
-	access, err := profile.Load(c.layout.Profile)
-	if err != nil {
-		c.tb.Fatal(err)
-	}
-	options = append([]clients.Option{clients.WithTLS(access.TLS), clients.WithCluster(access.Cluster)}, options...)
-	client, err := clients.Dial(ctx, access.Endpoints, options...)
-	if err != nil {
-		c.tb.Fatal(err)
-	}
-	c.tb.Cleanup(func() { client.Close() }) //nolint:errcheck // nothing is in flight any more
-	return client
+	c := newCluster(tb, replicas)
+	c.StartAll()
+	return c
 }
 
 // awaitConvergence waits until all replicas have executed the same commands, and compares their states.
-func (c *cluster) awaitConvergence(ctx context.Context) {
+func (c *cluster) awaitConvergence() {
 	c.tb.Helper()
-	for {
-		digests := make([]server.Digest, len(c.servers))
-		equal := true
-		for i, s := range c.servers {
-			d, err := s.Digest()
-			if err != nil {
-				c.tb.Fatal(err)
-			}
-			digests[i] = d
-			equal = equal && d.Idle && fmt.Sprint(d.Executed) == fmt.Sprint(digests[0].Executed)
+	digests := poll.Until(c.tb, "the replicas to converge", func() ([]server.Digest, bool) {
+		digests, converged := make([]server.Digest, len(c.Servers)), true
+		for i, s := range c.Servers {
+			digests[i] = must(s.Digest())(c.tb)
+			converged = converged && digests[i].Idle && slices.Equal(digests[i].Executed, digests[0].Executed)
 		}
-		if equal {
-			for i := range digests {
-				if digests[i].State != digests[0].State {
-					c.tb.Fatalf("replica %d has another state than replica 1", i+1)
-				}
-			}
-			return
-		}
-		select {
-		case <-ctx.Done():
-			c.tb.Fatalf("the replicas do not come to rest: %+v", digests)
-		case <-time.After(20 * time.Millisecond):
+		return digests, converged
+	})
+	for i := range digests {
+		if digests[i].State != digests[0].State {
+			c.tb.Fatalf("replica %d has another state than replica 1", i+1)
 		}
 	}
 }
 
-// testContext returns the context of a test. The tests run in parallel, because most of the time is spent waiting.
+// testContext returns the context of a test, with a timeout.
 func testContext(t *testing.T) context.Context {
-	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
@@ -130,10 +63,10 @@ func testContext(t *testing.T) context.Context {
 
 // TestClusterSurvivesAbort checks that all acknowledged writes survive if a replica crashes and is restarted.
 func TestClusterSurvivesAbort(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	put := func(from, to int) {
 		for i := from; i < to; i++ {
 			if _, err := client.Put(ctx, fmt.Sprintf("k%d", i), fmt.Appendf(nil, "v%d", i)); err != nil {
@@ -142,16 +75,16 @@ func TestClusterSurvivesAbort(t *testing.T) {
 		}
 	}
 	put(0, 100)
-	c.servers[2].Abort()
+	c.Crash(2)
 	put(100, 200)
-	c.start(2)
+	c.Start(2)
 	put(200, 300)
-	c.awaitConvergence(ctx)
-	for i := range c.servers {
-		c.servers[i].Abort()
+	c.awaitConvergence()
+	for i := range c.Servers {
+		c.Crash(i)
 	}
-	for i := range c.servers {
-		c.start(i)
+	for i := range c.Servers {
+		c.Start(i)
 	}
 	for i := range 300 {
 		r, err := client.Get(ctx, fmt.Sprintf("k%d", i))
@@ -159,51 +92,43 @@ func TestClusterSurvivesAbort(t *testing.T) {
 			t.Fatalf("get %d: %q, %v", i, r.Value, err)
 		}
 	}
-	c.awaitConvergence(ctx)
+	c.awaitConvergence()
 }
 
 // TestEmbeddedExecute checks that a program can use its own replica without a client.
 func TestEmbeddedExecute(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 1)
-	c.startAll()
 	op := wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 41}
-	for {
-		reply, err := c.servers[0].Execute(ctx, wire.AppendOp(nil, &op))
-		if err != nil {
-			t.Fatal(err)
-		}
-		result, err := wire.DecodeResult(reply.Result)
-		if err != nil || string(result.Value) != "41" || reply.Outcome != server.Applied {
-			t.Fatalf("result %+v, outcome %v, %v", result, reply.Outcome, err)
-		}
-		break
+	reply, err := c.Servers[0].Execute(ctx, wire.AppendOp(nil, &op))
+	if err != nil {
+		t.Fatal(err)
 	}
-	if _, err := c.servers[0].Execute(ctx, []byte("garbage")); err == nil {
+	result, err := wire.DecodeResult(reply.Result)
+	if err != nil || string(result.Value) != "41" || reply.Outcome != server.Applied {
+		t.Fatalf("result %+v, outcome %v, %v", result, reply.Outcome, err)
+	}
+	if _, err := c.Servers[0].Execute(ctx, []byte("garbage")); err == nil {
 		t.Error("garbage was executed")
 	}
 }
 
-// TestWipedDirectoryIsRefused checks that a replica cannot be started with an empty directory, and that it stops instead of
-// voting if its peers have seen more than there is in its directory.
+// TestWipedDirectoryIsRefused checks that a replica cannot be started with an empty directory.
 func TestWipedDirectoryIsRefused(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	if _, err := client.Put(ctx, "a", []byte("b")); err != nil {
 		t.Fatal(err)
 	}
-	c.awaitConvergence(ctx)
-	c.servers[1].Abort()
-	config, err := server.Load(c.layout.Configs[1])
-	if err != nil {
+	c.awaitConvergence()
+	c.Crash(1)
+	if err := os.RemoveAll(c.Config(1).Dir); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.RemoveAll(config.Dir); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := server.Open(config, kv.Machine{}); err == nil {
+	if err := c.TryStart(1); err == nil {
 		t.Fatal("a replica started on no directory")
 	}
 }
@@ -211,7 +136,7 @@ func TestWipedDirectoryIsRefused(t *testing.T) {
 func BenchmarkPut(b *testing.B) {
 	for _, replicas := range []int{3, 5} {
 		b.Run(fmt.Sprintf("replicas=%d", replicas), func(b *testing.B) { benchmarkPut(b, replicas, 128) })
-		b.Run(fmt.Sprintf("replicas=%d/unnamed", replicas), func(b *testing.B) {
+		b.Run(fmt.Sprintf("replicas=%d/no-session", replicas), func(b *testing.B) {
 			benchmarkPut(b, replicas, 128, clients.WithoutSession())
 		})
 	}
@@ -222,12 +147,11 @@ func benchmarkPut(b *testing.B, replicas, inFlight int, options ...clients.Optio
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	c := startCluster(b, replicas)
-	c.startAll()
 	value := make([]byte, 64)
 	done := make(chan error, replicas*inFlight)
 	var all []*clients.Client
 	for range replicas {
-		all = append(all, c.dial(ctx, options...))
+		all = append(all, c.Dial(ctx, options...))
 	}
 	if _, err := all[0].Put(ctx, "warm", value); err != nil {
 		b.Fatal(err)
@@ -257,7 +181,7 @@ func benchmarkPut(b *testing.B, replicas, inFlight int, options ...clients.Optio
 	b.ReportMetric((cpuSeconds()-began)*1e6/float64(b.N), "cpu-us/op")
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "ops/s")
 	groups := uint64(0)
-	for _, s := range c.servers {
+	for _, s := range c.Servers {
 		groups += s.Status().Groups
 	}
 	b.ReportMetric(float64(b.N)*float64(replicas)/float64(groups), "ops/group")
@@ -273,8 +197,7 @@ func cpuSeconds() float64 {
 
 // BenchmarkIdle measures the load of three idle replicas in a single process, as a share of one core.
 func BenchmarkIdle(b *testing.B) {
-	c := startCluster(b, 3)
-	c.startAll()
+	startCluster(b, 3)
 	time.Sleep(2 * time.Second)
 	for b.Loop() {
 		began, cpu := time.Now(), cpuSeconds()
@@ -286,33 +209,36 @@ func BenchmarkIdle(b *testing.B) {
 // TestReplicaLeavesTheNetworkAfterAnError checks that a replica leaves the network after an internal error, so that its
 // peers suspect it and its clients use another replica.
 func TestReplicaLeavesTheNetworkAfterAnError(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	if _, err := client.Put(ctx, "a", []byte("b")); err != nil {
 		t.Fatal(err)
 	}
-	c.servers[0].InjectDataLoss()
-	<-c.servers[0].Done()
-	for silent := false; !silent; {
-		for _, p := range c.servers[1].Status().Peers {
-			silent = silent || p.Replica == 1 && (p.Suspected || !p.Up)
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatal("the peers still hear the replica that stopped")
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+	c.Servers[0].InjectDataLoss()
+	<-c.Servers[0].Done()
+	poll.Until(t, "replica 2 to suspect replica 1", func() ([]clients.PeerStatus, bool) {
+		peers := c.Servers[1].Status().Peers
+		return peers, slices.ContainsFunc(peers, func(p clients.PeerStatus) bool {
+			return p.Replica == 1 && (p.Suspected || !p.Up)
+		})
+	})
 	if r, err := client.Get(ctx, "a"); err != nil || string(r.Value) != "b" || r.Replica == 1 {
 		t.Errorf("get after the fault: %+v, %v", r, err)
 	}
-	config, err := server.Load(c.layout.Configs[0])
-	if err != nil {
-		t.Fatal(err)
+	if err := c.TryStart(0); !errors.Is(err, server.ErrRetired) {
+		t.Errorf("started again on a directory that has lost data: %v", err)
 	}
-	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrRetired) {
-		t.Errorf("started again on a directory that has forgotten: %v", err)
+}
+
+// must ends the test if an operation has failed.
+func must[T any](value T, err error) func(testing.TB) T {
+	return func(tb testing.TB) T {
+		tb.Helper()
+		if err != nil {
+			tb.Fatal(err)
+		}
+		return value
 	}
 }

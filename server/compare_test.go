@@ -5,9 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // noopMachine is a state machine that applies nothing.
@@ -16,26 +18,17 @@ type noopMachine struct{ kv.Machine }
 func (noopMachine) Apply(execution.View, []byte) ([]byte, error) { return nil, nil }
 
 func TestDivergedReplicaRetires(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
-	c := startCluster(t, 3)
-	c.tune = func(config *server.Config) { config.ComparePeriod = 500 * time.Millisecond }
-	c.start(0)
-	c.start(1)
-	defer c.servers[0].Abort()
-	defer c.servers[1].Abort()
-	if _, err := c.dial(ctx).Put(ctx, "key", []byte("value")); err != nil {
+	c := newCluster(t, 3)
+	c.Configure = func(config *server.Config) { config.ComparePeriod = 500 * time.Millisecond }
+	c.Start(0)
+	c.Start(1)
+	if _, err := c.Dial(ctx).Put(ctx, "key", []byte("value")); err != nil {
 		t.Fatal(err)
 	}
-	config, err := server.Load(c.layout.Configs[2])
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.tune(&config)
-	config.Conn, c.conns[2] = c.conns[2], nil
-	diverged, err := server.Open(config, noopMachine{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	c.Machine = noopMachine{}
+	diverged := c.Start(2)
 	select {
 	case <-diverged.Done():
 	case <-ctx.Done():
@@ -43,13 +36,12 @@ func TestDivergedReplicaRetires(t *testing.T) {
 	if err := diverged.Close(); !errors.Is(err, server.ErrDiverged) {
 		t.Fatalf("it ended with %v", err)
 	}
-	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrRetired) {
+	c.Machine = kv.Machine{}
+	if err := c.TryStart(2); !errors.Is(err, server.ErrRetired) {
 		t.Errorf("started again: %v", err)
 	}
-	for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
-		if r := c.servers[0].StatusNow().Comparison; r != nil && r.Majority {
-			return
-		}
-	}
-	t.Error("the others report no majority")
+	poll.Until(t, "the others to report a majority", func() (*clients.ComparisonStatus, bool) {
+		r := c.Servers[0].StatusNow().Comparison
+		return r, r != nil && r.Majority
+	})
 }

@@ -4,27 +4,23 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // startWithoutQuorum returns a replica whose peers have stopped, so that its calls stay in flight.
 func startWithoutQuorum(ctx context.Context, t *testing.T) *server.Server {
 	c := startCluster(t, 3)
-	c.startAll()
-	must(c.dial(ctx).Get(ctx, "k", clients.AtReplica(1)))(t)
-	for _, s := range c.servers[1:] {
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Cleanup(c.servers[0].InjectDataLoss) // Close would wait for the calls
-	return c.servers[0]
+	must(c.Dial(ctx).Get(ctx, "k", clients.AtReplica(1)))(t)
+	c.Stop(1)
+	c.Stop(2)
+	t.Cleanup(c.Servers[0].InjectDataLoss) // Close would wait for the calls
+	return c.Servers[0]
 }
 
 // propose passes a request to a replica as its gateway does.
@@ -45,22 +41,21 @@ func txnOn(n int, kind wire.OpKind) wire.Op {
 }
 
 func TestContendedKeysDoNotDelayOtherKeys(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	s, command := startWithoutQuorum(ctx, t), gateway.Request{Kind: wire.RequestCommand}
 	for range 600 {
 		propose(s, command, txnOn(8, wire.OpPut))
 	}
 	propose(s, command, wire.Op{Kind: wire.OpPut, Key: []byte("other")})
-	for s.Status().InFlight <= epaxos.DefaultLimits().InFlightPerKey {
-		select {
-		case <-ctx.Done():
-			t.Fatal("violation of progress: the put waits behind commands on other keys")
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
+	poll.Until(t, "the put to overtake the commands on other keys", func() (int, bool) {
+		inFlight := s.Status().InFlight
+		return inFlight, inFlight > epaxos.DefaultLimits().InFlightPerKey
+	})
 }
 
 func TestStaleReadsDoNotWaitForOtherReads(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	s, get := startWithoutQuorum(ctx, t), wire.Op{Kind: wire.OpGet, Key: []byte("k")}
 	for range 5000 {
@@ -79,7 +74,6 @@ func TestStaleReadsDoNotWaitForOtherReads(t *testing.T) {
 func TestFootprintsCountAsMemory(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
-	c.startAll()
 	const keys = 100
 	for _, r := range []gateway.Request{
 		{Kind: wire.RequestCommand},
@@ -91,7 +85,7 @@ func TestFootprintsCountAsMemory(t *testing.T) {
 			asked += bytes
 			return gateway.ErrShare
 		}
-		a := <-propose(c.servers[0], r, txnOn(keys, wire.OpGet))
+		a := <-propose(c.Servers[0], r, txnOn(keys, wire.OpGet))
 		if asked < 100*keys || a.Code != wire.CodeOverloaded || a.Outcome != wire.OutcomeNotApplied || !a.Retry {
 			t.Errorf("kind %d, consistency %d: it asked for %d bytes, and got %+v", r.Kind, r.Consistency, asked, a)
 		}

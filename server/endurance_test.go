@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -15,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/verification/longtest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 var (
@@ -41,7 +41,7 @@ func (c *cluster) measureUsage(commands int64, since time.Time) resourceUsage {
 	runtime.ReadMemStats(&m)
 	e := resourceUsage{Commands: commands, Seconds: time.Since(since).Seconds(), HeapBytes: m.HeapAlloc}
 	var fast, led uint64
-	for _, s := range c.servers {
+	for _, s := range c.Servers {
 		status := s.StatusNow()
 		e.DiskBytes, e.LogBytes = max(e.DiskBytes, status.DiskBytes), max(e.LogBytes, status.LogBytes)
 		e.Groups, e.Kept = max(e.Groups, status.Groups), max(e.Kept, status.Groups+1-status.GroupFirst)
@@ -61,18 +61,14 @@ func TestEndurance(t *testing.T) {
 		longtest.Only(t, "writes 20,000 times")
 	}
 	c := startCluster(t, 3)
-	c.startAll()
 	c.runWriters(t, commands)
 
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
-	c.awaitConvergence(ctx)
-	c.awaitTruncation(ctx, t)
-	c.servers[1].Abort()
-	c.start(1)
+	c.awaitConvergence()
+	c.awaitTruncation(t)
+	c.Restart(1)
 	c.runWriters(t, 500)
-	c.awaitConvergence(ctx)
-	for i, s := range c.servers {
+	c.awaitConvergence()
+	for i, s := range c.Servers {
 		if status := s.StatusNow(); status.Malformed > 0 {
 			t.Errorf("replica %d called %d messages malformed", i+1, status.Malformed)
 		}
@@ -85,10 +81,10 @@ func (c *cluster) runWriters(t *testing.T, commands int) {
 	var done atomic.Int64
 	var all sync.WaitGroup
 	began := time.Now()
-	for i := range writers * len(c.servers) {
-		s := c.servers[i%len(c.servers)]
+	for i := range writers * len(c.Servers) {
+		s := c.Servers[i%len(c.Servers)]
 		all.Go(func() {
-			random := rand.New(rand.NewPCG(uint64(i), 1))
+			random := rand.New(rand.NewPCG(*seedFlag, uint64(i)))
 			value := make([]byte, 64)
 			for {
 				n := done.Add(1)
@@ -136,11 +132,11 @@ func (c *cluster) put(t *testing.T, s *server.Server, payload []byte) bool {
 
 // awaitTruncation waits until the replicas have deleted the executed instances, except for a rest that is too small to be
 // deleted.
-func (c *cluster) awaitTruncation(ctx context.Context, t *testing.T) {
+func (c *cluster) awaitTruncation(t *testing.T) {
 	const keptMax = 500
-	for {
+	poll.Within(t, 5*time.Minute, "truncation", func() (string, bool) {
 		pending := ""
-		for i, s := range c.servers {
+		for i, s := range c.Servers {
 			status := s.StatusNow()
 			kept := status.Groups + 1 - status.GroupFirst
 			if fmt.Sprint(status.Truncated) != fmt.Sprint(status.HighestSlots) || status.HeldInstances > 0 || kept > keptMax {
@@ -148,13 +144,6 @@ func (c *cluster) awaitTruncation(ctx context.Context, t *testing.T) {
 					status.Truncated, status.HighestSlots, kept, status.HeldBy)
 			}
 		}
-		if pending == "" {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatal(pending)
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
+		return pending, pending == ""
+	})
 }

@@ -7,23 +7,25 @@ import (
 	"testing"
 	"time"
 
+	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 var expiringFlag = flag.Int("expiring", 2000, "number of keys for TestKeysExpire")
 
-// All keys expire at the same moment, which is the worst case.
+// TestKeysExpire checks that keys are deleted after their TTL, and not before. All expire at the same moment, which is
+// the worst case.
 func TestKeysExpire(t *testing.T) {
 	c := startCluster(t, 3)
-	c.startAll()
 	began := time.Now()
-	end := began.Add(time.Duration(*expiringFlag) * 100 * time.Microsecond)
+	end := began.Add(time.Second + time.Duration(*expiringFlag)*100*time.Microsecond)
 	for key := 0; key < *expiringFlag; {
 		txn, ttl := wire.Op{Kind: wire.OpTxn}, wire.Expiry{TTL: uint64(max(time.Until(end).Milliseconds(), 1))}
 		for ; len(txn.Then) < wire.OpsMax && key < *expiringFlag; key++ {
 			txn.Then = append(txn.Then, wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "session/%08d", key), Expiry: ttl})
 		}
-		if !c.put(t, c.servers[key%len(c.servers)], wire.AppendOp(nil, &txn)) {
+		if !c.put(t, c.Servers[key%len(c.Servers)], wire.AppendOp(nil, &txn)) {
 			return
 		}
 	}
@@ -31,23 +33,23 @@ func TestKeysExpire(t *testing.T) {
 	runtime.GC()
 	runtime.ReadMemStats(&memory)
 	t.Logf("written in %v; %d timers and %d MiB of heap per replica",
-		time.Since(began), c.servers[0].StatusNow().ExpiringKeys, memory.HeapAlloc/3>>20)
+		time.Since(began), c.Servers[0].StatusNow().ExpiringKeys, memory.HeapAlloc/3>>20)
 
-	first := wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange, Key: []byte("session/"), Limit: 1})
+	client := c.Dial(t.Context())
+	sampleSize := min(*expiringFlag, 100)
 	var slowest time.Duration
-	for ticks := time.Tick(50 * time.Millisecond); ; <-ticks {
-		if c.servers[1].StatusNow().ExpiringKeys > 0 {
-			sent := time.Now()
-			c.put(t, c.servers[0], wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte("other")}))
-			slowest = max(slowest, time.Since(sent))
-			continue
+	poll.Within(t, 2*time.Minute+3*end.Sub(began), "all keys to expire", func() (string, bool) {
+		time.Sleep(50 * time.Millisecond) // limits the load
+		sent := time.Now()
+		mustPut(t.Context(), t, client, "other")
+		slowest = max(slowest, time.Since(sent))
+
+		keys := must(client.Range(t.Context(), clients.Prefix("session/"), clients.Limit(sampleSize)))(t).Count
+		if left := time.Until(end); left > 100*time.Millisecond && keys < sampleSize {
+			t.Fatalf("violation of expiry: only %d keys exist %v before the end of their TTL", keys, left)
 		}
-		reply, err := c.servers[1].Execute(t.Context(), first)
-		if result, bad := wire.DecodeResult(reply.Result); err != nil || bad != nil {
-			t.Fatal(err, bad)
-		} else if result.Count == 0 {
-			break
-		}
-	}
+		timers := c.Servers[1].StatusNow().ExpiringKeys
+		return fmt.Sprintf("%d timers, at least %d keys", timers, keys), keys == 0 && timers == 0
+	})
 	t.Logf("deleted %v after the end of the TTL; the slowest put meanwhile took %v", time.Since(end), slowest)
 }

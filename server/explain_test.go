@@ -1,29 +1,30 @@
 package server_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestSlowWrites sends a write to a replica without a quorum. The replica must say what the write waits for, and
 // afterwards how long each phase has taken.
 func TestSlowWrites(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	leader := c.servers[0]
+	leader := c.Servers[0]
 	put := func(key string) (server.Reply, error) {
 		return leader.Execute(ctx, wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key)}))
 	}
-	must(c.dial(ctx).Put(ctx, "other", nil))(t)
-	c.awaitConvergence(ctx) // the Commit may still be on its way
-	c.servers[1].Abort()
-	c.servers[2].Abort()
+	must(c.Dial(ctx).Put(ctx, "other", nil))(t)
+	c.awaitConvergence() // the Commit may still be on its way
+	c.Crash(1)
+	c.Crash(2)
 	done := make(chan error, 1)
 	go func() {
 		_, err := put("k")
@@ -32,15 +33,12 @@ func TestSlowWrites(t *testing.T) {
 	// await returns the write to k as soon as the replica reports it in a phase.
 	await := func(phase clients.Phase, list func() []clients.CommandInfo) clients.CommandInfo {
 		t.Helper()
-		for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
-			for _, one := range list() {
-				if one.Phase == phase && slices.Equal(one.Keys, []string{"k"}) {
-					return one
-				}
-			}
-		}
-		t.Fatalf("no write to k is in phase %q", phase)
-		return clients.CommandInfo{}
+		matches := func(w clients.CommandInfo) bool { return w.Phase == phase && slices.Equal(w.Keys, []string{"k"}) }
+		writes := poll.Until(t, fmt.Sprintf("a write to k in phase %q", phase), func() ([]clients.CommandInfo, bool) {
+			writes := list()
+			return writes, slices.ContainsFunc(writes, matches)
+		})
+		return writes[slices.IndexFunc(writes, matches)]
 	}
 	for _, list := range []func() []clients.CommandInfo{
 		leader.SlowWrites, func() []clients.CommandInfo { return leader.InFlight("k") },
@@ -53,7 +51,7 @@ func TestSlowWrites(t *testing.T) {
 	if all := leader.InFlight("other"); len(all) > 0 {
 		t.Errorf("in flight on another key: %+v", all)
 	}
-	c.start(1)
+	c.Start(1)
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
@@ -66,9 +64,10 @@ func TestSlowWrites(t *testing.T) {
 		one.LastVote != 2 {
 		t.Errorf("a finished write: %+v", one)
 	}
-	for len(leader.InFlight("k")) > 0 && ctx.Err() == nil {
-		time.Sleep(10 * time.Millisecond)
-	}
-	c.start(2)
-	c.awaitConvergence(ctx)
+	poll.Until(t, "the finished write to leave the list", func() ([]clients.CommandInfo, bool) {
+		inFlight := leader.InFlight("k")
+		return inFlight, len(inFlight) == 0
+	})
+	c.Start(2)
+	c.awaitConvergence()
 }

@@ -8,44 +8,39 @@ import (
 	"testing"
 	"time"
 
+	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
-	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestStoppedVoterIsEvicted checks that a missing voter of four is removed, and that none of the remaining three ever is.
 func TestStoppedVoterIsEvicted(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
-	c := startCluster(t, 4)
-	c.tune = func(config *server.Config) { config.Eviction.After = 5 * time.Second }
-	c.startAll()
-	client := c.dial(ctx)
+	c := newCluster(t, 4)
+	c.Configure = func(config *server.Config) { config.Eviction.After = 5 * time.Second }
+	c.StartAll()
+	client := c.Dial(ctx)
 	put := func() {
 		if _, err := client.Put(ctx, "a", []byte("b")); err != nil {
 			t.Fatal(err)
 		}
 	}
 	put()
-	c.awaitConvergence(ctx)
-	c.servers[3].Abort()
+	c.awaitConvergence()
+	c.Crash(3)
 	put()
-	for c.servers[0].StatusNow().Members.Epoch == 1 {
-		time.Sleep(10 * time.Millisecond)
-	}
-	m := c.servers[0].StatusNow().Members
+	m := poll.Until(t, "the eviction", func() (clients.Members, bool) {
+		m := c.Servers[0].StatusNow().Members
+		return m, m.Epoch > 1
+	})
 	if len(m.Voters) != 3 || m.Voters[2].Replica != 3 || m.F != 1 {
 		t.Fatalf("after the eviction: %+v", m)
 	}
 	put()
-	config, err := server.Load(c.layout.Configs[3])
-	if err != nil {
-		t.Fatal(err)
-	}
-	evicted, err := server.Open(config, kv.Machine{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	evicted := c.Start(3)
 	select {
 	case <-evicted.Done():
 	case <-ctx.Done():
@@ -96,19 +91,17 @@ func TestEvictionKeepsF(t *testing.T) {
 // TestScrubFindsDamage checks that the scrub stops a replica if its data is damaged, and that the directory can no
 // longer be used.
 func TestScrubFindsDamage(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
-	c := startCluster(t, 1)
-	c.tune = func(config *server.Config) { config.ScrubPeriod = time.Millisecond }
-	c.startAll()
-	s := c.servers[0]
-	for s.StatusNow().Scrubs == 0 {
-		time.Sleep(5 * time.Millisecond)
-	}
-	config, err := server.Load(c.layout.Configs[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(config.Dir, "identity")
+	c := newCluster(t, 1)
+	c.Configure = func(config *server.Config) { config.ScrubPeriod = time.Millisecond }
+	c.StartAll()
+	s := c.Servers[0]
+	poll.Until(t, "the first scrub", func() (any, bool) {
+		status := s.StatusNow()
+		return status, status.Scrubs > 0
+	})
+	path := filepath.Join(c.Config(0).Dir, "identity")
 	content, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -129,8 +122,7 @@ func TestScrubFindsDamage(t *testing.T) {
 	if err := os.WriteFile(path, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := server.Open(config, kv.Machine{}); !errors.Is(err, server.ErrRetired) {
+	if err := c.TryStart(0); !errors.Is(err, server.ErrRetired) {
 		t.Errorf("started again: %v", err)
 	}
-	c.servers[0] = nil
 }

@@ -18,11 +18,12 @@ import (
 
 // The largest values and transactions must pass all other limits on their way.
 func TestLargestRequests(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
-	c := startCluster(t, 3)
-	c.tune = func(config *server.Config) { config.PeerQueueBytes = 1 << 20 } // the minimum
-	c.startAll()
-	client := c.dial(ctx)
+	c := newCluster(t, 3)
+	c.Configure = func(config *server.Config) { config.PeerQueueBytes = 1 << 20 } // the minimum
+	c.StartAll()
+	client := c.Dial(ctx)
 	value := bytes.Repeat([]byte("x"), wire.ValueMax)
 	check := func(what string, got []byte, err error) {
 		t.Helper()
@@ -61,15 +62,15 @@ func TestLargestRequests(t *testing.T) {
 	if err := must(client.CreateSnapshot(ctx, time.Minute))(t).Save(ctx, io.Discard); err != nil {
 		t.Errorf("backup: %v", err)
 	}
-	c.awaitConvergence(ctx)
+	c.awaitConvergence()
 }
 
 // Rules X11 and X12, as a client sees them.
 func TestRequestOverBudget(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 1)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	must(client.Put(ctx, "large", make([]byte, wire.ValueMax)))(t)
 	compare := []clients.Compare{clients.CompareValue("large", clients.NotEqual, nil)}
 	for _, op := range []clients.Op{clients.OpAdd("count", 1), clients.OpGet("count")} {
@@ -86,10 +87,10 @@ func TestRequestOverBudget(t *testing.T) {
 
 // Rule O10: the right to read is no right to store data.
 func TestReadsAreNotRecorded(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 1)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	read := client.Raw().Start(ctx, clients.Request{Payload: client.Txn(ctx).Then(clients.OpGet("k")).Payload()})
 	must(read.Wait())(t)
 	if r := must(client.Outcome(ctx, read.RequestID()))(t); r.Result != nil {

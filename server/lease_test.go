@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 func mustPut(ctx context.Context, t *testing.T, c *clients.Client, key string, options ...clients.PutOption) clients.Result {
@@ -21,28 +22,13 @@ func mustPut(ctx context.Context, t *testing.T, c *clients.Client, key string, o
 	return r
 }
 
-// awaitAbsent waits until a key no longer exists.
-func awaitAbsent(ctx context.Context, t *testing.T, c *clients.Client, key string) clients.Result {
-	t.Helper()
-	for {
-		r, err := c.Get(ctx, key)
-		if err != nil {
-			t.Fatalf("key %q stays: %v", key, err)
-		}
-		if !r.Found {
-			return r
-		}
-		sleep(ctx, 20*time.Millisecond)
-	}
-}
-
 // TestLeaseKeepsItsKeys checks that the keys of a lease exist as long as it is kept alive, and are deleted with it.
 // This must not affect keys that have been deleted, or put again with a different lease or without a lease.
 func TestLeaseKeepsItsKeys(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	holder, other := c.dial(ctx), c.dial(ctx)
+	holder, other := c.Dial(ctx), c.Dial(ctx)
 	lease, err := holder.GrantLease(ctx, 3*time.Second)
 	if err != nil {
 		t.Fatal(err)
@@ -85,7 +71,10 @@ func TestLeaseKeepsItsKeys(t *testing.T) {
 	if !errors.Is(lease.Err(), clients.ErrLeaseClosed) {
 		t.Errorf("a lease that was closed says %v", lease.Err())
 	}
-	awaitAbsent(ctx, t, other, "a")
+	poll.Until(t, "the key to end with its lease", func() (clients.Result, bool) {
+		r := must(other.Get(ctx, "a"))(t)
+		return r, !r.Found
+	})
 	for key, found := range map[string]bool{"b": true, "c": true, "d": false, "e": false, "f": false} {
 		if r, err := other.Get(ctx, key); err != nil || r.Found != found {
 			t.Errorf("key %q after the end of the lease: %+v, %v, want found %v", key, r, err, found)
@@ -118,7 +107,7 @@ func TestLeaseKeepsItsKeys(t *testing.T) {
 	case <-ctx.Done():
 		t.Error("a lease that others revoked does not say so")
 	}
-	c.awaitConvergence(ctx)
+	c.awaitConvergence()
 }
 
 func errorOf[T any](_ T, err error) error { return err }
@@ -126,10 +115,10 @@ func errorOf[T any](_ T, err error) error { return err }
 // TestConcurrentRevokeAndAttach revokes a lease while keys are being attached to it at all replicas. Afterwards, keys
 // that were put successfully must no longer exist, and the other puts must have returned the right error.
 func TestConcurrentRevokeAndAttach(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	for round := range 5 {
 		lease, err := client.GrantLease(ctx, time.Minute)
 		if err != nil {
@@ -167,5 +156,5 @@ func TestConcurrentRevokeAndAttach(t *testing.T) {
 		}
 		t.Logf("%d attached, %d rejected", attached, refused)
 	}
-	c.awaitConvergence(ctx)
+	c.awaitConvergence()
 }

@@ -27,35 +27,27 @@ func (failingMachine) Apply(execution.View, []byte) ([]byte, error) {
 // TestErrorsOfAStateMachine checks that clients receive the reason for which a request was rejected. If the state
 // machine fails, the replica must stop with this error, and must not start again.
 func TestErrorsOfAStateMachine(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
-	c := startCluster(t, 1)
-	config, err := server.Load(c.layout.Configs[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	config.Conn = c.conns[0]
+	c := newCluster(t, 1)
+	c.Machine = failingMachine{}
 	const rejected = "epaxos: invalid request (not applied) at replica 1: no such account"
 	const failed = "apply request 1 of 1: the state machine returned an error: no money"
 
-	replica, err := server.Open(config, failingMachine{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer replica.Close() //nolint:errcheck // it has already stopped
-	client := c.dial(ctx)
+	replica := c.Start(0)
+	client := c.Dial(ctx)
 	if _, err := client.Raw().Do(ctx, []byte("reject")); err == nil || err.Error() != rejected {
 		t.Errorf("rejected: %v", err)
 	}
 	if _, err := client.Raw().Query(ctx, []byte("write")); err == nil || !strings.HasSuffix(err.Error(), "use Do instead of Query") {
 		t.Errorf("write sent as a read: %v", err)
 	}
-	_, err = replica.Execute(ctx, []byte("fail"))
+	_, err := replica.Execute(ctx, []byte("fail"))
 	if !errors.Is(err, server.ErrStopped) || !strings.HasSuffix(err.Error(), failed) || strings.Contains(err.Error(), "\n") {
 		t.Errorf("failed: %v", err)
 	}
 	<-replica.Done()
-	config.Conn = nil
-	if _, err := server.Open(config, failingMachine{}); err == nil || !strings.HasSuffix(err.Error(), failed) {
+	if err := c.TryStart(0); err == nil || !strings.HasSuffix(err.Error(), failed) {
 		t.Errorf("after a restart: %v", err)
 	}
 }

@@ -2,48 +2,26 @@ package server_test
 
 import (
 	"errors"
-	"net"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/epaxos/epaxos/clients"
-	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/server/servertest"
 )
-
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close() //nolint:errcheck // held only to learn its port
-	return conn.LocalAddr().String()
-}
 
 // TestMembershipChanges checks that a program can add, promote, update and remove replicas, and that a change has no effect if
 // it would stop the cluster.
 func TestMembershipChanges(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	client := c.dial(ctx)
-	dir := filepath.Dir(filepath.Dir(c.layout.Configs[0]))
-	path, err := server.Join(ctx, client, dir, freeAddr(t), "tokyo")
-	if err != nil {
-		t.Fatal(err)
+	client := c.Dial(ctx)
+	if path := must(server.Join(ctx, client, c.Dir, servertest.FreeAddr(t), "tokyo"))(t); path != c.ConfigFile(3) {
+		t.Fatalf("the configuration of the new replica is %s", path)
 	}
-	config, err := server.Load(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	fourth, err := server.Open(config, kv.Machine{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(fourth.Abort)
+	fourth := c.Start(3)
 	before, err := client.Admin().Members(ctx)
 	if err != nil || before.Epoch != 2 || len(before.Voters) != 3 || len(before.Learners) != 1 {
 		t.Fatalf("%+v, %v", before, err)
@@ -74,7 +52,7 @@ func TestMembershipChanges(t *testing.T) {
 	if !errors.Is(fourth.Err(), server.ErrRemoved) {
 		t.Errorf("the removed replica: %v", fourth.Err())
 	}
-	c.servers[2].Abort()
+	c.Crash(2)
 	if _, err := client.Admin().RemoveMember(ctx, 2); err == nil || !strings.Contains(err.Error(), "would be running") {
 		t.Errorf("a change after which only one of two voters runs: %v", err)
 	}

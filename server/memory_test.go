@@ -1,16 +1,15 @@
 package server_test
 
 import (
-	"context"
 	"fmt"
 	"runtime"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/verification/longtest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestMemoryTable compares the heap with the table in docs/performance.md. It must not run in parallel with other
@@ -32,33 +31,26 @@ func TestMemoryTable(t *testing.T) {
 		return int(m.HeapAlloc)
 	}
 	before := heap()
-	c := startCluster(t, 1)
-	c.tune = func(config *server.Config) { config.MemoryBytes, config.JournalBytes = limit, 1<<30 }
-	c.startAll()
+	c := newCluster(t, 1)
+	c.Configure = func(config *server.Config) { config.MemoryBytes, config.JournalBytes = limit, 1<<30 }
+	c.StartAll()
 	var all sync.WaitGroup
 	for i := range writers {
 		all.Go(func() {
 			for k := range puts {
 				op := wire.Op{Kind: wire.OpPut, Key: fmt.Append(nil, i, k), Value: make([]byte, 64+k/(puts-50)*4096)}
-				if !c.put(t, c.servers[0], wire.AppendOp(nil, &op)) {
+				if !c.put(t, c.Servers[0], wire.AppendOp(nil, &op)) {
 					return
 				}
 			}
 		})
 	}
 	all.Wait()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	for { // the replica forgets commands and writes tables in the background
+	// The replica truncates its log and writes tables in the background.
+	const want = cache + journal + badger + rest
+	used := poll.Until(t, fmt.Sprintf("a heap of at most %d bytes", want), func() (int, bool) {
 		used := heap() - before
-		if used <= cache+journal+badger+rest {
-			t.Logf("the heap has %d MiB", used>>20)
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("the heap has %d MiB, but the table explains only %d", used>>20, (cache+journal+badger+rest)>>20)
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
+		return used, used <= want
+	})
+	t.Logf("the heap has %d MiB", used>>20)
 }

@@ -3,9 +3,9 @@ package server_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,7 +13,12 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
+	"github.com/epaxos/epaxos/verification/longtest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
+
+var durationFlag = flag.Duration("duration", longtest.Pick(time.Second, 4*time.Second),
+	"length of TestIncrementsTakeEffectOnce")
 
 // outcomeCounts counts the outcomes that the clients of a run have received.
 type outcomeCounts struct{ acknowledged, applied, notApplied, unresolved atomic.Int64 }
@@ -24,9 +29,9 @@ func (t *outcomeCounts) String() string {
 }
 
 // increment adds 1 to a counter with a timeout. If the outcome is unknown, it is looked up.
-func (t *outcomeCounts) increment(ctx context.Context, client *clients.Client, key string, patience time.Duration) error {
-	once, cancel := context.WithTimeout(ctx, patience)
-	_, err := client.Increment(once, key, 1)
+func (t *outcomeCounts) increment(ctx context.Context, client *clients.Client, key string, timeout time.Duration) error {
+	attemptCtx, cancel := context.WithTimeout(ctx, timeout)
+	_, err := client.Increment(attemptCtx, key, 1)
 	cancel()
 	switch clients.OutcomeOf(err) {
 	case clients.Applied:
@@ -64,30 +69,23 @@ func (t *outcomeCounts) increment(ctx context.Context, client *clients.Client, k
 // length.
 func TestIncrementsTakeEffectOnce(t *testing.T) {
 	t.Parallel()
-	length := 4 * time.Second
-	if text := os.Getenv("ONCE"); text != "" {
-		var err error
-		if length, err = time.ParseDuration(text); err != nil {
-			t.Fatal(err)
-		}
-	}
+	length := *durationFlag
 	ctx, cancel := context.WithTimeout(t.Context(), length+2*time.Minute)
 	defer cancel()
 	c := startCluster(t, 3)
-	c.startAll()
-	var told outcomeCounts
+	var outcomes outcomeCounts
 	var wg sync.WaitGroup
-	counting, stop := context.WithTimeout(ctx, length)
+	loadCtx, stop := context.WithTimeout(ctx, length)
 	defer stop()
 	for i := range 4 {
-		client := c.dial(ctx, clients.WithPolicy(clients.Policy{StallAfter: 300 * time.Millisecond}))
+		client := c.Dial(ctx, clients.WithPolicy(clients.Policy{StallAfter: 300 * time.Millisecond}))
 		for j := range 8 {
-			random := rand.New(rand.NewPCG(uint64(i), uint64(j)))
+			random := rand.New(rand.NewPCG(*seedFlag+1, uint64(8*i+j)))
 			wg.Go(func() {
-				for counting.Err() == nil {
+				for loadCtx.Err() == nil {
 					key := fmt.Sprintf("n%d", random.IntN(5))
-					patience := time.Duration(20+random.IntN(600)) * time.Millisecond
-					if err := told.increment(ctx, client, key, patience); err != nil {
+					timeout := time.Duration(20+random.IntN(600)) * time.Millisecond
+					if err := outcomes.increment(ctx, client, key, timeout); err != nil {
 						t.Error(err)
 						return
 					}
@@ -95,16 +93,16 @@ func TestIncrementsTakeEffectOnce(t *testing.T) {
 			})
 		}
 	}
-	random := rand.New(rand.NewPCG(7, 7))
-	for kills := 0; counting.Err() == nil; kills++ {
+	random := rand.New(rand.NewPCG(*seedFlag, 7))
+	for kills := 0; loadCtx.Err() == nil; kills++ {
 		victim := random.IntN(3)
-		c.servers[victim].Abort()
-		sleep(counting, time.Duration(100+random.IntN(500))*time.Millisecond)
-		c.start(victim)
-		sleep(counting, time.Second)
+		c.Crash(victim)
+		sleep(loadCtx, time.Duration(100+random.IntN(500))*time.Millisecond)
+		c.Start(victim)
+		sleep(loadCtx, time.Second)
 	}
 	wg.Wait()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	sum := int64(0)
 	for i := range 5 {
 		r, err := client.Get(ctx, fmt.Sprintf("n%d", i))
@@ -115,11 +113,11 @@ func TestIncrementsTakeEffectOnce(t *testing.T) {
 			sum += n
 		}
 	}
-	if want := told.acknowledged.Load() + told.applied.Load(); sum != want || told.unresolved.Load() > 0 {
+	if want := outcomes.acknowledged.Load() + outcomes.applied.Load(); sum != want || outcomes.unresolved.Load() > 0 {
 		t.Errorf("violation of once: the counters are %d, want %d", sum, want)
 	}
-	c.awaitConvergence(ctx)
-	t.Logf("counters %d: %v", sum, &told)
+	c.awaitConvergence()
+	t.Logf("counters %d: %v", sum, &outcomes)
 }
 
 func sleep(ctx context.Context, pause time.Duration) {
@@ -131,10 +129,10 @@ func sleep(ctx context.Context, pause time.Duration) {
 
 // TestConsistencyLevels checks that each consistency level returns what it promises after a write at another replica.
 func TestConsistencyLevels(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	writer, reader := c.dial(ctx), c.dial(ctx)
+	writer, reader := c.Dial(ctx), c.Dial(ctx)
 	for i := range 20 {
 		value := fmt.Sprint(i)
 		if _, err := writer.Put(ctx, "k", []byte(value)); err != nil {
@@ -148,15 +146,13 @@ func TestConsistencyLevels(t *testing.T) {
 			}
 		}
 	}
-	for {
+	poll.Until(t, "a stale read with an age", func() (clients.Result, bool) {
 		r, err := reader.Get(ctx, "k", clients.Stale)
 		if err != nil || !r.Found {
 			t.Fatalf("stale: %+v, %v", r, err)
 		}
-		if r.Age >= 0 {
-			break // the replica has determined it in the meantime
-		}
-	}
+		return r, r.Age >= 0
+	})
 	page, err := reader.Range(ctx, clients.Prefix("k"), clients.SessionConsistent)
 	if err != nil || page.Count != 1 {
 		t.Errorf("range of a session: %+v, %v", page, err)
@@ -168,10 +164,10 @@ func TestConsistencyLevels(t *testing.T) {
 
 // TestAgeOfStaleReads checks that the age of a stale read covers every write that is not included in it.
 func TestAgeOfStaleReads(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	writer, reader := c.dial(ctx), c.dial(ctx)
+	writer, reader := c.Dial(ctx), c.Dial(ctx)
 	written := make([]time.Time, 150) // when the write of version i+1 was acknowledged
 	var last atomic.Int64
 	done := make(chan error, 1)

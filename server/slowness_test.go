@@ -12,11 +12,12 @@ import (
 )
 
 func TestSlowReplicaHandsOverItsClients(t *testing.T) {
+	t.Parallel()
 	longtest.Only(t, "a replica has to be slow for seconds")
 	ctx := testContext(t)
 	var stall atomic.Int64
-	c := startCluster(t, 3)
-	c.tune = func(config *server.Config) {
+	c := newCluster(t, 3)
+	c.Configure = func(config *server.Config) {
 		if config.Replica != 1 {
 			return
 		}
@@ -28,15 +29,15 @@ func TestSlowReplicaHandsOverItsClients(t *testing.T) {
 			}
 		}
 	}
-	c.startAll()
-	client := c.dial(ctx)
+	c.StartAll()
+	client := c.Dial(ctx)
 	for i, began := 0, time.Now(); ; i++ {
 		stall.Store(int64(100*time.Millisecond + time.Since(began)/50)) // the others may be slow, too
 		result, err := client.Put(ctx, fmt.Sprint(i), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := c.servers[0].Status()
+		s := c.Servers[0].Status()
 		if result.Replica != 1 && s.SlownessMS > 0 && strings.Contains(fmt.Sprint(s.Warnings), "slower") {
 			break
 		}

@@ -32,10 +32,10 @@ func wantScan(ctx context.Context, t *testing.T, snapshot *clients.Snapshot, val
 // TestSnapshots checks that all pages of a snapshot show the same moment, at any replica and for any client, while
 // the data is being changed.
 func TestSnapshots(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	write := func(value string) {
 		for i := range 30 {
 			if _, err := client.Put(ctx, fmt.Sprintf("report/%02d", i), []byte(value)); err != nil {
@@ -56,7 +56,7 @@ func TestSnapshots(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	other := c.dial(ctx).OpenSnapshot(id)
+	other := c.Dial(ctx).OpenSnapshot(id)
 	wantScan(ctx, t, other, "old")
 	for id := range epaxos.ReplicaID(3) {
 		wantScan(ctx, t, other, "old", clients.AtReplica(id+1))
@@ -76,8 +76,8 @@ func TestSnapshots(t *testing.T) {
 	if err != nil || count.Fast {
 		t.Errorf("a query: %+v, %v", count, err)
 	}
-	for i := range c.servers {
-		if s := c.servers[i].StatusNow().Snapshots; len(s) != 1 || s[0].ID != snapshot.ID().String() || s[0].LeftMS <= 0 {
+	for i := range c.Servers {
+		if s := c.Servers[i].StatusNow().Snapshots; len(s) != 1 || s[0].ID != snapshot.ID().String() || s[0].LeftMS <= 0 {
 			t.Errorf("replica %d has status %+v", i+1, s)
 		}
 	}
@@ -87,8 +87,7 @@ func TestSnapshots(t *testing.T) {
 // checkRestartAndRelease restarts replicas until none of them has a snapshot.
 func (c *cluster) checkRestartAndRelease(ctx context.Context, snapshot *clients.Snapshot) {
 	c.tb.Helper()
-	c.servers[0].Abort()
-	c.start(0)
+	c.Restart(0)
 	if _, err := snapshot.Get(ctx, "report/00"); err != nil {
 		c.tb.Errorf("one replica was restarted: %v", err)
 	}
@@ -106,10 +105,10 @@ func (c *cluster) checkRestartAndRelease(ctx context.Context, snapshot *clients.
 // TestBackupSurvivesReplicas checks that a backup continues at other replicas while two of three crash, and that all
 // replicas return the same bytes.
 func TestBackupSurvivesReplicas(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	for i := range 12 {
 		if _, err := client.Put(ctx, fmt.Sprint(i), bytes.Repeat([]byte{byte(i)}, 128<<10)); err != nil {
 			t.Fatal(err)
@@ -129,7 +128,7 @@ func TestBackupSurvivesReplicas(t *testing.T) {
 	crashed := 0
 	err = snapshot.Save(ctx, writerFunc(func(b []byte) (int, error) {
 		if len(b) > 128<<10 && crashed < 2 {
-			c.servers[crashed].Abort()
+			c.Crash(crashed)
 			crashed++
 		}
 		return got.Write(b)
@@ -153,10 +152,10 @@ func (w writerFunc) Write(b []byte) (int, error) { return w(b) }
 
 // TestSnapshotTTL checks that the lifetime of a snapshot is limited.
 func TestSnapshotTTL(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 1)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	for _, ttl := range []time.Duration{0, clients.SnapshotTTLMax + time.Second} {
 		if _, err := client.CreateSnapshot(ctx, ttl); !errors.Is(err, clients.ErrInvalid) {
 			t.Errorf("a snapshot of %v: %v", ttl, err)

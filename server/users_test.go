@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -12,17 +11,18 @@ import (
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/bootstrap"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestPermissionsCoverEveryRequest sends every kind of request as a user who is only allowed to access a few keys.
 func TestPermissionsCoverEveryRequest(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	admin := c.dial(ctx)
-	file, made, err := bootstrap.NewUser(filepath.Dir(c.layout.Profile), "shop")
-	if err != nil || !made {
-		t.Fatal(made, err)
+	admin := c.Dial(ctx)
+	file, created, err := bootstrap.NewUser(c.Dir, "shop")
+	if err != nil || !created {
+		t.Fatal(created, err)
 	}
 	if _, err := profile.Dial(ctx, file); !errors.Is(err, clients.ErrForbidden) {
 		t.Fatalf("an unknown user connects: %v", err)
@@ -108,7 +108,7 @@ func TestPermissionsCoverEveryRequest(t *testing.T) {
 	}
 	check := func(who string, client *clients.Client, allowed func(i int) bool) {
 		t.Helper()
-		c.awaitConvergence(ctx) // stale reads use the rights that their replica has executed (rule U5)
+		c.awaitConvergence() // stale reads use the rights that their replica has executed (rule U5)
 		for i, r := range requests {
 			err := r.do(client)
 			if allowed(i) && err != nil || !allowed(i) && !errors.Is(err, clients.ErrForbidden) {
@@ -129,12 +129,10 @@ func TestPermissionsCoverEveryRequest(t *testing.T) {
 	if err := admin.Admin().SetUser(ctx, clients.User{Name: "shop"}); err != nil {
 		t.Fatal(err)
 	}
-	for len(shop.Replicas()) > 0 {
-		if ctx.Err() != nil {
-			t.Fatal("a removed user stays connected")
-		}
-		time.Sleep(time.Millisecond)
-	}
+	poll.Until(t, "the removed user to be disconnected", func() ([]clients.ReplicaInfo, bool) {
+		connected := shop.Replicas()
+		return connected, len(connected) == 0
+	})
 	check("removed user", shop, func(int) bool { return false })
 	if err := admin.Admin().SetUser(ctx, clients.User{Name: "shop", Admin: true}); err != nil {
 		t.Fatal(err)
@@ -147,7 +145,7 @@ func TestPermissionsCoverEveryRequest(t *testing.T) {
 // checkEarlyRefusal checks that forbidden requests are not replicated (rule U2).
 func (c *cluster) checkEarlyRefusal(ctx context.Context, shop *clients.Client) {
 	t := c.tb
-	before := c.executedCount(ctx)
+	before := c.executedCount()
 	for range 50 {
 		if _, err := shop.Put(ctx, "config/a", nil); !errors.Is(err, clients.ErrForbidden) {
 			t.Fatal(err)
@@ -159,16 +157,16 @@ func (c *cluster) checkEarlyRefusal(ctx context.Context, shop *clients.Client) {
 			t.Fatal(err)
 		}
 	}
-	if n := c.executedCount(ctx) - before; n > 25 { // sessions may be kept alive meanwhile
+	if n := c.executedCount() - before; n > 25 { // sessions may be kept alive meanwhile
 		t.Errorf("150 denied requests cause %d commands", n)
 	}
 }
 
 // executedCount returns the number of commands that the cluster has executed.
-func (c *cluster) executedCount(ctx context.Context) (n epaxos.Slot) {
+func (c *cluster) executedCount() (n epaxos.Slot) {
 	c.tb.Helper()
-	c.awaitConvergence(ctx)
-	d, err := c.servers[0].Digest()
+	c.awaitConvergence()
+	d, err := c.Servers[0].Digest()
 	if err != nil {
 		c.tb.Fatal(err)
 	}
@@ -190,19 +188,19 @@ func firstError[T any](all iter.Seq2[T, error]) error {
 
 // TestNewUserAtReplicaThatIsBehind checks that a replica does not turn away a user whose addition it has missed.
 func TestNewUserAtReplicaThatIsBehind(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	c.servers[2].Abort()
-	file, _, err := bootstrap.NewUser(filepath.Dir(c.layout.Profile), "shop")
-	if err = errors.Join(err, c.dial(ctx).Admin().SetUser(ctx, clients.User{Name: "shop", Read: []string{""}})); err != nil {
+	c.Crash(2)
+	file, _, err := bootstrap.NewUser(c.Dir, "shop")
+	if err = errors.Join(err, c.Dial(ctx).Admin().SetUser(ctx, clients.User{Name: "shop", Read: []string{""}})); err != nil {
 		t.Fatal(err)
 	}
 	access, err := profile.Load(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.start(2)
+	c.Start(2)
 	shop, err := clients.Dial(ctx, access.Endpoints[2:], clients.WithTLS(access.TLS))
 	if err != nil {
 		t.Fatal(err)
@@ -212,11 +210,11 @@ func TestNewUserAtReplicaThatIsBehind(t *testing.T) {
 
 // A refusal before replication only covers one copy of a request (rule U2).
 func TestRefusalOnlyCoversOneCopy(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 1)
-	c.startAll()
-	file, _, err := bootstrap.NewUser(filepath.Dir(c.layout.Profile), "shop")
-	if err = errors.Join(err, c.dial(ctx).Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Quota: 1})); err != nil {
+	file, _, err := bootstrap.NewUser(c.Dir, "shop")
+	if err = errors.Join(err, c.Dial(ctx).Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Quota: 1})); err != nil {
 		t.Fatal(err)
 	}
 	shop, err := profile.Dial(ctx, file)
@@ -232,8 +230,8 @@ func TestRefusalOnlyCoversOneCopy(t *testing.T) {
 		if _, err := shop.Put(ctx, key, nil); !errors.Is(err, want) || clients.OutcomeOf(err) != clients.NotApplied {
 			t.Errorf("the only copy of a put of %s: %v", key, err)
 		}
-		named := clients.WithRequestID(ctx, clients.RequestID{Session: session, Number: 1})
-		if _, err := shop.Put(named, key, nil); !errors.Is(err, want) || clients.OutcomeOf(err) != clients.Unknown {
+		requestCtx := clients.WithRequestID(ctx, clients.RequestID{Session: session, Number: 1})
+		if _, err := shop.Put(requestCtx, key, nil); !errors.Is(err, want) || clients.OutcomeOf(err) != clients.Unknown {
 			t.Errorf("a put of %s that another process may have sent: %v", key, err)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/verification/longtest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // formatEvent formats an event.
@@ -41,22 +42,11 @@ func wantEvents(ctx context.Context, t *testing.T, w *clients.Watch, want ...str
 	}
 }
 
-// must ends the test if an operation has failed.
-func must[T any](value T, err error) func(testing.TB) T {
-	return func(tb testing.TB) T {
-		tb.Helper()
-		if err != nil {
-			tb.Fatal(err)
-		}
-		return value
-	}
-}
-
 func TestWatch(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	must(client.Put(ctx, "a/1", []byte("x")))(t)
 	must(client.Put(ctx, "b", []byte("other")))(t)
 	w := must(client.Watch(ctx, clients.Prefix("a/"), clients.WithState()))(t)
@@ -73,7 +63,7 @@ func TestWatch(t *testing.T) {
 	).Commit())(t)
 	must(client.Add(ctx, "a/3", 5))(t)
 	wantEvents(ctx, t, w, "put a/3=1@1", "put a/4=1@1", "put a/3=2@2", "add a/3+5")
-	other := c.dial(ctx)
+	other := c.Dial(ctx)
 	again := must(other.Watch(ctx, clients.Prefix("a/"), clients.FromToken(token)))(t)
 	wantEvents(ctx, t, again, "put a/3=1@1", "put a/4=1@1")
 	text := again.Token().String()
@@ -85,14 +75,14 @@ func TestWatch(t *testing.T) {
 // TestWatchKeepsACopyCurrent checks that a copy can be kept up to date by following a watch with values. Several clients add to
 // the same keys, write and delete them, and a replica crashes.
 func TestWatchKeepsACopyCurrent(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	reader := c.dial(ctx)
+	reader := c.Dial(ctx)
 	watch := must(reader.Watch(ctx, clients.Prefix("n/"), clients.WithState(), clients.WithValues()))(t)
 	var writing sync.WaitGroup
 	for i := range 3 {
-		writer, random := c.dial(ctx), rand.New(rand.NewPCG(1, uint64(i)))
+		writer, random := c.Dial(ctx), rand.New(rand.NewPCG(*seedFlag, uint64(i)))
 		writing.Go(func() {
 			for n := range 150 {
 				key, err := fmt.Sprintf("n/%d", random.IntN(3)), error(nil)
@@ -108,7 +98,7 @@ func TestWatchKeepsACopyCurrent(t *testing.T) {
 					t.Error(err)
 				}
 				if i == 0 && n == 75 {
-					c.servers[2].Abort()
+					c.Crash(2)
 				}
 			}
 		})
@@ -191,12 +181,12 @@ func (o *watchChecker) checkEvent(e clients.Event) error {
 // watch follows a watch until it has seen all changes. From time to time it is stopped, and another client continues
 // with its token.
 func (o *watchChecker) watch(ctx context.Context, c *cluster, random *rand.Rand, done func(map[string]uint64) bool) error {
-	client := c.dial(ctx, clients.WithPolicy(clients.Policy{StallAfter: 300 * time.Millisecond}))
+	client := c.Dial(ctx, clients.WithPolicy(clients.Policy{StallAfter: 300 * time.Millisecond}))
 	w, err := client.Watch(ctx, clients.Prefix("k"), clients.WithState())
 	for err == nil && !done(o.versions) {
-		patience, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+		nextCtx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		var e clients.Event
-		e, err = w.Next(patience)
+		e, err = w.Next(nextCtx)
 		cancel()
 		switch {
 		case err == nil:
@@ -213,16 +203,16 @@ func (o *watchChecker) watch(ctx context.Context, c *cluster, random *rand.Rand,
 
 // TestWatchersMissNothing checks that watches return every change while replicas crash and are restarted.
 func TestWatchersMissNothing(t *testing.T) {
+	t.Parallel()
 	longtest.Only(t, "many watches through restarts")
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
 	writing, stop := context.WithTimeout(ctx, 3*time.Second)
 	defer stop()
 	var writers, watchers sync.WaitGroup
 	for i := range 4 {
-		client := c.dial(ctx, clients.WithPolicy(clients.Policy{StallAfter: 300 * time.Millisecond}))
-		random := rand.New(rand.NewPCG(1, uint64(i)))
+		client := c.Dial(ctx, clients.WithPolicy(clients.Policy{StallAfter: 300 * time.Millisecond}))
+		random := rand.New(rand.NewPCG(*seedFlag, uint64(i)))
 		writers.Go(func() {
 			for writing.Err() == nil {
 				key := fmt.Sprintf("k%d", random.IntN(5))
@@ -247,24 +237,24 @@ func TestWatchersMissNothing(t *testing.T) {
 		// The keys may have been deleted before the watch begins.
 		o := &watchChecker{versions: map[string]uint64{}, maybeDeleted: map[string]bool{"k0": true, "k1": true, "k2": true, "k3": true, "k4": true}}
 		checkers[i] = o
-		random := rand.New(rand.NewPCG(2, uint64(i)))
+		random := rand.New(rand.NewPCG(*seedFlag+1, uint64(i)))
 		watchers.Go(func() {
 			if err := o.watch(ctx, c, random, done); err != nil {
-				t.Errorf("onlooker %d: %v, has seen %v", i, err, o.versions)
+				t.Errorf("watcher %d: %v, has seen %v", i, err, o.versions)
 			}
 		})
 	}
-	random := rand.New(rand.NewPCG(7, 7))
+	random := rand.New(rand.NewPCG(*seedFlag, 7))
 	for writing.Err() == nil {
 		victim := random.IntN(3)
-		c.servers[victim].Abort()
+		c.Crash(victim)
 		sleep(writing, time.Duration(100+random.IntN(300))*time.Millisecond)
-		c.start(victim)
+		c.Start(victim)
 		sleep(writing, time.Second)
 	}
 	writers.Wait()
-	c.awaitConvergence(ctx)
-	client := c.dial(ctx)
+	c.awaitConvergence()
+	client := c.Dial(ctx)
 	want := map[string]uint64{}
 	for i := range 5 { // a put returns the version, and is the last change
 		key := fmt.Sprintf("k%d", i)
@@ -273,29 +263,30 @@ func TestWatchersMissNothing(t *testing.T) {
 	final.Store(&want)
 	watchers.Wait()
 	for i, o := range checkers {
-		t.Logf("onlooker %d: %d events, %d resyncs", i, o.events, o.resyncs)
+		t.Logf("watcher %d: %d events, %d resyncs", i, o.events, o.resyncs)
 	}
 }
 
 // TestWatchesLeaveADrainingReplica checks that a replica can be drained without having to wait for open polls.
 func TestWatchesLeaveADrainingReplica(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := startCluster(t, 3)
-	c.startAll()
-	client := c.dial(ctx)
+	client := c.Dial(ctx)
 	w := must(client.Watch(ctx, clients.SingleKey("k")))(t)
-	told := make(chan string, 1)
+	delivered := make(chan string, 1)
 	go func() {
 		e, err := w.Next(ctx)
-		told <- fmt.Sprint(formatEvent(e), err)
+		delivered <- fmt.Sprint(formatEvent(e), err)
 	}()
-	for open := 0; open == 0; {
-		for _, s := range c.servers {
+	poll.Until(t, "an open watch", func() (int, bool) {
+		open := 0
+		for _, s := range c.Servers {
 			open += s.Status().Watches
 		}
-		sleep(ctx, 10*time.Millisecond)
-	}
-	for _, s := range c.servers[:2] {
+		return open, open > 0
+	})
+	for _, s := range c.Servers[:2] {
 		draining, cancel := context.WithTimeout(ctx, 5*time.Second)
 		if err := s.Drain(draining); err != nil {
 			t.Error(err)
@@ -303,7 +294,7 @@ func TestWatchesLeaveADrainingReplica(t *testing.T) {
 		cancel()
 	}
 	must(client.Put(ctx, "k", []byte("v")))(t)
-	if got := <-told; got != "put k=v@1<nil>" {
+	if got := <-delivered; got != "put k=v@1<nil>" {
 		t.Errorf("got %s", got)
 	}
 }

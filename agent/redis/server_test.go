@@ -26,6 +26,7 @@ import (
 	"github.com/epaxos/epaxos/internal/bootstrap"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/longtest"
+	"github.com/epaxos/epaxos/verification/poll"
 	"github.com/epaxos/epaxos/verification/ramdisk"
 )
 
@@ -295,7 +296,10 @@ func TestShutdownWaitsForReplies(t *testing.T) {
 	idle, busy := f.dial(), f.dial()
 	held := f.stateOf(f.users.Default()).locks.lock(t.Context(), []string{"redis/0/a"})
 	io.WriteString(busy, "append a x\n")
-	check(t, loopback.Poll(t.Context(), "no request", func() (bool, error) { return f.requests.Load() > 0, nil }))
+	poll.Until(t, "a request", func() (any, bool) {
+		n := f.requests.Load()
+		return n, n > 0
+	})
 	stopped := make(chan error)
 	go func() { stopped <- f.Shutdown(t.Context()) }()
 	got := idle.read()
@@ -446,7 +450,10 @@ func TestUnknownOutcome(t *testing.T) {
 	f := serve(t, servertest.StartCluster(t, 1), Options{Timeout: time.Second})
 	c := f.dial()
 	await := func(command, want string) {
-		check(t, loopback.Poll(t.Context(), command, func() (bool, error) { return c.do(command) == want, nil }))
+		poll.Until(t, command+" to return "+want, func() (string, bool) {
+			got := c.do(command)
+			return got, got == want
+		})
 	}
 	await("incrby n 0", "0") // opens the session
 	f.dropIncoming.Store(true)

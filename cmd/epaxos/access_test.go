@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server/servertest"
 )
 
 // TestRevokedKeyStaysRevoked checks that a stolen key stays useless when its user is added again, even after a renewal.
 func TestRevokedKeyStaysRevoked(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 1)}
 	cluster, stolenDir := filepath.Dir(vars[cli.ProfileEnv]), t.TempDir()
 	do := func(succeeds bool, wantText string, args ...string) {
 		t.Helper()

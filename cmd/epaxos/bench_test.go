@@ -9,6 +9,7 @@ import (
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/experiments/measure"
+	"github.com/epaxos/epaxos/server/servertest"
 )
 
 func TestBenchUsage(t *testing.T) {
@@ -33,7 +34,8 @@ func TestBenchUsage(t *testing.T) {
 
 // TestBench checks that all output formats agree, and that --out writes the same files as an experiment.
 func TestBench(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 3)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
 	dir := t.TempDir()
 	hdr, out := filepath.Join(dir, "latency.hgrm"), filepath.Join(dir, "results")
 	short := []string{"bench", "--warmup", "100ms", "--duration", "500ms"}

@@ -6,17 +6,20 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestCheck examines a machine and its cluster. There may be real problems on the machine that runs the test, so we
 // only look at checks that do not depend on it.
 func TestCheck(t *testing.T) {
-	profile := startReplicas(t, 3)
+	t.Parallel()
+	profile := servertest.StartCluster(t, 3)
 	file := filepath.Join(filepath.Dir(profile), "n1", "config.yaml")
-	var got commandResult
-	for tries := 0; tries < 100 && !strings.Contains(collapseSpaces(got.out), "quorum ok 3"); tries++ { // they are connecting
-		got = invoke(t.Context(), "", nil, "check", "--config", file, "--profile", profile)
-	}
+	got := poll.Until(t, "the replicas to connect", func() (commandResult, bool) {
+		got := invoke(t.Context(), "", nil, "check", "--config", file, "--profile", profile)
+		return got, strings.Contains(collapseSpaces(got.out), "quorum ok 3")
+	})
 	for _, line := range []string{
 		"certificate ok valid until", "address ok", "so the replica seems to be running", "disk ",
 		"replica 2 ok ", "quorum ok 3 voters can serve writes, 2 are required", "version ok",

@@ -33,17 +33,10 @@ func invoke(ctx context.Context, in string, vars map[string]string, args ...stri
 	return commandResult{code, out.String(), errs.String()}
 }
 
-// startReplicas starts a cluster in this process and returns the client profile. Since tests with a cluster spend
-// most of their time waiting, they run in parallel. You should call it before you limit the time of a test, because
-// it waits for other tests.
-func startReplicas(t *testing.T, n int) (profile string) {
-	t.Parallel()
-	return servertest.StartCluster(t, n)
-}
-
 // TestCommands runs a sequence of commands on one cluster. Each step sees the effects of the previous ones.
 func TestCommands(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 3)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
 	for i, c := range []struct {
 		in   string
 		args string
@@ -261,7 +254,8 @@ func (fullDevice) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
 // TestLostOutputHasItsOwnExitCode checks that a command doesn't report success or failure if its output was lost.
 func TestLostOutputHasItsOwnExitCode(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 1)}
 	for _, c := range []struct {
 		args string
 		code int

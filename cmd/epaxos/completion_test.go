@@ -14,12 +14,14 @@ import (
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/prompt"
+	"github.com/epaxos/epaxos/server/servertest"
 )
 
 // TestComplete requests completions in the same way as the shell scripts: with the complete words and the beginning
 // of the next one.
 func TestComplete(t *testing.T) {
-	profile := startReplicas(t, 3)
+	t.Parallel()
+	profile := servertest.StartCluster(t, 3)
 	vars := map[string]string{cli.ProfileEnv: profile}
 	in := "put colour blue\nput jobs/1/a 1\nput jobs/1/b 1\nput jobs/2 1\nput job 1\n"
 	for i := range 200 {
@@ -81,7 +83,8 @@ func TestComplete(t *testing.T) {
 // TestUnsafeKeysAreNotOffered uses keys that contain commands. They must not be offered, because the scripts do not
 // escape completions, so the shell would execute the commands.
 func TestUnsafeKeysAreNotOffered(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 1)}
 	in := "put jobs/fine-1.a:b+c@d 1\nput jobs/größe 1\n"
 	for i, name := range []string{
 		"$(touch x)", "`touch x`", "a;touch x", "a|b", "a&b", "a>b", "a<b", "a b", "'", "\\", "*", "?", "[a]", "{a,b}", "!!", "#a", "a=b",

@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server/servertest"
 )
 
 func TestExpireCommand(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 1)}
 	for _, step := range []struct {
 		args string
 		code int

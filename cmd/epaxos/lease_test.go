@@ -2,20 +2,20 @@ package main
 
 import (
 	"context"
-	"errors"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
-	"github.com/epaxos/epaxos/execution/kv"
-	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestLeaseCommand checks that only the keys of a lease are deleted when it ends.
 func TestLeaseCommand(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 3)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
 	epaxos := func(code int, wantText, in string, args ...string) string {
 		t.Helper()
 		e := invoke(t.Context(), in, vars, args...)
@@ -85,28 +85,15 @@ func TestLeaseCommand(t *testing.T) {
 // checkRestoreEndsLeases checks that leases and their keys end soon after a restore, and that versions continue.
 func checkRestoreEndsLeases(t *testing.T, file string, vars map[string]string) {
 	dir := filepath.Join(t.TempDir(), "restored")
-	if e := invoke(t.Context(), "", vars, "snapshot", "restore", file, "--out", dir, "--addr", freeAddr(t)); e.code != cli.ExitOK {
+	if e := invoke(t.Context(), "", vars, "snapshot", "restore", file, "--out", dir, "--addr", servertest.FreeAddr(t)); e.code != cli.ExitOK {
 		t.Fatalf("%+v", e)
 	}
-	config, err := server.Load(filepath.Join(dir, "n1", "config.yaml"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	replica, err := server.Open(config, kv.Machine{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := replica.Close(); err != nil && !errors.Is(err, server.ErrRemoved) {
-			t.Error(err)
-		}
-	})
+	servertest.OpenCluster(t, dir, 1).StartAll()
 	vars = map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if e := invoke(t.Context(), "", vars, "get", "b"); e.code != cli.ExitOK { // it is deleted soon after the start
-			break
-		}
-	}
+	poll.Until(t, "the restored lease to end", func() (commandResult, bool) {
+		e := invoke(t.Context(), "", vars, "get", "b")
+		return e, e.code != cli.ExitOK
+	})
 	for _, c := range []struct {
 		says string
 		code int

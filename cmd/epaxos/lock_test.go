@@ -14,11 +14,13 @@ import (
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/clients/recipes"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server/servertest"
 )
 
 // TestLock checks that a command can use the token in its environment, and that epaxos returns its exit code.
 func TestLock(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 1)}
 	for i, c := range []struct {
 		args string
 		code int
@@ -77,7 +79,8 @@ func holdLock(t *testing.T, ctx context.Context, file, name string) (release fun
 
 // TestLockTimeoutAndLoss checks that --wait limits the time to wait for a lock, and that the command ends if the lock is lost.
 func TestLockTimeoutAndLoss(t *testing.T) {
-	file := startReplicas(t, 1)
+	t.Parallel()
+	file := servertest.StartCluster(t, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	vars := map[string]string{cli.ProfileEnv: file}
@@ -125,7 +128,8 @@ func TestLockTimeoutAndLoss(t *testing.T) {
 
 // TestElect checks that an interrupted leader resigns, and that observers see this.
 func TestElect(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 1)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 1)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	start := func(ctx context.Context, args ...string) (*bufio.Reader, chan int) {

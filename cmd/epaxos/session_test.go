@@ -4,15 +4,17 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestSessionCommand checks that a write with a request ID takes effect only once, and that it is possible to look up
 // its outcome.
 func TestSessionCommand(t *testing.T) {
-	profile := startReplicas(t, 3)
+	t.Parallel()
+	profile := servertest.StartCluster(t, 3)
 	vars := map[string]string{cli.ProfileEnv: profile}
 	epaxos := func(code int, args ...string) string {
 		t.Helper()
@@ -53,13 +55,14 @@ func TestSessionCommand(t *testing.T) {
 // TestConsistencyFlag checks that a session read includes all writes that the read token of another command
 // covers.
 func TestConsistencyFlag(t *testing.T) {
-	profile := startReplicas(t, 3)
+	t.Parallel()
+	profile := servertest.StartCluster(t, 3)
 	vars := map[string]string{cli.ProfileEnv: profile}
 	put := invoke(t.Context(), "", vars, "put", "k", "v", "-o", "json")
-	var told struct {
+	var result struct {
 		Token string `json:"token"`
 	}
-	if err := json.Unmarshal([]byte(put.out), &told); err != nil || told.Token == "" {
+	if err := json.Unmarshal([]byte(put.out), &result); err != nil || result.Token == "" {
 		t.Fatalf("put shows %s%s, %v", put.out, put.err, err)
 	}
 	for _, c := range []struct {
@@ -68,10 +71,10 @@ func TestConsistencyFlag(t *testing.T) {
 		args  []string
 	}{
 		{cli.ExitOK, "quorum", nil},
-		{cli.ExitOK, "local", []string{"--consistency", "session", "--token", told.Token, "--replica", "3"}},
+		{cli.ExitOK, "local", []string{"--consistency", "session", "--token", result.Token, "--replica", "3"}},
 		{cli.ExitOK, "quorum", []string{"--replica", "2"}},
 		{cli.ExitUsage, "--consistency", []string{"--consistency", "strong"}},
-		{cli.ExitUsage, "--token", []string{"--token", told.Token}},
+		{cli.ExitUsage, "--token", []string{"--token", result.Token}},
 		{cli.ExitUsage, "--token", []string{"--consistency", "session", "--token", "x"}},
 	} {
 		e := invoke(t.Context(), "", vars, append([]string{"get", "k"}, c.args...)...)
@@ -84,17 +87,12 @@ func TestConsistencyFlag(t *testing.T) {
 		if e := invoke(t.Context(), "", vars, stale...); e.code > cli.ExitFailed || !strings.Contains(e.out, "(age unknown)") {
 			t.Errorf("the first stale read of a replica: %+v", e)
 		}
-		for deadline := time.Now().Add(time.Minute); ; {
+		poll.Until(t, "a stale read with an age", func() (commandResult, bool) {
 			e := invoke(t.Context(), "", vars, stale...)
-			if strings.Contains(e.out, " (up to ") {
-				break
-			}
-			if time.Now().After(deadline) {
-				t.Fatalf("no stale read has an age: %+v", e)
-			}
-		}
+			return e, strings.Contains(e.out, " (up to ")
+		})
 	}
-	e := invoke(t.Context(), "", vars, "range", "--consistency", "session", "--token", told.Token)
+	e := invoke(t.Context(), "", vars, "range", "--consistency", "session", "--token", result.Token)
 	if e.code != cli.ExitOK || !strings.Contains(e.out, " locally") {
 		t.Errorf("range: %+v", e)
 	}

@@ -17,11 +17,13 @@ import (
 	clientprofile "github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/prompt"
+	"github.com/epaxos/epaxos/server/servertest"
 )
 
 // TestShell runs commands from a pipe. Each command sees the effects of the previous ones.
 func TestShell(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 3)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
 	for i, c := range []struct {
 		in    string
 		flags string
@@ -79,7 +81,8 @@ func TestShell(t *testing.T) {
 // TestShellHoldsOneSession checks that earlier lines are visible to session reads, and that a single session is used
 // for all writes.
 func TestShellHoldsOneSession(t *testing.T) {
-	profile := startReplicas(t, 3)
+	t.Parallel()
+	profile := servertest.StartCluster(t, 3)
 	var first *clients.Client
 	lines := scriptedInput{do: func(r *repl, n int) (string, error) {
 		if n == 0 {
@@ -137,7 +140,8 @@ func runInteractive(t *testing.T, profile string, lines *scriptedInput) (string,
 
 // TestShellInterrupted checks that Ctrl-C clears the current line or stops the current command, but not the shell.
 func TestShellInterrupted(t *testing.T) {
-	profile := startReplicas(t, 1)
+	t.Parallel()
+	profile := servertest.StartCluster(t, 1)
 	lines := scriptedInput{do: func(r *repl, n int) (string, error) {
 		switch n {
 		case 0:

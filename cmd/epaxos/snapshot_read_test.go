@@ -5,11 +5,13 @@ import (
 	"testing"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
+	"github.com/epaxos/epaxos/server/servertest"
 )
 
 // TestSnapshotRead checks that get and range read from a snapshot until it is released.
 func TestSnapshotRead(t *testing.T) {
-	profile := startReplicas(t, 3)
+	t.Parallel()
+	profile := servertest.StartCluster(t, 3)
 	vars := map[string]string{cli.ProfileEnv: profile}
 	epaxos := func(code int, wantText string, args ...string) string {
 		t.Helper()

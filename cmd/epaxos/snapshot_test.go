@@ -12,13 +12,15 @@ import (
 
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
-	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestBackupAndRestore saves a snapshot while there are writes, and restores it in a new cluster.
 func TestBackupAndRestore(t *testing.T) {
-	vars := map[string]string{cli.ProfileEnv: startReplicas(t, 3)}
+	t.Parallel()
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
@@ -52,9 +54,9 @@ func TestBackupAndRestore(t *testing.T) {
 	do(0, "ok", "put", "late", "1")
 	session := strings.TrimSpace(invoke(ctx, "", vars, "session", "open", "-o", "raw").out)
 	do(0, "ok", "put", "named", "1", "--request", session+"/1")
-	_, token, told := strings.Cut(invoke(ctx, "", vars, "watch", "late", "--state", "--count", "1").err, "--token ")
+	_, token, found := strings.Cut(invoke(ctx, "", vars, "watch", "late", "--state", "--count", "1").err, "--token ")
 	snapshot := strings.TrimSpace(invoke(ctx, "", vars, "snapshot", "create", "-o", "raw").out)
-	if !told || session == "" || snapshot == "" {
+	if !found || session == "" || snapshot == "" {
 		t.Fatalf("token %q, session %q, snapshot %q", token, session, snapshot)
 	}
 	do(1, "never overwritten", "snapshot", "save", file)
@@ -80,29 +82,20 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 		do(1, "not a sound snapshot", "snapshot", "verify", bad)
 	}
-	do(1, "not a sound snapshot", "snapshot", "restore", bad, "--out", filepath.Join(dir, "none"), "--addr", freeAddr(t))
+	do(1, "not a sound snapshot", "snapshot", "restore", bad, "--out", filepath.Join(dir, "none"), "--addr", servertest.FreeAddr(t))
 
 	interrupted, interrupt := context.WithCancel(ctx)
 	interrupt()
-	got := invoke(interrupted, "", vars, "snapshot", "restore", file, "--out", filepath.Join(dir, "some"), "--addr", freeAddr(t))
+	got := invoke(interrupted, "", vars, "snapshot", "restore", file, "--out", filepath.Join(dir, "some"), "--addr", servertest.FreeAddr(t))
 	if left, _ := filepath.Glob(filepath.Join(dir, "*some*")); got.code != cli.ExitFailed || len(left) > 0 {
 		t.Errorf("an interrupted restore: %+v, and leaves %v", got, left)
 	}
 
 	restored := filepath.Join(dir, "restored")
-	do(0, `client yes - - shop - - "shop/"`, "snapshot", "restore", file, "--out", restored, "--addr", freeAddr(t)+","+freeAddr(t)+","+freeAddr(t))
-	for id := 1; id <= 3; id++ {
-		config, err := server.Load(filepath.Join(restored, fmt.Sprintf("n%d", id), "config.yaml"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		config.ComparePeriod = 500 * time.Millisecond
-		replica, err := server.Open(config, kv.Machine{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(replica.Abort)
-	}
+	do(0, `client yes - - shop - - "shop/"`, "snapshot", "restore", file, "--out", restored, "--addr", servertest.FreeAddr(t)+","+servertest.FreeAddr(t)+","+servertest.FreeAddr(t))
+	c := servertest.OpenCluster(t, restored, 3)
+	c.Configure = func(config *server.Config) { config.ComparePeriod = 500 * time.Millisecond }
+	c.StartAll()
 	fresh, err := profile.Load(filepath.Join(restored, "client.yaml"))
 	if err != nil {
 		t.Fatal(err)
@@ -126,11 +119,10 @@ func TestBackupAndRestore(t *testing.T) {
 	do(1, "does not exist", "get", "late", "-o", "raw")
 	do(0, "ok 42 1000000000002", "incr", "n")
 	do(0, "ok - 1000000000001", "put", "never seen", "1")
-	for out := ""; !strings.Contains(collapseSpaces(out), "data ok equal on replicas [1 2 3]"); {
-		if out = invoke(ctx, "", vars, "check").out; ctx.Err() != nil {
-			t.Fatalf("the restored replicas do not agree: %s", out)
-		}
-	}
+	poll.Until(t, "the restored replicas to agree", func() (string, bool) {
+		out := invoke(ctx, "", vars, "check").out
+		return out, strings.Contains(collapseSpaces(out), "data ok equal on replicas [1 2 3]")
+	})
 	do(0, "epoch 1 of 3 voters", "member", "list")
 	do(0, `shop - - "shop/"`, "access", "list")
 }
@@ -144,25 +136,10 @@ func flipBit(content []byte, at int) []byte {
 // TestFailedBackupLeavesNoFile checks that "snapshot save" does not wait for a replica that is down, and that no file is left
 // behind.
 func TestFailedBackupLeavesNoFile(t *testing.T) { // not in parallel: it sends a signal to its process
-	dir := filepath.Join(t.TempDir(), "cluster")
-	configs, err := server.Init(dir, freeAddr(t), freeAddr(t), freeAddr(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var replicas []*server.Server
-	for _, path := range configs {
-		config, err := server.Load(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		replica, err := server.Open(config, kv.Machine{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(replica.Abort)
-		replicas = append(replicas, replica)
-	}
-	vars := map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}
+	c := servertest.NewCluster(t, 3)
+	c.StartAll()
+	defer c.Crash(0) // a clean shutdown would wait for a quorum
+	vars := map[string]string{cli.ProfileEnv: c.Profile}
 	backups := t.TempDir()
 	save := func(flags ...string) commandResult {
 		return invoke(t.Context(), "", vars, append([]string{"snapshot", "save", filepath.Join(backups, "b")}, flags...)...)
@@ -170,7 +147,7 @@ func TestFailedBackupLeavesNoFile(t *testing.T) { // not in parallel: it sends a
 	if got := invoke(t.Context(), "", vars, "put", "colour", "blue"); got.code != cli.ExitOK {
 		t.Fatalf("%+v", got)
 	}
-	replicas[2].Abort()
+	c.Crash(2)
 	if got := save("--replica", "3"); got.code != cli.ExitUnavailable || !strings.Contains(got.err, "replica 3 does not respond") {
 		t.Errorf("save from a replica that is down: %+v", got)
 	}
@@ -181,15 +158,13 @@ func TestFailedBackupLeavesNoFile(t *testing.T) { // not in parallel: it sends a
 		}
 	}
 
-	replicas[1].Abort() // without a quorum, the backup cannot begin
+	c.Crash(1) // without a quorum, the backup cannot begin
 	done := make(chan commandResult, 1)
 	go func() { done <- save() }()
-	for {
-		if partial, _ := os.ReadDir(backups); len(partial) > 0 {
-			break
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
+	poll.Until(t, "the partial backup", func() (any, bool) {
+		files, err := os.ReadDir(backups)
+		return err, len(files) > 0
+	})
 	if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}

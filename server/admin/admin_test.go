@@ -1,54 +1,15 @@
 package admin_test
 
 import (
-	"net"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/epaxos/epaxos/execution/kv"
-	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/admin"
+	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/poll"
 )
-
-// start starts the first of two replicas. It is unable to serve requests without the second one.
-func start(t *testing.T) (first *server.Server, second server.Config) {
-	t.Helper()
-	conns, addrs := make([]net.PacketConn, 2), make([]string, 2)
-	for i := range conns {
-		conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { conn.Close() }) //nolint:errcheck // usually its replica has closed it
-		conns[i], addrs[i] = conn, conn.LocalAddr().String()
-	}
-	files, err := server.Init(filepath.Join(t.TempDir(), "cluster"), addrs...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var configs [2]server.Config
-	for i, file := range files {
-		if configs[i], err = server.Load(file); err != nil {
-			t.Fatal(err)
-		}
-		configs[i].Conn = conns[i]
-	}
-	return open(t, configs[0]), configs[1]
-}
-
-func open(t *testing.T, config server.Config) *server.Server {
-	t.Helper()
-	replica, err := server.Open(config, kv.Machine{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { replica.Close() }) //nolint:errcheck // the test has ended
-	return replica
-}
 
 func get(h http.Handler, path string) (code int, body string) {
 	w := httptest.NewRecorder()
@@ -57,7 +18,8 @@ func get(h http.Handler, path string) (code int, body string) {
 }
 
 func TestHandler(t *testing.T) {
-	first, second := start(t)
+	c := servertest.NewCluster(t, 2)
+	first := c.Start(0) // it has no quorum without the second one
 	h := admin.Handler(first, admin.Options{Details: true})
 	if code, body := get(h, "/livez"); code != http.StatusOK || body != "ok\n" {
 		t.Errorf("a running replica is not live: %d %s", code, body)
@@ -66,13 +28,11 @@ func TestHandler(t *testing.T) {
 		!strings.Contains(body, "[+]running ok") || !strings.Contains(body, "failed: waiting for a quorum") {
 		t.Errorf("a replica without a quorum: %d %s", code, body)
 	}
-	open(t, second)
-	for code := 0; code != http.StatusOK; time.Sleep(10 * time.Millisecond) {
-		if t.Context().Err() != nil {
-			t.Fatal("the replica never gets ready")
-		}
-		code, _ = get(h, "/readyz")
-	}
+	c.Start(1)
+	poll.Until(t, "the replica to be ready", func() (string, bool) {
+		code, body := get(h, "/readyz")
+		return body, code == http.StatusOK
+	})
 	for path, want := range map[string]string{
 		"/readyz?verbose": "[+]serving ok", "/version": first.Status().Version, "/status": `"admitted":true`,
 		"/metrics": `epaxos_peer_up{name="",peer="2"} 1`, "/": `data-replicas="./"`,
@@ -100,7 +60,7 @@ func TestPage(t *testing.T) {
 }
 
 func TestDetailsArePrivate(t *testing.T) {
-	replica, _ := start(t)
+	replica := servertest.NewCluster(t, 2).Start(0)
 	public, private := admin.Handler(replica, admin.Options{}), admin.Handler(replica, admin.Options{Details: true})
 	for path, detail := range map[string]bool{
 		"/": true, "/status": true, "/slow": true, "/keys": true, "/explain?key=k": true,

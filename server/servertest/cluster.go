@@ -1,0 +1,164 @@
+package servertest
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"path/filepath"
+	"testing"
+
+	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/clients/profile"
+	"github.com/epaxos/epaxos/execution"
+	"github.com/epaxos/epaxos/execution/kv"
+	"github.com/epaxos/epaxos/server"
+)
+
+// Cluster runs replicas on the loopback interface, and stops them when the test ends. Its methods take the index of a
+// replica, which is its ID minus 1. Unless they return an error, they end the test if they fail. Calls that start
+// replicas must not run concurrently with other calls.
+type Cluster struct {
+	Dir     string           // contains the files that server.Init creates
+	Profile string           // path of the administrator's client profile
+	Servers []*server.Server // the latest start of each replica; nil before the first
+
+	// Configure changes the configuration of a replica before each start. It may be nil.
+	Configure func(*server.Config)
+	// Machine is the state machine for the following starts. The default is kv.Machine.
+	Machine execution.StateMachine
+
+	t     testing.TB
+	conns map[int]net.PacketConn // reserve the address of each replica until its first start
+}
+
+// NewCluster creates a cluster in a temporary directory. It starts no replica.
+func NewCluster(t testing.TB, replicas int) *Cluster {
+	t.Helper()
+	conns, addrs := map[int]net.PacketConn{}, make([]string, replicas)
+	for i := range addrs {
+		conn := listen(t)
+		t.Cleanup(func() { _ = conn.Close() }) // usually its replica has closed it
+		conns[i], addrs[i] = conn, conn.LocalAddr().String()
+	}
+	dir := filepath.Join(t.TempDir(), "cluster")
+	if _, err := server.Init(dir, addrs...); err != nil {
+		t.Fatalf("create a cluster: %v", err)
+	}
+	c := OpenCluster(t, dir, replicas)
+	c.conns = conns
+	return c
+}
+
+// OpenCluster is like NewCluster for an existing directory, such as a restored backup.
+func OpenCluster(t testing.TB, dir string, replicas int) *Cluster {
+	c := &Cluster{
+		Dir: dir, Profile: filepath.Join(dir, "client.yaml"), Servers: make([]*server.Server, replicas),
+		Machine: kv.Machine{}, t: t,
+	}
+	t.Cleanup(func() {
+		for _, s := range c.Servers {
+			if s != nil {
+				_ = s.Close() // the test may have removed or damaged it
+			}
+		}
+	})
+	return c
+}
+
+// ConfigFile returns the path of a replica's configuration.
+func (c *Cluster) ConfigFile(i int) string {
+	return filepath.Join(c.Dir, fmt.Sprintf("n%d", i+1), "config.yaml")
+}
+
+// Config loads the configuration of a replica and applies Configure.
+func (c *Cluster) Config(i int) server.Config {
+	c.t.Helper()
+	config, err := server.Load(c.ConfigFile(i))
+	if err != nil {
+		c.t.Fatalf("load the configuration of replica %d: %v", i+1, err)
+	}
+	if c.Configure != nil {
+		c.Configure(&config)
+	}
+	return config
+}
+
+// StartAll starts all replicas. None may be running.
+func (c *Cluster) StartAll() {
+	c.t.Helper()
+	for i := range c.Servers {
+		c.Start(i)
+	}
+}
+
+// Start starts a replica that is not running. It may be one that server.Join has added to Dir.
+func (c *Cluster) Start(i int) *server.Server {
+	c.t.Helper()
+	if err := c.TryStart(i); err != nil {
+		c.t.Fatalf("start replica %d: %v", i+1, err)
+	}
+	return c.Servers[i]
+}
+
+// TryStart is like Start, but returns the error of server.Open.
+func (c *Cluster) TryStart(i int) error {
+	c.t.Helper()
+	config := c.Config(i)
+	config.Conn = c.conns[i]
+	delete(c.conns, i)
+	s, err := server.Open(config, c.Machine)
+	if err != nil {
+		return err
+	}
+	for len(c.Servers) <= i {
+		c.Servers = append(c.Servers, nil)
+	}
+	c.Servers[i] = s
+	return nil
+}
+
+// Stop shuts a replica down cleanly.
+func (c *Cluster) Stop(i int) {
+	c.t.Helper()
+	if err := c.Servers[i].Close(); err != nil {
+		c.t.Fatalf("stop replica %d: %v", i+1, err)
+	}
+}
+
+// Crash stops a replica without saving anything or notifying anybody.
+func (c *Cluster) Crash(i int) { c.Servers[i].Abort() }
+
+// Restart crashes a replica and starts it again.
+func (c *Cluster) Restart(i int) {
+	c.t.Helper()
+	c.Crash(i)
+	c.Start(i)
+}
+
+// Dial connects a client with Profile, and closes it when the test ends.
+func (c *Cluster) Dial(ctx context.Context, options ...clients.Option) *clients.Client {
+	c.t.Helper()
+	client, err := profile.Dial(ctx, c.Profile, options...)
+	if err != nil {
+		c.t.Fatalf("connect to the cluster: %v", err)
+	}
+	c.t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// FreeAddr returns a UDP address on the loopback interface that is unused at the moment.
+func FreeAddr(t testing.TB) string {
+	t.Helper()
+	conn := listen(t)
+	defer conn.Close()
+	return conn.LocalAddr().String()
+}
+
+func listen(t testing.TB) net.PacketConn {
+	t.Helper()
+	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatalf("open a socket: %v", err)
+	}
+	return conn
+}
