@@ -4,7 +4,6 @@
 package compat
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"net"
@@ -13,9 +12,9 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 var long = flag.Bool("long", false, "also run the slow tests, and fail if a program is missing")
@@ -54,14 +53,6 @@ func run(t testing.TB, program string, args ...string) string {
 	return string(output)
 }
 
-// eventually waits up to a minute for a condition.
-func eventually(t testing.TB, failure string, condition func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	check(t, loopback.Poll(ctx, failure, func() (bool, error) { return condition(), nil }))
-}
-
 // startCluster starts three replicas in this process. The client profile is in Layout.Profile.
 func startCluster(t testing.TB) *loopback.Cluster {
 	return startClusterWith(t, loopback.Options{Replicas: 3})
@@ -95,9 +86,9 @@ func startProcess(t testing.TB, addr, program string, args ...string) process {
 	p.Stderr = t.Output()
 	check(t, p.Start())
 	t.Cleanup(p.kill)
-	eventually(t, program+" does not listen", func() bool {
+	poll.Until(t, program+" to listen", func() (any, bool) {
 		conn, err := net.Dial("tcp", addr)
-		return err == nil && conn.Close() == nil
+		return err, err == nil && conn.Close() == nil
 	})
 	return p
 }

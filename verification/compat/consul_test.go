@@ -21,6 +21,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 func consulClient(t *testing.T, agent process) *api.Client {
@@ -154,12 +155,12 @@ func TestConsulManyBlockingQueries(t *testing.T) {
 			errs <- err
 		}()
 	}
-	eventually(t, "the queries do not wait", func() bool {
+	poll.Until(t, "the queries to block", func() (any, bool) {
 		watches := 0
 		for _, replica := range cluster.Alive() {
 			watches += replica.Status().Watches
 		}
-		return watches >= queries
+		return watches, watches >= queries
 	})
 	_, err := kv.Put(&api.KVPair{Key: "other"}, nil)
 	check(t, err)
@@ -225,12 +226,12 @@ func TestConsulTraefik(t *testing.T) {
 			_, err := client.Put(t.Context(), "traefik/http/"+key, []byte(value))
 			check(t, err)
 		}
-		eventually(t, "Traefik does not route to "+name, func() bool {
+		poll.Until(t, "Traefik to route to "+name, func() (any, bool) {
 			response, err := http.Get("http://" + addr + "/shop")
 			check(t, err)
 			defer response.Body.Close()
 			body, _ := io.ReadAll(response.Body)
-			return string(body) == name
+			return string(body), string(body) == name
 		})
 	}
 }

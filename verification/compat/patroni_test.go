@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // patroniHost is a host with an agent, Patroni and PostgreSQL.
@@ -85,13 +86,18 @@ func (d *patroniHost) writable() bool {
 	return ok
 }
 
+func (d *patroniHost) awaitWritable(what string) {
+	d.t.Helper()
+	poll.Until(d.t, what, func() (string, bool) { return "not writable", d.writable() })
+}
+
 // awaitReplicationTo waits until d is the primary, and then until the standby has a new row.
 func (d *patroniHost) awaitReplicationTo(standby *patroniHost, note string) {
-	eventually(d.t, note+": no primary", d.writable)
+	d.awaitWritable(note + ": a primary")
 	d.sql("insert into notes values ('" + note + "')")
-	eventually(d.t, note+": no replication", func() bool {
+	poll.Until(d.t, note+": replication", func() (any, bool) {
 		got, _ := standby.sql("select pg_is_in_recovery() from notes where note = '" + note + "'")
-		return got == "t"
+		return got, got == "t"
 	})
 }
 
@@ -101,7 +107,7 @@ func TestConsulPatroni(t *testing.T) {
 	requireCommand(t, "patroni", "--version")
 	cluster := startCluster(t)
 	a := newPatroniHost(t, cluster, "a")
-	eventually(t, "no bootstrap", a.writable)
+	a.awaitWritable("the bootstrap")
 	b := newPatroniHost(t, cluster, "b")
 	a.awaitReplicationTo(b, "bootstrap")
 
@@ -120,14 +126,14 @@ func TestConsulPatroni(t *testing.T) {
 	began := time.Now()
 	check(t, cluster.Kill(1))
 	a.crash()
-	eventually(t, "no failover after the crash", b.writable)
+	b.awaitWritable("a failover after the crash")
 	t.Logf("new primary %v after the primary and a replica of the store have crashed", time.Since(began))
 	a.start()
 	b.awaitReplicationTo(a, "rejoin")
 
 	began = time.Now()
 	check(t, b.agent.Process.Signal(syscall.SIGSTOP))
-	eventually(t, "no failover after the partition", a.writable)
+	a.awaitWritable("a failover after the partition")
 	t.Logf("new primary %v after the primary has lost the store", time.Since(began))
 	check(t, b.agent.Process.Signal(syscall.SIGCONT))
 	a.awaitReplicationTo(b, "partition")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestRedisKill kills agents under load. Each counter must contain all acknowledged increments, and at most one more.
@@ -37,7 +38,10 @@ func TestRedisKill(t *testing.T) {
 				}
 			})
 		}
-		eventually(t, "the agent makes no progress", func() bool { return total.Load() > 300 })
+		poll.Until(t, "the agent to make progress", func() (any, bool) {
+			n := total.Load()
+			return n, n > 300
+		})
 		victim.kill()
 		workers.Wait()
 	}

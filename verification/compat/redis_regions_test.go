@@ -13,6 +13,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments/loopback"
 	"github.com/epaxos/epaxos/experiments/wan"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 func percentile(durations []time.Duration, p int) time.Duration {
@@ -32,8 +33,9 @@ func TestRedisRegions(t *testing.T) {
 		addr, client := serveRedis(t, cluster, clients.WithPacketConn(func() (net.PacketConn, error) {
 			return cluster.Emulator.Listen(5+i, "udp", "127.0.0.1:0")
 		}))
-		eventually(t, "the agent does not use the nearest replica", func() bool {
-			return slices.ContainsFunc(client.Replicas(), func(r clients.ReplicaInfo) bool { return r.Current && int(r.Replica) == i+1 })
+		poll.Until(t, "the agent to use the nearest replica", func() (any, bool) {
+			replicas := client.Replicas()
+			return replicas, slices.ContainsFunc(replicas, func(r clients.ReplicaInfo) bool { return r.Current && int(r.Replica) == i+1 })
 		})
 		regions = append(regions, dialRedis(t, addr, 3))
 		check(t, regions[i].Del(ctx, "opens the session").Err())

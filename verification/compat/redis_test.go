@@ -17,6 +17,7 @@ import (
 	"github.com/epaxos/epaxos/agent/redis"
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments/loopback"
+	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // serveRedis runs an agent in this process, and returns its address and its client.
@@ -78,7 +79,10 @@ func TestRedisPrograms(t *testing.T) {
 				t.Errorf("a transaction with a changed key returned %v", err)
 			}
 			check(t, client.PExpire(ctx, "go", time.Millisecond).Err())
-			eventually(t, "the key does not expire", func() bool { return errors.Is(client.Get(ctx, "go").Err(), goredis.Nil) })
+			poll.Until(t, "the key to expire", func() (any, bool) {
+				err := client.Get(ctx, "go").Err()
+				return err, errors.Is(err, goredis.Nil)
+			})
 		})
 	}
 }
