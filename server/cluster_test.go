@@ -15,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -74,11 +75,12 @@ func TestClusterSurvivesAbort(t *testing.T) {
 			}
 		}
 	}
-	put(0, 100)
+	n := longtest.Pick(20, 100)
+	put(0, n)
 	c.Crash(2)
-	put(100, 200)
+	put(n, 2*n)
 	c.Start(2)
-	put(200, 300)
+	put(2*n, 3*n)
 	c.awaitConvergence()
 	for i := range c.Servers {
 		c.Crash(i)
@@ -86,7 +88,7 @@ func TestClusterSurvivesAbort(t *testing.T) {
 	for i := range c.Servers {
 		c.Start(i)
 	}
-	for i := range 300 {
+	for i := range 3 * n {
 		r, err := client.Get(ctx, fmt.Sprintf("k%d", i))
 		if err != nil || string(r.Value) != fmt.Sprintf("v%d", i) {
 			t.Fatalf("get %d: %q, %v", i, r.Value, err)

@@ -9,10 +9,11 @@ import (
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/wire"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-var expiringFlag = flag.Int("expiring", 2000, "number of keys for TestKeysExpire")
+var expiringFlag = flag.Int("expiring", longtest.Pick(300, 2000), "number of keys for TestKeysExpire")
 
 // TestKeysExpire checks that keys are deleted after their TTL, and not before. All expire at the same moment, which is
 // the worst case.

@@ -14,6 +14,7 @@ import (
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 // The largest values and transactions must pass all other limits on their way.
@@ -52,7 +53,7 @@ func TestLargestRequests(t *testing.T) {
 		check("scan", pair.Value, err)
 	}
 	var readers sync.WaitGroup
-	for range 12 {
+	for range longtest.Pick(3, 12) {
 		readers.Go(func() {
 			got, err := client.Get(ctx, "k2")
 			check("get", got.Value, err)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/epaxos/epaxos/clients"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -27,7 +28,7 @@ func mustPut(ctx context.Context, t *testing.T, c *clients.Client, key string, o
 func TestLeaseKeepsItsKeys(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
-	c := startCluster(t, 3)
+	c := startCluster(t, longtest.Pick(1, 3))
 	holder, other := c.Dial(ctx), c.Dial(ctx)
 	lease, err := holder.GrantLease(ctx, 3*time.Second)
 	if err != nil {
@@ -119,7 +120,7 @@ func TestConcurrentRevokeAndAttach(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
 	client := c.Dial(ctx)
-	for round := range 5 {
+	for round := range longtest.Pick(2, 5) {
 		lease, err := client.GrantLease(ctx, time.Minute)
 		if err != nil {
 			t.Fatal(err)

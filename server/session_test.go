@@ -79,7 +79,7 @@ func TestIncrementsTakeEffectOnce(t *testing.T) {
 	defer stop()
 	for i := range 4 {
 		client := c.Dial(ctx, clients.WithPolicy(clients.Policy{StallAfter: 300 * time.Millisecond}))
-		for j := range 8 {
+		for j := range longtest.Pick(2, 8) {
 			random := rand.New(rand.NewPCG(*seedFlag+1, uint64(8*i+j)))
 			wg.Go(func() {
 				for loadCtx.Err() == nil {
@@ -133,7 +133,7 @@ func TestConsistencyLevels(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
 	writer, reader := c.Dial(ctx), c.Dial(ctx)
-	for i := range 20 {
+	for i := range longtest.Pick(6, 20) {
 		value := fmt.Sprint(i)
 		if _, err := writer.Put(ctx, "k", []byte(value)); err != nil {
 			t.Fatal(err)
@@ -168,7 +168,7 @@ func TestAgeOfStaleReads(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
 	writer, reader := c.Dial(ctx), c.Dial(ctx)
-	written := make([]time.Time, 150) // when the write of version i+1 was acknowledged
+	written := make([]time.Time, longtest.Pick(40, 150)) // when the write of version i+1 was acknowledged
 	var last atomic.Int64
 	done := make(chan error, 1)
 	go func() {

@@ -45,7 +45,7 @@ func wantEvents(ctx context.Context, t *testing.T, w *clients.Watch, want ...str
 func TestWatch(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
-	c := startCluster(t, 3)
+	c := startCluster(t, longtest.Pick(1, 3))
 	client := c.Dial(ctx)
 	must(client.Put(ctx, "a/1", []byte("x")))(t)
 	must(client.Put(ctx, "b", []byte("other")))(t)
@@ -80,11 +80,12 @@ func TestWatchKeepsACopyCurrent(t *testing.T) {
 	c := startCluster(t, 3)
 	reader := c.Dial(ctx)
 	watch := must(reader.Watch(ctx, clients.Prefix("n/"), clients.WithState(), clients.WithValues()))(t)
+	writes := longtest.Pick(45, 150)
 	var writing sync.WaitGroup
 	for i := range 3 {
 		writer, random := c.Dial(ctx), rand.New(rand.NewPCG(*seedFlag, uint64(i)))
 		writing.Go(func() {
-			for n := range 150 {
+			for n := range writes {
 				key, err := fmt.Sprintf("n/%d", random.IntN(3)), error(nil)
 				switch random.IntN(8) {
 				case 0:
@@ -97,7 +98,7 @@ func TestWatchKeepsACopyCurrent(t *testing.T) {
 				if err != nil {
 					t.Error(err)
 				}
-				if i == 0 && n == 75 {
+				if i == 0 && n == writes/2 {
 					c.Crash(2)
 				}
 			}
@@ -124,7 +125,7 @@ func TestWatchKeepsACopyCurrent(t *testing.T) {
 			t.Errorf("%s", formatEvent(e))
 		}
 	}
-	for range 50 {
+	for range writes / 3 {
 		follow()
 	}
 	writing.Wait()

@@ -24,8 +24,12 @@ func TestComplete(t *testing.T) {
 	profile := servertest.StartCluster(t, 3)
 	vars := map[string]string{cli.ProfileEnv: profile}
 	in := "put colour blue\nput jobs/1/a 1\nput jobs/1/b 1\nput jobs/2 1\nput job 1\n"
+	in += "txn\n"
 	for i := range 200 {
-		in += fmt.Sprintf("put many/%03d/x 1\n", i)
+		if i == 100 { // the size of a transaction is limited
+			in += ".\ntxn\n"
+		}
+		in += fmt.Sprintf("then put many/%03d/x 1\n", i)
 	}
 	if got := invoke(t.Context(), in, vars, "shell"); got.code != cli.ExitOK {
 		t.Fatalf("%+v", got)

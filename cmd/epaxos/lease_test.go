@@ -9,13 +9,14 @@ import (
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
 // TestLeaseCommand checks that only the keys of a lease are deleted when it ends.
 func TestLeaseCommand(t *testing.T) {
 	t.Parallel()
-	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
+	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, longtest.Pick(1, 3))}
 	epaxos := func(code int, wantText, in string, args ...string) string {
 		t.Helper()
 		e := invoke(t.Context(), in, vars, args...)

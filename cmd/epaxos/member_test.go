@@ -15,6 +15,7 @@ import (
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -129,6 +130,7 @@ func TestUnreachableAddress(t *testing.T) {
 
 // TestAllAddressesChange checks that addresses can be corrected if most voters do not respond at the old ones.
 func TestAllAddressesChange(t *testing.T) {
+	longtest.Only(t, "waits for several timeouts")
 	t.Parallel()
 	vars := map[string]string{cli.ProfileEnv: servertest.StartCluster(t, 3)}
 	do := func(wantText string, args ...string) commandResult {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server/servertest"
+	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
@@ -14,7 +15,7 @@ import (
 // its outcome.
 func TestSessionCommand(t *testing.T) {
 	t.Parallel()
-	profile := servertest.StartCluster(t, 3)
+	profile := servertest.StartCluster(t, longtest.Pick(1, 3))
 	vars := map[string]string{cli.ProfileEnv: profile}
 	epaxos := func(code int, args ...string) string {
 		t.Helper()

@@ -120,6 +120,7 @@ func TestBackupAndRestore(t *testing.T) {
 	do(0, "ok 42 1000000000002", "incr", "n")
 	do(0, "ok - 1000000000001", "put", "never seen", "1")
 	poll.Until(t, "the restored replicas to agree", func() (string, bool) {
+		time.Sleep(200 * time.Millisecond) // each check connects to all replicas
 		out := invoke(ctx, "", vars, "check").out
 		return out, strings.Contains(collapseSpaces(out), "data ok equal on replicas [1 2 3]")
 	})
