@@ -2,6 +2,8 @@ package server_test
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -44,4 +46,43 @@ func TestDivergedReplicaRetires(t *testing.T) {
 		r := c.Servers[0].StatusNow().Comparison
 		return r, r != nil && r.Majority
 	})
+}
+
+// TestScrubFindsDamage checks that the scrub stops a replica if its data is damaged, and that the directory can no
+// longer be used.
+func TestScrubFindsDamage(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	c := newCluster(t, 1)
+	c.Configure = func(config *server.Config) { config.ScrubPeriod = time.Millisecond }
+	c.StartAll()
+	s := c.Servers[0]
+	poll.Until(t, "the first scrub", func() (any, bool) {
+		status := s.StatusNow()
+		return status, status.Scrubs > 0
+	})
+	path := filepath.Join(c.Config(0).Dir, "identity")
+	content, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	content[len(content)/2] ^= 1
+	if err := os.WriteFile(path, content, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-s.Done():
+	case <-ctx.Done():
+		t.Fatal("the damage was not detected")
+	}
+	if err := s.Err(); !errors.Is(err, server.ErrDamaged) {
+		t.Errorf("it ended with %v", err)
+	}
+	content[len(content)/2] ^= 1
+	if err := os.WriteFile(path, content, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.TryStart(0); !errors.Is(err, server.ErrRetired) {
+		t.Errorf("started again: %v", err)
+	}
 }
