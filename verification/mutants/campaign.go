@@ -4,57 +4,76 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 )
 
 // campaign tests some planted bugs.
 type campaign struct {
-	options options
-	root    string
-	out     io.Writer
-	results []result
-	silent  int // hunts that found nothing in the unchanged code
+	options  options
+	root     string
+	out      io.Writer
+	mu       sync.Mutex // protects out and results while mutants run
+	results  []result
+	controls int // detectors that found nothing in the unchanged code
 }
 
-// result is the outcome of a planted bug, by one hunter.
+// result is the outcome of a planted bug, by one detector.
 type result struct {
-	mutant mutant
-	hunt   hunt
-	kill   *kill // nil if no hunter found the bug
-	spent  time.Duration
-	notes  []string // other failures
+	mutant    mutant
+	detector  detector
+	violation *violation // nil if no detector found the bug
+	cpuTime   time.Duration
+	notes     []string // other failures
 }
 
-// try plants a bug, and runs its hunters until it has been found.
-func (c *campaign) try(m mutant) (err error) {
+// runMutants runs one mutant on each processor at a time, and sorts the results by name.
+func (c *campaign) runMutants(all []mutant) error {
+	var wg sync.WaitGroup
+	errs, running := make([]error, len(all)), make(chan struct{}, runtime.GOMAXPROCS(0))
+	for i, m := range all {
+		running <- struct{}{}
+		wg.Go(func() {
+			errs[i] = c.runMutant(m)
+			<-running
+		})
+	}
+	wg.Wait()
+	slices.SortStableFunc(c.results, func(a, b result) int { return strings.Compare(a.mutant.name, b.mutant.name) })
+	return errors.Join(errs...)
+}
+
+// runMutant plants a bug, and runs its detectors until it has been found.
+func (c *campaign) runMutant(m mutant) (err error) {
 	changed, err := m.apply(c.root)
 	if err != nil {
 		return err
 	}
-	w, err := newWorkshop(c.root, changed, c.options.budget)
+	runner, err := newTestRunner(c.root, changed, c.options.budget)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, w.close()) }()
+	defer func() { err = errors.Join(err, runner.close()) }()
 	r := result{mutant: m}
 	killed := false
-	for _, h := range m.hunts {
-		o, err := w.run(h)
+	for _, d := range m.detectors {
+		o, err := runner.run(d)
 		if err != nil {
 			return fmt.Errorf("%s: %w", m.name, err)
 		}
-		r.spent += o.spent
+		r.cpuTime += o.cpuTime
 		if o.failure != "" {
-			r.notes = append(r.notes, fmt.Sprintf("%s failed, but no checker spoke: %s", h, o.failure))
+			r.notes = append(r.notes, fmt.Sprintf("%s failed, but reported no violation: %s", d, o.failure))
 		}
-		if o.kill == nil {
+		if o.violation == nil {
 			continue
 		}
 		killed = true
-		r.hunt, r.kill = h, o.kill
+		r.detector, r.violation = d, o.violation
 		c.add(r)
 		if !c.options.every {
 			return nil
@@ -68,76 +87,78 @@ func (c *campaign) try(m mutant) (err error) {
 }
 
 func (c *campaign) add(r result) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.results = append(c.results, r)
 	line := "survived " + strings.Join(r.notes, "; ")
-	if r.kill != nil {
-		line = fmt.Sprintf("%s by %s %s", r.kill.checker, r.hunt, r.kill.after())
+	if r.violation != nil {
+		line = fmt.Sprintf("%s by %s %s", r.violation.invariant, r.detector, r.violation.searchLength())
 		if c.options.verbose {
-			line += ": " + r.kill.told
+			line += ": " + r.violation.message
 		}
 	}
-	fmt.Fprintf(c.out, "%-32s %6.2f s  %s\n", r.mutant.name, r.spent.Seconds(), line)
+	fmt.Fprintf(c.out, "%-32s %6.2f s  %s\n", r.mutant.name, r.cpuTime.Seconds(), line)
 }
 
-// control runs each successful hunter on the unchanged code, with at least as many seeds as were needed to find a
+// runControls runs each successful detector on the unchanged code, with at least as many seeds as were needed to find a
 // bug. If it also fails there, its violation is meaningless.
-func (c *campaign) control() (err error) {
-	longest := map[string]hunt{}
+func (c *campaign) runControls() (err error) {
+	longest := map[string]detector{}
 	var names []string
 	for _, r := range c.results {
-		if r.kill == nil {
+		if r.violation == nil {
 			continue
 		}
-		h := r.hunt
-		if r.kill.seeds > 0 && h.runs > 0 {
-			h.runs = r.kill.seeds
+		d := r.detector
+		if r.violation.seeds > 0 && d.runs > 0 {
+			d.runs = r.violation.seeds
 		}
-		before, known := longest[h.String()]
+		before, known := longest[d.String()]
 		if !known {
-			names = append(names, h.String())
+			names = append(names, d.String())
 		}
-		if !known || before.runs < h.runs {
-			longest[h.String()] = h
+		if !known || before.runs < d.runs {
+			longest[d.String()] = d
 		}
 	}
-	w, err := newWorkshop(c.root, nil, 10*c.options.budget)
+	runner, err := newTestRunner(c.root, nil, 10*c.options.budget)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, w.close()) }()
+	defer func() { err = errors.Join(err, runner.close()) }()
 	slices.Sort(names)
 	for _, name := range names {
-		o, err := w.run(longest[name])
+		o, err := runner.run(longest[name])
 		switch {
 		case err != nil:
 			return err
-		case o.kill != nil:
+		case o.violation != nil:
 			return fmt.Errorf("control: %s fails on the product as it is: violation of %s: %s",
-				name, o.kill.checker, o.kill.told)
+				name, o.violation.invariant, o.violation.message)
 		case o.failure != "":
 			return fmt.Errorf("control: %s fails on the product as it is: %s", name, o.failure)
 		}
-		c.silent++
-		fmt.Fprintf(c.out, "%-32s %6.2f s  silent on %d runs of %s\n", "(control)", o.spent.Seconds(),
+		c.controls++
+		fmt.Fprintf(c.out, "%-32s %6.2f s  silent on %d runs of %s\n", "(control)", o.cpuTime.Seconds(),
 			longest[name].runs, name)
 	}
 	return nil
 }
 
-// table prints which hunter found each bug, as an aligned Markdown table.
-func (c *campaign) table() {
+// printTable prints which detector found each bug, as an aligned Markdown table.
+func (c *campaign) printTable() {
 	rows := [][]string{
 		{"mutant", "rule", "what is left out", "killed by", "checker", "after", "seconds"},
 	}
 	for _, r := range c.results {
 		row := []string{r.mutant.name, r.mutant.rule, r.mutant.fault, "none", "", "", ""}
 		switch {
-		case r.kill != nil:
-			row[3], row[4], row[5] = r.hunt.String(), r.kill.checker, r.kill.after()
+		case r.violation != nil:
+			row[3], row[4], row[5] = r.detector.String(), r.violation.invariant, r.violation.searchLength()
 		case r.mutant.equivalent != "":
 			row[3] = "none (equivalent)"
 		}
-		row[6] = fmt.Sprintf("%.2f", r.spent.Seconds())
+		row[6] = fmt.Sprintf("%.2f", r.cpuTime.Seconds())
 		rows = append(rows, row)
 	}
 	widths := make([]int, len(rows[0]))
@@ -159,17 +180,17 @@ func (c *campaign) table() {
 	}
 }
 
-// verdict prints the totals. It returns an error that lists the bugs that no hunter found, except for those with an
+// summarize prints the totals. It returns an error that lists the bugs that no detector found, except for those with an
 // explanation.
-func (c *campaign) verdict() error {
+func (c *campaign) summarize() error {
 	var spent []time.Duration
 	var survivors []string
 	killed := map[string]bool{}
 	for _, r := range c.results {
 		switch {
-		case r.kill != nil:
+		case r.violation != nil:
 			killed[r.mutant.name] = true
-			spent = append(spent, r.spent)
+			spent = append(spent, r.cpuTime)
 		case r.mutant.equivalent != "":
 			fmt.Fprintf(c.out, "\n%s cannot be noticed: %s\n", r.mutant.name, r.mutant.equivalent)
 		default:
@@ -179,10 +200,10 @@ func (c *campaign) verdict() error {
 	if len(spent) > 0 {
 		slices.Sort(spent)
 		fmt.Fprintf(c.out, "\n%d killed, half of them within %.2f s of processor time, all within %.1f s; "+
-			"%d controls silent\n", len(killed), spent[len(spent)/2].Seconds(), spent[len(spent)-1].Seconds(), c.silent)
+			"%d controls silent\n", len(killed), spent[len(spent)/2].Seconds(), spent[len(spent)-1].Seconds(), c.controls)
 	}
 	if len(survivors) > 0 {
-		return fmt.Errorf("no hunter has found: %s", strings.Join(survivors, ", "))
+		return fmt.Errorf("no detector has found: %s", strings.Join(survivors, ", "))
 	}
 	return nil
 }

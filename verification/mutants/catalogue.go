@@ -6,7 +6,6 @@ import (
 	"go/format"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 )
 
@@ -16,20 +15,11 @@ type mutant struct {
 	rule       string // the violated rule of docs/protocol.md
 	fault      string // a description in one sentence
 	source     string // an implementation or paper with this bug
-	equivalent string // the reason if no hunter can find the bug
+	equivalent string // the reason if no detector can find the bug
 	short      bool   // part of the selection for every change
-	hunts      []hunt
+	detectors  []detector
 	edits      []edit
 }
-
-// hunt is a search for a bug, as in a file of the catalogue: "schedules n=5,f=2,e=2 20000".
-type hunt struct {
-	hunter string
-	where  string // argument of the hunter, if it has one
-	runs   int
-}
-
-func (h hunt) String() string { return strings.TrimSpace(h.hunter + " " + h.where) }
 
 // edit replaces lines in a file.
 type edit struct {
@@ -40,8 +30,8 @@ type edit struct {
 const extension = ".mutant"
 
 // readCatalogue reads all planted bugs in a directory, ordered by name.
-func readCatalogue(folder string) ([]mutant, error) {
-	names, err := filepath.Glob(filepath.Join(folder, "*"+extension))
+func readCatalogue(dir string) ([]mutant, error) {
+	names, err := filepath.Glob(filepath.Join(dir, "*"+extension))
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +65,7 @@ func parseMutant(text string) (mutant, error) {
 		}
 	}
 	for _, field := range fields {
-		if err := m.field(field); err != nil {
+		if err := m.parseField(field); err != nil {
 			return m, err
 		}
 	}
@@ -90,13 +80,13 @@ func parseMutant(text string) (mutant, error) {
 		}
 		m.edits = append(m.edits, edit{file, old, replacement})
 	}
-	if m.rule == "" || m.fault == "" || m.source == "" || len(m.hunts) == 0 {
-		return m, fmt.Errorf("rule, fault, source and at least one hunt are required")
+	if m.rule == "" || m.fault == "" || m.source == "" || len(m.detectors) == 0 {
+		return m, fmt.Errorf("rule, fault, source and at least one detector are required")
 	}
 	return m, nil
 }
 
-func (m *mutant) field(line string) error {
+func (m *mutant) parseField(line string) error {
 	key, value, _ := strings.Cut(line, ": ")
 	switch key {
 	case "rule":
@@ -109,37 +99,19 @@ func (m *mutant) field(line string) error {
 		m.equivalent = value
 	case "short":
 		m.short = value == "yes"
-	case "hunt":
-		h, err := parseHunt(value)
+	case "detector":
+		d, err := parseDetector(value)
 		if err != nil {
 			return err
 		}
-		m.hunts = append(m.hunts, h)
+		m.detectors = append(m.detectors, d)
 	default:
 		return fmt.Errorf("unknown field %q", line)
 	}
 	return nil
 }
 
-func parseHunt(text string) (h hunt, err error) {
-	words := strings.Fields(text)
-	last := len(words) - 1
-	if last >= 1 {
-		if h.runs, err = strconv.Atoi(words[last]); err == nil {
-			words = words[:last]
-		}
-	}
-	if len(words) > 2 || len(words) == 0 || hunters[words[0]] == nil {
-		return h, fmt.Errorf("invalid hunt %q: want a hunter, its argument, and the number of runs", text)
-	}
-	h.hunter = words[0]
-	if len(words) == 2 {
-		h.where = words[1]
-	}
-	return h, nil
-}
-
-// apply returns the changed files by path. The old text of each edit must occur exactly once, to ensure that we
+// apply returns the changed files by path. The old text of each edit must occur exactly once, so that we
 // notice if the code has been changed and the bug can no longer be planted.
 func (m *mutant) apply(root string) (map[string][]byte, error) {
 	changed := map[string][]byte{}

@@ -2,12 +2,12 @@
 // without a failing test, there would be nothing to protect this rule.
 //
 // Each file in the catalogue describes a bug: the rule that it violates, where it has happened, the changed lines,
-// and the tests that should find it (the hunters). We use the -overlay flag of the go command to compile the changed
-// code, so there is no need to modify any file. Then we run the hunters in their order: random schedules of the core,
-// simulations, exhaustive exploration, or scripts. A hunter has only found the bug if it reports the violation of a
+// and the tests that must find it (the detectors). We use the -overlay flag of the go command to compile the changed
+// code, so there is no need to modify any file. Then we run the detectors in their order: random schedules of the core,
+// simulations, exhaustive exploration, or scripts. A detector has only found the bug if it reports the violation of a
 // known invariant ("violation of"). Panics, timeouts and differences in expected output do not count.
 //
-// At the end, we run each successful hunter on the unchanged code with at least as many seeds, where it must not find
+// At the end, we run each successful detector on the unchanged code with at least as many seeds, where it must not find
 // a violation.
 //
 //	go run ./verification/mutants                  # all; the exit code is 1 if a fault survives

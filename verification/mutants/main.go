@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"time"
 )
 
@@ -23,9 +24,9 @@ func main() {
 	o := options{}
 	pattern := flag.String("run", "", "only mutants whose name matches this regular expression")
 	flag.BoolVar(&o.short, "short", false, "only the few that are marked short")
-	flag.BoolVar(&o.every, "every", false, "let all hunters of a mutant look, also after a kill, and list each")
-	flag.BoolVar(&o.verbose, "v", false, "tell what each checker said")
-	flag.DurationVar(&o.budget, "budget", time.Minute, "the processor time that one hunt may take")
+	flag.BoolVar(&o.every, "every", false, "run all detectors of a mutant, even after one has found it")
+	flag.BoolVar(&o.verbose, "v", false, "print each violation")
+	flag.DurationVar(&o.budget, "budget", time.Minute, "the processor time that one detector may take")
 	flag.Parse()
 	if err := run(o, *pattern); err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)
@@ -46,34 +47,34 @@ func run(o options, pattern string) (err error) {
 		return err
 	}
 	c := campaign{options: o, root: root, out: os.Stdout}
-	for _, m := range all {
-		if o.match.MatchString(m.name) && (m.short || !o.short) {
-			if err := c.try(m); err != nil {
-				return err
-			}
-		}
+	all = slices.DeleteFunc(all, func(m mutant) bool { return !o.match.MatchString(m.name) || o.short && !m.short })
+	if len(all) == 0 {
+		return fmt.Errorf("no mutant matches %q", pattern)
 	}
-	if err := c.control(); err != nil {
+	if err := c.runMutants(all); err != nil {
 		return err
 	}
-	c.table()
-	return c.verdict()
+	if err := c.runControls(); err != nil {
+		return err
+	}
+	c.printTable()
+	return c.summarize()
 }
 
 // moduleRoot returns the next directory above with a go.mod.
 func moduleRoot() (string, error) {
-	folder, err := os.Getwd()
+	dir, err := os.Getwd()
 	if err != nil {
 		return "", err
 	}
 	for {
-		if _, err := os.Stat(filepath.Join(folder, "go.mod")); err == nil {
-			return folder, nil
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			return dir, nil
 		}
-		parent := filepath.Dir(folder)
-		if parent == folder {
+		parent := filepath.Dir(dir)
+		if parent == dir {
 			return "", errors.New("found no go.mod: run this command inside the module")
 		}
-		folder = parent
+		dir = parent
 	}
 }

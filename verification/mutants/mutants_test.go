@@ -11,10 +11,14 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/epaxos/epaxos/verification/lint"
+	"github.com/epaxos/epaxos/verification/longtest"
 )
 
 func catalogue(t *testing.T) (root string, mutants []mutant) {
@@ -30,7 +34,8 @@ func catalogue(t *testing.T) (root string, mutants []mutant) {
 	return root, mutants
 }
 
-// TestCatalogue checks that every bug can be planted in the current code and compiled. The hunters are not run.
+// TestCatalogue checks that every bug can be planted in the current code, and that its detectors exist.
+// With LONG=1, it also type-checks the changed packages.
 func TestCatalogue(t *testing.T) {
 	root, mutants := catalogue(t)
 	if len(mutants) < 55 {
@@ -40,7 +45,11 @@ func TestCatalogue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checker := newTypeChecker(t, root)
+	tests := testNames(t, root)
+	var checker *typeChecker
+	if longtest.Pick(false, true) {
+		checker = newTypeChecker(t, root)
+	}
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
 			prefix := m.rule[:1]
@@ -54,15 +63,38 @@ func TestCatalogue(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			folders := map[string]bool{}
-			for path := range changed {
-				folders[filepath.Dir(path)] = true
+			for _, d := range m.detectors {
+				if test, _, _ := strings.Cut(d.test, "/"); !tests[d.dir+" "+test] {
+					t.Errorf("there is no %s in %s", test, d.dir)
+				}
 			}
-			for folder := range folders {
-				checker.check(t, folder, changed)
+			if checker == nil {
+				return
+			}
+			dirs := map[string]bool{}
+			for path := range changed {
+				dirs[filepath.Dir(path)] = true
+			}
+			for dir := range dirs {
+				checker.check(t, dir, changed)
 			}
 		})
 	}
+}
+
+// testNames returns the set of all tests, as "directory name".
+func testNames(t *testing.T, root string) map[string]bool {
+	sources, err := lint.Read(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	names, declaration := map[string]bool{}, regexp.MustCompile(`func (Test\w+)\(`)
+	for _, source := range sources {
+		for _, match := range declaration.FindAllStringSubmatch(source.Text, -1) {
+			names[path.Dir(source.Name)+" "+match[1]] = true
+		}
+	}
+	return names
 }
 
 // typeChecker type-checks a package, using the compiled packages that it imports.
@@ -91,15 +123,15 @@ func newTypeChecker(t *testing.T, root string) *typeChecker {
 	return &typeChecker{files, importer.ForCompiler(files, "gc", open), map[string]*ast.File{}}
 }
 
-func (c *typeChecker) check(t *testing.T, folder string, changed map[string][]byte) {
+func (c *typeChecker) check(t *testing.T, dir string, changed map[string][]byte) {
 	t.Helper()
-	names, err := filepath.Glob(filepath.Join(folder, "*.go"))
+	names, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var parsed []*ast.File
 	for _, name := range names {
-		here, err := build.Default.MatchFile(folder, filepath.Base(name))
+		here, err := build.Default.MatchFile(dir, filepath.Base(name))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -121,26 +153,26 @@ func (c *typeChecker) check(t *testing.T, folder string, changed map[string][]by
 		parsed = append(parsed, file)
 	}
 	config := types.Config{Importer: c.importer}
-	if _, err := config.Check(filepath.Base(folder), c.files, parsed, nil); err != nil {
+	if _, err := config.Check(filepath.Base(dir), c.files, parsed, nil); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestMisfits checks that there is an error if a bug does not match the current code.
-func TestMisfits(t *testing.T) {
+// TestMutantThatDoesNotApply checks that there is an error if a bug does not match the current code.
+func TestMutantThatDoesNotApply(t *testing.T) {
 	root := t.TempDir()
 	if err := os.WriteFile(filepath.Join(root, "a.go"), []byte("package a\n\nvar x = 1\nvar y = 1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	head := "rule: A1\nfault: f\nsource: s\nhunt: sim 5\n"
+	head := "rule: A1\nfault: f\nsource: s\ndetector: sim TestSeeds\n"
 	for _, c := range []struct{ name, text, want string }{
 		{"absent", head + "\n--- file a.go\n--- old\nvar z = 1\n--- new\n", "found in 0 places"},
 		{"twice", head + "\n--- file a.go\n--- old\nvar \n--- new\n", "found in 0 places"},
 		{"no file", head + "\n--- file b.go\n--- old\nvar z = 1\n--- new\n", "b.go"},
 		{"no Go", head + "\n--- file a.go\n--- old\nvar x = 1\n--- new\nvar x = \n", "does not parse"},
-		{"no hunt", "rule: A1\nfault: f\nsource: s\n\n--- file a.go\n--- old\nvar x = 1\n--- new\n", "at least one hunt"},
-		{"hunter", "hunt: cats 5\n", "invalid hunt"},
-		{"field", "hunted: sim 5\n", "unknown field"},
+		{"no detector", "rule: A1\nfault: f\nsource: s\n\n--- file a.go\n--- old\nvar x = 1\n--- new\n", "at least one detector"},
+		{"detector", "detector: cats 5\n", "invalid detector"},
+		{"field", "colour: sim TestSeeds\n", "unknown field"},
 		{"marks", head + "\n--- file a.go\n--- new\nvar x = 1\n", "an edit needs"},
 	} {
 		m, err := parseMutant(c.text)
@@ -162,8 +194,8 @@ func TestMisfits(t *testing.T) {
 	}
 }
 
-// TestJudge checks that only violations of invariants count.
-func TestJudge(t *testing.T) {
+// TestParseViolation checks that only violations of invariants count.
+func TestParseViolation(t *testing.T) {
 	for _, c := range []struct {
 		output  string
 		checker string
@@ -177,28 +209,28 @@ func TestJudge(t *testing.T) {
 		{"seed 5: violation of taste: it is ugly\n", "", 0},
 		{"seed 5: violation of order\n", "", 0},
 	} {
-		k := judge(c.output)
-		if (k == nil) != (c.checker == "") || k != nil && (k.checker != c.checker || k.seeds != c.seeds) {
+		k := parseViolation(c.output)
+		if (k == nil) != (c.checker == "") || k != nil && (k.invariant != c.checker || k.seeds != c.seeds) {
 			t.Errorf("%q: %+v", c.output, k)
 		}
 	}
 }
 
-// TestVerdict checks that a bug that was not found causes an error unless it has an explanation, and that the table
+// TestSurvivorsFailTheCampaign checks that a bug that was not found causes an error unless it has an explanation, and that the table
 // contains both.
-func TestVerdict(t *testing.T) {
+func TestSurvivorsFailTheCampaign(t *testing.T) {
 	var out bytes.Buffer
 	c := campaign{out: &out}
-	c.add(result{mutant: mutant{name: "A", rule: "A1"}, hunt: hunt{hunter: "sim"}, kill: &kill{checker: "once", seeds: 7}})
+	c.add(result{mutant: mutant{name: "A", rule: "A1"}, detector: detector{dir: "sim"}, violation: &violation{invariant: "once", seeds: 7}})
 	c.add(result{mutant: mutant{name: "B", equivalent: "the same"}})
-	if err := c.verdict(); err != nil {
+	if err := c.summarize(); err != nil {
 		t.Error(err)
 	}
 	c.add(result{mutant: mutant{name: "C"}})
-	if err := c.verdict(); err == nil || !strings.HasSuffix(err.Error(), ": C") {
+	if err := c.summarize(); err == nil || !strings.HasSuffix(err.Error(), ": C") {
 		t.Errorf("verdict %v", err)
 	}
-	c.table()
+	c.printTable()
 	row := regexp.MustCompile(`(?m)^\| A +\| A1 +\| +\| sim +\| once +\| 7 +\| 0\.00 +\|$`)
 	if !row.MatchString(out.String()) {
 		t.Errorf("no row for A in\n%s", &out)
