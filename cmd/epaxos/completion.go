@@ -53,7 +53,7 @@ func completionCommand(env *cli.Env) *cobra.Command {
 }
 
 // completer returns the completions for an argument or flag value.
-type completer func(a *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective)
+type completer func(req *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective)
 
 // argumentCompleters contains the completions for arguments, by their names in the usage line.
 var argumentCompleters = map[string]completer{
@@ -65,9 +65,11 @@ var argumentCompleters = map[string]completer{
 
 // flagCompleters contains the completions for flag values, by the names of the flags.
 var flagCompleters = map[string]completer{
-	"profile": completeFiles, "config": completeFiles, "history": completeFiles, "json": completeFiles, "trace": completeFiles,
-	"dir": completeDirs, "out": completeDirs, "cluster-dir": completeDirs,
-	"endpoint": completeEndpoints, "output": completeFormats, "replica": completeReplicas, "prefix": completeKeys, "file": completeFiles,
+	"profile": completeFiles, "config": completeFiles, "history": completeFiles, "json": completeFiles,
+	"trace": completeFiles,
+	"dir":   completeDirs, "out": completeDirs, "cluster-dir": completeDirs,
+	"endpoint": completeEndpoints, "output": completeFormats, "replica": completeReplicas, "prefix": completeKeys,
+	"file": completeFiles,
 	"consistency": completeWords("linearizable\tevery write acknowledged before",
 		"session\teverything covered by --token", "stale\tthe state of the nearest replica"),
 	"log-level": completeWords("debug", "info", "warn", "error"), "log-format": completeWords("text", "json"),
@@ -98,14 +100,14 @@ func registerCompletions(env *cli.Env, cmd *cobra.Command) {
 	})
 }
 
-// complete returns the completions that begin with the prefix, because not every shell filters them. s may be nil.
-func (s completer) complete(a *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	if s == nil {
+// complete returns the completions that begin with the prefix, because not every shell filters them. c may be nil.
+func (c completer) complete(req *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	if c == nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	all, directive := s(a, prefix)
-	return slices.DeleteFunc(slices.Clone(all), func(c cobra.Completion) bool {
-		return !strings.HasPrefix(c, prefix)
+	all, directive := c(req, prefix)
+	return slices.DeleteFunc(slices.Clone(all), func(word cobra.Completion) bool {
+		return !strings.HasPrefix(word, prefix)
 	}), directive
 }
 
@@ -130,15 +132,17 @@ type completionRequest struct {
 
 // withClient calls f with a client, provided that it can connect in time. Errors are ignored, because nothing must be
 // printed for completions.
-func (a *completionRequest) withClient(f func(context.Context, *clients.Client)) {
-	c := &cli.ClientFlags{Env: a.env, Formats: []string{cli.FormatTable}, Output: cli.FormatTable, Timeout: a.env.CompletionTimeout}
-	if profile := a.cmd.Flags().Lookup("profile"); profile != nil {
+func (req *completionRequest) withClient(f func(context.Context, *clients.Client)) {
+	c := &cli.ClientFlags{
+		Env: req.env, Formats: []string{cli.FormatTable}, Output: cli.FormatTable, Timeout: req.env.CompletionTimeout,
+	}
+	if profile := req.cmd.Flags().Lookup("profile"); profile != nil {
 		c.Profile = profile.Value.String()
 	}
-	if endpoints, err := a.cmd.Flags().GetStringArray("endpoint"); err == nil {
+	if endpoints, err := req.cmd.Flags().GetStringArray("endpoint"); err == nil {
 		c.Endpoints = endpoints
 	}
-	_ = c.WithClient(a.cmd.Context(), func(ctx context.Context, client *clients.Client) error {
+	_ = c.WithClient(req.cmd.Context(), func(ctx context.Context, client *clients.Client) error {
 		f(ctx, client)
 		return nil
 	})
@@ -160,12 +164,12 @@ func safeInShells(word string) bool {
 	})
 }
 
-// completeKeys completes keys in the same way as paths in a file system, up to the next slash. We use stale reads, because
-// they don't need a round trip between regions.
-func completeKeys(a *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+// completeKeys completes keys in the same way as paths in a file system, up to the next slash. We use stale reads,
+// because they don't need a round trip between regions.
+func completeKeys(req *completionRequest, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	var found []cobra.Completion
 	directive := cobra.ShellCompDirectiveNoFileComp
-	a.withClient(func(ctx context.Context, client *clients.Client) {
+	req.withClient(func(ctx context.Context, client *clients.Client) {
 		span := clients.Prefix(prefix)
 		for range keyPagesMax {
 			page, err := client.Range(ctx, span, clients.KeysOnly(), clients.Limit(keysPerPage), clients.Stale)
@@ -204,9 +208,9 @@ func completeKeys(a *completionRequest, prefix string) ([]cobra.Completion, cobr
 }
 
 // completeReplicas completes the IDs of the members.
-func completeReplicas(a *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func completeReplicas(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	var found []cobra.Completion
-	a.withClient(func(ctx context.Context, client *clients.Client) {
+	req.withClient(func(ctx context.Context, client *clients.Client) {
 		all, _, err := cli.FetchMembers(ctx, client)
 		if err != nil {
 			return
@@ -220,9 +224,11 @@ func completeReplicas(a *completionRequest, _ string) ([]cobra.Completion, cobra
 }
 
 // completeEndpoints completes the addresses in the profile.
-func completeEndpoints(a *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	c := &cli.ClientFlags{Env: a.env, Formats: []string{cli.FormatTable}, Output: cli.FormatTable, Timeout: a.env.CompletionTimeout}
-	c.Profile, _ = a.cmd.Flags().GetString("profile")
+func completeEndpoints(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	c := &cli.ClientFlags{
+		Env: req.env, Formats: []string{cli.FormatTable}, Output: cli.FormatTable, Timeout: req.env.CompletionTimeout,
+	}
+	c.Profile, _ = req.cmd.Flags().GetString("profile")
 	access, err := c.LoadProfile()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
@@ -230,8 +236,8 @@ func completeEndpoints(a *completionRequest, _ string) ([]cobra.Completion, cobr
 	return access.Endpoints, cobra.ShellCompDirectiveNoFileComp
 }
 
-func completeFormats(a *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	return cli.OutputFormats(a.cmd.Flags().Lookup("output")), cobra.ShellCompDirectiveNoFileComp
+func completeFormats(req *completionRequest, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	return cli.OutputFormats(req.cmd.Flags().Lookup("output")), cobra.ShellCompDirectiveNoFileComp
 }
 
 func completeWords(all ...string) completer {

@@ -77,7 +77,8 @@ func holdLock(t *testing.T, ctx context.Context, file, name string) (release fun
 	}
 }
 
-// TestLockTimeoutAndLoss checks that --wait limits the time to wait for a lock, and that the command ends if the lock is lost.
+// TestLockTimeoutAndLoss checks that --wait limits the time to wait for a lock, and that the command ends if the lock
+// is lost.
 func TestLockTimeoutAndLoss(t *testing.T) {
 	t.Parallel()
 	file := servertest.StartCluster(t, 1)

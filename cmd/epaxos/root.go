@@ -35,9 +35,10 @@ to the same key is in progress.
 		&cobra.Group{ID: cli.GroupData, Title: "Read and write:"},
 		&cobra.Group{ID: cli.GroupCoordination, Title: "Coordinate programs:"},
 	)
-	for _, commands := range []func(*cli.Env) []*cobra.Command{data.Commands, admin.Commands, daemon.Commands, lab.Commands} {
-		root.AddCommand(commands(env)...)
-	}
+	root.AddCommand(data.Commands(env)...)
+	root.AddCommand(admin.Commands(env)...)
+	root.AddCommand(daemon.Commands(env)...)
+	root.AddCommand(lab.Commands(env)...)
 	root.AddCommand(shellCommand(env), completionCommand(env), versionCommand(env))
 	// Cobra never frees the completers of flags, and the shell builds a root for each line. So they are only
 	// registered for a completion request.

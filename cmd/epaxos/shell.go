@@ -45,7 +45,7 @@ With FILE or a pipe, it stops at the first command that fails, and exits with it
 With --keep-going, it continues, and exits with the code of the first failure.`
 
 func shellCommand(env *cli.Env) *cobra.Command {
-	c := &cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable, cli.FormatJSON, cli.FormatRaw}}
+	c := &cli.ClientFlags{Env: env, Formats: cli.AllFormats}
 	var keepGoing bool
 	var history string
 	cmd := &cobra.Command{

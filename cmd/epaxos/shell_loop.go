@@ -225,8 +225,8 @@ func (r *repl) exitCommand() *cobra.Command {
 // settingValidators contains the flags that can be changed with "set", and how to validate them.
 var settingValidators = map[string]func(value string) error{
 	"output": func(value string) error {
-		if formats := []string{cli.FormatTable, cli.FormatJSON, cli.FormatRaw}; !slices.Contains(formats, value) {
-			return cli.UsageErrorf("output %q: must be %s", value, cli.JoinChoices(formats))
+		if !slices.Contains(cli.AllFormats, value) {
+			return cli.UsageErrorf("output %q: must be %s", value, cli.JoinChoices(cli.AllFormats))
 		}
 		return nil
 	},

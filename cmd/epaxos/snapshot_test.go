@@ -134,8 +134,8 @@ func flipBit(content []byte, at int) []byte {
 	return c
 }
 
-// TestFailedBackupLeavesNoFile checks that "snapshot save" does not wait for a replica that is down, and that no file is left
-// behind.
+// TestFailedBackupLeavesNoFile checks that "snapshot save" does not wait for a replica that is down, and that no file
+// is left behind.
 func TestFailedBackupLeavesNoFile(t *testing.T) { // not in parallel: it sends a signal to its process
 	c := servertest.NewCluster(t, 3)
 	c.StartAll()

@@ -55,7 +55,8 @@ func checkCertificate(settings config.Config) (*identity.Credential, finding) {
 
 const (
 	syncSamples = 50
-	// slowSyncThreshold is the duration of a sync from which we report a problem, because each write waits for several of them.
+	// slowSyncThreshold is the duration of a sync from which we report a problem, because each write waits for several of
+	// them.
 	slowSyncThreshold = 10 * time.Millisecond
 )
 

@@ -81,8 +81,8 @@ func parseQuorumFlag(name, text string) (*int, error) {
 	return &n, nil
 }
 
-// printNextSteps prints what was created and which commands to use next. The paths are relative to the directory that the
-// user passed.
+// printNextSteps prints what was created and which commands to use next. The paths are relative to the directory that
+// the user passed.
 func printNextSteps(env *cli.Env, dir string, layout bootstrap.Layout) {
 	path := func(absolute string) string {
 		inside, err := filepath.Rel(layout.Dir, absolute)

@@ -42,8 +42,8 @@ effect, and its exit code is 5.`,
 	return cmd
 }
 
-// changeTimeout is how long a change can take, and catchUpTimeout is how long it can take until the new replica has been
-// started and has caught up.
+// changeTimeout is how long a change can take, and catchUpTimeout is how long it can take until the new replica has
+// been started and has caught up.
 const (
 	changeTimeout  = 30 * time.Second
 	catchUpTimeout = 15 * time.Minute

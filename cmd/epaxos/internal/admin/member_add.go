@@ -178,7 +178,8 @@ func (a *memberAddition) makeDirectory(id epaxos.ReplicaID) error {
 		a.clusterDir, why = filepath.Dir(a.Profile), "the profile "+a.Profile
 	}
 	joined, err := bootstrap.Join(bootstrap.JoinOptions{
-		Dir: a.clusterDir, Out: a.outDir, Cluster: identity.ClusterID(a.Cluster), Members: a.members, Addr: a.addr, Name: a.name,
+		Dir: a.clusterDir, Out: a.outDir, Cluster: identity.ClusterID(a.Cluster), Members: a.members, Addr: a.addr,
+		Name: a.name,
 	})
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w\nWhat to do: run this where you ran \"epaxos init\", or set --cluster-dir to the directory "+
@@ -197,8 +198,8 @@ func (a *memberAddition) makeDirectory(id epaxos.ReplicaID) error {
 	return nil
 }
 
-// removeUnusedDir deletes the directory of a replica, provided that the replica has certainly not been added to the cluster. In
-// this case, its ID can be used again.
+// removeUnusedDir deletes the directory of a replica, provided that the replica has certainly not been added to the
+// cluster. In this case, its ID can be used again.
 func (a *memberAddition) removeUnusedDir(err error) error {
 	if errors.Is(err, clients.ErrOutcomeUnknown) || !a.joined.Created {
 		return err

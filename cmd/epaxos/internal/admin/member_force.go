@@ -68,13 +68,15 @@ func printLosses(env *cli.Env, s *server.Survivor, settings config.Config) {
 	fmt.Fprintf(env.Stdout, "replica %d of cluster %s is a %s in epoch %d, of %d voters\n", settings.Replica,
 		settings.Cluster, s.Role, s.Members.Epoch, len(s.Members.Voters))
 	if s.NewestEpoch > s.Members.Epoch {
-		fmt.Fprintf(env.Stdout, "it knows that epoch %d exists: everything since the end of epoch %d is lost\n", s.NewestEpoch,
+		fmt.Fprintf(env.Stdout, "it knows that epoch %d exists: everything since the end of epoch %d is lost\n",
+			s.NewestEpoch,
 			s.Members.Epoch)
 	}
 	missing := 0
 	for _, l := range s.Losses {
 		if l.Missing > 0 {
-			fmt.Fprintf(env.Stdout, "  %d commands of replica %d, between %d and %d, are lost, because it has not executed them\n",
+			fmt.Fprintf(env.Stdout,
+				"  %d commands of replica %d, between %d and %d, are lost, because it has not executed them\n",
 				l.Missing, l.Replica, l.From, l.To)
 			missing += l.Missing
 		}

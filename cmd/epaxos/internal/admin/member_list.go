@@ -77,7 +77,8 @@ func printMembers(c *cli.ClientFlags, all []cli.ReplicaStatus) error {
 		return cli.PrintJSON(c.Env.Stdout, list)
 	}
 	fmt.Fprintf(c.Env.Stdout, "cluster %s: epoch %d of %s, f=%d, e=%d; quorums: %d slow, %d fast; format level %d\n\n",
-		cli.Sanitize(list.Cluster), list.Epoch, formatMemberCounts(newest), list.F, list.E, list.SlowQuorum, list.FastQuorum, list.Format)
+		cli.Sanitize(list.Cluster), list.Epoch, formatMemberCounts(newest), list.F, list.E, list.SlowQuorum,
+		list.FastQuorum, list.Format)
 	t := cli.NewTable(c.Env.Stdout, "REPLICA", "NAME", "ADDRESS", "ROLE", "STATE", "EPOCH", "LAG", "SILENT")
 	for _, m := range list.Members {
 		epoch, lag, silent := "-", "-", "-"

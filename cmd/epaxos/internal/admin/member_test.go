@@ -10,8 +10,8 @@ import (
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
-// TestSecondChangeOfAnEpochIsSuperseded checks that the second of two changes to the same epoch has no effect and returns the right exit
-// code.
+// TestSecondChangeOfAnEpochIsSuperseded checks that the second of two changes to the same epoch has no effect and
+// returns the right exit code.
 func TestSecondChangeOfAnEpochIsSuperseded(t *testing.T) {
 	c := &memberChange{ClientFlags: cli.ClientFlags{Env: &cli.Env{Stdout: new(strings.Builder)}, Profile: servertest.StartCluster(t, 1)}}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

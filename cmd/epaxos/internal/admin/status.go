@@ -48,8 +48,8 @@ The exit code is 4 if no replica can serve writes.` +
 				err = printStatus(c.Env, replicas)
 			}
 			if err == nil && !slices.ContainsFunc(replicas, canServeWrites) {
-				err = &cli.ExitError{Code: cli.ExitUnavailable, Err: errors.New("no replica can reach a quorum, so writes are blocked: " +
-					"start the replicas that are down, or repair the network between them")}
+				err = &cli.ExitError{Code: cli.ExitUnavailable, Err: errors.New("no replica can reach a quorum, so writes are " +
+					"blocked: start the replicas that are down, or repair the network between them")}
 			}
 			return err
 		})
@@ -80,7 +80,8 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 			continue
 		}
 		s := one.Status
-		t.AddRow(one.Replica, name, addr, formatState(s), formatUptime(s), fmt.Sprint(s.Executed), s.Behind(), s.Led, formatFastShare(s),
+		t.AddRow(one.Replica, name, addr, formatState(s), formatUptime(s), fmt.Sprint(s.Executed), s.Behind(), s.Led,
+			formatFastShare(s),
 			s.Forwarded, s.Pending+s.InFlight+s.Queued, formatBytes(s.DiskBytes), formatBytes(s.DiskFree))
 	}
 	if err := t.Flush(); err != nil {
@@ -117,8 +118,8 @@ func printBlockedTruncation(env *cli.Env, all []cli.ReplicaStatus) {
 	if longest.HeldBy == 0 || held < blockedTruncationThreshold {
 		return
 	}
-	fmt.Fprintf(env.Stdout, "\nreplica %d is %d commands behind and has made no progress for %v. Until it catches up, the "+
-		"others\ncannot delete their logs. Replica %d already keeps %s.\n", longest.HeldBy, longest.HeldInstances,
+	fmt.Fprintf(env.Stdout, "\nreplica %d is %d commands behind and has made no progress for %v. Until it catches up, "+
+		"the others\ncannot delete their logs. Replica %d already keeps %s.\n", longest.HeldBy, longest.HeldInstances,
 		held.Truncate(time.Second), longest.Replica, formatBytes(longest.LogBytes))
 }
 
@@ -148,8 +149,8 @@ func printRetainedEpoch(env *cli.Env, all []cli.ReplicaStatus) {
 			}
 		}
 	}
-	fmt.Fprintf(env.Stdout, "\nSome voters have not entered epoch %d yet (%s). Until they do, the others keep its initial "+
-		"state for them:\nreplica %d cannot free %s of disk space. Start these voters, or replace or remove them.\n",
+	fmt.Fprintf(env.Stdout, "\nSome voters have not entered epoch %d yet (%s). Until they do, the others keep its "+
+		"initial state for them:\nreplica %d cannot free %s of disk space. Start these voters, or replace or remove them.\n",
 		newest.Members.Epoch, cmp.Or(strings.Join(absent, ", "), "unknown"), most.Replica, formatBytes(most.EpochBytes))
 }
 

@@ -40,6 +40,9 @@ const (
 	FormatRaw   = "raw"
 )
 
+// AllFormats lists the formats of a command that also supports raw output.
+var AllFormats = []string{FormatTable, FormatJSON, FormatRaw}
+
 const (
 	// ProfileEnv is the variable with the default of --profile.
 	ProfileEnv = "EPAXOS_PROFILE"
@@ -199,7 +202,7 @@ func (s *SharedClient) Close() {
 func ClientCommand(
 	env *Env, cmd *cobra.Command, run func(context.Context, *ClientFlags, *clients.Client, []string) error,
 ) *cobra.Command {
-	c := &ClientFlags{Env: env, Formats: []string{FormatTable, FormatJSON, FormatRaw}}
+	c := &ClientFlags{Env: env, Formats: AllFormats}
 	if cmd.Long == "" {
 		cmd.Long = cmd.Short + "."
 	}

@@ -28,7 +28,7 @@ The exit code is 7 if the leadership was lost, because the cluster did not hear 
 this process for --ttl.`
 
 func electCommand(env *cli.Env) *cobra.Command {
-	t := &lockRunner{ClientFlags: cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable, cli.FormatJSON, cli.FormatRaw}}}
+	r := &lockRunner{ClientFlags: cli.ClientFlags{Env: env, Formats: cli.AllFormats}}
 	observe := false
 	cmd := &cobra.Command{
 		Use: "elect NAME [VALUE]", Short: "Take part in a leader election, or observe it", GroupID: cli.GroupCoordination,
@@ -36,47 +36,47 @@ func electCommand(env *cli.Env) *cobra.Command {
 		Long:    electHelp + cli.ExitHelpSuffix,
 		Args:    cobra.RangeArgs(1, 2),
 	}
-	t.addLockFlags(cmd)
+	r.addLockFlags(cmd)
 	cmd.Flags().BoolVar(&observe, "observe", false, "only print the leaders")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
 		switch {
 		case observe && len(args) == 1:
-			return t.observe(ctx, args[0])
+			return r.observe(ctx, args[0])
 		case observe || len(args) == 1:
 			return cli.UsageErrorf("either VALUE or --observe is required, but not both")
 		}
-		return t.withSession(ctx, func(ctx context.Context, s *recipes.Session) error {
-			return t.lead(ctx, s, args[0], []byte(args[1]))
+		return r.withSession(ctx, func(ctx context.Context, s *recipes.Session) error {
+			return r.lead(ctx, s, args[0], []byte(args[1]))
 		})
 	})
 	return cmd
 }
 
-func (t *lockRunner) lead(ctx context.Context, s *recipes.Session, name string, value []byte) error {
+func (r *lockRunner) lead(ctx context.Context, s *recipes.Session, name string, value []byte) error {
 	campaignCtx := ctx
-	if t.wait > 0 {
+	if r.wait > 0 {
 		var cancel context.CancelFunc
-		campaignCtx, cancel = context.WithTimeout(ctx, t.wait)
+		campaignCtx, cancel = context.WithTimeout(ctx, r.wait)
 		defer cancel()
 	}
 	leadership, err := recipes.NewElection(s, name).Campaign(campaignCtx, value)
 	if err != nil {
-		return t.acquireError(ctx, err)
+		return r.acquireError(ctx, err)
 	}
-	if err := t.print(&lockJSON{Name: name, Token: leadership.Token(), valueJSON: newValueJSON(value)}); err != nil {
+	if err := r.print(&lockJSON{Name: name, Token: leadership.Token(), valueJSON: newValueJSON(value)}); err != nil {
 		return err
 	}
-	return t.holdUntilSignal(ctx, leadership.Lost(), leadership.Resign)
+	return r.holdUntilSignal(ctx, leadership.Lost(), leadership.Resign)
 }
 
 // observe prints leaders until it is interrupted.
-func (t *lockRunner) observe(ctx context.Context, name string) error {
+func (r *lockRunner) observe(ctx context.Context, name string) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	return t.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error { return t.printLeaders(ctx, client, name) })
+	return r.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error { return r.printLeaders(ctx, client, name) })
 }
 
-func (t *lockRunner) printLeaders(ctx context.Context, client *clients.Client, name string) error {
+func (r *lockRunner) printLeaders(ctx context.Context, client *clients.Client, name string) error {
 	for leader, err := range recipes.Observe(ctx, client, name) {
 		if ctx.Err() != nil {
 			return nil
@@ -84,14 +84,14 @@ func (t *lockRunner) printLeaders(ctx context.Context, client *clients.Client, n
 		if err != nil {
 			return err
 		}
-		if t.Output == cli.FormatJSON {
-			err = cli.PrintJSON(t.Env.Stdout, &lockJSON{Name: name, Token: leader.Token, valueJSON: newValueJSON(leader.Value)})
+		if r.Output == cli.FormatJSON {
+			err = cli.PrintJSON(r.Env.Stdout, &lockJSON{Name: name, Token: leader.Token, valueJSON: newValueJSON(leader.Value)})
 		} else { // one line each, so that scripts can read them as they appear
 			value := ""
 			if leader.Token != 0 {
 				value = cli.Printable(leader.Value)
 			}
-			_, err = fmt.Fprintf(t.Env.Stdout, "%d\t%s\n", leader.Token, value)
+			_, err = fmt.Fprintf(r.Env.Stdout, "%d\t%s\n", leader.Token, value)
 		}
 		if err != nil {
 			return err

@@ -60,7 +60,7 @@ func (f *putFlags) options() (options []clients.PutOption, err error) {
 
 func expireCommand(env *cli.Env) *cobra.Command {
 	var ttl ttlFlag
-	o := newKeyCommand(env, &cobra.Command{
+	c := newKeyCommand(env, &cobra.Command{
 		Use:   "expire KEY TTL|never",
 		Short: "Delete a key after some time",
 		Long: "Sets the time to live of a key, or removes it. The cluster deletes the key when the time has\n" +
@@ -69,13 +69,13 @@ func expireCommand(env *cli.Env) *cobra.Command {
 		Example: "  epaxos expire cart/7 30m\n  epaxos expire cart/7 never",
 		Args:    cobra.ExactArgs(2),
 	})
-	o.validate = func(args []string) error {
+	c.validate = func(args []string) error {
 		if err := ttl.Set(args[1]); err != nil && args[1] != "never" {
 			return cli.UsageErrorf("TTL %q: %v, or never", args[1], err)
 		}
 		return nil
 	}
-	o.run = func(ctx context.Context, client *clients.Client, args []string) (err error) {
+	c.run = func(ctx context.Context, client *clients.Client, args []string) (err error) {
 		var result clients.Result
 		if ttl > 0 {
 			result, err = client.Expire(ctx, args[0], time.Duration(ttl))
@@ -85,10 +85,10 @@ func expireCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := o.printResult(newResultJSON("expire", args[0], result)); err != nil {
+		if err := c.printResult(newResultJSON("expire", args[0], result)); err != nil {
 			return err
 		}
 		return failUnless(result.Found)
 	}
-	return o.cmd
+	return c.cmd
 }

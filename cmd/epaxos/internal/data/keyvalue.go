@@ -24,30 +24,30 @@ type keyCommand struct {
 }
 
 func newKeyCommand(env *cli.Env, cmd *cobra.Command) *keyCommand {
-	o := &keyCommand{ClientFlags: cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable, cli.FormatJSON, cli.FormatRaw}}, cmd: cmd}
+	c := &keyCommand{ClientFlags: cli.ClientFlags{Env: env, Formats: cli.AllFormats}, cmd: cmd}
 	cmd.GroupID = cli.GroupData
 	cmd.Long += cli.ExitHelpSuffix
-	o.AddFlags(cmd, cli.TimeoutDefault)
+	c.AddFlags(cmd, cli.TimeoutDefault)
 	if name := cmd.Name(); name != "get" && name != "range" {
-		o.AddRequestFlag(cmd)
+		c.AddRequestFlag(cmd)
 	}
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		if o.validate != nil {
-			if err := o.validate(args); err != nil {
+		if c.validate != nil {
+			if err := c.validate(args); err != nil {
 				return err
 			}
 		}
-		return o.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
-			o.readToken = client.ReadToken
-			return o.run(ctx, client, args)
+		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
+			c.readToken = client.ReadToken
+			return c.run(ctx, client, args)
 		})
 	})
-	return o
+	return c
 }
 
 func getCommand(env *cli.Env) *cobra.Command {
 	var opts readFlags
-	o := newKeyCommand(env, &cobra.Command{
+	c := newKeyCommand(env, &cobra.Command{
 		Use:   "get KEY",
 		Short: "Read a key",
 		Long: "Reads a key. Values that are not plain text are printed as quoted Go strings. With\n" +
@@ -56,9 +56,9 @@ func getCommand(env *cli.Env) *cobra.Command {
 			"  epaxos get colour --consistency stale    # fast, but may be outdated",
 		Args: cobra.ExactArgs(1),
 	})
-	opts.register(o.cmd)
-	o.validate = func([]string) error { return opts.validate() }
-	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
+	opts.register(c.cmd)
+	c.validate = func([]string) error { return opts.validate() }
+	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		if err := cli.CheckMember(ctx, client, opts.replica); err != nil {
 			return err
 		}
@@ -66,31 +66,31 @@ func getCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if o.Output == cli.FormatRaw {
-			return o.printRawValue(args[0], result)
+		if c.Output == cli.FormatRaw {
+			return c.printRawValue(args[0], result)
 		}
 		s := newResultJSON("get", args[0], result)
 		s.path, s.AgeMS = opts.keySource(result.Age), opts.ageMillis(result.Age)
-		if err := o.printResult(s); err != nil {
+		if err := c.printResult(s); err != nil {
 			return err
 		}
 		return failUnless(result.Found)
 	}
-	return o.cmd
+	return c.cmd
 }
 
-func (o *keyCommand) printRawValue(key string, result clients.Result) error {
+func (c *keyCommand) printRawValue(key string, result clients.Result) error {
 	if !result.Found {
 		return fmt.Errorf("key %s does not exist", cli.Printable([]byte(key)))
 	}
-	_, err := o.Env.Stdout.Write(result.Value)
+	_, err := c.Env.Stdout.Write(result.Value)
 	return err
 }
 
 func putCommand(env *cli.Env) *cobra.Command {
 	var absent, previous bool
 	var opts putFlags
-	o := newKeyCommand(env, &cobra.Command{
+	c := newKeyCommand(env, &cobra.Command{
 		Use:   "put KEY [VALUE]",
 		Short: "Write a key",
 		Long: "Writes a key. Without VALUE, it reads the value from standard input. To write a value\n" +
@@ -102,12 +102,12 @@ func putCommand(env *cli.Env) *cobra.Command {
 			"  epaxos put owner ann --if-absent",
 		Args: cobra.RangeArgs(1, 2),
 	})
-	opts.register(o.cmd)
-	o.cmd.Flags().BoolVar(&absent, "if-absent", false, "write only if the key does not exist")
-	o.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
-	o.cmd.MarkFlagsMutuallyExclusive("if-absent", "previous")
-	value := o.valueArg()
-	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
+	opts.register(c.cmd)
+	c.cmd.Flags().BoolVar(&absent, "if-absent", false, "write only if the key does not exist")
+	c.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
+	c.cmd.MarkFlagsMutuallyExclusive("if-absent", "previous")
+	value := c.valueArg()
+	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		options, err := opts.options()
 		if err != nil {
 			return err
@@ -123,16 +123,16 @@ func putCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := o.printResult(newResultJSON(op, args[0], result)); err != nil {
+		if err := c.printResult(newResultJSON(op, args[0], result)); err != nil {
 			return err
 		}
 		return failUnless(result.Succeeded)
 	}
-	return o.cmd
+	return c.cmd
 }
 
 func appendCommand(env *cli.Env) *cobra.Command {
-	o := newKeyCommand(env, &cobra.Command{
+	c := newKeyCommand(env, &cobra.Command{
 		Use:   "append KEY [VALUE]",
 		Short: "Append to the value of a key",
 		Long: "Appends to the value of a key, which is created if it does not exist. Without VALUE, it\n" +
@@ -140,23 +140,23 @@ func appendCommand(env *cli.Env) *cobra.Command {
 		Example: "  date | epaxos append log",
 		Args:    cobra.RangeArgs(1, 2),
 	})
-	value := o.valueArg()
-	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
+	value := c.valueArg()
+	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		result, err := client.Append(ctx, args[0], *value)
 		if err != nil {
 			return err
 		}
-		return o.printResult(newResultJSON("append", args[0], result))
+		return c.printResult(newResultJSON("append", args[0], result))
 	}
-	return o.cmd
+	return c.cmd
 }
 
 // valueArg adds a value to a command: its second argument, or else standard input. It is read before we connect,
 // because typing it may take longer than the timeout.
-func (o *keyCommand) valueArg() *[]byte {
+func (c *keyCommand) valueArg() *[]byte {
 	value := new([]byte)
-	o.validate = func(args []string) (err error) {
-		*value, err = readValue(o.Env, args[1:])
+	c.validate = func(args []string) (err error) {
+		*value, err = readValue(c.Env, args[1:])
 		return err
 	}
 	return value
@@ -178,7 +178,7 @@ func readValue(env *cli.Env, args []string) ([]byte, error) {
 }
 
 func incrementCommand(env *cli.Env) *cobra.Command {
-	o := newKeyCommand(env, &cobra.Command{
+	c := newKeyCommand(env, &cobra.Command{
 		Use:     "incr KEY",
 		Aliases: []string{"increment"},
 		Short:   "Add to a counter, and print the sum",
@@ -188,11 +188,11 @@ func incrementCommand(env *cli.Env) *cobra.Command {
 		Example: "  TICKET=$(epaxos incr tickets -o raw)",
 		Args:    cobra.ExactArgs(1),
 	})
-	return o.counterCommand("incr", (*clients.Client).Increment)
+	return c.counterCommand("incr", (*clients.Client).Increment)
 }
 
 func addCommand(env *cli.Env) *cobra.Command {
-	o := newKeyCommand(env, &cobra.Command{
+	c := newKeyCommand(env, &cobra.Command{
 		Use:   "add KEY",
 		Short: "Add to a counter without reading it",
 		Long: "Adds to a counter like \"epaxos incr\", but prints neither the sum nor the version. In return,\n" +
@@ -201,29 +201,30 @@ func addCommand(env *cli.Env) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	})
 	var ttl ttlFlag
-	o.cmd.Flags().Var(&ttl, "ttl", "delete the key after this time; further adds with the same TTL do not postpone it")
-	return o.counterCommand("add", func(c *clients.Client, ctx context.Context, key string, by int64) (clients.Result, error) {
+	c.cmd.Flags().Var(&ttl, "ttl", "delete the key after this time; further adds with the same TTL do not postpone it")
+	add := func(client *clients.Client, ctx context.Context, key string, by int64) (clients.Result, error) {
 		if ttl > 0 {
-			return c.AddWithTTL(ctx, key, by, time.Duration(ttl))
+			return client.AddWithTTL(ctx, key, by, time.Duration(ttl))
 		}
-		return c.Add(ctx, key, by)
-	})
+		return client.Add(ctx, key, by)
+	}
+	return c.counterCommand("add", add)
 }
 
 // counterFunc is Increment or Add.
 type counterFunc func(client *clients.Client, ctx context.Context, key string, delta int64) (clients.Result, error)
 
-func (o *keyCommand) counterCommand(name string, add counterFunc) *cobra.Command {
+func (c *keyCommand) counterCommand(name string, add counterFunc) *cobra.Command {
 	var by int64
-	o.cmd.Flags().Int64Var(&by, "by", 1, "number to add; can be negative")
-	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
+	c.cmd.Flags().Int64Var(&by, "by", 1, "number to add; can be negative")
+	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		result, err := add(client, ctx, args[0], by)
 		if err != nil {
 			return err
 		}
-		return o.printResult(newResultJSON(name, args[0], result))
+		return c.printResult(newResultJSON(name, args[0], result))
 	}
-	return o.cmd
+	return c.cmd
 }
 
 func compareAndSetCommand(env *cli.Env) *cobra.Command {
@@ -231,7 +232,7 @@ func compareAndSetCommand(env *cli.Env) *cobra.Command {
 	var version uint64
 	var absent bool
 	var opts putFlags
-	o := newKeyCommand(env, &cobra.Command{
+	c := newKeyCommand(env, &cobra.Command{
 		Use:   "cas KEY [VALUE] --expect OLD | --version N | --absent",
 		Short: "Write a key if it has an expected value or version",
 		Long: "Compare and set: writes a key if it has the expected value or version, or does not exist.\n" +
@@ -243,15 +244,15 @@ func compareAndSetCommand(env *cli.Env) *cobra.Command {
 			"  epaxos cas colour green --version 7",
 		Args: cobra.RangeArgs(1, 2),
 	})
-	opts.register(o.cmd)
-	flags := o.cmd.Flags()
+	opts.register(c.cmd)
+	flags := c.cmd.Flags()
 	flags.StringVar(&expect, "expect", "", "expected `value`")
 	flags.Uint64Var(&version, "version", 0, "expected version")
 	flags.BoolVar(&absent, "absent", false, "expect that the key does not exist")
-	o.cmd.MarkFlagsMutuallyExclusive("expect", "version", "absent")
-	o.cmd.MarkFlagsOneRequired("expect", "version", "absent")
-	value := o.valueArg()
-	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
+	c.cmd.MarkFlagsMutuallyExclusive("expect", "version", "absent")
+	c.cmd.MarkFlagsOneRequired("expect", "version", "absent")
+	value := c.valueArg()
+	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		if flags.Changed("absent") && !absent {
 			return cli.UsageErrorf("--absent=false is not allowed: use --expect or --version")
 		}
@@ -269,12 +270,12 @@ func compareAndSetCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := o.printResult(newResultJSON("cas", args[0], result)); err != nil {
+		if err := c.printResult(newResultJSON("cas", args[0], result)); err != nil {
 			return err
 		}
 		return failUnless(result.Succeeded)
 	}
-	return o.cmd
+	return c.cmd
 }
 
 // failUnless returns exit code 1 if an operation has failed. This is already mentioned in its output.

@@ -92,7 +92,7 @@ func leaseGrantCommand(env *cli.Env) *cobra.Command {
 }
 
 func leaseKeepCommand(env *cli.Env) *cobra.Command {
-	c := &cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable, cli.FormatJSON, cli.FormatRaw}}
+	c := &cli.ClientFlags{Env: env, Formats: cli.AllFormats}
 	var loop bool
 	cmd := &cobra.Command{
 		Use: "keep LEASE", Short: "Keep a lease alive", Args: cobra.ExactArgs(1),

@@ -61,16 +61,16 @@ type lockRunner struct {
 	writeLock bool // --write
 }
 
-func (t *lockRunner) addLockFlags(cmd *cobra.Command) {
-	t.AddFlags(cmd, cli.TimeoutDefault)
+func (r *lockRunner) addLockFlags(cmd *cobra.Command) {
+	r.AddFlags(cmd, cli.TimeoutDefault)
 	cmd.Flags().Lookup("timeout").Usage = "time limit for connecting and for each request"
-	cmd.Flags().DurationVar(&t.ttl, "ttl", recipes.TTLDefault,
+	cmd.Flags().DurationVar(&r.ttl, "ttl", recipes.TTLDefault,
 		"others can take over if the cluster does not hear from this process for this time")
-	cmd.Flags().DurationVar(&t.wait, "wait", 0, "stop waiting after this time; 0 waits forever")
+	cmd.Flags().DurationVar(&r.wait, "wait", 0, "stop waiting after this time; 0 waits forever")
 }
 
 func lockCommand(env *cli.Env) *cobra.Command {
-	t := &lockRunner{ClientFlags: cli.ClientFlags{Env: env, Formats: []string{cli.FormatTable, cli.FormatJSON, cli.FormatRaw}}}
+	r := &lockRunner{ClientFlags: cli.ClientFlags{Env: env, Formats: cli.AllFormats}}
 	cmd := &cobra.Command{
 		Use: "lock NAME [-- COMMAND…]", Short: "Run a command while holding a lock", GroupID: cli.GroupCoordination,
 		Example: "  epaxos lock reports -- ./nightly.sh\n" +
@@ -78,39 +78,39 @@ func lockCommand(env *cli.Env) *cobra.Command {
 		Long: lockHelp + cli.ExitHelpSuffix,
 		Args: cobra.MinimumNArgs(1),
 	}
-	t.addLockFlags(cmd)
-	cmd.Flags().BoolVar(&t.writeLock, "write", false, "take a readers-writer lock for writing")
-	cmd.Flags().BoolVar(&t.readLock, "read", false, "take a readers-writer lock for reading")
+	r.addLockFlags(cmd)
+	cmd.Flags().BoolVar(&r.writeLock, "write", false, "take a readers-writer lock for writing")
+	cmd.Flags().BoolVar(&r.readLock, "read", false, "take a readers-writer lock for reading")
 	cmd.MarkFlagsMutuallyExclusive("read", "write")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		return t.withSession(ctx, func(ctx context.Context, s *recipes.Session) error { return t.lock(ctx, s, args[0], args[1:]) })
+		return r.withSession(ctx, func(ctx context.Context, s *recipes.Session) error { return r.lock(ctx, s, args[0], args[1:]) })
 	})
 	return cmd
 }
 
 // withSession opens a session for f and closes it afterwards, which releases all locks that are still being held. Signals
 // cancel the context of f.
-func (t *lockRunner) withSession(ctx context.Context, f func(context.Context, *recipes.Session) error) error {
-	if t.ttl < time.Second || t.wait < 0 {
-		return cli.UsageErrorf("--ttl %v, --wait %v: --ttl must be at least 1s, and --wait must not be negative", t.ttl, t.wait)
+func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *recipes.Session) error) error {
+	if r.ttl < time.Second || r.wait < 0 {
+		return cli.UsageErrorf("--ttl %v, --wait %v: --ttl must be at least 1s, and --wait must not be negative", r.ttl, r.wait)
 	}
-	access, err := t.LoadProfile()
+	access, err := r.LoadProfile()
 	if err != nil {
 		return err
 	}
-	dialCtx, cancelDial := context.WithTimeout(ctx, t.Timeout)
+	dialCtx, cancelDial := context.WithTimeout(ctx, r.Timeout)
 	defer cancelDial()
-	client, err := cli.Dial(dialCtx, access, clients.WithTimeout(t.Timeout))
+	client, err := cli.Dial(dialCtx, access, clients.WithTimeout(r.Timeout))
 	if err != nil {
 		return err
 	}
 	defer client.Close() //nolint:errcheck // we have all responses
-	session, err := recipes.NewSession(dialCtx, client, t.ttl)
+	session, err := recipes.NewSession(dialCtx, client, r.ttl)
 	if err != nil {
 		return err
 	}
 	defer func() {
-		ctx, cancel := context.WithTimeout(context.Background(), t.Timeout)
+		ctx, cancel := context.WithTimeout(context.Background(), r.Timeout)
 		defer cancel()
 		if session.Err() != nil {
 			cancel() // the lease has ended, or will end soon
@@ -123,23 +123,23 @@ func (t *lockRunner) withSession(ctx context.Context, f func(context.Context, *r
 }
 
 // lock acquires the lock and runs the command.
-func (t *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, command []string) error {
-	lock, err := t.acquire(ctx, s, name)
+func (r *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, command []string) error {
+	lock, err := r.acquire(ctx, s, name)
 	if err != nil {
-		return t.acquireError(ctx, err)
+		return r.acquireError(ctx, err)
 	}
 	if len(command) == 0 {
-		if err := t.print(&lockJSON{Name: name, Token: lock.Token()}); err != nil {
+		if err := r.print(&lockJSON{Name: name, Token: lock.Token()}); err != nil {
 			return err
 		}
-		return t.holdUntilSignal(ctx, lock.Lost(), lock.Unlock)
+		return r.holdUntilSignal(ctx, lock.Lost(), lock.Unlock)
 	}
 	vars := append(os.Environ(), lockNameEnv+"="+name, fmt.Sprintf("%s=%d", lockTokenEnv, lock.Token()))
-	code, err := t.runChild(ctx, lock.Lost(), vars, command)
+	code, err := r.runChild(ctx, lock.Lost(), vars, command)
 	if lost := s.Err(); lost != nil {
 		return &cli.ExitError{Code: cli.ExitLockLost, Err: errors.Join(err, fmt.Errorf("lost the lock while the command ran: %w", lost))}
 	}
-	releaseCtx, cancel := context.WithTimeout(context.Background(), t.Timeout)
+	releaseCtx, cancel := context.WithTimeout(context.Background(), r.Timeout)
 	defer cancel()
 	if unlockErr := lock.Unlock(releaseCtx); errors.Is(unlockErr, recipes.ErrLost) {
 		return &cli.ExitError{Code: cli.ExitLockLost, Err: unlockErr}
@@ -150,42 +150,42 @@ func (t *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, 
 	return nil
 }
 
-func (t *lockRunner) acquire(ctx context.Context, s *recipes.Session, name string) (*recipes.Lock, error) {
-	if t.wait > 0 {
+func (r *lockRunner) acquire(ctx context.Context, s *recipes.Session, name string) (*recipes.Lock, error) {
+	if r.wait > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, t.wait)
+		ctx, cancel = context.WithTimeout(ctx, r.wait)
 		defer cancel()
 	}
 	switch {
-	case t.readLock:
+	case r.readLock:
 		return recipes.NewRWMutex(s, name).RLock(ctx)
-	case t.writeLock:
+	case r.writeLock:
 		return recipes.NewRWMutex(s, name).Lock(ctx)
 	}
 	return recipes.NewMutex(s, name).Lock(ctx)
 }
 
 // acquireError returns the error for a lock or leadership that we did not get.
-func (t *lockRunner) acquireError(ctx context.Context, err error) error {
+func (r *lockRunner) acquireError(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil: // interrupted
 		return &cli.ExitError{Code: exitSignal + int(syscall.SIGINT)}
 	case errors.Is(err, recipes.ErrLost):
 		return &cli.ExitError{Code: cli.ExitLockLost, Err: err}
 	case errors.Is(err, context.DeadlineExceeded):
-		return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("still held by others after %v: %w", t.wait, err)}
+		return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("still held by others after %v: %w", r.wait, err)}
 	}
 	return err
 }
 
 // holdUntilSignal waits for a signal, and then releases what we hold.
-func (t *lockRunner) holdUntilSignal(ctx context.Context, lost <-chan struct{}, release func(context.Context) error) error {
+func (r *lockRunner) holdUntilSignal(ctx context.Context, lost <-chan struct{}, release func(context.Context) error) error {
 	select {
 	case <-lost:
 		return &cli.ExitError{Code: cli.ExitLockLost, Err: recipes.ErrLost}
 	case <-ctx.Done():
 	}
-	releaseCtx, cancel := context.WithTimeout(context.Background(), t.Timeout)
+	releaseCtx, cancel := context.WithTimeout(context.Background(), r.Timeout)
 	defer cancel()
 	err := release(releaseCtx)
 	if errors.Is(err, recipes.ErrLost) {
@@ -201,16 +201,16 @@ type lockJSON struct {
 	valueJSON
 }
 
-func (t *lockRunner) print(s *lockJSON) error {
-	switch t.Output {
+func (r *lockRunner) print(s *lockJSON) error {
+	switch r.Output {
 	case cli.FormatJSON:
-		return cli.PrintJSON(t.Env.Stdout, s)
+		return cli.PrintJSON(r.Env.Stdout, s)
 	case cli.FormatRaw:
-		_, err := fmt.Fprintln(t.Env.Stdout, s.Token)
+		_, err := fmt.Fprintln(r.Env.Stdout, s.Token)
 		return err
 	default:
 	}
-	table := cli.NewTable(t.Env.Stdout, "NAME", "TOKEN")
+	table := cli.NewTable(r.Env.Stdout, "NAME", "TOKEN")
 	table.AddRow(s.Name, s.Token)
 	return table.Flush()
 }

@@ -60,10 +60,10 @@ func (g *processGroup) close(grace time.Duration) {
 
 // runChild runs a command in a process group of its own until it ends, the lock is lost, or ctx is cancelled by a signal.
 // When run returns, there are no processes left in the group. It returns the exit code of the command.
-func (t *lockRunner) runChild(ctx context.Context, lost <-chan struct{}, vars, command []string) (code int, err error) {
+func (r *lockRunner) runChild(ctx context.Context, lost <-chan struct{}, vars, command []string) (code int, err error) {
 	// The loss of a lock is noticed a tenth of its TTL before another process can acquire it. If this process crashes,
 	// there is at least half of the TTL left.
-	graceLost, graceDead := min(killDelay, t.ttl/20), min(killDelay, t.ttl/4)
+	graceLost, graceDead := min(killDelay, r.ttl/20), min(killDelay, r.ttl/4)
 	group, err := newProcessGroup(graceDead)
 	if err != nil {
 		return exitNotExecutable, err
@@ -72,7 +72,7 @@ func (t *lockRunner) runChild(ctx context.Context, lost <-chan struct{}, vars, c
 	defer func() { group.close(grace) }()
 
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = t.Env.ChildStdin(), t.Env.ChildStdout(), t.Env.Stderr, vars
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = r.Env.ChildStdin(), r.Env.ChildStdout(), r.Env.Stderr, vars
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: group.id}
 	cmd.WaitDelay = killDelay
 	defer setForeground(cmd)()

@@ -66,7 +66,7 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 	var opts readFlags
 	var limit int
 	var keys, count, all bool
-	o := newKeyCommand(env, &cobra.Command{
+	c := newKeyCommand(env, &cobra.Command{
 		Use:   "range [FROM [TO]]",
 		Short: "Read a range of keys",
 		Long:  rangeHelp,
@@ -75,22 +75,22 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 			"  epaxos range --keys-only --all -o raw",
 		Args: cobra.MaximumNArgs(2),
 	})
-	flags.register(o.cmd)
-	opts.register(o.cmd)
-	o.cmd.Flags().IntVar(&limit, "limit", 0, "maximum `number` of keys; with --all, per step; 0 is no limit")
-	o.cmd.Flags().BoolVar(&keys, "keys-only", false, "do not print the values")
-	o.cmd.Flags().BoolVar(&count, "count-only", false, "only print the number of keys")
-	o.cmd.Flags().BoolVar(&all, "all", false, "read the whole range, in several steps")
-	o.cmd.MarkFlagsMutuallyExclusive("keys-only", "count-only")
+	flags.register(c.cmd)
+	opts.register(c.cmd)
+	c.cmd.Flags().IntVar(&limit, "limit", 0, "maximum `number` of keys; with --all, per step; 0 is no limit")
+	c.cmd.Flags().BoolVar(&keys, "keys-only", false, "do not print the values")
+	c.cmd.Flags().BoolVar(&count, "count-only", false, "only print the number of keys")
+	c.cmd.Flags().BoolVar(&all, "all", false, "read the whole range, in several steps")
+	c.cmd.MarkFlagsMutuallyExclusive("keys-only", "count-only")
 	var span clients.Span
-	o.validate = func(args []string) (err error) {
+	c.validate = func(args []string) (err error) {
 		if limit < 0 {
 			return cli.UsageErrorf("--limit %d: must not be negative", limit)
 		}
 		span, err = flags.span(args)
 		return cmp.Or(err, opts.validate())
 	}
-	o.run = func(ctx context.Context, client *clients.Client, _ []string) error {
+	c.run = func(ctx context.Context, client *clients.Client, _ []string) error {
 		if err := cli.CheckMember(ctx, client, opts.replica); err != nil {
 			return err
 		}
@@ -107,9 +107,9 @@ func rangeCommand(env *cli.Env) *cobra.Command {
 		page, err := readPages(span, all, func(span clients.Span) (clients.Page, error) {
 			return client.Range(ctx, span, options...)
 		})
-		return errors.Join(o.printPage(page, !count, &opts), err)
+		return errors.Join(c.printPage(page, !count, &opts), err)
 	}
-	return o.cmd
+	return c.cmd
 }
 
 // readPages combines several pages of a range. If there is an error, the pages before it are returned.
@@ -129,7 +129,7 @@ func readPages(span clients.Span, all bool, read func(clients.Span) (clients.Pag
 	return whole, err
 }
 
-func (o *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) error {
+func (c *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) error {
 	s := pageJSON{
 		Pairs: newPairsJSON(page.Pairs), Count: page.Count, Next: keyJSON(page.Next), Replica: page.Replica, Fast: page.Fast,
 		AgeMS: opts.ageMillis(page.Age),
@@ -137,14 +137,14 @@ func (o *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) e
 	if page.Replica == 0 { // there was no response
 		return nil
 	}
-	switch o.Output {
+	switch c.Output {
 	case cli.FormatJSON:
-		return cli.PrintJSON(o.Env.Stdout, s)
+		return cli.PrintJSON(c.Env.Stdout, s)
 	case cli.FormatRaw:
-		return o.printRaw(rawPage(page, pairs))
+		return c.printRaw(rawPage(page, pairs))
 	}
 	if pairs {
-		t := cli.NewTable(o.Env.Stdout, "KEY", "VALUE", "VERSION")
+		t := cli.NewTable(c.Env.Stdout, "KEY", "VALUE", "VERSION")
 		for i := range s.Pairs {
 			p := &s.Pairs[i]
 			t.AddRow(cli.Printable([]byte(p.Key)), p.printable(), p.Version)
@@ -157,7 +157,7 @@ func (o *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) e
 	if s.Next != "" {
 		more = ", more from " + cli.Printable([]byte(s.Next))
 	}
-	_, err := fmt.Fprintf(o.Env.Stdout, "%s%s, read by replica %d %s\n", formatKeyCount(s.Count), more, s.Replica, opts.rangeSource(page))
+	_, err := fmt.Fprintf(c.Env.Stdout, "%s%s, read by replica %d %s\n", formatKeyCount(s.Count), more, s.Replica, opts.rangeSource(page))
 	return err
 }
 
@@ -187,7 +187,7 @@ func formatKeyCount(keys int) string {
 func deleteCommand(env *cli.Env) *cobra.Command {
 	var flags rangeFlags
 	var previous, all bool
-	o := newKeyCommand(env, &cobra.Command{
+	c := newKeyCommand(env, &cobra.Command{
 		Use:     "del KEY | --prefix PREFIX",
 		Aliases: []string{"delete"},
 		Short:   "Delete a key, or all keys with a prefix",
@@ -196,12 +196,12 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 		Example: "  epaxos del colour\n  epaxos del --prefix user/",
 		Args:    cobra.MaximumNArgs(1),
 	})
-	flags.register(o.cmd)
-	o.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
-	o.cmd.Flags().BoolVar(&all, "all", false, "with an empty prefix: delete all keys of the cluster")
-	o.cmd.MarkFlagsMutuallyExclusive("prefix", "previous")
-	prefixed := func() bool { return o.cmd.Flags().Changed("prefix") }
-	o.validate = func(args []string) error {
+	flags.register(c.cmd)
+	c.cmd.Flags().BoolVar(&previous, "previous", false, "print the previous value")
+	c.cmd.Flags().BoolVar(&all, "all", false, "with an empty prefix: delete all keys of the cluster")
+	c.cmd.MarkFlagsMutuallyExclusive("prefix", "previous")
+	prefixed := func() bool { return c.cmd.Flags().Changed("prefix") }
+	c.validate = func(args []string) error {
 		if prefixed() == (len(args) == 1) {
 			return cli.UsageErrorf("use either a key or --prefix")
 		}
@@ -210,9 +210,9 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 		}
 		return nil
 	}
-	o.run = func(ctx context.Context, client *clients.Client, args []string) error {
+	c.run = func(ctx context.Context, client *clients.Client, args []string) error {
 		if prefixed() {
-			return o.deletePrefix(ctx, client, flags.prefix)
+			return c.deletePrefix(ctx, client, flags.prefix)
 		}
 		del, op := client.Delete, "del"
 		if previous {
@@ -222,37 +222,37 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := o.printResult(newResultJSON(op, args[0], result)); err != nil {
+		if err := c.printResult(newResultJSON(op, args[0], result)); err != nil {
 			return err
 		}
 		return failUnless(result.Found)
 	}
-	return o.cmd
+	return c.cmd
 }
 
-func (o *keyCommand) deletePrefix(ctx context.Context, client *clients.Client, prefix string) error {
+func (c *keyCommand) deletePrefix(ctx context.Context, client *clients.Client, prefix string) error {
 	page, err := readPages(clients.Prefix(prefix), true, func(span clients.Span) (clients.Page, error) {
 		return client.DeleteRange(ctx, span)
 	})
-	if err := o.printCount("deleted", page, err); err != nil {
+	if err := c.printCount("deleted", page, err); err != nil {
 		return err
 	}
 	return failUnless(page.Count > 0)
 }
 
 // printCount prints the number of keys that have been processed, even if there was an error.
-func (o *keyCommand) printCount(done string, page clients.Page, err error) error {
+func (c *keyCommand) printCount(done string, page clients.Page, err error) error {
 	switch {
 	case page.Replica == 0:
 		return err
-	case o.Output == cli.FormatJSON:
-		err = errors.Join(cli.PrintJSON(o.Env.Stdout, pageJSON{
+	case c.Output == cli.FormatJSON:
+		err = errors.Join(cli.PrintJSON(c.Env.Stdout, pageJSON{
 			Count: page.Count, Next: keyJSON(page.Next), Replica: page.Replica, Fast: page.Fast,
 		}), err)
-	case o.Output == cli.FormatRaw:
-		err = errors.Join(o.printRaw(fmt.Appendln(nil, page.Count)), err)
+	case c.Output == cli.FormatRaw:
+		err = errors.Join(c.printRaw(fmt.Appendln(nil, page.Count)), err)
 	default:
-		_, failed := fmt.Fprintf(o.Env.Stdout, "%s %s, by replica %d on the %s path\n",
+		_, failed := fmt.Fprintf(c.Env.Stdout, "%s %s, by replica %d on the %s path\n",
 			formatKeyCount(page.Count), done, page.Replica, pathName(page.Fast))
 		err = errors.Join(failed, err)
 	}

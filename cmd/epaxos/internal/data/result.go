@@ -157,25 +157,25 @@ func (s *resultJSON) resultCell() string {
 	return "ok"
 }
 
-func (o *keyCommand) printResult(s resultJSON) error {
-	s.Token = o.readToken().String()
-	switch o.Output {
+func (c *keyCommand) printResult(s resultJSON) error {
+	s.Token = c.readToken().String()
+	switch c.Output {
 	case cli.FormatJSON:
-		return cli.PrintJSON(o.Env.Stdout, s)
+		return cli.PrintJSON(c.Env.Stdout, s)
 	case cli.FormatRaw:
-		return o.printRaw(s.bytes())
+		return c.printRaw(s.bytes())
 	}
 	if s.Home != 0 {
 		s.path = fmt.Sprintf("home %d", s.Home)
 	}
-	t := cli.NewTable(o.Env.Stdout, "KEY", "RESULT", "VALUE", "VERSION", "REPLICA", "PATH")
+	t := cli.NewTable(c.Env.Stdout, "KEY", "RESULT", "VALUE", "VERSION", "REPLICA", "PATH")
 	t.AddRow(cli.Printable([]byte(s.Key)), s.resultCell(), s.valueCell(), s.Version, s.Replica, cmp.Or(s.path, pathName(s.Fast)))
 	return t.Flush()
 }
 
 // printRaw writes bytes as they are.
-func (o *keyCommand) printRaw(value []byte) error {
-	if _, err := o.Env.Stdout.Write(value); err != nil {
+func (c *keyCommand) printRaw(value []byte) error {
+	if _, err := c.Env.Stdout.Write(value); err != nil {
 		return fmt.Errorf("write the output: %w", err)
 	}
 	return nil
