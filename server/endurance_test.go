@@ -130,8 +130,8 @@ func (c *cluster) put(t *testing.T, s *server.Server, payload []byte) bool {
 	return false
 }
 
-// awaitTruncation waits until the replicas have deleted the executed instances, except for a rest that is too small to be
-// deleted.
+// awaitTruncation waits until the replicas have deleted the executed instances, except for a rest that is too small to
+// be deleted.
 func (c *cluster) awaitTruncation(t *testing.T) {
 	const keptMax = 500
 	poll.Within(t, 5*time.Minute, "truncation", func() (string, bool) {

@@ -13,7 +13,8 @@ import (
 	"github.com/epaxos/epaxos/verification/poll"
 )
 
-// TestStoppedVoterIsEvicted checks that a missing voter of four is removed, and that none of the remaining three ever is.
+// TestStoppedVoterIsEvicted checks that a missing voter of four is removed, and that none of the remaining three ever
+// is.
 func TestStoppedVoterIsEvicted(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)

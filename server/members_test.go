@@ -11,8 +11,8 @@ import (
 	"github.com/epaxos/epaxos/server/servertest"
 )
 
-// TestMembershipChanges checks that a program can add, promote, update and remove replicas, and that a change has no effect if
-// it would stop the cluster.
+// TestMembershipChanges checks that a program can add, promote, update and remove replicas, and that a change has no
+// effect if it would stop the cluster.
 func TestMembershipChanges(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)

@@ -72,8 +72,8 @@ func TestWatch(t *testing.T) {
 	wantEvents(ctx, t, last, "put a/3=2@2", "add a/3+5")
 }
 
-// TestWatchKeepsACopyCurrent checks that a copy can be kept up to date by following a watch with values. Several clients add to
-// the same keys, write and delete them, and a replica crashes.
+// TestWatchKeepsACopyCurrent checks that a copy can be kept up to date by following a watch with values. Several
+// clients add to the same keys, write and delete them, and a replica crashes.
 func TestWatchKeepsACopyCurrent(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)

@@ -65,11 +65,10 @@ var argumentCompleters = map[string]completer{
 
 // flagCompleters contains the completions for flag values, by the names of the flags.
 var flagCompleters = map[string]completer{
-	"profile": completeFiles, "config": completeFiles, "history": completeFiles, "json": completeFiles,
-	"trace": completeFiles,
-	"dir":   completeDirs, "out": completeDirs, "cluster-dir": completeDirs,
+	"profile": completeFiles, "config": completeFiles, "history": completeFiles,
+	"file": completeFiles, "json": completeFiles, "trace": completeFiles,
+	"dir": completeDirs, "out": completeDirs, "cluster-dir": completeDirs,
 	"endpoint": completeEndpoints, "output": completeFormats, "replica": completeReplicas, "prefix": completeKeys,
-	"file": completeFiles,
 	"consistency": completeWords("linearizable\tevery write acknowledged before",
 		"session\teverything covered by --token", "stale\tthe state of the nearest replica"),
 	"log-level": completeWords("debug", "info", "warn", "error"), "log-format": completeWords("text", "json"),

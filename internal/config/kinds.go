@@ -50,8 +50,10 @@ var (
 	kindReplica     = &kind{name: "id", tags: intTags, validate: validatorOf(parseReplica)}
 	kindIncarnation = &kind{name: "number", tags: stringOrIntTags, validate: validatorOf(parseIncarnation),
 		formatter: func(v any) string { return fmt.Sprintf("%#x", v) }}
-	kindCount    = &kind{name: "count", tags: intTags, validate: validatorOf(parseCount)}
-	kindQuorum   = &kind{name: "count or auto", tags: stringOrIntTags, validate: validatorOf(parseQuorum), formatter: formatQuorum}
+	kindCount  = &kind{name: "count", tags: intTags, validate: validatorOf(parseCount)}
+	kindQuorum = &kind{
+		name: "count or auto", tags: stringOrIntTags, validate: validatorOf(parseQuorum), formatter: formatQuorum,
+	}
 	kindName     = &kind{name: "text", tags: stringTags, validate: validatePrintable}
 	kindPath     = &kind{name: "path", tags: stringTags, validate: validatePrintable, isPath: true}
 	kindAddress  = &kind{name: "host:port", tags: stringTags, validate: validateAddress}

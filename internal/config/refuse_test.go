@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// TestInvalidFilesAreRefused makes one setting of a valid file invalid, and checks the whole message. FILE is replaced with the name
-// of the file.
+// TestInvalidFilesAreRefused makes one setting of a valid file invalid, and checks the whole message. FILE is replaced
+// with the name of the file.
 func TestInvalidFilesAreRefused(t *testing.T) {
 	for _, test := range []struct{ name, old, new, want string }{
 		{"unknown key", "dir: data", "dri: data\ndir: data",

@@ -103,7 +103,8 @@ func (c Config) checkIdentity(ch *checker) {
 
 func (c Config) checkMembers(ch *checker) {
 	n := len(c.Members)
-	if !ch.require(n > 0, "members", "is empty: list the voters of the first epoch, or, with join, the replicas to contact") {
+	if !ch.require(n > 0, "members",
+		"is empty: list the voters of the first epoch, or, with join, the replicas to contact") {
 		return
 	}
 	ch.require(n <= epaxos.VotersMax, "members", "has %d entries, but the limit is %d", n, epaxos.VotersMax)

@@ -17,8 +17,8 @@ type LineReader interface {
 	// io.EOF is returned at the end of the input or if Ctrl-D is pressed on an empty line, and ErrInterrupted after
 	// Ctrl-C.
 	ReadLine(prompt string) (string, error)
-	// ReadContinuation is like ReadLine, but reads the continuation of the previous line. There is no completion, and the line is not
-	// added to the history.
+	// ReadContinuation is like ReadLine, but reads the continuation of the previous line. There is no completion, and the
+	// line is not added to the history.
 	ReadContinuation(prompt string) (string, error)
 }
 

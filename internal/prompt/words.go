@@ -33,9 +33,9 @@ type Word struct {
 	started bool   // the word has begun, even if it is ""
 }
 
-// SplitAtCursor splits the part of a line before the cursor into complete words and the word that is being typed. The latter
-// is empty after a space. It returns false if there is nothing to be completed, because the cursor is in a comment or
-// Split would return an error.
+// SplitAtCursor splits the part of a line before the cursor into complete words and the word that is being typed. The
+// latter is empty after a space. It returns false if there is nothing to be completed, because the cursor is in a
+// comment or Split would return an error.
 func SplitAtCursor(before string) ([]string, Word, bool) {
 	words, last, err := scan(before)
 	if err != nil && !errors.Is(err, errUnclosedQuote) || last.Start < 0 {

@@ -69,8 +69,7 @@ func printLosses(env *cli.Env, s *server.Survivor, settings config.Config) {
 		settings.Cluster, s.Role, s.Members.Epoch, len(s.Members.Voters))
 	if s.NewestEpoch > s.Members.Epoch {
 		fmt.Fprintf(env.Stdout, "it knows that epoch %d exists: everything since the end of epoch %d is lost\n",
-			s.NewestEpoch,
-			s.Members.Epoch)
+			s.NewestEpoch, s.Members.Epoch)
 	}
 	missing := 0
 	for _, l := range s.Losses {

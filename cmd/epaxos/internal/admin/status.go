@@ -81,8 +81,7 @@ func printStatus(env *cli.Env, all []cli.ReplicaStatus) error {
 		}
 		s := one.Status
 		t.AddRow(one.Replica, name, addr, formatState(s), formatUptime(s), fmt.Sprint(s.Executed), s.Behind(), s.Led,
-			formatFastShare(s),
-			s.Forwarded, s.Pending+s.InFlight+s.Queued, formatBytes(s.DiskBytes), formatBytes(s.DiskFree))
+			formatFastShare(s), s.Forwarded, s.Pending+s.InFlight+s.Queued, formatBytes(s.DiskBytes), formatBytes(s.DiskFree))
 	}
 	if err := t.Flush(); err != nil {
 		return err

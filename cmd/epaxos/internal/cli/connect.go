@@ -76,8 +76,8 @@ func (c *ClientFlags) WithClient(ctx context.Context, f func(context.Context, *c
 	})
 }
 
-// WithClientNoDeadline is like WithClient, but the timeout only applies to connecting. It is for commands that run until they are
-// interrupted.
+// WithClientNoDeadline is like WithClient, but the timeout only applies to connecting. It is for commands that run
+// until they are interrupted.
 func (c *ClientFlags) WithClientNoDeadline(ctx context.Context, f func(context.Context, *clients.Client) error) error {
 	access, err := c.LoadProfile()
 	if err != nil {

@@ -29,7 +29,8 @@ func (env *Env) ChildStdin() io.Reader {
 	return env.ShellStdin
 }
 
-// ChildStdout returns the output for a program that a command starts. If possible, it is a file, which may be a terminal.
+// ChildStdout returns the output for a program that a command starts. If possible, it is a file, which may be a
+// terminal.
 func (env *Env) ChildStdout() io.Writer {
 	if own, ok := env.Stdout.(*checkedWriter); ok {
 		return own.w
@@ -37,8 +38,8 @@ func (env *Env) ChildStdout() io.Writer {
 	return env.Stdout
 }
 
-// PromptInput returns the input. If it is a terminal, we print a prompt first. Otherwise, it would look as if the command
-// hangs.
+// PromptInput returns the input. If it is a terminal, we print a prompt first. Otherwise, it would look as if the
+// command hangs.
 func (env *Env) PromptInput(what string) io.Reader {
 	if file, ok := env.Stdin.(*os.File); ok && prompt.IsTerminal(file) {
 		fmt.Fprintf(env.Stderr, "Type %s, then press Ctrl-D at the beginning of a line.\n", what)
@@ -49,7 +50,8 @@ func (env *Env) PromptInput(what string) io.Reader {
 // ProcessEnv returns the environment of this process.
 func ProcessEnv() *Env {
 	return &Env{
-		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, LookupEnv: os.LookupEnv, Environ: os.Environ(), CompletionTimeout: time.Second,
+		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, LookupEnv: os.LookupEnv, Environ: os.Environ(),
+		CompletionTimeout: time.Second,
 	}
 }
 

@@ -183,7 +183,8 @@ func exitCodeFor(err error) int {
 		return ExitFailed // it took effect, but we cannot decode its result
 	}
 	switch e.Code {
-	case clients.CodeUnavailable, clients.CodeOverloaded, clients.CodeTooManyRecords, clients.CodeTimeout, clients.CodeInternal:
+	case clients.CodeUnavailable, clients.CodeOverloaded, clients.CodeTooManyRecords, clients.CodeTimeout,
+		clients.CodeInternal:
 		return ExitUnavailable
 	}
 	return ExitFailed

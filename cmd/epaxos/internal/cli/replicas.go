@@ -35,8 +35,8 @@ func FetchStatus(ctx context.Context, client *clients.Client, replica epaxos.Rep
 	return client.Admin().Status(ctx, replica)
 }
 
-// FetchAllStatuses fetches the status of all members, sorted by replica ID. If one of them is already in a newer epoch, it starts
-// again with the members of that epoch.
+// FetchAllStatuses fetches the status of all members, sorted by replica ID. If one of them is already in a newer epoch,
+// it starts again with the members of that epoch.
 func FetchAllStatuses(ctx context.Context, client *clients.Client) ([]ReplicaStatus, error) {
 	known, err := FetchStatus(ctx, client, 0)
 	if err != nil {

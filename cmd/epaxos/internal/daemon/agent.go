@@ -125,7 +125,9 @@ func (f *agentFlags) run(ctx context.Context, env *cli.Env) error {
 }
 
 func (f *agentFlags) connect(ctx context.Context, env *cli.Env, log *slog.Logger) (*agent.Users, error) {
-	c := cli.ClientFlags{Env: env, Profile: f.profile, Timeout: f.timeout, Output: cli.FormatTable, Formats: []string{cli.FormatTable}}
+	c := cli.ClientFlags{
+		Env: env, Profile: f.profile, Timeout: f.timeout, Output: cli.FormatTable, Formats: []string{cli.FormatTable},
+	}
 	if _, err := c.LoadProfile(); err != nil {
 		return nil, err
 	}
@@ -133,7 +135,8 @@ func (f *agentFlags) connect(ctx context.Context, env *cli.Env, log *slog.Logger
 	for i, user := range f.users {
 		profile, file, ok := strings.Cut(user, "=")
 		if !ok {
-			return nil, cli.UsageErrorf("--user %q: must be the path of a profile, \"=\", and the path of a file with a secret", user)
+			return nil, cli.UsageErrorf(
+				"--user %q: must be the path of a profile, \"=\", and the path of a file with a secret", user)
 		}
 		secret, err := readSecret(file)
 		if err != nil {
@@ -174,7 +177,8 @@ func (f *agentFlags) listen(address string) (net.Listener, error) {
 	case err != nil:
 		return nil, cli.UsageErrorf("cannot listen at %q: %v", address, err)
 	case !addr.IP.IsLoopback() && !f.allowRemote:
-		return nil, cli.UsageErrorf("other machines could connect to %s without TLS: use 127.0.0.1, or set --allow-remote", address)
+		return nil, cli.UsageErrorf("other machines could connect to %s without TLS: use 127.0.0.1, or set --allow-remote",
+			address)
 	}
 	return net.Listen("tcp", addr.String())
 }

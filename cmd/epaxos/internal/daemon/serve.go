@@ -194,9 +194,10 @@ func WithAdvice(err error) error {
 	return err
 }
 
-const retireAdvice = "Never start this replica again, neither on this directory nor on a copy, because it may have lost " +
-	"votes that others rely on. Replace it: run \"epaxos member replace ID --addr HOST:PORT\" where you ran " +
-	"\"epaxos init\". The cluster keeps working meanwhile, as long as a quorum of replicas is up."
+const retireAdvice = "Never start this replica again, neither on this directory nor on a copy, " +
+	"because it may have lost votes that others rely on. " +
+	"Replace it: run \"epaxos member replace ID --addr HOST:PORT\" where you ran \"epaxos init\". " +
+	"The cluster keeps working meanwhile, as long as a quorum of replicas is up."
 
 var adviceByError = []struct {
 	fault   error

@@ -73,7 +73,9 @@ func (r *lockRunner) lead(ctx context.Context, s *recipes.Session, name string, 
 func (r *lockRunner) observe(ctx context.Context, name string) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	return r.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error { return r.printLeaders(ctx, client, name) })
+	return r.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
+		return r.printLeaders(ctx, client, name)
+	})
 }
 
 func (r *lockRunner) printLeaders(ctx context.Context, client *clients.Client, name string) error {

@@ -28,7 +28,9 @@ func leaseCommand(env *cli.Env) *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(leaseGrantCommand(env), leaseKeepCommand(env), leaseListCommand(env), leaseShowCommand(env), leaseRevokeCommand(env))
+	cmd.AddCommand(
+		leaseGrantCommand(env), leaseKeepCommand(env), leaseListCommand(env), leaseShowCommand(env), leaseRevokeCommand(env),
+	)
 	return cmd
 }
 
@@ -107,7 +109,9 @@ func leaseKeepCommand(env *cli.Env) *cobra.Command {
 			return cli.UsageErrorf("%v", err)
 		}
 		if loop {
-			return c.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error { return keepLease(ctx, c, client, id) })
+			return c.WithClientNoDeadline(ctx, func(ctx context.Context, client *clients.Client) error {
+				return keepLease(ctx, c, client, id)
+			})
 		}
 		return c.WithClient(ctx, func(ctx context.Context, client *clients.Client) error {
 			ttl, err := client.KeepAliveOnce(ctx, id)
@@ -149,8 +153,8 @@ func leaseListCommand(env *cli.Env) *cobra.Command {
 
 // listCommand lists leases, or other sessions.
 func listCommand[T any](
-	env *cli.Env, what string, list func(*clients.Client, context.Context) iter.Seq2[T, error], toJSON func(T) sessionInfoJSON,
-	more string,
+	env *cli.Env, what string, list func(*clients.Client, context.Context) iter.Seq2[T, error],
+	toJSON func(T) sessionInfoJSON, more string,
 ) *cobra.Command {
 	return cli.ClientCommand(env, &cobra.Command{
 		Use: "list", Short: "List all " + what, Args: cobra.NoArgs,

@@ -83,16 +83,19 @@ func lockCommand(env *cli.Env) *cobra.Command {
 	cmd.Flags().BoolVar(&r.readLock, "read", false, "take a readers-writer lock for reading")
 	cmd.MarkFlagsMutuallyExclusive("read", "write")
 	cmd.RunE = cli.RunFunc(func(ctx context.Context, args []string) error {
-		return r.withSession(ctx, func(ctx context.Context, s *recipes.Session) error { return r.lock(ctx, s, args[0], args[1:]) })
+		return r.withSession(ctx, func(ctx context.Context, s *recipes.Session) error {
+			return r.lock(ctx, s, args[0], args[1:])
+		})
 	})
 	return cmd
 }
 
-// withSession opens a session for f and closes it afterwards, which releases all locks that are still being held. Signals
-// cancel the context of f.
+// withSession opens a session for f and closes it afterwards, which releases all locks that are still being held.
+// Signals cancel the context of f.
 func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *recipes.Session) error) error {
 	if r.ttl < time.Second || r.wait < 0 {
-		return cli.UsageErrorf("--ttl %v, --wait %v: --ttl must be at least 1s, and --wait must not be negative", r.ttl, r.wait)
+		return cli.UsageErrorf("--ttl %v, --wait %v: --ttl must be at least 1s, and --wait must not be negative", r.ttl,
+			r.wait)
 	}
 	access, err := r.LoadProfile()
 	if err != nil {
@@ -137,7 +140,9 @@ func (r *lockRunner) lock(ctx context.Context, s *recipes.Session, name string, 
 	vars := append(os.Environ(), lockNameEnv+"="+name, fmt.Sprintf("%s=%d", lockTokenEnv, lock.Token()))
 	code, err := r.runChild(ctx, lock.Lost(), vars, command)
 	if lost := s.Err(); lost != nil {
-		return &cli.ExitError{Code: cli.ExitLockLost, Err: errors.Join(err, fmt.Errorf("lost the lock while the command ran: %w", lost))}
+		return &cli.ExitError{
+			Code: cli.ExitLockLost, Err: errors.Join(err, fmt.Errorf("lost the lock while the command ran: %w", lost)),
+		}
 	}
 	releaseCtx, cancel := context.WithTimeout(context.Background(), r.Timeout)
 	defer cancel()
@@ -179,7 +184,9 @@ func (r *lockRunner) acquireError(ctx context.Context, err error) error {
 }
 
 // holdUntilSignal waits for a signal, and then releases what we hold.
-func (r *lockRunner) holdUntilSignal(ctx context.Context, lost <-chan struct{}, release func(context.Context) error) error {
+func (r *lockRunner) holdUntilSignal(
+	ctx context.Context, lost <-chan struct{}, release func(context.Context) error,
+) error {
 	select {
 	case <-lost:
 		return &cli.ExitError{Code: cli.ExitLockLost, Err: recipes.ErrLost}

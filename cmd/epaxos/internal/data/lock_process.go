@@ -58,8 +58,8 @@ func (g *processGroup) close(grace time.Duration) {
 	g.signal(syscall.SIGKILL)
 }
 
-// runChild runs a command in a process group of its own until it ends, the lock is lost, or ctx is cancelled by a signal.
-// When run returns, there are no processes left in the group. It returns the exit code of the command.
+// runChild runs a command in a process group of its own until it ends, the lock is lost, or ctx is cancelled by a
+// signal. When run returns, there are no processes left in the group. It returns the exit code of the command.
 func (r *lockRunner) runChild(ctx context.Context, lost <-chan struct{}, vars, command []string) (code int, err error) {
 	// The loss of a lock is noticed a tenth of its TTL before another process can acquire it. If this process crashes,
 	// there is at least half of the TTL left.

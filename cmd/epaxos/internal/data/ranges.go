@@ -157,7 +157,8 @@ func (c *keyCommand) printPage(page clients.Page, pairs bool, opts *readFlags) e
 	if s.Next != "" {
 		more = ", more from " + cli.Printable([]byte(s.Next))
 	}
-	_, err := fmt.Fprintf(c.Env.Stdout, "%s%s, read by replica %d %s\n", formatKeyCount(s.Count), more, s.Replica, opts.rangeSource(page))
+	_, err := fmt.Fprintf(c.Env.Stdout, "%s%s, read by replica %d %s\n", formatKeyCount(s.Count), more, s.Replica,
+		opts.rangeSource(page))
 	return err
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/epaxos/epaxos/epaxos"
 )
 
-// valueJSON is a value in JSON. It is a string if it is valid UTF-8. Otherwise, base64 is used in a different field, so that
-// no byte is changed.
+// valueJSON is a value in JSON. It is a string if it is valid UTF-8. Otherwise, base64 is used in a different field, so
+// that no byte is changed.
 type valueJSON struct {
 	Text  *string `json:"value,omitempty"`
 	Bytes []byte  `json:"value_base64,omitempty"`
@@ -169,7 +169,8 @@ func (c *keyCommand) printResult(s resultJSON) error {
 		s.path = fmt.Sprintf("home %d", s.Home)
 	}
 	t := cli.NewTable(c.Env.Stdout, "KEY", "RESULT", "VALUE", "VERSION", "REPLICA", "PATH")
-	t.AddRow(cli.Printable([]byte(s.Key)), s.resultCell(), s.valueCell(), s.Version, s.Replica, cmp.Or(s.path, pathName(s.Fast)))
+	t.AddRow(cli.Printable([]byte(s.Key)), s.resultCell(), s.valueCell(), s.Version, s.Replica,
+		cmp.Or(s.path, pathName(s.Fast)))
 	return t.Flush()
 }
 

@@ -66,12 +66,12 @@ func parseCondition(words []string) (condition, error) {
 	case "if-exists", "if-absent":
 		need = 2
 	default:
-		return condition{}, syntaxErrorf(0, "unknown word %q: must be then, else, if, if-version, if-exists, if-absent, if-count "+
-			"or if-lease", words[0])
+		return condition{}, syntaxErrorf(0, "unknown word %q: must be then, else, if, if-version, if-exists, if-absent, "+
+			"if-count or if-lease", words[0])
 	}
 	if len(words) != need {
-		return condition{}, syntaxErrorf(min(need, len(words)), "wrong number of arguments: %s requires %s; quote words that "+
-			"contain spaces", words[0], cli.Choose(need == 2, "a key", "a key, a relation and a value"))
+		return condition{}, syntaxErrorf(min(need, len(words)), "wrong number of arguments: %s requires %s; quote words "+
+			"that contain spaces", words[0], cli.Choose(need == 2, "a key", "a key, a relation and a value"))
 	}
 	switch words[0] {
 	case "if-exists":
@@ -119,8 +119,8 @@ func parseStep(words []string) (step, error) {
 	least := 3 + countTrue(kind.needsValue)
 	most := least + countTrue(kind.allowsDelta, kind.allowsLimit)
 	if len(words) < least || len(words) > most {
-		return step{}, syntaxErrorf(min(most, len(words)), "wrong number of arguments for %s: see \"epaxos txn --help\"; quote words "+
-			"that contain spaces", s.Op)
+		return step{}, syntaxErrorf(min(most, len(words)), "wrong number of arguments for %s: see \"epaxos txn --help\"; "+
+			"quote words that contain spaces", s.Op)
 	}
 	if kind.usesRange {
 		s.Prefix = &words[2]
@@ -148,8 +148,8 @@ func parseStep(words []string) (step, error) {
 	return s, nil
 }
 
-// splitWords returns the words of a line and their columns, counted from 1. Quoted words can contain any characters, and #
-// begins a comment.
+// splitWords returns the words of a line and their columns, counted from 1. Quoted words can contain any characters,
+// and # begins a comment.
 func splitWords(line string) (words []string, columns []int, err error) {
 	whole := line
 	for {

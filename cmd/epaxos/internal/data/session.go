@@ -36,7 +36,8 @@ func sessionCommand(env *cli.Env) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		sessionOpenCommand(env), sessionListCommand(env), sessionKeepCommand(env), sessionCheckpointCommand(env), sessionSettleCommand(env), sessionCloseCommand(env),
+		sessionOpenCommand(env), sessionListCommand(env), sessionKeepCommand(env), sessionCheckpointCommand(env),
+		sessionSettleCommand(env), sessionCloseCommand(env),
 	)
 	return cmd
 }
@@ -101,7 +102,9 @@ func sessionKeepCommand(env *cli.Env) *cobra.Command {
 		Use: "keep SESSION", Short: "Keep a session alive", Args: cobra.ExactArgs(1),
 		Long: "Renews a session, which restarts its time to live. Each request in the session does this, too.",
 	}, func(ctx context.Context, c *cli.ClientFlags, client *clients.Client, args []string) error {
-		return changeSession(c, args[0], "open", func(id clients.SessionID) error { return client.Raw().KeepSession(ctx, id) })
+		return changeSession(c, args[0], "open", func(id clients.SessionID) error {
+			return client.Raw().KeepSession(ctx, id)
+		})
 	})
 }
 

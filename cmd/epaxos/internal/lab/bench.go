@@ -109,13 +109,15 @@ func (b *benchmark) addBenchFlags(cmd *cobra.Command) {
 	flags.Float64Var(&b.spec.Txns, "txns", 0, "percentage of transactions with two puts")
 	flags.IntVar(&b.spec.ValueBytes, "value", benchValueBytes, "size of a value in bytes")
 	flags.StringVar(&b.consistency, "consistency", "linearizable", "consistency of gets: linearizable, session or stale")
-	flags.BoolVar(&b.noSession, "no-session", false, "do not use sessions: cheaper, but unknown outcomes cannot be resolved")
+	flags.BoolVar(&b.noSession, "no-session", false,
+		"do not use sessions: cheaper, but unknown outcomes cannot be resolved")
 	flags.IntVar(&b.connections, "connections", 1, "connections to each replica, per region")
 	flags.DurationVar(&b.warmup, "warmup", benchWarmup, "time before the measurement")
 	flags.DurationVar(&b.duration, "duration", benchDuration, "length of the measurement")
 	flags.Uint64Var(&b.seed, "seed", 1, "seed for the random choices of the clients")
 	flags.BoolVar(&b.quiet, "quiet", false, "do not print the progress")
-	flags.StringVar(&b.hdrFile, "hdr", "", "write the latency distribution to this `file`, in the text format of HdrHistogram")
+	flags.StringVar(&b.hdrFile, "hdr", "",
+		"write the latency distribution to this `file`, in the text format of HdrHistogram")
 	flags.StringVar(&b.outDir, "out", "",
 		"write results.csv, results.json, report.html and run.json to this `directory`")
 }
@@ -138,7 +140,8 @@ func (b *benchmark) validate() (profile.Profile, error) {
 	case b.connections < 1 || b.connections > benchConnectionsMax:
 		return profile.Profile{}, cli.UsageErrorf("--connections %d: must be 1 to %d", b.connections, benchConnectionsMax)
 	case b.warmup < 0 || b.duration <= 0:
-		return profile.Profile{}, cli.UsageErrorf("--warmup %v, --duration %v: --duration must be positive, and --warmup not negative",
+		return profile.Profile{}, cli.UsageErrorf(
+			"--warmup %v, --duration %v: --duration must be positive, and --warmup not negative",
 			b.warmup, b.duration)
 	}
 	return b.ClientFlags.LoadProfile()

@@ -146,7 +146,8 @@ func (b *benchmark) printTable(o *bench.Outcome, resolved bench.Resolved) error 
 	if o.Interrupted {
 		fmt.Fprintf(out, "interrupted after %.1fs of the measurement\n", o.Measured.Seconds())
 	}
-	t := cli.NewTable(out, "", "RESPONSES", "PER SECOND", "MEAN", "P50", "P90", "P99", "P99.9", "MAX", "FAST", "GAP", "ERRORS")
+	t := cli.NewTable(out, "", "RESPONSES", "PER SECOND", "MEAN", "P50", "P90", "P99", "P99.9", "MAX", "FAST", "GAP",
+		"ERRORS")
 	line := func(p *bench.Stats, whole bool) {
 		l := p.Summary()
 		fast, gap, rate, errors := "-", "-", "-", "-"
@@ -157,7 +158,8 @@ func (b *benchmark) printTable(o *bench.Outcome, resolved bench.Resolved) error 
 			gap, rate, errors = cli.FormatMillis(p.Gap), fmt.Sprintf("%.1f", o.Rate(p)), strconv.Itoa(p.Errors())
 		}
 		ms := func(v float64) string { return fmt.Sprintf("%.1fms", v) }
-		t.AddRow(p.Name, p.Answered, rate, ms(l.Mean), ms(l.P50), ms(l.P90), ms(l.P99), ms(l.P999), ms(l.Max), fast, gap, errors)
+		t.AddRow(p.Name, p.Answered, rate, ms(l.Mean), ms(l.P50), ms(l.P90), ms(l.P99), ms(l.P999), ms(l.Max), fast, gap,
+			errors)
 	}
 	line(&o.Total, true)
 	if len(o.Regions) > 1 {
@@ -255,8 +257,9 @@ type benchUnknownJSON struct {
 func (b *benchmark) jsonReport(o *bench.Outcome, result *measure.Result, resolved bench.Resolved) benchJSON {
 	d := benchJSON{
 		Version: version.String(), Machine: runtime.GOOS + "/" + runtime.GOARCH, Processors: runtime.NumCPU(),
-		Endpoints: b.initialEndpoints, At: b.at, Connections: b.connections, Sessions: !b.noSession, TimeoutS: b.Timeout.Seconds(),
-		Shared: b.spec.Shared || b.spec.Zipf > 0, Interrupted: o.Interrupted, Result: result,
+		Endpoints: b.initialEndpoints, At: b.at, Connections: b.connections, Sessions: !b.noSession,
+		TimeoutS: b.Timeout.Seconds(),
+		Shared:   b.spec.Shared || b.spec.Zipf > 0, Interrupted: o.Interrupted, Result: result,
 		Operations: map[string]measure.Latency{}, Counts: map[string]int{}, Late: o.SendDelay,
 		Failures: []benchFailureJSON{}, Seconds: []benchSecondJSON{}, Unknown: benchUnknownJSON{
 			Operations: o.Total.Unknown, Applied: resolved.Applied, NotApplied: resolved.NotApplied, Unknown: resolved.Unknown,
