@@ -1,26 +1,39 @@
 # Run "make" to list the targets, and "make check test" before each commit.
 
 GO       ?= go
-SEED     ?=
-RUNS     ?=
 INPUTS   ?= 200000
-WHAT     ?= r1,three,five,r2
 PACKAGES ?= ./...
-MUTANTS  ?=
 
-.DEFAULT_GOAL := help
-.PHONY: help build check test long race golden sim baselines schedules coverage mutants explore flips fuzz process robustness life bench demo compare experiments experiments-real failover cluster soak endurance compat-consul compat-redis expiring once counting watching locks packages clean
+# The flags of a test follow -args, because go test has some with the same names.
+test_flags = $(if $(SEED),-seed=$(SEED)) $(if $(RUNS),-runs=$(RUNS)) $(FLAGS)
 
-help: ## print this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
+
+help:
+	@awk -F '(:| =).*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } \
+		/^[a-z.-]+(:| =).*## / { sub(/^campaign\./, "  ", $$1); printf "  %-17s %s\n", $$1, $$2 }' Makefile
+
+##@ Build
 
 build: ## build bin/epaxos
 	$(GO) build -o bin/epaxos ./cmd/epaxos
 
-check: ## check formatting, vet, go.mod and architecture
+packages: export CGO_ENABLED = 0
+packages: build ## build a .deb and an .rpm for this architecture: VERSION=; requires nfpm
+	for shell in bash fish zsh; do bin/epaxos completion $$shell >bin/completion.$$shell || exit 1; done
+	for kind in deb rpm; do GOARCH=$$($(GO) env GOARCH) VERSION=$(or $(VERSION),0.0.0) \
+		nfpm package --config deploy/nfpm.yaml --packager $$kind --target bin || exit 1; done
+
+clean: ## delete binaries, and cached test results and fuzz inputs
+	rm -rf bin
+	$(GO) clean -testcache -fuzzcache
+
+##@ Check a change
+
+check: ## run the linters, and check go.mod
 	.ci/run check
 
-test: ## run the tests, in about 90 seconds
+test: ## run the quick tests
 	$(GO) test ./...
 
 long: ## run all tests, including the slower ones, in about three minutes
@@ -32,58 +45,56 @@ race: ## run the tests with the race detector
 golden: ## update golden files, test scripts and docs/configuration.md; review the diff
 	UPDATE_GOLDEN=1 $(GO) test -count=1 -skip 'TestRandomSchedules|TestExplore' $$(grep -rl UPDATE_GOLDEN --include='*_test.go' . | xargs -n1 dirname | sort -u)
 
-# Without LONG, these targets would skip their tests.
-process robustness life once: export LONG = 1
+##@ Search for bugs: SEED= is the first seed, RUNS= the number of seeds, and FLAGS= has further flags of the test
 
-# The flags follow -args, because go test also has a -trace flag.
-sim: ## simulate clusters: SEED= runs one seed with its trace, RUNS= that many seeds, CONTENDED=1 uses shared keys
+sim: ## simulate clusters; SEED= alone runs one seed with its trace
 	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestSeeds$$' ./verification/sim -args \
-		$(if $(CONTENDED),-contended) $(if $(SEED),-seed=$(SEED) -trace) $(if $(RUNS)$(SEED),-runs=$(or $(RUNS),1))
-
-baselines: ## simulate clusters with the other protocols: SEED= or RUNS= for each protocol
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestBaselines$$' ./verification/sim -args \
-		$(if $(SEED),-seed=$(SEED)) $(if $(RUNS)$(SEED),-runs=$(or $(RUNS),1))
-
-schedules: ## run random schedules of the protocol core: SEED= or RUNS= for each cluster size
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestRandomSchedules ./epaxos -args \
-		$(if $(SEED),-seed=$(SEED)) $(if $(RUNS)$(SEED),-runs=$(or $(RUNS),1))
-
-coverage: ## measure how much of the core the simulator covers: RUNS= seeds, default 400
-	.ci/coverage $(or $(RUNS),400) 95
+		$(if $(SEED),$(if $(RUNS),,-runs=1 -trace)) $(test_flags)
 
 mutants: ## check that the tests find each planted bug: MUTANTS= is a regular expression for their names
 	$(GO) run ./verification/mutants -v $(if $(MUTANTS),-run '$(MUTANTS)')
 
-explore: ## try all schedules of small clusters: WHAT=quick,r1,r2,three,five, MEMORY= in GiB, TIME= for each
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestExplore' ./epaxos -args \
-		-explore=$(WHAT) $(if $(MEMORY),-explore-memory=$(MEMORY)) $(if $(TIME),-explore-time=$(TIME))
-
-flips: ## flip RUNS= random bits in each kind of file of a data directory, default 200
-	LONG=1 .ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestFlipped ./storage/diskstore -args \
-		-runs=$(or $(RUNS),200) $(if $(SEED),-seed=$(SEED))
+coverage: ## measure how much of the core the simulator covers: RUNS= seeds, default 400
+	.ci/coverage $(or $(RUNS),400) 95
 
 fuzz: ## run all fuzz targets, with INPUTS= inputs each
 	FUZZ_RUNS=$(INPUTS) .ci/run fuzz
 
-process: ## test real processes with kill -9, bad networks and bad disks: a short selection
-	.ci/must-test $(GO) test -count=1 -v -timeout 20m ./verification/process
+compat-redis: ## test and measure the agent with Redis clients: SOURCE= of Redis 7.0 (apt-get source redis) adds its test suite
+	npm --prefix verification/compat/testdata/node ci --silent --ignore-scripts
+	.ci/must-test $(GO) -C verification/compat test -count=1 -timeout 30m -v -run 'Redis|Redsync' . -args -long -runs=10000 \
+		$(if $(SOURCE),-redis-source=$(abspath $(SOURCE)))
 
-# Each run uses a new seed by default, to find new bugs.
-robustness: ## test real processes in all scenarios: SCENARIO= is a part of their name, SEED= repeats a run
-	.ci/must-test $(GO) test -count=1 -v -timeout 60m -run TestScenarios ./verification/process -args \
-		$(if $(SCENARIO),-scenario=$(SCENARIO),-robustness) -seed=$(or $(SEED),$$(date +%s))
+compat-consul: ## run Patroni, Traefik and Consul's clients against the agent; requires patroni, postgresql and traefik
+	.ci/must-test $(GO) -C verification/compat test -count=1 -timeout 30m -v -run Consul . -args -long
 
-failover: ## measure what clients notice when a real process is killed, paused, isolated or slow: four minutes
-	LONG=1 .ci/must-test $(GO) test -count=1 -v -run TestHomeFails ./verification/process -args -failover=5s
+soak: ## run the longest tests: many seeds, and ten million inputs for each fuzz target
+	$(MAKE) sim RUNS=100000
+	$(MAKE) campaign NAME=schedules RUNS=100000
+	$(MAKE) fuzz INPUTS=10000000
 
-life: ## grow a cluster of real processes to 7 replicas and back under load: OPERATIONS= between changes
-	.ci/must-test $(GO) test -count=1 -v -timeout 0 -run 'TestResizeUnderLoad|TestCatchUp' ./verification/process -args -life=$(or $(OPERATIONS),5000)
+campaign: ## run one long test; NAME= is one of:
+	$(if $(campaign.$(NAME)),,$(error NAME must be one of the campaigns that "make" lists))
+	LONG=1 .ci/must-test $(GO) test -count=1 -timeout 0 -v $(campaign.$(NAME)) $(test_flags)
+
+campaign.schedules = ./epaxos -run 'TestRandomSchedules' -args ## random schedules of the protocol core
+campaign.explore = ./epaxos -run 'TestExplore' -args -explore=r1,three,five,r2 ## all schedules of small clusters
+campaign.baselines = ./verification/sim -run 'TestBaselines' -args ## simulated clusters with the other protocols
+campaign.counting = ./verification/sim -run 'TestCounting' -args -increments=2000000 ## increments take effect once in simulated clusters
+campaign.watching = ./verification/sim -run 'TestWatching' -args -reconnects=100000 ## watches miss no change in simulated clusters
+campaign.locks = ./clients/recipes -run 'TestRecipesUnderFaults' -args ## locks and other recipes with many faults
+campaign.flips = ./storage/diskstore -run 'TestFlipped' -args -runs=200 ## flipped bits in each kind of file
+campaign.once = ./server -run 'TestIncrementsTakeEffectOnce' -args -duration=30s ## increments take effect once while replicas are killed
+campaign.expiring = ./server -run 'TestKeysExpire' -args -expiring=1000000 ## memory and time for keys with a TTL
+campaign.endurance = ./server -run 'TestEndurance' -args -commands=5000000 ## memory and disk usage during millions of writes
+campaign.robustness = ./verification/process -run 'TestScenarios' -args -robustness -seed=$$(date +%s) ## real processes in all scenarios, with a new seed
+campaign.failover = ./verification/process -run 'TestHomeFails' -args -failover=5s ## what clients notice when a real process fails
+campaign.resize = ./verification/process -run 'TestResizeUnderLoad|TestCatchUp' -args -life=5000 ## grow real processes to seven replicas and back under load
+
+##@ Measure and demonstrate
 
 bench: ## run the benchmarks: PACKAGES= selects packages
 	$(GO) test -run '^$$' -bench . -benchmem $(PACKAGES)
-
-demo: ## run a cluster with load in one process, for ten seconds
-	$(GO) run ./cmd/epaxos demo --duration 10s --verify
 
 compare: build ## compare with etcd on this machine: ETCD= is the path of its program, FLAGS= changes the scenarios
 	rm -rf bin/compare
@@ -111,49 +122,8 @@ experiments-real: build ## compare them on real replicas, too, in about 20 minut
 	bin/epaxos experiment failover --mode both --load open:30 --protocols epaxos,multipaxos --replicas 5 \
 		--out $(or $(OUT),bin/experiments)/both/failover
 
+demo: ## run a cluster with load in one process, for ten seconds
+	$(GO) run ./cmd/epaxos demo --duration 10s --verify
+
 cluster: build ## run three replicas in one process until you press Ctrl-C
 	bin/epaxos demo --replicas 3 --rtt none --duration 1s --keep
-
-endurance: ## run COMMANDS= writes, and print memory and disk usage every half million
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestEndurance ./server -args -commands=$(or $(COMMANDS),5000000)
-
-locks: ## test locks and other recipes with many faults: SEED= runs one seed, RUNS= that many
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run 'TestRecipesUnderFaults$$' ./clients/recipes -args \
-		$(if $(SEED),-seed=$(SEED)) $(if $(RUNS),-runs=$(RUNS))
-
-compat-redis: ## test and measure the agent with Redis clients: SOURCE= of Redis 7.0 (apt-get source redis) adds its test suite
-	npm --prefix verification/compat/testdata/node ci --silent --ignore-scripts
-	.ci/must-test $(GO) -C verification/compat test -count=1 -timeout 30m -v -run 'Redis|Redsync' . -args -long -runs=10000 \
-		$(if $(SOURCE),-redis-source=$(abspath $(SOURCE)))
-
-compat-consul: ## run Patroni, Traefik and Consul's clients against the agent; requires patroni, postgresql and traefik
-	.ci/must-test $(GO) -C verification/compat test -count=1 -timeout 30m -v -run Consul . -args -long
-
-expiring: ## write KEYS= keys with a TTL, and print their memory and how long it takes to delete them
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestKeysExpire ./server -args -expiring=$(or $(KEYS),1000000)
-
-once: ## check that increments take effect once while replicas are killed: LENGTH= of the run
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestIncrementsTakeEffectOnce ./server -args -duration=$(or $(LENGTH),30s)
-
-counting: ## check the same on simulated clusters, with many faults: INCREMENTS=
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestCounting ./verification/sim -args \
-		$(if $(CONTENDED),-contended) -increments=$(or $(INCREMENTS),2000000) $(if $(SEED),-seed=$(SEED))
-
-watching: ## check that watches miss no change on simulated clusters, with many faults: RECONNECTS=
-	.ci/must-test $(GO) test -count=1 -timeout 0 -v -run TestWatching ./verification/sim -args \
-		-reconnects=$(or $(RECONNECTS),100000) $(if $(SEED),-seed=$(SEED))
-
-soak: ## run the longest tests: many seeds, and ten million inputs for each fuzz target
-	$(MAKE) sim RUNS=100000
-	$(MAKE) schedules RUNS=100000
-	$(MAKE) fuzz INPUTS=10000000
-
-packages: export CGO_ENABLED = 0
-packages: build ## build a .deb and an .rpm for this architecture: VERSION=; requires nfpm
-	for shell in bash fish zsh; do bin/epaxos completion $$shell >bin/completion.$$shell || exit 1; done
-	for kind in deb rpm; do GOARCH=$$($(GO) env GOARCH) VERSION=$(or $(VERSION),0.0.0) \
-		nfpm package --config deploy/nfpm.yaml --packager $$kind --target bin || exit 1; done
-
-clean: ## delete binaries, and cached test results and fuzz inputs
-	rm -rf bin
-	$(GO) clean -testcache -fuzzcache

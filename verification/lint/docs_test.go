@@ -11,14 +11,14 @@ import (
 )
 
 var (
-	codeSpan    = regexp.MustCompile("`([^`\n]+)`")
-	goFileName  = regexp.MustCompile(`^[\w/]+\.go$`)
-	goSelector  = regexp.MustCompile(`^[A-Za-z]\w*(\.\w+)*$`)
-	mixedCase   = regexp.MustCompile(`[a-z][A-Z]|[A-Z][a-z]+\.|\.[A-Z]`)
-	makeCommand = regexp.MustCompile(`^make ([a-z-]+)`)
+	codeSpan     = regexp.MustCompile("`([^`\n]+)`")
+	goFileName   = regexp.MustCompile(`^[\w/]+\.go$`)
+	goSelector   = regexp.MustCompile(`^[A-Za-z]\w*(\.\w+)*$`)
+	mixedCase    = regexp.MustCompile(`[a-z][A-Z]|[A-Z][a-z]+\.|\.[A-Z]`)
+	campaignName = regexp.MustCompile(`^make campaign NAME=(\w+)`)
 )
 
-// TestDocsNameExistingCode checks the Go files, identifiers and make targets in the documents that describe the code.
+// TestDocsNameExistingCode checks the Go files, identifiers and campaigns in the documents that describe the code.
 // Decision records and the changelog describe the past.
 func TestDocsNameExistingCode(t *testing.T) {
 	sources, err := Read(root(t))
@@ -33,9 +33,9 @@ func TestDocsNameExistingCode(t *testing.T) {
 		}
 	}
 	exists := func(code string) bool {
-		switch target := makeCommand.FindStringSubmatch(code); {
-		case target != nil:
-			return strings.Contains(texts["Makefile"], "\n"+target[1]+":")
+		switch campaign := campaignName.FindStringSubmatch(code); {
+		case campaign != nil:
+			return strings.Contains(texts["Makefile"], "\ncampaign."+campaign[1]+" =")
 		case goFileName.MatchString(code):
 			return known[code]
 		case goSelector.MatchString(code) && mixedCase.MatchString(code) && path.Ext(code) != ".md":
