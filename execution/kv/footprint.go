@@ -29,10 +29,10 @@ func (Machine) Footprint(payload []byte) (epaxos.Footprint, error) {
 // Operations returns the largest number of comparisons and operations that a valid request executes. Its footprint does
 // not show this, because it contains each key only once.
 func (Machine) Operations(payload []byte) int {
-	op, _ := wire.DecodeOp(payload) // Footprint has accepted it
-	if op.Kind != wire.OpTxn {
+	if !wire.IsTxn(payload) {
 		return 1
 	}
+	op, _ := wire.DecodeOp(payload) // Footprint has accepted it
 	return len(op.Compares) + max(len(op.Then), len(op.Else))
 }
 

@@ -209,6 +209,17 @@ func DecodeOp(payload []byte) (Op, error) {
 	return decode("Op", payload, func(d *decoder) Op { return d.op(true) })
 }
 
+// IsTxn reports whether an encoded operation is a transaction. It only decodes the kind.
+func IsTxn(payload []byte) bool {
+	txn, err := decode("Op", payload, func(d *decoder) bool {
+		d.array("op", 1, math.MaxInt)
+		kind := OpKind(d.uint("kind", uint64(OpGet), uint64(OpLast)))
+		d.in.offset = len(d.in.body)
+		return kind == OpTxn
+	})
+	return err == nil && txn
+}
+
 func (e *encoder) op(op *Op) {
 	switch op.Kind {
 	case OpPut, OpAppend, OpSwap:
