@@ -17,7 +17,8 @@ func TestBothModesRunEachPoint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Replicas, o.Protocols, o.Duration, o.Warmup = []int{3}, "epaxos,multipaxos", 300*time.Millisecond, 100*time.Millisecond
+	o.Replicas, o.Protocols = []int{3}, "epaxos,multipaxos"
+	o.Duration, o.Warmup = 300*time.Millisecond, 100*time.Millisecond
 	o.Both, o.Repeat = true, 2
 	measured := 0
 	o.Real = func(ctx context.Context, p measure.Point) (measure.Result, error) {

@@ -84,7 +84,8 @@ func sweepSections(o *Options, groups []repetitions, heading, parameter string, 
 			Chart: metricChart(epaxosGroups, "Fast path, "+heading, parameter, value, fastShare),
 			Table: metricTable(epaxosGroups, []string{"protocol", parameter}, name, []metricColumn{
 				{"fast %", fastShare, "%.1f"}, {"waits %", waitingShare, "%.1f"}, {"dependencies", depsMean, "%.2f"},
-				{"component mean", componentMean, "%.2f"}, {"component max", componentMax, "%.0f"}, {"answered p99.9", execP999, "%.1f"},
+				{"component mean", componentMean, "%.2f"}, {"component max", componentMax, "%.0f"},
+				{"answered p99.9", execP999, "%.1f"},
 				{"max", execMax, "%.1f"},
 			}),
 		})

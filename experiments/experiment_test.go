@@ -106,7 +106,9 @@ func checkCSV(t *testing.T, text string) {
 		}
 		column[name] = i
 	}
-	for _, name := range []string{"region", "protocol", "execution_p99.9_ms", "fast_path_share", "seed", "cpu_us_per_command"} {
+	for _, name := range []string{
+		"region", "protocol", "execution_p99.9_ms", "fast_path_share", "seed", "cpu_us_per_command",
+	} {
 		if _, there := column[name]; !there {
 			t.Errorf("no column %q in %v", name, rows[0])
 		}
@@ -249,7 +251,9 @@ func TestParseProtocols(t *testing.T) {
 	if got, want := strings.Join(names, " "), "epaxos-f1e1 epaxos-f2e1 epaxos-f2e2 flexiblepaxos-q2 multipaxos@EU"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	for _, wrong := range []string{"", "raft", "epaxos-f2e2x", "epaxos-f3e1", "basicpaxos@EU", "multipaxos-q2", "multipaxos-all"} {
+	for _, wrong := range []string{
+		"", "raft", "epaxos-f2e2x", "epaxos-f3e1", "basicpaxos@EU", "multipaxos-q2", "multipaxos-all",
+	} {
 		if _, err := measure.ParseProtocols(wrong, 5); err == nil {
 			t.Errorf("%q was accepted", wrong)
 		}

@@ -48,7 +48,9 @@ func familyReport(o *Options, results []measure.Result) report.Report {
 	for _, n := range slices.Backward(slices.Sorted(slices.Values(o.Replicas))) {
 		page.Sections = append(page.Sections, familySections(o, filter(groups, withReplicas(n)), n)...)
 	}
-	page.Sections = append(page.Sections, report.Section{Title: "How they differ", PageOnly: true, Table: familyProperties(groups)})
+	page.Sections = append(page.Sections, report.Section{
+		Title: "How they differ", PageOnly: true, Table: familyProperties(groups),
+	})
 	return page
 }
 
@@ -60,7 +62,9 @@ func familyFinding(groups []repetitions) string {
 	values := func(phase string, m metric) []any {
 		var all []any
 		for _, family := range []string{"epaxos", "multipaxos"} {
-			found := filter(groups, withReplicas(highest), inPhase(phase), func(r *measure.Result) bool { return r.Family == family })
+			found := filter(groups, withReplicas(highest), inPhase(phase), func(r *measure.Result) bool {
+				return r.Family == family
+			})
 			if len(found) == 0 {
 				return nil
 			}
@@ -136,7 +140,8 @@ func familySections(o *Options, groups []repetitions, n int) []report.Section {
 		{Title: "Costs without conflicts, " + heading, Collapsed: true, Table: familyCosts(noConflicts),
 			Note: "A command is chosen when the client's replica knows its outcome. Messages do not include heartbeats. " +
 				"The busiest replica's messages include those that it receives. " + parameters},
-		{Title: "Median until chosen, by region and without conflicts, " + heading, Collapsed: true, Table: familyRegions(noConflicts),
+		{Title: "Median until chosen, by region and without conflicts, " + heading, Collapsed: true,
+			Table: familyRegions(noConflicts),
 			Note: "Milliseconds. The limit is the round trip to the nearest fast quorum of EPaxos*, without syncs. A " +
 				"dash means that the region had no responses in the measured time."},
 	}
@@ -169,7 +174,8 @@ func familyCosts(noConflicts []repetitions) report.Table {
 		return []string{r.Protocol, fmt.Sprintf("%d/%d/%s", r.Prepare, r.Accept, fast)}
 	}, []metricColumn{
 		{"chosen p50", commitP50, "%.1f"}, {"chosen p99", commitP99, "%.1f"}, {"fast %", fastShare, "%.1f"},
-		{"msgs/cmd", messagesPerCommand, "%.1f"}, {"busiest", busiestMessages, "%.1f"}, {"bytes/cmd", bytesPerCommand, "%.0f"},
+		{"msgs/cmd", messagesPerCommand, "%.1f"}, {"busiest", busiestMessages, "%.1f"},
+		{"bytes/cmd", bytesPerCommand, "%.0f"},
 		{"syncs/cmd", syncsPerCommand, "%.1f"},
 	})
 }
@@ -200,10 +206,11 @@ func familyRegions(noConflicts []repetitions) report.Table {
 func tailSection(title, note string, groups []repetitions) report.Section {
 	chart := &report.Chart{Title: title, X: "response time in milliseconds",
 		Y: "percent of requests that take longer", LogY: true}
-	table := metricTable(groups, []string{"protocol"}, func(r *measure.Result) []string { return []string{r.Protocol} }, []metricColumn{
-		{"p50", execP50, "%.1f"}, {"p90", execP90, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"},
-		{"max", execMax, "%.1f"}, {"answers/s", throughput, "%.0f"}, {"unanswered", unanswered, "%.0f"},
-	})
+	table := metricTable(groups, []string{"protocol"}, func(r *measure.Result) []string { return []string{r.Protocol} },
+		[]metricColumn{
+			{"p50", execP50, "%.1f"}, {"p90", execP90, "%.1f"}, {"p99", execP99, "%.1f"}, {"p99.9", execP999, "%.1f"},
+			{"max", execMax, "%.1f"}, {"answers/s", throughput, "%.0f"}, {"unanswered", unanswered, "%.0f"},
+		})
 	for _, g := range groups {
 		s := report.Series{Name: g[0].Protocol}
 		for i, q := range measure.Quantiles {

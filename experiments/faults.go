@@ -56,9 +56,11 @@ func failoverReport(o *Options, results []measure.Result) report.Report {
 			heading := fmt.Sprintf("%d replicas at %s, conflicts %g %%", n, selected[0][0].Sites, c)
 			note := parametersText(o, heading)
 			page.Sections = append(page.Sections, report.Section{
-				Title: "Longest time without a response, " + heading, Note: "Milliseconds, by region. " + note, Table: gapTable(selected),
+				Title: "Longest time without a response, " + heading, Note: "Milliseconds, by region. " + note,
+				Table: gapTable(selected),
 			}, timeLineSection("Responses per second in the other regions, "+heading, note, selected, false),
-				timeLineSection("Slowest response in each quarter of a second in the other regions, "+heading, note, selected, true))
+				timeLineSection("Slowest response in each quarter of a second in the other regions, "+heading, note, selected,
+					true))
 		}
 	}
 	return page
@@ -164,7 +166,9 @@ func slowReplicaReport(o *Options, results []measure.Result) report.Report {
 		}
 		var columns []metricColumn
 		for _, site := range strings.Fields(selected[0][0].Sites) {
-			columns = append(columns, metricColumn{site, regionMetric(site, func(x *measure.Region) float64 { return x.Execution.P99 }), "%.0f"})
+			columns = append(columns, metricColumn{
+				site, regionMetric(site, func(x *measure.Region) float64 { return x.Execution.P99 }), "%.0f",
+			})
 		}
 		rowLabels := func(r *measure.Result) []string { return []string{r.Protocol, cmp.Or(r.Fault, "none")} }
 		page.Sections = append(page.Sections, report.Section{
@@ -241,8 +245,8 @@ func sweepReport(o *Options, results []measure.Result, p parameterSweep) report.
 			Title: title + ", " + heading,
 			Note:  "Milliseconds. " + parametersText(o, fmt.Sprintf("%s, conflicts %g %%", heading, o.firstConflict())),
 			Table: metricTable(selected, []string{"protocol", name, "leader"}, rowLabels, []metricColumn{
-				{"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"}, {"answered p50", execP50, "%.1f"}, {"p99",
-					execP99, "%.1f"},
+				{"chosen p50", commitP50, "%.1f"}, {"p99", commitP99, "%.1f"}, {"answered p50", execP50, "%.1f"},
+				{"p99", execP99, "%.1f"},
 				{"p99.9", execP999, "%.1f"}, {"fast %", fastShare, "%.1f"}, {"answers/s", throughput, "%.0f"},
 			}),
 		})
@@ -303,10 +307,10 @@ func scalePoints(o *Options) ([]measure.Point, error) {
 func scaleReport(o *Options, results []measure.Result) report.Report {
 	groups := groupRepetitions(results)
 	columns := []metricColumn{
-		{"answers/s", throughput, "%.0f"}, {"answered p50", execP50, "%.1f"}, {"p99", execP99, "%.1f"}, {"msgs/cmd",
-			messagesPerCommand, "%.2f"},
-		{"busiest", busiestMessages, "%.2f"}, {"bytes/cmd", bytesPerCommand, "%.0f"}, {"syncs/cmd", syncsPerCommand, "%.3f"}, {"fast %",
-			fastShare, "%.1f"},
+		{"answers/s", throughput, "%.0f"}, {"answered p50", execP50, "%.1f"}, {"p99", execP99, "%.1f"},
+		{"msgs/cmd", messagesPerCommand, "%.2f"},
+		{"busiest", busiestMessages, "%.2f"}, {"bytes/cmd", bytesPerCommand, "%.0f"}, {"syncs/cmd", syncsPerCommand, "%.3f"},
+		{"fast %", fastShare, "%.1f"},
 	}
 	size := filter(groups, inPhase("scale"))
 	growing := filter(groups, inPhase("scale: clients"))

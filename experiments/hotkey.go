@@ -100,8 +100,12 @@ func hotKeyReport(o *Options, results []measure.Result) report.Report {
 			continue
 		}
 		heading := fmt.Sprintf("%d replicas at %s", n, selected[0][0].Sites)
-		adds := filter(selected, func(r *measure.Result) bool { return r.Experiment == hotAdds || r.Experiment == hotAddsOwnKeys })
-		puts := filter(selected, func(r *measure.Result) bool { return r.Experiment == hotPuts || r.Experiment == hotPutsOwnKeys })
+		adds := filter(selected, func(r *measure.Result) bool {
+			return r.Experiment == hotAdds || r.Experiment == hotAddsOwnKeys
+		})
+		puts := filter(selected, func(r *measure.Result) bool {
+			return r.Experiment == hotPuts || r.Experiment == hotPutsOwnKeys
+		})
 		open := filter(selected, inPhase(hotPutsOpenLoop))
 		keys := func(r *measure.Result) string {
 			if r.Conflict == 0 {

@@ -157,7 +157,9 @@ type metricColumn struct {
 }
 
 // metricTable returns a table with one row for each group. The first cells identify the group.
-func metricTable(groups []repetitions, names []string, name func(*measure.Result) []string, columns []metricColumn) report.Table {
+func metricTable(
+	groups []repetitions, names []string, name func(*measure.Result) []string, columns []metricColumn,
+) report.Table {
 	t := report.Table{Header: slices.Clone(names)}
 	for _, c := range columns {
 		t.Header = append(t.Header, c.name)

@@ -49,7 +49,8 @@ func movingKeyReport(o *Options, results []measure.Result) report.Report {
 	for _, g := range groupRepetitions(results) {
 		for _, m := range demandMoves(&g[0]) {
 			t.Rows = append(t.Rows, []string{
-				g[0].Protocol, fmt.Sprint(g[0].Replicas), m.site, fmt.Sprintf("%.1f", m.median), report.FormatNumber(m.settlingTime),
+				g[0].Protocol, fmt.Sprint(g[0].Replicas), m.site, fmt.Sprintf("%.1f", m.median),
+				report.FormatNumber(m.settlingTime),
 			})
 		}
 	}

@@ -161,7 +161,9 @@ func planReport(o *Options, results []measure.Result) report.Report {
 		if err != nil {
 			continue // planPoints has reported it
 		}
-		table := report.Table{Header: []string{"protocol", "placement", "leader", "mean of medians", "worst median", "worst p99"}}
+		table := report.Table{
+			Header: []string{"protocol", "placement", "leader", "mean of medians", "worst median", "worst p99"},
+		}
 		for _, selected := range all {
 			for i, p := range selected {
 				if i >= 8 && i < len(selected)-1 {

@@ -71,7 +71,8 @@ func checkRange(t *testing.T, what string, got, low, high float64) {
 
 func TestClosedLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newConfig(workload.Load{Clients: 4}, &fakeTarget{latency: 20 * time.Millisecond}, &fakeTarget{latency: 50 * time.Millisecond})
+		c := newConfig(workload.Load{Clients: 4}, &fakeTarget{latency: 20 * time.Millisecond},
+			&fakeTarget{latency: 50 * time.Millisecond})
 		var seconds []SecondStats
 		c.OnSecond = func(s SecondStats) { seconds = append(seconds, s) }
 		o := Run(context.Background(), c)
@@ -104,7 +105,8 @@ func TestNoCoordinatedOmission(t *testing.T) {
 			}
 			return 7*time.Second - now
 		}
-		o := Run(context.Background(), newConfig(workload.Load{Rate: 100}, &fakeTarget{latency: time.Millisecond, stopped: stopped}))
+		o := Run(context.Background(),
+			newConfig(workload.Load{Rate: 100}, &fakeTarget{latency: time.Millisecond, stopped: stopped}))
 		l := o.Total.Summary()
 		checkRange(t, "begun", float64(o.Total.Begun), 900, 1100)
 		checkRange(t, "median", l.P50, 1, 1.1)

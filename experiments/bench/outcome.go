@@ -86,7 +86,8 @@ func (r *runner) outcome(interrupted bool, seconds []SecondStats) *Outcome {
 		o.Measured = rec.to - rec.from
 		rec.updateGap(rec.to)
 		stats := Stats{
-			Name: g.Name, Begun: rec.begun, Answered: rec.answered, ResponsesInWindow: rec.responsesInWindow, Commands: rec.commands, Fast: rec.fast,
+			Name: g.Name, Begun: rec.begun, Answered: rec.answered, ResponsesInWindow: rec.responsesInWindow,
+			Commands: rec.commands, Fast: rec.fast,
 			Gap: rec.gap, GapAt: rec.gapAt, Latency: newHistogram(),
 		}
 		sendDelay.Merge(rec.sendDelay)

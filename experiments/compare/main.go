@@ -62,7 +62,10 @@ func main() {
 func scenarios(keys int) []*scenario {
 	return []*scenario{
 		{name: "idle", kind: idle, firstRoundOnly: true},
-		{name: fmt.Sprintf("put %d new keys of 64 B", keys), kind: fill, clients: 256, value: 64, keys: keys, firstRoundOnly: true},
+		{
+			name: fmt.Sprintf("put %d new keys of 64 B", keys), kind: fill, clients: 256, value: 64, keys: keys,
+			firstRoundOnly: true,
+		},
 		{name: fmt.Sprintf("scan %d keys", keys/2), kind: scan, clients: 1, keys: keys / 2},
 		{name: "put 64 B, 1 client", clients: 1, value: 64},
 		{name: "put 64 B, 256 clients", clients: 256, value: 64},

@@ -77,7 +77,8 @@ func printTable(to io.Writer, scenarios []*scenario, other string) {
 		}
 		fmt.Fprintln(to, "|")
 	}
-	fmt.Fprintln(to, "\nCPU time per 1,000 operations is that of all members together. The columns behind it are for each member.\n"+
+	fmt.Fprintln(to, "\nCPU time per 1,000 operations is that of all members together. "+
+		"The columns behind it are for each member.\n"+
 		"KiB written are those of the disk per operation, so other programs must not write much.")
 	if len(failures) > 0 {
 		fmt.Fprintf(to, "\n%s\n", strings.Join(failures, "\n"))

@@ -63,7 +63,10 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		{"crowd", func(o *Options) { o.Clients = clientsMax + 1 }, "between 1 and 1000"},
 		{"conflict", func(o *Options) { o.Conflict = 101 }, "conflict 101: need a percentage"},
 		{"writes", func(o *Options) { o.Writes = -1 }, "writes -1: need a percentage"},
-		{"kill of an unknown replica", func(o *Options) { o.Kill = &Kill{Replica: 6} }, "kill 6@0s: there are replicas 1 to 5"},
+		{
+			"kill of an unknown replica", func(o *Options) { o.Kill = &Kill{Replica: 6} },
+			"kill 6@0s: there are replicas 1 to 5",
+		},
 		{"kill after the end", func(o *Options) { o.Kill = &Kill{1, o.Duration} }, "over after 15s"},
 		{"no such table", func(o *Options) { o.RTT = "wan4" }, "wan3, wan5, wan7, none, or a file"},
 		{"small table", func(o *Options) { o.RTT = writeProfile(t, 3, 1) }, "take 5 sites"},
@@ -136,7 +139,9 @@ func sampleReport() *Report {
 		MaxGapMS: 61, MaxGapAtMS: 100,
 	})
 	r.add(Region{Name: "CA", Replica: 2, Killed: true, Ops: 5, Errors: 4, MaxGapMS: 1500, MaxGapAtMS: 1000})
-	r.add(Region{Name: "OR", Replica: 3, Ops: 15, P50MS: 21.1, FastPath: new(1.0), NearestQuorumRTTMS: new(21.1), MaxGapMS: 30})
+	r.add(Region{
+		Name: "OR", Replica: 3, Ops: 15, P50MS: 21.1, FastPath: new(1.0), NearestQuorumRTTMS: new(21.1), MaxGapMS: 30,
+	})
 	return r
 }
 
@@ -209,7 +214,10 @@ func TestReportErr(t *testing.T) {
 		{"errors in other regions", func(r *Report) { r.Errors = 2 }, "2 operations had no definite result"},
 		{"nothing done", func(r *Report) { r.TotalOps = 0 }, "no operation"},
 		{"undecided", func(r *Report) { r.StateEqual = nil }, "equality of the states is undecided"},
-		{"violated", func(r *Report) { r.Linearizable = new(false); r.addProblem("because") }, "linearizability is violated\nbecause"},
+		{
+			"violated", func(r *Report) { r.Linearizable = new(false); r.addProblem("because") },
+			"linearizability is violated\nbecause",
+		},
 		{"not requested", func(r *Report) { r.Settings.Verify, r.StateEqual, r.Linearizable = false, nil, nil }, ""},
 	} {
 		r := sampleReport()

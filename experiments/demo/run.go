@@ -187,7 +187,9 @@ func (r *run) benchConfig(ctx context.Context) bench.Config {
 	spec := &workload.Spec{
 		Load: load, Conflict: o.Conflict, Writes: o.Writes, ValueBytes: valueBytes, OwnKeys: keysPerClient * o.Clients,
 	}
-	config := bench.Config{Load: load, Warmup: warmUp, Duration: o.Duration, OperationContext: ctx, OnSecond: r.printProgress}
+	config := bench.Config{
+		Load: load, Warmup: warmUp, Duration: o.Duration, OperationContext: ctx, OnSecond: r.printProgress,
+	}
 	for i, client := range r.clients {
 		stream := func(purpose uint64) *rand.Rand {
 			return rand.New(rand.NewPCG(o.Seed, uint64(i)<<8|purpose))

@@ -213,7 +213,9 @@ func (c *Cluster) awaitConnected(ctx context.Context) error {
 }
 
 // dialLocalReplica returns a client of region i that is connected to all replicas and uses the one in its region.
-func (c *Cluster) dialLocalReplica(ctx context.Context, i int, options []clients.Option) (client *clients.Client, err error) {
+func (c *Cluster) dialLocalReplica(
+	ctx context.Context, i int, options []clients.Option,
+) (client *clients.Client, err error) {
 	failure := fmt.Sprintf("the clients of %s did not connect to their replica", c.Region(i))
 	err = Poll(ctx, failure, func() (done bool, err error) {
 		if client == nil {

@@ -292,7 +292,8 @@ func (a *Adapter) Quiet() bool { return false }
 
 func (a *Adapter) Stats() epaxos.Stats {
 	stats, coreStats := a.stats, a.core.Stats()
-	stats.Refusals, stats.Recoveries, stats.Queued = coreStats.Refusals, coreStats.Elections+coreStats.Attempts+coreStats.Collisions, coreStats.Queued
+	stats.Refusals, stats.Queued = coreStats.Refusals, coreStats.Queued
+	stats.Recoveries = coreStats.Elections + coreStats.Attempts + coreStats.Collisions
 	return stats
 }
 

@@ -119,7 +119,8 @@ func (l *replicatedLog) pack() []*command {
 		count := l.nextCommandSize()
 		l.lastCommandNumber++
 		c := &command{sentAt: l.now, value: Value{
-			ID: CommandID{Replica: l.config.ID, StartNumber: l.config.StartNumber, Number: l.lastCommandNumber}, Command: &epaxos.Command{},
+			ID:      CommandID{Replica: l.config.ID, StartNumber: l.config.StartNumber, Number: l.lastCommandNumber},
+			Command: &epaxos.Command{},
 		}}
 		keys := map[epaxos.Access]struct{}{}
 		for _, r := range l.batch[:count] {
@@ -201,7 +202,9 @@ func (l *replicatedLog) vote(s *slot, round Round, entry Entry) {
 	}
 	known := s.voted && s.entry.equal(entry)
 	s.voted, s.round, s.entry = true, round, entry
-	l.save(Record{Slot: s.number, Promised: s.promised, Voted: true, Round: round, Entry: entry, EntryUnchanged: known}, true)
+	l.save(Record{
+		Slot: s.number, Promised: s.promised, Voted: true, Round: round, Entry: entry, EntryUnchanged: known,
+	}, true)
 }
 
 // decide records the decision of a slot, and executes all slots without a gap before them.
@@ -213,7 +216,8 @@ func (l *replicatedLog) decide(s *slot, entry Entry, fast bool) {
 	s.decided, s.entry = true, entry
 	// This needs no sync, because a quorum has saved the value.
 	l.save(Record{
-		Slot: s.number, Promised: s.promised, Voted: s.voted, Round: s.round, Entry: entry, EntryUnchanged: known, Decided: true,
+		Slot: s.number, Promised: s.promised, Voted: s.voted, Round: s.round, Entry: entry, EntryUnchanged: known,
+		Decided: true,
 	}, false)
 	for _, v := range entry {
 		if c := l.ownByID[v.ID]; c != nil && !c.chosen {

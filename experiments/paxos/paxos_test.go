@@ -335,7 +335,8 @@ func TestInvalidMessagesAreIgnored(t *testing.T) {
 				From: far, SingleSlot: true},
 			Decide{Slot: far, HasEntry: true}, Decide{}, Fetch{From: 1, To: far}, Fetch{From: far, To: 1},
 			Vote{Ballot: ballot, Slot: far},
-			Vote{}, Fill{Ballot: ballot, Slot: far}, Accepted{Slot: far}, Accepted{}, Promise{}, Refusal{}, FetchCommand{}, Propose{},
+			Vote{}, Fill{Ballot: ballot, Slot: far}, Accepted{Slot: far}, Accepted{}, Promise{}, Refusal{}, FetchCommand{},
+			Propose{},
 			Forward{Values: []Value{{}}}, nil,
 		} {
 			core.Step(0, Envelope{From: 1, To: 2, Message: m})

@@ -199,7 +199,8 @@ func (c *Chart) SVG() string {
 	for _, v := range y.ticks {
 		fmt.Fprintf(&b, `<line class="grid" x1="%g" x2="%g" y1="%.1f" y2="%.1f"/>`, marginLeft,
 			chartWidth-marginRight, y.position(v), y.position(v))
-		fmt.Fprintf(&b, `<text class="tick" x="%g" y="%.1f" text-anchor="end">%s</text>`, marginLeft-8, y.position(v)+4, FormatNumber(v))
+		fmt.Fprintf(&b, `<text class="tick" x="%g" y="%.1f" text-anchor="end">%s</text>`, marginLeft-8, y.position(v)+4,
+			FormatNumber(v))
 	}
 	for _, v := range x.ticks {
 		fmt.Fprintf(&b, `<line class="grid" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, x.position(v), x.position(v), marginTop,
@@ -213,7 +214,8 @@ func (c *Chart) SVG() string {
 	fmt.Fprintf(&b, `<text class="axis" x="14" y="%g" text-anchor="middle" transform="rotate(-90 14 %g)">%s</text>`+"\n",
 		middle, middle, html.EscapeString(c.Y))
 	for _, m := range c.Marks {
-		fmt.Fprintf(&b, `<line class="mark" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, x.position(m.X), x.position(m.X), marginTop,
+		fmt.Fprintf(&b, `<line class="mark" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, x.position(m.X), x.position(m.X),
+			marginTop,
 			chartHeight-marginBottom)
 		fmt.Fprintf(&b, `<text class="tick" x="%.1f" y="%g">%s</text>`+"\n", x.position(m.X)+5, marginTop+12,
 			html.EscapeString(m.Text))
@@ -248,7 +250,8 @@ func (c *Chart) writeSeries(b *strings.Builder, index int, x, y *scale) {
 		for i := range s.X {
 			if c.isVisible(s, i) {
 				fmt.Fprintf(b, `<circle class="dot s%d" cx="%.1f" cy="%.1f" r="3.2"><title>%s: %s at %s</title></circle>`,
-					class, x.position(s.X[i]), y.position(s.Y[i]), html.EscapeString(s.Name), FormatNumber(s.Y[i]), FormatNumber(s.X[i]))
+					class, x.position(s.X[i]), y.position(s.Y[i]), html.EscapeString(s.Name), FormatNumber(s.Y[i]),
+					FormatNumber(s.X[i]))
 			}
 		}
 	}

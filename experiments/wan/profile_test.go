@@ -119,8 +119,10 @@ func TestLoad(t *testing.T) {
 // again.
 func FuzzParse(f *testing.F) {
 	for _, text := range []string{
-		`{"sites":["A","B"],"rtt_ms":[[0,80],[80,0]]}`, `{"sites":["A"],"rtt_ms":[[0]]}`, `{"sites":["A"],"rtt_ms":[[0]],"loss":1}`,
-		`{"sites":["A","B"],"rtt_ms":[[0,1e999],[1e999,0]]}`, `{"sites":["A","A"],"rtt_ms":[[0,1],[1,0]]}`, `{"rtt_ms":[[[]]]}`,
+		`{"sites":["A","B"],"rtt_ms":[[0,80],[80,0]]}`, `{"sites":["A"],"rtt_ms":[[0]]}`,
+		`{"sites":["A"],"rtt_ms":[[0]],"loss":1}`,
+		`{"sites":["A","B"],"rtt_ms":[[0,1e999],[1e999,0]]}`, `{"sites":["A","A"],"rtt_ms":[[0,1],[1,0]]}`,
+		`{"rtt_ms":[[[]]]}`,
 		`{"sites":["A","B"],"rtt_ms":[[0,0.1],[0.1,-0]]}`, `{"Sites":["\u0000"],"RTT_MS":[[0]]} `, `[`, `null`,
 	} {
 		f.Add([]byte(text))

@@ -79,7 +79,10 @@ const cycleStartsMax = 64
 
 // shortestCycle returns a cycle of the component with few operations, starting with an operation.
 func (o *precedenceGraph) shortestCycle(component []int) []int {
-	s := cycleSearch{precedenceGraph: o, inComponent: make([]bool, o.nodes), predecessor: make([]int, o.nodes), visitedIn: make([]int, o.nodes)}
+	s := cycleSearch{
+		precedenceGraph: o, inComponent: make([]bool, o.nodes), predecessor: make([]int, o.nodes),
+		visitedIn: make([]int, o.nodes),
+	}
 	for _, node := range component {
 		s.inComponent[node] = true
 	}

@@ -82,7 +82,9 @@ func (s store) apply(t *testing.T, op *wire.Op) wire.Result {
 
 // generateHistory creates the history of clients in closed loops on a correct state machine. Each operation takes
 // effect at a random time between its call and its return. Some outcomes are unknown.
-func generateHistory(t *testing.T, seed uint64, clients, operations int, draw func(*rand.Rand, int) wire.Op) []Operation {
+func generateHistory(
+	t *testing.T, seed uint64, clients, operations int, draw func(*rand.Rand, int) wire.Op,
+) []Operation {
 	t.Helper()
 	random := rand.New(rand.NewPCG(seed, 1))
 	free := make([]time.Duration, clients)

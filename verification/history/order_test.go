@@ -81,7 +81,8 @@ func TestPlantedAnomalies(t *testing.T) {
 				{Key: []byte("y"), Target: wire.CompareVersion, Relation: wire.Equal}}}, txnResult(writeResult(1))),
 		}, []string{`read version 0 of "x"`, `read version 0 of "y"`}},
 		"stale read": {[]Operation{
-			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, put("x", "2"), writeResult(2)), appliedOp(2, 4, 5, get("x"), readResult(1, "1")),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, put("x", "2"), writeResult(2)),
+			appliedOp(2, 4, 5, get("x"), readResult(1, "1")),
 		}, []string{`read version 1 of "x", which the next overwrote`, "returned before"}},
 		"read of nothing": {[]Operation{
 			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(2, 4, 5, get("x"), readResult(0, "")),
@@ -96,7 +97,9 @@ func TestPlantedAnomalies(t *testing.T) {
 			appliedOp(1, 0, 9, txn(put("x", "1"), get("y")), txnResult(writeResult(1), readResult(1, "2"))),
 			appliedOp(2, 0, 1, txn(get("x")), txnResult(readResult(1, "1"))),
 			appliedOp(3, 2, 3, put("y", "2"), writeResult(1)),
-		}, []string{`wrote version 1 of "x", which the next read`, `wrote version 1 of "y", which the next read`, "returned before"}},
+		}, []string{
+			`wrote version 1 of "x", which the next read`, `wrote version 1 of "y", which the next read`, "returned before",
+		}},
 		"fractured read": {[]Operation{
 			appliedOp(1, 0, 9, txn(put("x", "1"), put("y", "1")), txnResult(writeResult(1), writeResult(1))),
 			appliedOp(2, 0, 9, txn(get("x"), get("y")), txnResult(readResult(1, "1"), readResult(0, ""))),
@@ -118,7 +121,9 @@ func TestPlantedAnomalies(t *testing.T) {
 		"another value": {[]Operation{
 			appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(2, 0, 9, get("x"), readResult(1, "2")),
 		}, []string{`version 1 of "x"`, `"1"`, `"2"`}},
-		"a value that was never written": {[]Operation{appliedOp(2, 0, 9, get("x"), readResult(1, "2"))}, []string{`"x" reached version 1`}},
+		"a value that was never written": {
+			[]Operation{appliedOp(2, 0, 9, get("x"), readResult(1, "2"))}, []string{`"x" reached version 1`},
+		},
 		"a missing update": {[]Operation{
 			appliedOp(1, 0, 9, put("x", "1"), writeResult(2)), unknownOp(2, 0, get("x")),
 		}, []string{`"x" reached version 2`}},
@@ -135,10 +140,12 @@ func TestPlantedAnomalies(t *testing.T) {
 			appliedOp(3, 4, 5, remove("x"), writeResult(2)),
 		}, []string{`wrote version 1 of "x", which the next read`, "returned before"}},
 		"a read of a deleted version": {[]Operation{
-			appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(2, 0, 9, remove("x"), writeResult(2)), appliedOp(3, 0, 9, get("x"), readResult(2, "1")),
+			appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(2, 0, 9, remove("x"), writeResult(2)),
+			appliedOp(3, 0, 9, get("x"), readResult(2, "1")),
 		}, []string{`version 2 of "x" is a delete, and is read`}},
 		"a version that is used again after a delete": {[]Operation{
-			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, remove("x"), writeResult(2)), appliedOp(1, 4, 5, put("x", "2"), writeResult(1)),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, remove("x"), writeResult(2)),
+			appliedOp(1, 4, 5, put("x", "2"), writeResult(1)),
 		}, []string{"lost update"}},
 		"a value that was appended elsewhere": {[]Operation{
 			appliedOp(1, 0, 9, put("x", "a"), writeResult(1)), appliedOp(2, 0, 9, appendTo("x", "b"), writeResult(2)),
@@ -152,7 +159,8 @@ func TestPlantedAnomalies(t *testing.T) {
 			appliedOp(2, 0, 9, wire.Op{Kind: wire.OpSwap, Key: []byte("x"), Value: []byte("2")}, readResult(2, "other")),
 		}, []string{`version 1 of "x" was "1" and is read as "other"`}},
 		"a range of the past": {[]Operation{
-			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, put("x", "2"), writeResult(2)), appliedOp(2, 4, 5, rangeRead, rangeResult("x", 1)),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, put("x", "2"), writeResult(2)),
+			appliedOp(2, 4, 5, rangeRead, rangeResult("x", 1)),
 		}, []string{`read version 1 of "x", which the next overwrote`, "returned before"}},
 		"a range without a key": {[]Operation{
 			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(2, 4, 5, rangeRead, wire.Result{Status: wire.OpOK}),
@@ -183,21 +191,29 @@ func TestPlantedAnomalies(t *testing.T) {
 // TestCheckOrderAcceptsNearAnomalies checks that CheckOrder accepts valid histories that resemble anomalies.
 func TestCheckOrderAcceptsNearAnomalies(t *testing.T) {
 	for name, history := range map[string][]Operation{
-		"empty":                  {},
-		"overlapping reads":      {appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(2, 1, 8, get("x"), readResult(0, "")), appliedOp(3, 1, 8, get("x"), readResult(1, "1"))},
-		"ends as another begins": {appliedOp(1, 0, 5, put("x", "1"), writeResult(1)), appliedOp(2, 5, 9, get("x"), readResult(0, ""))},
+		"empty": {},
+		"overlapping reads": {
+			appliedOp(1, 0, 9, put("x", "1"), writeResult(1)), appliedOp(2, 1, 8, get("x"), readResult(0, "")),
+			appliedOp(3, 1, 8, get("x"), readResult(1, "1")),
+		},
+		"ends as another begins": {
+			appliedOp(1, 0, 5, put("x", "1"), writeResult(1)), appliedOp(2, 5, 9, get("x"), readResult(0, "")),
+		},
 		"unknown writes fill versions": {
 			unknownOp(1, 0, put("x", "1")), unknownOp(2, 0, put("x", "2")), appliedOp(3, 4, 9, put("x", "3"), writeResult(3)),
 		},
 		"an unknown write much later": {
-			unknownOp(1, 0, put("x", "1")), appliedOp(2, 1, 2, get("x"), readResult(0, "")), appliedOp(2, 3, 4, get("x"), readResult(1, "1")),
+			unknownOp(1, 0, put("x", "1")), appliedOp(2, 1, 2, get("x"), readResult(0, "")),
+			appliedOp(2, 3, 4, get("x"), readResult(1, "1")),
 		},
 		"own writes are read": {
-			appliedOp(1, 0, 9, txn(put("x", "1"), get("x"), put("x", "2")), txnResult(writeResult(1), readResult(1, "1"), writeResult(2))),
+			appliedOp(1, 0, 9, txn(put("x", "1"), get("x"), put("x", "2")),
+				txnResult(writeResult(1), readResult(1, "1"), writeResult(2))),
 			appliedOp(2, 0, 9, get("x"), readResult(2, "2")),
 		},
 		"versions continue after a delete": {
-			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, remove("x"), writeResult(2)), appliedOp(2, 3, 4, get("x"), readResult(0, "")),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 2, 3, remove("x"), writeResult(2)),
+			appliedOp(2, 3, 4, get("x"), readResult(0, "")),
 			appliedOp(1, 4, 5, put("x", "2"), writeResult(3)), appliedOp(2, 6, 7, get("x"), readResult(3, "2")),
 		},
 		"a range that was deleted": {
@@ -206,10 +222,12 @@ func TestCheckOrderAcceptsNearAnomalies(t *testing.T) {
 			appliedOp(1, 4, 5, put("x", "2"), writeResult(3)), appliedOp(2, 6, 7, rangeRead, rangeResult("x", 3)),
 		},
 		"a page of a range": {
-			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 0, 1, put("y", "1"), writeResult(1)), appliedOp(2, 6, 7, rangeRead, partialRangeResult("x", 1, "y")),
+			appliedOp(1, 0, 1, put("x", "1"), writeResult(1)), appliedOp(1, 0, 1, put("y", "1"), writeResult(1)),
+			appliedOp(2, 6, 7, rangeRead, partialRangeResult("x", 1, "y")),
 		},
 		"adds return no version": {
-			appliedOp(1, 0, 1, blindAdd("n", 1), writeResult(0)), appliedOp(1, 2, 3, increment("n", 1), readResult(2, "2")), unknownOp(3, 0, blindAdd("n", 1)),
+			appliedOp(1, 0, 1, blindAdd("n", 1), writeResult(0)), appliedOp(1, 2, 3, increment("n", 1), readResult(2, "2")),
+			unknownOp(3, 0, blindAdd("n", 1)),
 			appliedOp(2, 6, 7, get("n"), readResult(3, "3")),
 		},
 		"a write that was not applied": {
@@ -246,7 +264,9 @@ func randomMultiKeyOp(random *rand.Rand, i int) wire.Op {
 	case 2:
 		op := put(key(), value)
 		op.Kind = wire.OpCompareAndSet
-		op.Compares = []wire.Compare{{Key: op.Key, Target: wire.CompareVersion, Relation: wire.Equal, Version: uint64(random.IntN(9))}}
+		op.Compares = []wire.Compare{
+			{Key: op.Key, Target: wire.CompareVersion, Relation: wire.Equal, Version: uint64(random.IntN(9))},
+		}
 		return op
 	case 3:
 		return get(key())

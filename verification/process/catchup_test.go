@@ -101,7 +101,8 @@ func TestCatchUp(t *testing.T) {
 	w.stop()
 	w.all.Wait()
 	t.Logf("%d commands behind, and %d more in the meantime: caught up in %.1fs; puts per second: %.0f with all, %.0f without "+
-		"it, %.0f while it caught up, %.0f after", behindBy, w.done.Load()-before, took.Seconds(), healthy, absent, during, after)
+		"it, %.0f while it caught up, %.0f after", behindBy, w.done.Load()-before, took.Seconds(), healthy, absent, during,
+		after)
 	if _, err := c.AwaitConvergence(ctx); err != nil {
 		t.Error(err)
 	}

@@ -74,7 +74,9 @@ func failHome(t *testing.T, profile *wan.Profile, fault homeFault) {
 			t.Fatal(err)
 		}
 	}
-	c, err := cluster.New(ctx, cluster.Options{Binary: binary, Dir: t.TempDir(), Replicas: len(profile.Sites), Profile: profile})
+	c, err := cluster.New(ctx, cluster.Options{
+		Binary: binary, Dir: t.TempDir(), Replicas: len(profile.Sites), Profile: profile,
+	})
 	check(err)
 	defer func() { check(c.Close()) }()
 	check(c.Start(ctx))

@@ -16,7 +16,9 @@ func TestLockEndsItsCommands(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
 	profile := filepath.Join(c.Dir(), "client.yaml")
-	for _, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGKILL} {
+	for _, signal := range []syscall.Signal{
+		syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGKILL,
+	} {
 		t.Run(signal.String(), func(t *testing.T) {
 			t.Parallel()
 			holder := exec.Command(binary, "lock", signal.String(), "--profile", profile, "--ttl", "5s", "--",

@@ -219,7 +219,8 @@ func freePorts(t *testing.T, n int) int {
 
 // volatileColumns contains the table columns that differ from run to run.
 var volatileColumns = []string{
-	"PATH", "FORWARDED", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST", "WAITING", "DISK", "FREE", "LAG", "SILENT", "AGE", "TTL",
+	"PATH", "FORWARDED", "UPTIME", "EXECUTED", "BEHIND", "LED", "FAST", "WAITING", "DISK", "FREE", "LAG", "SILENT",
+	"AGE", "TTL",
 	"TOKEN", "LEASE", "SNAPSHOT",
 }
 

@@ -216,7 +216,8 @@ func (c *Cluster) Join(ctx context.Context, args ...string) (*Replica, error) {
 // Dial connects a client at the site of a replica, which it uses as long as it is available.
 func (c *Cluster) Dial(ctx context.Context, site epaxos.ReplicaID) (*clients.Client, error) {
 	options := []clients.Option{
-		clients.WithTLS(c.ClientProfile.TLS), clients.WithCluster(c.ClientProfile.Cluster), clients.WithName(fmt.Sprintf("site %d", site)),
+		clients.WithTLS(c.ClientProfile.TLS), clients.WithCluster(c.ClientProfile.Cluster),
+		clients.WithName(fmt.Sprintf("site %d", site)),
 	}
 	endpoints := []string{c.Replica(site).Addr} // the client receives the others from this replica
 	if c.Network != nil {

@@ -31,7 +31,8 @@ func (e *Env) killAndRestart(ctx context.Context, victims ...*cluster.Replica) e
 		}
 		e.Faults["kills"]++
 	}
-	err := errors.Join(e.awaitSuspicion(ctx, e.others(victims...), victims), e.awaitProgress(ctx), e.awaitFailover(ctx, victims))
+	err := errors.Join(e.awaitSuspicion(ctx, e.others(victims...), victims), e.awaitProgress(ctx),
+		e.awaitFailover(ctx, victims))
 	if err != nil {
 		return err
 	}

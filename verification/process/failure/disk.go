@@ -296,7 +296,8 @@ func (e *Env) startCorrupted(ctx context.Context, r *cluster.Replica, path strin
 	if err != nil {
 		return false, err
 	}
-	if output := after[len(before):]; code != 1 && code != cluster.ExitRetired || !strings.Contains(output, "What to do:") {
+	output := after[len(before):]
+	if code != 1 && code != cluster.ExitRetired || !strings.Contains(output, "What to do:") {
 		return false, fmt.Errorf("violation of integrity: replica %d exited with code %d because of a corrupt %s, "+
 			"but does not say what to do:\n%s", r.ID, code, filepath.Base(path), output)
 	}

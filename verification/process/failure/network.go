@@ -93,7 +93,8 @@ func (e *Env) isolateAndHeal(ctx context.Context, victims ...*cluster.Replica) e
 		e.Faults["replicas isolated"]++
 	}
 	return e.healNetwork(ctx, errors.Join(
-		e.awaitSuspicion(ctx, e.others(victims...), victims), e.awaitProgress(ctx), e.awaitAffectedDatagrams(ctx, before, dropped)))
+		e.awaitSuspicion(ctx, e.others(victims...), victims), e.awaitProgress(ctx),
+		e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
 // splitAll cuts all replicas off from each other, so that there is no quorum.
@@ -128,7 +129,8 @@ func cutPair(ctx context.Context, e *Env) error {
 	}
 	e.Faults["pairs cut"]++
 	one, other := e.Cluster.Replicas[a:a+1], e.Cluster.Replicas[b:b+1]
-	return e.healNetwork(ctx, errors.Join(e.awaitSuspicion(ctx, one, other), e.awaitSuspicion(ctx, other, one), e.awaitProgress(ctx),
+	return e.healNetwork(ctx, errors.Join(e.awaitSuspicion(ctx, one, other), e.awaitSuspicion(ctx, other, one),
+		e.awaitProgress(ctx),
 		e.awaitServing(ctx, one[0]), e.awaitServing(ctx, other[0]), e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
@@ -144,7 +146,8 @@ func dropOutgoing(ctx context.Context, e *Env) error {
 		e.Faults["paths cut one way"]++
 	}
 	return e.healNetwork(ctx, errors.Join(
-		e.awaitSuspicion(ctx, others, []*cluster.Replica{r}), e.awaitProgress(ctx), e.awaitAffectedDatagrams(ctx, before, dropped)))
+		e.awaitSuspicion(ctx, others, []*cluster.Replica{r}), e.awaitProgress(ctx),
+		e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
 // dropIncoming drops all messages to a replica, which can still send. The other replicas must continue.
@@ -158,7 +161,8 @@ func dropIncoming(ctx context.Context, e *Env) error {
 		e.Faults["paths cut one way"]++
 	}
 	return e.healNetwork(ctx, errors.Join(
-		e.awaitSuspicion(ctx, []*cluster.Replica{r}, others), e.awaitProgress(ctx), e.awaitAffectedDatagrams(ctx, before, dropped)))
+		e.awaitSuspicion(ctx, []*cluster.Replica{r}, others), e.awaitProgress(ctx),
+		e.awaitAffectedDatagrams(ctx, before, dropped)))
 }
 
 // flapLinks repeatedly cuts random pairs, some of them in one direction only.
