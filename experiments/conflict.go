@@ -85,8 +85,7 @@ func sweepSections(o *Options, groups []repetitions, heading, parameter string, 
 			Table: metricTable(epaxosGroups, []string{"protocol", parameter}, name, []metricColumn{
 				{"fast %", fastShare, "%.1f"}, {"waits %", waitingShare, "%.1f"}, {"dependencies", depsMean, "%.2f"},
 				{"component mean", componentMean, "%.2f"}, {"component max", componentMax, "%.0f"},
-				{"answered p99.9", execP999, "%.1f"},
-				{"max", execMax, "%.1f"},
+				{"answered p99.9", execP999, "%.1f"}, {"max", execMax, "%.1f"},
 			}),
 		})
 		sections[len(sections)-1].Chart.Y = "percent on the fast path"

@@ -175,8 +175,7 @@ func familyCosts(noConflicts []repetitions) report.Table {
 	}, []metricColumn{
 		{"chosen p50", commitP50, "%.1f"}, {"chosen p99", commitP99, "%.1f"}, {"fast %", fastShare, "%.1f"},
 		{"msgs/cmd", messagesPerCommand, "%.1f"}, {"busiest", busiestMessages, "%.1f"},
-		{"bytes/cmd", bytesPerCommand, "%.0f"},
-		{"syncs/cmd", syncsPerCommand, "%.1f"},
+		{"bytes/cmd", bytesPerCommand, "%.0f"}, {"syncs/cmd", syncsPerCommand, "%.1f"},
 	})
 }
 

@@ -215,8 +215,7 @@ func (c *Chart) SVG() string {
 		middle, middle, html.EscapeString(c.Y))
 	for _, m := range c.Marks {
 		fmt.Fprintf(&b, `<line class="mark" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, x.position(m.X), x.position(m.X),
-			marginTop,
-			chartHeight-marginBottom)
+			marginTop, chartHeight-marginBottom)
 		fmt.Fprintf(&b, `<text class="tick" x="%.1f" y="%g">%s</text>`+"\n", x.position(m.X)+5, marginTop+12,
 			html.EscapeString(m.Text))
 	}

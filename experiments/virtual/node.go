@@ -19,26 +19,28 @@ import (
 type epaxosReplica struct {
 	id      epaxos.ReplicaID
 	node    *replica.Node
-	store   *countingStore
+	store   *logStore
 	answers []answer // of the current turn
 	scratch []byte
 }
 
-// countingStore counts the bytes of the log groups that it saves.
-type countingStore struct {
+// logStore saves log groups and counts their bytes. It discards the applied state, which stays in the cache of
+// the node, because a memstore.Store takes linear time for each new key. Workloads neither scan nor restart replicas.
+type logStore struct {
 	storage.Store
 	savedBytes int
 }
 
-func (s *countingStore) Save(batch storage.Batch) error {
+func (s *logStore) Save(batch storage.Batch) error {
 	s.savedBytes += len(batch.Group)
+	batch.Writes = nil
 	return s.Store.Save(batch)
 }
 
 func replicaID(column int) epaxos.ReplicaID { return epaxos.ReplicaID(column + 1) }
 
 func newEPaxosReplica(p *measure.Point, column int, random *rand.Rand, meter *measure.Meter) (*epaxosReplica, error) {
-	e := &epaxosReplica{id: replicaID(column), store: &countingStore{Store: memstore.New(memstore.Options{})}}
+	e := &epaxosReplica{id: replicaID(column), store: &logStore{Store: memstore.New(memstore.Options{})}}
 	members := wire.Members{
 		Epoch: 1, F: p.Protocol.F, E: p.Protocol.E, Format: wire.Format, NextReplica: replicaID(p.Replicas),
 	}
@@ -48,7 +50,7 @@ func newEPaxosReplica(p *measure.Point, column int, random *rand.Rand, meter *me
 	defaults := serverDefaults()
 	config := replica.Config{
 		ID: e.id, Incarnation: 1, Members: members, Store: e.store, Machine: kv.Machine{},
-		WriteBack: defaults.Timing.WriteBack,
+		WriteBack: defaults.Timing.WriteBack, CacheBytes: unlimitedCache,
 	}
 	core := epaxos.Config{Rand: random, Limits: defaults.Limits, Timing: defaults.Timing.Core}
 	p.Tuning.Apply(&core.Limits, &core.Timing)

@@ -2,6 +2,7 @@ package virtual
 
 import (
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -49,14 +50,17 @@ type answer struct {
 	deps     int // interfering instances that were not executed when it was chosen; -1 for other protocols
 }
 
-// emptyDisk is an empty disk. A run starts without any state, and all data is kept in memory.
+// unlimitedCache is the size of a cache that holds the only copy of the applied state.
+const unlimitedCache = math.MaxInt
+
+// emptyDisk has no keys. A run starts without any state, and all data is kept in memory.
 type emptyDisk struct{ state.Reader }
 
 func (emptyDisk) Get([]byte) ([]byte, bool, error) { return nil, false, nil }
 
 func newState() *state.State {
 	s := state.New(emptyDisk{})
-	s.LimitCache(1 << 40) // evicted entries would be lost
+	s.LimitCache(unlimitedCache)
 	return s
 }
 

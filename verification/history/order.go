@@ -300,8 +300,7 @@ func (t *timeline) checkVersionGaps(versions map[uint64]*version, o *precedenceG
 	}
 	if missing := highest.number - min(highest.number, written); missing > uint64(t.unknownWrites) {
 		return nil, fmt.Sprintf("%q reached version %d, with %d known and at most %d other writes\n%s", t.name,
-			highest.number,
-			written, t.unknownWrites, o.formatNodes(append([]int{highest.writer}, highest.readers...)...))
+			highest.number, written, t.unknownWrites, o.formatNodes(append([]int{highest.writer}, highest.readers...)...))
 	}
 	return all, ""
 }
