@@ -12,8 +12,10 @@ linters:
     presets: [std-error-handling] # printing, Close, Flush and Remove
     rules:
       - path: _test\.go
-        linters: [funlen, lll]
+        linters: [errcheck, errorlint, funlen, lll] # tests provoke errors, and compare them exactly
   settings:
+    errcheck:
+      exclude-functions: [(*bufio.Writer).Write, (*bufio.Writer).WriteString] # Flush returns their error
     funlen: {lines: 70, statements: -1}
     lll: {line-length: 120}
     nolintlint: {require-explanation: true, require-specific: true}

@@ -43,7 +43,7 @@ type cluster struct {
 
 // faultConfig contains the faults of one run.
 type faultConfig struct {
-	loss, duplicate, crash, suspect float64 // probabilities
+	loss, duplicate, crash float64 // probabilities
 
 	crashAfterFast  bool    // leaders may crash between a commit on the fast path and its broadcast
 	crashBeforeSave float64 // share of crashes between an early PreAccept and the save

@@ -429,7 +429,7 @@ func (p *replayer) digest(f possibleEvents, actions []action) [16]byte {
 func (p *replayer) digestDisk(b *bytes.Buffer) {
 	members := p.config.quorums.membership()
 	ids := make([]epaxos.InstanceID, 0, len(p.disk.state))
-	for id := range p.disk.state { //nolint:maprange // sorted below
+	for id := range p.disk.state { // sorted below
 		ids = append(ids, id)
 	}
 	slices.SortFunc(ids, epaxos.InstanceID.Compare)

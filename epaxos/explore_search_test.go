@@ -671,7 +671,7 @@ func (s *search) outcome(key string, withReplicas bool) string {
 // outcomes returns a sorted list of all outcomes.
 func (s *search) outcomes(withReplicas bool) []string {
 	var all []string
-	for key := range s.result.outcomes { //nolint:maprange // sorted below
+	for key := range s.result.outcomes { // sorted below
 		all = append(all, s.outcome(key, withReplicas))
 	}
 	slices.Sort(all)

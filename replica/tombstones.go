@@ -72,7 +72,9 @@ func (n *Node) collectTombstones() error {
 	}
 	if covered {
 		c.due = true // until a round finds nothing to collect
-		n.proposeCleanup(&wire.Control{Kind: wire.ControlCollectTombstones, Floor: floor, From: []byte(from), End: []byte(c.cursor)})
+		n.proposeCleanup(&wire.Control{
+			Kind: wire.ControlCollectTombstones, Floor: floor, From: []byte(from), End: []byte(c.cursor),
+		})
 	}
 	if c.cursor == "" {
 		c.nextRoundAt = n.now + collectPause

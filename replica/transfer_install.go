@@ -155,7 +155,9 @@ func (n *Node) saveReceived(votes bool) error {
 	group := wire.Group{Origin: &origin}
 	for _, p := range n.peers.all {
 		if p.position.Group > 0 { // we drop unsaved positions with the old epoch, so save them here
-			group.PeerPositions = append(group.PeerPositions, wire.PeerPosition{Replica: p.Replica, Incarnation: p.Incarnation, Position: p.position})
+			group.PeerPositions = append(group.PeerPositions, wire.PeerPosition{
+				Replica: p.Replica, Incarnation: p.Incarnation, Position: p.position,
+			})
 		}
 	}
 	batch := storage.Batch{Group: wire.AppendGroup(nil, &group), Writes: r.writes, Adopt: r.baseGroup == 0}

@@ -173,7 +173,8 @@ func (r *stateReceiver) beginTransfer(now time.Duration) {
 	}
 	*r = stateReceiver{
 		receiverConfig: r.receiverConfig,
-		source:         p.Replica, note: wire.StagingProgress{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
+		source:         p.Replica,
+		note:           wire.StagingProgress{Origin: wire.Origin{Replica: p.Replica, Incarnation: p.Incarnation}},
 		mustDropStaged: r.mustDropStaged, needsFullState: r.needsFullState, timeout: max(r.timeout, requestTimeout),
 		origin: r.origin, asOf: r.asOf, installedOnProbation: r.installedOnProbation,
 		executedSlots: r.executedSlots, progressAt: r.progressAt, startedAt: now, answeredAt: now, rounds: r.rounds,
@@ -352,7 +353,8 @@ func (r *stateReceiver) saveChunk(now time.Duration) error {
 	}
 	c := r.chunk
 	note := r.note
-	note.Origin.Group, note.Epoch, note.EpochStart, note.Checksum, note.Complete = c.At, c.Epoch, c.EpochStart, c.Checksum, c.Last
+	note.Origin.Group, note.Epoch, note.EpochStart = c.At, c.Epoch, c.EpochStart
+	note.Checksum, note.Complete = c.Checksum, c.Last
 	size := 0
 	writes := make([]storage.Write, len(c.Writes))
 	for i, w := range c.Writes {

@@ -110,7 +110,7 @@ func (c *cluster) runWriters(t *testing.T, commands int) {
 		})
 	}
 	all.Wait()
-	line, _ := json.Marshal(c.measureUsage(int64(commands), began)) //nolint:errcheck // contains only numbers
+	line, _ := json.Marshal(c.measureUsage(int64(commands), began))
 	t.Logf("%s", line)
 }
 

@@ -51,8 +51,9 @@ func OpenSurvivor(config Config, machine execution.StateMachine) (*Survivor, err
 		return nil, errors.Join(fmt.Errorf("replay %s: %w", config.Dir, err), store.Close())
 	}
 	result := &Survivor{
-		Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members), NewestEpoch: uint64(survivor.NewestEpoch),
-		node: survivor, store: store,
+		Role: clients.Role(survivor.Role.String()), Members: membersStatus(&survivor.Members),
+		NewestEpoch: uint64(survivor.NewestEpoch),
+		node:        survivor, store: store,
 	}
 	for _, l := range survivor.Losses {
 		result.Losses = append(result.Losses, Loss(l))

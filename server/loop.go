@@ -74,8 +74,8 @@ const longTurn = 10 * time.Millisecond
 //   - Nothing that counts towards a quorum leaves before it is on disk (rule S1). A replica that forgot a vote or a
 //     promise in a crash could help to decide two values for one instance. Only messages that are safe without the sync
 //     leave during it (rule S9).
-//   - Nothing is executed before the records that its commit relies on are on disk (rules S1 and S2). Otherwise, a client could
-//     see a result that a crash takes back.
+//   - Nothing is executed before the records that its commit relies on are on disk (rules S1 and S2). Otherwise, a
+//     client could see a result that a crash takes back.
 //
 // After an error, the replica must stop without writing anything more.
 func (s *Server) turn(in inputs, ticked bool) error {

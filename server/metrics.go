@@ -111,7 +111,7 @@ var metrics = []metric{
 	gauge("warnings", "Number of problems that an operator should fix. \"epaxos status\" prints them.",
 		singleValue(func(s *Status) int { return len(s.Warnings) })),
 	gauge("epoch", "Number of membership changes, plus one.",
-		singleValue(func(s *Status) uint64 { return uint64(s.Members.Epoch) })),
+		singleValue(func(s *Status) uint64 { return s.Members.Epoch })),
 
 	counter("commands_total",
 		"Commands that this replica has led, by the number of round trips: fast is one, slow is two or more.",
@@ -145,7 +145,8 @@ var metrics = []metric{
 	gauge("snapshots", "Snapshots that clients can read.", singleValue(func(s *Status) int { return len(s.Snapshots) })),
 
 	gauge("disk_used_bytes", "Size of the data directory.", singleValue(func(s *Status) uint64 { return s.DiskBytes })),
-	gauge("disk_free_bytes", "Free space for the data directory.", singleValue(func(s *Status) uint64 { return s.DiskFree })),
+	gauge("disk_free_bytes", "Free space for the data directory.",
+		singleValue(func(s *Status) uint64 { return s.DiskFree })),
 	gauge("log_bytes", "Size of the log records that some replica may still need.",
 		singleValue(func(s *Status) uint64 { return s.LogBytes })),
 	counter("log_groups_total", "Groups in the log. A group contains everything that was synced together.",

@@ -43,7 +43,8 @@ func (o *outbox) sendDelayed() {
 	o.delayed = nil
 }
 
-// takeDue returns the messages to send now, starting with any delayed ones. If all messages may wait, it delays them instead.
+// takeDue returns the messages to send now, starting with any delayed ones. If all messages may wait, it delays them
+// instead.
 func (o *outbox) takeDue(now time.Duration, messages []epaxos.Envelope) []epaxos.Envelope {
 	wait := true
 	for i := range messages {

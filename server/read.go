@@ -113,7 +113,9 @@ type queuedQuery struct {
 }
 
 func newQueryPool(bytes int) *queryPool {
-	return &queryPool{stateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes)}
+	return &queryPool{
+		stateBytes: bytes / queriesMax, running: share.NewPool(runningQueriesMax), memory: share.NewPool(bytes),
+	}
 }
 
 // add calls run in another goroutine when it is the turn of the user. It returns false if the user has no room.
@@ -359,8 +361,8 @@ func (s *Server) extendSnapshot(r *gateway.Request, done func(Reply, error)) {
 	})
 }
 
-// submitSnapshotPart reads the part of a snapshot that follows the key in the payload. Since the parts are the same on all
-// replicas, a client can continue at another one.
+// submitSnapshotPart reads the part of a snapshot that follows the key in the payload. Since the parts are the same on
+// all replicas, a client can continue at another one.
 func (s *Server) submitSnapshotPart(r *gateway.Request, done func(Reply, error)) {
 	snapshot, err := s.parseSnapshotID(r.Token)
 	if err != nil {
@@ -379,8 +381,8 @@ const partBytes = 384 << 10
 
 var errPartFull = errors.New("the part is full")
 
-// readSnapshotPart returns the encoded part of a state that follows a key. The first part also contains information about the
-// cluster.
+// readSnapshotPart returns the encoded part of a state that follows a key. The first part also contains information
+// about the cluster.
 func (s *Server) readSnapshotPart(state state.Reader, after []byte) ([]byte, error) {
 	part, bytes := wire.SnapshotPart{Last: true}, 0
 	var from []byte

@@ -205,8 +205,9 @@ func (s *Server) openNetwork() error {
 	s.host, err = transport.NewHost(transport.Config{
 		Self: s.config.Replica, Conn: conn, Credential: s.credential, Members: members, ResetKey: resetKey,
 		Hello: s.hello, CheckHello: s.checkHello, Receive: s.receive,
-		PeerUp: s.peerUp, PeerDown: s.peerDown, NotMember: s.handleNotMember, AllowWindowIncrease: s.gateway.AllowWindowIncrease,
-		Lanes: s.config.PeerConnections, QueueBytes: s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
+		PeerUp: s.peerUp, PeerDown: s.peerDown, NotMember: s.handleNotMember,
+		AllowWindowIncrease: s.gateway.AllowWindowIncrease,
+		Lanes:               s.config.PeerConnections, QueueBytes: s.config.PeerQueueBytes, FrameBytesMax: wire.PeerFrameMax,
 		HeartbeatInterval: s.config.Timing.Heartbeat, SuspectAfter: s.config.Timing.Suspect, Logger: s.log,
 	})
 	if err != nil {
@@ -279,7 +280,7 @@ func (s *Server) Close() error { return s.shutDown(stopClean) }
 // tests and demonstrations.
 func (s *Server) Abort() {
 	if s.config.Conn != nil {
-		s.config.Conn.Close() //nolint:errcheck // close the socket first, so that nothing more is sent
+		s.config.Conn.Close() // close the socket first, so that nothing more is sent
 	}
 	s.shutDown(stopAbrupt) //nolint:errcheck // a crash returns nothing
 }
@@ -289,7 +290,7 @@ func (s *Server) shutDown(mode stopMode) error {
 		s.stopLoop(mode)
 		s.cancel()
 		s.gateway.Close()
-		s.host.Close() //nolint:errcheck // the protocol repeats lost messages
+		s.host.Close() // the protocol repeats lost messages
 		s.tasks.Wait()
 	})
 	<-s.done
@@ -359,7 +360,9 @@ func Join(ctx context.Context, client *clients.Client, dir, addr, name string) (
 	if err != nil {
 		return "", err
 	}
-	joined, err := bootstrap.Join(bootstrap.JoinOptions{Dir: dir, Cluster: cluster, Members: members, Addr: addr, Name: name})
+	joined, err := bootstrap.Join(bootstrap.JoinOptions{
+		Dir: dir, Cluster: cluster, Members: members, Addr: addr, Name: name,
+	})
 	if err != nil {
 		return "", err
 	}

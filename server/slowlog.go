@@ -334,7 +334,8 @@ func (s *Server) addTime(one *clients.CommandInfo, from, to time.Duration) {
 // describeInstance describes a command that is not executed.
 func (s *Server) describeInstance(now time.Duration, p *replica.Progress, v *viewer) clients.CommandInfo {
 	one := clients.CommandInfo{
-		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes, RecoveredBy: p.RecoveredBy, MissingVotes: p.MissingVotes,
+		ID: p.ID.String(), Leader: p.ID.Replica, Phase: clients.PhaseVotes,
+		RecoveredBy: p.RecoveredBy, MissingVotes: p.MissingVotes,
 	}
 	if p.Command != nil {
 		one.Keys, one.MoreKeys = v.keys(p.Command.Footprint)
@@ -393,8 +394,8 @@ const (
 	busyKeysMax = 64
 )
 
-// busyKeyCounter counts the writes to the busiest keys in a period. It uses the algorithm Space-Saving (Metwally, Agrawal and
-// El Abbadi, ICDT 2005): an unknown key takes over the smallest counter.
+// busyKeyCounter counts the writes to the busiest keys in a period. It uses the algorithm Space-Saving (Metwally,
+// Agrawal and El Abbadi, ICDT 2005): an unknown key takes over the smallest counter.
 type busyKeyCounter struct {
 	periodStart time.Duration
 	total       uint64

@@ -34,7 +34,7 @@ func TestPermissionsCoverEveryRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer shop.Close() //nolint:errcheck // nothing is in flight any more
+	defer shop.Close()
 	if _, err := admin.Put(ctx, "config/a", []byte("1")); err != nil {
 		t.Fatal(err)
 	}
@@ -205,7 +205,7 @@ func TestNewUserAtReplicaThatIsBehind(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shop.Close() //nolint:errcheck // nothing is in flight
+	shop.Close()
 }
 
 // A refusal before replication only covers one copy of a request (rule U2).
@@ -221,7 +221,7 @@ func TestRefusalOnlyCoversOneCopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer shop.Close() //nolint:errcheck // nothing is in flight any more
+	defer shop.Close()
 	session, err := shop.Raw().OpenSession(ctx, time.Hour)
 	for err == nil { // until the replica has measured the usage
 		_, err = shop.Put(ctx, "shop/a", nil)

@@ -143,7 +143,8 @@ func (s *Server) submitControl(c *call) {
 	control, err := wire.DecodeControl(c.request.Payload)
 	switch {
 	case err != nil:
-	case control.Kind == wire.ControlRaiseFloor || control.Kind == wire.ControlCollectTombstones || control.Kind == wire.ControlExpire:
+	case control.Kind == wire.ControlRaiseFloor || control.Kind == wire.ControlCollectTombstones ||
+		control.Kind == wire.ControlExpire:
 		err = errors.New("only replicas may clean up deleted or expired keys")
 	case control.User != nil && control.User.HasNoRights():
 		c.request.Payload = stampRemoval(&control, time.Now())

@@ -78,7 +78,7 @@ func (h *Host) servePeer(conn *quic.Conn) {
 	if h.ctx.Err() == nil {
 		p.logger.Info("a connection from the peer ended", slog.Any("reason", end))
 	}
-	p.reportNotMember(end)
+	_, _ = p.reportNotMember(end)
 }
 
 // checkNonMemberHello is called for a replica that isn't a member. Its hello is passed to CheckHello before the
@@ -125,7 +125,7 @@ func (h *Host) peerOf(conn *quic.Conn) (*peer, error) {
 	cert := conn.ConnectionState().TLS.PeerCertificates[0]
 	member, err := now.members.Verify(cert)
 	if err != nil {
-		name, _ := identity.NameOf(cert) //nolint:errcheck // TLS has read it
+		name, _ := identity.NameOf(cert) // TLS has read it
 		return nil, now.rejectionFor(name.Replica, err)
 	}
 	p, found := now.peers[member.Replica]

@@ -57,8 +57,8 @@ func (h *handshakeCounter) delay(source netip.Addr) time.Duration {
 	return min(time.Duration(max(place-handshakeBurst, 0))*handshakeInterval, handshakeIdleTimeout/2)
 }
 
-// handshakeSlot is the share of one handshake in the limit. It is released when the handshake ends, but no later than after
-// handshakeSlotTimeout.
+// handshakeSlot is the share of one handshake in the limit. It is released when the handshake ends, but no later than
+// after handshakeSlotTimeout.
 type handshakeSlot struct {
 	release func()
 	startAt time.Time // of the key exchange
@@ -87,7 +87,10 @@ func (a *admission) admit(ctx context.Context, info *quic.ClientInfo) (context.C
 	}
 	kind.total++
 	kind.bySource[source]++
-	s := &handshakeSlot{release: sync.OnceFunc(func() { a.release(kind, source) }), startAt: time.Now().Add(kind.delay(source))}
+	s := &handshakeSlot{
+		release: sync.OnceFunc(func() { a.release(kind, source) }),
+		startAt: time.Now().Add(kind.delay(source)),
+	}
 	timer := time.AfterFunc(handshakeSlotTimeout, s.release)
 	context.AfterFunc(ctx, func() {
 		timer.Stop()

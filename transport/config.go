@@ -143,7 +143,7 @@ func (c Config) validateIdentity() error {
 		return fmt.Errorf("transport: this is replica %d, but its certificate belongs to %s", c.Self, name)
 	case found && member.Fingerprint != c.Credential.Fingerprint():
 		return fmt.Errorf("transport: this replica's key is %s, but according to the members replica %d has key %s",
-			identity.Fingerprint(c.Credential.Fingerprint()), c.Self, member.Fingerprint)
+			c.Credential.Fingerprint(), c.Self, member.Fingerprint)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 )
@@ -86,7 +87,7 @@ func (f *frameReader) next() (kind frameKind, body []byte, err error) {
 			length, f.bodyMax+1)}
 	}
 	if err := f.fill(4 + int(length)); err != nil {
-		if err == io.EOF {
+		if errors.Is(err, io.EOF) {
 			err = io.ErrUnexpectedEOF
 		}
 		return 0, nil, err

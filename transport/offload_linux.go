@@ -23,8 +23,9 @@ type splitter struct {
 	offset  int            // of the next packet in unread[0]
 }
 
-// enableReceiveOffload enables generic receive offload (GRO) if possible, so that many packets of a sender pass the kernel as one
-// datagram. quic-go only does this for sending. After that, only a quic.Transport may read, and only from the result.
+// enableReceiveOffload enables generic receive offload (GRO) if possible, so that many packets of a sender pass the
+// kernel as one datagram. quic-go only does this for sending. After that, only a quic.Transport may read, and only from
+// the result.
 func enableReceiveOffload(conn net.PacketConn) net.PacketConn {
 	socket, ok := conn.(*net.UDPConn)
 	if !ok {

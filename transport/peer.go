@@ -147,9 +147,9 @@ func (p *peer) laneDown(err error) {
 	}
 }
 
-// recordFailure stores the error of a lane that could not connect or has ended. If it could not connect, the error is also
-// logged, but only once per reason, to avoid that the log is filled because of a crashed member. PeerDown reports the
-// end of a connected lane.
+// recordFailure stores the error of a lane that could not connect or has ended. If it could not connect, the error is
+// also logged, but only once per reason, to avoid that the log is filled because of a crashed member. PeerDown reports
+// the end of a connected lane.
 func (p *peer) recordFailure(err error, uptime time.Duration) {
 	if errors.Is(err, context.Canceled) {
 		return // the peer has connected to us, so we stopped this attempt in order to dial again at once

@@ -21,7 +21,7 @@ func TestDial(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer client.Close() //nolint:errcheck // nothing is asked of it afterwards
+	defer client.Close()
 	if result, err := client.Increment(ctx, "n", 2); err != nil || string(result.Value) != "2" {
 		t.Errorf("%+v, %v", result, err)
 	}

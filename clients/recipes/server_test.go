@@ -150,7 +150,7 @@ func TestHeldGuardsTransactions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer session.Close(ctx) //nolint:errcheck // the server ends with the test
+	defer session.Close(ctx)
 	for name, acquire := range map[string]func(context.Context) (*recipes.Lock, error){
 		"mutex": recipes.NewMutex(session, "a").Lock, "writer": recipes.NewRWMutex(session, "b").Lock,
 		"reader": recipes.NewRWMutex(session, "b").RLock,

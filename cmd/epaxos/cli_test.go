@@ -233,7 +233,7 @@ func TestUnreachableClusterIsUnavailable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer silent.Close() //nolint:errcheck // it has nothing to save
+	defer silent.Close()
 	if _, err := server.Init(dir, silent.LocalAddr().String()); err != nil {
 		t.Fatal(err)
 	}

@@ -97,7 +97,7 @@ func TestLockTimeoutAndLoss(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer client.Close() //nolint:errcheck // the test is over
+	defer client.Close()
 	out, in := io.Pipe()
 	code := make(chan int, 1)
 	var errs bytes.Buffer

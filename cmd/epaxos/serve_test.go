@@ -127,7 +127,7 @@ func TestServeAddressInUse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer taken.Close() //nolint:errcheck // it has nothing to save
+	defer taken.Close()
 	layout := initCluster(t)
 	got := invoke(t.Context(), "", nil, "serve", "--config", layout.Configs[0], "--listen", taken.LocalAddr().String())
 	if got.code != cli.ExitFailed || !strings.Contains(got.err, "Is this replica already running?") {

@@ -54,7 +54,8 @@ func (s *State) putTimer(t wire.Timer) {
 		s.Delete(epaxos.SpaceTimers, t.Key)
 		return
 	}
-	s.Put(epaxos.SpaceTimers, t.Key, wire.AppendTimer(nil, &wire.Timer{Stamp: t.Stamp, TTL: t.TTL, Remaining: t.Remaining}))
+	s.Put(epaxos.SpaceTimers, t.Key,
+		wire.AppendTimer(nil, &wire.Timer{Stamp: t.Stamp, TTL: t.TTL, Remaining: t.Remaining}))
 }
 
 // OnTimer sets a function that is called whenever a timer changes. A deleted timer has no TTL. The function must not

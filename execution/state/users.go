@@ -88,7 +88,8 @@ func (s *State) SetUser(u *wire.User) (refused string, err error) {
 		return "there would be no administrator left", nil
 	case !u.HasNoRights() && len(others) >= wire.UsersMax-1:
 		return "there are too many users", nil
-	case !u.HasNoRights() && len(wire.AppendUsersResult(nil, &wire.UsersResult{Users: append(others, *u)})) > usersBytesMax:
+	case !u.HasNoRights() &&
+		len(wire.AppendUsersResult(nil, &wire.UsersResult{Users: append(others, *u)})) > usersBytesMax:
 		return "all users together have too many prefixes", nil // nobody could list them
 	}
 	s.Put(epaxos.SpaceControl, wire.UserPrefix+u.Name, wire.AppendUser(nil, u))

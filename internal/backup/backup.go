@@ -173,7 +173,7 @@ func (f *File) commit() error {
 
 // Abort deletes an unfinished file.
 func (f *File) Abort() error {
-	f.Close() //nolint:errcheck // it may already be closed
+	f.Close() // it may already be closed
 	if err := os.Remove(f.Name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove an unfinished snapshot: %w", err)
 	}
@@ -187,7 +187,7 @@ func Read(path string, visit func(*wire.SnapshotPart) error) (Info, error) {
 	if err != nil {
 		return Info{}, fmt.Errorf("read the snapshot: %w", err)
 	}
-	defer file.Close() //nolint:errcheck // read only
+	defer file.Close() // read only
 	info, err := read(file, visit)
 	if err != nil {
 		return Info{}, fmt.Errorf("read the snapshot %s: %w", path, err)

@@ -62,9 +62,10 @@ func (j *JoinOptions) loadExisting() (JoinResult, error) {
 		return JoinResult{}, fmt.Errorf("%s already exists: %w", j.Out, err)
 	}
 	if c.History != j.Members.History && identity.ClusterID(c.Cluster) == j.Cluster {
-		return JoinResult{}, fmt.Errorf("%s already exists: it belongs to replica %d from before the cluster was restored or "+
-			"continued by one replica; use the profile in the directory of the restored cluster, or name another "+
-			"directory with --out", j.Out, c.Replica)
+		return JoinResult{}, fmt.Errorf(
+			"%s already exists: it belongs to replica %d from before the cluster was restored or "+
+				"continued by one replica; use the profile in the directory of the restored cluster, or name another "+
+				"directory with --out", j.Out, c.Replica)
 	}
 	if c.Replica != j.Members.NextReplica || identity.ClusterID(c.Cluster) != j.Cluster ||
 		!c.Join || c.Listen != listenAddr(j.Addr) {

@@ -390,7 +390,9 @@ func (c *conn) checkTimeouts(now time.Time) {
 		timedOut = c.expireRequests(now)
 	}
 	if !c.writeStart.IsZero() && now.Sub(c.writeStart) > c.gateway.config.WriteTimeout && c.closeReason == nil {
-		c.closeReason = closeError{clientproto.CloseTooSlow, fmt.Errorf("the client has not read anything for %v", now.Sub(c.writeStart))}
+		c.closeReason = closeError{
+			clientproto.CloseTooSlow, fmt.Errorf("the client has not read anything for %v", now.Sub(c.writeStart)),
+		}
 	}
 	reason := c.closeReason
 	if c.state == connClosed {
@@ -405,7 +407,8 @@ func (c *conn) checkTimeouts(now time.Time) {
 	}
 }
 
-// expireRequests responds to the requests that have passed their deadline and updates earliestDeadline. mu must be held.
+// expireRequests responds to the requests that have passed their deadline and updates earliestDeadline. mu must be
+// held.
 func (c *conn) expireRequests(now time.Time) bool {
 	answer := Answer{
 		Code: wire.CodeTimeout, Outcome: wire.OutcomeUnknown,

@@ -280,8 +280,8 @@ func (g *Gateway) Drain(ctx context.Context) error {
 // roundTripMax limits how long Drain waits for the requests of a distant or silent client.
 const roundTripMax = 2 * time.Second
 
-// longestRoundTrip returns the time until every client has received a message, and we have received all data that the client
-// sent before. It does not include retransmissions.
+// longestRoundTrip returns the time until every client has received a message, and we have received all data that the
+// client sent before. It does not include retransmissions.
 func (g *Gateway) longestRoundTrip() time.Duration {
 	g.mu.Lock()
 	conns := g.connList()
@@ -355,7 +355,7 @@ func (g *Gateway) timerLoop() {
 	timer := time.NewTimer(tick)
 	defer timer.Stop()
 	for {
-		now := time.Now()
+		var now time.Time
 		select {
 		case <-g.stop:
 			return

@@ -97,8 +97,8 @@ func (c *conn) flush() {
 	c.gateway.enforceUnsentLimit()
 }
 
-// enforceUnsentLimit disconnects clients while there are too many unread responses. We cannot refuse a response whose size we
-// only learn afterwards, so we choose the user with the most, and the worst client of this user.
+// enforceUnsentLimit disconnects clients while there are too many unread responses. We cannot refuse a response whose
+// size we only learn afterwards, so we choose the user with the most, and the worst client of this user.
 func (g *Gateway) enforceUnsentLimit() {
 	for g.unsent.Load() > int64(g.config.UnsentMax) {
 		g.mu.Lock()
@@ -112,8 +112,9 @@ func (g *Gateway) enforceUnsentLimit() {
 		})
 		worst.mu.Lock()
 		unsent := worst.unsent.Load()
-		worst.scheduleClose(fmt.Errorf("the client has not read %d bytes of responses, more than any other client of its user, "+
-			"and all clients together have not read %d", unsent, g.unsent.Load()))
+		worst.scheduleClose(fmt.Errorf(
+			"the client has not read %d bytes of responses, more than any other client of its user, "+
+				"and all clients together have not read %d", unsent, g.unsent.Load()))
 		worst.mu.Unlock()
 		if unsent == 0 {
 			return // the rest is already being sent
@@ -213,8 +214,8 @@ func (c *conn) finishWrite(bytes int) {
 
 var errStopping = closeError{clientproto.CloseStopping, errors.New("the replica is stopping: use another one")}
 
-// beginShutdown makes the writer send the remaining responses and end the connection. If the client does not read them or
-// close the connection in time, it is disconnected.
+// beginShutdown makes the writer send the remaining responses and end the connection. If the client does not read them
+// or close the connection in time, it is disconnected.
 func (c *conn) beginShutdown() {
 	c.mu.Lock()
 	awaitingHello := c.state == connAwaitingHello
@@ -238,8 +239,8 @@ func (c *conn) stopTimer() {
 	}
 }
 
-// closeGracefully closes the stream and waits until the client closes the connection. If we closed it immediately, the last
-// responses would be lost.
+// closeGracefully closes the stream and waits until the client closes the connection. If we closed it immediately, the
+// last responses would be lost.
 func (c *conn) closeGracefully() {
 	if err := c.stream.Close(); err != nil {
 		c.close(errStopping)

@@ -153,12 +153,16 @@ func (u unknownMemberError) Is(target error) bool {
 func (m *Members) nonMemberError(id epaxos.ReplicaID) error {
 	switch {
 	case id < m.next:
-		return unknownMemberError{fmt.Sprintf("replica %d was removed: it is no longer a member in epoch %d", id, m.epoch), true}
+		return unknownMemberError{
+			fmt.Sprintf("replica %d was removed: it is no longer a member in epoch %d", id, m.epoch), true,
+		}
 	case m.epoch != 0:
 		return unknownMemberError{reason: fmt.Sprintf("replica %d is not a member of epoch %d (yet): "+
 			"add it with a membership change", id, m.epoch)}
 	default:
-		return unknownMemberError{reason: fmt.Sprintf("replica %d is not a member (yet): add it with a membership change", id)}
+		return unknownMemberError{
+			reason: fmt.Sprintf("replica %d is not a member (yet): add it with a membership change", id),
+		}
 	}
 }
 

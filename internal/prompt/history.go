@@ -68,7 +68,7 @@ func readTail(path string) ([]byte, int64, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	defer file.Close() //nolint:errcheck // the file is only read
+	defer file.Close() // the file is only read
 	info, err := file.Stat()
 	if err != nil {
 		return nil, 0, err

@@ -59,7 +59,7 @@ func TestGapsOfAnEarlierRun(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer b.Close()                        //nolint:errcheck // nothing was written
+	defer b.Close()
 	b.gaps.addFound(held, []gap{{"", ""}}) // like a slow scan of this state
 	keys := 0
 	err = b.Scan(nil, nil, func([]byte, []byte) error {

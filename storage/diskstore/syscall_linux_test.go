@@ -117,7 +117,7 @@ func runTraced(t *testing.T, o Options, scenario string, flags ...string) (outpu
 	out, outErr := process.StdoutPipe()
 	process.Stderr = process.Stdout
 	must(t, inErr, outErr, process.Start())
-	defer process.Wait() //nolint:errcheck // Badger ends the process after some failures
+	defer process.Wait()
 	defer in.Close()
 	if line, _ := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
 		t.Fatalf("the process says %q", line)

@@ -71,7 +71,7 @@ func (l *Log) Append(tag uint64, body ...[]byte) (uint64, error) {
 		err = l.writeHeader(&h, body)
 	}
 	if err != nil {
-		l.stopErr = fmt.Errorf("segment: write record %d: %v", h.number, err) // no %w: a full disk is final here
+		l.stopErr = fmt.Errorf("segment: write record %d: %v", h.number, err) //nolint:errorlint // a full disk is final
 		return 0, l.stopErr
 	}
 	l.lastOffset, l.lastTag = l.end.offset, tag

@@ -16,13 +16,13 @@ type FuzzInput struct {
 	Members epaxos.Membership
 }
 
-// SeedCorpus returns random seeds for a fuzzer, of increasing length. The short ones can be changed quickly, whereas the
-// long ones reach more states.
+// SeedCorpus returns random seeds for a fuzzer, of increasing length. The short ones can be changed quickly, whereas
+// the long ones reach more states.
 func SeedCorpus(count int) [][]byte {
 	scripts := make([][]byte, count)
 	for i := range scripts {
 		scripts[i] = make([]byte, 100*(i+1))
-		rand.NewChaCha8([32]byte{byte(i)}).Read(scripts[i]) // always returns a nil error
+		_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(scripts[i]) // always returns a nil error
 	}
 	return scripts
 }

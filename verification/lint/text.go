@@ -12,8 +12,9 @@ var (
 	homePath          = regexp.MustCompile(`(^|[^\w.$}])/(ro` + `ot|home/\w+|Users/\w+|wo` + `rk)/|C:\\` + `Users`)
 	// The protocol defines a rule by a bold ID at the start of a paragraph or list entry.
 	ruleDefinition = regexp.MustCompile(`(?m)^(?:[-*] )?\*\*([A-Z][0-9]+)\b`)
-	ruleCitation   = regexp.MustCompile(`\b[Rr]ules?\s+([A-Z][0-9]+(?:(?:,\s*|\s+and\s+|\s+to\s+|,\s+and\s+)[A-Z][0-9]+)*)`)
-	ruleID         = regexp.MustCompile(`[A-Z][0-9]+`)
+	ruleCitation   = regexp.MustCompile(
+		`\b[Rr]ules?\s+([A-Z][0-9]+(?:(?:,\s*|\s+and\s+|\s+to\s+|,\s+and\s+)[A-Z][0-9]+)*)`)
+	ruleID = regexp.MustCompile(`[A-Z][0-9]+`)
 )
 
 // protocolFile defines the rules that code cites.

@@ -60,8 +60,9 @@ type violation struct {
 }
 
 var (
-	violationPattern = regexp.MustCompile(`violation of (agreement|visibility|order|linearizability|promise|durability|once|` +
-		`progress|boundedness|commit-votes|integrity|watch|exclusion|fencing|leftovers|rights|leases): (.*)`)
+	violationPattern = regexp.MustCompile(
+		`violation of (agreement|visibility|order|linearizability|promise|durability|once|` +
+			`progress|boundedness|commit-votes|integrity|watch|exclusion|fencing|leftovers|rights|leases): (.*)`)
 	seedPattern   = regexp.MustCompile(`seed (\d+)`)
 	statesPattern = regexp.MustCompile(`found after (\d+) states`)
 	scriptPattern = regexp.MustCompile(`(?m)^ *--- FAIL: TestScripts/(\S+)`)

@@ -216,8 +216,8 @@ func TestParseViolation(t *testing.T) {
 	}
 }
 
-// TestSurvivorsFailTheCampaign checks that a bug that was not found causes an error unless it has an explanation, and that the table
-// contains both.
+// TestSurvivorsFailTheCampaign checks that a bug that was not found causes an error unless it has an explanation, and
+// that the table contains both.
 func TestSurvivorsFailTheCampaign(t *testing.T) {
 	var out bytes.Buffer
 	c := campaign{out: &out}

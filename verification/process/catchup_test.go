@@ -67,7 +67,7 @@ func TestCatchUp(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer client.Close() //nolint:errcheck // all operations have ended
+	defer client.Close()
 	w := startWriters(ctx, t, client, 256)
 	w.await(ctx, commands/10)
 	healthy := w.await(ctx, commands/10)

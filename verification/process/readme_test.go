@@ -206,9 +206,9 @@ func freePorts(t *testing.T, n int) int {
 			if err != nil {
 				break
 			}
-			defer next.Close() //nolint:errcheck // the socket is unused
+			defer next.Close()
 		}
-		first.Close() //nolint:errcheck // the socket is unused
+		first.Close()
 		if free == n {
 			return base
 		}

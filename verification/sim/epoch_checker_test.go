@@ -46,7 +46,7 @@ func reconfigureVertex(id epaxos.InstanceID, next wire.Members) *graph.Vertex {
 // executeReconfigure executes and saves a Reconfigure on some hosts.
 func (sim *simulator) executeReconfigure(v *graph.Vertex, hosts ...int) {
 	sim.checker.decisions[v.ID] = &epaxos.Decision{ID: v.ID, Command: v.Command, Deps: epaxos.Dependencies{0, 0, 0}}
-	control, _ := wire.DecodeControl(v.Command.Requests[0].Payload) //nolint:errcheck // it was encoded here
+	control, _ := wire.DecodeControl(v.Command.Requests[0].Payload)
 	for _, host := range hosts {
 		sim.checker.onExecute(host, 1, v)
 		batch := storage.Batch{
@@ -93,7 +93,7 @@ func TestDetectsInvalidEpochChanges(t *testing.T) {
 			sim.executeReconfigure(reconfigureVertex(first, withFourthMember(sim)), 0)
 			sim.checker.epochs[0].orders.forHost(1).endedBy = epaxos.InstanceID{}
 			next := withFourthMember(sim)
-			sim.hosts[1].disk.Save(storage.Batch{ //nolint:errcheck // it goes to memory
+			sim.hosts[1].disk.Save(storage.Batch{
 				Group: group(wire.Group{}), Writes: []storage.Write{{Key: membersKey, Value: wire.AppendMembers(nil, &next)}},
 			})
 		}, "durability"},
@@ -124,7 +124,7 @@ func TestDetectsInvalidEpochChanges(t *testing.T) {
 			sim.checker.noteAcknowledged(second)
 		}, "durability"},
 		"a state that no voter had": {func(sim *simulator) {
-			sim.hosts[3].disk.Save(storage.Batch{ //nolint:errcheck // it goes to memory
+			sim.hosts[3].disk.Save(storage.Batch{
 				Group: group(wire.Group{}), Writes: []storage.Write{{Key: []byte("\x00k"), Value: []byte("v")}},
 			})
 		}, "order"},

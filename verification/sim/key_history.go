@@ -133,7 +133,7 @@ func (l *keyHistory) valueAt(p *historyPosition) (value string, version uint64, 
 	if len(p.adds) == 0 {
 		return value, version, found
 	}
-	sum, _ := strconv.ParseInt(value, 10, 64) //nolint:errcheck // an empty value is 0, and others are numbers
+	sum, _ := strconv.ParseInt(value, 10, 64) // an empty value is 0, and others are numbers
 	for i := range p.adds {
 		sum += l.writes[i].delta
 	}

@@ -46,7 +46,7 @@ func (sim *simulator) injectTruncated(from, to int, header wire.FrameHeader, mes
 		if len(body) == 0 {
 			continue
 		}
-		carrier := m.(epaxos.PreAccept) //nolint:errcheck // it has a body
+		carrier := m.(epaxos.PreAccept) // it has a body
 		carrier.Command = &epaxos.Command{Requests: []epaxos.Request{{Payload: body[:h.rand.IntN(len(body))]}}}
 		before := h.node.Status().Stats.Malformed
 		h.node.Deliver(sim.localTime(to), replicaOf(from), header, []epaxos.Message{carrier})

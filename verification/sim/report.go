@@ -148,7 +148,8 @@ func (r Report) String() string {
 		r.Meaningful, r.Seeds, r.Answered, r.Unknown, r.Refused, r.SessionRequests, r.Duplicates, r.Settled, r.NotApplied,
 		r.ClientRestarts, r.SessionReads, r.StaleReads, r.Increments.Acknowledged+r.Increments.Resolved, r.Snapshots,
 		r.Watches, r.Reconnects, r.Resyncs, r.Events, r.Denied, r.LeasedKeysDeleted,
-		s.Fast, s.Slow, s.Recoveries, s.Validations, s.Waits, s.NoOps, s.Reproposed, s.Fetched, s.Forwarded, s.ForwardTimeouts,
+		s.Fast, s.Slow, s.Recoveries, s.Validations, s.Waits, s.NoOps, s.Reproposed, s.Fetched,
+		s.Forwarded, s.ForwardTimeouts,
 		r.Deferred, r.Crashes, r.LostReplicas, r.LostFrames,
 		s.Truncated, r.GroupsTruncated, r.FloorsRaised, r.Epochs, r.StatesInstalled, r.UnknownPeers, r.Aborted,
 		r.RefusedChanges, r.Retired)

@@ -72,7 +72,7 @@ func checkDisk(settings config.Config) finding {
 		f.advice = err.Error()
 		return f
 	}
-	defer file.Close()           //nolint:errcheck // it contains nothing
+	defer file.Close()           // it contains nothing
 	err = os.Remove(file.Name()) // now it disappears with this process, however that ends
 	took := make([]time.Duration, syncSamples)
 	for i := range took {
@@ -126,7 +126,7 @@ func checkAddress(address string) finding {
 	case err != nil:
 		f.advice = err.Error() + ": correct listen"
 	default:
-		conn.Close() //nolint:errcheck // nothing was sent
+		conn.Close() // nothing was sent
 	}
 	return f
 }

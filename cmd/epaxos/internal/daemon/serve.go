@@ -153,7 +153,7 @@ func serveAdmin(replica *server.Server, address string, profiles bool) (stop fun
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
 	}
 	go web.Serve(listener)             //nolint:errcheck // it always returns an error, after stop
-	return func() { web.Close() }, nil //nolint:errcheck // nothing depends on it
+	return func() { web.Close() }, nil // nothing depends on it
 }
 
 // warnIgnoredSettings logs settings that only apply to the first epoch, if the cluster has changed them since then.

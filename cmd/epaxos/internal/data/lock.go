@@ -107,7 +107,7 @@ func (r *lockRunner) withSession(ctx context.Context, f func(context.Context, *r
 	if err != nil {
 		return err
 	}
-	defer client.Close() //nolint:errcheck // we have all responses
+	defer client.Close() // we have all responses
 	session, err := recipes.NewSession(dialCtx, client, r.ttl)
 	if err != nil {
 		return err

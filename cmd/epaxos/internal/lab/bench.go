@@ -232,7 +232,7 @@ func (b *benchmark) dial(
 func (b *benchmark) close() {
 	var closing sync.WaitGroup
 	for _, c := range b.clients {
-		closing.Go(func() { c.Close() }) //nolint:errcheck // we have all responses
+		closing.Go(func() { c.Close() }) // we have all responses
 	}
 	closing.Wait()
 }

@@ -105,7 +105,7 @@ func writeFile(name string, write func(io.Writer) error) error {
 		return fmt.Errorf("create %s: %w", name, err)
 	}
 	if err := write(f); err != nil {
-		f.Close() //nolint:errcheck // err is more useful
+		f.Close() // err is more useful
 		return err
 	}
 	if err := f.Close(); err != nil {
