@@ -182,6 +182,7 @@ func (s scenario) run(t *testing.T) {
 
 // TestChecksDetectViolations runs scenarios that must fail for a specific reason.
 func TestChecksDetectViolations(t *testing.T) {
+	longtest.Only(t, "runs two clusters under full load, like the scenarios whose checks it tests")
 	for _, c := range []struct {
 		failure failure.Failure
 		says    string
