@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 )
 
@@ -20,9 +22,8 @@ func TestBatch(t *testing.T) {
 				w, m := newFakeCluster(t, 10*ms), newMachine()
 				w.shareMachine(m)
 				c := w.dial(withSession, clients.WithInFlight(limit))
-				if _, err := c.Put(t.Context(), "word", []byte("x")); err != nil {
-					t.Fatal(err)
-				}
+				_, err := c.Put(t.Context(), "word", []byte("x"))
+				require.NoError(t, err)
 				b := c.Batch(t.Context())
 				for i := range 50 {
 					b.Add(clients.OpIncrement(fmt.Sprint(i%5), 1))
@@ -89,9 +90,8 @@ func TestObserver(t *testing.T) {
 				mu.Unlock()
 			}
 		}))
-		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Increment(t.Context(), "n", 1)
+		require.NoError(t, err)
 		if last.Kind != clients.KindCommand || last.Copies != 1 || last.Request.IsZero() || last.Took <= 0 || last.Err != nil {
 			t.Errorf("%+v", last)
 		}

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/gateway"
 )
@@ -15,15 +17,11 @@ import (
 func dialLoopback(t testing.TB, p gateway.Proposer, opts ...clients.Option) *clients.Client {
 	t.Helper()
 	packets, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(listen(t, packets, gateway.New(gateway.Config{Proposer: p, Cluster: clusterID, Replica: 1}), new(atomic.Int32)))
 	opts = append([]clients.Option{clients.WithTLS(clientTLS), clients.WithoutSession()}, opts...)
 	c, err := clients.Dial(context.Background(), []string{packets.LocalAddr().String()}, opts...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c
 }

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/epaxos/epaxos/clients"
@@ -41,9 +42,8 @@ func TestDeadlineReachesTheReplica(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 700*ms)
 		defer cancel()
 		want := time.Now().Add(700 * ms)
-		if _, err := c.Raw().Do(ctx, nil); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Raw().Do(ctx, nil)
+		require.NoError(t, err)
 		got := r.proposer.handled[0].Deadline
 		if d := got.Sub(want); d < 0 || d > 20*ms {
 			t.Errorf("the proposer sees a deadline %v after the caller's, want the way there at most", d)

@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -33,9 +35,7 @@ func dialThreeReplicas(t *testing.T, opts ...clients.Option) (*fakeCluster, *cli
 func wantServedBy(t *testing.T, c *clients.Client, want epaxos.ReplicaID) {
 	t.Helper()
 	reply, err := c.Raw().Do(t.Context(), []byte("command"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if reply.Replica != want {
 		t.Fatalf("replica %d responded, want %d: %+v", reply.Replica, want, c.Replicas())
 	}

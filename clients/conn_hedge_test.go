@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -93,9 +95,8 @@ func TestLocalReadsDoNotHideALostQuorum(t *testing.T) {
 		})
 		read := c.Raw().Start(t.Context(), clients.Request{ReadOnly: true})
 		for began := time.Now(); time.Since(began) < 300*ms; {
-			if _, err := c.Raw().Query(t.Context(), nil, clients.Stale); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Raw().Query(t.Context(), nil, clients.Stale)
+			require.NoError(t, err)
 		}
 		select {
 		case <-read.Done():

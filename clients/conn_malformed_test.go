@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -21,9 +22,7 @@ const closeMalformed = 0x101
 func serveScripted(t *testing.T, answer ...[]byte) (endpoint string, ends <-chan error) {
 	t.Helper()
 	listener, err := quic.ListenAddr("127.0.0.1:0", serverTLS, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	reasons := make(chan error, 16)
 	done := make(chan struct{})
 	go func() {
@@ -109,9 +108,7 @@ func TestMalformedResponsesCloseTheConnection(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			endpoint, ends := serveScripted(t, framed(goodHello), raw)
 			c, err := clients.Dial(t.Context(), []string{endpoint}, clients.WithTLS(clientTLS))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer c.Close()
 			wantMalformed(t, <-ends)
 		})
@@ -128,9 +125,7 @@ func TestUnsolicitedResponsesAreIgnored(t *testing.T) {
 	}
 	endpoint, _ := serveScripted(t, raw...)
 	c, err := clients.Dial(t.Context(), []string{endpoint}, clients.WithTLS(clientTLS))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()

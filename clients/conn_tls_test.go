@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -23,18 +25,14 @@ func serveSecurely(t *testing.T) (*identity.Cluster, *gateway.Gateway) {
 	t.Helper()
 	packets := listenUDP(t)
 	secrets, err := identity.NewCluster([]string{packets.LocalAddr().String()}, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return secrets, serveReplica(t, secrets, secrets.Replicas[0], packets)
 }
 
 func listenUDP(t *testing.T) *net.UDPConn {
 	t.Helper()
 	packets, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return packets
 }
 
@@ -44,18 +42,14 @@ func serveReplica(
 ) *gateway.Gateway {
 	t.Helper()
 	members, err := identity.NewMembers(secrets.ID, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	host, err := transport.NewHost(transport.Config{
 		Self: credential.Name.Replica, Conn: packets, Credential: credential, Members: members,
 		Hello:      func(epaxos.ReplicaID) []byte { return nil },
 		CheckHello: func(epaxos.ReplicaID, []byte) error { return nil },
 		Receive:    func(epaxos.ReplicaID, []byte) {},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	g := gateway.New(gateway.Config{Proposer: echoProposer{}, Cluster: secrets.ID, Replica: credential.Name.Replica})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -80,24 +74,18 @@ func serveReplica(
 func TestCertificatesOfTheCluster(t *testing.T) {
 	secrets, gate := serveSecurely(t)
 	credential, err := secrets.Authority.IssueClient("tester", time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c, err := clients.Dial(t.Context(), []string{secrets.Members[0].Addr},
 		clients.WithTLS(credential.ClientConfig()), clients.WithCluster(secrets.ID), clients.WithName("tester"),
 		clients.WithoutSession())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	if reply, err := c.Raw().Do(t.Context(), []byte("command")); err != nil || reply.Replica != 1 {
 		t.Errorf("%+v, %v", reply, err)
 	}
 	// A replica that joins later is not included in any profile. The client must trust it because of the authority.
 	late, err := secrets.Authority.IssueReplica(9, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	packets := listenUDP(t)
 	serveReplica(t, secrets, late, packets)
 	gate.SetMembers(2, []wire.MemberInfo{
@@ -112,13 +100,9 @@ func TestCertificatesOfTheCluster(t *testing.T) {
 func TestCertificatesOfAnotherClusterAreRefusedAtOnce(t *testing.T) {
 	secrets, _ := serveSecurely(t)
 	foreign, err := identity.NewAuthority(secrets.ID, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	credential, err := foreign.IssueClient("stranger", time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	trusting := credential.ClientConfig() // trusts the replica, but the replica does not trust it
 	trusting.RootCAs = x509.NewCertPool()
 	trusting.RootCAs.AddCert(secrets.Authority.Certificate)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/testutils/simnet"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
@@ -198,9 +199,7 @@ func (w *fakeCluster) members() []wire.MemberInfo {
 func (w *fakeCluster) dial(opts ...clients.Option) *clients.Client {
 	w.t.Helper()
 	c, err := w.tryDial(opts...)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, err)
 	w.t.Cleanup(func() { c.Close() })
 	return c
 }
@@ -239,9 +238,7 @@ func listen(t testing.TB, packets net.PacketConn, g *gateway.Gateway, openConns 
 	listener, err := transport.Listen(serverTLS, &quic.Config{
 		InitialPacketSize: wire.InitialPacketBytes, MaxIdleTimeout: 5 * time.Second,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {

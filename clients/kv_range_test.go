@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -47,9 +49,8 @@ func TestRange(t *testing.T) {
 		c := dialKVReplica(t)
 		ctx := t.Context()
 		for i := range 4 {
-			if _, err := c.Put(ctx, fmt.Sprintf("q/%d", i), fmt.Append(nil, i)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Put(ctx, fmt.Sprintf("q/%d", i), fmt.Append(nil, i))
+			require.NoError(t, err)
 		}
 		read := func(span clients.Span, options ...clients.RangeOption) func() (clients.Page, error) {
 			return func() (clients.Page, error) { return c.Range(ctx, span, options...) }
@@ -66,9 +67,7 @@ func TestRange(t *testing.T) {
 			{read(clients.Span{}, clients.Limit(-1)), "2 q/2=2@1 q/3=3@1"},
 		} {
 			page, err := step.do()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if got := formatPage(page); got != step.want || page.Replica != 1 || !page.Fast {
 				t.Errorf("got %s of replica %d, fast %t, want %s", got, page.Replica, page.Fast, step.want)
 			}
@@ -84,15 +83,12 @@ func TestScan(t *testing.T) {
 		c := dialKVReplica(t)
 		ctx := t.Context()
 		for i := range 5 {
-			if _, err := c.Put(ctx, fmt.Sprint(i), nil); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Put(ctx, fmt.Sprint(i), nil)
+			require.NoError(t, err)
 		}
 		keys := func(enough int) (text string) {
 			for pair, err := range c.Scan(ctx, clients.Span{}, clients.Limit(2), clients.KeysOnly()) {
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if text += pair.Key; len(text) == enough {
 					break
 				}
@@ -132,9 +128,7 @@ func TestConditionsAndRangesInTransactions(t *testing.T) {
 				Else(clients.OpRange(clients.Prefix("owner/"), clients.KeysOnly())).
 				Else(clients.OpPutIfAbsent("log", nil, clients.WithCurrentValue())).
 				Commit()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return got
 		}
 		if got := claim("ann"); !got.Succeeded || !got.Results[0].Succeeded {

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
@@ -126,9 +128,8 @@ func TestKeyValue(t *testing.T) {
 func TestWrongType(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dialKVReplica(t)
-		if _, err := c.Put(t.Context(), "k", []byte("word")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Put(t.Context(), "k", []byte("word"))
+		require.NoError(t, err)
 		for _, add := range []func(context.Context, string, int64) (clients.Result, error){c.Increment, c.Add} {
 			_, err := add(t.Context(), "k", 1)
 			wantError(t, err, clients.CodeInvalid, clients.NotApplied)
@@ -152,9 +153,8 @@ func TestTransactions(t *testing.T) {
 		if got, err := move(); err != nil || got.Succeeded || len(got.Results) != 1 || got.Results[0].Found {
 			t.Fatalf("without from: %+v, %v", got, err)
 		}
-		if _, err := c.Put(t.Context(), "from", []byte("v")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Put(t.Context(), "from", []byte("v"))
+		require.NoError(t, err)
 		got, err := move()
 		if err != nil || !got.Succeeded || len(got.Results) != 3 || !got.Fast || got.Replica != 1 {
 			t.Fatalf("with from: %+v, %v", got, err)

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -89,9 +91,7 @@ func (w *fakeCluster) setHandler(answer func(gateway.Request, func(gateway.Answe
 func newLease(t *testing.T, c *clients.Client, ttl time.Duration) *clients.Lease {
 	t.Helper()
 	lease, err := c.GrantLease(t.Context(), ttl)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return lease
 }
 
@@ -102,9 +102,8 @@ func TestLeaseIsKeptAlive(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms, 200*ms), &keepAliveRecorder{machine: newMachine()}
 		w.setHandler(m.Propose)
 		lease := newLease(t, w.dial(), 2*time.Second)
-		if _, err := w.dial().Put(t.Context(), "k", nil, clients.WithLease(lease.ID())); err != nil {
-			t.Fatal(err)
-		}
+		_, err := w.dial().Put(t.Context(), "k", nil, clients.WithLease(lease.ID()))
+		require.NoError(t, err)
 		for range 100 {
 			time.Sleep(lease.TTL() / 5)
 			if lease.Err() != nil || time.Until(lease.ValidUntil()) < lease.TTL()/2 {
@@ -198,12 +197,9 @@ func TestLeaseOfAnotherProcess(t *testing.T) {
 		w.shareMachine(m)
 		first, next := w.dial(), w.dial()
 		lease := newLease(t, first, 10*time.Second)
-		if _, err := first.Put(t.Context(), "k", nil, clients.WithLease(lease.ID())); err != nil {
-			t.Fatal(err)
-		}
-		if err := first.Close(); err != nil {
-			t.Fatal(err)
-		}
+		_, err := first.Put(t.Context(), "k", nil, clients.WithLease(lease.ID()))
+		require.NoError(t, err)
+		require.NoError(t, first.Close())
 		if <-lease.Done(); !errors.Is(lease.Err(), clients.ErrClosed) {
 			t.Errorf("a lease of a client that was closed says %v", lease.Err())
 		}
@@ -211,9 +207,7 @@ func TestLeaseOfAnotherProcess(t *testing.T) {
 			t.Errorf("a client that was closed is granted a lease: %v", err)
 		}
 		id, err := clients.ParseLeaseID(lease.ID().String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		again, err := next.ResumeLease(t.Context(), id)
 		if err != nil || again.TTL() != lease.TTL() || again.ID() != lease.ID() {
 			t.Fatalf("%+v, %v", again, err)
@@ -223,9 +217,7 @@ func TestLeaseOfAnotherProcess(t *testing.T) {
 		if err != nil || len(info.Keys) != 1 || info.Keys[0] != "k" || info.TTL != 10*time.Second || again.Err() != nil {
 			t.Errorf("%+v, %v, %v", info, err, again.Err())
 		}
-		if err := again.Revoke(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, again.Revoke(t.Context()))
 		if r, err := next.Get(t.Context(), "k"); err != nil || r.Found {
 			t.Errorf("a key of a lease that was revoked: %+v, %v", r, err)
 		}

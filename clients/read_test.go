@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -30,18 +32,13 @@ func TestTokensOfSessionReads(t *testing.T) {
 		w.shareMachine(m)
 		writer, reader := w.dial(), w.dial()
 		for range 3 {
-			if _, err := writer.Put(t.Context(), "k", []byte("v")); err != nil {
-				t.Fatal(err)
-			}
+			_, err := writer.Put(t.Context(), "k", []byte("v"))
+			require.NoError(t, err)
 		}
 		text, err := writer.ReadToken().MarshalText()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var token clients.ReadToken
-		if err := token.UnmarshalText(text); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, token.UnmarshalText(text))
 		read := func(c *clients.Client, options ...clients.ReadOption) wire.ReadToken {
 			if _, err := c.Get(t.Context(), "k", options...); err != nil {
 				t.Fatal(err)
@@ -83,15 +80,12 @@ func TestReplicasForReads(t *testing.T) {
 		}
 		synctest.Wait()
 		for range 20 { // until all round trips are measured
-			if _, err := c.Admin().Status(t.Context(), 0); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Admin().Status(t.Context(), 0)
+			require.NoError(t, err)
 		}
 		get := func(options ...clients.ReadOption) epaxos.ReplicaID {
 			reply, err := c.Raw().Query(t.Context(), []byte("q"), options...)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return reply.Replica
 		}
 		if at := get(clients.Stale); at != 3 {

@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -32,16 +34,12 @@ var withSession = clients.WithSessionTTL(time.Minute)
 func readCounter(t *testing.T, c *clients.Client, key string) int64 {
 	t.Helper()
 	r, err := c.Get(t.Context(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if !r.Found {
 		return 0
 	}
 	n, err := r.Int()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return n
 }
 
@@ -62,9 +60,8 @@ func TestExactlyOnceAcrossFailover(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms, 20*ms, 30*ms), newMachine()
 		w.shareMachine(m)
 		c := w.dial(withSession)
-		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Increment(t.Context(), "n", 1)
+		require.NoError(t, err)
 		at := currentReplica(c)
 		w.replicas[at].proposer.set(func(r gateway.Request, done func(gateway.Answer)) {
 			m.do(&r) // the response is lost
@@ -97,9 +94,8 @@ func TestExactlyOnceAcrossLostConnections(t *testing.T) {
 		time.Sleep(5 * ms) // they are executed, and the responses are in flight
 		w.replicas[currentReplica(c)].stop()
 		for _, f := range futures {
-			if _, err := f.Wait(); err != nil {
-				t.Fatal(err)
-			}
+			_, err := f.Wait()
+			require.NoError(t, err)
 		}
 		if got := readCounter(t, c, "n"); got != 101 {
 			t.Errorf("violation of once: the counter is %d after 101 increments", got)
@@ -113,9 +109,8 @@ func TestOutcome(t *testing.T) {
 		w, m := newFakeCluster(t, 10*ms), newMachine()
 		w.shareMachine(m)
 		c := w.dial(withSession)
-		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Increment(t.Context(), "n", 1)
+		require.NoError(t, err)
 		lose := func(execute bool) clients.RequestID {
 			w.replicas[1].proposer.set(func(r gateway.Request, _ func(gateway.Answer)) {
 				if execute {
@@ -185,9 +180,8 @@ func TestSessionWindowMoves(t *testing.T) {
 			futures = append(futures, startWrite(t.Context(), c, op))
 		}
 		for _, f := range futures {
-			if _, err := f.Wait(); err != nil {
-				t.Fatal(err)
-			}
+			_, err := f.Wait()
+			require.NoError(t, err)
 		}
 		if got := readCounter(t, c, "n"); got != 5002 || c.SessionID() != id {
 			t.Errorf("violation of once: the counter is %d, want 5002, in session %v, want %v", got, c.SessionID(), id)
@@ -253,9 +247,8 @@ func TestCheckpointsWaitForSlowRequests(t *testing.T) {
 			m.Propose(r, done)
 		})
 		c := w.dial(withSession)
-		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Increment(t.Context(), "n", 1)
+		require.NoError(t, err)
 		op := wire.AppendOp(nil, &wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1})
 		futures := []*clients.Future{startWrite(t.Context(), c, op)}
 		for range 3000 { // more than the window holds
@@ -317,15 +310,13 @@ func TestSessionKeepAliveAndClose(t *testing.T) {
 			m.Propose(r, done)
 		})
 		c := w.dial(withSession)
-		if _, err := c.Get(t.Context(), "n"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Get(t.Context(), "n")
+		require.NoError(t, err)
 		if kinds[wire.SessionOpen].Load() != 0 {
 			t.Error("a client that only reads has opened a session")
 		}
-		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
-			t.Fatal(err)
-		}
+		_, err = c.Increment(t.Context(), "n", 1)
+		require.NoError(t, err)
 		time.Sleep(2*time.Minute + time.Second)
 		if kinds[wire.SessionKeepAlive].Load() != 6 {
 			t.Errorf("%d keep-alives in 2 minutes, want 6", kinds[wire.SessionKeepAlive].Load())
@@ -351,9 +342,8 @@ func TestRemovedUserStopsKeepAlives(t *testing.T) {
 			m.Propose(r, done)
 		})
 		c := w.dial(withSession)
-		if _, err := c.Increment(t.Context(), "n", 1); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Increment(t.Context(), "n", 1)
+		require.NoError(t, err)
 		time.Sleep(longtest.Pick(time.Minute, 10*time.Minute))
 		if n := denied.Load(); n != 1 {
 			t.Errorf("%d denied keep-alives, want 1", n)

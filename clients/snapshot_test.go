@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/gateway"
@@ -155,18 +157,14 @@ func TestSaveSnapshot(t *testing.T) {
 		w.replicas[1].proposer.set(serveSnapshotParts(t, ""))
 		w.replicas[2].proposer.set(serveSnapshotParts(t, ""))
 		var whole, resumed bytes.Buffer
-		if err := c.OpenSnapshot(testSnapshotID).Save(t.Context(), &whole); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.OpenSnapshot(testSnapshotID).Save(t.Context(), &whole))
 		w.replicas[2].proposer.set(serveSnapshotParts(t, "a"))
 		slow := writerFunc(func(b []byte) (int, error) {
 			w.replicas[1].proposer.set(refuseSnapshotGone)
 			time.Sleep(5 * time.Minute)
 			return resumed.Write(b)
 		})
-		if err := c.OpenSnapshot(testSnapshotID).Save(t.Context(), slow); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.OpenSnapshot(testSnapshotID).Save(t.Context(), slow))
 		if !bytes.Equal(whole.Bytes(), resumed.Bytes()) {
 			t.Error("violation of agreement: a backup from two replicas differs from one of one replica")
 		}
@@ -250,9 +248,7 @@ func TestSnapshotRangeIgnoresLaterWrites(t *testing.T) {
 		}
 		span.From = page.Next
 	}
-	if err := snapshot.Release(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, snapshot.Release(ctx))
 	_, err := snapshot.Range(ctx, span)
 	wantError(t, err, clients.CodeSnapshotGone, clients.NotApplied)
 }

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -222,17 +224,14 @@ func wantNoEvent(t *testing.T, w *clients.Watch, d time.Duration) {
 
 func put(t *testing.T, c *clients.Client, key, value string) {
 	t.Helper()
-	if _, err := c.Put(t.Context(), key, []byte(value)); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.Put(t.Context(), key, []byte(value))
+	require.NoError(t, err)
 }
 
 func startWatch(t *testing.T, c *clients.Client, span clients.Span, options ...clients.WatchOption) *clients.Watch {
 	t.Helper()
 	w, err := c.Watch(t.Context(), span, options...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return w
 }
 
@@ -246,12 +245,10 @@ func TestWatchReturnsEachChange(t *testing.T) {
 		wantEvents(t, all, "state a=before@1", "current")
 		put(t, c, "a", "1")
 		put(t, c, "b", "2")
-		if _, err := c.Delete(t.Context(), "a"); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := c.Add(t.Context(), "n", -7); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Delete(t.Context(), "a")
+		require.NoError(t, err)
+		_, err = c.Add(t.Context(), "n", -7)
+		require.NoError(t, err)
 		if _, err := c.Delete(t.Context(), "absent"); err != nil { // changes nothing
 			t.Fatal(err)
 		}
@@ -322,9 +319,8 @@ func TestWatchResync(t *testing.T) {
 		wc.restartReplica(1)
 		wantEvents(t, w, "put k1=2@2")
 		put(t, c, "k1", "3")
-		if _, err := c.Delete(t.Context(), "k2"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Delete(t.Context(), "k2")
+		require.NoError(t, err)
 		wc.restartReplica(1)
 		wc.restartReplica(2)
 		put(t, c, "k3", "1")
@@ -351,9 +347,7 @@ func TestWatchTokens(t *testing.T) {
 		_, err := c.Txn(t.Context()).Then(
 			clients.OpPut("t1", nil), clients.OpPut("t2", nil), clients.OpPut("t1", []byte("x")),
 		).Commit()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		put(t, c, "u", "1")
 		wantEvents(t, w, want[2:]...)
 		changes := []string{"put s0=1@2", "put s2=2@2", "put t1=@1", "put t2=@1", "put t1=x@2", "put u=1@1"}
@@ -418,15 +412,13 @@ func TestWatchBeginsAfterWhatTheClientHasSeen(t *testing.T) {
 		wc := newWatchCluster(t, 10*ms)
 		c := wc.dial()
 		wc.setLagging(true)
-		if _, err := c.Put(t.Context(), "k", []byte("known")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Put(t.Context(), "k", []byte("known"))
+		require.NoError(t, err)
 		time.AfterFunc(time.Second, func() { wc.setLagging(false) })
 		w := startWatch(t, c, clients.SingleKey("k"))
 		time.Sleep(2 * time.Second)
-		if _, err := c.Put(t.Context(), "k", []byte("new")); err != nil {
-			t.Fatal(err)
-		}
+		_, err = c.Put(t.Context(), "k", []byte("new"))
+		require.NoError(t, err)
 		if e, err := w.Next(t.Context()); err != nil || string(e.Value) != "new" {
 			t.Errorf("violation of watch: the first event is %+v, %v", e, err)
 		}

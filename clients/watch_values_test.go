@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/gateway"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -19,9 +21,8 @@ func TestWatchWithValues(t *testing.T) {
 		w := startWatch(t, c, clients.Span{}, clients.WithValues())
 		add := func(delta int64) {
 			t.Helper()
-			if _, err := c.Add(t.Context(), "n", delta); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Add(t.Context(), "n", delta)
+			require.NoError(t, err)
 		}
 		add(5)
 		add(6)
@@ -66,9 +67,8 @@ func TestWatchWithValues(t *testing.T) {
 
 		// The key has been deleted when the client reads it.
 		add(1)
-		if _, err := c.Delete(t.Context(), "n"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Delete(t.Context(), "n")
+		require.NoError(t, err)
 		wantEvents(t, w, "delete n@10")
 		wantNoEvent(t, w, time.Minute)
 	})

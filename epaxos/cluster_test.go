@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
@@ -126,9 +128,7 @@ func (c *cluster) start(i int) {
 		ID: c.members.Voters[i], Membership: c.members, Index: deps.New(c.members.N()),
 		Rand: rand.New(rand.NewPCG(c.rand.Uint64(), 1)), Limits: limits, Timing: timing,
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	s.replica, s.graph, s.applied = r, graph.New(c.members), map[uint64]bool{}
 	s.waits = newWaitChecker(c.members, timing.Resend)
 	c.restore(s)

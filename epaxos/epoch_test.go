@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -26,9 +28,7 @@ func newSingleReplica(t *testing.T, epoch epaxos.Epoch, limits epaxos.Limits) *s
 		ID: 1, Membership: epaxos.NewMembership(epoch, 1, 2, 3), Index: deps.New(3),
 		Rand: rand.New(rand.NewPCG(1, 2)), Limits: limits, Timing: epaxos.DefaultTiming(),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return &singleReplica{Replica: r, t: t}
 }
 
@@ -42,9 +42,7 @@ func (l *singleReplica) turn() {
 
 func (l *singleReplica) propose(id epaxos.ProposalID, footprint epaxos.Footprint) {
 	l.t.Helper()
-	if err := l.Propose(0, id, epaxos.Request{Payload: []byte{byte(id)}}, footprint); err != nil {
-		l.t.Fatal(err)
-	}
+	require.NoError(l.t, l.Propose(0, id, epaxos.Request{Payload: []byte{byte(id)}}, footprint))
 	l.turn()
 }
 

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -29,9 +31,7 @@ func newAdmissionFixtureWith(t *testing.T, limits epaxos.Limits) *admissionFixtu
 		ID: 1, Membership: epaxos.NewMembership(1, 1), Index: deps.New(1), Limits: limits, Timing: epaxos.DefaultTiming(),
 		Rand: rand.New(rand.NewPCG(1, 1)),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return &admissionFixture{t: t, replica: r, led: map[epaxos.ProposalID]bool{}}
 }
 
@@ -41,9 +41,7 @@ func (b *admissionFixture) propose(footprint ...epaxos.Access) epaxos.ProposalID
 
 func (b *admissionFixture) proposeAs(user string, footprint ...epaxos.Access) epaxos.ProposalID {
 	b.last++
-	if err := b.replica.Propose(0, b.last, epaxos.Request{Payload: []byte("x"), User: user}, footprint); err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, b.replica.Propose(0, b.last, epaxos.Request{Payload: []byte("x"), User: user}, footprint))
 	b.processReady()
 	return b.last
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -31,9 +33,7 @@ type fuzzedReplica struct {
 
 func newFuzzedReplica(t *testing.T, m epaxos.Membership) *fuzzedReplica {
 	g := newUnstartedReplica(t, m)
-	if err := g.boot(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, g.boot())
 	return g
 }
 
@@ -115,9 +115,7 @@ func (g *fuzzedReplica) crash() {
 			delete(g.decided, id)
 		}
 	}
-	if err := g.boot(); err != nil {
-		g.t.Fatal(err)
-	}
+	require.NoError(g.t, g.boot())
 }
 
 // deliver decodes messages in the same way as the transport. It ignores those that the decoder rejects.
@@ -322,9 +320,7 @@ func TestPeerCannotExhaustMemory(t *testing.T) {
 				body := wire.AppendMessage(wire.AppendFrameHeader(nil, wire.FrameHeader{}), message(i))
 				sent += len(body)
 				_, messages, err := wire.DecodeFrame(body)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				g.replica.Step(g.now, epaxos.Envelope{From: 2, To: 1, Message: messages[0]})
 				for _, e := range g.replica.Ready().Messages {
 					answered += len(wire.AppendMessage(nil, e.Message))

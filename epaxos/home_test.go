@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/events"
@@ -39,9 +41,7 @@ func newWAN(t *testing.T, trip [][]int) *wan {
 			ID: ids[i], Membership: epaxos.NewMembership(1, ids...), Index: deps.New(len(ids)),
 			Rand: rand.New(rand.NewPCG(1, uint64(i))), Limits: epaxos.DefaultLimits(), Timing: epaxos.DefaultTiming(),
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		w.replicas = append(w.replicas, r)
 		w.tick(i)
 	}
@@ -92,9 +92,7 @@ func (w *wan) write(i int) epaxos.ProposalID {
 	w.next++
 	id := epaxos.ProposalID(w.next)
 	request := epaxos.Request{Session: epaxos.SessionID{1}, Number: w.next}
-	if err := w.replicas[i].Propose(w.now, id, request, write("x")); err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, w.replicas[i].Propose(w.now, id, request, write("x")))
 	w.turn(i)
 	return id
 }
@@ -226,9 +224,7 @@ func TestReusedRequestIDDoesNotCompleteForward(t *testing.T) {
 func TestHomesAreOnlyForRequestsOfSessions(t *testing.T) {
 	w := newContendedWAN(t)
 	clear(w.led)
-	if err := w.replicas[0].Propose(w.now, 1<<40, epaxos.Request{}, write("x")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, w.replicas[0].Propose(w.now, 1<<40, epaxos.Request{}, write("x")))
 	w.turn(0)
 	add := epaxos.Footprint{{Mode: epaxos.Add, Key: "x"}}
 	if err := w.replicas[0].Propose(w.now, 1<<41, epaxos.Request{Session: epaxos.SessionID{1}, Number: 1 << 20},
@@ -274,9 +270,7 @@ func TestDeferredRequestsPassAFullQueue(t *testing.T) {
 		ID: 1, Membership: epaxos.NewMembership(1, 1, 2, 3), Index: deps.New(3), Limits: limits,
 		Timing: epaxos.DefaultTiming(), Rand: rand.New(rand.NewPCG(1, 1)),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	id := epaxos.ProposalID(1)
 	for r.Propose(0, id, epaxos.Request{}, write("x")) == nil {
 		id++

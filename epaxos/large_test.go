@@ -4,15 +4,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 )
 
 func (w *wan) writeLarge(i int) epaxos.ProposalID {
 	w.next++
 	id := epaxos.ProposalID(w.next)
-	if err := w.replicas[i].Propose(w.now, id, epaxos.Request{Payload: make([]byte, 1<<20)}, write("large")); err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, w.replicas[i].Propose(w.now, id, epaxos.Request{Payload: make([]byte, 1<<20)}, write("large")))
 	w.turn(i)
 	return id
 }
@@ -72,9 +72,7 @@ func TestLargeCommandsConflict(t *testing.T) {
 func TestFetchReturnsTheLargestCommands(t *testing.T) {
 	w := newWAN(t, triangleTopology)
 	w.drops = func(e epaxos.Envelope) bool { return e.To == 3 && w.now == 0 }
-	if err := w.replicas[0].Propose(0, 1, epaxos.Request{Payload: make([]byte, 4<<20)}, write("large")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, w.replicas[0].Propose(0, 1, epaxos.Request{Payload: make([]byte, 4<<20)}, write("large")))
 	w.turn(0)
 	if w.run(3 * time.Second); w.replicas[2].Decided()[0] != 1 {
 		t.Error("violation of progress: replica 3 has not fetched the command")
@@ -84,9 +82,7 @@ func TestFetchReturnsTheLargestCommands(t *testing.T) {
 func TestLargeCommandsAreNotForwarded(t *testing.T) {
 	w := newContendedWAN(t)
 	request := epaxos.Request{Session: epaxos.SessionID{2}, Number: 1, Payload: make([]byte, 1<<20)}
-	if err := w.replicas[0].Propose(w.now, 1<<20, request, write("x")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, w.replicas[0].Propose(w.now, 1<<20, request, write("x")))
 	for _, e := range w.replicas[0].Ready().Messages {
 		if _, is := e.Message.(epaxos.Forward); is {
 			t.Error("the command was forwarded")

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 )
 
@@ -140,9 +142,7 @@ func TestW5LateReportOfACommit(t *testing.T) {
 			"ask PreAccept r1->r4", "recover r2 1.1", "ask Recover r2->r3,r5", "ask Validate r2->r3,r5",
 			"deliver PreAcceptReply r2->r1", "deliver Commit r1->r4",
 		} {
-			if err := s.runCommand(line); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.runCommand(line))
 		}
 		a := epaxos.InstanceID{Epoch: 1, Replica: 1, Slot: 1}
 		p.step(epaxos.Envelope{From: 4, To: 2, Message: epaxos.RecoverReply{
@@ -169,9 +169,7 @@ func TestS8LostInstanceIsDetected(t *testing.T) {
 		Epoch: 1, Executed: make(epaxos.Dependencies, 3), HighestSlots: epaxos.Dependencies{1, 0, 0},
 		Stable: make(epaxos.Dependencies, 3),
 	}})
-	if err := r.Propose(p.now, 1, epaxos.Request{}, write("x")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, r.Propose(p.now, 1, epaxos.Request{}, write("x")))
 	if id, lost := r.LostInstance(); !lost || id.Slot != 1 {
 		t.Fatalf("slot %d is used twice", id.Slot)
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/datadriven"
+	"github.com/stretchr/testify/require"
 )
 
 // TestScripts runs the scripts in testdata. A script contains a schedule of commands (see script_commands_test.go) and
@@ -41,9 +42,7 @@ func rewriteGoldens(t *testing.T) {
 	if os.Getenv("UPDATE_GOLDEN") == "" {
 		return
 	}
-	if err := flag.Set("rewrite", "true"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, flag.Set("rewrite", "true"))
 }
 
 func runScript(t *testing.T, file string) {
@@ -66,9 +65,7 @@ func runScript(t *testing.T, file string) {
 	if !invariantsOnly() {
 		t.Fatal("a script ends with heal")
 	}
-	if err := s.runChecked(t, "heal"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.runChecked(t, "heal"))
 }
 
 type script struct {
@@ -137,18 +134,14 @@ var (
 func TestEveryRuleIsCited(t *testing.T) {
 	const sections = "PACRVWDLG"
 	document, err := os.ReadFile("../docs/protocol.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	cited := map[string]string{} // by rule: the first file
 	scripts, _ := filepath.Glob("testdata/*.txt")
 	executions, _ := filepath.Glob("../execution/graph/testdata/*.txt")
 	tests, _ := filepath.Glob("*_test.go")
 	for _, name := range slices.Concat(scripts, executions, tests) {
 		text, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		// Join the lines first, because a list of rules may continue on the next line of a comment.
 		joined := regexp.MustCompile(`\n(#|//) ?`).ReplaceAllString(string(text), " ")
 		for _, match := range ruleCited.FindAllStringSubmatch(joined, -1) {

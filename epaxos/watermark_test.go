@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
@@ -50,9 +52,7 @@ func (c *instantCluster) boot(i int, floor epaxos.Dependencies) {
 		ID: c.members.Voters[i], Membership: c.members, Index: c.indexes[i], Limits: epaxos.DefaultLimits(),
 		Rand: newRand(uint64(i)), Timing: epaxos.DefaultTiming(),
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	r := c.replicas[i]
 	executed := epaxos.Dependencies(nil)
 	if c.graphs[i] != nil {
@@ -61,18 +61,12 @@ func (c *instantCluster) boot(i int, floor epaxos.Dependencies) {
 	c.graphs[i] = graph.New(c.members)
 	c.graphs[i].RestorePrefix(executed)
 	if floor != nil {
-		if err := r.RestoreTruncated(floor); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, r.RestoreTruncated(floor))
 	}
 	for _, record := range c.records[i] {
-		if err := r.Restore(record); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, r.Restore(record))
 	}
-	if err := r.Restored(c.now); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, r.Restored(c.now))
 	r.ExecutedDurably(c.graphs[i].Executed())
 	c.processReady(i)
 }
@@ -119,9 +113,7 @@ func (c *instantCluster) put(i int, key string) epaxos.InstanceID {
 	c.t.Helper()
 	c.next++
 	slot := c.replicas[i].NextSlot()
-	if err := c.replicas[i].Propose(c.now, c.next, epaxos.Request{}, write(key)); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, c.replicas[i].Propose(c.now, c.next, epaxos.Request{}, write(key)))
 	c.processReady(i)
 	return c.members.ID(i, slot)
 }
@@ -200,9 +192,7 @@ func TestK3IndexTruncationKeepsUp(t *testing.T) {
 		for i := range keys {
 			f = append(f, write(fmt.Sprint(round, "/", i))...)
 		}
-		if err := c.replicas[0].Propose(c.now, epaxos.ProposalID(round+1), epaxos.Request{}, f); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.replicas[0].Propose(c.now, epaxos.ProposalID(round+1), epaxos.Request{}, f))
 		c.processReady(0)
 		c.gossipRounds(1)
 	}
@@ -451,9 +441,7 @@ func TestK7RewrittenRecordIsComplete(t *testing.T) {
 	if err == nil {
 		err = replica.Restore(c.records[0][0])
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if err := replica.Restored(0); err == nil {
 		t.Error("a decision without its command is taken")
 	}

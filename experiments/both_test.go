@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/virtual"
 )
@@ -14,9 +16,7 @@ import (
 // real replicas, and that the report contains both.
 func TestBothModesRunEachPoint(t *testing.T) {
 	o, err := Defaults("family")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	o.Replicas, o.Protocols = []int{3}, "epaxos,multipaxos"
 	o.Duration, o.Warmup = 300*time.Millisecond, 100*time.Millisecond
 	o.Both, o.Repeat = true, 2
@@ -31,13 +31,9 @@ func TestBothModesRunEachPoint(t *testing.T) {
 		return r, err
 	}
 	points, err := o.points()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	page, results, err := o.runAndReport(t.Context(), points)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if measured != 12 || len(results) != 24 || results[0].Mode != "sim" || results[12].Mode != "real" {
 		t.Fatalf("%d played, %d results", measured, len(results))
 	}

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/virtual"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -23,9 +25,7 @@ import (
 func shortOptions(t *testing.T, name string) Options {
 	t.Helper()
 	o, err := Defaults(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	o.Warmup, o.Duration, o.Load = 500*time.Millisecond, time.Second, longtest.Pick("open:5", "open:10")
 	o.Protocols = "epaxos,multipaxos,fastpaxos"
 	switch name {
@@ -45,15 +45,12 @@ func shortOptions(t *testing.T, name string) Options {
 func runToFiles(t *testing.T, o Options) map[string]string {
 	t.Helper()
 	o.Out = t.TempDir()
-	if _, err := Run(context.Background(), o); err != nil {
-		t.Fatal(err)
-	}
+	_, err := Run(context.Background(), o)
+	require.NoError(t, err)
 	files := map[string]string{}
 	for _, name := range []string{"results.csv", "results.json", "report.html"} {
 		content, err := os.ReadFile(filepath.Join(o.Out, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		files[name] = string(content)
 	}
 	return files
@@ -96,9 +93,7 @@ func TestSameSeedSameBytes(t *testing.T) {
 func checkCSV(t *testing.T, text string) {
 	t.Helper()
 	rows, err := csv.NewReader(strings.NewReader(text)).ReadAll() // every row must have the same length
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	column := map[string]int{}
 	for i, name := range rows[0] {
 		if _, twice := column[name]; twice {
@@ -123,9 +118,7 @@ func checkCSV(t *testing.T, text string) {
 func checkJSON(t *testing.T, text string) {
 	t.Helper()
 	var results []measure.Result
-	if err := json.Unmarshal([]byte(text), &results); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(text), &results))
 	for i := range results {
 		r := &results[i]
 		if r.Answered == 0 {
@@ -164,24 +157,16 @@ func checkPage(t *testing.T, page string) {
 // round trips to the leader and to its quorum, and two syncs.
 func TestLatencyEqualsTheoreticalMinimum(t *testing.T) {
 	o, err := Defaults("family")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	o.Duration, o.Load, o.Emulation.Jitter = longtest.Pick(10*time.Second, 40*time.Second), "open:0.5", 0
 	for _, name := range []string{"epaxos", "multipaxos@VA", "basicpaxos", "fastpaxos"} {
 		base, err := o.basePoint(5)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		protocols, err := measure.ParseProtocols(name, 5)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		base.Protocol, base.Active = protocols[0], []int{2} // only EU has clients, so there are no collisions
 		r, err := virtual.RunPoint(t.Context(), base)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		q := protocols[0].Quorums(5)
 		toVA := base.Profile.RTT[2][1]
 		want := map[string]float64{
@@ -203,32 +188,22 @@ func TestLatencyEqualsTheoreticalMinimum(t *testing.T) {
 // handles more messages than any replica of a protocol without one, as long as there are few requests in each turn.
 func TestProcessorTimeRaisesLatency(t *testing.T) {
 	o, err := Defaults("scale")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	o.Load, o.Emulation.CPU, o.Emulation.Sync, o.RTT = "closed:3", 200*time.Microsecond, 0, "uniform:40"
 	o.Duration, o.Warmup = 2*time.Second, 1500*time.Millisecond
 	rate := map[string]float64{}
 	for _, name := range []string{"epaxos", "multipaxos"} {
 		p, err := o.basePoint(5)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		protocols, err := measure.ParseProtocols(name, 5)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		p.Protocol = protocols[0]
 		r, err := virtual.RunPoint(t.Context(), p)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		free := p
 		free.Emulation.CPU = 0
 		f, err := virtual.RunPoint(t.Context(), free)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if r.Execution.P50 <= f.Execution.P50 {
 			t.Errorf("%s: processor time for messages has no effect: %.2f and %.2f ms", name, r.Execution.P50, f.Execution.P50)
 		}
@@ -241,9 +216,7 @@ func TestProcessorTimeRaisesLatency(t *testing.T) {
 
 func TestParseProtocols(t *testing.T) {
 	all, err := measure.ParseProtocols("epaxos-all,flexiblepaxos-q2,multipaxos@EU", 5)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var names []string
 	for _, p := range all {
 		names = append(names, p.Name)
@@ -294,9 +267,8 @@ func TestTerminalShowsIntervalsAndProgress(t *testing.T) {
 	o.Repeat, o.Protocols, o.Replicas, o.Conflicts, o.Zipf = 3, "epaxos", []int{3}, []float64{50}, []float64{0.99}
 	var out, bar bytes.Buffer
 	o.Terminal, o.Progress = &out, &bar
-	if _, err := Run(context.Background(), o); err != nil {
-		t.Fatal(err)
-	}
+	_, err := Run(context.Background(), o)
+	require.NoError(t, err)
 	if !strings.Contains(out.String(), "±") || !strings.Contains(out.String(), "zipf exponent") {
 		t.Errorf("no confidence interval, or no exponent:\n%s", out.String())
 	}

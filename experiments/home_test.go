@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -15,19 +17,13 @@ func runWithFiveReplicas(t *testing.T, name string, change func(*Options)) []mea
 		t.Skip("virtual time has no concurrency")
 	}
 	o, err := Defaults(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	o.Protocols, o.Replicas = "epaxos", []int{5}
 	change(&o)
 	points, err := o.points()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	results, err := o.runAll(t.Context(), points)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return results
 }
 

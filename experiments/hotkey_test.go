@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/virtual"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -17,14 +19,10 @@ func TestHotKeyKeepsFastPath(t *testing.T) {
 		t.Skip("uses only one goroutine")
 	}
 	o, err := Defaults("hot-key")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	o.Protocols, o.Load, o.Warmup, o.Duration = "epaxos", "closed:20", time.Second, 2*time.Second
 	points, err := hotKeyPoints(&o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	allTunings := longtest.Pick(false, true)
 	results := map[string]measure.Result{}
 	for _, p := range points {
@@ -32,9 +30,7 @@ func TestHotKeyKeepsFastPath(t *testing.T) {
 			continue
 		}
 		r, err := virtual.RunPoint(t.Context(), p)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		results[p.Experiment+", "+tuningName(&r)] = r
 		if window := p.Tuning.Window; window > 0 && window < unlimitedWindow && *r.ComponentMax > window*p.Replicas {
 			t.Errorf("%s: a component of %d with %d commands in flight", tuningName(&r), *r.ComponentMax, window)

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/experiments/measure"
 	"github.com/epaxos/epaxos/experiments/virtual"
 )
@@ -15,24 +17,16 @@ func TestPredictionMatchesMeasurement(t *testing.T) {
 		t.Skip("uses only one goroutine")
 	}
 	o, err := Defaults("plan")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	o.RTT, o.Duration = "sosp13", 15*time.Second
 	for _, c := range []struct{ conflict, within50, within99 float64 }{{0, 0.05, 0.1}, {10, 0.05, 0.35}} {
 		p, err := o.basePoint(3)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		protocols, err := measure.ParseProtocols("epaxos", 3)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		p.Protocol, p.Workload.Conflict, p.Tuning.NoHomes = protocols[0], c.conflict, true
 		r, err := virtual.RunPoint(t.Context(), p)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		predicted := predict(p)
 		for i := range r.Regions {
 			got := r.Regions[i].Execution

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -23,9 +25,7 @@ func TestReadsOfOneUserDoNotDelayOthers(t *testing.T) {
 		_, read.Payload, read.Footprint = c.submit(0, wire.Op{Kind: wire.OpGet, Key: []byte("k")}, true)
 	}
 	read.Proposal, read.User, read.Consistency = epaxos.ProposalID(1000), wire.FirstUser, wire.Stale
-	if err := c.nodes[0].Read(c.now, read); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.nodes[0].Read(c.now, read))
 	c.turn(0)
 	c.mustAnswer(read.Proposal)
 }
@@ -109,9 +109,7 @@ func TestCancelledReadsAreNotRepeated(t *testing.T) {
 	}
 	for id := range epaxos.ProposalID(2) {
 		read := replica.Read{Proposal: id, Consistency: wire.Linearizable, Footprint: epaxos.Footprint{{Mode: epaxos.Read}}}
-		if err := c.nodes[0].Read(c.now, read); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.nodes[0].Read(c.now, read))
 	}
 	c.runFor(0)
 	for id, want := range []int{1, 0} {

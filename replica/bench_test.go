@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -43,17 +45,13 @@ func newBenchCluster(tb testing.TB, replicas int) *benchCluster {
 		config := configOf(id, &nullStore{state: map[string][]byte{}}, replicas)
 		config.WriteBack = 100 * time.Millisecond
 		n, err := replica.New(config)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		require.NoError(tb, err)
 		p.nodes = append(p.nodes, n)
 	}
 	for i, a := range p.nodes {
 		for j, b := range p.nodes {
 			if i != j {
-				if err := b.HandleHello(0, a.Hello(ids[j])); err != nil {
-					tb.Fatal(err)
-				}
+				require.NoError(tb, b.HandleHello(0, a.Hello(ids[j])))
 			}
 		}
 	}
@@ -67,13 +65,9 @@ func (p *benchCluster) round(tb testing.TB, now time.Duration, batch int, value 
 		for j := range batch {
 			payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: fmt.Appendf(nil, "c%d-%d", i, j), Value: value})
 			footprint, err := kv.Machine{}.Footprint(payload)
-			if err != nil {
-				tb.Fatal(err)
-			}
+			require.NoError(tb, err)
 			p.proposal++
-			if err := n.Propose(now, p.proposal, epaxos.Request{Payload: payload}, footprint); err != nil {
-				tb.Fatal(err)
-			}
+			require.NoError(tb, n.Propose(now, p.proposal, epaxos.Request{Payload: payload}, footprint))
 		}
 	}
 	for p.answers < want {
@@ -85,26 +79,20 @@ func (p *benchCluster) round(tb testing.TB, now time.Duration, batch int, value 
 func (p *benchCluster) turn(tb testing.TB, now time.Duration) {
 	for i, n := range p.nodes {
 		messages, err := n.Save(now)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		require.NoError(tb, err)
 		frames := make([][]byte, len(p.nodes))
 		for _, e := range messages {
 			frames[e.To-1] = wire.AppendMessage(frames[e.To-1], e.Message)
 		}
 		answers, err := n.Execute(now)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		require.NoError(tb, err)
 		p.answers += len(answers)
 		for to, frame := range frames {
 			if frame == nil {
 				continue
 			}
 			header, decoded, err := wire.DecodeFrame(append(wire.AppendFrameHeader(nil, wire.FrameHeader{}), frame...))
-			if err != nil {
-				tb.Fatal(err)
-			}
+			require.NoError(tb, err)
 			p.nodes[to].Deliver(now, epaxos.ReplicaID(i+1), header, decoded)
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
@@ -17,9 +19,7 @@ func (c *testCluster) submit(i int, op wire.Op, stale bool) (id epaxos.ProposalI
 	c.t.Helper()
 	payload = wire.AppendOp(nil, &op)
 	f, err := kv.Machine{}.Footprint(payload)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	if !stale {
 		return c.propose(i, epaxos.Request{Payload: payload}, f), payload, f
 	}
@@ -55,9 +55,7 @@ func TestRangeReadsDoNotBlock(t *testing.T) {
 			}
 			result, err := state.Query(a.Snapshot, a.Unsaved, kv.Machine{}, f, payload)
 			a.Snapshot.Close()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			content := ""
 			if r, err := wire.DecodeResult(result); err != nil {
 				t.Fatal(err)
@@ -85,13 +83,10 @@ func TestTurnsAreBounded(t *testing.T) {
 		}
 		n, turns, answered := c.nodes[0], 0, 0
 		for ; answered < many && turns < 2*many; turns++ {
-			if _, err := n.Save(c.now); err != nil {
-				t.Fatal(err)
-			}
+			_, err := n.Save(c.now)
+			require.NoError(t, err)
 			answers, err := n.Execute(c.now)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			bytes := 0
 			for i := range answers {
 				bytes += len(answers[i].Result)

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -42,9 +44,7 @@ func newTestCluster(t *testing.T, replicas int) *testCluster {
 func (c *testCluster) start(i int) {
 	c.configs[i].Transfer = c.transfer
 	n, err := replica.New(c.configs[i])
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	c.nodes[i] = n
 }
 
@@ -78,9 +78,7 @@ func (c *testCluster) propose(i int, request epaxos.Request, footprint epaxos.Fo
 func (c *testCluster) put(i int, key, value string) epaxos.ProposalID {
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte(value)})
 	footprint, err := kv.Machine{}.Footprint(payload)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return c.propose(i, epaxos.Request{Payload: payload}, footprint)
 }
 
@@ -172,9 +170,7 @@ func (c *testCluster) encodedValue(i int, key string) string {
 	c.t.Helper()
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte(key)})
 	footprint, err := kv.Machine{}.Footprint(payload)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	id := c.propose(i, epaxos.Request{Payload: payload}, footprint)
 	c.runFor(2 * time.Second)
 	return fmt.Sprintf("%q", c.mustAnswer(id).Result)

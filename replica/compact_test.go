@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -13,22 +15,16 @@ import (
 func TestNoRewriteWithoutDeletion(t *testing.T) {
 	store := newRecordingStore(t, nil)
 	n := newNodeOfThree(t, 1, store)
-	if err := n.HandleHello(0, newNodeOfThree(t, 2, newRecordingStore(t, nil)).Hello(1)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, n.HandleHello(0, newNodeOfThree(t, 2, newRecordingStore(t, nil)).Hello(1)))
 	now := time.Second
 	turn := func(messages ...epaxos.Message) {
 		now += time.Millisecond
 		n.Deliver(now, 2, wire.FrameHeader{Group: 1}, messages)
-		if _, err := n.Save(now); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := n.Execute(now); err != nil {
-			t.Fatal(err)
-		}
-		if err := n.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		_, err := n.Save(now)
+		require.NoError(t, err)
+		_, err = n.Execute(now)
+		require.NoError(t, err)
+		require.NoError(t, n.Flush())
 	}
 	commits := func(from, to epaxos.Slot) {
 		var messages []epaxos.Message

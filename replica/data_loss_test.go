@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -33,9 +35,7 @@ func newRecordingStore(t *testing.T, batches []storage.Batch) *recordingStore {
 	t.Helper()
 	c := &recordingStore{Store: memstore.New(memstore.Options{})}
 	for _, b := range batches {
-		if err := c.Save(b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Save(b))
 	}
 	return c
 }
@@ -71,9 +71,7 @@ func TestReplicaWithLostDataIsSilent(t *testing.T) {
 func newNodeOfThree(t *testing.T, id epaxos.ReplicaID, store storage.Store) *replica.Node {
 	t.Helper()
 	n, err := replica.New(configOfThree(t, id, store))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return n
 }
 
@@ -81,9 +79,7 @@ func broadcastHello(t *testing.T, a *replica.Node, nodes []*replica.Node) {
 	t.Helper()
 	for i, b := range nodes {
 		if a != b {
-			if err := b.HandleHello(0, a.Hello(epaxos.ReplicaID(i+1))); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, b.HandleHello(0, a.Hello(epaxos.ReplicaID(i+1))))
 		}
 	}
 }
@@ -96,13 +92,9 @@ func writeAtEachNode(t *testing.T, nodes []*replica.Node) {
 		for j := range 3 {
 			payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte("x"), Value: fmt.Appendf(nil, "%d.%d", i, j)})
 			footprint, err := kv.Machine{}.Footprint(payload)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			id := epaxos.ProposalID(10*i + j)
-			if err := n.Propose(now, id, epaxos.Request{Payload: payload}, footprint); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, n.Propose(now, id, epaxos.Request{Payload: payload}, footprint))
 			runUntilQuiet(t, nodes, now)
 		}
 	}

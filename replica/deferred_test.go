@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
@@ -56,9 +58,8 @@ func TestCycleLargerThanABatch(t *testing.T) {
 		first := c.lastProposal
 		c.drop = func(e epaxos.Envelope) bool { return e.To == 3 }
 		for n := range 2 * each {
-			if _, err := c.proposeLargeTxn(n%2, session, uint64(n+1)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.proposeLargeTxn(n%2, session, uint64(n+1))
+			require.NoError(t, err)
 		}
 		c.proposeConcurrently(0, 1)
 		c.runFor(3 * time.Second)
@@ -89,9 +90,7 @@ func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpDeleteRange, Key: []byte{byte(i)}, End: []byte{byte(i), 1}})
 		f, _ := kv.Machine{}.Footprint(payload)
 		c.lastProposal++
-		if err := c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{Payload: payload}, f); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.nodes[0].Propose(c.now, c.lastProposal, epaxos.Request{Payload: payload}, f))
 	}
 	c.runFor(100 * time.Millisecond)
 	if len(inFlight) != replica.DeferredBudgets {
@@ -105,9 +104,8 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 	c := newSmallCluster(t, smallBudgets, limit*documentBytes)
 	session := c.openSession(0, time.Hour)
 	for n := range uint64(burst) {
-		if _, err := c.proposeLargeTxn(0, session, n+2); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.proposeLargeTxn(0, session, n+2)
+		require.NoError(t, err)
 	}
 	c.runFor(time.Second)
 	answered := 0
@@ -146,9 +144,8 @@ func TestRecordedResultsAreLimited(t *testing.T) {
 func TestDeferredExpiryOfASession(t *testing.T) {
 	c := newSmallCluster(t, state.Budgets{Command: 1, Max: smallBudgets.Max}, 0)
 	session := c.openSession(0, time.Second)
-	if _, err := c.proposeLargeTxn(0, session, 1); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.proposeLargeTxn(0, session, 1)
+	require.NoError(t, err)
 	c.runFor(3 * time.Second)
 	late := c.increment(1, session, 2)
 	if c.runFor(0); c.mustAnswer(late).Status != state.SessionGone {
@@ -196,9 +193,8 @@ func TestDeferredRequestsEnd(t *testing.T) {
 		return ok && m.Command.Requests[0].Budget > 0
 	}
 	for n := range uint64(10) {
-		if _, err := c.proposeLargeTxn(0, session, n+1); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.proposeLargeTxn(0, session, n+1)
+		require.NoError(t, err)
 	}
 	last := c.lastProposal
 	if c.runFor(0); !c.nodes[0].Cancel(last) {

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -62,13 +64,10 @@ func TestReplayedReconfigureHoldsInitialState(t *testing.T) {
 		c.exchangeHellos()
 		c.now += time.Second
 		if flushed {
-			if err := c.nodes[0].Flush(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.nodes[0].Flush())
 		} else {
-			if _, err := c.nodes[0].Save(c.now); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.nodes[0].Save(c.now)
+			require.NoError(t, err)
 		}
 		c.crash(0)
 		if m, _ := c.nodes[0].Members(); m.Epoch != 2 {
@@ -125,9 +124,7 @@ func (c *testCluster) runUntilCommitted() {
 	// All votes arrive in one turn. The next Save makes the decision durable.
 	for range 2 {
 		messages, err := c.nodes[0].Save(c.now)
-		if err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, err)
 		for _, e := range slices.Clone(messages) {
 			c.nodes[e.To-1].Deliver(c.now, 1, wire.FrameHeader(c.nodes[0].Position()), []epaxos.Message{e.Message})
 		}
@@ -404,9 +401,7 @@ func TestRacingReconfigures(t *testing.T) {
 			continue
 		}
 		result, err := wire.DecodeControlResult(answer.Result)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if result.Refused == "" {
 			won++
 		}

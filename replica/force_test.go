@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -32,9 +34,7 @@ func TestForceContinuesAloneAndReportsLosses(t *testing.T) {
 	config := c.configs[1]
 	config.Store = c.stores[1]
 	s, err := replica.OpenSurvivor(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if len(s.Losses) != 3 || s.Losses[0].Replica != 1 || s.Losses[0].Missing != 1 || s.Losses[0].From != s.Losses[0].To ||
 		s.Losses[1].Missing != 0 || s.Losses[2].Missing != 0 || s.NewestEpoch != 1 || s.Role != replica.Voter {
 		t.Errorf("the losses: %+v", s)
@@ -76,15 +76,12 @@ func TestForceKeepsWhatWasDecided(t *testing.T) {
 	c.stores[0] = c.stores[0].Crash(false)
 	c.configs[0].Store, c.configs[0].TurnWork = c.stores[0], 1
 	s, err := replica.OpenSurvivor(c.configs[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if s.Losses[0].Missing != 0 {
 		t.Errorf("violation of durability: %d writes are said to be lost", s.Losses[0].Missing)
 	}
-	if _, err := s.Force(7); err != nil {
-		t.Fatal(err)
-	}
+	_, err = s.Force(7)
+	require.NoError(t, err)
 	c.start(0)
 	if got := c.resultValue(c.readAndRun(0, "a", wire.Stale, wire.ReadToken{})); got != "third" {
 		t.Errorf("violation of durability: a is %q", got)
@@ -106,12 +103,9 @@ func TestForceBeginsAHistory(t *testing.T) {
 	}
 	c.configs[1].Store = c.stores[1]
 	s, err := replica.OpenSurvivor(c.configs[1])
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.Force(7); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	_, err = s.Force(7)
+	require.NoError(t, err)
 	left := c.nodes[0]
 	c.nodes = []*replica.Node{nil, nil, nil}
 	c.start(1)
@@ -126,9 +120,7 @@ func TestForceBeginsAHistory(t *testing.T) {
 		t.Errorf("violation of linearizability: a read by a token of the history before: %v", err)
 	}
 	lost, err := wire.DecodeWatchToken(watched.Token)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	// More commands may have been executed in the lost cluster, so the token may contain instance IDs that are used again.
 	lost.Delivered = wire.InstanceSet{Epoch: 2, Columns: []wire.InstanceColumn{{Replica: 2, Prefix: 1000}}}
 	if r := c.poll(1, wire.AppendWatchToken(nil, &lost)); !r.Resync {
@@ -157,18 +149,14 @@ func (c *testCluster) poll(i int, token []byte) wire.WatchResult {
 	c.t.Helper()
 	c.lastProposal++
 	poll := replica.Poll{Proposal: c.lastProposal, Request: wire.WatchRequest{Token: token}}
-	if err := c.nodes[i].Watch(c.now, poll); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, c.nodes[i].Watch(c.now, poll))
 	c.runFor(0)
 	answer, answered := c.answers[c.lastProposal]
 	if !answered {
 		return wire.WatchResult{}
 	}
 	result, err := wire.DecodeWatchResult(answer.Result)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return result
 }
 

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -15,15 +17,11 @@ func (c *testCluster) execute(i int, op wire.Op) wire.Result {
 	c.t.Helper()
 	request := epaxos.Request{Payload: wire.AppendOp(nil, &op)}
 	footprint, err := kv.Machine{}.Footprint(request.Payload)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	id := c.propose(i, request, footprint)
 	c.runFor(0)
 	result, err := wire.DecodeResult(c.mustAnswer(id).Result)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return result
 }
 
@@ -78,16 +76,12 @@ func TestLeaseCloseRacesWithAttach(t *testing.T) {
 	c.execute(0, putWithLease("a", lease))
 	payload := wire.AppendOp(nil, new(putWithLease("b", lease)))
 	footprint, err := kv.Machine{}.Footprint(payload)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ends := c.proposeSessionOp(1, lease, wire.SessionOp{Kind: wire.SessionClose}) // this replica knows of one key
 	put := c.propose(0, epaxos.Request{Payload: payload}, footprint)
 	c.runFor(time.Second)
 	result, err := wire.DecodeResult(c.mustAnswer(put).Result)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ended, attached := c.sessionResult(ends).NotFound, result.Status == wire.OpOK
 	if ended == attached || c.exists(2, "a") == ended || c.exists(2, "b") == ended {
 		t.Fatalf("violation of once: ended %v, attached %v, a %v, b %v", ended, attached, c.exists(2, "a"), c.exists(2, "b"))

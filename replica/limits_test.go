@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica/sessions"
@@ -28,9 +30,7 @@ func storeSessions(t *testing.T, store *memstore.Store, count int, session wire.
 			key := append([]byte{byte(epaxos.SpaceSession)}, id[:]...)
 			batch.Writes = append(batch.Writes, storage.Write{Key: key, Value: value})
 		}
-		if err := store.Save(batch); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, store.Save(batch))
 	}
 	return ids
 }
@@ -118,9 +118,7 @@ func TestOneUserCannotTakeAllSnapshots(t *testing.T) {
 		return err
 	}
 	for range snapshots.DefaultMax * 3 / 4 {
-		if err := create(wire.FirstUser); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, create(wire.FirstUser))
 	}
 	if err := create(wire.FirstUser); !errors.Is(err, snapshots.ErrTooMany) {
 		t.Errorf("a snapshot more: %v", err)

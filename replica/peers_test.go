@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -60,9 +62,7 @@ func TestRemovedReplicasReceiveNothing(t *testing.T) {
 		epaxos.ReadQuery{Epoch: 2, Number: 1, Footprint: epaxos.Footprint{{Mode: epaxos.Read, Key: "a"}}},
 	})
 	messages, err := c.nodes[0].Save(c.now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, e := range messages {
 		if _, ended := e.Message.(epaxos.Ended); e.To == 4 && !ended {
 			t.Errorf("violation of integrity: the removed replica receives %T", e.Message)
@@ -123,9 +123,7 @@ func TestHelloClearsEarlierRejection(t *testing.T) {
 	if !n.MayRetire() {
 		t.Fatal("the refusal has no effect, so the test proves nothing")
 	}
-	if err := n.HandleHello(c.now, c.nodes[1].Hello(1)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, n.HandleHello(c.now, c.nodes[1].Hello(1)))
 	if n.MayRetire() {
 		t.Error("the replica would stop, although replica 2 accepts it")
 	}

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
@@ -52,20 +54,15 @@ func configOf(id epaxos.ReplicaID, store storage.Store, replicas int) replica.Co
 func endProbation(t *testing.T, n *replica.Node) {
 	t.Helper()
 	hello := wire.Hello{Replica: 3, Incarnation: 1, FormatMin: wire.FormatMin, FormatMax: wire.Format}
-	if err := n.HandleHello(0, hello); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, n.HandleHello(0, hello))
 }
 
 func runTurn(t *testing.T, n *replica.Node, now time.Duration) []epaxos.Envelope {
 	t.Helper()
 	messages, err := n.Save(now)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := n.Execute(now); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	_, err = n.Execute(now)
+	require.NoError(t, err)
 	return messages
 }
 
@@ -106,9 +103,7 @@ func TestConfigurationsMustAgree(t *testing.T) {
 		config.FormatMax = wire.Format + 1
 		change(&config.Members)
 		n, err := replica.New(config)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return n
 	}
 	first := open(1, func(*wire.Members) {})

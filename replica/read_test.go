@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -17,9 +19,7 @@ func (c *testCluster) read(i int, key string, consistency wire.Consistency, toke
 	c.t.Helper()
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpGet, Key: []byte(key)})
 	footprint, err := kv.Machine{}.Footprint(payload)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	c.lastProposal++
 	if err := c.nodes[i].Read(c.now, replica.Read{
 		Proposal: c.lastProposal, Payload: payload, Footprint: footprint, Consistency: consistency, Token: token,
@@ -32,9 +32,7 @@ func (c *testCluster) read(i int, key string, consistency wire.Consistency, toke
 func (c *testCluster) resultValue(id epaxos.ProposalID) string {
 	c.t.Helper()
 	result, err := wire.DecodeResult(c.mustAnswer(id).Result)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return string(result.Value)
 }
 
@@ -107,9 +105,7 @@ func (c *testCluster) add(i int, key string, delta int64) epaxos.ProposalID {
 	c.t.Helper()
 	payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpAdd, Key: []byte(key), Delta: delta})
 	footprint, err := kv.Machine{}.Footprint(payload)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return c.propose(i, epaxos.Request{Payload: payload}, footprint)
 }
 
@@ -339,15 +335,12 @@ func TestAnswersHaveTokensOnFullDisk(t *testing.T) {
 	n := c.nodes[0]
 	var found *replica.Answer
 	for range 20 {
-		if _, err := n.Save(c.now); err != nil {
-			t.Fatal(err)
-		}
+		_, err := n.Save(c.now)
+		require.NoError(t, err)
 		c.stores[0].SetFull(true)
 		answers, err := n.Execute(c.now)
 		c.stores[0].SetFull(false)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for i := range answers {
 			if answers[i].Proposal == w {
 				found = &answers[i]

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -15,9 +17,7 @@ import (
 func replay(t *testing.T, group []byte) error {
 	t.Helper()
 	store := memstore.New(memstore.Options{})
-	if err := store.Save(storage.Batch{Group: group}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, store.Save(storage.Batch{Group: group}))
 	_, err := replica.New(configOf(1, store, 3))
 	return err
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -59,9 +61,7 @@ func TestS9OneInstanceIsSentBeforeTheSave(t *testing.T) {
 			t.Errorf("violation of durability: slots %v leave before the save, want %v", slots, before)
 		}
 		messages, err := n.Save(c.now)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if slots := preAcceptSlots(messages); !slices.Equal(slots, after) {
 			t.Errorf("slots %v leave after the save, want %v", slots, after)
 		}
@@ -136,9 +136,8 @@ func TestS9OnlyOneUnsavedInstanceIsSent(t *testing.T) {
 		return c.propose(0, epaxos.Request{}, f)
 	}
 	write("b")
-	if _, err := n.Save(c.now); err != nil {
-		t.Fatal(err)
-	}
+	_, err := n.Save(c.now)
+	require.NoError(t, err)
 	both := write("a", "b") // takes a, and waits for b
 	write("a")
 	write("c")
@@ -148,9 +147,8 @@ func TestS9OnlyOneUnsavedInstanceIsSent(t *testing.T) {
 		if turn == 0 && len(early) == 0 || turn == 1 && len(early) > 0 {
 			t.Errorf("violation of durability: slots %v leave before save %d on a full disk", early, turn+1)
 		}
-		if _, err := n.Save(c.now); err != nil {
-			t.Fatal(err)
-		}
+		_, err := n.Save(c.now)
+		require.NoError(t, err)
 		if turn == 0 && !n.Cancel(both) {
 			t.Fatal("the request does not wait")
 		}

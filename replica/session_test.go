@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
@@ -39,9 +41,7 @@ func (c *testCluster) createSession(i int, kind wire.SessionKind, ttl time.Durat
 func (c *testCluster) sessionResult(id epaxos.ProposalID) wire.SessionResult {
 	c.t.Helper()
 	result, err := wire.DecodeSessionResult(c.mustAnswer(id).Result)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return result
 }
 
@@ -50,9 +50,7 @@ func (c *testCluster) increment(i int, session epaxos.SessionID, number uint64) 
 	op := wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 1}
 	request := epaxos.Request{Session: session, Number: number, Payload: wire.AppendOp(nil, &op)}
 	own, err := kv.Machine{}.Footprint(request.Payload)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return c.propose(i, request, state.SessionFootprint(&request, own))
 }
 

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -24,9 +26,7 @@ func (c *testCluster) snapshot(i int, ttl time.Duration) epaxos.ProposalID {
 func (c *testCluster) snapshotID(id epaxos.ProposalID) epaxos.InstanceID {
 	c.t.Helper()
 	snapshot, err := wire.DecodeSnapshotID(c.mustAnswer(id).Result)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return snapshot.Instance
 }
 
@@ -34,9 +34,7 @@ func (c *testCluster) readSnapshot(i int, snapshot epaxos.InstanceID) epaxos.Pro
 	c.t.Helper()
 	c.lastProposal++
 	read := replica.Read{Proposal: c.lastProposal, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}
-	if err := c.nodes[i].Read(c.now, read); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, c.nodes[i].Read(c.now, read))
 	return c.lastProposal
 }
 
@@ -189,9 +187,7 @@ func (c *testCluster) proposeConcurrently(member, other int) {
 	var sent []epaxos.Envelope
 	for _, i := range []int{member, other} {
 		messages, err := c.nodes[i].Save(c.now)
-		if err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, err)
 		sent = append(sent, slices.Clone(messages)...)
 	}
 	for _, e := range sent {
@@ -259,9 +255,7 @@ func TestExtendSnapshot(t *testing.T) {
 	for range 10 {
 		c.put(0, "a", strings.Repeat("x", 60<<10))
 		c.runFor(500 * time.Millisecond)
-		if err := c.nodes[0].ExtendSnapshot(c.now, snapshot, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.nodes[0].ExtendSnapshot(c.now, snapshot, time.Second))
 	}
 	if _, err := c.stateAtSnapshot(0, snapshot); err != nil {
 		t.Errorf("a snapshot that was extended: %v", err)
@@ -352,7 +346,5 @@ func TestStateTransferDropsSnapshots(t *testing.T) {
 
 func (c *testCluster) releaseSnapshot(i int, snapshot epaxos.InstanceID) {
 	c.t.Helper()
-	if err := c.nodes[i].ExtendSnapshot(c.now, snapshot, 0); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, c.nodes[i].ExtendSnapshot(c.now, snapshot, 0))
 }

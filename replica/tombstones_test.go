@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -12,9 +14,7 @@ import (
 // countTombstones counts the tombstones in a replica's state.
 func (c *testCluster) countTombstones(i int) (count int) {
 	c.t.Helper()
-	if err := c.nodes[i].State().ScanTombstones("", "", func(string, []byte) bool { count++; return true }); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, c.nodes[i].State().ScanTombstones("", "", func(string, []byte) bool { count++; return true }))
 	return count
 }
 
@@ -30,9 +30,7 @@ func TestTombstonesAreCollected(t *testing.T) {
 	c.runFor(time.Second)
 	version := func(id epaxos.ProposalID) uint64 {
 		result, err := wire.DecodeResult(c.mustAnswer(id).Result)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return result.Version
 	}
 	del := func(key string) epaxos.ProposalID {

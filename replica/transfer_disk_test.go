@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
 	"github.com/epaxos/epaxos/storage/diskstore"
@@ -29,9 +31,7 @@ func newDiskReplica(c *testCluster, replica int) *diskReplica {
 		Dir: filepath.Join(c.t.TempDir(), "data"), MemTableBytes: 8 << 20,
 		Identity: diskstore.Identity{Replica: uint32(replica + 1), Incarnation: 1},
 	}}
-	if err := diskstore.Create(d.options); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, diskstore.Create(d.options))
 	c.t.Cleanup(func() { _ = d.disk.Close() })
 	d.restart()
 	return d
@@ -41,14 +41,11 @@ func newDiskReplica(c *testCluster, replica int) *diskReplica {
 func (d *diskReplica) restart() {
 	d.t.Helper()
 	if d.disk != nil {
-		if err := d.disk.Close(); err != nil {
-			d.t.Fatal(err)
-		}
+		require.NoError(d.t, d.disk.Close())
 	}
 	var err error
-	if d.disk, err = diskstore.Open(d.options); err != nil {
-		d.t.Fatal(err)
-	}
+	d.disk, err = diskstore.Open(d.options)
+	require.NoError(d.t, err)
 	d.configs[d.replica].Store = d.disk
 	d.start(d.replica)
 }
@@ -57,9 +54,7 @@ func (d *diskReplica) restart() {
 func (d *diskReplica) checkSameStateAs(other int) {
 	d.t.Helper()
 	for _, i := range []int{other, d.replica} {
-		if err := d.nodes[i].Flush(); err != nil {
-			d.t.Fatal(err)
-		}
+		require.NoError(d.t, d.nodes[i].Flush())
 	}
 	want := dumpStore(d.t, d.stores[other])
 	at := 0

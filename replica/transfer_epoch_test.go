@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -223,9 +225,7 @@ func TestInitialStateIsHeldForLaggingVoter(t *testing.T) {
 
 func (c *testCluster) exchangeHellosBetween(i, j int) {
 	for _, pair := range [][2]int{{i, j}, {j, i}} {
-		if err := c.nodes[pair[1]].HandleHello(c.now, c.nodes[pair[0]].Hello(epaxos.ReplicaID(pair[1]+1))); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, c.nodes[pair[1]].HandleHello(c.now, c.nodes[pair[0]].Hello(epaxos.ReplicaID(pair[1]+1))))
 	}
 }
 
@@ -250,9 +250,7 @@ func TestLearnerWritesNothingOnProbation(t *testing.T) {
 	before := old.LastGroup()
 	c.stores[3], c.configs[3].Store = old, old
 	c.start(3)
-	if err := c.nodes[3].HandleHello(c.now, c.nodes[2].Hello(4)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.nodes[3].HandleHello(c.now, c.nodes[2].Hello(4)))
 	c.drop = func(e epaxos.Envelope) bool { return e.From+e.To != 7 } // only between replicas 3 and 4
 	c.runFor(20 * time.Second)
 	if last := old.LastGroup(); last > before {
@@ -273,9 +271,7 @@ func TestOnlyOneStateIsInstalledOnProbation(t *testing.T) {
 	fresh := memstore.New(memstore.Options{})
 	c.stores[3], c.configs[3].Store = fresh, fresh
 	c.start(3)
-	if err := c.nodes[3].HandleHello(c.now, c.nodes[0].Hello(4)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.nodes[3].HandleHello(c.now, c.nodes[0].Hello(4)))
 	c.runFor(5 * time.Second)
 	if c.role(3) != replica.Voter || c.nodes[3].Admitted() || fresh.LastGroup() != 1 {
 		t.Fatalf("it is a %v, admitted: %v, of %d groups", c.role(3), c.nodes[3].Admitted(), fresh.LastGroup())
@@ -389,9 +385,7 @@ func TestUnavailableStateIsReportedAsGone(t *testing.T) {
 	} {
 		c.nodes[0].Deliver(c.now, test.from, wire.FrameHeader{}, []epaxos.Message{test.ask})
 		messages, err := c.nodes[0].Save(c.now)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		found := 0
 		for _, e := range messages {
 			if chunk, ok := e.Message.(epaxos.StateChunk); ok && e.To == test.from {
@@ -425,9 +419,7 @@ func TestRateOfTransfers(t *testing.T) {
 		c.now += 2 * time.Millisecond
 		c.nodes[0].Deliver(c.now, 4, wire.FrameHeader{}, slices.Repeat([]epaxos.Message{epaxos.StateRequest{}}, 3))
 		messages, err := c.nodes[0].Save(c.now)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		chunks := 0
 		for _, e := range messages {
 			if chunk, ok := e.Message.(epaxos.StateChunk); ok && e.To == 4 {

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -161,9 +163,7 @@ func dumpInitialState(t *testing.T, s *memstore.Store) (all []string) {
 		all = append(all, fmt.Sprintf("%q=%x", w.Key, w.Value))
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return all
 }
 

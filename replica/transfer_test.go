@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -51,9 +53,7 @@ func (c *testCluster) role(i int) replica.Role {
 func (c *testCluster) checkSameState(stores ...int) {
 	c.t.Helper()
 	for _, i := range stores {
-		if err := c.nodes[i].Flush(); err != nil {
-			c.t.Fatal(err)
-		}
+		require.NoError(c.t, c.nodes[i].Flush())
 	}
 	want := dumpStore(c.t, c.stores[stores[0]])
 	for _, i := range stores[1:] {
@@ -69,9 +69,7 @@ func dumpStore(t *testing.T, s *memstore.Store) (all []string) {
 		all = append(all, fmt.Sprintf("%q=%x", key, value))
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return all
 }
 

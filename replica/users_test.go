@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/execution/state"
@@ -39,9 +41,7 @@ func (c *testCluster) putAs(user, key string, session epaxos.SessionID, lease ep
 	op := wire.Op{Kind: wire.OpPut, Key: []byte(key), Lease: lease}
 	request := epaxos.Request{Session: session, Payload: wire.AppendOp(nil, &op), User: user}
 	footprint, err := kv.Machine{}.Footprint(request.Payload)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	if !session.IsZero() {
 		request.Number = 1
 		footprint = state.SessionFootprint(&request, footprint)

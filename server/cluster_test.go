@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -104,9 +106,7 @@ func TestEmbeddedExecute(t *testing.T) {
 	c := startCluster(t, 1)
 	op := wire.Op{Kind: wire.OpIncrement, Key: []byte("n"), Delta: 41}
 	reply, err := c.Servers[0].Execute(ctx, wire.AppendOp(nil, &op))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	result, err := wire.DecodeResult(reply.Result)
 	if err != nil || string(result.Value) != "41" || reply.Outcome != server.Applied {
 		t.Fatalf("result %+v, outcome %v, %v", result, reply.Outcome, err)
@@ -122,14 +122,11 @@ func TestWipedDirectoryIsRefused(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
 	client := c.Dial(ctx)
-	if _, err := client.Put(ctx, "a", []byte("b")); err != nil {
-		t.Fatal(err)
-	}
+	_, err := client.Put(ctx, "a", []byte("b"))
+	require.NoError(t, err)
 	c.awaitConvergence()
 	c.Crash(1)
-	if err := os.RemoveAll(c.Config(1).Dir); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.RemoveAll(c.Config(1).Dir))
 	if err := c.TryStart(1); err == nil {
 		t.Fatal("a replica started on no directory")
 	}
@@ -215,9 +212,8 @@ func TestReplicaLeavesTheNetworkAfterAnError(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 3)
 	client := c.Dial(ctx)
-	if _, err := client.Put(ctx, "a", []byte("b")); err != nil {
-		t.Fatal(err)
-	}
+	_, err := client.Put(ctx, "a", []byte("b"))
+	require.NoError(t, err)
 	c.Servers[0].InjectDataLoss()
 	<-c.Servers[0].Done()
 	poll.Until(t, "replica 2 to suspect replica 1", func() ([]clients.PeerStatus, bool) {
@@ -238,9 +234,7 @@ func TestReplicaLeavesTheNetworkAfterAnError(t *testing.T) {
 func must[T any](value T, err error) func(testing.TB) T {
 	return func(tb testing.TB) T {
 		tb.Helper()
-		if err != nil {
-			tb.Fatal(err)
-		}
+		require.NoError(tb, err)
 		return value
 	}
 }

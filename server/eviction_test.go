@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -23,9 +25,8 @@ func TestStoppedVoterIsEvicted(t *testing.T) {
 	c.StartAll()
 	client := c.Dial(ctx)
 	put := func() {
-		if _, err := client.Put(ctx, "a", []byte("b")); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.Put(ctx, "a", []byte("b"))
+		require.NoError(t, err)
 	}
 	put()
 	c.awaitConvergence()

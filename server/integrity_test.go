@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
@@ -26,9 +28,8 @@ func TestDivergedReplicaRetires(t *testing.T) {
 	c.Configure = func(config *server.Config) { config.ComparePeriod = 500 * time.Millisecond }
 	c.Start(0)
 	c.Start(1)
-	if _, err := c.Dial(ctx).Put(ctx, "key", []byte("value")); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.Dial(ctx).Put(ctx, "key", []byte("value"))
+	require.NoError(t, err)
 	c.Machine = noopMachine{}
 	diverged := c.Start(2)
 	select {
@@ -63,13 +64,9 @@ func TestScrubFindsDamage(t *testing.T) {
 	})
 	path := filepath.Join(c.Config(0).Dir, "identity")
 	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	content[len(content)/2] ^= 1
-	if err := os.WriteFile(path, content, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, content, 0o600))
 	select {
 	case <-s.Done():
 	case <-ctx.Done():
@@ -79,9 +76,7 @@ func TestScrubFindsDamage(t *testing.T) {
 		t.Errorf("it ended with %v", err)
 	}
 	content[len(content)/2] ^= 1
-	if err := os.WriteFile(path, content, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, content, 0o600))
 	if err := c.TryStart(0); !errors.Is(err, server.ErrRetired) {
 		t.Errorf("started again: %v", err)
 	}

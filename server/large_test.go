@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
@@ -42,9 +44,7 @@ func TestLargestRequests(t *testing.T) {
 	if err := txn(value); err == nil || !strings.Contains(err.Error(), fmt.Sprint(server.PayloadBytesMax)) {
 		t.Errorf("a transaction above the limit: %v", err)
 	}
-	if err := txn(value[200:]); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, txn(value[200:]))
 	event, err := watch.Next(ctx)
 	check("watch", event.Value, err)
 	old, err := client.Swap(ctx, "k1", value) // the session saves this result

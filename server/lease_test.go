@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
@@ -17,9 +19,7 @@ import (
 func mustPut(ctx context.Context, t *testing.T, c *clients.Client, key string, options ...clients.PutOption) clients.Result {
 	t.Helper()
 	r, err := c.Put(ctx, key, []byte("v"), options...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return r
 }
 
@@ -31,30 +31,22 @@ func TestLeaseKeepsItsKeys(t *testing.T) {
 	c := startCluster(t, longtest.Pick(1, 3))
 	holder, other := c.Dial(ctx), c.Dial(ctx)
 	lease, err := holder.GrantLease(ctx, 3*time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	longLease, err := other.GrantLease(ctx, 9*time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	withLease := clients.WithLease(lease.ID())
 	for _, key := range []string{"a", "b", "c", "d", "e"} {
 		mustPut(ctx, t, holder, key, withLease)
 	}
 	_, err = holder.Txn(ctx).If(clients.CompareLease("a", clients.Equal, lease.ID()), clients.CompareLease("z", clients.Equal, clients.LeaseID{})).
 		Then(clients.OpPutIfAbsent("f", []byte("1"), withLease), clients.OpAdd("f", 1)).Commit()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	mustPut(ctx, t, other, "b")
 	mustPut(ctx, t, other, "c", clients.WithLease(longLease.ID()))
-	if _, err := other.Delete(ctx, "d"); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := other.Append(ctx, "e", []byte("w")); err != nil {
-		t.Fatal(err)
-	}
+	_, err = other.Delete(ctx, "d")
+	require.NoError(t, err)
+	_, err = other.Append(ctx, "e", []byte("w"))
+	require.NoError(t, err)
 	info, err := other.LeaseInfo(ctx, lease.ID())
 	if err != nil || !slices.Equal(info.Keys, []string{"a", "e", "f"}) || info.TTL != lease.TTL() {
 		t.Fatalf("the lease is %+v, %v", info, err)
@@ -94,9 +86,7 @@ func TestLeaseKeepsItsKeys(t *testing.T) {
 			t.Errorf("of a lease that is gone: %v", err)
 		}
 	}
-	if err := other.RevokeLease(ctx, longLease.ID()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, other.RevokeLease(ctx, longLease.ID()))
 	if r, err := other.Get(ctx, "c"); err != nil || r.Found {
 		t.Errorf("a key of a lease that was revoked is %+v, %v", r, err)
 	}
@@ -122,9 +112,7 @@ func TestConcurrentRevokeAndAttach(t *testing.T) {
 	client := c.Dial(ctx)
 	for round := range longtest.Pick(2, 5) {
 		lease, err := client.GrantLease(ctx, time.Minute)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var wg sync.WaitGroup
 		var attached, refused int
 		var mu sync.Mutex

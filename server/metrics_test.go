@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
 )
 
 var (
@@ -39,9 +40,7 @@ func describeMetrics(t *testing.T) (names map[string]bool, table string) {
 func TestMetricsAreDocumented(t *testing.T) {
 	path := filepath.Join("..", "docs", "metrics.md")
 	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, table := describeMetrics(t)
 	before, rest, _ := strings.Cut(string(text), "| metric |")
 	_, after, _ := strings.Cut(rest, "\n\n")
@@ -52,9 +51,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	if os.Getenv("UPDATE_GOLDEN") == "" {
 		t.Fatal("docs/metrics.md does not match the metrics: run make golden")
 	}
-	if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, []byte(want), 0o644))
 }
 
 // TestDashboardAndAlerts checks that the dashboard and the alerts only use existing metrics.
@@ -62,9 +59,7 @@ func TestDashboardAndAlerts(t *testing.T) {
 	names, _ := describeMetrics(t)
 	for _, file := range []string{"deploy/grafana/dashboard.json", "deploy/prometheus/alerts.yml", "server/admin/live.html"} {
 		text, err := os.ReadFile(filepath.Join("..", file))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		used := metricNamePattern.FindAllString(string(text), -1)
 		if len(used) == 0 {
 			t.Errorf("%s uses no metrics", file)

@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/execution/kv"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/replica"
@@ -38,9 +40,7 @@ func TestQueriesEnd(t *testing.T) {
 		s.users.Store(&userTable{})
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpRange})
 		footprint, err := s.machine.Footprint(payload)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var states atomic.Int64
 		var answered [queriesMax + 100]atomic.Int64
 		failures := []error{nil, storage.ErrGone, storage.ErrClosed, errors.New("damaged")}

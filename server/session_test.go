@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -106,9 +108,7 @@ func TestIncrementsTakeEffectOnce(t *testing.T) {
 	sum := int64(0)
 	for i := range 5 {
 		r, err := client.Get(ctx, fmt.Sprintf("n%d", i))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if n, err := r.Int(); err == nil {
 			sum += n
 		}
@@ -135,9 +135,8 @@ func TestConsistencyLevels(t *testing.T) {
 	writer, reader := c.Dial(ctx), c.Dial(ctx)
 	for i := range longtest.Pick(6, 20) {
 		value := fmt.Sprint(i)
-		if _, err := writer.Put(ctx, "k", []byte(value)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := writer.Put(ctx, "k", []byte(value))
+		require.NoError(t, err)
 		replica := epaxos.ReplicaID(1 + i%3)
 		for _, option := range []clients.ReadOption{clients.Linearizable, writer.ReadToken(), clients.SessionConsistent} {
 			r, err := reader.Get(ctx, "k", option, clients.AtReplica(replica))
@@ -186,9 +185,7 @@ func TestAgeOfStaleReads(t *testing.T) {
 	for i := 0; last.Load() < int64(len(written)); i++ {
 		answered, asked := last.Load(), time.Now()
 		r, err := reader.Get(ctx, "k", clients.Stale, clients.AtReplica(epaxos.ReplicaID(1+i%3)))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if r.Age < 0 || answered == 0 || r.Version >= uint64(answered) {
 			continue
 		}
@@ -198,8 +195,6 @@ func TestAgeOfStaleReads(t *testing.T) {
 			t.Errorf("violation of visibility: a read of age %v lacks a write that was acknowledged %v before it", r.Age, missed)
 		}
 	}
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, <-done)
 	t.Logf("%d stale reads lacked a write", known)
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/server"
@@ -56,9 +58,7 @@ func TestSlowWrites(t *testing.T) {
 		t.Errorf("in flight on another key: %+v", all)
 	}
 	c.Start(1)
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, <-done)
 	one := await("", leader.SlowWrites)
 	total := int64(0)
 	for _, spent := range one.Phases {
@@ -99,9 +99,7 @@ func TestSlowReplicaHandsOverItsClients(t *testing.T) {
 	for i, began := 0, time.Now(); ; i++ {
 		stall.Store(int64(100*time.Millisecond + time.Since(began)/50)) // the others may be slow, too
 		result, err := client.Put(ctx, fmt.Sprint(i), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		s := c.Servers[0].Status()
 		if result.Replica != 1 && s.SlownessMS > 0 && strings.Contains(fmt.Sprint(s.Warnings), "slower") {
 			break

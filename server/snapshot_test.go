@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -38,24 +40,18 @@ func TestSnapshots(t *testing.T) {
 	client := c.Dial(ctx)
 	write := func(value string) {
 		for i := range 30 {
-			if _, err := client.Put(ctx, fmt.Sprintf("report/%02d", i), []byte(value)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := client.Put(ctx, fmt.Sprintf("report/%02d", i), []byte(value))
+			require.NoError(t, err)
 		}
 	}
 	write("old")
 	snapshot, err := client.CreateSnapshot(ctx, time.Minute)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	write("new")
-	if _, err := client.DeleteRange(ctx, clients.Prefix("report/2")); err != nil {
-		t.Fatal(err)
-	}
+	_, err = client.DeleteRange(ctx, clients.Prefix("report/2"))
+	require.NoError(t, err)
 	id, err := clients.ParseSnapshotID(snapshot.ID().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	other := c.Dial(ctx).OpenSnapshot(id)
 	wantScan(ctx, t, other, "old")
 	for id := range epaxos.ReplicaID(3) {
@@ -110,21 +106,15 @@ func TestBackupSurvivesReplicas(t *testing.T) {
 	c := startCluster(t, 3)
 	client := c.Dial(ctx)
 	for i := range 12 {
-		if _, err := client.Put(ctx, fmt.Sprint(i), bytes.Repeat([]byte{byte(i)}, 128<<10)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := client.Put(ctx, fmt.Sprint(i), bytes.Repeat([]byte{byte(i)}, 128<<10))
+		require.NoError(t, err)
 	}
 	snapshot, err := client.CreateSnapshot(ctx, time.Minute)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := client.Put(ctx, "0", []byte("later")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	_, err = client.Put(ctx, "0", []byte("later"))
+	require.NoError(t, err)
 	var want, got bytes.Buffer
-	if err := snapshot.Save(ctx, &want, clients.AtReplica(3)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, snapshot.Save(ctx, &want, clients.AtReplica(3)))
 	crashed := 0
 	err = snapshot.Save(ctx, writerFunc(func(b []byte) (int, error) {
 		if len(b) > 128<<10 && crashed < 2 {

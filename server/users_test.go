@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/epaxos"
@@ -27,21 +29,14 @@ func TestPermissionsCoverEveryRequest(t *testing.T) {
 	if _, err := profile.Dial(ctx, file); !errors.Is(err, clients.ErrForbidden) {
 		t.Fatalf("an unknown user connects: %v", err)
 	}
-	if err := admin.Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Read: []string{"config/"}}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, admin.Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Read: []string{"config/"}}))
 	shop, err := profile.Dial(ctx, file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer shop.Close()
-	if _, err := admin.Put(ctx, "config/a", []byte("1")); err != nil {
-		t.Fatal(err)
-	}
+	_, err = admin.Put(ctx, "config/a", []byte("1"))
+	require.NoError(t, err)
 	backup, err := admin.CreateSnapshot(ctx, time.Minute)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	requests := []struct {
 		name    string
 		allowed bool // for a user who may write shop/ and read config/
@@ -121,22 +116,16 @@ func TestPermissionsCoverEveryRequest(t *testing.T) {
 	}
 	check("user", shop, func(i int) bool { return requests[i].allowed })
 	c.checkEarlyRefusal(ctx, shop)
-	if err := admin.Admin().SetUser(ctx, clients.User{Name: "shop", Admin: true}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, admin.Admin().SetUser(ctx, clients.User{Name: "shop", Admin: true}))
 	check("administrator", shop, func(int) bool { return true })
 
-	if err := admin.Admin().SetUser(ctx, clients.User{Name: "shop"}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, admin.Admin().SetUser(ctx, clients.User{Name: "shop"}))
 	poll.Until(t, "the removed user to be disconnected", func() ([]clients.ReplicaInfo, bool) {
 		connected := shop.Replicas()
 		return connected, len(connected) == 0
 	})
 	check("removed user", shop, func(int) bool { return false })
-	if err := admin.Admin().SetUser(ctx, clients.User{Name: "shop", Admin: true}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, admin.Admin().SetUser(ctx, clients.User{Name: "shop", Admin: true}))
 	if _, err := profile.Dial(ctx, file); !errors.Is(err, clients.ErrForbidden) {
 		t.Errorf("a revoked certificate connects: %v", err)
 	}
@@ -167,9 +156,7 @@ func (c *cluster) executedCount() (n epaxos.Slot) {
 	c.tb.Helper()
 	c.awaitConvergence()
 	d, err := c.Servers[0].Digest()
-	if err != nil {
-		c.tb.Fatal(err)
-	}
+	require.NoError(c.tb, err)
 	for _, slot := range d.Executed {
 		n += slot
 	}
@@ -193,18 +180,13 @@ func TestNewUserAtReplicaThatIsBehind(t *testing.T) {
 	c := startCluster(t, 3)
 	c.Crash(2)
 	file, _, err := bootstrap.NewUser(c.Dir, "shop")
-	if err = errors.Join(err, c.Dial(ctx).Admin().SetUser(ctx, clients.User{Name: "shop", Read: []string{""}})); err != nil {
-		t.Fatal(err)
-	}
+	err = errors.Join(err, c.Dial(ctx).Admin().SetUser(ctx, clients.User{Name: "shop", Read: []string{""}}))
+	require.NoError(t, err)
 	access, err := profile.Load(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c.Start(2)
 	shop, err := clients.Dial(ctx, access.Endpoints[2:], clients.WithTLS(access.TLS))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	shop.Close()
 }
 
@@ -214,13 +196,10 @@ func TestRefusalOnlyCoversOneCopy(t *testing.T) {
 	ctx := testContext(t)
 	c := startCluster(t, 1)
 	file, _, err := bootstrap.NewUser(c.Dir, "shop")
-	if err = errors.Join(err, c.Dial(ctx).Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Quota: 1})); err != nil {
-		t.Fatal(err)
-	}
+	err = errors.Join(err, c.Dial(ctx).Admin().SetUser(ctx, clients.User{Name: "shop", Write: []string{"shop/"}, Quota: 1}))
+	require.NoError(t, err)
 	shop, err := profile.Dial(ctx, file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer shop.Close()
 	session, err := shop.Raw().OpenSession(ctx, time.Hour)
 	for err == nil { // until the replica has measured the usage

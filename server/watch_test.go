@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/poll"
@@ -131,9 +133,7 @@ func TestWatchKeepsACopyCurrent(t *testing.T) {
 	writing.Wait()
 	want := map[string]value{}
 	for pair, err := range reader.Scan(ctx, clients.Prefix("n/")) {
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		want[pair.Key] = value{string(pair.Value), pair.Version}
 	}
 	for !maps.Equal(followed, want) { // otherwise the test times out

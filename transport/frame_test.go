@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
@@ -77,9 +79,8 @@ func TestALargeFrameDoesNotPinItsMemory(t *testing.T) {
 	}()
 	frames := newFrameReader(reader, 8<<20)
 	for range 2 {
-		if _, _, err := frames.next(); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := frames.next()
+		require.NoError(t, err)
 	}
 	if len(frames.buf) > readBufferKeptBytes {
 		t.Errorf("%d bytes kept", len(frames.buf))

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/identity"
 )
@@ -41,26 +43,20 @@ func newTestCluster(t testing.TB, n int) *testCluster {
 		defer conn.Close()
 	}
 	cluster, err := identity.NewCluster(addrs, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return &testCluster{t: t, identities: cluster}
 }
 
 func listen(t testing.TB, addr string) net.PacketConn {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return conn
 }
 
 func (b *testCluster) members() *identity.Members {
 	members, err := identity.NewMembers(b.identities.ID, b.identities.Members)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, err)
 	return members
 }
 
@@ -95,9 +91,7 @@ func (b *testCluster) start(id epaxos.ReplicaID, change func(*Config)) *replica 
 		change(&config)
 	}
 	host, err := NewHost(config)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, err)
 	r.Host = host
 	b.t.Cleanup(func() { host.Close() })
 	return r

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -185,9 +186,7 @@ func TestCloseNotifiesThePeer(t *testing.T) {
 	two := cluster.start(2, nil)
 	next(t, one.ups, "peer")
 	next(t, two.ups, "peer")
-	if err := two.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, two.Close())
 	var closed *PeerError
 	if reason := next(t, reasons, "end"); !errors.As(reason, &closed) || closed.Code != CloseShutdown {
 		t.Errorf("down because: %v", reason)
@@ -259,18 +258,15 @@ func awaitError(t *testing.T, r *replica, peer epaxos.ReplicaID, text string) {
 func TestAWrongCertificateIsRefusedOnBothSides(t *testing.T) {
 	cluster := newTestCluster(t, 3)
 	second, err := cluster.identities.Authority.IssueReplica(2, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	one, three := cluster.start(1, nil), cluster.start(3, nil)
 	// The impostor uses members that contain its own key, unlike the other replicas.
 	impostor := cluster.start(2, func(c *Config) {
 		claimed := append([]identity.Member(nil), cluster.identities.Members...)
 		claimed[1].Fingerprint = second.Fingerprint()
 		c.Credential = second
-		if c.Members, err = identity.NewMembers(cluster.identities.ID, claimed); err != nil {
-			t.Fatal(err)
-		}
+		c.Members, err = identity.NewMembers(cluster.identities.ID, claimed)
+		require.NoError(t, err)
 	})
 	awaitError(t, one, 2, "according to the membership it has key")
 	awaitError(t, impostor, 1, "not a member: \"replica 2 uses key")
@@ -309,20 +305,15 @@ func TestAHostNeedsItsOwnCertificate(t *testing.T) {
 
 func TestReplicasTalkAcrossAnEmulatedNetwork(t *testing.T) {
 	profile, err := wan.Parse([]byte(`{"sites":["A","B"],"rtt_ms":[[0,30],[30,0]]}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	em, err := wan.New(profile, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	cluster := newTestCluster(t, 2)
 	at := func(id epaxos.ReplicaID) func(*Config) {
 		return func(c *Config) {
 			c.Conn.Close()
-			if c.Conn, err = em.Listen(int(id)-1, "udp", cluster.identities.Members[id-1].Addr); err != nil {
-				t.Fatal(err)
-			}
+			c.Conn, err = em.Listen(int(id)-1, "udp", cluster.identities.Members[id-1].Addr)
+			require.NoError(t, err)
 		}
 	}
 	one, two := cluster.start(1, at(1)), cluster.start(2, at(2))

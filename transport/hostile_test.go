@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/identity"
@@ -40,18 +41,14 @@ func newRawDialer(t *testing.T) *rawDialer {
 func (c *rawDialer) dial(b *testCluster, to epaxos.ReplicaID, credential *identity.Credential, protocol string) *quic.Conn {
 	c.t.Helper()
 	addr, err := net.ResolveUDPAddr("udp", b.identities.Members[to-1].Addr)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	config := credential.PeerConfig(b.identities.Members[to-1])
 	config.NextProtos = []string{protocol}
 	config.VerifyConnection = nil
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	conn, err := c.quic.Dial(ctx, addr, config, dialConfig())
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return conn
 }
 
@@ -59,12 +56,9 @@ func (c *rawDialer) dial(b *testCluster, to epaxos.ReplicaID, credential *identi
 func (c *rawDialer) send(conn *quic.Conn, content []byte) *quic.Stream {
 	c.t.Helper()
 	stream, err := conn.OpenStreamSync(context.Background())
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if _, err := stream.Write(content); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
+	_, err = stream.Write(content)
+	require.NoError(c.t, err)
 	return stream
 }
 
@@ -131,9 +125,8 @@ func TestAReopenedLaneSupersedesTheOldOne(t *testing.T) {
 	for range 2 {
 		conn := caller.dial(cluster, 1, cluster.identities.Replicas[1], identity.PeerProtocol)
 		frames := newFrameReader(caller.send(conn, hello(3, "hi")), HelloBytesMax)
-		if _, _, err := readHello(frames); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := readHello(frames)
+		require.NoError(t, err)
 		conns = append(conns, conn)
 	}
 	if got := caller.awaitClose(conns[0]); got.Code != CloseSuperseded {
@@ -148,9 +141,7 @@ func TestGarbageIsIgnored(t *testing.T) {
 	cluster := newTestCluster(t, 2)
 	one := cluster.start(1, nil)
 	to, err := net.ResolveUDPAddr("udp", cluster.identities.Members[0].Addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	socket := listen(t, "127.0.0.1:0")
 	defer socket.Close()
 	random := rand.New(rand.NewPCG(1, 2))
@@ -179,17 +170,13 @@ func TestClientsAreHandedOverAndBounded(t *testing.T) {
 	cluster := newTestCluster(t, 1)
 	one := cluster.start(1, func(c *Config) { c.ClientsMax = 2 })
 	alice, err := cluster.identities.Authority.IssueClient("alice", time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	caller := newRawDialer(t)
 	var near, far []*quic.Conn
 	for range 2 {
 		near = append(near, caller.dial(cluster, 1, alice, identity.ClientProtocol))
 		conn, err := one.AcceptClient(context.Background())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		far = append(far, conn)
 	}
 	awaitNoHandshakes(t, one)
@@ -289,9 +276,7 @@ func TestHandshakeFloodsArePaced(t *testing.T) {
 		cluster, network := newFakeCluster(t, 2)
 		host := cluster.startFake(network, 1, nil)
 		alice, err := cluster.identities.Authority.IssueClient("alice", time.Now())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		connect := func(from string, count int) time.Duration {
 			dialer := &quic.Transport{Conn: network.listen(from)}
 			defer dialer.Close()

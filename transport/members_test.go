@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/identity"
 )
@@ -25,9 +27,7 @@ func (b *testCluster) epoch(epoch epaxos.Epoch, ids ...epaxos.ReplicaID) *identi
 		list = append(list, b.identities.Members[id-1])
 	}
 	members, err := identity.NewMembers(b.identities.ID, list)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, err)
 	return members.InEpoch(epoch, 0)
 }
 
@@ -46,9 +46,7 @@ func withMembers(members *identity.Members, notMemberErrs chan<- string) func(*C
 
 func (r *replica) setMembers(t *testing.T, members *identity.Members) {
 	t.Helper()
-	if err := r.SetMembers(members); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, r.SetMembers(members))
 }
 
 func TestSetMembers(t *testing.T) {

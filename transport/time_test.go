@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/identity"
 )
@@ -35,9 +37,7 @@ func newFakeCluster(t *testing.T, n int) (*testCluster, *fakeNet) {
 		addrs = append(addrs, fmt.Sprintf("127.0.0.1:%d", 40001+i))
 	}
 	cluster, err := identity.NewCluster(addrs, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return &testCluster{t: t, identities: cluster}, newFakeNet(oneWay)
 }
 

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/agent"
 	"github.com/epaxos/epaxos/agent/consul"
 	"github.com/epaxos/epaxos/agent/internal/memory"
@@ -36,9 +38,7 @@ type testAgent struct {
 
 func startAgent(t *testing.T, profile string, accounts ...agent.Account) testAgent {
 	users, err := agent.Connect(t.Context(), profile, accounts)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	handler := consul.NewHandler(users)
 	web := httptest.NewServer(handler)
 	t.Cleanup(func() {
@@ -295,9 +295,7 @@ func TestLockFailsWhenTheLeaseIsFull(t *testing.T) {
 func TestSessionsWorkWithoutTheMainClient(t *testing.T) {
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	admin := startAgent(t, profile)
 	admin.allow("shop", ".consul/shop/", "k")
 	a := startAgent(t, shop)
@@ -311,9 +309,7 @@ func TestSessionsWorkWithoutTheMainClient(t *testing.T) {
 }
 
 func (a testAgent) allow(user string, prefixes ...string) {
-	if err := a.client.Admin().SetUser(a.Context(), clients.User{Name: user, Write: prefixes}); err != nil {
-		a.Fatal(err)
-	}
+	require.NoError(a, a.client.Admin().SetUser(a.Context(), clients.User{Name: user, Write: prefixes}))
 }
 
 func TestLargeTrees(t *testing.T) {
@@ -322,9 +318,8 @@ func TestLargeTrees(t *testing.T) {
 	for i := range 1500 {
 		batch.Add(clients.OpPut(fmt.Sprintf("big/%04d", i), make([]byte, 1000)))
 	}
-	if _, err := batch.Do(); err != nil {
-		t.Fatal(err)
-	}
+	_, err := batch.Do()
+	require.NoError(t, err)
 	for range longtest.Pick(1, 6) { // six exceed the limit of large reads if their slots leak
 		a.want("GET kv/big?recurse", "200 ", "big/0000", "big/1499")
 	}
@@ -340,9 +335,7 @@ func TestTokenSelectsTheUser(t *testing.T) {
 	const secret = "0123456789abcdef"
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	startAgent(t, profile).allow("shop", "shop/")
 	a := startAgent(t, shop, agent.Account{Secret: secret, Profile: profile})
 	a.want("PUT kv/shop/a", "200 true")
@@ -405,9 +398,7 @@ func TestMemoryIsLimitedPerUser(t *testing.T) {
 func TestBlockingQueryLosesRight(t *testing.T) {
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	admin := startAgent(t, profile)
 	admin.allow("shop", "a", "b")
 	a := startAgent(t, shop)
@@ -425,9 +416,7 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 	const secret = "0123456789abcdef"
 	profile := servertest.StartCluster(t, 1)
 	shop, _, err := bootstrap.NewUser(filepath.Dir(profile), "shop")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	startAgent(t, profile).allow("shop", "a")
 	web := httptest.NewUnstartedServer(startAgent(t, shop, agent.Account{Secret: secret, Profile: profile}).handler)
 	consul.LimitConnections(web.Config, 4)
@@ -439,9 +428,7 @@ func TestConnectionsAreLimitedPerUser(t *testing.T) {
 	}{{"", 404}, {"", 404}, {"", 404}, {"", 429}, {"wrong", 403}, {secret, 404}} {
 		client := http.Client{Transport: &http.Transport{}} // with a connection of its own, which stays open
 		resp, err := client.Get(web.URL + "/v1/kv/a?token=" + step.token)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		io.Copy(io.Discard, resp.Body)
 		if resp.Body.Close(); resp.StatusCode != step.want {
 			t.Errorf("connection %d: got status %d, want %d", i, resp.StatusCode, step.want)

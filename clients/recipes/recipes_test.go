@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -37,9 +39,7 @@ func runScenario(t *testing.T, processes int, test func(s *scenario)) {
 		for i := range processes {
 			p := s.simulation.newProcess(uint64(i))
 			session, err := newSession(ctx, p, leaseTTL)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			s.processes, s.sessions = append(s.processes, p), append(s.sessions, session)
 		}
 		test(s)
@@ -78,9 +78,7 @@ func (s *scenario) leasedKeys() (left []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	result, err := s.read(&wire.Op{Kind: wire.OpRange})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	for _, pair := range result.Pairs {
 		_, last, _ := strings.Cut(string(pair.Key), "/")
 		if !slices.Contains([]string{"tickets", "token", "numbers", "pulse", "opened", ""}, last) {
@@ -123,17 +121,13 @@ func (s *scenario) mutex(i int) *Mutex { return NewMutex(s.sessions[i], "m") }
 func (s *scenario) lock(i int) *Lock {
 	s.t.Helper()
 	l, err := s.mutex(i).Lock(s.ctx)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return l
 }
 
 func (s *scenario) unlock(l *Lock) {
 	s.t.Helper()
-	if err := l.Unlock(s.ctx); err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, l.Unlock(s.ctx))
 }
 
 // TestFirstComeFirstServed checks that the lock is given to the process that has been waiting the longest, even if
@@ -220,9 +214,7 @@ func TestCrashedWaitersLeaveTheQueue(t *testing.T) {
 func TestUnlockAfterEarlyExpiry(t *testing.T) {
 	runScenario(t, 2, func(s *scenario) {
 		long, err := newSession(s.ctx, s.processes[1], time.Hour)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		held := s.lock(0)
 		next := startAsync(s, func() (*Lock, error) { return NewMutex(long, "m").Lock(s.ctx) })
 		s.mu.Lock()
@@ -330,9 +322,7 @@ func (s *scenario) runWithLostStep(fault messageFault, step, copies int) {
 	s.unlock(end.value)
 	q := NewQueue(s.sessions[1], "q")
 	for _, item := range []string{"a", "b"} {
-		if err := q.Enqueue(s.ctx, []byte(item)); err != nil {
-			s.t.Fatal(err)
-		}
+		require.NoError(s.t, q.Enqueue(s.ctx, []byte(item)))
 	}
 	for _, item := range []string{"a", "b"} {
 		if got, err := q.Dequeue(s.ctx); err != nil || string(got) != item {
@@ -405,9 +395,7 @@ func TestReadersGetDistinctTokens(t *testing.T) {
 		}
 		late := startAsync(s, func() (*Lock, error) { return NewRWMutex(s.sessions[0], "rw").RLock(s.ctx) })
 		other, err := NewRWMutex(s.sessions[1], "rw").RLock(s.ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		writer := startAsync(s, func() (*Lock, error) { return NewRWMutex(s.sessions[2], "rw").Lock(s.ctx) })
 		end := <-late
 		if end.err != nil {
@@ -443,9 +431,7 @@ func TestWriterIsNotStarved(t *testing.T) {
 	runScenario(t, 4, func(s *scenario) {
 		rw := func(i int) *RWMutex { return NewRWMutex(s.sessions[i], "rw") }
 		one, err := rw(0).RLock(s.ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		two, err := rw(1).RLock(s.ctx)
 		if err != nil || two.Token() <= one.Token() {
 			t.Fatal(err)
@@ -497,9 +483,7 @@ func TestObservers(t *testing.T) {
 		s.awaitIdle()
 		lead := func(i int, value string) *Leadership {
 			l, err := NewElection(s.sessions[i], "e").Campaign(s.ctx, []byte(value))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			s.awaitIdle()
 			return l
 		}
@@ -543,9 +527,7 @@ func TestBarrier(t *testing.T) {
 			t.Errorf("wait at an open barrier: %v", err)
 		}
 		one, err := barrier(0).Hold(s.ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if _, err := barrier(1).Hold(s.ctx); !errors.Is(err, ErrHeld) {
 			t.Errorf("hold what is held: %v", err)
 		}
@@ -555,9 +537,7 @@ func TestBarrier(t *testing.T) {
 			t.Error(err)
 		}
 		two, err := barrier(1).Hold(s.ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		s.setPartitioned(2, false)
 		if end := <-first; end.err != nil {
 			t.Errorf("the first time: %v", end.err)
@@ -584,9 +564,7 @@ func TestEnqueueWakesWaitingConsumers(t *testing.T) {
 		take := func(i int) func() ([]byte, error) { return func() ([]byte, error) { return q(i).Dequeue(s.ctx) } }
 		one, two := startAsync(s, take(0)), startAsync(s, take(1))
 		for _, item := range []string{"a", "b", "c"} {
-			if err := q(2).Enqueue(s.ctx, []byte(item)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, q(2).Enqueue(s.ctx, []byte(item)))
 		}
 		got := []string{string((<-one).value), string((<-two).value)}
 		slices.Sort(got)
@@ -639,12 +617,9 @@ func TestNamesUsedOnceLeaveNoKeys(t *testing.T) {
 			next := startAsync(s, func() (*Lock, error) { return s.mutex(1).Lock(s.ctx) })
 			s.unlock(held)
 			s.unlock((<-next).value)
-			if err := q.Enqueue(s.ctx, nil); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := q.TryDequeue(s.ctx); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, q.Enqueue(s.ctx, nil))
+			_, err := q.TryDequeue(s.ctx)
+			require.NoError(t, err)
 		}
 		s.awaitIdle()
 		saved := 0

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/clients/recipes"
@@ -20,9 +22,7 @@ import (
 func TestRealServers(t *testing.T) {
 	ctx := contextWithTimeout(t, 60*time.Second)
 	cluster, err := loopback.New(loopback.Options{Replicas: 3})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer func() {
 		if err := cluster.Close(); err != nil {
 			t.Error(err)
@@ -91,16 +91,11 @@ func TestCancelledCallsLeakNoKeys(t *testing.T) {
 	client := connect(ctx)
 	defer client.Close()
 	holder, err := recipes.NewSession(ctx, client, 10*time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	waiter, err := recipes.NewSession(ctx, client, 10*time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := recipes.NewMutex(holder, "left/lock").Lock(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	_, err = recipes.NewMutex(holder, "left/lock").Lock(ctx)
+	require.NoError(t, err)
 	for i := range 20 {
 		short, cancel := context.WithTimeout(ctx, time.Duration(i)*time.Millisecond)
 		if _, err := recipes.NewMutex(waiter, "left/lock").Lock(short); !errors.Is(err, context.DeadlineExceeded) {
@@ -116,19 +111,13 @@ func TestCancelledCallsLeakNoKeys(t *testing.T) {
 		_, err := recipes.NewMutex(waiter, "left/lock").Lock(ctx)
 		passed <- err
 	}()
-	if err := holder.Close(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, holder.Close(ctx))
 	if err := <-passed; err != nil {
 		t.Errorf("the lock of a session that was closed: %v", err)
 	}
-	if err := waiter.Close(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, waiter.Close(ctx))
 	page, err := client.Range(ctx, clients.Prefix("left/"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var left []string
 	for _, pair := range page.Pairs {
 		left = append(left, pair.Key)
@@ -147,31 +136,23 @@ func TestHeldGuardsTransactions(t *testing.T) {
 	ctx := t.Context()
 	client := servertest.Start(t)
 	session, err := recipes.NewSession(ctx, client, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer session.Close(ctx)
 	for name, acquire := range map[string]func(context.Context) (*recipes.Lock, error){
 		"mutex": recipes.NewMutex(session, "a").Lock, "writer": recipes.NewRWMutex(session, "b").Lock,
 		"reader": recipes.NewRWMutex(session, "b").RLock,
 	} {
 		lock, err := acquire(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		write := func() bool {
 			result, err := client.Txn(ctx).If(lock.Held()).Then(clients.OpPut("k", []byte(name))).Commit()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return result.Succeeded
 		}
 		if !write() {
 			t.Errorf("%s: rejected while the lock is held", name)
 		}
-		if err := lock.Unlock(ctx); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, lock.Unlock(ctx))
 		if write() {
 			t.Errorf("%s: accepted after the lock was given up", name)
 		}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server/servertest"
 )
@@ -22,12 +24,8 @@ func TestRevokedKeyStaysRevoked(t *testing.T) {
 		}
 	}
 	do(true, "created", "access", "add", "shop", "--write", "shop/")
-	if err := os.CopyFS(filepath.Join(stolenDir, "shop"), os.DirFS(filepath.Join(cluster, "shop"))); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Link(filepath.Join(cluster, "shop.yaml"), filepath.Join(stolenDir, "shop.yaml")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(filepath.Join(stolenDir, "shop"), os.DirFS(filepath.Join(cluster, "shop"))))
+	require.NoError(t, os.Link(filepath.Join(cluster, "shop.yaml"), filepath.Join(stolenDir, "shop.yaml")))
 	do(true, "", "access", "remove", "shop")
 	do(false, "does not exist", "get", "shop/a", "--profile", filepath.Join(stolenDir, "shop.yaml"))
 	do(true, "replaced", "access", "add", "shop", "--write", "shop/")

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server"
 	"github.com/epaxos/epaxos/server/servertest"
@@ -230,13 +232,10 @@ func TestUsage(t *testing.T) {
 func TestUnreachableClusterIsUnavailable(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "c")
 	silent, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer silent.Close()
-	if _, err := server.Init(dir, silent.LocalAddr().String()); err != nil {
-		t.Fatal(err)
-	}
+	_, err = server.Init(dir, silent.LocalAddr().String())
+	require.NoError(t, err)
 	vars := map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}
 	for _, command := range []string{"put a b", "get a", "status"} {
 		args := append(strings.Fields(command), "--timeout", "50ms")
@@ -284,9 +283,8 @@ func TestLostOutputHasItsOwnExitCode(t *testing.T) {
 func TestCancelledConnectIsUnavailable(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	dir := filepath.Join(t.TempDir(), "c")
-	if _, err := server.Init(dir, "127.0.0.1:9"); err != nil {
-		t.Fatal(err)
-	}
+	_, err := server.Init(dir, "127.0.0.1:9")
+	require.NoError(t, err)
 	time.AfterFunc(10*time.Millisecond, cancel)
 	got := invoke(ctx, "", map[string]string{cli.ProfileEnv: filepath.Join(dir, "client.yaml")}, "put", "a", "b")
 	if got.code != cli.ExitUnavailable {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/prompt"
@@ -144,9 +145,7 @@ func TestCompletionScripts(t *testing.T) {
 			continue
 		}
 		file := filepath.Join(t.TempDir(), "epaxos")
-		if err := os.WriteFile(file, []byte(got.out), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, []byte(got.out), 0o600))
 		if out, err := exec.Command(program, append(check, file)...).CombinedOutput(); err != nil {
 			t.Errorf("%s: %v\n%s", shell, err, out)
 		}
@@ -162,13 +161,9 @@ func TestCompletionScripts(t *testing.T) {
 func TestShellCompletes(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"one", "two", ".hidden"} {
-		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
-	if err := os.Mkdir(filepath.Join(dir, "folder"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "folder"), 0o700))
 	r := &repl{env: &cli.Env{LookupEnv: func(string) (string, bool) { return "", false }, CompletionTimeout: time.Minute}}
 	for _, c := range []struct {
 		words []string

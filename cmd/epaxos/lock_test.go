@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/clients/recipes"
@@ -57,16 +59,11 @@ func TestLock(t *testing.T) {
 func holdLock(t *testing.T, ctx context.Context, file, name string) (release func()) {
 	t.Helper()
 	client, err := profile.Dial(ctx, file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	session, err := recipes.NewSession(ctx, client, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := recipes.NewMutex(session, name).Lock(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	_, err = recipes.NewMutex(session, name).Lock(ctx)
+	require.NoError(t, err)
 	return func() {
 		if err := session.Close(ctx); err != nil {
 			t.Error(err)
@@ -94,9 +91,7 @@ func TestLockTimeoutAndLoss(t *testing.T) {
 
 	// Revoke the lease of the process while its command is running.
 	client, err := profile.Dial(ctx, file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer client.Close()
 	out, in := io.Pipe()
 	code := make(chan int, 1)
@@ -112,16 +107,10 @@ func TestLockTimeoutAndLoss(t *testing.T) {
 		t.Fatalf("%q, %v", line, err)
 	}
 	holder, err := client.Get(ctx, "a/holder")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	lease, err := clients.ParseLeaseID(strings.Split(string(holder.Value), "-")[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := client.RevokeLease(ctx, lease); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, client.RevokeLease(ctx, lease))
 	if got := <-code; got != cli.ExitLockLost {
 		t.Errorf("code %d after the lock was lost: %s", got, errs.String())
 	}
@@ -148,9 +137,7 @@ func TestElect(t *testing.T) {
 	}
 	line := func(r *bufio.Reader) string {
 		text, err := r.ReadString('\n')
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return strings.TrimSuffix(text, "\n")
 	}
 	observing, stop := context.WithCancel(ctx)

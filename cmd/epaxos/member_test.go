@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	clientprofile "github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
@@ -151,9 +153,7 @@ func TestAllAddressesChange(t *testing.T) {
 func memberAddr(t *testing.T, got commandResult, i int) string {
 	t.Helper()
 	var list struct{ Members []struct{ Addr string } }
-	if err := json.Unmarshal([]byte(got.out), &list); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(got.out), &list))
 	return list.Members[i].Addr
 }
 

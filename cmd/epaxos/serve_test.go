@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/internal/bootstrap"
 )
@@ -20,9 +22,7 @@ import (
 func initCluster(t *testing.T) bootstrap.Layout {
 	t.Helper()
 	layout, err := bootstrap.Init(bootstrap.Options{Dir: filepath.Join(t.TempDir(), "cluster"), Replicas: 3})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return layout
 }
 
@@ -30,15 +30,11 @@ func initCluster(t *testing.T) bootstrap.Layout {
 func replaceInFile(t *testing.T, path, from, to string) {
 	t.Helper()
 	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if !strings.Contains(string(content), from) {
 		t.Fatalf("%s lacks %q", path, from)
 	}
-	if err := os.WriteFile(path, []byte(strings.ReplaceAll(string(content), from, to)), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, []byte(strings.ReplaceAll(string(content), from, to)), 0o600))
 }
 
 // TestServeExplainsStartupErrors checks that we explain why a replica must not be started, and what to do.
@@ -109,24 +105,18 @@ func copyFile(t *testing.T, from, to string) {
 	if err == nil {
 		err = os.WriteFile(to, content, 0o600)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 func removeFile(t *testing.T, path string) {
 	t.Helper()
-	if err := os.Remove(path); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Remove(path))
 }
 
 // TestServeAddressInUse starts a replica at an address that is in use.
 func TestServeAddressInUse(t *testing.T) {
 	taken, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer taken.Close()
 	layout := initCluster(t)
 	got := invoke(t.Context(), "", nil, "serve", "--config", layout.Configs[0], "--listen", taken.LocalAddr().String())
@@ -169,9 +159,7 @@ func TestServeStopsOnHangup(t *testing.T) {
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil {
 		t.Fatalf("%q, %v", line, err)
 	}
-	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGHUP))
 	if code := <-ended; code != cli.ExitOK || !strings.Contains(log.String(), "hangup") {
 		t.Errorf("code %d\n%s", code, &log)
 	}

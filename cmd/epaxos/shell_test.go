@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	clientprofile "github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
@@ -70,9 +72,7 @@ func TestShell(t *testing.T) {
 		}
 	}
 	script := filepath.Join(t.TempDir(), "script")
-	if err := os.WriteFile(script, []byte("incr n\nget n -o raw"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(script, []byte("incr n\nget n -o raw"), 0o600))
 	if got := invoke(t.Context(), "get none", vars, "shell", script); got.code != cli.ExitOK || !strings.HasSuffix(got.out, "\n9") {
 		t.Errorf("from a file: %+v", got)
 	}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server"
@@ -69,17 +71,13 @@ func TestBackupAndRestore(t *testing.T) {
 	do(0, `"parts": 4`, "snapshot", "verify", file, "-o", "json")
 
 	content, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	bad := filepath.Join(dir, "bad.snapshot")
 	for _, damaged := range [][]byte{
 		content[:len(content)/2], append(content[:len(content):len(content)], 0), flipBit(content, len(content)/2),
 		flipBit(content, 3), flipBit(content, len(content)-1), content[:len(content)-32], nil,
 	} {
-		if err := os.WriteFile(bad, damaged, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(bad, damaged, 0o600))
 		do(1, "not a sound snapshot", "snapshot", "verify", bad)
 	}
 	do(1, "not a sound snapshot", "snapshot", "restore", bad, "--out", filepath.Join(dir, "none"), "--addr", servertest.FreeAddr(t))
@@ -97,15 +95,11 @@ func TestBackupAndRestore(t *testing.T) {
 	c.Configure = func(config *server.Config) { config.ComparePeriod = 500 * time.Millisecond }
 	c.StartAll()
 	fresh, err := profile.Load(filepath.Join(restored, "client.yaml"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	// Old certificates stay valid. Tokens and other IDs that clients stored belong to a different history.
 	do(0, "41", "get", "n", "-o", "raw", "--endpoint", fresh.Endpoints[0])
 	oldProfile, err := profile.Load(vars[cli.ProfileEnv])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	vars[cli.ProfileEnv] = filepath.Join(restored, "client.yaml")
 	for _, replica := range oldProfile.Endpoints { // the old replicas are still running, and must not respond
 		do(cli.ExitUnavailable, "restored", "get", "n", "--consistency", "stale", "--endpoint", replica)
@@ -166,9 +160,7 @@ func TestFailedBackupLeavesNoFile(t *testing.T) { // not in parallel: it sends a
 		files, err := os.ReadDir(backups)
 		return err, len(files) > 0
 	})
-	if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
 	if got := <-done; got.code != cli.ExitFailed || !strings.Contains(got.err, "terminated") {
 		t.Errorf("interrupted: %+v", got)
 	}

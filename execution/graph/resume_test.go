@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 )
 
@@ -30,9 +32,7 @@ func TestResumeKeepsTheOrderOfAComponent(t *testing.T) {
 		t.Error("Resume accepts instances that are not committed")
 	}
 	commitCycle(after)
-	if err := after.Resume(rest); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, after.Resume(rest))
 	if got := []epaxos.InstanceID{after.Pop().ID, after.Pop().ID}; !slices.Equal(got, rest) || after.Pop() != nil {
 		t.Errorf("violation of order: %v after the restart, %v without it", got, rest)
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/datadriven"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -33,9 +34,7 @@ import (
 //	blocked, marks, status         what is missing; what was marked as executed; how far it is
 func TestScripts(t *testing.T) {
 	if os.Getenv("UPDATE_GOLDEN") != "" {
-		if err := flag.Set("rewrite", "true"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, flag.Set("rewrite", "true"))
 	}
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -458,9 +460,7 @@ func TestAdvanceVersion(t *testing.T) {
 			saved = nil
 		}
 		after, err := Machine{}.AdvanceVersion(saved)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		rec.version += restoreVersionGap
 		if got, err := parseRecord(after); err != nil || !reflect.DeepEqual(got, rec) {
 			t.Errorf("%+v became %+v, %v", rec, got, err)

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -219,9 +220,7 @@ func TestKVAgreesWithAModel(t *testing.T) {
 				store.save(b.state.TakeWrites())
 			case 2:
 				floor := rapid.Uint64Range(1, 9).Draw(t, "floor")
-				if err := b.state.RaiseTombstoneFloor(encodeTombstone(floor)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, b.state.RaiseTombstoneFloor(encodeTombstone(floor)))
 				model[modelFloor] = modelValue{version: max(floor, model[modelFloor].version), deleted: true}
 			case 3: // must not have a visible effect
 				collectTombstones(t, b.state)
@@ -233,16 +232,12 @@ func TestKVAgreesWithAModel(t *testing.T) {
 // collectTombstones deletes some or all tombstones below the floor.
 func collectTombstones(t *rapid.T, s *state.State) {
 	floor, err := s.TombstoneFloor()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if len(floor) > 0 && rapid.Bool().Draw(t, "less") {
 		floor = encodeTombstone(1)
 	}
 	from, to := rapid.SampledFrom([]string{"", "b"}).Draw(t, "first"), rapid.SampledFrom([]string{"", "c"}).Draw(t, "last")
-	if err := s.CollectTombstones(from, to, floor); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.CollectTombstones(from, to, floor))
 }
 
 // There must be no visible difference if replicas collect tombstones at different times (rule X9).
@@ -256,17 +251,13 @@ func TestCollectingCommutes(t *testing.T) {
 			for _, op := range before {
 				b.do(op)
 			}
-			if err := b.state.RaiseTombstoneFloor(encodeTombstone(floor)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, b.state.RaiseTombstoneFloor(encodeTombstone(floor)))
 			for _, op := range between {
 				b.do(op)
 			}
 			for i := range len(after) + 1 {
 				if i == at {
-					if err := b.state.CollectTombstones("", "", encodeTombstone(floor)); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, b.state.CollectTombstones("", "", encodeTombstone(floor)))
 				}
 				if i < len(after) {
 					answers = append(answers, formatResult(b.do(after[i])))
@@ -293,9 +284,7 @@ func TestNonInterferingRequestsCommute(t *testing.T) {
 		for i := range requests {
 			payload := wire.AppendOp(nil, &requests[i])
 			f, err := Machine{}.Footprint(payload)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			payloads, footprints = append(payloads, payload), append(footprints, f)
 		}
 		if footprints[0].Interferes(footprints[1]) {

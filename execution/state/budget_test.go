@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/graph"
@@ -63,9 +65,7 @@ func (b *budgetTest) restart() {
 	for _, w := range b.TakeWrites() {
 		batch.Writes = append(batch.Writes, storage.Write(w))
 	}
-	if err := b.store.Save(batch); err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, b.store.Save(batch))
 	b.State, b.store.loads = state.New(b.store), 0
 }
 
@@ -73,9 +73,7 @@ func (b *budgetTest) execute(r epaxos.Request) state.Result {
 	b.t.Helper()
 	command := &epaxos.Command{Requests: []epaxos.Request{r}, Footprint: epaxos.Footprint{{Mode: epaxos.Everything}}}
 	results, err := b.Execute(kv.Machine{}, &graph.Vertex{Command: command})
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, err)
 	return results[0]
 }
 

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/graph"
@@ -20,14 +22,10 @@ func (s *sessionTest) do(op wire.Op) wire.Result {
 	s.t.Helper()
 	payload := wire.AppendOp(nil, &op)
 	footprint, err := kv.Machine{}.Footprint(payload)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	value := s.execute(s.nextInstance(), &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}, Footprint: footprint}).Value
 	result, err := wire.DecodeResult(value)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return result
 }
 
@@ -55,18 +53,14 @@ func (s *sessionTest) leaseOp(lease epaxos.SessionID, op wire.SessionOp, seen []
 		Requests:  []epaxos.Request{request},
 		Footprint: state.SessionFootprint(&request, state.KeysFootprint(op.Kind, seen)),
 	}).Value)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return result
 }
 
 func (s *sessionTest) attached(lease epaxos.SessionID) []string {
 	s.t.Helper()
 	keys, err := s.state.AttachedKeys(lease)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return keys
 }
 
@@ -115,9 +109,7 @@ func TestEndOfLeaseDeletesItsKeys(t *testing.T) {
 		s.put("collected", lease)
 		s.do(wire.Op{Kind: wire.OpTake, Key: []byte("collected")})
 		floor := binary.BigEndian.AppendUint64(nil, 1<<63|2)
-		if err := errors.Join(s.state.RaiseTombstoneFloor(floor), s.state.CollectTombstones("", "", floor)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(s.state.RaiseTombstoneFloor(floor), s.state.CollectTombstones("", "", floor)))
 		before := map[string]uint64{}
 		for _, key := range s.attached(lease) {
 			before[key] = s.get(key).Version
@@ -283,9 +275,7 @@ func TestAttachOutsideTheFootprint(t *testing.T) {
 	op := putWithLease("k", sessionOf(0, 1))
 	payload := wire.AppendOp(nil, &op)
 	full, err := kv.Machine{}.Footprint(payload)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	reading := slices.Clone(full)
 	reading[1].Mode = epaxos.Read
 	for name, c := range map[string]struct {

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/graph"
 	"github.com/epaxos/epaxos/execution/kv"
@@ -40,9 +42,7 @@ func (emptyReader) Scan(_, _ []byte, _ func(key, value []byte) error) error {
 func (s *sessionTest) execute(id epaxos.InstanceID, command *epaxos.Command) state.Result {
 	s.t.Helper()
 	results, err := s.state.Execute(kv.Machine{}, &graph.Vertex{ID: id, Command: command})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return results[0]
 }
 
@@ -62,9 +62,7 @@ func requestCommand(t *testing.T, session epaxos.SessionID, number uint64, op wi
 	t.Helper()
 	request := epaxos.Request{Session: session, Number: number, Payload: wire.AppendOp(nil, &op)}
 	own, err := kv.Machine{}.Footprint(request.Payload)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return &epaxos.Command{
 		Requests: []epaxos.Request{request}, Footprint: state.SessionFootprint(&request, own),
 	}
@@ -96,9 +94,7 @@ func (s *sessionTest) begin(kind wire.SessionKind) epaxos.SessionID {
 func (s *sessionTest) sessionOp(session epaxos.SessionID, op wire.SessionOp) wire.SessionResult {
 	s.t.Helper()
 	result, err := wire.DecodeSessionResult(s.execute(s.nextInstance(), sessionCommand(session, op)).Value)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return result
 }
 
@@ -110,9 +106,7 @@ func (s *sessionTest) increment(session epaxos.SessionID, number uint64) state.R
 func (s *sessionTest) counterValue() string {
 	s.t.Helper()
 	v, _, err := s.state.Get(epaxos.SpaceState, "k")
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return string(v)
 }
 
@@ -326,15 +320,11 @@ func TestRequestsUseCurrentRights(t *testing.T) {
 	put := func(user, key string) state.Status {
 		payload := wire.AppendOp(nil, &wire.Op{Kind: wire.OpPut, Key: []byte(key), Value: []byte("x")})
 		footprint, err := kv.Machine{}.Footprint(payload)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		results, err := s.Execute(kv.Machine{}, &graph.Vertex{Command: &epaxos.Command{
 			Requests: []epaxos.Request{{Payload: payload, User: user}}, Footprint: footprint,
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return results[0].Status
 	}
 	set := func(want string, u wire.User) {

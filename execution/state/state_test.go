@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -122,9 +123,7 @@ func accesses(mode epaxos.Mode, keys ...string) (f epaxos.Footprint) {
 func mustApply(t *testing.T, s *State, cmd *epaxos.Command) []string {
 	t.Helper()
 	results, err := s.Apply(scriptMachine{}, cmd)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var texts []string
 	for _, result := range results {
 		texts = append(texts, string(result))
@@ -160,13 +159,9 @@ func TestQueryReturnsTombstones(t *testing.T) {
 			t.Errorf("got %s, %v, want %s", got, err, want)
 		}
 	}
-	if err := s.deleteWithTombstone("k", []byte("1")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.deleteWithTombstone("k", []byte("1")))
 	get("1 true")
-	if err := s.RaiseTombstoneFloor([]byte("2")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.RaiseTombstoneFloor([]byte("2")))
 	get("2 true")
 	saved.save(s.TakeWrites())
 	s.MarkSaved()
@@ -320,9 +315,8 @@ func TestCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	s := New(store)
 	s.LimitCache(4 * (cacheEntryBytes + 4))
 	get := func(key string) {
-		if _, _, err := s.Get(epaxos.SpaceState, key); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := s.Get(epaxos.SpaceState, key)
+		require.NoError(t, err)
 	}
 	for _, key := range []string{"a", "b", "c", "a", "d", "a", "e", "a"} {
 		get(key)
@@ -428,9 +422,7 @@ func TestScanIncludesUnsavedWrites(t *testing.T) {
 			got = append(got, fmt.Sprintf("%x=%x", key, value))
 			return len(got) < enough
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, key := range keys {
 			value, found, _ := s.Get(epaxos.SpaceState, key)
 			if found && key >= from && (to == "" || key < to) && len(want) < enough {

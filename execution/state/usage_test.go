@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
 )
@@ -32,9 +34,8 @@ func TestUsageIsExact(t *testing.T) {
 				t.Fatal(refused, err)
 			}
 		}
-		if _, err := s.MeasureUsage(1); err != nil {
-			t.Fatal(err)
-		}
+		_, err := s.MeasureUsage(1)
+		require.NoError(t, err)
 	}
 	if got := s.Usage("u"); got != uint64(want) {
 		t.Errorf("the usage is %d, want %d", got, want)

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution/state"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -179,9 +181,7 @@ func (m *modelTest) step() {
 		m.models = slices.Delete(m.models, at, at+1)
 		m.open()
 	default:
-		if err := m.state.CheckWindows(m.ids); err != nil {
-			m.t.Fatal(err)
-		}
+		require.NoError(m.t, m.state.CheckWindows(m.ids))
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/epaxos/epaxos/experiments/loopback"
@@ -41,13 +42,9 @@ func writeProfile(t *testing.T, n int, rtt float64) string {
 		file.RTT = append(file.RTT, row)
 	}
 	body, err := json.Marshal(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	path := filepath.Join(t.TempDir(), "table.json")
-	if err := os.WriteFile(path, body, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, body, 0o600))
 	return path
 }
 
@@ -114,13 +111,9 @@ func TestProfileTakesSitesFromOneTable(t *testing.T) {
 
 func TestClientsAreNextToTheirReplica(t *testing.T) {
 	p, err := wan.Named("wan3")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	twice := loopback.WithClientSites(&p)
-	if err := twice.Validate(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, twice.Validate())
 	const client, va, ca = 3, 0, 1 // the clients of VA, their replica, another replica
 	if twice.OneWay(client, va) != 0 || twice.OneWay(client, ca) != p.OneWay(va, ca) {
 		t.Errorf("%v to their own replica, %v to that of CA", twice.OneWay(client, va), twice.OneWay(client, ca))
@@ -154,17 +147,11 @@ func TestReportTotals(t *testing.T) {
 
 func TestReportJSON(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "report.json")
-	if err := sampleReport().write(path); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, sampleReport().write(path))
 	body, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var report map[string]any
-	if err := json.Unmarshal(body, &report); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(body, &report))
 	for _, name := range []string{
 		"replicas", "regions", "total_ops", "throughput", "errors", "max_gap_ms", "cpu_us_per_op",
 		"linearizable", "state_equal", "settings", "suspicion_ms", "version",

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/epaxos/epaxos/experiments/measure"
@@ -21,9 +22,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func shortPoint(t *testing.T, protocol string) measure.Point {
 	t.Helper()
 	protocols, err := measure.ParseProtocols(protocol, 3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return measure.Point{
 		Experiment: "tiny", Protocol: protocols[0], Replicas: 3, Profile: wan.Uniform(3, 4), Seed: 1,
 		Workload: workload.Spec{Load: workload.Load{Clients: 2}, Conflict: 20, Keys: 100, Writes: 80, ValueBytes: 16},
@@ -40,9 +39,7 @@ func TestEveryProtocolAnswersAllRequests(t *testing.T) {
 			t.Parallel()
 			p := shortPoint(t, protocol)
 			r, err := Run(t.Context(), p)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if r.Mode != "real" || r.Begun == 0 || r.Answered != r.Begun || r.Unanswered != 0 || len(r.Regions) == 0 {
 				t.Fatalf("%s: %d begun, %d answered, %d unanswered in %d regions", r.Mode, r.Begun, r.Answered, r.Unanswered,
 					len(r.Regions))
@@ -85,9 +82,7 @@ func TestOtherSitesSurviveLeaderCrash(t *testing.T) {
 	p := shortPoint(t, "multipaxos")
 	p.Fault.Crash, p.Duration = -1, 2400*time.Millisecond
 	r, err := Run(t.Context(), p)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if !strings.HasSuffix(r.Fault, "stops") || len(r.TimeLine) != 3 || r.Unanswered != 0 || r.Answered == 0 {
 		t.Errorf("fault %q, %d lines, %d answered, %d unanswered", r.Fault, len(r.TimeLine), r.Answered, r.Unanswered)
 	}

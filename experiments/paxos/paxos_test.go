@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 )
 
@@ -43,9 +45,7 @@ func newCluster(t *testing.T, kind Kind, q Quorums, n int) *cluster {
 	}
 	for i := range n {
 		core, err := New(config(kind, q, i+1, n))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		core.Restored(0)
 		c.cores = append(c.cores, core)
 	}
@@ -106,9 +106,7 @@ func (c *cluster) deliverAll() {
 func (c *cluster) propose(i int, id epaxos.ProposalID, text string) {
 	c.t.Helper()
 	err := c.cores[i].Propose(c.now, id, epaxos.Request{Payload: []byte(text)}, nil)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 }
 
 // checkEqualLogs checks that all live replicas have executed the same commands.
@@ -252,9 +250,7 @@ func TestNextReplicaReplacesSuspectedLeader(t *testing.T) {
 func TestRestartReplaysRecords(t *testing.T) {
 	c := newCluster(t, KindMulti, Majority(3), 3)
 	fresh, err := New(config(KindMulti, Majority(3), 3, 3))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	v := Value{ID: CommandID{Replica: 1, StartNumber: 1, Number: 1}, Command: &epaxos.Command{
 		Requests: []epaxos.Request{{Payload: []byte("x")}},
 	}}
@@ -280,9 +276,7 @@ func TestVotesAreSavedFirst(t *testing.T) {
 			q = FastQuorums(3)
 		}
 		core, err := New(config(kind, q, 3, 3))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		core.Restored(0)
 		ballot := Ballot{Number: 1, Replica: 1}
 		prepare := Prepare{Ballot: ballot, From: 1, SingleSlot: kind == KindBasic}
@@ -323,9 +317,7 @@ func TestInvalidMessagesAreIgnored(t *testing.T) {
 			q = FastQuorums(3)
 		}
 		core, err := New(config(kind, q, 2, 3))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		core.Restored(0)
 		core.Ready()
 		far := Slot(1) << 60
@@ -369,9 +361,7 @@ func TestFetchGoesToReplicaWithDecisions(t *testing.T) {
 		c := config(KindMulti, Majority(5), 2, 5)
 		c.Rand = rand.New(rand.NewPCG(uint64(seed), 1))
 		core, err := New(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		core.Restored(0)
 		core.Step(time.Millisecond, Envelope{From: 3, To: 2, Message: Heartbeat{}})
 		core.Step(time.Millisecond, Envelope{From: 4, To: 2, Message: Heartbeat{Decided: 3}})

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 )
 
@@ -75,15 +76,11 @@ func (m *fakeClock) close() error {
 func listenWithFakeClock(t *testing.T, em *Emulator, site int) (*Conn, *fakeClock) {
 	t.Helper()
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	clock := newFakeClock()
 	c := newConn(em, site, socket, clock)
 	c.now = clock.time
-	if err := em.Register(c.local, site); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, em.Register(c.local, site))
 	go c.deliverLoop()
 	t.Cleanup(func() { c.Close() })
 	return c, clock
@@ -92,13 +89,9 @@ func listenWithFakeClock(t *testing.T, em *Emulator, site int) (*Conn, *fakeCloc
 func newEmulator(t testing.TB) *Emulator {
 	t.Helper()
 	p, err := Named("wan5")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	em, err := New(p, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return em
 }
 
@@ -111,14 +104,10 @@ func write(t testing.TB, from *Conn, to net.PacketConn, text string) {
 
 func read(t testing.TB, at net.PacketConn) string {
 	t.Helper()
-	if err := at.SetReadDeadline(time.Now().Add(20 * time.Second)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, at.SetReadDeadline(time.Now().Add(20*time.Second)))
 	b := make([]byte, 2048)
 	n, _, err := at.ReadFrom(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(b[:n])
 }
 
@@ -172,9 +161,7 @@ func TestUnknownAddressesAndSameSiteAreNotDelayed(t *testing.T) {
 	va, _ := listenWithFakeClock(t, em, 0)
 	neighbour, _ := listenWithFakeClock(t, em, 0)
 	stranger, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer stranger.Close()
 	write(t, va, stranger, "hello stranger")
 	write(t, va, neighbour, "hello neighbour")
@@ -189,9 +176,7 @@ func TestCutDropsWhatIsInFlight(t *testing.T) {
 	ca, _ := listenWithFakeClock(t, em, 1)
 	must := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	write(t, va, ca, "in flight")
 	must(em.Cut(0, 1, true))
@@ -218,18 +203,14 @@ func TestACutOneWayLetsTheOtherPass(t *testing.T) {
 	em := newEmulator(t)
 	va, there := listenWithFakeClock(t, em, 0)
 	ca, back := listenWithFakeClock(t, em, 1)
-	if err := em.CutOneWay(0, 1, true); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, em.CutOneWay(0, 1, true))
 	write(t, va, ca, "cut")
 	write(t, ca, va, "answer")
 	back.advance(time.Second)
 	if got := read(t, va); got != "answer" {
 		t.Fatalf("VA received %q", got)
 	}
-	if err := em.CutOneWay(0, 1, false); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, em.CutOneWay(0, 1, false))
 	write(t, va, ca, "whole again")
 	there.advance(time.Second)
 	if got := read(t, ca); got != "whole again" {
@@ -244,9 +225,7 @@ func TestADuplicateArrivesTwice(t *testing.T) {
 	em := newEmulator(t)
 	va, clock := listenWithFakeClock(t, em, 0)
 	ca, _ := listenWithFakeClock(t, em, 1)
-	if err := em.SetLink(0, 1, Link{Duplicate: 1}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, em.SetLink(0, 1, Link{Duplicate: 1}))
 	write(t, va, ca, "twice")
 	clock.advance(time.Second)
 	if first, second := read(t, ca), read(t, ca); first != "twice" || second != "twice" {
@@ -259,21 +238,13 @@ func TestADuplicateArrivesTwice(t *testing.T) {
 
 func TestTheSeedDeterminesLossAndJitter(t *testing.T) {
 	p, err := Named("wan3")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	addr := netip.MustParseAddrPort("127.0.0.1:1000")
 	draws := func(seed uint64) (all []time.Duration, lost int) {
 		em, err := New(p, seed)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := em.SetLinks(Link{Loss: 0.1, Jitter: 5 * time.Millisecond}); err != nil {
-			t.Fatal(err)
-		}
-		if err := em.Register(addr, 2); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, em.SetLinks(Link{Loss: 0.1, Jitter: 5 * time.Millisecond}))
+		require.NoError(t, em.Register(addr, 2))
 		for range 2000 {
 			_, f := em.route(0, addr)
 			delay := f.delays[0]
@@ -337,12 +308,8 @@ func TestInvalidArguments(t *testing.T) {
 		t.Error("listened on an unspecified address")
 	}
 	c, err := em.Listen(0, "udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := c.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, c.Close())
 	if _, err := c.WriteTo([]byte("x"), c.LocalAddr()); err == nil {
 		t.Error("no error from writing to a closed connection")
 	}

@@ -10,15 +10,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
 func TestNamedProfilesAreValid(t *testing.T) {
 	for _, name := range Names() {
 		p, err := Named(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if err := p.Validate(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -34,9 +34,7 @@ func TestNamedProfilesAreValid(t *testing.T) {
 // TestNearestQuorumRTT checks the minimum commit latencies with five replicas, whose fast quorum is three.
 func TestNearestQuorumRTT(t *testing.T) {
 	p, err := Named("wan5")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for site, want := range []float64{70.5, 59.9, 72.5, 111.7, 127.3} {
 		if got := p.NearestQuorumRTT(site, 3); got != want {
 			t.Errorf("%s: %v ms, want %v", p.Sites[site], got, want)
@@ -54,9 +52,7 @@ func TestNearestQuorumRTT(t *testing.T) {
 
 func TestTakeReturnsCopy(t *testing.T) {
 	p, err := aws.Take(3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got := strings.Join(p.Sites, " "); got != "VA CA OR" {
 		t.Errorf("took %s", got)
 	}
@@ -100,13 +96,9 @@ func TestParseRejectsInvalidProfiles(t *testing.T) {
 
 func TestLoad(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "two.json")
-	if err := os.WriteFile(path, []byte(`{"sites":["A","B"],"rtt_ms":[[0,80],[80,0]]}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, []byte(`{"sites":["A","B"],"rtt_ms":[[0,80],[80,0]]}`), 0o600))
 	p, err := Load(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if p.Name != path || len(p.Sites) != 2 || p.OneWay(0, 1).Milliseconds() != 40 {
 		t.Errorf("loaded %+v", p)
 	}
@@ -147,9 +139,7 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 		written, err := json.Marshal(map[string]any{"sites": p.Sites, "rtt_ms": p.RTT})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if again, err := Parse(written); err != nil || !reflect.DeepEqual(again, p) {
 			t.Errorf("violation of integrity: %s was read as %+v, %v, and not as %+v", written, again, err, p)
 		}

@@ -1,13 +1,15 @@
 package wan
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
 
 func TestPublished(t *testing.T) {
 	for _, name := range PublishedNames() {
 		p, err := Published(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if err := p.Validate(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -20,9 +22,7 @@ func TestPublished(t *testing.T) {
 	}
 	// The round trips must not depend on the order of the sites.
 	p, err := Published("sosp13")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got := p.RTT[0][1]; got != 59.9 {
 		t.Errorf("CA to VA takes %v ms, want 59.9", got)
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -152,9 +154,7 @@ func TestParseLoad(t *testing.T) {
 
 func TestValidate(t *testing.T) {
 	spec := defaultSpec()
-	if err := spec.Validate(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, spec.Validate())
 	for name, spoil := range map[string]func(*Spec){
 		"conflict":    func(s *Spec) { s.Conflict = 101 },
 		"no number":   func(s *Spec) { s.Adds = math.NaN() },

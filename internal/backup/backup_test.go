@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/verification/hostile"
 )
@@ -19,9 +21,7 @@ func testSnapshot(tb testing.TB) []byte {
 	tb.Helper()
 	path := filepath.Join(tb.TempDir(), "some")
 	file, err := Create(path)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	require.NoError(tb, err)
 	w := NewWriter(file)
 	head := &wire.SnapshotHeader{Cluster: [16]byte{7}, Members: wire.Members{
 		Epoch: 3, Format: 2, NextReplica: 2, Voters: []wire.Member{{Replica: 1, Incarnation: 5, Addr: "a:1"}},
@@ -39,9 +39,7 @@ func testSnapshot(tb testing.TB) []byte {
 		tb.Fatal(w.info, err)
 	}
 	content, err := os.ReadFile(path)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	require.NoError(tb, err)
 	if left, err := filepath.Glob(path + "*"); err != nil || len(left) != 1 {
 		tb.Fatal(left, err)
 	}
@@ -121,21 +119,14 @@ func TestParts(t *testing.T) {
 func TestFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "some")
 	file, err := Create(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := file.Abort(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, file.Abort())
 	if left, err := filepath.Glob(path + "*"); err != nil || len(left) != 0 {
 		t.Error(left, err)
 	}
-	if file, err = Create(path); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink("elsewhere", path); err != nil {
-		t.Fatal(err)
-	}
+	file, err = Create(path)
+	require.NoError(t, err)
+	require.NoError(t, os.Symlink("elsewhere", path))
 	if _, err := Create(path); err == nil {
 		t.Error("a link is replaced")
 	}

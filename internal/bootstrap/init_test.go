@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/clients/profile"
 	"github.com/epaxos/epaxos/internal/config"
@@ -33,21 +35,15 @@ func TestInit(t *testing.T) {
 		Dir: dir, Replicas: 3, Names: []string{"a", "b", "c"},
 		Overrides: func(c *config.Config) { c.Limits.Queue = 7 },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	// This must still work after the directory has been moved.
 	moved := filepath.Join(t.TempDir(), "moved")
-	if err := os.Rename(made.Dir, moved); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Rename(made.Dir, moved))
 	incarnations := map[uint64]bool{}
 	for i, path := range made.Configs {
 		path = filepath.Join(moved, strings.TrimPrefix(path, made.Dir))
 		c, err := config.Load(config.Source{File: path})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if int(c.Replica) != i+1 || c.Limits.Queue != 7 || len(c.Members) != 3 || c.Listen != made.Addrs[i] ||
 			c.Name != "abc"[i:i+1] || c.Members[2].Name != "c" || c.F != config.Auto || c.E != config.Auto {
 			t.Errorf("%s: %+v", path, c)
@@ -59,9 +55,7 @@ func TestInit(t *testing.T) {
 			t.Errorf("%s: %v, %v, want %v", c.Dir, got, err, want)
 		}
 		credential, err := identity.LoadFiles(identity.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if credential.Name.Replica != c.Replica ||
 			config.Fingerprint(credential.Fingerprint()) != c.Members[i].Fingerprint {
 			t.Errorf("%s: certificate of %s", path, credential.Name)
@@ -126,15 +120,9 @@ func TestInitRefused(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
-			if err := os.WriteFile("file", []byte("mine"), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.Mkdir("full", 0o700); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile("full/mine", []byte("mine"), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.WriteFile("file", []byte("mine"), 0o600))
+			require.NoError(t, os.Mkdir("full", 0o700))
+			require.NoError(t, os.WriteFile("full/mine", []byte("mine"), 0o600))
 			_, err := Init(c.options)
 			if err == nil || !strings.Contains(err.Error(), c.why) {
 				t.Errorf("error %v, want one about %q", err, c.why)
@@ -158,12 +146,9 @@ func TestInitEmptyDirectory(t *testing.T) {
 	base := t.TempDir()
 	link := filepath.Join(base, "link")
 	target := filepath.Join(base, "target")
-	if err := errors.Join(os.Mkdir(target, 0o700), os.Symlink(target, link)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Init(Options{Dir: link, Replicas: 1}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.Mkdir(target, 0o700), os.Symlink(target, link)))
+	_, err := Init(Options{Dir: link, Replicas: 1})
+	require.NoError(t, err)
 	if _, err := config.Load(config.Source{File: filepath.Join(target, "n1", "config.yaml")}); err != nil {
 		t.Error(err)
 	}
@@ -176,22 +161,16 @@ func TestInitEmptyDirectory(t *testing.T) {
 func TestProfileRefused(t *testing.T) {
 	dir := t.TempDir()
 	one, err := Init(Options{Dir: filepath.Join(dir, "one"), Replicas: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	two, err := Init(Options{Dir: filepath.Join(dir, "two"), Replicas: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if _, err := profile.Load(filepath.Join(dir, "none.yaml")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no profile: %v", err)
 	}
 	swap := func(from string) {
 		t.Helper()
 		target := filepath.Join(one.Dir, "client")
-		if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(from))); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(from))))
 	}
 	swap(filepath.Join(two.Dir, "client"))
 	if _, err := profile.Load(one.Profile); err == nil || !strings.Contains(err.Error(), "not to a client of cluster") {
@@ -207,13 +186,9 @@ func TestProfileRefused(t *testing.T) {
 // exist.
 func TestJoinAfterRestore(t *testing.T) {
 	made, err := Init(Options{Dir: filepath.Join(t.TempDir(), "cluster"), Replicas: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	first, err := config.Load(config.Source{File: made.Configs[0]})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	j := JoinOptions{
 		Dir: made.Dir, Cluster: made.Cluster, Addr: "127.0.0.1:7402",
 		Members: clients.Members{History: first.History, NextReplica: 2, Voters: []clients.Member{{

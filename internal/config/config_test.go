@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/epaxos"
 )
@@ -44,9 +45,7 @@ history: 694427c1a1b2c3d4
 func writeTempFile(t testing.TB, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "replica.yaml")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
@@ -79,9 +78,7 @@ peer_connections: 4
 log: {level: warn, format: json}
 `)
 	got, err := Load(Source{File: path})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := filepath.Dir(path)
 	want := Config{
 		Cluster:     ClusterID{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15},
@@ -119,9 +116,7 @@ func filledFingerprint(b byte) (f Fingerprint) {
 
 func TestDefaults(t *testing.T) {
 	c, err := load(t, validConfig)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	d := Default()
 	if c.Limits != d.Limits || c.Timing != d.Timing || c.Storage != d.Storage || c.Log != d.Log {
 		t.Errorf("a file without settings differs from Default: %+v, %+v", c, d)
@@ -167,9 +162,7 @@ func TestPrecedence(t *testing.T) {
 	path := writeTempFile(t, validConfig+"limits: {queue: 100, in_flight: 50}\n")
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	AddFlags(flags)
-	if err := flags.Parse([]string{"--limits-queue=300"}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, flags.Parse([]string{"--limits-queue=300"}))
 	env := environment{"EPAXOS_LIMITS_QUEUE": "200", "EPAXOS_NAME": ""}
 	for _, test := range []struct {
 		source Source
@@ -180,9 +173,7 @@ func TestPrecedence(t *testing.T) {
 		{Source{File: path}, 100},
 	} {
 		c, err := Load(test.source)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if c.Limits.Queue != test.want || c.Limits.InFlight != 50 || c.Limits.InFlightPerKey != 16 || c.Name != "virginia" {
 			t.Errorf("got %+v, name %q, want queue %d", c.Limits, c.Name, test.want)
 		}
@@ -223,18 +214,12 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 			t.Fatalf("this test needs a value other than the default for %s", k.Name)
 		}
 		env[k.Env()] = text
-		if err := flags.Set(k.Flag(), text); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, flags.Set(k.Flag(), text))
 	}
 	byFlags, err := Load(Source{Flags: flags})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	byEnv, err := Load(Source{Env: env.lookup})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if !reflect.DeepEqual(byFlags, byEnv) {
 		t.Errorf("flags gave\n%+v\nenvironment gave\n%+v", byFlags, byEnv)
 	}
@@ -252,13 +237,9 @@ func TestEveryKeyFromEverySource(t *testing.T) {
 // TestWriteJoin writes the configuration of a replica that is joining a cluster. It contains a boolean.
 func TestWriteJoin(t *testing.T) {
 	c, err := load(t, strings.Replace(validConfig, "replica: 2", "replica: 9\njoin: true", 1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	path := filepath.Join(t.TempDir(), "written.yaml")
-	if err := Write(path, c); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Write(path, c))
 	if got, err := Load(Source{File: path}); err != nil || !got.Join || !reflect.DeepEqual(got, c) {
 		t.Errorf("%+v, %v", got, err)
 	}
@@ -271,25 +252,17 @@ func TestWrite(t *testing.T) {
 		t.Fatal("a repeated key was accepted")
 	}
 	c, err = load(t, strings.Replace(validConfig, `"virginia"`, `'quote " and \ é # x'`, 1)+"timing: {tick: 5ms}\nf: 0\n")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	path := filepath.Join(t.TempDir(), "written.yaml")
 	c.TLS.CA = filepath.Join(filepath.Dir(path), "tls", "ca.pem")
-	if err := Write(path, c); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Write(path, c))
 	got, err := Load(Source{File: path})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if !reflect.DeepEqual(got, c) {
 		t.Errorf("got\n%+v\nwant\n%+v", got, c)
 	}
 	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, want := range []string{"\n  ca: \"tls/ca.pem\"\n", "\n  tick: 5ms\n", "\n  # heartbeat: 300ms\n", "\n# limits:\n", "\n#   queue: 16384\n", "\nf: 0\n", "\n# e: auto\n"} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("the file lacks %q:\n%s", want, text)
@@ -311,9 +284,7 @@ func TestProfile(t *testing.T) {
 		CA: filepath.Join(dir, "ca.pem"), Cert: filepath.Join(dir, "client.pem"), Key: "/elsewhere/client.key",
 	}
 	path := filepath.Join(dir, "client.yaml")
-	if err := WriteProfile(path, want); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, WriteProfile(path, want))
 	got, err := LoadProfile(path)
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
@@ -327,14 +298,10 @@ func TestProfile(t *testing.T) {
 func TestDocumentation(t *testing.T) {
 	path := filepath.Join("..", "..", "docs", "configuration.md")
 	if os.Getenv("UPDATE_GOLDEN") != "" {
-		if err := os.WriteFile(path, []byte(Markdown()), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, []byte(Markdown()), 0o644))
 	}
 	got, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if string(got) != Markdown() {
 		t.Error("docs/configuration.md does not show the table of keys: run make golden")
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
@@ -63,9 +65,7 @@ func checkErrorNamesFile(t *testing.T, err error) {
 func checkRoundTrip(t *testing.T, c Config) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "again.yaml")
-	if err := Write(path, c); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Write(path, c))
 	read, err := Load(Source{File: path})
 	if err != nil {
 		t.Fatalf("violation of integrity: what was written is refused: %v", err)
@@ -80,9 +80,8 @@ func checkRoundTrip(t *testing.T, c Config) {
 func makePathsAbsolute(t *testing.T, c *Config) {
 	for _, path := range []*string{&c.Dir, &c.TLS.CA, &c.TLS.Cert, &c.TLS.Key} {
 		var err error
-		if *path, err = filepath.Abs(*path); err != nil {
-			t.Fatal(err)
-		}
+		*path, err = filepath.Abs(*path)
+		require.NoError(t, err)
 	}
 }
 
@@ -106,9 +105,7 @@ func FuzzProfile(f *testing.F) {
 			return
 		}
 		path := filepath.Join(t.TempDir(), "again.yaml")
-		if err := WriteProfile(path, p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, WriteProfile(path, p))
 		read, err := LoadProfile(path)
 		if err != nil || len(read.Endpoints) != len(p.Endpoints) || read.Cluster != p.Cluster {
 			t.Fatalf("violation of integrity: wrote %+v, read %+v, %v", p, read, err)
@@ -133,9 +130,7 @@ func FuzzSetting(f *testing.F) {
 		f.Add(byte(i+12), text)
 	}
 	path := filepath.Join(f.TempDir(), "fuzz.yaml")
-	if err := os.WriteFile(path, []byte(validConfig), 0o600); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, os.WriteFile(path, []byte(validConfig), 0o600))
 	f.Fuzz(func(t *testing.T, which byte, text string) {
 		k := keys[int(which)%len(keys)]
 		hostile.CheckAllocations(t, hostile.AllocFactor, len(text), func() { _ = k.kind.validate(text) })

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+	"github.com/stretchr/testify/require"
 )
 
 // TestInvalidFilesAreRefused makes one setting of a valid file invalid, and checks the whole message. FILE is replaced
@@ -215,9 +216,7 @@ func TestRefusedFlagAndEnvironment(t *testing.T) {
 	if want := `invalid argument "5" for "--timing-tick" flag: "5" has no unit: write 5ms or 5s`; err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
-	if err := flags.Parse([]string{"--timing-tick=2s"}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, flags.Parse([]string{"--timing-tick=2s"}))
 	_, err = Load(Source{File: path, Flags: flags})
 	if want := "flag --timing-tick: timing.tick: 2s is invalid: must be between 1ms and 1s"; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %s", err, want)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/testutils/simnet"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/epaxos/epaxos/internal/clientproto"
@@ -106,9 +107,7 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 	listener, err := transport.Listen(&tls.Config{
 		Certificates: []tls.Certificate{certificate}, NextProtos: []string{clientproto.ALPN}, ClientAuth: tls.RequestClientCert,
 	}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -134,13 +133,9 @@ func newFixture(t *testing.T, config gateway.Config) *fixture {
 func (r *fixture) asUser(user string) *fixture {
 	r.t.Helper()
 	authority, err := identity.NewAuthority(clusterID, time.Now())
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, err)
 	credential, err := authority.IssueClient(user, time.Now())
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, err)
 	r.user = credential.ClientConfig().GetClientCertificate
 	return r
 }
@@ -163,13 +158,9 @@ func (r *fixture) connect() *rawClient {
 	conn, err := transport.Dial(context.Background(), r.address, &tls.Config{
 		GetClientCertificate: r.user, InsecureSkipVerify: true, NextProtos: []string{clientproto.ALPN},
 	}, nil)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, err)
 	stream, err := conn.OpenStream()
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, err)
 	return &rawClient{t: r.t, conn: conn, stream: stream, frames: wire.NewFrameReader(stream, wire.ClientFrameMax)}
 }
 
@@ -186,9 +177,8 @@ func (r *fixture) handshake() *rawClient {
 
 func (p *rawClient) send(raw []byte) {
 	p.t.Helper()
-	if _, err := p.stream.Write(raw); err != nil {
-		p.t.Fatal(err)
-	}
+	_, err := p.stream.Write(raw)
+	require.NoError(p.t, err)
 }
 
 func (p *rawClient) sendHello(hello wire.ClientHello) {
@@ -207,27 +197,21 @@ func (p *rawClient) sendRequest(requests ...wire.ClientRequest) {
 func (p *rawClient) readFrame() []byte {
 	p.t.Helper()
 	body, err := p.frames.Next()
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	require.NoError(p.t, err)
 	return body
 }
 
 func (p *rawClient) readHello() wire.ServerHello {
 	p.t.Helper()
 	hello, err := wire.DecodeServerHello(p.readFrame())
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	require.NoError(p.t, err)
 	return hello
 }
 
 func (p *rawClient) readResponse() wire.ClientResponse {
 	p.t.Helper()
 	response, err := wire.DecodeClientResponse(p.readFrame())
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	require.NoError(p.t, err)
 	return response
 }
 

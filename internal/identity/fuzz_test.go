@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/verification/hostile"
 )
 
@@ -61,16 +63,10 @@ func golden(f *testing.F) Files {
 	f.Helper()
 	dir := filepath.Join("testdata", "replica")
 	if os.Getenv("UPDATE_GOLDEN") != "" {
-		if err := os.RemoveAll(dir); err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, os.RemoveAll(dir))
 		cluster, err := NewCluster([]string{"a:1", "b:1", "c:1"}, time.Unix(1_700_000_000, 0))
-		if err != nil {
-			f.Fatal(err)
-		}
-		if err := cluster.Replicas[0].WriteFiles(dir); err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
+		require.NoError(f, cluster.Replicas[0].WriteFiles(dir))
 	}
 	return Files{
 		CA:   filepath.Join(dir, AuthorityCertificateFile),
@@ -81,9 +77,7 @@ func golden(f *testing.F) Files {
 func content(f *testing.F, path string) []byte {
 	f.Helper()
 	b, err := os.ReadFile(path)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	return b
 }
 
@@ -91,22 +85,15 @@ func content(f *testing.F, path string) []byte {
 func FuzzCertificate(f *testing.F) {
 	block, _ := pem.Decode(content(f, golden(f).Cert))
 	cert, err := x509.ParseCertificate(block.Bytes)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	name, err := NameOf(cert)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	members, err := NewMembers(name.Cluster, []Member{
 		{Replica: name.Replica, Fingerprint: PublicKeyFingerprint(cert), Incarnation: 1, Addr: "a:1"},
 	})
-	if err != nil {
-		f.Fatal(err)
-	}
-	if _, err := members.Verify(cert); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
+	_, err = members.Verify(cert)
+	require.NoError(f, err)
 	f.Add(cert.Raw)
 	f.Add(bytes.Replace(cert.Raw, []byte("/replica/1"), []byte("/replica/2"), 1))
 	f.Add(bytes.Replace(cert.Raw, []byte("/replica/1"), []byte("/client/ab"), 1))
@@ -137,9 +124,7 @@ func FuzzLoadFiles(f *testing.F) {
 		dir := t.TempDir()
 		files := Files{CA: filepath.Join(dir, "ca"), Cert: filepath.Join(dir, "cert"), Key: filepath.Join(dir, "key")}
 		for path, b := range map[string][]byte{files.CA: ca, files.Cert: cert, files.Key: key} {
-			if err := os.WriteFile(path, b, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.WriteFile(path, b, 0o600))
 		}
 		hostile.CheckAllocations(t, hostile.AllocFactor, len(ca)+len(cert)+len(key), func() { _, _ = LoadFiles(files) })
 		credential, err := LoadFiles(files)

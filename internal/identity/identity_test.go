@@ -12,42 +12,36 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 )
 
 func newCluster(t *testing.T, addrs ...string) *Cluster {
 	t.Helper()
 	c, err := NewCluster(addrs, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return c
 }
 
 func (c *Cluster) table(t *testing.T) *Members {
 	t.Helper()
 	m, err := NewMembers(c.ID, c.Members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return m
 }
 
 func issueReplica(t *testing.T, c *Cluster, id epaxos.ReplicaID) *Credential {
 	t.Helper()
 	credential, err := c.Authority.IssueReplica(id, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return credential
 }
 
 func issueClient(t *testing.T, c *Cluster, name string) *Credential {
 	t.Helper()
 	credential, err := c.Authority.IssueClient(name, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return credential
 }
 
@@ -144,13 +138,9 @@ func TestDialerRefuses(t *testing.T) {
 	c, foreign := newCluster(t, "a:1", "b:1", "c:1"), newCluster(t, "a:1", "b:1", "c:1")
 	alice := issueClient(t, c, "alice")
 	forger, err := NewAuthority(c.ID, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	forged, err := forger.IssueReplica(2, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	toTwo := c.Replicas[0].PeerConfig(c.Members[1])
 	for name, test := range map[string]struct {
 		caller *tls.Config
@@ -195,9 +185,7 @@ func TestVerifyRejectsNonMembers(t *testing.T) {
 	c := newCluster(t, "a:1", "b:1", "c:1")
 	first := c.table(t)
 	next, err := NewMembers(c.ID, c.Members[1:])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	fifth := next.InEpoch(5, 4)
 	if next.Epoch() != 0 || fifth.Epoch() != 5 || fifth.Cluster() != c.ID {
 		t.Errorf("epochs %d and %d", next.Epoch(), fifth.Epoch())
@@ -280,9 +268,7 @@ func TestMembersRefuse(t *testing.T) {
 func TestFilesRoundTrip(t *testing.T) {
 	c := newCluster(t, "a:1")
 	authorityDir, replicaDir := filepath.Join(t.TempDir(), "ca"), filepath.Join(t.TempDir(), "replica-1")
-	if err := errors.Join(c.Authority.WriteFiles(authorityDir), c.Replicas[0].WriteFiles(replicaDir)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(c.Authority.WriteFiles(authorityDir), c.Replicas[0].WriteFiles(replicaDir)))
 	for _, key := range []string{filepath.Join(authorityDir, AuthorityKeyFile), filepath.Join(replicaDir, KeyFile)} {
 		info, err := os.Stat(key)
 		if err != nil || info.Mode().Perm() != 0o600 {
@@ -290,20 +276,14 @@ func TestFilesRoundTrip(t *testing.T) {
 		}
 	}
 	replica, err := LoadCredential(replicaDir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if replica.Name != c.Replicas[0].Name || replica.Fingerprint() != c.Members[0].Fingerprint {
 		t.Errorf("loaded %v", replica.Name)
 	}
 	authority, err := LoadAuthority(authorityDir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	late, err := authority.IssueClient("late", time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	callerErr, serverErr := handshake(late.ClientConfig(), replica.ServerConfig(nil))
 	if callerErr != nil || serverErr != nil {
 		t.Errorf("caller %v, server %v", callerErr, serverErr)
@@ -315,9 +295,7 @@ func TestFilesRoundTrip(t *testing.T) {
 
 func TestWarnings(t *testing.T) {
 	dir := t.TempDir()
-	if err := issueClient(t, newCluster(t, "a:1"), "c").WriteFiles(dir); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, issueClient(t, newCluster(t, "a:1"), "c").WriteFiles(dir))
 	for _, c := range []struct {
 		mode  os.FileMode
 		after time.Duration
@@ -330,13 +308,9 @@ func TestWarnings(t *testing.T) {
 		{0o600, leafValidity + time.Hour, []string{"cert.pem expired on"}},
 		{0o644, authorityValidity - time.Hour, []string{"can read", "cert.pem expired", "ca.pem expires"}},
 	} {
-		if err := os.Chmod(filepath.Join(dir, KeyFile), c.mode); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Chmod(filepath.Join(dir, KeyFile), c.mode))
 		credential, err := LoadCredential(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got := credential.Warnings(time.Now().Add(c.after))
 		if len(got) != len(c.want) {
 			t.Errorf("%v after %v: %q", c.mode, c.after, got)
@@ -355,25 +329,17 @@ func TestRenew(t *testing.T) {
 	c := newCluster(t, "a:1", "b:1")
 	old := time.Now().Add(time.Minute - leafValidity)
 	replica, err := c.Authority.IssueReplica(1, old)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := t.TempDir()
-	if err := replica.WriteFiles(dir); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, replica.WriteFiles(dir))
 	running, err := LoadCredential(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	file := filepath.Join(dir, CertificateFile)
 	if len(running.Warnings(time.Now())) != 1 {
 		t.Fatalf("the certificate expires in a minute, but the warnings are %q", running.Warnings(time.Now()))
 	}
 	renewed, err := c.Authority.Renew(file, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if PublicKeyFingerprint(renewed) != replica.Fingerprint() {
 		t.Error("the renewed certificate has another key")
 	}
@@ -390,12 +356,8 @@ func TestRenew(t *testing.T) {
 		t.Error("another authority renewed the certificate")
 	}
 	other := t.TempDir()
-	if err := c.Replicas[1].WriteFiles(other); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(filepath.Join(other, CertificateFile), file); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.Replicas[1].WriteFiles(other))
+	require.NoError(t, os.Rename(filepath.Join(other, CertificateFile), file))
 	if warnings := running.Warnings(time.Now()); len(warnings) != 1 || !strings.Contains(warnings[0], "belongs to") ||
 		!running.Expiry().Equal(renewed.NotAfter) {
 		t.Errorf("with the certificate of another replica: %q, expires %v", warnings, running.Expiry())
@@ -405,9 +367,7 @@ func TestRenew(t *testing.T) {
 func TestLoadRefuses(t *testing.T) {
 	c, foreign := newCluster(t, "a:1"), newCluster(t, "a:1")
 	ours, theirs := t.TempDir(), t.TempDir()
-	if err := errors.Join(c.Replicas[0].WriteFiles(ours), foreign.Replicas[0].WriteFiles(theirs)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(c.Replicas[0].WriteFiles(ours), foreign.Replicas[0].WriteFiles(theirs)))
 	good := Files{
 		CA:   filepath.Join(ours, AuthorityCertificateFile),
 		Cert: filepath.Join(ours, CertificateFile),
@@ -437,9 +397,7 @@ func TestLoadRefuses(t *testing.T) {
 
 func TestNames(t *testing.T) {
 	cluster, err := ParseClusterID("000102030405060708090a0b0c0d0e0f")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	const prefix = "epaxos://000102030405060708090a0b0c0d0e0f/"
 	for text, want := range map[string]Name{
 		prefix + "replica/1":          {Cluster: cluster, Replica: 1},
@@ -447,9 +405,7 @@ func TestNames(t *testing.T) {
 		prefix + "client/alice.b-c_1": {Cluster: cluster, Client: "alice.b-c_1"},
 	} {
 		uri, err := url.Parse(text)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got, err := parseName(uri)
 		if err != nil || got != want || got.String() != text {
 			t.Errorf("%s: %+v, %v", text, got, err)

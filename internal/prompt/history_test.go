@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 func linesOf(h *History) []string {
@@ -20,9 +22,7 @@ func linesOf(h *History) []string {
 func mustOpenHistory(t *testing.T, path string) *History {
 	t.Helper()
 	h, err := OpenHistory(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return h
 }
 
@@ -65,9 +65,7 @@ func TestHistoryIsBounded(t *testing.T) {
 	if err != nil || strings.Count(string(content), "\n") != historyLinesMax || !slices.Equal(linesOf(again), linesOf(h)) {
 		t.Errorf("%d bytes in the file, %v; the latest of %d is %q", len(content), err, again.Len(), again.At(0))
 	}
-	if err := os.WriteFile(path, []byte(strings.Repeat("x", 2*historyBytesMax)+"\nget a\n"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, []byte(strings.Repeat("x", 2*historyBytesMax)+"\nget a\n"), 0o644))
 	if got := linesOf(mustOpenHistory(t, path)); !slices.Equal(got, []string{"get a"}) {
 		t.Errorf("%d lines from a file that is too long", len(got))
 	}
@@ -80,9 +78,7 @@ func TestHistoryIsBounded(t *testing.T) {
 func TestHistoryWithoutFile(t *testing.T) {
 	dir := t.TempDir()
 	for _, path := range []string{dir, filepath.Join(dir, "file", "history")} {
-		if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
 		h, err := OpenHistory(path)
 		if err == nil {
 			t.Errorf("no error for %s", path)

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
 	"github.com/epaxos/epaxos/verification/poll"
@@ -27,12 +28,8 @@ func openPTY(t *testing.T) (keyboard, terminal *os.File) {
 		t.Skip("the terminal cannot be unlocked:", err)
 	}
 	number, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 40}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 40}))
 	terminal, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
 		t.Skip("the terminal cannot be opened:", err)
@@ -47,9 +44,7 @@ var childFlag = flag.Bool("child", false, "run as the child process of TestRealT
 func terminalMode(t *testing.T, terminal *os.File) (mode unix.Termios, raw bool) {
 	t.Helper()
 	current, err := unix.IoctlGetTermios(int(terminal.Fd()), unix.TCGETS)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return *current, current.Lflag&(unix.ICANON|unix.ISIG|unix.ECHO) == 0
 }
 
@@ -57,9 +52,7 @@ func terminalMode(t *testing.T, terminal *os.File) (mode unix.Termios, raw bool)
 func reportLines(t *testing.T) {
 	before, _ := terminalMode(t, os.Stdin)
 	terminal, err := OpenTerminal(&History{}, testCompleter)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer terminal.Close()
 	for line := ""; err == nil || errors.Is(err, ErrInterrupted); {
 		if line == "txn" {
@@ -88,9 +81,8 @@ func TestRealTerminal(t *testing.T) {
 	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=TestRealTerminal", "-test.timeout=2m", "-child")
 	child.Stdin, child.Stdout, child.Env = terminal, terminal, append(os.Environ(), "TERM=xterm")
 	stderr, err := child.StderrPipe()
-	if err = errors.Join(err, child.Start()); err != nil {
-		t.Fatal(err)
-	}
+	err = errors.Join(err, child.Start())
+	require.NoError(t, err)
 	results := bufio.NewScanner(stderr)
 	const ctrlC, ctrlD, previous, search = "\x03", "\x04", "\x10", "\x12"
 	for _, c := range []struct{ name, typed, want string }{

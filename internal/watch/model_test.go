@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/graph"
@@ -164,9 +166,8 @@ func (w *model) commitRandom() {
 		}
 		payload, err := wire.AppendOp(nil, &op), error(nil)
 		item.command = &epaxos.Command{Requests: []epaxos.Request{{Payload: payload}}}
-		if item.command.Footprint, err = (kv.Machine{}).Footprint(payload); err != nil {
-			w.t.Fatal(err)
-		}
+		item.command.Footprint, err = (kv.Machine{}).Footprint(payload)
+		require.NoError(w.t, err)
 	}
 	w.instances = append(w.instances, item)
 	if item.endsEpoch {
@@ -192,9 +193,8 @@ func (w *model) execute(s *state.State, item *instance) []execution.Change {
 	if item.command == nil || item.endsEpoch {
 		return nil
 	}
-	if _, err := s.Execute(kv.Machine{}, &graph.Vertex{ID: item.id, Command: item.command}); err != nil {
-		w.t.Fatal(err)
-	}
+	_, err := s.Execute(kv.Machine{}, &graph.Vertex{ID: item.id, Command: item.command})
+	require.NoError(w.t, err)
 	return s.TakeChanges()
 }
 
@@ -301,14 +301,10 @@ func (r *modelReplica) install(from *modelReplica) {
 
 func (r *modelReplica) serve() {
 	responses, err := r.watches.Serve(r)
-	if err != nil {
-		r.model.t.Fatal(err)
-	}
+	require.NoError(r.model.t, err)
 	for _, a := range responses {
 		result, err := wire.DecodeWatchResult(a.Result)
-		if err != nil {
-			r.model.t.Fatal(err)
-		}
+		require.NoError(r.model.t, err)
 		client := r.polls[a.ID]
 		delete(r.polls, a.ID)
 		client.handleResponse(&result)
@@ -364,14 +360,10 @@ func (c *watcher) openPoll(r *modelReplica) {
 	}
 	if c.begun {
 		token, err := wire.DecodeWatchToken(wire.AppendWatchToken(nil, &c.token))
-		if err != nil {
-			c.model.t.Fatal(err)
-		}
+		require.NoError(c.model.t, err)
 		p.Token = &token
 	}
-	if err := r.watches.Open(p); err != nil {
-		c.model.t.Fatal(err)
-	}
+	require.NoError(c.model.t, r.watches.Open(p))
 	c.polledReplica, c.poll = r, p.ID
 	r.polls[p.ID] = c
 	c.model.stats.polls++
@@ -404,9 +396,7 @@ func (c *watcher) handleResponse(result *wire.WatchResult) {
 		return // the response is lost
 	}
 	after, err := wire.DecodeWatchToken(result.Token)
-	if err != nil {
-		c.model.t.Fatal(err)
-	}
+	require.NoError(c.model.t, err)
 	if !c.begun {
 		c.begin(&after, len(result.Events) == 0 && !result.Current)
 	}

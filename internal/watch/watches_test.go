@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -30,9 +32,7 @@ func putOf(key string, bytes int) []execution.Change {
 func serve(t *testing.T, w *Watches) []Response {
 	t.Helper()
 	responses, err := w.Serve(emptyState{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return responses
 }
 
@@ -41,9 +41,7 @@ func TestChangeWakesOnlyMatchingPolls(t *testing.T) {
 	w := newTestWatches(1000)
 	spans := [][2]string{{"b", "b\x00"}, {"a", "c"}, {"", ""}, {"b", ""}, {"c", "c\x00"}, {"a", "b"}, {"b\x00", ""}}
 	for i, span := range spans {
-		if err := w.Open(pollOf(epaxos.ProposalID(i+1), span[0], span[1])); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.Open(pollOf(epaxos.ProposalID(i+1), span[0], span[1])))
 	}
 	if responses := serve(t, w); len(responses) > 0 || w.HasWork() {
 		t.Fatalf("%d answers before anything has changed", len(responses))
@@ -72,9 +70,7 @@ func TestServeLimitsResponsesPerCall(t *testing.T) {
 	for _, c := range []struct{ polls, bytes, first int }{{3000, 1, serveMax}, {100, 200 << 10, 11}} {
 		w := newTestWatches(1 << 20)
 		for i := range c.polls {
-			if err := w.Open(pollOf(epaxos.ProposalID(i+1), "k", "k\x00")); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, w.Open(pollOf(epaxos.ProposalID(i+1), "k", "k\x00")))
 		}
 		serve(t, w)
 		w.Executed(1, 1, putOf("k", c.bytes))
@@ -158,9 +154,7 @@ func TestPollsOfOneUserDoNotDelayOthers(t *testing.T) {
 		if id < last {
 			p.User = "greedy"
 		}
-		if err := w.Open(p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.Open(p))
 	}
 	if responses := serve(t, w); len(responses) != serveMax+1 || responses[serveMax].ID != last {
 		t.Errorf("violation of progress: %d answers, want %d for one user and one for the other", len(responses), serveMax)
@@ -171,9 +165,7 @@ func TestPollsOfOneUserDoNotDelayOthers(t *testing.T) {
 // place.
 func TestPollsDoNotSlowDownWrites(t *testing.T) {
 	w := newTestWatches(1)
-	if err := w.Open(pollOf(1, "ka", "kc")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, w.Open(pollOf(1, "ka", "kc")))
 	serve(t, w)
 	for slot := range epaxos.Slot(falseMatchesMax) {
 		w.Executed(1, slot+1, putOf("kz", 1))
@@ -202,9 +194,7 @@ func (s *tombstoneState) Scan(_, _ string, _ func(string, []byte) bool) error {
 func TestScansWithoutResultsCount(t *testing.T) {
 	w := newTestWatches(10)
 	for id := range epaxos.ProposalID(10) {
-		if err := w.Open(Poll{ID: id, From: "k", WithState: true}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.Open(Poll{ID: id, From: "k", WithState: true}))
 	}
 	if responses, err := w.Serve(&tombstoneState{}); err != nil || len(responses) != 1 || !w.HasWork() {
 		t.Errorf("%d scans in one turn, want 1: %v", len(responses), err)
@@ -215,9 +205,7 @@ func TestStalledPollsRarelyAllocate(t *testing.T) {
 	const polls = 1000
 	w := newTestWatches(polls)
 	for id := range epaxos.ProposalID(polls) {
-		if err := w.Open(Poll{ID: id, Ready: func() bool { return false }}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.Open(Poll{ID: id, Ready: func() bool { return false }}))
 	}
 	if allocs := testing.AllocsPerRun(10, func() { serve(t, w) }); allocs > polls/10 {
 		t.Errorf("%v allocations in a turn", allocs)

@@ -5,6 +5,7 @@ import (
 	"math"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/epaxos"
@@ -96,7 +97,6 @@ func TestGroupRecords(t *testing.T) {
 }
 
 func TestGroupWithoutRestDecodes(t *testing.T) {
-	if _, err := DecodeGroup([]byte("\x97\x90\x90\x90\xc0\xc0\x00\xc0")); err != nil {
-		t.Fatal(err)
-	}
+	_, err := DecodeGroup([]byte("\x97\x90\x90\x90\xc0\xc0\x00\xc0"))
+	require.NoError(t, err)
 }

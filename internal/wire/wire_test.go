@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"github.com/vmihailenco/msgpack/v5"
 	"pgregory.net/rapid"
 
@@ -63,14 +64,10 @@ func (c *codec[T]) testGolden(t *testing.T) {
 	}
 	path := filepath.Join("testdata", c.name+".golden")
 	if os.Getenv("UPDATE_GOLDEN") != "" {
-		if err := os.WriteFile(path, []byte(text.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, []byte(text.String()), 0o644))
 	}
 	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got := text.String(); got != string(want) {
 		t.Errorf("the encoding changed: add a field or a message type instead\ngot:\n%s\nwant:\n%s", got, want)
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/server/admin"
 	"github.com/epaxos/epaxos/server/servertest"
 	"github.com/epaxos/epaxos/verification/poll"
@@ -45,9 +47,7 @@ func TestHandler(t *testing.T) {
 	if code, _ := get(h, "/debug/pprof/"); code != http.StatusNotFound {
 		t.Errorf("profiles are not enabled, but the status is %d", code)
 	}
-	if err := first.Drain(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, first.Drain(t.Context()))
 	if code, body := get(h, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(body, "shutting down") {
 		t.Errorf("a replica that shuts down: %d %s", code, body)
 	}

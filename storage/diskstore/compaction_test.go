@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	badger "github.com/dgraph-io/badger/v4"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -20,17 +21,11 @@ import (
 // compact writes all data to tables and merges them into one level.
 func compact(t *testing.T, b *Store) *Store {
 	t.Helper()
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, b.Close())
 	b, err := Open(b.opts)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = b.Close() })
-	if err := b.db.Flatten(1); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, b.db.Flatten(1))
 	return b
 }
 
@@ -38,9 +33,7 @@ func compact(t *testing.T, b *Store) *Store {
 func countVersions(t *testing.T, b *Store) (versions, deletions int) {
 	t.Helper()
 	it, err := b.newIterator(b.reader, badger.IteratorOptions{Prefix: []byte{prefixState}, AllVersions: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer it.Close()
 	err = walk(it, []byte{prefixState}, func(item *badger.Item, _ []byte) error {
 		versions++
@@ -49,9 +42,7 @@ func countVersions(t *testing.T, b *Store) (versions, deletions int) {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return versions, deletions
 }
 
@@ -72,9 +63,7 @@ func wantChanges(t *testing.T, b *Store, since, at uint64, want map[string]strin
 
 func mustSave(t *testing.T, b *Store, batch storage.Batch) uint64 {
 	t.Helper()
-	if err := b.Save(batch); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, b.Save(batch))
 	return b.LastGroup()
 }
 
@@ -111,9 +100,7 @@ func TestCompactionKeepsWhatIsHeld(t *testing.T) {
 	var newest map[string]string
 	for round := range 12 {
 		newest, _ = turn(fmt.Sprint("later", round), storage.HoldKeep, func(i int) bool { return i%3 == 0 })
-		if err := b.db.Flatten(1); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, b.db.Flatten(1))
 		if round == 8 {
 			wantChanges(t, b, 0, at, held) // after compactions in this run; later ones follow
 		}
@@ -171,16 +158,12 @@ func TestCompactionKeepsWhatIsPinned(t *testing.T) {
 		}
 	}
 	for range 2 {
-		if err := b.db.Flatten(1); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, b.db.Flatten(1))
 		wantChanges(t, b, 0, pinned, want)
 	}
 	since := map[string]string{}
 	err := b.Scan(nil, nil, func(key, value []byte) error { since[string(key)] = string(value); return nil })
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := 0; i < 200; i += 2 {
 		since[fmt.Sprintf("key %03d", i)] = "deleted"
 	}
@@ -211,20 +194,14 @@ func testStaleGenerations(t *testing.T, reopened bool) {
 	count := func() (live int) {
 		t.Helper()
 		prefix := []byte{prefixState}
-		if err := b.iterate(prefix, prefix, func(_, _ []byte) error { live++; return nil }); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, b.iterate(prefix, prefix, func(_, _ []byte) error { live++; return nil }))
 		return live
 	}
 	mustSave(t, b, storage.Batch{Writes: many("first")})
 	for _, name := range []string{"dropped", "adopted"} {
-		if err := b.Stage(many(name), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, b.Stage(many(name), nil))
 		if name == "dropped" {
-			if err := b.DropStaged(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, b.DropStaged())
 		}
 	}
 	if got := count(); got != 3*keys {
@@ -260,9 +237,7 @@ func TestGenerationsWrapAround(t *testing.T) {
 	b := testStore(t, 1)
 	for i := range 600 {
 		key := fmt.Sprint("key ", i)
-		if err := b.Stage([]storage.Write{{Key: []byte(key), Value: []byte("v")}}, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, b.Stage([]storage.Write{{Key: []byte(key), Value: []byte("v")}}, nil))
 		var staged []string
 		err := b.ScanStaged(nil, func(key, _ []byte) error { staged = append(staged, string(key)); return nil })
 		if err != nil || !slices.Equal(staged, []string{key}) {
@@ -287,9 +262,7 @@ func TestPartlyStagedKeysAreDiscarded(t *testing.T) {
 	if note, err := b.Staged(); note != nil || err != nil {
 		t.Fatalf("staged: %q, %v", note, err)
 	}
-	if err := b.Stage([]storage.Write{{Key: []byte("whole"), Value: []byte("v")}}, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, b.Stage([]storage.Write{{Key: []byte("whole"), Value: []byte("v")}}, nil))
 	mustSave(t, b, storage.Batch{Adopt: true})
 	wantChanges(t, b, 0, b.LastGroup(), map[string]string{"whole": "v"})
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
@@ -26,13 +28,9 @@ func TestKilledProcess(t *testing.T) {
 		t.Skip("only for the process of TestKillLosesNoGroup")
 	}
 	s, err := diskstore.Open(damageOptions(dir))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for number := int(s.LastGroup()) + 1; number <= killedGroups; number++ {
-		if err := s.Save(historyBatch(number)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Save(historyBatch(number)))
 		fmt.Printf("saved %d\n", number)
 	}
 }
@@ -41,23 +39,17 @@ func TestKilledProcess(t *testing.T) {
 // compaction, or during the start.
 func TestKillLosesNoGroup(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	if err := diskstore.Create(damageOptions(dir)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, diskstore.Create(damageOptions(dir)))
 	for _, until := range []int{1, 190, 230, 470} {
 		acked := runUntilSaved(t, "TestKilledProcess", killedDirEnv+"="+dir, until)
 		s := openStore(t, damageOptions(dir))
 		if s.LastGroup() < uint64(acked) {
 			t.Fatalf("group %d was acknowledged, the log ends at %d", acked, s.LastGroup())
 		}
-		if err := newHistory(int(s.LastGroup())).check(s); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, newHistory(int(s.LastGroup())).check(s))
 		// The next process must continue with the directory of the killed one, and not after a clean close.
 		dir = copyDir(t, dir)
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Close())
 	}
 }
 
@@ -68,21 +60,15 @@ func runUntilSaved(t *testing.T, test, env string, until int) (acked int) {
 	process := exec.Command(os.Args[0], "-test.run=^"+test+"$")
 	process.Env = append(os.Environ(), env)
 	out, err := process.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := process.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, process.Start())
 	var logged []string
 	killed := false
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		logged = append(logged, lines.Text())
 		if n, _ := fmt.Sscanf(lines.Text(), "saved %d", &acked); n == 1 && acked >= until && !killed {
 			killed = true
-			if err := process.Process.Kill(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, process.Process.Kill())
 		}
 	}
 	if err := process.Wait(); err == nil || !killed {
@@ -94,9 +80,7 @@ func runUntilSaved(t *testing.T, test, env string, until int) (acked int) {
 // If the reserve is large, the disk must be considered full even though there is space.
 func TestOpenRequiresFreeReserve(t *testing.T) {
 	o := testOptions(filepath.Join(t.TempDir(), "data"))
-	if err := createStore(t, o).Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, createStore(t, o).Close())
 	o.FreeReserveBytes = 1 << 60
 	wantError(t, openError(t, o), storage.ErrNoSpace, o.Dir)
 	o.FreeReserveBytes = 1

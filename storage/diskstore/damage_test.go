@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -83,9 +85,7 @@ func historyKey(i int) []byte { return fmt.Appendf(nil, "key-%04d", i%historyKey
 func (h history) save(t *testing.T, s storage.Store) {
 	t.Helper()
 	for _, b := range h.batches {
-		if err := s.Save(b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Save(b))
 	}
 }
 
@@ -180,9 +180,7 @@ func sampleDamages(t *testing.T, dir string) []damage {
 	var all []damage
 	for _, name := range filesIn(t, dir) {
 		content, err := os.ReadFile(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		size := int64(len(bytes.TrimRight(content, "\x00")))
 		add := func(kind string, offsets ...int64) {
 			slices.Sort(offsets)
@@ -241,9 +239,7 @@ func TestDamageIsDetectedOrHarmless(t *testing.T) {
 		t.Run(d.String(), func(t *testing.T) {
 			t.Parallel()
 			damaged := copyDir(t, dir)
-			if err := d.apply(damaged); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, d.apply(damaged))
 			err := openAndCheck(damaged, acked)
 			if err == nil && d.mustBeDetected() {
 				t.Fatal("the damage went unnoticed")
@@ -267,8 +263,6 @@ func TestUndamagedIsIntact(t *testing.T) {
 	acked := newHistory(560)
 	dir := acked.write(t)
 	for range 2 { // after a crash, and after a close
-		if err := openAndCheck(dir, acked); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, openAndCheck(dir, acked))
 	}
 }

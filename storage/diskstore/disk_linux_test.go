@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
 	"github.com/epaxos/epaxos/storage"
@@ -31,15 +32,11 @@ func TestFullDisk(t *testing.T) {
 	if u := s.Usage(); u.FreeBytes > 16<<20 || u.DiskBytes < 4<<20 {
 		t.Errorf("the usage of a full disk of 16 MiB is %+v", u)
 	}
-	if err := unix.Mount("tmpfs", mount, "tmpfs", unix.MS_REMOUNT, "size=64m"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, unix.Mount("tmpfs", mount, "tmpfs", unix.MS_REMOUNT, "size=64m"))
 	if err := s.Save(historyBatch(saved + 1)); err != nil {
 		t.Fatalf("after making space: %v", err)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Close())
 	if err := newHistory(saved + 1).check(openStore(t, o)); err != nil {
 		t.Fatalf("after reopening: %v", err)
 	}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -40,9 +42,7 @@ func flippableFiles(t *testing.T, dir string) (files []flippableFile) {
 	t.Helper()
 	for _, name := range filesIn(t, dir) {
 		content, err := os.ReadFile(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if size := len(strings.TrimRight(string(content), "\x00")); size > 0 {
 			files = append(files, flippableFile{name, int64(len(content)), int64(size)})
 		}
@@ -130,17 +130,13 @@ func TestFlippedBits(t *testing.T) {
 			table := map[string]int{}
 			for _, f := range randomFlips(5, files) {
 				damaged := copyDir(t, d.dir)
-				if err := f.apply(damaged); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, f.apply(damaged))
 				f.classify(t, damaged, d.want)
 				table[fmt.Sprintf("%-12s %s", fileKind(f.file), f.outcome)]++
 				if f.outcome == harmless {
 					t.Logf("harmless: bit %d of byte %d of %s", f.bit, f.offset, f.file)
 				}
-				if err := os.RemoveAll(damaged); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.RemoveAll(damaged))
 			}
 			for _, line := range slices.Sorted(func(yield func(string) bool) {
 				for what, n := range table {
@@ -174,9 +170,7 @@ func flipDirectories(t *testing.T) []flipDirectory {
 	acked := newHistory(560)
 	killed := acked.write(t)
 	closed := copyDir(t, killed)
-	if err := openStore(t, damageOptions(closed)).Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, openStore(t, damageOptions(closed)).Close())
 	two, want := dirWithTwoLogs(t)
 	large, before := dirKilledInLargeSave(t)
 	return []flipDirectory{
@@ -199,26 +193,20 @@ func dirWithTwoLogs(t *testing.T) (dir string, want history) {
 	first := filepath.Join(t.TempDir(), "first")
 	s := createStore(t, damageOptions(first))
 	for _, b := range want.batches[:older] {
-		if err := s.Save(b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Save(b))
 	}
 	first = copyDir(t, first)
 	dir = copyDir(t, first)
 	s = openStore(t, damageOptions(dir))
 	for _, b := range want.batches[older:] {
-		if err := s.Save(b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Save(b))
 	}
 	dir = copyDir(t, dir)
 	// The older table is not in the manifest until it has been flushed.
 	for _, pattern := range []string{"*.sst", "MANIFEST"} {
 		names, _ := filepath.Glob(filepath.Join(dir, pattern))
 		for _, name := range names {
-			if err := os.Remove(name); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.Remove(name))
 		}
 	}
 	logs, err := filepath.Glob(filepath.Join(first, "*.mem"))
@@ -228,9 +216,7 @@ func dirWithTwoLogs(t *testing.T) (dir string, want history) {
 	for _, name := range []string{"MANIFEST", filepath.Base(logs[0])} {
 		copyFile(t, filepath.Join(first, name), filepath.Join(dir, name))
 	}
-	if err := openAndCheck(copyDir(t, dir), want); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, openAndCheck(copyDir(t, dir), want))
 	return dir, want
 }
 
@@ -243,9 +229,7 @@ func dirKilledInLargeSave(t *testing.T) (dir string, check func(storage.Store) e
 	dir = want.write(t)
 	staged := largeBatch(groups).Writes
 	s := openStore(t, damageOptions(dir))
-	if err := errors.Join(s.Stage(staged, []byte("all")), s.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.Stage(staged, []byte("all")), s.Close()))
 	s = openStore(t, damageOptions(dir))
 	crashedDir, stopped := stopAfter(t, s, dir, 4, func() error { return s.Save(largeBatch(groups + 1)) })
 	if !stopped {
@@ -277,30 +261,22 @@ func TestFlippedWhileRunning(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	s := createStore(t, damageOptions(dir))
 	for _, b := range acked.batches[:40] {
-		if err := s.Save(b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Save(b))
 	}
 	if err := s.Close(); err != nil { // now there is one table, and nothing to compact
 		t.Fatal(err)
 	}
 	s = openStore(t, damageOptions(dir))
 	for _, b := range acked.batches[40:] {
-		if err := s.Save(b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Save(b))
 	}
 	s.ShortenScrubRetries()
 	files := flippableFiles(t, dir)
-	if err := scrubAll(s, 64<<10); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, scrubAll(s, 64<<10))
 	table := map[string]int{}
 	format := bitFlip{file: "identity", offset: int64(len("epaxos-storage "))} // looks like another version
 	for _, f := range append(randomFlips(6, files), format) {
-		if err := f.apply(dir); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, f.apply(dir))
 		err := scrubAll(s, 64<<10)
 		refused := openAndCheck(copyDir(t, dir), acked)
 		switch {
@@ -313,12 +289,8 @@ func TestFlippedWhileRunning(t *testing.T) {
 		default:
 			table[fileKind(f.file)+" detected by scrub"]++
 		}
-		if err := f.apply(dir); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, f.apply(dir))
 	}
 	t.Log(table)
-	if err := scrubAll(s, 1); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, scrubAll(s, 1))
 }

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
@@ -22,9 +24,7 @@ func FuzzOpen(f *testing.F) {
 		}
 		return err
 	})
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	for file := range byte(len(names)) {
 		f.Add(file, uint32(0), []byte{}, true)
 		f.Add(file, uint32(9), []byte{0x40}, false)
@@ -34,9 +34,7 @@ func FuzzOpen(f *testing.F) {
 		damaged := copyDir(t, dir)
 		path := filepath.Join(damaged, names[int(file)%len(names)])
 		content, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		at := 0
 		if len(content) > 0 {
 			at = int(offset) % len(content)
@@ -47,9 +45,7 @@ func FuzzOpen(f *testing.F) {
 		if cut {
 			content = content[:at]
 		}
-		if err := os.WriteFile(path, content, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, content, 0o600))
 		if err := openAndCheck(damaged, acked); err != nil && !errors.Is(err, storage.ErrDamaged) &&
 			!errors.Is(err, storage.ErrFormat) {
 			t.Errorf("violation of durability: %s changed at %d: %v, want ErrDamaged, ErrFormat or no error",
@@ -63,33 +59,22 @@ func FuzzOpen(f *testing.F) {
 func killedStoreDir(f *testing.F) (string, history) {
 	f.Helper()
 	o := damageOptions(filepath.Join(f.TempDir(), "data"))
-	if err := diskstore.Create(o); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, diskstore.Create(o))
 	acked := newHistory(16)
 	var running *diskstore.Store
 	for i, b := range acked.batches {
 		if i%8 == 0 {
 			if running != nil {
-				if err := running.Close(); err != nil {
-					f.Fatal(err)
-				}
+				require.NoError(f, running.Close())
 			}
 			var err error
-			if running, err = diskstore.Open(o); err != nil {
-				f.Fatal(err)
-			}
+			running, err = diskstore.Open(o)
+			require.NoError(f, err)
 		}
-		if err := running.Save(b); err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, running.Save(b))
 	}
 	killed := filepath.Join(f.TempDir(), "killed")
-	if err := os.CopyFS(killed, os.DirFS(o.Dir)); err != nil {
-		f.Fatal(err)
-	}
-	if err := running.Close(); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, os.CopyFS(killed, os.DirFS(o.Dir)))
+	require.NoError(f, running.Close())
 	return killed, acked
 }

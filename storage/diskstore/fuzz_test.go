@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/segment"
 	"github.com/epaxos/epaxos/verification/hostile"
@@ -130,25 +132,17 @@ func FuzzState(f *testing.F) {
 func newTable(f *testing.F) []byte {
 	f.Helper()
 	o := Options{Dir: filepath.Join(f.TempDir(), "data"), Identity: goldenIdentity, MemTableBytes: memTableBytesMin}
-	if err := Create(o); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, Create(o))
 	b, err := Open(o)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	err = b.Save(storage.Batch{Group: []byte("group"), Writes: []storage.Write{{Key: []byte("key"), Value: []byte("value")}}})
-	if err := errors.Join(err, b.Close()); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, errors.Join(err, b.Close()))
 	tables, err := filepath.Glob(filepath.Join(o.Dir, "*.sst"))
 	if err != nil || len(tables) == 0 {
 		f.Fatalf("no table was flushed: %v", err)
 	}
 	data, err := os.ReadFile(tables[0])
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	return data
 }
 

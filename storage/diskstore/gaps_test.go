@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/epaxos/epaxos/storage"
@@ -52,13 +53,9 @@ func TestGapsOfAnEarlierRun(t *testing.T) {
 	b := testStore(t, 0)
 	held := mustSave(t, b, storage.Batch{Group: []byte("a"), Hold: storage.HoldThis})
 	mustSave(t, b, storage.Batch{Group: []byte("b"), Writes: []storage.Write{{Key: []byte("k"), Value: []byte("v")}}})
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, b.Close())
 	b, err := Open(b.opts)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer b.Close()
 	b.gaps.addFound(held, []gap{{"", ""}}) // like a slow scan of this state
 	keys := 0
@@ -98,13 +95,9 @@ func checkGaps(t *rapid.T, g *gapCache, state map[string]bool) {
 // earlier one.
 func TestScansSkipDeletedKeys(t *testing.T) {
 	o := Options{Dir: t.TempDir(), Identity: Identity{Cluster: [16]byte{1}, Replica: 1, Incarnation: 1}}
-	if err := Create(o); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Create(o))
 	s, err := Open(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer s.Close()
 	save := func(deletes bool, keys ...string) {
 		t.Helper()
@@ -112,9 +105,7 @@ func TestScansSkipDeletedKeys(t *testing.T) {
 		for _, key := range keys {
 			batch.Writes = append(batch.Writes, storage.Write{Key: []byte(key), Value: []byte("v"), Delete: deletes})
 		}
-		if err := s.Save(batch); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Save(batch))
 	}
 	scanKeys := func(from interface {
 		Scan(from, to []byte, visit func(key, value []byte) error) error
@@ -124,9 +115,7 @@ func TestScansSkipDeletedKeys(t *testing.T) {
 			keys = append(keys, string(key))
 			return nil
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return keys
 	}
 	many := make([]string, 1000)
@@ -141,9 +130,7 @@ func TestScansSkipDeletedKeys(t *testing.T) {
 		save(false, "b", "x")
 	}
 	// The gaps show how far a scan has looked.
-	if err := s.Scan([]byte("a"), []byte("c"), func(_, _ []byte) error { return nil }); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Scan([]byte("a"), []byte("c"), func(_, _ []byte) error { return nil }))
 	if next, _ := skipGaps(s.gaps.known, []byte("c")); string(next) > "k00000" {
 		t.Errorf("a scan has skipped the deleted keys behind its range, up to %q", next)
 	}
@@ -153,9 +140,7 @@ func TestScansSkipDeletedKeys(t *testing.T) {
 		}
 	}
 	past, err := s.At(s.LastGroup())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer past.Close()
 	save(false, "k10000")
 	save(true, "x")

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	badger "github.com/dgraph-io/badger/v4"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
 )
@@ -106,26 +107,18 @@ func TestMarkSurvivesTornSlot(t *testing.T) {
 		t.Fatalf("a missing mark: %v", err)
 	}
 	m, err := createMark(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for number := uint64(1); number <= 5; number++ {
-		if err := m.set(number); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.set(number))
 		if got := reopenMark(t, dir); got != number {
 			t.Fatalf("the mark reads %d after a move to %d", got, number)
 		}
 	}
-	if err := m.close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.close())
 	// If the newest slot is damaged, the mark before it must be used. If both slots are damaged, there is no mark.
 	path := filepath.Join(dir, markName)
 	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	newest := int(m.sequence%2) * markSlotSpacing
 	for i := range markSlotBytes {
 		torn := bytes.Clone(content)
@@ -145,32 +138,22 @@ func TestMarkSurvivesTornSlot(t *testing.T) {
 func reopenMark(t *testing.T, dir string) uint64 {
 	t.Helper()
 	m, err := openMark(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := m.close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, m.close())
 	return m.group
 }
 
 func writeTestFile(t *testing.T, path string, content []byte) {
 	t.Helper()
-	if err := os.WriteFile(path, content, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, content, 0o600))
 }
 
 func TestMarkIsSyncedPeriodically(t *testing.T) {
 	m, err := createMark(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer m.close()
 	for range markSyncEvery - 1 {
-		if err := m.set(m.group + 1); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.set(m.group+1))
 	}
 	if m.unsynced != markSyncEvery-1 {
 		t.Fatalf("%d moves are unsynced, want %d", m.unsynced, markSyncEvery-1)
@@ -183,19 +166,13 @@ func TestMarkIsSyncedPeriodically(t *testing.T) {
 func testStore(t *testing.T, groups int) *Store {
 	t.Helper()
 	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
-	if err := Create(o); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Create(o))
 	b, err := Open(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = b.Close() })
 	for i := range groups {
 		writes := []storage.Write{{Key: []byte("k"), Value: []byte("v")}}
-		if err := b.Save(storage.Batch{Group: fmt.Appendf(nil, "group %d", i+1), Writes: writes}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, b.Save(storage.Batch{Group: fmt.Appendf(nil, "group %d", i+1), Writes: writes}))
 	}
 	return b
 }
@@ -205,9 +182,7 @@ func overwrite(t *testing.T, b *Store, change func(txn *badger.Txn) error) {
 	t.Helper()
 	txn := b.db.NewTransactionAt(newestVersion, true)
 	defer txn.Discard()
-	if err := errors.Join(change(txn), txn.CommitAt(versionOf(b.lastGroup.Load()+1, 1000), nil)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(change(txn), txn.CommitAt(versionOf(b.lastGroup.Load()+1, 1000), nil)))
 }
 
 func TestReadsDetectChangedValue(t *testing.T) {
@@ -243,13 +218,9 @@ func TestOtherGenerationsAreInvisible(t *testing.T) {
 
 func TestMarkAheadOfTheLog(t *testing.T) {
 	b := testStore(t, 3)
-	if err := errors.Join(b.mark.set(9), b.mark.sync()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(b.mark.set(9), b.mark.sync()))
 	b.lastGroup.Store(9) // so that Close leaves the mark there
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, b.Close())
 	for range 2 { // a refused Open lets the directory go, and changes nothing about it
 		_, err := Open(b.opts)
 		want := "it ends with record 3, but record 9 was durable"
@@ -307,9 +278,7 @@ func TestNoSpaceIsNotFinal(t *testing.T) {
 		}
 	}
 	b.freeBytes, b.opts.FreeReserveBytes = real, 1
-	if err := b.Save(storage.Batch{Group: []byte("group 4")}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, b.Save(storage.Batch{Group: []byte("group 4")}))
 	n := 0
 	if err := b.Groups(func(number uint64, group []byte) error {
 		if n++; string(group) != fmt.Sprintf("group %d", number) {
@@ -362,13 +331,9 @@ func TestNewestBadgerLogIsSynced(t *testing.T) {
 		writes = append(writes, storage.Write{Key: []byte{i}, Value: make([]byte, largeBytesMin-1)})
 	}
 	for b.wal.number < first+3 {
-		if err := b.Save(storage.Batch{Group: []byte("group"), Writes: writes}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, b.Save(storage.Batch{Group: []byte("group"), Writes: writes}))
 		logs, err := listLogs(b.opts.Dir)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if newest := logs[len(logs)-1]; filepath.Base(b.wal.file.Name()) != newest {
 			t.Fatalf("synced %s instead of %s", b.wal.file.Name(), newest)
 		}

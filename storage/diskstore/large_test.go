@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -72,9 +74,7 @@ func TestLargeSaveIsAtomic(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	s := createStore(t, damageOptions(dir))
 	for i := range 3 {
-		if err := s.Save(largeBatch(i + 1)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Save(largeBatch(i+1)))
 	}
 	start := copyDir(t, dir)
 	closeAll(t, s)
@@ -99,14 +99,10 @@ func TestLargeSaveIsAtomic(t *testing.T) {
 		}
 		// It must be possible to save the group again, and to read the state before it.
 		pinned := again.Pin()
-		if err := again.Save(largeBatch(4)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, again.Save(largeBatch(4)))
 		wantLarge(t, again, 4)
 		past, err := again.At(pinned)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if value, _, err := past.Get([]byte("key-007")); err != nil || !strings.HasPrefix(string(value), "3 ") {
 			t.Fatalf("violation of integrity: an earlier state has %.20q, %v", value, err)
 		}
@@ -120,13 +116,9 @@ func TestLargeSaveIsAtomic(t *testing.T) {
 func TestOlderCopyOfLogIsDetected(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	s := createStore(t, damageOptions(dir))
-	if err := s.Save(largeBatch(1)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Save(largeBatch(1)))
 	older := copyDir(t, dir)
-	if err := errors.Join(s.Save(storage.Batch{}), s.Save(storage.Batch{})); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.Save(storage.Batch{}), s.Save(storage.Batch{})))
 	crashedDir, stopped := stopAfter(t, s, dir, 3, func() error { return s.Save(largeBatch(4)) })
 	if !stopped {
 		t.Fatal("the change was complete")
@@ -143,9 +135,7 @@ func TestOlderCopyOfLogIsDetected(t *testing.T) {
 func TestLargeSaveInterruptedTwice(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	s := createStore(t, damageOptions(dir))
-	if err := s.Save(largeBatch(1)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Save(largeBatch(1)))
 	for range 3 {
 		crashedDir, stopped := stopAfter(t, s, dir, 3, func() error { return s.Save(largeBatch(2)) })
 		if !stopped {
@@ -160,9 +150,7 @@ func TestLargeSaveInterruptedTwice(t *testing.T) {
 func closeAll(t *testing.T, stores ...*diskstore.Store) {
 	t.Helper()
 	for _, s := range stores {
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Close())
 	}
 }
 
@@ -195,9 +183,7 @@ func TestStagingInterruptedAtEachStep(t *testing.T) {
 	start := filepath.Join(t.TempDir(), "data")
 	s := createStore(t, damageOptions(start))
 	old := largeBatch(1)
-	if err := errors.Join(s.Save(old), s.Stage(old.Writes[:1], []byte("old")), s.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.Save(old), s.Stage(old.Writes[:1], []byte("old")), s.Close()))
 	for n := 0; ; n++ {
 		dir := copyDir(t, start)
 		s := openStore(t, damageOptions(dir))
@@ -218,9 +204,7 @@ func TestStagingInterruptedAtEachStep(t *testing.T) {
 		}
 		wantLarge(t, again, int(again.LastGroup()))
 		if string(note) == "new" {
-			if err := again.Save(storage.Batch{Group: largeBatch(2).Group, Adopt: true}); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, again.Save(storage.Batch{Group: largeBatch(2).Group, Adopt: true}))
 			wantLarge(t, again, 2)
 		}
 		closeAll(t, again)
@@ -236,17 +220,13 @@ func TestLargeProcess(t *testing.T) {
 		t.Skip("only for the process of TestKillInLargeSave")
 	}
 	s, err := diskstore.Open(damageOptions(dir))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for number := int(s.LastGroup()) + 1; ; number++ {
 		b := largeBatch(number)
 		if number > 3 {
 			b.DropGroups = 1
 		}
-		if err := s.Save(b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Save(b))
 		fmt.Printf("saved %d\n", number)
 	}
 }
@@ -255,9 +235,7 @@ func TestLargeProcess(t *testing.T) {
 func TestKillInLargeSave(t *testing.T) {
 	longtest.Only(t, "kills processes while they write")
 	dir := filepath.Join(t.TempDir(), "data")
-	if err := diskstore.Create(damageOptions(dir)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, diskstore.Create(damageOptions(dir)))
 	for _, until := range []int{1, 4, 9, 11} {
 		acked := runUntilSaved(t, "TestLargeProcess", largeDirEnv+"="+dir, until)
 		s := openStore(t, damageOptions(dir))
@@ -267,8 +245,6 @@ func TestKillInLargeSave(t *testing.T) {
 		}
 		wantLarge(t, s, last)
 		dir = copyDir(t, dir)
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Close())
 	}
 }

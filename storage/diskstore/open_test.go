@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/epaxos/epaxos/storage"
@@ -46,26 +47,20 @@ func TestOpenRefusesWhatWasNotCreated(t *testing.T) {
 	if names, _ := os.ReadDir(dir); len(names) > 0 {
 		t.Fatalf("after a failed Open, the directory contains %v", names)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "thesis.txt"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "thesis.txt"), nil, 0o600))
 	wantError(t, openError(t, testOptions(dir)), storage.ErrDamaged, "thesis.txt", "identity")
 }
 
 func TestWipedDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	s := createStore(t, testOptions(dir))
-	if err := errors.Join(s.Save(storage.Batch{}), s.Close(), os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.Save(storage.Batch{}), s.Close(), os.RemoveAll(dir), os.Mkdir(dir, 0o700)))
 	wantError(t, openError(t, testOptions(dir)), storage.ErrEmpty)
 }
 
 func TestCreateRequiresEmptyDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "b")
-	if err := diskstore.Create(testOptions(dir)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, diskstore.Create(testOptions(dir)))
 	if id, err := diskstore.ReadIdentity(dir); err != nil || id != testIdentity {
 		t.Fatalf("the identity reads %v, %v", id, err)
 	}
@@ -77,9 +72,7 @@ func TestCreateRequiresEmptyDirectory(t *testing.T) {
 
 func TestForeignDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	if err := createStore(t, testOptions(dir)).Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, createStore(t, testOptions(dir)).Close())
 	for name, change := range map[string]func(*diskstore.Identity){
 		"cluster":     func(id *diskstore.Identity) { id.Cluster[4]++ },
 		"replica":     func(id *diskstore.Identity) { id.Replica = 5 },
@@ -99,30 +92,22 @@ func TestMixedDirectories(t *testing.T) {
 	mine, theirs := filepath.Join(t.TempDir(), "mine"), filepath.Join(t.TempDir(), "theirs")
 	foreign := testOptions(theirs)
 	foreign.Identity.Replica = 4
-	if err := errors.Join(createStore(t, testOptions(mine)).Close(), createStore(t, foreign).Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(createStore(t, testOptions(mine)).Close(), createStore(t, foreign).Close()))
 	copyFile(t, filepath.Join(mine, "identity"), filepath.Join(theirs, "identity"))
 	wantError(t, openError(t, testOptions(theirs)), storage.ErrForeign, "replica 3", "replica 4")
 }
 
 func TestOtherFormat(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	if err := createStore(t, testOptions(dir)).Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, createStore(t, testOptions(dir)).Close())
 	path := filepath.Join(dir, "identity")
 	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	newer := bytes.Replace(content, []byte("epaxos-storage 2\n"), []byte("epaxos-storage 9\n"), 1)
 	if bytes.Equal(newer, content) {
 		t.Fatalf("the identity no longer begins with its format:\n%s", content)
 	}
-	if err := os.WriteFile(path, newer, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, newer, 0o600))
 	wantError(t, openError(t, testOptions(dir)), storage.ErrFormat, "format 9", "reads 1")
 }
 
@@ -141,13 +126,9 @@ func TestOneProcessAtATime(t *testing.T) {
 // the identity file. If this were treated as a first start, the replica would forget all promises.
 func TestUnstartedIdentityWithLogIsDamage(t *testing.T) {
 	dir, fresh := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "fresh")
-	if err := diskstore.Create(testOptions(fresh)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, diskstore.Create(testOptions(fresh)))
 	s := createStore(t, testOptions(dir))
-	if err := errors.Join(s.Save(storage.Batch{Group: []byte("promise")}), s.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.Save(storage.Batch{Group: []byte("promise")}), s.Close()))
 	copyFile(t, filepath.Join(fresh, "identity"), filepath.Join(dir, "identity"))
 	wantError(t, openError(t, testOptions(dir)), storage.ErrDamaged, "never started", "identity")
 }
@@ -156,29 +137,19 @@ func TestUnstartedIdentityWithLogIsDamage(t *testing.T) {
 // identity.
 func TestFirstStartIsRepeated(t *testing.T) {
 	dir, fresh := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "fresh")
-	if err := diskstore.Create(testOptions(fresh)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, diskstore.Create(testOptions(fresh)))
 	s := createStore(t, testOptions(dir))
 	half := copyDir(t, dir)
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Close())
 	copyFile(t, filepath.Join(fresh, "identity"), filepath.Join(half, "identity"))
-	if err := os.Remove(filepath.Join(half, "mark")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Remove(filepath.Join(half, "mark")))
 	for _, name := range []string{"00001.mem", "000001.vlog"} { // a crash before these files grow
 		earlier := copyDir(t, half)
-		if err := os.Truncate(filepath.Join(earlier, name), 0); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Truncate(filepath.Join(earlier, name), 0))
 		openStore(t, testOptions(earlier))
 	}
 	s = openStore(t, testOptions(half))
-	if err := errors.Join(s.Save(storage.Batch{}), s.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.Save(storage.Batch{}), s.Close()))
 	if got := openStore(t, testOptions(half)).LastGroup(); got != 1 {
 		t.Fatalf("the last group is %d, want 1", got)
 	}
@@ -189,16 +160,12 @@ func TestEmptyLogsAreMovedAside(t *testing.T) {
 	acked := newHistory(40)
 	dir := acked.write(t)
 	for _, name := range []string{"00099.mem", "000099.vlog"} {
-		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
 	var log bytes.Buffer
 	o := damageOptions(dir)
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	if err := acked.check(openStore(t, o)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, acked.check(openStore(t, o)))
 	for _, name := range []string{"00099.mem", "000099.vlog"} {
 		if _, err := os.Stat(filepath.Join(dir, name+".empty")); err != nil {
 			t.Error(err)
@@ -216,9 +183,7 @@ func TestEmptiedLogIsNoticed(t *testing.T) {
 	if err != nil || len(logs) != 1 {
 		t.Fatalf("logs: %v, %v; want one", logs, err)
 	}
-	if err := os.Truncate(logs[0], 0); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Truncate(logs[0], 0))
 	wantError(t, openError(t, damageOptions(dir)), storage.ErrDamaged)
 }
 
@@ -238,9 +203,7 @@ func TestLoweredMemTableAfterACrash(t *testing.T) {
 			t.Fatalf("%s: %v", step, err)
 		}
 		if step != "after a crash" {
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.Close())
 		}
 	}
 	want := storage.BatchBytesMax(damageMemTable)
@@ -267,9 +230,7 @@ func TestOptionsAreChecked(t *testing.T) {
 func TestCloseLeavesNothingRunning(t *testing.T) {
 	before := goleak.IgnoreCurrent()
 	s := createStore(t, testOptions(filepath.Join(t.TempDir(), "data")))
-	if err := errors.Join(s.Save(storage.Batch{}), s.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.Save(storage.Batch{}), s.Close()))
 	goleak.VerifyNone(t, before)
 }
 
@@ -284,9 +245,7 @@ func TestOverwritesAreReclaimed(t *testing.T) {
 		for i := range 30 {
 			b.Writes = append(b.Writes, storage.Write{Key: historyKey(i), Value: randomBytes[:4000]})
 		}
-		if err := s.Save(b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Save(b))
 		written += uint64(b.Bytes())
 	}
 	if u := s.Usage(); u.DiskBytes > written/2 {

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	badger "github.com/dgraph-io/badger/v4"
+	"github.com/stretchr/testify/require"
 
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -45,36 +46,27 @@ func readDisk(t *testing.T, dir string) diskImage {
 func manifestOf(t *testing.T, dir string) []byte {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join(dir, badger.ManifestFilename))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	names, err := listLogs(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return append(content, strings.Join(names, " ")...)
 }
 
 func (d diskImage) write(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	if err := errors.Join(os.Mkdir(filepath.Join(dir, logDirName), 0o700), os.Mkdir(filepath.Join(dir, valuesDirName), 0o700)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.Mkdir(filepath.Join(dir, logDirName), 0o700), os.Mkdir(filepath.Join(dir, valuesDirName), 0o700)))
 	for name, content := range d {
 		file, err := os.Create(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		err = file.Truncate(int64(len(content)))
 		for at := 0; at < len(content) && err == nil; at += 4096 {
 			if page := content[at:min(at+4096, len(content))]; !onlyZeros(page) {
 				_, err = file.WriteAt(page, int64(at))
 			}
 		}
-		if err = errors.Join(err, file.Close()); err != nil {
-			t.Fatal(err)
-		}
+		err = errors.Join(err, file.Close())
+		require.NoError(t, err)
 	}
 	return dir
 }
@@ -295,9 +287,7 @@ func TestPowerFailures(t *testing.T) {
 
 func testPowerFailures(t *testing.T, r *rand.Rand) {
 	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
-	if err := Create(o); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Create(o))
 	m := storeModel{first: 1, state: map[string]string{}}
 	next := m
 	for round := range 30 {
@@ -317,9 +307,7 @@ func testPowerFailures(t *testing.T, r *rand.Rand) {
 		opened := readDisk(t, o.Dir)
 		for range r.IntN(6) {
 			action, after := m.randomOp(r, b)
-			if err := action(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, action())
 			m = after
 			if err := m.check(b); err != nil {
 				t.Fatalf("round %d, before the crash: %v", round, err)
@@ -352,9 +340,7 @@ func captureImages(t *testing.T, o *Options, action func() error) (images []disk
 	capture := func() error { images = append(images, readDisk(t, o.Dir)); return nil }
 	_ = capture()
 	o.stepHook = capture
-	if err := action(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, action())
 	o.stepHook = nil
 	_ = capture()
 	return images

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 )
@@ -22,15 +24,11 @@ func TestRetiredDirectoryCannotBeOpened(t *testing.T) {
 	}
 	reason := "group 7 was heard of by replica 2, but the log ends at group 5 \"\n\xff"
 	err := errors.Join(diskstore.Retire(dir, reason), diskstore.Retire(dir, "another"), s.Save(storage.Batch{}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got, retired, err := diskstore.Retired(dir); !retired || err != nil || got != reason {
 		t.Fatalf("retired: %q, %v, %v; want the first reason", got, retired, err)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Close())
 	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "group 7", "add a new one", dir)
 	wantError(t, diskstore.Create(testOptions(dir)), os.ErrExist)
 	if id, err := diskstore.ReadIdentity(dir); err != nil || id != testIdentity {
@@ -39,27 +37,19 @@ func TestRetiredDirectoryCannotBeOpened(t *testing.T) {
 	// The result must be the same if the reason is damaged.
 	path := filepath.Join(dir, "condemned")
 	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, damaged := range []string{"", "x", string(content[:len(content)/2]), strings.Replace(string(content), "7", "8", 1)} {
-		if err := os.WriteFile(path, []byte(damaged), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, []byte(damaged), 0o600))
 		wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "cannot be read")
 	}
 	// It must also be the same if the identity or another file is missing.
-	if err := os.Remove(filepath.Join(dir, "identity")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Remove(filepath.Join(dir, "identity")))
 	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired)
 }
 
 func TestLongRetireReasonIsTruncated(t *testing.T) {
 	dir := t.TempDir()
-	if err := diskstore.Retire(dir, strings.Repeat("\x00", 1<<20)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, diskstore.Retire(dir, strings.Repeat("\x00", 1<<20)))
 	if reason, retired, err := diskstore.Retired(dir); !retired || err != nil || len(reason) != 2<<10 {
 		t.Fatalf("%d bytes of reason, %v, %v", len(reason), retired, err)
 	}
@@ -68,17 +58,9 @@ func TestLongRetireReasonIsTruncated(t *testing.T) {
 // If the process crashes while writing the file, the directory must not be retired.
 func TestInterruptedRetireHasNoEffect(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	if err := diskstore.Create(testOptions(dir)); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "condemned.tmp"), []byte("epaxos"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := openStore(t, testOptions(dir)).Close(); err != nil {
-		t.Fatal(err)
-	}
-	if err := diskstore.Retire(dir, "now"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, diskstore.Create(testOptions(dir)))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "condemned.tmp"), []byte("epaxos"), 0o600))
+	require.NoError(t, openStore(t, testOptions(dir)).Close())
+	require.NoError(t, diskstore.Retire(dir, "now"))
 	wantError(t, openError(t, testOptions(dir)), storage.ErrRetired, "now")
 }

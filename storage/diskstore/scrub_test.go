@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -51,21 +53,15 @@ func TestScrubMissesNoFile(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
 			s := createStore(t, damageOptions(dir))
 			newHistory(20).save(t, s)
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.Close())
 			s = openStore(t, damageOptions(dir))
 			newHistory(2).save(t, s)
-			if err := scrubAll(s, 1000); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, scrubAll(s, 1000))
 			files, err := filepath.Glob(filepath.Join(dir, name))
 			if err != nil || len(files) == 0 {
 				t.Fatalf("no %s: %v", name, err)
 			}
-			if err := os.Remove(files[len(files)-1]); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.Remove(files[len(files)-1]))
 			s.ShortenScrubRetries()
 			wantError(t, scrubAll(s, 1000), storage.ErrDamaged)
 		})

@@ -10,6 +10,8 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/diskstore"
 	"github.com/epaxos/epaxos/storage/storetest"
@@ -39,9 +41,7 @@ func openStore(t *testing.T, o diskstore.Options) *diskstore.Store {
 
 func createStore(t *testing.T, o diskstore.Options) *diskstore.Store {
 	t.Helper()
-	if err := diskstore.Create(o); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, diskstore.Create(o))
 	return openStore(t, o)
 }
 
@@ -54,9 +54,7 @@ func copyDir(t *testing.T, from string) string {
 		to := filepath.Join(t.TempDir(), "copy")
 		before := readListing(t, from)
 		for _, log := range []string{"log", "values"} {
-			if err := os.MkdirAll(filepath.Join(to, log), 0o700); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.MkdirAll(filepath.Join(to, log), 0o700))
 		}
 		whole := true
 		for _, name := range before.names {
@@ -81,9 +79,7 @@ func filesIn(t *testing.T, dir string) (names []string) {
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return names
 }
 
@@ -96,9 +92,8 @@ func readListing(t *testing.T, dir string) (l dirListing) {
 	t.Helper()
 	l.names = filesIn(t, dir)
 	var err error
-	if l.manifest, err = os.ReadFile(filepath.Join(dir, "MANIFEST")); err != nil {
-		t.Fatal(err)
-	}
+	l.manifest, err = os.ReadFile(filepath.Join(dir, "MANIFEST"))
+	require.NoError(t, err)
 	return l
 }
 
@@ -110,14 +105,10 @@ func copyFile(t *testing.T, from, to string) (found bool) {
 	if errors.Is(err, os.ErrNotExist) {
 		return false
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer source.Close()
 	file, err := os.Create(to)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer file.Close()
 	var run, zeros [64 << 10]byte
 	for at := int64(0); ; {
@@ -131,9 +122,7 @@ func copyFile(t *testing.T, from, to string) (found bool) {
 		switch err {
 		case nil:
 		case io.EOF, io.ErrUnexpectedEOF:
-			if err := file.Truncate(at); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, file.Truncate(at))
 			return true
 		default:
 			t.Fatal(err)

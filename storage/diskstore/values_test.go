@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -34,20 +36,14 @@ func checkLive(b *Store) error {
 func TestValueLogStaysSmall(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 9))
 	o := Options{Dir: t.TempDir(), Identity: goldenIdentity, FreeReserveBytes: 1, MemTableBytes: memTableBytesMin}
-	if err := Create(o); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Create(o))
 	m := storeModel{first: 1, state: map[string]string{}}
 	for round := range longtest.Scale(4, 12) {
 		b, err := Open(o)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for range 60 {
 			action, after := m.randomOp(r, b)
-			if err := action(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, action())
 			m = after
 			if err := checkLive(b); err != nil {
 				t.Fatalf("round %d: %v", round, err)
@@ -61,9 +57,7 @@ func TestValueLogStaysSmall(t *testing.T) {
 			t.Errorf("round %d: the value log has %d bytes, want at most %d", round, size, limit)
 		}
 		t.Logf("round %d: %d of %d bytes are live, held %d of %d", round, live, b.values.log.Bytes(), m.held, len(m.groups))
-		if err := b.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, b.Close())
 	}
 }
 
@@ -88,9 +82,7 @@ func TestCollectionRewritesLiveValues(t *testing.T) {
 			mustSave(t, b, storage.Batch{Writes: []storage.Write{w}})
 			want[string(w.Key)] = string(w.Value)
 		}
-		if err := checkLive(b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, checkLive(b))
 		wantChanges(t, b, 0, b.LastGroup(), want)
 	}
 	overwrite(300)
@@ -156,9 +148,7 @@ func TestScanStagedWhileAdopting(t *testing.T) {
 	large := func(i int) storage.Write {
 		return storage.Write{Key: fmt.Appendf(nil, "key %d", i), Value: bytes.Repeat([]byte{byte(i)}, 100_000)}
 	}
-	if err := b.Stage([]storage.Write{large(0), large(1)}, []byte("note")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, b.Stage([]storage.Write{large(0), large(1)}, []byte("note")))
 	err := b.ScanStaged(nil, func(key, _ []byte) error {
 		mustSave(t, b, storage.Batch{Adopt: true})
 		for range 300 {

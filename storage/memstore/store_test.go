@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage"
 	"github.com/epaxos/epaxos/storage/memstore"
 	"github.com/epaxos/epaxos/storage/storetest"
@@ -36,18 +38,14 @@ func TestCrashMayLoseUnsyncedBatches(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := memstore.New(memstore.Options{})
 			err := errors.Join(m.Save(batch("a", "k", "1")), m.Begin(batch("b", "k", "2")), m.Begin(batch("c", "k", "3")))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			wantContent(t, m, 1, "1") // unsynced batches are not visible
 			next := m.Crash(test.keep)
 			wantContent(t, next, test.last, test.value)
 			if err := m.Save(batch("d", "k", "4")); !errors.Is(err, storage.ErrClosed) {
 				t.Errorf("the crashed store saves: %v", err)
 			}
-			if err := next.Save(batch("d", "k", "4")); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, next.Save(batch("d", "k", "4")))
 			wantContent(t, next, test.last+1, "4")
 		})
 	}
@@ -55,18 +53,14 @@ func TestCrashMayLoseUnsyncedBatches(t *testing.T) {
 
 func TestSyncedBatchesSurviveCrash(t *testing.T) {
 	m := memstore.New(memstore.Options{})
-	if err := errors.Join(m.Begin(batch("a", "k", "1")), m.Begin(batch("b", "k", "2")), m.Sync()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(m.Begin(batch("a", "k", "1")), m.Begin(batch("b", "k", "2")), m.Sync()))
 	wantContent(t, m.Crash(false), 2, "2")
 }
 
 func TestFailedSaveStopsTheStore(t *testing.T) {
 	m := memstore.New(memstore.Options{})
 	broken := errors.New("the disk is broken")
-	if err := m.Save(batch("a", "k", "1")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Save(batch("a", "k", "1")))
 	m.FailNextSave(broken)
 	wantError(t, m.Save(batch("b", "k", "2")), broken, "group 2")
 	wantError(t, m.Save(batch("b", "k", "2")), broken, "earlier failure")
@@ -85,18 +79,14 @@ func TestFullDiskRejectsSaves(t *testing.T) {
 	m = m.Crash(false)
 	wantError(t, m.Save(batch("a", "k", "1")), storage.ErrNoSpace)
 	m.SetFull(false)
-	if err := m.Save(batch("a", "k", "1")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Save(batch("a", "k", "1")))
 	wantContent(t, m, 1, "1")
 }
 
 func TestCorruptGroupIsDetected(t *testing.T) {
 	m := memstore.New(memstore.Options{})
 	for _, group := range []string{"a", "b", "c"} {
-		if err := m.Save(batch(group, "k", group)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Save(batch(group, "k", group)))
 	}
 	m.Corrupt(2)
 	for range 2 {
@@ -114,17 +104,11 @@ func TestCorruptGroupIsDetected(t *testing.T) {
 
 func TestCloneIsIndependent(t *testing.T) {
 	m := memstore.New(memstore.Options{})
-	if err := m.Save(batch("a", "k", "1")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Save(batch("a", "k", "1")))
 	old := m.Clone()
-	if err := m.Save(batch("b", "k", "2")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Save(batch("b", "k", "2")))
 	wantContent(t, old, 1, "1")
-	if err := old.Save(batch("other", "k", "3")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, old.Save(batch("other", "k", "3")))
 	wantContent(t, m, 2, "2")
 	wantContent(t, old, 2, "3")
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage/segment"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -23,29 +25,20 @@ func captureImage(t testing.TB, dir string) dirImage {
 	t.Helper()
 	files := dirImage{}
 	entries, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, e := range entries {
-		if files[e.Name()], err = os.ReadFile(filepath.Join(dir, e.Name())); err != nil {
-			t.Fatal(err)
-		}
+		files[e.Name()], err = os.ReadFile(filepath.Join(dir, e.Name()))
+		require.NoError(t, err)
 	}
 	return files
 }
 
 func (i dirImage) restore(t testing.TB, dir string) {
 	t.Helper()
-	if err := os.RemoveAll(dir); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.RemoveAll(dir))
+	require.NoError(t, os.MkdirAll(dir, 0o700))
 	for name, content := range i {
-		if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
 }
 
@@ -128,9 +121,7 @@ func testCrashes(t *testing.T, random *rand.Rand) {
 			intact++
 		}
 		if len(bodies) > int(first)+1 && random.IntN(10) == 0 {
-			if err := l.RemoveLast(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, l.RemoveLast())
 			bodies = bodies[:len(bodies)-1]
 		}
 		if n := len(bodies); l.Last() != uint64(n) || n > 0 && l.Tag() != uint64(len(bodies[n-1])) {
@@ -152,9 +143,7 @@ func testCrashes(t *testing.T, random *rand.Rand) {
 		}
 		if random.IntN(4) == 0 && len(bodies) > 10 {
 			first = max(first, uint64(len(bodies)-random.IntN(10)))
-			if err := l.Drop(first); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, l.Drop(first))
 		}
 		closeLog(t, l) // this also completes the spare segment
 		before := captureImage(t, o.Dir)

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage/segment"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -24,9 +26,7 @@ func TestDamageIsDetected(t *testing.T) {
 		o.Identity, o.SegmentBytes = []byte{byte(i)}, 24<<10
 		l := create(t, o)
 		appendTo(t, l, 130)
-		if err := l.Drop(first); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, l.Drop(first))
 		appendTo(t, l, last)
 		closeLog(t, l)
 		logs[i] = captureImage(t, o.Dir)
@@ -102,9 +102,8 @@ func FuzzOpen(f *testing.F) {
 	o.SegmentBytes = 1 << 10
 	l := create(f, o)
 	for n := range 30 {
-		if _, err := l.Append(0, make([]byte, n*3)); err != nil {
-			f.Fatal(err)
-		}
+		_, err := l.Append(0, make([]byte, n*3))
+		require.NoError(f, err)
 	}
 	closeLog(f, l)
 	files := captureImage(f, o.Dir)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 )
 
@@ -49,9 +50,7 @@ func TestFullDisk(t *testing.T) {
 	last = l.Last() + 20
 	appendTo(t, l, last)
 	full()
-	if err := unix.Mount("tmpfs", mount, "tmpfs", unix.MS_REMOUNT, "size=4m"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, unix.Mount("tmpfs", mount, "tmpfs", unix.MS_REMOUNT, "size=4m"))
 	last = l.Last() + 100
 	appendTo(t, l, last)
 	first := l.First()
@@ -79,9 +78,7 @@ func testFullDiskWithinAppend(t *testing.T, sparse bool) {
 	o.Dir, o.Sparse = filepath.Join(mount, "log"), sparse
 	closeLog(t, create(t, o))
 	path := filepath.Join(o.Dir, "0000000000000001.log")
-	if err := errors.Join(os.Truncate(path, 0), os.Truncate(path, o.SegmentBytes)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.Truncate(path, 0), os.Truncate(path, o.SegmentBytes)))
 	l := open(t, o, 1, 0)
 	defer closeLog(t, l)
 	if err := os.WriteFile(filepath.Join(mount, "other"), make([]byte, 2<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
@@ -93,9 +90,7 @@ func testFullDiskWithinAppend(t *testing.T, sparse bool) {
 		}
 	}
 	if sparse {
-		if err := os.Remove(filepath.Join(mount, "other")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Remove(filepath.Join(mount, "other")))
 		appendTo(t, l, 10)
 		mustCheck(t, l, 1, 10)
 	}

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/storage/segment"
 )
 
@@ -38,26 +40,20 @@ func body(number uint64) []byte {
 func create(t testing.TB, o segment.Options) *segment.Log {
 	t.Helper()
 	l, err := segment.Create(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return l
 }
 
 func open(t testing.TB, o segment.Options, first, durable uint64) *segment.Log {
 	t.Helper()
 	l, err := segment.Open(o, first, durable)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return l
 }
 
 func closeLog(t testing.TB, l *segment.Log) {
 	t.Helper()
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, l.Close())
 }
 
 func appendTo(t testing.TB, l *segment.Log, last uint64) {
@@ -92,9 +88,7 @@ func checkRecords(l *segment.Log, from, last uint64) error {
 
 func mustCheck(t testing.TB, l *segment.Log, from, last uint64) {
 	t.Helper()
-	if err := checkRecords(l, from, last); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, checkRecords(l, from, last))
 }
 
 func TestAppendDropAndReopen(t *testing.T) {
@@ -106,9 +100,7 @@ func TestAppendDropAndReopen(t *testing.T) {
 		appendTo(t, l, last)
 		if last > 100 {
 			first = last - 100
-			if err := l.Drop(first); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, l.Drop(first))
 		}
 		if l.First() > first || l.Last() != last || last > 0 && l.Tag() != last-1 {
 			t.Fatalf("first %d, last %d, tag %d", l.First(), l.Last(), l.Tag())
@@ -150,9 +142,7 @@ func TestReadAtLocation(t *testing.T) {
 			want := body(number)
 			got := make([]byte, len(want))
 			file, err := l.OpenSegment(locations[number])
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			_, err = file.ReadAt(got, locations[number].Offset)
 			if err = errors.Join(err, file.Close()); err != nil || !bytes.Equal(got, want) {
 				t.Fatalf("record %d: %v, or it has a wrong body", number, err)
@@ -177,9 +167,7 @@ func TestReadAtLocation(t *testing.T) {
 			t.Fatalf("next is record %d: %v", at.Number(), err)
 		}
 	}
-	if err := l.Drop(190); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, l.Drop(190))
 	wantBodies(190)
 	if _, err := l.OpenSegment(locations[100]); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a dropped record: %v", err)
@@ -193,9 +181,7 @@ func TestRemoveLast(t *testing.T) {
 		appendTo(t, l, last)
 		closeLog(t, l)
 		l = open(t, o, 1, last)
-		if err := l.RemoveLast(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, l.RemoveLast())
 		if l.Last() != last-1 || last > 1 && l.Tag() != last-2 {
 			t.Fatalf("last %d, tag %d after removing %d", l.Last(), l.Tag(), last)
 		}
@@ -227,17 +213,13 @@ func TestSegmentsBehindTheEnd(t *testing.T) {
 				if err == nil && drops && l.Last() > 4 {
 					err = l.Drop(l.Last() - l.Last()%3)
 				}
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 			}
 		}
 		save(2)
 		closeLog(t, l)
 		l = open(t, o, 1, 2)
-		if err := l.RemoveLast(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, l.RemoveLast())
 		save(20)
 		first, count := l.First(), uint64(0)
 		err := l.Read(first, func(uint64, []byte) error { count++; return nil })
@@ -256,9 +238,7 @@ func TestScrub(t *testing.T) {
 	var at segment.Position
 	for calls := 1; ; calls++ {
 		next, done, err := l.Scrub(at, 10<<10, func(segment.Location, []byte) error { return nil })
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if at = next; done {
 			if calls < 30 {
 				t.Errorf("only %d calls", calls)
@@ -291,9 +271,7 @@ func TestConcurrentReads(t *testing.T) {
 	}
 	for last := uint64(1); last <= 300; last++ {
 		appendTo(t, l, last)
-		if err := l.Drop(last - min(last, 5)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, l.Drop(last-min(last, 5)))
 	}
 	done.Store(true)
 	readers.Wait()

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 )
 
@@ -17,9 +18,7 @@ func TestOpenSyncs(t *testing.T) {
 	closeLog(t, l)
 	captureImage(t, o.Dir).restore(t, o.Dir) // does not sync
 	file, err := os.Open(filepath.Join(o.Dir, "0000000000000001.log"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer file.Close()
 	unsynced := func() uint64 {
 		t.Helper()

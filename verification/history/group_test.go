@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/internal/wire"
 )
 
@@ -85,9 +87,7 @@ func TestPlantedViolationsOfTransactions(t *testing.T) {
 				t.Fatalf("%v of %q: %s", report.Verdict, report.Key, report.Detail)
 			}
 			path := filepath.Join(t.TempDir(), "history.html")
-			if err := report.Visualize(path, time.Minute); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, report.Visualize(path, time.Minute))
 			if page, err := os.ReadFile(path); err != nil || !strings.Contains(string(page), "all conditions held") {
 				t.Errorf("the page of %d bytes shows no transaction: %v", len(page), err)
 			}
@@ -120,9 +120,7 @@ func TestTransactionsConnectKeys(t *testing.T) {
 	tie("c", "d")
 	tie("b", "c")
 	keys, err := partitionByKey(h)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var names []string
 	for _, k := range keys {
 		names = append(names, fmt.Sprintf("%s:%d", k.name(), len(k.operations)))

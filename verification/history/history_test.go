@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
 	"github.com/epaxos/epaxos/execution/kv"
@@ -70,13 +72,9 @@ func (s store) Attach(epaxos.SessionID, string) execution.Attachment { return ex
 func (s store) apply(t *testing.T, op *wire.Op) wire.Result {
 	t.Helper()
 	body, err := kv.Machine{}.Apply(s, wire.AppendOp(nil, op))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	result, err := wire.DecodeResult(body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return result
 }
 
@@ -247,9 +245,7 @@ func TestEmptyRange(t *testing.T) {
 func mustCheck(t *testing.T, operations []Operation) Report {
 	t.Helper()
 	report, err := Check(operations, time.Minute)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return report
 }
 
@@ -447,9 +443,7 @@ func TestVersionOrderAgreesWithSearch(t *testing.T) {
 			}
 		}
 		keys, err := partitionByKey(history)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, k := range keys {
 			versioned, detail, _ := k.check(time.Now().Add(time.Minute))
 			whole := segment{operations: k.operations}

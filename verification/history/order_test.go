@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -173,9 +175,7 @@ func TestPlantedAnomalies(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			report, err := CheckOrder(test.history)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if report.Verdict != Illegal {
 				t.Fatalf("the verdict is %v", report.Verdict)
 			}
@@ -236,9 +236,7 @@ func TestCheckOrderAcceptsNearAnomalies(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			report, err := CheckOrder(history)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if report.Verdict != Linearizable {
 				t.Errorf("%v:\n%s", report.Verdict, report.Detail)
 			}
@@ -283,9 +281,7 @@ func TestCheckOrderOnCorrectHistories(t *testing.T) {
 	for _, seed := range seeds(40, 200) {
 		history := generateHistory(t, seed, 8, 300, randomMultiKeyOp)
 		report, err := CheckOrder(history)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if report.Verdict != Linearizable {
 			t.Fatalf("seed %d: %s", seed, report.Detail)
 		}
@@ -313,9 +309,7 @@ func TestCheckOrderOnDamagedHistories(t *testing.T) {
 		one.Value, two.Value = two.Value, one.Value
 		all++
 		report, err := CheckOrder(history)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if report.Verdict == Illegal {
 			noticed++
 		}
@@ -333,9 +327,7 @@ func TestCheckOrderHandlesHighConcurrency(t *testing.T) {
 	}
 	history := generateHistory(t, 1, 500, 20_000, randomMultiKeyOp)
 	report, err := CheckOrder(history)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if report.Verdict != Linearizable || report.Operations != len(history) {
 		t.Errorf("%+v", report)
 	}

@@ -7,6 +7,8 @@ import (
 	"go/types"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // TestAPI checks the public packages of this module.
@@ -16,13 +18,9 @@ func TestAPI(t *testing.T) {
 		packages[i] = "./" + one.folder
 	}
 	resolve, err := Exports(root(t), packages...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	findings, err := CheckAPI(resolve)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, finding := range findings {
 		t.Error(finding)
 	}
@@ -51,14 +49,10 @@ type Own wire.Op
 `
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, "p.go", source, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	config := types.Config{Importer: singleImporter{wire}}
 	p, err := config.Check("p", fset, []*ast.File{file}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var found []string
 	for _, name := range p.Scope().Names() {
 		if unstableIn(p.Scope().Lookup(name)) != "" {

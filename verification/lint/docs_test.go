@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 var (
@@ -22,9 +24,7 @@ var (
 // Decision records and the changelog describe the past.
 func TestDocsNameExistingCode(t *testing.T) {
 	sources, err := Read(root(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	texts, known := map[string]string{}, map[string]bool{}
 	for _, source := range sources {
 		texts[source.Name] = source.Text

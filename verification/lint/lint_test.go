@@ -5,18 +5,17 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // root returns the directory of the module.
 func root(t *testing.T) string {
 	t.Helper()
 	dir, err := filepath.Abs(filepath.Join("..", ".."))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(filepath.Join(dir, "go.mod")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	_, err = os.Stat(filepath.Join(dir, "go.mod"))
+	require.NoError(t, err)
 	return dir
 }
 
@@ -27,18 +26,14 @@ func resolver(t *testing.T) Resolver {
 		packages[i] = "./" + dir
 	}
 	resolve, err := Exports(root(t), packages...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return resolve
 }
 
 // TestModule checks this module.
 func TestModule(t *testing.T) {
 	sources, err := Read(root(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, finding := range Check(sources, resolver(t)) {
 		t.Error(finding)
 	}
@@ -139,17 +134,11 @@ func TestReadLeavesNestedModulesOut(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"go.mod", "a/a.go", "docs/examples/embed/go.mod", "docs/examples/embed/main.go", "a/testdata/x.go", ".ci/run", ".git/x.go"} {
 		path := filepath.Join(dir, filepath.FromSlash(name))
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte("package a\n"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		require.NoError(t, os.WriteFile(path, []byte("package a\n"), 0o600))
 	}
 	sources, err := Read(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var names []string
 	for _, source := range sources {
 		names = append(names, source.Name)

@@ -5,14 +5,14 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // TestTargetsMustTest checks that a make target fails if it skips all the tests that it selects.
 func TestTargetsMustTest(t *testing.T) {
 	makefile, err := os.ReadFile("../../Makefile")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for line := range strings.Lines(string(makefile)) {
 		selects := strings.Contains(line, " test ") && strings.Contains(line, " -run ") && !strings.Contains(line, "-bench")
 		if selects && !strings.Contains(line, ".ci/must-test") {

@@ -17,6 +17,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/verification/lint"
 	"github.com/epaxos/epaxos/verification/longtest"
 )
@@ -24,13 +26,9 @@ import (
 func catalogue(t *testing.T) (root string, mutants []mutant) {
 	t.Helper()
 	root, err := moduleRoot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	mutants, err = readCatalogue("catalogue")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return root, mutants
 }
 
@@ -42,9 +40,7 @@ func TestCatalogue(t *testing.T) {
 		t.Fatalf("%d mutants", len(mutants))
 	}
 	rules, err := os.ReadFile(filepath.Join(root, "docs", "protocol.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	tests := testNames(t, root)
 	var checker *typeChecker
 	if longtest.Pick(false, true) {
@@ -60,9 +56,7 @@ func TestCatalogue(t *testing.T) {
 				t.Errorf("rule %q is not in docs/protocol.md, or the name does not begin with %s", m.rule, prefix)
 			}
 			changed, err := m.apply(root)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for _, d := range m.detectors {
 				if test, _, _ := strings.Cut(d.test, "/"); !tests[d.dir+" "+test] {
 					t.Errorf("there is no %s in %s", test, d.dir)
@@ -85,9 +79,7 @@ func TestCatalogue(t *testing.T) {
 // testNames returns the set of all tests, as "directory name".
 func testNames(t *testing.T, root string) map[string]bool {
 	sources, err := lint.Read(root)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	names, declaration := map[string]bool{}, regexp.MustCompile(`func (Test\w+)\(`)
 	for _, source := range sources {
 		for _, match := range declaration.FindAllStringSubmatch(source.Text, -1) {
@@ -110,9 +102,7 @@ func newTypeChecker(t *testing.T, root string) *typeChecker {
 		"./server", "./clients/recipes")
 	command.Dir = root
 	list, err := command.Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	compiled := map[string]string{}
 	for _, line := range strings.Split(string(list), "\n") {
 		path, file, _ := strings.Cut(line, " ")
@@ -126,15 +116,11 @@ func newTypeChecker(t *testing.T, root string) *typeChecker {
 func (c *typeChecker) check(t *testing.T, dir string, changed map[string][]byte) {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "*.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var parsed []*ast.File
 	for _, name := range names {
 		here, err := build.Default.MatchFile(dir, filepath.Base(name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if !here || strings.HasSuffix(name, "_test.go") {
 			continue
 		}
@@ -147,9 +133,7 @@ func (c *typeChecker) check(t *testing.T, dir string, changed map[string][]byte)
 			file, err = parser.ParseFile(c.files, name, nil, parser.SkipObjectResolution)
 			c.parsed[name] = file
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		parsed = append(parsed, file)
 	}
 	config := types.Config{Importer: c.importer}
@@ -161,9 +145,7 @@ func (c *typeChecker) check(t *testing.T, dir string, changed map[string][]byte)
 // TestMutantThatDoesNotApply checks that there is an error if a bug does not match the current code.
 func TestMutantThatDoesNotApply(t *testing.T) {
 	root := t.TempDir()
-	if err := os.WriteFile(filepath.Join(root, "a.go"), []byte("package a\n\nvar x = 1\nvar y = 1\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(root, "a.go"), []byte("package a\n\nvar x = 1\nvar y = 1\n"), 0o600))
 	head := "rule: A1\nfault: f\nsource: s\ndetector: sim TestSeeds\n"
 	for _, c := range []struct{ name, text, want string }{
 		{"absent", head + "\n--- file a.go\n--- old\nvar z = 1\n--- new\n", "found in 0 places"},
@@ -185,9 +167,7 @@ func TestMutantThatDoesNotApply(t *testing.T) {
 	}
 	m, err := parseMutant(head + "\n--- file a.go\n--- old\nvar x = 1\n--- new\nvar x = 2\n\n" +
 		"--- file a.go\n--- old\nvar y = 1\n--- new\n")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	changed, err := m.apply(root)
 	if got := string(changed[filepath.Join(root, "a.go")]); err != nil || got != "package a\n\nvar x = 2\n" {
 		t.Errorf("%q, %v", got, err)

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/internal/wire"
@@ -64,30 +66,22 @@ func TestCatchUp(t *testing.T) {
 	defer cancel()
 	c := startCluster(t, 3)
 	client, err := c.Dial(ctx, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer client.Close()
 	w := startWriters(ctx, t, client, 256)
 	w.await(ctx, commands/10)
 	healthy := w.await(ctx, commands/10)
-	if err := c.Replica(3).Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.Replica(3).Kill())
 	w.await(ctx, commands/10) // until the killed replica is suspected
 	began := w.done.Load()
 	absent := w.await(ctx, commands)
 	behindBy := w.done.Load() - began
 
 	back, before := time.Now(), w.done.Load()
-	if err := c.Replica(3).Start(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.Replica(3).Start(ctx))
 	for {
 		all, err := c.Status(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if caughtUp(all) {
 			break
 		}

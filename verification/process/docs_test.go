@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // codeBlock is a code block in a document.
@@ -32,9 +34,7 @@ const root = "../.."
 func documentPaths(t *testing.T) []string {
 	t.Helper()
 	all, err := filepath.Glob(filepath.Join(root, "*.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, pattern := range []string{"docs/*.md", "docs/*/*.md"} {
 		more, err := filepath.Glob(filepath.Join(root, pattern))
 		if err != nil || len(more) == 0 {
@@ -48,9 +48,7 @@ func documentPaths(t *testing.T) []string {
 func codeBlocks(t *testing.T, page string) (blocks []codeBlock) {
 	t.Helper()
 	content, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	inside := false
 	for i, line := range strings.Split(string(content), "\n") {
 		fence, isFence := strings.CutPrefix(strings.TrimSpace(line), "```")
@@ -87,9 +85,7 @@ func TestDocumentedCommands(t *testing.T) {
 			}
 		}
 		content, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, match := range inline.FindAllStringSubmatch(string(content), -1) {
 			checkCommand(t, filepath.Base(page), match[1], checked)
 		}
@@ -137,17 +133,13 @@ func checkCommand(t *testing.T, where, text string, checked map[string]bool) {
 func TestDocumentedTargets(t *testing.T) {
 	t.Parallel()
 	makefile, err := os.ReadFile(filepath.Join(root, "Makefile"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	target := regexp.MustCompile("(?m)(?:^|`|\\$ )make ([a-z][a-z -]*[a-z])")
 	test := regexp.MustCompile(`go test (\./\S+) .*-run '?(Test\w+)`)
 	found := 0
 	for _, page := range documentPaths(t) {
 		content, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, match := range target.FindAllStringSubmatch(string(content), -1) {
 			for name := range strings.FieldsSeq(match[1]) {
 				found++
@@ -171,9 +163,7 @@ func TestDocumentedTargets(t *testing.T) {
 func hasTest(t *testing.T, dir, name string) bool {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return slices.ContainsFunc(files, func(file string) bool {
 		content, err := os.ReadFile(file)
 		return err == nil && strings.Contains(string(content), "\nfunc "+name)
@@ -212,9 +202,7 @@ printf '%s\n' "${COMPREPLY[@]}"`
 func TestEveryPackageIsExplained(t *testing.T) {
 	t.Parallel()
 	content, err := os.ReadFile(filepath.Join(root, "docs", "architecture.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, pattern := range []string{"*", "internal/*", "experiments/*", "verification/*"} {
 		files, err := filepath.Glob(filepath.Join(root, pattern, "*.go"))
 		if err != nil || len(files) == 0 {
@@ -222,9 +210,7 @@ func TestEveryPackageIsExplained(t *testing.T) {
 		}
 		for _, file := range files {
 			name, err := filepath.Rel(root, filepath.Dir(file))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if !bytes.Contains(content, []byte("`"+filepath.ToSlash(name)+"`")) {
 				t.Errorf("docs/architecture.md does not say what %s is for", name)
 			}
@@ -236,13 +222,9 @@ func TestEveryPackageIsExplained(t *testing.T) {
 func TestDocumentedExitCodes(t *testing.T) {
 	t.Parallel()
 	help, err := exec.Command(binary, "--help").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	page, err := os.ReadFile(filepath.Join(root, "docs", "operations.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	codes := regexp.MustCompile(`(?m)^  (\d+)  (.+)$`).FindAllStringSubmatch(string(help), -1)
 	if len(codes) < 6 {
 		t.Fatalf("only %d exit codes in\n%s", len(codes), help)
@@ -275,13 +257,9 @@ func TestDocumentedGo(t *testing.T) {
 				continue
 			}
 			file := filepath.Join(dir, fmt.Sprintf("%d.go", len(places)))
-			if err := os.WriteFile(file, []byte(wrapInProgram(strings.Join(b.text, "\n"))), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.WriteFile(file, []byte(wrapInProgram(strings.Join(b.text, "\n"))), 0o600))
 			packageDir, err := filepath.Abs(filepath.Join("documented", fmt.Sprint(len(places))))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			replace[filepath.Join(packageDir, "block.go")] = file
 			places = append(places, fmt.Sprintf("./documented/%d is %v", len(places), &b))
 		}
@@ -290,13 +268,9 @@ func TestDocumentedGo(t *testing.T) {
 		t.Fatal("no page has any Go code")
 	}
 	overlay, err := json.Marshal(map[string]any{"Replace": replace})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	file := filepath.Join(dir, "overlay.json")
-	if err := os.WriteFile(file, overlay, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, overlay, 0o600))
 	args := []string{"build", "-overlay", file}
 	for i := range places {
 		args = append(args, fmt.Sprintf("./documented/%d", i))

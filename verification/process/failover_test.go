@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -43,9 +45,7 @@ func TestHomeFails(t *testing.T) {
 	}
 	if *failoverFlag > 0 {
 		far, err := wan.Published("sosp13")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		profiles["far"], faults["stutter"] = &far, pauseRepeatedly
 	}
 	for distance, profile := range profiles {
@@ -70,9 +70,7 @@ func failHome(t *testing.T, profile *wan.Profile, fault homeFault) {
 	defer cancel()
 	check := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	c, err := cluster.New(ctx, cluster.Options{
 		Binary: binary, Dir: t.TempDir(), Replicas: len(profile.Sites), Profile: profile,

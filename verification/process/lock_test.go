@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // TestLockEndsItsCommands checks that a command run by `epaxos lock` ends together with the process that holds the
@@ -24,19 +26,13 @@ func TestLockEndsItsCommands(t *testing.T) {
 			holder := exec.Command(binary, "lock", signal.String(), "--profile", profile, "--ttl", "5s", "--",
 				"sh", "-c", "sleep 600 & echo running; sleep 600 | cat")
 			out, err := holder.StdoutPipe()
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := holder.Start(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
+			require.NoError(t, holder.Start())
 			lines := bufio.NewReader(out)
 			if line, err := lines.ReadString('\n'); err != nil || line != "running\n" {
 				t.Fatalf("%q, %v", line, err)
 			}
-			if err := holder.Process.Signal(signal); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, holder.Process.Signal(signal))
 			got, err := c.Command(t.Context(), "lock", signal.String(), "--", "true")
 			if err != nil || got.Code != 0 {
 				t.Fatalf("%+v, %v", got, err)

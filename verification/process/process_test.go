@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/verification/process/cluster"
 )
@@ -15,17 +17,13 @@ func startCluster(tb testing.TB, replicas int, flags ...string) *cluster.Cluster
 	ctx, cancel := context.WithTimeout(tb.Context(), scenarioTimeout)
 	defer cancel()
 	c, err := cluster.New(ctx, cluster.Options{Binary: binary, Dir: tb.TempDir(), Replicas: replicas, Flags: flags})
-	if err != nil {
-		tb.Fatal(err)
-	}
+	require.NoError(tb, err)
 	tb.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			tb.Error(err)
 		}
 	})
-	if err := c.Start(ctx); err != nil {
-		tb.Fatal(err)
-	}
+	require.NoError(tb, c.Start(ctx))
 	return c
 }
 
@@ -42,9 +40,7 @@ func TestExitCodes(t *testing.T) {
 	}
 	kill := func(id epaxos.ReplicaID) {
 		t.Helper()
-		if err := c.Replica(id).Kill(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Replica(id).Kill())
 	}
 	expect(0, "ok", "put", "colour", "blue")
 	expect(0, "blue", "get", "colour", "-o", "raw")

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/verification/longtest"
 )
 
@@ -71,16 +73,10 @@ func startBash(t *testing.T) *bashShell {
 	bash.Dir, bash.Stderr = dir, d.errs
 	bash.Env = append(os.Environ(), "EPAXOS_HISTORY=")
 	in, err := bash.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	out, err := bash.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := bash.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, bash.Start())
 	d.in, d.out = in, bufio.NewReader(out)
 	t.Cleanup(func() {
 		_, _ = io.WriteString(in, "for job in $(jobs -p); do kill -9 -- -$job; done 2>/dev/null; exit 0\n")
@@ -197,9 +193,7 @@ func freePorts(t *testing.T, n int) int {
 	t.Helper()
 	for range 100 {
 		first, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		base, free := first.LocalAddr().(*net.UDPAddr).Port-1, 1
 		for ; free < n; free++ {
 			next, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: base + 1 + free})

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/process/cluster"
@@ -41,9 +43,7 @@ func TestStaleReplicaIsRetiredAndReplaced(t *testing.T) {
 	defer cancel()
 	c := startCluster(t, 3)
 	load, err := traffic.Start(ctx, c, traffic.RoamingOnly, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := errors.Join(load.Close(), validate.Logs(c)); err != nil {
 			t.Error(err)
@@ -51,9 +51,7 @@ func TestStaleReplicaIsRetiredAndReplaced(t *testing.T) {
 	})
 	must := func(errs ...error) {
 		t.Helper()
-		if err := errors.Join(errs...); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(errs...))
 	}
 	victim := c.Replicas[2]
 	must(load.Await(ctx, 200))

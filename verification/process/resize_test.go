@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/process/cluster"
 	"github.com/epaxos/epaxos/verification/process/traffic"
@@ -41,9 +43,8 @@ func TestResizeUnderLoad(t *testing.T) {
 	defer cancel()
 	l := &resizeRun{t: t, cluster: startCluster(t, 3), operationsPerStep: between}
 	var err error
-	if l.load, err = traffic.Start(ctx, l.cluster, traffic.RoamingOnly, 1); err != nil {
-		t.Fatal(err)
-	}
+	l.load, err = traffic.Start(ctx, l.cluster, traffic.RoamingOnly, 1)
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := errors.Join(l.load.Close(), validate.Logs(l.cluster)); err != nil {
 			t.Error(err)

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/experiments/wan"
 	"github.com/epaxos/epaxos/verification/history"
 	"github.com/epaxos/epaxos/verification/longtest"
@@ -152,9 +154,7 @@ func selectScenarios(all []scenario) []scenario {
 // run runs one scenario. If it fails, a report is saved before the files are deleted.
 func (s scenario) run(t *testing.T) {
 	dir, err := os.MkdirTemp(*reportFlag, "epaxos-robustness-*")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout)
 	defer cancel()
 	r := &scenarioRun{scenario: s, dir: dir, faults: failure.Faults{}}

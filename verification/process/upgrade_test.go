@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/internal/wire"
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/process/cluster"
@@ -23,9 +25,7 @@ func TestRollingUpgrade(t *testing.T) {
 	next := fmt.Sprintf("--format-max=%d", wire.Format+1)
 	c := startCluster(t, 3)
 	load, err := traffic.Start(ctx, c, traffic.RoamingOnly, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := errors.Join(load.Close(), validate.Logs(c)); err != nil {
 			t.Error(err)
@@ -44,13 +44,9 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Fatalf("replica %d exited with code %d after SIGTERM: %v", r.ID, code, err)
 		}
 		r.SetFlags(flags...)
-		if err := errors.Join(r.Start(ctx), load.Await(ctx, 300)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(r.Start(ctx), load.Await(ctx, 300)))
 	}
-	if err := load.Await(ctx, 100); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, load.Await(ctx, 100))
 	for _, r := range c.Replicas {
 		expect(0, "the format level is 1 already, the highest that all members support", "member", "raise-format")
 		restart(r, next)
@@ -64,14 +60,10 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	expect(1, "replica 3 does not respond", "member", "raise-format")
 	expect(0, fmt.Sprintf("format level %d from epoch 2 on", wire.Format+1), "member", "raise-format", "--force")
-	if err := last.Launch(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, last.Launch())
 	for {
 		log, err := last.Log()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if strings.Contains(log, fmt.Sprintf("supports format levels 1 to 1, and the cluster is at level %d", wire.Format+1)) {
 			break
 		}
@@ -95,9 +87,7 @@ func TestRollingUpgrade(t *testing.T) {
 		t.Fatal(code, err)
 	}
 	last.SetFlags()
-	if err := last.Launch(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, last.Launch())
 	code, err := last.Wait(ctx)
 	log, readErr := last.Log()
 	if err != nil || readErr != nil || code != 1 ||

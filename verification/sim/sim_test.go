@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/verification/longtest"
 	"github.com/epaxos/epaxos/verification/sim"
 )
@@ -233,13 +235,9 @@ func TestRegressionSeeds(t *testing.T) {
 func TestRunsAreDeterministic(t *testing.T) {
 	for seed := uint64(1); seed <= uint64(longtest.Scale(2, 5)); seed++ {
 		first, err := sim.Run(sim.Options{Seed: seed})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		second, err := sim.Run(sim.Options{Seed: seed, Log: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if len(second.Trace) == 0 {
 			t.Errorf("seed %d has no trace", seed)
 		}
@@ -258,20 +256,14 @@ func TestGoldenTraces(t *testing.T) {
 	var text strings.Builder
 	for seed := uint64(101); seed <= 105; seed++ {
 		report, err := sim.Run(sim.Options{Seed: seed})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		fmt.Fprintf(&text, "%d %016x answered %d in %v\n", seed, report.Fingerprint, report.Answered, report.Elapsed)
 	}
 	if os.Getenv("UPDATE_GOLDEN") != "" {
-		if err := os.WriteFile(path, []byte(text.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, []byte(text.String()), 0o644))
 	}
 	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got := text.String(); got != string(want) {
 		t.Errorf("the runs have changed; if this is intended, update %s with UPDATE_GOLDEN=1\n%s\nwant\n%s",
 			path, got, want)

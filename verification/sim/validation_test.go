@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/deps"
 	"github.com/epaxos/epaxos/epaxos"
 	"github.com/epaxos/epaxos/execution"
@@ -51,9 +53,7 @@ func TestRefusedConfigurations(t *testing.T) {
 	}
 	config := validConfig()
 	replica, err := epaxos.New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if m := replica.Membership(); m.N() != 3 {
 		t.Errorf("the membership is %+v", m)
 	}
@@ -78,9 +78,7 @@ func TestRefusedRecords(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			replica, err := epaxos.New(validConfig())
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if replica.Restore(record) == nil && replica.Restored(0) == nil {
 				t.Error("it was accepted")
 			}
@@ -90,9 +88,7 @@ func TestRefusedRecords(t *testing.T) {
 
 func TestRefusedTruncation(t *testing.T) {
 	replica, err := epaxos.New(validConfig())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if replica.RestoreTruncated(epaxos.Dependencies{1}) == nil {
 		t.Error("the vector of a smaller cluster was accepted")
 	}

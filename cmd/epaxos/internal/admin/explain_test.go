@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/epaxos"
@@ -79,9 +81,7 @@ func TestExplanation(t *testing.T) {
 			all[id-1].Reachable = false
 		}
 		var out bytes.Buffer
-		if err := newExplanation(all, status).print(&cli.Env{Stdout: &out}, "k"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, newExplanation(all, status).print(&cli.Env{Stdout: &out}, "k"))
 		if got := collapseSpaces(out.String()); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"unicode"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 	"github.com/epaxos/epaxos/server"
@@ -31,9 +33,7 @@ func TestStatusTable(t *testing.T) {
 		{Replica: 3, Addr: "c:1", Reachable: true, Status: &fresh},
 	}
 	var out bytes.Buffer
-	if err := printStatus(&cli.Env{Stdout: &out}, all); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, printStatus(&cli.Env{Stdout: &out}, all))
 	for _, line := range []string{
 		"cluster c0ffee: 2 of 3 replicas respond",
 		"1 paris a:1 disk full 1h0m0s [10 4 0] 3 12 75.0% 0 7 5.0MiB 100GiB",

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/epaxos/epaxos/clients"
 	"github.com/epaxos/epaxos/cmd/epaxos/internal/cli"
 )
@@ -20,21 +22,15 @@ func TestOmittedValuesAreMarked(t *testing.T) {
 		{Succeeded: true, Found: true, Omitted: true, Version: 4},
 		{Succeeded: true},
 	}}
-	if err := printTxn(c, steps, result); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, printTxn(c, steps, result))
 	if got := strings.Join(strings.Fields(out.String()), " "); !strings.Contains(got, "get a ok here 3 get b ok (too large) 4 get c not found - 0") {
 		t.Errorf("%s", out.String())
 	}
 	out.Reset()
 	c.Output = cli.FormatJSON
-	if err := printTxn(c, steps, result); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, printTxn(c, steps, result))
 	var body struct{ Results []map[string]any }
-	if err := json.Unmarshal(out.Bytes(), &body); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(out.Bytes(), &body))
 	if b := body.Results[1]; b["omitted"] != true || b["value"] != nil || body.Results[0]["omitted"] != nil {
 		t.Errorf("%s", out.String())
 	}
