@@ -23,7 +23,7 @@ func (r *Report) print(out io.Writer) {
 			formatOptional(row.FastPath, 100, "%.1f %%"), formatOptional(row.NearestQuorumRTTMS, 1, "%.1f"),
 			row.Errors, row.MaxGapMS, row.MaxGapAtMS/1000)
 	}
-	table.Flush() //nolint:errcheck // the terminal may be closed
+	table.Flush() // the terminal may be closed
 	fmt.Fprintf(out, "\n%d operations, %.0f per second, %.1f us of processor time each for replicas and clients\n",
 		r.TotalOps, r.Throughput, r.CPUMicrosPerOp)
 	fmt.Fprintf(out, "errors: %d; linearizable: %s; states equal: %s\n", r.Errors,

@@ -85,7 +85,7 @@ func (c *Cluster) open(replicas int) error {
 	conns := make([]net.PacketConn, 0, replicas)
 	defer func() {
 		for _, conn := range conns { // that were not passed to a replica
-			conn.Close() //nolint:errcheck // nothing was sent
+			conn.Close() // nothing was sent
 		}
 	}()
 	var addrs, names []string

@@ -48,7 +48,7 @@ func (r *Report) Print(out io.Writer) {
 		for _, row := range append([][]string{s.Table.Header}, s.Table.Rows...) {
 			fmt.Fprintln(table, strings.Join(row, "\t")+"\t")
 		}
-		table.Flush() //nolint:errcheck // the terminal may be closed
+		table.Flush() // the terminal may be closed
 		if s.Note != "" {
 			fmt.Fprintln(out, s.Note)
 		}

@@ -26,7 +26,6 @@ type resizeRun struct {
 	cluster           *cluster.Cluster
 	load              *traffic.Load
 	operationsPerStep int
-	began             time.Duration // start of the current step, on the clock of the load
 }
 
 // TestResizeUnderLoad grows a cluster of real processes from 3 to 5 and 7 replicas and shrinks it to 3 replicas, none

@@ -84,7 +84,7 @@ func (c *Cluster) AwaitConvergence(ctx context.Context) ([]ReplicaStatus, error)
 			return all, nil
 		}
 		if !Sleep(ctx) {
-			text, _ := json.Marshal(last) //nolint:errcheck // it was decoded from JSON
+			text, _ := json.Marshal(last) // it was decoded from JSON
 			return nil, fmt.Errorf("violation of progress: the replicas do not become equal: %w\n%s",
 				context.Cause(ctx), text)
 		}

@@ -43,9 +43,9 @@ func (d *Disk) Fill() error {
 	if err != nil {
 		return fmt.Errorf("fill a disk: %w", err)
 	}
-	defer file.Close() //nolint:errcheck // the content does not matter
+	defer file.Close() // the content does not matter
 	block := make([]byte, ballastStep)
-	rand.Read(block) //nolint:errcheck // it never fails
+	rand.Read(block) // it never fails
 	for {
 		free, err := freeBytes(d.dir)
 		if err != nil {

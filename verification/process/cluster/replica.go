@@ -222,7 +222,7 @@ func (r *Replica) Log() (string, error) {
 
 func (r *Replica) closeLog() {
 	if r.log != nil {
-		r.log.Close() //nolint:errcheck // the processes that wrote it have exited
+		r.log.Close() // the processes that wrote it have exited
 	}
 }
 
