@@ -6,7 +6,7 @@ import "slices"
 type Queue[T any] struct {
 	byUser map[string]*fifo[T]
 	order  []*fifo[T] // none of them is empty
-	next   int        // index in order
+	next   int        // index in order; its length stands for 0
 }
 
 type fifo[T any] struct {
@@ -14,7 +14,7 @@ type fifo[T any] struct {
 	items []T
 }
 
-// Push appends an item to the queue of a user.
+// Push appends an item to the queue of a user. A user without items gets its turn after all who are already waiting.
 func (q *Queue[T]) Push(user string, item T) {
 	f := q.byUser[user]
 	if f == nil {
@@ -22,7 +22,8 @@ func (q *Queue[T]) Push(user string, item T) {
 			q.byUser = map[string]*fifo[T]{}
 		}
 		f = &fifo[T]{user: user}
-		q.byUser[user], q.order = f, append(q.order, f)
+		q.byUser[user], q.order = f, slices.Insert(q.order, q.next, f)
+		q.next++
 	}
 	f.items = append(f.items, item)
 }
@@ -48,6 +49,7 @@ func (q *Queue[T]) Pop(ready func(T) bool) (item T, ok bool) {
 
 // DeleteFunc removes the items for which del returns true. del must not use the queue.
 func (q *Queue[T]) DeleteFunc(del func(T) bool) {
+	q.order, q.next = slices.Concat(q.order[q.next:], q.order[:q.next]), 0
 	q.order = slices.DeleteFunc(q.order, func(f *fifo[T]) bool {
 		if f.items = slices.DeleteFunc(f.items, del); len(f.items) == 0 {
 			delete(q.byUser, f.user)

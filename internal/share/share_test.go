@@ -62,3 +62,25 @@ func TestBudgetServesEveryUser(t *testing.T) {
 		t.Error("the turn does not end")
 	}
 }
+
+// Users whose queues become empty and are filled again must not keep the turn among themselves.
+func TestQueueStarvesNobody(t *testing.T) {
+	for _, returning := range [][]string{{"b"}, {"b", "c"}} {
+		const rounds = 5
+		var q Queue[string]
+		for _, user := range append(slices.Repeat([]string{"a"}, rounds), returning...) {
+			q.Push(user, user)
+		}
+		want := slices.Repeat(append([]string{"a"}, returning...), rounds)
+		var got []string
+		for range want {
+			user, _ := q.Pop(func(string) bool { return true })
+			if got = append(got, user); user != "a" {
+				q.Push(user, user)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	}
+}
