@@ -216,6 +216,10 @@ func (m *accessModel) applySessionOp(v *graph.Vertex, i int) {
 		return
 	case op.Kind == wire.SessionKeepAlive:
 		o.renewedAt = m.sim.now
+	case op.Kind == wire.SessionInspect && (tenantOf(request.User) < 0 || o.revocations == m.revocations(o.user)):
+		o.attachedKeys = slices.DeleteFunc(o.attachedKeys, func(key string) bool { // detached keys that it may read
+			return m.keys[key].lease != id && v.Command.Footprint.Interferes(epaxos.Footprint{{Mode: epaxos.Write, Key: key}})
+		})
 	case (op.Kind == wire.SessionClose || op.Kind == wire.SessionExpire) && slices.ContainsFunc(o.attachedKeys, omitted):
 		return
 	}

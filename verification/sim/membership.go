@@ -250,7 +250,7 @@ func promote(next *wire.Members, r *rand.Rand) bool {
 }
 
 // removeMember removes a voter: one that is down, the one that proposes the change, or a random one. It sometimes
-// removes a learner instead.
+// removes a learner instead, or keeps the voter as a learner.
 func (sim *simulator) removeMember(next *wire.Members, proposer int, r *rand.Rand) {
 	if len(next.Learners) > 0 && r.IntN(5) == 0 {
 		at := r.IntN(len(next.Learners))
@@ -269,6 +269,10 @@ func (sim *simulator) removeMember(next *wire.Members, proposer int, r *rand.Ran
 		find(func(host int) bool { return sim.hosts[host].node == nil })
 	case 1:
 		find(func(host int) bool { return host == proposer })
+	}
+	if r.IntN(4) == 0 {
+		next.Learners = append(next.Learners, next.Voters[at])
+		slices.SortFunc(next.Learners, func(a, b wire.Member) int { return int(a.Replica) - int(b.Replica) })
 	}
 	next.Voters = slices.Delete(next.Voters, at, at+1)
 }

@@ -40,12 +40,13 @@ func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 			return
 		}
 		sim.report.Snapshots++
-		sim.seq++
-		id := epaxos.ProposalID(sim.seq)
-		read := replica.Read{Proposal: id, Consistency: wire.SnapshotConsistency, Snapshot: snapshot.Instance}
-		if h.node.Read(sim.localTime(i), read) == nil {
-			h.snapshots[id] = true
-		}
+		sim.readSnapshot(i, snapshot.Instance)
+		sim.schedule(0, func() { // another replica may not have executed it yet
+			if other := (i + 1) % len(sim.hosts); sim.acceptsRequests(other) {
+				sim.readSnapshot(other, snapshot.Instance)
+				sim.turn(other)
+			}
+		})
 		return
 	}
 	defer a.Snapshot.Close()
@@ -56,6 +57,15 @@ func (sim *simulator) answerSnapshot(i int, a *replica.Answer) {
 	sim.checker.checkSnapshot(i, h.order.snapshot) // the turn may have ended after the snapshot
 	if !sim.checker.statesAtSnapshots[kept] {
 		sim.failf("order", "r%d shows another state at a snapshot than the one after its command", replicaOf(i))
+	}
+}
+
+func (sim *simulator) readSnapshot(i int, snapshot epaxos.InstanceID) {
+	sim.seq++
+	id := epaxos.ProposalID(sim.seq)
+	read := replica.Read{Proposal: id, Consistency: wire.SnapshotConsistency, Snapshot: snapshot}
+	if h := sim.hosts[i]; h.node.Read(sim.localTime(i), read) == nil {
+		h.snapshots[id] = true
 	}
 }
 

@@ -92,6 +92,9 @@ func (t *tenantWorkload) sendRequest() {
 		kinds := []wire.SessionKind{wire.SessionKeepAlive, wire.SessionKeepAlive, wire.SessionKeepAlive, wire.SessionClose}
 		request.Session, request.Payload = lease, wire.AppendSessionOp(nil, &wire.SessionOp{Kind: kinds[n-2]})
 		t.propose(i, request, nil, t.statusChecker(i, request, t.acknowledged))
+	case n == 6:
+		request.Session, request.Payload = lease, wire.AppendSessionOp(nil, &wire.SessionOp{Kind: wire.SessionInspect})
+		t.propose(i, request, nil, t.statusChecker(i, request, t.acknowledged))
 	case n < 16:
 		t.put(i, request, lease)
 	default:
