@@ -19,6 +19,7 @@ type peer struct {
 	newcomer        bool          // claims to be a member of a later epoch, and is unknown in this one
 	rejectedUs      bool          // claims that this replica was removed
 	hasDecisions    bool          // can still send the decisions of the epoch before its own
+	lacksState      bool          // has left our epoch, and could not send us the state of its own
 	epoch           epaxos.Epoch  // the newest epoch that it has reported
 	endedSentAt     time.Duration // when we last sent it Ended; 0 if never
 	position        wire.Position // its newest log position that we know; we send it back in case the peer loses its log
@@ -63,7 +64,7 @@ func (ps *peerSet) beginEpoch(members *wire.Members, m *epaxos.Membership) {
 			return p.Replica == member.Replica && p.Incarnation == member.Incarnation
 		}); i >= 0 {
 			p = before[i]
-			p.wasMember = p.member
+			p.wasMember, p.lacksState = p.member, false
 			before = slices.Delete(before, i, i+1)
 		}
 		_, votes := m.Column(member.Replica)
@@ -168,11 +169,12 @@ func (ps *peerSet) rank() (rank int) {
 }
 
 // trackQuorum records the time if a quorum of the epoch can be reached. For a joining replica, any member is
-// sufficient.
+// sufficient. A peer that can neither vote with us nor send us a state does not count (rule M13).
 func (ps *peerSet) trackQuorum(now time.Duration, joining bool) {
 	up := 0
 	for _, p := range ps.all {
-		if p.Replica == ps.self && p.votes || p.member && p.helloAccepted && !p.suspected && (p.votes || joining) {
+		helps := p.member && p.helloAccepted && !p.suspected && !p.lacksState
+		if p.Replica == ps.self && p.votes || helps && (p.votes || joining) {
 			up++
 		}
 	}

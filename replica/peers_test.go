@@ -111,6 +111,35 @@ func TestVoterRejoinsAfterAllPeersWereReplaced(t *testing.T) {
 	c.mustAnswer(id)
 }
 
+// Rule M13: the only known peer has become a learner, so only a newcomer has the state at the beginning of the epoch.
+func TestVoterRejoinsAfterItsPeerWasDemoted(t *testing.T) {
+	c := newTestCluster(t, 3)
+	run := func() {
+		for range 20 {
+			c.exchangeHellos()
+			c.runFor(4 * time.Second)
+		}
+	}
+	c.putKeys(9, "before")
+	c.nodes[2] = nil
+	member := c.addReplica()
+	c.reconfigure(0, func(m *wire.Members) {
+		m.Learners = append(m.Learners, m.Voters[1])
+		m.Voters = slices.Delete(m.Voters, 1, 2)
+		addVoter(m, member)
+	})
+	run()
+	c.nodes[0], c.nodes[3] = nil, nil
+	c.start(1) // it forgets the decisions of the first epoch
+	c.start(2)
+	run()
+	c.start(3)
+	run()
+	if got := c.epochs(); got[2] != 2 {
+		t.Fatalf("violation of progress: epochs %v; %+v", got, c.nodes[2].Status().Transfer)
+	}
+}
+
 // TestHelloClearsEarlierRejection checks that a peer no longer counts as evidence that this replica was removed if it
 // has refused the replica before, but accepts it again.
 func TestHelloClearsEarlierRejection(t *testing.T) {

@@ -300,6 +300,7 @@ func (r *stateReceiver) onStateChunk(now time.Duration, p *peer, m epaxos.StateC
 		r.stateChosen && m.At != r.note.Origin.Group {
 		return
 	}
+	p.lacksState = m.Unavailable && p.epoch > r.epoch.members.Epoch
 	if m.Unavailable {
 		r.onStateGone(now, p)
 		return
