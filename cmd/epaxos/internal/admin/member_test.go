@@ -23,7 +23,7 @@ func TestSecondChangeOfAnEpochIsSuperseded(t *testing.T) {
 			return err
 		}
 		err := c.propose(ctx, next)
-		if failed, ok := err.(*cli.ExitError); !ok || failed.Code != cli.ExitSuperseded { //nolint:errorlint // as run takes it
+		if failed, ok := err.(*cli.ExitError); !ok || failed.Code != cli.ExitSuperseded {
 			t.Errorf("the second of two changes: %v", err)
 		}
 		return nil
