@@ -152,19 +152,20 @@ func (g *Graph) Commit(id epaxos.InstanceID, cmd *epaxos.Command, deps epaxos.De
 	g.enqueue(v)
 }
 
-// severalUsers names the queue for commands with requests of more than one user. It is not a valid user name.
-const severalUsers = "*"
+const (
+	// severalUsers names the queue that users have in common. It is not a valid user name.
+	severalUsers = "*"
+	// fairBacklogMax is the number of pending commands up to which users take turns. Each command that is overtaken is a
+	// gap in the executed instances, and watch tokens and log truncation only have room for a few thousand of them.
+	fairBacklogMax = 1024
+)
 
 // enqueue schedules a search from v. Users take turns (rule X13).
 func (g *Graph) enqueue(v *vertex) {
-	var user string
-	for i := range v.command.Requests {
-		if next := v.command.Requests[i].User; i == 0 {
-			user = next
-		} else if next != user {
-			user = severalUsers
-			break
-		}
+	user := severalUsers
+	if requests := v.command.Requests; len(requests) > 0 && g.pending <= fairBacklogMax &&
+		!slices.ContainsFunc(requests[1:], func(r epaxos.Request) bool { return r.User != requests[0].User }) {
+		user = requests[0].User
 	}
 	g.queue.Push(user, v)
 }

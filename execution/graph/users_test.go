@@ -30,3 +30,18 @@ func TestUsersTakeTurns(t *testing.T) {
 		t.Errorf("executed %s, want %s", got, want)
 	}
 }
+
+// Rule X13.
+func TestLargeBacklogLeavesFewGaps(t *testing.T) {
+	const backlog = 20 * fairBacklogMax
+	g := New(threeVoters())
+	for slot := 1; slot <= backlog; slot++ {
+		g.Commit(id(1, slot), &epaxos.Command{Requests: []epaxos.Request{{User: fmt.Sprint(slot%4 == 0)}}}, nil)
+	}
+	for range backlog / 2 {
+		g.Pop()
+	}
+	if above := len(g.ExecutedAbove()); above > fairBacklogMax {
+		t.Errorf("%d instances are executed above a gap", above)
+	}
+}
