@@ -11,7 +11,7 @@ import (
 type Index struct {
 	all        []slotRuns   // all instances, by column
 	everything keyInstances // instances that interfere with everything
-	spaces     []spaceIndex // by epaxos.Space
+	spaces     []spaceIndex // one index for each epaxos.Space
 	floor      epaxos.Dependencies
 	sweep      sweepCursor
 }

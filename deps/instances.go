@@ -8,7 +8,7 @@ import (
 )
 
 // keyInstances contains the instances that use a key, a range or everything. One replica usually uses it in one mode,
-// so the first track can be stored without an allocation.
+// so the first list can be stored without an allocation.
 type keyInstances struct {
 	first slotList
 	more  []slotList
@@ -16,7 +16,7 @@ type keyInstances struct {
 
 // slotList contains the slots of one column and mode.
 //
-// Invariants: last is the highest slot, and only 0 in an unused track. older contains the other slots, sorted and
+// Invariants: last is the highest slot, and only 0 in an unused list. older contains the other slots, sorted and
 // without duplicates.
 type slotList struct {
 	last   epaxos.Slot

@@ -193,7 +193,7 @@ func (s *spaceIndex) shrink() {
 }
 
 const (
-	shrinkEntries = 1 << 14 // smaller tables do not need it
+	shrinkEntries = 1 << 14 // smaller tables are never shrunk
 	shrinkFactor  = 64      // few entries are left, so moving them is fast
 )
 

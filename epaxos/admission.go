@@ -36,7 +36,7 @@ func (f Footprint) isWide() bool {
 
 // keyAdmission contains the instances in flight on a key, and the commands that wait for it.
 type keyAdmission struct {
-	inFlight [Everything]int // by mode
+	inFlight [Everything]int // instance counts by mode
 	queue    fairQueue
 }
 
@@ -55,7 +55,7 @@ func (c *keyAdmission) conflicting(mode Mode) int {
 // Otherwise, the queue would grow without limit if the replica is unable to commit commands while clients time out
 // and retry.
 type userQueue struct {
-	limit     Limit // what its entries wait for
+	limit     Limit // the limit that its entries wait for
 	user      string
 	entries   []*pendingCommand
 	cancelled int
@@ -95,7 +95,7 @@ func (q *userQueue) cancel(p *pendingCommand) {
 
 // fairQueue is a queue in which users take turns, so that a flood of requests mainly delays its own user.
 type fairQueue struct {
-	users []*userQueue // in the order of their turns
+	users []*userQueue // one queue per user, in the order of their turns
 }
 
 func (q *fairQueue) push(p *pendingCommand, limit Limit) {

@@ -55,9 +55,9 @@ type faultConfig struct {
 	typeDelays   map[string]time.Duration // additional delay by message type
 	delayedShare [10]float64              // by message type: share of (instance, sender, receiver) with a delay
 	salt         uint64                   // selects the delayed ones
-	distances    []time.Duration          // of each replica; if set, delays do not vary
+	distances    []time.Duration          // the delay of each replica; if set, delays do not vary
 
-	extraDelay func(e epaxos.Envelope) time.Duration // chosen by the run
+	extraDelay func(e epaxos.Envelope) time.Duration // an additional delay that the schedule chooses
 }
 
 type host struct {
@@ -67,8 +67,8 @@ type host struct {
 	waits   *waitChecker
 	order   []epaxos.InstanceID
 	applied map[uint64]bool // executed requests: since the last restart, and in the saved state
-	dead    bool            // permanently
-	started bool            // at least once
+	dead    bool            // the replica never restarts
+	started bool            // the replica has started at least once
 	durable savedState
 }
 
@@ -292,7 +292,7 @@ func (c *cluster) failf(invariant, format string, args ...any) {
 	c.fail("%s", violation(invariant, format, args...))
 }
 
-// failOn ends the run if broken is not empty.
+// failOn ends the run if failure is not empty.
 func (c *cluster) failOn(failure string) {
 	if failure != "" {
 		c.t.Helper()

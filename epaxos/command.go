@@ -73,7 +73,7 @@ type Request struct {
 	Session SessionID
 	Number  uint64
 	Payload []byte
-	User    string // in the certificate of the client; empty for requests of the service itself, which may do everything
+	User    string // the name in the client's certificate; empty for the service itself, which may do everything
 	Issued  uint64 // when this certificate became valid, in seconds since 1970; 0 if there is none
 	Budget  uint64 // bytes that its execution may use, if it was deferred before (rule X12); otherwise 0
 }

@@ -18,7 +18,7 @@ func violation(of, format string, args ...any) string {
 type disk struct {
 	synced, unsynced []epaxos.Record
 	state            map[epaxos.InstanceID]epaxos.Record // synced records, merged for each instance
-	highestSlots     map[epaxos.ReplicaID]epaxos.Slot    // the highest slots in them
+	highestSlots     map[epaxos.ReplicaID]epaxos.Slot    // the highest synced slot of each column
 }
 
 func newDisk() *disk {
@@ -109,7 +109,7 @@ func (d *disk) checkSend(m epaxos.Message) string {
 		r.ID, r.Phase, r.Promised, r.Accepted)
 }
 
-// checkEarlySend checks rule S9: a message leaves before the records of its turn are synced.
+// checkEarlySend checks that rule S9 allows a message to leave before the records of its turn are synced.
 func (d *disk) checkEarlySend(m epaxos.Message) string {
 	p, isPreAccept := m.(epaxos.PreAccept)
 	if highest := d.highestSlots[p.ID.Replica]; !isPreAccept || p.ID.Slot != highest+1 {

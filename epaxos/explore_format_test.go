@@ -22,7 +22,7 @@ type scheduleFormatter struct {
 // scriptLine is a line of the script. Before it, the network copies the message as often as needed.
 type scriptLine struct {
 	text    string
-	message string // the message
+	message string // the message that the line delivers, if any
 	copies  int
 }
 

@@ -48,10 +48,10 @@ func (c *localGraph) intern(name string, in input) inputID {
 
 // localInputs contains the numbers of all inputs except messages.
 type localInputs struct {
-	propose, fastTimeout []inputID   // by command
-	crashBeforeSave      []inputID   // by command
-	recover              [][]inputID // by column and command
-	crash                [][]inputID // by column and number of records kept
+	propose, fastTimeout []inputID   // inputs by command
+	crashBeforeSave      []inputID   // inputs by command
+	recover              [][]inputID // inputs by column and command
+	crash                [][]inputID // inputs by column and number of records kept
 }
 
 // unsyncedMax limits the number of records that can be waiting for a sync when all commands are committed.

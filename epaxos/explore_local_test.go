@@ -20,17 +20,17 @@ import (
 type exploration struct {
 	name            string
 	quorums         quorumConfig
-	leaders         []epaxos.ReplicaID // of the commands, which all interfere; a leader proposes in this order
+	leaders         []epaxos.ReplicaID // the leader of each command, in proposal order; all commands interfere
 	recoveries      int                // the number of recoveries that may start
-	recoverEachOnce bool               // instead, one recovery for each command
+	recoverEachOnce bool               // one recovery for each command, instead of recoveriesMax
 	crashes         int                // the number of crashes with a restart
-	noDuplicates    bool               // without duplicate messages; otherwise messages can arrive any number of times
-	unreduced       bool               // without reductions
+	noDuplicates    bool               // each message arrives at most once
+	unreduced       bool               // disables the reductions of the state space
 	prefix          []string           // the initial steps; see runPrefixStep
 	crashed         []epaxos.ReplicaID // these replicas crash after the initial steps
 	statesMax       int                // stop after this number of states
 	checkLiveness   bool               // check that everything is committed at the end
-	crashBeforeSave bool               // instead, a leader can crash between an early PreAccept and the save (rule S9)
+	crashBeforeSave bool               // a leader can crash between an early PreAccept and the save (rule S9)
 	loseDisk        bool               // planted bug: a crash loses the whole disk
 }
 
@@ -85,17 +85,17 @@ type inputKind uint8
 
 const (
 	inputMessage         inputKind = iota
-	inputPropose                   // command
+	inputPropose                   // propose a command
 	inputRecover                   // start a recovery
 	inputFastTimeout               // stop waiting for a fast quorum
-	inputCrash                     // crash and restart, with this number of unsynced records
+	inputCrash                     // crash and restart, keeping some unsynced records
 	inputCrashBeforeSave           // propose a command, send the PreAccept, crash before the save, and restart
 )
 
 // input is an event on one replica.
 type input struct {
 	kind     inputKind
-	at       int // column
+	at       int // the replica on which the event happens
 	id       epaxos.InstanceID
 	command  int
 	kept     int
@@ -162,7 +162,7 @@ type quorumClaim struct {
 	ballot   epaxos.Ballot
 	noOp     bool
 	deps     epaxos.Dependencies
-	value    string // of both kinds
+	value    string // noOp and deps as text, for comparisons
 }
 
 // step is the effect of an input on a local state.
@@ -180,7 +180,7 @@ type replayer struct {
 	replica   *epaxos.Replica
 	disk      *disk
 	actions   []action
-	sent      []epaxos.Envelope // caused by the last input
+	sent      []epaxos.Envelope // messages caused by the last input
 	claims    []quorumClaim
 	records   []epaxos.Record
 	violation string

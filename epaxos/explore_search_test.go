@@ -18,8 +18,8 @@ import (
 type globalState struct {
 	locals     []localID
 	decided    []uint8 // by command: index in search.decisions, or 0
-	recoveries uint8   // still possible; see recoveryBudget
-	crashes    uint8   // still possible
+	recoveries uint8   // the remaining budget; see recoveryBudget
+	crashes    uint8   // crashes that may still happen
 	inFlight   []inputID
 }
 
@@ -91,7 +91,7 @@ type search struct {
 }
 
 type searchLimits struct {
-	memory int // in bytes
+	memory int
 	wall   time.Duration
 }
 
@@ -109,9 +109,9 @@ type searchResult struct {
 	depth       int // the greatest distance; we know all states up to here
 	complete    bool
 	seconds     float64
-	cpuSeconds  float64 // in seconds
+	cpuSeconds  float64
 	bytes       int
-	outcomes    map[string]int // see outcome
+	outcomes    map[string]int // number of states by outcome; see countOutcome
 	violation   string
 	schedule    []input
 }

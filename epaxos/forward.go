@@ -38,7 +38,7 @@ func requestIDOf(r *Request) requestID { return requestID{r.Session, r.Number} }
 // forwardTracker contains the requests that this replica has forwarded, until it has executed one of their copies.
 type forwardTracker struct {
 	open         map[requestID]*openForward
-	awaitingHome []*openForward  // those that this replica does not lead itself, in the order of their time
+	awaitingHome []*openForward  // requests that this replica does not lead itself, oldest first
 	progressAt   []time.Duration // by column: when we last executed a request that we had forwarded there
 	sequence     uint64
 }
@@ -162,7 +162,7 @@ func (r *Replica) leadOverdueForwards() {
 
 // ForwardedRequest is a request that was executed, and that this replica had forwarded for a client.
 type ForwardedRequest struct {
-	Index    int // in the command
+	Index    int // position of the request in the command
 	Proposal ProposalID
 	Fast     bool // the command was probably committed on the fast path
 }

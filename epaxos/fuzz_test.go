@@ -37,7 +37,7 @@ func newFuzzedReplica(t *testing.T, m epaxos.Membership) *fuzzedReplica {
 	return g
 }
 
-// newUnstartedReplica returns a target that has not been started yet.
+// newUnstartedReplica returns a replica that has not been started yet.
 func newUnstartedReplica(t *testing.T, m epaxos.Membership) *fuzzedReplica {
 	return &fuzzedReplica{t: t, members: m, disk: newDisk(), decided: map[epaxos.InstanceID]epaxos.Decision{}}
 }

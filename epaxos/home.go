@@ -42,7 +42,7 @@ const (
 // same commands and share their round-trip times.
 type homeSelector struct {
 	keys       map[string]*keyUsage
-	total      *keyUsage         // the sum of these keys
+	total      *keyUsage         // the total usage of all these keys
 	keysMax    int               // limit for the number of keys
 	roundTrips [][]time.Duration // round-trip times, by column; 0 if unknown
 	fastQuorum int               // size of a fast quorum
@@ -51,12 +51,12 @@ type homeSelector struct {
 
 // keyUsage describes how a key was used recently.
 type keyUsage struct {
-	updatedAt time.Duration // of the last update
-	requests  []float64     // by column: received from clients
-	led       []float64     // by column: commands
-	conflicts float64       // commands whose leader did not know a concurrent one
+	updatedAt time.Duration
+	requests  []float64 // by column: requests received from clients
+	led       []float64 // by column: commands that it has led
+	conflicts float64   // commands whose leader did not know a concurrent one
 	contended bool
-	home      int // column, or -1
+	home      int // the column of the home, or -1
 	chosenAt  time.Duration
 }
 

@@ -18,7 +18,7 @@ type wan struct {
 	now        time.Duration
 	events     events.Queue
 	replicas   []*epaxos.Replica
-	roundTrips [][]int // milliseconds
+	roundTrips [][]int // round-trip times by pair of columns
 	drops      func(epaxos.Envelope) bool
 	queueDelay func(epaxos.Envelope) time.Duration // an additional delay
 	next       uint64

@@ -28,7 +28,7 @@ type instance struct {
 	recordIndex    int           // index in Ready.Records, valid if recordTurn is the current turn
 	recordTurn     uint64        // the turn that recordIndex refers to
 	hasTimeout     bool          // is in Replica.timeouts
-	executed       bool          // on this replica
+	executed       bool          // this replica has executed it
 	led            bool          // proposed by this replica since it started: in flight until executed
 	disputed       bool          // took the slow path because a voter knew other dependencies
 	knownAt        time.Duration // when it became known
@@ -79,21 +79,21 @@ type round struct {
 	ballot    Ballot
 	sentAt    time.Duration // when we last sent the requests
 	startedAt time.Duration
-	votes     columnSet // that have responded in this stage
-	lastVoter ReplicaID // preAccepting, accepting: the last of them
-	refusals  columnSet // that have refused ballot 0
+	votes     columnSet // voters that have responded in this stage
+	lastVoter ReplicaID // preAccepting, accepting: the voter that responded last
+	refusals  columnSet // voters that have refused ballot 0
 
-	union        Dependencies  // preAccepting: of all replies
+	union        Dependencies  // preAccepting: the union of all replies
 	matching     int           // preAccepting: replies with exactly the initial dependencies
 	fastDeadline time.Duration // preAccepting: when to stop waiting for a fast quorum; 0 before there is a slow quorum
 
 	value Value        // accepting, validating, awaiting: the proposal
-	deps  Dependencies // the same
+	deps  Dependencies // the dependencies of value
 
-	replies      []*RecoverReply // recovering and later: by column
+	replies      []*RecoverReply // recovering and later: the replies by column
 	quorum       columnSet       // validating, awaiting: the replicas that must respond (Q in Figure 3)
-	initialVotes int             // validating, awaiting: |R|
-	conflicts    []Conflict      // validating, awaiting: I, sorted and without duplicates
+	initialVotes int             // validating, awaiting: pre-accepts with the initial dependencies (R in Figure 3)
+	conflicts    []Conflict      // validating, awaiting: sorted, without duplicates (I in Figure 3)
 }
 
 // columnSet is a set of voters.

@@ -36,7 +36,7 @@ func newSlowWAN(t *testing.T) (w *wan, copies *int) {
 	return w, copies
 }
 
-// Rule L13.
+// Rule L13: a large command must not be sent again while it may still arrive.
 func TestLargeCommandOnSlowLinks(t *testing.T) {
 	w, copies := newSlowWAN(t)
 	large := w.writeLarge(0)

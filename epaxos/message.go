@@ -41,7 +41,7 @@ const (
 // Value is the value of an instance: a no-op or its initial command.
 type Value struct {
 	Kind    ValueKind
-	Command *Command // only with Full
+	Command *Command // nil unless Kind is Full
 }
 
 // PreAccept requests a vote at ballot 0 (Figure 1, lines 8-13). Only the command leader can send it.
@@ -156,7 +156,7 @@ type Gossip struct {
 // Probe checks that a voter processes messages. The receiver returns it with Reply set.
 type Probe struct {
 	Epoch Epoch
-	Sent  time.Duration // on the clock of the replica that asks
+	Sent  time.Duration // the time on the clock of the replica that asks
 	Reply bool
 }
 

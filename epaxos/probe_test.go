@@ -66,7 +66,7 @@ func TestIdleReplicasSendNoProbes(t *testing.T) {
 	w.run(10 * time.Second)
 }
 
-// Rule L12.
+// Rule L12: a replica that stalls much longer than the others must not be a home.
 func TestSlowReplicaIsNotAHome(t *testing.T) {
 	w := newContendedWAN(t)
 	for _, step := range []struct {

@@ -28,7 +28,7 @@ type pendingCommand struct {
 	cancelled bool
 	queue     *userQueue // the queue that contains it
 	windows   []window
-	acquired  int // it has taken the first of its windows, up to here
+	acquired  int // number of windows that it has taken, from the first one on
 }
 
 func newPendingCommand(command *Command, proposals []ProposalID) *pendingCommand {

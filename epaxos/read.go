@@ -32,7 +32,7 @@ type readBatch struct {
 
 // readTracker contains the open queries, the oldest one first.
 type readTracker struct {
-	number uint64    // of the last query; starts at random, so that it differs after a restart (rule Q1)
+	number uint64    // number of the last query; starts at random, to differ after a restart (rule Q1)
 	batch  readBatch // the reads of this turn
 	open   []*readBatch
 }

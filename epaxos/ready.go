@@ -62,7 +62,7 @@ type Decision struct {
 type Proposed struct {
 	ID        InstanceID
 	Proposals []ProposalID
-	Limit     Limit // that has delayed them
+	Limit     Limit // the limit that has delayed the proposals, or 0
 }
 
 // Led contains the proposals for the requests of a committed instance, in the same order, and whether it was committed

@@ -132,8 +132,8 @@ const (
 type recoveryChoice struct {
 	kind         choiceKind
 	reply        *RecoverReply // the reply that contains the value
-	quorum       columnSet     // Q
-	initialVotes int           // |R|
+	quorum       columnSet     // the voters that have replied (Q in Figure 3)
+	initialVotes int           // pre-accepts with the initial dependencies (R in Figure 3)
 }
 
 // chooseValue decides what a recovery proposes, given the replies of a quorum (Figure 3, lines 51-57 and 80). leader is

@@ -12,7 +12,7 @@ type Config struct {
 	ID         ReplicaID // must be a voter
 	Membership Membership
 	Index      ConflictIndex // must be empty and have a column for each voter
-	Rand       *rand.Rand    // for jitter and query numbers; use a new seed after each restart
+	Rand       *rand.Rand    // source of jitter and query numbers; use a new seed after each restart
 	Limits     Limits
 	Timing     Timing
 }
@@ -21,7 +21,7 @@ type Config struct {
 type Limits struct {
 	InFlight       int // proposed instances that this replica has not executed
 	InFlightBytes  int // their size; one command is always admitted
-	InFlightPerKey int // the same for each key
+	InFlightPerKey int // limit of instances in flight for each key
 	Queue          int // requests that wait for one of the limits above
 	Gather         int // waiting requests on the same key that are combined in one instance
 	Pack           int // requests on different cold keys that are combined in one instance; 1 disables this
@@ -30,12 +30,12 @@ type Limits struct {
 
 // Timing contains delays. They affect progress but never safety. All of them must be positive.
 type Timing struct {
-	Resend       time.Duration // until we send a request again
-	Fetch        time.Duration // until we fetch an undecided or unknown instance
-	Recover      time.Duration // until we recover an instance whose leader seems to work
+	Resend       time.Duration // time until we send a request again
+	Fetch        time.Duration // time until we fetch an undecided or unknown instance
+	Recover      time.Duration // time until we recover an instance whose leader seems to work
 	Stagger      time.Duration // additional delay before the next replica in line starts a recovery
-	Gossip       time.Duration // between two Gossip messages to the same peer
-	Silence      time.Duration // until we suspect a peer that we are waiting for, in addition to its round trip
+	Gossip       time.Duration // time between two Gossip messages to the same peer
+	Silence      time.Duration // time until we suspect a peer that we are waiting for, in addition to its round trip
 	FastPathWait time.Duration // the longest time that a slow quorum waits for a fast one
 }
 
@@ -76,7 +76,7 @@ type Replica struct {
 	spare   Ready // buffers of the previous turn
 
 	instances instanceTable
-	nextSlot  Slot // of the next instance that this replica leads
+	nextSlot  Slot // slot of the next instance that this replica leads
 	earlySlot Slot // the PreAccept of this slot need not wait for its record; 0 if there is none (rule S9)
 	lostSlot  Slot // own slot that may have been proposed and not saved before the restart; 0 if there is none
 
@@ -116,10 +116,10 @@ type Replica struct {
 	timeouts           timeoutQueue               // undecided instances, by the time of the next check
 	awaitingFastQuorum []*instance                // have a slow quorum and wait for a fast one
 	waiters            map[InstanceID][]*instance // recoveries that wait for the decision of another instance
-	peers              []peer                     // by column
+	peers              []peer                     // all voters, by column
 	toFetch            [][]InstanceID             // IDs for the next Fetch, by column
 	toTryRecover       [][]InstanceID             // IDs for the next TryRecover, by column
-	lastGossip         Gossip                     // the last one sent
+	lastGossip         Gossip                     // the last Gossip that was sent
 	gossipedAt         time.Duration
 	slotsAtLastTick    Dependencies // highestSlots at the last tick
 	tickedAt           time.Duration
@@ -131,12 +131,12 @@ type peer struct {
 	probes         probeState
 	largeInFlight  []sentLargeMessage
 	stall          time.Duration // how long it usually stalls; 0 if unknown
-	down           bool          // according to Suspect
+	down           bool          // the caller has reported it with Suspect
 	suspected      bool          // it is down or silent
 	suspectedSince time.Duration
 	executed       Dependencies // its highest reported E
 	stable         Dependencies // its highest reported S
-	highestSlots   Dependencies // from its last Gossip
+	highestSlots   Dependencies // the highest slots in its last Gossip
 	lostSlot       Slot         // it reports its own slots up to here in every vote (rule S9)
 	behind         bool         // it has not executed everything that this replica has executed
 	behindSince    time.Duration

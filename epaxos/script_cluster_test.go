@@ -20,13 +20,13 @@ import (
 type scriptedCluster struct {
 	members   epaxos.Membership
 	limits    epaxos.Limits
-	hosts     []*scriptedHost // by column
+	hosts     []*scriptedHost // the replicas, by column
 	inFlight  []epaxos.Envelope
 	now       time.Duration
 	proposed  epaxos.ProposalID
 	requests  map[uint64]*clientRequest
 	decided   map[epaxos.InstanceID]epaxos.Decision
-	orders    [][]epaxos.InstanceID // before restarts
+	orders    [][]epaxos.InstanceID // execution orders of replicas before their restarts
 	votes     *voteChecker
 	gossip    bool // print Gossip, too
 	restarted bool

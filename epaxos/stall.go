@@ -18,8 +18,8 @@ const (
 // stallTracker contains the recent stalls of this replica.
 type stallTracker struct {
 	periods     durationSamples
-	periodStart time.Duration // of the current period
-	longest     time.Duration // in the current period
+	periodStart time.Duration // start of the current period
+	longest     time.Duration // longest stall in the current period
 }
 
 // ReportStall records a stall. The caller must call it after each sync. d is the longest time since the previous call

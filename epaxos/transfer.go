@@ -25,12 +25,12 @@ type StateChunk struct {
 	At          uint64
 	Epoch       Epoch  // the epoch of the state
 	EpochStart  bool   // the state with which this epoch began on the sender
-	After       []byte // from the request
+	After       []byte // a copy of StateRequest.AfterKey
 	Writes      []StateWrite
 	Checksum    uint64       // checksum of all parts including this one; the last one also covers the metadata
 	Last        bool         // no parts follow
 	Unavailable bool         // the requested state is no longer available: start again; all other fields are unset
-	Executed    Dependencies // E of this state
+	Executed    Dependencies // the executed prefix of this state
 }
 
 // StateWrite sets or deletes a key of the applied state.

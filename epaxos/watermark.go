@@ -171,7 +171,7 @@ type Watermarks struct {
 	Executed  Dependencies // E: executed and saved by this replica
 	Stable    Dependencies // S: executed and saved by every voter
 	Truncated Dependencies // G: S of every voter is at least this; instances up to here may be deleted
-	Lags      []Lag        // of the other voters, by column
+	Lags      []Lag        // lags of the other voters, by column
 }
 
 // Lag describes how far a voter is behind this replica. Instances cannot be deleted while a voter still needs them.

@@ -17,7 +17,7 @@ import (
 // savedState is the saved state of a replica: the commands that it has executed, in order.
 type savedState struct {
 	order     []epaxos.InstanceID
-	marks     []epaxos.InstanceID // including no-ops
+	marks     []epaxos.InstanceID // instances that are saved as executed, including no-ops
 	floor     epaxos.Dependencies // records up to here are deleted; nil if none are
 	unwritten []epaxos.InstanceID // marks that are only in memory
 }

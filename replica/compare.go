@@ -16,7 +16,7 @@ var ErrDiverged = errors.New("the state of this replica differs from that of the
 
 // Comparison is the result of comparing the state of this replica with those of the other voters.
 type Comparison struct {
-	epaxos.Checksum                    // of this replica; zero if there is no result yet
+	epaxos.Checksum                    // checksum of this replica; zero if there is no result yet
 	At              time.Duration      // when this replica reported it
 	Equal           []epaxos.ReplicaID // voters with the same checksum, including this one
 	Different       []epaxos.ReplicaID // voters with another checksum

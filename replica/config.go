@@ -16,7 +16,7 @@ import (
 // Config configures a node.
 type Config struct {
 	ID          epaxos.ReplicaID
-	Incarnation uint64 // of the data directory
+	Incarnation uint64 // random ID of the data directory
 	// Key signs the log positions that are sent to peers. It must not be stored in the data directory, because its purpose
 	// is to detect that the directory was lost.
 	Key     [32]byte
@@ -24,8 +24,8 @@ type Config struct {
 	// Members are the members of the first epoch. If the store contains those of a later epoch, these are used instead. If
 	// the replica is not a member and has no state yet, it is joining, and requests the state from these members.
 	Members       wire.Members
-	NewCore       func(epaxos.Membership) (*epaxos.Replica, error) // for each epoch in which this replica votes
-	Store         storage.Store                                    // as the last run left it
+	NewCore       func(epaxos.Membership) (*epaxos.Replica, error) // creates the core for each epoch in which this replica votes
+	Store         storage.Store                                    // the log and state that the last run has left
 	Machine       execution.StateMachine
 	WriteBack     time.Duration    // the longest time that a record waits if no message or decision relies on it
 	Compaction    CompactionConfig // zero values are defaults
@@ -33,7 +33,7 @@ type Config struct {
 	Snapshots     snapshots.Config // zero values are defaults
 	Watches       WatchConfig      // zero values are defaults
 	Expiry        ttl.Config       // zero values are defaults
-	CacheBytes    int              // for saved keys; 0 is state.CacheBytesDefault
+	CacheBytes    int              // size of the cache for saved keys; 0 is state.CacheBytesDefault
 	FormatMax     uint32           // the highest format level that this replica supports; 0 is wire.Format
 	TombstonesMax int              // tombstones at which a collection begins; 0 is TombstonesMax
 	TurnWork      uint64           // limits the work of a turn, in units of state.State.Work; 0 is TurnWork

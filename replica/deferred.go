@@ -17,7 +17,7 @@ const DeferredBudgets = 4
 // (rule X12). Their budgets bound the work that is committed and not executed, and thus how long other commands wait.
 type deferredRequests struct {
 	machine    execution.StateMachine
-	budgetMax  int // of one request
+	budgetMax  int // largest budget of one request
 	byProposal map[epaxos.ProposalID]*deferredRequest
 	waiting    []*deferredRequest // oldest first; some may have been removed from byProposal
 	inFlight   *share.Pool        // budgets in bytes
@@ -28,7 +28,7 @@ type deferredRequest struct {
 	proposal  epaxos.ProposalID
 	request   epaxos.Request
 	footprint epaxos.Footprint
-	weight    int  // what it counts in inFlight
+	weight    int  // the bytes that it takes from inFlight
 	proposed  bool // the core has it
 }
 

@@ -36,7 +36,7 @@ func newSmallCluster(t *testing.T, budgets state.Budgets, recordBytes int) *test
 
 var smallBudgets = state.Budgets{Command: 1 << 10, Max: 4 * documentBytes}
 
-// proposeLargeTxn returns the document, adds to the counter of replica i, and reads that of another one.
+// proposeLargeTxn proposes a transaction that returns the document, adds to the counter of replica i, and reads that of another one.
 func (c *testCluster) proposeLargeTxn(i int, session epaxos.SessionID, number uint64) (epaxos.ProposalID, error) {
 	request := epaxos.Request{Session: session, Number: number, Payload: wire.AppendOp(nil, &wire.Op{
 		Kind: wire.OpTxn, Then: []wire.Op{
@@ -98,7 +98,7 @@ func TestDeferredScansCountAsTheLargestBudget(t *testing.T) {
 	}
 }
 
-// Rule O10.
+// Rule O10: the results that the sessions of a user record must be limited.
 func TestRecordedResultsAreLimited(t *testing.T) {
 	const limit, burst = 5, 30 // documents
 	c := newSmallCluster(t, smallBudgets, limit*documentBytes)

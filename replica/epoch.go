@@ -50,8 +50,8 @@ type epoch struct {
 	// the simulator and in experiments.
 	core   Core            // decides the commands
 	order  Order           // determines when they are executed
-	epaxos *epaxos.Replica // for what only EPaxos* has
-	graph  *graph.Graph    // for everything else
+	epaxos *epaxos.Replica // the core, for features that only EPaxos* has
+	graph  *graph.Graph    // the dependency graph, for queries that Order lacks
 
 	nextMembers  *wire.Members       // set by an executed Reconfigure until the change is saved
 	lastExecuted []epaxos.InstanceID // executed up to the Reconfigure, and not reported to the core yet

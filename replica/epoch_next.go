@@ -4,7 +4,7 @@ import "github.com/epaxos/epaxos/epaxos"
 
 // nextEpochBuffer keeps messages of the next epoch from peers that have already begun it (rule M15).
 type nextEpochBuffer struct {
-	epoch    epaxos.Epoch // of all messages
+	epoch    epaxos.Epoch // the epoch of all messages
 	messages []epaxos.Envelope
 	bytes    int
 }

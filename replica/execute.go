@@ -15,9 +15,9 @@ import (
 type Answer struct {
 	Proposal epaxos.ProposalID
 	Result   []byte
-	Status   state.Status   // of a session's request
+	Status   state.Status   // status of a session's request
 	Token    wire.ReadToken // covers everything that the result may show
-	AsOf     time.Duration  // of a stale read: it includes every write acknowledged before this time; 0 if unknown
+	AsOf     time.Duration  // a stale read includes every write acknowledged before this time; 0 if unknown
 	// Aborted means that the epoch ended before the request was executed, and that this replica cannot propose it again.
 	// It never takes effect.
 	Aborted bool
@@ -34,7 +34,7 @@ type Answer struct {
 	SnapshotErr error
 
 	Led   epaxos.Led   // the command that contained the request, if there was one
-	Delay *graph.Delay // what this command had to wait for
+	Delay *graph.Delay // the reason why this command had to wait
 
 	readsSnapshot bool // reads an earlier state, so it needs no token
 }

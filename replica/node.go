@@ -46,11 +46,11 @@ type Node struct {
 	// What the current turn has produced, or has left for the next one.
 	pending          epaxos.Ready // messages and decisions of the current turn
 	unsaved          unsavedChanges
-	proposed         []epaxos.Proposed // what the last turn has proposed
+	proposed         []epaxos.Proposed // instances that the last turn has proposed
 	workLeft         bool              // the last turn reached its limit, so decisions or reads are left
 	workFactor       uint64            // multiple of TurnWork for executing commands, see NotePause
 	mustAbortWatches bool              // the rights of a user have changed
-	usersChanged     bool              // see TakeUsers
+	usersChanged     bool              // TakeUsers has a new result
 	measuringUsage   bool              // state.State.MeasureUsage has more to do
 
 	// Whether the replica accepts work.

@@ -13,8 +13,8 @@ import (
 // replica itself.
 type peer struct {
 	wire.Member
-	member          bool          // in this epoch
-	votes           bool          // in this epoch
+	member          bool          // is a member of this epoch
+	votes           bool          // is a voter in this epoch
 	wasMember       bool          // was a member of the previous epoch
 	newcomer        bool          // claims to be a member of a later epoch, and is unknown in this one
 	rejectedUs      bool          // claims that this replica was removed
@@ -27,7 +27,7 @@ type peer struct {
 	helloAccepted   bool          // we have accepted its hello since this replica started
 
 	suspected bool
-	checksum  epaxos.Checksum // the last one that it has reported
+	checksum  epaxos.Checksum // the last checksum that it has reported
 }
 
 // peerSet contains the replicas that this one communicates with, ordered by ID. These are the members including itself,
@@ -37,9 +37,9 @@ type peerSet struct {
 	version int // how often all has changed
 
 	self   epaxos.ReplicaID
-	epoch  epaxos.Epoch       // of this replica
-	voters []epaxos.ReplicaID // in this epoch
-	quorum int                // in this epoch
+	epoch  epaxos.Epoch       // the epoch of this replica
+	voters []epaxos.ReplicaID // the voters of this epoch
+	quorum int                // size of a slow quorum in this epoch
 
 	quorumSeenAt time.Duration // when we could last reach a quorum of the epoch
 }

@@ -29,20 +29,20 @@ func (e *epoch) fromOtherHistory(t *wire.ReadToken) bool {
 type Read struct {
 	Proposal    epaxos.ProposalID
 	Payload     []byte
-	User        string           // see epaxos.Request
+	User        string           // the name in the client's certificate
 	Footprint   epaxos.Footprint // may only contain reads
 	Consistency wire.Consistency
-	Token       wire.ReadToken    // for SessionConsistency
-	Snapshot    epaxos.InstanceID // for SnapshotConsistency
+	Token       wire.ReadToken    // the writes that a session read must include
+	Snapshot    epaxos.InstanceID // the snapshot to read with SnapshotConsistency
 	Admin       bool              // only check that the user is an administrator
 
-	budget int // of a command: with more bytes, it leaves the turn; 0 for other reads
+	budget int // bytes above which a read that is a command leaves the turn; 0 for other reads
 }
 
 // These limit the reads that are executed within the turn. Larger reads run in another goroutine.
 const (
 	inlineKeys  = 64
-	inlineBytes = 2 * wire.ReadMax // read and returned
+	inlineBytes = 2 * wire.ReadMax // bytes read and returned
 )
 
 // turnReadBytes limits the results of the reads in one turn. A write takes several turns, and waits for all of them.
@@ -57,8 +57,8 @@ var ErrTooManyReads = errors.New("too many reads are under way; try again later"
 
 // readQueue contains the reads that are not commands and do not have a result yet.
 type readQueue struct {
-	waiting   []pendingRead                  // in order of arrival
-	cancelled map[epaxos.ProposalID]struct{} // still in waiting
+	waiting   []pendingRead                  // reads in order of arrival
+	cancelled map[epaxos.ProposalID]struct{} // cancelled reads that are still in waiting
 	added     []epaxos.Access                // additions executed since we last served reads
 	asOf      time.Duration                  // our state includes every write acknowledged before; 0 if unknown
 	probing   bool                           // we are determining asOf

@@ -24,7 +24,7 @@ type unsavedChanges struct {
 	dirtySince  time.Duration       // when the oldest unsaved data was added; valid if dirty
 	dirty       bool
 	batch       *storage.Batch      // could not be saved because the disk was full; comes before everything else
-	buffer      []byte              // of the previous group, to be used again
+	buffer      []byte              // the buffer of the previous group, for reuse
 	prefix      epaxos.Dependencies // the executed prefix that is durable once batch is saved; nil if unchanged
 	hold        storage.HoldAction  // what the next group with applied state does with the held state
 }

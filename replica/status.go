@@ -16,7 +16,7 @@ type Status struct {
 	Members      wire.Members
 	Admitted     bool
 	DiskFull     string // why the replica accepts no work, or empty
-	DiskLow      bool   // see ErrDiskLow
+	DiskLow      bool   // the replica refuses new data with ErrDiskLow
 	Executed     epaxos.Dependencies
 	HighestSlots epaxos.Dependencies
 	Pending      int // committed instances that wait for others
@@ -93,7 +93,7 @@ func (n *Node) Slowness(id epaxos.ReplicaID) time.Duration {
 // Progress is what this replica knows about a command, for operators.
 type Progress struct {
 	epaxos.Progress
-	Delay *graph.Delay // of a command that is committed and not executed
+	Delay *graph.Delay // why a committed command has not been executed yet
 }
 
 // Progress returns what this replica knows about a command. It returns false if it knows nothing, or has deleted it.

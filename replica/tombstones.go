@@ -17,7 +17,7 @@ import (
 const TombstonesMax = 1 << 16
 
 const (
-	collectKeys  = 1 << 10 // examined in one step
+	collectKeys  = 1 << 10 // keys examined in one step
 	collectBytes = 256 << 10
 	collectPause = time.Second // pause between two rounds
 )
@@ -31,7 +31,7 @@ type tombstoneCollector struct {
 	aboveFloor        int           // versions above the floor seen in this round
 	highestVersion    []byte        // the largest of them
 
-	proposed []epaxos.ProposalID // in the last round
+	proposed []epaxos.ProposalID // proposals of the last round
 }
 
 // collectTombstones executes the next step of a round.

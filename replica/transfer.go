@@ -15,7 +15,7 @@ import (
 // TransferConfig configures the speed of state transfers.
 type TransferConfig struct {
 	ChunkBytes     int // keys and values in one message; a single larger value is sent alone
-	BytesPerSecond int // to all peers together
+	BytesPerSecond int // rate to all peers together
 }
 
 // With these defaults, a transfer uses a small part of the CPU time and of the network.
@@ -28,14 +28,14 @@ const (
 type TransferStatus struct {
 	Source    epaxos.ReplicaID // the sender of the current transfer, or 0
 	Full      bool             // a full transfer, not only the changes
-	Bytes     uint64           // of keys and values in the current or last transfer
+	Bytes     uint64           // size of keys and values in the current or last transfer
 	Keys      uint64
 	Rate      uint64 // bytes per second of the current or last transfer
-	Rounds    uint64 // completed since the start
+	Rounds    uint64 // transfers completed since the start
 	LastError string // why the last transfer failed; empty if it succeeded
 
-	LagGroups uint64        // of a learner: how many groups its state is behind the source
-	Lag       time.Duration // of a learner: the maximum age of its state
+	LagGroups uint64        // how many groups a learner's state is behind its source
+	Lag       time.Duration // the maximum age of a learner's state
 	SentBytes uint64        // bytes of keys and values sent since the start
 }
 

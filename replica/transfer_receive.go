@@ -32,12 +32,12 @@ type stateReceiver struct {
 	baseGroup      uint64               // we have the state up to this group of the source; 0 requests the full state
 	note           wire.StagingProgress // origin and progress
 	stateChosen    bool                 // the source has chosen a state
-	waiting        bool                 // for a response
+	waiting        bool                 // a request has no response yet
 	requestedAt    time.Duration
 	answeredAt     time.Duration      // when the source last responded
 	timeout        time.Duration      // how long we wait for a response
 	chunk          *epaxos.StateChunk // received, and not saved yet
-	writes         []storage.Write    // of a learner's round
+	writes         []storage.Write    // changes of a learner's round
 	writeBytes     int                // size of writes
 	staged         bool               // the store contains a part of the state
 	mustDropStaged bool               // delete the staged state
@@ -47,7 +47,7 @@ type stateReceiver struct {
 	failedSource   epaxos.ReplicaID // the source that failed last
 	needsFullState bool             // a learner needs the full state
 
-	origin               *wire.Origin  // of a learner: the origin of its state
+	origin               *wire.Origin  // the origin of a learner's state
 	asOf                 time.Duration // when it requested that state
 	installedOnProbation bool          // the newest group was installed on probation
 
@@ -63,15 +63,15 @@ type stateReceiver struct {
 const (
 	requestTimeout      = time.Second // minimum; we wait twice as long as for the last response
 	requestTimeoutMax   = 16 * time.Second
-	sourceTimeout       = 3 * time.Second  // before we replace a source that does not respond
-	activeSourceTimeout = 15 * time.Second // the same, if we already have a part of its state
+	sourceTimeout       = 3 * time.Second  // time before we replace a source that does not respond
+	activeSourceTimeout = 15 * time.Second // replaces sourceTimeout once a part of the state has arrived
 	transferRetryDelay  = time.Second
 	roundInterval       = 250 * time.Millisecond
 	roundIntervalMax    = 10 * time.Second
 	roundPauseFactor    = 10              // a learner pauses for this many times the duration of its last round
 	roundBytesMax       = 64 << 20        // larger rounds are replaced by a full transfer
-	catchUpTimeout      = time.Second     // without progress, before a lagging voter requests a state
-	catchUpTimeoutMax   = 3 * time.Second // the same, if a peer still has the missing decisions
+	catchUpTimeout      = time.Second     // time without progress, before a lagging voter requests a state
+	catchUpTimeoutMax   = 3 * time.Second // replaces catchUpTimeout if a peer still has the missing decisions
 )
 
 // restoreTransfer continues a transfer that a restart interrupted.

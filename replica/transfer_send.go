@@ -16,7 +16,7 @@ import (
 type stateSender struct {
 	config     TransferConfig
 	store      storage.Versions
-	epoch      *epoch       // of this replica
+	epoch      *epoch       // the current epoch of this replica
 	recipients []*recipient // ordered by replica
 	next       int          // index of the next recipient
 	credit     int          // bytes that we can send now; a single chunk may exceed it

@@ -37,7 +37,7 @@ var (
 type Poll struct {
 	Proposal epaxos.ProposalID
 	Request  wire.WatchRequest
-	User     string         // see epaxos.Request
+	User     string         // the name in the client's certificate
 	After    wire.ReadToken // for a new watch: its first result must include everything that this token covers
 }
 

@@ -9,8 +9,8 @@ import (
 // so a write does not look at the watches of unrelated keys and prefixes.
 type pollIndex struct {
 	byPrefix      map[string][]*poll
-	lengths       []int       // of the prefixes, ascending
-	countByLength map[int]int // for each of these lengths
+	lengths       []int       // distinct lengths of the prefixes, ascending
+	countByLength map[int]int // number of prefixes of each length
 }
 
 func newPollIndex() pollIndex {

@@ -28,7 +28,7 @@ type segment struct {
 	executedBefore wire.InstanceSet // executed before the first entry
 	first          uint64           // number of the first entry
 	entries        []entry
-	changes        []execution.Change // of all entries
+	changes        []execution.Change // the changes of all entries
 	bytes          int
 }
 
@@ -50,7 +50,7 @@ func (s *segment) changesOf(i int) []execution.Change {
 
 const (
 	segmentEntries = 256
-	segmentShare   = 16 // maximum share of a segment in the size limit, unless it has a single entry
+	segmentShare   = 16 // a segment with several entries takes at most 1/16 of the size limit
 	entryBytes     = 24
 	changeBytes    = 96 // overhead of a change
 	runBytes       = 16

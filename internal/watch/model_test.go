@@ -73,7 +73,7 @@ type modelReplica struct {
 	index    int
 	state    *state.State
 	watches  *Watches
-	executed []int // indexes in world.instances, in the order of this replica
+	executed []int // indexes in model.instances, in the order of this replica
 	saved    int   // how many of them are saved
 	done     map[int]bool
 	epoch    epaxos.Epoch

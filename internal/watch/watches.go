@@ -23,7 +23,7 @@ type Poll struct {
 	User      string
 	From      string
 	End       string           // if empty, there is no upper bound
-	History   epaxos.History   // of the cluster
+	History   epaxos.History   // the history of the cluster
 	Token     *wire.WatchToken // nil for a new watch
 	WithState bool             // a new watch first returns the current values
 	BytesMax  int
@@ -52,9 +52,9 @@ type Watches struct {
 	openMax int
 
 	open     map[epaxos.ProposalID]*poll
-	waiting  pollIndex // wait for a change
+	waiting  pollIndex // polls that wait for a change
 	runnable []*poll   // Serve checks them again, because there may be changes
-	stalled  []*poll   // wait until other commands are executed
+	stalled  []*poll   // polls that wait until other commands are executed
 }
 
 // poll is an open poll.
@@ -160,7 +160,7 @@ func (p *Poll) cursorInRange() bool {
 const (
 	serveMax       = 1024
 	serveBytesMax  = 2 << 20
-	serveScanMax   = scanMax // in units of StateReader.Work, because a scan takes time even if it finds no key
+	serveScanMax   = scanMax // units of StateReader.Work, because a scan takes time even if it finds no key
 	serveVisitsMax = 1 << 18 // entries and changes of the journal
 )
 

@@ -13,7 +13,7 @@ type ClientHello struct {
 	Cluster   [16]byte
 	FormatMin uint32
 	FormatMax uint32
-	Name      string // for logs, at most 64 bytes
+	Name      string // name of the client for logs, at most 64 bytes
 }
 
 // ServerHello is the response to ClientHello. It is sent again whenever something in it changes.
@@ -23,7 +23,7 @@ type ServerHello struct {
 	Replica  epaxos.ReplicaID
 	Draining bool
 	Members  []MemberInfo
-	Epoch    epaxos.Epoch // of Members; 0 if unknown
+	Epoch    epaxos.Epoch // the epoch of Members; 0 if unknown
 	History  epaxos.History
 	Isolated bool // the replica does not reach a quorum, so it can only serve stale reads
 	// Slowness is how much longer a write takes because the replica is much slower than the others. It is usually 0.
@@ -39,7 +39,7 @@ type ClientRequest struct {
 	Number  uint64
 	Payload []byte
 
-	Consistency Consistency // with RequestRead and RequestSnapshotPart
+	Consistency Consistency // set only with RequestRead and RequestSnapshotPart
 	// Token is set for SessionConsistency and for the first RequestWatch of a watch (see AppendReadToken). Everything that
 	// it covers must be included in the result. For SnapshotConsistency, it is the ID of the snapshot (see
 	// AppendSnapshotID).
@@ -86,7 +86,7 @@ type ClientResponse struct {
 	Result  []byte
 	Detail  string // an explanation for humans; empty with CodeOK
 	Token   []byte // covers everything that the result may include (see AppendReadToken); may be empty
-	Age     uint64 // of a stale read, in microseconds; see AgeUnknown
+	Age     uint64 // age of a stale read, in microseconds; see AgeUnknown
 }
 
 // AgeUnknown means that the replica cannot determine the age of the state. Otherwise, the state includes all writes

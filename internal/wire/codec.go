@@ -33,7 +33,7 @@ const (
 	KeyMax    = 4096       // bytes of a key
 	ValueMax  = 1 << 20    // bytes of a value
 	ResultMax = 1088 << 10 // bytes of all values in the result of a transaction
-	ReadMax   = 1280 << 10 // the same for requests that only read, whose results are not saved
+	ReadMax   = 1280 << 10 // replaces ResultMax for requests that only read, whose results are not saved
 	BudgetMax = 8 << 20    // bytes that one request reads, writes and returns
 	OpsMax    = 128        // comparisons, and operations in each branch, of a transaction
 

@@ -36,13 +36,13 @@ const SnapshotTTLMax = 60 * 60 * 1000
 // Control is a request to the cluster itself, not to the state machine.
 type Control struct {
 	Kind    ControlKind
-	Members *Members // for ControlReconfigure
+	Members *Members // for ControlReconfigure: the members of the next epoch
 	TTL     uint64   // for ControlSnapshot: how long to keep the state, in milliseconds, from 1 to SnapshotTTLMax
-	Floor   []byte   // for ControlRaiseFloor and ControlCollectTombstones
-	From    []byte   // for ControlCollectTombstones
-	End     []byte   // for ControlCollectTombstones; no upper bound if empty
-	User    *User    // for ControlUser; nil changes nothing
-	Timers  []Timer  // for ControlExpire
+	Floor   []byte   // the version floor, for ControlRaiseFloor and ControlCollectTombstones
+	From    []byte   // start of the range for ControlCollectTombstones
+	End     []byte   // end of the range for ControlCollectTombstones; no upper bound if empty
+	User    *User    // the new rights for ControlUser; nil changes nothing
+	Timers  []Timer  // the remaining times for ControlExpire
 }
 
 // FloorMax is the maximum length of a floor.
@@ -148,7 +148,7 @@ func (d *decoder) control() Control {
 // ControlUser a UsersResult.
 type ControlResult struct {
 	Refused string  // why the request had no effect; empty if it succeeded
-	Members Members // after the request
+	Members Members // the members after the request
 }
 
 // AppendControlResult appends [refused, members].
@@ -172,7 +172,7 @@ func DecodeControlResult(body []byte) (ControlResult, error) {
 type Member struct {
 	Replica     epaxos.ReplicaID
 	Incarnation uint64   // the incarnation that may connect
-	Fingerprint [32]byte // of the public key in its certificate
+	Fingerprint [32]byte // hash of the public key in its certificate
 	Addr        string   // host:port at which other members can reach it
 	Name        string   // region or site; may be empty
 }
@@ -181,7 +181,7 @@ type Member struct {
 // execution of a Reconfigure also changes it.
 type Members struct {
 	Epoch       epaxos.Epoch
-	F, E        int              // see epaxos.Membership
+	F, E        int              // tolerated crashes, overall and on the fast path
 	Format      uint32           // the format level of the cluster
 	Voters      []Member         // sorted by replica ID
 	Learners    []Member         // sorted by replica ID
@@ -372,7 +372,7 @@ const (
 
 // User contains the rights of a user. A user without any rights does not exist.
 type User struct {
-	Name  string   // in the certificate
+	Name  string   // the name in the user's certificate
 	Admin bool     // may do everything, also change members and users
 	Read  []string // prefixes of the keys that the user may read
 	Write []string // prefixes of the keys that the user may read and write
@@ -445,7 +445,7 @@ func DecodeUser(body []byte) (User, error) { return decode("User", body, (*decod
 // UsersResult is the result of ControlUser.
 type UsersResult struct {
 	Refused string // why the change had no effect; empty if it succeeded
-	Users   []User // after the request, sorted by name
+	Users   []User // all users after the request, sorted by name
 }
 
 // AppendUsersResult appends [refused, [user...]].

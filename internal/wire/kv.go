@@ -46,10 +46,10 @@ type Op struct {
 	Then     []Op
 	Else     []Op
 	End      []byte // end of a range; if empty, there is no upper bound
-	Limit    uint64 // for ranges; 0 is unlimited
+	Limit    uint64 // maximum number of keys of a range; 0 is unlimited
 	Options  RangeOptions
 	Lease    epaxos.SessionID // for put, compare-and-set and swap: attach the key to this lease; zero if none
-	Expiry   Expiry           // for the same kinds, OpAdd and OpExpire
+	Expiry   Expiry           // when the key expires; for the kinds that are Expirable
 	NoValue  bool             // for compare-and-set: do not return the current value if the comparison fails
 }
 
@@ -127,7 +127,7 @@ type Compare struct {
 	Value    []byte
 	Version  uint64
 	Number   int64
-	End      []byte // for CompareCount
+	End      []byte // end of the range for CompareCount
 }
 
 // OpStatus is the result status of an operation. It is the same on all replicas.
@@ -147,7 +147,7 @@ const (
 // These are the limits for the effects of a single request, because the request itself may be very short.
 const (
 	ScanMax      = 16 << 10  // keys in ranges that a request may read
-	ScanWriteMax = 4 << 10   // the same for requests that write, because all replicas execute them
+	ScanWriteMax = 4 << 10   // replaces ScanMax for requests that write, because all replicas execute them
 	GrowthMax    = 256 << 10 // bytes that a request may append, plus the size of the keys that its ranges delete
 	PairOverhead = 16        // size of a pair without its key and value, counted towards ResultMax
 )
@@ -168,7 +168,7 @@ type Result struct {
 	Version   uint64
 	Succeeded bool // transactions: all comparisons were true
 	Results   []Result
-	Pairs     []Pair           // of a range
+	Pairs     []Pair           // keys and values of a range
 	Count     uint64           // number of keys that a range operation read, counted or deleted
 	Next      []byte           // where to continue if a limit was reached, or nil
 	Lease     epaxos.SessionID // lease of the key, after a get or a failed comparison; zero if there is none
@@ -454,8 +454,8 @@ func (d *decoder) condition(key []byte, last CompareTarget) Compare {
 const (
 	resultFields   = 6
 	resultMinBytes = 1 + resultFields
-	rangedFields   = resultFields + 3 // with pairs, count and next
-	leasedFields   = rangedFields + 2 // with a lease and an expiry
+	rangedFields   = resultFields + 3 // a result with pairs, count and next
+	leasedFields   = rangedFields + 2 // a result with a lease and an expiry
 	pairFields     = 3
 	pairMinBytes   = 1 + pairFields
 )
@@ -591,7 +591,7 @@ type Timer struct {
 // SameExpiry reports whether two timers of a key measure the same expiry.
 func (t *Timer) SameExpiry(other *Timer) bool { return t.Stamp == other.Stamp && t.TTL == other.TTL }
 
-// AppendTimer appends [key, stamp, ttl, left].
+// AppendTimer appends [key, stamp, ttl, remaining].
 func AppendTimer(dst []byte, t *Timer) []byte {
 	e := newEncoder(dst)
 	e.timer(t)

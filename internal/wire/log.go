@@ -17,7 +17,7 @@ type Group struct {
 	// above Prefix and the positions of all peers. Records up to Truncated are no longer needed, and all instances up to
 	// Prefix have been executed.
 	Truncated, Prefix epaxos.Dependencies
-	Epoch             epaxos.Epoch // of Truncated and Prefix
+	Epoch             epaxos.Epoch // the epoch of Truncated and Prefix
 
 	Origin *Origin // where the state was copied from; nil if it is the previous state
 }
@@ -26,7 +26,7 @@ type Group struct {
 type Origin struct {
 	Replica     epaxos.ReplicaID
 	Incarnation uint64
-	Group       uint64 // of that replica's log
+	Group       uint64 // the group of that replica's log that completed the state
 	Probation   bool   // the receiver was on probation
 }
 

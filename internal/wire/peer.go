@@ -21,12 +21,12 @@ const (
 // Hello is the first message of each replica on a connection between two replicas.
 type Hello struct {
 	Cluster         [16]byte
-	History         epaxos.History // of the cluster
+	History         epaxos.History // the history of the cluster
 	Replica         epaxos.ReplicaID
 	Incarnation     uint64
 	FormatMin       uint32
 	FormatMax       uint32
-	Position                 // of the sender's log
+	Position                 // the end of the sender's log
 	PeerIncarnation uint64   // incarnation of the receiver, according to the sender's members
 	PeerPosition    Position // the newest position of the receiver's log that the sender knows
 	Members         *Members // current members of the sender; nil if it has no state yet

@@ -40,17 +40,17 @@ func (k SessionKind) Opens() bool { return k == SessionOpen || k == SessionGrant
 // SessionOp is an operation on a session.
 type SessionOp struct {
 	Kind    SessionKind
-	Number  uint64 // for SessionCheckpoint and SessionSettle
-	TTL     uint64 // for SessionOpen and SessionGrantLease: the session may expire after this many milliseconds of silence
+	Number  uint64 // the request number for SessionCheckpoint and SessionSettle
+	TTL     uint64 // for SessionOpen and SessionGrantLease: the silence after which the session may expire
 	Holder  string // for SessionOpen and SessionGrantLease: describes the client
-	Version uint64 // for SessionExpire
+	Version uint64 // the expected version for SessionExpire
 }
 
 // Session is a session in the applied state.
 type Session struct {
 	Floor   uint64 // records below this number were deleted
 	Version uint64 // number of keep-alives
-	TTL     uint64 // milliseconds
+	TTL     uint64 // the silence after which the session may expire
 	Holder  string // describes the client, for operators
 	User    string // who opened it
 	Lease   bool   // keys can be attached to it
@@ -58,16 +58,16 @@ type Session struct {
 	Keys     uint64
 	KeyBytes uint64
 
-	Generation uint64 // of the user when the session was opened
+	Generation uint64 // User.RevocationCount when the session was opened
 }
 
 // SessionResult is the result of an operation on a session.
 type SessionResult struct {
 	NotFound bool             // the session does not exist
-	ID       epaxos.SessionID // for SessionOpen
-	Session  Session          // after the operation, if it exists
+	ID       epaxos.SessionID // the new session, for SessionOpen
+	Session  Session          // the session after the operation, if it exists
 	Outcome  Outcome          // for SessionSettle; final unless the number is out of range
-	Result   []byte           // if Outcome is OutcomeApplied
+	Result   []byte           // the result of the settled request, if Outcome is OutcomeApplied
 	Missing  []uint64         // for SessionCheckpoint: numbers below the new floor that were never applied
 	Keys     []string         // for SessionInspect: the attached keys in ascending order
 }
@@ -146,7 +146,7 @@ func (d *decoder) session() Session {
 	return Session{Floor: d.uint64("floor"), Version: d.uint64("version"), TTL: d.uint64("ttl")}
 }
 
-// AppendSessionResult appends [gone, id or nil, session, outcome, result, [missing...]]. If there are keys, [key...]
+// AppendSessionResult appends [not found, id or nil, session, outcome, result, [missing...]]. If there are keys, [key...]
 // follows. The number of attached keys is not included.
 func AppendSessionResult(dst []byte, r *SessionResult) []byte {
 	e := newEncoder(dst)
@@ -218,7 +218,7 @@ func PayloadChecksum(payload []byte) uint32 { return crc32.Checksum(payload, cas
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// AppendSessionRecord appends [executed, sum, result].
+// AppendSessionRecord appends [executed, checksum, result].
 func AppendSessionRecord(dst []byte, r *SessionRecord) []byte {
 	e := newEncoder(dst)
 	e.array(3)
@@ -263,7 +263,7 @@ type SessionsPage struct {
 type SessionInfo struct {
 	ID     epaxos.SessionID
 	Holder string // describes the client
-	TTL    uint64 // milliseconds
+	TTL    uint64 // the silence after which the session may expire
 	Idle   uint64 // milliseconds since the last sign of life that this replica has seen
 	Keys   uint64 // number of attached keys
 }
@@ -293,7 +293,7 @@ func DecodeSessionsRequest(body []byte) (SessionsRequest, error) {
 	})
 }
 
-// AppendSessionsPage appends [[[id, holder, ttl, silent, keys]...], more].
+// AppendSessionsPage appends [[[id, holder, ttl, idle, keys]...], more].
 func AppendSessionsPage(dst []byte, p *SessionsPage) []byte {
 	e := newEncoder(dst)
 	e.array(2)

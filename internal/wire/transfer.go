@@ -91,7 +91,7 @@ func (d *decoder) checksum() epaxos.Message {
 // complete.
 type StagingProgress struct {
 	Origin     Origin
-	Epoch      epaxos.Epoch // of the state
+	Epoch      epaxos.Epoch // the epoch of the state
 	EpochStart bool         // the state at the beginning of the epoch
 	After      []byte       // the last staged key
 	Checksum   uint64       // checksum of the staged keys
@@ -142,7 +142,7 @@ type SnapshotPart struct {
 // SnapshotHeader describes the origin of a snapshot.
 type SnapshotHeader struct {
 	Cluster [16]byte
-	Members Members // at the time of the snapshot
+	Members Members // the members at the time of the snapshot
 }
 
 // SnapshotEntry is a key and its value. The first byte of the key is its space.
@@ -177,7 +177,7 @@ func DecodeSnapshotExtension(body []byte) (SnapshotExtension, error) {
 	})
 }
 
-// AppendSnapshotPart appends [head or nil, [[key, value]...], last], the head being [cluster, members].
+// AppendSnapshotPart appends [header or nil, [[key, value]...], last], the header being [cluster, members].
 func AppendSnapshotPart(dst []byte, p *SnapshotPart) []byte {
 	e := newEncoder(dst)
 	e.array(3)

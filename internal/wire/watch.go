@@ -12,7 +12,7 @@ import (
 // soon as there are any (section H of docs/protocol.md). If End is empty, there is no upper bound.
 type WatchRequest struct {
 	From, End []byte
-	Token     []byte // see AppendWatchToken; empty for a new watch
+	Token     []byte // an encoded WatchToken; empty for a new watch
 	WithState bool   // a new watch first returns the current values
 	BytesMax  uint64 // approximate size of the events in the response; 0 is WatchBytesMax
 	Wait      uint64 // milliseconds until an empty response is sent
@@ -21,7 +21,7 @@ type WatchRequest struct {
 // WatchResult is the response to a WatchRequest.
 type WatchResult struct {
 	Events  []WatchEvent
-	Token   []byte // for the next request
+	Token   []byte // the encoded token for the next request
 	Resync  bool   // some changes are no longer available; the next results contain the current values instead
 	Current bool   // with these events, the client has received the current values of all keys
 	More    bool   // more events are available
@@ -42,8 +42,8 @@ const (
 // WatchEvent is a change of a key, or its current value.
 type WatchEvent struct {
 	Kind     WatchKind
-	Instance epaxos.InstanceID // that changed the key; zero for WatchState
-	Index    uint32            // of the change within the instance
+	Instance epaxos.InstanceID // the instance that changed the key; zero for WatchState
+	Index    uint32            // position of the change within the instance
 	Key      []byte
 	Value    []byte
 	Version  uint64

@@ -22,7 +22,7 @@ import (
 
 // codec describes an encoding. All encodings run the same tests.
 type codec[T any] struct {
-	name     string // of the golden file
+	name     string // name of the golden file
 	samples  []sample[T]
 	generate func(*rapid.T) T
 	encode   func([]byte, T) []byte

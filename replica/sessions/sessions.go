@@ -65,18 +65,18 @@ const (
 type Tracker struct {
 	state   *state.State
 	machine execution.StateMachine
-	history epaxos.History // of the epoch
-	voters  int            // in the epoch
+	history epaxos.History // the history of the current epoch
+	voters  int            // number of voters in the current epoch
 
-	recordBytesMax int            // see RecordBytes
+	recordBytesMax int            // limit for the recorded results of one user
 	recordedBytes  map[string]int // bytes of records by user
 
 	open          map[epaxos.SessionID]*sessionTimer
-	sessions      *share.Pool // those of open that are not leases
+	sessions      *share.Pool // counts the open sessions that are not leases
 	leases        *share.Pool
 	scannedAt     time.Duration      // when we last looked for silent sessions; 0 after a start
-	expiryNear    bool               // we found one that is about to end
-	leasesToCheck []epaxos.SessionID // for CleanUpLeases
+	expiryNear    bool               // the last scan found a session that is about to end
+	leasesToCheck []epaxos.SessionID // leases that CleanUpLeases examines next
 }
 
 // sessionTimer contains the time when a session was last active, using the clock of this replica.
@@ -161,7 +161,7 @@ func (t *Tracker) NoteExecuted(
 		t.addRecords(t.open[request.Session], results[i].RecordedBytes)
 		switch {
 		case request.Session.IsZero() || status == state.Deferred:
-		case status == state.Forbidden || status == state.SessionGone: // see rule U6
+		case status == state.Forbidden || status == state.SessionGone: // such a request does not renew the session (rule U6)
 		case request.Number == 0:
 			op, _ := wire.DecodeSessionOp(request.Payload)
 			if err := t.update(now, request.Session, op.Kind); err != nil {

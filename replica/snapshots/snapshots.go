@@ -70,7 +70,7 @@ type Registry struct {
 	dropped    []droppedSnapshot
 	savedBytes uint64 // total bytes saved since the start
 
-	checksum epaxos.Checksum // at the last snapshot that the voters compare
+	checksum epaxos.Checksum // checksum of the state at the last snapshot that the voters compare
 }
 
 type snapshot struct {

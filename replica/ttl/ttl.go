@@ -32,9 +32,9 @@ var ErrTooMany = errors.New("too many keys have a TTL; wait until some expire, o
 
 const (
 	timerBytes         = 160      // memory for a timer, without its key
-	timersPerTick      = 4096     // read from the state after a start
-	batchBytesMax      = 32 << 10 // of the keys in one command
-	batchesInFlightMax = 8        // commands
+	timersPerTick      = 4096     // timers read from the state after a start
+	batchBytesMax      = 32 << 10 // size of the keys in one command
+	batchesInFlightMax = 8        // expiry commands that are proposed and not executed
 	// takeoverDelay is the delay per rank before a voter proposes to expire a key.
 	takeoverDelay = time.Second
 )
@@ -45,7 +45,7 @@ type timer struct {
 	user      string // who first gave the key a TTL; empty if that was before our start
 	expiresAt time.Duration
 	dueAt     time.Duration // expiresAt, or the next checkpoint if that is earlier
-	index     int           // in the queue, or -1
+	index     int           // position in the queue, or -1
 }
 
 // Timers contains a timer for each key that expires.

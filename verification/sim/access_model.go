@@ -17,12 +17,12 @@ import (
 // too.
 type accessModel struct {
 	sim         *simulator
-	rights      [][len(tenantNames)]userRights // at the start, and after each change
+	rights      [][len(tenantNames)]userRights // the rights of all users at the start, and after each change
 	changes     map[epaxos.InstanceID]int      // index in rights after the command
 	owners      map[epaxos.SessionID]*sessionOwnership
 	keys        map[string]leasedKey
 	takesEffect map[requestPosition]bool   // whether the state machine gets the request
-	versions    map[requestPosition]uint64 // that a put returns; 0 if its lease is gone
+	versions    map[requestPosition]uint64 // the version that a put returns; 0 if its lease is gone
 	clockSkewed bool                       // some clock has been wrong
 }
 
@@ -36,7 +36,7 @@ type userRights struct {
 // sessionOwnership is what rules T and U add to a session.
 type sessionOwnership struct {
 	user         string
-	revocations  int // of the user when the session was opened
+	revocations  int // the user's revocation count when the session was opened
 	ttl          time.Duration
 	renewedAt    time.Duration // no replica has executed its newest version earlier
 	attachedKeys []string      // keys that were put with it

@@ -6,8 +6,8 @@ import "github.com/epaxos/epaxos/epaxos"
 // counters of the replica with our own count of the commands that it leads.
 type boundsChecker struct {
 	hosts            []*hostBounds
-	budgetMax        int // of one request
-	componentSizeMax int // of all replicas since the start of the run: the largest possible component
+	budgetMax        int // largest budget of one request
+	componentSizeMax int // the largest component that the limits of all replicas so far allow
 }
 
 // hostBounds covers one replica from a restart or a new epoch until the next one.

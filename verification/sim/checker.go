@@ -27,16 +27,16 @@ type checker struct {
 	positions         []map[epaxos.ReplicaID]uint64         // by host: the saved position of each peer's log
 	hellosFrom        []map[int]bool                        // by host: peers that have sent a hello; nil after probation
 	idle              bool                                  // only gossip is allowed now
-	epochs            []*epochState                         // starting with epoch 1
+	epochs            []*epochState                         // all epochs, starting with epoch 1
 	diskEpoch         []epaxos.Epoch                        // by host: the epoch of its disk; 0 without a state
-	diskStates        []diskState                           // by host
+	diskStates        []diskState                           // hash of the saved state, by host
 	voterStates       map[uint64]bool                       // hashes of all states that a voter has had
 	sessions          *sessionModel
 	access            *accessModel
-	attempts          map[epaxos.InstanceID][]attemptKind // by request
+	attempts          map[epaxos.InstanceID][]attemptKind // effect of the budget, by request
 	keys              *keyHistories
-	checksums         map[epaxos.InstanceID]uint64      // by snapshot
-	snapshotStates    map[epaxos.InstanceID]fingerprint // by snapshot
+	checksums         map[epaxos.InstanceID]uint64      // reported checksum, by snapshot
+	snapshotStates    map[epaxos.InstanceID]fingerprint // fingerprint of the state, by snapshot
 	statesAtSnapshots map[fingerprint]bool              // the same states as a set
 	effects           *effectsChecker
 	bounds            *boundsChecker
@@ -303,7 +303,7 @@ func (c *checker) onWipe(host int, d *disk) {
 	c.reload(host, d)
 }
 
-// restoreVoter restores the state of a voter in its epoch from its log.
+// restoreVoter restores the execution order and effects that the checker tracks for a restarted voter.
 func (c *checker) restoreVoter(host int, log *hostEffects, state map[pointKey]string) {
 	c.sim.failOn(c.effects.restart(host, c.executedMarks(host, log.order), state))
 	orders := c.epoch(c.diskEpoch[host]).orders
@@ -349,7 +349,7 @@ type checkedOrder struct {
 	expected  []expectedRequest
 	snapshot  epaxos.InstanceID // the last command, if it was a snapshot
 	skipped   [][]byte          // payloads of this command that must not be applied
-	dueTimers []dueTimer        // of this command
+	dueTimers []dueTimer        // timers that this command may expire
 }
 
 // expectedRequest is a request that the state machine must apply next.

@@ -37,7 +37,7 @@ type clientSession struct {
 type requestID struct {
 	session   epaxos.SessionID
 	number    uint64
-	footprint epaxos.Footprint // without the keys of the session
+	footprint epaxos.Footprint // the footprint without the keys of the session
 	abandoned bool             // the client has stopped retrying and asks only for the outcome
 	done      bool             // the client has the outcome, or can never learn it
 	resolved  bool             // a settlement has reported that the request was applied
@@ -48,7 +48,7 @@ type sessionRequest struct {
 	owner          *clientSession
 	session        epaxos.SessionID
 	operation      *operation     // a copy of this request; nil for an operation on the session
-	op             wire.SessionOp // if operation is nil
+	op             wire.SessionOp // the operation on the session, if operation is nil
 	onlyCheckpoint bool           // no other checkpoint was in flight
 }
 

@@ -53,9 +53,9 @@ func (s *clientSession) increment() wire.Op {
 
 // IncrementOutcomes counts the outcomes of increments of the exactly-once counters.
 type IncrementOutcomes struct {
-	Acknowledged int // by a response to one of the copies
-	Resolved     int // by a settlement: applied
-	NotApplied   int // by a settlement: not applied
+	Acknowledged int // confirmed by a response to one of the copies
+	Resolved     int // found to be applied by a settlement
+	NotApplied   int // found not to be applied by a settlement
 	Unresolved   int // the client can never learn the outcome
 	Commuting    int // increments that commute, among the applied ones
 }

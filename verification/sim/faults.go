@@ -218,10 +218,10 @@ func (sim *simulator) changeClock(fault *activeFault) {
 
 // clock is the clock of a replica since its start.
 type clock struct {
-	base     time.Duration // its value at the time since
+	base     time.Duration // the reading of the clock at changedAt
 	since    time.Duration
 	rate     float64
-	previous *clock // until since; nil if nothing has changed
+	previous *clock // the clock before the last change; nil if there was none
 }
 
 func (c *clock) now(now time.Duration) time.Duration {

@@ -23,7 +23,7 @@ type host struct {
 	initialMembers  wire.Members  // the members that it knows before it has a state
 	node            *replica.Node // nil while it is down
 	bootCount       int
-	core            *epaxos.Replica // of the last epoch in which it voted since its start; nil for other protocols
+	core            *epaxos.Replica // core of the last epoch in which it voted since its start; nil for other protocols
 	order           *checkedOrder
 	index           *deps.Index
 	rand            *rand.Rand

@@ -14,7 +14,7 @@ import (
 type network struct {
 	sim   *simulator
 	links [][]link
-	frame []byte // buffer
+	frame []byte // reused for encoding
 }
 
 // link connects one replica to another, in one direction.
@@ -24,7 +24,7 @@ type link struct {
 	lastOrderedArrival time.Duration // arrival of the last frame that no fault has delayed
 	lastArrival        time.Duration // arrival of the last frame
 	queue              []delivery    // frames that wait for a connection
-	redialRand         *rand.Rand    // for the delay before a new connection
+	redialRand         *rand.Rand    // random source for the delay before a new connection
 }
 
 const (

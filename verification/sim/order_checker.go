@@ -12,8 +12,8 @@ import "github.com/epaxos/epaxos/epaxos"
 type orderChecker struct {
 	positions     map[epaxos.InstanceID]orderPosition
 	commands      map[epaxos.InstanceID]*epaxos.Command
-	firstExecuted []epaxos.InstanceID       // in the order in which any replica first executed them
-	answerable    []epaxos.InstanceID       // in the order in which their leaders executed them, and may have answered
+	firstExecuted []epaxos.InstanceID       // instances in the order in which any replica first executed them
+	answerable    []epaxos.InstanceID       // instances in the order that their leaders executed them, and may have answered
 	proposed      map[epaxos.InstanceID]int // length of answerable when the instance was proposed
 	hosts         []*hostOrder
 }
@@ -22,7 +22,7 @@ type orderChecker struct {
 type orderPosition struct {
 	host   int
 	before digest
-	log    []epaxos.InstanceID // what that host had executed until then
+	log    []epaxos.InstanceID // the instances that this host had executed until then
 }
 
 // digest is the hash of a set of accesses.

@@ -12,13 +12,13 @@ type FaultKind uint8
 
 // The faults. A replica that crashes loses all data that is not synced, and restarts after a while.
 const (
-	Crash             FaultKind = iota // immediately
+	Crash             FaultKind = iota // a replica crashes immediately
 	CrashBeforeSave                    // the save of a turn is lost completely
 	CrashUnsynced                      // the save is written but not synced, and may survive
 	CrashAfterSave                     // saved, but no message is sent
 	CrashWhileSending                  // saved, and some messages are sent
 	CrashAfterAnswer                   // a fast commit is saved and answered, but no Commit is sent
-	CrashAgain                         // and again soon after the restart, during probation or catch-up
+	CrashAgain                         // a replica crashes, and again during probation or catch-up
 	CrashForever                       // the replica never returns
 	FailedWrite                        // a write fails, and the replica must stop
 	FailedSync                         // a sync fails, the data may survive, and the replica must stop
@@ -27,7 +27,7 @@ const (
 	SlowSync                           // messages wait for the disk while inputs accumulate
 	Pause                              // a replica processes no inputs for a while
 	SlowReplica                        // turns are late and have many inputs
-	ClockJump                          // forward, by up to some minutes
+	ClockJump                          // a clock jumps forward, by up to some minutes
 	ClockRate                          // a clock is too slow or too fast
 	WrongSuspicion                     // a replica suspects another one that is up
 	SuspectTwoLeaders                  // several replicas suspect two command leaders at the same time
@@ -54,10 +54,10 @@ const (
 	ConcurrentChanges  // two replicas propose different changes at about the same time
 	ConsecutiveChanges // several changes follow each other
 	Evict              // a disconnected replica is removed, and then connected again
-	CrashAtEpochSwitch // before, during or after the save that begins an epoch
-	CrashInstall       // while a replica installs the state of another one
-	CrashSource        // while a replica sends its state to another one
-	CrashAll           // of all replicas at once
+	CrashAtEpochSwitch // a crash before, during or after the save that begins an epoch
+	CrashInstall       // a crash while a replica installs the state of another one
+	CrashSource        // a crash while a replica sends its state to another one
+	CrashAll           // all replicas crash at once
 	Wipe               // a crashed replica that has never voted returns with an empty disk
 	LostMessageType    // messages of one type are lost
 	faultKindCount
@@ -84,7 +84,7 @@ type Fault struct {
 	A, B    int     // replicas, by column
 	Set     uint64  // bit set of replicas
 	Type    int     // type of message
-	Level   float64 // in [0, 1)
+	Level   float64 // strength of the fault, in [0, 1)
 }
 
 // String formats the fault for traces.

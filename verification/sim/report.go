@@ -17,35 +17,35 @@ type Report struct {
 	Answered          int
 	Unknown           int // requests without a response because of a crash
 	Refused           int
-	SessionReads      int // session reads
+	SessionReads      int
 	StaleReads        int
 	SessionRequests   int // answered requests of sessions
 	Duplicates        int // responses to copies of requests that were already done
 	Settled           int // abandoned requests that were applied
 	NotApplied        int // requests that were never applied
-	ClientRestarts    int // of clients
+	ClientRestarts    int
 	Snapshots         int
 	Increments        IncrementOutcomes
 	Watches           int
-	Reconnects        int // of watchers
-	Resyncs           int // of watchers
-	Events            int // received by watchers
+	Reconnects        int
+	Resyncs           int
+	Events            int // events received by watchers
 	Crashes           int
 	LostReplicas      int // replicas that never returned
 	LostFrames        int
-	Epochs            int                 // ended epochs
-	StatesInstalled   int                 // states that replicas have installed from others
-	UnknownPeers      int                 // hellos between replicas that do not know each other
-	Aborted           int                 // requests that an epoch has left unfinished
-	Retired           int                 // removed replicas that have stopped
-	RefusedChanges    int                 // refused Reconfigures
-	ExpiredKeys       int                 // keys
+	Epochs            int // ended epochs
+	StatesInstalled   int // states that replicas have installed from others
+	UnknownPeers      int // hellos between replicas that do not know each other
+	Aborted           int // requests that an epoch has left unfinished
+	Retired           int // removed replicas that have stopped
+	RefusedChanges    int // refused Reconfigures
+	ExpiredKeys       int
 	LeasedKeysDeleted int                 // keys that were deleted with their leases
-	Denied            int                 // requests of users
+	Denied            int                 // requests that were denied for lack of rights
 	Deferred          int                 // attempts of requests that needed a larger budget
 	FloorsRaised      int                 // collections of deleted keys, counted on one replica
 	GroupsTruncated   int                 // deleted groups of logs
-	Faults            [faultKindCount]int // by kind; only those that had an effect
+	Faults            [faultKindCount]int // faults that had an effect, by kind
 	Finished          bool                // all requests have finished after the last fault, and all checks have passed
 	Stats             epaxos.Stats
 	Elapsed           time.Duration // simulated time

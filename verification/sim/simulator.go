@@ -30,7 +30,7 @@ type Options struct {
 type Epochs uint8
 
 const (
-	EpochsDrawn Epochs = iota // in a third of the seeds
+	EpochsDrawn Epochs = iota // the membership changes in a third of the seeds
 	EpochsMany
 	EpochsOne
 )
@@ -42,11 +42,11 @@ type simulator struct {
 	now               time.Duration
 	queue             events.Queue
 	seq               int
-	members           epaxos.Membership // of epoch 1
-	hosts             []*host           // including machines that may join
+	members           epaxos.Membership // the membership of epoch 1
+	hosts             []*host           // all machines, including those that may join
 	proposedMembers   []wire.Members    // all memberships that were ever proposed
 	network           network
-	faultsActive      bool           // until heal ends all faults
+	faultsActive      bool           // true until heal ends all faults
 	plan              []int          // indices of the faults that are kept
 	networkFaults     []*activeFault // current faults of links
 	suspicions        []*activeFault // current wrong suspicions

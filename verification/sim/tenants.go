@@ -35,9 +35,9 @@ type tenantWorkload struct {
 	rand         *rand.Rand
 	acknowledged int // index in accessModel.rights of the last change that the administrator knows to be done
 	serial       uint64
-	leases       [len(tenantNames)]epaxos.SessionID // the newest of each user
+	leases       [len(tenantNames)]epaxos.SessionID // the newest lease of each user
 	lastPut      epaxos.Request                     // the last put with a request ID
-	lastPutSince int                                // acknowledged when it was first sent
+	lastPutSince int                                // the value of acknowledgedChange when lastPut was first sent
 }
 
 func (sim *simulator) startTenants() {

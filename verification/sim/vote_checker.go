@@ -29,7 +29,7 @@ type instanceBallot struct {
 type ballotVotes struct {
 	proposed                      *proposal
 	promised, validated, accepted voterSet
-	conflicts                     []epaxos.Conflict // from the validations that count
+	conflicts                     []epaxos.Conflict // conflicts from the validations that count
 }
 
 // proposal is a value with its dependencies.

@@ -18,14 +18,14 @@ type operation struct {
 	op             wire.Op
 	payload        []byte
 	startedAt      time.Duration
-	footprint      epaxos.Footprint     // for a read without an instance
+	footprint      epaxos.Footprint     // set only for a read without an instance
 	executedBefore map[epaxos.Epoch]int // how many commands any replica had executed before, by epoch
 	endedAt        time.Duration
 	hasResult      bool       // the result is known
 	id             *requestID // nil without a session
 
 	consistency wire.Consistency  // 0 unless it is a read without an instance
-	required    []requiredVersion // for a read that may return old values
+	required    []requiredVersion // minimum versions for a read that may return old values
 	result      wire.Result
 }
 
